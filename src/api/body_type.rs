@@ -39,7 +39,7 @@ impl BodyType<'_> {
             return Ok(Vec::new());
         }
         let duplicates = duplicates.iter().map(|path| format!("duplicate field {path:?}"));
-        let found: Vec<String> = duplicates.chain(unknown).collect();
+        let found: Vec<String> = unknown.into_iter().chain(duplicates).collect();
         if validation == FieldValidation::Warn || found.is_empty() {
             return Ok([found, dropped].concat());
         }

@@ -324,6 +324,8 @@ pub mod id {
     pub const REPLICA_SETS: ResourceId = ResourceId::new("apps", "replicasets");
     pub const DEPLOYMENTS: ResourceId = ResourceId::new("apps", "deployments");
     pub const ENDPOINT_SLICES: ResourceId = ResourceId::new("discovery.k8s.io", "endpointslices");
+    pub const RUNTIME_CLASSES: ResourceId = ResourceId::new("node.k8s.io", "runtimeclasses");
+    /// See the module.
     pub const PRIORITY_CLASSES: ResourceId = ResourceId::new("scheduling.k8s.io", "priorityclasses");
     pub const FLOW_SCHEMAS: ResourceId = ResourceId::new("flowcontrol.apiserver.k8s.io", "flowschemas");
     pub const PRIORITY_LEVELS: ResourceId =

@@ -10,11 +10,14 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Component, Path, PathBuf};
 
 use k8s_openapi::api::core::v1::{Container, Pod, Volume};
+use k8s_openapi::api::node::v1::RuntimeClass;
 
 use super::pod::perform::PodContext;
 use super::tokens::TokenTerms;
 pub use mounts::{MountedVolume, termination_file};
-use shoal_model::Quantity;
+use shoal_kube::resource::id;
+use shoal_model::{ObjectKey, Quantity};
+use shoal_plan::cluster::registration::RUNTIME_HANDLERS;
 use shoal_plan::pod::containers;
 use shoal_plan::pod::env::Environment;
 use shoal_plan::pod::fields::SpecInputs;
@@ -45,6 +48,7 @@ pub fn sandbox(site: &PodContext) -> Result<SandboxSpec, Error> {
     if !network || !ipc {
         return Err(Error::System("the pod's namespaces are not there".to_owned()));
     }
+    has_runtime(site)?;
     Ok(SandboxSpec {
         pod_uid: site.uid().to_owned(),
         namespace: site.object.key.namespace.to_string(),
@@ -59,6 +63,19 @@ pub fn sandbox(site: &PodContext) -> Result<SandboxSpec, Error> {
         cgroup: resources::cgroup(&site.pod),
         resources: resources::of_pod(&site.pod),
     })
+}
+
+/// Whether this node has the runtime that the pod's class names.
+fn has_runtime(site: &PodContext) -> Result<(), Error> {
+    let Some(class) = site.pod.spec.as_ref().and_then(|spec| spec.runtime_class_name.as_deref()) else { return Ok(()) };
+    let known = site.parts.objects.get(&ObjectKey::new(id::RUNTIME_CLASSES, "", class));
+    let known = known.ok_or_else(|| Error::Config(format!("RuntimeClass {class:?} not found")))?;
+    let RuntimeClass { handler, .. } = serde_json::from_slice(&known.value)
+        .map_err(|error| Error::Config(format!("RuntimeClass {class:?}: {error}")))?;
+    if RUNTIME_HANDLERS.contains(&handler.as_str()) {
+        return Ok(());
+    }
+    Err(Error::Config(format!("no runtime for {handler:?} is configured")))
 }
 
 /// What `hostname` prints in the pod: with the node's network it has the node's name. One that is too long has no network, and no

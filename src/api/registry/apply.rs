@@ -21,9 +21,9 @@ impl Registry {
         mut config: Value,
         options: &WriteOptions,
     ) -> Result<Written, Status> {
+        declared(place, &config)?;
         let mut warnings = check_object(place.resource, &config, options.field_validation, &options.duplicates)?;
         identify(place, &mut config)?;
-        declared(place, &config)?;
         let config = language::to_storage(place.resource, config);
         let mut written = match self.change(caller, place, &Modification::Apply(&config), options).await {
             Err(status) if status.reason == Reason::NotFound && place.subresource.is_none() => {

@@ -22,7 +22,6 @@ pub(super) fn kind() -> Resource {
         ..Plain::RULES
     };
     Resource {
-        no_effect: Some("every container runs with the node's own runtime so far"),
         printer: Printer::new(COLUMNS, cells),
         ..Resource::of::<RuntimeClass>(Strategy { create_on_update: true, ..Strategy::VERSIONED }, rules)
     }

@@ -117,6 +117,9 @@ pub fn metadata_patch(known: &Map<String, Value>, facts: &NodeFacts) -> Option<V
     Some(patch)
 }
 
+/// What a RuntimeClass can call the runtime of a node: nothing, and what the runtimes of others are called that do the same.
+pub const RUNTIME_HANDLERS: [&str; 2] = ["", "runc"];
+
 /// What the known status lacks, as a merge patch; `None` where nothing has changed. Heartbeats alone are no change: they are
 /// gossip. Resources that others have declared in the node's capacity are offered to pods as well.
 pub fn status_patch(known: &Map<String, Value>, facts: &NodeFacts, now: Timestamp) -> Option<Value> {
@@ -228,6 +231,9 @@ fn status(facts: &NodeFacts) -> Map<String, Value> {
             "kubeProxyVersion": "", "kubeletVersion": VERSION, "machineID": facts.machine_id,
             "operatingSystem": "linux", "osImage": facts.os_image, "systemUUID": facts.system_uuid,
         },
+        "runtimeHandlers": RUNTIME_HANDLERS.map(|name| json!({
+            "name": name, "features": { "recursiveReadOnlyMounts": true, "userNamespaces": false },
+        })),
     });
     body.as_object().cloned().unwrap_or_default()
 }

@@ -80,10 +80,10 @@ pub fn of_pod(pod: &Pod) -> Resources {
     };
     let limits = |resource: &str| {
         let all = containers::slots(pod).all(|slot| limit(slot.container, resource) > 0);
-        if all { sum(limit, resource) } else { 0 }
+        if all { sum(limit, resource) + overhead(pod, resource) } else { 0 }
     };
     Resources {
-        cpu_request_millis: sum(request, "cpu"),
+        cpu_request_millis: sum(request, "cpu") + overhead(pod, "cpu"),
         cpu_limit_millis: limits("cpu"),
         memory_limit_bytes: limits("memory").div_ceil(1000),
         oom_score_adj: 0,
@@ -116,6 +116,11 @@ fn request(container: &Container, resource: &str) -> u64 {
     let resources = container.resources.as_ref();
     let requests = resources.and_then(|resources| resources.requests.as_ref());
     amount(requests, resource).unwrap_or_else(|| limit(container, resource))
+}
+
+/// What the pod costs beside its containers.
+fn overhead(pod: &Pod, resource: &str) -> u64 {
+    amount(pod.spec.as_ref().and_then(|spec| spec.overhead.as_ref()), resource).unwrap_or(0)
 }
 
 fn limit(container: &Container, resource: &str) -> u64 {

@@ -75,7 +75,8 @@ fn body(name: &str) -> Value {
     json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": { "name": name } })
 }
 
-/// Deletes what is left; where nothing is, gives the name free.
+/// Deletes what is left, and gives the name free where nothing is. Pods go first: policies, secrets and accounts are there for as long
+/// as they run.
 fn empty(namespace: &Object, snapshot: &Snapshot, now: Timestamp) -> Result<Vec<Command>, DecodeError> {
     let view = namespace.view::<Namespace>()?;
     let held = view.spec.as_ref().and_then(|spec| spec.finalizers.as_ref());
@@ -86,7 +87,8 @@ fn empty(namespace: &Object, snapshot: &Snapshot, now: Timestamp) -> Result<Vec<
     if contents.is_empty() {
         return Ok(vec![finalize(namespace)?]);
     }
-    let mut commands = write::delete_all(contents.iter().copied());
+    let pods: Vec<_> = contents.iter().copied().filter(|object| object.key.is(id::PODS)).collect();
+    let mut commands = write::delete_all(if pods.is_empty() { contents.clone() } else { pods });
     if commands.is_empty() {
         let objects = contents.iter().map(|object| &***object);
         commands.extend(report(namespace, &conditions(objects), now)?);
