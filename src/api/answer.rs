@@ -13,6 +13,7 @@ use super::body::{self, Body, Pieces};
 use super::negotiate::{Accepted, Encoding, Shape};
 use super::protobuf::{self, ProtobufCache};
 use super::registry::{Listing, face, parse};
+use shoal_kube::object::managed_span;
 use shoal_kube::print::{self, IncludeObject};
 use shoal_kube::resource::Resource;
 use shoal_kube::status::Status;
@@ -86,13 +87,13 @@ pub async fn write(
         (Payload::Plain(bytes), _) | (Payload::Object(_, bytes), Shape::Object) => encoded(bytes, accepted.encoding)?,
         (Payload::Object(_, bytes), Shape::Metadata) => encoded(metadata_only(&bytes)?.into(), accepted.encoding)?,
         (Payload::Object(resource, bytes), Shape::Table) => {
-            encoded(table(&resource, &[parse(&bytes)?], None, now, with)?, accepted.encoding)?
+            encoded(table(&resource, &[with.read(&bytes)?], None, now, with)?, accepted.encoding)?
         }
         (Payload::List(resource, listing), Shape::Object) => list(&resource, listing, accepted.encoding)?,
         (Payload::List(_, listing), Shape::Metadata) => encoded(metadata_list(&listing)?, accepted.encoding)?,
         (Payload::List(resource, listing), Shape::Table) => {
             let rows: Result<Vec<Value>, Status> =
-                listing.records.iter().map(|record| parse(&face(&resource, record)?)).collect();
+                listing.records.iter().map(|record| with.read(&face(&resource, record)?)).collect();
             encoded(table(&resource, &rows?, Some(&listing), now, with)?, accepted.encoding)?
         }
     };
@@ -110,6 +111,13 @@ pub struct TableOptions {
     pub include: IncludeObject,
     /// Leave the column definitions out (all but the first event of a watch).
     pub no_headers: bool,
+}
+
+impl TableOptions {
+    /// As much of an object as its row needs.
+    fn read(self, object: &[u8]) -> Result<Value, Status> {
+        if self.include == IncludeObject::Object { parse(object) } else { parse(&managed_span::strip(object)) }
+    }
 }
 
 fn encoded(bytes: Bytes, encoding: Encoding) -> Result<Response<Body>, Status> {
@@ -186,9 +194,10 @@ struct Head<'a> {
     metadata: &'a RawValue,
 }
 
-/// An object's metadata as `PartialObjectMetadata`.
+/// An object's metadata as `PartialObjectMetadata`, without managed fields.
 pub fn metadata_only(object: &[u8]) -> Result<String, Status> {
-    let head: Head<'_> = serde_json::from_slice(object).map_err(|error| Status::internal(error.to_string()))?;
+    let object = managed_span::strip(object);
+    let head: Head<'_> = serde_json::from_slice(&object).map_err(|error| Status::internal(error.to_string()))?;
     let metadata = head.metadata.get();
     Ok(format!(r#"{{"kind":"PartialObjectMetadata","apiVersion":"meta.k8s.io/v1","metadata":{metadata}}}"#))
 }
@@ -222,7 +231,7 @@ fn table(
 
 /// A table of one object, for a watch event.
 pub fn table_of(resource: &Resource, object: &[u8], now: Timestamp, with: TableOptions) -> Result<Bytes, Status> {
-    table(resource, &[parse(object)?], None, now, with)
+    table(resource, &[with.read(object)?], None, now, with)
 }
 
 /// Writes a failure.

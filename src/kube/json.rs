@@ -4,7 +4,26 @@ use serde_json::Value;
 
 /// Whatever is there; null where nothing is.
 pub fn at<'v>(value: &'v Value, pointer: &str) -> &'v Value {
-    value.pointer(pointer).unwrap_or(&Value::Null)
+    // `Value::pointer` allocates twice for each step, to undo escapes that few pointers have.
+    let found = match pointer.strip_prefix('/').filter(|path| !path.contains('~')) {
+        Some(path) => path.split('/').try_fold(value, |value, step| match value {
+            Value::Array(items) => items.get(step.parse::<usize>().ok()?),
+            _ => field(value, step),
+        }),
+        None => value.pointer(pointer),
+    };
+    found.unwrap_or(&Value::Null)
+}
+
+/// A field of an object.
+pub fn field<'v>(object: &'v Value, name: &str) -> Option<&'v Value> {
+    /// Up to here comparing lengths is cheaper than the map's search, which compares the bytes of every key that it passes.
+    const FEW: usize = 16;
+    let fields = object.as_object()?;
+    if fields.len() > FEW {
+        return fields.get(name);
+    }
+    fields.iter().find_map(|(key, value)| (key == name).then_some(value))
 }
 
 /// A text.

@@ -22,10 +22,12 @@ use self::compare::{Difference, fields};
 use self::entries::{Entry, Manager, Operation};
 use self::field_set::FieldSet;
 use self::place::{Merge, Place};
+use crate::json::at;
 use crate::resource::Resource;
 use crate::status::{Cause, Reason, Status};
 use shoal_model::Timestamp;
 
+const MANAGERS: &str = "/metadata/managedFields";
 const BEFORE: &str = "before-first-apply";
 /// What kubectl keeps of its client-side applies.
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
@@ -61,18 +63,19 @@ impl Writer<'_> {
 
 /// Notes who manages what a create or an update has changed.
 pub fn note_update(resource: &Resource, old: Option<&Value>, new: &mut Value, by: &Writer<'_>) {
-    let said = new.pointer("/metadata/managedFields").is_some();
-    let mut entries = entries::read(if said { new } else { old.unwrap_or(&Value::Null) });
+    let said = new.get_mut("metadata").and_then(Value::as_object_mut).and_then(|all| all.remove("managedFields"));
+    let old = old.unwrap_or(&Value::Null);
+    let mut entries = entries::read(said.as_ref().unwrap_or_else(|| at(old, MANAGERS)));
     if !by.is_named && entries.is_empty() {
-        return entries::write(new, entries);
+        return;
     }
     let place = Place::root(resource);
     let empty = Value::Object(Map::new());
-    let changes = Difference::between(&old.map_or(empty, unmanaged), &unmanaged(new), place);
+    let changes = difference(if old.is_null() { &empty } else { old }, new, place);
     let set = managed_part(resource, by, changes.set);
     let mut own = take(&mut entries, &by.manager(Operation::Update));
     let known = own.fields.clone();
-    own.fields = own.fields.without(&changes.removed);
+    own.fields.remove(&changes.removed);
     own.fields.add(&set);
     if own.fields != known {
         own.time = by.now.rfc3339();
@@ -99,10 +102,10 @@ pub fn apply(
     drop_nulls(&mut config);
     check_keys(&config, place, "").map_err(|why| untyped(&config, &why))?;
     let applied = managed_part(resource, by, fields(&config, place));
-    let mut entries = live.map(entries::read).unwrap_or_default();
+    let mut entries = live.map(|live| entries::read(at(live, MANAGERS))).unwrap_or_default();
     if let Some(live) = live.filter(|_| entries.is_empty()) {
         let first = Manager { name: BEFORE.into(), subresource: String::new(), ..by.manager(Operation::Update) };
-        let all = managed_part(resource, by, fields(&unmanaged(live), place));
+        let all = managed_part(resource, by, fields(live, place));
         entries.push(Entry { manager: first, time: by.now.rfc3339(), fields: all });
     }
     let mut own = take(&mut entries, &by.manager(Operation::Apply));
@@ -111,7 +114,7 @@ pub fn apply(
     let mut object = live.map_or_else(|| config.clone(), |live| merge::merged(live, &config, place));
     merge::prune(&mut object, &own.fields, &kept, place);
     if let Some(live) = live {
-        let changes = Difference::between(&unmanaged(live), &unmanaged(&object), place);
+        let changes = difference(live, &object, place);
         let conflicts = conflicts(&entries, &changes.set.and(&applied), &superseded(live, by, place));
         if !force && !conflicts.is_empty() {
             return Err(conflict(&conflicts));
@@ -136,17 +139,16 @@ fn take(entries: &mut Vec<Entry>, manager: &Manager) -> Entry {
 /// Others manage no more what somebody else has changed or removed.
 fn give_way(entries: &mut [Entry], changed: &FieldSet, removed: &FieldSet) {
     for entry in entries {
-        entry.fields = entry.fields.without(&entry.fields.and(changed)).without(removed);
+        let taken = entry.fields.and(changed);
+        entry.fields.remove(&taken);
+        entry.fields.remove(removed);
     }
 }
 
-/// An object without what is kept of its managers.
-fn unmanaged(object: &Value) -> Value {
-    let mut object = object.clone();
-    if let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) {
-        IDENTITY.iter().for_each(|name| drop(metadata.remove(*name)));
-    }
-    object
+/// What differs between two versions, of the fields that can be managed.
+fn difference(old: &Value, new: &Value, place: Place<'_>) -> Difference {
+    let Difference { set, removed } = Difference::between(old, new, place);
+    Difference { set: identified(set), removed: identified(removed) }
 }
 
 /// Without the fields that say which object it is.

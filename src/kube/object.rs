@@ -5,6 +5,7 @@
 //! written passes the same test before it is stored: see [`check`].
 
 mod head;
+pub mod managed_span;
 mod metadata;
 #[cfg(test)]
 mod tests;
@@ -56,7 +57,7 @@ pub struct Object {
 impl Object {
     /// Reads a record, which may turn out to be unreadable: see [`Object::fault`].
     pub fn read(key: ObjectKey, revision: Revision, bytes: Bytes) -> Self {
-        let (head, fault) = match Head::read(&key.resource, &bytes) {
+        let (head, fault) = match Head::read(&key.resource, &managed_span::strip(&bytes)) {
             Ok(head) => (head, None),
             Err(reason) => (Head::rescue(&bytes), Some(reason.chars().take(MAX_REASON).collect())),
         };
@@ -145,12 +146,12 @@ impl Object {
         Ok(made)
     }
 
-    /// The typed form, decoded anew and kept by nobody.
+    /// The typed form without managed fields, decoded anew and kept by nobody. An update that leaves them out keeps them.
     ///
     /// # Errors
     /// Where the bytes are not a `T`.
     pub fn decode<T: DeserializeOwned>(&self) -> Result<T, DecodeError> {
-        serde_json::from_slice(&self.bytes)
+        serde_json::from_slice(&managed_span::strip(&self.bytes))
             .map_err(|error| DecodeError { key: self.key.clone(), reason: error.to_string() })
     }
 

@@ -15,10 +15,7 @@ use crate::projection::{self, Projection, Projections};
 use shoal_kube::catalog::SharedCatalog;
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
-use shoal_model::{ObjectKey, ResourceId, Revision};
-
-/// The resource of pods, as keys spell it.
-const PODS: &str = "pods";
+use shoal_model::{ObjectKey, ResourceId, ResourceName, Revision};
 
 /// All objects, followed change by change. A clone costs next to nothing and stays as it is.
 #[derive(Default, Clone)]
@@ -29,7 +26,6 @@ pub struct Snapshot {
     pods_by_node: Index,
     unbound_pods: KeySet<ObjectKey>,
     uncontrolled: KeySet<ObjectKey>,
-    by_namespace: Index,
     unreadable: KeySet<ObjectKey>,
     projections: Projections,
     catalog: Arc<SharedCatalog>,
@@ -117,43 +113,42 @@ impl Snapshot {
 
     /// Puts in an object's newest version.
     pub fn put(&mut self, object: Arc<Object>) {
-        let since = self.offered(&object.key.name);
-        let before = self.take(&object.key);
+        let before = self.objects.insert_cow(object.key.clone(), Arc::clone(&object));
         self.advance(object.revision);
         if object.key.is(id::NODES) {
-            let same = before.is_some_and(|before| offers_same(&before, &object));
-            let since = since.filter(|_| same).unwrap_or(object.revision);
+            let same = before.as_ref().is_some_and(|before| offers_same(before, &object));
+            let since = self.offered(&object.key.name).filter(|_| same).unwrap_or(object.revision);
             self.offered.insert_cow(Arc::clone(&object.key.name), since);
         }
         if object.key.is(id::CUSTOM_RESOURCE_DEFINITIONS) {
             self.catalog.define(&object);
         }
-        for owner in object.owner_uids() {
-            self.by_owner.insert(owner.into(), &object.key);
-        }
-        if !object.uid().is_empty() {
-            self.by_uid.insert_cow(object.uid().into(), object.key.clone());
-        }
-        if !object.key.namespace.is_empty() {
-            self.by_namespace.insert(Arc::clone(&object.key.namespace), &object.key);
-        }
-        if object.is_readable() {
-            self.put_readable(&object);
-            self.projections.put(&object);
-        } else {
-            self.unreadable.insert_cow(object.key.clone());
-        }
-        self.objects.insert_cow(object.key.clone(), object);
+        self.reindex(&object.key, before.as_ref(), Some(&object));
     }
 
-    fn put_readable(&mut self, object: &Object) {
-        if !is_controlled(object) {
-            self.uncontrolled.insert_cow(object.key.clone());
-        }
-        if let Some(node) = object.pod_node() {
-            self.pods_by_node.insert(node.into(), &object.key);
-        } else if &*object.key.resource == PODS {
-            self.unbound_pods.insert_cow(object.key.clone());
+    /// Changes only the entries that differ between two versions: each change copies a part of its index.
+    fn reindex(&mut self, key: &ObjectKey, before: Option<&Arc<Object>>, after: Option<&Arc<Object>>) {
+        let [old, new] = [before, after].map(|version| version.map_or_else(BTreeSet::new, |object| entries(object)));
+        old.difference(&new).for_each(|entry| self.index(key, *entry, false));
+        new.difference(&old).for_each(|entry| self.index(key, *entry, true));
+        before.filter(|one| one.is_readable()).into_iter().for_each(|one| self.projections.remove(one));
+        after.filter(|one| one.is_readable()).into_iter().for_each(|one| self.projections.put(one));
+    }
+
+    fn index(&mut self, key: &ObjectKey, entry: Entry<'_>, present: bool) {
+        let set = |set: &mut KeySet<ObjectKey>| {
+            let _ = if present { set.insert_cow(key.clone()) } else { set.remove_cow(key) };
+        };
+        let group =
+            |index: &mut Index, group| if present { index.insert(group, key) } else { index.remove(group, key) };
+        match entry {
+            Entry::Uid(uid) if present => drop(self.by_uid.insert_cow(uid.into(), key.clone())),
+            Entry::Uid(uid) => drop(self.by_uid.remove_cow(&Arc::<str>::from(uid))),
+            Entry::Owner(uid) => group(&mut self.by_owner, uid.into()),
+            Entry::Node(node) => group(&mut self.pods_by_node, node.into()),
+            Entry::Unbound => set(&mut self.unbound_pods),
+            Entry::Uncontrolled => set(&mut self.uncontrolled),
+            Entry::Unreadable => set(&mut self.unreadable),
         }
     }
 
@@ -179,23 +174,10 @@ impl Snapshot {
 
     fn take(&mut self, key: &ObjectKey) -> Option<Arc<Object>> {
         let gone = self.objects.remove_cow(key)?;
-        if gone.is_readable() {
-            self.projections.remove(&gone);
-        }
-        for owner in gone.owner_uids() {
-            self.by_owner.remove(owner.into(), key);
-        }
-        self.by_uid.remove_cow(&Arc::<str>::from(gone.uid()));
+        self.reindex(key, Some(&gone), None);
         if key.is(id::NODES) {
             self.offered.remove_cow(&key.name);
         }
-        self.uncontrolled.remove_cow(key);
-        self.unreadable.remove_cow(key);
-        self.by_namespace.remove(Arc::clone(&key.namespace), key);
-        if let Some(node) = gone.pod_node() {
-            self.pods_by_node.remove(node.into(), key);
-        }
-        self.unbound_pods.remove_cow(key);
         Some(gone)
     }
 
@@ -266,7 +248,23 @@ impl Snapshot {
 
     /// Every object in a namespace, readable or not, in key order.
     pub fn in_namespace<'a>(&'a self, namespace: &str) -> impl Iterator<Item = &'a Arc<Object>> + 'a {
-        self.existing(self.by_namespace.group(namespace))
+        let namespace: Arc<str> = namespace.into();
+        let first = self.all().next().filter(|_| !namespace.is_empty()).map(|object| &object.key.resource);
+        std::iter::successors(first, |resource| self.resource_after(resource)).flat_map(move |resource| {
+            let from = ObjectKey { resource: resource.clone(), namespace: Arc::clone(&namespace), name: "".into() };
+            let rest = self.objects.range((Bound::Included(from.clone()), Bound::Unbounded));
+            rest.take_while(move |(key, _)| key.resource == from.resource && key.namespace == from.namespace)
+                .map(|(_, object)| object)
+        })
+    }
+
+    /// The next resource that has objects.
+    fn resource_after(&self, resource: &ResourceName) -> Option<&ResourceName> {
+        let last = ObjectKey { resource: resource.clone(), namespace: char::MAX.to_string().into(), name: "".into() };
+        self.objects
+            .range((Bound::Excluded(last), Bound::Unbounded))
+            .map(|(key, _)| &key.resource)
+            .find(|next| *next != resource)
     }
 
     /// Keys that are in the snapshot and not in `keep`.
@@ -293,6 +291,29 @@ impl Snapshot {
     pub fn pods_on<'a>(&'a self, node: &str) -> impl Iterator<Item = &'a Arc<Object>> + 'a {
         self.existing(self.pods_by_node.group(node))
     }
+}
+
+/// An object's entry in one of the indexes.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Entry<'o> {
+    Uid(&'o str),
+    Owner(&'o str),
+    Node(&'o str),
+    Unbound,
+    Uncontrolled,
+    Unreadable,
+}
+
+fn entries(object: &Object) -> BTreeSet<Entry<'_>> {
+    let mut entries: BTreeSet<_> = object.owner_uids().map(Entry::Owner).collect();
+    entries.extend(Some(object.uid()).filter(|uid| !uid.is_empty()).map(Entry::Uid));
+    if object.is_readable() {
+        entries.extend((!is_controlled(object)).then_some(Entry::Uncontrolled));
+        entries.extend(object.key.is(id::PODS).then(|| object.pod_node().map_or(Entry::Unbound, Entry::Node)));
+    } else {
+        entries.insert(Entry::Unreadable);
+    }
+    entries
 }
 
 fn is_controlled(object: &Object) -> bool {

@@ -5,7 +5,7 @@ use bytes::{Bytes, BytesMut};
 use serde_json::{Map, Value};
 
 use shoal_kube::decode::Limits;
-use shoal_kube::object;
+use shoal_kube::object::{self, managed_span};
 use shoal_model::Revision;
 use shoal_store::{OpAction, Record};
 
@@ -74,11 +74,18 @@ fn write(object: &Value) -> Result<Encoded, Error> {
 
 fn write_metadata(out: &mut Vec<u8>, metadata: &Map<String, Value>) -> Result<usize, Error> {
     out.push(b'{');
-    for (name, value) in metadata.iter().filter(|(name, _)| *name != "resourceVersion") {
+    for (name, value) in
+        metadata.iter().filter(|(name, _)| !matches!(name.as_str(), "resourceVersion" | "managedFields"))
+    {
         write_json(out, name)?;
         out.push(b':');
         write_json(out, value)?;
         out.push(b',');
+    }
+    if let Some(managed) = metadata.get("managedFields") {
+        out.extend_from_slice(managed_span::BEGIN);
+        write_json(out, managed)?;
+        out.extend_from_slice(managed_span::END);
     }
     out.extend_from_slice(b"\"resourceVersion\":\"");
     let splice = out.len();
@@ -134,6 +141,21 @@ mod tests {
             expect["metadata"]["resourceVersion"] = "42".into();
             assert_eq!(read, expect);
         }
+    }
+
+    #[test]
+    fn managed_fields_are_cut_out_without_parsing_and_no_content_imitates_them() {
+        let decoy = "\t\"managedFields\":[],\t";
+        let bare = json!({ "data": { decoy: decoy, "managedFields": [] }, "metadata": { "resourceVersion": "7" } });
+        let mut managed = bare.clone();
+        managed["metadata"]["managedFields"] = json!([{ "manager": decoy, "fieldsV1": { decoy: {} } }]);
+        let read = |json: &[u8]| serde_json::from_slice::<Value>(json).unwrap();
+        for object in [&bare, &managed] {
+            let stored = encode("widgets.example.com", object).unwrap().at(Revision(7));
+            assert_eq!((&read(&stored), &read(&managed_span::strip(&stored))), (object, &bare));
+        }
+        let older = managed.to_string();
+        assert_eq!(read(&managed_span::strip(older.as_bytes())), managed);
     }
 
     #[test]

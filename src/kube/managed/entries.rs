@@ -58,8 +58,8 @@ impl Manager {
     }
 }
 
-/// The managers of an object. Entries that say nothing are left out; an empty one is how a client resets them.
-pub(super) fn read(object: &Value) -> Vec<Entry> {
+/// The managers in `metadata.managedFields`. Entries that say nothing are left out; an empty one is how a client resets them.
+pub(super) fn read(entries: &Value) -> Vec<Entry> {
     let entry = |entry: &Value| {
         let operation = match text(entry, "/operation") {
             "Apply" => Operation::Apply,
@@ -72,7 +72,7 @@ pub(super) fn read(object: &Value) -> Vec<Entry> {
         let fields = FieldSet::read(entry.get("fieldsV1")?);
         Some(Entry { manager, time: said("/time"), fields })
     };
-    list(object, "/metadata/managedFields").iter().filter_map(entry).collect()
+    list(entries, "").iter().filter_map(entry).collect()
 }
 
 /// Writes the managers into an object, in Kubernetes' order.
@@ -95,8 +95,9 @@ pub(super) fn write(object: &mut Value, mut entries: Vec<Entry>) {
 fn shown(entry: &Entry) -> Value {
     let mut value = json!({
         "manager": entry.manager.name, "operation": entry.manager.operation.as_str(),
-        "apiVersion": entry.manager.api_version, "fieldsType": "FieldsV1", "fieldsV1": entry.fields.to_value(),
+        "apiVersion": entry.manager.api_version, "fieldsType": "FieldsV1",
     });
+    crate::json::set(&mut value, "fieldsV1", entry.fields.to_value());
     for (name, said) in [("time", &entry.time), ("subresource", &entry.manager.subresource)] {
         if !said.is_empty() {
             crate::json::set(&mut value, name, said.as_str());

@@ -38,16 +38,23 @@ impl FieldSet {
         }
     }
 
-    /// What is not in `other`. Where that has a value as a whole, nothing below is left.
-    #[must_use]
-    pub fn without(&self, other: &Self) -> Self {
+    /// Takes out what is in `other`. Where that has a value as a whole, nothing below is left.
+    pub fn remove(&mut self, other: &Self) {
         if other.itself && other.below.is_empty() {
-            return Self::default();
+            self.below.clear();
         }
-        let rest = |(step, set): (&String, &Self)| {
-            (step.clone(), other.below.get(step).map_or_else(|| set.clone(), |other| set.without(other)))
-        };
-        Self { itself: self.itself && !other.itself, ..Self::of(self.below.iter().map(rest)) }
+        self.itself &= !other.itself;
+        self.below.retain(|step, set| {
+            other.below.get(step).into_iter().for_each(|other| set.remove(other));
+            !set.is_empty()
+        });
+    }
+
+    /// What is left by [`remove`](Self::remove).
+    #[must_use]
+    pub fn without(mut self, other: &Self) -> Self {
+        self.remove(other);
+        self
     }
 
     /// What is in both.

@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 
 use serde_json::Value;
 
+use crate::json;
 use shoal_model::Quantity;
 
 /// A field, there or not: one that is missing reads as null.
@@ -39,7 +40,7 @@ impl<'v> Field<'v, '_> {
 
     /// A field of this one.
     pub fn get<'c>(&'c self, name: &'c str) -> Field<'v, 'c> {
-        self.child(self.value.get(name).unwrap_or(NULL), Step::Name(name))
+        self.child(json::field(self.value, name).unwrap_or(NULL), Step::Name(name))
     }
 
     /// The entry of a map.
