@@ -11,7 +11,6 @@ use std::sync::Arc;
 
 use super::authn::unauthorized;
 use super::identity::{Identity, MASTERS};
-use super::review::is_about_oneself;
 use shoal_kube::resource::{Resource, id};
 use shoal_kube::status::{Reason, Status};
 use shoal_model::selector::FieldSelector;
@@ -213,4 +212,9 @@ fn forbidden(action: &RequestAttributes<'_>, reason: &str) -> Status {
     }
     let full = if group.is_empty() { what.clone() } else { format!("{plural}.{group}{sub}") };
     Status::new(Reason::Forbidden, format!("{full} is forbidden: {why}")).about(group, &what, "")
+}
+
+/// Whether it is one that everybody may ask.
+pub fn is_about_oneself(resource: &Resource) -> bool {
+    matches!(resource.id, id::SELF_SUBJECT_REVIEWS | id::SELF_SUBJECT_ACCESS_REVIEWS | id::SELF_SUBJECT_RULES_REVIEWS)
 }

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::authz::{ALL_FIELDS, Authorizer, Decision, Named, RequestAttributes};
+use super::authz::{ALL_FIELDS, Authorizer, Decision, Named, RequestAttributes, is_about_oneself};
 use super::identity::Identity;
 use super::oidc::OidcUsers;
 use super::tokens::ServiceAccountTokens;
@@ -16,11 +16,6 @@ use shoal_kube::strategy::Requester as _;
 pub fn is_review(resource: &Resource) -> bool {
     let about_others = [id::TOKEN_REVIEWS, id::SUBJECT_ACCESS_REVIEWS, id::LOCAL_SUBJECT_ACCESS_REVIEWS];
     is_about_oneself(resource) || about_others.contains(&resource.id)
-}
-
-/// Whether it is one that everybody may ask.
-pub fn is_about_oneself(resource: &Resource) -> bool {
-    matches!(resource.id, id::SELF_SUBJECT_REVIEWS | id::SELF_SUBJECT_ACCESS_REVIEWS | id::SELF_SUBJECT_RULES_REVIEWS)
 }
 
 /// Who knows the answers.

@@ -3,13 +3,14 @@
 //! Rooms: `build` makes the value in one pass from any serde deserializer; `yaml` has the YAML options and cuts documents
 //! apart; `bounds` looks at values that are here already; `text` mends what is no text.
 
-mod bounds;
+pub(crate) mod bounds;
 mod build;
 #[cfg(test)]
 mod tests;
 mod text;
 mod yaml;
 
+pub use self::bounds::Limits;
 use serde::de::DeserializeSeed;
 use serde_json::Value;
 
@@ -27,23 +28,6 @@ pub enum Format {
     Yaml,
     /// `application/vnd.kubernetes.protobuf`.
     Protobuf,
-}
-
-/// What a body may cost.
-#[derive(Debug, Clone, Copy)]
-pub struct Limits {
-    /// Bytes of the body.
-    pub max_bytes: usize,
-    /// Objects and lists inside each other. What is stored keeps to it as well, so that it can be patched and written
-    /// again, and every decoder has a bound that is not below it.
-    pub max_depth: usize,
-    /// Values and keys together; bounds the memory of the decoded value to some tens of megabytes.
-    pub max_nodes: usize,
-}
-
-impl Limits {
-    /// What a request may send: 3 MiB, as in Kubernetes.
-    pub const REQUEST: Self = Self { max_bytes: 3 << 20, max_depth: 100, max_nodes: 500_000 };
 }
 
 /// A decoded body.

@@ -13,7 +13,7 @@ use serde_json::{Map, Value};
 use self::message::Walk;
 use self::wire::{FieldReader, FieldWriter, WireValue};
 use super::catalog::Catalog;
-use super::decode::Limits;
+use super::decode::bounds::Limits;
 use super::resource::Resource;
 use super::schema::{self, Type};
 use super::status::Status;

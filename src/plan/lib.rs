@@ -13,6 +13,7 @@ pub mod controllers;
 pub mod flow;
 mod index;
 pub mod net;
+mod node_match;
 pub mod pace;
 pub mod pod;
 pub mod projection;

@@ -6,7 +6,6 @@
 
 mod cluster_state;
 mod filter;
-mod label;
 mod node_info;
 mod pod_info;
 mod report;
@@ -21,10 +20,10 @@ use k8s_openapi::api::core::v1::Pod;
 use rand::RngCore;
 
 use self::cluster_state::NodeState;
-pub(super) use self::label::tolerates;
 use self::node_info::NodeLoads;
 use self::pod_info::PodInfo;
 use super::{Command, Controller, Follows, Plan, Snapshot, readiness, write};
+use crate::node_match as label;
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, Timestamp};

@@ -264,7 +264,9 @@ impl TestCluster {
     fn create(&mut self, resource: ResourceId, namespace: &str, mut body: Value) {
         let name = body["metadata"]["name"].as_str().expect("planners name what they create").to_owned();
         let key = ObjectKey::new(resource, namespace, &name);
-        if self.snapshot.get(&key).is_none() {
+        let closed =
+            self.snapshot.get(&ObjectKey::new(id::NAMESPACES, "", namespace)).is_some_and(|one| one.is_terminating());
+        if self.snapshot.get(&key).is_none() && !closed {
             if !namespace.is_empty() {
                 body["metadata"]["namespace"] = namespace.into();
             }

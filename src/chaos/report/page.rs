@@ -2,6 +2,7 @@
 
 use std::fmt::Write;
 
+use super::timeline::escape;
 use super::{Report, millis, or_dash, timeline};
 use crate::figures::KindFigures;
 
@@ -135,21 +136,6 @@ fn table(name: &str, columns: &[&str], rows: &str) -> String {
     }
     let head: String = columns.iter().map(|column| format!("<th>{column}</th>")).collect();
     format!("<section><h2>{name}</h2><table><thead><tr>{head}</tr></thead><tbody>{rows}</tbody></table></section>")
-}
-
-/// Text as it may stand in a page, in an attribute too.
-pub fn escape(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    for c in text.chars() {
-        match c {
-            '&' => out.push_str("&amp;"),
-            '<' => out.push_str("&lt;"),
-            '>' => out.push_str("&gt;"),
-            '"' => out.push_str("&quot;"),
-            c => out.push(c),
-        }
-    }
-    out
 }
 
 #[cfg(test)]

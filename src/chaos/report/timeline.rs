@@ -3,7 +3,6 @@
 use std::fmt::Write;
 
 use super::super::figures::{FaultFigures, Figures};
-use super::page::escape;
 use super::{Report, millis};
 
 /// Width of the plot and of the names left of it, in pixels.
@@ -164,4 +163,19 @@ fn title(fault: &FaultFigures) -> String {
         fault.began_ms,
         fault.gap_ms
     )
+}
+
+/// Text as it may stand in a page, in an attribute too.
+pub fn escape(text: &str) -> String {
+    let mut out = String::with_capacity(text.len());
+    for c in text.chars() {
+        match c {
+            '&' => out.push_str("&amp;"),
+            '<' => out.push_str("&lt;"),
+            '>' => out.push_str("&gt;"),
+            '"' => out.push_str("&quot;"),
+            c => out.push(c),
+        }
+    }
+    out
 }

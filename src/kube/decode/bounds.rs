@@ -2,9 +2,22 @@
 
 use serde_json::Value;
 
-use super::Limits;
+/// What a body may cost.
+#[derive(Debug, Clone, Copy)]
+pub struct Limits {
+    /// Bytes of the body.
+    pub max_bytes: usize,
+    /// Objects and lists inside each other. What is stored keeps to it as well, so that it can be patched and written
+    /// again, and every decoder has a bound that is not below it.
+    pub max_depth: usize,
+    /// Values and keys together; bounds the memory of the decoded value to some tens of megabytes.
+    pub max_nodes: usize,
+}
 
 impl Limits {
+    /// What a request may send: 3 MiB, as in Kubernetes.
+    pub const REQUEST: Self = Self { max_bytes: 3 << 20, max_depth: 100, max_nodes: 500_000 };
+
     /// Whether a value keeps to the depth and the number of values that are allowed. Looks no deeper than that, and at no
     /// more values, so it is safe on any value; what copies, compares, prints or drops a value is safe after it.
     ///

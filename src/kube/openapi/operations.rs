@@ -1,7 +1,7 @@
 //! What can be asked of each path, as data that both dialects are written from.
 
 use super::parameters::{self, NAME, NAMESPACE, PRETTY, Parameter, ParameterLocation};
-use super::types::META;
+use super::types::{META, capital};
 use crate::resource::{Resource, Subresource, Verb};
 
 /// A path and everything that can be asked of it.
@@ -85,11 +85,6 @@ pub(super) fn version_tag(group: &str, version: &str) -> String {
 /// `/api/v1` or `/apis/apps/v1`.
 pub(super) fn root(group: &str, version: &str) -> String {
     if group.is_empty() { format!("/api/{version}") } else { format!("/apis/{group}/{version}") }
-}
-
-pub(super) fn capital(text: &str) -> String {
-    let mut letters = text.chars();
-    letters.next().map(|first| first.to_ascii_uppercase().to_string() + letters.as_str()).unwrap_or_default()
 }
 
 struct Names<'r> {

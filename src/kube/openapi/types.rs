@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use serde_json::{Map, Value, json};
 
-use super::operations::capital;
 use crate::catalog::Catalog;
 use crate::facts::{self, Facts, ListType};
 use crate::json::set;
@@ -218,4 +217,9 @@ fn kinds(catalog: &Catalog, type_name: &str) -> Vec<Value> {
 pub(super) fn every_version(catalog: &Catalog) -> Vec<(&'static str, &'static str)> {
     let groups = std::iter::once("").chain(catalog.groups());
     groups.flat_map(|group| catalog.versions_of(group).into_iter().map(move |version| (group, version))).collect()
+}
+
+pub(super) fn capital(text: &str) -> String {
+    let mut letters = text.chars();
+    letters.next().map(|first| first.to_ascii_uppercase().to_string() + letters.as_str()).unwrap_or_default()
 }

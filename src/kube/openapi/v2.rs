@@ -134,7 +134,7 @@ fn documents(catalog: &Catalog) -> Map<String, Value> {
     }
     for group in catalog.groups() {
         let first = group.split('.').next().unwrap_or(group);
-        let id = format!("get{}APIGroup", operations::capital(first));
+        let id = format!("get{}APIGroup", types::capital(first));
         put(format!("/apis/{group}/"), &id, first, "versions of a group", meta("APIGroup"));
     }
     for (group, version) in types::every_version(catalog) {

@@ -6,7 +6,7 @@ use serde_json::{Map, Value};
 use super::is_schema_or_other;
 use super::numbers::{NumberedField, slot};
 use super::wire::{FieldReader, Outcome, WireValue, text};
-use crate::decode::Limits;
+use crate::decode::bounds::Limits;
 use crate::schema::{Leaf, Node, Type, type_by_id};
 use shoal_model::Timestamp;
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{Pod, Taint};
 
 use super::{LEAST_TOLERATION, MOST_TOLERATION, UNREACHABLE, is_at_most_one};
+use crate::node_match::tolerates;
 use crate::readiness;
-use crate::scheduler::tolerates;
 use shoal_kube::object::Object;
 use shoal_model::Timestamp;
 
