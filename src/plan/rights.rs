@@ -1,7 +1,6 @@
 //! Rights by roles (RBAC): which rules hold for whom. Kept up to date object by object, so that a decision costs a few look-ups,
 //! however many roles and bindings there are.
 
-use std::ops::Bound;
 use std::sync::Arc;
 
 pub use k8s_openapi::api::rbac::v1::PolicyRule;
@@ -21,8 +20,8 @@ const ANY: &str = "*";
 #[derive(Default, Clone)]
 pub struct Rights {
     roles: Map<ObjectKey, Arc<[PolicyRule]>>,
-    /// By whom it is about and the binding's own key: the role.
-    given: Map<(Arc<str>, ObjectKey), ObjectKey>,
+    /// By [`grantee`], then by the binding's name: the role.
+    given: Map<Arc<str>, Map<Arc<str>, ObjectKey>>,
 }
 
 /// What somebody wants to do.
@@ -66,11 +65,10 @@ impl Rights {
         groups: impl Iterator<Item = &'g str> + 'a,
         namespace: &'a str,
     ) -> impl Iterator<Item = &'a PolicyRule> + 'a {
-        let user: Arc<str> = format!("u:{user}").into();
-        let subjects = std::iter::once(user).chain(groups.map(|group| format!("g:{group}").into()));
-        let roles = subjects.flat_map(move |subject| self.given_to(subject));
-        let here = roles.filter(move |(binding, _)| binding.namespace.is_empty() || *binding.namespace == *namespace);
-        here.filter_map(|(_, role)| self.roles.get(role)).flat_map(|rules| rules.iter())
+        let own = self.given_to("u:", user, namespace);
+        let bindings = own.into_iter().chain(groups.flat_map(move |group| self.given_to("g:", group, namespace)));
+        let roles = bindings.flatten().flatten().filter_map(|(_, role)| self.roles.get(role));
+        roles.flat_map(|rules| rules.iter())
     }
 
     /// The rules of a role; `None` where there is no such role.
@@ -78,10 +76,13 @@ impl Rights {
         self.roles.get(&role_key(namespace, kind, name)).map(|rules| &**rules)
     }
 
-    fn given_to(&self, subject: Arc<str>) -> impl Iterator<Item = (&ObjectKey, &ObjectKey)> {
-        let first = ObjectKey { resource: "".into(), namespace: "".into(), name: "".into() };
-        let all = self.given.range((Bound::Included((Arc::clone(&subject), first)), Bound::Unbounded));
-        all.take_while(move |((of, _), _)| *of == subject).map(|((_, binding), role)| (binding, role))
+    /// A subject's bindings: those for the whole cluster, and those of the namespace.
+    fn given_to(&self, kind: &str, name: &str, namespace: &str) -> [Option<&Map<Arc<str>, ObjectKey>>; 2] {
+        let here = grantee(namespace, kind, name);
+        let everywhere = here.get(namespace.len()..).and_then(|key| self.given.get(key));
+        // A review may name any text as its namespace.
+        let is_namespace = !namespace.is_empty() && !namespace.contains('/');
+        [everywhere, is_namespace.then(|| self.given.get(here.as_str())).flatten()]
     }
 
     /// Whom a binding is about, and its role.
@@ -108,7 +109,9 @@ impl Projection for Rights {
         } else {
             if let Some((subjects, role)) = Self::bound(object) {
                 for subject in subjects {
-                    self.given.insert_cow((subject, object.key.clone()), role.clone());
+                    let mut bindings = self.given.get(&subject).cloned().unwrap_or_default();
+                    bindings.insert_cow(Arc::clone(&object.key.name), role.clone());
+                    self.given.insert_cow(subject, bindings);
                 }
             }
             return;
@@ -121,7 +124,11 @@ impl Projection for Rights {
             self.roles.remove_cow(&object.key);
         } else if let Some((subjects, _)) = Self::bound(object) {
             for subject in subjects {
-                self.given.remove_cow(&(subject, object.key.clone()));
+                let Some(mut bindings) = self.given.remove_cow(&subject) else { continue };
+                bindings.remove_cow(&object.key.name);
+                if bindings.len() > 0 {
+                    self.given.insert_cow(subject, bindings);
+                }
             }
         }
     }
@@ -135,13 +142,18 @@ fn role_key(namespace: &str, kind: &str, name: &str) -> ObjectKey {
     }
 }
 
+/// Index key of a user (`u:`) or group (`g:`) in the namespace of its bindings, which is empty for the whole cluster.
+fn grantee(namespace: &str, kind: &str, name: &str) -> String {
+    [namespace, "/", kind, name].concat()
+}
+
 fn subject_text(subject: &Subject, namespace: &str) -> Option<Arc<str>> {
     match subject.kind.as_str() {
-        "User" => Some(format!("u:{}", subject.name).into()),
-        "Group" => Some(format!("g:{}", subject.name).into()),
+        "User" => Some(grantee(namespace, "u:", &subject.name).into()),
+        "Group" => Some(grantee(namespace, "g:", &subject.name).into()),
         "ServiceAccount" => {
-            let namespace = subject.namespace.as_deref().filter(|own| !own.is_empty()).unwrap_or(namespace);
-            Some(format!("u:{ACCOUNT_PREFIX}{namespace}:{}", subject.name).into())
+            let own = subject.namespace.as_deref().filter(|own| !own.is_empty()).unwrap_or(namespace);
+            Some(grantee(namespace, "u:", &format!("{ACCOUNT_PREFIX}{own}:{}", subject.name)).into())
         }
         _ => None,
     }
