@@ -3,18 +3,17 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue, RETRY_AFTER, WARNING};
+use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue, RETRY_AFTER, WARNING, X_CONTENT_TYPE_OPTIONS};
 use http::{HeaderMap, Response, StatusCode};
-use serde::Deserialize;
-use serde_json::value::RawValue;
+use http_body_util::BodyExt as _;
 use serde_json::{Value, json};
 
-use super::body::{self, Body, Pieces};
+use super::body::{self, Body};
+use super::compress::Finite;
 use super::negotiate::{Accepted, Encoding, Shape};
 use super::protobuf::{self, ProtobufCache};
-use super::registry::{Listing, face, parse};
-use shoal_kube::object::managed_span;
-use shoal_kube::print::{self, IncludeObject};
+use super::registry::Listing;
+use super::shapes::{self, ListForm, TableOptions};
 use shoal_kube::resource::Resource;
 use shoal_kube::status::Status;
 use shoal_model::{Revision, Timestamp};
@@ -30,7 +29,9 @@ pub enum Payload {
     Object(Arc<Resource>, Bytes),
     /// Objects of the resource.
     List(Arc<Resource>, Listing),
-    /// Something that has no table: a `Status`, a `Scale`.
+    /// A `Scale`.
+    Scale(Bytes),
+    /// Something that has no table: a `Status`, a review.
     Plain(Bytes),
     /// An answer that is complete.
     Whole(Response<Body>),
@@ -84,17 +85,18 @@ pub async fn write(
         (Payload::List(resource, listing), _) if accepted.encoding == Encoding::Protobuf => {
             protobuf::list(messages, &resource, &listing).await?
         }
-        (Payload::Plain(bytes), _) | (Payload::Object(_, bytes), Shape::Object) => encoded(bytes, accepted.encoding)?,
-        (Payload::Object(_, bytes), Shape::Metadata) => encoded(metadata_only(&bytes)?.into(), accepted.encoding)?,
-        (Payload::Object(resource, bytes), Shape::Table) => {
-            encoded(table(&resource, &[with.read(&bytes)?], None, now, with)?, accepted.encoding)?
+        (Payload::Scale(bytes), Shape::Table) => encoded(shapes::scale_table(&bytes, now, with)?, accepted.encoding)?,
+        (Payload::Object(_, bytes) | Payload::Scale(bytes), Shape::Metadata) => {
+            encoded(shapes::metadata_only(&bytes, with)?, accepted.encoding)?
         }
-        (Payload::List(resource, listing), Shape::Object) => list(&resource, listing, accepted.encoding)?,
-        (Payload::List(_, listing), Shape::Metadata) => encoded(metadata_list(&listing)?, accepted.encoding)?,
-        (Payload::List(resource, listing), Shape::Table) => {
-            let rows: Result<Vec<Value>, Status> =
-                listing.records.iter().map(|record| with.read(&face(&resource, record)?)).collect();
-            encoded(table(&resource, &rows?, Some(&listing), now, with)?, accepted.encoding)?
+        (Payload::Plain(bytes), _) | (Payload::Object(_, bytes) | Payload::Scale(bytes), Shape::Object) => {
+            encoded(bytes, accepted.encoding)?
+        }
+        (Payload::Object(resource, bytes), Shape::Table) => {
+            encoded(shapes::table_of(&resource, &bytes, now, with)?, accepted.encoding)?
+        }
+        (Payload::List(resource, listing), shape) => {
+            list(ListForm { resource, shape, now, with }, listing, accepted.encoding).await?
         }
     };
     if response.status() == StatusCode::OK {
@@ -102,22 +104,6 @@ pub async fn write(
     }
     warn(response.headers_mut(), &warnings);
     Ok(response)
-}
-
-/// How a table is wanted.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct TableOptions {
-    /// What each row carries of its object.
-    pub include: IncludeObject,
-    /// Leave the column definitions out (all but the first event of a watch).
-    pub no_headers: bool,
-}
-
-impl TableOptions {
-    /// As much of an object as its row needs.
-    fn read(self, object: &[u8]) -> Result<Value, Status> {
-        if self.include == IncludeObject::Object { parse(object) } else { parse(&managed_span::strip(object)) }
-    }
 }
 
 fn encoded(bytes: Bytes, encoding: Encoding) -> Result<Response<Body>, Status> {
@@ -142,6 +128,10 @@ pub fn typed(content_type: &'static str, body: Body) -> Response<Body> {
     let mut response = Response::new(body);
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
     response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-cache, private"));
+    // Logs are written by pods: no browser may take them for a page of the API's origin.
+    if content_type.starts_with("text/plain") {
+        response.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    }
     response
 }
 
@@ -151,28 +141,15 @@ fn yaml(json: &[u8]) -> Result<Bytes, Status> {
     Ok(text.into())
 }
 
-fn list(resource: &Resource, listing: Listing, encoding: Encoding) -> Result<Response<Body>, Status> {
-    let head = format!(
-        r#"{{"kind":"{}","apiVersion":"{}","metadata":{},"items":["#,
-        resource.list_kind,
-        resource.api_version(),
-        list_metadata(&listing)
-    );
-    if encoding == Encoding::Json && !resource.is_converted() {
-        let comma = Bytes::from_static(b",");
-        let objects = listing.records.iter().flat_map(|record| [comma.clone(), record.value.clone()]).skip(1);
-        let whole = std::iter::once(head.into()).chain(objects).chain([Bytes::from_static(b"]}\n")]);
-        return Ok(typed("application/json", body::pieces(Pieces::new(whole.collect::<Vec<_>>()))));
+async fn list(form: ListForm, listing: Listing, encoding: Encoding) -> Result<Response<Body>, Status> {
+    let body = form.body(listing)?;
+    if encoding == Encoding::Json {
+        let mut response = typed("application/json", body);
+        response.extensions_mut().insert(Finite);
+        return Ok(response);
     }
-    let mut out = head.into_bytes();
-    for (at, record) in listing.records.iter().enumerate() {
-        if at > 0 {
-            out.push(b',');
-        }
-        out.extend_from_slice(&face(resource, record)?);
-    }
-    out.extend_from_slice(b"]}");
-    encoded(out.into(), encoding)
+    let whole = body.collect().await.map_err(|error| Status::internal(error.to_string()))?;
+    encoded(whole.to_bytes(), encoding)
 }
 
 /// The metadata of a list.
@@ -186,52 +163,6 @@ pub fn list_metadata(listing: &Listing) -> Value {
         metadata.insert("remainingItemCount".into(), remaining.into());
     }
     Value::Object(metadata)
-}
-
-#[derive(Deserialize)]
-struct Head<'a> {
-    #[serde(borrow)]
-    metadata: &'a RawValue,
-}
-
-/// An object's metadata as `PartialObjectMetadata`, without managed fields.
-pub fn metadata_only(object: &[u8]) -> Result<String, Status> {
-    let object = managed_span::strip(object);
-    let head: Head<'_> = serde_json::from_slice(&object).map_err(|error| Status::internal(error.to_string()))?;
-    let metadata = head.metadata.get();
-    Ok(format!(r#"{{"kind":"PartialObjectMetadata","apiVersion":"meta.k8s.io/v1","metadata":{metadata}}}"#))
-}
-
-fn metadata_list(listing: &Listing) -> Result<Bytes, Status> {
-    let items: Vec<String> =
-        listing.records.iter().map(|record| metadata_only(&record.value)).collect::<Result<_, _>>()?;
-    let text = format!(
-        r#"{{"kind":"PartialObjectMetadataList","apiVersion":"meta.k8s.io/v1","metadata":{},"items":[{}]}}"#,
-        list_metadata(listing),
-        items.join(",")
-    );
-    Ok(text.into())
-}
-
-fn table(
-    resource: &Resource,
-    objects: &[Value],
-    listing: Option<&Listing>,
-    now: Timestamp,
-    with: TableOptions,
-) -> Result<Bytes, Status> {
-    let metadata = match (listing, objects.first()) {
-        (Some(listing), _) => list_metadata(listing),
-        (None, Some(object)) => json!({ "resourceVersion": object.pointer("/metadata/resourceVersion") }),
-        (None, None) => json!({}),
-    };
-    let table = print::table(resource, objects, now, with.include, !with.no_headers, metadata);
-    serde_json::to_vec(&table).map(Bytes::from).map_err(|error| Status::internal(error.to_string()))
-}
-
-/// A table of one object, for a watch event.
-pub fn table_of(resource: &Resource, object: &[u8], now: Timestamp, with: TableOptions) -> Result<Bytes, Status> {
-    table(resource, &[with.read(object)?], None, now, with)
 }
 
 /// Writes a failure.

@@ -5,18 +5,24 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::HeaderMap;
-use http::header::AUTHORIZATION;
+use http::header::{AUTHORIZATION, HeaderValue, SEC_WEBSOCKET_PROTOCOL};
 use tokio_util::sync::CancellationToken;
 
 use super::identity::Identity;
 use super::oidc::{OidcTokens, OidcUsers};
+use super::streaming::{offered, websocket};
 use super::tokens::{AccountTokens, ServiceAccountTokens};
 use shoal_kube::status::{Reason, Status};
 use shoal_model::NodeId;
 
 /// What users are known by besides, in `TokenReview` and the like.
 const CREDENTIAL: &str = "authentication.kubernetes.io/credential-id";
+
+/// What a WebSocket subprotocol begins with that carries a token.
+const TOKEN_PROTOCOL: &str = "base64url.bearer.authorization.k8s.io.";
 
 /// Where a connection comes from.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -105,6 +111,29 @@ pub fn standard(tokens: Arc<ServiceAccountTokens>, others: Arc<OidcUsers>) -> Au
 pub fn bearer(headers: &HeaderMap) -> Option<&str> {
     let (scheme, token) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
     scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
+}
+
+/// Browsers cannot set headers of a WebSocket and send their token as a subprotocol. Moves it to `Authorization`, so that it is
+/// neither echoed nor passed on to a pod.
+///
+/// # Errors
+/// 401 for several tokens, one that is not base64, or no other subprotocol.
+pub fn take_protocol_token(headers: &mut HeaderMap) -> Result<(), Status> {
+    if !websocket::is_asked(headers) {
+        return Ok(());
+    }
+    let offers = offered(headers, &SEC_WEBSOCKET_PROTOCOL).into_iter();
+    let (tokens, others): (Vec<&str>, Vec<&str>) = offers.partition(|offer| offer.starts_with(TOKEN_PROTOCOL));
+    let token = match tokens[..] {
+        [] => return Ok(()),
+        [one] if !others.is_empty() => URL_SAFE_NO_PAD.decode(one.trim_start_matches(TOKEN_PROTOCOL)).ok(),
+        _ => None,
+    };
+    let bearer = token.and_then(|token| HeaderValue::from_bytes(&[b"Bearer ", &token[..]].concat()).ok());
+    let (bearer, others) = bearer.zip(HeaderValue::from_str(&others.join(", ")).ok()).ok_or_else(unauthorized)?;
+    headers.entry(AUTHORIZATION).or_insert(bearer);
+    headers.insert(SEC_WEBSOCKET_PROTOCOL, others);
+    Ok(())
 }
 
 /// Users with a certificate of the cluster's authority, which the connection has checked.

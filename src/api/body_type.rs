@@ -75,10 +75,13 @@ impl BodyType<'_> {
         if agrees {
             return Ok(());
         }
+        if !kind.is_empty() && kind != self.kind {
+            let (version, own) = (version.rsplit('/').next().unwrap_or_default(), self.kind);
+            return Err(Status::bad_request(format!("{kind} in version {version:?} cannot be handled as a {own}")));
+        }
         let expected = versions.first().map_or("", String::as_str);
         Err(Status::bad_request(format!(
-            "the API version in the data ({version}, Kind={kind}) does not match the expected API version ({expected}, Kind={})",
-            self.kind
+            "the API version in the data ({version}) does not match the expected API version ({expected})"
         )))
     }
 

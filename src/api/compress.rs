@@ -17,15 +17,20 @@ use super::service::header;
 /// Smaller answers are sent as they are (Kubernetes' own threshold).
 const MIN_BYTES: u64 = 128 << 10;
 
+/// Marks an answer that waits for nothing, so that it can be compressed although its length is not known.
+#[derive(Clone)]
+pub struct Finite;
+
 /// Whether the client asks for it and gains from it: on the same machine, compressing costs more than sending.
 pub fn wanted(headers: &HeaderMap, peer: &Peer) -> bool {
     let offers = header(headers, &ACCEPT_ENCODING).split(',').map(str::trim);
     !peer.is_near() && offers.into_iter().any(|offer| offer == "gzip" || offer.starts_with("gzip;"))
 }
 
-/// Compresses an answer whose length is known and large; others, and streams, stay as they are.
+/// Compresses an answer that is large; others, and streams that wait, stay as they are.
 pub fn compressed(response: Response<Body>) -> Response<Body> {
-    let large = http_body::Body::size_hint(response.body()).exact().is_some_and(|length| length > MIN_BYTES);
+    let is_finite = response.extensions().get::<Finite>().is_some();
+    let large = http_body::Body::size_hint(response.body()).exact().map_or(is_finite, |length| length > MIN_BYTES);
     if !large || response.headers().contains_key(CONTENT_ENCODING) {
         return response;
     }

@@ -42,26 +42,31 @@ pub fn serve(path: &str, query: &Query, registry: &Registry, readiness: &Readine
     if endpoint == "readyz" {
         checks.extend(readiness.parts());
     }
+    let unknown = excluded.iter().filter(|name| checks.iter().all(|(known, _)| known != **name));
+    let unknown: Vec<String> = unknown.map(|name| format!("{name:?}")).collect();
     checks.retain(|(name, _)| !excluded.contains(&name.as_str()) && single.is_none_or(|single| single == name));
-    if checks.is_empty() {
+    if checks.is_empty() && single.is_some() {
         return Err(Status::new(Reason::NotFound, "the server could not find the requested resource"));
     }
     let passed = checks.iter().all(|(_, passed)| *passed);
     let verbose = query.has("verbose");
-    let mut response = answer::response(PLAIN, text(endpoint, &checks, passed, verbose));
+    let mut response = answer::response(PLAIN, text(endpoint, &checks, &unknown, passed, verbose));
     if !passed {
         *response.status_mut() = StatusCode::INTERNAL_SERVER_ERROR;
     }
     Ok(response)
 }
 
-fn text(endpoint: &str, checks: &[(String, bool)], passed: bool, verbose: bool) -> String {
+fn text(endpoint: &str, checks: &[(String, bool)], unknown: &[String], passed: bool, verbose: bool) -> String {
     if passed && !verbose {
         return "ok".to_owned();
     }
     let line = |(name, passed): &(String, bool)| {
         if *passed { format!("[+]{name} ok\n") } else { format!("[-]{name} failed: reason withheld\n") }
     };
-    let lines: String = checks.iter().map(line).collect();
+    let mut lines: String = checks.iter().map(line).collect();
+    if !unknown.is_empty() {
+        lines += &format!("warn: some health checks cannot be excluded: no matches for {}\n", unknown.join(","));
+    }
     format!("{lines}{endpoint} check {}\n", if passed { "passed" } else { "failed" })
 }

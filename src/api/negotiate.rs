@@ -34,6 +34,8 @@ pub struct Accepted {
     pub encoding: Encoding,
     /// What it is made of.
     pub shape: Shape,
+    /// Whether a table, or metadata, is wanted as `v1beta1`.
+    pub is_beta: bool,
 }
 
 /// What a body is.
@@ -87,11 +89,20 @@ pub fn alternatives(header: &str) -> Vec<Alternative<'_>> {
 /// # Errors
 /// 406 where nothing of it can be served.
 pub fn accepted(header: &str, has_protobuf: bool) -> Result<Accepted, Status> {
+    accepted_of(header, has_protobuf, true)
+}
+
+/// Like [`accepted`], for a resource that may have no table.
+///
+/// # Errors
+/// As [`accepted`].
+pub fn accepted_of(header: &str, has_protobuf: bool, has_table: bool) -> Result<Accepted, Status> {
     if header.trim().is_empty() {
-        return Ok(Accepted { encoding: Encoding::Json, shape: Shape::Object });
+        return Ok(Accepted { encoding: Encoding::Json, shape: Shape::Object, is_beta: false });
     }
     let fits = |accepted: &Accepted| {
-        accepted.encoding != Encoding::Protobuf || (has_protobuf && accepted.shape == Shape::Object)
+        (has_table || accepted.shape != Shape::Table)
+            && (accepted.encoding != Encoding::Protobuf || (has_protobuf && accepted.shape == Shape::Object))
     };
     let wanted = alternatives(header).into_iter().filter(|one| one.weight() > 0);
     wanted.filter_map(|one| acceptable(&one)).find(fits).ok_or_else(not_acceptable)
@@ -112,7 +123,7 @@ fn acceptable(alternative: &Alternative<'_>) -> Option<Accepted> {
     };
     let version = alternative.parameter("v");
     let known = shape == Shape::Object || matches!(version, None | Some("v1" | "v1beta1"));
-    known.then_some(Accepted { encoding, shape })
+    known.then_some(Accepted { encoding, shape, is_beta: version == Some("v1beta1") })
 }
 
 /// 406.

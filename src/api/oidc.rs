@@ -72,7 +72,7 @@ impl OidcUsers {
 }
 
 /// What a token says, believed or not.
-fn claims(token: &str) -> Result<Value, String> {
+pub(crate) fn claims(token: &str) -> Result<Value, String> {
     if token.len() > BYTES_MAX {
         return Err("it is too long".to_owned());
     }

@@ -2,12 +2,14 @@
 //!
 //! A name may say more than which object is meant: `[http:|https:]NAME[:PORT]`, with a port's number or name.
 
+mod links;
+
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use http::header::{AUTHORIZATION, CONNECTION, HOST, HeaderMap, HeaderName, HeaderValue, LOCATION, UPGRADE};
-use http::{Request, Response, StatusCode};
+use http::{Method, Request, Response, StatusCode};
 use http_body_util::BodyExt as _;
 use hyper::client::conn::http1;
 use hyper::upgrade::OnUpgrade;
@@ -36,10 +38,13 @@ const PATIENCE: Duration = Duration::from_secs(10);
 const SERVICE_NAME: &str = "kubernetes.io/service-name";
 /// Passes a request on, and its answer back.
 pub async fn serve(service: &Service, target: &RequestTarget, incoming: Incoming) -> Result<Response<Body>, Status> {
-    let Some(below) = &target.below else { return whole(&incoming) };
+    let upgrades = incoming.headers.contains_key(UPGRADE);
+    if target.below.is_none() && !upgrades && matches!(incoming.method, Method::GET | Method::HEAD) {
+        return whole(&incoming);
+    }
+    let below = target.below.as_deref().unwrap_or_default();
     let Backend { address, is_tls } = find(service, target).await?;
     let hold = StreamHold::take(service, &incoming)?;
-    let upgrades = incoming.headers.contains_key(UPGRADE);
     let upgraded = upgrades.then(|| StreamHold::take(service, &incoming)).transpose()?;
     let unreachable = |why: &dyn std::fmt::Display| {
         Status::new(Reason::ServiceUnavailable, format!("error trying to reach service: {why}"))
@@ -48,7 +53,7 @@ pub async fn serve(service: &Service, target: &RequestTarget, incoming: Incoming
     let stream = connected.map_err(|_| unreachable(&"it does not answer"))?.map_err(|error| unreachable(&error))?;
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(|error| unreachable(&error))?;
     hold.run(service, async move { drop(connection.with_upgrades().await) });
-    let prefix = incoming.path.strip_suffix(below.as_str()).unwrap_or(&incoming.path).trim_end_matches('/').to_owned();
+    let prefix = incoming.path.strip_suffix(below).unwrap_or(&incoming.path).trim_end_matches('/').to_owned();
     let (request, upgrade) = passed_on(incoming, below, address).map_err(|error| unreachable(&error))?;
     let mut answer = sender.send_request(request).await.map_err(|error| unreachable(&error))?;
     if answer.status() == StatusCode::SWITCHING_PROTOCOLS {
@@ -61,7 +66,7 @@ pub async fn serve(service: &Service, target: &RequestTarget, incoming: Incoming
     let (mut parts, inner) = answer.into_parts();
     end_hop(&mut parts.headers);
     redirected(&mut parts.headers, &prefix);
-    Ok(Response::from_parts(parts, inner.map_err(std::io::Error::other).boxed_unsync()))
+    Ok(links::rewritten(Response::from_parts(parts, inner.map_err(io::Error::other).boxed_unsync()), prefix))
 }
 
 /// Where a request is passed on to.
@@ -86,11 +91,16 @@ async fn connect(address: SocketAddr, is_tls: bool) -> io::Result<Box<dyn Connec
 
 /// Without a path below it relative links would lead elsewhere.
 fn whole(incoming: &Incoming) -> Result<Response<Body>, Status> {
-    let location = HeaderValue::from_str(&format!("{}/", incoming.path)).map_err(|_| Status::no_such_path())?;
+    let location =
+        HeaderValue::from_str(&format!("{}/{}", incoming.path, query(incoming))).map_err(|_| Status::no_such_path())?;
     let mut response = Response::new(body::empty());
     *response.status_mut() = StatusCode::MOVED_PERMANENTLY;
     response.headers_mut().insert(LOCATION, location);
     Ok(response)
+}
+
+fn query(incoming: &Incoming) -> String {
+    if incoming.raw_query.is_empty() { String::new() } else { format!("?{}", incoming.raw_query) }
 }
 
 /// The request as the other side gets it: without the client's credentials.
@@ -99,7 +109,7 @@ fn passed_on(
     below: &str,
     address: SocketAddr,
 ) -> Result<(Request<Body>, Option<OnUpgrade>), http::Error> {
-    let query = if incoming.raw_query.is_empty() { String::new() } else { format!("?{}", incoming.raw_query) };
+    let query = query(&incoming);
     let path = if below.starts_with('/') { below } else { "/" };
     let mut request = Request::builder().method(incoming.method).uri(format!("{path}{query}"));
     let upgrades = incoming.headers.contains_key(UPGRADE);
@@ -117,6 +127,7 @@ fn passed_on(
     if let Some(client) = &incoming.peer.client {
         request = request.header("x-forwarded-for", client.address.ip().to_string());
     }
+    request = request.header("x-forwarded-uri", &incoming.path).header("x-forwarded-proto", "https");
     let request = request.header(HOST, address.to_string()).body(incoming.body)?;
     Ok((request, incoming.upgrade.filter(|_| upgrades)))
 }

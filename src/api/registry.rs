@@ -1,7 +1,7 @@
 //! The part of the API below HTTP: verbs on resources, for handlers, controllers and agents alike.
 //!
 //! A write goes: decode checks, defaults, strategy, admission, validation, encoding, one transaction. Rooms: `create`,
-//! `update` (and patch), `apply` (and who manages which fields), `delete`, `read`, `select`, `watch`, `field_wakes` (who is woken for which), `renewal` (of nodes'
+//! `update` (and patch), `apply` (and who manages which fields), `delete`, `read`, `select`, `selector_index`, `watch`, `field_wakes` (who is woken for which), `renewal` (of nodes'
 //! leases), `subresource`, `execute` (planned commands), `event`, `encode`, `unreadable` (those that cannot be decoded).
 
 mod apply;
@@ -15,6 +15,7 @@ mod field_wakes;
 mod read;
 mod renewal;
 mod select;
+mod selector_index;
 mod subresource;
 pub mod unreadable;
 mod update;
@@ -27,6 +28,7 @@ use serde_json::Value;
 
 pub use delete::Deleted;
 pub(super) use execute::row;
+pub(super) use read::decode_token;
 pub use read::{Listing, Stale};
 pub use watch::{EventKind, Events, WatchEvent};
 
@@ -85,6 +87,7 @@ pub struct Registry {
     leases: Arc<renewal::NodeLeases>,
     catalog: Arc<SharedCatalog>,
     field_wakes: Arc<field_wakes::FieldWakes>,
+    selector_index: selector_index::SelectorIndex,
 }
 
 impl Registry {
@@ -99,6 +102,7 @@ impl Registry {
             leases,
             catalog,
             field_wakes: Arc::default(),
+            selector_index: selector_index::SelectorIndex::default(),
         })
     }
 

@@ -2,8 +2,9 @@
 //!
 //! causal id, bound on requests in flight, authentication, routing, authorization, body and admission (in the verbs),
 //! encoding, counting. It needs no socket: listeners, benches and the simulator call it alike. `turn` is how
-//! requests wait, `verb` what they are called.
+//! requests wait, `deadline` how long they may take, `verb` what they are called.
 
+pub(super) mod deadline;
 mod turn;
 mod verb;
 
@@ -18,7 +19,7 @@ use tokio_util::task::TaskTracker;
 use tracing::Instrument;
 
 use self::verb::verb;
-use super::answer::{self, TableOptions};
+use super::answer;
 use super::authn::{self, Authenticators, Peer};
 use super::authz::{self, Authorizer, Named, RequestAttributes};
 use super::body::{self, Body};
@@ -34,12 +35,12 @@ use super::protobuf::ProtobufCache;
 use super::query::Query;
 use super::registry::{Caller, Registry};
 use super::route::{self, RequestTarget, Route};
+use super::shapes::TableOptions;
 use super::shares::{Share, Shares};
 use super::streaming::messages::Messages;
 use super::tokens::ServiceAccountTokens;
-use super::{compress, documents, health, node_proxy, pretty, verbs};
+use super::{compress, documents, health, node_proxy, pretty, review, verbs};
 use shoal_kube::decode;
-use shoal_kube::print::IncludeObject;
 use shoal_kube::status::{Reason, Status};
 use shoal_model::selector::FieldSelector;
 use shoal_plan::flow::Flows;
@@ -229,11 +230,12 @@ impl Service {
 
     async fn routed(
         &self,
-        request: Request<Body>,
+        mut request: Request<Body>,
         peer: &Peer,
         cause: u64,
         labels: &mut Labels,
     ) -> Result<Response<Body>, Status> {
+        authn::take_protocol_token(request.headers_mut())?;
         let sender = self.authenticators.authenticate(peer, request.headers()).await?;
         let identity = impersonation::acting(sender, request.headers(), &*self.authorizer)?;
         let path = request.uri().path().to_owned();
@@ -325,7 +327,6 @@ impl Service {
         verb: &'static str,
         incoming: Incoming,
     ) -> Result<Response<Body>, Status> {
-        let with = table_options(&incoming.query)?;
         if let Some(why) = target.subresource.and_then(|sub| sub.unbuilt) {
             return Err(Status::new(Reason::NotImplemented, why));
         }
@@ -334,10 +335,12 @@ impl Service {
             return connecting.await;
         }
         let has_protobuf = shoal_kube::protobuf::is_known(&target.resource);
-        let accepted = negotiate::accepted(header(&incoming.headers, &ACCEPT), has_protobuf)?;
+        let has_table = !review::is_review(&target.resource);
+        let accepted = negotiate::accepted_of(header(&incoming.headers, &ACCEPT), has_protobuf, has_table)?;
+        let (with, limit) = (TableOptions::read(&incoming.query, accepted)?, deadline::of(&incoming.query)?);
         let deprecation = target.resource.deprecation.as_deref().map(str::to_owned);
         let serving: BoxFuture<'_, _> = Box::pin(verbs::serve(self, target, verb, incoming, accepted, with));
-        let mut answer = serving.await?;
+        let mut answer = deadline::within(limit, serving).await?;
         answer.warnings.extend(deprecation);
         answer::write(answer, accepted, self.registry.world().clock.now(), with, &self.messages).await
     }
@@ -372,7 +375,9 @@ fn action<'a>(
         Route::Resource(target) => {
             let (subresource, name) = (target.subresource.map_or("", |sub| sub.name), target.name.as_deref());
             let named = Named::of(&target.resource, subresource, &target.namespace, name.unwrap_or_default());
-            Some(Named { fields, ..named })
+            // A role for one name allows the list and the watch of that name.
+            let selected = fields.required("metadata.name").filter(|_| matches!(verb, "list" | "watch"));
+            Some(Named { fields, name: name.or(selected).unwrap_or_default(), ..named })
         }
         Route::Other | Route::Unknown => None,
     };
@@ -384,13 +389,6 @@ fn count_as(labels: &mut Labels, verb: &'static str, target: &RequestTarget) {
     labels.group = target.resource.id.group;
     labels.resource = target.resource.id.plural;
     labels.subresource = target.subresource.map_or("", |sub| sub.name);
-}
-
-fn table_options(query: &Query) -> Result<TableOptions, Status> {
-    let text = query.get("includeObject").unwrap_or_default();
-    let include = IncludeObject::parse(text)
-        .ok_or_else(|| Status::bad_request(format!("unrecognized includeObject value: {text:?}")))?;
-    Ok(TableOptions { include, no_headers: false })
 }
 
 #[cfg(test)]

@@ -9,11 +9,11 @@ use futures::Stream;
 use tokio::time::{Sleep, sleep};
 use tokio_util::sync::CancellationToken;
 
-use super::answer::{TableOptions, metadata_only, table_of};
 use super::metrics::GaugeGuard;
 use super::negotiate::{Accepted, Encoding, Shape};
 use super::protobuf::{self, ProtobufCache};
 use super::registry::{EventKind, Events, WatchEvent};
+use super::shapes::{TableOptions, metadata_only, table_of};
 use shoal_kube::resource::Resource;
 use shoal_kube::status::Status;
 use shoal_world::World;
@@ -128,8 +128,8 @@ impl State {
         }
         let object = match (self.style.accepted.shape, event.kind) {
             (Shape::Object, _) => event.object.clone(),
-            (Shape::Metadata, _) => metadata_only(&event.object)?.into(),
-            (Shape::Table, EventKind::Bookmark) => bookmark_table(event),
+            (Shape::Metadata, _) => metadata_only(&event.object, self.style.table)?,
+            (Shape::Table, EventKind::Bookmark) => bookmark_table(event, self.style.table.api_version),
             (Shape::Table, _) => {
                 let no_headers = std::mem::replace(&mut self.headers_sent, true);
                 let with = TableOptions { no_headers, ..self.style.table };
@@ -151,10 +151,10 @@ impl State {
     }
 }
 
-fn bookmark_table(event: &WatchEvent) -> Bytes {
+fn bookmark_table(event: &WatchEvent, api_version: &str) -> Bytes {
     let text = String::from_utf8_lossy(&event.object);
     let table = format!(
-        r#"{{"kind":"Table","apiVersion":"meta.k8s.io/v1","metadata":{{"resourceVersion":"{}"}},"columnDefinitions":[],"rows":[{{"cells":[],"object":{text}}}]}}"#,
+        r#"{{"kind":"Table","apiVersion":"{api_version}","metadata":{{"resourceVersion":"{}"}},"columnDefinitions":[],"rows":[{{"cells":[],"object":{text}}}]}}"#,
         event.revision
     );
     table.into()

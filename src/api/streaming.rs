@@ -51,7 +51,7 @@ pub fn upgrade(
 }
 
 /// What a header's values list, in their order.
-fn offered<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Vec<&'a str> {
+pub fn offered<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Vec<&'a str> {
     let values = headers.get_all(name).iter().filter_map(|value| value.to_str().ok());
     values.flat_map(|value| value.split(',')).map(str::trim).filter(|offer| !offer.is_empty()).collect()
 }

@@ -2,8 +2,8 @@
 //!
 //! Rooms: `keys` what they are signed with, `jwt` their form, `request` how one is asked for, `secret` those in Secrets.
 
-mod jwt;
-mod keys;
+pub(crate) mod jwt;
+pub(crate) mod keys;
 mod request;
 mod secret;
 

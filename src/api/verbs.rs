@@ -1,5 +1,7 @@
 //! Verbs over HTTP: from a routed request to the registry and back. What is allowed was decided before.
 
+mod offered;
+
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,19 +11,22 @@ use http::header::{CONTENT_TYPE, USER_AGENT};
 use http::{Method, Response, StatusCode};
 use serde_json::Value;
 
-use super::answer::{self, ApiResponse, Payload, TableOptions};
+use self::offered::{is_offered, not_allowed};
+use super::answer::{self, ApiResponse, Payload};
+use super::authz::{self, Named, RequestAttributes};
 use super::body::{self, Body};
 use super::body_type::{check_object, check_subresource};
 use super::metrics::GaugeGuard;
 use super::negotiate::{self, Accepted, BodyKind, Encoding};
 use super::options::{self, DeleteOptions, ListOptions, PatchKind, WatchOptions, WriteOptions};
-use super::registry::{self, ResourceRef, Written, face, unreadable};
+use super::registry::{self, Caller, ResourceRef, Written, face, unreadable};
 use super::review::Reviewer;
 use super::route::RequestTarget;
 use super::service::{Incoming, Service, header};
+use super::shapes::TableOptions;
 use super::{components, exec, log, node_proxy, parameters, portforward, protobuf, proxy, review, stream};
 use shoal_kube::decode::{self, Decoded, Format, Limits};
-use shoal_kube::resource::{Verb, id};
+use shoal_kube::resource::id;
 use shoal_kube::status::{Reason, Status};
 use shoal_world::entropy::Entropy;
 
@@ -39,7 +44,13 @@ pub async fn serve(
     accepted: Accepted,
     table: TableOptions,
 ) -> Result<ApiResponse, Status> {
-    offered(&target, verb)?;
+    if !is_offered(&target, verb) {
+        return Ok(ApiResponse::ok(Payload::Whole(offered::refusal(&target, accepted.encoding))));
+    }
+    // A path that ends in "/" is one whose name came out empty: not to be taken for the whole collection.
+    if verb == "deletecollection" && target.trailing_slash {
+        return Err(Status::no_such_path());
+    }
     parameters::check(verb, &incoming.query)?;
     let request = Request { service, target, incoming };
     match (request.target.subresource.map(|sub| sub.name), verb) {
@@ -75,22 +86,17 @@ pub async fn connect(service: &Service, target: &RequestTarget, incoming: Incomi
     }
 }
 
-fn offered(target: &RequestTarget, verb: &str) -> Result<(), Status> {
-    let verbs = target.subresource.map_or(target.resource.verbs, |sub| sub.verbs);
-    let create_on_object = verb == "create" && target.name.is_some() && target.subresource.is_none();
-    let on_collection = matches!(verb, "update" | "patch") && target.name.is_none();
-    // Nothing but reading is done in all namespaces at once, and the old watch paths only watch.
-    let everywhere = target.resource.namespaced && target.namespace.is_empty() && !matches!(verb, "list" | "watch");
-    let misplaced = create_on_object || on_collection || everywhere || target.watch && verb != "watch";
-    if misplaced || !verbs.iter().any(|one: &Verb| one.as_str() == verb) {
-        return Err(not_allowed());
+/// An update or an apply that would create its object needs the right to create as well.
+async fn authorize_creation(service: &Service, caller: &Caller, place: &ResourceRef<'_>) -> Result<(), Status> {
+    let object = Some(Named::of(place.resource, "", place.namespace, place.name));
+    let action = RequestAttributes { identity: &caller.identity, verb: "create", path: "", object };
+    if place.subresource.is_some() || service.authorizer.allows(&action) {
+        return Ok(());
     }
-    // A path that ends in "/" is one whose name came out empty: not to be taken for the whole collection.
-    if verb == "deletecollection" && target.trailing_slash { Err(Status::no_such_path()) } else { Ok(()) }
-}
-
-fn not_allowed() -> Status {
-    Status::new(Reason::MethodNotAllowed, "the server does not allow this method on the requested resource")
+    match service.registry.get(place, None).await {
+        Err(status) if status.reason == Reason::NotFound => authz::check(&*service.authorizer, &action),
+        found => found.map(drop),
+    }
 }
 
 struct Request<'a> {
@@ -231,6 +237,9 @@ impl Request<'_> {
     async fn update(mut self) -> Result<ApiResponse, Status> {
         let Decoded { value, duplicates } = self.object().await?;
         let options = self.update_options(duplicates)?;
+        if self.target.resource.strategy.create_on_update {
+            authorize_creation(self.service, &self.incoming.caller, &self.place()).await?;
+        }
         let written = self.service.registry.update(&self.incoming.caller, &self.place(), value, &options).await?;
         Ok(self.written(written))
     }
@@ -246,11 +255,20 @@ impl Request<'_> {
         Ok(self.written(written))
     }
 
-    async fn apply(mut self) -> Result<ApiResponse, Status> {
+    /// Takes and decodes the body of an apply.
+    async fn configuration(&mut self) -> Result<(Value, WriteOptions), Status> {
         let bytes = body::read(std::mem::replace(&mut self.incoming.body, body::empty())).await?;
-        let Decoded { value, duplicates } = decode::decode(&bytes, Format::Yaml, Limits::REQUEST)?;
-        let options = self.written_by(WriteOptions::of_apply(&self.incoming.query)?, duplicates);
-        let written = self.service.registry.apply(&self.incoming.caller, &self.place(), value, &options).await?;
+        // Most clients send JSON, which is read many times faster as such than as YAML.
+        let json = bytes.starts_with(b"{").then(|| decode::decode(&bytes, Format::Json, Limits::REQUEST).ok());
+        let decoded = json.flatten().map_or_else(|| decode::decode(&bytes, Format::Yaml, Limits::REQUEST), Ok)?;
+        Ok((decoded.value, self.written_by(WriteOptions::of_apply(&self.incoming.query)?, decoded.duplicates)))
+    }
+
+    async fn apply(mut self) -> Result<ApiResponse, Status> {
+        let (config, options) = self.configuration().await?;
+        let (caller, place) = (&self.incoming.caller, self.place());
+        authorize_creation(self.service, caller, &place).await?;
+        let written = self.service.registry.apply(caller, &place, config, &options).await?;
         Ok(self.written(written))
     }
 
@@ -283,12 +301,16 @@ impl Request<'_> {
 
     async fn get_scale(self) -> Result<ApiResponse, Status> {
         let scale = self.service.registry.scale(&self.place()).await?;
-        Ok(ApiResponse::ok(Payload::Plain(scale.to_string().into())))
+        Ok(ApiResponse::ok(Payload::Scale(scale.to_string().into())))
     }
 
     async fn write_scale(mut self) -> Result<ApiResponse, Status> {
         let registry = &self.service.registry;
-        let written = if self.incoming.method == Method::PATCH {
+        let is_patch = self.incoming.method == Method::PATCH;
+        let written = if is_patch && negotiate::is_apply(header(&self.incoming.headers, &CONTENT_TYPE)) {
+            let (config, options) = self.configuration().await?;
+            registry.apply_scale(&self.incoming.caller, &self.place(), config, &options).await?
+        } else if is_patch {
             let (kind, Decoded { value, duplicates }) = self.patch_body().await?;
             let options = self.patch_options(duplicates)?;
             registry.patch_scale(&self.incoming.caller, &self.place(), kind, &value, &options).await?
@@ -297,7 +319,7 @@ impl Request<'_> {
             let options = self.update_options(duplicates)?;
             registry.update_scale(&self.incoming.caller, &self.place(), &value, &options).await?
         };
-        Ok(ApiResponse::ok(Payload::Plain(written.value)).warn(written.warnings))
+        Ok(ApiResponse::ok(Payload::Scale(written.value)).warn(written.warnings))
     }
 
     async fn bind(mut self) -> Result<ApiResponse, Status> {

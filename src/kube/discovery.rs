@@ -1,5 +1,7 @@
 //! Discovery: what the API offers, as the documents that clients read first. All of it follows from the catalog.
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value, json};
 
 use super::catalog::Catalog;
@@ -74,7 +76,17 @@ fn entry(row: &Resource) -> Value {
     });
     put_list(&mut entry, "shortNames", &row.short_names);
     put_list(&mut entry, "categories", &row.categories);
+    if row.verbs.contains(&Verb::Watch) && row.custom().is_none() {
+        set(&mut entry, "storageVersionHash", storage_version_hash(row.stored_as.as_deref().unwrap_or(row)));
+    }
     entry
+}
+
+/// Changes when a resource is stored in another version; migration tools compare it.
+fn storage_version_hash(stored: &Resource) -> String {
+    let name = format!("{}/{}/{}", stored.id.group, stored.version, stored.kind);
+    let digest = ring::digest::digest(&ring::digest::SHA256, name.as_bytes());
+    STANDARD.encode(digest.as_ref().get(..8).unwrap_or_default())
 }
 
 fn subentry(row: &Resource, sub: &Subresource) -> Value {

@@ -12,7 +12,7 @@ use super::print::{self, IncludeObject};
 use super::resource::ObjectType;
 use super::resource::{Resource, TABLE, Verb};
 use super::schema::{self, Fault};
-use super::{default, patch};
+use super::{default, managed, patch};
 use shoal_model::{Revision, Timestamp};
 
 /// Kinds that clients can make.
@@ -54,6 +54,32 @@ pub fn patches(bytes: &[u8]) {
     if let Ok(patched) = patch::apply(*language, row.type_name, &object, &asked) {
         assert_eq!(Limits::REQUEST.check(&patched), Ok(()), "{patched}");
         accept(row, patched);
+    }
+}
+
+/// Applies configurations, one a line, by two managers in turn; the first byte chooses the kind.
+///
+/// # Panics
+/// Where a forced apply conflicts, or a manager conflicts with what it has just applied.
+pub fn applies(bytes: &[u8]) {
+    let [kind, lines @ ..] = bytes else { return };
+    let Some(row) = row(*kind) else { return };
+    let (api_version, mut live) = (&row.api_version(), None);
+    for (line, manager) in lines.split(|byte| *byte == b'\n').zip(["one", "other"].into_iter().cycle()) {
+        let Ok(decoded) = decode(line, Format::Json, Limits::REQUEST) else { continue };
+        let config = headed(row, decoded.value);
+        let names_managers = config.pointer("/metadata/managedFields").is_some();
+        if !config.is_object() || names_managers || !schema::check(row.type_name, &config).is_empty() {
+            continue;
+        }
+        let by = managed::Writer { manager, is_named: true, api_version, subresource: None, now: Timestamp::default() };
+        match managed::apply(row, live.as_ref(), &config, &by, true) {
+            Ok(object) => {
+                assert_eq!(managed::apply(row, Some(&object), &config, &by, false).err(), None, "{config}");
+                live = Some(object);
+            }
+            Err(status) => assert_ne!(status.code, 409, "{config}"),
+        }
     }
 }
 

@@ -30,7 +30,9 @@ use shoal_model::Timestamp;
 const MANAGERS: &str = "/metadata/managedFields";
 const BEFORE: &str = "before-first-apply";
 /// What kubectl keeps of its client-side applies.
-const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
+pub const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
+/// Managers whose tools wrote [`LAST_APPLIED`] before they applied on the server.
+const FORMERLY_CLIENT_SIDE: [&str; 2] = ["kubectl", "shoal"];
 /// Fields of every object that nobody manages.
 const IDENTITY: [&str; 8] =
     ["creationTimestamp", "generation", "managedFields", "name", "namespace", "resourceVersion", "selfLink", "uid"];
@@ -77,7 +79,7 @@ pub fn note_update(resource: &Resource, old: Option<&Value>, new: &mut Value, by
     let known = own.fields.clone();
     own.fields.remove(&changes.removed);
     own.fields.add(&set);
-    if own.fields != known {
+    if own.fields != known || !set.is_empty() {
         own.time = by.now.rfc3339();
     }
     give_way(&mut entries, &set, &changes.removed);
@@ -120,6 +122,11 @@ pub fn apply(
             return Err(conflict(&conflicts));
         }
         give_way(&mut entries, &changes.set, &changes.removed);
+        let now = by.now.rfc3339();
+        if own.time != now && !changes.set.is_empty() && changes_values(resource, live, &object, &applied) {
+            own.time = now;
+        }
+        refresh_last_applied(&mut object, &config, by);
     }
     if own.fields != applied {
         own = Entry { time: by.now.rfc3339(), fields: applied, ..own };
@@ -127,6 +134,33 @@ pub fn apply(
     entries.push(own);
     entries::write(&mut object, entries);
     Ok(object)
+}
+
+/// Whether an applied field differs once it is in canonical form. An apply of `0.5` over `500m` must write nothing, not even a time.
+fn changes_values(resource: &Resource, live: &Value, object: &Value, applied: &FieldSet) -> bool {
+    let mut object = object.clone();
+    crate::default::apply(resource, &mut object);
+    !difference(live, &object, Place::root(resource)).set.and(applied).is_empty()
+}
+
+/// Keeps the annotation of client-side apply true where an object has it, so that its user can go back to that.
+fn refresh_last_applied(object: &mut Value, config: &Value, by: &Writer<'_>) {
+    if !FORMERLY_CLIENT_SIDE.contains(&by.manager) || by.subresource.is_some() {
+        return;
+    }
+    let Some(annotations) = object.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut) else { return };
+    if annotations.remove(LAST_APPLIED).is_none() {
+        return;
+    }
+    let mut config = config.clone();
+    if let Some(own) = config.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut) {
+        own.remove(LAST_APPLIED);
+    }
+    let text = format!("{config}\n");
+    let others: usize = annotations.iter().map(|(key, value)| key.len() + value.as_str().map_or(0, str::len)).sum();
+    if others + LAST_APPLIED.len() + text.len() <= crate::validate::meta::ANNOTATIONS_MAX {
+        annotations.insert(LAST_APPLIED.to_owned(), text.into());
+    }
 }
 
 /// The manager's entry, taken out; an empty one where it has none.
@@ -177,7 +211,7 @@ fn managed_part(resource: &Resource, by: &Writer<'_>, set: FieldSet) -> FieldSet
 
 /// What kubectl itself has applied on the client's side before: it may take that over.
 fn superseded(live: &Value, by: &Writer<'_>, place: Place<'_>) -> FieldSet {
-    let annotations = live.pointer("/metadata/annotations").filter(|_| by.manager == "kubectl");
+    let annotations = live.pointer("/metadata/annotations").filter(|_| FORMERLY_CLIENT_SIDE.contains(&by.manager));
     let before = annotations.and_then(|all| all.get(LAST_APPLIED)).and_then(Value::as_str);
     let Some(config) = before.and_then(|text| serde_json::from_str::<Value>(text).ok()) else {
         return FieldSet::default();

@@ -63,6 +63,28 @@ pub fn table<'v>(
     document("Table", list_meta, parts)
 }
 
+/// One row of a [`table`].
+pub fn table_row(resource: &Resource, object: &Value, now: Timestamp, include: IncludeObject) -> Value {
+    row(&resource.printer, object, now, include)
+}
+
+/// The Table of a `Scale`.
+pub fn scale_table(scale: &Value, now: Timestamp, include: IncludeObject) -> Value {
+    const COLUMNS: &[column::Column] = &[
+        column::NAME,
+        column::Column::number("Desired", "The number of replicas that is wanted."),
+        column::Column::number("Available", "The number of replicas that exist."),
+        column::AGE,
+    ];
+    let printer = Printer::new(COLUMNS, |shown| {
+        let count = |pointer| crate::json::number(shown.object, pointer).into();
+        vec![shown.name().into(), count("/spec/replicas"), count("/status/replicas"), shown.age().into()]
+    });
+    let metadata = serde_json::json!({ "resourceVersion": scale.pointer("/metadata/resourceVersion") });
+    let rows = vec![row(&printer, scale, now, include)];
+    document("Table", metadata, [("columnDefinitions", printer.definitions().into()), ("rows", rows.into())])
+}
+
 fn row(printer: &Printer, object: &Value, now: Timestamp, include: IncludeObject) -> Value {
     let (cells, conditions) = printer.row(column::Shown { object, now });
     let mut row = Map::new();

@@ -209,6 +209,11 @@ impl Store {
         self.inner.state.read().get(key)
     }
 
+    /// How many objects a resource or one of its namespaces has now; `None` for scopes that have no counter.
+    pub fn count(&self, scope: &Scope) -> Option<usize> {
+        self.inner.state.read().count(scope)
+    }
+
     /// Objects in key order: of `scope`, `at` a retained revision (now where `None`), after the key `after`, at most
     /// `limit` (all where 0). Who has had the first page here gets the others whatever is compacted meanwhile, for some minutes.
     ///

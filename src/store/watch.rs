@@ -119,7 +119,10 @@ impl Watch {
     }
 
     /// What there is now; `None` where the caller must wait.
-    fn poll(&mut self) -> Result<Option<Batch>, Error> {
+    ///
+    /// # Errors
+    /// [`Error::Compacted`] where the subscriber fell too far behind.
+    pub fn poll(&mut self) -> Result<Option<Batch>, Error> {
         loop {
             let (changes, revision) = self.state.read().changes(&self.scope, self.reached, BATCH)?;
             let moved = revision > self.reached;

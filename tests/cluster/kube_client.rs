@@ -1,10 +1,16 @@
 //! The `kube` crate does what kubectl does.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use futures::{StreamExt, TryStreamExt};
 use k8s_openapi::api::apps::v1::Deployment;
-use k8s_openapi::api::core::v1::{ConfigMap, Pod};
+use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret};
 use kube::api::{Api, AttachParams, DeleteParams, ListParams, Patch, PatchParams, PostParams, WatchEvent, WatchParams};
 use kube::config::{KubeConfigOptions, Kubeconfig};
+use kube::runtime::controller::{Action, Controller};
+use kube::runtime::watcher;
+use kube::{Resource as _, ResourceExt as _};
 use tokio::io::AsyncReadExt;
 
 use super::node::{Node, web};
@@ -20,6 +26,41 @@ fn the_kube_crate_applies_watches_execs_and_deletes() {
         causes(&client, &node).await;
         deployment(client, &node).await;
     });
+}
+
+#[test]
+fn a_controller_of_the_kube_crate_keeps_what_it_owns_by_server_side_apply() {
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    let node = Node::start("hollow");
+    let runtime =
+        tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime");
+    runtime.block_on(async {
+        let client = connect(&node).await;
+        let (maps, secrets) = (Api::default_namespaced(client.clone()), Api::<Secret>::default_namespaced(client));
+        let config = watcher::Config::default().streaming_lists();
+        let controller = Controller::new(maps, config.clone().fields("metadata.name=m")).owns(secrets.clone(), config);
+        let runs = controller.run(copy_labels, |_, _, _| Action::requeue(Duration::from_secs(1)), Arc::new(secrets));
+        tokio::spawn(runs.for_each(|_| async {}));
+    });
+    node.kubectl(&["create", "configmap", "m"]);
+    for (command, labels) in [
+        ("label configmap m a=1 b=1", r#"{"a":"1","b":"1"}"#),
+        ("label configmap m b-", r#"{"a":"1"}"#),
+        ("label secret m a=2 c=2 --overwrite", r#"{"a":"1","c":"2"}"#),
+        ("delete secret m --wait=false", r#"{"a":"1"}"#),
+        ("delete configmap m", ""),
+    ] {
+        node.kubectl(&command.split(' ').collect::<Vec<_>>());
+        node.eventually(&["get", "secrets", "-o=jsonpath={.items[*].metadata.labels}"], |said| said == labels);
+    }
+}
+
+/// Keeps a Secret with the name and the labels of a ConfigMap.
+async fn copy_labels(map: Arc<ConfigMap>, secrets: Arc<Api<Secret>>) -> Result<Action, kube::Error> {
+    let metadata = serde_json::json!({ "labels": map.labels(), "ownerReferences": [map.controller_owner_ref(&())] });
+    let secret = serde_json::json!({ "apiVersion": "v1", "kind": "Secret", "metadata": metadata });
+    secrets.patch(&map.name_any(), &PatchParams::apply("copier").force(), &Patch::Apply(secret)).await?;
+    Ok(Action::await_change())
 }
 
 pub async fn connect(node: &Node) -> kube::Client {

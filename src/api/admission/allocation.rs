@@ -140,8 +140,8 @@ impl ServiceAddresses {
         // More than one, or others than `clusterIP` says, are for validation to judge.
         if is_new {
             spec.insert("clusterIPs".into(), json!([&address]));
+            spec.insert("clusterIP".into(), address.into());
         }
-        spec.insert("clusterIP".into(), address.into());
         Ok(())
     }
 

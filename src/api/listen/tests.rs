@@ -362,3 +362,25 @@ async fn where_a_node_serves_no_longer_watches_end_and_connections_close_in_orde
     drop(send);
     connection.await.unwrap().unwrap();
 }
+
+#[tokio::test]
+async fn a_request_with_ambiguous_framing_smuggles_no_second_one() {
+    let running = start().await;
+    let account = "/api/v1/namespaces/default/serviceaccounts/default";
+    let hidden = format!("DELETE {account} HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
+    for framing in [
+        "content-length: 0\r\ncontent-length: 99\r\n\r\n",
+        "content-length: +0\r\n\r\n",
+        "content-length: 0\r\ntransfer-encoding: other\r\n\r\n",
+        "transfer-encoding : chunked\r\n\r\n0\r\n\r\n",
+        "transfer-encoding: chunked\r\n\r\nzz\r\n\r\n",
+    ] {
+        let mut stream = running.connect(true, b"http/1.1").await;
+        let request = format!("POST /api/v1/namespaces HTTP/1.1\r\nhost: a\r\n{framing}{hidden}");
+        stream.write_all(request.as_bytes()).await.unwrap();
+        let mut answer = Vec::new();
+        let _ = stream.read_to_end(&mut answer).await;
+        assert!(answer.starts_with(b"HTTP/1.1 400"), "{framing}: {}", String::from_utf8_lossy(&answer));
+        running.api.get(account).await;
+    }
+}

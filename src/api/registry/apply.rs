@@ -80,7 +80,7 @@ fn declared(place: &ResourceRef<'_>, config: &Value) -> Result<(), Status> {
 }
 
 /// A configuration is about the object of its path, whose managers only the server writes.
-fn identify(place: &ResourceRef<'_>, config: &mut Value) -> Result<(), Status> {
+pub(super) fn identify(place: &ResourceRef<'_>, config: &mut Value) -> Result<(), Status> {
     if config.pointer("/metadata/managedFields").is_some_and(|managers| !managers.is_null()) {
         return Err(Status::bad_request("metadata.managedFields must be nil"));
     }

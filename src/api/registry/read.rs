@@ -58,7 +58,7 @@ impl fmt::Display for Stale {
 
 /// Where a page ended.
 #[derive(Serialize, Deserialize)]
-struct Token {
+pub(crate) struct Token {
     /// Revision of the whole list; 0 where it may be a newer one.
     rv: u64,
     /// Namespace of the last object.
@@ -129,6 +129,17 @@ impl Registry {
             let page = self.store.list(scope, at, after.as_ref(), options.limit)?;
             let (records, remaining) = (self.answered(resource, page.records, page.revision), page.remaining);
             return Ok(listing(records, page.revision, remaining > 0, Some(remaining)));
+        }
+        if at.is_none()
+            && after.is_none()
+            && let Some((found, revision)) = self.selector_index.select(&self.store, resource, scope, options)
+        {
+            if found.more {
+                // A first page of the store keeps this revision readable for the next ones.
+                self.store.list(scope, Some(revision), None, 1)?;
+            }
+            let records = self.answered(resource, found.records, revision);
+            return Ok(Listing { unreadable: found.unreadable, ..listing(records, revision, found.more, None) });
         }
         let chunk = if options.limit == 0 { 0 } else { SCAN };
         let (mut at, mut records, mut unreadable) = (at, Vec::new(), Vec::new());
@@ -229,7 +240,7 @@ fn encode_token(token: &Token) -> String {
     URL_SAFE_NO_PAD.encode(serde_json::to_vec(token).unwrap_or_default())
 }
 
-fn decode_token(text: &str) -> Result<Token, Status> {
+pub(crate) fn decode_token(text: &str) -> Result<Token, Status> {
     let bytes = URL_SAFE_NO_PAD.decode(text).ok();
     bytes
         .and_then(|bytes| serde_json::from_slice(&bytes).ok())

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
+use serde_json::value::RawValue;
 
 use super::parse;
 use crate::options::Selection;
@@ -22,8 +23,12 @@ struct Head<'a> {
 #[derive(Deserialize, Default)]
 struct Metadata<'a> {
     #[serde(borrow, default)]
-    labels: Option<BTreeMap<Cow<'a, str>, Cow<'a, str>>>,
+    labels: Option<&'a RawValue>,
 }
+
+/// A text that is copied only where it has escapes.
+#[derive(Deserialize, PartialEq, Eq, PartialOrd, Ord)]
+struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
 
 /// The text that a selector on `path` compares with.
 ///
@@ -49,7 +54,7 @@ pub fn selected(resource: &Resource, selection: &Selection, record: &Record) -> 
             return Ok(fields::matches(resource, &selection.labels, &selection.fields, &parse(&record.value)?));
         }
     }
-    if selection.labels.is_empty() { Ok(true) } else { labels_match(selection, record) }
+    if selection.labels.is_empty() { Ok(true) } else { labels_match(selection, labels_text(record)?) }
 }
 
 fn key_field<'a>(record: &'a Record, path: &str) -> Option<&'a str> {
@@ -60,9 +65,18 @@ fn key_field<'a>(record: &'a Record, path: &str) -> Option<&'a str> {
     }
 }
 
-fn labels_match(selection: &Selection, record: &Record) -> Result<bool, Status> {
-    let head: Head<'_> = serde_json::from_slice(&record.value)
-        .map_err(|error| Status::internal(format!("a stored object cannot be read: {error}")))?;
-    let labels = head.metadata.labels.unwrap_or_default();
-    Ok(selection.labels.matches_with(|key| labels.get(key).map(|value| &**value)))
+/// A record's labels as JSON.
+pub fn labels_text(record: &Record) -> Result<&str, Status> {
+    let head: Head<'_> = serde_json::from_slice(&record.value).map_err(|error| unreadable(&error))?;
+    Ok(head.metadata.labels.map_or("{}", RawValue::get))
+}
+
+/// Whether labels, as JSON, are selected.
+pub fn labels_match(selection: &Selection, labels: &str) -> Result<bool, Status> {
+    let labels: BTreeMap<Text<'_>, Text<'_>> = serde_json::from_str(labels).map_err(|error| unreadable(&error))?;
+    Ok(selection.labels.matches_with(|key| labels.iter().find(|(own, _)| own.0 == key).map(|(_, value)| &*value.0)))
+}
+
+fn unreadable(error: &serde_json::Error) -> Status {
+    Status::internal(format!("a stored object cannot be read: {error}"))
 }

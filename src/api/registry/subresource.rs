@@ -5,6 +5,7 @@
 use bytes::Bytes;
 use serde_json::{Value, json};
 
+use super::apply::identify;
 use super::delete::check_preconditions;
 use super::update::{Modification, check_name, misfit};
 use super::{Caller, Registry, ResourceRef, Written, parse};
@@ -59,6 +60,27 @@ impl Registry {
         self.rescale(caller, place, options, &patched).await
     }
 
+    /// Applies a `Scale`: its manager comes to manage the workload's replicas.
+    pub async fn apply_scale(
+        &self,
+        caller: &Caller,
+        place: &ResourceRef<'_>,
+        mut scale: Value,
+        options: &WriteOptions,
+    ) -> Result<Written, Status> {
+        let warnings = check_body(place, "scale", &scale, options)?;
+        identify(place, &mut scale)?;
+        let mut config = json!({ "metadata": {} });
+        if scale.pointer("/spec/replicas").is_some_and(Value::is_number) {
+            config = scaled(place, &config, &scale)?;
+        }
+        if let Some(preconditions) = config["metadata"].as_object_mut() {
+            preconditions.retain(|_, said| *said != "");
+        }
+        let written = self.change_scale(caller, place, options, &Modification::Apply(&config)).await?;
+        Ok(Written { warnings, ..written })
+    }
+
     async fn rescale(
         &self,
         caller: &Caller,
@@ -70,9 +92,19 @@ impl Registry {
             let (scale, warnings) = make(old)?;
             Ok((scaled(place, old, &scale)?, warnings))
         };
+        self.change_scale(caller, place, options, &Modification::With(&change)).await
+    }
+
+    async fn change_scale(
+        &self,
+        caller: &Caller,
+        place: &ResourceRef<'_>,
+        options: &WriteOptions,
+        change: &Modification<'_>,
+    ) -> Result<Written, Status> {
         let object = ResourceRef { subresource: None, ..*place };
         let options = WriteOptions { part: Some("scale"), ..options.clone() };
-        let written = self.change(caller, &object, &Modification::With(&change), &options).await?;
+        let written = self.change(caller, &object, change, &options).await?;
         let scale = scale_of(place.resource, &parse(&written.value)?);
         Ok(Written { value: Bytes::from(scale.to_string()), ..written })
     }

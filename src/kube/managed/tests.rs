@@ -144,3 +144,23 @@ fn many_updaters_are_taken_together() {
     let ancient = managers["ancient-changes Update"]["f:metadata"]["f:annotations"].as_object().unwrap();
     assert_eq!(ancient.len(), 6, "{ancient:?}");
 }
+
+#[test]
+fn the_time_of_a_manager_moves_with_its_values_and_not_with_their_spelling() {
+    let with = |cpu: &str| config(json!([{ "name": "c", "resources": { "limits": { "cpu": cpu } } }]), None);
+    let live = applied(None, &with("500m"), "one");
+    let later = Writer { now: Timestamp(NOW.0 + 60_000_000), ..by("one") };
+    for (cpu, time) in [("500m", NOW), ("0.5", NOW), ("2", later.now)] {
+        let object = apply(deployments(), Some(&live), &with(cpu), &later, false).unwrap();
+        assert_eq!(object["metadata"]["managedFields"][0]["time"], time.rfc3339(), "{cpu}");
+    }
+}
+
+#[test]
+fn kubectl_keeps_the_annotation_of_client_side_apply_true() {
+    let (before, after) = (config(json!([]), Some(1)), config(json!([]), Some(2)));
+    let mut live = before.clone();
+    live["metadata"]["annotations"] = json!({ LAST_APPLIED: before.to_string() });
+    let object = applied(Some(&live), &after, "kubectl");
+    assert_eq!(object["metadata"]["annotations"][LAST_APPLIED], format!("{after}\n"));
+}

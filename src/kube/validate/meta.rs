@@ -8,7 +8,7 @@ use super::syntax;
 use crate::resource::Resource;
 
 /// All keys and values of the annotations together, in bytes.
-const ANNOTATIONS_MAX: usize = 256 * 1024;
+pub(crate) const ANNOTATIONS_MAX: usize = 256 * 1024;
 
 const STANDARD_FINALIZERS: [&str; 3] = ["kubernetes", "orphan", "foregroundDeletion"];
 

@@ -57,6 +57,11 @@ impl Counts {
 }
 
 impl Mvcc {
+    /// See [`crate::Store::count`].
+    pub fn count(&self, scope: &Scope) -> Option<usize> {
+        self.counts.covered(scope)
+    }
+
     /// Objects of `scope` at a retained revision; see [`crate::Store::list`].
     ///
     /// # Errors
@@ -87,7 +92,9 @@ impl Mvcc {
     ) -> impl Iterator<Item = &'a Arc<Record>> + 'a {
         let within = |key: &ObjectKey| {
             let Some(resource) = &scope.resource else { return true };
-            key.resource == *resource && scope.namespace.as_ref().is_none_or(|namespace| key.namespace <= *namespace)
+            let up_to_name = || scope.name.as_ref().is_none_or(|name| key.name <= *name);
+            let up_to = |namespace: &Arc<str>| key.namespace <= *namespace && up_to_name();
+            key.resource == *resource && scope.namespace.as_ref().is_none_or(up_to)
         };
         let all = self.keys.range((start_of(scope, after), Bound::Unbounded));
         let covered = all.take_while(move |(key, _)| within(key)).filter(|(key, _)| scope.covers(key));

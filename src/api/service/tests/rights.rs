@@ -293,3 +293,50 @@ async fn nobody_gives_others_rights_that_he_does_not_have() {
     assert_eq!(refused.code, 403);
     assert!(refused.body["message"].as_str().unwrap().contains("permissions not currently held"), "{refused:?}");
 }
+
+/// Jane may do this to the endpoints `mine`.
+async fn with_verbs(verbs: &[&str]) -> TestApi {
+    let api = readers().await;
+    let rule = json!({ "verbs": verbs, "apiGroups": [""], "resources": ["endpoints"], "resourceNames": ["mine"] });
+    api.patch(&format!("{RBAC}/clusterroles/reader"), "merge-patch", json!({ "rules": [rule] })).await;
+    api.look();
+    api
+}
+
+const ENDPOINTS: &str = "/api/v1/namespaces/default/endpoints";
+
+#[tokio::test]
+async fn an_update_or_an_apply_creates_only_with_the_right_to_create() {
+    let object = json!({ "apiVersion": "v1", "kind": "Endpoints", "metadata": { "name": "mine" } });
+    for (method, kind) in [("PUT", "application/json"), ("PATCH", "application/apply-patch+yaml")] {
+        let headers = [("content-type", kind), ("impersonate-user", "jane")];
+        let path = format!("{ENDPOINTS}/mine?fieldManager=jane");
+        let api = with_verbs(&["update", "patch"]).await;
+        assert_eq!(api.with(method, &path, &headers, object.to_string()).await.code, 403);
+        api.ok("POST", ENDPOINTS, object.clone()).await;
+        assert_eq!(api.with(method, &path, &headers, object.to_string()).await.code, 200);
+        let api = with_verbs(&["update", "patch", "create"]).await;
+        assert_eq!(api.with(method, &path, &headers, object.to_string()).await.code, 201);
+    }
+}
+
+#[tokio::test]
+async fn a_role_for_one_name_allows_the_list_that_selects_it() {
+    let api = with_verbs(&["list"]).await;
+    for (fields, code) in
+        [("metadata.name%3Dmine", 200), ("metadata.name!%3Dmine", 403), ("metadata.name%3Db", 403), ("", 403)]
+    {
+        assert_eq!(api.jane("GET", &format!("{ENDPOINTS}?fieldSelector={fields}"), &Value::Null).await.code, code);
+    }
+}
+
+#[tokio::test]
+async fn a_browser_shows_its_token_as_a_websocket_subprotocol() {
+    let api = readers().await;
+    let token = base64::engine::general_purpose::URL_SAFE_NO_PAD.encode(api.token(json!({})).await);
+    for (rest, code) in [(format!("{token}, binary.k8s.io"), 200), (token, 401), ("YQ, binary.k8s.io".into(), 401)] {
+        let protocols = format!("base64url.bearer.authorization.k8s.io.{rest}");
+        let headers = [("upgrade", "websocket"), ("sec-websocket-protocol", &protocols)];
+        assert_eq!(api.as_user(None, ("GET", PODS), &headers, &Value::Null).await.code, code);
+    }
+}

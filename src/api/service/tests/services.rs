@@ -81,7 +81,7 @@ async fn a_service_that_changes_its_type_loses_what_only_the_old_one_had() {
 
     let name = patch(json!({ "type": "ExternalName", "externalName": "example.com" })).await;
     assert_eq!((name.code, &name.body["spec"]["clusterIPs"]), (200, &Value::Null), "{name:?}");
-    let same = json!({ "clusterIPs": [address], "ports": [port("a", 80)] });
+    let same = json!({ "clusterIP": address, "ports": [port("a", 80)] });
     let taken = api.ok("POST", SERVICES, json!({ "metadata": { "name": "t" }, "spec": same })).await;
     assert_eq!(&taken["spec"]["clusterIP"], address, "it was given back");
 }

@@ -1,0 +1,76 @@
+//! Edge cases of the wire protocol, as a table of requests with parts of their answers.
+
+use super::*;
+use shoal_kube::decode::{Format, Limits};
+
+/// Sends `METHOD PATH [| HEADER: VALUE]... [| BODY]`. `POD` and `CONTAINER` try a pod with these fields more.
+async fn ask(api: &TestApi, line: &str) -> TestResponse {
+    let (method, rest) = line.split_once(' ').unwrap();
+    let pod = |container: &str, spec: &str| {
+        format!(
+            "pods?dryRun=All | {{metadata: {{name: x}}, spec: {{containers: [{{name: c, image: i, {container}}}], {spec}}}}}"
+        )
+    };
+    let (method, kind, rest) = match method {
+        "POD" => ("POST", "json", pod("", rest)),
+        "CONTAINER" => ("POST", "json", pod(rest, "volumes: [{name: v, emptyDir: {}}]")),
+        "MERGE" => ("PATCH", "merge-patch+json", rest.to_owned()),
+        "PATCH" => ("PATCH", "json-patch+json", rest.to_owned()),
+        "APPLY" => ("PATCH", "apply-patch+yaml", rest.to_owned()),
+        _ => (method, "json", rest.to_owned()),
+    };
+    let mut parts = rest.split(" | ");
+    let path = match parts.next().unwrap() {
+        whole if whole.starts_with('/') => whole.to_owned(),
+        short => match short.split_once(':') {
+            Some((group, rest)) => format!("/apis/{group}/v1/namespaces/default/{rest}"),
+            None => format!("/api/v1/namespaces/default/{short}"),
+        },
+    };
+    let (bodies, headers): (Vec<&str>, Vec<&str>) = parts.partition(|part| part.starts_with(['{', '[']));
+    let json =
+        |yaml: &&str| decode::decode(yaml.as_bytes(), Format::Yaml, Limits::REQUEST).expect(line).value.to_string();
+    let kind = format!("application/{kind}");
+    let mut headers: Vec<_> = headers.iter().map(|header| header.split_once(": ").unwrap()).collect();
+    headers.push(("content-type", &kind));
+    api.with(method, &path, &headers, bodies.first().map(json).unwrap_or_default()).await
+}
+
+#[tokio::test]
+async fn edge_cases_are_answered_as_by_kubernetes() {
+    let api = TestApi::start().await;
+    let mut faults = Vec::new();
+    for line in include_str!("edge_cases.txt").lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
+        let (request, expected) = line.split_once(" => ").expect(line);
+        let (code, parts) = expected.split_at(3);
+        let answer = ask(&api, request).await;
+        let said = format!("{} {:?}", answer.text, answer.headers);
+        let holds = |part: &str| part.strip_prefix('!').map_or(said.contains(part), |absent| !said.contains(absent));
+        if answer.code.to_string() != code || !parts.trim().split(" & ").all(holds) {
+            faults.push(format!("{line}\n    {} {said}", answer.code));
+        }
+    }
+    assert!(faults.is_empty(), "{}", faults.join("\n"));
+}
+
+#[tokio::test]
+async fn a_body_that_never_comes_ends_with_the_timeout_of_its_request() {
+    let api = TestApi::start().await;
+    let request = Request::post("/api/v1/namespaces?timeout=20ms").body(body::stream(futures::stream::pending()));
+    assert_eq!(api.raw(request.unwrap(), Some(Identity::admin())).await.status(), 504);
+}
+
+#[tokio::test]
+async fn a_body_without_a_length_that_is_too_large_is_read_to_its_end_so_that_the_client_gets_the_answer() {
+    let api = TestApi::start().await;
+    let (sender, mut chunks) = tokio::sync::mpsc::channel(1);
+    let sent = body::stream(futures::stream::poll_fn(move |context| chunks.poll_recv(context)));
+    let send = async {
+        for _ in 0..8 {
+            sender.send(Ok(Bytes::from(vec![b' '; 1 << 20]))).await.expect("the server still reads");
+        }
+    };
+    let request = Request::post("/api/v1/namespaces").body(sent).unwrap();
+    let (answer, ()) = tokio::join!(api.raw(request, Some(Identity::admin())), send);
+    assert_eq!(answer.status(), 413);
+}
