@@ -2,6 +2,7 @@
 
 mod cluster {
     pub mod adoption;
+    pub mod apply;
     pub mod bad_input;
     pub mod definitions;
     pub mod first_start;

@@ -1,4 +1,4 @@
-//! `shoal apply`: makes the cluster say what manifests say.
+//! `shoal apply`: makes the cluster say what manifests say, by server-side apply.
 
 mod wait;
 
@@ -11,12 +11,12 @@ use serde_json::Value;
 use super::arguments::ApplyFlags;
 use super::client::manifest::{self, Manifest};
 use super::client::resources::{self, Resource, text};
-use super::client::{self, Session, three_way};
+use super::client::{self, Session};
 use super::failure::Failure;
-use shoal_kube::catalog::Catalog;
 
-/// Times that a patch is made anew because somebody else was faster.
-const MAX_CONFLICTS: usize = 5;
+/// Who manages the fields that manifests have.
+const MANAGER: &str = "shoal";
+const APPLY: &str = "application/apply-patch+yaml";
 
 /// Applies manifests.
 pub fn run(flags: &ApplyFlags) -> Result<ExitCode, Failure> {
@@ -26,7 +26,8 @@ pub fn run(flags: &ApplyFlags) -> Result<ExitCode, Failure> {
         let served = resources::discover(&session).await?;
         let mut applied = Vec::new();
         for manifest in &manifests {
-            applied.push(apply(&session, &served, manifest).await.map_err(|failure| failure.context(&manifest.place))?);
+            let outcome = apply(&session, &served, manifest, flags.force_conflicts).await;
+            applied.push(outcome.map_err(|failure| failure.context(&manifest.place))?);
         }
         if flags.wait {
             wait::until_ready(&session, &applied, Duration::from_secs(flags.timeout)).await?;
@@ -45,7 +46,7 @@ pub struct Applied {
     pub name: String,
 }
 
-async fn apply(session: &Session, served: &[Resource], manifest: &Manifest) -> Result<Applied, Failure> {
+async fn apply(session: &Session, served: &[Resource], manifest: &Manifest, force: bool) -> Result<Applied, Failure> {
     let object = &manifest.object;
     let resource = resources::of_object(served, object).cloned().ok_or_else(|| {
         Failure::new(format!("the server has no {} in {}", text(object, "/kind"), text(object, "/apiVersion")))
@@ -53,42 +54,43 @@ async fn apply(session: &Session, served: &[Resource], manifest: &Manifest) -> R
     let name = text(object, "/metadata/name");
     let namespace = Some(text(object, "/metadata/namespace")).filter(|name| !name.is_empty());
     let namespace = namespace.unwrap_or_else(|| session.namespace.clone());
-    let collection = resource.path(Some(&namespace), None);
     if name.is_empty() {
         return Err(Failure::new("metadata.name is missing; apply must know which object is meant"));
     }
     let path = resource.path(Some(&namespace), Some(&name));
-    let done = match session.find(&path).await? {
-        None => {
-            session.write(Method::POST, &collection, client::JSON, &three_way::annotated(object)).await?;
-            "created"
-        }
-        Some(live) => change(session, &path, object, live).await?,
+    let before = session.find(&path).await?;
+    let target = format!("{path}?fieldManager={MANAGER}&force={force}");
+    // A manifest that was exported from a cluster names that cluster's version and managers.
+    let config = without(object.clone(), &["managedFields", "resourceVersion", "uid"]);
+    let after = session.write(Method::PATCH, &target, APPLY, &config).await.map_err(with_advice)?;
+    let done = match before.map(|before| desired(before) == desired(after)) {
+        None => "created",
+        Some(true) => "unchanged",
+        Some(false) => "configured",
     };
     println!("{} {done}", resource.qualified(&name));
     Ok(Applied { resource, path, name })
 }
 
-async fn change(session: &Session, path: &str, object: &Value, mut live: Value) -> Result<&'static str, Failure> {
-    let known = Catalog::built_in().by_kind(&text(object, "/apiVersion"), &text(object, "/kind"));
-    let wanted = three_way::annotated(object);
-    for attempt in 1.. {
-        let last = three_way::last_applied(&live);
-        let (mut patch, strategic) = three_way::patch(known.map(|row| row.type_name), &last, &wanted, &live);
-        if patch.is_empty() {
-            return Ok("unchanged");
-        }
-        if let Some(Value::Object(metadata)) = patch.get_mut("metadata") {
-            metadata.remove("resourceVersion");
-        }
-        let kind = if strategic { "application/strategic-merge-patch+json" } else { "application/merge-patch+json" };
-        match session.write(Method::PATCH, path, kind, &patch.into()).await {
-            Ok(_) => return Ok("configured"),
-            Err(failure) if attempt < MAX_CONFLICTS && failure.message().contains("says Conflict") => {
-                live = session.get(path, client::JSON).await?;
-            }
-            Err(failure) => return Err(failure),
-        }
+fn with_advice(failure: Failure) -> Failure {
+    if !failure.message().contains("Apply failed with") {
+        return failure;
     }
-    Ok("unchanged")
+    let advice = "leave these fields out of the manifest, or take them over with --force-conflicts";
+    Failure::new(format!("{}\n{advice}", failure.message()))
+}
+
+/// An object without what changes when its status is written.
+fn desired(mut object: Value) -> Value {
+    if let Some(fields) = object.as_object_mut() {
+        fields.remove("status");
+    }
+    without(object, &["managedFields", "resourceVersion"])
+}
+
+fn without(mut object: Value, metadata: &[&str]) -> Value {
+    if let Some(fields) = object.get_mut("metadata").and_then(Value::as_object_mut) {
+        fields.retain(|name, _| !metadata.contains(&name.as_str()));
+    }
+    object
 }

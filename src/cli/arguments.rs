@@ -121,6 +121,9 @@ pub struct ApplyFlags {
     /// File or directory of manifests, or - for standard input (repeatable)
     #[arg(short = 'f', long = "filename", value_name = "FILE", required = true)]
     pub files: Vec<PathBuf>,
+    /// Take over fields that somebody else has changed
+    #[arg(long)]
+    pub force_conflicts: bool,
     /// Wait until everything is ready
     #[arg(long)]
     pub wait: bool,

@@ -1,10 +1,9 @@
 //! A client of the API: where it is, who asks, and plain requests.
 //!
-//! `resources` knows what the API serves, `manifest` reads what the user wrote, `patch` compares the two.
+//! `resources` knows what the API serves, `manifest` reads what the user wrote.
 
 pub mod manifest;
 pub mod resources;
-pub mod three_way;
 
 use std::path::{Path, PathBuf};
 
