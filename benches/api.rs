@@ -5,6 +5,10 @@
 
 #[path = "api/nowhere.rs"]
 mod nowhere;
+#[path = "api/reading.rs"]
+mod reading;
+#[path = "api/rights.rs"]
+mod rights;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -15,6 +19,7 @@ use http::{Request, Response};
 use http_body_util::BodyExt;
 use nix::time::{ClockId, clock_gettime};
 use nowhere::Nowhere;
+use reading::resident;
 use serde_json::Value;
 use shoal::api::admission::{DefaultToleration, ServiceAddresses, standard};
 use shoal::api::authn::Peer;
@@ -49,6 +54,7 @@ type Failure = Box<dyn std::error::Error>;
 
 fn main() -> Result<(), Failure> {
     steps()?;
+    rights::decisions()?;
     let dir = Path::new("target/bench/api");
     let _ = std::fs::remove_dir_all(dir);
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
@@ -124,10 +130,13 @@ async fn whole(dir: &Path) -> Result<(), Failure> {
     let started = Instant::now();
     std::hint::black_box(source.clone());
     println!("{:<40} {:>9.1} ms", "peer: a copy of as many bytes", started.elapsed().as_secs_f64() * 1e3);
+    reading::list_memory(&service).await?;
     gets(&service).await?;
     applies(&service).await?;
     fan_out(&service).await?;
-    own_pods(&service).await
+    reading::delivery(&service).await?;
+    own_pods(&service).await?;
+    reading::selective_lists(&service).await
 }
 
 async fn gets(service: &Arc<Service>) -> Result<(), Failure> {
@@ -178,10 +187,6 @@ async fn applies(service: &Arc<Service>) -> Result<(), Failure> {
 }
 
 async fn idle_watches(service: &Arc<Service>) -> Result<(), Failure> {
-    let resident = || -> Result<usize, Failure> {
-        let pages = std::fs::read_to_string("/proc/self/statm")?;
-        Ok(pages.split(' ').nth(1).unwrap_or_default().parse::<usize>()? * 4096)
-    };
     let (before, revision) = (resident()?, service.registry.store().revision());
     let mut watches = Vec::new();
     for _ in 0..IDLE {

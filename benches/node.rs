@@ -83,6 +83,7 @@ async fn objects() -> Result<(), Failure> {
     println!("{:<44} {:>9.0} ms", "CPU in 20 idle s", (after.cpu - before.cpu) * 1e3);
     creates(&node).await?;
     lists(&node).await?;
+    gets(&node).await?;
     println!("{:<44} {:>9.1} MB", "memory with them", megabytes(node.usage()?.resident));
     let before = node.usage()?;
     tokio::time::sleep(IDLE).await;
@@ -118,6 +119,27 @@ async fn create(mut wire: Wire, body: &str, nth: usize) -> Result<(), Failure> {
         if answer.code != 201 {
             return Err(format!("a create answered {}", answer.code).into());
         }
+    }
+    Ok(())
+}
+
+/// Gets over TLS, beside the cheapest path that the same server has.
+async fn gets(node: &Node) -> Result<(), Failure> {
+    const EACH: usize = 2_000;
+    let pod = "/api/v1/namespaces/default/pods/pod-00000";
+    for (what, path) in [("peer: gets of /version", "/version"), ("gets of a pod (reach 30,000/s)", pod)] {
+        let (head, started) = (format!("GET {path} HTTP/1.1\r\n"), Instant::now());
+        let work = (0..CONNECTIONS).map(|_| async {
+            let mut wire = node.door.connect().await?;
+            for _ in 0..EACH {
+                if wire.send(&head, b"", false).await?.code != 200 {
+                    return Err(Failure::from("a get was refused"));
+                }
+            }
+            Ok(())
+        });
+        futures::future::try_join_all(work).await?;
+        println!("{what:<44} {:>10.0}/s", (EACH * CONNECTIONS) as f64 / started.elapsed().as_secs_f64());
     }
     Ok(())
 }
