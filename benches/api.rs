@@ -54,14 +54,14 @@ type Failure = Box<dyn std::error::Error>;
 
 fn main() -> Result<(), Failure> {
     steps()?;
-    rights::decisions()?;
     let dir = Path::new("target/bench/api");
     let _ = std::fs::remove_dir_all(dir);
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     runtime.block_on(whole(dir))?;
     drop(runtime);
     let _ = std::fs::remove_dir_all(dir);
-    bare(dir)
+    bare(dir)?;
+    rights::decisions()
 }
 
 /// Each step of a create, for one pod of 5.6 KB.
