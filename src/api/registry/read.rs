@@ -58,7 +58,7 @@ impl fmt::Display for Stale {
 
 /// Where a page ended.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Token {
+pub(crate) struct ContinueToken {
     /// Revision of the whole list; 0 where it may be a newer one.
     rv: u64,
     /// Namespace of the last object.
@@ -106,7 +106,7 @@ impl Registry {
         &self,
         resource: &Resource,
         scope: &Scope,
-        token: &Token,
+        token: &ContinueToken,
         options: &ListOptions,
     ) -> Result<Listing, Status> {
         let after = resource.key(&token.ns, &token.start);
@@ -229,18 +229,22 @@ pub(super) fn scope(resource: &Resource, namespace: &str, name: Option<&str>) ->
 
 fn listing(mut records: Vec<Arc<Record>>, revision: Revision, more: bool, remaining: Option<usize>) -> Listing {
     let continue_token = records.last().filter(|_| more).map(|last| {
-        encode_token(&Token { rv: revision.0, ns: last.key.namespace.to_string(), start: last.key.name.to_string() })
+        encode_token(&ContinueToken {
+            rv: revision.0,
+            ns: last.key.namespace.to_string(),
+            start: last.key.name.to_string(),
+        })
     });
     let remaining = remaining.filter(|_| continue_token.is_some());
     let unreadable = records.extract_if(.., |record| !record.is_readable()).map(|record| record.key.clone()).collect();
     Listing { records, revision, remaining, continue_token, stale: None, unreadable }
 }
 
-fn encode_token(token: &Token) -> String {
+fn encode_token(token: &ContinueToken) -> String {
     URL_SAFE_NO_PAD.encode(serde_json::to_vec(token).unwrap_or_default())
 }
 
-pub(crate) fn decode_token(text: &str) -> Result<Token, Status> {
+pub(crate) fn decode_token(text: &str) -> Result<ContinueToken, Status> {
     let bytes = URL_SAFE_NO_PAD.decode(text).ok();
     bytes
         .and_then(|bytes| serde_json::from_slice(&bytes).ok())
@@ -248,8 +252,8 @@ pub(crate) fn decode_token(text: &str) -> Result<Token, Status> {
 }
 
 /// 410 with a token that continues at the newest revision instead, as the protocol allows.
-fn expired_token(token: &Token) -> Status {
-    let fresh = Token { rv: 0, ns: token.ns.clone(), start: token.start.clone() };
+fn expired_token(token: &ContinueToken) -> Status {
+    let fresh = ContinueToken { rv: 0, ns: token.ns.clone(), start: token.start.clone() };
     let mut status = Status::expired(
         "The provided continue parameter is too old to display a consistent list result. You can start a new list \
          without the continue parameter, or use the continue token in this response to retrieve the remainder of the \
