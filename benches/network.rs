@@ -1,11 +1,20 @@
-//! Services and names beside what others use: rules of iptables as kube-proxy writes them, and dnsmasq.
+//! Services and names beside what others use: rules of iptables as kube-proxy writes them, dnsmasq, CoreDNS, nginx, HAProxy.
 //!
-//! `cargo bench --bench network`, as root: all of it in a network namespace of its own. `BENCH_PARTS=services,dns` chooses.
+//! `cargo bench --bench network`, as root: all of it in a network namespace of its own. `BENCH_PARTS=services,dns,ingress,cluster` chooses.
 
+#[path = "network/cluster.rs"]
+mod cluster;
 #[path = "network/dns.rs"]
 mod dns;
+#[path = "network/ingress.rs"]
+mod ingress;
 #[path = "network/iptables.rs"]
 mod iptables;
+#[path = "../tests/mesh"]
+#[allow(dead_code, unused_imports, reason = "the tests use the rest")]
+mod mesh {
+    pub mod harness;
+}
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream};
@@ -33,7 +42,7 @@ fn main() {
     for command in ["link set lo up", "address add 10.9.0.1/32 dev lo", "route add 10.96.0.0/12 dev lo"] {
         run("ip", &command.split(' ').collect::<Vec<_>>());
     }
-    let parts = std::env::var("BENCH_PARTS").unwrap_or_else(|_| "services,dns".into());
+    let parts = std::env::var("BENCH_PARTS").unwrap_or_else(|_| "services,dns,ingress,cluster".into());
     let load = std::fs::read_to_string("/proc/loadavg").unwrap_or_default();
     println!("load of the machine before: {load}");
     if parts.contains("services") {
@@ -41,6 +50,12 @@ fn main() {
     }
     if parts.contains("dns") {
         dns::run();
+    }
+    if parts.contains("ingress") {
+        ingress::run();
+    }
+    if parts.contains("cluster") {
+        cluster::run();
     }
 }
 
@@ -84,12 +99,22 @@ fn services() {
             cluster: "10.9.0.0/16".parse().expect("a range"),
             services: "10.96.0.0/12".parse().expect("a range"),
             own_ports: vec![6443],
+            pools: Vec::new(),
         };
         let rules = KernelServices::new(options);
+        let before = heap_bytes();
         let all = everything(count);
         let started = Instant::now();
         runtime.block_on(rules.change(&all)).expect("the kernel takes it");
         println!("{:<58} {:>9.2} s", format!("{count} services loaded at once"), started.elapsed().as_secs_f64());
+        drop(all);
+        if count == MANY {
+            println!(
+                "{:<58} {:>9} B",
+                "heap of the rules for an endpoint",
+                heap_bytes().saturating_sub(before) / (2 * MANY as usize)
+            );
+        }
         let change = |nth| {
             let one = BTreeMap::from([(front(nth % count), backends(&[(Ipv4Addr::new(10, 9, 0, 1), 8001)]))]);
             let started = Instant::now();
@@ -108,6 +133,29 @@ fn services() {
         run("nft", &["delete", "table", "inet", "bench"]);
     }
     iptables::run(direct);
+}
+
+fn heap_bytes() -> usize {
+    // SAFETY: it only reads the allocator's counters.
+    let heap = unsafe { nix::libc::mallinfo2() };
+    heap.uordblks + heap.hblkhd
+}
+
+/// A peer's process, which ends with this value.
+struct Peer(std::process::Child);
+
+impl Peer {
+    fn start(command: &mut Command) -> Option<Self> {
+        let started = command.stdout(std::process::Stdio::null()).spawn();
+        started.inspect_err(|_| println!("{} is not here: no peer", command.get_program().display())).ok().map(Self)
+    }
+}
+
+impl Drop for Peer {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
 }
 
 fn micros(time: Duration) -> f64 {

@@ -36,7 +36,7 @@ impl Fixture {
             pod_cidr: format!("10.213.{subnet}.0/24").parse().unwrap(),
             cluster_cidr: "10.213.0.0/16".parse().unwrap(),
             mtu: 0,
-            node_address: "127.0.0.1".parse().unwrap(),
+            node_addresses: vec!["127.0.0.1".parse().unwrap()],
             own_ports: vec![6443],
             api: None,
             services: None,
@@ -88,11 +88,11 @@ fn inside<T: Send + 'static>(namespace: &Path, job: impl FnOnce() -> T + Send + 
 fn echo_peer(namespace: &Path, port: u16) {
     let (ready, wait) = std::sync::mpsc::channel();
     inside(namespace, move || {
-        let listener = TcpListener::bind(("0.0.0.0", port)).unwrap();
+        let listener = TcpListener::bind(("::", port)).unwrap();
         ready.send(()).unwrap();
         for stream in listener.incoming() {
             let mut stream = stream.unwrap();
-            let peer = stream.peer_addr().unwrap().ip().to_string();
+            let peer = stream.peer_addr().unwrap().ip().to_canonical().to_string();
             let _ = stream.write_all(peer.as_bytes());
         }
     });

@@ -1,8 +1,8 @@
-//! Names of the cluster over loopback, beside dnsmasq with the same names. Each server has one thread.
+//! Names of the cluster over loopback, beside dnsmasq and CoreDNS with the same names. Each server has one thread.
 
 use std::io::Write as _;
 use std::net::{SocketAddr, UdpSocket};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -18,6 +18,8 @@ use shoal::world::clock::SystemClock;
 use shoal::world::disk::real::RealDisk;
 use shoal::world::entropy::SystemEntropy;
 
+use crate::mesh::harness::{PATIENCE, wait_until};
+
 const NAMES: u32 = 1_000;
 /// Questions that wait for an answer.
 const IN_FLIGHT: usize = 32;
@@ -26,7 +28,6 @@ const RUN: Duration = Duration::from_secs(3);
 pub fn run() {
     let own: SocketAddr = "127.0.0.1:5301".parse().expect("an address");
     let server = std::thread::spawn(move || serve(own));
-    std::thread::sleep(Duration::from_millis(300));
     measure("names of the cluster", own);
     drop(server);
     let mut hosts = tempfile::NamedTempFile::new().expect("a file");
@@ -34,16 +35,19 @@ pub fn run() {
         writeln!(hosts, "{} {}", super::address(nth), name(nth)).expect("it is written");
     }
     let file = format!("--addn-hosts={}", hosts.path().display());
-    let peer = Command::new("dnsmasq")
+    let mut dnsmasq = Command::new("dnsmasq");
+    dnsmasq
         .args(["-k", "-p", "5302", "--no-resolv", "--no-hosts", "--bind-interfaces", "--listen-address=127.0.0.1"])
-        .args(["--user=root", &file])
-        .stdout(Stdio::null())
-        .spawn();
-    let Ok(mut peer) = peer else { return println!("dnsmasq is not here: no peer") };
-    std::thread::sleep(Duration::from_millis(500));
-    measure("peer: dnsmasq with the same names", "127.0.0.1:5302".parse().expect("an address"));
-    let _ = peer.kill();
-    let _ = peer.wait();
+        .args(["--user=root", &file]);
+    let mut corefile = tempfile::NamedTempFile::new().expect("a file");
+    writeln!(corefile, ".:5302 {{\nbind 127.0.0.1\nhosts {}\n}}", hosts.path().display()).expect("it is written");
+    let mut coredns = Command::new("coredns");
+    coredns.env("GOMAXPROCS", "1").arg("-conf").arg(corefile.path());
+    for (name, mut command) in [("dnsmasq", dnsmasq), ("CoreDNS", coredns)] {
+        let Some(_peer) = super::Peer::start(&mut command) else { continue };
+        let at: SocketAddr = "127.0.0.1:5302".parse().expect("an address");
+        measure(&format!("peer: {name} with the same names"), at);
+    }
 }
 
 fn name(nth: u32) -> String {
@@ -90,6 +94,7 @@ fn question(nth: u32) -> Vec<u8> {
 }
 
 fn measure(what: &str, server: SocketAddr) {
+    wait_until(what, PATIENCE, || std::net::TcpStream::connect(server).map_err(|error| error.to_string()));
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a socket");
     socket.connect(server).expect("an address");
     socket.set_read_timeout(Some(Duration::from_secs(1))).expect("a timeout");

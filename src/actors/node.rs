@@ -318,10 +318,11 @@ fn control_actors(parts: &NodeParts) -> Vec<Arc<dyn plan::Controller>> {
         ca_pem: parts.authority_pem.clone(),
         api_address: parts.endpoint.ip(),
         api_port: parts.endpoint.port(),
-        api_service_ip: Some(parts.services.api().into()),
+        api_service_ip: parts.services.api(),
         dns_service_ip: parts.agent.cluster_dns,
         balancer_pools: parts.services.pools.clone(),
-        service_range: parts.services.range(),
+        service_range: parts.services.ranges,
+        cloud: parts.agent.cloud,
     };
     plan::controllers(&known).into_iter().map(Arc::from).collect()
 }

@@ -6,7 +6,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use shoal_api::oidc::OidcSettings;
-use shoal_runtime::network::Cidr;
+use shoal_model::{Cidr, IpFamily, IpRanges};
+use shoal_plan::cluster::cloud::CloudProvider;
 
 /// Everything a node must be told.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -21,6 +22,8 @@ pub struct NodeSettings {
     pub name: String,
     /// Address by which others reach the node (`InternalIP`).
     pub address: IpAddr,
+    /// Its address of the other family, where it has one; used where pods have that family.
+    pub other_address: Option<IpAddr>,
     /// Which runtime runs containers.
     pub runtime: RuntimeKind,
     /// Socket of the containerd daemon.
@@ -105,15 +108,17 @@ impl fmt::Debug for Secret {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NetworkSettings {
     /// Pod addresses of this node, where the settings fix them; a member gets them assigned otherwise.
-    pub pod_cidr: Option<Cidr>,
+    pub pod_cidr: Option<IpRanges>,
     /// Pod addresses of the cluster, which those of its nodes are cut from.
-    pub cluster_cidr: Cidr,
+    pub cluster_cidr: IpRanges,
     /// Prefix of the pod addresses that a node is assigned.
-    pub node_prefix: u8,
+    pub node_prefix: NodePrefixes,
+    /// Who provides load balancers, node addresses and routes.
+    pub cloud: CloudProvider,
     /// UDP port of VXLAN, between nodes that share no link.
     pub vxlan_port: u16,
     /// Service addresses of the cluster.
-    pub service_cidr: Cidr,
+    pub service_cidr: IpRanges,
     /// Address of the cluster's DNS, where the settings fix it.
     pub cluster_dns: Option<IpAddr>,
     /// Addresses for services of type `LoadBalancer`; none where nodes answer at their own.
@@ -130,20 +135,39 @@ pub struct NetworkSettings {
 
 impl NetworkSettings {
     /// Address of the cluster's DNS, given the addresses of services: the tenth, where there are so many.
-    pub fn dns_address(&self, services: Cidr) -> Option<IpAddr> {
+    pub fn dns_address(&self, services: IpRanges) -> Option<IpAddr> {
+        let services = services.primary();
         self.cluster_dns.or_else(|| services.nth(10)).or_else(|| services.nth(2))
     }
 
     /// Pod addresses of a node that nobody assigned any: those of the settings, else the first of the cluster's.
-    pub fn own_pod_cidr(&self) -> Cidr {
-        let first = || format!("{}/{}", self.cluster_cidr.network(), self.node_prefix).parse();
-        self.pod_cidr.or_else(|| first().ok()).unwrap_or(self.cluster_cidr)
+    pub fn own_pod_cidr(&self) -> IpRanges {
+        self.cluster_cidr.replace(|cluster| {
+            let fixed = self.pod_cidr.and_then(|own| own.of(cluster.family()));
+            fixed.or_else(|| Cidr::new(cluster.network(), self.node_prefix.of(cluster.family())))
+        })
     }
 
-    /// Pod addresses of the cluster as a node with the range `own` sees them: those of the settings, or, where the
-    /// settings put the node elsewhere, its own alone.
-    pub fn cluster_range(&self, own: Cidr) -> Cidr {
-        if self.cluster_cidr.contains(own.network()) { self.cluster_cidr } else { own }
+    /// Pod addresses of the cluster as a node with the ranges `own` sees them: those of the settings, else those that the cluster
+    /// was founded with, or, where both put the node elsewhere, its own alone.
+    pub fn cluster_range(&self, own: IpRanges, founded: IpRanges) -> IpRanges {
+        own.replace(|own| self.cluster_cidr.iter().chain(founded.iter()).find(|all| all.contains(own.network())))
+    }
+}
+
+/// Prefix lengths of the ranges that a node is assigned.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct NodePrefixes {
+    /// For IPv4.
+    pub v4: u8,
+    /// For IPv6.
+    pub v6: u8,
+}
+
+impl NodePrefixes {
+    /// That of a family.
+    pub fn of(self, family: IpFamily) -> u8 {
+        if family == IpFamily::V4 { self.v4 } else { self.v6 }
     }
 }
 
@@ -154,6 +178,8 @@ pub struct IngressSettings {
     pub http_port: u16,
     /// Port for HTTPS.
     pub https_port: u16,
+    /// Most bytes of a request's body; 0 for any number.
+    pub max_body: u64,
 }
 
 /// The quorum, the control actors, and what follows a node's death. Those of the node that leads count.

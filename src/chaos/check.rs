@@ -78,6 +78,7 @@ pub fn all(history: &ChaosHistory, faults: bool) -> Vec<Verdict> {
         cluster::leaders_follow_each_other(history),
         cluster::only_cut_off_nodes_are_stale(history),
         cluster::deployments_converge(history),
+        cluster::services_lose_nothing(history),
         cluster::heals(history),
         cluster::nothing_ends_by_itself(history),
         cluster::damage_is_mended(history),

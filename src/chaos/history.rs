@@ -195,6 +195,17 @@ pub struct Replaced {
     pub node: usize,
 }
 
+/// A request to a service.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ServiceRequest {
+    /// The node whose port was asked.
+    pub node: String,
+    /// When it ended.
+    pub ended: Micros,
+    /// Why it failed, where it did.
+    pub failure: Option<String>,
+}
+
 /// A fault as it was carried out.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InjectedFault {
@@ -265,6 +276,8 @@ pub struct ChaosHistory {
     pub requests: Vec<ClientRequest>,
     /// Acknowledged changes of objects that many clients change.
     pub replaced: Vec<Replaced>,
+    /// Requests to a service.
+    pub service_requests: Vec<ServiceRequest>,
     /// What watchers saw, each one's in its order.
     pub watched: Vec<Watched>,
     /// What nodes said of the quorum.
@@ -282,6 +295,8 @@ pub struct ChaosHistory {
 impl ChaosHistory {
     /// Whether there is no room for more.
     pub fn is_full(&self) -> bool {
-        [self.requests.len(), self.watched.len(), self.led.len()].iter().any(|len| *len >= MAX_RECORDS)
+        [self.requests.len(), self.watched.len(), self.led.len(), self.service_requests.len()]
+            .iter()
+            .any(|len| *len >= MAX_RECORDS)
     }
 }

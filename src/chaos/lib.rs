@@ -137,13 +137,14 @@ async fn drive(
     logs: Option<PathBuf>,
 ) -> Result<(String, history::ChaosHistory), Failure> {
     eprintln!("{}: starting {} nodes", scenario.name, scenario.nodes);
+    let nodes = ground.plots().to_vec();
     let mut cluster = Cluster::found(scenario, ground, logs).await?;
     let doors = cluster.doors(scenario.load.request_timeout).await?;
     load::make_namespace(&doors).await?;
     let began = SystemClock.now().to_string();
     eprintln!("the cluster stands; {:?} of load", scenario.duration);
     let shared = Arc::new(LoadContext { doors, recorder: Recorder::begin(), load: scenario.load.clone() });
-    let mut clients = Clients::start(&shared);
+    let mut clients = Clients::start(&shared, &nodes);
     let planned = schedule::faults(&scenario.fault);
     Faults::new(&mut cluster, &shared, &planned).run(scenario.duration).await;
     let ended = shared.recorder.now();

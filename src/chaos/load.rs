@@ -1,9 +1,10 @@
 //! What clients do while things go wrong: `writer` keeps ConfigMaps of its own, `rollout` a deployment, `watcher` follows
-//! everything that writers do, `contender`s change the same objects, `observer` asks who leads.
+//! everything that writers do, `contender`s change the same objects, `observer` asks who leads, `traffic` a service.
 
 pub mod contender;
 pub mod observer;
 pub mod rollout;
+pub mod traffic;
 pub mod watcher;
 pub mod writer;
 
@@ -18,6 +19,7 @@ use tokio::task::JoinSet;
 use super::node_api::{ApiOutcome, NodeApi, STALE_MISS};
 use super::recorder::Recorder;
 use super::scenario::Load;
+use super::test_bed::Plot;
 use shoal_cli::failure::Failure;
 use shoal_world::entropy::{Entropy, SystemEntropy};
 
@@ -51,7 +53,7 @@ pub struct Clients {
 
 impl Clients {
     /// Starts everything that the scenario wants.
-    pub fn start(shared: &Arc<LoadContext>) -> Self {
+    pub fn start(shared: &Arc<LoadContext>, nodes: &[Plot]) -> Self {
         let (stop, stopped) = watch::channel(false);
         let (goal, reached) = watch::channel(None);
         let (mut writers, mut watchers, mut observers) = (JoinSet::new(), JoinSet::new(), JoinSet::new());
@@ -64,6 +66,9 @@ impl Clients {
         }
         for nth in 0..shared.load.deployments {
             writers.spawn(rollout::Rollout::new(shared.clone(), nth, stopped.clone()).run());
+        }
+        for node in nodes.iter().cycle().take(shared.load.service_clients.into()) {
+            writers.spawn(traffic::run(shared.clone(), node.clone(), stopped.clone()));
         }
         for nth in 0..shared.load.watchers {
             watchers.spawn(watcher::Watcher::new(shared.clone(), nth, reached.clone()).run());

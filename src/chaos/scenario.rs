@@ -109,6 +109,8 @@ pub struct Load {
     /// Time from one rollout of a deployment to its next.
     #[serde(deserialize_with = "duration")]
     pub rollout_every: Duration,
+    /// Clients of a NodePort service in front of the first deployment, with a new connection `every` so often.
+    pub service_clients: u16,
 }
 
 impl Default for Load {
@@ -125,6 +127,7 @@ impl Default for Load {
             deployments: 2,
             replicas: 3,
             rollout_every: Duration::from_secs(10),
+            service_clients: 0,
         }
     }
 }
@@ -278,6 +281,8 @@ impl Scenario {
         )?;
         demand(self.disk.is_none_or(|bytes| DISK_BYTES.contains(&bytes)), "disk is a size from 64Mi to 4Gi")?;
         self.load.check()?;
+        let serves = self.runtime == Runtime::Embedded && self.load.deployments > 0;
+        demand(serves || self.load.service_clients == 0, "load.service_clients needs real containers of a deployment")?;
         demand(self.fault.len() <= MAX_FAULTS, &format!("a scenario has at most {MAX_FAULTS} faults"))?;
         self.fault.iter().enumerate().try_for_each(|(nth, fault)| {
             fault
@@ -301,6 +306,7 @@ impl Load {
         demand(self.value_bytes <= 512 << 10, "load.value_bytes is at most 524288")?;
         demand(self.reads <= 90, "load.reads is at most 90 of a hundred")?;
         demand(self.deletes <= 100, "load.deletes is at most 100 of a hundred")?;
+        demand(self.service_clients <= 64, "load.service_clients is at most 64")?;
         demand(self.watchers <= 64, "load.watchers is at most 64")?;
         let patience = Duration::from_millis(100)..=Duration::from_mins(1);
         demand(patience.contains(&self.request_timeout), "load.request_timeout is a time from 100ms to 1m")?;
@@ -402,6 +408,7 @@ mod tests {
                 "damage",
                 "delete-anything",
                 "disks",
+                "drain",
                 "freeze",
                 "join-again",
                 "lie",

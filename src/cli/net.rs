@@ -1,5 +1,6 @@
 //! `shoal net`: what the tables of nodes do, made from the same objects by the same code.
 
+use std::net::SocketAddr;
 use std::process::ExitCode;
 use std::sync::Arc;
 
@@ -73,8 +74,9 @@ async fn print_table(flags: &NetTableFlags) -> Result<ExitCode, Failure> {
 
 fn place(front: &Frontend) -> String {
     let Frontend { address, protocol, port, .. } = front;
-    let address = if address.is_unspecified() { "*".to_owned() } else { address.to_string() };
-    format!("{address}:{port}/{}", protocol.name())
+    let every = address.is_unspecified() && address.is_ipv4();
+    let address = if every { format!("*:{port}") } else { SocketAddr::new(*address, *port).to_string() };
+    format!("{address}/{}", protocol.name())
 }
 
 fn clients(front: &Frontend) -> &'static str {
@@ -85,7 +87,7 @@ fn targets(backends: &Backends) -> String {
     if backends.targets.is_empty() {
         return if backends.silent { "nowhere (dropped)".into() } else { "nowhere (refused)".into() };
     }
-    let shown = backends.targets.iter().take(SHOWN).map(|(address, port)| format!("{address}:{port}"));
+    let shown = backends.targets.iter().take(SHOWN).map(|target| SocketAddr::from(*target).to_string());
     let more = backends.targets.len().saturating_sub(SHOWN);
     let rest = (more > 0).then(|| format!("and {more} more"));
     shown.chain(rest).collect::<Vec<_>>().join(" ")

@@ -1,10 +1,11 @@
 //! Settings of `shoal up`, layer over layer: defaults, files, environment, flags.
 //!
-//! `table` has a row for each setting, `blank` the values before any is read, `oidc` puts together what is said of issuers, `file` reads TOML with line numbers, `parse` reads single values, `reference`
+//! `table` has a row for each setting, `network` addresses and ranges, `blank` the values before any is read, `oidc` puts together what is said of issuers, `file` reads TOML with line numbers, `parse` reads single values, `reference`
 //! writes the documentation.
 
 mod blank;
 mod file;
+mod network;
 mod oidc;
 mod parse;
 pub mod reference;
@@ -12,14 +13,13 @@ mod row;
 mod table;
 
 use std::fmt;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use oidc::OidcLists;
 pub use parse::{duration, size};
 use row::{Setting, SettingReader, Value};
 use shoal_actors::settings::NodeSettings;
-use table::SETTINGS;
 pub use table::nearest;
 
 use super::started;
@@ -46,7 +46,7 @@ pub struct Settings {
     pub log: LogSettings,
     /// File that a joining node's token stands in.
     pub token_file: Option<PathBuf>,
-    address: Option<IpAddr>,
+    addresses: Vec<IpAddr>,
     oidc: OidcLists,
 }
 
@@ -183,8 +183,8 @@ impl Settings {
                 continue;
             }
             let origin = Origin::Variable(name.clone());
-            let Some(setting) = SETTINGS.iter().find(|setting| setting.variable() == *name) else {
-                let suggestion = table::nearest(name, SETTINGS.iter().map(Setting::variable));
+            let Some(setting) = table::all().find(|setting| setting.variable() == *name) else {
+                let suggestion = table::nearest(name, table::all().map(Setting::variable));
                 return Err(Error::Unknown { origin, key: name.clone(), suggestion });
             };
             self.apply(setting.key, &Value::One(value.clone()), &origin)?;
@@ -194,7 +194,7 @@ impl Settings {
 
     fn apply(&mut self, key: &str, value: &Value, origin: &Origin) -> Result<(), Error> {
         let Some(setting) = table::find(key) else {
-            let suggestion = table::nearest(key, SETTINGS.iter().map(|setting| setting.key.to_string()));
+            let suggestion = table::nearest(key, table::all().map(|setting| setting.key.to_string()));
             return Err(Error::Unknown { origin: origin.clone(), key: key.to_string(), suggestion });
         };
         let outcome = match (&setting.reader, value) {
@@ -249,44 +249,18 @@ impl Settings {
         if self.node.name.is_empty() {
             self.node.name = host_name();
         }
-        self.node.address = self.address.unwrap_or_else(|| reachable_address(self.node.listen));
+        (self.node.address, self.node.other_address) = network::addresses(&self.addresses, self.node.listen);
         if self.node.mesh.advertise.is_empty() {
             self.node.mesh.advertise = vec![SocketAddr::new(self.node.address, self.node.listen.port())];
         }
         self.node.oidc = self.oidc.issuers()?;
-        self.ranges_are_apart()
-    }
-
-    fn ranges_are_apart(&self) -> Result<(), Error> {
-        let network = &self.node.network;
-        let wrong = |key: &str, expected: String, value: String| {
-            Err(Error::Value { origin: Origin::Derived, key: key.into(), expected, value })
-        };
-        let services = network.service_cidr;
-        let pods = [("network.pod_cidr", network.pod_cidr), ("network.cluster_cidr", Some(network.cluster_cidr))];
-        for (key, range) in pods.into_iter().filter_map(|(key, range)| Some((key, range?))) {
-            if range.contains(services.network()) || services.contains(range.network()) {
-                return wrong(key, format!("a range apart from network.service_cidr ({services})"), range.to_string());
-            }
-        }
-        if let Some(dns) = network.cluster_dns.filter(|dns| !services.contains(*dns)) {
-            return wrong(
-                "network.cluster_dns",
-                format!("an address of network.service_cidr ({services})"),
-                dns.to_string(),
-            );
-        }
-        if network.node_prefix < network.cluster_cidr.prefix() {
-            let expected = format!("a prefix within network.cluster_cidr ({})", network.cluster_cidr);
-            return wrong("network.node_prefix", expected, network.node_prefix.to_string());
-        }
-        Ok(())
+        network::check(&self.node.network)
     }
 }
 
 /// Whether a variable of the environment is a setting.
 pub fn is_setting(variable: &str) -> bool {
-    SETTINGS.iter().any(|setting| setting.variable() == variable)
+    table::all().any(|setting| setting.variable() == variable)
 }
 
 /// Where a node with this data directory keeps what lives only while the machine is up.
@@ -316,19 +290,6 @@ fn files(named: Option<&Path>) -> Result<Vec<PathBuf>, Error> {
 fn host_name() -> String {
     let name = nix::unistd::gethostname().ok().and_then(|name| name.into_string().ok()).unwrap_or_default();
     parse::dns_name(&name.to_lowercase()).unwrap_or_else(|_| "node".into())
-}
-
-/// The address that others see: the one listened on, else the one that the default route would leave from.
-fn reachable_address(listen: SocketAddr) -> IpAddr {
-    if !listen.ip().is_unspecified() {
-        return listen.ip();
-    }
-    // Connecting a datagram socket sends nothing; it only asks the routing table. 192.0.2.0/24 is for documentation.
-    let asked = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).and_then(|socket| {
-        socket.connect((Ipv4Addr::new(192, 0, 2, 1), 9))?;
-        socket.local_addr()
-    });
-    asked.map_or(IpAddr::V4(Ipv4Addr::LOCALHOST), |address| address.ip())
 }
 
 #[cfg(test)]

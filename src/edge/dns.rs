@@ -17,7 +17,7 @@ use hickory_proto::op::{Message, MessageType, OpCode, ResponseCode};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::registry::Registry;
 
-use shoal_model::Cidr;
+use shoal_model::IpRanges;
 use shoal_plan::net::services::Services;
 use shoal_world::World;
 
@@ -34,7 +34,7 @@ pub struct DnsOptions {
     /// `cluster.local`.
     pub domain: String,
     /// Whose questions are answered, beside those of the machine itself.
-    pub clients: Cidr,
+    pub clients: IpRanges,
     /// The node's `resolv.conf`, which names the servers for other names; read again when it changes.
     pub resolv_conf: PathBuf,
     /// Addresses that lead to this very server, which must not ask itself.
@@ -73,6 +73,11 @@ impl DnsServer {
         registry.register("shoal_dns_cluster", "Questions about names of the cluster", cluster.clone());
         registry.register("shoal_dns_forwarded", "Questions about other names", forwarded.clone());
         registry.register("shoal_dns_failed", "Questions that no server answered", failed.clone());
+    }
+
+    /// Upstream servers that have not answered many questions in a row.
+    pub fn dead_upstreams(&self) -> Vec<IpAddr> {
+        self.forwarder.dead()
     }
 
     /// Answers from this node's own memory, as far as that leads.

@@ -1,13 +1,12 @@
 //! Ports at which load balancers ask a node whether it has endpoints of a service (`healthCheckNodePort`).
 
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
@@ -59,7 +58,7 @@ impl Drop for HealthPorts {
 
 async fn listen(port: u16, service: LocalEndpoints, count: Arc<AtomicUsize>) {
     loop {
-        if let Ok(listener) = TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).await {
+        if let Ok(listener) = crate::sockets::listen(port) {
             // One after the other: a balancer asks every few seconds.
             while let Ok((stream, _)) = listener.accept().await {
                 let _ = timeout(PATIENCE, answer(stream, &service, count.load(Ordering::Relaxed))).await;
@@ -87,6 +86,10 @@ async fn answer(mut stream: TcpStream, service: &LocalEndpoints, count: usize) -
 
 #[cfg(test)]
 mod tests {
+    use std::net::Ipv4Addr;
+
+    use tokio::net::TcpListener;
+
     use super::*;
 
     async fn ask(port: u16) -> Option<String> {

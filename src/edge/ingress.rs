@@ -1,11 +1,15 @@
 //! The proxy for requests from outside. What it knows is replaced whole: a change of routes or certificates breaks no connection.
 //!
 //! Rooms: `request` how one is passed on, `body` a request's body that a second endpoint can still get, `certificates` by host name,
-//! `listen` the ports.
+//! `headers` what is refused and added, `listen` the ports, `quic` HTTP/3, `quota` limits on connections.
 
 mod body;
 mod certificates;
+mod headers;
 mod listen;
+mod quic;
+mod quota;
+
 mod request;
 
 use std::collections::BTreeMap;
@@ -15,7 +19,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize};
 
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::TokioExecutor;
+use hyper_util::rt::{TokioExecutor, TokioTimer};
 use parking_lot::RwLock;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::registry::Registry;
@@ -51,6 +55,9 @@ pub struct IngressProxy {
     /// For names without a certificate of their own; nobody trusts it.
     fallback: Option<Arc<CertifiedKey>>,
     turn: AtomicUsize,
+    max_body: u64,
+    /// Tells clients of HTTPS where HTTP/3 is served, while it is.
+    alt_svc: RwLock<Option<http::HeaderValue>>,
     counts: Counts,
 }
 
@@ -62,14 +69,14 @@ struct Counts {
 }
 
 impl IngressProxy {
-    /// A proxy that serves nothing yet.
-    pub fn new(endpoints: EndpointsNow) -> Arc<Self> {
+    /// A proxy that serves nothing yet. Request bodies may have `max_body` bytes; 0 for any number.
+    pub fn new(endpoints: EndpointsNow, max_body: u64) -> Arc<Self> {
         let client = |http2: bool| {
             let mut connector = HttpConnector::new();
             connector.set_connect_timeout(Some(request::CONNECT));
             connector.set_nodelay(true);
             let mut client = Client::builder(TokioExecutor::new());
-            client.pool_max_idle_per_host(MAX_IDLE).http2_only(http2).build(connector)
+            client.pool_timer(TokioTimer::new()).pool_max_idle_per_host(MAX_IDLE).http2_only(http2).build(connector)
         };
         Arc::new(Self {
             config: RwLock::default(),
@@ -78,6 +85,8 @@ impl IngressProxy {
             http2: client(true),
             fallback: certificates::fallback(),
             turn: AtomicUsize::new(0),
+            max_body: if max_body == 0 { u64::MAX } else { max_body },
+            alt_svc: RwLock::default(),
             counts: Counts::default(),
         })
     }

@@ -17,7 +17,9 @@ pub const HOP_BY_HOP: [&str; 7] = [
 
 /// Takes out the headers that are about one connection.
 pub fn end_hop(headers: &mut HeaderMap) {
-    HOP_BY_HOP.iter().for_each(|name| drop(headers.remove(*name)));
+    if headers.keys().any(|name| HOP_BY_HOP.contains(&name.as_str())) {
+        HOP_BY_HOP.iter().for_each(|name| drop(headers.remove(*name)));
+    }
     headers.remove(CONNECTION);
 }
 

@@ -6,6 +6,8 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::IpFamily;
+
 /// A range of addresses: all that share the first `prefix` bits of `network`. Ordered by the first address, a wide range
 /// before the narrow ones that begin with it; written as text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -31,19 +33,36 @@ impl Cidr {
         Self { network: IpAddr::V4(Ipv4Addr::UNSPECIFIED), prefix: 32 }
     }
 
-    /// The ranges that hold the addresses from one to another, both included, and no others; at most 62 for IPv4.
-    pub fn between(first: Ipv4Addr, last: Ipv4Addr) -> Vec<Self> {
-        let (mut next, last) = (u64::from(first.to_bits()), u64::from(last.to_bits()));
+    /// The ranges that hold the addresses from one to another, both included, and no others; none where the families differ.
+    pub fn between(first: IpAddr, last: IpAddr) -> Vec<Self> {
+        let mut next = Some(first).filter(|first| first.is_ipv4() == last.is_ipv4());
         let mut ranges = Vec::new();
-        while next <= last {
-            // The widest range that begins here and does not end beyond the last address.
-            let fits = |bits: &u8| next.is_multiple_of(1 << bits) && next + (1 << bits) <= last + 1;
-            let bits = (0..=32u8).rev().find(fits).unwrap_or(0);
-            let address = Ipv4Addr::from_bits(u32::try_from(next).unwrap_or(u32::MAX));
-            ranges.extend(Self::new(address.into(), 32 - bits));
-            next += 1 << bits;
+        while let Some(start) = next.filter(|start| *start <= last) {
+            let mut widest_first = (0..=bits(start)).filter_map(|prefix| Self::new(start, prefix));
+            let range = widest_first.find(|range| range.network == start && range.last() <= last);
+            ranges.extend(range);
+            next = range.and_then(|range| after(range.last(), 1));
         }
         ranges
+    }
+
+    /// The range of one address.
+    pub fn single(address: IpAddr) -> Self {
+        Self { network: address, prefix: bits(address) }
+    }
+
+    /// Its address family.
+    pub fn family(&self) -> IpFamily {
+        IpFamily::of(self.network)
+    }
+
+    /// The last address, with all host bits one.
+    pub fn last(&self) -> IpAddr {
+        let prefix = u32::from(self.prefix);
+        match self.network {
+            IpAddr::V4(first) => (first | Ipv4Addr::from_bits(u32::MAX.checked_shr(prefix).unwrap_or(0))).into(),
+            IpAddr::V6(first) => (first | Ipv6Addr::from_bits(u128::MAX.checked_shr(prefix).unwrap_or(0))).into(),
+        }
     }
 
     /// The widest of these ranges, in order: no address is in two of them.
@@ -82,11 +101,7 @@ impl Cidr {
 
     /// The address `offset` after the first; `None` outside the range.
     pub fn nth(&self, offset: u32) -> Option<IpAddr> {
-        let address = match self.network {
-            IpAddr::V4(first) => IpAddr::V4(Ipv4Addr::from_bits(first.to_bits().checked_add(offset)?)),
-            IpAddr::V6(first) => IpAddr::V6(Ipv6Addr::from_bits(first.to_bits().checked_add(offset.into())?)),
-        };
-        self.contains(address).then_some(address)
+        after(self.network, offset).filter(|address| self.contains(*address))
     }
 
     /// Addresses that hosts may have: without the first (the network), the second (the gateway) and, for IPv4, the
@@ -148,6 +163,13 @@ fn masked(address: IpAddr, prefix: u8) -> IpAddr {
     }
 }
 
+fn after(address: IpAddr, offset: u32) -> Option<IpAddr> {
+    Some(match address {
+        IpAddr::V4(first) => Ipv4Addr::from_bits(first.to_bits().checked_add(offset)?).into(),
+        IpAddr::V6(first) => Ipv6Addr::from_bits(first.to_bits().checked_add(offset.into())?).into(),
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -186,6 +208,20 @@ mod tests {
     fn nonsense_is_refused() {
         for text in ["10.0.0.0", "10.0.0.0/33", "10.0.0/24", "fd00::/129", "x/8", ""] {
             assert!(text.parse::<Cidr>().is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn an_interval_of_either_family_is_split_into_ranges() {
+        for (first, last, expect) in [
+            ("10.0.0.3", "10.0.0.8", "10.0.0.3/32 10.0.0.4/30 10.0.0.8/32"),
+            ("0.0.0.0", "255.255.255.255", "0.0.0.0/0"),
+            ("fd00::f", "fd00::1f", "fd00::f/128 fd00::10/124"),
+            ("10.0.0.2", "10.0.0.1", ""),
+            ("10.0.0.1", "fd00::1", ""),
+        ] {
+            let ranges = Cidr::between(first.parse().unwrap(), last.parse().unwrap());
+            assert_eq!(ranges.iter().map(ToString::to_string).collect::<Vec<_>>().join(" "), expect);
         }
     }
 }

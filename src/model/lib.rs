@@ -3,6 +3,7 @@
 pub mod cidr;
 pub mod id;
 pub mod intern;
+pub mod ip_family;
 pub mod key;
 pub mod quantity;
 pub mod resource_name;
@@ -12,6 +13,7 @@ pub mod time;
 pub use cidr::Cidr;
 pub use id::{Epoch, NodeId, Revision, Uid};
 pub use intern::intern;
+pub use ip_family::{IpFamily, IpRanges};
 pub use key::{ObjectKey, ResourceId, Scope};
 pub use quantity::Quantity;
 pub use resource_name::ResourceName;

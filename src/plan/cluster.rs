@@ -3,6 +3,7 @@
 //! authority, `recovery` after the loss of a quorum, `restore` from a backup.
 
 pub mod authority;
+pub mod cloud;
 pub mod fencing;
 pub mod joining;
 pub mod liveness;

@@ -47,8 +47,9 @@ use controllers::{
 pub use command::Command;
 pub use controller::{Controller, Follows, Plan};
 pub use projection::Projection;
-use shoal_model::Cidr;
+use shoal_model::{Cidr, IpRanges};
 pub use snapshot::Snapshot;
+pub use write::event;
 
 /// What controllers must be told of the cluster.
 #[derive(Debug, Clone)]
@@ -66,7 +67,9 @@ pub struct Cluster {
     /// Addresses for services of type `LoadBalancer`; none where nodes answer at their own.
     pub balancer_pools: Vec<Cidr>,
     /// Addresses of services.
-    pub service_range: Cidr,
+    pub service_range: IpRanges,
+    /// Who serves load balancers without a class.
+    pub cloud: cluster::cloud::CloudProvider,
 }
 
 /// Every controller.
@@ -99,7 +102,8 @@ pub fn controllers(cluster: &Cluster) -> Vec<Box<dyn Controller>> {
         Box::new(OwnIngressClass),
         Box::new(IngressStatus),
         Box::new(ServiceRanges { range: cluster.service_range }),
-        Box::new(load_balancer::LoadBalancers { pools: cluster.balancer_pools.clone() }),
+        Box::new(load_balancer::LoadBalancers { pools: cluster.balancer_pools.clone(), cloud: cluster.cloud }),
+        Box::new(controllers::networking::service_warnings::ServiceWarnings),
     ];
     controllers.extend(dns);
     controllers

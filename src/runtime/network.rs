@@ -22,7 +22,7 @@ use tokio::net::TcpStream;
 use super::Error;
 
 pub use routes::{PeerRoute, PodRoutes};
-pub use shoal_model::Cidr;
+pub use shoal_model::{Cidr, IpFamily, IpRanges};
 pub use shoal_plan::net::Protocol;
 
 /// Gives pods their network.
@@ -48,6 +48,11 @@ pub trait PodNetwork: Send + Sync + 'static {
     /// # Errors
     /// Where the kernel refuses.
     async fn repair(&self) -> Result<(), Error> {
+        Ok(())
+    }
+
+    /// The part of [`Self::repair`] that is about nftables; costs next to nothing where those have not changed.
+    async fn repair_rules(&self) -> Result<(), Error> {
         Ok(())
     }
 

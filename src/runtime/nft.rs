@@ -1,31 +1,67 @@
-//! Text for `nft -f -`: the pod network's one table, and the changes to it. Pure but for [`apply`]
+//! Text for `nft -f -`: the pod network's table of an address family, and the changes to it. Pure but for [`apply`]
 //! and [`chain`].
 //!
 //! Rooms: `kept` tables of many elements that are kept as they should be, `generation` who else changes nftables,
-//! `netfilter` messages to the kernel.
+//! `netfilter` messages to the kernel, `elements` changes of set elements without `nft`.
 
+mod elements;
 pub mod generation;
 pub mod kept;
 pub mod netfilter;
 
 use std::fmt::Write;
 use std::io::ErrorKind;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::process::Stdio;
 
 use tokio::io::AsyncWriteExt;
 
 use super::Error;
 use super::network::bridge::ApiAddress;
-use super::network::{Cidr, HostPort, Protocol};
+use super::network::{Cidr, HostPort, IpFamily, Protocol};
 
 /// Most pods of a node that see who asks when a port of the node leads from one to another; in a larger range they see the node.
 const MAX_PAIRS: u32 = 4096;
 
+/// ICMPv6 that a link needs to work: neighbour discovery, and membership in its multicast groups.
+pub const NEIGHBOUR_DISCOVERY: &str =
+    "icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert, mld-listener-report, mld2-listener-report }";
+
+/// What nftables calls things of an address family.
+pub struct NftFamily {
+    /// The family.
+    pub family: IpFamily,
+    /// What names of our sets end with.
+    pub suffix: char,
+    /// The header, and the family of tables.
+    pub ip: &'static str,
+    /// The type of addresses.
+    pub address: &'static str,
+}
+
+/// Both families.
+pub static FAMILIES: [NftFamily; 2] = [
+    NftFamily { family: IpFamily::V4, suffix: '4', ip: "ip", address: "ipv4_addr" },
+    NftFamily { family: IpFamily::V6, suffix: '6', ip: "ip6", address: "ipv6_addr" },
+];
+
+impl NftFamily {
+    /// The names of a family.
+    pub fn of(family: IpFamily) -> &'static Self {
+        let [v4, v6] = &FAMILIES;
+        if family == IpFamily::V4 { v4 } else { v6 }
+    }
+
+    /// Those of an address' family.
+    pub fn at(address: IpAddr) -> &'static Self {
+        Self::of(IpFamily::of(address))
+    }
+}
+
 /// What the table is about.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NftTable {
-    /// Its name, in family `ip`.
+    /// Its name, in family `ip` or `ip6`, as `pods` is.
     pub name: String,
     /// The bridge that pods are attached to.
     pub bridge: String,
@@ -45,45 +81,48 @@ pub struct Forward {
     /// The port.
     pub port: HostPort,
     /// Address of the pod.
-    pub pod: Ipv4Addr,
+    pub pod: IpAddr,
 }
 
 impl NftTable {
     /// Replaces the whole table, whatever it was, in one transaction.
     pub fn replace(&self, forwards: &[Forward]) -> String {
-        let Self { name, bridge, tunnel, pods, cluster, api } = self;
+        let Self { name, pods, .. } = self;
+        let (ip, dropped) = (NftFamily::of(pods.family()).ip, drop_table(pods.family(), name));
+        format!("{dropped}table {ip} {name} {{\n{}{}}}\n{}", self.translation(), self.filters(), self.add(forwards))
+    }
+
+    /// Whether the kernel has the table, and nobody has flushed it.
+    ///
+    /// # Errors
+    /// Where `nft` is missing.
+    pub async fn has_rules(&self) -> Result<bool, Error> {
+        let listing = list(&["-t", "list", "table", NftFamily::of(self.pods.family()).ip, &self.name]).await?;
+        Ok(listing.is_some_and(|listing| listing.contains("masquerade")))
+    }
+
+    /// Host ports, the API's address and masquerading.
+    fn translation(&self) -> String {
+        let Self { bridge, pods, cluster, api, .. } = self;
+        let NftFamily { family, ip, address, .. } = NftFamily::of(pods.family());
         let api = api.map_or(String::new(), |ApiAddress { service, node }| {
-            format!("ip daddr {service} tcp dport 443 dnat ip to {node}")
+            format!("{ip} daddr {service} tcp dport 443 dnat {ip} to {node}")
         });
         // Another cluster on this machine may have the same address for its own API.
         let of_pods = if api.is_empty() { String::new() } else { format!("iifname \"{bridge}\" {api}") };
-        let mut text = format!("add table ip {name}\ndelete table ip {name}\ntable ip {name} {{\n");
+        // Only IPv4 can route from the loopback address.
+        let (routable, from_loopback) = match family {
+            IpFamily::V4 => ("", format!("ip saddr 127.0.0.0/8 oifname \"{bridge}\" masquerade")),
+            IpFamily::V6 => ("ip6 daddr != ::1 ", String::new()),
+        };
+        let mut text = String::new();
         let hairpin = hairpin(&mut text, *pods, bridge);
-        text.push_str(
-            "  map hostports { type inet_proto . inet_service : ipv4_addr . inet_service; }
-  map hostports_at { type ipv4_addr . inet_proto . inet_service : ipv4_addr . inet_service; }
-  chain hostports {
-    dnat ip to ip daddr . meta l4proto . th dport map @hostports_at
-    dnat ip to meta l4proto . th dport map @hostports
-  }
-",
-        );
-        // Host ports on loopback need route_localnet on the bridge; the first chain closes what that would open: pods
-        // must not reach what listens on the node's loopback. Answers pass, their address is not yet translated back.
-        // What other nodes send through the tunnel is from pods, or from their own end of it, which is in the range too.
-        // Pods know nothing of the tunnel's smaller packets: connections are told when they are made, so that they do
-        // not depend on ICMP.
-        let _ = write!(
-            text,
-            "  chain shield {{
-    type filter hook prerouting priority raw; policy accept;
-    iifname \"{bridge}\" ip daddr 127.0.0.0/8 drop
-    iifname \"{bridge}\" ip saddr != {pods} drop
-    iifname \"{tunnel}\" ip saddr != {cluster} drop
-  }}
-  chain clamp {{
-    type filter hook forward priority mangle; policy accept;
-    oifname \"{tunnel}\" tcp flags & (syn | rst) == syn tcp option maxseg size set rt mtu
+        format!(
+            "{text}  map hostports {{ type inet_proto . inet_service : {address} . inet_service; }}
+  map hostports_at {{ type {address} . inet_proto . inet_service : {address} . inet_service; }}
+  chain hostports {{
+    dnat {ip} to {ip} daddr . meta l4proto . th dport map @hostports_at
+    dnat {ip} to meta l4proto . th dport map @hostports
   }}
   chain prerouting {{
     type nat hook prerouting priority dstnat; policy accept;
@@ -93,22 +132,46 @@ impl NftTable {
   chain output {{
     type nat hook output priority -100; policy accept;
     {api}
-    fib daddr type local jump hostports
+    {routable}fib daddr type local jump hostports
   }}
   chain postrouting {{
     type nat hook postrouting priority srcnat; policy accept;
-    ip saddr {pods} ip daddr != {cluster} oifname != \"{bridge}\" masquerade
-    ip saddr 127.0.0.0/8 oifname \"{bridge}\" masquerade
+    {ip} saddr {pods} {ip} daddr != {cluster} oifname != \"{bridge}\" masquerade
+    {from_loopback}
     {hairpin} masquerade
+  }}
+"
+        )
+    }
+
+    /// Host ports on loopback need `route_localnet` on the bridge; the first chain closes what that would open: pods must not
+    /// reach what listens on the node's loopback. Answers pass, their address is not yet translated back. What other nodes send
+    /// through the tunnel is from pods, or from their own end of it, which is in the range too. Pods know nothing of the
+    /// tunnel's smaller packets: connections are told when they are made, so that they do not depend on ICMP.
+    fn filters(&self) -> String {
+        let Self { bridge, tunnel, pods, cluster, .. } = self;
+        let ip = NftFamily::of(pods.family()).ip;
+        let (first, redirect) = match pods.family() {
+            IpFamily::V4 => ("ip daddr 127.0.0.0/8 drop".to_owned(), "icmp type redirect"),
+            IpFamily::V6 => (format!("{NEIGHBOUR_DISCOVERY} accept"), "icmpv6 type nd-redirect"),
+        };
+        format!(
+            "  chain shield {{
+    type filter hook prerouting priority raw; policy accept;
+    iifname \"{bridge}\" {first}
+    iifname \"{bridge}\" {ip} saddr != {pods} drop
+    iifname \"{tunnel}\" {ip} saddr != {cluster} drop
+  }}
+  chain clamp {{
+    type filter hook forward priority mangle; policy accept;
+    oifname \"{tunnel}\" tcp flags & (syn | rst) == syn tcp option maxseg size set rt mtu
   }}
   chain output_filter {{
     type filter hook output priority filter; policy accept;
-    oifname \"{bridge}\" icmp type redirect drop
+    oifname \"{bridge}\" {redirect} drop
   }}
-}}
 "
-        );
-        text + &self.add(forwards)
+        )
     }
 
     /// Adds forwards; those that are there already stay.
@@ -121,16 +184,12 @@ impl NftTable {
         self.change("delete", forwards, false)
     }
 
-    /// Removes the table, whether or not it is there.
-    pub fn drop_all(&self) -> String {
-        format!("add table ip {}\ndelete table ip {}\n", self.name, self.name)
-    }
-
     fn change(&self, verb: &str, forwards: &[Forward], with_value: bool) -> String {
         let mut text = String::new();
-        for Forward { port, pod } in forwards {
+        let NftFamily { family, ip, .. } = NftFamily::of(self.pods.family());
+        for Forward { port, pod } in forwards.iter().filter(|forward| family.has(forward.pod)) {
             let (map, key) = element(port);
-            let _ = write!(text, "{verb} element ip {} {map} {{ {key}", self.name);
+            let _ = write!(text, "{verb} element {ip} {} {map} {{ {key}", self.name);
             if with_value {
                 let _ = write!(text, " : {pod} . {}", port.container_port);
             }
@@ -140,21 +199,34 @@ impl NftTable {
     }
 }
 
+/// Removes a table, whether or not it is there.
+pub fn drop_table(family: IpFamily, name: &str) -> String {
+    let ip = NftFamily::of(family).ip;
+    format!("add table {ip} {name}\ndelete table {ip} {name}\n")
+}
+
+/// The offsets in a range that pods get. Of an IPv6 range only so many that each pod keeps its address through services.
+pub fn pod_offsets(pods: Cidr) -> std::ops::Range<u32> {
+    let all = pods.host_offsets();
+    if pods.family() == IpFamily::V4 { all } else { all.start..all.end.min(MAX_PAIRS) }
+}
+
 /// Which packets must seem to come from the node: those of a pod that is led to itself. All others of the node's pods answer each other
 /// through its tables.
 fn hairpin(text: &mut String, pods: Cidr, bridge: &str) -> String {
+    let NftFamily { ip, address, .. } = NftFamily::of(pods.family());
     match own_pairs(pods) {
         Some(pairs) => {
-            let _ = writeln!(text, "  set itself {{ type ipv4_addr . ipv4_addr; elements = {{ {pairs} }}; }}");
-            "ip saddr . ip daddr @itself".to_owned()
+            let _ = writeln!(text, "  set itself {{ type {address} . {address}; elements = {{ {pairs} }}; }}");
+            format!("{ip} saddr . {ip} daddr @itself")
         }
-        None => format!("ip saddr {pods} oifname \"{bridge}\" ct status dnat"),
+        None => format!("{ip} saddr {pods} oifname \"{bridge}\" ct status dnat"),
     }
 }
 
 /// Every pod's address with itself; `None` where there may be more than [`MAX_PAIRS`].
 fn own_pairs(pods: Cidr) -> Option<String> {
-    let offsets = pods.host_offsets();
+    let offsets = pod_offsets(pods);
     let pairs = || offsets.clone().filter_map(|offset| pods.nth(offset)).map(|pod| format!("{pod} . {pod}"));
     (offsets.end <= MAX_PAIRS).then(|| pairs().collect::<Vec<_>>().join(", "))
 }
@@ -166,7 +238,7 @@ fn element(port: &HostPort) -> (&'static str, String) {
         Protocol::Sctp => "sctp",
     };
     match port.host.ip() {
-        IpAddr::V4(address) if !address.is_unspecified() => {
+        address if !address.is_unspecified() => {
             ("hostports_at", format!("{address} . {protocol} . {}", port.host.port()))
         }
         _ => ("hostports", format!("{protocol} . {}", port.host.port())),
@@ -235,7 +307,7 @@ mod tests {
 
     fn forward(host: &str, container_port: u16, protocol: Protocol) -> Forward {
         let port = HostPort { host: host.parse().unwrap(), container_port, protocol };
-        Forward { port, pod: Ipv4Addr::new(10, 244, 0, 9) }
+        Forward { port, pod: [10, 244, 0, 9].into() }
     }
 
     fn table() -> NftTable {
@@ -273,7 +345,7 @@ mod tests {
         assert_eq!(text.matches('{').count(), text.matches('}').count());
         let masquerade = "ip saddr 10.244.0.0/24 ip daddr != 10.244.0.0/16 oifname != \"shoal0\" masquerade";
         assert!(text.contains(masquerade), "{text}");
-        let api = ApiAddress { service: Ipv4Addr::new(10, 96, 0, 1), node: "10.0.0.7:6443".parse().unwrap() };
+        let api = ApiAddress { service: [10, 96, 0, 1].into(), node: "10.0.0.7:6443".parse().unwrap() };
         let text = NftTable { api: Some(api), ..table() }.replace(&[]);
         assert_eq!(text.matches("ip daddr 10.96.0.1 tcp dport 443 dnat ip to 10.0.0.7:6443").count(), 2, "{text}");
     }

@@ -176,6 +176,7 @@ fn agent() -> AgentSettings {
         labels: BTreeMap::new(),
         machine: AgentMachine { cpus: 8, memory_bytes: 16 << 30, disk_bytes: 64 << 30, ..AgentMachine::default() },
         log_root: PathBuf::from(LOG_ROOT),
+        cloud: Default::default(),
         cluster_dns: None,
         cluster_domain: "cluster.local".into(),
         names: MachineNames::default(),

@@ -91,6 +91,10 @@ struct Node {
 impl Node {
     /// The `nth` node: its pods are those of 10.213.`nth`.0/24.
     fn new(lab: &str, nth: u8, cable: impl FnOnce(&Space)) -> Self {
+        Self::with_ranges(lab, nth, [&format!("10.213.{nth}.0/24"), "10.213.0.0/16"], cable)
+    }
+
+    fn with_ranges(lab: &str, nth: u8, [pods, cluster]: [&str; 2], cable: impl FnOnce(&Space)) -> Self {
         let space = Space::new(&format!("podnet-{lab}{nth}"));
         cable(&space);
         let dir = tempfile::tempdir().unwrap();
@@ -98,10 +102,10 @@ impl Node {
             run: dir.path().join("run"),
             bridge: "podnet0".into(),
             nft_table: "podnet".into(),
-            pod_cidr: format!("10.213.{nth}.0/24").parse().unwrap(),
-            cluster_cidr: "10.213.0.0/16".parse().unwrap(),
+            pod_cidr: pods.parse().unwrap(),
+            cluster_cidr: cluster.parse().unwrap(),
             mtu: 0,
-            node_address: "127.0.0.1".parse().unwrap(),
+            node_addresses: vec!["127.0.0.1".parse().unwrap()],
             own_ports: vec![6443],
             api: None,
             services: None,
@@ -116,7 +120,7 @@ impl Node {
     fn start(&mut self) {
         let (network, routes) = self.within(async {
             let network = BridgeNetwork::start(self.options.clone()).await.unwrap();
-            (network, KernelRoutes::start(self.options.routes()).unwrap())
+            (network, KernelRoutes::start(self.options.routes().remove(0)).unwrap())
         });
         (self.network, self.routes) = (Some(network), Some(routes));
     }
@@ -147,7 +151,11 @@ impl Node {
 
     /// How others find this node.
     fn peer(&self, address: &str) -> PeerRoute {
-        PeerRoute { node: self.name.clone(), address: address.parse().unwrap(), pod_cidr: self.options.pod_cidr }
+        PeerRoute {
+            node: self.name.clone(),
+            address: address.parse().unwrap(),
+            pod_cidr: self.options.pod_cidr.primary(),
+        }
     }
 
     fn our_routes(&self) -> Vec<String> {
@@ -156,7 +164,7 @@ impl Node {
     }
 
     fn tunnel(&self) -> String {
-        tunnel_name(&self.options.bridge)
+        tunnel_name(&self.options.bridge, self.options.pod_cidr.primary().family())
     }
 
     fn has_tunnel(&self) -> bool {
@@ -179,7 +187,7 @@ impl Drop for Node {
 fn cache(namespace: &Path, port: u16) {
     let (ready, wait) = std::sync::mpsc::channel();
     inside(namespace, move || {
-        let listener = TcpListener::bind(("0.0.0.0", port)).unwrap();
+        let listener = TcpListener::bind(("::", port)).unwrap();
         ready.send(()).unwrap();
         for stream in listener.incoming() {
             let mut stream = stream.unwrap();
@@ -533,4 +541,36 @@ fn a_thousand_peers_are_routed_in_seconds_and_looked_over_in_less() {
     }
     node.within(routes.sync(&[])).unwrap();
     assert_eq!(node.space.ip("route show proto 83"), "");
+}
+
+#[test]
+fn ipv6_pods_behind_a_router_use_a_tunnel_of_their_family() {
+    let router = Space::new("podnet-vr");
+    router.set("../ipv6/conf/all/forwarding", "1");
+    router.set("../ipv6/conf/default/accept_dad", "0");
+    let nodes = [1, 2].map(|nth| {
+        Node::with_ranges("v", nth, [&format!("fd00:213:0:{nth}::/64"), "fd00:213::/48"], |machine| {
+            machine.set("../ipv6/conf/default/accept_dad", "0");
+            machine.cable("eth0", &router, &format!("p{nth}"));
+            machine.ip(&format!("address add 2001:db8:{nth}::2/64 dev eth0 nodad"));
+            router.ip(&format!("address add 2001:db8:{nth}::1/64 dev p{nth} nodad"));
+            machine.ip(&format!("route add default via 2001:db8:{nth}::1"));
+        })
+    });
+    let peers = [nodes[0].peer("2001:db8:1::2"), nodes[1].peer("2001:db8:2::2")];
+    let pods = [nodes[0].attach("pod", &[]), nodes[1].attach("pod", &[("0.0.0.0:38301", 80)])];
+    for (nth, other) in [(0, 1), (1, 0)] {
+        assert_eq!(nodes[nth].sync(&peers[other..=other]).tunnelled, 1);
+        assert_eq!(nodes[nth].sync(&peers[other..=other]).changes, []);
+    }
+    echo_peer(&netns(&pods[1]), 80);
+    cache(&netns(&pods[1]), 81);
+    assert_eq!(seen_by(&pods[0], at(&pods[1], 80)).unwrap(), pods[0].ips[0]);
+    assert_eq!(nodes[0].seen_from_itself(at(&pods[1], 80)).unwrap().to_string(), "fd00:213:0:1::1");
+    reflect(&pods[0], at(&pods[1], 81));
+    assert_eq!(seen_by(&pods[0], address("[2001:db8:2::2]:38301")).unwrap(), peers[0].address, "masqueraded");
+    let read = || std::fs::read_to_string("/proc/sys/net/ipv6/conf/eth0/accept_ra").unwrap();
+    assert_eq!(inside(&nodes[0].space.path(), read).join().unwrap(), "2\n", "the uplink still hears its router");
+    nodes[0].destroy();
+    assert!(!nodes[0].has_tunnel());
 }

@@ -124,7 +124,24 @@ fn ports_of_the_node_lead_from_outside_to_those_who_may_come() {
 
 #[test]
 fn a_client_stays_with_its_endpoint_until_that_is_gone() {
-    let lab = Lab::new("s3", 53);
+    affinity(&Lab::new("s3", 53), "10.212.53.5");
+}
+
+#[test]
+fn an_ipv6_client_stays_with_its_endpoint_too() {
+    // In a namespace of its own, so that the machine does not forward IPv6 afterwards.
+    let test = || {
+        nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET).unwrap();
+        let mut fixture = Fixture::new("s6", 56);
+        let [pods, services] = ["fd00:213::/64", "fd00:212::/112"].map(|range| range.parse().unwrap());
+        (fixture.options.pod_cidr, fixture.options.cluster_cidr) = (pods, pods);
+        let rules = KernelServices::new(fixture.options.services(services));
+        affinity(&Lab { fixture, rules }, "fd00:212::5");
+    };
+    std::thread::spawn(test).join().unwrap();
+}
+
+fn affinity(lab: &Lab, address: &str) {
     let network = lab.fixture.start();
     let client = lab.fixture.attach(&network, "client", &[]);
     let servers: Vec<PodAddresses> = (0..4)
@@ -135,7 +152,7 @@ fn a_client_stays_with_its_endpoint_until_that_is_gone() {
         })
         .collect();
     let mut targets: Vec<SocketAddr> = servers.iter().map(|server| at(server.ips[0], 8080)).collect();
-    let web = front("10.212.53.5", Protocol::Tcp, 80);
+    let web = front(address, Protocol::Tcp, 80);
     let ask = || ask(&client, at(web.address, 80)).unwrap();
     lab.lead(web, &targets, |backends| backends.sticky = Some(60));
     let first = ask();
@@ -153,7 +170,7 @@ fn a_client_stays_with_its_endpoint_until_that_is_gone() {
 fn names_itself(namespace: &Path, own: IpAddr) {
     let (ready, wait) = std::sync::mpsc::channel();
     inside(namespace, move || {
-        let listener = std::net::TcpListener::bind(("0.0.0.0", 8080)).unwrap();
+        let listener = std::net::TcpListener::bind(("::", 8080)).unwrap();
         ready.send(()).unwrap();
         for stream in listener.incoming() {
             let _ = std::io::Write::write_all(&mut stream.unwrap(), own.to_string().as_bytes());
@@ -184,4 +201,23 @@ fn datagrams_of_one_client_follow_the_service_to_another_endpoint() {
     assert!(arrives(0), "although the client had sent before somebody was there");
     lab.lead(dns, &[at(two.ips[0], 5353)], |_| ());
     assert!(arrives(1), "and again when the endpoint is another one");
+}
+
+#[test]
+fn small_changes_leave_the_table_in_place_and_read_back_as_written() {
+    let lab = Lab::new("s5", 55);
+    let table = &lab.fixture.options.nft_table;
+    let handle = || output("nft", &["-a", "list", "table", "inet", table]).lines().next().unwrap().to_owned();
+    lab.change(Changed::new());
+    let first = handle();
+    for (address, target) in [("10.212.55.5", "10.213.55.2"), ("0.0.0.0", "10.213.55.2"), ("fd00::5", "fd01::2")] {
+        for (count, sticky) in [(0, Some(7)), (2, Some(9)), (3, None), (40, None), (0, None), (3, None), (2, Some(9))] {
+            let targets: Vec<_> = (1..=count).map(|port| at(target.parse().unwrap(), port)).collect();
+            lab.lead(front(address, Protocol::Tcp, 30555), &targets, |backends| backends.sticky = sticky);
+        }
+    }
+    // Any change by somebody else has all elements compared.
+    output("nft", &[&format!("add table inet {table}-x; delete table inet {table}-x")]);
+    assert!(!lab.repair());
+    assert_eq!(handle(), first, "the table was written anew");
 }

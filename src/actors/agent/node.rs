@@ -120,6 +120,7 @@ fn facts(parts: &AgentServices, health: Health) -> node::NodeFacts {
         mesh: settings.mesh.clone(),
         decide_after: settings.decide_after,
         pod_cidr: settings.pod_cidr.clone(),
+        cloud: settings.cloud,
         labels: settings.labels.clone(),
         architecture: machine.architecture.clone(),
         cpus: machine.cpus,

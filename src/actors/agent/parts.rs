@@ -45,6 +45,8 @@ pub struct NodeSettings {
     pub mesh: Vec<SocketAddr>,
     /// Addresses of its pods, e.g. `10.244.0.0/24`.
     pub pod_cidr: String,
+    /// Who initialises the node and owns its addresses.
+    pub cloud: shoal_plan::cluster::cloud::CloudProvider,
     /// Labels besides those that every node has.
     pub labels: BTreeMap<String, String>,
     /// The machine.

@@ -127,6 +127,7 @@ fn settings() -> NodeSettings {
         labels: BTreeMap::new(),
         machine: Hardware { cpus: 2, memory_bytes: 4 << 30, architecture: "amd64".to_owned(), ..Hardware::default() },
         log_root: "/var/log/pods".into(),
+        cloud: Default::default(),
         cluster_dns: None,
         cluster_domain: "cluster.local".to_owned(),
         names: MachineNames::default(),

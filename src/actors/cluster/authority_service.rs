@@ -28,7 +28,7 @@ use shoal_mesh::identity::{Identity, Lifetimes, LiveIdentity, NodeRequest, Signi
 use shoal_mesh::join::{ClusterNetwork, JoinAnswer, encode};
 use shoal_mesh::member::SharedView;
 use shoal_mesh::router::Handler;
-use shoal_model::{Cidr, NodeId};
+use shoal_model::{IpRanges, NodeId};
 use shoal_plan::cluster::joining;
 use shoal_plan::net::upstreams::is_standby;
 use shoal_store::Store;
@@ -73,9 +73,11 @@ pub struct JoinPolicy {
     /// Ranges and names; `pod_cidr` is each node's own.
     pub network: ClusterNetwork,
     /// Addresses of all pods.
-    pub cluster_cidr: Cidr,
+    pub cluster_cidr: IpRanges,
     /// Bits of a node's part of them.
-    pub node_prefix: u8,
+    pub node_prefix: crate::settings::NodePrefixes,
+    /// Who initialises new nodes.
+    pub cloud: shoal_plan::cluster::cloud::CloudProvider,
     /// How long certificates live.
     pub lifetimes: Lifetimes,
 }

@@ -2,7 +2,7 @@
 //! node itself can write. Of others gossip may tell anything, and whoever is believed there gets their packets.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,10 +13,10 @@ use crate::supervisor::Child;
 use shoal_kube::resource::id;
 use shoal_mesh::handle::Mesh;
 use shoal_mesh::member::{Life, Member, View};
-use shoal_model::{Cidr, NodeId};
+use shoal_model::{IpFamily, IpRanges, NodeId};
 use shoal_plan::Snapshot;
 use shoal_plan::cluster::joining::pod_cidr;
-use shoal_plan::cluster::registration::addresses;
+use shoal_plan::cluster::registration::{addresses, internal_addresses};
 use shoal_runtime::network::routes::{PeerRoute, PodRoutes};
 use shoal_view::ObjectCache;
 
@@ -34,8 +34,8 @@ pub struct Neighbours {
     pub mesh: Mesh,
     /// Node objects.
     pub cache: Arc<ObjectCache>,
-    /// The kernel.
-    pub routes: Arc<dyn PodRoutes>,
+    /// The kernel, for each family that this node makes routes for.
+    pub routes: Vec<(IpFamily, Arc<dyn PodRoutes>)>,
 }
 
 impl Neighbours {
@@ -52,14 +52,15 @@ impl Neighbours {
         loop {
             let view = members.borrow_and_update().clone();
             let known = registered(&self.cache.snapshot());
-            let peers = peers(&self.me, &view, &known);
-            let addresses = known.into_iter().map(|(node, one)| (NodeId(node.into()), one.addresses));
+            let addresses = known.iter().map(|(node, one)| (NodeId(node.as_str().into()), one.addresses.clone()));
             self.mesh.locate(addresses.collect());
-            let missing = view.reachable().count() > peers.len() + 1;
+            let mut missing =
+                view.reachable().any(|one| known.get(&*one.node.0).is_none_or(|one| one.addresses.is_empty()));
             // Until the objects are here, nothing says that a route is no longer wanted.
-            if self.cache.is_filled() {
-                let report = self.routes.sync(&peers).await?;
-                for refused in &report.refused {
+            for (family, routes) in self.routes.iter().filter(|_| self.cache.is_filled()) {
+                let peers = peers(&self.me, *family, &view, &known);
+                missing |= view.reachable().count() > peers.len() + 1;
+                for refused in &routes.sync(&peers).await?.refused {
                     tracing::warn!(?refused, "a node's pods are not reachable from here");
                 }
             }
@@ -74,7 +75,8 @@ impl Neighbours {
 /// What the Node object of a node says of where it is.
 struct Registered {
     addresses: Vec<SocketAddr>,
-    pod_cidr: Option<Cidr>,
+    pod_cidr: Option<IpRanges>,
+    internal: Vec<IpAddr>,
 }
 
 fn registered(snapshot: &Snapshot) -> BTreeMap<String, Registered> {
@@ -82,16 +84,21 @@ fn registered(snapshot: &Snapshot) -> BTreeMap<String, Registered> {
     let nodes = snapshot.list(id::NODES, None).chain(unreadable);
     let places = nodes.map(|node| {
         let pod_cidr = pod_cidr(node).and_then(|text| text.parse().ok());
-        (node.key.name.to_string(), Registered { addresses: addresses(node), pod_cidr })
+        (
+            node.key.name.to_string(),
+            Registered { addresses: addresses(node), pod_cidr, internal: internal_addresses(node) },
+        )
     });
     places.collect()
 }
 
 /// Who has pods, where. A dead node keeps its route: it may come back, and nothing else has its addresses.
-fn peers(me: &str, view: &View, known: &BTreeMap<String, Registered>) -> Vec<PeerRoute> {
+fn peers(me: &str, family: IpFamily, view: &View, known: &BTreeMap<String, Registered>) -> Vec<PeerRoute> {
     let route = |(node, member): (&NodeId, &Member)| {
-        let Registered { addresses, pod_cidr } = known.get(&*node.0)?;
-        let (address, pod_cidr) = (addresses.first()?.ip(), (*pod_cidr)?);
+        let Registered { addresses, pod_cidr, internal } = known.get(&*node.0)?;
+        let address =
+            addresses.iter().map(SocketAddr::ip).chain(internal.iter().copied()).find(|ip| family.has(*ip))?;
+        let pod_cidr = (*pod_cidr)?.of(family)?;
         (&*node.0 != me && member.life != Life::Left).then(|| PeerRoute { node: node.to_string(), address, pod_cidr })
     };
     view.members.iter().filter_map(route).collect()

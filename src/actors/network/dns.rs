@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use crate::service::Service as Task;
 use crate::supervisor::Child;
 use shoal_edge::dns::{DnsOptions, DnsServer, DnsSockets};
-use shoal_model::Cidr;
+use shoal_model::IpRanges;
 use shoal_plan::net::services::Services;
 use shoal_view::ObjectCache;
 use shoal_world::World;
@@ -22,9 +22,9 @@ pub struct NodeDns<'a> {
     /// `cluster.local`.
     pub domain: &'a str,
     /// Addresses of all pods.
-    pub pods: Cidr,
+    pub pods: IpRanges,
     /// The address that all know it by, and the node's own.
-    pub own: [Option<IpAddr>; 2],
+    pub own: Vec<IpAddr>,
     /// Services and their endpoints.
     pub cache: Arc<ObjectCache>,
     /// Clock and randomness.
@@ -35,7 +35,7 @@ impl NodeDns<'_> {
     /// The server, and the child that runs it.
     pub fn child(self, sockets: DnsSockets) -> (Arc<DnsServer>, Child) {
         let address = sockets.address;
-        let own = self.own.into_iter().flatten().chain([address.ip()]).collect();
+        let own = self.own.into_iter().chain([address.ip()]).collect();
         let resolv_conf = PathBuf::from(RESOLV_CONF);
         let options = DnsOptions { domain: self.domain.to_owned(), clients: self.pods, resolv_conf, own };
         let cache = self.cache;

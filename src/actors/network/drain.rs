@@ -74,7 +74,20 @@ impl ServiceExit {
             let live = view.members.iter().filter(|(_, member)| member.life == Life::Alive);
             let ask = live.map(|(node, _)| {
                 let to = Address { node: node.clone(), actor: ServiceRulesReached::ACTOR.into() };
-                async move { self.mesh.call::<ServiceRulesReached>(&to, revision, self.within).await }
+                async move {
+                    let mut members = self.mesh.view();
+                    let silent = async {
+                        drop(
+                            members
+                                .wait_for(|view| view.members.get(node).is_none_or(|one| one.life != Life::Alive))
+                                .await,
+                        )
+                    };
+                    tokio::select! {
+                        _ = self.mesh.call::<ServiceRulesReached>(&to, revision, self.within) => {}
+                        () = silent => {}
+                    }
+                }
             });
             // Who does not answer cannot be waited for.
             join_all(ask).await;

@@ -63,7 +63,9 @@ pub fn endpoints(node: Arc<str>, cache: Arc<ObjectCache>) -> EndpointsNow {
         let services = snapshot.projection::<Services>();
         let location = NodeLocation::of(&node, &snapshot);
         let choice = choose(&services, &to.service, &to.port, &location);
-        choice.cluster.iter().map(|one| SocketAddr::new(one.endpoint.address, one.port)).collect()
+        let facts = services.get(&to.service);
+        let primary = choice.cluster.iter().filter(|one| facts.is_none_or(|facts| facts.is_primary(one.endpoint)));
+        primary.map(|one| SocketAddr::new(one.endpoint.address, one.port)).collect()
     })
 }
 
@@ -110,8 +112,13 @@ impl IngressNode {
             let known = certificates.iter().filter_map(|(key, (_, one))| Some((key.clone(), one.clone()?)));
             self.proxy.configure(IngressConfig { certificates: known.collect(), routes: table });
             if listening.is_empty() {
-                match IngressPorts::bind(self.ports.0, self.ports.1).await {
-                    Ok(ports) => drop(listening.spawn(Arc::clone(&self.proxy).listen(ports))),
+                match IngressPorts::bind(self.ports.0, self.ports.1) {
+                    Ok(ports) => {
+                        if let Err(error) = &ports.http3 {
+                            self.complain(&format!("HTTP/3 is not served by this node: UDP {error}")).await;
+                        }
+                        listening.spawn(Arc::clone(&self.proxy).listen(ports));
+                    }
                     Err(error) => self.complain(&format!("no Ingress is served by this node: {error}")).await,
                 }
             }

@@ -115,7 +115,11 @@ impl ServiceNetwork {
         let (services, location) = (snapshot.projection::<Services>(), NodeLocation::of(&self.node, &snapshot));
         let asked = services.all().filter_map(|(key, facts)| Some((facts.health_port?, key, facts.ports.first()?)));
         let count = |(port, key, first): (u16, &ObjectKey, &PortFacts)| {
-            let count = choose(&services, key, &first.name, &location).local.len();
+            let local = choose(&services, key, &first.name, &location).local;
+            let count = local
+                .iter()
+                .filter(|one| services.get(key).is_some_and(|facts| facts.is_primary(one.endpoint)))
+                .count();
             (port, LocalEndpoints { namespace: key.namespace.to_string(), name: key.name.to_string(), count })
         };
         asked.map(count).collect()

@@ -33,7 +33,7 @@ use shoal_api::oidc::Issuer;
 use shoal_api::service::{RequestLimits, Service};
 use shoal_kube::schema;
 use shoal_mesh::{identity, quic};
-use shoal_model::{Cidr, Revision};
+use shoal_model::Revision;
 use shoal_plan::cluster::liveness::decide_after;
 use shoal_runtime::images::toolbox;
 use shoal_runtime::machine::{self, MachineNames};
@@ -85,6 +85,9 @@ pub enum Error {
     /// An address range that is none.
     #[error("{0:?} is not an address range")]
     Range(String),
+    /// The cluster has IPv6, and the node cannot take part.
+    #[error("the cluster uses IPv6, but {0}")]
+    Ipv6(&'static str),
     /// The cluster's objects did not come.
     #[error("the cluster let this node in, but nothing came from its leader within {} s: others must reach UDP port {port} of this node", CATCH_UP.as_secs())]
     NoObjects {
@@ -149,9 +152,9 @@ pub async fn start(settings: &NodeSettings, restarts: &Restarts) -> Result<Node,
     membership::admin_kubeconfig(settings, &place, &world)?;
     let mut body = mesh_stack::start(settings, &place, &world).await?;
     let tasks = body.take_tasks();
-    let (pod_cidr, service_cidr) = (place.pod_cidr, place.service_cidr);
+    let network = platform::member_network(settings, &place);
     let store = store::open(settings, &mut place, &body.mesh, &world);
-    let (store, ground) = futures::try_join!(store, platform::ground(settings, pod_cidr, service_cidr, &world))?;
+    let (store, ground) = futures::try_join!(store, platform::ground(settings, network, &world))?;
     replicas::export(body.mesh.exports(), &store);
     catch_up(&store, &place, settings).await?;
     let guards = Arc::new(OnceLock::new());
@@ -163,6 +166,7 @@ pub async fn start(settings: &NodeSettings, restarts: &Restarts) -> Result<Node,
         place: &place,
         world: world.clone(),
         routes: ground.routes.clone(),
+        network: ground.network.clone(),
         services: ground.services.clone(),
         balancer: ground.balancer.clone(),
         policies: ground.policies.clone(),
@@ -204,7 +208,8 @@ fn parts(
         logs: ground.logs.clone(),
         services: ServiceAddresses {
             pools: settings.network.load_balancer_pools.clone(),
-            ..services(place.service_cidr)
+            ranges: place.service_cidr,
+            ..ServiceAddresses::default()
         },
         default_toleration: settings.control.default_toleration,
         authority_pem: body.live.bundle().pem(),
@@ -286,7 +291,8 @@ fn agent(settings: &NodeSettings, place: &NodeMembership) -> AgentSettings {
     let facts = machine::facts(&settings.data);
     AgentSettings {
         name: settings.name.clone(),
-        ips: vec![settings.address],
+        ips: place.addresses.clone(),
+        cloud: settings.network.cloud,
         api_port: settings.listen.port(),
         mesh: settings.mesh.advertise.clone(),
         pod_cidr: place.pod_cidr.to_string(),
@@ -319,14 +325,6 @@ fn agent(settings: &NodeSettings, place: &NodeMembership) -> AgentSettings {
 fn labels(settings: &NodeSettings) -> BTreeMap<String, String> {
     let zone = Some(settings.mesh.zone.clone()).filter(|zone| !zone.is_empty());
     zone.into_iter().map(|zone| ("topology.kubernetes.io/zone".to_owned(), zone)).collect()
-}
-
-fn services(range: Cidr) -> ServiceAddresses {
-    let defaults = ServiceAddresses::default();
-    match range.nth(0) {
-        Some(IpAddr::V4(network)) => ServiceAddresses { network, prefix: range.prefix(), ..defaults },
-        _ => defaults,
-    }
 }
 
 /// Packs the built-in image beside the node's start; a pod that needs it sooner waits for it.

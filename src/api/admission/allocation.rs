@@ -1,25 +1,25 @@
 //! Addresses and ports of services: each is a key of its own, written in the transaction that writes the service, so
 //! that no two services can have the same one. Those of addresses are IPAddress objects.
 //!
-//! Rooms: `range` where to look for a free address.
+//! Rooms: `families` which address families a service gets, `range` where to look for a free address.
 
+mod families;
 mod range;
 
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
-use self::range::AddressRange;
 use super::{Admission, Attempt, Matcher, Operation, readable};
 use crate::registry::encode::encode;
 use crate::registry::{parse, store_failure};
-use shoal_kube::json::text;
+use shoal_kube::json::{at, list, text};
 use shoal_kube::resource::id;
 use shoal_kube::status::{Cause, Status};
 use shoal_model::id::Uid;
-use shoal_model::{Cidr, ObjectKey, Scope};
+use shoal_model::{Cidr, IpFamily, IpRanges, ObjectKey, Scope};
 use shoal_plan::controllers::networking::service_cidr::ip_address;
 use shoal_store::{Expect, Op, OpAction, Store};
 
@@ -33,10 +33,8 @@ const HEALTH_PORT: &str = "/spec/healthCheckNodePort";
 /// Where services get their addresses and node ports from.
 #[derive(Debug, Clone)]
 pub struct ServiceAddresses {
-    /// First address of the range; never handed out, nor the one after it, which is the API's own.
-    pub network: Ipv4Addr,
-    /// Length of the range's prefix, at most 28.
-    pub prefix: u8,
+    /// The cluster's first ranges. The first two addresses are never handed out: the second one is the API's own.
+    pub ranges: IpRanges,
     /// First node port.
     pub first_port: u16,
     /// Last node port.
@@ -49,8 +47,7 @@ impl Default for ServiceAddresses {
     /// 10.96.0.0/12 and 30000 to 32767.
     fn default() -> Self {
         Self {
-            network: Ipv4Addr::new(10, 96, 0, 0),
-            prefix: 12,
+            ranges: Cidr::new([10, 96, 0, 0].into(), 12).unwrap_or_else(Cidr::nothing).into(),
             first_port: 30000,
             last_port: 32767,
             pools: Vec::new(),
@@ -59,14 +56,9 @@ impl Default for ServiceAddresses {
 }
 
 impl ServiceAddresses {
-    /// The range as such.
-    pub fn range(&self) -> Cidr {
-        Cidr::new(self.network.into(), self.prefix).unwrap_or_else(Cidr::nothing)
-    }
-
     /// The address of the API's own service: the first of the range after the network's.
-    pub fn api(&self) -> Ipv4Addr {
-        Ipv4Addr::from(u32::from(self.network).saturating_add(1))
+    pub fn api(&self) -> Option<IpAddr> {
+        self.ranges.primary().nth(1)
     }
 }
 
@@ -117,75 +109,46 @@ impl Admission for ServiceAddresses {
 impl ServiceAddresses {
     fn choose_address(&self, attempt: &Attempt<'_>, object: &mut Value) -> Result<(), Status> {
         let name = text(object, "/metadata/name").to_owned();
-        let Some(spec) = object.get_mut("spec").and_then(Value::as_object_mut) else { return Ok(()) };
-        let field = |name: &str| spec.get(name).and_then(Value::as_str).unwrap_or_default();
-        if field("type") == "ExternalName" {
+        let Some(spec) = object.get_mut("spec").filter(|spec| text(spec, "/type") != "ExternalName") else {
             return Ok(());
-        }
-        let all = spec.get("clusterIPs").and_then(Value::as_array).map_or(&[][..], Vec::as_slice);
-        let first = all.first().and_then(Value::as_str).unwrap_or_default();
-        let asked = [field("clusterIP"), first].into_iter().find(|ip| !ip.is_empty()).map(str::to_owned);
-        let is_new = all.is_empty();
-        // What an older release has let pass holds up no change of something else.
-        let before = attempt.old.and_then(|old| old.get("spec"));
-        let is_known = |field: &&str| before.is_some_and(|before| before.get(*field) == spec.get(*field));
-        if asked.as_deref() != Some("None") && !["ipFamilies", "ipFamilyPolicy"].iter().all(is_known) {
-            only_ipv4(&name, spec)?;
-        }
-        let address = match asked {
-            Some(address) if address == "None" => address,
-            Some(address) => self.checked(&name, address, attempt.store)?,
-            None => self.free_address(attempt)?,
         };
-        // More than one, or others than `clusterIP` says, are for validation to judge.
-        if is_new {
-            spec.insert("clusterIPs".into(), json!([&address]));
-            spec.insert("clusterIP".into(), address.into());
+
+        let old = attempt.old.map_or(&Value::Null, |old| at(old, "/spec"));
+        let invalid = |cause| Status::invalid("", "Service", &name, vec![cause]);
+        let mut stack = families::IpStack::settle(old, spec, self.ranges).map_err(invalid)?;
+        if !stack.is_headless() {
+            let ranges = self.all_ranges(attempt.store);
+            let had = families::addresses(old);
+            for address in stack.addresses.iter().filter(|address| !had.contains(address)) {
+                range::check(&ranges, address).map_err(invalid)?;
+            }
+            for family in stack.families.iter().skip(stack.addresses.len()).filter_map(|name| IpFamily::parse(name)) {
+                stack.addresses.push(Self::free_address(attempt, &ranges, family)?);
+            }
         }
+        stack.write(spec);
+
         Ok(())
     }
 
-    fn checked(&self, name: &str, address: String, store: &Store) -> Result<String, Status> {
-        let ranges = self.ranges(store);
-        if address.parse().is_ok_and(|ip| ranges.iter().any(|range| range.is_usable(ip))) {
-            return Ok(address);
-        }
-        let all: Vec<String> = ranges.iter().map(|range| format!("{}/{}", range.network, range.prefix)).collect();
-        let why = format!(
-            "failed to allocate IP {address}: the provided IP ({address}) is not in the valid range. \
-             The range of valid IPs is {}",
-            all.join(", ")
-        );
-        let cause = Cause::invalid("spec.clusterIPs", &json!([address]), &why);
-        Err(Status::invalid("", "Service", name, vec![cause]))
-    }
-
     /// The cluster's first range, and those that ServiceCIDRs add.
-    fn ranges(&self, store: &Store) -> Vec<AddressRange> {
-        let first = AddressRange { network: self.network, prefix: self.prefix };
-        let mut ranges = vec![first];
+    fn all_ranges(&self, store: &Store) -> Vec<Cidr> {
+        let mut ranges: Vec<Cidr> = self.ranges.iter().collect();
         for (_, object) in readable(store, id::SERVICE_CIDRS, None).unwrap_or_default() {
-            let goes = object.pointer("/metadata/deletionTimestamp").is_some();
-            let cidrs = object.pointer("/spec/cidrs").and_then(Value::as_array).into_iter().flatten();
-            let more = cidrs.filter_map(Value::as_str).filter_map(AddressRange::parse).filter(|_| !goes);
-            more.for_each(|range| {
-                if !ranges.contains(&range) {
+            let stays = object.pointer("/metadata/deletionTimestamp").is_none();
+            for range in list(&object, "/spec/cidrs").iter().filter_map(|range| range.as_str()?.parse().ok()) {
+                if stays && !ranges.contains(&range) {
                     ranges.push(range);
                 }
-            });
+            }
         }
         ranges
     }
 
-    fn free_address(&self, attempt: &Attempt<'_>) -> Result<String, Status> {
-        let ranges = self.ranges(attempt.store);
-        let free = ranges.iter().find_map(|range| {
-            let mut offsets = range.offsets(random(attempt));
-            offsets.find_map(|offset| {
-                let ip = Ipv4Addr::from(u32::from(range.network) + 2 + offset).to_string();
-                (!is_taken(attempt.store, &address_key(&ip))).then_some(ip)
-            })
-        });
+    fn free_address(attempt: &Attempt<'_>, ranges: &[Cidr], family: IpFamily) -> Result<String, Status> {
+        let ranges = ranges.iter().filter(|range| range.family() == family);
+        let mut all = ranges.flat_map(|range| range::candidates(*range, random(attempt))).map(|ip| ip.to_string());
+        let free = all.find(|ip| !is_taken(attempt.store, &address_key(ip)));
         free.ok_or_else(|| Status::internal("failed to allocate a serviceIP: range is full"))
     }
 
@@ -271,23 +234,10 @@ impl ServiceAddresses {
     }
 }
 
-/// Refuses a service that asks for addresses of another family than there are. One without an address may name any.
-fn only_ipv4(name: &str, spec: &Map<String, Value>) -> Result<(), Status> {
-    let mut causes = Vec::new();
-    if let Some(policy) = spec.get("ipFamilyPolicy").filter(|policy| *policy == "RequireDualStack") {
-        let why = "this cluster is not configured for dual-stack services";
-        causes.push(Cause::invalid("spec.ipFamilyPolicy", policy, why));
-    }
-    let families = spec.get("ipFamilies").and_then(Value::as_array).into_iter().flatten().enumerate();
-    for (at, family) in families.filter(|(_, family)| *family == "IPv6") {
-        causes.push(Cause::invalid(format!("spec.ipFamilies[{at}]"), family, "not configured on this cluster"));
-    }
-    if causes.is_empty() { Ok(()) } else { Err(Status::invalid("", "Service", name, causes)) }
-}
-
 /// The allocation keys that a service holds.
 fn held(service: &Value) -> Vec<ObjectKey> {
-    let address = Some(text(service, "/spec/clusterIP")).filter(|ip| !ip.is_empty() && *ip != "None");
+    // An IPv6 address has many spellings, and one key.
+    let addresses = families::addresses(at(service, "/spec")).into_iter().filter_map(|ip| ip.parse::<IpAddr>().ok());
     let ports = service.pointer("/spec/ports").and_then(Value::as_array).into_iter().flatten();
     let port = |port: &Value| {
         let number = port.get("nodePort").and_then(Value::as_u64).filter(|number| *number > 0)?;
@@ -296,7 +246,7 @@ fn held(service: &Value) -> Vec<ObjectKey> {
     let health = service.pointer(HEALTH_PORT).and_then(Value::as_u64).filter(|number| *number > 0);
     let health = health.map(|number| port_key(number, "TCP"));
     let ports = ports.filter_map(port).chain(health);
-    let mut keys: Vec<ObjectKey> = address.map(address_key).into_iter().chain(ports).collect();
+    let mut keys: Vec<ObjectKey> = addresses.map(|ip| address_key(&ip.to_string())).chain(ports).collect();
     keys.sort();
     keys.dedup();
     keys

@@ -9,7 +9,7 @@ use crate::authz::node::NODE_LEASES;
 use shoal_kube::json::text;
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
-use shoal_model::{Cidr, ObjectKey, Scope};
+use shoal_model::{IpRanges, ObjectKey, Scope};
 use shoal_plan::references::References;
 
 /// Annotation of a pod that only shows what a node runs by itself.
@@ -143,17 +143,22 @@ fn may_label(key: &str) -> bool {
 
 /// Packets to a node's pods go where its range says: it may take one where it has none, and none of another's.
 fn pod_range(attempt: &Attempt<'_>, object: &Value) -> Result<(), String> {
-    let of = |object: &Value| text(object, "/spec/podCIDR").to_owned();
+    let of = |object: &Value| {
+        let others = shoal_kube::json::list(object, "/spec/podCIDRs").iter().skip(1).filter_map(Value::as_str);
+        [text(object, "/spec/podCIDR")].into_iter().chain(others).collect::<Vec<_>>().join(",")
+    };
     let (before, wanted) = (attempt.old.map(of).unwrap_or_default(), of(object));
     if before == wanted {
         return Ok(());
     }
     demand(before.is_empty(), || "a node may not change the range of its pods".into())?;
-    let wanted: Cidr = wanted.parse().map_err(|_| format!("{wanted:?} is no range of addresses"))?;
+    let wanted: IpRanges = wanted.parse().map_err(|_| format!("{wanted:?} is no range of addresses"))?;
     let others =
         attempt.store.list(&Scope::resource(id::NODES, None), None, None, 0).map_err(|error| error.to_string())?;
     let taken = others.records.iter().filter(|record| *record.key.name != *text(object, "/metadata/name"));
     let mut taken = taken.filter_map(|record| serde_json::from_slice::<Value>(&record.value).ok());
-    let overlaps = taken.any(|other| of(&other).parse::<Cidr>().is_ok_and(|other| other.overlaps(wanted)));
+    let overlaps = taken.any(|other| {
+        of(&other).parse::<IpRanges>().is_ok_and(|other| wanted.iter().any(|range| other.overlaps(range)))
+    });
     demand(!overlaps, || format!("{wanted} has addresses of another node's pods"))
 }

@@ -20,6 +20,21 @@ pub fn served(history: &ChaosHistory) -> Verdict {
     verdict
 }
 
+/// Pods do not wait for a node that is not heard: only requests through such a node may fail.
+pub fn services_lose_nothing(history: &ChaosHistory) -> Verdict {
+    /// How long a node may take to be heard again and to catch up, and a request that was sent before to time out.
+    const CATCHES_UP_WITHIN: Micros = 8_000_000;
+    let mut verdict = Verdict::where_any("no request to a service fails");
+    for request in &history.service_requests {
+        let mut faults =
+            history.faults.iter().filter(|one| one.nodes.contains(&request.node) && one.began <= request.ended);
+        if !faults.any(|one| one.ended.is_none_or(|ended| request.ended < ended + CATCHES_UP_WITHIN)) {
+            verdict.demand(request.failure.is_none(), || format!("{request:?}"));
+        }
+    }
+    verdict
+}
+
 /// Two may lead one after the other in a term, as openraft counts; who was followed by another does not lead again in it.
 pub fn leaders_follow_each_other(history: &ChaosHistory) -> Verdict {
     let mut verdict = Verdict::new("who led a term does not lead it again");

@@ -10,6 +10,7 @@ use tokio::time::{MissedTickBehavior, interval, sleep};
 use super::{LoadContext, NAMESPACE, PAUSE};
 use crate::history::{ClientRequest, RequestKind, RequestOutcome};
 use crate::node_api::{ApiOutcome, written};
+use crate::scenario::Load;
 use shoal_cli::client::JSON;
 
 /// Requests for one rollout.
@@ -80,7 +81,7 @@ impl Rollout {
             let kind = "application/merge-patch+json";
             door.ask(Method::PATCH, &path(Some(&name)), Some((kind, &patch))).await
         } else {
-            let object = deployment(&name, self.shared.load.replicas, &value);
+            let object = deployment(&name, &self.shared.load, &value);
             door.ask(Method::POST, &path(None), Some((JSON, &object))).await
         };
         let outcome = written(&answer);
@@ -116,20 +117,22 @@ pub fn path(name: Option<&str>) -> String {
     format!("/apis/apps/v1/namespaces/{NAMESPACE}/deployments{name}")
 }
 
-fn deployment(name: &str, replicas: u16, turn: &str) -> Value {
+fn deployment(name: &str, load: &Load, turn: &str) -> Value {
+    let serves = load.service_clients > 0;
+    let probe = serves.then(|| json!({ "tcpSocket": { "port": 8080 }, "periodSeconds": 1 }));
     json!({
         "apiVersion": "apps/v1", "kind": "Deployment",
         "metadata": { "name": name, "namespace": NAMESPACE },
         "spec": {
-            "replicas": replicas,
+            "replicas": load.replicas,
             "selector": { "matchLabels": { "app": name } },
             "template": {
                 "metadata": { "labels": { "app": name }, "annotations": { TURN: turn } },
                 "spec": {
-                    "terminationGracePeriodSeconds": 1,
+                    "terminationGracePeriodSeconds": if serves { 5 } else { 1 },
                     "containers": [{
                         "name": "web", "image": "shoal.local/toolbox:latest", "imagePullPolicy": "IfNotPresent",
-                        "args": ["http-echo", "--port", "8080", "--text", "here"],
+                        "args": ["http-echo", "--port", "8080", "--text", "here"], "readinessProbe": probe,
                     }],
                 },
             },

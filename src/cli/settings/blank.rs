@@ -23,11 +23,12 @@ impl Settings {
             listen: SocketAddr::new(nowhere, 0),
             name: String::new(),
             address: nowhere,
+            other_address: None,
             runtime: RuntimeKind::Auto,
             containerd_socket: PathBuf::new(),
             cluster_domain: String::new(),
             network: blank_network(),
-            ingress: IngressSettings { http_port: 0, https_port: 0 },
+            ingress: IngressSettings { http_port: 0, https_port: 0, max_body: 0 },
             mesh: MeshSettings {
                 join: Vec::new(),
                 token: None,
@@ -59,7 +60,7 @@ impl Settings {
             node,
             log: LogSettings { filter: String::new(), format: LogFormat::Auto },
             token_file: None,
-            address: None,
+            addresses: Vec::new(),
             oidc: OidcLists::default(),
         }
     }
@@ -69,10 +70,11 @@ impl Settings {
 fn blank_network() -> NetworkSettings {
     NetworkSettings {
         pod_cidr: None,
-        cluster_cidr: Cidr::nothing(),
-        node_prefix: 0,
+        cluster_cidr: Cidr::nothing().into(),
+        node_prefix: Default::default(),
+        cloud: Default::default(),
         vxlan_port: 0,
-        service_cidr: Cidr::nothing(),
+        service_cidr: Cidr::nothing().into(),
         cluster_dns: None,
         load_balancer_pools: Vec::new(),
         drain_wait: Duration::ZERO,

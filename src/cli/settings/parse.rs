@@ -7,7 +7,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use shoal_mesh::member::MAX_ADDRESSES;
-use shoal_runtime::network::Cidr;
+use shoal_runtime::network::{Cidr, IpRanges};
 
 /// Most seeds that are tried.
 const MAX_SEEDS: usize = 64;
@@ -115,26 +115,26 @@ pub fn choice<T: Copy>(text: &str, choices: &[(&str, T)]) -> Result<T, String> {
     choices.iter().find(|(word, _)| *word == text).map(|(_, value)| *value).ok_or_else(|| format!("one of {}", words()))
 }
 
-/// An IPv4 range with at most `longest` fixed bits.
-pub fn range(text: &str, longest: u8) -> Result<Cidr, String> {
-    let expected = || format!("an IPv4 address range such as 10.244.0.0/24, with a prefix of 8 to {longest}");
-    let cidr: Cidr = text.parse().map_err(|_| expected())?;
-    if matches!(cidr.network(), IpAddr::V4(_)) && (8..=longest).contains(&cidr.prefix()) {
-        return Ok(cidr);
-    }
-    Err(expected())
+/// One range, or one of each family, with room for addresses.
+pub fn ranges(items: &[String]) -> Result<IpRanges, String> {
+    let fits = |range: Cidr| range.prefix() >= 8 && range.nth(3).is_some();
+    let read = items.join(",").parse::<IpRanges>().ok().filter(|ranges| ranges.iter().all(fits));
+    read.ok_or_else(|| "a range such as 10.244.0.0/24 (/8 to /30) or fd00::/64 (/8 to /126), or one of each".into())
+}
+
+/// At most one address of each family.
+pub fn addresses(items: &[String]) -> Result<Vec<IpAddr>, String> {
+    let expected = || "an IP address, or one of each family".to_owned();
+    let all: Vec<IpAddr> = each(items, |item| item.parse().map_err(|_| expected()))?;
+    let v4 = all.iter().filter(|address| address.is_ipv4()).count();
+    if v4 > 1 || all.len() - v4 > 1 { Err(expected()) } else { Ok(all) }
 }
 
 /// Addresses from a pool: a range in prefix notation, one address, or two with `-` between.
 pub fn pool(text: &str) -> Result<Vec<Cidr>, String> {
-    let expected = || "IPv4 addresses such as 192.0.2.64/27 or 192.0.2.70-192.0.2.79".to_string();
+    let expected = || "addresses such as 192.0.2.64/27 or 192.0.2.70-192.0.2.79".to_string();
     if text.contains('/') {
-        return text
-            .parse()
-            .ok()
-            .filter(|range: &Cidr| range.network().is_ipv4())
-            .map(|range| vec![range])
-            .ok_or_else(expected);
+        return text.parse().ok().map(|range| vec![range]).ok_or_else(expected);
     }
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     let (first, last) = (first.trim().parse().map_err(|_| expected())?, last.trim().parse().map_err(|_| expected())?);

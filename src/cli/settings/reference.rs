@@ -3,14 +3,14 @@
 use std::fmt::Write;
 
 use super::row::Value;
-use super::table::SETTINGS;
+use super::table;
 use super::{DEFAULTS, file};
 
 /// The text of `config/REFERENCE.md`.
 pub fn text() -> String {
     let defaults = file::read(DEFAULTS).unwrap_or_default();
     let mut out = String::from(HEAD);
-    for setting in SETTINGS {
+    for setting in table::all() {
         let default = defaults.iter().find(|entry| entry.key == setting.key).map(|entry| &entry.value);
         let default = match default {
             Some(Value::One(text)) if !text.is_empty() => format!("`{text}`"),

@@ -1,5 +1,7 @@
 //! The table of settings: one row each, from which parsing, the environment's names and the reference are derived.
 
+mod network;
+
 use std::time::Duration;
 
 use super::LogFormat;
@@ -12,7 +14,11 @@ const HOUR: Duration = Duration::from_hours(1);
 const DAY: Duration = Duration::from_hours(24);
 
 /// Every setting, in the order of the reference.
-pub const SETTINGS: &[Setting] = &[
+pub fn all() -> impl Iterator<Item = &'static Setting> {
+    SETTINGS.iter().chain(network::SETTINGS)
+}
+
+const SETTINGS: &[Setting] = &[
     one(
         "data",
         "directory",
@@ -37,11 +43,11 @@ pub const SETTINGS: &[Setting] = &[
     one("name", "DNS label", "Name of the node. Empty: the machine's host name.", |s, v| {
         parse::node_name(v).map(|name| s.node.name = name)
     }),
-    one(
+    many(
         "address",
-        "IP address",
-        "Address by which others reach the node. Empty: the listen address, or the one that the default route leaves from.",
-        |s, v| parse::optional(v, "an IP address", str::parse).map(|address| s.address = address),
+        "IP addresses",
+        "Address by which others reach the node; for dual stack, one of each family. Empty: the listen address, or the one that the default route leaves from.",
+        |s, v| parse::addresses(v).map(|addresses| s.addresses = addresses),
     ),
     one(
         "runtime",
@@ -117,78 +123,6 @@ pub const SETTINGS: &[Setting] = &[
         "How long a node's certificates are good for, 1m to 365d. A running node renews its own long before.",
         |s, v| parse::lifetime(v).map(|lifetime| s.node.mesh.certificate_lifetime = lifetime),
     ),
-    one(
-        "network.pod_cidr",
-        "address range",
-        "Pod addresses of this node, the first one being the bridge's. Empty: a part of `network.cluster_cidr`, assigned when the node joins; the founder has the first.",
-        |s, v| {
-            s.node.network.pod_cidr = if v.is_empty() { None } else { Some(parse::range(v, 30)?) };
-            Ok(())
-        },
-    ),
-    one("network.cluster_cidr", "address range", "Pod addresses of the cluster. The same on every node.", |s, v| {
-        parse::range(v, 30).map(|cidr| s.node.network.cluster_cidr = cidr)
-    }),
-    one(
-        "network.node_prefix",
-        "number",
-        "Prefix of the pod addresses that a node is assigned: 24 gives each 253 pods, and 256 nodes in a /16.",
-        |s, v| parse::number(v, 8..=30).map(|prefix| s.node.network.node_prefix = prefix),
-    ),
-    one(
-        "network.vxlan_port",
-        "number",
-        "UDP port of VXLAN, which carries pods' packets between nodes that share no link. The same on every node.",
-        |s, v| parse::number(v, 1..=65_535).map(|port| s.node.network.vxlan_port = port),
-    ),
-    one(
-        "network.service_cidr",
-        "address range",
-        "Service addresses of the cluster. The first one is the API's.",
-        |s, v| parse::range(v, 30).map(|cidr| s.node.network.service_cidr = cidr),
-    ),
-    one(
-        "network.cluster_dns",
-        "IP address",
-        "Address of the cluster's DNS, one of `network.service_cidr`. The same on every node, each of which answers there for itself. Empty: the tenth address of the range.",
-        |s, v| parse::optional(v, "an IP address", str::parse).map(|address| s.node.network.cluster_dns = address),
-    ),
-    many(
-        "network.load_balancer_pools",
-        "list of address ranges",
-        "Addresses for services of type `LoadBalancer`: `192.0.2.64/27` or `192.0.2.70-192.0.2.79`, on the nodes' link and used by nobody else. One live node answers for each. The same on every node. Empty: such services are reached at the addresses of all nodes.",
-        |s, v| parse::each(v, parse::pool).map(|pools| s.node.network.load_balancer_pools = pools.concat()),
-    ),
-    one(
-        "network.drain_wait",
-        "duration",
-        "How long a pod that ends waits until no live node's rules lead clients of services to it, 0s to 1m. Part of its grace; then come `preStop` and SIGTERM.",
-        |s, v| parse::within(v, Duration::ZERO, SECOND * 60).map(|wait| s.node.network.drain_wait = wait),
-    ),
-    one(
-        "network.bridge",
-        "name of at most 15 bytes",
-        "The bridge that pods are attached to. Empty: `shoal0` for the data directory `/var/lib/shoal`, else a name made from the directory's.",
-        |s, v| parse::device(v).map(|name| s.node.network.bridge = name),
-    ),
-    one(
-        "network.table",
-        "name",
-        "The nftables table of the node (family `ip`). Empty: `shoal` for the data directory `/var/lib/shoal`, else a name made from the directory's.",
-        |s, v| parse::name(v).map(|name| s.node.network.nft_table = name),
-    ),
-    one("network.mtu", "bytes", "MTU of pod interfaces. 0: that of the bridge's default, 1500.", |s, v| {
-        parse::number(v, 0..=65_535).map(|mtu| s.node.network.mtu = mtu)
-    }),
-    one(
-        "ingress.http_port",
-        "number",
-        "Port at which this cluster's proxy for Ingresses takes HTTP, while there are any, on the nodes labelled `shoal.dev/ingress=true` or, without such, on those that vote.",
-        |s, v| parse::number(v, 1..=65_535).map(|port| s.node.ingress.http_port = port),
-    ),
-    one("ingress.https_port", "number", "The same for HTTPS.", |s, v| {
-        parse::number(v, 1..=65_535).map(|port| s.node.ingress.https_port = port)
-    }),
     one(
         "control.voters_max",
         "1, 3 or 5",
@@ -359,7 +293,7 @@ fn keep(list: &mut Vec<String>, items: &[String]) -> Result<(), String> {
 
 /// The row of a key.
 pub fn find(key: &str) -> Option<&'static Setting> {
-    SETTINGS.iter().find(|setting| setting.key == key)
+    all().find(|setting| setting.key == key)
 }
 
 /// The known name nearest to a mistaken one, where one is near.

@@ -21,7 +21,7 @@ fn load(text: &str, environment: &[(&str, &str)], flags: &[(&'static str, &str)]
 #[test]
 fn the_defaults_set_every_setting_once() {
     let keys: Vec<String> = file::read(DEFAULTS).unwrap().into_iter().map(|entry| entry.key).collect();
-    let mut known: Vec<&str> = SETTINGS.iter().map(|setting| setting.key).collect();
+    let mut known: Vec<&str> = table::all().map(|setting| setting.key).collect();
     known.sort_unstable();
     let mut sorted = keys.clone();
     sorted.sort();
@@ -127,6 +127,12 @@ fn what_cannot_be_joined_or_told_is_refused() {
         ("zone", "a b"),
         ("network.node_prefix", "12"),
         ("network.vxlan_port", "0"),
+        ("network.cluster_cidr", "10.244.0.0/16,10.245.0.0/16"),
+        ("network.cluster_cidr", "10.244.0.0/16,fd00::/48"),
+        ("network.pod_cidr", "fd00::/64"),
+        ("network.load_balancer_pools", "192.0.2.0/28,192.0.2.9-192.0.2.20"),
+        ("network.load_balancer_pools", "10.96.0.0/28"),
+        ("address", "10.0.0.1,10.0.0.2"),
         ("network.cluster_cidr", "10.96.0.0/16"),
     ] {
         assert!(load("", &[], &[(key, value)]).is_err(), "{key} = {value}");
@@ -140,7 +146,7 @@ fn without_a_range_of_its_own_a_node_has_the_first_of_the_clusters() {
     assert_eq!(own("[network]\ncluster_cidr = \"10.32.0.0/12\"\nnode_prefix = 22"), "10.32.0.0/22");
     assert_eq!(own("[network]\npod_cidr = \"10.7.0.0/26\""), "10.7.0.0/26");
     let network = load("", &[], &[]).unwrap().node.network;
-    let cluster = |own: &str| network.cluster_range(own.parse().unwrap()).to_string();
+    let cluster = |own: &str| network.cluster_range(own.parse().unwrap(), network.cluster_cidr).to_string();
     assert_eq!((cluster("10.244.3.0/24"), cluster("10.7.0.0/26")), ("10.244.0.0/16".into(), "10.7.0.0/26".into()));
 }
 

@@ -103,6 +103,12 @@ impl Forwarder {
         all.into_iter().map(|(server, _)| server).take(MAX_SERVERS).collect()
     }
 
+    /// Servers with as many failures as are counted.
+    pub fn dead(&self) -> Vec<IpAddr> {
+        let servers = self.servers.lock();
+        servers.all.iter().filter(|(_, failures)| *failures >= MAX_FAILURES).map(|(server, _)| server.ip()).collect()
+    }
+
     fn note(&self, server: SocketAddr, answered: bool) {
         let mut servers = self.servers.lock();
         if let Some((_, failures)) = servers.all.iter_mut().find(|(one, _)| *one == server) {

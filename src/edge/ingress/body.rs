@@ -2,55 +2,87 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use hyper::body::{Body, Frame, Incoming, SizeHint};
+use http_body_util::BodyExt as _;
+use http_body_util::combinators::UnsyncBoxBody;
+use hyper::body::{Body, Frame, SizeHint};
 use parking_lot::Mutex;
+
+/// Why a body ended early.
+pub type BodyError = Box<dyn std::error::Error + Send + Sync>;
+type ClientBody = UnsyncBoxBody<Bytes, BodyError>;
 
 /// The body.
 pub struct ForwardedBody {
-    waiting: Arc<Mutex<Option<Incoming>>>,
-    taken: Option<Incoming>,
+    /// `None` where it is empty.
+    shared: Option<Arc<Upload>>,
+    taken: Option<ClientBody>,
     size: SizeHint,
-    is_empty: bool,
+}
+
+struct Upload {
+    waiting: Mutex<Option<ClientBody>>,
+    received: AtomicU64,
+    limit: u64,
 }
 
 impl ForwardedBody {
-    /// A body that came with a request.
-    pub fn new(body: Incoming) -> Self {
-        let (size, is_empty) = (body.size_hint(), body.is_end_stream());
-        Self { waiting: Arc::new(Mutex::new(Some(body))), taken: None, size, is_empty }
+    /// A body that came with a request, and fails beyond `limit` bytes.
+    pub fn new(body: impl Body<Data = Bytes, Error: Into<BodyError>> + Send + 'static, limit: u64) -> Self {
+        let size = body.size_hint();
+        let shared = (!body.is_end_stream()).then(|| {
+            let waiting = Mutex::new(Some(body.map_err(Into::into).boxed_unsync()));
+            Arc::new(Upload { waiting, received: AtomicU64::new(0), limit })
+        });
+        Self { shared, taken: None, size }
     }
 
     /// The same body for another try.
     pub fn again(&self) -> Self {
-        Self { waiting: Arc::clone(&self.waiting), taken: None, size: self.size, is_empty: self.is_empty }
+        Self { shared: self.shared.clone(), taken: None, size: self.size }
     }
 
     /// Whether nobody has taken any of it.
     pub fn is_whole(&self) -> bool {
-        self.is_empty || self.waiting.lock().is_some()
+        self.shared.as_ref().is_none_or(|upload| upload.waiting.lock().is_some())
+    }
+
+    /// Bytes that have come so far.
+    pub fn received(&self) -> u64 {
+        self.shared.as_ref().map_or(0, |upload| upload.received.load(Ordering::Relaxed))
+    }
+
+    /// Whether more than the limit has come, or is announced.
+    pub fn is_too_large(&self) -> bool {
+        self.shared.as_ref().is_some_and(|upload| self.received().max(self.size.lower()) > upload.limit)
     }
 }
 
 impl Body for ForwardedBody {
     type Data = Bytes;
-    type Error = hyper::Error;
+    type Error = BodyError;
 
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
-        if self.taken.is_none() {
-            let body = self.waiting.lock().take();
-            self.taken = body;
+    fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+        let this = self.get_mut();
+        let Some(upload) = &this.shared else { return Poll::Ready(None) };
+        if this.taken.is_none() {
+            this.taken = upload.waiting.lock().take();
         }
-        self.taken.as_mut().map_or(Poll::Ready(None), |body| Pin::new(body).poll_frame(cx))
+        let Some(body) = &mut this.taken else { return Poll::Ready(Some(Err("the body was sent already".into()))) };
+        let frame = ready!(Pin::new(body).poll_frame(cx));
+        let bytes = frame.iter().flatten().find_map(Frame::data_ref).map_or(0, Bytes::len);
+        upload.received.fetch_add(bytes as u64, Ordering::Relaxed);
+        Poll::Ready(if this.is_too_large() { Some(Err("the body is too large".into())) } else { frame })
     }
 
     fn is_end_stream(&self) -> bool {
-        self.taken.as_ref().map_or(self.is_empty, Incoming::is_end_stream)
+        self.taken.as_ref().map_or(self.shared.is_none(), Body::is_end_stream)
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.taken.as_ref().map_or(self.size, Incoming::size_hint)
+        self.taken.as_ref().map_or(self.size, Body::size_hint)
     }
 }

@@ -1,8 +1,9 @@
 //! The proxy's ports, and the connections that come there.
 
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::UdpSocket;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use hyper::service::service_fn;
@@ -10,22 +11,23 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 
 use super::IngressProxy;
 use super::certificates::ByName;
-use super::request::Client;
+use super::headers::Client;
+use super::quota::{MAX_CONNECTIONS, OpenConnections};
+use crate::sockets;
 
-/// Connections at once at one port; further ones wait to be taken.
-const MAX_CONNECTIONS: usize = 20_000;
+/// How long a client may take nothing of an answer.
+pub(super) const STALLED: Duration = Duration::from_mins(1);
 /// How long a client may take for the TLS handshake, and for a request's head.
-const PATIENCE: Duration = Duration::from_secs(30);
+pub(super) const PATIENCE: Duration = Duration::from_secs(30);
 /// Bytes of a request's head.
-const MAX_HEAD: usize = 64 << 10;
+pub(super) const MAX_HEAD: usize = 64 << 10;
 /// Requests at a time on one connection of HTTP/2.
-const MAX_STREAMS: u32 = 250;
+pub(super) const MAX_STREAMS: u32 = 250;
 /// How long to wait before accepting again when the system has no room for a connection.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 
@@ -35,6 +37,8 @@ pub struct IngressPorts {
     pub http: TcpListener,
     /// For HTTPS.
     pub https: TcpListener,
+    /// For HTTP/3, at the number of the port for HTTPS; the others are served without it.
+    pub http3: io::Result<UdpSocket>,
 }
 
 impl IngressPorts {
@@ -42,17 +46,14 @@ impl IngressPorts {
     ///
     /// # Errors
     /// Where somebody else does; names the port.
-    pub async fn bind(http: u16, https: u16) -> io::Result<Self> {
-        let listen = async |port: u16| {
-            let listener = TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).await;
-            listener.map_err(|error| io::Error::new(error.kind(), format!("port {port}: {error}")))
-        };
-        Ok(Self { http: listen(http).await?, https: listen(https).await? })
+    pub fn bind(http: u16, https: u16) -> io::Result<Self> {
+        let (http, https) = (sockets::listen(http)?, sockets::listen(https)?);
+        Ok(Self { http3: sockets::datagrams(https.local_addr()?.port()), http, https })
     }
 }
 
 impl IngressProxy {
-    /// Serves at both ports. Dropped, it listens no more and its connections end.
+    /// Serves at all ports. Dropped, it listens no more and its connections end.
     ///
     /// # Errors
     /// Where no TLS can be spoken.
@@ -61,24 +62,25 @@ impl IngressProxy {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let config = rustls::ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
         let mut config = config.map_err(io::Error::other)?.with_no_client_auth().with_cert_resolver(resolver);
+        let http3 = Arc::clone(&self).accept_quic(
+            ports.http3.ok(),
+            ports.https.local_addr()?.port(),
+            super::quic::config(config.clone())?,
+        );
         config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         let acceptor = TlsAcceptor::from(Arc::new(config));
-        tokio::join!(Arc::clone(&self).accept(ports.http, None), self.accept(ports.https, Some(acceptor)));
+        tokio::join!(http3, Arc::clone(&self).accept(ports.http, None), self.accept(ports.https, Some(acceptor)));
         Ok(())
     }
 
     async fn accept(self: Arc<Self>, listener: TcpListener, acceptor: Option<TlsAcceptor>) {
         let port = listener.local_addr().map_or(0, |address| address.port());
-        let mut open = JoinSet::new();
+        let mut open = OpenConnections::new(MAX_CONNECTIONS);
         loop {
-            if open.len() >= MAX_CONNECTIONS {
-                open.join_next().await;
-            }
-            while open.try_join_next().is_some() {}
             match listener.accept().await {
                 Ok((stream, address)) => {
-                    let client = Client { address, port, is_tls: acceptor.is_some() };
-                    open.spawn(Arc::clone(&self).connection(stream, client, acceptor.clone()));
+                    let client = Client::new(address.ip(), port, acceptor.is_some());
+                    open.serve(address.ip(), Arc::clone(&self).connection(stream, client, acceptor.clone()));
                 }
                 Err(_) => tokio::time::sleep(ACCEPT_BACKOFF).await,
             }
@@ -87,6 +89,7 @@ impl IngressProxy {
 
     async fn connection(self: Arc<Self>, stream: TcpStream, client: Client, acceptor: Option<TlsAcceptor>) {
         let _ = stream.set_nodelay(true);
+        let _ = socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(STALLED));
         match acceptor {
             None => self.requests(stream, client).await,
             Some(acceptor) => {
@@ -103,8 +106,16 @@ impl IngressProxy {
         let mut http2 = server.http2();
         http2.timer(TokioTimer::new()).max_concurrent_streams(MAX_STREAMS);
         http2.max_header_list_size(u32::try_from(MAX_HEAD).unwrap_or(u32::MAX)).keep_alive_interval(Some(PATIENCE));
-        let answer = service_fn(|request| Arc::clone(&self).serve(request, client));
-        // How a connection ends is the client's affair.
-        let _ = server.serve_connection_with_upgrades(TokioIo::new(stream), answer).await;
+        let has_asked = AtomicBool::new(false);
+        let answer = service_fn(|request| {
+            has_asked.store(true, Ordering::Relaxed);
+            Arc::clone(&self).serve(request, client.clone())
+        });
+        let mut served = std::pin::pin!(server.serve_connection_with_upgrades(TokioIo::new(stream), answer));
+        // Hyper's timers do not run before it knows the protocol. How a connection ends is the client's affair.
+        let is_open = timeout(PATIENCE, &mut served).await.is_err();
+        if is_open && has_asked.load(Ordering::Relaxed) {
+            let _ = served.await;
+        }
     }
 }

@@ -7,153 +7,148 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::header::{CONNECTION, CONTENT_TYPE, HOST, HeaderMap, HeaderName, HeaderValue, UPGRADE};
+use http::header::{ALT_SVC, CONTENT_TYPE, HeaderValue};
+use http::request::Parts;
+use http::uri::{PathAndQuery, Scheme};
 use http::{Request, Response, StatusCode, Uri, Version};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt as _, Full};
-use hyper::body::Incoming;
+use hyper::body::{Body, Incoming};
 use hyper::upgrade::OnUpgrade;
-use hyper_util::client::legacy::Error as ClientError;
+use hyper_util::client::legacy::{Error as ClientError, ResponseFuture};
 use tokio::time::timeout;
 
 use super::IngressProxy;
-use super::body::ForwardedBody;
+use super::body::{BodyError, ForwardedBody};
+use super::headers::{self, Client};
 use crate::passing::{end_hop, joined};
 
 /// How long an endpoint may take to accept a connection.
 pub const CONNECT: Duration = Duration::from_secs(2);
-/// How long an endpoint may take for the head of its answer.
+/// How long an endpoint may take for the head of its answer, while nothing of the request comes.
 const ANSWER: Duration = Duration::from_mins(1);
 /// Endpoints that are tried for one request.
 const MAX_TRIES: usize = 3;
-const FORWARDED: [&str; 4] = ["x-forwarded-for", "x-forwarded-host", "x-forwarded-proto", "x-forwarded-port"];
+/// Target of the access log, at level `debug`.
+const ACCESS_LOG: &str = "shoal::ingress";
 
 /// The body of an answer.
 pub type AnswerBody = UnsyncBoxBody<Bytes, hyper::Error>;
 
-/// Who asks, and how.
-#[derive(Debug, Clone, Copy)]
-pub struct Client {
-    /// The client's address.
-    pub address: SocketAddr,
-    /// The port that was asked.
-    pub port: u16,
-    /// Whether the connection is encrypted.
-    pub is_tls: bool,
-}
-
 impl IngressProxy {
     /// Answers a request: with what an endpoint says, or with why there is none.
-    pub async fn serve(
+    pub(super) async fn serve<B>(
         self: Arc<Self>,
-        request: Request<Incoming>,
+        request: Request<B>,
         client: Client,
-    ) -> Result<Response<AnswerBody>, Infallible> {
+    ) -> Result<Response<AnswerBody>, Infallible>
+    where
+        B: Body<Data = Bytes, Error: Into<BodyError>> + Send + 'static,
+    {
         self.counts.requests.inc();
-        let line = format!("{} {}{}", request.method(), host(&request), request.uri().path());
-        let answer = match self.pass_on(request, client).await {
-            Ok(answer) => answer,
-            Err(status) => {
-                let count = if status == StatusCode::NOT_FOUND { &self.counts.unrouted } else { &self.counts.failed };
-                count.inc();
-                refusal(status)
-            }
-        };
-        tracing::debug!(target: "shoal::ingress", client = %client.address, status = answer.status().as_u16(), line);
+        let line = tracing::enabled!(target: ACCESS_LOG, tracing::Level::DEBUG).then(|| {
+            format!("{:?} {} {:?} {}", client.address, request.method(), headers::host(&request), request.uri().path())
+        });
+        let is_tls = client.is_tls;
+        // A stream of gRPC has no size.
+        let limit = if is_grpc(&request) { u64::MAX } else { self.max_body };
+        let request = request.map(|body| ForwardedBody::new(body, limit));
+        let mut answer = self.pass_on(request, client).await.unwrap_or_else(|status| {
+            let count = if status == StatusCode::NOT_FOUND { &self.counts.unrouted } else { &self.counts.failed };
+            count.inc();
+            refusal(status)
+        });
+        if is_tls && let Some(http3) = self.alt_svc.read().clone() {
+            answer.headers_mut().insert(ALT_SVC, http3);
+        }
+        if let Some(line) = line {
+            tracing::debug!(target: ACCESS_LOG, status = answer.status().as_u16(), "{line}");
+        }
         Ok(answer)
     }
 
     async fn pass_on(
         &self,
-        mut request: Request<Incoming>,
+        mut request: Request<ForwardedBody>,
         client: Client,
     ) -> Result<Response<AnswerBody>, StatusCode> {
-        let host = host(&request);
-        let endpoints = {
-            let config = self.config();
+        headers::check(&request)?;
+        let host = headers::host(&request);
+        let (endpoints, is_h2c) = {
+            let (config, host) = (self.config(), host.to_str().unwrap_or_default());
             let name = host.rsplit_once(':').filter(|(_, port)| port.bytes().all(|byte| byte.is_ascii_digit()));
-            let name = name.map_or(&*host, |(name, _)| name);
+            let name = name.map_or(host, |(name, _)| name);
             let to = config.routes.route(name, request.uri().path()).ok_or(StatusCode::NOT_FOUND)?;
-            (self.endpoints)(to)
+            ((self.endpoints)(to), to.is_h2c || is_grpc(&request))
         };
-        let upgrade = request.headers().contains_key(UPGRADE).then(|| hyper::upgrade::on(&mut request));
-        let is_rpc =
-            request.headers().get(CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"));
+        let upgrade = headers::upgrades(request.headers()).then(|| hyper::upgrade::on(&mut request));
         let (mut head, body) = request.into_parts();
-        let body = ForwardedBody::new(body);
-        forwarded(&mut head.headers, &host, client, upgrade.is_some());
-        let first = self.turn.fetch_add(1, Ordering::Relaxed);
-        for nth in 0..endpoints.len().min(MAX_TRIES) {
-            let Some(endpoint) = endpoints.get((first.wrapping_add(nth)) % endpoints.len()) else { break };
-            let mut request = Request::new(body.again());
-            *request.method_mut() = head.method.clone();
-            *request.headers_mut() = head.headers.clone();
-            *request.version_mut() = if is_rpc { Version::HTTP_2 } else { Version::HTTP_11 };
+        head.version = if is_h2c { Version::HTTP_2 } else { Version::HTTP_11 };
+        headers::forward(&mut head.headers, host, client);
+        Ok(answered(self.ask(&endpoints, head, body).await?, upgrade))
+    }
+
+    /// Tries endpoints in turn, for as long as repeating the request can do no harm.
+    async fn ask(
+        &self,
+        endpoints: &[SocketAddr],
+        head: Parts,
+        body: ForwardedBody,
+    ) -> Result<Response<Incoming>, StatusCode> {
+        if body.is_too_large() {
+            return Err(StatusCode::PAYLOAD_TOO_LARGE);
+        }
+        let client = if head.version == Version::HTTP_2 { &self.http2 } else { &self.http1 };
+        let first = self.turn.fetch_add(1, Ordering::Relaxed) % endpoints.len().max(1);
+        let mut status = StatusCode::SERVICE_UNAVAILABLE;
+        for endpoint in endpoints.iter().cycle().skip(first).take(endpoints.len().min(MAX_TRIES)) {
+            let mut request = Request::from_parts(head.clone(), body.again());
             *request.uri_mut() = target(&head.uri, *endpoint).ok_or(StatusCode::BAD_REQUEST)?;
-            let client = if is_rpc { &self.http2 } else { &self.http1 };
-            match timeout(ANSWER, client.request(request)).await {
-                Ok(Ok(answer)) => return Ok(answered(answer, upgrade)),
-                // Nobody there, and nobody has seen anything of the request: another one may.
-                Ok(Err(error)) if error.is_connect() && body.is_whole() => tell(*endpoint, &error),
-                Ok(Err(error)) => {
-                    tell(*endpoint, &error);
-                    return Err(StatusCode::BAD_GATEWAY);
-                }
-                Err(_) => return Err(StatusCode::GATEWAY_TIMEOUT),
+            let error = match patiently(client.request(request), body.again()).await? {
+                Ok(answer) => return Ok(answer),
+                Err(_) if body.is_too_large() => return Err(StatusCode::PAYLOAD_TOO_LARGE),
+                Err(error) => error,
+            };
+            tell(*endpoint, &error);
+            if !error.is_connect() {
+                status = StatusCode::BAD_GATEWAY;
+            }
+            if !(body.is_whole() && (error.is_connect() || head.method.is_safe())) {
+                break;
             }
         }
-        Err(StatusCode::SERVICE_UNAVAILABLE)
+        Err(status)
     }
+}
+
+/// Waits for an answer; an upload may take any time as long as it goes on.
+async fn patiently(
+    mut answer: ResponseFuture,
+    body: ForwardedBody,
+) -> Result<Result<Response<Incoming>, ClientError>, StatusCode> {
+    loop {
+        let before = body.received();
+        match timeout(ANSWER, &mut answer).await {
+            Ok(outcome) => return Ok(outcome),
+            Err(_) if body.received() == before => return Err(StatusCode::GATEWAY_TIMEOUT),
+            Err(_) => {}
+        }
+    }
+}
+
+fn is_grpc<B>(request: &Request<B>) -> bool {
+    let kind = request.headers().get(CONTENT_TYPE).and_then(|kind| kind.as_bytes().strip_prefix(b"application/grpc"));
+    request.version() >= Version::HTTP_2 && kind.is_some_and(|rest| !rest.starts_with(b"-web"))
 }
 
 fn tell(endpoint: SocketAddr, error: &ClientError) {
     tracing::debug!(%endpoint, %error, "an endpoint has not answered");
 }
 
-/// Whom a request is for: HTTP/2 says it in the address, HTTP/1.1 in a header.
-fn host(request: &Request<Incoming>) -> String {
-    let authority = request.uri().authority().map(|authority| authority.as_str().to_owned());
-    let header = || request.headers().get(HOST).and_then(|host| host.to_str().ok()).map(str::to_owned);
-    authority.or_else(header).unwrap_or_default()
-}
-
 fn target(uri: &Uri, endpoint: SocketAddr) -> Option<Uri> {
-    let path = uri.path_and_query().map_or("/", |path| path.as_str());
-    let path = if path.starts_with('/') { path } else { "/" };
-    Uri::builder().scheme("http").authority(endpoint.to_string()).path_and_query(path).build().ok()
-}
-
-/// Headers as the endpoint gets them. What a client says of others before it is not believed.
-fn forwarded(headers: &mut HeaderMap, host: &str, client: Client, upgrades: bool) {
-    // Headers that `Connection` names are about this connection, too.
-    let named: Vec<HeaderName> = headers
-        .get_all(CONNECTION)
-        .iter()
-        .filter_map(|value| value.to_str().ok())
-        .flat_map(|value| value.split(','))
-        .filter_map(|name| name.trim().parse().ok())
-        .filter(|name| !(upgrades && *name == UPGRADE))
-        .collect();
-    let trailers = headers.get("te").is_some_and(|te| te == "trailers");
-    named.iter().for_each(|name| drop(headers.remove(name)));
-    end_hop(headers);
-    FORWARDED.iter().for_each(|name| drop(headers.remove(*name)));
-    if upgrades {
-        headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
-    }
-    if trailers {
-        headers.insert("te", HeaderValue::from_static("trailers"));
-    }
-    let scheme = if client.is_tls { "https" } else { "http" };
-    let values = [client.address.ip().to_string(), host.to_owned(), scheme.to_owned(), client.port.to_string()];
-    for (name, value) in FORWARDED.into_iter().zip(values) {
-        if let Ok(value) = HeaderValue::from_str(&value) {
-            headers.insert(name, value);
-        }
-    }
-    if let Ok(value) = HeaderValue::from_str(host) {
-        headers.insert(HOST, value);
-    }
+    let path = uri.path_and_query().filter(|path| path.as_str().starts_with('/')).cloned();
+    let path = path.unwrap_or_else(|| PathAndQuery::from_static("/"));
+    Uri::builder().scheme(Scheme::HTTP).authority(endpoint.to_string()).path_and_query(path).build().ok()
 }
 
 fn answered(mut answer: Response<Incoming>, upgrade: Option<OnUpgrade>) -> Response<AnswerBody> {

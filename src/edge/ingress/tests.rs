@@ -14,6 +14,11 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::*;
 
+mod limits;
+mod protocols;
+
+const MAX_BODY: u64 = 1 << 20;
+
 fn put(snapshot: &mut Snapshot, kind: ResourceId, namespace: &str, name: &str, mut body: Value) {
     body["metadata"] = json!({ "name": name, "namespace": namespace });
     let revision = Revision(snapshot.revision().0 + 1);
@@ -26,7 +31,8 @@ fn routes() -> RouteTable {
     put(&mut snapshot, id::SERVICES, "shop", "web", json!({ "spec": { "ports": [{ "port": 80 }] } }));
     let backend = json!({ "service": { "name": "web", "port": { "number": 80 } } });
     let paths = json!([{ "path": "/", "pathType": "Prefix", "backend": backend }]);
-    let spec = json!({ "ingressClassName": "own", "rules": [{ "host": "shop.test", "http": { "paths": paths } }] });
+    let rules = json!([{ "host": "shop.test", "http": { "paths": paths } }]);
+    let spec = json!({ "ingressClassName": "own", "rules": rules, "tls": [{ "secretName": "tls" }] });
     put(&mut snapshot, id::INGRESSES, "shop", "web", json!({ "spec": spec }));
     ingress::table(&snapshot, &snapshot.projection::<Services>()).unwrap()
 }
@@ -61,9 +67,9 @@ async fn endpoint() -> SocketAddr {
 }
 
 async fn start(endpoints: Vec<SocketAddr>) -> SocketAddr {
-    let proxy = IngressProxy::new(Arc::new(move |_| endpoints.clone()));
+    let proxy = IngressProxy::new(Arc::new(move |_| endpoints.clone()), MAX_BODY);
     proxy.configure(IngressConfig { routes: routes(), certificates: BTreeMap::new() });
-    let ports = IngressPorts::bind(0, 0).await.unwrap();
+    let ports = IngressPorts::bind(0, 0).unwrap();
     let port = ports.http.local_addr().unwrap().port();
     tokio::spawn(proxy.listen(ports));
     SocketAddr::from(([127, 0, 0, 1], port))

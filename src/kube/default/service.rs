@@ -36,7 +36,7 @@ pub(crate) fn service(object: &mut Fields) {
     if kind == "LoadBalancer" {
         put(spec, "allocateLoadBalancerNodePorts", true);
     }
-    families(spec);
+    cluster_addresses(spec);
 }
 
 fn affinity(spec: &mut Fields) {
@@ -51,14 +51,12 @@ fn affinity(spec: &mut Fields) {
     }
 }
 
-/// One family, the one of the address where there is an address already.
-fn families(spec: &mut Fields) {
+/// Families and their policy depend on the cluster: they are filled in where addresses are allocated.
+fn cluster_addresses(spec: &mut Fields) {
     let address = spec.get("clusterIP").and_then(Value::as_str).unwrap_or_default().to_owned();
     if !address.is_empty() {
         put(spec, "clusterIPs", json!([address]));
     }
-    put(spec, "ipFamilies", json!([if address.contains(':') { "IPv6" } else { "IPv4" }]));
-    put_over_zero(spec, "ipFamilyPolicy", "SingleStack");
 }
 
 pub(crate) fn endpoints(object: &mut Fields) {

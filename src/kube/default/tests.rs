@@ -123,7 +123,7 @@ fn services_and_small_kinds_get_their_defaults() {
     let service = applied("Service", json!({ "spec": { "ports": [{ "port": 80 }], "selector": {} } }));
     assert_eq!(
         service["spec"],
-        json!({ "internalTrafficPolicy": "Cluster", "ipFamilies": ["IPv4"], "ipFamilyPolicy": "SingleStack",
+        json!({ "internalTrafficPolicy": "Cluster",
                 "ports": [{ "port": 80, "protocol": "TCP", "targetPort": 80 }], "sessionAffinity": "None", "type": "ClusterIP" })
     );
     let external = applied("Service", json!({ "spec": { "type": "ExternalName", "externalName": "x.y" } }));

@@ -7,6 +7,8 @@ use rand::RngCore;
 use serde_json::{Value, json};
 
 use super::authority::Fingerprint;
+use super::cloud::CloudProvider;
+use super::registration::first_spec;
 use crate::{Command, Snapshot, readiness};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
@@ -90,12 +92,17 @@ pub fn registered(snapshot: &Snapshot, name: &str) -> Option<Registered> {
     })
 }
 
-/// Addresses of a node's pods; of an object that cannot be decoded too, as long as it is JSON.
+/// Ranges of a node's pods, with a comma between; of an object that cannot be decoded too, as long as it is JSON.
 pub fn pod_cidr(node: &Object) -> Option<String> {
-    match node.view::<Node>() {
-        Ok(node) => node.spec.as_ref()?.pod_cidr.clone(),
-        Err(_) => node.value().ok()?.pointer("/spec/podCIDR")?.as_str().map(str::to_owned),
-    }
+    let (one, all): (_, Option<Vec<String>>) = match node.view::<Node>() {
+        Ok(node) => node.spec.as_ref().map(|spec| (spec.pod_cidr.clone(), spec.pod_cidrs.clone()))?,
+        Err(_) => {
+            let node = node.value().ok()?;
+            let all = node.pointer("/spec/podCIDRs").and_then(|all| serde_json::from_value(all.clone()).ok());
+            (node.pointer("/spec/podCIDR")?.as_str().map(str::to_owned), all)
+        }
+    };
+    all.filter(|all| !all.is_empty()).map(|all| all.join(",")).or(one)
 }
 
 /// Addresses of pods that nodes of the register have. Where a Node object is not even JSON, gossip knows them while the
@@ -111,7 +118,7 @@ pub fn count(snapshot: &Snapshot) -> usize {
 }
 
 /// Writes a node into the register: its object is made, or told its new number. The node fills in the rest.
-pub fn register(name: &str, known: Option<&Registered>, replica: u64, pod_cidr: &str) -> Command {
+pub fn register(name: &str, known: Option<&Registered>, replica: u64, pod_cidr: &str, cloud: CloudProvider) -> Command {
     let annotations = json!({ REPLICA: replica.to_string() });
     let key = ObjectKey::new(id::NODES, "", name);
     if known.is_some_and(|known| known.unreadable.is_none()) {
@@ -121,16 +128,12 @@ pub fn register(name: &str, known: Option<&Registered>, replica: u64, pod_cidr: 
     let body = json!({
         "apiVersion": "v1", "kind": "Node",
         "metadata": { "name": name, "annotations": annotations, "labels": { "kubernetes.io/hostname": name } },
-        "spec": spec(pod_cidr),
+        "spec": first_spec(pod_cidr, cloud),
     });
     match known.and_then(|known| known.unreadable) {
         Some(revision) => Command::Update { key, subresource: None, revision, body },
         None => Command::Create { resource: id::NODES, namespace: String::new(), body },
     }
-}
-
-fn spec(pod_cidr: &str) -> Value {
-    if pod_cidr.is_empty() { json!({}) } else { json!({ "podCIDR": pod_cidr, "podCIDRs": [pod_cidr] }) }
 }
 
 #[cfg(test)]
@@ -163,12 +166,17 @@ mod tests {
     fn a_registered_node_is_found_again_with_its_number_and_addresses() {
         let mut snapshot = Snapshot::default();
         assert_eq!(registered(&snapshot, "b"), None);
-        let Command::Create { body, .. } = register("b", None, 77, "10.244.1.0/24") else { panic!("not a new node") };
+        let Command::Create { body, .. } = register("b", None, 77, "10.244.1.0/24", CloudProvider::BuiltIn) else {
+            panic!("not a new node")
+        };
         put(&mut snapshot, &body);
         let known = registered(&snapshot, "b").unwrap();
         assert_eq!(known, Registered { replica: Some(77), pod_cidr: "10.244.1.0/24".into(), ..Registered::default() });
         assert_eq!(taken(&snapshot), BTreeSet::from(["10.244.1.0/24".to_owned()]));
-        let Command::Patch { body, .. } = register("b", Some(&known), 78, &known.pod_cidr) else { panic!("not known") };
+        let Command::Patch { body, .. } = register("b", Some(&known), 78, &known.pod_cidr, CloudProvider::BuiltIn)
+        else {
+            panic!("not known")
+        };
         assert_eq!(body["metadata"]["annotations"][REPLICA], "78");
     }
 
@@ -213,7 +221,7 @@ mod tests {
             let known = registered(&snapshot, "b").unwrap();
             assert_eq!((known.pod_cidr.as_str(), known.unreadable), (pod_cidr, Some(Revision(9))));
             assert_eq!(taken(&snapshot).contains("10.244.1.0/24"), !pod_cidr.is_empty());
-            let anew = register("b", Some(&known), 78, "10.244.2.0/24");
+            let anew = register("b", Some(&known), 78, "10.244.2.0/24", CloudProvider::BuiltIn);
             assert!(matches!(anew, Command::Update { revision: Revision(9), .. }), "{anew:?}");
         }
     }

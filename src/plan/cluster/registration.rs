@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use k8s_openapi::api::core::v1::Node;
 use serde_json::{Map, Value, json};
 
+use super::cloud::{CloudProvider, PROVIDED_ADDRESSES, UNINITIALIZED_TAINT};
 use super::pressure::Scarcity;
 use shoal_kube::VERSION;
 use shoal_kube::object::Object;
@@ -41,8 +43,10 @@ pub struct NodeFacts {
     pub mesh: Vec<SocketAddr>,
     /// After how much silence it expects to be declared dead; zero where it does not say.
     pub decide_after: Duration,
-    /// Addresses of its pods.
+    /// Ranges of its pods, with a comma between.
     pub pod_cidr: String,
+    /// Who initialises it and owns its addresses.
+    pub cloud: CloudProvider,
     /// Labels besides those that every node has.
     pub labels: BTreeMap<String, String>,
     /// `amd64`, ...
@@ -93,7 +97,7 @@ pub fn object(facts: &NodeFacts, now: Timestamp) -> Value {
     json!({
         "apiVersion": "v1", "kind": "Node",
         "metadata": { "name": facts.name, "labels": labels(facts), "annotations": annotations(facts) },
-        "spec": spec(facts),
+        "spec": first_spec(&facts.pod_cidr, facts.cloud),
         "status": with_times(status(facts), None, now),
     })
 }
@@ -112,7 +116,7 @@ pub fn metadata_patch(known: &Map<String, Value>, facts: &NodeFacts) -> Option<V
     }
     let mut patch = json!({ "metadata": { "labels": labels, "annotations": annotations } });
     if let Some(patch) = patch.as_object_mut().filter(|_| no_cidr) {
-        patch.insert("spec".into(), spec(facts));
+        patch.insert("spec".into(), pod_ranges(&facts.pod_cidr));
     }
     Some(patch)
 }
@@ -126,6 +130,9 @@ pub fn status_patch(known: &Map<String, Value>, facts: &NodeFacts, now: Timestam
     let known = known.get("status");
     let field = |name: &str| known.and_then(|known| known.get(name));
     let mut wanted = status(facts);
+    if facts.cloud.is_external() && field("addresses").is_some() {
+        wanted.remove("addresses");
+    }
     if let (Some(Value::Object(have)), Some(offered)) = (field("capacity"), wanted.get_mut("allocatable")) {
         let mut all = have.clone();
         all.extend(offered.as_object().cloned().unwrap_or_default());
@@ -194,7 +201,9 @@ fn annotations(facts: &NodeFacts) -> Map<String, Value> {
     let mesh = (!mesh.is_empty()).then(|| (ADDRESSES.to_owned(), json!(mesh.join(","))));
     let patience = (!facts.decide_after.is_zero())
         .then(|| (DECIDE_AFTER.to_owned(), json!(facts.decide_after.as_millis().to_string())));
-    port.into_iter().chain(mesh).chain(patience).collect()
+    let ips: Vec<String> = facts.ips.iter().map(ToString::to_string).collect();
+    let provided = facts.cloud.is_external().then(|| (PROVIDED_ADDRESSES.to_owned(), json!(ips.join(","))));
+    port.into_iter().chain(mesh).chain(patience).chain(provided).collect()
 }
 
 /// Where other nodes reach a node, as its object says.
@@ -203,11 +212,26 @@ pub fn addresses(node: &Object) -> Vec<SocketAddr> {
     told.into_iter().flat_map(|told| told.split(',')).filter_map(|address| address.parse().ok()).collect()
 }
 
-fn spec(facts: &NodeFacts) -> Value {
-    if facts.pod_cidr.is_empty() {
-        return json!({});
+/// The `InternalIP` addresses of a node.
+pub fn internal_addresses(node: &Object) -> Vec<IpAddr> {
+    let Ok(node) = node.view::<Node>() else { return Vec::new() };
+    let all = node.status.iter().flat_map(|status| status.addresses.iter().flatten());
+    all.filter(|one| one.type_ == "InternalIP").filter_map(|one| one.address.parse().ok()).collect()
+}
+
+/// The spec that a Node is created with.
+pub(super) fn first_spec(pod_cidr: &str, cloud: CloudProvider) -> Value {
+    let mut spec = pod_ranges(pod_cidr);
+    if cloud.is_external() {
+        let taint = json!({ "key": UNINITIALIZED_TAINT, "value": "true", "effect": "NoSchedule" });
+        crate::write::set(&mut spec, "taints", json!([taint]));
     }
-    json!({ "podCIDR": facts.pod_cidr, "podCIDRs": [facts.pod_cidr] })
+    spec
+}
+
+fn pod_ranges(pod_cidr: &str) -> Value {
+    let all: Vec<&str> = pod_cidr.split_terminator(',').collect();
+    all.first().map_or_else(|| json!({}), |first| json!({ "podCIDR": first, "podCIDRs": all }))
 }
 
 fn status(facts: &NodeFacts) -> Map<String, Value> {

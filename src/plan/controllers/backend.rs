@@ -13,7 +13,7 @@ use crate::{Snapshot, readiness};
 use shoal_kube::address;
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
-use shoal_model::ObjectKey;
+use shoal_model::{IpFamily, ObjectKey};
 
 /// A pod behind a service.
 pub struct Backend {
@@ -98,6 +98,13 @@ pub fn of_service(key: &ObjectKey, service: &Service, snapshot: &Snapshot) -> Re
         });
     }
     Ok(backends)
+}
+
+/// The service's address families, the primary one first; IPv4 where it names none.
+pub fn families(service: &Service) -> Vec<IpFamily> {
+    let named = service.spec.iter().flat_map(|spec| spec.ip_families.iter().flatten());
+    let families: Vec<IpFamily> = named.filter_map(|name| IpFamily::parse(name)).collect();
+    if families.is_empty() { vec![IpFamily::V4] } else { families }
 }
 
 /// Whether the service has no address of its own.

@@ -3,3 +3,4 @@
 pub mod ingress_class;
 pub mod ingress_status;
 pub mod service_cidr;
+pub mod service_warnings;

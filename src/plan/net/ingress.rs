@@ -56,6 +56,8 @@ pub struct ServicePort {
     pub service: ObjectKey,
     /// The port's name there; may be empty.
     pub port: Arc<str>,
+    /// Its endpoints speak HTTP/2 without TLS.
+    pub is_h2c: bool,
 }
 
 /// Whether there is anything to serve, and the table; `services` says what ports are called.
@@ -116,7 +118,9 @@ impl RouteTable {
             let service = backend.service.as_ref()?;
             let key = ObjectKey::new(id::SERVICES, &key.namespace, &service.name);
             let port = port_name(services, &key, service.port.as_ref()?)?;
-            Some(ServicePort { service: key, port })
+            let is_h2c =
+                services.get(&key).is_some_and(|facts| facts.ports.iter().any(|one| one.name == port && one.is_h2c));
+            Some(ServicePort { service: key, port, is_h2c })
         };
         if let Some(fallback) = spec.default_backend.as_ref().and_then(to) {
             self.fallback.get_or_insert(fallback);

@@ -1,5 +1,6 @@
 //! The cluster's DNS names, from a question to records, as Kubernetes' specification of DNS-based service discovery (1.1) has them.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use super::services::Services;
@@ -174,12 +175,13 @@ impl Service<'_> {
             return ports.map(record).collect();
         }
         let reached = ports.flat_map(|port| self.services.behind(&self.key, &port.name));
-        let record = reached.filter(|one| one.endpoint.ready).map(|one| NameRecord::Service {
-            port: one.port,
-            target: format!("{}.{}", label(one.endpoint), self.name),
-            addresses: vec![one.endpoint.address],
-        });
-        record.collect()
+        // A dual-stack pod with a host name is one target with two addresses.
+        let mut targets: BTreeMap<(u16, String), Vec<IpAddr>> = BTreeMap::new();
+        for one in reached.filter(|one| one.endpoint.ready) {
+            let target = format!("{}.{}", label(one.endpoint), self.name);
+            targets.entry((one.port, target)).or_default().push(one.endpoint.address);
+        }
+        targets.into_iter().map(|((port, target), addresses)| NameRecord::Service { port, target, addresses }).collect()
     }
 }
 

@@ -2,12 +2,13 @@
 //! change in what it holds.
 //!
 //! Pods of a peer on a link of ours are reached through the peer's own address; those of any other peer through one VXLAN
-//! device, whose entries all follow from the peer's pod range (as flannel's do), so that nothing has to be agreed on.
+//! device, whose entries all follow from the peer's pod range (as flannel's do), so that nothing has to be agreed on. Each address
+//! family has a table and a device of its own, and travels between node addresses of that family.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 
-use shoal_model::Cidr;
+use shoal_model::{Cidr, IpFamily};
 
 /// Most peers that are led to; the cluster's size that the project measures. Further ones (by name) are refused.
 pub const MAX_PEERS: usize = 10_000;
@@ -15,8 +16,9 @@ pub const MAX_PEERS: usize = 10_000;
 pub const VXLAN_OVERHEAD: u32 = 50;
 /// Least bytes of a packet on the device: what every IPv4 host must take (RFC 791).
 const MIN_MTU: u32 = 576;
-/// Longest prefix of a node's pods: room for network, gateway, one pod and broadcast.
-const MAX_PREFIX: u8 = 30;
+/// The same two for IPv6, whose header has 40 bytes (RFC 8200).
+const VXLAN_OVERHEAD_V6: u32 = 70;
+const MIN_MTU_V6: u32 = 1280;
 
 /// Hardware address.
 pub type Mac = [u8; 6];
@@ -44,11 +46,11 @@ pub struct RefusedRoute {
 /// Why a peer is not led to.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Reason {
-    /// The pod network is IPv4, and so is what carries it.
-    #[error("its pods or its address are not IPv4")]
+    /// Pod traffic travels between node addresses of its own family.
+    #[error("its pods or its address are of another address family")]
     Family,
     /// The range has no room for a pod.
-    #[error("its pod range is narrower than /30")]
+    #[error("its pod range has no room for a pod")]
     Narrow,
     /// The range is not (wholly) in the cluster's, so that it could draw in what is no pod traffic.
     #[error("its pod range is not within the cluster's")]
@@ -82,9 +84,9 @@ pub struct Admitted {
     /// As it was told.
     pub peer: PeerRoute,
     /// Its address.
-    pub address: Ipv4Addr,
-    /// First address of its pod range: its end of the tunnel.
-    pub endpoint: Ipv4Addr,
+    pub address: IpAddr,
+    /// Its end of the tunnel.
+    pub endpoint: IpAddr,
 }
 
 /// What the kernel says of the way to an address.
@@ -131,9 +133,9 @@ pub struct RouteTable {
     /// By pod range.
     pub routes: BTreeMap<Cidr, Hop>,
     /// On the VXLAN device: hardware addresses of the peers' ends.
-    pub neighbours: BTreeMap<Ipv4Addr, Mac>,
+    pub neighbours: BTreeMap<IpAddr, Mac>,
     /// On the VXLAN device: the peer behind a hardware address.
-    pub forwards: BTreeMap<Mac, Ipv4Addr>,
+    pub forwards: BTreeMap<Mac, IpAddr>,
 }
 
 /// A VXLAN device.
@@ -150,7 +152,7 @@ pub struct Tunnel {
     /// Bytes.
     pub mtu: u32,
     /// Its address, which this machine has when it speaks to pods beyond; `None` where it has none yet.
-    pub address: Option<Ipv4Addr>,
+    pub address: Option<IpAddr>,
     /// Whether it is up.
     pub up: bool,
 }
@@ -159,7 +161,7 @@ pub struct Tunnel {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Hop {
     /// The gateway: the peer's address, or its end of the tunnel.
-    pub via: Ipv4Addr,
+    pub via: IpAddr,
     /// Over what.
     pub leg: Leg,
 }
@@ -183,17 +185,17 @@ pub enum RouteChange {
     /// Remove the VXLAN device, with all that goes over it.
     RemoveTunnel,
     /// Say which peer is behind a hardware address, whatever was said before.
-    Forward(Mac, Ipv4Addr),
+    Forward(Mac, IpAddr),
     /// Say which hardware address a peer's end has.
-    Neighbour(Ipv4Addr, Mac),
+    Neighbour(IpAddr, Mac),
     /// Lead a range somewhere, wherever it led.
     Route(Cidr, Hop),
     /// Take a route away.
     RemoveRoute(Cidr, Hop),
     /// Forget an end's hardware address.
-    RemoveNeighbour(Ipv4Addr, Mac),
+    RemoveNeighbour(IpAddr, Mac),
     /// Forget who is behind a hardware address.
-    RemoveForward(Mac, Ipv4Addr),
+    RemoveForward(Mac, IpAddr),
 }
 
 /// Sorts out whom to believe. Where two overlap, the one that `found` leads to already stays, else the first by name: so a
@@ -277,10 +279,34 @@ pub fn changes(found: &RouteTable, wanted: &RouteTable) -> Vec<RouteChange> {
     changes
 }
 
-/// A locally administered hardware address that follows from an IPv4 address: `0a:58` and its bytes.
-pub fn mac(address: Ipv4Addr) -> Mac {
-    let [a, b, c, d] = address.octets();
-    [0x0a, 0x58, a, b, c, d]
+/// A locally administered hardware address that follows from an address: `0a:58` and the bytes of an IPv4 address; `0e` and those
+/// of an IPv6 address folded into five, so that addresses which differ within 40 consecutive bits never share one.
+pub fn mac(address: IpAddr) -> Mac {
+    match address {
+        IpAddr::V4(address) => {
+            let [a, b, c, d] = address.octets();
+            [0x0a, 0x58, a, b, c, d]
+        }
+        IpAddr::V6(address) => {
+            let bits = address.to_bits();
+            let [.., a, b, c, d, e] = (bits ^ (bits >> 40) ^ (bits >> 80) ^ (bits >> 120)).to_be_bytes();
+            [0x0e, a, b, c, d, e]
+        }
+    }
+}
+
+/// A node's end of the tunnel. The first address of an IPv6 range is an anycast address (RFC 4291), so the gateway's is used.
+fn tunnel_end(pods: Cidr) -> Option<IpAddr> {
+    pods.nth(u32::from(pods.family() == IpFamily::V6))
+}
+
+fn is_unicast(address: IpAddr) -> bool {
+    let is_reserved = match address {
+        // 0.0.0.0/8 is "this network", 240.0.0.0/4 reserved.
+        IpAddr::V4(address) => matches!(address.octets(), [0 | 240.., ..]),
+        IpAddr::V6(address) => address.is_unspecified() || address.is_unicast_link_local(),
+    };
+    !is_reserved && !address.is_loopback() && !address.is_multicast()
 }
 
 impl RouteTable {
@@ -290,7 +316,7 @@ impl RouteTable {
             Leg::Link(_) => Some(hop.via),
             Leg::Tunnel => self.neighbours.get(&hop.via).and_then(|mac| self.forwards.get(mac)).copied(),
         };
-        self.routes.iter().filter_map(|(range, hop)| Some((*range, IpAddr::V4(peer(hop)?)))).collect()
+        self.routes.iter().filter_map(|(range, hop)| Some((*range, peer(hop)?))).collect()
     }
 
     fn lose_tunnel(&mut self) {
@@ -309,28 +335,27 @@ impl Tunnel {
 }
 
 fn tunnel(ground: &OverlaySettings, carried: u32) -> Option<Tunnel> {
-    let IpAddr::V4(address) = ground.own.network() else { return None };
-    let mtu = if ground.mtu > 0 { ground.mtu } else { carried.saturating_sub(VXLAN_OVERHEAD).max(MIN_MTU) };
+    let address = tunnel_end(ground.own)?;
+    let (overhead, least) = if address.is_ipv4() { (VXLAN_OVERHEAD, MIN_MTU) } else { (VXLAN_OVERHEAD_V6, MIN_MTU_V6) };
+    let mtu = if ground.mtu > 0 { ground.mtu } else { carried.saturating_sub(overhead).max(least) };
     let (vni, port, mac) = (ground.vni, ground.port, mac(address));
     Some(Tunnel { vni, port, mac, learning: false, mtu, address: Some(address), up: true })
 }
 
 fn sound(ground: &OverlaySettings, peer: &PeerRoute) -> Result<Admitted, Reason> {
-    let (IpAddr::V4(address), IpAddr::V4(endpoint)) = (peer.address, peer.pod_cidr.network()) else {
+    let (family, address) = (ground.own.family(), peer.address);
+    if !family.has(address) || peer.pod_cidr.family() != family {
         return Err(Reason::Family);
-    };
+    }
     if ground.own.overlaps(peer.pod_cidr) {
         return Err(Reason::OverlapsOwn);
     }
     if !ground.cluster.covers(peer.pod_cidr) {
         return Err(Reason::OutsideCluster);
     }
-    if peer.pod_cidr.prefix() > MAX_PREFIX {
-        return Err(Reason::Narrow);
-    }
-    // 0.0.0.0/8 is "this network", 240.0.0.0/4 reserved.
-    let [first, ..] = address.octets();
-    if first == 0 || first >= 240 || address.is_loopback() || address.is_multicast() {
+    let endpoint =
+        tunnel_end(peer.pod_cidr).filter(|_| !peer.pod_cidr.host_offsets().is_empty()).ok_or(Reason::Narrow)?;
+    if !is_unicast(address) {
         return Err(Reason::Address);
     }
     if ground.cluster.contains(peer.address) || ground.own.contains(peer.address) {

@@ -1,6 +1,6 @@
 //! What becomes of a packet that a pod sends: names, services and policies, step by step, as its node's tables have them.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use super::Protocol;
@@ -82,7 +82,7 @@ fn led(service: &ObjectKey, backends: &Backends) -> String {
 
 /// The address that a pod finds for a name, with the search path that its `resolv.conf` has.
 fn resolved(snapshot: &Snapshot, domain: &str, namespace: &str, name: &str, lines: &mut Vec<String>) -> Option<IpAddr> {
-    if let Ok(address) = name.parse() {
+    if let Ok(address) = name.trim_matches(['[', ']']).parse() {
         return Some(address);
     }
     let services = snapshot.projection::<Services>();
@@ -91,7 +91,9 @@ fn resolved(snapshot: &Snapshot, domain: &str, namespace: &str, name: &str, line
     for suffix in searched {
         let mut full = format!("{}{suffix}", name.trim_end_matches('.').to_lowercase());
         for _ in 0..MAX_ALIASES {
-            match names::resolve(&services, domain, &full, RecordKind::V4) {
+            let ask = |kind| names::resolve(&services, domain, &full, kind);
+            let v4 = Some(ask(RecordKind::V4)).filter(|known| *known != Known::Records(Vec::new()));
+            match v4.unwrap_or_else(|| ask(RecordKind::V6)) {
                 Known::Alias(other) => {
                     lines.push(format!("{full} stands for {other}"));
                     full = other;
@@ -123,12 +125,13 @@ fn judged(
     (target, port): (IpAddr, u16),
     protocol: Protocol,
 ) -> String {
-    let sent = from.iter().find_map(|own| sender.egress(*own, target, protocol, port));
+    let from = from.iter().find(|own| own.is_ipv4() == target.is_ipv4());
+    let sent = from.and_then(|own| sender.egress(*own, target, protocol, port));
     let is_there = |object: &&Arc<Object>| addresses_of(object).contains(&target);
     let receiver = snapshot.list(id::PODS, None).find(is_there);
     let taken = receiver.and_then(|pod| {
         let there = table(snapshot, &PolicyScope { node: pod.pod_node()?, dns: None, starting: &[] });
-        from.iter().find_map(|own| there.ingress(target, *own, protocol, port))
+        from.and_then(|own| there.ingress(target, *own, protocol, port))
     });
     let name = receiver.map_or("no pod".to_owned(), |pod| format!("pod {}/{}", pod.key.namespace, pod.key.name));
     let said = |verdict: Option<bool>| match verdict {
@@ -136,7 +139,7 @@ fn judged(
         Some(true) => "allowed",
         Some(false) => "DROPPED by policy",
     };
-    format!("{target}:{port} ({name}): egress {}, ingress {}", said(sent), said(taken))
+    format!("{} ({name}): egress {}, ingress {}", SocketAddr::new(target, port), said(sent), said(taken))
 }
 
 #[cfg(test)]

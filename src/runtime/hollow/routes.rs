@@ -28,7 +28,7 @@ impl HollowRoutes {
 
     /// Where each range leads.
     pub fn routes(&self) -> BTreeMap<Cidr, IpAddr> {
-        self.table.lock().routes.iter().map(|(range, hop)| (*range, IpAddr::V4(hop.via))).collect()
+        self.table.lock().routes.iter().map(|(range, hop)| (*range, hop.via)).collect()
     }
 }
 

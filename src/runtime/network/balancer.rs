@@ -1,14 +1,17 @@
 //! Addresses that a load balancer would have: the machine takes those that fall to it, and tells its neighbours.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv4Addr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddrV6, UdpSocket};
 
 use async_trait::async_trait;
 use futures::TryStreamExt as _;
 use rtnetlink::Handle;
-use rtnetlink::packet_route::address::{AddressAttribute, AddressMessage};
+use rtnetlink::packet_route::address::{AddressAttribute, AddressMessage, CacheInfo};
+use rtnetlink::packet_route::link::LinkAttribute;
+use socket2::{Domain, Protocol, Socket, Type};
 
-use super::{Cidr, link};
+use super::link::{self, local};
+use super::{Cidr, IpFamily};
 use crate::Error;
 
 /// Port of the datagrams that nobody has to take (RFC 863).
@@ -27,17 +30,68 @@ pub trait BalancerAddresses: Send + Sync + 'static {
 /// Addresses on the link of the node's own.
 pub struct LinkAddresses {
     host: Handle,
-    node: IpAddr,
+    node: Vec<IpAddr>,
     pools: Vec<Cidr>,
 }
 
 impl LinkAddresses {
-    /// Addresses of `pools` beside `node`, which others reach this machine by.
+    /// Addresses of `pools` beside those of `node`, one a family, which others reach this machine by.
     ///
     /// # Errors
     /// Where there is no netlink.
-    pub fn new(node: IpAddr, pools: Vec<Cidr>) -> Result<Self, Error> {
+    pub fn new(node: Vec<IpAddr>, pools: Vec<Cidr>) -> Result<Self, Error> {
         Ok(Self { host: link::connect()?, node, pools })
+    }
+
+    /// Holds the wanted addresses of the family of `node` on its link.
+    async fn hold_beside(&self, node: IpAddr, wanted: &BTreeSet<IpAddr>) -> Result<(), Error> {
+        let all = self.found().await?;
+        let link = all.iter().find(|one| local(one) == Some(node)).map(|one| one.header.index);
+        let index = link.ok_or_else(|| Error::System(format!("no link has the node's address {node}")))?;
+        let is_ours = |ip: &IpAddr| {
+            IpFamily::of(node).has(*ip) && *ip != node && self.pools.iter().any(|pool| pool.contains(*ip))
+        };
+        let mut missing: BTreeSet<IpAddr> = wanted.iter().copied().filter(is_ours).collect();
+        for one in all {
+            let is_single = one.header.prefix_len == Cidr::single(node).prefix() && one.header.index == index;
+            if let Some(address) = local(&one).filter(|ip| is_single && is_ours(ip) && !missing.remove(ip)) {
+                let removed = self.host.address().del(one).execute().await;
+                link::allow(nix::libc::EADDRNOTAVAIL, removed)
+                    .map_err(|error| link::failed("give up address", &address.to_string(), &error))?;
+            }
+        }
+        for address in missing {
+            self.take(index, address)
+                .await
+                .map_err(|error| link::failed("take address", &address.to_string(), &error))?;
+            tracing::info!(%address, "this node answers for the address of a load balancer now");
+        }
+        Ok(())
+    }
+
+    async fn take(&self, index: u32, address: IpAddr) -> Result<(), rtnetlink::Error> {
+        let mut request = link::new_address(&self.host, index, address, Cidr::single(address).prefix());
+        if address.is_ipv6() {
+            // Valid for ever but never preferred: the node's own connections must not come from an address that moves.
+            let mut lifetimes = CacheInfo::default();
+            lifetimes.ifa_valid = u32::MAX;
+            request.message_mut().attributes.push(AddressAttribute::CacheInfo(lifetimes));
+        }
+        link::allow(nix::libc::EEXIST, request.execute().await)?;
+        match address {
+            IpAddr::V4(address) => tell_neighbours(address),
+            IpAddr::V6(address) => {
+                let link = self.host.link().get().match_index(index).execute().try_next().await?.unwrap_or_default();
+                for attribute in link.attributes {
+                    if let LinkAttribute::Address(mac) = attribute
+                        && let Err(error) = advertise(index, address, &mac)
+                    {
+                        tracing::warn!(%address, %error, "neighbours were not told that an address has moved here");
+                    }
+                }
+            }
+        }
+        Ok(())
     }
 
     async fn found(&self) -> Result<Vec<AddressMessage>, Error> {
@@ -49,51 +103,34 @@ impl LinkAddresses {
 #[async_trait]
 impl BalancerAddresses for LinkAddresses {
     async fn hold(&self, wanted: &BTreeSet<IpAddr>) -> Result<(), Error> {
-        if self.pools.is_empty() {
-            return Ok(());
-        }
-        let all = self.found().await?;
-        let link = all.iter().find(|one| local(one) == Some(self.node)).map(|one| one.header.index);
-        let index = link.ok_or_else(|| Error::System(format!("no link has the node's address {}", self.node)))?;
-        let is_ours = |one: &&AddressMessage| {
-            let whole = one.header.prefix_len == 32 && one.header.index == index;
-            whole && local(one).is_some_and(|ip| self.pools.iter().any(|pool| pool.contains(ip)) && ip != self.node)
-        };
-        let mut has = BTreeSet::new();
-        for one in all.iter().filter(is_ours) {
-            let Some(address) = local(one) else { continue };
-            if wanted.contains(&address) {
-                has.insert(address);
-            } else {
-                let removed = self.host.address().del(one.clone()).execute().await;
-                link::allow(nix::libc::EADDRNOTAVAIL, removed)
-                    .map_err(|error| link::failed("give up address", &address.to_string(), &error))?;
+        let mut outcome = Ok(());
+        for node in &self.node {
+            if self.pools.iter().any(|pool| pool.family().has(*node)) {
+                outcome = outcome.and(self.hold_beside(*node, wanted).await);
             }
         }
-        for address in wanted.difference(&has) {
-            let added = self.host.address().add(index, *address, 32).execute().await;
-            link::allow(nix::libc::EEXIST, added)
-                .map_err(|error| link::failed("take address", &address.to_string(), &error))?;
-            tell_neighbours(*address);
-            tracing::info!(%address, "this node answers for the address of a load balancer now");
-        }
-        Ok(())
+        outcome
     }
-}
-
-fn local(message: &AddressMessage) -> Option<IpAddr> {
-    message.attributes.iter().find_map(|attribute| match attribute {
-        AddressAttribute::Local(address) => Some(*address),
-        _ => None,
-    })
 }
 
 /// Has the kernel ask the whole link for neighbours in the name of the address: whoever knew it by another machine learns that it is
 /// here now (RFC 826). Where nothing goes out, entries of others end by themselves.
-fn tell_neighbours(address: IpAddr) {
-    let IpAddr::V4(own) = address else { return };
+fn tell_neighbours(own: Ipv4Addr) {
     let Ok(socket) = UdpSocket::bind((own, 0)) else { return };
     for bit in [1, 2, 4] {
         let _ = socket.send_to(&[], (Ipv4Addr::from_bits(own.to_bits() ^ bit), DISCARD));
     }
+}
+
+/// Sends an unsolicited neighbour advertisement to all nodes of a link (RFC 4861, 7.2.6). The kernel adds the checksum.
+fn advertise(index: u32, address: Ipv6Addr, mac: &[u8]) -> std::io::Result<()> {
+    /// Type 136, with the flags Router and Override.
+    const HEADER: [u8; 8] = [136, 0, 0, 0, 0xa0, 0, 0, 0];
+    const TARGET_LINK_ADDRESS: [u8; 2] = [2, 1];
+    let socket = Socket::new(Domain::IPV6, Type::RAW, Some(Protocol::ICMPV6))?;
+    socket.set_multicast_hops_v6(255)?;
+    socket.set_multicast_loop_v6(false)?;
+    let all_nodes = SocketAddrV6::new(Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1), 0, 0, index);
+    let message = [&HEADER[..], &address.octets(), &TARGET_LINK_ADDRESS, mac].concat();
+    socket.send_to(&message, &all_nodes.into()).map(drop)
 }

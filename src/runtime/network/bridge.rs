@@ -1,4 +1,4 @@
-//! The real pod network: one bridge, a pair of links per pod, one nftables table.
+//! The real pod network: one bridge, a pair of links per pod, one nftables table per address family.
 //!
 //! What a pod has stands in a record beside its pins (`ipam`), so that a restarted process finds it again. Links are
 //! made by netlink (`link`) on a thread that has entered the pod's new namespaces (`netns`). `ports` leads ports of
@@ -23,12 +23,11 @@ use super::ipam::{Allocation, Ipam};
 pub use super::options::{ApiAddress, NetworkOptions};
 use super::owner;
 use super::routes::{self, tunnel_name};
-use super::{PodAddresses, PodAttachment, PodNetwork, firewall, link, sysctl};
+use super::{IpFamily, PodAddresses, PodAttachment, PodNetwork, firewall, link, sysctl};
 use crate::Error;
 use crate::netns::{self, NamespaceKind};
 use crate::nft::kept::KeptTable;
-use crate::nft::{self, NftTable};
-use ports::forwards;
+use crate::nft::{self, Forward, NftTable};
 
 /// Pods that are attached or detached at once; the kernel makes namespaces one after the other anyway.
 const PARALLEL: usize = 8;
@@ -45,7 +44,8 @@ pub struct BridgeNetwork {
     isolated: bool,
     host: Handle,
     ipam: Mutex<Ipam>,
-    table: NftTable,
+    /// One for each family.
+    tables: Vec<NftTable>,
     /// One transaction at a time, each from the ipam as it is then.
     filter: AsyncMutex<()>,
     turns: Semaphore,
@@ -60,19 +60,16 @@ impl BridgeNetwork {
     /// # Errors
     /// Where a kernel feature or `nft` is missing, or the kernel refuses.
     pub async fn start(options: NetworkOptions) -> Result<Self, Error> {
-        let gateway = options
-            .pod_cidr
-            .nth(1)
-            .ok_or_else(|| Error::Config(format!("pod range {} is too small", options.pod_cidr)))?;
+        let gateway = link::gateway(options.pod_cidr.primary())?;
         let ipam = Ipam::open(&options.run.join("ns"), options.pod_cidr)?;
         let host = link::connect()?;
         owner::check(&host, &options.bridge, &options.owner()).await?;
-        let (bridge, isolated) = raise(&host, &options, gateway).await?;
+        let (bridge, isolated) = raise(&host, &options).await?;
         for uid in ipam.uids() {
             link::set_up_port(&host, &link_name(&options.bridge, &uid), isolated).await?;
         }
-        let table = table(&options);
-        nft::apply(&table.replace(&forwards(ipam.ports()))).await?;
+        let tables = tables(&options);
+        write_tables(&tables, NftTable::replace, &ipam.forwards()).await?;
         if let Err(error) = firewall::open(&options.bridge, options.cluster_cidr).await {
             tracing::warn!(%error, "another program's firewall may keep pods from the network");
         }
@@ -83,7 +80,7 @@ impl BridgeNetwork {
             isolated,
             host,
             ipam: Mutex::new(ipam),
-            table,
+            tables,
             filter: AsyncMutex::new(()),
             turns: Semaphore::new(PARALLEL),
             pods: Mutex::default(),
@@ -114,7 +111,8 @@ impl BridgeNetwork {
         }
         outcome = outcome.and(routes::destroy(&host, &options.bridge).await);
         outcome = outcome.and(link::remove(&host, &options.bridge).await);
-        outcome = outcome.and(nft::apply(&table(options).drop_all()).await);
+        outcome = outcome
+            .and(nft::apply(&IpFamily::ALL.map(|family| nft::drop_table(family, &options.nft_table)).concat()).await);
         outcome = outcome.and(KeptTable::destroy(&options.nft_table).await);
         outcome = outcome.and(KeptTable::destroy(&options.policies()).await);
         outcome = outcome.and(firewall::close(&options.bridge).await);
@@ -132,12 +130,11 @@ impl BridgeNetwork {
     }
 
     fn pair(&self, uid: &str, record: &Allocation) -> Option<link::Pair> {
-        record.address.map(|address| link::Pair {
+        record.address.map(|_| link::Pair {
             outside: link_name(&self.options.bridge, uid),
             bridge: self.bridge.load(Ordering::Relaxed),
-            address,
-            prefix: self.options.pod_cidr.prefix(),
-            gateway: self.gateway,
+            addresses: record.addresses().collect(),
+            pods: self.options.pod_cidr,
             mtu: self.options.mtu,
             isolated: self.isolated,
         })
@@ -175,7 +172,7 @@ impl BridgeNetwork {
         let pin = |kind, wanted: bool| wanted.then(|| netns::pin_path(dir, kind));
         let networked = record.address.is_some();
         PodAddresses {
-            ips: vec![record.address.unwrap_or(self.options.node_address)],
+            ips: if networked { record.addresses().collect() } else { self.options.node_addresses.clone() },
             network_namespace: pin(NamespaceKind::Net, networked),
             ipc_namespace: pin(NamespaceKind::Ipc, !record.host_ipc),
             uts_namespace: pin(NamespaceKind::Uts, networked),
@@ -251,6 +248,10 @@ impl PodNetwork for BridgeNetwork {
         self.put_right().await
     }
 
+    async fn repair_rules(&self) -> Result<(), Error> {
+        self.mend_filter().await
+    }
+
     async fn attached(&self) -> Result<Vec<String>, Error> {
         Ok(self.ipam.lock().uids().into_iter().collect())
     }
@@ -272,13 +273,13 @@ impl PodNetwork for BridgeNetwork {
 
 /// Makes the bridge where it is not there, and what the machine needs to lead packets over it. Gives its index and whether it keeps
 /// pods apart.
-async fn raise(host: &Handle, options: &NetworkOptions, gateway: IpAddr) -> Result<(u32, bool), Error> {
-    sysctl::set("net/ipv4/ip_forward", "1")?;
-    let bridge = link::ensure_bridge(host, &options.bridge, gateway, options.pod_cidr, options.mtu).await?;
+async fn raise(host: &Handle, options: &NetworkOptions) -> Result<(u32, bool), Error> {
+    options.pod_cidr.families().try_for_each(sysctl::forward)?;
+    let bridge = link::ensure_bridge(host, &options.bridge, options.pod_cidr, options.mtu).await?;
     owner::mark(host, bridge, &options.owner()).await?;
     sysctl::set(&format!("net/ipv4/conf/{}/route_localnet", options.bridge), "1")?;
     let isolated = link::isolates(&options.bridge).await?;
-    if let Some(services) = options.services {
+    for services in options.services.iter().flat_map(|ranges| ranges.iter()) {
         link::lead_services(host, bridge, services).await?;
     }
     Ok((bridge, isolated))
@@ -322,13 +323,24 @@ fn link_name(bridge: &str, uid: &str) -> String {
     format!("veth{:011x}", link::digest(bytes) >> 20)
 }
 
-fn table(options: &NetworkOptions) -> NftTable {
-    NftTable {
+fn tables(options: &NetworkOptions) -> Vec<NftTable> {
+    let tables = options.pod_cidr.iter().map(|pods| NftTable {
         name: options.nft_table.clone(),
         bridge: options.bridge.clone(),
-        tunnel: tunnel_name(&options.bridge),
-        pods: options.pod_cidr,
-        cluster: options.cluster_cidr,
-        api: options.api,
-    }
+        tunnel: tunnel_name(&options.bridge, pods.family()),
+        pods,
+        cluster: options.cluster_of(pods),
+        api: options.api.filter(|api| pods.family().has(api.service)),
+    });
+    tables.collect()
+}
+
+/// Changes the tables of all families in one transaction.
+async fn write_tables(
+    tables: &[NftTable],
+    change: fn(&NftTable, &[Forward]) -> String,
+    forwards: &[Forward],
+) -> Result<(), Error> {
+    let text: String = tables.iter().map(|table| change(table, forwards)).collect();
+    nft::apply(&text).await
 }

@@ -4,22 +4,25 @@
 
 use std::fmt::Write;
 
-use super::Cidr;
+use super::{Cidr, IpFamily, IpRanges};
 use crate::Error;
-use crate::nft;
+use crate::nft::{self, NftFamily};
 
 /// Family, table and chain.
-const CHAIN: [&str; 3] = ["ip", "filter", "FORWARD"];
+fn chain(family: IpFamily) -> [&'static str; 3] {
+    [NftFamily::of(family).ip, "filter", "FORWARD"]
+}
 
 /// Puts two rules at the head of the chain, where there is such a chain, it drops by default and they are not there yet.
 ///
 /// # Errors
 /// Where `nft` is missing or refuses; nothing is changed then.
-pub async fn open(bridge: &str, pods: Cidr) -> Result<(), Error> {
-    match nft::chain(&CHAIN).await? {
-        Some(text) => nft::apply(&opening(&text, &mark(bridge), pods)).await,
-        None => Ok(()),
+pub async fn open(bridge: &str, pods: IpRanges) -> Result<(), Error> {
+    for range in pods.iter() {
+        let listing = nft::chain(&chain(range.family())).await?.unwrap_or_default();
+        nft::apply(&opening(&listing, &mark(bridge), range)).await?;
     }
+    Ok(())
 }
 
 /// Takes the rules away, where they are there.
@@ -27,10 +30,11 @@ pub async fn open(bridge: &str, pods: Cidr) -> Result<(), Error> {
 /// # Errors
 /// Where `nft` is missing or refuses.
 pub async fn close(bridge: &str) -> Result<(), Error> {
-    match nft::chain(&CHAIN).await? {
-        Some(text) => nft::apply(&closing(&text, &mark(bridge))).await,
-        None => Ok(()),
+    for family in IpFamily::ALL {
+        let listing = nft::chain(&chain(family)).await?.unwrap_or_default();
+        nft::apply(&closing(family, &listing, &mark(bridge))).await?;
     }
+    Ok(())
 }
 
 /// The comment by which the rules are known.
@@ -43,16 +47,16 @@ fn opening(listing: &str, mark: &str, pods: Cidr) -> String {
     if listing.contains(mark) || !listing.contains("policy drop;") {
         return String::new();
     }
-    let chain = CHAIN.join(" ");
-    format!("insert rule {chain} ip saddr {pods} accept {mark}\ninsert rule {chain} ip daddr {pods} accept {mark}\n")
+    let (chain, ip) = (chain(pods.family()).join(" "), NftFamily::of(pods.family()).ip);
+    ["saddr", "daddr"].map(|side| format!("insert rule {chain} {ip} {side} {pods} accept {mark}\n")).concat()
 }
 
 /// Commands for `nft`, given the chain's listing with handles.
-fn closing(listing: &str, mark: &str) -> String {
+fn closing(family: IpFamily, listing: &str, mark: &str) -> String {
     let ours = listing.lines().filter(|line| line.contains(mark));
     let handles = ours.filter_map(|line| line.rsplit_once("# handle ")?.1.trim().parse::<u64>().ok());
     handles.fold(String::new(), |mut text, handle| {
-        let _ = writeln!(text, "delete rule {} handle {handle}", CHAIN.join(" "));
+        let _ = writeln!(text, "delete rule {} handle {handle}", chain(family).join(" "));
         text
     })
 }
@@ -94,8 +98,8 @@ mod tests {
 
     #[test]
     fn only_the_rules_of_this_bridge_are_taken_away() {
-        let text = closing(OPENED, &mark("shoal0"));
+        let text = closing(IpFamily::V4, OPENED, &mark("shoal0"));
         assert_eq!(text, "delete rule ip filter FORWARD handle 9\ndelete rule ip filter FORWARD handle 8\n");
-        assert_eq!(closing(CLOSED, &mark("shoal0")), "");
+        assert_eq!(closing(IpFamily::V4, CLOSED, &mark("shoal0")), "");
     }
 }

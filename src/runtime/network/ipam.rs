@@ -8,8 +8,9 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Cidr, HostPort, PodAttachment, Protocol};
+use super::{HostPort, IpFamily, IpRanges, PodAttachment, Protocol};
 use crate::container::name_of_pod;
+use crate::nft::{Forward, pod_offsets};
 use crate::{Error, netns};
 
 const RECORD: &str = "pod.json";
@@ -19,10 +20,29 @@ const RECORD: &str = "pod.json";
 pub struct Allocation {
     /// Its address; `None` for `hostNetwork`.
     pub address: Option<IpAddr>,
+    /// Its address of the secondary family, at the same offset in that range.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secondary: Option<IpAddr>,
     /// Shares the node's IPC namespace.
     pub host_ipc: bool,
     /// Ports of the node that lead to it.
     pub ports: Vec<Port>,
+}
+
+impl Allocation {
+    /// Its addresses, the primary one first.
+    pub fn addresses(&self) -> impl Iterator<Item = IpAddr> + use<> {
+        self.address.into_iter().chain(self.secondary)
+    }
+
+    /// Its host ports, each with the addresses of the families that it is open for.
+    pub fn forwards(&self) -> impl Iterator<Item = Forward> {
+        self.ports.iter().flat_map(|port| {
+            let host = port.host.ip();
+            let pods = self.addresses().filter(move |pod| host.is_unspecified() || IpFamily::of(host).has(*pod));
+            pods.map(|pod| Forward { port: (*port).into(), pod })
+        })
+    }
 }
 
 /// A host port as it is written down.
@@ -59,7 +79,7 @@ impl From<Port> for HostPort {
 #[derive(Debug)]
 pub struct Ipam {
     dir: PathBuf,
-    pods: Cidr,
+    pods: IpRanges,
     records: BTreeMap<String, Allocation>,
     taken: BTreeSet<IpAddr>,
     next: u32,
@@ -70,7 +90,7 @@ impl Ipam {
     ///
     /// # Errors
     /// Where the file system refuses. A record that was cut off is taken as never written.
-    pub fn open(dir: &Path, pods: Cidr) -> Result<Self, Error> {
+    pub fn open(dir: &Path, pods: IpRanges) -> Result<Self, Error> {
         netns::private_dir(dir)?;
         let text = fs::read_to_string(next_file(dir)).unwrap_or_default();
         let mut ipam = Self {
@@ -78,7 +98,7 @@ impl Ipam {
             pods,
             records: BTreeMap::new(),
             taken: BTreeSet::new(),
-            next: text.trim().parse().unwrap_or(0).max(pods.host_offsets().start),
+            next: text.trim().parse().unwrap_or(0).max(pods.primary().host_offsets().start),
         };
         for entry in fs::read_dir(dir).map_err(|error| failed("list", dir, &error))?.filter_map(Result::ok) {
             let (Ok(uid), Ok(text)) = (entry.file_name().into_string(), fs::read(entry.path().join(RECORD))) else {
@@ -113,11 +133,8 @@ impl Ipam {
     }
 
     /// Every host port with the pod address behind it.
-    pub fn ports(&self) -> impl Iterator<Item = (HostPort, IpAddr)> {
-        self.records.values().flat_map(|record| {
-            let address = record.address;
-            record.ports.iter().filter_map(move |port| Some(((*port).into(), address?)))
-        })
+    pub fn forwards(&self) -> Vec<Forward> {
+        self.records.values().flat_map(Allocation::forwards).collect()
     }
 
     /// Gives the pod an address (the one it has, where it has one) and its host ports, and writes that down.
@@ -127,15 +144,16 @@ impl Ipam {
     pub fn grant(&mut self, pod: &PodAttachment) -> Result<Allocation, Error> {
         let dir = self.dir(&pod.pod_uid)?;
         self.check_ports(pod)?;
-        let had = self.records.get(&pod.pod_uid).and_then(|record| record.address);
-        let address = match (pod.host_network, had) {
-            (true, _) => None,
-            (false, Some(address)) => Some(address),
-            (false, None) => Some(self.free_address()?),
+        let had = self.records.get(&pod.pod_uid).filter(|record| record.address.is_some());
+        let addresses = match had {
+            _ if pod.host_network => Vec::new(),
+            Some(record) => record.addresses().collect(),
+            None => self.free_addresses()?,
         };
+        let (address, secondary) = (addresses.first().copied(), addresses.get(1).copied());
         let ports =
             if pod.host_network { Vec::new() } else { pod.host_ports.iter().copied().map(Port::from).collect() };
-        let record = Allocation { address, host_ipc: pod.host_ipc, ports };
+        let record = Allocation { address, secondary, host_ipc: pod.host_ipc, ports };
         write(&dir, &record)?;
         // Only so that an address that was freed rests over a restart, too.
         let _ = fs::write(next_file(&self.dir), self.next.to_string());
@@ -152,14 +170,14 @@ impl Ipam {
     }
 
     /// The next free address after the last one given: a freed address rests as long as it can.
-    fn free_address(&mut self) -> Result<IpAddr, Error> {
-        let offsets = self.pods.host_offsets();
+    fn free_addresses(&mut self) -> Result<Vec<IpAddr>, Error> {
+        let offsets = self.pods.iter().map(pod_offsets).min_by_key(|all| all.end).unwrap_or_default();
         let in_turn = (self.next..offsets.end).chain(offsets.start..self.next.min(offsets.end));
         for offset in in_turn {
-            let Some(address) = self.pods.nth(offset) else { continue };
+            let Some(address) = self.pods.primary().nth(offset) else { continue };
             if !self.taken.contains(&address) {
                 self.next = offset.saturating_add(1);
-                return Ok(address);
+                return Ok(self.pods.iter().filter_map(|range| range.nth(offset)).collect());
             }
         }
         Err(Error::System(format!("no pod address is free in {}; give the node a larger network.pod_cidr", self.pods)))
@@ -167,8 +185,9 @@ impl Ipam {
 
     fn check_ports(&self, pod: &PodAttachment) -> Result<(), Error> {
         for wanted in &pod.host_ports {
-            if matches!(wanted.host.ip(), IpAddr::V6(address) if !address.is_unspecified()) {
-                return Err(Error::Config(format!("hostIP {}: only IPv4 addresses have host ports", wanted.host.ip())));
+            let (host, family) = (wanted.host.ip(), IpFamily::of(wanted.host.ip()));
+            if !host.is_unspecified() && self.pods.of(family).is_none() {
+                return Err(Error::Config(format!("hostIP {host}: pods have no {} addresses", family.name())));
             }
             for (uid, record) in self.records.iter().filter(|(uid, _)| **uid != pod.pod_uid) {
                 if record.ports.iter().any(|taken| overlap(wanted, &HostPort::from(*taken))) {

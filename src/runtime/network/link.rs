@@ -1,14 +1,19 @@
 //! Links, addresses and routes, by netlink.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 use std::os::fd::AsRawFd;
 
 use futures::TryStreamExt;
+use rtnetlink::packet_route::address::{AddressAttribute, AddressHeaderFlags, AddressMessage};
 use rtnetlink::packet_route::link::{InfoData, InfoKind, InfoVeth, LinkAttribute, LinkInfo, LinkMessage};
-use rtnetlink::{Handle, LinkBridge, LinkBridgePort, LinkMessageBuilder, LinkUnspec, LinkVeth, RouteMessageBuilder};
+use rtnetlink::{
+    AddressAddRequest, Handle, LinkBridge, LinkBridgePort, LinkMessageBuilder, LinkUnspec, LinkVeth,
+    RouteMessageBuilder,
+};
 
-use super::{Cidr, sysctl};
+use super::{Cidr, IpFamily, IpRanges, sysctl};
 use crate::Error;
+use shoal_plan::net::routes::mac;
 
 /// The pod's interface inside.
 const INSIDE: &str = "eth0";
@@ -23,12 +28,10 @@ pub struct Pair {
     pub outside: String,
     /// Index of the bridge.
     pub bridge: u32,
-    /// The pod's address.
-    pub address: IpAddr,
-    /// Bits of the network that it is in.
-    pub prefix: u8,
-    /// The bridge's address.
-    pub gateway: IpAddr,
+    /// The pod's addresses.
+    pub addresses: Vec<IpAddr>,
+    /// The ranges that they are in.
+    pub pods: IpRanges,
     /// Bytes; 0 for the kernel's default.
     pub mtu: u32,
     /// The pod reaches the node only, which leads on to other pods.
@@ -51,17 +54,19 @@ pub fn connect() -> Result<Handle, Error> {
 ///
 /// # Errors
 /// Where the name belongs to something else, or the kernel refuses.
-pub async fn ensure_bridge(host: &Handle, name: &str, gateway: IpAddr, pods: Cidr, mtu: u32) -> Result<u32, Error> {
+pub async fn ensure_bridge(host: &Handle, name: &str, pods: IpRanges, mtu: u32) -> Result<u32, Error> {
     // A fixed address: otherwise the bridge takes that of a port, and changes it as pods come and go.
-    let made = host.link().add(LinkBridge::new(name).address(hardware_address(gateway)).build()).execute().await;
+    let made =
+        host.link().add(LinkBridge::new(name).address(mac(gateway(pods.primary())?).to_vec()).build()).execute().await;
     allow(EEXIST, made).map_err(|error| failed("make bridge", name, &error))?;
     let link = find(host, name).await?.ok_or_else(|| Error::System(format!("bridge {name} has vanished")))?;
     if kind(&link) != Some(&InfoKind::Bridge) {
         return Err(Error::System(format!("{name} is not a bridge; choose another name with network.bridge")));
     }
     let index = link.header.index;
-    let address = host.address().add(index, gateway, pods.prefix()).execute().await;
-    allow(EEXIST, address).map_err(|error| failed("give an address to", name, &error))?;
+    for range in pods.iter() {
+        give_address(host, name, index, gateway(range)?, range.prefix()).await?;
+    }
     let mut change = LinkUnspec::new_with_index(index).up();
     if mtu > 0 {
         change = change.mtu(mtu);
@@ -89,11 +94,18 @@ pub async fn join(host: &Handle, pod: &Handle, pair: &Pair) -> Result<(), Error>
     raise_loopback(pod).await?;
     let link = find(pod, INSIDE).await?.ok_or_else(|| Error::System(format!("link {INSIDE} has vanished")))?;
     let index = link.header.index;
+    if pair.pods.of(IpFamily::V6).is_some() {
+        sysctl::static_ipv6(INSIDE)?;
+    }
     let up = LinkUnspec::new_with_index(index).up().build();
     pod.link().set(up).execute().await.map_err(|error| failed("bring up", INSIDE, &error))?;
-    let address = pod.address().add(index, pair.address, pair.prefix).execute().await;
-    address.map_err(|error| failed("give an address to", INSIDE, &error))?;
-    default_route(pod, pair.gateway).await
+    for (address, range) in pair.addresses.iter().zip(pair.pods.iter()) {
+        // IPv6 has no counterpart of proxy ARP for isolated ports: a pod's only neighbour is its gateway.
+        let prefix = if address.is_ipv4() { range.prefix() } else { Cidr::single(*address).prefix() };
+        give_address(pod, INSIDE, index, *address, prefix).await?;
+        default_route(pod, index, gateway(range)?).await?;
+    }
+    Ok(())
 }
 
 /// Makes a pod's link one of the bridge's, where it is not; somebody may have made the bridge anew.
@@ -135,7 +147,8 @@ async fn make_port(host: &Handle, link: u32, isolated: bool) -> Result<(), Error
 /// # Errors
 /// Where the kernel refuses.
 pub async fn isolates(bridge: &str) -> Result<bool, Error> {
-    let bridged = || sysctl::set("net/bridge/bridge-nf-call-iptables", "1");
+    let bridged =
+        || ["ip", "ip6"].iter().try_for_each(|ip| sysctl::set(&format!("net/bridge/bridge-nf-call-{ip}tables"), "1"));
     if bridged().is_ok() {
         return Ok(false);
     }
@@ -153,9 +166,7 @@ pub async fn isolates(bridge: &str) -> Result<bool, Error> {
 /// # Errors
 /// Where the kernel refuses.
 pub async fn lead_services(host: &Handle, bridge: u32, services: Cidr) -> Result<(), Error> {
-    let IpAddr::V4(first) = services.network() else { return Ok(()) };
-    let route =
-        RouteMessageBuilder::<Ipv4Addr>::new().destination_prefix(first, services.prefix()).output_interface(bridge);
+    let route = route_to(services)?.output_interface(bridge);
     // Another node of this machine may lead there already.
     let added = host.route().add(route.build()).execute().await;
     allow(EEXIST, added).map_err(|error| failed("add the route to", &services.to_string(), &error))
@@ -193,28 +204,62 @@ pub async fn find(handle: &Handle, name: &str) -> Result<Option<LinkMessage>, Er
     }
 }
 
-async fn default_route(pod: &Handle, gateway: IpAddr) -> Result<(), Error> {
-    let message = match gateway {
-        IpAddr::V4(gateway) => RouteMessageBuilder::<Ipv4Addr>::new().gateway(gateway).build(),
-        IpAddr::V6(gateway) => RouteMessageBuilder::<Ipv6Addr>::new().gateway(gateway).build(),
-    };
-    let added = pod.route().add(message).execute().await;
+async fn default_route(pod: &Handle, index: u32, gateway: IpAddr) -> Result<(), Error> {
+    let everywhere = RouteMessageBuilder::<IpAddr>::new().destination_prefix(IpFamily::of(gateway).unspecified(), 0);
+    let route = everywhere.map_err(bad_route)?.output_interface(index).gateway(gateway).map_err(bad_route)?;
+    let route = if gateway.is_ipv6() { route.onlink() } else { route };
+    let added = pod.route().add(route.build()).execute().await;
     allow(EEXIST, added).map_err(|error| failed("add the route over", &gateway.to_string(), &error))
+}
+
+/// A route to a range, without its next hop.
+pub(super) fn route_to(range: Cidr) -> Result<RouteMessageBuilder<IpAddr>, Error> {
+    RouteMessageBuilder::<IpAddr>::new().destination_prefix(range.network(), range.prefix()).map_err(bad_route)
+}
+
+/// The error for a route of mixed families.
+pub(super) fn bad_route(error: impl std::fmt::Display) -> Error {
+    Error::System(format!("cannot make a route: {error}"))
+}
+
+/// The bridge's address in a range of pods.
+pub(super) fn gateway(pods: Cidr) -> Result<IpAddr, Error> {
+    pods.nth(1).ok_or_else(|| Error::Config(format!("pod range {pods} is too small")))
+}
+
+/// Gives a link of ours an address, unless it has it.
+pub(super) async fn give_address(
+    handle: &Handle,
+    name: &str,
+    index: u32,
+    address: IpAddr,
+    prefix: u8,
+) -> Result<(), Error> {
+    if address.is_ipv6() {
+        sysctl::static_ipv6(name)?;
+    }
+    let added = new_address(handle, index, address, prefix).execute().await;
+    allow(EEXIST, added).map_err(|error| failed("give an address to", name, &error))
+}
+
+/// A request for an address that is usable at once, without duplicate address detection.
+pub(super) fn new_address(handle: &Handle, index: u32, address: IpAddr, prefix: u8) -> AddressAddRequest {
+    let mut request = handle.address().add(index, address, prefix);
+    request.message_mut().header.flags.set(AddressHeaderFlags::Nodad, address.is_ipv6());
+    request
+}
+
+/// The machine's own address in a message. IPv6 names it `Local` only where there is a peer.
+pub(super) fn local(message: &AddressMessage) -> Option<IpAddr> {
+    message.attributes.iter().find_map(|attribute| match attribute {
+        AddressAttribute::Local(address) | AddressAttribute::Address(address @ IpAddr::V6(_)) => Some(*address),
+        _ => None,
+    })
 }
 
 /// A hash (FNV-1a) that is the same in every process.
 pub(super) fn digest(bytes: impl Iterator<Item = u8>) -> u64 {
     bytes.fold(0xcbf2_9ce4_8422_2325u64, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))
-}
-
-/// A locally administered address that follows from the IP address.
-fn hardware_address(address: IpAddr) -> Vec<u8> {
-    let mut bytes = vec![0x0a, 0x58];
-    match address {
-        IpAddr::V4(address) => bytes.extend(address.octets()),
-        IpAddr::V6(address) => bytes.extend(address.octets().iter().skip(12)),
-    }
-    bytes
 }
 
 /// What kind of link it is; `None` for a physical one.

@@ -6,7 +6,7 @@ use futures::TryStreamExt as _;
 use rtnetlink::packet_route::link::{LinkAttribute, LinkMessage};
 use rtnetlink::{Handle, LinkUnspec};
 
-use super::Cidr;
+use super::IpRanges;
 use crate::Error;
 
 /// What the text on a bridge begins with.
@@ -20,7 +20,7 @@ pub struct Owner {
     /// Its nftables table.
     pub table: String,
     /// Addresses of its pods.
-    pub pods: Cidr,
+    pub pods: IpRanges,
     /// Its directory for what lives while the machine is up.
     pub run: PathBuf,
 }
@@ -57,7 +57,7 @@ pub async fn check(host: &Handle, name: &str, own: &Owner) -> Result<(), Error> 
             format!("the bridge {name}: give this node another network.bridge and network.table")
         } else if other.table == own.table {
             format!("the nftables table {}: give this node another network.table", own.table)
-        } else if other.pods.overlaps(own.pods) {
+        } else if own.pods.iter().any(|range| other.pods.overlaps(range)) {
             format!("pod addresses of {}: give this node another network.pod_cidr or network.cluster_cidr", own.pods)
         } else {
             continue;

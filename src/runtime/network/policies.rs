@@ -11,6 +11,7 @@ use shoal_plan::net::policies::{Allowed, PolicyPeer, PolicyTable, Ports};
 
 use crate::Error;
 use crate::nft::kept::{Contents, Definition, Element, KeptTable};
+use crate::nft::{FAMILIES, NEIGHBOUR_DISCOVERY, NftFamily};
 
 /// Keeps packets from pods that may not have them.
 #[async_trait]
@@ -61,38 +62,47 @@ impl PolicyRules for KernelPolicies {
     }
 }
 
-/// Who has begun a connection decides whose rules it is about; answers pass for as long as its own packets do.
+/// Who has begun a connection decides whose rules it is about; answers pass for as long as its own packets do. Policies know no
+/// link-local IPv6 addresses, which every pod has: these are for neighbour discovery only.
 fn frame(bridge: &str, dns: Option<SocketAddr>) -> String {
-    let mut text = String::from(
-        "  map in4 { type ipv4_addr : verdict; }
-  map out4 { type ipv4_addr : verdict; }
-  set dns4 { type ipv4_addr . inet_proto; }
-  chain forward {
+    let mut sets = String::new();
+    for NftFamily { suffix, address, .. } in &FAMILIES {
+        let _ = writeln!(sets, "  map in{suffix} {{ type {address} : verdict; }}");
+        let _ = writeln!(sets, "  map out{suffix} {{ type {address} : verdict; }}");
+        let _ = writeln!(sets, "  set dns{suffix} {{ type {address} . inet_proto; }}");
+    }
+    let dns = dns.map_or(String::new(), |dns| {
+        let NftFamily { suffix, ip, .. } = NftFamily::at(dns.ip());
+        format!("{ip} daddr {} th dport {} {ip} saddr . meta l4proto @dns{suffix} accept", dns.ip(), dns.port())
+    });
+    format!(
+        "{sets}  chain forward {{
     type filter hook forward priority filter - 5; policy accept;
     ct direction reply ct state established,related accept
     ct state related accept
     ip saddr vmap @out4
     ip daddr vmap @in4
-  }
-  chain input {
+    iifname \"{bridge}\" ip6 daddr {{ fe80::/10, ff00::/8 }} drop
+    ip6 saddr vmap @out6
+    ip6 daddr vmap @in6
+  }}
+  chain input {{
     type filter hook input priority filter - 5; policy accept;
-",
-    );
-    let _ = writeln!(
-        text,
-        "    iifname != \"{bridge}\" accept\n    ct direction reply ct state established,related accept"
-    );
-    if let Some(SocketAddr::V4(dns)) = dns {
-        let (ip, port) = (dns.ip(), dns.port());
-        let _ = writeln!(text, "    ip daddr {ip} th dport {port} ip saddr . meta l4proto @dns4 accept");
-    }
-    text.push_str("    ip saddr vmap @out4\n  }\n");
-    text
+    iifname != \"{bridge}\" accept
+    ct direction reply ct state established,related accept
+    {dns}
+    ip saddr vmap @out4
+    {NEIGHBOUR_DISCOVERY} accept
+    ip6 saddr fe80::/10 drop
+    ip6 saddr vmap @out6
+  }}
+"
+    )
 }
 
 impl Names {
-    fn of(&mut self, kind: &str, text: &str) -> String {
-        let text = format!("{kind}{text}");
+    fn of(&mut self, kind: &str, family: &NftFamily, text: &str) -> String {
+        let text = format!("{kind}{}{text}", family.suffix);
         let next = &mut self.next;
         let number = *self.known.entry(text.clone()).or_insert_with(|| {
             *next += 1;
@@ -104,32 +114,39 @@ impl Names {
 
     fn contents(&mut self, table: &PolicyTable) -> Contents {
         let mut contents = Contents::default();
-        for (name, addresses) in &table.peers {
-            let set = self.of("pods", name);
-            contents.definitions.insert(Definition::Set(set.clone()), "type ipv4_addr;".to_owned());
-            let addresses = addresses.iter().filter(|address| address.is_ipv4());
-            contents.elements.extend(addresses.map(|address| Element::new(&*set, address.to_string(), String::new())));
-        }
-        for (name, ports) in &table.named {
-            let set = self.of("ports", name);
-            let kind = "type ipv4_addr . inet_proto . inet_service;";
-            contents.definitions.insert(Definition::Set(set.clone()), kind.to_owned());
-            for (address, protocol, port) in ports.iter().filter(|(address, ..)| address.is_ipv4()) {
-                let key = format!("{address} . {} . {port}", protocol.number());
-                contents.elements.insert(Element::new(&*set, key, String::new()));
-            }
-        }
-        for (pod, isolation) in table.pods.iter().filter(|(pod, _)| pod.is_ipv4()) {
-            self.direct(&mut contents, *pod, "in4", "saddr", isolation.ingress.as_ref());
-            self.direct(&mut contents, *pod, "out4", "daddr", isolation.egress.as_ref());
-            for protocol in &isolation.dns {
-                let key = format!("{pod} . {}", protocol.number());
-                contents.elements.insert(Element::new("dns4", key, String::new()));
-            }
+        for family in FAMILIES.iter().filter(|one| table.pods.keys().any(|pod| one.family.has(*pod))) {
+            self.add_family(&mut contents, table, family);
         }
         let used = std::mem::take(&mut self.used);
         self.known.retain(|text, _| used.contains(text));
         contents
+    }
+
+    fn add_family(&mut self, contents: &mut Contents, table: &PolicyTable, family: &NftFamily) {
+        let fits = |address: &IpAddr| family.family.has(*address);
+        for (name, addresses) in &table.peers {
+            let set = self.of("pods", family, name);
+            contents.definitions.insert(Definition::Set(set.clone()), format!("type {};", family.address));
+            let addresses = addresses.iter().filter(|address| fits(address));
+            contents.elements.extend(addresses.map(|address| Element::new(&*set, address.to_string(), String::new())));
+        }
+        for (name, ports) in &table.named {
+            let set = self.of("ports", family, name);
+            let kind = format!("type {} . inet_proto . inet_service;", family.address);
+            contents.definitions.insert(Definition::Set(set.clone()), kind);
+            for (address, protocol, port) in ports.iter().filter(|(address, ..)| fits(address)) {
+                let key = format!("{address} . {} . {port}", protocol.number());
+                contents.elements.insert(Element::new(&*set, key, String::new()));
+            }
+        }
+        for (pod, isolation) in table.pods.iter().filter(|(pod, _)| fits(pod)) {
+            self.direct(contents, *pod, "in", "saddr", isolation.ingress.as_ref());
+            self.direct(contents, *pod, "out", "daddr", isolation.egress.as_ref());
+            for protocol in &isolation.dns {
+                let key = format!("{pod} . {}", protocol.number());
+                contents.elements.insert(Element::new(format!("dns{}", family.suffix), key, String::new()));
+            }
+        }
     }
 
     /// One direction of a pod's traffic. Pods with the same rules share a chain.
@@ -142,31 +159,34 @@ impl Names {
         allowed: Option<&BTreeSet<Allowed>>,
     ) {
         let Some(allowed) = allowed else { return };
-        let rules = allowed.iter().filter_map(|allowed| self.rule(allowed, other));
+        let family = NftFamily::at(pod);
+        let map = format!("{map}{}", family.suffix);
+        let rules = allowed.iter().filter_map(|allowed| self.rule(allowed, family, other));
         let mut body: String = rules.map(|rule| format!("{rule}return\n")).collect();
         body.push_str("drop");
-        let chain = self.of("allow", &body);
+        let chain = self.of("allow", family, &body);
         contents.elements.insert(Element::new(map, pod.to_string(), format!("jump {chain}")));
         contents.definitions.insert(Definition::Chain(0, chain), body);
     }
 
-    fn rule(&mut self, allowed: &Allowed, other: &str) -> Option<String> {
+    fn rule(&mut self, allowed: &Allowed, family: &NftFamily, other: &str) -> Option<String> {
+        let ip = family.ip;
         let peer = match &allowed.peer {
             PolicyPeer::Anybody => String::new(),
-            PolicyPeer::Block(range, _) if range.network().is_ipv6() => return None,
+            PolicyPeer::Block(range, _) if range.family() != family.family => return None,
             PolicyPeer::Block(range, except) => {
-                let parts: Vec<String> = except.iter().map(|part| format!("ip {other} != {part} ")).collect();
-                let range = if range.prefix() == 0 { String::new() } else { format!("ip {other} {range} ") };
+                let parts: Vec<String> = except.iter().map(|part| format!("{ip} {other} != {part} ")).collect();
+                let range = if range.prefix() == 0 { String::new() } else { format!("{ip} {other} {range} ") };
                 range + &parts.concat()
             }
-            PolicyPeer::Pods(name) => format!("ip {other} @{} ", self.of("pods", name)),
+            PolicyPeer::Pods(name) => format!("{ip} {other} @{} ", self.of("pods", family, name)),
         };
         let ports = match &allowed.ports {
             Ports::All => String::new(),
             Ports::Of(protocol) => format!("meta l4proto {} ", protocol.name()),
             Ports::Range(protocol, first, last) if first == last => format!("{} dport {first} ", protocol.name()),
             Ports::Range(protocol, first, last) => format!("{} dport {first}-{last} ", protocol.name()),
-            Ports::Named(name) => format!("ip daddr . meta l4proto . th dport @{} ", self.of("ports", name)),
+            Ports::Named(name) => format!("{ip} daddr . meta l4proto . th dport @{} ", self.of("ports", family, name)),
         };
         Some(peer + &ports)
     }

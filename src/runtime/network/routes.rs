@@ -7,13 +7,13 @@
 
 mod netlink;
 
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 
 use async_trait::async_trait;
 use rtnetlink::Handle;
 use tokio::sync::Mutex;
 
-use super::{Cidr, link, sysctl};
+use super::{Cidr, IpFamily, link, sysctl};
 use crate::Error;
 use netlink::{Kernel, Links};
 use shoal_plan::net::routes::{self, Admitted, Leg, OverlaySettings, RefusedRoute, RouteChange, RouteTable, Way};
@@ -78,7 +78,7 @@ impl RouteOptions {
     }
 }
 
-/// The kernel's routes in the network namespace where it was started.
+/// The kernel's routes of one address family in the network namespace where it was started.
 pub struct KernelRoutes {
     options: RouteOptions,
     kernel: Kernel,
@@ -93,12 +93,12 @@ impl KernelRoutes {
     /// # Errors
     /// Where the kernel refuses.
     pub fn start(options: RouteOptions) -> Result<Self, Error> {
-        let kernel = kernel(link::connect()?, &options.bridge);
-        sysctl::set("net/ipv4/ip_forward", "1")?;
+        let kernel = kernel(link::connect()?, &options.bridge, options.ground.own.family());
+        sysctl::forward(kernel.family)?;
         Ok(Self { options, kernel, turn: Mutex::default() })
     }
 
-    async fn way(&self, links: &mut Links, address: Ipv4Addr) -> Result<Way, Error> {
+    async fn way(&self, links: &mut Links, address: IpAddr) -> Result<Way, Error> {
         let way = self.kernel.way(links, address).await?;
         Ok(match way {
             Way::Link { mtu, .. } if !self.options.direct => Way::Routed { mtu },
@@ -137,19 +137,24 @@ impl PodRoutes for KernelRoutes {
 /// # Errors
 /// The first failure, after all else was tried.
 pub(super) async fn destroy(host: &Handle, bridge: &str) -> Result<(), Error> {
-    let kernel = kernel(host.clone(), bridge);
-    let found = kernel.read().await?;
-    kernel.carry_out(&routes::changes(&found, &RouteTable::default())).await
+    let mut outcome = Ok(());
+    for family in IpFamily::ALL {
+        let kernel = kernel(host.clone(), bridge, family);
+        let found = kernel.read().await?;
+        outcome = outcome.and(kernel.carry_out(&routes::changes(&found, &RouteTable::default())).await);
+    }
+    outcome
 }
 
-/// Name of the VXLAN device beside a bridge: the bridge's and `.vx`, shortened with a hash where that is too long.
-pub fn tunnel_name(bridge: &str) -> String {
-    let full = format!("{bridge}.vx");
+/// Name of the VXLAN device beside a bridge: the bridge's and `.vx` (`.v6` for IPv6), shortened with a hash where that is too long.
+pub fn tunnel_name(bridge: &str, family: IpFamily) -> String {
+    let ending = if family == IpFamily::V4 { "vx" } else { "v6" };
+    let full = format!("{bridge}.{ending}");
     if full.len() <= MAX_NAME {
         return full;
     }
     let start: String = bridge.chars().take_while(char::is_ascii).take(6).collect();
-    format!("{start}{:06x}.vx", link::digest(bridge.bytes()) >> 40)
+    format!("{start}{:06x}.{ending}", link::digest(bridge.bytes()) >> 40)
 }
 
 /// What a sync came to, when all changes are made.
@@ -158,9 +163,9 @@ pub(crate) fn report(wanted: &RouteTable, refused: Vec<RefusedRoute>, changes: V
     RouteSync { direct: wanted.routes.len().saturating_sub(tunnelled), tunnelled, refused, changes }
 }
 
-fn kernel(host: Handle, bridge: &str) -> Kernel {
+fn kernel(host: Handle, bridge: &str, family: IpFamily) -> Kernel {
     let offset = u32::try_from(link::digest(bridge.bytes()) % METRICS).unwrap_or(0);
-    Kernel { host, device: tunnel_name(bridge), metric: FIRST_METRIC + offset }
+    Kernel { host, family, device: tunnel_name(bridge, family), metric: FIRST_METRIC + offset }
 }
 
 #[cfg(test)]
@@ -169,6 +174,7 @@ mod tests {
 
     #[test]
     fn a_device_is_named_after_its_bridge_and_fits() {
+        let tunnel_name = |bridge| tunnel_name(bridge, IpFamily::V4);
         assert_eq!(tunnel_name("shoal0"), "shoal0.vx");
         assert_eq!(tunnel_name("twelve-bytes"), "twelve-bytes.vx");
         let (one, other) = (tunnel_name("fifteen-bytes-a"), tunnel_name("fifteen-bytes-b"));

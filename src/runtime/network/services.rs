@@ -1,8 +1,9 @@
 //! Services in nftables. A packet costs one lookup, however many services there are: one map says to which chain an address leads,
 //! another one which endpoint it is, by address and a random number below their count.
 //!
-//! Rooms: `render` the table and its elements, `conntrack` what the kernel remembers of endpoints that are gone.
+//! Rooms: `render` the table and its elements, `affinity` clients that keep their endpoint, `conntrack` what the kernel remembers of endpoints that are gone.
 
+mod affinity;
 pub(super) mod conntrack;
 mod render;
 
@@ -15,7 +16,7 @@ use parking_lot::Mutex;
 use shoal_plan::net::Protocol;
 use shoal_plan::net::services::table::{Backends, Changed, Frontend};
 
-use super::Cidr;
+use super::{Cidr, IpRanges};
 use crate::Error;
 use crate::nft::kept::{Element, KeptTable};
 
@@ -46,11 +47,13 @@ pub struct ServiceOptions {
     /// The bridge that pods are attached to.
     pub bridge: String,
     /// Addresses of all pods.
-    pub cluster: Cidr,
+    pub cluster: IpRanges,
     /// Addresses of services.
-    pub services: Cidr,
+    pub services: IpRanges,
     /// Ports that the node itself listens at: no service has them at the node's own addresses.
     pub own_ports: Vec<u16>,
+    /// Addresses of load balancers, without the node's own.
+    pub pools: Vec<Cidr>,
 }
 
 /// The kernel's nftables.
@@ -98,7 +101,7 @@ impl ServiceRules for KernelServices {
         if gone.is_empty() {
             return Ok(());
         }
-        render::forget_clients(&self.options.table, &gone).await?;
+        affinity::forget_clients(&self.options.table, &gone).await?;
         let forgotten = tokio::task::spawn_blocking(move || conntrack::forget(&gone)).await;
         forgotten.map_err(|error| Error::System(format!("connections were not looked at: {error}")))?
     }

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use super::IpFamily;
 use crate::Error;
 
 /// Gives a setting (`net/ipv4/ip_forward`) a value, where it does not have it.
@@ -10,9 +11,41 @@ use crate::Error;
 /// Where there is no such setting or the kernel refuses.
 pub fn set(name: &str, value: &str) -> Result<(), Error> {
     let path = Path::new("/proc/sys").join(name);
-    if std::fs::read_to_string(&path).is_ok_and(|text| text.trim() == value) {
+    if has(&path, value) {
         return Ok(());
     }
     std::fs::write(&path, value)
         .map_err(|error| Error::System(format!("cannot set {}={value}: {error}", name.replace('/', "."))))
+}
+
+/// Turns forwarding on. With IPv6 that stops links from taking router advertisements, and so from keeping their default route,
+/// unless they are told to go on.
+///
+/// # Errors
+/// Where the kernel lacks the family or refuses.
+pub fn forward(family: IpFamily) -> Result<(), Error> {
+    if family == IpFamily::V4 {
+        return set("net/ipv4/ip_forward", "1");
+    }
+    for link in std::fs::read_dir("/proc/sys/net/ipv6/conf").into_iter().flatten().flatten() {
+        let is = |name: &str, value: &str| has(&link.path().join(name), value);
+        if link.file_name() != "default" && is("forwarding", "0") && is("accept_ra", "1") {
+            set(&format!("net/ipv6/conf/{}/accept_ra", link.file_name().display()), "2")?;
+        }
+    }
+    set("net/ipv6/conf/all/forwarding", "1")
+}
+
+/// Enables IPv6 on a link of ours, with static addresses that are usable at once.
+///
+/// # Errors
+/// Where the kernel has no IPv6.
+pub fn static_ipv6(link: &str) -> Result<(), Error> {
+    ["accept_ra", "accept_dad", "disable_ipv6"]
+        .iter()
+        .try_for_each(|name| set(&format!("net/ipv6/conf/{link}/{name}"), "0"))
+}
+
+fn has(path: &Path, value: &str) -> bool {
+    std::fs::read_to_string(path).is_ok_and(|text| text.trim() == value)
 }

@@ -1,5 +1,7 @@
 //! The kernel's count of changes to nftables, by which somebody else's are noticed for next to nothing.
 
+use rtnetlink::sys::Socket;
+
 use super::netfilter::{FAMILY, HEADER, REQUEST, message, open};
 use crate::Error;
 
@@ -14,11 +16,18 @@ const COUNT: usize = HEADER + FAMILY + 4;
 /// # Errors
 /// Where the kernel has no nftables.
 pub fn read() -> Result<u32, Error> {
-    let failed = |error: std::io::Error| Error::System(format!("cannot ask the kernel about nftables: {error}"));
-    let socket = open().map_err(failed)?;
+    read_from(&open().map_err(failed)?)
+}
+
+/// The same through a socket that is open already.
+pub(super) fn read_from(socket: &Socket) -> Result<u32, Error> {
     socket.send(&message(GET, REQUEST, 0, &[]), 0).map_err(failed)?;
     let (answer, _) = socket.recv_from_full().map_err(failed)?;
     let count = answer.get(COUNT..COUNT + 4).and_then(|bytes| bytes.try_into().ok()).map(u32::from_be_bytes);
     let is_answer = answer.get(4..6) == Some(&NEW.to_ne_bytes()[..]);
     count.filter(|_| is_answer).ok_or_else(|| Error::System("the kernel does not tell the state of nftables".into()))
+}
+
+fn failed(error: std::io::Error) -> Error {
+    Error::System(format!("cannot ask the kernel about nftables: {error}"))
 }

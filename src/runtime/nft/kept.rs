@@ -6,6 +6,7 @@ use std::fmt::Write;
 
 use tokio::sync::Mutex;
 
+use super::elements::{self, SetTypes};
 use super::generation;
 use crate::Error;
 
@@ -53,6 +54,7 @@ pub struct KeptTable {
     name: String,
     /// What is always there: sets, maps and the chains of hooks.
     frame: String,
+    types: SetTypes,
     state: Mutex<State>,
 }
 
@@ -68,12 +70,16 @@ struct State {
     skeleton: Option<String>,
     /// Definitions that were in use when that was looked at last.
     used: usize,
+    /// Counts our own changes.
+    changes: u64,
+    /// For small changes, once there was one.
+    socket: Option<rtnetlink::sys::Socket>,
 }
 
 impl KeptTable {
     /// A table of family `inet`. `frame` may hold no comments, and is what `nft` takes between the braces. Nothing is written yet.
     pub fn new(name: String, frame: String) -> Self {
-        Self { name, frame, state: Mutex::default() }
+        Self { name, types: SetTypes::of(&frame), frame, state: Mutex::default() }
     }
 
     /// Makes the table hold `contents`: only what differs from what it holds goes to the kernel, in one transaction; the first time
@@ -112,7 +118,8 @@ impl KeptTable {
         let new: BTreeMap<Definition, String> =
             definitions.into_iter().filter(|(name, _)| !state.contents.definitions.contains_key(name)).collect();
         let defines = !new.is_empty();
-        let delta = delta(&self.name, removed, added, &new);
+        state.changes += 1;
+        let delta = if state.is_written { delta(&self.name, removed, added, &new) } else { String::new() };
         for element in removed {
             state.contents.elements.remove(element);
         }
@@ -126,8 +133,13 @@ impl KeptTable {
             if delta.is_empty() {
                 return Ok(());
             }
-            if super::apply(&delta).await.is_ok() {
-                state.generation = next(before);
+            if let Some(transaction) = self.types.encode(&self.name, removed, added).filter(|_| !defines) {
+                if let Some((socket, now)) = elements::commit(state.socket.take(), transaction).await {
+                    (state.socket, state.generation) = (Some(socket), next(before, Some(now)));
+                    return Ok(());
+                }
+            } else if super::apply(&delta).await.is_ok() {
+                state.generation = next(before, generation::read().ok());
                 if defines {
                     state.skeleton = None;
                 }
@@ -143,22 +155,22 @@ impl KeptTable {
     /// # Errors
     /// As [`set`](Self::set).
     pub async fn repair(&self) -> Result<bool, Error> {
-        let (now, is_known) = {
+        let (now, is_known, changes) = {
             let state = self.state.lock().await;
             let now = generation::read()?;
             let is_known = state.generation == Some(now);
             if !state.is_written || is_known && state.skeleton.is_some() {
                 return Ok(false);
             }
-            (now, is_known)
+            (now, is_known, state.changes)
         };
         // Changes need not wait while `nft` prints, which takes seconds where there are 100,000 elements.
         let how: &[&str] = if is_known { &["-n", "-t"] } else { &["-n"] };
         let listing = super::list(&[how, &["list", "table", "inet", &self.name]].concat()).await?.unwrap_or_default();
         let (skeleton, elements) = parse(&listing);
         let mut state = self.state.lock().await;
-        if !state.is_written || generation::read()? != now {
-            // Something has changed meanwhile: the next look is as good.
+        if !state.is_written || state.changes != changes || is_known && generation::read()? != now {
+            // The listing is outdated. Changes of others alone must not put a repair off: they may never stop.
             return Ok(false);
         }
         let same =
@@ -200,7 +212,7 @@ impl KeptTable {
         state.is_written = false;
         let before = generation::read().ok();
         super::apply(&text).await?;
-        (state.is_written, state.generation, state.skeleton) = (true, next(before), None);
+        (state.is_written, state.generation, state.skeleton) = (true, next(before, generation::read().ok()), None);
         Ok(())
     }
 
@@ -220,8 +232,7 @@ impl KeptTable {
 }
 
 /// The kernel's count after a change of ours: only where nobody else changed anything in between is it sure that the table is right.
-fn next(before: Option<u32>) -> Option<u32> {
-    let now = generation::read().ok();
+fn next(before: Option<u32>, now: Option<u32>) -> Option<u32> {
     now.filter(|now| before.is_some_and(|before| before.wrapping_add(1) == *now))
 }
 
@@ -236,7 +247,8 @@ fn delta(table: &str, removed: &[Element], added: &[Element], new: &BTreeMap<Def
     for (definition, body) in new {
         match definition {
             Definition::Set(name) => {
-                let _ = writeln!(text, "add set inet {table} {name} {{ {body} }}");
+                let kind = if body.contains(" : ") { "map" } else { "set" };
+                let _ = writeln!(text, "add {kind} inet {table} {name} {{ {body} }}");
             }
             Definition::Chain(_, name) => {
                 let _ = writeln!(text, "add chain inet {table} {name}");

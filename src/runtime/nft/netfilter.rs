@@ -10,6 +10,8 @@ pub const HEADER: usize = 16;
 pub const FAMILY: usize = 4;
 /// Flag of every request (`NLM_F_REQUEST`).
 pub const REQUEST: u16 = 1;
+/// Flag of an attribute that holds others (`NLA_F_NESTED`).
+pub const NESTED: u16 = 0x8000;
 
 /// Opens a socket in the network namespace of the calling thread.
 ///
@@ -32,5 +34,16 @@ pub fn message(kind: u16, flags: u16, family: u8, attributes: &[u8]) -> Vec<u8> 
     bytes.extend([0; 8]);
     bytes.extend([family, 0, 0, 0]);
     bytes.extend(attributes);
+    bytes
+}
+
+/// An attribute: length, type, and the value padded to four bytes.
+pub fn with_header(kind: u16, value: &[u8]) -> Vec<u8> {
+    let length = u16::try_from(value.len() + 4).unwrap_or_default();
+    let mut bytes = Vec::with_capacity(value.len() + 8);
+    bytes.extend(length.to_ne_bytes());
+    bytes.extend(kind.to_ne_bytes());
+    bytes.extend(value);
+    bytes.resize(bytes.len().next_multiple_of(4), 0);
     bytes
 }

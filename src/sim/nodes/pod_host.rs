@@ -111,6 +111,7 @@ impl PodHost {
             labels: BTreeMap::new(),
             machine: Facts { cpus: 8, memory_bytes: 16 << 30, disk_bytes: 64 << 30, ..Facts::default() },
             log_root: PathBuf::from(LOG_ROOT),
+            cloud: Default::default(),
             cluster_dns: None,
             cluster_domain: "cluster.local".into(),
             names: MachineNames::default(),

@@ -11,7 +11,7 @@ spec: {selector: {app: redis, role: follower}, ports: [{port: 6379}]}
 apiVersion: v1
 kind: Service
 metadata: {name: front}
-spec: {type: NodePort, selector: {app: front}, ports: [{port: 80, targetPort: web}]}
+spec: {type: LoadBalancer, selector: {app: front}, ports: [{port: 80, targetPort: web}]}
 ---
 apiVersion: networking.k8s.io/v1
 kind: Ingress

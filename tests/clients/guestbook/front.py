@@ -1,10 +1,13 @@
 """A guest book of one line: signed at Redis' leader, read from its followers."""
 
+import itertools
 import signal
 import socket
-import sys
+import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from urllib.parse import parse_qs, urlsplit
+
+DOMAINS = itertools.cycle(["", ".default", ".default.svc", ".default.svc.cluster.local", ".default.svc.cluster.local."])
 
 
 def ask(host, *words):
@@ -27,7 +30,7 @@ class Guests(BaseHTTPRequestHandler):
         elif self.path == "/ready":
             text = "ready"
         else:
-            text = ask("redis-follower.default.svc.cluster.local", "GET", "line")
+            text = ask("redis-follower" + next(DOMAINS), "GET", "line")
         body = text.encode()
         self.send_response(200)
         self.send_header("Content-Length", str(len(body)))
@@ -35,5 +38,7 @@ class Guests(BaseHTTPRequestHandler):
         self.wfile.write(body)
 
 
-signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
-ThreadingHTTPServer(("", 8080), Guests).serve_forever()
+with ThreadingHTTPServer(("", 8080), Guests) as server:
+    server.daemon_threads = False  # requests under way are finished
+    signal.signal(signal.SIGTERM, lambda *_: threading.Thread(target=server.shutdown).start())
+    server.serve_forever(0.01)

@@ -79,6 +79,39 @@ impl Machine {
         machine
     }
 
+    /// A cluster of Ready nodes `n0`, `n1`, ... with real containers; `prepare` gets each machine before its node starts.
+    pub fn cluster(segment: &Segment, count: usize, prepare: impl Fn(&mut Self)) -> Vec<Self> {
+        let mut all: Vec<Self> = Vec::new();
+        for nth in 0..count {
+            let mut machine = Self::new(segment, &format!("n{nth}"), "embedded");
+            prepare(&mut machine);
+            match all.first() {
+                Some(seed) => machine.join(seed, &seed.token(&[])),
+                None => machine.up(&[]),
+            }
+            machine.wait_ready();
+            all.push(machine);
+        }
+        all
+    }
+
+    /// Starts a pod on this node that answers HTTP at port 8080 with its name, and has the label `app: NAME`.
+    pub fn serve(&self, name: &str) {
+        let spec = format!(r#"--overrides={{"spec":{{"nodeName":"{}"}}}}"#, self.name);
+        let run =
+            format!("run {name} -l app={name} --image=shoal.local/toolbox:latest --image-pull-policy=IfNotPresent");
+        let words: Vec<&str> = run.split(' ').chain([&spec, "--", "http-echo", "--text", name]).collect();
+        wait_until("the pod is made", PATIENCE, || self.try_kubectl(&words));
+        wait_until("it is ready", 2 * PATIENCE, || self.try_kubectl(&["wait", "pod", name, "--for=condition=Ready"]));
+    }
+
+    /// The body of an HTTP answer to a pod.
+    pub fn fetch(&self, pod: &str, host: &str) -> Result<String, String> {
+        let body =
+            self.try_kubectl(&["exec", pod, "--", "wget", "-q", "-T", "2", "-O", "-", &format!("http://{host}/")]);
+        body.map(|body| body.trim().to_owned())
+    }
+
     /// Uses another machine's admin credentials from now on.
     pub fn take_credentials_of(&mut self, seed: &Self) {
         self.kubeconfig.clone_from(&seed.kubeconfig);
@@ -234,6 +267,43 @@ impl Machine {
         ip(&format!("-n {} address flush dev eth0", self.place.namespace));
         self.ip = address;
         self.take_address();
+    }
+
+    /// Its IPv6 address, after [`Self::add_ipv6`].
+    pub fn ipv6(&self) -> String {
+        format!("fd77::{}", self.ip.octets()[3])
+    }
+
+    /// Gives the machine an IPv6 address and default route.
+    pub fn add_ipv6(&self) {
+        ip(&format!("-n {} address add {}/64 dev eth0 nodad", self.place.namespace, self.ipv6()));
+        ip(&format!("-n {} route add default via fd77::1", self.place.namespace));
+    }
+
+    /// Runs a program on this machine.
+    pub fn run(&self, program: &str, args: &[&str]) -> Result<String, String> {
+        bounded(self.command(program).args(args), ANSWER)
+    }
+
+    /// The body of a successful HTTP answer to this machine.
+    pub fn curl(&self, args: &[&str]) -> Result<String, String> {
+        self.run("curl", &[&["-gfsS", "--noproxy", "*", "--max-time", "5"], args].concat())
+            .map(|body| body.trim().to_owned())
+    }
+
+    /// Fields of an object, once it has them.
+    pub fn field(&self, object: &str, path: &str) -> String {
+        wait_until(&format!("{path} of {object}"), PATIENCE, || {
+            let text = self.try_kubectl(&["get", object, "-o", &format!("jsonpath={{{path}}}")])?;
+            if text.is_empty() { Err("empty".into()) } else { Ok(text) }
+        })
+    }
+
+    /// Waits until a deployment is rolled out.
+    pub fn rolled_out(&self, name: &str) {
+        wait_until(name, 3 * PATIENCE, || {
+            self.try_kubectl(&["rollout", "status", "deployment", name, "--timeout=15s"])
+        });
     }
 
     fn take_address(&self) {

@@ -60,6 +60,16 @@ impl Segment {
         self.dir.path()
     }
 
+    /// Files of a self-signed certificate for a host, and of its key.
+    pub fn certificate(&self, host: &str) -> [String; 2] {
+        let made = rcgen::generate_simple_self_signed([host.to_owned()]).expect("a certificate");
+        [("crt", made.cert.pem()), ("key", made.signing_key.serialize_pem())].map(|(ending, text)| {
+            let path = format!("{}/{host}.{ending}", self.dir().display());
+            std::fs::write(&path, text).expect("it is written");
+            path
+        })
+    }
+
     /// Connects one more machine.
     pub fn connect(&self, name: &str) -> Place {
         let nth = self.machines.get() + 1;

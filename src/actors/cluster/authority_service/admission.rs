@@ -14,7 +14,7 @@ use shoal_mesh::join::{
 };
 use shoal_mesh::member::Life;
 use shoal_mesh::version::{Versions, spoken};
-use shoal_model::{Cidr, NodeId, Timestamp};
+use shoal_model::{Cidr, IpRanges, NodeId, Timestamp};
 use shoal_plan::cluster::joining::{self, Registered};
 use shoal_plan::net::cidr::next_pod_cidr;
 
@@ -158,21 +158,18 @@ impl AuthorityService {
         let view = self.view.borrow();
         // A member may not have written its object yet. Of gossip's ranges only those count that a member could have.
         let members: BTreeSet<String> = self.store.members().into_iter().map(|one| one.node).collect();
-        let told = view.members.values().filter(|member| members.contains(&*member.node.0)).filter_map(|member| {
-            let range = member.meta.pod_cidr.parse::<Cidr>().ok()?;
-            (member.node == view.me || range.prefix() >= self.terms.node_prefix).then_some(range)
+        let prefix = |range: &Cidr| self.terms.node_prefix.of(range.family());
+        let told = view.members.values().filter(|member| members.contains(&*member.node.0)).flat_map(|member| {
+            ranges(&member.meta.pod_cidr).filter(|range| member.node == view.me || range.prefix() >= prefix(range))
         });
-        let registered = registered.into_iter().filter_map(|text| text.parse().ok());
-        let taken: BTreeSet<Cidr> = registered.chain(told).collect();
-        let wanted = request.pod_cidr.parse::<Cidr>().ok().filter(|wanted| {
-            self.terms.cluster_cidr.covers(*wanted) && taken.iter().all(|other| !other.overlaps(*wanted))
-        });
-        match wanted {
-            Some(wanted) => Ok(wanted.to_string()),
-            None => next_pod_cidr(self.terms.cluster_cidr, self.terms.node_prefix, &taken)
-                .map(|range| range.to_string())
-                .map_err(|_| JoinRefusal::NoRoom),
-        }
+        let taken: BTreeSet<Cidr> = registered.iter().flat_map(|text| ranges(text)).chain(told).collect();
+        let assign = |cluster: Cidr| {
+            let is_free = |wanted: &Cidr| cluster.covers(*wanted) && taken.iter().all(|other| !other.overlaps(*wanted));
+            let next = || next_pod_cidr(cluster, prefix(&cluster), &taken).ok();
+            ranges(&request.pod_cidr).find(is_free).or_else(next).map(|range| range.to_string())
+        };
+        let assigned: Option<Vec<String>> = self.terms.cluster_cidr.iter().map(assign).collect();
+        assigned.map(|all| all.join(",")).ok_or(JoinRefusal::NoRoom)
     }
 
     /// A number in the log, and the node's object. A node that comes back under its name has a new number.
@@ -185,7 +182,9 @@ impl AuthorityService {
         let raft_id = joining::replica_number(self.world.clock.now(), &mut self.world.entropy.fork());
         let failed = |error: shoal_store::Error| Status::internal(error.to_string());
         self.remove_replicas(name).await?;
-        self.cluster_config.execute(joining::register(name.0.as_ref(), known, raft_id, pod_cidr)).await?;
+        self.cluster_config
+            .execute(joining::register(name.0.as_ref(), known, raft_id, pod_cidr, self.terms.cloud))
+            .await?;
         self.store.add_learner(raft_id, name.0.as_ref()).await.map_err(failed)?;
         Ok(raft_id)
     }
@@ -217,4 +216,8 @@ fn check(request: &JoinRequest) -> Result<(), JoinRefusal> {
         return Err(JoinRefusal::Malformed("it names no address of the node".into()));
     }
     Ok(())
+}
+
+fn ranges(text: &str) -> impl Iterator<Item = Cidr> {
+    text.parse().into_iter().flat_map(IpRanges::iter)
 }

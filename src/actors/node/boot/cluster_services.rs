@@ -31,6 +31,7 @@ use crate::liveness::Liveness;
 use crate::network::applied::AppliedRules;
 use crate::network::dns::NodeDns;
 use crate::network::drain::{RulesOfNode, ServiceExit, ServiceRulesReached};
+use crate::network::host::HostChecks;
 use crate::network::ingress::{self, IngressNode};
 use crate::network::policies::{Guards, PolicyNetwork};
 use crate::network::services::{BUCKETS, ServiceNetwork};
@@ -63,7 +64,9 @@ pub struct ClusterServices<'a> {
     /// Clock and randomness.
     pub world: World,
     /// The kernel's routes.
-    pub routes: Arc<dyn PodRoutes>,
+    pub routes: Vec<(shoal_model::IpFamily, Arc<dyn PodRoutes>)>,
+    /// The pod network.
+    pub network: Arc<dyn shoal_runtime::PodNetwork>,
     /// The kernel's rules for services.
     pub services: Arc<dyn ServiceRules>,
     /// Addresses that a load balancer would have.
@@ -209,7 +212,8 @@ impl ClusterServices<'_> {
     /// The proxy for requests from outside.
     fn ingress(&self, core: &Core) -> Child {
         let node: Arc<str> = self.settings.name.as_str().into();
-        let proxy = IngressProxy::new(ingress::endpoints(node.clone(), core.cache.clone()));
+        let proxy =
+            IngressProxy::new(ingress::endpoints(node.clone(), core.cache.clone()), self.settings.ingress.max_body);
         core.service.metrics.extend(|registry| proxy.register(registry));
         let ports = (self.settings.ingress.http_port, self.settings.ingress.https_port);
         let store = core.registry.store().clone();
@@ -240,14 +244,16 @@ impl ClusterServices<'_> {
         let dns = sockets.map(|sockets| {
             let dns = NodeDns {
                 domain: &self.place.remembered.cluster.cluster_domain,
-                pods: network.cluster_range(self.place.pod_cidr),
-                own: [known, Some(self.settings.address)],
+                pods: self.place.cluster_cidr,
+                own: self.place.addresses.iter().copied().chain(known).collect(),
                 cache: core.cache.clone(),
                 world: &self.world,
             };
             let (server, child) = dns.child(sockets);
             core.service.metrics.extend(|registry| server.register(registry));
-            child
+            let pools = network.load_balancer_pools.clone();
+            let (node, cache, network) = (self.settings.name.clone(), core.cache.clone(), self.network.clone());
+            [child, HostChecks { node, cache, executor: core.agent.clone(), network, dns: server, pools }.child()]
         });
         let policies = self.policies.clone().map(|rules| {
             let policies = PolicyNetwork::new(&self.settings.name, known, core.cache.clone(), rules);
@@ -256,7 +262,7 @@ impl ClusterServices<'_> {
             policies.child()
         });
         let ingress = self.policies.is_some().then(|| self.ingress(core));
-        [services.child()].into_iter().chain(dns).chain(policies).chain(ingress).collect()
+        [services.child()].into_iter().chain(dns.into_iter().flatten()).chain(policies).chain(ingress).collect()
     }
 
     /// What follows the loss of the quorum, and of this replica.
@@ -349,10 +355,11 @@ impl ClusterServices<'_> {
                 service_cidr: facts.service_cidr.clone(),
                 cluster_cidr: facts.cluster_cidr.clone(),
                 cluster_domain: facts.cluster_domain.clone(),
-                api_service_ip: self.place.service_cidr.nth(1).map(|ip| ip.to_string()).unwrap_or_default(),
+                api_service_ip: self.place.service_cidr.primary().nth(1).map(|ip| ip.to_string()).unwrap_or_default(),
             },
             cluster_cidr: facts.cluster_cidr.parse().unwrap_or(self.settings.network.cluster_cidr),
             node_prefix: self.settings.network.node_prefix,
+            cloud: self.settings.network.cloud,
             lifetimes: lifetimes(self.settings),
         }
     }

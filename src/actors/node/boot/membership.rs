@@ -8,7 +8,7 @@ use crate::node::remembered::{ClusterFacts, Remembered};
 use crate::settings::NodeSettings;
 use shoal_mesh::identity::{ApiNames, Identity, Lifetimes, forget_given};
 use shoal_mesh::membership::generation;
-use shoal_model::{Cidr, NodeId};
+use shoal_model::{IpFamily, IpRanges, NodeId};
 use shoal_store::raft::FIRST_VOTER;
 use shoal_world::World;
 
@@ -23,9 +23,13 @@ pub struct NodeMembership {
     /// Where clients find the API here, and everywhere in the cluster.
     pub api_names: ApiNames,
     /// Addresses of its pods.
-    pub pod_cidr: Cidr,
+    pub pod_cidr: IpRanges,
+    /// Addresses of all pods.
+    pub cluster_cidr: IpRanges,
+    /// Its own addresses, that of the primary family first.
+    pub addresses: Vec<IpAddr>,
     /// Addresses of the cluster's services.
-    pub service_cidr: Cidr,
+    pub service_cidr: IpRanges,
     /// Whether it joined just now: nothing is known of the cluster yet.
     pub joined_now: bool,
     /// Why its replica began anew with this start, where it did.
@@ -62,9 +66,17 @@ pub async fn take(settings: &NodeSettings, world: &World) -> Result<NodeMembersh
     remembered.generation = generation::next(previous, world.clock.now());
     remembered.save(&settings.data)?;
     let service_cidr = parse(&remembered.cluster.service_cidr)?;
+    let pod_cidr = parse(&remembered.pod_cidr)?;
+    if settings.network.cluster_cidr.iter().count() > pod_cidr.iter().count() {
+        tracing::warn!("the settings ask for dual stack, but a cluster keeps the address families it was founded with");
+    }
     Ok(NodeMembership {
+        addresses: addresses(settings, pod_cidr)?,
+        cluster_cidr: settings
+            .network
+            .cluster_range(pod_cidr, remembered.cluster.cluster_cidr.parse().unwrap_or(pod_cidr)),
         api_names: api_names(settings, service_cidr, &remembered.cluster.cluster_domain),
-        pod_cidr: parse(&remembered.pod_cidr)?,
+        pod_cidr,
         service_cidr,
         identity,
         remembered,
@@ -128,9 +140,9 @@ fn name(settings: &NodeSettings) -> NodeId {
     NodeId(settings.name.as_str().into())
 }
 
-fn api_names(settings: &NodeSettings, services: Cidr, domain: &str) -> ApiNames {
+fn api_names(settings: &NodeSettings, services: IpRanges, domain: &str) -> ApiNames {
     let loopback = [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)];
-    let own = [Some(settings.address), Some(settings.listen.ip()), services.nth(1)].into_iter().flatten();
+    let own = [Some(settings.address), Some(settings.listen.ip()), services.primary().nth(1)].into_iter().flatten();
     let told = settings.mesh.advertise.iter().map(SocketAddr::ip);
     let addresses: BTreeSet<IpAddr> = loopback.into_iter().chain(own).chain(told).collect();
     ApiNames {
@@ -139,6 +151,19 @@ fn api_names(settings: &NodeSettings, services: Cidr, domain: &str) -> ApiNames 
     }
 }
 
-fn parse(range: &str) -> Result<Cidr, Error> {
+fn parse(range: &str) -> Result<IpRanges, Error> {
     range.parse().map_err(|_| Error::Range(range.to_owned()))
+}
+
+fn addresses(settings: &NodeSettings, pods: IpRanges) -> Result<Vec<IpAddr>, Error> {
+    let other = settings.other_address.filter(|ip| pods.of(IpFamily::of(*ip)).is_some());
+    let mut all: Vec<IpAddr> = [settings.address].into_iter().chain(other).collect();
+    if pods.of(IpFamily::V6).is_some() && !all.iter().any(IpAddr::is_ipv6) {
+        return Err(Error::Ipv6("this node has no IPv6 default route: name its IPv6 address in `address`"));
+    }
+    if pods.primary().family() == IpFamily::V6 && settings.listen.is_ipv4() {
+        return Err(Error::Ipv6("pods cannot reach the API at an IPv4 address: set `listen`, such as [::]:6443"));
+    }
+    all.sort_by_key(|ip| !pods.primary().family().has(*ip));
+    Ok(all)
 }

@@ -3,18 +3,20 @@
 
 mod choice;
 
-use std::net::{IpAddr, SocketAddrV4};
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use futures::FutureExt as _;
 use parking_lot::Mutex;
 
 use super::Error;
+use super::membership::NodeMembership;
 use crate::agent::ImagePuller;
 use crate::settings::{NodeSettings, RuntimeKind};
 pub use choice::{container_runtime, forget_runtime, runtime_of_pods};
 use shoal_edge::dns::DnsSockets;
-use shoal_model::Cidr;
+use shoal_model::{Cidr, IpFamily, IpRanges};
+use shoal_plan::cluster::cloud::CloudProvider;
 use shoal_runtime::containerd::ContainerdOptions;
 use shoal_runtime::embedded::EmbeddedOptions;
 use shoal_runtime::hollow::{
@@ -25,7 +27,7 @@ use shoal_runtime::logs::{LogFiles, LogSource};
 use shoal_runtime::network::balancer::{BalancerAddresses, LinkAddresses};
 use shoal_runtime::network::bridge::{ApiAddress, BridgeNetwork, NetworkOptions};
 use shoal_runtime::network::policies::{KernelPolicies, PolicyRules};
-use shoal_runtime::network::routes::{KernelRoutes, PodRoutes, RouteOptions};
+use shoal_runtime::network::routes::{KernelRoutes, PodRoutes};
 use shoal_runtime::network::services::{KernelServices, ServiceRules};
 use shoal_runtime::probe::{HollowProber, NetProber, Prober};
 use shoal_runtime::volume::{DiskVolumes, HollowVolumes, Volumes};
@@ -50,7 +52,7 @@ pub struct Platform {
     /// Where the cluster's DNS is answered for; taken by the server.
     pub dns: Mutex<Option<DnsSockets>>,
     /// Ways to the pods of other nodes.
-    pub routes: Arc<dyn PodRoutes>,
+    pub routes: Vec<(IpFamily, Arc<dyn PodRoutes>)>,
     /// Where services lead.
     pub services: Arc<dyn ServiceRules>,
     /// Volumes and files of pods.
@@ -61,23 +63,19 @@ pub struct Platform {
     pub logs: Arc<dyn LogSource>,
 }
 
-/// Takes hold of the machine, whose pods have addresses of `pod_cidr`, and services those of `service_cidr`.
+/// Takes hold of the machine, for the pod network of `options`.
 ///
 /// # Errors
 /// Where the runtime does not answer or the kernel refuses.
-pub async fn ground(
-    settings: &NodeSettings,
-    pod_cidr: Cidr,
-    service_cidr: Cidr,
-    world: &World,
-) -> Result<Platform, Error> {
+pub async fn ground(settings: &NodeSettings, options: NetworkOptions, world: &World) -> Result<Platform, Error> {
+    let routes = routes(settings, &options)?;
     if settings.runtime == RuntimeKind::Hollow {
         let options = MachineOptions { node_ip: settings.address, ..MachineOptions::default() };
         let machine = HollowMachine::new(options, world.clone());
         return Ok(Platform {
             runtime: Hollow::new(machine.clone()),
             network: HollowNetwork::new(machine.clone()),
-            routes: Arc::new(HollowRoutes::new(network_options(settings, pod_cidr).routes().ground)),
+            routes,
             services: Arc::new(HollowServices::default()),
             balancer: None,
             policies: None,
@@ -89,17 +87,18 @@ pub async fn ground(
     }
     std::fs::create_dir_all(settings.data.join("logs"))?;
     mounts::volatile(&settings.run)?;
-    let api = api_address(settings, pod_cidr, service_cidr);
-    let options = NetworkOptions { api, services: Some(service_cidr), ..network_options(settings, pod_cidr) };
-    let services = Arc::new(KernelServices::new(options.services(service_cidr)));
-    let routes = Arc::new(KernelRoutes::start(route_options(settings, &options))?);
+    let mut services = options.services(options.services.unwrap_or(settings.network.service_cidr));
+    let pools = settings.network.load_balancer_pools.iter().copied();
+    services.pools.extend(pools.filter(|pool| !options.node_addresses.iter().any(|own| pool.contains(*own))));
+    let services = Arc::new(KernelServices::new(services));
+    let balancer = LinkAddresses::new(options.node_addresses.clone(), settings.network.load_balancer_pools.clone())?;
     let (bridge, policies) = (options.bridge.clone(), options.policies());
     let network = BridgeNetwork::start(options).await?;
     let dns = DnsSockets::bind(network.gateway()).await?;
     Ok(Platform {
         routes,
         services,
-        balancer: Some(Arc::new(LinkAddresses::new(settings.address, settings.network.load_balancer_pools.clone())?)),
+        balancer: Some(Arc::new(balancer)),
         policies: Some(Arc::new(KernelPolicies::new(policies, &bridge, Some(dns.address)))),
         dns: Mutex::new(Some(dns)),
         runtime: container_runtime(settings, world).await?,
@@ -157,34 +156,53 @@ fn this_binary() -> std::path::PathBuf {
 fn api_address(settings: &NodeSettings, pod_cidr: Cidr, service_cidr: Cidr) -> Option<ApiAddress> {
     let listen = settings.listen;
     let own = if listen.ip().is_unspecified() { pod_cidr.nth(1)? } else { listen.ip() };
-    match (service_cidr.nth(1)?, own) {
-        (IpAddr::V4(service), IpAddr::V4(own)) => {
-            Some(ApiAddress { service, node: SocketAddrV4::new(own, listen.port()) })
-        }
-        _ => None,
-    }
+    let service = service_cidr.nth(1).filter(|_| service_cidr.family().has(own))?;
+    Some(ApiAddress { service, node: SocketAddr::new(own, listen.port()) })
 }
 
 /// The pod network that the settings ask for, on a node whose pods have addresses of `pod_cidr`.
-pub fn network_options(settings: &NodeSettings, pod_cidr: Cidr) -> NetworkOptions {
+pub fn network_options(settings: &NodeSettings, pod_cidr: IpRanges) -> NetworkOptions {
     NetworkOptions {
         run: settings.run.clone(),
         bridge: settings.network.bridge.clone(),
         nft_table: settings.network.nft_table.clone(),
         pod_cidr,
-        cluster_cidr: settings.network.cluster_range(pod_cidr),
+        cluster_cidr: settings.network.cluster_cidr,
         mtu: settings.network.mtu,
-        node_address: settings.address,
+        node_addresses: vec![settings.address],
         own_ports: vec![settings.listen.port(), settings.network.vxlan_port],
         api: None,
         services: None,
     }
 }
 
-fn route_options(settings: &NodeSettings, network: &NetworkOptions) -> RouteOptions {
-    let mut options = network.routes();
-    options.ground.port = settings.network.vxlan_port;
-    options
+/// The pod network of a node that has its place in a cluster.
+pub(super) fn member_network(settings: &NodeSettings, place: &NodeMembership) -> NetworkOptions {
+    NetworkOptions {
+        api: api_address(settings, place.pod_cidr.primary(), place.service_cidr.primary()),
+        services: Some(place.service_cidr),
+        cluster_cidr: place.cluster_cidr,
+        node_addresses: place.addresses.clone(),
+        ..network_options(settings, place.pod_cidr)
+    }
+}
+
+/// Routes to other nodes' pods for each family; none where the cloud's network has them.
+fn routes(settings: &NodeSettings, network: &NetworkOptions) -> Result<Vec<(IpFamily, Arc<dyn PodRoutes>)>, Error> {
+    let cloud = settings.network.cloud;
+    let mut all = Vec::new();
+    for mut options in network.routes().into_iter().filter(|_| cloud != CloudProvider::ExternalWithRoutes) {
+        options.ground.port = settings.network.vxlan_port;
+        // Clouds drop packets with addresses that they do not route.
+        options.direct = !cloud.is_external();
+        let family = options.ground.own.family();
+        let routes: Arc<dyn PodRoutes> = match settings.runtime {
+            RuntimeKind::Hollow => Arc::new(HollowRoutes::new(options.ground)),
+            _ => Arc::new(KernelRoutes::start(options)?),
+        };
+        all.push((family, routes));
+    }
+    Ok(all)
 }
 
 /// Pulls of a real node: the built-in image is packed from this binary.

@@ -82,6 +82,7 @@ fn labels(service: &Service) -> BTreeMap<String, String> {
 /// Ready and unready addresses by ports. A pod that is going is left out unless the service publishes everything.
 fn subsets(name: &str, service: &Service, backends: &[Backend]) -> Value {
     let publish = backend::publishes_not_ready(service);
+    let family = backend::families(service).first().copied();
     let has_ports =
         service.spec.as_ref().is_some_and(|spec| spec.ports.as_ref().is_some_and(|ports| !ports.is_empty()));
     let mut groups: BTreeMap<Vec<BackendPort>, (Vec<Value>, Vec<Value>)> = BTreeMap::new();
@@ -89,7 +90,9 @@ fn subsets(name: &str, service: &Service, backends: &[Backend]) -> Value {
         if has_ports && backend.ports.is_empty() {
             continue;
         }
-        let Some(address) = backend.addresses.first() else { continue };
+        let Some(address) = backend.addresses.iter().find(|ip| family.is_some_and(|family| family.has(**ip))) else {
+            continue;
+        };
         let mut entry = json!({ "ip": address.to_string(), "targetRef": backend.target() });
         if let Some(node) = backend.object.pod_node() {
             write::set(&mut entry, "nodeName", node.into());

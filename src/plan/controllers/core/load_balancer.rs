@@ -1,7 +1,7 @@
 //! Addresses of services of type `LoadBalancer`, on machines that no cloud has load balancers for: of a pool, where there are pools,
 //! else those of the nodes themselves.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -9,14 +9,16 @@ use k8s_openapi::api::core::v1::{Node, Service};
 use rand::RngCore;
 use serde_json::{Value, json};
 
-use crate::controllers::select;
+use crate::cluster::cloud::CloudProvider;
+use crate::cluster::registration::internal_addresses;
+use crate::controllers::{backend, select};
 use crate::net::services::Services;
 use crate::{Command, Controller, Follows, Plan, Snapshot, readiness, write};
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
-use shoal_model::{Cidr, ObjectKey, Timestamp};
+use shoal_model::{Cidr, IpFamily, ObjectKey, Timestamp};
 
-/// The class of services that get an address of a pool; those that name no class get one, too.
+/// The class of services that get an address of a pool; those that name no class get one too, unless a cloud serves them.
 pub const POOL_CLASS: &str = "shoal.dev/l2";
 /// The label of nodes that balancers leave out.
 const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
@@ -28,6 +30,8 @@ const MAX_ADDRESSES: u32 = 65_536;
 pub struct LoadBalancers {
     /// Ranges whose addresses belong to the cluster; none where nodes answer at their own.
     pub pools: Vec<Cidr>,
+    /// Who serves services that name no class.
+    pub cloud: CloudProvider,
 }
 
 /// What a service should say of its balancer.
@@ -71,15 +75,16 @@ impl Controller for LoadBalancers {
         let Some(object) = snapshot.get(key).filter(|object| object.is_readable()) else { return Ok(Plan::default()) };
         let service: Arc<Service> = object.view()?;
         let spec = service.spec.clone().unwrap_or_default();
-        let class = spec.load_balancer_class.as_deref().unwrap_or(POOL_CLASS);
+        let class = spec.load_balancer_class.as_deref();
+        if class.map_or(self.cloud.is_external(), |class| class != POOL_CLASS) {
+            return Ok(Plan::default());
+        }
         let has = addresses(&service);
         if !is_balanced(object) {
             let commands = if has.is_empty() { Vec::new() } else { vec![say(object, &[])?] };
             return Ok(Plan { commands, again_after: None });
         }
-        if class != POOL_CLASS {
-            return Ok(Plan::default());
-        }
+
         let offer = if self.pools.is_empty() {
             of_nodes(object, &service, snapshot)?
         } else {
@@ -103,34 +108,33 @@ impl Controller for LoadBalancers {
 }
 
 impl LoadBalancers {
-    /// The address that the service has, or wants, or the first that nobody has.
+    /// For each family with a pool: the address that the service has, or wants, or the first that nobody has.
     fn of_pools(&self, object: &Object, service: &Service, snapshot: &Snapshot) -> Result<Offer, DecodeError> {
-        let mut taken = BTreeSet::new();
+        let mut taken: BTreeSet<IpAddr> =
+            snapshot.list(id::NODES, None).flat_map(|node| internal_addresses(node)).collect();
         for other in snapshot.list(id::SERVICES, None).filter(|other| other.key != object.key) {
             taken.extend(addresses(&*other.view::<Service>()?));
         }
         let is_ours = |address: &IpAddr| self.pools.iter().any(|pool| pool.contains(*address));
         let asked = service.spec.as_ref().and_then(|spec| spec.load_balancer_ip.as_deref()).unwrap_or_default();
-        if let Ok(asked) = asked.parse::<IpAddr>() {
-            return Ok(match asked {
-                _ if !is_ours(&asked) => Offer::Nothing("AllocationFailed", format!("{asked} is in no pool")),
-                _ if taken.contains(&asked) => Offer::Nothing("AllocationFailed", format!("{asked} is taken")),
-                _ => Offer::Addresses(vec![asked]),
-            });
+        let (asked, families) = (asked.parse::<IpAddr>().ok(), backend::families(service));
+        let failed = |why: String| Ok(Offer::Nothing("AllocationFailed", why));
+        match asked {
+            Some(ip) if !is_ours(&ip) => return failed(format!("{ip} is in no pool")),
+            Some(ip) if taken.contains(&ip) => return failed(format!("{ip} is taken")),
+            Some(ip) if !families.contains(&IpFamily::of(ip)) => {
+                return failed(format!("{ip} is of none of the service's ipFamilies"));
+            }
+            _ => {}
         }
-        let has = addresses(service);
-        if let [one] = *has
-            && is_ours(&one)
-            && !taken.contains(&one)
-        {
-            return Ok(Offer::Addresses(has));
-        }
-        let all = self.pools.iter().flat_map(|pool| (0..MAX_ADDRESSES).map_while(|offset| pool.nth(offset)));
-        let free = all.into_iter().find(|address| !taken.contains(address));
-        Ok(match free {
-            Some(address) => Offer::Addresses(vec![address]),
-            None => Offer::Nothing("AllocationFailed", "no pool has a free address".to_owned()),
-        })
+        let choose = |family: IpFamily| {
+            let pools = self.pools.iter().filter(|pool| pool.family() == family);
+            let all = pools.flat_map(|pool| (0..MAX_ADDRESSES).map_while(|offset| pool.nth(offset)));
+            let mut candidates = asked.into_iter().chain(addresses(service)).chain(all);
+            candidates.find(|ip| family.has(*ip) && is_ours(ip) && !taken.contains(ip))
+        };
+        let chosen: Vec<IpAddr> = families.into_iter().filter_map(choose).collect();
+        if chosen.is_empty() { failed("no pool has a free address".to_owned()) } else { Ok(Offer::Addresses(chosen)) }
     }
 }
 
@@ -157,10 +161,11 @@ fn of_nodes(object: &Object, service: &Service, snapshot: &Snapshot) -> Result<O
         let endpoints = services.slices(&object.key).flat_map(|slice| &slice.endpoints);
         endpoints.filter(|one| one.ready).any(|one| one.node.as_deref() == Some(node))
     };
-    let mut found = Vec::new();
+    let (mut found, families) = (Vec::new(), backend::families(service));
     for node in snapshot.list(id::NODES, None) {
         let leads = select::label(node, EXCLUDED).is_none() && (!local || serves(&node.key.name));
-        found.extend(address_of(&*node.view::<Node>()?).filter(|_| leads));
+        let node = node.view::<Node>()?;
+        found.extend(families.iter().filter(|_| leads).filter_map(|family| address_of(&node, *family)));
     }
     found.sort_unstable();
     found.dedup();
@@ -173,12 +178,11 @@ fn ports(service: &Service) -> BTreeSet<(String, i32)> {
 }
 
 /// Where a Ready node is reached, from outside if it says so.
-pub fn address_of(node: &Node) -> Option<IpAddr> {
-    let status = node.status.as_ref()?;
-    let of: BTreeMap<&str, &str> =
-        status.addresses.iter().flatten().map(|one| (one.type_.as_str(), one.address.as_str())).collect();
-    let address = of.get("ExternalIP").or_else(|| of.get("InternalIP"))?;
-    address.parse().ok().filter(|_| readiness::is_node_ready(node))
+pub fn address_of(node: &Node, family: IpFamily) -> Option<IpAddr> {
+    let all = node.status.as_ref()?.addresses.as_ref().filter(|_| readiness::is_node_ready(node))?;
+    ["ExternalIP", "InternalIP"].into_iter().find_map(|kind| {
+        all.iter().filter(|one| one.type_ == kind).filter_map(|one| one.address.parse().ok()).find(|ip| family.has(*ip))
+    })
 }
 
 fn addresses(service: &Service) -> Vec<IpAddr> {
@@ -221,7 +225,8 @@ mod tests {
     }
 
     fn check(cluster: &mut TestCluster, pools: &[&str], name: &str, expect: &[&str]) {
-        let balancers = LoadBalancers { pools: pools.iter().map(|pool| pool.parse().unwrap()).collect() };
+        let balancers =
+            LoadBalancers { pools: pools.iter().map(|pool| pool.parse().unwrap()).collect(), ..Default::default() };
         cluster.settle(&[&balancers]);
         let value = cluster.value(&ObjectKey::new(id::SERVICES, "shop", name));
         let ingress = value.pointer("/status/loadBalancer/ingress").and_then(Value::as_array).cloned();
@@ -259,5 +264,15 @@ mod tests {
         check(&mut cluster, &pool, "one", &[]);
         check(&mut cluster, &pool, "three", &["192.0.2.17"]);
         check(&mut cluster, &pool, "two", &["192.0.2.16"]);
+    }
+
+    #[test]
+    fn a_dual_stack_service_gets_an_address_of_each_family_that_no_node_has() {
+        let (mut cluster, pools) = (TestCluster::new(), ["192.0.2.16/31", "2001:db8::10/127"]);
+        node(&mut cluster, "a", "192.0.2.16", true);
+        service(&mut cluster, "both", "LoadBalancer", &json!({ "ipFamilies": ["IPv6", "IPv4"] }));
+        check(&mut cluster, &pools, "both", &["2001:db8::10", "192.0.2.17"]);
+        service(&mut cluster, "four", "LoadBalancer", &json!({}));
+        check(&mut cluster, &pools, "four", &[]);
     }
 }

@@ -1,11 +1,12 @@
 //! `EndpointSlice`s of services with a selector: at most a hundred endpoints each, kept where they are as long as they
 //! fit, so that a change of one pod writes one slice.
 //!
-//! Rooms: `wanted` the endpoints that should exist.
+//! Rooms: `wanted` the endpoints that should exist, `zones` their hints by the size of zones.
 
 #[cfg(test)]
 mod tests;
 mod wanted;
+mod zones;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -14,7 +14,7 @@ use crate::{Controller, Follows, Plan, Snapshot, write};
 use k8s_openapi::api::core::v1::Node;
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
-use shoal_model::{ObjectKey, Timestamp};
+use shoal_model::{IpFamily, ObjectKey, Timestamp};
 
 /// What a node says of itself while its proxy listens: the ports.
 pub const LISTENS: &str = "shoal.dev/ingress-ports";
@@ -49,7 +49,8 @@ impl Controller for IngressStatus {
         let Some(object) = ingresses(snapshot).find(|object| object.key == *key) else { return Ok(Plan::default()) };
         let mut wanted = BTreeSet::new();
         for node in snapshot.list(id::NODES, None).filter(|node| select::annotation(node, LISTENS).is_some()) {
-            wanted.extend(address_of(&*node.view::<Node>()?));
+            let node = node.view::<Node>()?;
+            wanted.extend(IpFamily::ALL.into_iter().filter_map(|family| address_of(&node, family)));
         }
         if wanted == shown(&*object.view::<Ingress>()?) {
             return Ok(Plan::default());

@@ -4,7 +4,6 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::Service;
 use rand::RngCore;
 use serde_json::{Value, json};
 
@@ -13,7 +12,7 @@ use crate::net::services::Services;
 use crate::{Command, Controller, Follows, Plan, Snapshot, write};
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
-use shoal_model::{Cidr, ObjectKey, Timestamp};
+use shoal_model::{Cidr, IpRanges, ObjectKey, Timestamp};
 
 /// The object of the cluster's first range.
 const FIRST: &str = "kubernetes";
@@ -28,7 +27,7 @@ const MANAGER: &str = "ipallocator.k8s.io";
 #[derive(Debug)]
 pub struct ServiceRanges {
     /// The cluster's first range.
-    pub range: Cidr,
+    pub range: IpRanges,
 }
 
 /// The object that says that a service has an address.
@@ -83,7 +82,7 @@ impl Controller for ServiceRanges {
             }
         } else {
             match object {
-                Some(object) if key.is(id::SERVICES) => missing(object, snapshot)?,
+                Some(object) if key.is(id::SERVICES) => missing(object, snapshot),
                 Some(object) => orphan(object, snapshot)?.into_iter().collect(),
                 None => Vec::new(),
             }
@@ -96,7 +95,7 @@ impl ServiceRanges {
     fn first(&self) -> Command {
         let body = json!({
             "apiVersion": "networking.k8s.io/v1", "kind": "ServiceCIDR",
-            "metadata": { "name": FIRST }, "spec": { "cidrs": [self.range.to_string()] },
+            "metadata": { "name": FIRST }, "spec": { "cidrs": self.range.iter().collect::<Vec<_>>() },
         });
         Command::Create { resource: id::SERVICE_CIDRS, namespace: String::new(), body }
     }
@@ -151,14 +150,15 @@ fn is_used(object: &Object, snapshot: &Snapshot) -> Result<bool, DecodeError> {
 }
 
 /// Addresses that a service has and no object says: those of older releases.
-fn missing(object: &Object, snapshot: &Snapshot) -> Result<Vec<Command>, DecodeError> {
-    let service = object.view::<Service>()?;
-    let spec = service.spec.as_ref();
-    let address = spec.and_then(|spec| spec.cluster_ip.as_deref()).filter(|ip| ip.parse::<IpAddr>().is_ok());
-    let is_said = |ip: &&str| snapshot.get(&ObjectKey::new(id::IP_ADDRESSES, "", ip)).is_some();
-    let Some(ip) = address.filter(|ip| !is_said(ip) && !object.is_terminating()) else { return Ok(Vec::new()) };
-    let body = ip_address(ip, &object.key.namespace, &object.key.name);
-    Ok(vec![Command::Create { resource: id::IP_ADDRESSES, namespace: String::new(), body }])
+fn missing(object: &Object, snapshot: &Snapshot) -> Vec<Command> {
+    let services = snapshot.projection::<Services>();
+    let facts = services.get(&object.key).filter(|_| !object.is_terminating());
+    let addresses = facts.into_iter().flat_map(|facts| &facts.addresses).map(ToString::to_string);
+    let create = |ip: String| {
+        let body = ip_address(&ip, &object.key.namespace, &object.key.name);
+        Command::Create { resource: id::IP_ADDRESSES, namespace: String::new(), body }
+    };
+    addresses.filter(|ip| snapshot.get(&ObjectKey::new(id::IP_ADDRESSES, "", ip)).is_none()).map(create).collect()
 }
 
 /// An address that the API has taken for a service which does not have it.

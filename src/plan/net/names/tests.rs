@@ -71,7 +71,7 @@ fn every_form_of_a_name_has_its_records() {
         (
             "_sql._tcp.set.shop.svc.cluster.local",
             Service,
-            "set-0.set.shop.svc.cluster.local:15432 [10.244.0.5], 10-244-1-6.set.shop.svc.cluster.local:15432 [10.244.1.6]",
+            "10-244-1-6.set.shop.svc.cluster.local:15432 [10.244.1.6], set-0.set.shop.svc.cluster.local:15432 [10.244.0.5]",
         ),
         ("9.0.96.10.in-addr.arpa", Pointer, "db.shop.svc.cluster.local"),
         ("5.0.244.10.in-addr.arpa", Pointer, "set-0.set.shop.svc.cluster.local"),

@@ -1,5 +1,7 @@
 //! Whom a node believes, and what it changes.
 
+use std::net::Ipv4Addr;
+
 use super::*;
 
 fn ground() -> OverlaySettings {
@@ -142,17 +144,17 @@ fn a_peer_on_a_link_gets_a_route_and_one_beyond_a_router_the_tunnel() {
         (peer("d", "198.51.100.4", "10.244.3.0/24"), Way::Routed { mtu: 1400 }),
     ]);
     let mac = [0x0a, 0x58, 10, 244, 0, 0];
-    let address = Some(Ipv4Addr::new(10, 244, 0, 0));
+    let address = Some(IpAddr::from([10, 244, 0, 0]));
     let tunnel = Tunnel { vni: 7, port: 4789, mac, learning: false, mtu: 1350, address, up: true };
     assert_eq!(table.tunnel, Some(tunnel), "as the narrowest link beneath allows");
     let expect = [
-        (cidr("10.244.1.0/24"), Hop { via: Ipv4Addr::new(192, 0, 2, 2), leg: Leg::Link(2) }),
-        (cidr("10.244.2.0/24"), Hop { via: Ipv4Addr::new(10, 244, 2, 0), leg: Leg::Tunnel }),
-        (cidr("10.244.3.0/24"), Hop { via: Ipv4Addr::new(10, 244, 3, 0), leg: Leg::Tunnel }),
+        (cidr("10.244.1.0/24"), Hop { via: IpAddr::from([192, 0, 2, 2]), leg: Leg::Link(2) }),
+        (cidr("10.244.2.0/24"), Hop { via: IpAddr::from([10, 244, 2, 0]), leg: Leg::Tunnel }),
+        (cidr("10.244.3.0/24"), Hop { via: IpAddr::from([10, 244, 3, 0]), leg: Leg::Tunnel }),
     ];
     assert_eq!(table.routes, expect.into());
-    assert_eq!(table.forwards[&[0x0a, 0x58, 10, 244, 2, 0]], Ipv4Addr::new(198, 51, 100, 3));
-    assert_eq!(table.neighbours[&Ipv4Addr::new(10, 244, 2, 0)], [0x0a, 0x58, 10, 244, 2, 0]);
+    assert_eq!(table.forwards[&[0x0a, 0x58, 10, 244, 2, 0]], IpAddr::from([198, 51, 100, 3]));
+    assert_eq!(table.neighbours[&IpAddr::from([10, 244, 2, 0])], [0x0a, 0x58, 10, 244, 2, 0]);
     assert_eq!(super::tunnel(&OverlaySettings { mtu: 1280, ..ground() }, 9000).unwrap().mtu, 1280);
     assert_eq!(super::tunnel(&ground(), 40).unwrap().mtu, MIN_MTU);
 }
@@ -171,7 +173,7 @@ fn every_state_leads_to_every_other_and_then_to_rest() {
     half_made.tunnel = half_made.tunnel.map(|tunnel| Tunnel { up: false, address: None, mtu: 1500, ..tunnel });
     half_made.forwards.clear();
     let mut learned = table(&[c(ROUTED)]);
-    learned.forwards.insert([2; 6], Ipv4Addr::new(203, 0, 113, 1));
+    learned.forwards.insert([2; 6], IpAddr::from([203, 0, 113, 1]));
     learned.tunnel.as_mut().unwrap().learning = true;
     for found in states.iter().chain([&other_port, &half_made, &learned]) {
         for wanted in &states {
@@ -190,6 +192,6 @@ fn a_changed_address_is_one_change() {
         table(&[(peer("b", "192.0.2.2", "10.244.1.0/24"), ROUTED), (peer("c", "192.0.2.3", "10.244.2.0/24"), ROUTED)]);
     let now =
         table(&[(peer("b", "192.0.2.9", "10.244.1.0/24"), ROUTED), (peer("c", "192.0.2.3", "10.244.2.0/24"), ROUTED)]);
-    let change = RouteChange::Forward([0x0a, 0x58, 10, 244, 1, 0], Ipv4Addr::new(192, 0, 2, 9));
+    let change = RouteChange::Forward([0x0a, 0x58, 10, 244, 1, 0], IpAddr::from([192, 0, 2, 9]));
     assert_eq!(changes(&found, &now), [change]);
 }

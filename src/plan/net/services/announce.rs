@@ -24,7 +24,7 @@ pub fn announced(snapshot: &Snapshot, services: &Services, pools: &[Cidr], node:
         .map(|object| &*object.key.name)
         .collect();
     let mut mine = BTreeSet::new();
-    for (key, facts) in services.all() {
+    for (key, facts) in services.all().filter(|(_, facts)| !facts.balancer.is_empty()) {
         let serving: BTreeSet<&str> = services
             .slices(key)
             .flat_map(|slice| &slice.endpoints)

@@ -54,6 +54,8 @@ pub struct PortFacts {
     pub port: u16,
     /// At every node.
     pub node_port: Option<u16>,
+    /// Its endpoints speak HTTP/2 without TLS (`appProtocol: kubernetes.io/h2c`).
+    pub is_h2c: bool,
 }
 
 /// Endpoints that share ports.
@@ -98,6 +100,11 @@ pub struct EndpointFacts {
 }
 
 impl ServiceFacts {
+    /// Whether an endpoint is of the primary family: a dual-stack pod is an endpoint in each.
+    pub fn is_primary(&self, endpoint: &EndpointFacts) -> bool {
+        self.addresses.first().is_none_or(|first| first.is_ipv4() == endpoint.address.is_ipv4())
+    }
+
     /// `None` where the object cannot be decoded.
     pub fn read(object: &Object) -> Option<Self> {
         let service: Service = object.decode().ok()?;
@@ -114,7 +121,6 @@ impl ServiceFacts {
         let led = led.filter(|_| kind == "LoadBalancer").filter_map(|one| one.ip.as_deref());
         let ranges = spec.load_balancer_source_ranges.iter().flatten().filter(|_| kind == "LoadBalancer");
         let sources = Cidr::apart(ranges.filter_map(|range| range.trim().parse().ok()));
-        let is_for_all = |range: &Cidr| range.prefix() == 0;
         let is_local = |policy: &Option<String>| policy.as_deref() == Some("Local");
         Some(Self {
             created,
@@ -127,7 +133,7 @@ impl ServiceFacts {
             inside_local: is_local(&spec.internal_traffic_policy),
             outside_local: is_local(&spec.external_traffic_policy),
             health_port: spec.health_check_node_port.and_then(number),
-            sources: if sources.iter().any(is_for_all) { Vec::new() } else { sources },
+            sources,
             ports: spec.ports.iter().flatten().filter_map(port).collect(),
         })
     }
@@ -161,6 +167,7 @@ fn port(port: &ServicePort) -> Option<PortFacts> {
         protocol: Protocol::parse(port.protocol.as_deref().unwrap_or("TCP"))?,
         port: number(port.port)?,
         node_port: port.node_port.and_then(number),
+        is_h2c: port.app_protocol.as_deref() == Some("kubernetes.io/h2c"),
     })
 }
 

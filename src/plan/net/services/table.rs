@@ -16,7 +16,9 @@ use shoal_kube::resource::id;
 use shoal_model::{Cidr, ObjectKey};
 
 /// Most endpoints that one address leads to; further ones (by address) get no connections.
-pub const MAX_TARGETS: usize = 10_000;
+const MAX_TARGETS: usize = 10_000;
+/// Most endpoints of all addresses and ports of one service together, so that it delays the others by a second at most.
+const MAX_SERVICE_TARGETS: usize = 50_000;
 
 /// Where the node stands.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -157,6 +159,12 @@ impl ServiceTable {
     }
 }
 
+/// Most endpoints that each address and port of a service leads to.
+pub fn max_targets(facts: &ServiceFacts) -> usize {
+    let fronts: usize = facts.ports.iter().map(|port| facts.addresses.len() + outside(facts, port).len()).sum();
+    (MAX_SERVICE_TARGETS / fronts.max(1)).clamp(1, MAX_TARGETS)
+}
+
 /// Where one service answers on a node.
 fn fronts(
     key: &ObjectKey,
@@ -164,12 +172,12 @@ fn fronts(
     services: &Services,
     place: &NodeLocation,
 ) -> BTreeMap<Frontend, Backends> {
-    let mut fronts = BTreeMap::new();
+    let (mut fronts, most) = (BTreeMap::new(), max_targets(facts));
     for port in &facts.ports {
         let choice = topology::choose(services, key, &port.name, place);
         let mut add = |clients, address: IpAddr, port_number, local: bool, sources: &[Cidr]| {
             let front = Frontend { clients, address, protocol: port.protocol, port: port_number };
-            fronts.insert(front, lead(&choice, address, local, facts.sticky, sources));
+            fronts.insert(front, lead(&choice, address, local, facts.sticky, sources, most));
         };
         for address in &facts.addresses {
             add(Clients::Any, *address, port.port, facts.inside_local, &[]);
@@ -189,7 +197,7 @@ fn fronts(
 }
 
 /// Addresses and ports by which a port is reached from outside, and who may come there.
-fn outside<'a>(facts: &'a ServiceFacts, port: &PortFacts) -> Vec<(IpAddr, u16, &'a [Cidr])> {
+pub fn outside<'a>(facts: &'a ServiceFacts, port: &PortFacts) -> Vec<(IpAddr, u16, &'a [Cidr])> {
     let mut all: Vec<_> = facts.external.iter().map(|address| (*address, port.port, &[][..])).collect();
     all.extend(facts.balancer.iter().map(|address| (*address, port.port, &*facts.sources)));
     if let Some(number) = port.node_port {
@@ -202,7 +210,15 @@ fn outside<'a>(facts: &'a ServiceFacts, port: &PortFacts) -> Vec<(IpAddr, u16, &
     all
 }
 
-fn lead(choice: &Choice<'_>, front: IpAddr, local: bool, sticky: Option<u32>, sources: &[Cidr]) -> Backends {
+fn lead(
+    choice: &Choice<'_>,
+    front: IpAddr,
+    local: bool,
+    sticky: Option<u32>,
+    sources: &[Cidr],
+    most: usize,
+) -> Backends {
+    let is_open = sources.iter().any(|range| range.prefix() == 0 && range.contains(front));
     let same_family = |one: &&Reached<'_>| one.endpoint.address.is_ipv4() == front.is_ipv4();
     let chosen = if local { &choice.local } else { &choice.cluster };
     let targets: BTreeSet<(IpAddr, u16)> =
@@ -210,8 +226,8 @@ fn lead(choice: &Choice<'_>, front: IpAddr, local: bool, sticky: Option<u32>, so
     let elsewhere = choice.cluster.iter().any(|one| same_family(&one));
     Backends {
         silent: targets.is_empty() && elsewhere,
-        targets: targets.into_iter().take(MAX_TARGETS).collect(),
+        targets: targets.into_iter().take(most).collect(),
         sticky,
-        sources: sources.to_vec(),
+        sources: if is_open { Vec::new() } else { sources.to_vec() },
     }
 }

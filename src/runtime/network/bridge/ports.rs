@@ -1,44 +1,42 @@
 //! Ports of the node that lead to its pods.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 
-use super::BridgeNetwork;
+use super::{BridgeNetwork, write_tables};
 use crate::Error;
+use crate::network::Protocol;
 use crate::network::ipam::Allocation;
 use crate::network::services::{RemovedBackend, conntrack};
-use crate::network::{HostPort, Protocol};
-use crate::nft::{self, Forward};
+use crate::nft::{Forward, NftTable};
 
 impl BridgeNetwork {
     /// Opens the pod's host ports.
     pub(super) async fn open_ports(&self, record: &Allocation) -> Result<(), Error> {
-        let forwards = of_record(record);
+        let forwards: Vec<Forward> = record.forwards().collect();
         if forwards.is_empty() {
             return Ok(());
         }
         let _one_at_a_time = self.filter.lock().await;
-        nft::apply(&self.table.add(&forwards)).await?;
+        write_tables(&self.tables, NftTable::add, &forwards).await?;
         forget_datagrams(&forwards, |_| None).await;
         Ok(())
     }
 
     /// Closes the pod's host ports.
     pub(super) async fn close_ports(&self, record: &Allocation) -> Result<(), Error> {
-        let forwards = of_record(record);
+        let forwards: Vec<Forward> = record.forwards().collect();
         if forwards.is_empty() {
             return Ok(());
         }
         let _one_at_a_time = self.filter.lock().await;
-        if nft::apply(&self.table.remove(&forwards)).await.is_err() {
+        if write_tables(&self.tables, NftTable::remove, &forwards).await.is_err() {
             // Somebody has changed the table, or an attach was cut off before it opened them: write it as it should be.
-            let kept: Vec<_> = {
-                let ipam = self.ipam.lock();
-                forwards_without(ipam.ports(), record)
-            };
-            nft::apply(&self.table.replace(&kept)).await?;
+            let mut kept = self.ipam.lock().forwards();
+            kept.retain(|forward| !forwards.contains(forward));
+            write_tables(&self.tables, NftTable::replace, &kept).await?;
         }
-        forget_datagrams(&forwards, |forward| Some((forward.pod.into(), forward.port.container_port))).await;
+        forget_datagrams(&forwards, |forward| Some((forward.pod, forward.port.container_port))).await;
         Ok(())
     }
 }
@@ -61,27 +59,5 @@ async fn forget_datagrams(forwards: &[Forward], led_to: impl Fn(&Forward) -> Opt
     let forgotten = tokio::task::spawn_blocking(move || conntrack::forget(&gone)).await;
     if let Ok(Err(error)) = forgotten {
         tracing::warn!(%error, "clients of a host port may go on to a pod that is gone");
-    }
-}
-
-/// What the table has to have.
-pub(super) fn forwards(ports: impl Iterator<Item = (HostPort, IpAddr)>) -> Vec<Forward> {
-    ports.filter_map(|(port, pod)| Some(Forward { port, pod: v4(pod)? })).collect()
-}
-
-fn of_record(record: &Allocation) -> Vec<Forward> {
-    let Some(pod) = record.address.and_then(v4) else { return Vec::new() };
-    record.ports.iter().map(|port| Forward { port: (*port).into(), pod }).collect()
-}
-
-fn forwards_without(ports: impl Iterator<Item = (HostPort, IpAddr)>, record: &Allocation) -> Vec<Forward> {
-    let gone = of_record(record);
-    forwards(ports).into_iter().filter(|forward| !gone.contains(forward)).collect()
-}
-
-fn v4(address: IpAddr) -> Option<Ipv4Addr> {
-    match address {
-        IpAddr::V4(address) => Some(address),
-        IpAddr::V6(_) => None,
     }
 }

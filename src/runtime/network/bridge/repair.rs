@@ -3,13 +3,12 @@
 use std::path::Path;
 use std::sync::atomic::Ordering;
 
-use super::ports::forwards;
-use super::{BridgeNetwork, on_this_thread, raise};
+use super::{BridgeNetwork, on_this_thread, raise, write_tables};
 use crate::Error;
 use crate::netns::{self, NamespaceKind};
 use crate::network::ipam::Allocation;
 use crate::network::{firewall, link, sysctl};
-use crate::nft;
+use crate::nft::{self, NftTable};
 
 impl BridgeNetwork {
     /// Looks at all of it.
@@ -36,10 +35,10 @@ impl BridgeNetwork {
     async fn mend_bridge(&self) -> Result<(), Error> {
         let known = self.bridge.load(Ordering::Relaxed);
         if link::find(&self.host, &self.options.bridge).await?.is_some_and(|link| link.header.index == known) {
-            return sysctl::set("net/ipv4/ip_forward", "1");
+            return self.options.pod_cidr.families().try_for_each(sysctl::forward);
         }
         tracing::warn!(bridge = self.options.bridge, "the bridge of the pods is gone; making it again");
-        let (bridge, _) = raise(&self.host, &self.options, self.gateway).await?;
+        let (bridge, _) = raise(&self.host, &self.options).await?;
         self.bridge.store(bridge, Ordering::Relaxed);
         Ok(())
     }
@@ -56,19 +55,23 @@ impl BridgeNetwork {
     }
 
     /// Writes the table again where it is gone, and lets pods through firewalls that were started since.
-    async fn mend_filter(&self) -> Result<(), Error> {
+    pub(super) async fn mend_filter(&self) -> Result<(), Error> {
         let now = nft::generation::read()?;
         if *self.generation.lock() == Some(now) {
             return Ok(());
         }
         let _one_at_a_time = self.filter.lock().await;
-        if nft::list(&["-t", "list", "table", "ip", &self.options.nft_table]).await?.is_none() {
+        let mut is_whole = true;
+        for table in &self.tables {
+            is_whole &= table.has_rules().await?;
+        }
+        if !is_whole {
             tracing::warn!(table = self.options.nft_table, "the table of the pods' network is gone; writing it again");
-            let forwards = forwards(self.ipam.lock().ports());
-            nft::apply(&self.table.replace(&forwards)).await?;
+            let forwards = self.ipam.lock().forwards();
+            write_tables(&self.tables, NftTable::replace, &forwards).await?;
         }
         firewall::open(&self.options.bridge, self.options.cluster_cidr).await?;
-        *self.generation.lock() = Some(nft::generation::read()?);
+        *self.generation.lock() = Some(now);
         Ok(())
     }
 }

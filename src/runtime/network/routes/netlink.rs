@@ -1,11 +1,10 @@
 //! The kernel's routes, neighbours and VXLAN device: reading what is ours, and making one change after the other.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv6Addr};
 
 use futures::TryStreamExt;
 use rtnetlink::packet_route::AddressFamily;
-use rtnetlink::packet_route::address::AddressAttribute;
 use rtnetlink::packet_route::link::{InfoData, InfoKind, InfoVxlan, LinkAttribute, LinkFlags, LinkInfo, LinkMessage};
 use rtnetlink::packet_route::neighbour::{
     NeighbourAddress, NeighbourAttribute, NeighbourFlags, NeighbourMessage, NeighbourState,
@@ -19,7 +18,7 @@ use super::PROTOCOL;
 use crate::Error;
 use crate::network::link::{self, allow, code, failed};
 use crate::network::sysctl;
-use shoal_model::Cidr;
+use shoal_model::{Cidr, IpFamily};
 use shoal_plan::net::routes::{Hop, Leg, Mac, RouteChange, RouteTable, Tunnel, Way};
 
 const ESRCH: i32 = nix::libc::ESRCH;
@@ -36,6 +35,8 @@ pub type Links = BTreeMap<u32, (u32, bool)>;
 pub struct Kernel {
     /// A socket in it.
     pub host: Handle,
+    /// The family of the routes, and of what carries the tunnel.
+    pub family: IpFamily,
     /// Name of the VXLAN device.
     pub device: String,
     /// Metric of our routes.
@@ -67,8 +68,8 @@ impl Kernel {
     }
 
     /// The way to an address.
-    pub async fn way(&self, links: &mut Links, address: Ipv4Addr) -> Result<Way, Error> {
-        let question = RouteMessageBuilder::<Ipv4Addr>::new().destination_prefix(address, 32).build();
+    pub async fn way(&self, links: &mut Links, address: IpAddr) -> Result<Way, Error> {
+        let question = link::route_to(Cidr::single(address))?.build();
         let answer = match self.host.route().get(question).execute().try_next().await {
             Err(error) if NO_WAY.contains(&code(&error)) => None,
             answer => answer.map_err(|error| failed("look up the way to", &address.to_string(), &error))?,
@@ -99,7 +100,7 @@ impl Kernel {
         Ok(facts)
     }
 
-    fn tunnel(&self, device: &LinkMessage, address: Option<Ipv4Addr>) -> Result<Tunnel, Error> {
+    fn tunnel(&self, device: &LinkMessage, address: Option<IpAddr>) -> Result<Tunnel, Error> {
         if link::kind(device) != Some(&InfoKind::Vxlan) {
             let name = &self.device;
             return Err(Error::System(format!("{name} is no VXLAN device; choose another name with network.bridge")));
@@ -116,26 +117,26 @@ impl Kernel {
         Ok(tunnel)
     }
 
-    async fn address(&self, index: u32) -> Result<Option<Ipv4Addr>, Error> {
+    async fn address(&self, index: u32) -> Result<Option<IpAddr>, Error> {
         let question = self.host.address().get().set_link_index_filter(index);
         let messages: Vec<_> = question
             .execute()
             .try_collect()
             .await
             .map_err(|error| failed("list addresses of", &self.device, &error))?;
-        let mut attributes = messages.into_iter().flat_map(|message| message.attributes);
-        Ok(attributes.find_map(|attribute| match attribute {
-            AddressAttribute::Local(IpAddr::V4(address)) => Some(address),
-            _ => None,
-        }))
+        let is_link_local = |address: IpAddr| matches!(address, IpAddr::V6(address) if address.is_unicast_link_local());
+        Ok(messages
+            .iter()
+            .filter_map(link::local)
+            .find(|address| self.family.has(*address) && !is_link_local(*address)))
     }
 
-    async fn neighbours(&self, index: u32) -> Result<BTreeMap<Ipv4Addr, Mac>, Error> {
-        let entries = self.entries(AddressFamily::Inet, index).await?;
+    async fn neighbours(&self, index: u32) -> Result<BTreeMap<IpAddr, Mac>, Error> {
+        let entries = self.entries(self.address_family(), index).await?;
         Ok(entries.iter().filter_map(|entry| Some((destination(entry)?, hardware_address_of(entry)?))).collect())
     }
 
-    async fn forwards(&self, index: u32) -> Result<BTreeMap<Mac, Ipv4Addr>, Error> {
+    async fn forwards(&self, index: u32) -> Result<BTreeMap<Mac, IpAddr>, Error> {
         let entries = self.entries(AddressFamily::Bridge, index).await?;
         Ok(entries.iter().filter_map(|entry| Some((hardware_address_of(entry)?, destination(entry)?))).collect())
     }
@@ -155,7 +156,8 @@ impl Kernel {
     }
 
     async fn routes(&self, device: Option<u32>) -> Result<BTreeMap<Cidr, Hop>, Error> {
-        let question = RouteMessageBuilder::<Ipv4Addr>::new().build();
+        let mut question = RouteMessageBuilder::<IpAddr>::new().build();
+        question.header.address_family = self.address_family();
         let routes: Vec<RouteMessage> = self
             .host
             .route()
@@ -165,7 +167,8 @@ impl Kernel {
             .await
             .map_err(|error| failed("list routes to", "pods", &error))?;
         let ours = |route: &&RouteMessage| {
-            route.header.protocol == RouteProtocol::Other(PROTOCOL)
+            route.header.address_family == self.address_family()
+                && route.header.protocol == RouteProtocol::Other(PROTOCOL)
                 && route.header.table == RouteHeader::RT_TABLE_MAIN
                 && route.attributes.contains(&RouteAttribute::Priority(self.metric))
         };
@@ -187,13 +190,14 @@ impl Kernel {
                 let removed = self.host.route().del(self.route(*range, *hop).await?).execute().await;
                 allow(ESRCH, removed).map_err(|error| failed("remove the route to", &range.to_string(), &error))
             }
-            RouteChange::RemoveNeighbour(end, mac) => self.forget(AddressFamily::Inet, *end, mac).await,
+            RouteChange::RemoveNeighbour(end, mac) => self.forget(self.address_family(), *end, mac).await,
             RouteChange::RemoveForward(mac, peer) => self.forget(AddressFamily::Bridge, *peer, mac).await,
         }
     }
 
     async fn make_tunnel(&self, tunnel: &Tunnel) -> Result<(), Error> {
         let device = LinkVxlan::new(&self.device, tunnel.vni).port(tunnel.port).learning(tunnel.learning);
+        let device = if self.family == IpFamily::V6 { device.local6(Ipv6Addr::UNSPECIFIED) } else { device };
         let device = device.address(tunnel.mac.to_vec()).mtu(tunnel.mtu).build();
         self.host.link().add(device).execute().await.map_err(|error| match code(&error) {
             nix::libc::EEXIST => Error::System(format!(
@@ -210,27 +214,26 @@ impl Kernel {
     async fn adjust(&self, tunnel: &Tunnel) -> Result<(), Error> {
         let index = self.device().await?;
         if let Some(address) = tunnel.address {
-            // One address only, as /32: the range itself is on the bridge.
-            let added = self.host.address().add(index, IpAddr::V4(address), 32).execute().await;
-            allow(nix::libc::EEXIST, added).map_err(|error| failed("give an address to", &self.device, &error))?;
+            // One address only: the range itself is on the bridge.
+            link::give_address(&self.host, &self.device, index, address, Cidr::single(address).prefix()).await?;
         }
         let change = LinkUnspec::new_with_index(index).mtu(tunnel.mtu).up().build();
         self.host.link().set(change).execute().await.map_err(|error| failed("bring up", &self.device, &error))
     }
 
-    async fn forward(&self, mac: &Mac, peer: Ipv4Addr) -> Result<(), Error> {
+    async fn forward(&self, mac: &Mac, peer: IpAddr) -> Result<(), Error> {
         let entry = self.host.neighbours().add_bridge(self.device().await?, mac);
-        let made = entry.destination(IpAddr::V4(peer)).flags(NeighbourFlags::Own).replace().execute().await;
+        let made = entry.destination(peer).flags(NeighbourFlags::Own).replace().execute().await;
         made.map_err(|error| failed("lead the tunnel to", &peer.to_string(), &error))
     }
 
-    async fn neighbour(&self, end: Ipv4Addr, mac: &Mac) -> Result<(), Error> {
-        let entry = self.host.neighbours().add(self.device().await?, IpAddr::V4(end));
+    async fn neighbour(&self, end: IpAddr, mac: &Mac) -> Result<(), Error> {
+        let entry = self.host.neighbours().add(self.device().await?, end);
         let made = entry.link_layer_address(mac).replace().execute().await;
         made.map_err(|error| failed("add the neighbour", &end.to_string(), &error))
     }
 
-    async fn forget(&self, family: AddressFamily, address: Ipv4Addr, mac: &Mac) -> Result<(), Error> {
+    async fn forget(&self, family: AddressFamily, address: IpAddr, mac: &Mac) -> Result<(), Error> {
         let mut entry = NeighbourMessage::default();
         entry.header.family = family;
         entry.header.ifindex = self.device().await?;
@@ -238,24 +241,28 @@ impl Kernel {
             entry.header.flags = NeighbourFlags::Own;
             entry.attributes.push(NeighbourAttribute::LinkLayerAddress(mac.to_vec()));
         }
-        entry.attributes.push(NeighbourAttribute::Destination(NeighbourAddress::Inet(address)));
+        entry.attributes.push(NeighbourAttribute::Destination(match address {
+            IpAddr::V4(address) => NeighbourAddress::Inet(address),
+            IpAddr::V6(address) => NeighbourAddress::Inet6(address),
+        }));
         let removed = self.host.neighbours().del(entry).execute().await;
         allow(ENOENT, removed).map_err(|error| failed("forget the neighbour", &address.to_string(), &error))
     }
 
     async fn route(&self, range: Cidr, hop: Hop) -> Result<RouteMessage, Error> {
-        let IpAddr::V4(network) = range.network() else {
-            return Err(Error::System(format!("cannot lead to {range}: not IPv4")));
-        };
-        let route = RouteMessageBuilder::<Ipv4Addr>::new()
-            .destination_prefix(network, range.prefix())
+        let route = link::route_to(range)?
             .gateway(hop.via)
+            .map_err(link::bad_route)?
             .protocol(RouteProtocol::Other(PROTOCOL))
             .priority(self.metric);
         Ok(match hop.leg {
             Leg::Link(index) => route.output_interface(index).build(),
             Leg::Tunnel => route.output_interface(self.device().await?).onlink().build(),
         })
+    }
+
+    fn address_family(&self) -> AddressFamily {
+        if self.family == IpFamily::V4 { AddressFamily::Inet } else { AddressFamily::Inet6 }
     }
 
     async fn device(&self) -> Result<u32, Error> {
@@ -297,14 +304,14 @@ fn hop(route: &RouteMessage, device: Option<u32>) -> Option<(Cidr, Hop)> {
     let (mut range, mut via) = (None, None);
     for attribute in &route.attributes {
         match attribute {
-            RouteAttribute::Destination(RouteAddress::Inet(address)) => range = Some(*address),
-            RouteAttribute::Gateway(RouteAddress::Inet(address)) => via = Some(*address),
+            RouteAttribute::Destination(address) => range = ip(address),
+            RouteAttribute::Gateway(address) => via = ip(address),
             _ => {}
         }
     }
     let index = interface(route)?;
     let leg = if Some(index) == device { Leg::Tunnel } else { Leg::Link(index) };
-    let range = Cidr::new(IpAddr::V4(range?), route.header.destination_prefix_length)?;
+    let range = Cidr::new(range?, route.header.destination_prefix_length)?;
     Some((range, Hop { via: via?, leg }))
 }
 
@@ -320,12 +327,22 @@ fn hardware_address_of(entry: &NeighbourMessage) -> Option<Mac> {
 }
 
 /// Of a bridge's entries the kernel says the address, but not the address' family.
-fn destination(entry: &NeighbourMessage) -> Option<Ipv4Addr> {
+fn destination(entry: &NeighbourMessage) -> Option<IpAddr> {
     entry.attributes.iter().find_map(|attribute| match attribute {
-        NeighbourAttribute::Destination(NeighbourAddress::Inet(address)) => Some(*address),
+        NeighbourAttribute::Destination(NeighbourAddress::Inet(address)) => Some((*address).into()),
+        NeighbourAttribute::Destination(NeighbourAddress::Inet6(address)) => Some((*address).into()),
         NeighbourAttribute::Destination(NeighbourAddress::Other(bytes)) => {
-            <[u8; 4]>::try_from(bytes.as_slice()).ok().map(Ipv4Addr::from)
+            let v4 = <[u8; 4]>::try_from(bytes.as_slice()).ok().map(IpAddr::from);
+            v4.or_else(|| <[u8; 16]>::try_from(bytes.as_slice()).ok().map(IpAddr::from))
         }
         _ => None,
     })
+}
+
+fn ip(address: &RouteAddress) -> Option<IpAddr> {
+    match address {
+        RouteAddress::Inet(address) => Some((*address).into()),
+        RouteAddress::Inet6(address) => Some((*address).into()),
+        _ => None,
+    }
 }

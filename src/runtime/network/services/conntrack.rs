@@ -10,7 +10,7 @@ use shoal_plan::net::Protocol;
 
 use super::RemovedBackend;
 use crate::Error;
-use crate::nft::netfilter::{FAMILY, HEADER, REQUEST, message, open};
+use crate::nft::netfilter::{FAMILY, HEADER, NESTED, REQUEST, message, open, with_header};
 
 /// Of `linux/netfilter/nfnetlink_conntrack.h` and `linux/netlink.h`.
 const GET: u16 = (1 << 8) | 1;
@@ -89,7 +89,7 @@ fn original_of(attributes: &[u8], gone: &BTreeSet<&RemovedBackend>) -> Option<Ve
         at_front && lost.target.map_or(back.from == there.to, |target| back.from == target)
     };
     let is_stale = there.protocol == 17 && gone.iter().any(|lost| leads(&lost));
-    is_stale.then(|| with_header(ORIGINAL | 0x8000, original))
+    is_stale.then(|| with_header(ORIGINAL | NESTED, original))
 }
 
 /// The value of an attribute among others.
@@ -119,14 +119,4 @@ fn tuple(bytes: &[u8]) -> Option<Tuple> {
         to: (address(2, 4)?, port(3)?),
         protocol: *attribute(transport, 1)?.first()?,
     })
-}
-
-fn with_header(kind: u16, value: &[u8]) -> Vec<u8> {
-    let length = u16::try_from(value.len() + 4).unwrap_or_default();
-    let mut bytes = Vec::with_capacity(value.len() + 8);
-    bytes.extend(length.to_ne_bytes());
-    bytes.extend(kind.to_ne_bytes());
-    bytes.extend(value);
-    bytes.resize(bytes.len().next_multiple_of(4), 0);
-    bytes
 }

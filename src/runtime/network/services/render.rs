@@ -7,35 +7,15 @@ use std::net::{IpAddr, Ipv4Addr};
 use shoal_plan::net::Protocol;
 use shoal_plan::net::services::table::{Backends, Clients, Frontend};
 
-use super::{RemovedBackend, ServiceOptions};
-use crate::Error;
-use crate::network::Cidr;
+use super::ServiceOptions;
+use super::affinity::Affinity;
 use crate::nft::kept::{Definition, Element};
+use crate::nft::{FAMILIES, NftFamily};
 
 /// Endpoints that a service has usually, at most.
 const USUAL_COUNT: usize = 32;
-/// Clients that are remembered for services with affinity.
-const MAX_CLIENTS: u32 = 65_536;
 
-/// Protocols whose clients are remembered.
-const STICKY: [&str; 2] = ["tcp", "udp"];
-
-/// What nftables calls things of a family.
-struct Family {
-    suffix: char,
-    ip: &'static str,
-    address: &'static str,
-}
-
-impl Family {
-    fn of(address: IpAddr) -> &'static Self {
-        let [v4, v6] = &FAMILIES;
-        if address.is_ipv4() { v4 } else { v6 }
-    }
-}
-
-static FAMILIES: [Family; 2] =
-    [Family { suffix: '4', ip: "ip", address: "ipv4_addr" }, Family { suffix: '6', ip: "ip6", address: "ipv6_addr" }];
+const PROTOCOLS: [&str; 3] = ["tcp", "udp", "sctp"];
 
 /// What is always in the table.
 pub fn frame(options: &ServiceOptions) -> String {
@@ -44,16 +24,23 @@ pub fn frame(options: &ServiceOptions) -> String {
         sets(&mut text, family);
     }
     text.push_str("  chain refuse {\n    meta l4proto tcp reject with tcp reset\n    reject\n  }\n");
-    hook(&mut text, "guard", "filter hook prerouting priority dstnat - 10", |text, Family { suffix, ip, .. }| {
+    hook(&mut text, "guard", "filter hook prerouting priority dstnat - 10", |text, NftFamily { suffix, ip, .. }| {
         let place = format!("{ip} daddr . meta l4proto . th dport");
-        let _ = writeln!(text, "    {place} @guarded{suffix} {place} . {ip} saddr != @allowed{suffix} drop");
+        text.push_str("    ct state established accept\n");
+        for protocol in PROTOCOLS {
+            let client = format!("{ip} daddr . {protocol} dport . {ip} saddr");
+            let _ = writeln!(
+                text,
+                "    meta l4proto {protocol} {place} @guarded{suffix} {client} != @allowed{suffix}_{protocol} drop"
+            );
+        }
     });
     hook(&mut text, "prerouting", "nat hook prerouting priority dstnat + 1", |text, family| {
         cluster_addresses(text, family, options);
         keep_own(text, family, options);
         // Nor does a service take a port from whoever else listens on the machine.
-        let _ = writeln!(text, "    meta nfproto ipv{} fib daddr type local socket wildcard 0-1 return", family.suffix);
-        let inside = of_family(options.cluster, family).map(|cluster| format!("{} saddr {cluster} ", family.ip));
+        let _ = writeln!(text, "    {} fib daddr type local socket wildcard 0-1 return", of_machine(family, options));
+        let inside = options.cluster.of(family.family).map(|cluster| format!("{} saddr {cluster} ", family.ip));
         leads(text, family, inside.as_deref(), "");
     });
     hook(&mut text, "output", "nat hook output priority -99", |text, family| {
@@ -77,57 +64,58 @@ pub fn frame(options: &ServiceOptions) -> String {
 }
 
 /// A chain of a hook with the rules of both families.
-fn hook(text: &mut String, name: &str, at: &str, rules: impl Fn(&mut String, &Family)) {
+fn hook(text: &mut String, name: &str, at: &str, rules: impl Fn(&mut String, &NftFamily)) {
     let _ = writeln!(text, "  chain {name} {{\n    type {at}; policy accept;");
     FAMILIES.iter().for_each(|family| rules(text, family));
     text.push_str("  }\n");
 }
 
-fn sets(text: &mut String, Family { suffix, ip, address }: &Family) {
-    let number = "numgen random mod 65536";
+/// Some sets are split by protocol for nft 1.0.6: it cannot add a rule for an existing map whose values are of `th dport`, and for
+/// `meta l4proto` in a key of intervals it writes a conversion that newer kernels refuse.
+fn sets(text: &mut String, NftFamily { suffix, ip, address, .. }: &NftFamily) {
+    let mut declare = |name: String, types: &str| text.push_str(&format!("  {name} {{ {types}; }}\n"));
+    let front = format!("type {address} . inet_proto . inet_service");
+    let (by_front, by_port) = (format!("{front} : verdict"), "type inet_proto . inet_service : verdict");
     for clients in ["inside", "any"] {
-        let _ = write!(
-            text,
-            "  map to{suffix}_{clients} {{ type {address} . inet_proto . inet_service : verdict; }}
-  map ports{suffix}_{clients} {{ type inet_proto . inet_service : verdict; }}
-  map targets{suffix}_{clients} {{ typeof {ip} daddr . meta l4proto . th dport . {number} : {ip} daddr . th dport; }}
-  map port_targets{suffix}_{clients} {{ typeof meta l4proto . th dport . {number} : {ip} daddr . th dport; }}
-"
-        );
+        declare(format!("map to{suffix}_{clients}"), &by_front);
+        declare(format!("map ports{suffix}_{clients}"), by_port);
+        for protocol in PROTOCOLS {
+            let types = format!("meta l4proto . th dport . numgen random mod 65536 : {ip} daddr . {protocol} dport");
+            declare(format!("map targets{suffix}_{clients}_{protocol}"), &format!("typeof {ip} daddr . {types}"));
+            declare(format!("map port_targets{suffix}_{clients}_{protocol}"), &format!("typeof {types}"));
+        }
     }
-    let _ = write!(
-        text,
-        "  map none{suffix} {{ type {address} . inet_proto . inet_service : verdict; }}
-  map port_none{suffix} {{ type inet_proto . inet_service : verdict; }}
-  map sticky{suffix} {{ type {address} . inet_proto . inet_service : verdict; }}
-  set guarded{suffix} {{ type {address} . inet_proto . inet_service; }}
-  set allowed{suffix} {{ type {address} . inet_proto . inet_service . {address}; flags interval; }}
-"
-    );
-    for protocol in STICKY {
-        let _ = write!(
-            text,
-            "  map port_sticky{suffix}_{protocol} {{ type inet_service : verdict; }}
-  map clients{suffix}_{protocol} {{
-    typeof {ip} saddr . {ip} daddr . th dport : {ip} daddr . th dport
-    flags dynamic,timeout; size {MAX_CLIENTS}; timeout 3h;
-  }}
-"
+    declare(format!("map none{suffix}"), &by_front);
+    declare(format!("map port_none{suffix}"), by_port);
+    declare(format!("map sticky{suffix}"), &by_front);
+    declare(format!("set guarded{suffix}"), &front);
+    for protocol in PROTOCOLS {
+        declare(
+            format!("set allowed{suffix}_{protocol}"),
+            &format!("type {address} . inet_service . {address}; flags interval"),
         );
+        declare(format!("map port_sticky{suffix}_{protocol}"), "type inet_service : verdict");
     }
 }
 
+/// Matches what is not for a load balancer's address: that belongs to its service, whoever listens at every address of the machine.
+fn of_machine(family: &NftFamily, options: &ServiceOptions) -> String {
+    let pools = options.pools.iter().filter(|pool| pool.family() == family.family);
+    let others: String = pools.map(|pool| format!(" {} daddr != {pool}", family.ip)).collect();
+    format!("meta nfproto ipv{}{others}", family.suffix)
+}
+
 /// Most packets are for services' own addresses: they need none of the questions that follow.
-fn cluster_addresses(text: &mut String, family: &Family, options: &ServiceOptions) {
-    let Family { suffix, ip, .. } = family;
-    if let Some(services) = of_family(options.services, family) {
+fn cluster_addresses(text: &mut String, family: &NftFamily, options: &ServiceOptions) {
+    let NftFamily { suffix, ip, .. } = family;
+    if let Some(services) = options.services.of(family.family) {
         let place = format!("{ip} daddr . meta l4proto . th dport");
         let _ = writeln!(text, "    {ip} daddr {services} {place} vmap @to{suffix}_any");
     }
 }
 
 /// What is for the node itself, its API above all, goes to no service, whatever that says its address is.
-fn keep_own(text: &mut String, Family { suffix, .. }: &Family, options: &ServiceOptions) {
+fn keep_own(text: &mut String, NftFamily { suffix, .. }: &NftFamily, options: &ServiceOptions) {
     let ports: Vec<String> = options.own_ports.iter().map(ToString::to_string).collect();
     if !ports.is_empty() {
         let ports = ports.join(", ");
@@ -136,7 +124,7 @@ fn keep_own(text: &mut String, Family { suffix, .. }: &Family, options: &Service
 }
 
 /// Looks packets up: those of the cluster's clients first. Ports are those of the machine's own addresses.
-fn leads(text: &mut String, Family { suffix, ip, .. }: &Family, inside: Option<&str>, own: &str) {
+fn leads(text: &mut String, NftFamily { suffix, ip, .. }: &NftFamily, inside: Option<&str>, own: &str) {
     let port = format!("{own}fib daddr type local meta l4proto . th dport");
     for (of, clients) in [(inside, "inside"), (Some(""), "any")] {
         let Some(of) = of else { continue };
@@ -149,8 +137,8 @@ fn leads(text: &mut String, Family { suffix, ip, .. }: &Family, inside: Option<&
 fn postrouting(text: &mut String, options: &ServiceOptions) {
     let ServiceOptions { bridge, cluster, .. } = options;
     hook(text, "postrouting", "nat hook postrouting priority srcnat", |text, family| {
-        let Family { suffix, ip, .. } = family;
-        let from = of_family(*cluster, family).map_or(String::new(), |cluster| format!("{ip} saddr != {cluster} "));
+        let NftFamily { suffix, ip, .. } = family;
+        let from = cluster.of(family.family).map_or(String::new(), |cluster| format!("{ip} saddr != {cluster} "));
         let label = label(options);
         let _ =
             writeln!(text, "    meta nfproto ipv{suffix} ct label {label} oifname != \"{bridge}\" {from}masquerade");
@@ -158,13 +146,13 @@ fn postrouting(text: &mut String, options: &ServiceOptions) {
 }
 
 /// After the lookups: remembers who was led where, and refuses what was led nowhere.
-fn ends(text: &mut String, family: &Family, options: &ServiceOptions, own: bool) {
-    let Family { suffix, ip, .. } = family;
-    let _ = writeln!(text, "    meta nfproto ipv{suffix} ct state established,related accept");
+fn ends(text: &mut String, family: &NftFamily, options: &ServiceOptions, own: bool) {
+    let NftFamily { suffix, ip, .. } = family;
+    let _ = writeln!(text, "    ct state established,related accept");
     // Whoever may make a service could else have a port of the machine refused, by one without endpoints at the machine's address.
     let listens = if own { "socket wildcard 0-1" } else { "fib daddr type local" };
-    let _ = writeln!(text, "    meta nfproto ipv{suffix} {listens} accept");
-    for protocol in STICKY {
+    let _ = writeln!(text, "    {} {listens} accept", of_machine(family, options));
+    for protocol in PROTOCOLS {
         let was = format!("ct state new ct status dnat meta l4proto {protocol} ct original");
         let _ = writeln!(text, "    {was} {ip} daddr . meta l4proto . ct original proto-dst vmap @sticky{suffix}");
         let _ = writeln!(text, "    meta nfproto ipv{suffix} {was} proto-dst vmap @port_sticky{suffix}_{protocol}");
@@ -175,7 +163,7 @@ fn ends(text: &mut String, family: &Family, options: &ServiceOptions, own: bool)
             text,
             "    meta nfproto ipv{suffix} ct status ! dnat meta l4proto . th dport vmap @port_none{suffix}"
         );
-    } else if let Some(services) = of_family(options.services, family) {
+    } else if let Some(services) = options.services.of(family.family) {
         let _ = writeln!(text, "    {ip} daddr {services} goto refuse");
     }
 }
@@ -187,10 +175,6 @@ fn label(options: &ServiceOptions) -> u32 {
     bytes.fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193)) % 128
 }
 
-fn of_family(range: Cidr, family: &Family) -> Option<Cidr> {
-    (range.network().is_ipv4() == (family.suffix == '4')).then_some(range)
-}
-
 /// A front as part of a key, and what its sets are called.
 struct FrontendKey {
     /// `10.96.0.5 . 6 . 80`, or `6 . 30080` for a port of every address.
@@ -199,6 +183,7 @@ struct FrontendKey {
     port: &'static str,
     suffix: char,
     clients: &'static str,
+    protocol: &'static str,
 }
 
 impl FrontendKey {
@@ -209,29 +194,38 @@ impl FrontendKey {
         Self {
             key: if every { format!("{number} . {port}") } else { format!("{address} . {number} . {port}") },
             port: if every { "port_" } else { "" },
-            suffix: Family::of(*address).suffix,
+            suffix: NftFamily::at(*address).suffix,
             clients: if *clients == Clients::Cluster { "inside" } else { "any" },
+            protocol: protocol.name(),
         }
     }
 
     /// The chain that chooses one of `count` targets.
-    fn chain(&self, count: usize, sticky: bool) -> String {
-        let Self { port, suffix, clients, .. } = self;
-        format!("{port}{}{suffix}_{clients}_{count}", if sticky { "keep" } else { "choose" })
+    fn chain(&self, count: usize) -> String {
+        let Self { port, suffix, clients, protocol, .. } = self;
+        format!("{port}choose{suffix}_{clients}_{protocol}_{count}")
+    }
+
+    /// The map of its targets.
+    fn targets(&self) -> String {
+        let Self { port, suffix, clients, protocol, .. } = self;
+        format!("{port}targets{suffix}_{clients}_{protocol}")
     }
 }
 
 /// What of a front is in the table.
 pub fn elements(front: &Frontend, lead: &Backends) -> BTreeSet<Element> {
     let place = FrontendKey::of(front);
-    let FrontendKey { key, port, suffix, clients } = &place;
+    let FrontendKey { key, port, suffix, clients, protocol } = &place;
+    let affinity = Affinity::of(front, lead);
     let mut elements = BTreeSet::new();
     let mut add = |set: String, key: String, value: String| {
         elements.insert(Element::new(set, key, value));
     };
     let count = lead.targets.len();
     if count > 0 {
-        let verdict = format!("goto {}", place.chain(count, lead.sticky.is_some()));
+        let choose = place.chain(count);
+        let verdict = format!("goto {}", affinity.as_ref().map(|affinity| affinity.keep(&choose)).unwrap_or(choose));
         add(
             if port.is_empty() { format!("to{suffix}_{clients}") } else { format!("ports{suffix}_{clients}") },
             key.clone(),
@@ -239,7 +233,7 @@ pub fn elements(front: &Frontend, lead: &Backends) -> BTreeSet<Element> {
         );
     }
     for (nth, (address, number)) in lead.targets.iter().enumerate() {
-        add(format!("{port}targets{suffix}_{clients}"), format!("{key} . {nth}"), format!("{address} . {number}"));
+        add(place.targets(), format!("{key} . {nth}"), format!("{address} . {number}"));
     }
     // Clients inside are looked up first; what is below is about all.
     if front.clients == Clients::Cluster {
@@ -249,8 +243,8 @@ pub fn elements(front: &Frontend, lead: &Backends) -> BTreeSet<Element> {
         let verdict = if lead.silent { "drop" } else { "goto refuse" };
         add(format!("{port}none{suffix}"), key.clone(), verdict.to_owned());
     }
-    if let Some((seconds, protocol)) = lead.sticky.zip(sticky_protocol(front.protocol)) {
-        let verdict = format!("goto {}", remember(*suffix, protocol, seconds));
+    if let Some(affinity) = affinity {
+        let verdict = format!("goto {}", affinity.remember());
         if port.is_empty() {
             add(format!("sticky{suffix}"), key.clone(), verdict);
         } else {
@@ -262,53 +256,26 @@ pub fn elements(front: &Frontend, lead: &Backends) -> BTreeSet<Element> {
         for range in lead.sources.iter().filter(|range| range.network().is_ipv4() == front.address.is_ipv4()) {
             let whole = range.prefix() == if range.network().is_ipv4() { 32 } else { 128 };
             let range = if whole { range.network().to_string() } else { range.to_string() };
-            add(format!("allowed{suffix}"), format!("{key} . {range}"), String::new());
+            let set = format!("allowed{suffix}_{protocol}");
+            add(set, format!("{} . {} . {range}", front.address, front.port), String::new());
         }
     }
     elements
 }
 
-fn sticky_protocol(protocol: Protocol) -> Option<&'static str> {
-    STICKY.into_iter().find(|name| *name == protocol.name())
-}
-
-fn remember(suffix: char, protocol: &str, seconds: u32) -> String {
-    format!("remember{suffix}_{protocol}_{seconds}")
-}
-
 /// The chains that the elements of a front lead to.
 pub fn definitions(options: &ServiceOptions, front: &Frontend, lead: &Backends) -> BTreeMap<Definition, String> {
-    let led = format!("ct label set {}\n", label(options));
-    let place = FrontendKey::of(front);
-    let FrontendKey { port, suffix, clients, .. } = &place;
-    let ip = Family::of(front.address).ip;
-    let mut chains = BTreeMap::new();
-    let count = lead.targets.len();
+    let (place, ip, count) = (FrontendKey::of(front), NftFamily::at(front.address).ip, lead.targets.len());
     if count == 0 {
-        return chains;
+        return BTreeMap::new();
     }
-    let key = if port.is_empty() { format!("{ip} daddr . ") } else { String::new() };
-    let choose = place.chain(count, false);
-    let lookup =
-        format!("{key}meta l4proto . th dport . numgen random mod {count} map @{port}targets{suffix}_{clients}");
-    chains.insert(Definition::Chain(0, choose.clone()), format!("{led}dnat {ip} to {lookup}"));
-    let Some((seconds, protocol)) = lead.sticky.zip(sticky_protocol(front.protocol)) else {
-        if lead.sticky.is_some() {
-            chains.insert(Definition::Chain(1, place.chain(count, true)), format!("goto {choose}"));
-        }
-        return chains;
-    };
-    let known = STICKY.map(|protocol| {
-        format!(
-            "meta l4proto {protocol} dnat {ip} to {ip} saddr . {ip} daddr . th dport map @clients{suffix}_{protocol}\n"
-        )
-    });
-    chains.insert(Definition::Chain(1, place.chain(count, true)), format!("{led}{}goto {choose}", known.concat()));
-    let client = format!("{ip} saddr . ct original {ip} daddr . ct original proto-dst timeout {seconds}s");
-    let rule =
-        format!("meta l4proto {protocol} update @clients{suffix}_{protocol} {{ {client} : {ip} daddr . th dport }}");
-    chains.insert(Definition::Chain(0, remember(*suffix, protocol, seconds)), rule);
-    chains
+    let dnat = format!("ct label set {}\nmeta l4proto {} dnat {ip} to", label(options), place.protocol);
+    let key = if place.port.is_empty() { format!("{ip} daddr . ") } else { String::new() };
+    let rules = format!("{dnat} {key}meta l4proto . th dport . numgen random mod {count} map @{}", place.targets());
+    let choose = place.chain(count);
+    let mut all = Affinity::of(front, lead).map(|affinity| affinity.definitions(&dnat, &choose)).unwrap_or_default();
+    all.insert(Definition::Chain(0, choose), rules);
+    all
 }
 
 /// Chains for the counts of endpoints that most services have. A rule takes `nft` over a second to add where there are 100,000 elements,
@@ -317,69 +284,12 @@ pub fn usual(options: &ServiceOptions) -> BTreeMap<Definition, String> {
     let own = (Ipv4Addr::LOCALHOST.into(), 1);
     let chains = (1..=USUAL_COUNT).flat_map(|count| {
         let backends = Backends { targets: vec![own; count], ..Backends::default() };
-        let of = |address: Ipv4Addr| {
-            let front = Frontend { clients: Clients::Any, address: address.into(), protocol: Protocol::Tcp, port: 1 };
+        let of = |address: IpAddr| {
+            let front = Frontend { clients: Clients::Any, address, protocol: Protocol::Tcp, port: 1 };
             definitions(options, &front, &backends)
         };
-        of(Ipv4Addr::LOCALHOST).into_iter().chain(of(Ipv4Addr::UNSPECIFIED)).collect::<Vec<_>>()
+        let addresses = options.services.iter().flat_map(|range| [range.network(), range.family().unspecified()]);
+        addresses.flat_map(of).collect::<Vec<_>>()
     });
     chains.collect()
-}
-
-/// Clients that stay with endpoints which are gone choose anew.
-///
-/// # Errors
-/// Where `nft` is missing or refuses.
-pub async fn forget_clients(table: &str, gone: &BTreeSet<RemovedBackend>) -> Result<(), Error> {
-    let mut text = String::new();
-    for family in &FAMILIES {
-        for protocol in STICKY {
-            let set = format!("clients{}_{protocol}", family.suffix);
-            let mine = |lost: &&RemovedBackend| lost.protocol.name() == protocol && lost.is_sticky;
-            let targets: BTreeSet<(IpAddr, u16)> = gone.iter().filter(mine).filter_map(|lost| lost.target).collect();
-            if !targets.iter().any(|(address, _)| Family::of(*address).suffix == family.suffix) {
-                continue;
-            }
-            let listing = crate::nft::list(&["-n", "list", "map", "inet", table, &set]).await?.unwrap_or_default();
-            for key in clients_of(&listing, &targets) {
-                let _ = writeln!(text, "delete element inet {table} {set} {{ {key} }}");
-            }
-        }
-    }
-    // One that has timed out meanwhile spoils the transaction: the others then wait for their time.
-    let forgotten = crate::nft::apply(&text).await;
-    forgotten.or_else(|error| {
-        tracing::debug!(%error, "clients stay with endpoints that are gone until they are forgotten");
-        Ok(())
-    })
-}
-
-/// Keys of the elements that lead to one of these.
-fn clients_of(listing: &str, targets: &BTreeSet<(IpAddr, u16)>) -> Vec<String> {
-    let elements = listing.split_once("elements = {").map_or("", |(_, rest)| rest);
-    let elements = elements.split('}').next().unwrap_or_default().split(',');
-    let key = |element: &str| {
-        let (client, target) = element.split_once(" : ")?;
-        let (address, port) = target.trim().split_once(" . ")?;
-        let target = (address.parse().ok()?, port.parse().ok()?);
-        let key = client.split(" timeout ").next()?.split(" expires ").next()?;
-        targets.contains(&target).then(|| key.trim().to_owned())
-    };
-    elements.filter_map(key).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn clients_are_found_by_where_they_are_led() {
-        let listing = "map clients4_tcp {
-		elements = { 10.9.9.9 . 10.96.0.5 . 80 timeout 30s expires 29s956ms : 127.0.0.1 . 8001,
-			     10.9.9.8 . 10.96.0.5 . 80 expires 2h : 127.0.0.1 . 8002 }
-	}";
-        let targets = BTreeSet::from([("127.0.0.1".parse().unwrap(), 8002)]);
-        assert_eq!(clients_of(listing, &targets), ["10.9.9.8 . 10.96.0.5 . 80"]);
-        assert_eq!(clients_of("", &targets), Vec::<String>::new());
-    }
 }

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use k8s_openapi::api::core::v1::Service;
 use serde_json::{Value, json};
 
+use super::zones;
 use crate::controllers::backend::{self, Backend, BackendPort};
 use crate::controllers::discovery::endpointslice::ZONE;
 use crate::controllers::select;
@@ -82,10 +83,16 @@ pub(super) fn groups(key: &ObjectKey, service: &Service, snapshot: &Snapshot) ->
         for backend in &backends {
             let Some(address) = backend.addresses.iter().find(|address| family.holds(**address)) else { continue };
             let mut endpoint = render(backend, *address, publish, &key.name, snapshot);
-            hint(&mut endpoint, distribution);
+            if !zones::is_auto(service) {
+                hint(&mut endpoint, distribution);
+            }
             let mut ports = backend.ports.clone();
             ports.sort();
             groups.entry((family, ports)).or_default().insert(identity(&endpoint), endpoint);
+        }
+        if zones::is_auto(service) {
+            let of_family = groups.iter_mut().filter(|((of, _), _)| *of == family);
+            zones::hint(of_family.flat_map(|(_, endpoints)| endpoints.values_mut()), snapshot);
         }
     }
     let group = |((family, ports), endpoints): ((Family, Vec<BackendPort>), _)| Group {

@@ -1,0 +1,107 @@
+//! Faults that come from the machine: flushed rules are repaired; ports of other programs and dead resolvers become events.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use ractor::ActorProcessingErr;
+
+use crate::executor::Executor;
+use crate::service::Service as Task;
+use crate::supervisor::Child;
+use shoal_edge::dns::DnsServer;
+use shoal_edge::sockets;
+use shoal_kube::resource::id;
+use shoal_model::{Cidr, ObjectKey};
+use shoal_plan::net::Protocol;
+use shoal_plan::net::services::Services;
+use shoal_plan::net::services::table::outside;
+use shoal_runtime::PodNetwork;
+use shoal_view::ObjectCache;
+
+const CHECK_EVERY: Duration = Duration::from_secs(2);
+
+/// A service's port at an address that the machine may have.
+type ExposedPort = (ObjectKey, SocketAddr, Protocol);
+
+/// What the checks need.
+#[derive(Clone)]
+pub struct HostChecks {
+    /// This node's name.
+    pub node: String,
+    /// Services and nodes.
+    pub cache: Arc<ObjectCache>,
+    /// Writes events.
+    pub executor: Arc<dyn Executor>,
+    /// The pod network.
+    pub network: Arc<dyn PodNetwork>,
+    /// The node's DNS server.
+    pub dns: Arc<DnsServer>,
+    /// Addresses of load balancers, where no program keeps a port.
+    pub pools: Vec<Cidr>,
+}
+
+impl HostChecks {
+    /// The child `host-checks` of a supervisor.
+    pub fn child(self) -> Child {
+        Task::child("host-checks", move || self.clone().run())
+    }
+
+    async fn run(self) -> Result<(), ActorProcessingErr> {
+        // Apart, because an event may wait long for the API.
+        tokio::join!(self.repair(), self.report());
+        Ok(())
+    }
+
+    async fn repair(&self) {
+        loop {
+            tokio::time::sleep(CHECK_EVERY).await;
+            if let Err(error) = self.network.repair_rules().await {
+                tracing::warn!(%error, "the rules of the pod network were not checked");
+            }
+        }
+    }
+
+    /// Each port is checked once, when it is new, and each resolver reported once an outage.
+    async fn report(&self) {
+        let (mut checked, mut reported) = (BTreeSet::new(), Vec::<IpAddr>::new());
+        loop {
+            tokio::time::sleep(CHECK_EVERY).await;
+            let (ports, dead) = (self.exposed_ports(), self.dns.dead_upstreams());
+            for (service, address, protocol) in ports.difference(&checked) {
+                if !self.pools.iter().any(|pool| pool.contains(address.ip())) && sockets::is_taken(*address, *protocol)
+                {
+                    let why = format!("a program on node {} listens at {address}, and keeps that port", self.node);
+                    self.warn(service, "HostPortInUse", why).await;
+                }
+            }
+            for server in &dead {
+                if !reported.contains(server) {
+                    let why = format!("name server {server} of the node's resolv.conf does not answer");
+                    self.warn(&ObjectKey::new(id::NODES, "", &self.node), "ResolverUnreachable", why).await;
+                }
+            }
+            (checked, reported) = (ports, dead);
+        }
+    }
+
+    fn exposed_ports(&self) -> BTreeSet<ExposedPort> {
+        let mut all = BTreeSet::new();
+        for (key, facts) in self.cache.snapshot().projection::<Services>().all() {
+            for port in &facts.ports {
+                let addresses = outside(facts, port).into_iter().map(|(ip, number, _)| SocketAddr::new(ip, number));
+                all.extend(addresses.map(|address| (key.clone(), address, port.protocol)));
+            }
+        }
+        all
+    }
+
+    async fn warn(&self, about: &ObjectKey, reason: &'static str, message: String) {
+        let Some(object) = self.cache.snapshot().get(about).cloned() else { return };
+        let event = shoal_plan::event(&object, true, reason, message);
+        if let Err(error) = self.executor.execute(&format!("system:node:{}", self.node), 0, event).await {
+            tracing::warn!(%error, reason, "an event was not written");
+        }
+    }
+}

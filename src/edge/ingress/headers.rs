@@ -1,0 +1,100 @@
+//! The head of a request: which ones are refused, and the headers that an endpoint gets.
+
+use std::net::IpAddr;
+
+use http::header::{CONNECTION, CONTENT_LENGTH, COOKIE, FORWARDED, HOST, TE, TRANSFER_ENCODING, UPGRADE};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode};
+
+use crate::passing::end_hop;
+
+/// Counts the proxies that a request has passed (RFC 8586).
+const LOOP: HeaderName = HeaderName::from_static("cdn-loop");
+/// Most of them: a request beyond that goes in circles.
+const MAX_HOPS: usize = 8;
+const X_FORWARDED: [HeaderName; 4] = [
+    HeaderName::from_static("x-forwarded-for"),
+    HeaderName::from_static("x-forwarded-host"),
+    HeaderName::from_static("x-forwarded-proto"),
+    HeaderName::from_static("x-forwarded-port"),
+];
+
+/// Who asks, and how; made once for a connection.
+#[derive(Debug, Clone)]
+pub struct Client {
+    /// The client's address.
+    pub address: HeaderValue,
+    /// The port that was asked.
+    pub port: HeaderValue,
+    /// Whether the connection is encrypted.
+    pub is_tls: bool,
+}
+
+impl Client {
+    /// The client of a connection to `port`.
+    pub fn new(address: IpAddr, port: u16, is_tls: bool) -> Self {
+        let address = address.to_canonical().to_string().try_into().unwrap_or(HeaderValue::from_static("unknown"));
+        Self { address, port: port.into(), is_tls }
+    }
+}
+
+/// Refuses what an endpoint could read differently from the proxy, and loops.
+pub fn check<B>(request: &Request<B>) -> Result<(), StatusCode> {
+    let count = |name| request.headers().get_all(name).iter().count();
+    let is_parent = |part: &str| ["..", ".%2e", "%2e.", "%2e%2e"].iter().any(|up| part.eq_ignore_ascii_case(up));
+    let is_ambiguous = count(HOST) > 1 || count(CONTENT_LENGTH) + count(TRANSFER_ENCODING) > 1;
+    if is_ambiguous || request.uri().path().split('/').any(is_parent) {
+        return Err(StatusCode::BAD_REQUEST);
+    }
+    if request.method() == Method::CONNECT {
+        return Err(StatusCode::METHOD_NOT_ALLOWED);
+    }
+    if count(LOOP) >= MAX_HOPS { Err(StatusCode::LOOP_DETECTED) } else { Ok(()) }
+}
+
+/// Whom a request is for: HTTP/2 and HTTP/3 say it in the address, HTTP/1.1 in a header.
+pub fn host<B>(request: &Request<B>) -> HeaderValue {
+    let authority = request.uri().authority().and_then(|authority| authority.as_str().try_into().ok());
+    authority.or_else(|| request.headers().get(HOST).cloned()).unwrap_or(HeaderValue::from_static(""))
+}
+
+/// Whether the connection may become another protocol's. Never HTTP/2, whose further requests would bypass the routes.
+pub fn upgrades(headers: &HeaderMap) -> bool {
+    let is_other = |to: &HeaderValue| to.to_str().is_ok_and(|to| !to.to_ascii_lowercase().contains("h2"));
+    headers.contains_key(UPGRADE) && headers.get_all(UPGRADE).iter().all(is_other)
+}
+
+/// Headers as the endpoint gets them. What a client says of others before it is not believed.
+pub fn forward(headers: &mut HeaderMap, host: HeaderValue, client: Client) {
+    let upgrade = headers.get(UPGRADE).filter(|_| upgrades(headers)).cloned();
+    let trailers = headers.get(TE).filter(|te| *te == "trailers").cloned();
+    // Headers that `Connection` names are about this connection, too.
+    let named = headers.get_all(CONNECTION).iter().filter_map(|value| value.to_str().ok());
+    let named: Vec<HeaderName> =
+        named.flat_map(|all| all.split(',')).filter_map(|name| name.trim().parse().ok()).collect();
+    named.into_iter().chain([UPGRADE, FORWARDED]).for_each(|name| drop(headers.remove(name)));
+    end_hop(headers);
+    join_cookies(headers);
+    if let Some(upgrade) = upgrade {
+        headers.insert(UPGRADE, upgrade);
+        headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
+    }
+    if let Some(trailers) = trailers {
+        headers.insert(TE, trailers);
+    }
+    let scheme = HeaderValue::from_static(if client.is_tls { "https" } else { "http" });
+    for (name, value) in X_FORWARDED.into_iter().zip([client.address, host.clone(), scheme, client.port]) {
+        headers.insert(name, value);
+    }
+    headers.insert(HOST, host);
+    headers.append(LOOP, HeaderValue::from_static("shoal"));
+}
+
+/// HTTP/2 and HTTP/3 send cookies one by one; HTTP/1.1 allows one header (RFC 9113, 8.2.3).
+fn join_cookies(headers: &mut HeaderMap) {
+    let cookies: Vec<&[u8]> = headers.get_all(COOKIE).iter().map(HeaderValue::as_bytes).collect();
+    if cookies.len() > 1
+        && let Ok(joined) = HeaderValue::from_bytes(&cookies.join(&b"; "[..]))
+    {
+        headers.insert(COOKIE, joined);
+    }
+}

@@ -1,0 +1,160 @@
+//! HTTP/3 in front of the proxy: QUIC at the HTTPS port's number, with the same certificates and routes.
+
+use std::io;
+use std::net::UdpSocket;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::{Buf as _, Bytes};
+use h3::error::Code;
+use h3::server::{RequestResolver, RequestStream};
+use h3_quinn::{Connection, RecvStream, SendStream};
+use http::header::CONTENT_LENGTH;
+use http::{Method, Request, Response};
+use http_body_util::BodyExt as _;
+use hyper::body::{Body, Frame, SizeHint};
+use quinn::crypto::rustls::QuicServerConfig;
+use quinn::{Endpoint, EndpointConfig, Incoming, ServerConfig, TokioRuntime, TransportConfig};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::IngressProxy;
+use super::body::BodyError;
+use super::headers::Client;
+use super::listen::{MAX_HEAD, MAX_STREAMS, PATIENCE, STALLED};
+use super::quota::{MAX_CONNECTIONS, OpenConnections};
+use super::request::AnswerBody;
+use crate::sockets;
+
+/// Connections beyond which a client must first prove its address: datagrams are easy to forge.
+const MAX_UNPROVEN: usize = 256;
+/// Bytes that a client may send ahead on one connection.
+const RECEIVE_WINDOW: u32 = 2 << 20;
+/// How often a port that is taken is tried again.
+const BIND_AGAIN: Duration = Duration::from_secs(2);
+
+/// QUIC with the certificates of HTTPS.
+pub fn config(mut tls: rustls::ServerConfig) -> io::Result<ServerConfig> {
+    tls.alpn_protocols = vec![b"h3".to_vec()];
+    let mut transport = TransportConfig::default();
+    transport.max_concurrent_bidi_streams(MAX_STREAMS.into()).receive_window(RECEIVE_WINDOW.into());
+    transport.datagram_receive_buffer_size(None).max_idle_timeout((2 * STALLED).try_into().ok());
+    let mut config = ServerConfig::with_crypto(Arc::new(QuicServerConfig::try_from(tls).map_err(io::Error::other)?));
+    config.transport_config(Arc::new(transport));
+    Ok(config)
+}
+
+impl IngressProxy {
+    /// Serves at `socket`, or at `port` as soon as that is free.
+    pub(super) async fn accept_quic(self: Arc<Self>, mut socket: Option<UdpSocket>, port: u16, config: ServerConfig) {
+        *self.alt_svc.write() = None;
+        let serve =
+            |socket| Endpoint::new(EndpointConfig::default(), Some(config.clone()), socket, Arc::new(TokioRuntime));
+        let endpoint = loop {
+            match socket.take().map_or_else(|| sockets::datagrams(port), Ok).and_then(serve) {
+                Ok(endpoint) => break endpoint,
+                Err(_) => tokio::time::sleep(BIND_AGAIN).await,
+            }
+        };
+        *self.alt_svc.write() = format!("h3=\":{port}\"; ma=3600").try_into().ok();
+        let mut open = OpenConnections::new(MAX_CONNECTIONS);
+        while let Some(incoming) = endpoint.accept().await {
+            if open.count() >= MAX_UNPROVEN && !incoming.remote_address_validated() {
+                let _ = incoming.retry();
+                continue;
+            }
+            let (from, this) = (incoming.remote_address().ip(), Arc::clone(&self));
+            open.serve(from, async move { drop(this.quic_connection(incoming, Client::new(from, port, true)).await) });
+        }
+    }
+
+    async fn quic_connection(self: Arc<Self>, incoming: Incoming, client: Client) -> Result<(), BodyError> {
+        let quic = Connection::new(timeout(PATIENCE, incoming).await??);
+        let mut builder = h3::server::builder();
+        let mut connection = timeout(PATIENCE, builder.max_field_section_size(MAX_HEAD as u64).build(quic)).await??;
+        let mut requests = JoinSet::new();
+        while let Some(resolver) = connection.accept().await? {
+            // Streams that the client resets free QUIC's limit while their requests still run.
+            while requests.try_join_next().is_some() {}
+            if requests.len() >= MAX_STREAMS as usize {
+                requests.join_next().await;
+            }
+            requests.spawn(Arc::clone(&self).exchange(resolver, client.clone()));
+        }
+        while requests.join_next().await.is_some() {}
+        Ok(())
+    }
+
+    async fn exchange(
+        self: Arc<Self>,
+        resolver: RequestResolver<Connection, Bytes>,
+        client: Client,
+    ) -> Result<(), BodyError> {
+        let (head, stream) = timeout(PATIENCE, resolver.resolve_request()).await??;
+        let (mut send, stream) = stream.split();
+        let body = QuicBody { stream, left: length(&head)?, is_read: false };
+        let Ok(answer) = self.serve(head.map(|()| body), client).await;
+        let sent = send_answer(&mut send, answer).await;
+        if sent.is_err() {
+            // Half an answer must not look like a whole one.
+            send.stop_stream(Code::H3_INTERNAL_ERROR);
+        }
+        sent
+    }
+}
+
+/// Bytes of a request's body, where that is known.
+fn length(head: &Request<()>) -> Result<Option<u64>, BodyError> {
+    match head.headers().get(CONTENT_LENGTH) {
+        Some(length) => Ok(Some(length.to_str()?.parse()?)),
+        None => Ok(matches!(*head.method(), Method::GET | Method::HEAD).then_some(0)),
+    }
+}
+
+async fn send_answer(
+    send: &mut RequestStream<SendStream<Bytes>, Bytes>,
+    answer: Response<AnswerBody>,
+) -> Result<(), BodyError> {
+    let (head, mut body) = answer.into_parts();
+    timeout(STALLED, send.send_response(Response::from_parts(head, ()))).await??;
+    while let Some(frame) = body.frame().await {
+        match frame?.into_data().map_err(Frame::into_trailers) {
+            Ok(data) => timeout(STALLED, send.send_data(data)).await??,
+            Err(trailers) => timeout(STALLED, send.send_trailers(trailers.unwrap_or_default())).await??,
+        }
+    }
+    Ok(timeout(STALLED, send.finish()).await??)
+}
+
+/// A request's body, which fails where it is not as long as it was said to be.
+struct QuicBody {
+    stream: RequestStream<RecvStream, Bytes>,
+    left: Option<u64>,
+    is_read: bool,
+}
+
+impl Body for QuicBody {
+    type Data = Bytes;
+    type Error = BodyError;
+
+    fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+        let this = self.get_mut();
+        let data = ready!(this.stream.poll_recv_data(cx))?.map(|mut data| data.copy_to_bytes(data.remaining()));
+        this.is_read = data.is_none();
+        if let Some(left) = &mut this.left {
+            let rest = left.checked_sub(data.as_ref().map_or(0, |data| data.len() as u64));
+            *left = rest.filter(|rest| *rest == 0 || !this.is_read).ok_or("the body has another length")?;
+        }
+        Poll::Ready(data.map(|data| Ok(Frame::data(data))))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.is_read || self.left == Some(0)
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.left.map(SizeHint::with_exact).unwrap_or_default()
+    }
+}
