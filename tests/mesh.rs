@@ -32,3 +32,4 @@ mod tokens;
 mod unreadable;
 mod versions;
 mod voters;
+mod workloads;

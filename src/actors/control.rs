@@ -27,7 +27,8 @@ use self::report::ActorReport;
 use super::executor::Executor;
 use super::supervisor::Child;
 use shoal_kube::object::DecodeError;
-use shoal_model::{ObjectKey, Revision};
+use shoal_model::{ObjectKey, Revision, Timestamp};
+use shoal_plan::fight::Fights;
 use shoal_plan::pace::KeyRateLimiter;
 use shoal_plan::queue::{Due, Queue};
 use shoal_plan::{Controller, Plan};
@@ -42,6 +43,8 @@ pub const CACHE_PATIENCE: Duration = Duration::from_secs(10);
 /// Pause before what the cache may lack is asked for again.
 const CATCH_UP_AGAIN: Duration = Duration::from_millis(250);
 
+/// From this much on, a clock that goes back was set.
+const CLOCK_STEP: Duration = Duration::from_secs(5);
 /// How often a round is planned again because an object in it turned out to be unreadable.
 const MAX_PUT_ASIDE: usize = 100;
 
@@ -89,6 +92,9 @@ pub struct State {
     inbox: Arc<Subscription>,
     queue: Queue,
     pace: KeyRateLimiter,
+    fights: Fights,
+    /// What the clock showed at the last message.
+    last_now: Timestamp,
     rng: Rng,
     /// Plans that are being carried out. They end with the actor.
     running: JoinSet<()>,
@@ -166,6 +172,8 @@ impl Actor for ControlActor {
             inbox,
             queue: Queue::default(),
             pace: KeyRateLimiter::default(),
+            fights: Fights::default(),
+            last_now: Timestamp::default(),
             rng,
             running: JoinSet::new(),
             timer: None,
@@ -179,6 +187,7 @@ impl Actor for ControlActor {
         message: Message,
         state: &mut State,
     ) -> Result<(), ActorProcessingErr> {
+        state.follow_clock();
         match message {
             Message::Changed => state.look(),
             Message::Tick => {}
@@ -187,12 +196,22 @@ impl Actor for ControlActor {
         }
         state.round(&myself).await;
         state.control.report.waits(state.queue.len());
+        state.control.report.slowed(state.fights.slowed(state.last_now));
         state.arm(&myself);
         Ok(())
     }
 }
 
 impl State {
+    /// After the clock was set back, keys would wait for that much longer: all are planned anew.
+    fn follow_clock(&mut self) {
+        let now = self.control.world.clock.now();
+        if std::mem::replace(&mut self.last_now, now).since(now) > CLOCK_STEP {
+            self.queue.mark_all(now);
+            (self.pace, self.fights) = Default::default();
+        }
+    }
+
     /// Marks the keys that the inbox gives reason for.
     fn look(&mut self) {
         let changes = self.inbox.take();
@@ -306,6 +325,10 @@ impl State {
                 if plan.commands.is_empty() {
                     self.queue.succeeded(&due.key);
                     self.pace.forget(&due.key);
+                    // The report of a fight is taken back even where nothing else happens any more.
+                    if let Some(left) = self.fights.slowed_for(&due.key, self.last_now) {
+                        self.queue.again(due.key, left, self.last_now);
+                    }
                     return None;
                 }
                 self.in_turn(due, plan)
@@ -319,11 +342,15 @@ impl State {
         }
     }
 
-    /// Puts off a plan that can wait and whose turn has not come.
-    fn in_turn(&mut self, due: Due, plan: Plan) -> Option<(Due, Plan)> {
+    /// Puts off a plan that can wait and whose turn has not come, and one that is undone again and again.
+    fn in_turn(&mut self, due: Due, mut plan: Plan) -> Option<(Due, Plan)> {
         let now = self.control.world.clock.now();
         let can_wait = self.control.controller.can_wait(&plan);
-        let wait = if can_wait { self.pace.wait(&due.key, now) } else { Duration::ZERO };
+        let wait = if can_wait {
+            self.pace.wait(&due.key, now)
+        } else {
+            self.fights.wait(&due.key, &mut plan, &self.control.cache.snapshot(), now)
+        };
         if wait.is_zero() {
             return Some((due, plan));
         }

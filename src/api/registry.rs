@@ -2,7 +2,7 @@
 //!
 //! A write goes: decode checks, defaults, strategy, admission, validation, encoding, one transaction. Rooms: `create`,
 //! `update` (and patch), `apply` (and who manages which fields), `delete`, `read`, `select`, `selector_index`, `watch`, `field_wakes` (who is woken for which), `renewal` (of nodes'
-//! leases), `subresource`, `execute` (planned commands), `event`, `encode`, `unreadable` (those that cannot be decoded).
+//! leases), `subresource`, `eviction`, `execute` (planned commands), `event`, `encode`, `unreadable` (those that cannot be decoded).
 
 mod apply;
 mod create;
@@ -10,6 +10,7 @@ mod definition;
 mod delete;
 pub mod encode;
 mod event;
+mod eviction;
 mod execute;
 mod field_wakes;
 mod read;

@@ -11,7 +11,7 @@ pub const VERSION: &str = "v1.36.2+shoal";
 
 pub mod address;
 pub mod catalog;
-pub(crate) mod cron;
+pub mod cron;
 pub mod decode;
 pub mod default;
 pub mod discovery;

@@ -55,7 +55,8 @@ const OTHERS: &[(ResourceId, &[Rule])] = &[(
 )];
 
 /// Kinds whose objects make pods of `spec.template`.
-const WORKLOADS: [ResourceId; 3] = [id::DEPLOYMENTS, id::REPLICA_SETS, id::REPLICATION_CONTROLLERS];
+const WORKLOADS: [ResourceId; 6] =
+    [id::DEPLOYMENTS, id::REPLICA_SETS, id::REPLICATION_CONTROLLERS, id::STATEFUL_SETS, id::DAEMON_SETS, id::JOBS];
 
 fn any(value: &Value) -> bool {
     match value {
@@ -123,7 +124,8 @@ static KINDS: LazyLock<BTreeMap<ResourceId, Node>> = LazyLock::new(|| {
     let template = below(&["spec", "template", "spec"]);
     let workloads = WORKLOADS.map(|kind| (kind, template.clone()));
     let others = OTHERS.iter().map(|(kind, rules)| (*kind, Node::of(rules)));
-    [(id::PODS, below(&["spec"]))].into_iter().chain(workloads).chain(others).collect()
+    let scheduled = below(&["spec", "jobTemplate", "spec", "template", "spec"]);
+    [(id::PODS, below(&["spec"])), (id::CRON_JOBS, scheduled)].into_iter().chain(workloads).chain(others).collect()
 });
 
 impl Node {

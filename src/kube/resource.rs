@@ -342,6 +342,9 @@ pub mod id {
     pub const COMPONENT_STATUSES: ResourceId = ResourceId::new("", "componentstatuses");
     pub const DAEMON_SETS: ResourceId = ResourceId::new("apps", "daemonsets");
     pub const STATEFUL_SETS: ResourceId = ResourceId::new("apps", "statefulsets");
+    pub const CONTROLLER_REVISIONS: ResourceId = ResourceId::new("apps", "controllerrevisions");
+    pub const POD_DISRUPTION_BUDGETS: ResourceId = ResourceId::new("policy", "poddisruptionbudgets");
+    pub const PERSISTENT_VOLUME_CLAIMS: ResourceId = ResourceId::new("", "persistentvolumeclaims");
     pub const JOBS: ResourceId = ResourceId::new("batch", "jobs");
     pub const CRON_JOBS: ResourceId = ResourceId::new("batch", "cronjobs");
     pub const CERTIFICATE_SIGNING_REQUESTS: ResourceId =

@@ -60,19 +60,19 @@ pub trait Controller: Send + Sync + 'static {
     ) -> Result<Plan, DecodeError>;
 
     /// What to write about a command of `key` that the API refused with `message`. Carried out once, not retried;
-    /// conflicts are not reported here.
+    /// conflicts are not reported here. By default a warning event on the key's object.
     ///
     /// # Errors
     /// As [`Controller::reconcile`].
     fn refused(
         &self,
-        _key: &ObjectKey,
-        _command: &Command,
-        _message: &str,
-        _snapshot: &Snapshot,
+        key: &ObjectKey,
+        command: &Command,
+        message: &str,
+        snapshot: &Snapshot,
         _now: Timestamp,
     ) -> Result<Vec<Command>, DecodeError> {
-        Ok(Vec::new())
+        Ok(super::write::refused(key, command, message, snapshot))
     }
 
     /// Whether a plan only says something that can wait while many others say the same; see [`super::pace`].
@@ -111,4 +111,19 @@ pub struct Plan {
     pub commands: Vec<Command>,
     /// Look again after this long, even if nothing changes.
     pub again_after: Option<Duration>,
+}
+
+impl Plan {
+    /// A plan of these commands.
+    pub fn of(commands: Vec<Command>) -> Self {
+        Self { commands, again_after: None }
+    }
+
+    /// Whether `wait` is still to pass; if so, asks to be called again by then.
+    pub fn waits(&mut self, wait: Duration) -> bool {
+        if !wait.is_zero() {
+            self.again_after = Some(self.again_after.map_or(wait, |other| other.min(wait)));
+        }
+        !wait.is_zero()
+    }
 }

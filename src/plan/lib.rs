@@ -2,7 +2,7 @@
 //! source, all arguments; actors carry it out.
 //!
 //! Rooms: `snapshot` what planners see, `command` what they ask for, `controller` their shape, `queue` when which key is
-//! due, `pace` what can wait its turn; `controllers` by API group, `scheduler`, `pod` the life of a pod on its node,
+//! due, `pace` what can wait its turn, `fight` what is slowed; `controllers` by API group, `scheduler`, `pod` the life of a pod on its node,
 //! `cluster` nodes, quorum and authority, `net` addresses, routes and services, `quota` what objects take of quotas, `rights` who may
 //! do what, `flow` which requests wait for which; `readiness`, `references`, `write` what they share.
 
@@ -10,6 +10,7 @@ pub mod cluster;
 pub mod command;
 pub mod controller;
 pub mod controllers;
+pub mod fight;
 pub mod flow;
 mod index;
 pub mod net;
@@ -32,12 +33,17 @@ use std::net::IpAddr;
 
 use controllers::{
     apiextensions::Definitions,
-    apps::{deployment, replicaset},
+    apps::{
+        daemon_set::DaemonSets, deployment, replicaset, restart_on_change::RestartOnChange, start_order::StartOrder,
+        stateful_set::StatefulSets,
+    },
+    batch::{cron_job::CronJobs, job::Jobs},
     core::{
         dns_service, endpoints, event_ttl, garbage, kubernetes_service, load_balancer, namespace, node, pod_gc,
         resource_quota, service_account, taint_eviction,
     },
     discovery::{endpointslice, mirroring},
+    disruption_budget::DisruptionBudgets,
     flow_control::{FLOW_DEFAULTS, FlowSchemas},
     networking::{ingress_class::OwnIngressClass, ingress_status::IngressStatus, service_cidr::ServiceRanges},
     rbac::{aggregation::AggregatedRoles, defaults::DEFAULT_ROLES},
@@ -84,6 +90,13 @@ pub fn controllers(cluster: &Cluster) -> Vec<Box<dyn Controller>> {
         Box::new(deployment::Deployments),
         Box::new(replicaset::REPLICA_SETS),
         Box::new(replicaset::REPLICATION_CONTROLLERS),
+        Box::new(StatefulSets),
+        Box::new(DaemonSets),
+        Box::new(Jobs),
+        Box::new(CronJobs),
+        Box::new(StartOrder),
+        Box::new(RestartOnChange),
+        Box::new(DisruptionBudgets),
         Box::new(garbage::GarbageCollector),
         Box::new(endpoints::EndpointsOfServices),
         Box::new(endpointslice::EndpointSlices),

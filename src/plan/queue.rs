@@ -43,6 +43,12 @@ impl Queue {
         self.schedule(key, now, cause);
     }
 
+    /// Every key that waits is due now.
+    pub fn mark_all(&mut self, now: Timestamp) {
+        let keys: Vec<_> = self.entries.keys().cloned().collect();
+        keys.into_iter().for_each(|key| self.mark(key, 0, now));
+    }
+
     /// The key is due after `delay`, unless it is due earlier.
     pub fn again(&mut self, key: ObjectKey, delay: Duration, now: Timestamp) {
         self.schedule(key, now + delay, 0);

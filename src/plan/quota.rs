@@ -16,6 +16,13 @@ const COUNTED: [&str; 6] =
 /// What each container has to say where a quota limits it.
 const REQUIRED: [&str; 6] = ["cpu", "limits.cpu", "limits.memory", "memory", "requests.cpu", "requests.memory"];
 
+const CLAIMS: &str = "persistentvolumeclaims";
+
+/// Whether more counts of an object of `resource` than that it exists.
+pub fn reads_content(resource: &str) -> bool {
+    matches!(resource, "pods" | "services" | CLAIMS | "resourceclaims.resource.k8s.io")
+}
+
 /// What an object of `resource` (as keys spell it) takes, by the names that a quota may limit.
 pub fn usage(resource: &str, object: &Value) -> Quantities {
     let one = Quantity::from_units(1);
@@ -29,6 +36,8 @@ pub fn usage(resource: &str, object: &Value) -> Quantities {
             used.append(&mut of_pod(object));
         }
         "services" => used.append(&mut of_service(object)),
+        CLAIMS => used.append(&mut of_claim(object)),
+        "resourceclaims.resource.k8s.io" => used.append(&mut of_devices(object)),
         _ => {}
     }
     used
@@ -51,6 +60,39 @@ fn by_quota_names(compute: &ComputeResources) -> Quantities {
     own.map(|(name, amount)| (name.clone(), *amount)).chain(requests).chain(limits).collect()
 }
 
+/// A claim takes what it asks for, or what an expansion has allocated if that is more: in all, and of its class.
+fn of_claim(claim: &Value) -> Quantities {
+    let sizes = ["/spec/resources/requests/storage", "/status/allocatedResources/storage"];
+    let size = sizes.into_iter().filter_map(|size| Quantity::parse(text(claim, size))).max().unwrap_or_default();
+    let mut used = Quantities::from([("requests.storage".to_owned(), size)]);
+    let classes = ["/metadata/annotations/volume.beta.kubernetes.io~1storage-class", "/spec/storageClassName"];
+    if let Some(class) = classes.into_iter().map(|class| text(claim, class)).find(|class| !class.is_empty()) {
+        let of_class = [("requests.storage", size), (CLAIMS, Quantity::from_units(1))];
+        used.extend(of_class.map(|(name, amount)| (format!("{class}.storageclass.storage.k8s.io/{name}"), amount)));
+    }
+    used
+}
+
+/// Devices by class; of alternatives the most that each class could be asked for.
+fn of_devices(claim: &Value) -> Quantities {
+    /// Most devices that one claim can be given.
+    const ALL: i64 = 32;
+    let mut used = Quantities::new();
+    for request in list(claim, "/spec/devices/requests") {
+        let mut most = BTreeMap::new();
+        for one in list(request, "/firstAvailable").iter().chain(request.get("exactly")) {
+            let count =
+                if text(one, "/allocationMode") == "All" { ALL } else { at(one, "/count").as_i64().unwrap_or(1) };
+            most.entry(text(one, "/deviceClassName")).and_modify(|most| *most = count.max(*most)).or_insert(count);
+        }
+        for (class, count) in most {
+            let sum = used.entry(format!("{class}.deviceclass.resource.k8s.io/devices")).or_default();
+            *sum = *sum + Quantity::from_units(count);
+        }
+    }
+    used
+}
+
 fn of_service(service: &Value) -> Quantities {
     let ports = list(service, "/spec/ports").iter().filter(|port| port.get("nodePort").is_some()).count();
     let balancers = i64::from(text(service, "/spec/type") == "LoadBalancer");
@@ -60,14 +102,42 @@ fn of_service(service: &Value) -> Quantities {
         .into()
 }
 
-/// Whether a quota counts an object. One with scopes counts pods only, those that are in all of them.
+/// Whether a quota counts an object. One with scopes counts pods or claims only, those that are in all of them.
 pub fn covers(quota: &Value, resource: &str, object: &Value) -> bool {
     let scopes = list(quota, "/spec/scopes").iter().filter_map(Value::as_str);
     let terms = list(quota, "/spec/scopeSelector/matchExpressions");
     let mut wanted = scopes
         .map(|scope| (scope, "Exists", &[][..]))
         .chain(terms.iter().map(|term| (text(term, "/scopeName"), text(term, "/operator"), list(term, "/values"))));
-    wanted.all(|(scope, operator, values)| resource == "pods" && is_in(object, scope, operator, values))
+    wanted.all(|(scope, operator, values)| match (resource, scope) {
+        ("pods", _) => is_in(object, scope, operator, values),
+        (CLAIMS, "VolumeAttributesClass") => has_attributes_class(object, operator, values),
+        _ => false,
+    })
+}
+
+/// A claim is in the class that it asks for, the one that it has, and the one that it is being changed to.
+fn has_attributes_class(claim: &Value, operator: &str, values: &[Value]) -> bool {
+    let fields = [
+        "/spec/volumeAttributesClassName",
+        "/status/currentVolumeAttributesClassName",
+        "/status/modifyVolumeStatus/targetVolumeAttributesClassName",
+    ];
+    let classes = fields.map(|field| text(claim, field));
+    classes
+        .iter()
+        .filter(|class| !class.is_empty() || classes == [""; 3])
+        .any(|class| is_class(class, operator, values))
+}
+
+fn is_class(class: &str, operator: &str, values: &[Value]) -> bool {
+    let named = values.iter().any(|value| value == class);
+    match operator {
+        "Exists" => !class.is_empty(),
+        "DoesNotExist" => class.is_empty(),
+        "In" => named,
+        _ => !named,
+    }
 }
 
 fn is_in(pod: &Value, scope: &str, operator: &str, values: &[Value]) -> bool {
@@ -78,16 +148,7 @@ fn is_in(pod: &Value, scope: &str, operator: &str, values: &[Value]) -> bool {
         "NotTerminating" => !ends,
         "BestEffort" => best_effort,
         "NotBestEffort" => !best_effort,
-        "PriorityClass" => {
-            let class = text(pod, "/spec/priorityClassName");
-            let named = values.iter().any(|value| value == class);
-            match operator {
-                "Exists" => !class.is_empty(),
-                "DoesNotExist" => class.is_empty(),
-                "In" => named,
-                _ => !named,
-            }
-        }
+        "PriorityClass" => is_class(text(pod, "/spec/priorityClassName"), operator, values),
         "CrossNamespacePodAffinity" => looks_elsewhere(pod),
         _ => false,
     }

@@ -1,10 +1,12 @@
 //! A small API for planners: snapshots built by hand, and plans carried out in memory.
 
+mod annotations;
 mod dying;
 mod flows;
 pub(crate) mod history;
 mod keeping;
 mod unreadable;
+pub(crate) mod workloads;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -240,7 +242,13 @@ impl TestCluster {
                 }
                 self.update(&key, subresource, body);
             }
-            Command::Patch { key, subresource, body } => {
+            Command::Patch { key, subresource, mut body } => {
+                let asked = body.get_mut("metadata").and_then(|meta| meta.as_object_mut()?.remove("resourceVersion"));
+                if asked
+                    .is_some_and(|asked| self.snapshot.get(&key).is_none_or(|one| asked != one.revision.to_string()))
+                {
+                    return false;
+                }
                 let mut whole = self.value(&key);
                 json_patch::merge(&mut whole, &body);
                 self.update(&key, subresource, whole);

@@ -1,18 +1,26 @@
 //! Commands that many planners give: events, status writes, conditional updates.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::Command;
 use super::command::{Propagation, Regarding};
+use super::{Command, Snapshot};
 use shoal_kube::catalog::Catalog;
 use shoal_kube::object::{DecodeError, Object};
-use shoal_model::Timestamp;
+use shoal_kube::resource::id;
+use shoal_model::{ObjectKey, ResourceId, Timestamp};
 
 /// Records an event about `object`.
-pub fn event(object: &Object, warning: bool, reason: &'static str, message: impl Into<String>) -> Command {
+pub fn event(
+    object: &Object,
+    warning: bool,
+    reason: impl Into<Cow<'static, str>>,
+    message: impl Into<String>,
+) -> Command {
     let row = Catalog::built_in().of_key(&object.key);
     let regarding = Regarding {
         key: object.key.clone(),
@@ -102,4 +110,67 @@ pub fn set(body: &mut Value, field: &str, value: Value) {
 /// `None` for zero, as Kubernetes leaves zero counters out.
 pub fn nonzero(count: usize) -> Option<i32> {
     if count == 0 { None } else { i32::try_from(count).ok() }
+}
+
+/// A counter of a status.
+pub fn counter(count: usize) -> i32 {
+    i32::try_from(count).unwrap_or(i32::MAX)
+}
+
+/// A time of a status.
+pub fn time(at: Timestamp) -> Time {
+    Time(at.whole_seconds().jiff())
+}
+
+/// Sets the field at `path`, and makes the objects on the way to it.
+pub fn set_at(body: &mut Value, path: &[&str], value: impl Into<Value>) {
+    let Some((first, rest)) = path.split_first() else { return *body = value.into() };
+    if body.is_null() {
+        *body = json!({});
+    }
+    if let Some(fields) = body.as_object_mut() {
+        set_at(fields.entry(*first).or_insert(Value::Null), rest, value);
+    }
+}
+
+/// Puts a condition into an object's status, in place of the one of its type.
+pub fn set_condition(body: &mut Value, said: &Condition, now: Timestamp) {
+    let mut all = shoal_kube::json::list(body, "/status/conditions").to_vec();
+    let next = condition(said, &all, now);
+    match all.iter_mut().find(|one| one.get("type") == next.get("type")) {
+        Some(one) => *one = next,
+        None => all.push(next),
+    }
+    set_at(body, &["status", "conditions"], all);
+}
+
+/// Creates an object in the namespace of `owner`.
+pub fn create(owner: &Object, resource: ResourceId, body: Value) -> Command {
+    Command::Create { resource, namespace: owner.key.namespace.to_string(), body }
+}
+
+/// Deletes this incarnation of a pod without grace, where no node will confirm its end.
+pub fn force_delete(pod: &Object) -> Command {
+    Command::Delete {
+        key: pod.key.clone(),
+        uid: Some(pod.uid().to_owned()),
+        revision: None,
+        propagation: None,
+        grace_seconds: Some(0),
+    }
+}
+
+/// The warning about a command that the API refused.
+pub fn refused(key: &ObjectKey, command: &Command, message: &str, snapshot: &Snapshot) -> Vec<Command> {
+    let (reason, verb) = match command {
+        Command::Create { .. } => ("FailedCreate", "creating"),
+        Command::Delete { .. } => ("FailedDelete", "deleting"),
+        _ => ("FailedUpdate", "updating"),
+    };
+    snapshot
+        .get(key)
+        .filter(|_| !key.is(id::EVENTS))
+        .map(|object| event(object, true, reason, format!("Error {verb}: {message}")))
+        .into_iter()
+        .collect()
 }

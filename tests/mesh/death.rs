@@ -26,13 +26,13 @@ const SLACK: Duration = Duration::from_secs(5);
 /// How the command line of the only pod ends.
 const ARGUMENTS: &[u8] = b"--text\0once-only\0";
 
-struct Three {
-    a: Machine,
-    b: Machine,
-    c: Machine,
+pub(super) struct Three {
+    pub a: Machine,
+    pub b: Machine,
+    pub c: Machine,
 }
 
-fn three(segment: &Segment, runtime: &str) -> Three {
+pub(super) fn three(segment: &Segment, runtime: &str) -> Three {
     let mut a = Machine::tuned(segment, "a", runtime, SHIPPED);
     a.up(&[]);
     a.wait_ready();

@@ -72,6 +72,12 @@ async fn run(control: &Control, cause: u64, unit: Unit) -> (Revision, Option<(Co
 
 /// Lets the controller say that a command was refused, with what was written before in sight.
 async fn note_refusal(control: &Control, due: &Due, command: &Command, status: &Status, written: Revision) -> Revision {
+    // That an object is gone, or the cluster out of reach, is nothing to write about.
+    if status.reason == Reason::ServiceUnavailable
+        || status.reason == Reason::NotFound && !matches!(command, Command::Create { .. })
+    {
+        return written;
+    }
     let caught_up = control.cache.reached(written);
     if tokio::time::timeout(super::CACHE_PATIENCE, caught_up).await.is_err() {
         return written;
@@ -114,25 +120,21 @@ fn waves(commands: Vec<Command>) -> Vec<Vec<Unit>> {
     waves
 }
 
-/// Whether the command deletes the pod whose status the last one writes.
+/// Whether the command deletes the pod that the last one writes.
 fn follows(wave: &[Unit], command: &Command) -> bool {
-    let Some(last) = wave.last().and_then(|unit| unit.last()).filter(|last| is_pod_status(last)) else { return false };
+    let Some(last) = wave.last().and_then(|unit| unit.last()).filter(|last| is_pod_write(last)) else { return false };
     let (Command::Update { key: written, .. } | Command::Patch { key: written, .. }) = last else { return false };
     matches!(command, Command::Delete { key, .. } if key == written)
 }
 
-fn is_pod_status(command: &Command) -> bool {
-    match command {
-        Command::Update { key, subresource, .. } | Command::Patch { key, subresource, .. } => {
-            key.is(id::PODS) && *subresource == Some("status")
-        }
-        _ => false,
-    }
+/// Whether it writes a pod's status or patches a pod.
+fn is_pod_write(command: &Command) -> bool {
+    matches!(command, Command::Update { key, subresource: Some("status"), .. } | Command::Patch { key, .. } if key.is(id::PODS))
 }
 
 fn is_independent(command: &Command) -> bool {
     match command {
-        Command::Update { .. } | Command::Patch { .. } if is_pod_status(command) => true,
+        Command::Update { .. } | Command::Patch { .. } if is_pod_write(command) => true,
         Command::Create { resource, .. } => *resource == id::PODS,
         Command::Delete { .. } | Command::Bind { .. } => true,
         Command::Update { .. } | Command::Patch { .. } | Command::Event { .. } => false,
@@ -154,7 +156,7 @@ mod tests {
             'd' => Command::Delete { key, uid: None, revision: None, propagation: None, grace_seconds: None },
             'b' => Command::Bind { key, uid: String::new(), node: String::new() },
             's' => Command::Patch { key, subresource: Some("status"), body: json!({}) },
-            'u' => Command::Patch { key, subresource: None, body: json!({}) },
+            'u' => Command::Update { key, subresource: None, revision: Revision(1), body: json!({}) },
             _ => Command::Event {
                 regarding: Box::new(Regarding {
                     key,

@@ -11,13 +11,14 @@ use crate::cluster::senders;
 use shoal_mesh::address::Class;
 use shoal_mesh::router::Protocol;
 use shoal_mesh::sender::Senders;
-use shoal_model::{Epoch, Timestamp};
+use shoal_model::{Epoch, ObjectKey, Timestamp};
 
 /// What one control actor did last and has before it.
 #[derive(Debug, Default)]
 pub struct ActorReport {
     queue: AtomicUsize,
     last: Mutex<Option<Activity>>,
+    slowed: Mutex<Option<ObjectKey>>,
 }
 
 /// Something that a control actor did.
@@ -65,6 +66,18 @@ impl ActorReport {
         self.queue.store(keys, Ordering::Relaxed);
     }
 
+    /// Notes a key whose plans are slowed, or that there is none.
+    pub fn slowed(&self, key: Option<&ObjectKey>) {
+        *self.slowed.lock() = key.cloned();
+    }
+
+    /// A fight is shown in place of the last action.
+    fn activity(&self) -> Option<Activity> {
+        let last = self.last.lock().clone()?;
+        let fight = self.slowed.lock().as_ref().map(|key| format!("SLOWED: its writes for {key} keep being undone"));
+        Some(Activity { at: last.at, what: fight.unwrap_or(last.what) })
+    }
+
     /// Notes what was done.
     pub fn did(&self, at: Timestamp, what: String) {
         *self.last.lock() = Some(Activity { at, what });
@@ -100,7 +113,7 @@ impl Board {
             epoch: entry.epoch,
             failures: entry.failures,
             queue: entry.report.queue.load(Ordering::Relaxed),
-            last: entry.report.last.lock().clone(),
+            last: entry.report.activity(),
         };
         self.0.lock().iter().map(row).collect()
     }

@@ -1,4 +1,6 @@
-//! Events: what happened, told once; the same again counts one more.
+//! Events: what happened, told once; the same again counts one more. `limit` combines and drops what is too much.
+
+mod limit;
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -28,6 +30,7 @@ struct Memory {
     /// When deeds began that an event will tell of, by the object's uid and who does them.
     begun: BTreeMap<(String, String), Moment>,
     last_nanos: i64,
+    limits: limit::EventLimits,
 }
 
 /// When something happened, and its place in the order of all that happened.
@@ -103,18 +106,24 @@ impl Registry {
         let moment = self.told.moment(&regarding.uid, source, self.world.clock.now());
         let now = moment.at;
         let options = WriteOptions { field_validation: FieldValidation::Ignore, ..WriteOptions::default() };
-        let digest = digest(regarding, &[source, reason, message]);
+        let (similar, same) = (digest(regarding, &[source, reason]), digest(regarding, &[source, reason, message]));
+        let treatment = self.told.0.lock().limits.admit(similar, same, now);
+        let (digest, message) = match treatment {
+            limit::Treatment::Record => (same, message.to_owned()),
+            limit::Treatment::Combine => (similar, format!("(combined from similar events): {message}")),
+            limit::Treatment::Drop => return Ok(None),
+        };
         if let Some(name) = self.told.name(digest) {
             let place = ResourceRef::object(row, namespace, &name);
             if let Some(record) = self.store.get(&place.key()) {
                 let count = super::parse(&record.value)?.get("count").and_then(Value::as_i64).unwrap_or(0);
-                let patch = json!({ "count": count + 1, "lastTimestamp": now.rfc3339() });
+                let patch = json!({ "count": count + 1, "message": message, "lastTimestamp": now.rfc3339() });
                 let written = self.patch(caller, &place, PatchKind::Merge, &patch, &options).await;
                 return unless(Reason::NotFound, written.map(|written| written.revision));
             }
         }
         let name = self.told.remember(digest, &regarding.key.name, moment);
-        let body = event(regarding, (namespace, &name), reporter(caller), warning, (reason, message, &now.rfc3339()));
+        let body = event(regarding, (namespace, &name), reporter(caller), warning, (reason, &message, &now.rfc3339()));
         let created = self.create(caller, row, namespace, body, &options).await;
         unless(Reason::AlreadyExists, created.map(|written| written.revision))
     }

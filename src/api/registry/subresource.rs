@@ -1,4 +1,4 @@
-//! Subresources that are more than a part of the object: scale, binding, eviction.
+//! Subresources that are more than a part of the object: scale and binding.
 
 #![allow(clippy::indexing_slicing, reason = "a field of a JSON object that is made here")]
 
@@ -10,8 +10,7 @@ use super::delete::check_preconditions;
 use super::update::{Modification, check_name, misfit};
 use super::{Caller, Registry, ResourceRef, Written, parse};
 use crate::body_type::check_subresource;
-use crate::options::{DeleteOptions, PatchKind, Preconditions, WriteOptions};
-use crate::query::Query;
+use crate::options::{PatchKind, Preconditions, WriteOptions};
 use shoal_kube::json::text;
 use shoal_kube::kinds::ScalePaths;
 use shoal_kube::resource::Resource;
@@ -124,56 +123,10 @@ impl Registry {
         let binding = ResourceRef { subresource: Some("binding"), ..*place };
         self.change(caller, &binding, &Modification::With(&change), options).await
     }
-
-    /// Marks a pod as disrupted and deletes it, as an `Eviction` asks; the warnings about that.
-    pub async fn evict(
-        &self,
-        caller: &Caller,
-        place: &ResourceRef<'_>,
-        body: &Value,
-        options: &WriteOptions,
-    ) -> Result<Vec<String>, Status> {
-        let warnings = check_body(place, "eviction", body, options)?;
-        if text(body, "/metadata/name") != place.name {
-            return Err(Status::bad_request("name in URL does not match name in Eviction object"));
-        }
-        let asked = body.get("deleteOptions").unwrap_or(&Value::Null);
-        let mut deletion = DeleteOptions::read(&Query::default(), asked, &[])?;
-        deletion.dry_run |= options.dry_run;
-        if !deletion.dry_run {
-            self.disrupt(caller, place, &mut deletion).await?;
-        }
-        self.delete(caller, &ResourceRef { subresource: None, ..*place }, &deletion).await.map(|_| warnings)
-    }
-
-    /// Says on a pod that it ends because of an eviction. A version that the deletion insists on is the next one then.
-    async fn disrupt(
-        &self,
-        caller: &Caller,
-        place: &ResourceRef<'_>,
-        deletion: &mut DeleteOptions,
-    ) -> Result<(), Status> {
-        let now = self.world.clock.now().rfc3339();
-        let change = |old: &Value| {
-            check_preconditions(place, old, &deletion.preconditions)?;
-            let mut pod = old.clone();
-            let (reason, message) = ("EvictionByEvictionAPI", "Eviction API: evicting");
-            let condition =
-                json!({ "type": "DisruptionTarget", "status": "True", "reason": reason, "message": message });
-            strategy::set_condition(&mut pod, condition, &now);
-            Ok((pod, Vec::new()))
-        };
-        let status = ResourceRef { subresource: Some("status"), ..*place };
-        let marked = self.change(caller, &status, &Modification::With(&change), &WriteOptions::default()).await?;
-        if let Some(version) = &mut deletion.preconditions.resource_version {
-            *version = marked.revision.to_string();
-        }
-        Ok(())
-    }
 }
 
 /// Checks the body of one of the place's subresources, by whatever path it came.
-fn check_body(
+pub(super) fn check_body(
     place: &ResourceRef<'_>,
     name: &str,
     body: &Value,

@@ -6,6 +6,7 @@ mod cluster;
 mod definitions;
 mod documents;
 mod edge_cases;
+mod evictions;
 mod guards;
 mod lists;
 mod nodes;

@@ -36,7 +36,6 @@ pub(super) fn kind() -> Resource {
     Resource {
         short_names: vec!["pdb"],
         subresources: vec![Subresource::status("PodDisruptionBudget")],
-        no_effect: Some("pods are evicted without asking it so far"),
         printer: Printer::new(COLUMNS, cells),
         ..Resource::of::<PodDisruptionBudget>(Strategy::VERSIONED, rules)
     }

@@ -57,6 +57,19 @@ pub fn claim(
     resource: ResourceId,
     snapshot: &Snapshot,
 ) -> Result<Claim, DecodeError> {
+    claim_where(owner, resource, snapshot, |object| select::matches(selector, object))
+}
+
+/// Like [`claim`], for an owner that asks more of its objects than labels.
+///
+/// # Errors
+/// As [`claim`].
+pub fn claim_where(
+    owner: &Object,
+    resource: ResourceId,
+    snapshot: &Snapshot,
+    belongs: impl Fn(&Object) -> bool,
+) -> Result<Claim, DecodeError> {
     let mut claim = Claim::default();
     let mine = |object: &&Arc<Object>| {
         object.key.is(resource)
@@ -64,7 +77,7 @@ pub fn claim(
             && controller(object).is_some_and(|reference| reference.uid == owner.uid())
     };
     for object in snapshot.owned_by(owner.uid()).filter(mine) {
-        if !object.is_readable() || select::matches(selector, object) {
+        if !object.is_readable() || belongs(object) {
             claim.owned.push(Arc::clone(object));
         } else if !owner.is_terminating() {
             claim.commands.push(release(owner, object)?);
@@ -74,7 +87,7 @@ pub fn claim(
         return Ok(claim);
     }
     for object in snapshot.uncontrolled(resource, &owner.key.namespace) {
-        if !object.is_terminating() && select::matches(selector, object) {
+        if !object.is_terminating() && belongs(object) {
             claim.commands.push(adopt(owner, object)?);
         }
     }

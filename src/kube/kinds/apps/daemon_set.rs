@@ -37,7 +37,6 @@ pub(in crate::kinds) fn kind() -> Resource {
         short_names: vec!["ds"],
         categories: vec!["all"],
         subresources: vec![Subresource::status("DaemonSet")],
-        no_effect: Some("no pods are made of it yet"),
         printer: Printer::new(COLUMNS, cells),
         ..Resource::of::<DaemonSet>(Strategy::PLAIN, DaemonSetRules)
     }

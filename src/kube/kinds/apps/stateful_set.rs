@@ -23,7 +23,6 @@ pub(in crate::kinds) fn kind() -> Resource {
         short_names: vec!["sts"],
         categories: vec!["all"],
         subresources: vec![Subresource::scale(), Subresource::status("StatefulSet")],
-        no_effect: Some("no pods are made of it yet"),
         printer: Printer::new(COLUMNS, cells),
         ..Resource::of::<StatefulSet>(Strategy::PLAIN, StatefulSetRules)
     }

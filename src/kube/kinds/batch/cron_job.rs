@@ -38,7 +38,6 @@ pub(in crate::kinds) fn kind() -> Resource {
         short_names: vec!["cj"],
         categories: vec!["all"],
         subresources: vec![Subresource::status("CronJob")],
-        no_effect: Some("no jobs are made of it yet"),
         printer: Printer::new(COLUMNS, cells),
         ..Resource::of::<CronJob>(Strategy::PLAIN, CronJobRules)
     }

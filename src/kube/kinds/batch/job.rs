@@ -39,7 +39,6 @@ pub(in crate::kinds) fn kind() -> Resource {
     Resource {
         categories: vec!["all"],
         subresources: vec![Subresource::status("Job")],
-        no_effect: Some("no pods are made of it yet"),
         selectable: vec!["status.successful"],
         printer: Printer::new(COLUMNS, cells),
         ..Resource::of::<Job>(strategy, JobRules)

@@ -2,11 +2,12 @@
 //!
 //! Rooms: `read` the deployment and its sets as numbers, `template` equality and hash of templates, `revision` which set
 //! is new and what its annotations say, `rolling` and `recreate` the strategies, `scaling` proportional scaling,
-//! `status` conditions and counts.
+//! `status` conditions and counts, `rollback` automatic rollback.
 
 mod read;
 mod recreate;
 mod revision;
+mod rollback;
 mod rolling;
 mod scaling;
 mod status;
@@ -45,10 +46,10 @@ impl Controller for Deployments {
         if object.key.is(id::REPLICA_SETS) {
             return marks_of_set(object, snapshot);
         }
-        if object.key.is(id::PODS) && snapshot.get(&object.key).is_none() {
-            return marks_of_gone_pod(object, snapshot);
-        }
-        Vec::new()
+        // `Recreate` waits for the end of old pods; automatic rollback looks for crashes.
+        let is_over = object.is_ended_pod() || snapshot.get(&object.key).is_none();
+        let cares = |key: &ObjectKey| is_over || snapshot.get(key).is_some_and(|one| rollback::is_automatic(one));
+        deployment_of(object, snapshot).filter(cares).into_iter().collect()
     }
 
     fn reconcile(
@@ -58,7 +59,9 @@ impl Controller for Deployments {
         now: Timestamp,
         _rng: &mut dyn RngCore,
     ) -> Result<Plan, DecodeError> {
-        let Some(object) = snapshot.get(key) else { return Ok(Plan::default()) };
+        let Some(object) = snapshot.get(key).filter(|object| !super::start_order::holds(object)) else {
+            return Ok(Plan::default());
+        };
         let view = object.view::<Deployment>()?;
         let Some(spec) = &view.spec else { return Ok(Plan::default()) };
         let selector = select::of_object(&spec.selector);
@@ -70,8 +73,32 @@ impl Controller for Deployments {
             return Ok(Plan { commands: claim.commands, again_after: None });
         }
         let mut rollout = Rollout::read(object, &view, &claim.owned, now)?;
+        if let Some(plan) = rollout.roll_back(snapshot)? {
+            return Ok(plan);
+        }
         step(&mut rollout, snapshot)?;
         rollout.finish()
+    }
+
+    fn refused(
+        &self,
+        key: &ObjectKey,
+        command: &Command,
+        message: &str,
+        snapshot: &Snapshot,
+        now: Timestamp,
+    ) -> Result<Vec<Command>, DecodeError> {
+        const REASON: &str = "ReplicaSetCreateError";
+        let (Some(object), Command::Create { body, .. }) = (snapshot.get(key), command) else {
+            return Ok(write::refused(key, command, message, snapshot));
+        };
+        let view = object.view::<Deployment>()?;
+        let mut rollout = Rollout::read(object, &view, &[], now)?;
+        let message =
+            format!("Failed to create new replica set {:?}: {message}", shoal_kube::json::text(body, "/metadata/name"));
+        rollout.set_condition(status::PROGRESSING, "False", REASON, &message);
+        rollout.events.push(write::event(object, true, REASON, message));
+        Ok(rollout.finish()?.commands)
     }
 }
 
@@ -118,10 +145,9 @@ fn marks_of_set(object: &Object, snapshot: &Snapshot) -> Vec<ObjectKey> {
     snapshot.list(id::DEPLOYMENTS, Some(&object.key.namespace)).map(|deployment| deployment.key.clone()).collect()
 }
 
-/// A `Recreate` deployment waits until the last old pod is gone.
-fn marks_of_gone_pod(object: &Object, snapshot: &Snapshot) -> Vec<ObjectKey> {
+fn deployment_of(object: &Object, snapshot: &Snapshot) -> Option<ObjectKey> {
     let set = owner::controller_key(object, id::REPLICA_SETS).and_then(|key| snapshot.get(&key));
-    set.and_then(|set| owner::controller_key(set, id::DEPLOYMENTS)).into_iter().collect()
+    set.and_then(|set| owner::controller_key(set, id::DEPLOYMENTS))
 }
 
 impl Rollout<'_> {

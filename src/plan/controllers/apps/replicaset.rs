@@ -17,10 +17,10 @@ use rand::RngCore;
 use self::set::Set;
 use crate::cluster::fencing::{self, Vacancy};
 use crate::controllers::owner;
+use crate::controllers::workload::{self, SeenPod};
 use crate::{Command, Controller, Follows, Plan, Snapshot, readiness, write};
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
-use shoal_model::id::name_suffix;
 use shoal_model::{ObjectKey, ResourceId, Timestamp};
 
 /// Most pods that one plan creates or deletes; the rest follows in the next plan.
@@ -39,15 +39,6 @@ pub const REPLICA_SETS: Replicas = Replicas { name: "replicaset-controller", set
 pub const REPLICATION_CONTROLLERS: Replicas =
     Replicas { name: "replication-controller", sets: id::REPLICATION_CONTROLLERS };
 
-/// A pod with its typed view.
-#[derive(Clone)]
-pub(crate) struct SeenPod {
-    /// As stored.
-    pub object: Arc<Object>,
-    /// Decoded.
-    pub pod: Arc<Pod>,
-}
-
 impl Controller for Replicas {
     fn name(&self) -> &'static str {
         self.name
@@ -58,7 +49,7 @@ impl Controller for Replicas {
     }
 
     fn marks(&self, object: &Object, snapshot: &Snapshot) -> Vec<ObjectKey> {
-        marks(object, self.sets, snapshot)
+        workload::marks(object, self.sets, snapshot)
     }
 
     fn reconcile(
@@ -83,25 +74,6 @@ impl Controller for Replicas {
     }
 }
 
-/// A set marks itself; a pod marks its controller, or every set that might adopt it; a node marks the sets that wait for
-/// what becomes of it.
-fn marks(object: &Object, resource: ResourceId, snapshot: &Snapshot) -> Vec<ObjectKey> {
-    if object.key.is(resource) {
-        return vec![object.key.clone()];
-    }
-    if object.key.is(id::NODES) {
-        let waiting = fencing::waiting_on(&object.key.name, snapshot);
-        return waiting.filter_map(|pod| owner::controller_key(pod, resource)).collect();
-    }
-    if !object.key.is(id::PODS) {
-        return Vec::new();
-    }
-    if owner::controller(object).is_some() {
-        return owner::controller_key(object, resource).into_iter().collect();
-    }
-    snapshot.list(resource, Some(&object.key.namespace)).map(|set| set.key.clone()).collect()
-}
-
 fn reconcile(key: &ObjectKey, snapshot: &Snapshot, now: Timestamp, rng: &mut dyn RngCore) -> Result<Plan, DecodeError> {
     let Some(object) = snapshot.get(key) else { return Ok(Plan::default()) };
     let set = Set::read(object)?;
@@ -114,7 +86,10 @@ fn reconcile(key: &ObjectKey, snapshot: &Snapshot, now: Timestamp, rng: &mut dyn
     let mut commands =
         if object.is_terminating() { Vec::new() } else { correct(&set, &pods, held.places, snapshot, now, rng)? };
     let correcting = !commands.is_empty();
-    let counted = status::count(&set, &pods, now, correcting);
+    let mut counted = status::count(&set, &pods, now, correcting);
+    if key.is(id::REPLICA_SETS) {
+        counted.status.terminating_replicas = Some(workload::terminating(&claim.owned));
+    }
     if counted.status != set.status && !correcting {
         commands.push(write::status(object, &counted.status)?);
     }
@@ -167,31 +142,13 @@ fn correct(
         return create(set, (set.replicas - pods.len()).saturating_sub(held).min(BURST_PODS), rng);
     }
     let surplus = (pods.len() - set.replicas).min(BURST_PODS);
-    let mut commands = Vec::with_capacity(surplus * 2);
-    for victim in rank::victims(pods, surplus, set, snapshot, now) {
-        commands.push(write::delete(&victim.object));
-        let message = format!("Deleted pod: {}", victim.object.key.name);
-        commands.push(write::event(&set.object, false, "SuccessfulDelete", message));
-    }
-    Ok(commands)
+    let victims = rank::victims(pods, surplus, set, snapshot, now);
+    Ok(victims.into_iter().flat_map(|victim| workload::delete_pod(&set.object, &victim.object)).collect())
 }
 
-/// Pods are named here, not by the API, so that their events can name them. A name that is taken creates nothing;
-/// the next plan makes up for it.
 fn create(set: &Set, missing: usize, rng: &mut dyn RngCore) -> Result<Vec<Command>, DecodeError> {
-    let body = set.pod_body()?;
-    let mut commands = Vec::with_capacity(missing * 2);
-    for _ in 0..missing {
-        let name = format!("{}{}", set.name_prefix(), name_suffix(rng));
-        let mut body = body.clone();
-        if let Some(meta) = body.get_mut("metadata") {
-            write::set(meta, "name", name.as_str().into());
-        }
-        let namespace = set.object.key.namespace.to_string();
-        commands.push(Command::Create { resource: id::PODS, namespace, body });
-        commands.push(write::event(&set.object, false, "SuccessfulCreate", format!("Created pod: {name}")));
-    }
-    Ok(commands)
+    let body = workload::pod_body(&set.object, &workload::template(&set.object)?);
+    Ok((0..missing).flat_map(|_| workload::create_pod(&set.object, body.clone(), "-", rng)).collect())
 }
 
 fn refused(

@@ -61,6 +61,22 @@ impl Controller for Namespaces {
         };
         Ok(Plan { commands, again_after: None })
     }
+
+    fn refused(
+        &self,
+        key: &ObjectKey,
+        command: &Command,
+        message: &str,
+        snapshot: &Snapshot,
+        now: Timestamp,
+    ) -> Result<Vec<Command>, DecodeError> {
+        let (Some(namespace), Command::Delete { .. }) = (snapshot.get(key), command) else { return Ok(Vec::new()) };
+        let mut all = conditions(snapshot.in_namespace(&key.name).map(|object| &**object));
+        for one in all.iter_mut().filter(|one| one.0 == "NamespaceDeletionContentFailure") {
+            *one = (one.0, true, "ContentDeletionFailed", format!("Failed to delete all resource types: {message}"));
+        }
+        Ok(report(namespace, &all, now)?.into_iter().collect())
+    }
 }
 
 fn key(name: &str) -> ObjectKey {

@@ -36,10 +36,11 @@ impl Controller for Nodes {
     }
 
     fn follows(&self) -> Follows {
-        Follows::Resources(&[id::NODES])
+        Follows::Resources(&[id::NODES, id::PODS])
     }
 
     fn marks(&self, object: &Object, snapshot: &Snapshot) -> Vec<ObjectKey> {
+        // A node that still reports may call its pods ready again: that is not undone.
         marks(object, snapshot, |node| ready_status(node) == "Unknown")
     }
 
@@ -62,11 +63,23 @@ impl Controller for Nodes {
                 write::set(spec, "taints", write::to_value(object, &next)?);
             }
             plan.commands.push(write::replace(object, None, body));
+            let (was, is) = (has_down_taint(taints(&node)), has_down_taint(&next));
+            if was != is && !condition_status(&node, "Ready").is_empty() {
+                let reason = if is { "NodeNotReady" } else { "NodeReady" };
+                plan.commands.push(write::event(
+                    object,
+                    false,
+                    reason,
+                    format!("Node {} status is now: {reason}", key.name),
+                ));
+            }
             return Ok(plan);
         }
-        if ready_status(&node) == "Unknown" {
+        if is_down(&node) {
             for pod in snapshot.pods_on(&key.name) {
-                plan.commands.extend(unready(pod, now)?);
+                if let Some(command) = unready(pod, now)? {
+                    plan.commands.extend([command, write::event(pod, true, "NodeNotReady", "Node is not ready")]);
+                }
             }
         }
         Ok(plan)
@@ -81,6 +94,20 @@ pub(crate) fn marks(object: &Object, snapshot: &Snapshot, in_trouble: impl Fn(&N
     let node = object.pod_node().map(|node| ObjectKey::new(id::NODES, "", node));
     let found = |key: &ObjectKey| snapshot.get(key).and_then(|node| node.view::<Node>().ok());
     node.filter(|key| found(key).is_some_and(|node| in_trouble(&node))).into_iter().collect()
+}
+
+/// Whether the node has reported, and is not ready now.
+fn is_down(node: &Node) -> bool {
+    matches!(condition_status(node, "Ready"), "False" | "Unknown")
+}
+
+fn has_down_taint(taints: &[Taint]) -> bool {
+    RULES.iter().any(|(condition, _, key, _)| *condition == "Ready" && taints.iter().any(|taint| taint.key == *key))
+}
+
+/// Whether an operator has said that the node, which is not ready, is shut down.
+pub(crate) fn is_out_of_service(node: &Node) -> bool {
+    ready_status(node) != "True" && taints(node).iter().any(|taint| taint.key == "node.kubernetes.io/out-of-service")
 }
 
 fn taints(node: &Node) -> &[Taint] {
@@ -127,7 +154,7 @@ fn next_taints(node: &Node, now: Timestamp) -> Option<Vec<Taint>> {
     (next != have).then_some(next)
 }
 
-/// Nobody can say that a pod on an unreachable node is ready.
+/// A pod is not ready where its node is not.
 fn unready(object: &Object, now: Timestamp) -> Result<Option<Command>, DecodeError> {
     if !readiness::is_ready(&*object.view::<Pod>()?) {
         return Ok(None);

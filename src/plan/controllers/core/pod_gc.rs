@@ -1,14 +1,14 @@
-//! Pods that nobody else will clear away: too many that have ended, those of nodes that are gone, and those deleted
+//! Pods that nobody else will clear away: too many that have ended, those of nodes that are gone or out of service, and those deleted
 //! before they had a node.
 
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Node, Pod};
 use rand::RngCore;
 
 use crate::cluster::{fencing, joining};
 use crate::controllers::disruption;
-use crate::{Command, Controller, Follows, Plan, Snapshot, readiness};
+use crate::{Command, Controller, Follows, Plan, Snapshot, readiness, write};
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, Timestamp};
@@ -44,7 +44,7 @@ impl Controller for PodGc {
         }
         let mut keys = Vec::new();
         let nodeless = object.pod_node().is_none_or(|node| is_lost(object, node, snapshot));
-        if nodeless && (object.is_terminating() || object.pod_node().is_some()) {
+        if nodeless && (object.is_terminating() || object.pod_node().is_some()) || never_started(object) {
             keys.push(object.key.clone());
         }
         if object.is_ended_pod() {
@@ -65,8 +65,9 @@ impl Controller for PodGc {
         }
         let Some(object) = snapshot.get(key) else { return Ok(Plan::default()) };
         match object.pod_node() {
-            None if object.is_terminating() => Ok(Plan { commands: vec![remove(object)], again_after: None }),
+            None if object.is_terminating() => remove(object),
             Some(node) if node_is_gone(node, snapshot) => quarantine(object, now),
+            Some(node) if is_out_of_service(object, node, snapshot) || never_started(object) => remove(object),
             Some(node) => of_former_machine(object, node, snapshot, now),
             None => Ok(Plan::default()),
         }
@@ -80,7 +81,7 @@ fn of_former_machine(object: &Object, node: &str, snapshot: &Snapshot, now: Time
     let Some(joined) = node.and_then(|node| joining::joined_after(object, node)) else { return Ok(Plan::default()) };
     let left = fencing::tolerated(object)?.unwrap_or_default().saturating_sub(now.since(joined));
     if left.is_zero() {
-        return Ok(Plan { commands: vec![remove(object)], again_after: None });
+        return remove(object);
     }
     Ok(Plan { commands: Vec::new(), again_after: Some(left) })
 }
@@ -91,22 +92,31 @@ fn all_ended() -> ObjectKey {
 
 fn is_lost(pod: &Object, node: &str, snapshot: &Snapshot) -> bool {
     let known = snapshot.get(&ObjectKey::new(id::NODES, "", node));
-    known.is_none_or(|node| joining::joined_after(pod, node).is_some())
+    known.is_none_or(|node| joining::joined_after(pod, node).is_some()) || is_out_of_service(pod, node, snapshot)
 }
 
 fn node_is_gone(node: &str, snapshot: &Snapshot) -> bool {
     snapshot.get(&ObjectKey::new(id::NODES, "", node)).is_none()
 }
 
-/// Deletes without grace: there is no node to give it.
-fn remove(object: &Object) -> Command {
-    Command::Delete {
-        key: object.key.clone(),
-        uid: Some(object.uid().to_owned()),
-        revision: None,
-        propagation: None,
-        grace_seconds: Some(0),
-    }
+/// Deletes without grace: there is no node to give it, or to say that the pod has ended. Jobs wait for that phase.
+fn remove(object: &Object) -> Result<Plan, DecodeError> {
+    let mut body = object.value()?;
+    write::set_at(&mut body, &["status", "phase"], "Failed");
+    let fail = (!object.is_ended_pod()).then(|| write::replace(object, Some("status"), body));
+    Ok(Plan::of(fail.into_iter().chain([write::force_delete(object)]).collect()))
+}
+
+/// Whether only finalizers keep a pod that was deleted before it ran: its node has no end to report.
+fn never_started(pod: &Object) -> bool {
+    let is_given_up =
+        |pod: &Pod| pod.metadata.deletion_grace_period_seconds == Some(0) && readiness::phase(pod) == "Pending";
+    pod.is_terminating() && pod.meta.finalizers.is_some() && pod.view::<Pod>().is_ok_and(|pod| is_given_up(&pod))
+}
+
+fn is_out_of_service(pod: &Object, node: &str, snapshot: &Snapshot) -> bool {
+    let node = || snapshot.get(&ObjectKey::new(id::NODES, "", node))?.view::<Node>().ok();
+    pod.is_terminating() && node().is_some_and(|node| super::node::is_out_of_service(&node))
 }
 
 /// First says in a condition that the pod is lost; a while after that, unless the node came back, deletes it. One that
@@ -122,7 +132,7 @@ fn quarantine(object: &Object, now: Timestamp) -> Result<Plan, DecodeError> {
     let wait = QUARANTINE + fencing::tolerated(object)?.unwrap_or_default();
     let left = wait.saturating_sub(now.since(since));
     if left.is_zero() {
-        return Ok(Plan { commands: vec![remove(object)], again_after: None });
+        return remove(object);
     }
     Ok(Plan { commands: Vec::new(), again_after: Some(left) })
 }
@@ -135,5 +145,5 @@ fn trim(snapshot: &Snapshot) -> Vec<Command> {
     if surplus > 0 {
         ended.sort_by_key(|object| object.meta.creation_timestamp.as_ref().map(|time| time.0));
     }
-    ended.into_iter().take(surplus).map(|object| remove(object)).collect()
+    ended.into_iter().take(surplus).map(|object| write::force_delete(object)).collect()
 }

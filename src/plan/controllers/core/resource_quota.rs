@@ -56,12 +56,11 @@ impl Controller for ResourceQuotas {
             return Ok(Plan::default());
         }
         for object in snapshot.in_namespace(&key.name) {
-            // Of others, that they are there is all that counts.
-            let looked_at = object.key.is(id::PODS) || object.key.is(id::SERVICES);
+            let looked_at = quota::reads_content(&object.key.resource);
             let value = if looked_at { object.value().unwrap_or_default() } else { Value::Null };
             quotas.iter_mut().for_each(|quota| quota.add(&object.key.resource, &value));
         }
-        let commands = quotas.into_iter().filter_map(Count::into_command).collect();
+        let commands = quotas.into_iter().flat_map(Count::into_commands).collect();
         Ok(Plan { commands, again_after: Some(RECOUNT) })
     }
 }
@@ -99,7 +98,7 @@ impl<'s> Count<'s> {
     }
 
     /// The status, where it is another one. Whoever has written meanwhile has changed the quota, and all is counted again.
-    fn into_command(mut self) -> Option<Command> {
+    fn into_commands(mut self) -> Vec<Command> {
         let hard = at(&self.quota, "/spec/hard").clone();
         let family = |name: &str| {
             let limit = hard.get(name).and_then(Value::as_str).and_then(Quantity::parse_with_family);
@@ -109,9 +108,17 @@ impl<'s> Count<'s> {
             self.used.iter().map(|(name, used)| (name.clone(), used.format(family(name)).into())).collect();
         let status = json!({ "hard": if hard.is_null() { json!({}) } else { hard }, "used": used });
         if *at(&self.quota, "/status") == status {
-            return None;
+            return Vec::new();
         }
         write::set(&mut self.quota, "status", status);
-        Some(write::replace(self.object, Some("status"), self.quota))
+        let limits = quantities(self.quota.pointer("/spec/hard"));
+        let over: Vec<&str> = limits
+            .iter()
+            .filter(|(name, limit)| self.used.get(*name) > Some(*limit))
+            .map(|(name, _)| name.as_str())
+            .collect();
+        let why = format!("More is used than the quota allows, and nothing more is admitted: {}", over.join(", "));
+        let warning = (!over.is_empty()).then(|| write::event(self.object, true, "QuotaBelowUsage", why));
+        [write::replace(self.object, Some("status"), self.quota)].into_iter().chain(warning).collect()
     }
 }

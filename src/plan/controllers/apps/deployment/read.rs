@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentSpec, DeploymentStatus, ReplicaSet, ReplicaSetStatus};
 use k8s_openapi::api::core::v1::PodTemplateSpec;
-use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use serde_json::{Value, json};
 
 use super::revision;
+use crate::controllers::workload::share;
 use crate::{Command, write};
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
@@ -202,19 +202,4 @@ impl Set {
             write::set(meta, "annotations", json!(self.annotations));
         }
     }
-}
-
-/// A number or a percentage of `total` (25 % where unset, as Kubernetes defaults it).
-fn share(limit: Option<&IntOrString>, total: i32, round_up: bool) -> i32 {
-    let percent = match limit {
-        None => 25,
-        Some(IntOrString::Int(number)) => return (*number).max(0),
-        Some(IntOrString::String(text)) => match text.strip_suffix('%') {
-            Some(percent) => percent.parse::<i64>().unwrap_or(0),
-            None => return text.parse().unwrap_or(0),
-        },
-    };
-    let hundredths = percent.max(0) * i64::from(total.max(0));
-    let whole = if round_up { (hundredths + 99) / 100 } else { hundredths / 100 };
-    i32::try_from(whole).unwrap_or(i32::MAX)
 }

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use serde_json::json;
 
 use super::read::{Rollout, Set};
-use super::{status, template};
+use super::{rollback, status, template};
+use crate::controllers::apps::restart_on_change;
 use crate::controllers::{owner, select};
 use crate::{Snapshot, write};
 use shoal_kube::object::DecodeError;
@@ -28,6 +29,10 @@ const OWN: &[&str] = &[
     HISTORY,
     DESIRED,
     MOST,
+    rollback::WAS_COMPLETE,
+    rollback::ABANDONED,
+    restart_on_change::DIGEST,
+    restart_on_change::RESTARTED_AT,
 ];
 
 impl Rollout<'_> {
@@ -92,6 +97,7 @@ impl Rollout<'_> {
     }
 
     fn note_created(&mut self, name: &str) {
+        self.drop_condition(rollback::CONDITION);
         if self.has_deadline() {
             let message = format!("Created new replica set {name:?}");
             self.set_condition(status::PROGRESSING, "True", "NewReplicaSetCreated", &message);

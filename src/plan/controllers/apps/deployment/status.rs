@@ -12,7 +12,7 @@ pub(super) const PROGRESSING: &str = "Progressing";
 const AVAILABLE: &str = "Available";
 const FAILURE: &str = "ReplicaFailure";
 const DONE: &str = "NewReplicaSetAvailable";
-const TIMED_OUT: &str = "ProgressDeadlineExceeded";
+pub(super) const TIMED_OUT: &str = "ProgressDeadlineExceeded";
 const PAUSED: &str = "DeploymentPaused";
 /// The value of `progressDeadlineSeconds` that means "none".
 const NO_DEADLINE: i32 = i32::MAX;
@@ -73,6 +73,7 @@ impl Rollout<'_> {
             updated_replicas: some(self.new_set().map_or(0, |set| set.status.replicas)),
             ready_replicas: some(sum(|set| set.status.ready_replicas.unwrap_or(0))),
             available_replicas: some(available),
+            terminating_replicas: Some(sum(|set| set.status.terminating_replicas.unwrap_or(0))),
             unavailable_replicas: some(self.total_asked() - available),
             ..self.status.clone()
         }
@@ -180,7 +181,7 @@ impl Rollout<'_> {
         self.status.conditions.get_or_insert_default().push(condition);
     }
 
-    fn drop_condition(&mut self, name: &str) {
+    pub(super) fn drop_condition(&mut self, name: &str) {
         if let Some(conditions) = &mut self.status.conditions {
             conditions.retain(|one| one.type_ != name);
         }

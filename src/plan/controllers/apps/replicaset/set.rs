@@ -6,16 +6,12 @@ use std::time::Duration;
 
 use k8s_openapi::api::apps::v1::{ReplicaSet, ReplicaSetStatus};
 use k8s_openapi::api::core::v1::{PodTemplateSpec, ReplicationController};
-use serde_json::{Value, json};
 
-use crate::controllers::{owner, select};
-use crate::write;
+use crate::controllers::select;
+use crate::controllers::workload::{count, seconds};
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
 use shoal_model::selector::LabelSelector;
-
-/// Longest prefix that leaves room for the five letters of a generated suffix in a DNS label.
-const PREFIX_BYTES: usize = 58;
 
 /// A set of pods as the planner sees it, whichever kind declared it.
 pub(super) struct Set {
@@ -61,39 +57,6 @@ impl Set {
             status,
         })
     }
-
-    /// What its pods' names start with; with the suffix at most 63 bytes, so that they can be host names.
-    pub(super) fn name_prefix(&self) -> String {
-        let name: String = self.object.key.name.chars().take(PREFIX_BYTES - 1).collect();
-        format!("{name}-")
-    }
-
-    /// A pod from the template, taken from the stored JSON so that fields unknown here survive.
-    pub(super) fn pod_body(&self) -> Result<Value, DecodeError> {
-        let mut template = self.object.value()?.pointer_mut("/spec/template").map(Value::take).unwrap_or_default();
-        let mut meta = json!({
-            "generateName": self.name_prefix(),
-            "namespace": &*self.object.key.namespace,
-            "ownerReferences": [owner::reference(&self.object)],
-        });
-        for field in ["labels", "annotations", "finalizers"] {
-            if let Some(value) = template.pointer_mut(&format!("/metadata/{field}")).map(Value::take)
-                && !value.is_null()
-            {
-                write::set(&mut meta, field, value);
-            }
-        }
-        let spec = template.get_mut("spec").map(Value::take).unwrap_or_default();
-        Ok(json!({ "apiVersion": "v1", "kind": "Pod", "metadata": meta, "spec": spec }))
-    }
-}
-
-fn count(replicas: i32) -> usize {
-    usize::try_from(replicas).unwrap_or(0)
-}
-
-fn seconds(value: Option<i32>) -> Duration {
-    Duration::from_secs(u64::try_from(value.unwrap_or(0)).unwrap_or(0))
 }
 
 fn labels(template: Option<PodTemplateSpec>) -> BTreeMap<String, String> {

@@ -1,0 +1,4 @@
+//! Controllers of `batch`: jobs and cron jobs.
+
+pub mod cron_job;
+pub mod job;
