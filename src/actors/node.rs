@@ -141,6 +141,18 @@ impl Node {
     /// # Errors
     /// Where a child cannot be started even once.
     pub async fn assemble(parts: NodeParts, more: impl FnOnce(&Core) -> Vec<Child> + Send) -> Result<Self, SpawnErr> {
+        Self::assemble_with(parts, |controller| controller, more).await
+    }
+
+    /// Like [`Node::assemble`], with what `wrap` makes of each controller: the simulator plants faults there.
+    ///
+    /// # Errors
+    /// As [`Node::assemble`].
+    pub async fn assemble_with(
+        parts: NodeParts,
+        wrap: impl Fn(Arc<dyn plan::Controller>) -> Arc<dyn plan::Controller> + Send,
+        more: impl FnOnce(&Core) -> Vec<Child> + Send,
+    ) -> Result<Self, SpawnErr> {
         let toleration = DefaultToleration { wait: parts.default_toleration };
         let cache = Arc::new(ObjectCache::new(FOLLOWED));
         let rules = admission::standard(parts.services.clone(), toleration, Arc::clone(&cache));
@@ -152,7 +164,7 @@ impl Node {
         let doors = doors(&parts, &agent, AuthorizedTokens { tokens, authorizer: Arc::clone(&authorizer) });
         let gateway = gateway(&parts, &doors);
         let service = Service::new(registry.clone(), gateway, authorizer, cache.clone(), &parts.limits);
-        let controllers = control_actors(&parts);
+        let controllers: Vec<_> = control_actors(&parts).into_iter().map(wrap).collect();
         let actors = Arc::new(controllers.iter().map(|one| one.name()).collect());
         let core = Core {
             service: service.clone(),

@@ -278,6 +278,8 @@ pub struct StatusFlags {
 pub enum Scenario {
     /// One whole node that crashes
     Node,
+    /// Every kind of workload, budgets and quotas on a node that crashes
+    Workloads,
     /// Many nodes' meshes on a bad network
     Mesh,
     /// Many nodes with replicated stores, which are cut off, lose their power and their disks

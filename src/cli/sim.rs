@@ -11,6 +11,7 @@ use super::failure::Failure;
 use super::logging;
 use shoal_mesh::mutant as mesh_mutant;
 use shoal_sim::cluster::run::{self as cluster, ClusterOptions};
+use shoal_sim::controllers::{self, faults};
 use shoal_sim::gossip;
 use shoal_sim::mesh::run::{self as mesh, MeshOptions};
 use shoal_sim::run::{Options, Summary, run as simulate};
@@ -30,6 +31,7 @@ pub fn run(flags: &SimFlags) -> Result<ExitCode, Failure> {
             Ok(ExitCode::SUCCESS)
         }
         Scenario::Node => run_node(flags, seed),
+        Scenario::Workloads => run_workloads(flags, seed),
         Scenario::Mesh => run_mesh(flags, seed),
         Scenario::Cluster | Scenario::Nodes => run_cluster(flags, seed),
         Scenario::Gossip => run_gossip(flags, seed),
@@ -39,6 +41,7 @@ pub fn run(flags: &SimFlags) -> Result<ExitCode, Failure> {
 fn list_mutants(scenario: Scenario) {
     let mutants = match scenario {
         Scenario::Node => &MUTANTS[..],
+        Scenario::Workloads => return faults::ALL.iter().for_each(|fault| println!("{}", fault.name)),
         Scenario::Cluster => CLUSTER_MUTANTS,
         Scenario::Nodes => NODE_MUTANTS,
         Scenario::Mesh | Scenario::Gossip => mesh_mutant::MUTANTS,
@@ -60,6 +63,17 @@ fn run_node(flags: &SimFlags, seed: u64) -> Result<ExitCode, Failure> {
         }
         Err(breach) => Err(failure(seed, &breach.what, &breach.tail, &format!("--minutes {}", options.minutes))),
     }
+}
+
+fn run_workloads(flags: &SimFlags, seed: u64) -> Result<ExitCode, Failure> {
+    let (minutes, asked) = (flags.minutes, std::env::var("SHOAL_MUTANT").unwrap_or_default());
+    let (outcome, trace) =
+        controllers::run(Options { seed, minutes }, faults::ALL.iter().find(|one| one.name == asked));
+    keep(flags.trace.as_deref(), trace)?;
+    let replay = format!("--scenario workloads --minutes {minutes}");
+    let said = outcome.map_err(|breach| failure(seed, &breach.what, &breach.tail, &replay))?;
+    println!("seed {seed}: workloads, {minutes} min, {said}; all invariants hold");
+    Ok(ExitCode::SUCCESS)
 }
 
 fn run_mesh(flags: &SimFlags, seed: u64) -> Result<ExitCode, Failure> {

@@ -17,6 +17,7 @@ use serde_json::Value;
 
 use super::client::{Answer, Api, Ask, Client};
 use super::clock::SimClock;
+use super::controllers::faults::{PlantedFault, plant};
 use super::holdings::{self, Holding, LOG_ROOT};
 use shoal_actors::agent::ImagePuller;
 use shoal_actors::agent::parts::{MachineFacts as AgentMachine, NodeSettings as AgentSettings};
@@ -56,6 +57,8 @@ pub struct Home {
     pub disk: SimDisk,
     /// Its containers.
     pub machine: Arc<HollowMachine>,
+    /// A fault that is planted in one of its controllers.
+    pub planted: Option<&'static PlantedFault>,
     /// Whether the disk may fail syncs in this life.
     faulty: AtomicBool,
     entropy: Arc<SeededEntropy>,
@@ -87,7 +90,16 @@ impl Home {
             ..MachineOptions::default()
         };
         let machine = HollowMachine::new(options, world);
-        Self { seed, clock, disk, machine, faulty: AtomicBool::new(false), entropy, volumes: HollowVolumes::new() }
+        Self {
+            seed,
+            clock,
+            disk,
+            machine,
+            planted: None,
+            faulty: AtomicBool::new(false),
+            entropy,
+            volumes: HollowVolumes::new(),
+        }
     }
 
     /// Sets what the disk does from now on.
@@ -140,7 +152,9 @@ impl Home {
             world,
             mesh: None,
         };
-        let node = Node::assemble(parts, |_| Vec::new()).await.map_err(|error| error.to_string())?;
+        let node = Node::assemble_with(parts, |controller| plant(self.planted, controller), |_| Vec::new())
+            .await
+            .map_err(|error| error.to_string())?;
         let client = client(node.service.clone());
         Ok(Some(Started { client, store, node }))
     }

@@ -42,11 +42,20 @@ pub fn live(
     nth: u64,
     end: LifeEnd,
 ) -> Result<(), String> {
+    in_own_runtime(cluster, nth, lead(cluster, history, trace, nth, end))
+}
+
+/// Runs the `nth` life on a runtime that ends with it.
+pub(crate) fn in_own_runtime(
+    cluster: &Home,
+    nth: u64,
+    life: impl Future<Output = Result<(), String>>,
+) -> Result<(), String> {
     let runtime =
         builder(cluster.seed ^ nth.wrapping_mul(0x9e37_79b9_7f4a_7c15)).build().map_err(|error| error.to_string())?;
     let result = runtime.block_on(async {
         cluster.clock.enter();
-        let outcome = lead(cluster, history, trace, nth, end).await;
+        let outcome = life.await;
         cluster.clock.leave();
         outcome
     });

@@ -19,7 +19,7 @@ const LONGEST_LIFE: Duration = Duration::from_secs(90);
 /// How long a healed cluster may take to come to rest, back-offs (5 minutes at most) included.
 const REST_WITHIN: Duration = Duration::from_mins(45);
 /// Lines of the trace that a failure prints.
-const TAIL: usize = 40;
+pub(crate) const TAIL: usize = 40;
 
 /// What to run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -60,22 +60,29 @@ pub fn run(options: Options) -> (Result<Summary, Breach>, String) {
     for (resource, _) in WATCHED {
         history.lock().watches.push(Followed { resource: (*resource).into(), ..Followed::default() });
     }
-    let outcome = lives(&cluster, options, &history, &trace).and_then(|lives| {
-        let history = history.lock();
-        judge(&history)?;
-        trace.note("all invariants hold");
-        Ok(Summary {
-            lives,
-            writes: history.writes.values().map(Vec::len).sum::<usize>() + history.increments.len(),
-            events: history.watches.iter().map(|watch| watch.events.len()).sum(),
-            objects: history.end.objects.len(),
-        })
-    });
+    let outcome =
+        lives(&cluster, options, &trace, |nth, end| live(&cluster, &history, &trace, nth, end)).and_then(|lives| {
+            let history = history.lock();
+            judge(&history)?;
+            trace.note("all invariants hold");
+            Ok(Summary {
+                lives,
+                writes: history.writes.values().map(Vec::len).sum::<usize>() + history.increments.len(),
+                events: history.watches.iter().map(|watch| watch.events.len()).sum(),
+                objects: history.end.objects.len(),
+            })
+        });
     let outcome = outcome.map_err(|what| Breach { tail: trace.tail(TAIL), what });
     (outcome, trace.text())
 }
 
-fn lives(cluster: &Home, options: Options, history: &Arc<Mutex<History>>, trace: &Trace) -> Result<u64, String> {
+/// Has `live` lead one life after another; how many there were.
+pub(crate) fn lives(
+    cluster: &Home,
+    options: Options,
+    trace: &Trace,
+    mut live: impl FnMut(u64, LifeEnd) -> Result<(), String>,
+) -> Result<u64, String> {
     let mut rng = Rng::seed_from_u64(options.seed ^ 0x5ea1_5ea1);
     let mut left = Duration::from_secs(options.minutes * 60);
     let mut nth = 0;
@@ -83,12 +90,12 @@ fn lives(cluster: &Home, options: Options, history: &Arc<Mutex<History>>, trace:
         let length = Duration::from_millis(rng.random_range(500..=millis(LONGEST_LIFE))).min(left);
         left -= length;
         cluster.set_faults(faults(&mut rng));
-        live(cluster, history, trace, nth, LifeEnd::Crash(length))?;
+        live(nth, LifeEnd::Crash(length))?;
         crash(cluster, &mut rng, trace);
         nth += 1;
     }
     cluster.set_faults(Faults::default());
-    live(cluster, history, trace, nth, LifeEnd::Converge(REST_WITHIN))?;
+    live(nth, LifeEnd::Converge(REST_WITHIN))?;
     Ok(nth + 1)
 }
 

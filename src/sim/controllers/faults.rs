@@ -1,0 +1,121 @@
+//! Planted faults: a controller is wrapped, and its plans are spoilt on their way out.
+
+use std::sync::Arc;
+
+use rand::RngCore;
+use serde_json::Value;
+
+use shoal_kube::object::{DecodeError, Object};
+use shoal_kube::resource::id;
+use shoal_model::{ObjectKey, Timestamp};
+use shoal_plan::{Command, Controller, Follows, Plan, Snapshot};
+
+/// A fault of one controller.
+pub struct PlantedFault {
+    /// As `SHOAL_MUTANT` has it.
+    pub name: &'static str,
+    /// A part of the controller's name.
+    controller: &'static str,
+    /// Is given the plan's commands and the object that they are for.
+    spoil: fn(&mut Vec<Command>, &Object),
+}
+
+/// One for each invariant.
+pub const ALL: &[PlantedFault] = &[
+    PlantedFault {
+        name: "forget-uncounted-pods",
+        controller: "job-controller",
+        spoil: |commands, _| overwrite(commands, "/status/uncountedTerminatedPods", &serde_json::json!({})),
+    },
+    PlantedFault { name: "free-identity-at-once", controller: "statefulset", spoil: delete_without_grace },
+    PlantedFault {
+        name: "miss-new-nodes",
+        controller: "daemonset",
+        spoil: |commands, _| {
+            commands.retain(|one| !matches!(one, Command::Create { body, .. } if body.to_string().contains("idle")))
+        },
+    },
+    PlantedFault {
+        name: "overstate-budget",
+        controller: "disruption",
+        spoil: |commands, _| overwrite(commands, "/status/disruptionsAllowed", &2.into()),
+    },
+    PlantedFault {
+        name: "overstate-quota",
+        controller: "resourcequota",
+        spoil: |commands, _| overwrite(commands, "/status/hard/pods", &"3".into()),
+    },
+    PlantedFault { name: "bind-without-room", controller: "scheduler", spoil: bind_anyway },
+];
+
+/// The controller, with the fault where that is one of its.
+pub fn plant(fault: Option<&'static PlantedFault>, real: Arc<dyn Controller>) -> Arc<dyn Controller> {
+    match fault.filter(|fault| real.name().contains(fault.controller)) {
+        Some(fault) => Arc::new(Spoilt { real, fault }),
+        None => real,
+    }
+}
+
+struct Spoilt {
+    real: Arc<dyn Controller>,
+    fault: &'static PlantedFault,
+}
+
+impl Controller for Spoilt {
+    fn name(&self) -> &'static str {
+        self.real.name()
+    }
+
+    fn follows(&self) -> Follows {
+        self.real.follows()
+    }
+
+    fn prepare(&self, snapshot: &mut Snapshot) {
+        self.real.prepare(snapshot);
+    }
+
+    fn marks(&self, object: &Object, snapshot: &Snapshot) -> Vec<ObjectKey> {
+        self.real.marks(object, snapshot)
+    }
+
+    fn reconcile(
+        &self,
+        key: &ObjectKey,
+        snapshot: &Snapshot,
+        now: Timestamp,
+        rng: &mut dyn RngCore,
+    ) -> Result<Plan, DecodeError> {
+        let mut plan = self.real.reconcile(key, snapshot, now, rng)?;
+        if let Some(object) = snapshot.get(key) {
+            (self.fault.spoil)(&mut plan.commands, object);
+        }
+        Ok(plan)
+    }
+}
+
+fn overwrite(commands: &mut [Command], pointer: &str, value: &Value) {
+    for command in commands {
+        if let Command::Update { body, .. } = command
+            && let Some(field) = body.pointer_mut(pointer)
+        {
+            field.clone_from(value);
+        }
+    }
+}
+
+fn delete_without_grace(commands: &mut Vec<Command>, _: &Object) {
+    for command in commands {
+        if let Command::Delete { grace_seconds, .. } = command {
+            *grace_seconds = Some(0);
+        }
+    }
+}
+
+fn bind_anyway(commands: &mut Vec<Command>, pod: &Object) {
+    if pod.key.is(id::PODS)
+        && pod.pod_node().is_none()
+        && !commands.iter().any(|one| matches!(one, Command::Bind { .. }))
+    {
+        *commands = vec![Command::Bind { key: pod.key.clone(), uid: pod.uid().into(), node: "sim".into() }];
+    }
+}
