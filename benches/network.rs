@@ -126,9 +126,10 @@ fn services() {
         let (median, worst) = (times[times.len() / 2].as_secs_f64(), times[times.len() - 1].as_secs_f64());
         let line = format!("a change of one of {count}, and the slowest of {CHANGES}");
         println!("{line:<58} {:>9.1} ms, {:.0} ms", median * 1e3, worst * 1e3);
-        let through = connects(SocketAddr::from((address(count - 1), 80)));
-        let ratio = through.as_secs_f64() / direct.as_secs_f64();
-        let line = format!("a connection through one of {count} services ({ratio:.2} x)");
+        // Pod to pod is tracked and passes the table too, unlike the first figure.
+        let [plain, through] = alternating([([10, 9, 0, 1], 8001).into(), (address(count - 1), 80).into()]);
+        let [ratio, bare] = [plain, direct].map(|peer| through.div_duration_f64(peer));
+        let line = format!("through one of {count} ({ratio:.2} x direct, {bare:.2} x no table)");
         println!("{line:<58} {:>9.1} us", micros(through));
         run("nft", &["delete", "table", "inet", "bench"]);
     }
@@ -164,12 +165,19 @@ fn micros(time: Duration) -> f64 {
 
 /// The median time until a connection is there.
 fn connects(target: SocketAddr) -> Duration {
-    let connect = |_| {
+    alternating([target])[0]
+}
+
+/// The same for several targets in turn, so that all see the same load of the machine.
+fn alternating<const N: usize>(targets: [SocketAddr; N]) -> [Duration; N] {
+    let connect = |target| {
         let started = Instant::now();
         drop(TcpStream::connect(target).expect("somebody listens"));
         started.elapsed()
     };
-    let mut times: Vec<Duration> = (0..CONNECTIONS).map(connect).collect();
-    times.sort_unstable();
-    times[CONNECTIONS / 2]
+    let mut times: Vec<[Duration; N]> = (0..CONNECTIONS).map(|_| targets.map(connect)).collect();
+    std::array::from_fn(|nth| {
+        times.sort_unstable_by_key(|round| round[nth]);
+        times[CONNECTIONS / 2][nth]
+    })
 }

@@ -21,6 +21,8 @@ use shoal_view::ObjectCache;
 
 /// How often it is looked whether the endpoints are told of the pod's end.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
+/// Time for the last connections to arrive and be accepted: closing a listener resets those that wait.
+const IN_FLIGHT: Duration = Duration::from_millis(100);
 
 /// Asks a node to say when its rules for services are those of a revision or later ones.
 pub struct ServiceRulesReached;
@@ -91,6 +93,7 @@ impl ServiceExit {
             });
             // Who does not answer cannot be waited for.
             join_all(ask).await;
+            tokio::time::sleep(IN_FLIGHT).await;
         };
         let _ = timeout(self.within, gone).await;
     }

@@ -56,17 +56,32 @@ pub struct IngressNode {
 /// Certificates that were read, by Secret and version; `None` for what is none.
 type ReadCertificates = BTreeMap<ObjectKey, (Revision, Option<Arc<CertifiedKey>>)>;
 
-/// Gives a service's endpoints as this node leads clients to them.
+/// Gives a service's endpoints as this node leads clients to them; they are chosen once for a revision and its suspicions.
 pub fn endpoints(node: Arc<str>, cache: Arc<ObjectCache>) -> EndpointsNow {
+    let known = parking_lot::Mutex::new((None, BTreeMap::new()));
     Arc::new(move |to: &ServicePort| {
         let snapshot = cache.snapshot();
-        let services = snapshot.projection::<Services>();
-        let location = NodeLocation::of(&node, &snapshot);
-        let choice = choose(&services, &to.service, &to.port, &location);
-        let facts = services.get(&to.service);
-        let primary = choice.cluster.iter().filter(|one| facts.is_none_or(|facts| facts.is_primary(one.endpoint)));
-        primary.map(|one| SocketAddr::new(one.endpoint.address, one.port)).collect()
+        let now = Some((snapshot.revision(), Arc::clone(snapshot.doubted_nodes())));
+        let mut known = known.lock();
+        if known.0 != now {
+            *known = (now, BTreeMap::new());
+        }
+        let endpoints: &mut Vec<SocketAddr> = known.1.entry((to.service.clone(), Arc::clone(&to.port))).or_default();
+        // None may also mean that the slices of this revision are not read yet.
+        if endpoints.is_empty() {
+            *endpoints = chosen(&node, &snapshot, to);
+        }
+        endpoints.clone()
     })
+}
+
+fn chosen(node: &Arc<str>, snapshot: &Snapshot, to: &ServicePort) -> Vec<SocketAddr> {
+    let services = snapshot.projection::<Services>();
+    let location = NodeLocation::of(node, snapshot);
+    let choice = choose(&services, &to.service, &to.port, &location);
+    let facts = services.get(&to.service);
+    let primary = choice.cluster.iter().filter(|one| facts.is_none_or(|facts| facts.is_primary(one.endpoint)));
+    primary.map(|one| SocketAddr::new(one.endpoint.address, one.port)).collect()
 }
 
 impl IngressNode {
