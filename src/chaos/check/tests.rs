@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::all;
 use crate::history::{
     ChaosHistory, ClientRequest, Converged, FinalObservations, InjectedFault, Led, ObjectState, Repair, Replaced,
-    RequestKind, RequestOutcome, Sight, Watched,
+    RequestKind, RequestOutcome, ServiceRequest, Sight, Watched,
 };
 use crate::scenario::Act;
 
@@ -98,6 +98,7 @@ fn right() -> ChaosHistory {
         ended: Some(9),
         said: Ok(String::new()),
     });
+    history.service_requests.push(ServiceRequest { node: "n2".into(), ended: 7, failure: None });
     history.ending = FinalObservations {
         listings: vec![("n1".into(), Ok(listing.clone())), ("n2".into(), Ok(listing))],
         deployments: vec![Converged { key: "deployment/d".into(), value: "d1".into(), outcome: Ok(5) }],
@@ -291,4 +292,13 @@ fn a_run_that_does_not_end_well_is_found() {
     check(|history| history.faults[0].ended = None, &["every fault is carried out and undone"]);
     check(|history| history.faults[0].said = Err("no".into()), &["every fault is carried out and undone"]);
     check(|history| history.ending.listings[1].1 = Err("503".into()), &["all nodes end with the same objects"]);
+}
+
+#[test]
+fn a_failed_request_to_a_service_is_excused_only_through_a_node_with_a_fault() {
+    let fails = &["no request to a service fails"][..];
+    for (node, ended, expect) in [("n1", 7, &[][..]), ("n1", 4, fails), ("n1", 60_000_000, fails), ("n2", 7, fails)] {
+        let request = ServiceRequest { node: node.into(), ended, failure: Some("reset".into()) };
+        check(|history| history.service_requests.push(request), expect);
+    }
 }
