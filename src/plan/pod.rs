@@ -1,7 +1,8 @@
 //! The life of one pod on its node, pure: what is known goes in, the next actions and the whole status come out.
 //!
 //! Rooms: `observed` what is known; `action` what is asked, what came of it and what is told; `record` how results
-//! change what is known; `build` the way up; `ending` the way down; `containers` one container's next step; `backoff`,
+//! change what is known; `build` the way up; `ending` the way down; `containers` one container's next step;
+//! `volumes` each volume's; `backoff`,
 //! `probe` counters; `status` the report; `adopt` what a restarted node finds; `lost` what follows the loss of its
 //! sandbox; `fenced` what a node without a quorum stops; `disk` what it keeps on the node's disk; `names` what may become a path; `log` whose log is meant; `image`, `env`, `resources`,
 //! `files`, `security` what specs are built from; `peak` what containers take together, `compute` of what.
@@ -33,6 +34,7 @@ pub mod status;
 
 #[cfg(test)]
 mod tests;
+pub mod volumes;
 
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 

@@ -50,6 +50,8 @@ pub trait LogSource: Send + Sync + 'static {
     /// The directories of pods below `root`; none where `root` is not there.
     fn pods(&self, root: &Path) -> io::Result<Vec<PathBuf>>;
 
+    /// Removes the log at `path` with its rotated files. One that is not there is fine.
+    fn remove(&self, path: &Path) -> io::Result<()>;
     /// Removes a pod's directory of logs. One that is not there is fine.
     fn remove_pod(&self, directory: &Path) -> io::Result<()>;
 }

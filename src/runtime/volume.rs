@@ -76,7 +76,7 @@ pub struct SubPath {
     pub volume: PathBuf,
     /// The path in it. Links in the volume are followed as long as they stay there.
     pub path: PathBuf,
-    /// Name of the mount, unique in the pod; one that was made before by this name is replaced.
+    /// Name of the mount, `<volume's name>.<anything>` and unique in the pod; one that was made before by this name is replaced.
     pub mount: String,
 }
 
@@ -97,11 +97,15 @@ pub trait Volumes: Send + Sync + 'static {
     /// exist is made, as directories with the rights of the volume.
     async fn sub_path(&self, pod_uid: &str, part: &SubPath) -> Result<PathBuf, Error>;
 
+    /// Unmounts a volume and its parts; one that is not there is fine. What it has in the pod's directory goes with that.
+    async fn tear_down(&self, pod_uid: &str, volume: &str) -> Result<(), Error>;
+    /// Removes a file of the pod's own; one that is not there is fine.
+    async fn remove_file(&self, pod_uid: &str, name: &str) -> Result<(), Error>;
     /// Unmounts and removes everything of the pod.
     async fn clean(&self, pod_uid: &str) -> Result<(), Error>;
 
     /// Bytes that each of the pod's volumes takes on the node's disk. Those in memory and the node's own (`hostPath`) take
-    /// none.
+    /// none. The pod's own files, which containers can write to, count as the volume `.files`.
     async fn disk_usage(&self, pod_uid: &str) -> Result<BTreeMap<String, u64>, Error>;
 
     /// The disk that volumes are on.

@@ -1,17 +1,17 @@
 //! One pod's supervisor: collects what is known, asks for the next step, has it done, reports, and waits.
 //!
-//! Rooms: `state` its memory and turn; `perform` how an action is done; `report` status, events and deletion.
+//! Rooms: `state` its memory and turn; `perform` how an action is done, `volumes` one on a volume; `report` status, events and deletion.
 
 pub mod perform;
 mod report;
 mod state;
+mod volumes;
 
 use std::sync::Arc;
 
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
 
 use super::parts::AgentServices;
-use super::spec::MountedVolume;
 use shoal_kube::object::Object;
 use shoal_model::{ObjectKey, Revision};
 use shoal_plan::cluster::fencing::PodPermission;
@@ -50,8 +50,6 @@ pub enum PodMessage {
     Refresh(Option<ObjectKey>),
     /// An action has ended.
     Finished(Box<(PodAction, ActionOutcome)>),
-    /// The volumes are there.
-    Placed(Vec<MountedVolume>),
     /// The network is attached.
     Attached(PodAddresses),
     /// A container was lost with the pod's sandbox.
@@ -120,7 +118,6 @@ impl Actor for PodSupervisor {
             PodMessage::Gone => state.gone(),
             PodMessage::Refresh(key) => state.refresh(key.as_ref()),
             PodMessage::Finished(done) => state.finished(&done.0, done.1),
-            PodMessage::Placed(places) => state.placed(places),
             PodMessage::Attached(addresses) => state.attached(addresses),
             PodMessage::Lost { container, attempt } => state.lost(&container, attempt),
             PodMessage::Exited { container, attempt, end } => state.exited(&container, attempt, end),

@@ -14,7 +14,7 @@ use k8s_openapi::api::node::v1::RuntimeClass;
 
 use super::pod::perform::PodContext;
 use super::tokens::TokenTerms;
-pub use mounts::{MountedVolume, termination_file};
+pub use mounts::{shared_memory, termination_file};
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, Quantity};
 use shoal_plan::cluster::registration::RUNTIME_HANDLERS;
@@ -125,21 +125,17 @@ pub fn host_ports(pod: &Pod) -> Vec<HostPort> {
         .collect()
 }
 
-/// The pod's volumes, with its tokens in them; in place of one that cannot be made yet, why.
-pub fn volumes(site: &PodContext, tokens: &BTreeMap<TokenTerms, String>) -> Vec<Result<VolumeSpec, Error>> {
+/// One of the pod's volumes, with `tokens` in it.
+///
+/// # Errors
+/// Why it cannot be made yet.
+pub fn volume(site: &PodContext, volume: &Volume, tokens: &BTreeMap<TokenTerms, String>) -> Result<VolumeSpec, String> {
     let sources = ObjectSources { parts: &site.parts, tokens };
     let facts = facts(site, &sources);
     let spec = site.pod.spec.as_ref();
     let group = spec.and_then(|spec| spec.security_context.as_ref()).and_then(|context| context.fs_group);
     let group = group.and_then(|group| u32::try_from(group).ok());
-    let given = spec.and_then(|spec| spec.volumes.as_deref()).unwrap_or_default().iter().map(|volume| {
-        let name = volume.name.clone();
-        match volume_kind(volume, &facts) {
-            Ok(kind) => Ok(VolumeSpec { name, kind, group }),
-            Err(reason) => Err(Error::Config(format!("MountVolume.SetUp failed for volume {name:?} : {reason}"))),
-        }
-    });
-    std::iter::once(Ok(mounts::shared_memory())).chain(given).collect()
+    Ok(VolumeSpec { name: volume.name.clone(), kind: volume_kind(volume, &facts)?, group })
 }
 
 fn volume_kind(volume: &Volume, facts: &SpecInputs<'_>) -> Result<VolumeKind, String> {

@@ -2,15 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use async_trait::async_trait;
-use k8s_openapi::api::core::v1::{Pod, ServiceAccountTokenProjection};
+use k8s_openapi::api::core::v1::{ServiceAccountTokenProjection, Volume};
 use parking_lot::Mutex;
-use ractor::ActorRef;
 use serde_json::{Value, json};
 
-use super::pod::PodMessage;
 use super::pod::perform::PodContext;
 use shoal_api::authz::{self, Authorizer, Named, RequestAttributes};
 use shoal_api::identity::Identity;
@@ -19,7 +16,7 @@ use shoal_kube::catalog::Catalog;
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
 use shoal_model::Timestamp;
-use shoal_plan::pod::files::TOKEN_SECONDS;
+use shoal_plan::pod::files::{TOKEN_SECONDS, projections};
 
 /// Of a token's life, after how many percent the next one is asked for.
 const RENEWED_AT: u32 = 80;
@@ -75,27 +72,28 @@ impl PodTokens {
         Self { source, held: Mutex::default() }
     }
 
-    /// The tokens that a pod's volumes hold, new ones where it is time; and after how long to ask again.
+    /// The tokens that a volume holds, new ones where it is time; and when to ask again.
     ///
     /// # Errors
     /// Why one of them cannot be had.
-    pub async fn of_pod(&self, site: &PodContext) -> Result<(BTreeMap<TokenTerms, String>, Option<Duration>), String> {
+    pub async fn of_volume(
+        &self,
+        site: &PodContext,
+        volume: &Volume,
+    ) -> Result<(BTreeMap<TokenTerms, String>, Option<Timestamp>), String> {
         let (now, uid) = (site.parts.clock.now(), site.uid());
-        let mut held = self.held.lock().get(uid).cloned().unwrap_or_default();
-        held.retain(|_, token| now < token.renewed_at);
-        for terms in terms(&site.pod) {
-            if !held.contains_key(&terms) {
-                let made = self.request(site, &terms, now).await?;
-                held.insert(terms, made);
-            }
+        let (mut tokens, mut renewals) = (BTreeMap::new(), Vec::new());
+        for terms in terms(volume) {
+            let known = self.held.lock().get(uid).and_then(|held| held.get(&terms)).cloned();
+            let held = match known.filter(|known| now < known.renewed_at) {
+                Some(known) => known,
+                None => self.request(site, &terms, now).await?,
+            };
+            self.held.lock().entry(uid.to_owned()).or_default().insert(terms.clone(), held.clone());
+            renewals.push(held.renewed_at);
+            tokens.insert(terms, held.token);
         }
-        if held.is_empty() {
-            return Ok((BTreeMap::new(), None));
-        }
-        let next = held.values().map(|token| token.renewed_at.since(now)).min();
-        let tokens = held.iter().map(|(terms, held)| (terms.clone(), held.token.clone())).collect();
-        self.held.lock().insert(uid.to_owned(), held);
-        Ok((tokens, next))
+        Ok((tokens, renewals.into_iter().min()))
     }
 
     async fn request(&self, site: &PodContext, terms: &TokenTerms, now: Timestamp) -> Result<HeldToken, String> {
@@ -120,20 +118,11 @@ impl PodTokens {
     }
 }
 
-/// Has the pod's volumes brought up to date when the next token is due.
-pub fn remind(myself: &ActorRef<PodMessage>, after: Option<Duration>) {
-    if let Some(after) = after {
-        drop(myself.send_after(after, || PodMessage::Refresh(None)));
-    }
-}
-
 /// What a source of a volume asks for.
 fn asked(source: &ServiceAccountTokenProjection) -> TokenTerms {
     (source.audience.clone().unwrap_or_default(), source.expiration_seconds.unwrap_or(TOKEN_SECONDS))
 }
 
-fn terms(pod: &Pod) -> Vec<TokenTerms> {
-    let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
-    let sources = volumes.filter_map(|volume| volume.projected.as_ref()).flat_map(|all| all.sources.iter().flatten());
-    sources.filter_map(|source| source.service_account_token.as_ref()).map(asked).collect()
+fn terms(volume: &Volume) -> Vec<TokenTerms> {
+    projections(volume).filter_map(|source| source.service_account_token.as_ref()).map(asked).collect()
 }

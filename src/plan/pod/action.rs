@@ -6,15 +6,19 @@ use std::time::Duration;
 use super::disk::DiskUsage;
 use super::observed::{ActionFailure, Terminated};
 use super::probe::{ProbeKind, ProbeResult};
+use super::volumes::MountedVolume;
 use shoal_model::Timestamp;
 
 /// One thing to do for a pod. Doing it twice is safe. While one is in flight, `step` does not ask for it again.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PodAction {
-    /// Make the pod's directories, files and mounts.
-    PrepareVolumes,
-    /// Bring the volumes that are made from API objects up to date.
-    UpdateVolumes,
+    /// Make a volume, find it again, or bring it up to date.
+    SetUpVolume {
+        /// Its name in the pod.
+        volume: String,
+        /// The generation of its sources when the action began.
+        generation: u64,
+    },
     /// Make the pod's namespaces and address.
     AttachNetwork,
     /// Make what the containers share.
@@ -110,8 +114,13 @@ pub enum PodAction {
     RemoveSandbox,
     /// Take the network away.
     DetachNetwork,
-    /// Unmount and remove volumes and files.
-    CleanVolumes,
+    /// Unmount and release a volume, or whatever a set-up has left of it.
+    TearDownVolume {
+        /// Its name in the pod.
+        volume: String,
+    },
+    /// Remove the pod's directory with its own files and its shared memory.
+    RemoveDirectory,
     /// Report the last status, then delete the pod object.
     DeletePod,
 }
@@ -150,6 +159,8 @@ pub enum HookKind {
 pub enum ActionOutcome {
     /// It was done.
     Done,
+    /// `SetUpVolume`: the volume.
+    Mounted(MountedVolume),
     /// `AttachNetwork`: the pod's addresses.
     Attached(Vec<IpAddr>),
     /// `EnsureImage`: the image.
@@ -221,8 +232,7 @@ impl PodAction {
     pub fn builds(&self) -> bool {
         matches!(
             self,
-            Self::PrepareVolumes
-                | Self::UpdateVolumes
+            Self::SetUpVolume { .. }
                 | Self::AttachNetwork
                 | Self::CreateSandbox
                 | Self::CreateContainer { .. }

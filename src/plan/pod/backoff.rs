@@ -35,6 +35,11 @@ impl Backoff {
         self.raised_at.map(|at| at + self.delay).filter(|at| *at > now)
     }
 
+    /// Counts one more failure in a row.
+    pub fn fail(&mut self, now: Timestamp) {
+        *self = self.raised(self.raised_at.unwrap_or(now), now);
+    }
+
     /// The counter once a try follows a failure at `failed_at`.
     #[must_use]
     pub fn raised(self, failed_at: Timestamp, now: Timestamp) -> Self {

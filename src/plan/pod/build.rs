@@ -4,18 +4,15 @@ use k8s_openapi::api::core::v1::Pod;
 
 use super::action::{PodAction, Wake};
 use super::containers::{self, ContainerSlot, Role};
-use super::disk;
-use super::observed::{Contents, Observed, Part};
+use super::observed::{Observed, Part};
+use super::{disk, volumes};
 use shoal_model::Timestamp;
 
 /// What a living pod needs next.
 pub fn actions(pod: &Pod, observed: &Observed, now: Timestamp, wake: &mut Wake) -> Vec<PodAction> {
     let mut out = Vec::new();
-    let ready = foundation(observed, now, wake, &mut out);
-    if observed.volumes == Part::Present {
-        update(&observed.contents, now, wake, &mut out);
-        disk::measure(pod, observed, now, wake, &mut out);
-    }
+    let ready = foundation(pod, observed, now, wake, &mut out);
+    disk::measure(pod, observed, now, wake, &mut out);
     let active = active_slots(pod, observed);
     for slot in &active {
         containers::image(pod, slot, observed.view(slot.name()), now, wake, &mut out);
@@ -36,8 +33,8 @@ pub fn actions(pod: &Pod, observed: &Observed, now: Timestamp, wake: &mut Wake) 
     out
 }
 
-fn foundation(observed: &Observed, now: Timestamp, wake: &mut Wake, out: &mut Vec<PodAction>) -> bool {
-    let volumes = part(&observed.volumes, PodAction::PrepareVolumes, now, wake, out);
+fn foundation(pod: &Pod, observed: &Observed, now: Timestamp, wake: &mut Wake, out: &mut Vec<PodAction>) -> bool {
+    let volumes = volumes::set_up(pod, observed, now, wake, out);
     let network = part(&observed.network, PodAction::AttachNetwork, now, wake, out);
     volumes && network && part(&observed.sandbox, PodAction::CreateSandbox, now, wake, out)
 }
@@ -53,14 +50,6 @@ fn part(part: &Part, make: PodAction, now: Timestamp, wake: &mut Wake, out: &mut
         },
     }
     false
-}
-
-fn update(contents: &Contents, now: Timestamp, wake: &mut Wake, out: &mut Vec<PodAction>) {
-    match contents.failures.wait(now) {
-        _ if !contents.stale => {}
-        Some(at) => wake.at(at),
-        None => out.push(PodAction::UpdateVolumes),
-    }
 }
 
 /// Containers that may be worked on: init containers up to the first that is not over, all others once none is left.

@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{Container, Pod};
 use super::action::{EndSignal, HookKind, PodAction, Wake};
 use super::containers::{self, Role};
 use super::observed::{ContainerView, Hook, Observed, Part};
-use super::status;
+use super::{status, volumes};
 use shoal_model::Timestamp;
 
 /// Least time between asking a container to end and making it, where its preStop hook used the grace up (kubelet's
@@ -79,7 +79,7 @@ pub fn actions(pod: &Pod, observed: &Observed, cause: Cause, now: Timestamp, wak
         wake.at(at);
         return Vec::new();
     }
-    take_away(observed, cause)
+    take_away(pod, observed, cause, now, wake)
 }
 
 /// Whether services may lead clients to the pod: it has said that it is ready, and still has an object that says so.
@@ -157,7 +157,7 @@ pub fn stop(
     Vec::new()
 }
 
-fn take_away(observed: &Observed, cause: Cause) -> Vec<PodAction> {
+fn take_away(pod: &Pod, observed: &Observed, cause: Cause, now: Timestamp, wake: &mut Wake) -> Vec<PodAction> {
     let deleted = cause == Cause::Deleted;
     // What an evicted pod's containers have written is to go, their logs too.
     if (deleted || cause == Cause::Evicted) && observed.sandbox != Part::Gone {
@@ -167,10 +167,10 @@ fn take_away(observed: &Observed, cause: Cause) -> Vec<PodAction> {
     if observed.network != Part::Gone {
         out.push(PodAction::DetachNetwork);
     }
-    if observed.volumes != Part::Gone {
-        out.push(PodAction::CleanVolumes);
+    if volumes::tear_down(pod, observed, now, wake, &mut out) && observed.directory != Part::Gone {
+        out.push(PodAction::RemoveDirectory);
     }
-    if out.is_empty() && deleted && !observed.orphaned && !observed.deleted {
+    if observed.is_taken_away() && deleted && !observed.orphaned && !observed.deleted {
         out.push(PodAction::DeletePod);
     }
     out

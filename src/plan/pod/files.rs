@@ -26,42 +26,34 @@ pub struct File {
 /// Files by their path inside the volume.
 pub type Files = BTreeMap<String, File>;
 
-/// Whether a volume of `pod` is made from the object at `key`.
-pub fn refers_to(pod: &Pod, key: &ObjectKey) -> bool {
-    if pod.metadata.namespace.as_deref() != Some(&*key.namespace) {
-        return false;
+/// Whether `volume` is made from the config map or secret at `key`, which is of its pod's namespace.
+pub fn refers_to(volume: &Volume, key: &ObjectKey) -> bool {
+    let is_it = |name: &String| *name == *key.name;
+    if key.is(shoal_kube::resource::id::CONFIG_MAPS) {
+        let projected = projections(volume).filter_map(|source| Some(&source.config_map.as_ref()?.name));
+        volume.config_map.iter().map(|source| &source.name).chain(projected).any(is_it)
+    } else {
+        let projected = projections(volume).filter_map(|source| Some(&source.secret.as_ref()?.name));
+        volume.secret.iter().filter_map(|source| source.secret_name.as_ref()).chain(projected).any(is_it)
     }
-    let is_map = key.is(shoal_kube::resource::id::CONFIG_MAPS);
-    volumes(pod).iter().any(|volume| {
-        let direct = if is_map {
-            volume.config_map.as_ref().map(|source| source.name.as_str())
-        } else {
-            volume.secret.as_ref().and_then(|source| source.secret_name.as_deref())
-        };
-        let projected = volume.projected.iter().flat_map(|projected| projected.sources.iter().flatten());
-        let mut projected = projected.filter_map(|source| {
-            if is_map {
-                source.config_map.as_ref().map(|source| source.name.as_str())
-            } else {
-                source.secret.as_ref().map(|source| source.name.as_str())
-            }
-        });
-        direct == Some(&*key.name) || projected.any(|name| name == &*key.name)
-    })
 }
 
-/// Whether any volume of the pod is made from objects.
-pub fn has_any(pod: &Pod) -> bool {
-    volumes(pod).iter().any(|volume| {
-        volume.config_map.is_some()
-            || volume.secret.is_some()
-            || volume.downward_api.is_some()
-            || volume.projected.is_some()
-    })
+/// Whether the volume is made from objects.
+pub fn is_from_objects(volume: &Volume) -> bool {
+    volume.config_map.is_some()
+        || volume.secret.is_some()
+        || volume.downward_api.is_some()
+        || volume.projected.is_some()
 }
 
-fn volumes(pod: &Pod) -> &[Volume] {
-    pod.spec.as_ref().and_then(|spec| spec.volumes.as_deref()).unwrap_or_default()
+/// Whether the volume shows fields of its pod.
+pub fn is_downward(volume: &Volume) -> bool {
+    volume.downward_api.is_some() || projections(volume).any(|source| source.downward_api.is_some())
+}
+
+/// The sources of a projected volume.
+pub fn projections(volume: &Volume) -> impl Iterator<Item = &VolumeProjection> {
+    volume.projected.iter().flat_map(|projected| projected.sources.iter().flatten())
 }
 
 /// Directories in the volume `name` that containers mount other volumes on. What is mounted in another one of them is
@@ -82,18 +74,6 @@ pub fn mount_points(pod: &Pod, name: &str) -> BTreeSet<String> {
         }
     }
     out
-}
-
-/// Whether volumes of the pod tell of what differs between two versions of it: its labels and annotations.
-pub fn tells_of(before: &Pod, after: &Pod) -> bool {
-    let (before, metadata) = (&before.metadata, &after.metadata);
-    if before.labels == metadata.labels && before.annotations == metadata.annotations {
-        return false;
-    }
-    volumes(after).iter().any(|volume| {
-        let mut projected = volume.projected.iter().flat_map(|projected| projected.sources.iter().flatten());
-        volume.downward_api.is_some() || projected.any(|source| source.downward_api.is_some())
-    })
 }
 
 /// The files of a volume; `None` where it is not made from objects.

@@ -11,6 +11,7 @@ use super::backoff::Backoff;
 use super::disk::Measurement;
 use super::fenced::ContainerFence;
 use super::probe::{ProbeKind, ProbeTrack};
+use super::volumes::VolumeView;
 use shoal_model::Timestamp;
 
 /// Everything `step` decides from, besides the pod itself. Starts empty; `adopt` fills in what a restarted node finds.
@@ -20,10 +21,10 @@ pub struct Observed {
     pub node_ips: Vec<IpAddr>,
     /// Addresses of the pod, once attached; kept after it was detached.
     pub addresses: Vec<IpAddr>,
-    /// The pod's directories, files and mounts.
-    pub volumes: Part,
-    /// What its volumes that are made from API objects hold.
-    pub contents: Contents,
+    /// Its volumes, by name.
+    pub volumes: BTreeMap<String, VolumeView>,
+    /// The directory with its volumes and files; made with the first of them.
+    pub directory: Part,
     /// The pod's namespaces and address.
     pub network: Part,
     /// What its containers share.
@@ -75,15 +76,6 @@ pub enum Part {
     },
     /// Taken away for good.
     Gone,
-}
-
-/// Whether volumes that are made from API objects hold what these say.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Contents {
-    /// An object has changed since they were last written, or they could not be.
-    pub stale: bool,
-    /// Failures to write them.
-    pub failures: Backoff,
 }
 
 /// One container of the pod.
@@ -231,7 +223,7 @@ impl Observed {
 
     /// Whether nothing is left of the pod on the node.
     pub fn is_taken_away(&self) -> bool {
-        let parts = [&self.sandbox, &self.network, &self.volumes];
+        let parts = [&self.sandbox, &self.network, &self.directory];
         parts.into_iter().all(|part| *part == Part::Gone) && !self.any_running()
     }
 }

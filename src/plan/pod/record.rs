@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::Pod;
 use super::action::{ActionOutcome, PodAction, PodEvent};
 use super::backoff::Backoff;
 use super::containers;
-use super::observed::{Contents, Hook, IncarnationPhase, Observed, Part, Stop, Terminated};
+use super::observed::{Hook, IncarnationPhase, Observed, Part, Stop, Terminated};
 use shoal_model::Timestamp;
 
 impl Observed {
@@ -19,8 +19,7 @@ impl Observed {
         }
         match action {
             PodAction::BeginEnd => self.ending_since = Some(now),
-            // What changes from here on may not be seen by it.
-            PodAction::PrepareVolumes | PodAction::UpdateVolumes => self.contents.stale = false,
+
             PodAction::BeginStop { container, grace, message, .. } => {
                 let stop = Stop { since: now, grace: *grace, pre_stop: Hook::Waiting, asked_at: None, killed_at: None };
                 self.view_mut(container).stop = Some(stop);
@@ -58,8 +57,10 @@ impl Observed {
             return self.sandbox_missed(pod, now);
         }
         match action {
-            PodAction::PrepareVolumes => part_made(&mut self.volumes, outcome, now),
-            PodAction::UpdateVolumes => self.contents.written(outcome, now),
+            PodAction::SetUpVolume { volume, generation } => {
+                self.volume_mut(volume).set_up_ended(*generation, outcome, now)
+            }
+            PodAction::TearDownVolume { volume } => self.volume_mut(volume).tear_down_ended(outcome, now),
             PodAction::LeaveServices => {
                 self.left_services = true;
                 Vec::new()
@@ -73,7 +74,7 @@ impl Observed {
             PodAction::CreateSandbox => part_made(&mut self.sandbox, outcome, now),
             PodAction::RemoveSandbox => part_removed(&mut self.sandbox, &mut self.removal, outcome, now),
             PodAction::DetachNetwork => part_removed(&mut self.network, &mut self.removal, outcome, now),
-            PodAction::CleanVolumes => part_removed(&mut self.volumes, &mut self.removal, outcome, now),
+            PodAction::RemoveDirectory => part_removed(&mut self.directory, &mut self.removal, outcome, now),
             PodAction::MeasureDisk => match outcome {
                 ActionOutcome::Measured(usage) => self.measured(pod, Some(&usage), now),
                 _ => self.measured(pod, None, now),
@@ -82,7 +83,7 @@ impl Observed {
                 if outcome == ActionOutcome::Done {
                     self.deleted = true;
                 } else {
-                    self.removal = self.removal.raised(self.removal.raised_at.unwrap_or(now), now);
+                    self.removal.fail(now);
                 }
                 Vec::new()
             }
@@ -111,15 +112,7 @@ impl Observed {
         Vec::new()
     }
 
-    /// An object has changed that volumes of the pod are made from: what failed for want of it is tried again at once.
-    pub fn volumes_changed(&mut self) {
-        self.contents = Contents { stale: true, failures: Backoff::NEW };
-        if let Part::Failed { backoff, .. } = &mut self.volumes {
-            *backoff = Backoff::NEW;
-        }
-    }
-
-    /// The same for an object that containers have their environment from.
+    /// An object has changed that containers have their environment from: what failed for want of it is tried again at once.
     pub fn environment_changed(&mut self) {
         for view in self.containers.values_mut() {
             if view.failure.as_ref().is_some_and(|failure| failure.reason == "CreateContainerConfigError") {
@@ -159,18 +152,6 @@ impl Observed {
     }
 }
 
-impl Contents {
-    fn written(&mut self, outcome: ActionOutcome, now: Timestamp) -> Vec<PodEvent> {
-        let ActionOutcome::Failed(failure) = outcome else {
-            self.failures = Backoff::NEW;
-            return Vec::new();
-        };
-        let failures = self.failures.raised(self.failures.raised_at.unwrap_or(now), now);
-        *self = Self { stale: true, failures };
-        vec![PodEvent::about("", true, failure.reason, failure.message)]
-    }
-}
-
 impl PodEvent {
     /// An event about a container; about the pod where `container` is empty.
     pub fn about(container: &str, warning: bool, reason: &'static str, message: String) -> Self {
@@ -197,7 +178,7 @@ fn part_removed(part: &mut Part, removal: &mut Backoff, outcome: ActionOutcome, 
         *part = Part::Gone;
         return Vec::new();
     };
-    *removal = removal.raised(removal.raised_at.unwrap_or(now), now);
+    removal.fail(now);
     vec![PodEvent::about("", true, failure.reason, failure.message)]
 }
 

@@ -1,6 +1,7 @@
 //! Lives of pods as scripts: what happens to a pod, and the whole trace of actions, events and status that must follow.
 
 mod life;
+mod volumes;
 
 use serde_json::{Value, json};
 
@@ -27,7 +28,7 @@ fn init_containers_run_in_order_and_sidecars_outlive_the_main_container() {
          exit s 0",
         "> start
          = Pending s#0=PodInitializing i#0=PodInitializing a#0=PodInitializing
-         PrepareVolumes
+         SetUp .shm@0
          AttachNetwork
          EnsureImage s#0
          CreateSandbox
@@ -56,7 +57,7 @@ fn init_containers_run_in_order_and_sidecars_outlive_the_main_container() {
          > exit s 0
          = Succeeded s#0=Completed(0) i#0=Completed(0) a#0=Completed(0)
          DetachNetwork
-         CleanVolumes",
+         RemoveDirectory",
     );
 }
 
@@ -75,7 +76,7 @@ fn a_crashing_container_is_restarted_at_once_and_then_less_and_less_often() {
          exit a 1",
         "> start
          = Pending a#0=ContainerCreating
-         PrepareVolumes
+         SetUp .shm@0
          AttachNetwork
          EnsureImage a#0
          CreateSandbox
@@ -138,7 +139,7 @@ fn an_image_that_cannot_be_pulled_is_tried_again_with_back_off() {
         "> fail EnsureImage ErrImagePull
          > start
          = Pending a#0=ContainerCreating
-         PrepareVolumes
+         SetUp .shm@0
          AttachNetwork
          EnsureImage a#0
          Failed: Failed to pull image \"i:1\": why
@@ -179,7 +180,7 @@ fn a_deleted_pod_runs_its_hook_gets_its_grace_and_leaves_nothing() {
         "> hang PreStop
          > start
          = Pending a#0=ContainerCreating
-         PrepareVolumes
+         SetUp .shm@0
          AttachNetwork
          EnsureImage a#0
          CreateSandbox
@@ -199,7 +200,7 @@ fn a_deleted_pod_runs_its_hook_gets_its_grace_and_leaves_nothing() {
          = Failed a#0=Error(137)
          RemoveSandbox
          DetachNetwork
-         CleanVolumes
+         RemoveDirectory
          DeletePod",
     );
 }
@@ -220,7 +221,7 @@ fn probes_gate_each_other_and_liveness_ends_the_container_in_its_own_grace() {
         "> fail Liveness x
          > start
          = Pending a#0=ContainerCreating
-         PrepareVolumes
+         SetUp .shm@0
          AttachNetwork
          EnsureImage a#0
          CreateSandbox
@@ -266,7 +267,7 @@ fn a_failed_post_start_hook_ends_the_container() {
         "> fail PostStart x
          > start
          = Pending a#0=ContainerCreating
-         PrepareVolumes
+         SetUp .shm@0
          AttachNetwork
          EnsureImage a#0
          CreateSandbox
@@ -282,7 +283,7 @@ fn a_failed_post_start_hook_ends_the_container() {
          = Failed a#0=Error(143)
          BeginEnd
          DetachNetwork
-         CleanVolumes",
+         RemoveDirectory",
     );
 }
 
@@ -295,7 +296,7 @@ fn a_pod_past_its_deadline_fails() {
          exit a 143",
         "> start
          = Pending a#0=ContainerCreating
-         PrepareVolumes
+         SetUp .shm@0
          AttachNetwork
          EnsureImage a#0
          CreateSandbox
@@ -311,7 +312,7 @@ fn a_pod_past_its_deadline_fails() {
          > exit a 143
          = Failed a#0=Error(143)
          DetachNetwork
-         CleanVolumes",
+         RemoveDirectory",
     );
 }
 
@@ -327,7 +328,7 @@ fn a_pod_that_fills_the_disk_is_evicted_and_leaves_nothing_there() {
          exit a 0",
         "> start
          = Pending a#0=ContainerCreating
-         PrepareVolumes
+         SetUp .shm@0
          AttachNetwork
          EnsureImage a#0
          CreateSandbox
@@ -350,7 +351,7 @@ fn a_pod_that_fills_the_disk_is_evicted_and_leaves_nothing_there() {
          = Failed a#0=Completed(0)
          RemoveSandbox
          DetachNetwork
-         CleanVolumes",
+         RemoveDirectory",
     );
 }
 
@@ -364,7 +365,7 @@ fn a_pod_that_is_deleted_while_a_container_is_made_waits_for_it() {
         "> hang Create a
          > start
          = Pending a#0=ContainerCreating
-         PrepareVolumes
+         SetUp .shm@0
          AttachNetwork
          EnsureImage a#0
          CreateSandbox
@@ -383,7 +384,7 @@ fn a_finished_pod_whose_object_goes_leaves_nothing() {
          gone",
         "> start
          = Pending a#0=ContainerCreating
-         PrepareVolumes
+         SetUp .shm@0
          AttachNetwork
          EnsureImage a#0
          CreateSandbox
@@ -394,7 +395,7 @@ fn a_finished_pod_whose_object_goes_leaves_nothing() {
          = Succeeded a#0=Completed(0)
          BeginEnd
          DetachNetwork
-         CleanVolumes
+         RemoveDirectory
          > gone
          RemoveSandbox",
     );
@@ -414,7 +415,7 @@ fn a_fence_stops_all_at_once_without_hooks_and_opens_without_back_off() {
          fence run",
         "> start
          = Pending a#0=ContainerCreating
-         PrepareVolumes
+         SetUp .shm@0
          AttachNetwork
          EnsureImage a#0
          CreateSandbox
@@ -449,58 +450,6 @@ fn a_fence_stops_all_at_once_without_hooks_and_opens_without_back_off() {
 }
 
 #[test]
-fn volumes_follow_their_objects_one_write_at_a_time_until_one_succeeds() {
-    let up = "> start
-         = Pending a#0=ContainerCreating
-         PrepareVolumes
-         AttachNetwork
-         EnsureImage a#0
-         CreateSandbox
-         Create a#0
-         Start a#0
-         = Running a#0=ready READY";
-    check(
-        one(json!({}), json!({})),
-        "start
-         change
-         fail UpdateVolumes FailedMount
-         change
-         wait 9
-         heal
-         wait 1
-         wait 100
-         hang UpdateVolumes
-         change
-         change
-         delete 30",
-        &format!(
-            "{up}
-             > change
-             UpdateVolumes
-             > fail UpdateVolumes FailedMount
-             > change
-             UpdateVolumes
-             FailedMount: why
-             > wait 9
-             > heal
-             > wait 1
-             UpdateVolumes
-             > wait 100
-             > hang UpdateVolumes
-             > change
-             UpdateVolumes
-             > change
-             > delete 30
-             BeginEnd
-             LeaveServices
-             Stop a within 30s
-             Killing: Stopping container a
-             Ask a"
-        ),
-    );
-}
-
-#[test]
 fn exit_codes_decide_where_a_container_has_rules_for_them() {
     let rules = json!({ "restartPolicy": "Never",
         "restartPolicyRules": [{ "action": "Restart", "exitCodes": { "operator": "In", "values": [42] } }] });
@@ -511,7 +460,7 @@ fn exit_codes_decide_where_a_container_has_rules_for_them() {
          exit a 1",
         "> start
          = Pending a#0=ContainerCreating
-         PrepareVolumes
+         SetUp .shm@0
          AttachNetwork
          EnsureImage a#0
          CreateSandbox
@@ -529,7 +478,7 @@ fn exit_codes_decide_where_a_container_has_rules_for_them() {
          = Failed a#1=Error(1)
          BeginEnd
          DetachNetwork
-         CleanVolumes",
+         RemoveDirectory",
     );
 }
 
@@ -547,7 +496,7 @@ fn what_could_not_be_asked_changes_nothing_and_what_ends_is_still_asked_whether_
          wait 1",
         "> start
          = Pending a#0=ContainerCreating
-         PrepareVolumes
+         SetUp .shm@0
          AttachNetwork
          EnsureImage a#0
          CreateSandbox
@@ -595,7 +544,7 @@ fn what_is_left_of_failed_starts_goes_and_a_removal_that_fails_waits() {
         "> fail Start StartError
          > start
          = Pending a#0=ContainerCreating
-         PrepareVolumes
+         SetUp .shm@0
          AttachNetwork
          EnsureImage a#0
          CreateSandbox

@@ -65,6 +65,11 @@ impl LogSource for MemoryLogs {
         Ok(pods.into_iter().collect())
     }
 
+    fn remove(&self, path: &Path) -> io::Result<()> {
+        self.machine.state.lock().logs.remove(path);
+        Ok(())
+    }
+
     fn remove_pod(&self, directory: &Path) -> io::Result<()> {
         self.machine.state.lock().logs.retain(|path, _| !path.starts_with(directory));
         Ok(())

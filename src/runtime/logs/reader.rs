@@ -61,6 +61,19 @@ impl LogSource for LogFiles {
         }
     }
 
+    fn remove(&self, path: &Path) -> io::Result<()> {
+        let (root, below) = super::split(path)?;
+        let (above, name) = below.parent().zip(below.file_name()).ok_or(io::ErrorKind::InvalidInput)?;
+        let directory = match Directory::open(root).and_then(|root| root.enter(above)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+            directory => directory?,
+        };
+        let files = directory.names()?.into_iter();
+        files
+            .filter(|file| file.as_encoded_bytes().starts_with(name.as_encoded_bytes()))
+            .try_for_each(|file| directory.remove(&file))
+    }
+
     fn remove_pod(&self, directory: &Path) -> io::Result<()> {
         directory::remove(directory)
     }

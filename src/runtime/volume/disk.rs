@@ -118,6 +118,25 @@ impl Volumes for DiskVolumes {
         self.in_turn(pod_uid, what, bind).await
     }
 
+    async fn tear_down(&self, pod_uid: &str, volume: &str) -> Result<(), Error> {
+        let what = format!("UnmountVolume.TearDown failed for volume {volume:?} ");
+        let (volume, prefix) = (volume.to_owned(), format!("{volume}."));
+        let unmount = move |path: &Path| {
+            let parts = path.join("parts");
+            for part in names(&parts)?.iter().filter(|part| part.starts_with(&prefix)) {
+                mounts::detach(&parts.join(part))?;
+            }
+            mounts::detach(&path.join("volumes").join(volume))
+        };
+        self.in_turn(pod_uid, what, unmount).await
+    }
+
+    async fn remove_file(&self, pod_uid: &str, name: &str) -> Result<(), Error> {
+        let name = name.to_owned();
+        let remove = move |path: &Path| directory::remove(&path.join("files").join(name));
+        self.in_turn(pod_uid, "cannot remove a file of the pod's own".to_owned(), remove).await
+    }
+
     async fn clean(&self, pod_uid: &str) -> Result<(), Error> {
         let remove = |path: &Path| {
             mounts::detach_below(path)?;
@@ -134,6 +153,8 @@ impl Volumes for DiskVolumes {
             let bytes = directory::disk_usage(volumes.join(&name)).await.map_err(failed)?;
             usage.insert(name, bytes);
         }
+        usage
+            .insert(".files".to_owned(), directory::disk_usage(volumes.with_file_name("files")).await.map_err(failed)?);
         Ok(usage)
     }
 

@@ -64,6 +64,20 @@ impl Volumes for HollowVolumes {
         Ok(part.volume.join(&part.path))
     }
 
+    async fn tear_down(&self, pod_uid: &str, volume: &str) -> Result<(), Error> {
+        if let Some(pod) = self.pods.lock().get_mut(pod_uid) {
+            pod.volumes.remove(volume);
+        }
+        Ok(())
+    }
+
+    async fn remove_file(&self, pod_uid: &str, name: &str) -> Result<(), Error> {
+        if let Some(pod) = self.pods.lock().get_mut(pod_uid) {
+            pod.files.remove(name);
+        }
+        Ok(())
+    }
+
     async fn clean(&self, pod_uid: &str) -> Result<(), Error> {
         self.pods.lock().remove(pod_uid);
         Ok(())

@@ -8,17 +8,16 @@ use k8s_openapi::api::core::v1::Pod;
 use ractor::ActorRef;
 use tracing::Instrument as _;
 
-use super::PodMessage;
+use super::{PodMessage, volumes};
 use crate::agent::parts::AgentServices;
-use crate::agent::spec::MountedVolume;
-use crate::agent::tokens::{TokenTerms, remind};
 use crate::agent::{probing, spec};
 use shoal_kube::object::Object;
 use shoal_model::{Revision, Timestamp};
 use shoal_plan::pod::disk::DiskUsage;
+use shoal_plan::pod::volumes::MountedVolume;
 use shoal_plan::pod::{ActionFailure, ActionOutcome, EndSignal, PodAction, PullPolicy, Terminated, etc};
 use shoal_runtime::network::PodAttachment;
-use shoal_runtime::{ContainerId, Error, Image, PodAddresses};
+use shoal_runtime::{ContainerId, Error, Image, PodAddresses, logs};
 
 /// SIGKILL.
 const KILL: i32 = 9;
@@ -36,8 +35,8 @@ pub struct PodContext {
     pub object: Arc<Object>,
     /// Its typed view.
     pub pod: Arc<Pod>,
-    /// Its volumes, once they are there.
-    pub places: Arc<[MountedVolume]>,
+    /// Its volumes that are mounted, by name.
+    pub volumes: Arc<BTreeMap<String, MountedVolume>>,
     /// Its network, once attached.
     pub addresses: Option<PodAddresses>,
     /// The newest revision of it that is known.
@@ -68,12 +67,8 @@ pub async fn perform(site: &PodContext, action: &PodAction, myself: &ActorRef<Po
 async fn act(site: &PodContext, action: &PodAction, myself: &ActorRef<PodMessage>) -> ActionOutcome {
     let parts = &site.parts;
     match action {
-        PodAction::PrepareVolumes => {
-            let placed = volumes(site, myself).await;
-            // Sent before the outcome, so that the next step already has it.
-            done(placed.map(|places| drop(myself.cast(PodMessage::Placed(places)))), "FailedMount")
-        }
-        PodAction::UpdateVolumes => done(update(site, myself).await, "FailedMount"),
+        PodAction::SetUpVolume { volume, .. } => volumes::set_up(site, volume).await,
+        PodAction::TearDownVolume { volume } => volumes::tear_down(site, volume).await,
         PodAction::AttachNetwork => attach(site, myself).await,
         PodAction::CreateSandbox => done(create_sandbox(site).await, "FailedCreatePodSandBox"),
         PodAction::EnsureImage { container, image, policy, .. } => ensure_image(site, container, image, *policy).await,
@@ -92,7 +87,7 @@ async fn act(site: &PodContext, action: &PodAction, myself: &ActorRef<PodMessage
         PodAction::Probe { container, attempt, kind } => probing::probe(site, container, *attempt, *kind).await,
         PodAction::Signal { container, attempt, signal } => end(site, &site.id(container, *attempt), *signal).await,
         PodAction::RemoveContainer { container, attempt } => {
-            done(parts.runtime.remove(&site.id(container, *attempt)).await, "FailedKillPod")
+            done(remove_container(site, &site.id(container, *attempt)).await, "FailedKillPod")
         }
         PodAction::MeasureDisk => match disk_usage(site).await {
             Ok(usage) => ActionOutcome::Measured(usage),
@@ -107,8 +102,8 @@ async fn act(site: &PodContext, action: &PodAction, myself: &ActorRef<PodMessage
         }
         PodAction::RemoveSandbox => remove_sandbox(site).await,
         PodAction::DetachNetwork => done(parts.network.detach(site.uid()).await, "FailedKillPod"),
-        PodAction::CleanVolumes if shoal_store::mutant::mutant("leave-volumes") => ActionOutcome::Done,
-        PodAction::CleanVolumes => {
+        PodAction::RemoveDirectory if shoal_store::mutant::mutant("leave-volumes") => ActionOutcome::Done,
+        PodAction::RemoveDirectory => {
             parts.tokens.forget(site.uid());
             done(parts.volumes.clean(site.uid()).await, "FailedKillPod")
         }
@@ -146,35 +141,12 @@ fn done(result: Result<(), Error>, reason: &'static str) -> ActionOutcome {
     }
 }
 
-/// The tokens that are in the pod's volumes; it is reminded of them when they are to be replaced.
-async fn tokens(site: &PodContext, myself: &ActorRef<PodMessage>) -> Result<BTreeMap<TokenTerms, String>, Error> {
-    let (tokens, next) = site.parts.tokens.of_pod(site).await.map_err(Error::Config)?;
-    remind(myself, next);
-    Ok(tokens)
-}
-
-/// Makes the pod's volumes, or finds them again.
-async fn volumes(site: &PodContext, myself: &ActorRef<PodMessage>) -> Result<Vec<MountedVolume>, Error> {
-    let mut places = Vec::new();
-    for volume in spec::volumes(site, &tokens(site, myself).await?) {
-        let volume = volume?;
-        let path = site.parts.volumes.prepare(site.uid(), &volume).await?;
-        places.push(MountedVolume { path, read_only: volume.kind.is_read_only(), volume: volume.name });
-    }
-    Ok(places)
-}
-
-/// Writes the volumes that are made from API objects: each that can be, whatever is wrong with others.
-async fn update(site: &PodContext, myself: &ActorRef<PodMessage>) -> Result<(), Error> {
-    let mut outcome = Ok(());
-    for volume in spec::volumes(site, &tokens(site, myself).await?) {
-        let written = match volume {
-            Ok(volume) if volume.kind.is_read_only() => site.parts.volumes.prepare(site.uid(), &volume).await.map(drop),
-            other => other.map(drop),
-        };
-        outcome = outcome.and(written);
-    }
-    outcome
+/// Removes an old incarnation with its log and its termination message. The container goes last: a restarted node finds the rest by it.
+async fn remove_container(site: &PodContext, id: &ContainerId) -> Result<(), Error> {
+    let log = logs::container_path(&spec::log_directory(site), &id.container, id.attempt);
+    site.parts.logs.remove(&log).map_err(|error| Error::System(format!("cannot remove a log: {error}")))?;
+    site.parts.volumes.remove_file(site.uid(), &spec::termination_file(&id.container, id.attempt)).await?;
+    site.parts.runtime.remove(id).await
 }
 
 async fn attach(site: &PodContext, myself: &ActorRef<PodMessage>) -> ActionOutcome {

@@ -1,5 +1,6 @@
 //! A pod supervisor's memory and its turn: step, begin what it asks for, report what changed, sleep until it is due.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,12 +13,12 @@ use super::perform::{self, PodContext};
 use super::report::Reporter;
 use super::{PodMessage, Start, WriteFailure};
 use crate::agent::parts::AgentServices;
-use crate::agent::spec::MountedVolume;
 use shoal_kube::object::Object;
 use shoal_model::{ObjectKey, Revision, Timestamp};
 use shoal_plan::cluster::fencing::PodPermission;
 use shoal_plan::cluster::pressure::Candidate;
 use shoal_plan::pod::observed::IncarnationPhase;
+use shoal_plan::pod::volumes::MountedVolume;
 use shoal_plan::pod::{self, ActionOutcome, Observed, PodAction, PodEvent, Terminated};
 use shoal_runtime::{ContainerId, PodAddresses};
 
@@ -31,7 +32,8 @@ pub struct PodState {
     object: Arc<Object>,
     pod: Arc<Pod>,
     observed: Observed,
-    places: Arc<[MountedVolume]>,
+    /// The mounted volumes of `observed`, shared with actions.
+    volumes: Arc<BTreeMap<String, MountedVolume>>,
     addresses: Option<PodAddresses>,
     reporter: Reporter,
     tasks: JoinSet<()>,
@@ -58,7 +60,7 @@ impl PodState {
             object: start.pod,
             pod,
             observed,
-            places: Arc::default(),
+            volumes: Arc::default(),
             addresses: None,
             tasks: JoinSet::new(),
             told: oneshot::channel().1,
@@ -99,8 +101,9 @@ impl PodState {
             let before = std::mem::replace(&mut self.pod, object.view::<Pod>()?);
             self.object = object;
             self.reporter.seen(self.object.revision, self.pod.status.as_ref());
-            if pod::files::tells_of(&before, &self.pod) {
-                self.observed.volumes_changed();
+            let (old, new) = (&before.metadata, &self.pod.metadata);
+            if old.labels != new.labels || old.annotations != new.annotations {
+                self.observed.volumes_changed(&self.pod, pod::files::is_downward);
             }
         }
         Ok(())
@@ -124,8 +127,9 @@ impl PodState {
         if key.is_none_or(|key| pod::env::refers_to(pod, key)) {
             self.observed.environment_changed();
         }
-        if key.map_or_else(|| pod::files::has_any(pod), |key| pod::files::refers_to(pod, key)) {
-            self.observed.volumes_changed();
+        match key {
+            Some(key) => self.observed.volumes_changed(pod, |volume| pod::files::refers_to(volume, key)),
+            None => self.observed.volumes_changed(pod, pod::files::is_from_objects),
         }
     }
 
@@ -135,14 +139,14 @@ impl PodState {
         let started = matches!((action, &outcome), (PodAction::StartContainer { .. }, ActionOutcome::Done));
         let events = self.observed.finished(&self.pod, action, outcome, self.parts.clock.now());
         self.tell(events);
+        if let PodAction::SetUpVolume { volume, .. } = action
+            && let Some(mounted) = self.observed.volume(volume).mounted()
+        {
+            Arc::make_mut(&mut self.volumes).insert(volume.clone(), mounted.clone());
+        }
         if let (true, PodAction::StartContainer { container, attempt }) = (started, action) {
             self.watch(container.clone(), *attempt);
         }
-    }
-
-    /// The pod has its volumes.
-    pub fn placed(&mut self, places: Vec<MountedVolume>) {
-        self.places = places.into();
     }
 
     /// The pod has its addresses.
@@ -255,7 +259,7 @@ impl PodState {
             parts: self.parts.clone(),
             object: Arc::clone(&self.object),
             pod: Arc::clone(&self.pod),
-            places: Arc::clone(&self.places),
+            volumes: Arc::clone(&self.volumes),
             addresses: self.addresses.clone(),
             revision: self.reporter.base(self.object.revision),
             cause: self.cause,

@@ -2,10 +2,11 @@
 
 use std::path::PathBuf;
 
-use k8s_openapi::api::core::v1::VolumeMount;
+use k8s_openapi::api::core::v1::{Pod, VolumeMount};
 
 use crate::agent::pod::perform::PodContext;
 use shoal_plan::pod::containers::ContainerSlot;
+use shoal_plan::pod::volumes::{MountedVolume, SHARED_MEMORY};
 use shoal_plan::pod::{env, etc};
 use shoal_runtime::Error;
 use shoal_runtime::container::{Mount, MountPropagation};
@@ -13,25 +14,16 @@ use shoal_runtime::volume::{PayloadFile, SubPath, VolumeKind, VolumeSpec};
 
 /// Size of a pod's `/dev/shm` (what container engines give).
 const SHARED_MEMORY_BYTES: u64 = 64 * 1024 * 1024;
-/// Name of the volume behind it; not a name that a pod can give.
-const SHARED_MEMORY: &str = ".shm";
 /// Where containers write their last words, unless they say otherwise.
 const TERMINATION_LOG: &str = "/dev/termination-log";
 
-/// A volume that is there.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct MountedVolume {
-    /// Its name in the pod.
-    pub volume: String,
-    /// Where it is on the node.
-    pub path: PathBuf,
-    /// Whether containers may only read it, whatever they ask for.
-    pub read_only: bool,
-}
-
-/// The memory that the pod's containers share.
-pub fn shared_memory() -> VolumeSpec {
-    let kind = VolumeKind::Memory { limit_bytes: Some(SHARED_MEMORY_BYTES), mode: 0o1777 };
+/// The memory that the pod's containers share; with `hostIPC`, the node's.
+pub fn shared_memory(pod: &Pod) -> VolumeSpec {
+    let kind = if pod.spec.as_ref().and_then(|spec| spec.host_ipc) == Some(true) {
+        VolumeKind::Host { path: "/dev/shm".into(), check: "Directory".to_owned() }
+    } else {
+        VolumeKind::Memory { limit_bytes: Some(SHARED_MEMORY_BYTES), mode: 0o1777 }
+    };
     VolumeSpec { name: SHARED_MEMORY.to_owned(), kind, group: None }
 }
 
@@ -50,11 +42,11 @@ pub async fn of(
     attempt: u32,
     env: &[(String, String)],
 ) -> Result<Vec<Mount>, Error> {
-    let place = |name: &str| site.places.iter().find(|place| place.volume == name);
+    let place = |name: &str| site.volumes.get(name);
     let mut out = Vec::new();
     for (nth, mount) in slot.container.volume_mounts.iter().flatten().enumerate() {
         let place = place(&mount.name).ok_or_else(|| Error::Config(format!("no volume {:?}", mount.name)))?;
-        let part = format!("{}.{nth}", slot.container.name);
+        let part = format!("{}.{}.{nth}", mount.name, slot.container.name);
         out.push(volume_mount(site, mount, place, part, env).await?);
     }
     if let Some(place) = place(SHARED_MEMORY) {

@@ -40,8 +40,7 @@ impl ContainerView {
     }
 
     pub(super) fn failed(&mut self, container: &str, failure: ActionFailure, now: Timestamp) -> Vec<PodEvent> {
-        let before = self.image_backoff;
-        self.image_backoff = before.raised(before.raised_at.unwrap_or(now), now);
+        self.image_backoff.fail(now);
         let mut events = vec![PodEvent::about(container, true, "Failed", failure.message.clone())];
         if image::is_pull_failure(failure.reason) {
             if let Some(event) = events.first_mut() {
@@ -235,7 +234,7 @@ impl ContainerView {
             self.removal = Backoff::NEW;
             return Vec::new();
         };
-        self.removal = self.removal.raised(self.removal.raised_at.unwrap_or(now), now);
+        self.removal.fail(now);
         vec![PodEvent::about(container, true, failure.reason, failure.message)]
     }
 }

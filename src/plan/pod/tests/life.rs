@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use crate::cluster::fencing::PodPermission;
 use crate::pod::disk::DiskUsage;
 use crate::pod::observed::Terminated;
+use crate::pod::volumes::MountedVolume;
 use crate::pod::{ActionFailure, ActionOutcome, EndSignal, HookKind, Observed, PodAction, PodEvent, ProbeResult, step};
 use shoal_model::Timestamp;
 
@@ -21,7 +22,7 @@ struct Life {
 }
 
 /// Plays `script` (one command a line: `start`, `wait SECONDS`, `exit NAME CODE`, `fail ACTION REASON`, `hang ACTION`, `heal`,
-/// `delete GRACE`, `gone`, `writes BYTES`, `change` of what volumes are made from, `fence run|hold|stop`) and compares the whole trace.
+/// `delete GRACE`, `gone`, `writes BYTES`, `change VOLUME`, `release` of what hangs, `fence run|hold|stop`) and compares the whole trace.
 pub fn check(spec: Value, script: &str, expect: &str) {
     let pod = json!({ "metadata": { "name": "p", "namespace": "ns", "uid": "u", "generation": 1 }, "spec": spec });
     let now = Timestamp::parse("2026-01-01T00:00:00Z").unwrap();
@@ -71,15 +72,21 @@ impl Life {
                 };
                 self.observed.exited(name, attempt, end);
             }
-            ["fail", action, reason] => {
+            ["fail", action @ .., reason] => {
                 let reason = Box::leak(reason.to_string().into_boxed_str());
-                self.failing.push(((*action).to_owned(), ActionFailure { reason, message: "why".to_owned() }));
+                self.failing.push((action.join(" "), ActionFailure { reason, message: "why".to_owned() }));
             }
             ["hang", action @ ..] => self.hanging.push(action.join(" ")),
             ["start"] => {}
             // Each container has written so many bytes.
             ["writes", bytes] => self.written = bytes.parse().unwrap(),
-            ["change"] => self.observed.volumes_changed(),
+            ["change", name] => self.observed.volumes_changed(&self.pod, |volume| volume.name == *name),
+            ["release"] => {
+                self.hanging.clear();
+                for action in self.observed.in_flight.clone() {
+                    self.finish(&action);
+                }
+            }
             ["heal"] => self.failing.clear(),
             ["delete", grace] => {
                 self.pod.metadata.deletion_timestamp = Some(crate::pod::status::time(self.now));
@@ -112,6 +119,11 @@ impl Life {
         if action.is_note() || self.hanging.iter().any(|one| name.starts_with(one)) {
             return;
         }
+        self.finish(action);
+    }
+
+    fn finish(&mut self, action: &PodAction) {
+        let name = print(action);
         let failure = self.failing.iter().find(|(one, _)| name.starts_with(one)).map(|(_, failure)| failure.clone());
         let outcome = match (failure, action) {
             (Some(failure), PodAction::Probe { .. }) if failure.reason == "unknown" => {
@@ -122,6 +134,7 @@ impl Life {
             (None, PodAction::EnsureImage { .. }) => {
                 ActionOutcome::Image { id: "sha256:1".into(), printed: "img".into(), size_bytes: 1, pulled_in: None }
             }
+            (None, PodAction::SetUpVolume { .. }) => ActionOutcome::Mounted(MountedVolume::default()),
             (None, PodAction::AttachNetwork) => ActionOutcome::Attached(vec!["10.0.0.2".parse().unwrap()]),
             (None, PodAction::CreateContainer { .. }) => ActionOutcome::Created { printed_id: "c".into() },
             (None, PodAction::Probe { .. }) => ActionOutcome::Probed(ProbeResult::Passed),
@@ -182,6 +195,8 @@ fn print(action: &PodAction) -> String {
         PodAction::TellBackoff { container, attempt, .. } => format!("TellBackoff {container}#{attempt}"),
         PodAction::Signal { container, signal, .. } => format!("{signal:?} {container}"),
         PodAction::RemoveContainer { container, attempt } => format!("Remove {container}#{attempt}"),
+        PodAction::SetUpVolume { volume, generation } => format!("SetUp {volume}@{generation}"),
+        PodAction::TearDownVolume { volume } => format!("TearDown {volume}"),
         other => format!("{other:?}"),
     }
 }
