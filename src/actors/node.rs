@@ -20,6 +20,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::agent::parts::{AgentServices, starts};
+use super::agent::shutdown::MachineShutdown;
 use super::agent::tokens::{AuthorizedTokens, PodTokens};
 use super::agent::{Agent, ImagePuller, LocalGateway, parts};
 use super::cluster::commands::{self, AgentExecutor};
@@ -130,6 +131,8 @@ pub struct Node {
     pub cache: Arc<ObjectCache>,
     /// The node's containers and images.
     pub runtime: Arc<dyn ContainerRuntime>,
+    /// Ends the pods when the machine shuts down.
+    pub shutdown: Arc<MachineShutdown>,
     root: ActorRef<supervisor::Message>,
     tree: Mutex<Option<JoinHandle<()>>>,
     ended: watch::Receiver<bool>,
@@ -179,6 +182,7 @@ impl Node {
         children.push(replica(&parts.store));
         children.push(follow(&cache, &parts.store));
         children.extend(control(&parts, controllers, &core));
+        let shutdown = Arc::clone(&doors.shutdown);
         children.push(Agent::child(doors));
         let (root, tree) = Actor::spawn(None, Supervisor, children).await?;
         let (end, ended) = watch::channel(false);
@@ -191,6 +195,7 @@ impl Node {
             store: parts.store,
             cache,
             runtime: parts.runtime,
+            shutdown,
             root,
             tree: Mutex::new(Some(tree)),
             ended,
@@ -262,6 +267,7 @@ fn doors(parts: &NodeParts, agent: &Arc<dyn Executor>, tokens: AuthorizedTokens)
         puller: parts.puller.clone(),
         starts: starts(),
         quorum: Arc::new(parts.store.clone()),
+        shutdown: Arc::default(),
     }
 }
 

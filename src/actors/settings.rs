@@ -237,6 +237,8 @@ pub struct AgentSettings {
     pub seccomp_default: bool,
     /// Kernel parameters that pods may set beside the safe ones; what ends with `*` stands for all that begin so.
     pub allowed_sysctls: Vec<String>,
+    /// How long all pods together may take to end when the machine shuts down; zero: they are not ended.
+    pub shutdown_grace: Duration,
     /// What pods leave the machine.
     pub reserves: Reserves,
 }

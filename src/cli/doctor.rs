@@ -13,12 +13,14 @@ use super::{preflight, started};
 use shoal_actors::settings::{NodeSettings, RuntimeKind};
 use shoal_plan::pod::etc;
 use shoal_runtime::machine::MachineNames;
-use shoal_runtime::{cgroup, machine};
+use shoal_runtime::{apparmor, cgroup, machine};
 
 /// Files that a process can hold open on a machine for many containers.
 const OPEN_FILES: u64 = 65_536;
 /// Programs that can watch files at the same time: each container may have several.
 const WATCHERS: u64 = 512;
+/// Whether the kernel forwards packets; a node turns it on.
+const FORWARDING: &str = "/proc/sys/net/ipv4/ip_forward";
 
 /// What a look at one thing has found.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,11 +37,14 @@ pub enum Finding {
 type Look = (&'static str, fn(&NodeSettings) -> Finding);
 
 /// What does not keep a node from starting.
-const LIMITS: [Look; 5] = [
+const LIMITS: [Look; 8] = [
     ("control groups", |_| controllers(&|name| cgroup::has_controller(name))),
     ("open files", |_| open_files(machine::open_files().1)),
     ("file watches", |_| watches(number("/proc/sys/fs/inotify/max_user_instances"))),
     ("names", |_| names(&MachineNames::of_machine().resolv_conf())),
+    ("shared mounts", |_| shared_mounts(&fs::read_to_string("/proc/self/mountinfo").unwrap_or_default())),
+    ("forwarding", |_| forwarding(number(FORWARDING) == 1 || fs::File::options().write(true).open(FORWARDING).is_ok())),
+    ("AppArmor", |_| confinement(apparmor::is_enabled().then(apparmor::has_parser))),
     ("time", |_| time(is_synchronized())),
 ];
 
@@ -126,6 +131,33 @@ fn names(resolv_conf: &str) -> Finding {
     )
 }
 
+fn shared_mounts(mountinfo: &str) -> Finding {
+    if mountinfo.lines().any(|line| line.split(' ').nth(4) == Some("/") && line.contains(" shared:")) {
+        return Finding::Good(String::new());
+    }
+    Finding::Limited(
+        "/ is not a shared mount, so `mountPropagation` passes nothing on: `mount --make-rshared /`".to_owned(),
+    )
+}
+
+fn forwarding(possible: bool) -> Finding {
+    if possible {
+        return Finding::Good(String::new());
+    }
+    Finding::Limited("it is off and cannot be turned on from here: `sysctl net.ipv4.ip_forward=1`".to_owned())
+}
+
+/// `has_parser` is `None` where the kernel has no AppArmor.
+fn confinement(has_parser: Option<bool>) -> Finding {
+    match has_parser {
+        None => Finding::Good("not in the kernel; pods that ask for a profile are refused".to_owned()),
+        Some(true) => Finding::Good("containers are confined".to_owned()),
+        Some(false) => {
+            Finding::Limited("no profile can be loaded without apparmor_parser: install apparmor".to_owned())
+        }
+    }
+}
+
 fn time(is_synchronized: bool) -> Finding {
     if is_synchronized {
         return Finding::Good("synchronized".to_owned());
@@ -165,6 +197,10 @@ mod tests {
         limited(watches(128), "fs.inotify.max_user_instances=8192");
         limited(names("nameserver 127.0.0.53\n"), "/etc/resolv.conf");
         limited(time(false), "chrony");
+        limited(shared_mounts("1 0 8:1 / / rw - ext4 a b\n2 1 0:2 / /run rw shared:2 - tmpfs a b"), "--make-rshared");
+        assert_eq!(shared_mounts("1 0 8:1 / / rw shared:1 - ext4 a b"), Finding::Good(String::new()));
+        limited(forwarding(false), "ip_forward=1");
+        limited(confinement(Some(false)), "install apparmor");
         let good =
             [controllers(&|_| true), open_files(1 << 20), watches(8_192), names("nameserver 192.0.2.1"), time(true)];
         assert!(good.iter().all(|finding| matches!(finding, Finding::Good(_))), "{good:?}");

@@ -6,12 +6,15 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::path::Path;
 use std::process::{Command, ExitCode};
+use std::time::Duration;
 
 use super::arguments::InstallFlags;
 use super::failure::Failure;
 
 /// The unit's name.
 const UNIT: &str = "shoal.service";
+/// How long systemd may take to say whether the machine shuts down.
+const ANSWERS_WITHIN: Duration = Duration::from_secs(10);
 
 /// Writes the unit.
 pub fn run(flags: &InstallFlags) -> Result<ExitCode, Failure> {
@@ -58,6 +61,8 @@ Restart=always
 RestartSec=1
 # A node may wait long for others of its cluster.
 TimeoutStartSec=infinity
+# When the machine shuts down, pods are ended first: longer than the longest agent.shutdown_grace.
+TimeoutStopSec=11min
 LimitNOFILE=1048576
 LimitNPROC=infinity
 LimitCORE=infinity
@@ -84,6 +89,15 @@ pub fn tell_ready() {
     if let Err(error) = send(&socket, b"READY=1") {
         tracing::warn!(%error, "systemd could not be told that the node is ready");
     }
+}
+
+/// Whether systemd runs the node and is shutting the machine down; it sends the same signal where only the unit stops.
+pub async fn machine_is_stopping() -> bool {
+    if std::env::var_os("INVOCATION_ID").is_none() {
+        return false;
+    }
+    let state = tokio::process::Command::new("systemctl").arg("is-system-running").kill_on_drop(true).output();
+    matches!(tokio::time::timeout(ANSWERS_WITHIN, state).await, Ok(Ok(state)) if state.stdout.trim_ascii() == b"stopping")
 }
 
 fn send(socket: &OsStr, message: &[u8]) -> std::io::Result<()> {

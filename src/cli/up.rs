@@ -66,6 +66,8 @@ pub fn run(flags: UpFlags) -> Result<ExitCode, Failure> {
 async fn serve(settings: NodeSettings, run: &Path) -> Result<Option<Restart>, Failure> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut power = signal(SignalKind::from_raw(nix::libc::SIGPWR))?;
+    let grace = settings.agent.shutdown_grace;
     let kubeconfig = settings.data.join(ADMIN_KUBECONFIG);
     let (name, data) = (settings.name.clone(), settings.data.clone());
     eprintln!("shoal {}: starting node {name} (data in {})", env!("CARGO_PKG_VERSION"), settings.data.display());
@@ -79,7 +81,7 @@ async fn serve(settings: NodeSettings, run: &Path) -> Result<Option<Restart>, Fa
     let control = control::serve(&socket, &node);
     tokio::pin!(control);
     let mut announced = false;
-    loop {
+    let machine_stops = loop {
         tokio::select! {
             () = node.ready(), if !announced => {
                 announced = true;
@@ -91,16 +93,21 @@ async fn serve(settings: NodeSettings, run: &Path) -> Result<Option<Restart>, Fa
                 if let Err(error) = leave::note(&data) {
                     eprintln!("this cannot be noted in {}: {error}", data.display());
                 }
-                break;
+                break false;
             }
             restart = node.restart() => {
                 node.stop().await;
                 return Ok(Some(restart));
             }
             failure = node.failed() => return node.after(failure).await,
-            _ = terminate.recv() => break,
-            _ = interrupt.recv() => break,
+            _ = terminate.recv() => break install::machine_is_stopping().await,
+            _ = power.recv() => break true,
+            _ = interrupt.recv() => break false,
         }
+    };
+    if machine_stops {
+        node.shut_down(grace).await;
+        return Ok(None);
     }
     eprintln!("stopping; containers keep running (`shoal down` ends them)");
     node.stop().await;

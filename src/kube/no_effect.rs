@@ -17,12 +17,11 @@ type Rule = (&'static str, fn(&Value) -> bool, &'static str);
 const POD: &[Rule] = &[
     ("affinity/podAffinity", any, "a pod's place does not depend on other pods yet"),
     ("affinity/podAntiAffinity", any, "a pod's place does not depend on other pods yet"),
-    ("hostUsers", no, "the pod's users are the node's own so far"),
+    ("hostUsers", no, "nodes have no user namespaces yet: the pod will fail"),
     ("priorityClassName", any, "it decides who is placed first; no pod makes room for another yet"),
     ("resourceClaims", any, "no devices are claimed yet"),
     ("resources", any, "limits are those of containers so far, not of the whole pod"),
     ("schedulingGroup", any, "pods are placed one by one so far"),
-    ("securityContext/appArmorProfile/type", confined, "no AppArmor profile is applied yet"),
     ("securityContext/fsGroupChangePolicy", not_always, "the group is always set on the whole volume so far"),
     ("securityContext/seLinuxChangePolicy", any, "no SELinux label is applied yet"),
     ("securityContext/seLinuxOptions", any, "no SELinux label is applied yet"),
@@ -38,7 +37,6 @@ const CONTAINER: &[Rule] = &[
     ("resizePolicy", any, "containers are not resized yet"),
     ("resources/claims", any, "no devices are claimed yet"),
     ("resources/limits", huge_pages, "huge pages are counted, not limited yet"),
-    ("securityContext/appArmorProfile/type", confined, "no AppArmor profile is applied yet"),
     ("securityContext/seLinuxOptions", any, "no SELinux label is applied yet"),
     ("securityContext/windowsOptions", any, "no node runs Windows"),
     ("volumeDevices", any, "block devices are not given to containers yet"),
@@ -69,10 +67,6 @@ fn any(value: &Value) -> bool {
 
 fn no(value: &Value) -> bool {
     value == &Value::Bool(false)
-}
-
-fn confined(value: &Value) -> bool {
-    any(value) && value != "Unconfined"
 }
 
 fn not_always(value: &Value) -> bool {
@@ -211,15 +205,15 @@ mod tests {
 
     #[test]
     fn pods_and_templates_are_warned_of_alike_and_each_thing_once() {
-        let profile = json!({ "appArmorProfile": { "type": "RuntimeDefault" } });
+        let profile = json!({ "seLinuxOptions": { "type": "spc_t" } });
         let spec = json!({
             "hostUsers": false, "securityContext": { "seccompProfile": { "type": "Unconfined" } },
             "containers": [{ "name": "a" }, { "name": "b", "securityContext": profile }, { "name": "c", "securityContext": profile }],
             "initContainers": [{ "name": "d", "resources": { "limits": { "hugepages-2Mi": "2Mi", "cpu": "1" } } }],
         });
         let lines = [
-            "containers[1].securityContext.appArmorProfile.type: no AppArmor profile is applied yet",
-            "hostUsers: the pod's users are the node's own so far",
+            "containers[1].securityContext.seLinuxOptions: no SELinux label is applied yet",
+            "hostUsers: nodes have no user namespaces yet: the pod will fail",
             "initContainers[0].resources.limits: huge pages are counted, not limited yet",
         ];
         let below = |path: &str| lines.map(|line| format!("{path}.{line}")).to_vec();
@@ -233,7 +227,10 @@ mod tests {
         let row = Catalog::built_in().by_kind("v1", "Pod").unwrap();
         let old = json!({ "spec": { "schedulingGroup": { "podGroupName": "a" } } });
         let new = json!({ "spec": { "schedulingGroup": { "podGroupName": "a" }, "hostUsers": false } });
-        assert_eq!(of_change(row, &old, &new), ["spec.hostUsers: the pod's users are the node's own so far"]);
+        assert_eq!(
+            of_change(row, &old, &new),
+            ["spec.hostUsers: nodes have no user namespaces yet: the pod will fail"]
+        );
     }
 
     #[test]

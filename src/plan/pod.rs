@@ -5,7 +5,8 @@
 //! `volumes` each volume's; `backoff`,
 //! `probe` counters; `status` the report; `adopt` what a restarted node finds; `lost` what follows the loss of its
 //! sandbox; `fenced` what a node without a quorum stops; `disk` what it keeps on the node's disk; `names` what may become a path; `log` whose log is meant; `image`, `env`, `resources`,
-//! `files`, `security` what specs are built from; `peak` what containers take together, `compute` of what.
+//! `files`, `security` what specs are built from; `peak` what containers take together, `compute` of what;
+//! `runtime_spec` the pod as runtimes take it; `shutdown` the order in which pods end with their machine.
 
 pub mod action;
 pub mod adopt;
@@ -29,7 +30,9 @@ pub mod peak;
 pub mod probe;
 pub mod record;
 pub mod resources;
+pub mod runtime_spec;
 pub mod security;
+pub mod shutdown;
 pub mod status;
 
 #[cfg(test)]

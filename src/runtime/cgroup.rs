@@ -1,6 +1,7 @@
 //! Control groups of pods: where they are (both hierarchies), their values, why they were killed, and taking them away. `pods` has
-//! the groups above those of containers.
+//! the groups above those of containers, `devices` the device filter of version 2.
 
+pub(crate) mod devices;
 pub mod pods;
 
 use std::fs;
@@ -10,6 +11,8 @@ use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+
+use crate::MachineRoom;
 
 /// Where hierarchies are mounted.
 const MOUNT: &str = "/sys/fs/cgroup";
@@ -125,6 +128,21 @@ pub fn usage(path: &Path) -> Usage {
     };
     let processes = number(read("pids", "pids.current"));
     Usage { cpu_nanos, memory_bytes: number(used).saturating_sub(idle), processes }
+}
+
+/// What is left for the group: `machine`, or less where the group has limits.
+pub fn room(path: &Path, machine: MachineRoom) -> MachineRoom {
+    let groups = directories(path);
+    let limit = |file: &str| {
+        groups.iter().find_map(|group| fs::read_to_string(group.join(file)).ok()?.trim().parse::<u64>().ok())
+    };
+    let used = usage(path);
+    let memory = limit(if is_v2() { "memory.max" } else { "memory.limit_in_bytes" }).unwrap_or(u64::MAX);
+    let processes = limit("pids.max").map(|most| (most.saturating_sub(used.processes), most));
+    MachineRoom {
+        free_memory: machine.free_memory.min(memory.saturating_sub(used.memory_bytes)),
+        free_processes: processes.filter(|_| !machine.lacks_processes()).unwrap_or(machine.free_processes),
+    }
 }
 
 /// Makes the group where it is not there, and gives it values.

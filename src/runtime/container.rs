@@ -11,6 +11,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::Error;
 use shoal_model::Timestamp;
 pub use shoal_plan::pod::resources::Resources;
+pub use shoal_plan::pod::runtime_spec::PodRuntimeSpec;
 pub use shoal_plan::pod::security::Security;
 
 /// Longest uid of a pod.
@@ -46,45 +47,13 @@ pub fn name_of_pod(uid: &str) -> Result<&str, Error> {
     Ok(uid)
 }
 
-/// What the containers of a pod share.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SandboxSpec {
-    /// Uid of the pod.
-    pub pod_uid: String,
-    /// Namespace of the pod.
-    pub namespace: String,
-    /// Name of the pod.
-    pub name: String,
-    /// Hostname inside; at most 63 bytes.
-    pub hostname: String,
-    /// Pinned namespaces; `None` means the node's own (`hostNetwork`, `hostIPC`).
-    pub network_namespace: Option<PathBuf>,
-    /// Pinned IPC namespace.
-    pub ipc_namespace: Option<PathBuf>,
-    /// Pinned UTS namespace.
-    pub uts_namespace: Option<PathBuf>,
-    /// Use the node's PID namespace (`hostPID`).
-    pub host_pid: bool,
-    /// Its containers see each other's processes (`shareProcessNamespace`).
-    #[serde(default)]
-    pub share_processes: bool,
-    /// Where that is so, the namespace that they have. For runtimes: whoever asks for a sandbox leaves it empty.
-    #[serde(default)]
-    pub process_namespace: Option<PathBuf>,
-    /// The pod's cgroup, below the node's root for pods, e.g. `burstable/pod<uid>`.
-    pub cgroup: String,
-    /// Its values.
-    #[serde(default)]
-    pub resources: Resources,
-}
-
 /// A container to make.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ContainerSpec {
     /// Which.
     pub id: ContainerId,
     /// The pod's sandbox.
-    pub sandbox: SandboxSpec,
+    pub sandbox: PodRuntimeSpec,
     /// Id of an image that is here (`sha256:...`).
     pub image_id: String,
     /// Replaces the image's entrypoint where not empty.

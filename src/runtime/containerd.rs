@@ -1,7 +1,8 @@
 //! Containers through a containerd daemon, in a namespace of our own.
 //!
 //! `api.rs` reaches the daemon; `content.rs` gives it images that we have fetched or opened ourselves; `images.rs` finds
-//! them again; `containers.rs` makes, starts and looks at containers; `exec.rs` runs further processes; this file is the
+//! them again; `containers.rs` makes, starts and looks at containers; `exec.rs` runs further processes;
+//! `streams.rs` connects the first one; this file is the
 //! [`ContainerRuntime`]. What the daemon has no place for (which pods are here) is a file a pod.
 
 mod api;
@@ -10,6 +11,7 @@ mod content;
 mod exec;
 mod images;
 mod pods;
+mod streams;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -23,8 +25,8 @@ use super::images::archive;
 use super::oci::HostFacts;
 use super::temporary::Temporary;
 use super::{
-    ContainerId, ContainerRuntime, ContainerSpec, ContainerState, Error, ExecSession, ExecSpec, Exit, Image, PullAuth,
-    SandboxSpec, cgroup, oci, pause,
+    ContainerId, ContainerRuntime, ContainerSpec, ContainerState, Error, ExecSession, ExecSpec, Exit, Image,
+    MachineRoom, PodRuntimeSpec, PullAuth, cgroup, directory, machine, oci, pause,
 };
 use crate::logs::pump::Pumped;
 use api::Api;
@@ -80,7 +82,7 @@ impl Containerd {
         Ok(Arc::new(Self { api, options, pods, groups, host, world }))
     }
 
-    fn pod_cgroup(&self, sandbox: &SandboxSpec) -> PathBuf {
+    fn pod_cgroup(&self, sandbox: &PodRuntimeSpec) -> PathBuf {
         Path::new("/").join(&self.options.cgroup_root).join(sandbox.cgroup.trim_start_matches('/'))
     }
 
@@ -135,7 +137,7 @@ impl ContainerRuntime for Containerd {
         images::remove(&self.api, reference).await
     }
 
-    async fn create_sandbox(&self, spec: &SandboxSpec) -> Result<(), Error> {
+    async fn create_sandbox(&self, spec: &PodRuntimeSpec) -> Result<(), Error> {
         self.pods.put(spec)?;
         let (groups, added) = (Arc::clone(&self.groups), spec.clone());
         on_groups("make a pod's control group", move || groups.add(&added)).await?;
@@ -180,7 +182,12 @@ impl ContainerRuntime for Containerd {
     async fn start(&self, id: &ContainerId) -> Result<(), Error> {
         let container = self.container(id).await?;
         let cgroup = self.cgroup_of(&container.spec);
-        let output = Pumped { log: container.spec.log_path.clone(), until: self.pods.held(&id.pod_uid)?, cgroup };
+        let output = Pumped {
+            log: container.spec.log_path.clone(),
+            until: self.pods.held(&id.pod_uid)?,
+            cgroup,
+            streams: self.pods.streams(id)?,
+        };
         containers::start(&self.api, &container, (&self.options.log_binary, &output), self.world.clock.now()).await
     }
 
@@ -204,6 +211,8 @@ impl ContainerRuntime for Containerd {
     async fn remove(&self, id: &ContainerId) -> Result<(), Error> {
         let Some(container) = containers::get(&self.api, id).await? else { return Ok(()) };
         containers::remove(&self.api, &container.id).await?;
+        directory::remove(&self.pods.streams(id)?)
+            .map_err(|error| pods::system("remove a container's streams", &error))?;
         let cgroup = self.cgroup_of(&container.spec);
         on_groups("remove a container's control group", move || cgroup::remove(&cgroup)).await
     }
@@ -237,10 +246,18 @@ impl ContainerRuntime for Containerd {
         Ok(sandbox.map(|sandbox| usage_of(&self.pod_cgroup(&sandbox))).unwrap_or_default())
     }
 
+    async fn room(&self) -> MachineRoom {
+        cgroup::room(&self.options.cgroup_root, machine::room())
+    }
+
     async fn exec(&self, id: &ContainerId, spec: &ExecSpec) -> Result<ExecSession, Error> {
         let container = self.container(id).await?;
         let scratch = self.scratch()?;
         exec::start(&self.api, &container, spec, scratch).await
+    }
+
+    async fn attach(&self, id: &ContainerId, spec: &ExecSpec) -> Result<Option<ExecSession>, Error> {
+        exec::attach(&self.api, &self.container(id).await?, spec, &self.pods.streams(id)?).await
     }
 }
 

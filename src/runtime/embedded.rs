@@ -28,9 +28,10 @@ use super::images::store::ImageStore;
 use super::oci::HostFacts;
 use super::shim::wire::{Reply, Request};
 use super::{
-    ContainerId, ContainerRuntime, ContainerSpec, ContainerState, Error, ExecSession, ExecSpec, Exit, Image, Phase,
-    PullAuth, SandboxSpec, cgroup, directory, oci, pause,
+    ContainerId, ContainerRuntime, ContainerSpec, ContainerState, Error, ExecSession, ExecSpec, Exit, Image,
+    MachineRoom, Phase, PodRuntimeSpec, PullAuth, cgroup, directory, machine, oci, pause,
 };
+pub(crate) use exec::attach_to_pump;
 use layout::{Layout, Prepared};
 use shoal_world::World;
 
@@ -96,7 +97,7 @@ impl Embedded {
     }
 
     /// The shim of `sandbox` is gone, but not what it has started: that would run unseen for ever.
-    async fn bury(&self, sandbox: &SandboxSpec) -> Result<(), Error> {
+    async fn bury(&self, sandbox: &PodRuntimeSpec) -> Result<(), Error> {
         let cgroup = self.pod_cgroup(sandbox);
         blocking(move || {
             cgroup::remove(&cgroup)
@@ -109,7 +110,7 @@ impl Embedded {
         self.pod_cgroup(&spec.sandbox).join(layout::name_of(&spec.id))
     }
 
-    fn pod_cgroup(&self, sandbox: &SandboxSpec) -> PathBuf {
+    fn pod_cgroup(&self, sandbox: &PodRuntimeSpec) -> PathBuf {
         Path::new("/").join(&self.cgroup_root).join(sandbox.cgroup.trim_start_matches('/'))
     }
 
@@ -179,7 +180,7 @@ impl ContainerRuntime for Embedded {
         .await
     }
 
-    async fn create_sandbox(&self, spec: &SandboxSpec) -> Result<(), Error> {
+    async fn create_sandbox(&self, spec: &PodRuntimeSpec) -> Result<(), Error> {
         let pod = self.layout.pod(&spec.pod_uid)?;
         pod.create(spec)?;
         let has_shim = client::Connection::open(&pod).await?.is_some();
@@ -352,6 +353,10 @@ impl ContainerRuntime for Embedded {
     async fn usage(&self, pod_uid: &str) -> Result<PodUsage, Error> {
         let sandbox = self.layout.pod(pod_uid)?.sandbox()?;
         Ok(sandbox.map(|sandbox| usage_of(&self.pod_cgroup(&sandbox))).unwrap_or_default())
+    }
+
+    async fn room(&self) -> MachineRoom {
+        cgroup::room(&self.cgroup_root, machine::room())
     }
 
     async fn exec(&self, id: &ContainerId, spec: &ExecSpec) -> Result<ExecSession, Error> {

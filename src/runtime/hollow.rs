@@ -24,7 +24,7 @@ use async_trait::async_trait;
 
 use super::{
     ContainerId, ContainerRuntime, ContainerSpec, ContainerState, Error, ExecSession, ExecSpec, Exit, Image,
-    MachineRoom, Phase, PodUsage, PullAuth, SandboxSpec,
+    MachineRoom, Phase, PodRuntimeSpec, PodUsage, PullAuth,
 };
 pub use logs::MemoryLogs;
 pub use machine::{HollowMachine, MachineOptions};
@@ -83,7 +83,7 @@ impl ContainerRuntime for Hollow {
         images::remove(&self.machine, reference)
     }
 
-    async fn create_sandbox(&self, spec: &SandboxSpec) -> Result<(), Error> {
+    async fn create_sandbox(&self, spec: &PodRuntimeSpec) -> Result<(), Error> {
         self.machine.state.lock().sandboxes.entry(spec.pod_uid.clone()).or_insert_with(|| spec.clone());
         Ok(())
     }

@@ -4,6 +4,7 @@
 //! containers without a daemon, through a per-pod shim that is this same binary; `hollow` only pretends, for scale and
 //! for the simulator. One contract test runs over all three.
 
+pub mod apparmor;
 pub mod cgroup;
 pub mod container;
 pub mod containerd;
@@ -37,7 +38,7 @@ use async_trait::async_trait;
 
 pub use cgroup::Usage;
 pub use cgroup::pods::PodUsage;
-pub use container::{ContainerId, ContainerSpec, ContainerState, ExecSession, ExecSpec, Exit, Phase, SandboxSpec};
+pub use container::{ContainerId, ContainerSpec, ContainerState, ExecSession, ExecSpec, Exit, Phase, PodRuntimeSpec};
 pub use error::Error;
 pub use image::{Image, PullAuth};
 pub use network::{PodAddresses, PodNetwork};
@@ -87,7 +88,7 @@ pub trait ContainerRuntime: Send + Sync + 'static {
     async fn remove_image(&self, reference: &str) -> Result<(), Error>;
 
     /// Makes what the pod's containers share (the network is [`PodNetwork`]'s, and made before this).
-    async fn create_sandbox(&self, spec: &SandboxSpec) -> Result<(), Error>;
+    async fn create_sandbox(&self, spec: &PodRuntimeSpec) -> Result<(), Error>;
 
     /// Removes a sandbox and every container in it, killing what still runs.
     async fn remove_sandbox(&self, pod_uid: &str) -> Result<(), Error>;
@@ -141,10 +142,8 @@ pub trait ContainerRuntime: Send + Sync + 'static {
     /// What the pod and each of its containers use now.
     async fn usage(&self, pod_uid: &str) -> Result<PodUsage, Error>;
 
-    /// What the machine still has for programs.
-    async fn room(&self) -> MachineRoom {
-        machine::room()
-    }
+    /// What is left for pods, of the machine and within the limits of their common control group.
+    async fn room(&self) -> MachineRoom;
 
     /// Starts another process in a running container.
     async fn exec(&self, id: &ContainerId, spec: &ExecSpec) -> Result<ExecSession, Error>;

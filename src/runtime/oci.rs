@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::container::{Mount, MountPropagation};
-use super::{ContainerSpec, Error, SandboxSpec, seccomp};
+use super::{ContainerSpec, Error, PodRuntimeSpec, seccomp};
 pub use user::User;
 
 /// The part of an image's configuration that running it needs (the `config` object of an OCI image configuration).
@@ -104,6 +104,9 @@ pub fn spec(
     if let Some((soft, hard)) = host.open_files {
         put(&mut process, "rlimits", json!([{ "type": "RLIMIT_NOFILE", "soft": soft, "hard": hard }]));
     }
+    if let Some(profile) = &container.security.apparmor_profile {
+        put(&mut process, "apparmorProfile", json!(profile));
+    }
     let mut linux = linux(container, cgroup, host);
     if let Some(profile) = &container.security.seccomp_profile {
         put(&mut linux, "seccomp", seccomp::node_profile(profile).map_err(Error::Config)?);
@@ -142,7 +145,7 @@ fn runs_as_root(container: &ContainerSpec) -> String {
         Some(_) => "container's runAsUser breaks non-root policy",
         None => "container has runAsNonRoot and image will run as root",
     };
-    let SandboxSpec { name, namespace, pod_uid, .. } = &container.sandbox;
+    let PodRuntimeSpec { name, namespace, pod_uid, .. } = &container.sandbox;
     format!("{why} (pod: \"{name}_{namespace}({pod_uid})\", container: {})", container.id.container)
 }
 

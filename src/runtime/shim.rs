@@ -6,7 +6,7 @@
 //! that allocates much or can go wrong (`launch.rs`: namespaces and cgroups through `libcontainer`; `mounts.rs`) happens
 //! in a short-lived fork of the shim. `wire.rs` is what travels on the sockets.
 
-mod attached;
+pub(crate) mod attached;
 mod executor;
 pub(crate) mod launch;
 mod mounts;

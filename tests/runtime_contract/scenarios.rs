@@ -6,7 +6,7 @@ use futures::StreamExt as _;
 use shoal::runtime::container::{Mount, MountPropagation, Resources, Security, Stdin};
 use shoal::runtime::images::toolbox;
 use shoal::runtime::logs::{LogFiles, LogSource as _, ReadOptions};
-use shoal::runtime::{ContainerId, ContainerSpec, Error, ExecSession, ExecSpec, Exit, Phase, PullAuth, SandboxSpec};
+use shoal::runtime::{ContainerId, ContainerSpec, Error, ExecSession, ExecSpec, Exit, Phase, PodRuntimeSpec, PullAuth};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::registry::{PASSWORD, Registry, USER};
@@ -67,8 +67,8 @@ async fn what_is_held_ends_in_time_unless_that_is_put_off(bed: &Bed) {
     runtime.remove_sandbox("held").await.unwrap();
 }
 
-fn sandbox(uid: &str) -> SandboxSpec {
-    SandboxSpec {
+fn sandbox(uid: &str) -> PodRuntimeSpec {
+    PodRuntimeSpec {
         pod_uid: uid.into(),
         namespace: "default".into(),
         name: uid.into(),

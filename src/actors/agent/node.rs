@@ -19,7 +19,7 @@ use shoal_runtime::{Error, Image};
 const LEASES: &str = "kube-node-lease";
 
 /// How long a runtime may take to answer, and for how long it may be away until the node is not ready (kubelet's bound).
-const ANSWERS_WITHIN: Duration = Duration::from_secs(10);
+pub const ANSWERS_WITHIN: Duration = Duration::from_secs(10);
 const AWAY_FOR: Duration = Duration::from_secs(30);
 
 /// What the container runtime has said last, and since when it says nothing.
@@ -136,6 +136,7 @@ fn facts(parts: &AgentServices, health: Health) -> node::NodeFacts {
         os_image: machine.os_image.clone(),
         runtime_version: health.version,
         images: health.images,
+        shutting_down: parts.shutdown.has_begun(),
         ..node::NodeFacts::default()
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
+use super::node::ANSWERS_WITHIN;
 use super::parts::AgentServices;
 use shoal_plan::pod::Terminated;
 use shoal_plan::pod::adopt::Found;
@@ -26,6 +27,17 @@ impl Inventory {
             containers.entry(state.id.pod_uid.clone()).or_default().push(found(state));
         }
         Ok(Self { sandboxes, containers })
+    }
+
+    /// Asks the runtime about one pod, for a bounded time.
+    pub async fn of_pod(parts: &AgentServices, uid: &str) -> Result<Self, Error> {
+        let asked = async {
+            let containers = parts.runtime.pod_containers(uid).await?.into_iter().map(found).collect();
+            let sandboxes = parts.runtime.sandboxes().await?.into_iter().collect();
+            Ok(Self { sandboxes, containers: [(uid.to_owned(), containers)].into() })
+        };
+        let answer = tokio::time::timeout(ANSWERS_WITHIN, asked).await;
+        answer.unwrap_or_else(|_| Err(Error::System("the container runtime gives no answer".to_owned())))
     }
 
     /// The containers of one pod.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::puller::ImagePuller;
+use super::shutdown::MachineShutdown;
 use super::slots::Slots;
 use super::tokens::PodTokens;
 use crate::executor::Executor;
@@ -94,6 +95,8 @@ pub struct MachineFacts {
     pub os_image: String,
     /// As Go spells it: `amd64`, `arm64`.
     pub architecture: String,
+    /// Whether containers can be confined by AppArmor.
+    pub apparmor: bool,
 }
 
 /// Everything that the agent and its pods use. Cheap to clone.
@@ -125,6 +128,8 @@ pub struct AgentServices {
     pub starts: Arc<Slots>,
     /// Whether the cluster still hears this node.
     pub quorum: Arc<dyn Quorum>,
+    /// Whether the machine shuts down.
+    pub shutdown: Arc<MachineShutdown>,
 }
 
 /// Whoever can say that this node has not been given up.

@@ -8,6 +8,7 @@ mod state;
 mod volumes;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
 
@@ -74,6 +75,8 @@ pub enum PodMessage {
     Measure(RpcReplyPort<Candidate>),
     /// The pod has to leave the node, and why.
     Evict(String),
+    /// The machine shuts down: the pod has to end within this time.
+    ShutDown(Duration),
     /// It is time to look again.
     Wake,
     /// The status may be written now.
@@ -124,6 +127,7 @@ impl Actor for PodSupervisor {
             PodMessage::Fence(verdict) => state.fence(verdict),
             PodMessage::Measure(reply) => state.measure(reply),
             PodMessage::Evict(why) => state.evict(why),
+            PodMessage::ShutDown(grace) => state.shut_down(grace),
             PodMessage::Wake => state.woken(),
             PodMessage::Flush => state.flush(),
             PodMessage::Written(result) => state.written(result),

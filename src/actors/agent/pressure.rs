@@ -20,6 +20,10 @@ use shoal_runtime::{Error, Image};
 
 /// How often it is looked at (kubelet's eviction manager looks as often).
 const LOOK_EVERY: Duration = Duration::from_secs(10);
+/// How often unused images are collected, below how many percent of free disk, and until how many are free (kubelet's defaults).
+const COLLECT_EVERY: Duration = Duration::from_mins(5);
+const COLLECT_BELOW: u64 = 15;
+const COLLECT_UNTIL: u64 = 20;
 
 /// A pod of this node and its supervisor.
 pub type Supervised = (Arc<Object>, ActorRef<PodMessage>);
@@ -59,6 +63,24 @@ pub async fn run(parts: AgentServices, agent: ActorRef<Message>) {
         let pods = ractor::call!(agent, Message::Supervised).unwrap_or_default();
         relief.bring(&parts, &pods).await;
     }
+}
+
+/// Collects unused images long before the disk is under pressure, until the agent is gone.
+pub async fn collect_images(parts: AgentServices, agent: ActorRef<Message>) {
+    while parts.node.reserves.least_free_disk > 0 {
+        sleep(COLLECT_EVERY).await;
+        if !disk_lacks(&parts, COLLECT_BELOW).await {
+            continue;
+        }
+        let Ok(pods) = ractor::call!(agent, Message::Supervised) else { return };
+        if let Err(error) = remove_images(&parts, &pods).await {
+            tracing::warn!(%error, "images could not be removed");
+        }
+    }
+}
+
+async fn disk_lacks(parts: &AgentServices, percent: u64) -> bool {
+    parts.volumes.disk().await.is_ok_and(|disk| disk.lacks(percent).is_some())
 }
 
 async fn look(parts: &AgentServices) -> Lacks {
@@ -123,7 +145,7 @@ fn evict(pods: &[Supervised], candidates: Vec<Candidate>, lacks: &str) {
 }
 
 /// Removes the images that no container was made of and no pod here names. Those that no registry has are kept: nobody could
-/// fetch them again. Answers how many went.
+/// fetch them again. The largest go first, until the disk has room. Answers how many went.
 async fn remove_images(parts: &AgentServices, pods: &[Supervised]) -> Result<usize, Error> {
     let containers = parts.runtime.containers().await?;
     let mut used: BTreeSet<String> = containers.into_iter().map(|container| container.image_id).collect();
@@ -133,8 +155,11 @@ async fn remove_images(parts: &AgentServices, pods: &[Supervised]) -> Result<usi
         }
     }
     let mut removed = 0;
-    for image in parts.runtime.images().await? {
-        if !used.contains(&image.id) && !image.digests.is_empty() {
+    let mut images = parts.runtime.images().await?;
+    images.sort_by_key(|image| std::cmp::Reverse(image.size_bytes));
+    let wanted = COLLECT_UNTIL.max(parts.node.reserves.least_free_disk);
+    for image in images {
+        if !used.contains(&image.id) && !image.digests.is_empty() && disk_lacks(parts, wanted).await {
             removed += usize::from(remove(parts, &image).await);
         }
     }

@@ -15,6 +15,8 @@ use shoal_runtime::{ContainerId, ExecSpec};
 const MAX_OUTPUT_BYTES: u64 = 10 * 1024;
 /// Tries of a probe that cannot be run (kubelet's `maxProbeRetries`).
 const TRIES: u32 = 3;
+/// How long a runtime may take to start a command (kubelet's `runtimeRequestTimeout`).
+const STARTS_WITHIN: Duration = Duration::from_mins(2);
 /// Longest hook where the pod's end does not bound it (kubelet waits for postStart hooks without a bound of its own).
 const MAX_HOOK: Duration = Duration::from_mins(30);
 
@@ -103,11 +105,13 @@ async fn handle(
 /// Runs a command in the container; a code other than 0 is a failure with the command's output.
 async fn run(site: &PodContext, id: &ContainerId, command: &[String], timeout: Duration) -> ProbeResult {
     let spec = ExecSpec { command: command.to_vec(), tty: false, stdin: false };
+    // A runtime that is slow to start the command says nothing about the container.
+    let session = match tokio::time::timeout(STARTS_WITHIN, site.parts.runtime.exec(id, &spec)).await {
+        Ok(Ok(session)) => session,
+        Ok(Err(error)) => return ProbeResult::Unknown(error.to_string()),
+        Err(_) => return ProbeResult::Unknown(format!("the runtime did not start command {command:?} in time")),
+    };
     let work = async {
-        let session = match site.parts.runtime.exec(id, &spec).await {
-            Ok(session) => session,
-            Err(error) => return ProbeResult::Unknown(error.to_string()),
-        };
         let (stdout, stderr) = tokio::join!(collect(Some(session.stdout)), collect(session.stderr));
         match session.exit.await {
             Ok(0) => ProbeResult::Passed,

@@ -17,7 +17,7 @@ use super::orphans::Inventory;
 use super::parts::AgentServices;
 use super::pod::{self, PodSupervisor};
 use super::unreadable::Unreadable;
-use super::{Message, follow, node, orphans, pressure};
+use super::{Message, follow, node, orphans, pressure, shutdown};
 use crate::tree::{FailureCount, RestartDecision, policy};
 use permissions::tolerated;
 use shoal_kube::object::Object;
@@ -75,6 +75,9 @@ impl Roster {
         tasks.spawn(tick(myself.clone()));
         tasks.spawn(repair(parts.clone()));
         tasks.spawn(pressure::run(parts.clone(), myself.clone()));
+        tasks.spawn(pressure::collect_images(parts.clone(), myself.clone()));
+        let health = Arc::default();
+        tasks.spawn(shutdown::run(parts.clone(), myself.clone(), Arc::clone(&health)));
         Ok(Self {
             myself,
             parts,
@@ -87,7 +90,7 @@ impl Roster {
             tasks,
             fence,
             scarce: Scarcity::default(),
-            health: Arc::default(),
+            health,
         })
     }
 
@@ -241,7 +244,14 @@ impl Roster {
             Some(inventory) if fresh => inventory,
             None if fresh => &Inventory::default(),
             _ => {
-                taken = Inventory::take(&self.parts).await?;
+                // A runtime that is away is this pod's failure only.
+                taken = match Inventory::of_pod(&self.parts, uid).await {
+                    Ok(taken) => taken,
+                    Err(error) => {
+                        self.again(uid, &error.to_string());
+                        return Ok(());
+                    }
+                };
                 &taken
             }
         };

@@ -21,12 +21,13 @@ use shoal_plan::cluster::registration::RUNTIME_HANDLERS;
 use shoal_plan::pod::containers;
 use shoal_plan::pod::env::Environment;
 use shoal_plan::pod::fields::SpecInputs;
+use shoal_plan::pod::runtime_spec::PinnedNamespaces;
 use shoal_plan::pod::{ActionFailure, PodEvent, env, etc, files, resources, security};
 use shoal_runtime::container::{Security, Stdin};
-use shoal_runtime::logs;
 use shoal_runtime::network::{HostPort, Protocol};
 use shoal_runtime::volume::{VolumeKind, VolumeSpec};
-use shoal_runtime::{ContainerSpec, Error, PodAddresses, SandboxSpec};
+use shoal_runtime::{ContainerSpec, Error, PodRuntimeSpec};
+use shoal_runtime::{apparmor, logs};
 pub use sources::ObjectSources;
 
 /// Label of a container: its pod's name.
@@ -38,31 +39,15 @@ pub const POD_NAMESPACE: &str = "io.kubernetes.pod.namespace";
 ///
 /// # Errors
 /// Where the pod's namespaces are not there: without them its containers would have the node's.
-pub fn sandbox(site: &PodContext) -> Result<SandboxSpec, Error> {
-    let spec = site.pod.spec.as_ref();
-    let addresses = site.addresses.as_ref();
-    let is_own =
-        |of_node: Option<bool>, pin: fn(&PodAddresses) -> bool| of_node == Some(true) || addresses.is_some_and(pin);
-    let network = is_own(spec.and_then(|spec| spec.host_network), |pins| pins.network_namespace.is_some());
-    let ipc = is_own(spec.and_then(|spec| spec.host_ipc), |pins| pins.ipc_namespace.is_some());
-    if !network || !ipc {
-        return Err(Error::System("the pod's namespaces are not there".to_owned()));
-    }
+pub fn sandbox(site: &PodContext) -> Result<PodRuntimeSpec, Error> {
     has_runtime(site)?;
-    Ok(SandboxSpec {
-        pod_uid: site.uid().to_owned(),
-        namespace: site.object.key.namespace.to_string(),
-        name: site.object.key.name.to_string(),
-        hostname: hostname(site),
-        network_namespace: addresses.and_then(|addresses| addresses.network_namespace.clone()),
-        ipc_namespace: addresses.and_then(|addresses| addresses.ipc_namespace.clone()),
-        uts_namespace: addresses.and_then(|addresses| addresses.uts_namespace.clone()),
-        host_pid: spec.and_then(|spec| spec.host_pid) == Some(true),
-        share_processes: spec.and_then(|spec| spec.share_process_namespace) == Some(true),
-        process_namespace: None,
-        cgroup: resources::cgroup(&site.pod),
-        resources: resources::of_pod(&site.pod),
-    })
+    let pinned = site.addresses.clone().map(|pins| PinnedNamespaces {
+        network: pins.network_namespace,
+        ipc: pins.ipc_namespace,
+        uts: pins.uts_namespace,
+    });
+    PodRuntimeSpec::of(&site.pod, hostname(site), pinned.unwrap_or_default())
+        .ok_or_else(|| Error::System("the pod's namespaces are not there".to_owned()))
 }
 
 /// Whether this node has the runtime that the pod's class names.
@@ -202,6 +187,7 @@ pub async fn container(
         resources: resources::of_container(&site.pod, container, memory_bytes),
         security: Security {
             seccomp_profile: seccomp_profile(site, container).await.map_err(config)?,
+            apparmor_profile: apparmor_profile(site, container).await?,
             ..security::of(&site.pod, container, site.parts.node.seccomp_default)
         },
         tty: container.tty == Some(true),
@@ -228,6 +214,18 @@ async fn seccomp_profile(site: &PodContext, container: &Container) -> Result<Opt
     let path = site.parts.node.seccomp_profiles.join(path);
     let text = tokio::fs::read_to_string(&path).await;
     text.map(Some).map_err(|error| format!("cannot load seccomp profile {}: {error}", path.display()))
+}
+
+/// The AppArmor profile of a container, once the kernel is known to have it.
+async fn apparmor_profile(site: &PodContext, container: &Container) -> Result<Option<String>, ActionFailure> {
+    let profile = security::apparmor_profile(&site.pod, container).filter(|_| site.parts.node.machine.apparmor);
+    let Some(profile) = profile else { return Ok(None) };
+    let name = profile.to_owned();
+    let loaded = tokio::task::spawn_blocking(move || apparmor::ensure(&name).map(|()| Some(name))).await;
+    loaded.unwrap_or_else(|error| Err(error.into())).map_err(|error| ActionFailure {
+        reason: "CreateContainerError",
+        message: format!("apparmor profile not found {profile}: {error}"),
+    })
 }
 
 fn with_hostname(env: Vec<(String, String)>, site: &PodContext) -> Vec<(String, String)> {

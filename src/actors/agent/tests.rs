@@ -65,6 +65,7 @@ impl Bench {
             puller: ImagePuller::new(runtime, 4, None, None),
             starts: parts::starts(),
             quorum: api.clone(),
+            shutdown: Arc::default(),
         };
         let mut bench = Self { api, machine, prober, volumes, parts, agent: None };
         bench.boot().await;

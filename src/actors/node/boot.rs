@@ -23,7 +23,7 @@ use crate::cluster::replicas;
 use crate::network::policies::GuardedNetwork;
 use crate::passthrough::PassThrough;
 use crate::service::Service as Task;
-use crate::settings::NodeSettings;
+use crate::settings::{NodeSettings, RuntimeKind};
 use crate::supervisor::Child;
 use membership::NodeMembership;
 use platform::Platform;
@@ -307,6 +307,7 @@ fn agent(settings: &NodeSettings, place: &NodeMembership) -> AgentSettings {
             kernel_version: facts.kernel_version,
             os_image: facts.os_image,
             architecture: facts.architecture,
+            apparmor: settings.runtime != RuntimeKind::Hollow && shoal_runtime::apparmor::prepare(),
         },
         log_root: settings.data.join("logs"),
         cluster_dns: settings.network.dns_address(place.service_cidr),

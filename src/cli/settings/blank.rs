@@ -51,6 +51,7 @@ impl Settings {
                 parallel_pulls: 0,
                 seccomp_default: true,
                 allowed_sysctls: Vec::new(),
+                shutdown_grace: Duration::ZERO,
                 reserves: Reserves::default(),
             },
             registries: RegistrySettings::default(),

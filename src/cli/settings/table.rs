@@ -252,6 +252,12 @@ const SETTINGS: &[Setting] = &[
         |s, v| keep(&mut s.node.agent.allowed_sysctls, v),
     ),
     one(
+        "agent.shutdown_grace",
+        "duration",
+        "How long all pods together may take to end when the machine shuts down, up to 10m; lowest priority first. 0s: they are not ended, and run again after the next start.",
+        |s, v| parse::within(v, Duration::ZERO, Duration::from_mins(10)).map(|time| s.node.agent.shutdown_grace = time),
+    ),
+    one(
         "agent.least_free_disk",
         "number",
         "Percent of the bytes, and of the files, of the disk with the data directory that must be free, 0 to 50. With less, images that nothing uses are removed, then pods are evicted, and the node takes no new ones (`DiskPressure`). 0: never.",

@@ -71,6 +71,15 @@ impl RunningNode {
         Ok(Some(Restart::Rejoin))
     }
 
+    /// Ends the pods within `grace`, then the node: the machine shuts down.
+    pub async fn shut_down(&self, grace: Duration) {
+        if !grace.is_zero() {
+            eprintln!("the machine shuts down; ending pods");
+            self.node.shutdown.end_pods(grace).await;
+        }
+        self.stop().await;
+    }
+
     /// Stops the process's part; containers go on.
     pub async fn stop(&self) {
         self.node.stop().await;

@@ -65,6 +65,8 @@ pub struct NodeFacts {
     pub reserved_memory_bytes: u64,
     /// Why no containers can be run, where that is so.
     pub runtime_fault: Option<String>,
+    /// Whether its machine shuts down.
+    pub shutting_down: bool,
     /// Most pods.
     pub max_pods: u32,
     /// Of `nodeInfo`.
@@ -299,6 +301,7 @@ fn conditions(facts: &NodeFacts) -> Value {
         ("KubeletHasSufficientPID", "kubelet has sufficient PID available"),
     ];
     let ready = match &facts.runtime_fault {
+        _ if facts.shutting_down => one("Ready", "False", "KubeletNotReady", "node is shutting down"),
         Some(fault) => one("Ready", "False", "KubeletNotReady", &format!("container runtime is down: {fault}")),
         None => one("Ready", "True", "KubeletReady", "kubelet is posting ready status"),
     };

@@ -8,6 +8,7 @@ use super::disk::EVICTED;
 use super::lost::LOST;
 use super::observed::{ContainerView, Hook, Incarnation, IncarnationPhase, Observed, Part, Terminated};
 use super::probe::{ProbeKind, ProbeTrack};
+use super::shutdown::TERMINATED;
 use shoal_model::Timestamp;
 
 /// One container as the runtime has it.
@@ -29,6 +30,7 @@ pub fn adopt(pod: &Pod, mut found: Vec<Found>, sandbox: bool, now: Timestamp) ->
         sandbox: if sandbox { Part::Present } else { Part::Absent },
         addresses: addresses(pod),
         evicted: evicted(pod),
+        shutdown_by: pod.status.as_ref().filter(|status| status.reason.as_deref() == Some(TERMINATED)).map(|_| now),
         ..Observed::default()
     };
     found.sort_by_key(|one| one.incarnation.attempt);

@@ -25,6 +25,8 @@ pub enum Cause {
     Deleted,
     /// The node has evicted it, or does not take it.
     Evicted,
+    /// The machine shuts down.
+    Shutdown,
     /// It ran for longer than `activeDeadlineSeconds`.
     Deadline,
     /// Its containers have ended and none runs again.
@@ -41,6 +43,9 @@ pub fn cause(pod: &Pod, observed: &Observed, now: Timestamp, wake: &mut Wake) ->
     }
     if status::is_terminal(pod, observed) {
         return Some(Cause::Finished);
+    }
+    if observed.shutdown_by.is_some() {
+        return Some(Cause::Shutdown);
     }
     if let Some(deadline) = deadline(pod, observed) {
         if deadline <= now {
@@ -61,7 +66,8 @@ pub fn deadline(pod: &Pod, observed: &Observed) -> Option<Timestamp> {
 pub fn actions(pod: &Pod, observed: &Observed, cause: Cause, now: Timestamp, wake: &mut Wake) -> Vec<PodAction> {
     let Some(since) = observed.ending_since else { return vec![PodAction::BeginEnd] };
     if observed.any_running() {
-        let deadline = since + pod_grace(pod, cause);
+        let own = since + pod_grace(pod, cause);
+        let deadline = observed.shutdown_by.map_or(own, |latest| latest.min(own));
         // Who still has connections to it goes by whether it serves them.
         let mut out = containers::readiness(pod, observed, now, wake);
         if !observed.left_services && now < deadline && may_be_served(observed) {

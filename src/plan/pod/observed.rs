@@ -43,6 +43,8 @@ pub struct Observed {
     pub ending_since: Option<Timestamp>,
     /// No service leads to it any more, or that was waited for long enough.
     pub left_services: bool,
+    /// The machine shuts down: when the pod's containers are killed at the latest.
+    pub shutdown_by: Option<Timestamp>,
     /// Why the node has evicted the pod.
     pub evicted: Option<String>,
     /// Why the node does not run the pod at all: reason and message.

@@ -25,6 +25,8 @@ pub struct Resources {
 
 /// `oom_score_adj` of guaranteed pods (kubelet's `guaranteedOOMScoreAdj`).
 const GUARANTEED_OOM: i64 = -997;
+/// Priority of `system-node-critical` pods, which are scored as guaranteed ones.
+const NODE_CRITICAL: i32 = 2_000_001_000;
 /// `oom_score_adj` of best-effort pods.
 const BEST_EFFORT_OOM: i64 = 1000;
 
@@ -99,7 +101,9 @@ pub fn requested_memory(pod: &Pod) -> u64 {
 
 /// kubelet's rule: the more of the machine's memory a burstable container asked for, the later it is killed.
 fn oom_score_adj(pod: &Pod, container: &Container, node_memory_bytes: u64) -> i32 {
+    let priority = pod.spec.as_ref().and_then(|spec| spec.priority);
     let adjustment = match qos_class(pod) {
+        _ if priority >= Some(NODE_CRITICAL) => GUARANTEED_OOM,
         "Guaranteed" => GUARANTEED_OOM,
         "BestEffort" => BEST_EFFORT_OOM,
         _ => {
@@ -155,5 +159,18 @@ mod tests {
         assert_eq!(of(vec![limited(), limited()], vec![]), (200, 400, 2 << 20));
         assert_eq!(of(vec![limited()], vec![one("i", "1", Some("1"))]), (1000, 1000, 1 << 20));
         assert_eq!(of(vec![json!({ "name": "a" })], vec![]), (0, 0, 0));
+    }
+
+    #[test]
+    fn oom_scores_follow_class_request_and_priority() {
+        let score = |priority: i32, resources: Value| {
+            let spec = json!({ "priority": priority, "containers": [{ "name": "a", "resources": resources }] });
+            let pod: Pod = serde_json::from_value(json!({ "spec": spec })).unwrap();
+            of_container(&pod, &pod.spec.as_ref().unwrap().containers[0], 4 << 30).oom_score_adj
+        };
+        assert_eq!(score(0, json!({})), 1000);
+        assert_eq!(score(0, json!({ "requests": { "memory": "1Gi" } })), 750);
+        assert_eq!(score(0, json!({ "limits": { "memory": "1Gi", "cpu": "1" } })), -997);
+        assert_eq!(score(NODE_CRITICAL, json!({})), -997);
     }
 }

@@ -2,8 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::api::core::v1::{Container, Pod};
+use k8s_openapi::api::core::v1::{AppArmorProfile, Container, Pod};
 use serde::{Deserialize, Serialize};
+
+use super::containers;
+
+/// Name of the AppArmor profile `RuntimeDefault`.
+pub const DEFAULT_APPARMOR: &str = "shoal-default";
+/// Before a container's name: the annotation that named its profile before there was a field.
+const APPARMOR_ANNOTATION: &str = "container.apparmor.security.beta.kubernetes.io/";
 
 /// User, privileges and file system of a container, as runtimes take them. Written down by them: fields can be added.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,6 +45,9 @@ pub struct Security {
     /// A profile of the node's own in its place, in OCI's JSON.
     #[serde(default)]
     pub seccomp_profile: Option<String>,
+    /// Name of the AppArmor profile.
+    #[serde(default)]
+    pub apparmor_profile: Option<String>,
     /// Kernel parameters of the pod.
     pub sysctls: BTreeMap<String, String>,
 }
@@ -67,6 +77,7 @@ pub fn of(pod: &Pod, container: &Container, seccomp_default: bool) -> Security {
         drop_capabilities: capabilities.drop.unwrap_or_default(),
         seccomp: seccomp && !privileged,
         seccomp_profile: None,
+        apparmor_profile: None,
         sysctls: sysctls.into_iter().map(|one| (one.name, one.value)).collect(),
     }
 }
@@ -100,7 +111,7 @@ const SAFE_SYSCTLS: [&str; 12] = [
 ];
 
 /// The first kernel parameter that the pod sets and the node does not allow; `allowed` are names, or begin so and end with `*`.
-pub fn forbidden_sysctl(pod: &Pod, allowed: &[String]) -> Option<String> {
+fn forbidden_sysctl(pod: &Pod, allowed: &[String]) -> Option<String> {
     let context = pod.spec.as_ref()?.security_context.as_ref()?;
     let names = context.sysctls.iter().flatten().map(|one| one.name.replace('/', "."));
     let is_allowed = |name: &str| {
@@ -110,18 +121,58 @@ pub fn forbidden_sysctl(pod: &Pod, allowed: &[String]) -> Option<String> {
     names.into_iter().find(|name| !is_allowed(name))
 }
 
-/// What the pod asks to be confined by and is not yet, in words for its owner.
-pub fn not_enforced(pod: &Pod) -> Vec<&'static str> {
-    let Some(spec) = &pod.spec else { return Vec::new() };
-    let containers = spec.containers.iter().chain(spec.init_containers.iter().flatten());
-    let own = containers.filter_map(|container| container.security_context.as_ref());
-    let own = own.map(|own| &own.app_armor_profile);
-    let outer = spec.security_context.iter().map(|outer| &outer.app_armor_profile);
-    let asked = [
-        ("a user namespace (hostUsers: false)", spec.host_users == Some(false)),
-        ("AppArmor", outer.chain(own).flatten().any(|profile| profile.type_ != "Unconfined")),
-    ];
-    asked.into_iter().filter(|(_, asked)| *asked).map(|(what, _)| what).collect()
+/// Why a node does not run the pod at all: reason and message. No pod runs with less isolation than it asks for.
+pub fn refusal(pod: &Pod, allowed_sysctls: &[String], has_apparmor: bool) -> Option<(&'static str, String)> {
+    if let Some(name) = forbidden_sysctl(pod, allowed_sysctls) {
+        return Some(("SysctlForbidden", format!("forbidden sysctl: {name:?} not allowlisted")));
+    }
+    if pod.spec.as_ref()?.host_users == Some(false) {
+        let message = "can't set `spec.hostUsers: false`, the runtime does not support user namespaces";
+        return Some(("UserNamespacesUnsupported", message.to_owned()));
+    }
+    let mut asked = containers::slots(pod).filter_map(|slot| asked_apparmor(pod, slot.container));
+    let unenforced = !has_apparmor && asked.any(|profile| profile != AppArmor::Unconfined);
+    unenforced.then(|| ("AppArmor", "Cannot enforce AppArmor: AppArmor is not enabled on the host".to_owned()))
+}
+
+/// The profile that confines a container on a node that has AppArmor.
+pub fn apparmor_profile<'a>(pod: &'a Pod, container: &'a Container) -> Option<&'a str> {
+    let privileged = container.security_context.as_ref().is_some_and(|own| own.privileged == Some(true));
+    match asked_apparmor(pod, container) {
+        Some(AppArmor::Localhost(name)) => Some(name),
+        Some(AppArmor::Unconfined) => None,
+        Some(AppArmor::RuntimeDefault) | None => (!privileged).then_some(DEFAULT_APPARMOR),
+    }
+}
+
+#[derive(PartialEq, Eq)]
+enum AppArmor<'a> {
+    Unconfined,
+    RuntimeDefault,
+    Localhost(&'a str),
+}
+
+/// The container's field comes first, then its annotation, then the pod's field.
+fn asked_apparmor<'a>(pod: &'a Pod, container: &'a Container) -> Option<AppArmor<'a>> {
+    let of_field = |profile: &'a AppArmorProfile| match profile.type_.as_str() {
+        "Unconfined" => AppArmor::Unconfined,
+        "Localhost" => AppArmor::Localhost(profile.localhost_profile.as_deref().unwrap_or_default()),
+        _ => AppArmor::RuntimeDefault,
+    };
+    let annotated = || match pod
+        .metadata
+        .annotations
+        .as_ref()?
+        .get(&format!("{APPARMOR_ANNOTATION}{}", container.name))?
+        .as_str()
+    {
+        "unconfined" => Some(AppArmor::Unconfined),
+        "runtime/default" => Some(AppArmor::RuntimeDefault),
+        other => other.strip_prefix("localhost/").map(AppArmor::Localhost),
+    };
+    let outer = || pod.spec.as_ref()?.security_context.as_ref()?.app_armor_profile.as_ref().map(of_field);
+    let own = container.security_context.as_ref().and_then(|own| own.app_armor_profile.as_ref());
+    own.map(of_field).or_else(annotated).or_else(outer)
 }
 
 #[cfg(test)]
@@ -179,23 +230,20 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_enforced_is_named_once() {
-        let check = |spec: Value, expect: &[&str]| {
-            let pod: Pod = serde_json::from_value(json!({ "spec": spec })).unwrap();
-            let found = not_enforced(&pod);
-            assert_eq!(found.len(), expect.len(), "{found:?}");
-            assert!(found.iter().zip(expect).all(|(found, expect)| found.starts_with(expect)), "{found:?}");
+    fn an_apparmor_profile_is_applied_or_the_pod_is_refused() {
+        let kind = |name: &str| json!({ "appArmorProfile": { "type": name, "localhostProfile": "field" } });
+        let check = |outer: Value, annotation: &str, own: Value, profile: Option<&str>, needed: bool| {
+            let metadata = json!({ "annotations": { format!("{APPARMOR_ANNOTATION}a"): annotation } });
+            let spec = json!({ "securityContext": outer, "containers": [{ "name": "a", "securityContext": own }] });
+            let pod: Pod = serde_json::from_value(json!({ "metadata": metadata, "spec": spec })).unwrap();
+            assert_eq!(apparmor_profile(&pod, &pod.spec.as_ref().unwrap().containers[0]), profile, "{spec}");
+            assert_eq!((refusal(&pod, &[], false).is_some(), refusal(&pod, &[], true)), (needed, None), "{spec}");
         };
-        let context = json!({
-            "appArmorProfile": { "type": "RuntimeDefault" },
-            "seccompProfile": { "type": "Localhost", "localhostProfile": "a.json" },
-        });
-        let container = json!({ "name": "a", "securityContext": context });
-        let all = ["a user namespace", "AppArmor"];
-        check(json!({ "hostUsers": false, "securityContext": context, "containers": [container] }), &all);
-        check(json!({ "containers": [container] }), &all[1..]);
-        let free =
-            json!({ "appArmorProfile": { "type": "Unconfined" }, "seccompProfile": { "type": "RuntimeDefault" } });
-        check(json!({ "hostUsers": true, "securityContext": free, "containers": [{ "name": "a" }] }), &[]);
+        check(json!({}), "", json!({}), Some(DEFAULT_APPARMOR), false);
+        check(json!({}), "", json!({ "privileged": true }), None, false);
+        check(kind("RuntimeDefault"), "", json!({}), Some(DEFAULT_APPARMOR), true);
+        check(kind("RuntimeDefault"), "", kind("Unconfined"), None, false);
+        check(kind("Unconfined"), "localhost/old", json!({}), Some("old"), true);
+        check(json!({}), "unconfined", kind("Localhost"), Some("field"), true);
     }
 }

@@ -14,6 +14,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use super::disk::EVICTED;
 use super::ending;
 use super::observed::Observed;
+use super::shutdown::{TERMINATED, TERMINATED_MESSAGE};
 use shoal_model::Timestamp;
 
 /// Reason of a pod that ran for longer than it may.
@@ -74,6 +75,9 @@ fn cut_short(pod: &Pod, observed: &Observed, now: Timestamp) -> Option<(&'static
     }
     if let Some(why) = &observed.evicted {
         return Some((EVICTED, why.clone()));
+    }
+    if observed.shutdown_by.is_some() {
+        return Some((TERMINATED, TERMINATED_MESSAGE.to_owned()));
     }
     let late = ending::deadline(pod, observed).is_some_and(|deadline| deadline <= now);
     late.then(|| (DEADLINE_REASON, DEADLINE_MESSAGE.to_owned()))

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use parking_lot::Mutex;
 
 use super::{GroupValues, Usage, set, usage};
-use crate::SandboxSpec;
+use crate::PodRuntimeSpec;
 use crate::oci::resources::{quota_of, shares_of};
 
 /// Shares of one core.
@@ -34,7 +34,7 @@ impl PodGroups {
         root: &Path,
         memory_bytes: u64,
         processes: Option<u64>,
-        pods: impl Iterator<Item = SandboxSpec>,
+        pods: impl Iterator<Item = PodRuntimeSpec>,
     ) -> io::Result<Self> {
         let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get() as u64);
         set(root, &GroupValues { shares: cores * CORE, memory_bytes, ..GroupValues::default() })?;
@@ -46,7 +46,7 @@ impl PodGroups {
     ///
     /// # Errors
     /// Where the kernel refuses.
-    pub fn add(&self, pod: &SandboxSpec) -> io::Result<()> {
+    pub fn add(&self, pod: &PodRuntimeSpec) -> io::Result<()> {
         let group = group_of(pod);
         let shares = shares_of(&pod.resources);
         let values = GroupValues {
@@ -64,7 +64,7 @@ impl PodGroups {
     ///
     /// # Errors
     /// Where the kernel refuses.
-    pub fn forget(&self, pod: &SandboxSpec) -> io::Result<()> {
+    pub fn forget(&self, pod: &PodRuntimeSpec) -> io::Result<()> {
         let group = group_of(pod);
         self.shares.lock().remove(&group);
         self.weigh(&group)
@@ -110,6 +110,6 @@ fn names_in(group: &Path) -> BTreeSet<String> {
     groups.filter_map(|entry| entry.file_name().into_string().ok()).filter(|name| name.contains('.')).collect()
 }
 
-fn group_of(pod: &SandboxSpec) -> PathBuf {
+fn group_of(pod: &PodRuntimeSpec) -> PathBuf {
     PathBuf::from(pod.cgroup.trim_start_matches('/'))
 }

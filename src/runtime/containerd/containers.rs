@@ -1,7 +1,6 @@
 //! Containers and their tasks (what the daemon calls a container's processes).
 
 use std::collections::{BTreeMap, HashMap};
-use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -21,6 +20,7 @@ use prost_types::Any;
 
 use super::api::{Api, SNAPSHOTTER, found, leased, made, request, system};
 use super::images::Unpacked;
+use super::streams::TaskStreams;
 use crate::logs::pump::Pumped;
 use crate::logs::reader::settled;
 use crate::oci::user::Database;
@@ -238,27 +238,14 @@ pub(super) async fn start(
     (pump, pumped): (&Path, &Pumped),
     now: Timestamp,
 ) -> Result<(), Error> {
-    if container.exit.is_some()
-        || tasks(api).await?.get(&container.id).is_some_and(|task| task.status() != TaskStatus::Created)
-    {
+    let task = tasks(api).await?.remove(&container.id);
+    if container.exit.is_some() || task.as_ref().is_some_and(|task| task.status() != TaskStatus::Created) {
         return Ok(());
     }
     set_label(api, &container.id, LABEL_STARTED, now.0.to_string()).await?;
     let started = async {
-        let output = log_uri(pump, &pumped.to_word());
-        let create = CreateTaskRequest {
-            container_id: container.id.clone(),
-            rootfs: mounts(api, &container.id).await?,
-            stdout: output.clone(),
-            // A terminal has one output.
-            stderr: if container.spec.tty { String::new() } else { output },
-            terminal: container.spec.tty,
-            ..CreateTaskRequest::default()
-        };
-        let created = api.tasks().create(request(create)).await;
-        match created {
-            Err(status) if status.code() != Code::AlreadyExists => return Err(refused(&status)),
-            _ => {}
+        if task.is_none() {
+            create_task(api, container, &TaskStreams::open(pump, pumped, container.spec.stdin).await?).await?;
         }
         let start = StartRequest { container_id: container.id.clone(), exec_id: String::new() };
         api.tasks().start(request(start)).await.map(drop).map_err(|status| refused(&status))
@@ -271,6 +258,23 @@ pub(super) async fn start(
         set_label(api, &container.id, LABEL_STARTED, String::new()).await?;
     }
     result
+}
+
+async fn create_task(api: &Api, container: &Found, streams: &TaskStreams) -> Result<(), Error> {
+    let create = CreateTaskRequest {
+        container_id: container.id.clone(),
+        rootfs: mounts(api, &container.id).await?,
+        stdin: streams.stdin.clone(),
+        stdout: streams.stdout.clone(),
+        // A terminal has one output.
+        stderr: if container.spec.tty { String::new() } else { streams.stderr.clone() },
+        terminal: container.spec.tty,
+        ..CreateTaskRequest::default()
+    };
+    match api.tasks().create(request(create)).await {
+        Err(status) if status.code() != Code::AlreadyExists => Err(refused(&status)),
+        _ => Ok(()),
+    }
 }
 
 /// Failures of the program, in the daemon's words without its wrapping.
@@ -288,19 +292,6 @@ async fn set_label(api: &Api, id: &str, label: &str, value: String) -> Result<()
     let update_mask = Some(prost_types::FieldMask { paths: vec![format!("labels.{label}")] });
     let updated = api.containers().update(request(UpdateContainerRequest { container, update_mask })).await;
     found(updated, "note the state of a container").map(drop)
-}
-
-/// `binary:///usr/bin/shoal?log-pump=/logs/...`: the daemon's shim starts the program with these two words.
-fn log_uri(pump: &Path, pumped: &OsStr) -> String {
-    let escape = |text: &OsStr| {
-        let bytes = text.as_encoded_bytes();
-        let plain = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'/' | b'-' | b'_' | b'.' | b'~');
-        bytes
-            .iter()
-            .map(|b| if plain(*b) { char::from(*b).to_string() } else { format!("%{b:02X}") })
-            .collect::<String>()
-    };
-    format!("binary://{}?log-pump={}", escape(pump.as_os_str()), escape(pumped))
 }
 
 pub(super) async fn signal(api: &Api, id: &str, signal: i32) -> Result<(), Error> {

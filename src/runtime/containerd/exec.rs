@@ -18,6 +18,9 @@ use tokio::sync::{mpsc, oneshot};
 use super::api::{Api, request, system};
 use super::containers::{Found, refused};
 use super::pods;
+use super::streams::INPUT;
+use crate::container::Stdin;
+use crate::embedded::attach_to_pump;
 use crate::oci::process_of_exec;
 use crate::temporary::Temporary;
 use crate::{Error, ExecSession, ExecSpec};
@@ -63,6 +66,40 @@ pub(super) async fn start(
         resize: spec.tty.then_some(resize),
         exit: watch(process, sizes, stdin_closed, scratch),
     })
+}
+
+/// Joins the container's first process: output comes from its log pump in `streams`, input and sizes go to the daemon.
+pub(super) async fn attach(
+    api: &Api,
+    container: &Found,
+    spec: &ExecSpec,
+    streams: &Path,
+) -> Result<Option<ExecSession>, Error> {
+    let Some(mut session) = attach_to_pump(streams, spec).await? else { return Ok(None) };
+    let process = Process { api: api.clone(), container: container.id.clone(), exec: String::new() };
+    let (closed, input_closed) = oneshot::channel();
+    if spec.stdin && container.spec.stdin != Stdin::Empty {
+        session.stdin = Some(Box::new(Input::open(&streams.join(INPUT), closed)?));
+    }
+    let once = spec.stdin && container.spec.stdin == Stdin::Once;
+    let (resize, mut sizes) = mpsc::channel(RESIZES);
+    session.resize = spec.tty.then_some(resize);
+    // Ends when the session is dropped.
+    tokio::spawn(async move {
+        let resizes = async {
+            while let Some((columns, rows)) = sizes.recv().await {
+                process.resize(columns, rows).await;
+            }
+        };
+        let input = async {
+            if once {
+                let _ = input_closed.await;
+                process.close_input().await;
+            }
+        };
+        tokio::join!(resizes, input);
+    });
+    Ok(Some(session))
 }
 
 /// The container's own process with another command.

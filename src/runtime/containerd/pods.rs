@@ -10,7 +10,7 @@ use rand::RngCore as _;
 
 use crate::container::name_of_pod;
 use crate::logs::pump;
-use crate::{Error, SandboxSpec};
+use crate::{ContainerId, Error, PodRuntimeSpec};
 use crate::{directory, temporary::Temporary};
 use shoal_world::entropy::Entropy;
 
@@ -29,7 +29,7 @@ impl Pods {
         Ok(Self { directory })
     }
 
-    pub(super) fn put(&self, spec: &SandboxSpec) -> Result<(), Error> {
+    pub(super) fn put(&self, spec: &PodRuntimeSpec) -> Result<(), Error> {
         let path = self.path(&spec.pod_uid)?;
         let write = || -> io::Result<()> {
             let temporary = path.with_extension("new");
@@ -39,7 +39,7 @@ impl Pods {
         write().map_err(|error| system("write a pod's file", &error))
     }
 
-    pub(super) fn get(&self, uid: &str) -> Result<Option<SandboxSpec>, Error> {
+    pub(super) fn get(&self, uid: &str) -> Result<Option<PodRuntimeSpec>, Error> {
         match fs::read(self.path(uid)?) {
             Ok(bytes) => serde_json::from_slice(&bytes).map(Some).map_err(|e| system("read a pod's file", &e.into())),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -65,7 +65,14 @@ impl Pods {
         Ok(self.directory.join(format!("{}.until", name_of_pod(uid)?)))
     }
 
+    /// The directory of a container's pipes and of its log pump's socket.
+    pub(super) fn streams(&self, id: &ContainerId) -> Result<PathBuf, Error> {
+        Ok(self.directory.join(name_of_pod(&id.pod_uid)?).join(format!("{}.{}", id.container, id.attempt)))
+    }
+
     pub(super) fn remove(&self, uid: &str) -> Result<(), Error> {
+        directory::remove(&self.directory.join(name_of_pod(uid)?))
+            .map_err(|error| system("remove a pod's streams", &error))?;
         self.hold(uid, None)?;
         match fs::remove_file(self.path(uid)?) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(system("remove a pod's file", &error)),

@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd as _, AsRawFd as _, OwnedFd, RawFd};
+use std::path::Path;
 use std::time::Duration;
 
 use nix::errno::Errno;
@@ -28,7 +29,12 @@ pub(super) struct Connection {
 impl Connection {
     /// Connects; `None` where no shim listens.
     pub(super) async fn open(pod: &PodDirectory) -> Result<Option<Self>, Error> {
-        let directory = match File::open(&pod.directory) {
+        Self::open_in(&pod.directory).await
+    }
+
+    /// The same with whoever listens in `directory`.
+    pub(super) async fn open_in(directory: &Path) -> Result<Option<Self>, Error> {
+        let directory = match File::open(directory) {
             Ok(directory) => directory,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(system("open a pod's directory", &error)),

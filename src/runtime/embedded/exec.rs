@@ -2,6 +2,7 @@
 
 use std::io;
 use std::os::fd::{AsRawFd as _, OwnedFd};
+use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -84,6 +85,12 @@ pub(super) async fn attach(connection: Connection, container: String, spec: &Exe
         resize: spec.tty.then_some(resize),
         exit: watch(connection, input.filter(|_| spec.tty).map(|terminal| (terminal, sizes))),
     })
+}
+
+/// Joins the output that a log pump in `directory` passes on; `None` where none listens there.
+pub(crate) async fn attach_to_pump(directory: &Path, spec: &ExecSpec) -> Result<Option<ExecSession>, Error> {
+    let Some(connection) = Connection::open_in(directory).await? else { return Ok(None) };
+    attach(connection, String::new(), spec).await.map(Some)
 }
 
 /// Waits until the program runs.

@@ -19,7 +19,7 @@ use serde_json::Value;
 use crate::container::name_of_pod;
 use crate::shim::launch::STATE;
 use crate::shim::wire::Start;
-use crate::{ContainerId, ContainerSpec, Error, Exit, Phase, SandboxSpec, directory, mounts};
+use crate::{ContainerId, ContainerSpec, Error, Exit, Phase, PodRuntimeSpec, directory, mounts};
 
 /// Exit code of a container that was never started although its shim is gone.
 const NEVER_STARTED: i32 = 128;
@@ -90,13 +90,13 @@ pub(super) struct PodDirectory {
 }
 
 impl PodDirectory {
-    pub(super) fn create(&self, spec: &SandboxSpec) -> Result<(), Error> {
+    pub(super) fn create(&self, spec: &PodRuntimeSpec) -> Result<(), Error> {
         make(&self.directory)
             .and_then(|()| write(&self.directory.join("sandbox.json"), spec))
             .map_err(|error| system("make a pod's directory", &error))
     }
 
-    pub(super) fn sandbox(&self) -> Result<Option<SandboxSpec>, Error> {
+    pub(super) fn sandbox(&self) -> Result<Option<PodRuntimeSpec>, Error> {
         read(&self.directory.join("sandbox.json"))
     }
 

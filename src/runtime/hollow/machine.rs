@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 use super::behaviour::{self, Behaviour};
 use crate::network::PodAttachment;
 use crate::{
-    ContainerId, ContainerSpec, ContainerState, Error, Exit, Image, MachineRoom, Phase, PodUsage, SandboxSpec, Usage,
+    ContainerId, ContainerSpec, ContainerState, Error, Exit, Image, MachineRoom, Phase, PodRuntimeSpec, PodUsage, Usage,
 };
 use shoal_model::Timestamp;
 use shoal_world::World;
@@ -66,7 +66,7 @@ pub struct HollowMachine {
 #[derive(Default)]
 pub(super) struct HollowState {
     pub(super) images: BTreeMap<String, Image>,
-    pub(super) sandboxes: BTreeMap<String, SandboxSpec>,
+    pub(super) sandboxes: BTreeMap<String, PodRuntimeSpec>,
     pub(super) containers: BTreeMap<ContainerId, Container>,
     /// When what runs of a pod is killed.
     pub(super) held: BTreeMap<String, Timestamp>,

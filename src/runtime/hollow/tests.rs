@@ -21,8 +21,8 @@ fn machine() -> Arc<HollowMachine> {
     HollowMachine::new(MachineOptions { start_latency, ..MachineOptions::default() }, world)
 }
 
-fn sandbox() -> SandboxSpec {
-    SandboxSpec {
+fn sandbox() -> PodRuntimeSpec {
+    PodRuntimeSpec {
         pod_uid: "u1".into(),
         namespace: "default".into(),
         name: "p".into(),

@@ -1,6 +1,11 @@
 //! `shoal log-pump WORD`: writes what containerd's shim hands over (standard output on descriptor 3, standard error on
 //! 4) as a CRI log. It is started by containerd, so that output is kept while no node process runs. So it is also who ends a
-//! container that must not run twice, where nobody puts that off any more.
+//! container that must not run twice, where nobody puts that off any more. `clients` are those attached to the output.
+//!
+//! containerd gives no input to a container whose output goes to a program. For one that reads input the node starts
+//! `shoal log-pump WORD fifos` itself, which reads named pipes instead.
+
+mod clients;
 
 use std::ffi::{OsStr, OsString};
 use std::io;
@@ -10,13 +15,20 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use nix::fcntl::{OFlag, open};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::sys::stat::Mode;
 
 use super::cri::Stream;
 use super::writer::{LogWriter, Rotation};
 use crate::{cgroup, uptime};
+use clients::Clients;
 use shoal_world::clock::{Clock as _, SystemClock};
 
+/// The argument that makes it read named pipes.
+pub const FROM_FIFOS: &str = "fifos";
+/// Their names in [`Pumped::streams`].
+pub const FIFOS: [&str; 2] = ["stdout", "stderr"];
 /// Bytes that are read at once.
 const READ_BYTES: usize = 16 << 10;
 
@@ -32,17 +44,24 @@ pub struct Pumped {
     pub until: PathBuf,
     /// The container's group.
     pub cgroup: PathBuf,
+    /// Directory of the socket for clients, and of the named pipes.
+    pub streams: PathBuf,
 }
 
 impl Pumped {
     /// As one word: containerd gives no more in a known order.
     pub fn to_word(&self) -> OsString {
-        [&self.log, &self.until, &self.cgroup].map(|path| path.as_os_str()).join(OsStr::new("\n"))
+        [&self.log, &self.until, &self.cgroup, &self.streams].map(|path| path.as_os_str()).join(OsStr::new("\n"))
     }
 
     fn read(word: &OsStr) -> Option<Self> {
         let mut paths = word.as_bytes().split(|byte| *byte == b'\n').map(|path| PathBuf::from(OsStr::from_bytes(path)));
-        Some(Self { log: paths.next()?, until: paths.next()?, cgroup: paths.next()? })
+        Some(Self {
+            log: paths.next()?,
+            until: paths.next()?,
+            cgroup: paths.next()?,
+            streams: paths.next().unwrap_or_default(),
+        })
     }
 
     /// Kills the container where its time is over. Gives how long to wait at most.
@@ -69,7 +88,8 @@ fn read_time(bytes: &[u8]) -> Option<Duration> {
 
 /// Runs the command; `args` are those after `log-pump`.
 pub fn main(args: &[OsString]) -> ExitCode {
-    match args.first().and_then(|word| Pumped::read(word)).map(|pumped| run(&pumped)) {
+    let from_fifos = args.get(1).is_some_and(|word| word == FROM_FIFOS);
+    match args.first().and_then(|word| Pumped::read(word)).map(|pumped| run(&pumped, from_fifos)) {
         Some(Ok(())) => ExitCode::SUCCESS,
         Some(Err(error)) => {
             eprintln!("shoal log-pump: {error}");
@@ -79,42 +99,63 @@ pub fn main(args: &[OsString]) -> ExitCode {
     }
 }
 
-fn run(pumped: &Pumped) -> io::Result<()> {
+fn run(pumped: &Pumped, from_fifos: bool) -> io::Result<()> {
     ignore_sigterm()?;
     let mut writer = LogWriter::open(&pumped.log, Rotation::default())?;
-    let [stdout, stderr, ready] = inherited()?;
-    // Closing it tells the shim that it may start the container.
-    drop(ready);
+    let mut clients = Clients::listen(&pumped.streams);
+    let [stdout, stderr] = if from_fifos { named(pumped)? } else { inherited()? };
     let mut sources = vec![(Stream::Stdout, stdout), (Stream::Stderr, stderr)];
     let mut buffer = vec![0; READ_BYTES];
-    while !sources.is_empty() {
-        let mut fds: Vec<_> = sources.iter().map(|(_, fd)| PollFd::new(fd.as_fd(), PollFlags::POLLIN)).collect();
-        let patience = PollTimeout::try_from(pumped.guard()).unwrap_or(PollTimeout::MAX);
-        match poll(&mut fds, patience) {
-            Err(nix::errno::Errno::EINTR) => continue,
-            other => other?,
-        };
-        let readable: Vec<bool> = fds.iter().map(|fd| fd.any().unwrap_or(false)).collect();
-        let mut readable = readable.into_iter();
+    while !sources.is_empty() || clients.are_behind() {
+        let mut readable = wait(&sources, &mut clients, pumped.guard())?.into_iter();
         sources.retain(|(stream, fd)| {
-            !readable.next().unwrap_or(false) || copy(&mut writer, *stream, fd.as_fd(), &mut buffer)
+            if !readable.next().unwrap_or(false) {
+                return true;
+            }
+            let Some(bytes) = read(fd.as_fd(), &mut buffer) else { return false };
+            // A full disk loses lines, but must not end or block the container.
+            let _ = writer.write(SystemClock.now(), *stream, bytes);
+            clients.write(*stream, bytes);
+            true
         });
     }
+    clients.finish();
     writer.finish(SystemClock.now())
 }
 
-/// Whether the source goes on.
-fn copy(writer: &mut LogWriter, stream: Stream, fd: BorrowedFd<'_>, buffer: &mut [u8]) -> bool {
-    match nix::unistd::read(fd, buffer) {
-        Ok(0) | Err(nix::errno::Errno::EIO) => false,
-        Ok(count) => {
-            // A full disk loses lines, but must not end or block the container.
-            let _ = writer.write(SystemClock.now(), stream, buffer.get(..count).unwrap_or_default());
-            true
-        }
-        Err(nix::errno::Errno::EINTR | nix::errno::Errno::EAGAIN) => true,
-        Err(_) => false,
+/// Waits for output and serves clients. Answers which sources are to be read.
+fn wait(sources: &[(Stream, OwnedFd)], clients: &mut Clients, patience: Duration) -> io::Result<Vec<bool>> {
+    let behind = clients.are_behind();
+    let sources = if behind { &[] } else { sources };
+    let outputs = sources.iter().map(|(_, fd)| PollFd::new(fd.as_fd(), PollFlags::POLLIN));
+    let mut fds: Vec<_> = outputs.chain(clients.interests()).collect();
+    match poll(&mut fds, PollTimeout::try_from(patience).unwrap_or(PollTimeout::MAX)) {
+        Err(nix::errno::Errno::EINTR) => return Ok(Vec::new()),
+        other => other?,
+    };
+    let mut ready: Vec<bool> = fds.iter().map(|fd| fd.any().unwrap_or(false)).collect();
+    if ready.split_off(sources.len()).contains(&true) || behind {
+        clients.serve();
     }
+    Ok(ready)
+}
+
+/// `None` at the source's end.
+fn read<'a>(fd: BorrowedFd<'_>, buffer: &'a mut [u8]) -> Option<&'a [u8]> {
+    match nix::unistd::read(fd, buffer) {
+        Err(nix::errno::Errno::EINTR | nix::errno::Errno::EAGAIN) => Some(&[]),
+        Ok(0) | Err(_) => None,
+        Ok(count) => buffer.get(..count),
+    }
+}
+
+/// Opens the named pipes and goes on in the background: the exit of the first process tells the node that they are read.
+fn named(pumped: &Pumped) -> io::Result<[OwnedFd; 2]> {
+    let [stdout, stderr] =
+        FIFOS.map(|name| open(&pumped.streams.join(name), OFlag::O_RDONLY | OFlag::O_NONBLOCK, Mode::empty()));
+    let sources = [stdout?, stderr?];
+    nix::unistd::daemon(true, false)?;
+    Ok(sources)
 }
 
 /// containerd sends SIGTERM when the container is deleted; the end of the output comes then too, and is what counts.
@@ -125,7 +166,7 @@ fn ignore_sigterm() -> io::Result<()> {
     Ok(())
 }
 
-fn inherited() -> io::Result<[OwnedFd; 3]> {
+fn inherited() -> io::Result<[OwnedFd; 2]> {
     for fd in 3..6 {
         // SAFETY: fcntl only looks at the number; this says whether the descriptor is open.
         if unsafe { nix::libc::fcntl(fd, nix::libc::F_GETFD) } < 0 {
@@ -133,5 +174,8 @@ fn inherited() -> io::Result<[OwnedFd; 3]> {
         }
     }
     // SAFETY: the descriptors are open (checked above) and nothing else in this fresh process owns them.
-    Ok([3, 4, 5].map(|fd| unsafe { OwnedFd::from_raw_fd(fd) }))
+    let [stdout, stderr, ready] = [3, 4, 5].map(|fd| unsafe { OwnedFd::from_raw_fd(fd) });
+    // Closing it tells the shim that it may start the container.
+    drop(ready);
+    Ok([stdout, stderr])
 }

@@ -2,12 +2,12 @@
 
 use super::*;
 use crate::container::{Resources, Security, Stdin};
-use crate::{ContainerId, SandboxSpec};
+use crate::{ContainerId, PodRuntimeSpec};
 
 fn container() -> ContainerSpec {
     ContainerSpec {
         id: ContainerId { pod_uid: "u".into(), container: "c".into(), attempt: 0 },
-        sandbox: SandboxSpec {
+        sandbox: PodRuntimeSpec {
             pod_uid: "u".into(),
             namespace: "default".into(),
             name: "p".into(),

@@ -14,8 +14,8 @@ use crate::uptime;
 const STALL: Duration = Duration::from_secs(10);
 
 /// The pipes that lead to it.
-pub(super) struct Attached {
-    pub(super) client: u64,
+pub(crate) struct Attached {
+    pub(crate) client: u64,
     stdout: End,
     stderr: End,
     /// Since when it has taken nothing though something waits, by [`uptime`].
@@ -30,12 +30,12 @@ struct End {
 
 impl Attached {
     /// Takes the client's pipes for standard output and standard error.
-    pub(super) fn new(client: u64, [stdout, stderr]: [OwnedFd; 2]) -> io::Result<Self> {
+    pub(crate) fn new(client: u64, [stdout, stderr]: [OwnedFd; 2]) -> io::Result<Self> {
         Ok(Self { client, stdout: End::new(stdout)?, stderr: End::new(stderr)?, behind: None })
     }
 
     /// Sends output. What does not fit waits: the container's output is not read until it has gone.
-    pub(super) fn write(&mut self, stream: Stream, bytes: &[u8]) {
+    pub(crate) fn write(&mut self, stream: Stream, bytes: &[u8]) {
         let end = match stream {
             Stream::Stdout => &mut self.stdout,
             Stream::Stderr => &mut self.stderr,
@@ -47,25 +47,25 @@ impl Attached {
     }
 
     /// Sends what waits, as far as it fits.
-    pub(super) fn flush(&mut self) {
+    pub(crate) fn flush(&mut self) {
         let took = self.stdout.flush() | self.stderr.flush();
         let waits = !self.stdout.waiting.is_empty() || !self.stderr.waiting.is_empty();
         self.behind = waits.then(|| self.behind.filter(|_| !took).unwrap_or_else(uptime));
     }
 
     /// The pipes that are full.
-    pub(super) fn full(&self) -> impl Iterator<Item = &OwnedFd> {
+    pub(crate) fn full(&self) -> impl Iterator<Item = &OwnedFd> {
         let ends = [&self.stdout, &self.stderr].into_iter().filter(|end| !end.waiting.is_empty());
         ends.filter_map(|end| end.pipe.as_ref())
     }
 
     /// Whether something waits.
-    pub(super) fn is_behind(&self) -> bool {
+    pub(crate) fn is_behind(&self) -> bool {
         self.behind.is_some()
     }
 
     /// Whether it has taken nothing for too long.
-    pub(super) fn is_stalled(&self) -> bool {
+    pub(crate) fn is_stalled(&self) -> bool {
         self.behind.is_some_and(|since| since + STALL < uptime())
     }
 }

@@ -12,10 +12,10 @@ use libcontainer::error::LibcontainerError;
 use libcontainer::oci_spec::runtime::LinuxSeccomp;
 use libcontainer::syscall::syscall::SyscallType;
 use nix::fcntl::OFlag;
-use nix::libc::sock_filter;
+use nix::libc::{S_IFIFO, S_IFMT, sock_filter};
 use nix::sys::prctl;
 use nix::sys::signal::{SigHandler, SigSet, SigmaskHow, Signal, signal, sigprocmask};
-use nix::sys::stat::{Mode, umask};
+use nix::sys::stat::{Mode, fstat, umask};
 use nix::unistd::{ForkResult, fork, pipe2};
 use serde::Deserialize as _;
 use serde_json::Value;
@@ -23,6 +23,7 @@ use serde_json::Value;
 use super::executor::{PREFIX, Program};
 use super::mounts;
 use super::wire::{Exec, Reply, Start, send};
+use crate::cgroup;
 use crate::directory::{Access, Directory};
 use crate::oci::defaults::UMASK;
 use crate::oci::process_of_exec;
@@ -83,12 +84,14 @@ fn start_here(start: &Start, stdio: Option<Stdio>) -> Result<Started, String> {
     mounts::prepare(start, &bundle).map_err(|error| format!("cannot mount the root file system: {error}"))?;
     let config = configuration(&bundle)?;
     make_working_dir(&bundle, &config)?;
+    give_pipes_to_user(stdio.as_ref(), &config)?;
     let (reason, report) = pipe2(OFlag::O_CLOEXEC).map_err(|error| error.to_string())?;
     let console = start.tty.then(|| Console::listen(&start.container)).transpose()?;
     let program = Program::new(&report, seccomp(&config)?);
     let builder = builder(&start.container, stdio, console.as_ref())?.with_executor(program);
     let built = builder.as_init(&bundle).with_systemd(false).with_detach(true).build();
     let mut container = built.map_err(|error| explain(&error))?;
+    restrict_devices(&start.cgroup, &config)?;
     container.start().map_err(|error| explain(&error))?;
     drop(report);
     let pid = container.pid().ok_or("the container has no process")?.as_raw();
@@ -102,6 +105,7 @@ fn exec_here(exec: &Exec, stdio: Option<Stdio>) -> Result<Started, String> {
     let bundle = here()?.join(&exec.container);
     let config = configuration(&bundle)?;
     let filter = seccomp(&config)?;
+    give_pipes_to_user(stdio.as_ref(), &config)?;
     let process = write_process(exec, &bundle, config)?;
     let (reason, report) = pipe2(OFlag::O_CLOEXEC).map_err(|error| error.to_string())?;
     let console = exec.tty.then(|| Console::listen(&exec.container)).transpose()?;
@@ -115,6 +119,25 @@ fn exec_here(exec: &Exec, stdio: Option<Stdio>) -> Result<Started, String> {
         Some(reason) => Err(reason),
         None => Ok((pid, console.map(Console::accept).transpose()?)),
     }
+}
+
+/// On cgroup v2, for a container that is made and has not run its program yet. Where this fails, it never does.
+fn restrict_devices(group: &Path, config: &Value) -> Result<(), String> {
+    if !cgroup::is_v2() || config.pointer("/linux/resources/devices/0/allow") == Some(&Value::Bool(true)) {
+        return Ok(());
+    }
+    cgroup::devices::restrict(group).map_err(|error| {
+        cgroup::kill_everything(group);
+        format!("cannot restrict the container's devices: {error}")
+    })
+}
+
+/// Programs that log to `/dev/stdout` open their pipe again, which only its owner may.
+fn give_pipes_to_user(stdio: Option<&Stdio>, config: &Value) -> Result<(), String> {
+    let uid = config.pointer("/process/user/uid").and_then(Value::as_u64).and_then(|uid| u32::try_from(uid).ok());
+    let is_pipe = |fd: &&OwnedFd| fstat(fd).is_ok_and(|found| found.st_mode & S_IFMT == S_IFIFO);
+    let given = stdio.into_iter().flatten().filter(is_pipe).try_for_each(|fd| std::os::unix::fs::fchown(fd, uid, None));
+    given.map_err(|error| format!("cannot give the standard streams to the container's user: {error}"))
 }
 
 /// The pod's directory, where the shim lives.

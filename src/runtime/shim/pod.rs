@@ -5,7 +5,6 @@ mod attach;
 use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd, OwnedFd};
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::time::Duration;
 
@@ -13,7 +12,6 @@ use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::{SigSet, SigmaskHow, Signal, sigprocmask};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
-use nix::sys::socket::{AddressFamily, Backlog, SockFlag, SockType, UnixAddr, accept4, bind, listen, socket};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 
 use super::attached::Attached;
@@ -21,13 +19,11 @@ use super::launch::{self, Stdio};
 use super::pipes::{pipes, report_pair, set_nonblocking};
 use super::signals::{deliver, end_session};
 use super::state::{Container, Strays};
-use super::wire::{Exec, Reply, Request, SOCKET, Start, receive, send};
+use super::wire::{Exec, Reply, Request, Start, accept, listen_here, receive, send};
 use crate::logs::cri::Stream;
 use crate::logs::writer::{LogWriter, Rotation};
 use crate::uptime;
 
-/// Connections that wait to be accepted.
-const BACKLOG: i32 = 64;
 /// Connections that are served at the same time; more wait.
 const CLIENTS: usize = 256;
 /// Commands and attached clients at the same time: what is asked for the pod's own sake always finds room.
@@ -83,12 +79,7 @@ impl Pod {
         mask.add(Signal::SIGCHLD);
         sigprocmask(SigmaskHow::SIG_BLOCK, Some(&mask), None)?;
         let signals = SignalFd::with_flags(&mask, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)?;
-        let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
-        let listener = socket(AddressFamily::Unix, SockType::SeqPacket, flags, None)?;
-        let _ = std::fs::remove_file(SOCKET);
-        bind(listener.as_raw_fd(), &UnixAddr::new(SOCKET)?)?;
-        std::fs::set_permissions(SOCKET, std::fs::Permissions::from_mode(0o600))?;
-        listen(&listener, Backlog::new(BACKLOG)?)?;
+        let listener = listen_here()?;
         Ok(Self {
             listener,
             signals,
@@ -193,9 +184,7 @@ impl Pod {
     }
 
     fn accept(&mut self) {
-        if let Ok(fd) = accept4(self.listener.as_raw_fd(), SockFlag::SOCK_CLOEXEC) {
-            // SAFETY: the kernel has just made this descriptor for this process.
-            let fd = unsafe { <OwnedFd as std::os::fd::FromRawFd>::from_raw_fd(fd) };
+        if let Ok(fd) = accept(&self.listener) {
             self.clients.insert(self.next_client, fd);
             self.next_client += 1;
         }

@@ -2,9 +2,13 @@
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::os::fd::{AsRawFd as _, BorrowedFd, FromRawFd as _, OwnedFd, RawFd};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 
-use nix::sys::socket::{ControlMessage, ControlMessageOwned, MsgFlags, recv, recvmsg, sendmsg};
+use nix::sys::socket::{
+    AddressFamily, Backlog, ControlMessage, ControlMessageOwned, MsgFlags, SockFlag, SockType, UnixAddr, accept4, bind,
+    listen, recv, recvmsg, sendmsg, socket,
+};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -15,6 +19,8 @@ use crate::{Exit, Phase};
 pub const MESSAGE_BYTES: usize = 128 << 10;
 /// File descriptors beside one packet, at most.
 const FDS: usize = 4;
+/// Connections that wait to be accepted.
+const BACKLOG: i32 = 64;
 
 /// What the zygote is asked: a shim for the pod whose directory this is. It answers with a [`Reply`].
 #[derive(Debug, Serialize, Deserialize)]
@@ -146,6 +152,24 @@ pub enum Reply {
     Busy,
     /// It did not work.
     Failed(String),
+}
+
+/// Listens on [`SOCKET`] in the working directory, for this user only and without blocking.
+pub fn listen_here() -> io::Result<OwnedFd> {
+    let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
+    let listener = socket(AddressFamily::Unix, SockType::SeqPacket, flags, None)?;
+    let _ = std::fs::remove_file(SOCKET);
+    bind(listener.as_raw_fd(), &UnixAddr::new(SOCKET)?)?;
+    std::fs::set_permissions(SOCKET, std::fs::Permissions::from_mode(0o600))?;
+    listen(&listener, Backlog::new(BACKLOG)?)?;
+    Ok(listener)
+}
+
+/// Takes one connection.
+pub fn accept(listener: &OwnedFd) -> io::Result<OwnedFd> {
+    let fd = accept4(listener.as_raw_fd(), SockFlag::SOCK_CLOEXEC)?;
+    // SAFETY: the kernel has just made this descriptor for this process.
+    Ok(unsafe { OwnedFd::from_raw_fd(fd) })
 }
 
 /// Sends one packet.

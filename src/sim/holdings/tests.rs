@@ -8,7 +8,7 @@ use shoal_runtime::container::{Resources, Security, Stdin};
 use shoal_runtime::hollow::MachineOptions;
 use shoal_runtime::network::PodAttachment;
 use shoal_runtime::volume::{VolumeKind, VolumeSpec};
-use shoal_runtime::{ContainerId, ContainerSpec, SandboxSpec};
+use shoal_runtime::{ContainerId, ContainerSpec, PodRuntimeSpec};
 use shoal_world::World;
 use shoal_world::clock::VirtualClock;
 use shoal_world::disk::sim::SimDisk;
@@ -23,8 +23,8 @@ fn machine() -> Arc<HollowMachine> {
     HollowMachine::new(MachineOptions::default(), world)
 }
 
-fn sandbox() -> SandboxSpec {
-    SandboxSpec {
+fn sandbox() -> PodRuntimeSpec {
+    PodRuntimeSpec {
         pod_uid: POD.into(),
         namespace: "sim".into(),
         name: "p".into(),

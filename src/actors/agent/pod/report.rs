@@ -12,7 +12,7 @@ use shoal_kube::status::Status;
 use shoal_model::Revision;
 use shoal_plan::Command;
 use shoal_plan::command::Regarding;
-use shoal_plan::pod::{ActionFailure, ActionOutcome, PodEvent, security};
+use shoal_plan::pod::{ActionFailure, ActionOutcome, PodEvent};
 use shoal_view::Stored as _;
 
 /// How long a change that nobody waits for may wait for others to come with it.
@@ -235,14 +235,11 @@ fn field_path(site: &PodContext, container: &str) -> String {
     format!("spec.{list}{{{container}}}")
 }
 
-/// Tells what the pod asks for and does not get: confinement, and more servers or domains than resolvers look at.
+/// Tells what the pod asks for and does not get: more servers or domains than resolvers look at.
 pub async fn caveats(site: &PodContext) {
     let warning = |reason, message| PodEvent::about("", true, reason, message);
-    let missing = security::not_enforced(&site.pod);
-    let missing = (!missing.is_empty()).then(|| format!("This node does not enforce yet: {}", missing.join(", ")));
-    let events = missing.into_iter().map(|message| warning("NotEnforced", message));
     let omitted = resolv_conf(site).1.into_iter().map(|message| warning("DNSConfigForming", message));
-    tell(site, events.chain(omitted).collect()).await;
+    tell(site, omitted.collect()).await;
 }
 
 /// Tells that an image is being pulled; what came of it is told when it has ended.

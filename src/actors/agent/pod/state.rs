@@ -51,8 +51,11 @@ impl PodState {
         let mut observed = pod::adopt::adopt(&pod, start.found, start.sandbox, now);
         observed.node_ips.clone_from(&start.parts.node.ips);
         observed.fence(start.fence, now);
-        observed.refused = pod::security::forbidden_sysctl(&pod, &start.parts.node.allowed_sysctls)
-            .map(|name| ("SysctlForbidden", format!("forbidden sysctl: {name:?} not allowlisted")));
+        let node = &start.parts.node;
+        observed.refused = pod::security::refusal(&pod, &node.allowed_sysctls, node.machine.apparmor);
+        if start.parts.shutdown.has_begun() {
+            observed.arrived_during_shutdown(&pod, now);
+        }
         Ok(Self {
             myself,
             reporter: Reporter::new(start.pod.revision, pod.status.clone()),
@@ -188,6 +191,11 @@ impl PodState {
     pub fn evict(&mut self, why: String) {
         let events = self.observed.evict(why);
         self.tell(events);
+    }
+
+    /// The machine shuts down.
+    pub fn shut_down(&mut self, grace: Duration) {
+        self.observed.shutdown_by = Some(self.parts.clock.now() + grace);
     }
 
     /// The coalescing delay is over.

@@ -4,6 +4,7 @@ use k8s_openapi::api::core::v1::{Pod, PodCondition, PodStatus};
 
 use super::super::containers::{self, Role};
 use super::super::observed::{Observed, Part};
+use super::super::shutdown::{TERMINATED, TERMINATED_MESSAGE};
 use super::time;
 use shoal_model::Timestamp;
 
@@ -36,9 +37,10 @@ pub fn fill(status: &mut PodStatus, pod: &Pod, observed: &Observed, now: Timesta
         let known = before.iter().chain(&theirs).find(|condition| condition.type_ == *name);
         verdict.condition(name, known, pod.metadata.generation, now)
     });
-    let evicted = observed.evicted.as_ref().map(|why| {
-        let known = theirs.iter().find(|condition| condition.type_ == DISRUPTED);
-        let verdict = Verdict { holds: true, reason: "TerminationByKubelet", message: why.clone() };
+    let terminated = (status.reason.as_deref() == Some(TERMINATED)).then_some(TERMINATED_MESSAGE);
+    let evicted = observed.evicted.as_deref().or(terminated).map(|why| {
+        let known = before.iter().chain(&theirs).find(|condition| condition.type_ == DISRUPTED);
+        let verdict = Verdict { holds: true, reason: "TerminationByKubelet", message: why.to_owned() };
         verdict.condition(DISRUPTED, known, pod.metadata.generation, now)
     });
     let is_own = |name: &str| OWN.contains(&name) || (name == DISRUPTED && evicted.is_some());
