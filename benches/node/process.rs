@@ -37,7 +37,7 @@ impl Node {
         let data = tempfile::tempdir()?;
         let settings = data.path().join("bench.toml");
         let network = "bridge = \"shbench\"\ntable = \"shoal_bench\"\npod_cidr = \"10.199.0.0/22\"\n";
-        std::fs::write(&settings, format!("[network]\n{network}[agent]\nmax_pods = 250\n"))?;
+        std::fs::write(&settings, format!("[network]\n{network}[agent]\nmax_pods = 1000\n"))?;
         let port = std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
         let log = std::fs::File::create(data.path().join("log"))?;
         let started = Instant::now();
@@ -69,6 +69,11 @@ impl Node {
             .stdout(Stdio::null())
             .status()?;
         if done.success() { Ok(()) } else { Err("apply failed".into()) }
+    }
+
+    /// Bytes of all pods' logs.
+    pub fn log_bytes(&self) -> std::io::Result<u64> {
+        shoal::runtime::directory::Directory::open(&self.data.path().join("node/logs"))?.disk_usage()
     }
 
     /// What the process has used until now.
@@ -141,7 +146,7 @@ async fn first(door: &Door) -> Result<Wire, Failure> {
     }
 }
 
-fn field(text: &str, name: &str) -> Result<u64, Failure> {
+pub fn field(text: &str, name: &str) -> Result<u64, Failure> {
     let line = text.lines().find_map(|line| line.strip_prefix(name)).ok_or("no such field")?;
     Ok(line.trim().trim_end_matches(" kB").parse()?)
 }

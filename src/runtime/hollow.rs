@@ -43,6 +43,15 @@ impl Hollow {
         Arc::new(Self { machine })
     }
 
+    /// Pretends that the runtime's daemon is away, or back.
+    pub fn set_away(&self, away: bool) {
+        self.machine.state.lock().away = away;
+    }
+
+    fn answers(&self) -> Result<(), Error> {
+        if self.machine.state.lock().away { Err(Error::System("the runtime is away".to_owned())) } else { Ok(()) }
+    }
+
     async fn delay(&self, range: (Duration, Duration)) {
         let delay = self.machine.draw(range);
         if !delay.is_zero() {
@@ -58,6 +67,7 @@ impl ContainerRuntime for Hollow {
     }
 
     async fn version(&self) -> Result<String, Error> {
+        self.answers()?;
         Ok(format!("hollow://{}", env!("CARGO_PKG_VERSION")))
     }
 
@@ -148,6 +158,7 @@ impl ContainerRuntime for Hollow {
     }
 
     async fn containers(&self) -> Result<Vec<ContainerState>, Error> {
+        self.answers()?;
         Ok(self.machine.containers())
     }
 

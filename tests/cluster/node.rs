@@ -152,8 +152,13 @@ impl Node {
 
     /// Asks the process to stop, as Ctrl-C does.
     pub fn terminate(&mut self) {
+        self.end_by("-TERM");
+    }
+
+    /// Sends a signal, as `kill` names it, and waits for the end of the process.
+    pub fn end_by(&mut self, signal: &str) {
         let mut process = self.process.take().expect("the node runs");
-        run(Command::new("kill").arg(process.id().to_string()));
+        run(Command::new("kill").arg(signal).arg(process.id().to_string()));
         process.wait().expect("the process ends");
     }
 

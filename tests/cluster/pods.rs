@@ -3,20 +3,66 @@
 //! Rooms: `network` addresses, ports, what containers share; `streams` logs and exec; `values` environment, volumes,
 //! cgroups; `life` restarts, probes, hooks, ends; `security` users and capabilities; `objects` volumes made from API
 //! objects; `disk` what containers may keep there; `hardened` charts that trust nobody, and faults of the machine; `leftovers` what must not stay.
+//! `churn` many pods with kills; `confinement` AppArmor and user namespaces; `hostile` pods that attack the node; `outages` of the
+//! node, its runtime and its machine; `pressure` real scarcity.
 
 mod account;
+mod churn;
+mod confinement;
 mod connections;
 mod disk;
 mod hardened;
+mod hostile;
 mod leftovers;
 mod life;
 mod network;
 mod objects;
+mod outages;
+mod pressure;
 mod security;
 mod streams;
 mod values;
 
 use super::node::{Node, PATIENCE};
+use crate::runtime_contract::daemon::Containerd;
+use crate::runtime_contract::image;
+
+/// A node with the busybox image, on the daemon where there is one.
+fn node_on(daemon: Option<&Containerd>) -> Node {
+    let node = match daemon {
+        Some(daemon) => Node::start_with("containerd", &format!("containerd_socket = {:?}\n", daemon.socket())),
+        None => Node::start("embedded"),
+    };
+    node.busybox();
+    node
+}
+
+/// Runs `test` with a node of each runtime.
+fn on_both_runtimes(test: impl Fn(&Node)) {
+    test(&node_on(None));
+    println!("passed on the embedded runtime; now containerd");
+    let daemon = Containerd::start();
+    test(&node_on(Some(&daemon)));
+}
+
+/// The container `main`, which runs `script` in busybox; `rest` is what else stands in it.
+fn shell(script: &str, rest: &str) -> String {
+    format!("{{name: main, image: {:?}, command: [sh, -c, {script:?}], {rest}}}", image::NAME)
+}
+
+/// The processes in the node's control groups whose path has `part` in it.
+fn processes(node: &Node, part: &str) -> Vec<i32> {
+    let all =
+        std::fs::read_dir("/proc").unwrap().flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+    let fits = |groups: String| groups.lines().any(|line| line.contains(&node.cgroup()) && line.contains(part));
+    all.filter(|pid| std::fs::read_to_string(format!("/proc/{pid}/cgroup")).is_ok_and(fits)).collect()
+}
+
+/// Waits until a condition of the node has the status `wanted`.
+fn node_becomes(node: &Node, condition: &str, wanted: &str) {
+    let path = format!("-o=jsonpath={{.status.conditions[?(@.type=='{condition}')].status}}");
+    node.eventually(&["get", "node", "node-a", &path], |found| found == wanted);
+}
 
 /// One container of the built-in image: its name and what else stands in it (flow YAML, may be empty).
 fn container(name: &str, rest: &str) -> String {

@@ -32,6 +32,13 @@ impl Containerd {
         let _ = std::fs::remove_file(self.socket());
     }
 
+    /// Kills the daemon and starts it again.
+    pub fn crash(&mut self) {
+        self.process.kill().unwrap();
+        self.process.wait().unwrap();
+        self.start_again();
+    }
+
     /// Starts it again where it was.
     pub fn start_again(&mut self) {
         self.process = launch(self.directory.path());

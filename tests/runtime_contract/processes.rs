@@ -88,6 +88,26 @@ pub async fn do_not_outlive_their_container(bed: &Bed) {
     bed.runtime.remove_sandbox("given-up").await.unwrap();
 }
 
+/// A shim runs so many commands at once and refuses more; it still answers for its pod.
+pub async fn hundreds_of_commands_hold_nothing_up(bed: &Bed) {
+    if bed.runtime.name() != "embedded" {
+        return;
+    }
+    let spec = shell(bed, "crowded", "sleep 1000");
+    started(bed, &spec).await;
+    let exec = ExecSpec { command: ["sleep", "1000"].map(str::to_owned).into(), tty: false, stdin: false };
+    let mut sessions = Vec::new();
+    for _ in 0..320 {
+        match bed.runtime.exec(&spec.id, &exec).await {
+            Err(shoal::runtime::Error::Busy(_)) => {}
+            other => sessions.push(other.unwrap().exit),
+        }
+    }
+    assert_eq!(sessions.len(), 128);
+    assert_eq!(output(bed, &shell(bed, "beside", "echo runs")).await.1, "runs\n");
+    bed.runtime.remove_sandbox("crowded").await.unwrap();
+}
+
 /// What a pod uses is known, and its group has what its containers ask for.
 pub async fn are_counted(bed: &Bed) {
     let mut spec = shell(bed, "counted", "while :; do :; done & sleep 1000");

@@ -38,6 +38,7 @@ pub async fn all(mut bed: Bed) {
         processes::end_by_the_signal_of_their_image(&bed).await;
         processes::do_not_outlive_their_container(&bed).await;
         processes::are_counted(&bed).await;
+        processes::hundreds_of_commands_hold_nothing_up(&bed).await;
         processes::work_where_they_are_told(&bed).await;
         seccomp::refuses_system_calls(&bed).await;
         seccomp::changes_nothing_but_the_filter(&bed).await;

@@ -62,7 +62,7 @@ fn found(state: ContainerState) -> Found {
     };
     let incarnation =
         Incarnation { attempt: state.id.attempt, printed_id: state.printed_id, image_id: String::new(), phase };
-    Found { name: state.id.container, incarnation }
+    Found { name: state.id.container, image: state.image_id, incarnation }
 }
 
 /// What Kubernetes calls an end.

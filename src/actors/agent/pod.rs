@@ -102,7 +102,9 @@ impl Actor for PodSupervisor {
     type Arguments = Start;
 
     async fn pre_start(&self, myself: ActorRef<PodMessage>, start: Start) -> Result<PodState, ActorProcessingErr> {
+        let found = start.found.clone();
         let mut state = PodState::new(myself, start)?;
+        state.recall_images(&found).await;
         state.recall_last_words().await;
         state.watch_running();
         state.turn()?;

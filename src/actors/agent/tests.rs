@@ -2,6 +2,7 @@
 
 mod api;
 mod fencing;
+mod outages;
 mod pressure;
 
 use std::collections::BTreeMap;
@@ -41,13 +42,17 @@ struct Bench {
 
 impl Bench {
     async fn start() -> Self {
+        Self::start_with(MachineOptions::default()).await
+    }
+
+    async fn start_with(options: MachineOptions) -> Self {
         let clock = Arc::new(VirtualClock::starting_at(Timestamp::parse("2026-01-01T00:00:00Z").unwrap()));
         let world = World {
             clock: clock.clone(),
             entropy: Arc::new(SeededEntropy::new(1)),
             disk: shoal_world::disk::sim::SimDisk::new(1).boot(),
         };
-        let machine = HollowMachine::new(MachineOptions::default(), world);
+        let machine = HollowMachine::new(options, world);
         let runtime = Hollow::new(Arc::clone(&machine));
         let api = FakeApi::new();
         let (prober, volumes) = (HollowProber::new(), HollowVolumes::new());

@@ -16,6 +16,8 @@ use shoal_model::Timestamp;
 pub struct Found {
     /// Its name in the pod.
     pub name: String,
+    /// Id of its image in the runtime.
+    pub image: String,
     /// What it is.
     pub incarnation: Incarnation,
 }
@@ -173,7 +175,11 @@ mod tests {
             Terminated { printed_id: printed_id.clone(), code: 1, reason: "Error".into(), ..Terminated::default() };
         let phase =
             if ended { IncarnationPhase::Exited(end) } else { IncarnationPhase::Running { since: Timestamp(0) } };
-        Found { name: "a".into(), incarnation: Incarnation { attempt, printed_id, image_id: String::new(), phase } }
+        Found {
+            name: "a".into(),
+            image: String::new(),
+            incarnation: Incarnation { attempt, printed_id, image_id: String::new(), phase },
+        }
     }
 
     #[test]

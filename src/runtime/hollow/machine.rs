@@ -73,6 +73,8 @@ pub(super) struct HollowState {
     pub(super) attached: BTreeMap<String, (PodAttachment, IpAddr)>,
     pub(super) addresses: BTreeSet<IpAddr>,
     pub(super) last_address: u32,
+    /// The runtime answers no questions about itself and its containers.
+    pub(super) away: bool,
     pub(super) logs: BTreeMap<PathBuf, VecDeque<(Timestamp, String)>>,
 }
 

@@ -109,3 +109,22 @@ fn set_xattr(path: &Path, name: &str, value: &[u8]) -> io::Result<()> {
         },
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::container::Security;
+    use crate::oci::user::Database;
+
+    #[test]
+    fn an_opaque_etc_hides_the_users_of_lower_layers() {
+        let dir = tempfile::tempdir().unwrap();
+        let layers = ["upper", "lower"].map(|name| dir.path().join(name));
+        layers.iter().for_each(|layer| std::fs::create_dir_all(layer.join("etc")).unwrap());
+        std::fs::write(layers[1].join("etc/passwd"), "web:x:101:102::/:\n").unwrap();
+        let is_known = || Database::read(&layers).resolve("web", &Security::default()).is_ok();
+        assert!(is_known());
+        set_xattr(&layers[0].join("etc"), OPAQUE, b"y").unwrap();
+        assert!(!is_known());
+    }
+}

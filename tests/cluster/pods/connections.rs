@@ -2,11 +2,11 @@
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
-use std::process::{Child, ChildStdout, Stdio};
+use std::process::{Child, ChildStdout, Command, Stdio};
 
-use super::super::node::Node;
+use super::super::node::{Node, run};
 use super::streams::piped;
-use super::{container, pod, ready, until};
+use super::{becomes, container, node_on, pod, ready, shell, until};
 use crate::runtime_contract::daemon::Containerd;
 
 /// Variables that make kubectl use SPDY.
@@ -116,15 +116,32 @@ fn clients_attach_to_a_first_process_and_older_ones_speak_spdy() {
 }
 
 #[test]
-fn containerd_shows_the_output_of_a_first_process_and_gives_it_no_input() {
+fn clients_attach_to_a_first_process_of_containerd_also_after_a_restart() {
     let daemon = Containerd::start();
-    let node = Node::start_with("containerd", &format!("containerd_socket = {:?}\n", daemon.socket()));
-    let ticking = "args: [sh, -c, \"while true; do echo tick; sleep 0.2; done\"], stdin: true";
-    node.apply(&pod("ticks", "", &[container("main", ticking)]));
-    ready(&node, "ticks");
-    let mut attached = node.command("timeout", &["5", "kubectl", "attach", "ticks"]);
-    let said = attached.output().expect("timeout is installed").stdout;
-    assert!(String::from_utf8_lossy(&said).matches("tick").count() > 5, "{said:?}");
-    let refused = node.try_kubectl(&["attach", "-i", "ticks"]).expect_err("there is no way to its input");
-    assert!(refused.contains("gives no input"), "{refused}");
+    let mut node = node_on(Some(&daemon));
+    node.apply(&pod("once", "  restartPolicy: Never\n", &[shell("cat", "stdin: true, stdinOnce: true")]));
+    let answers = "while read line; do echo heard $line; done";
+    node.apply(&pod("open", "", &[shell(answers, "stdin: true")]));
+    node.apply(&pod("terminal", "", &[shell(answers, "stdin: true, tty: true")]));
+    node.apply(&pod("ticks", "", &[shell("while sleep 0.1; do echo tick; done", "")]));
+    ["once", "open", "terminal", "ticks"].iter().for_each(|name| ready(&node, name));
+    node.kill_9();
+    node.launch();
+
+    for (name, typed, answer) in
+        [("open", "a", "heard a"), ("open", "b", "heard b"), ("terminal", "c", "heard c"), ("ticks", "", "tick")]
+    {
+        let mut command = node.command("timeout", &["90", "kubectl", "attach", "-i", name]);
+        let mut client = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("kubectl");
+        writeln!(client.stdin.as_ref().expect("a pipe"), "{typed}").expect("it is taken");
+        let mut lines = BufReader::new(client.stdout.take().expect("a pipe")).lines().map_while(Result::ok);
+        assert!(lines.any(|line| line.contains(answer)), "{name} never said {answer}");
+        run(Command::new("kill").arg(client.id().to_string()));
+        client.wait().expect("kubectl ends");
+    }
+    assert_eq!(node.kubectl(&["logs", "open"]), "heard a\nheard b\n");
+    let much: Vec<u8> = (0..300_000_u32).flat_map(u32::to_le_bytes).collect();
+    let back = piped(&node, &["attach", "-i", "once"], &much, &[]);
+    assert!(back == much, "{} bytes of {} came back", back.len(), much.len());
+    becomes(&node, "once", ".status.phase", "Succeeded");
 }

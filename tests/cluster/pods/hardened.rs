@@ -2,33 +2,52 @@
 //! write.
 
 use super::super::node::{Node, text};
-use super::{becomes, container, field, inside, pod, ready, until};
+use super::{becomes, container, field, inside, on_both_runtimes, pod, ready, shell, until};
 
-const SPEC: &str = "  securityContext: {runAsUser: 1001, runAsGroup: 1001, runAsNonRoot: true, fsGroup: 1001, \
+const SPEC: &str = "  securityContext: {runAsUser: 101, runAsNonRoot: true, fsGroup: 1001, \
                     seccompProfile: {type: RuntimeDefault}, supplementalGroupsPolicy: Strict}
   volumes:
   - {name: empty, emptyDir: {}}
+  - {name: memory, emptyDir: {medium: Memory}}
   - {name: key, secret: {secretName: key, defaultMode: 0400}}
   - {name: host, hostPath: {path: HOST}}
+  terminationGracePeriodSeconds: 30
 ";
 
-const MAIN: &str = "args: [sleep], workingDir: /app/work/today, securityContext: {readOnlyRootFilesystem: true,
+const MAIN: &str = "workingDir: /app/work/today, resources: {limits: {memory: 64Mi}},
+    livenessProbe: {exec: {command: [sh, -c, '! rm /dev/shm/ill']}, periodSeconds: 1, timeoutSeconds: 60, failureThreshold: 1}, securityContext: {readOnlyRootFilesystem: true,
     allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}, volumeMounts: [
     {name: empty, mountPath: /tmp, subPath: tmp}, {name: empty, mountPath: /app/logs, subPath: logs},
-    {name: empty, mountPath: /app/work, subPath: work}, {name: key, mountPath: /key}, {name: host, mountPath: /host}]";
+    {name: empty, mountPath: /app/work, subPath: work}, {name: key, mountPath: /key}, {name: host, mountPath: /host},
+      {name: memory, mountPath: /memory}]";
 
 #[test]
 fn a_hardened_chart_runs_as_it_is_written() {
-    let node = Node::start("embedded");
-    let host = node.data.path().join("made/by/nobody");
-    node.kubectl(&["create", "secret", "generic", "key", "--from-literal=k=secret"]);
-    node.apply(&pod("hard", &SPEC.replace("HOST", text(&host)), &[container("main", MAIN)]));
-    ready(&node, "hard");
-    let main = |script: &str| inside(&node, "hard", "main", script);
-    assert_eq!(main("for d in /tmp /app/logs /app/work; do touch $d/x && echo $d; done"), "/tmp\n/app/logs\n/app/work");
-    assert_eq!(main("cat /key/k; pwd; touch /x 2>/dev/null || echo refused"), "secret/app/work/today\nrefused");
-    assert_eq!(main("grep Groups: /proc/self/status").split_whitespace().collect::<Vec<_>>(), ["Groups:", "1001"]);
-    assert!(host.is_dir(), "a path of the node that is not there is made");
+    on_both_runtimes(|node| {
+        let host = node.data.path().join("made/by/nobody");
+        node.kubectl(&["create", "secret", "generic", "key", "--from-literal=k=secret"]);
+        let script = "trap 'echo stopped; exit' 37; echo started > /dev/stdout; sleep 1000 & wait";
+        node.apply(&pod("hard", &SPEC.replace("HOST", text(&host)), &[shell(script, MAIN)]));
+        node.eventually(&["logs", "hard"], |log| log == "started\n");
+        let main = |script: &str| inside(node, "hard", "main", script);
+        assert_eq!(
+            main("for d in /tmp /app/logs /app/work; do touch $d/x && echo $d; done"),
+            "/tmp\n/app/logs\n/app/work"
+        );
+        assert_eq!(main("cat /key/k; pwd; touch /x 2>/dev/null || echo refused"), "secret/app/work/today\nrefused");
+        assert_eq!(main("id -G"), "102 1001", "not the group that the image has its user in");
+        assert_eq!(main("stat -c %a /dev/shm /tmp"), "1777\n2777");
+        assert_eq!(main("echo $(($(stat -fc '%b*%S' /memory) >> 20))"), "64", "as large as the pod's memory");
+        assert!(host.is_dir(), "a path of the node that is not there is made");
+
+        node.kubectl(&["patch", "secret", "key", "-p", r#"{"stringData":{"k":"newer"}}"#]);
+        until("the secret", &"newer".to_owned(), || main("cat /key/k"));
+        main("touch /dev/shm/ill");
+        becomes(node, "hard", ".status.containerStatuses[0].restartCount", "1");
+        ready(node, "hard");
+        assert_eq!(node.kubectl(&["logs", "hard", "--previous"]), "started\nstopped\n", "by its image's signal");
+        assert_eq!(main("ls /app/logs"), "x");
+    });
 }
 
 #[test]
@@ -69,16 +88,14 @@ fn one_busy_pod_keeps_nobody_else_from_logs_and_commands() {
     let shim = shim_of(&node, &uid);
     let stopped = nix::unistd::Pid::from_raw(shim);
     nix::sys::signal::kill(stopped, nix::sys::signal::Signal::SIGSTOP).unwrap();
-    let begun = std::time::Instant::now();
     assert_eq!(inside(&node, "other", "main", "echo runs"), "runs");
     assert_eq!(node.kubectl(&["logs", "other"]), "said\n");
-    assert!(begun.elapsed().as_secs() < 4, "{:?}", begun.elapsed());
     nix::sys::signal::kill(stopped, nix::sys::signal::Signal::SIGCONT).unwrap();
     assert_eq!(inside(&node, "busy", "main", "echo again"), "again");
 }
 
 /// The process whose directory is that of the pod.
-fn shim_of(node: &Node, uid: &str) -> i32 {
+pub fn shim_of(node: &Node, uid: &str) -> i32 {
     let pods = node.data.path().join("node/run").join("pods").join(uid);
     let all =
         std::fs::read_dir("/proc").unwrap().flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());

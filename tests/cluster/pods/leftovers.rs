@@ -60,10 +60,10 @@ fn thirty_replicas_come_up_and_down_takes_all_of_them() {
 }
 
 /// Everything of the node: what the machine has of it, and the directories of pods.
-fn marks(node: &Node) -> Vec<String> {
+pub fn marks(node: &Node) -> Vec<String> {
     let data = node.data.path().display().to_string();
-    let below =
-        ["node/pods", "node/logs", "node/runtime/scratch", "node/run/pods"].map(|path| format!("{data}/{path}"));
+    let below = ["node/pods", "node/logs", "node/runtime/scratch", "node/run/pods", "node/runtime/containerd"]
+        .map(|path| format!("{data}/{path}"));
     let list = Command::new("find").args(below).args(["-mindepth", "1", "-path", "*-*-*"]).output().expect("find");
     let mut found = on_machine(node);
     found.extend(String::from_utf8_lossy(&list.stdout).lines().map(str::to_owned));

@@ -49,3 +49,42 @@ fn get(url: &str) -> String {
     let mut command = std::process::Command::new("curl");
     super::super::node::run(command.args(["-sS", "--max-time", "5", url])).trim_end().to_owned()
 }
+
+#[test]
+fn a_pod_on_the_nodes_network_has_its_names() {
+    let node = super::node_on(None);
+    let spec = "  hostNetwork: true\n  hostAliases: [{ip: 192.0.2.7, hostnames: [alias]}]\n";
+    node.apply(&pod("own", spec, &[super::shell("sleep 1000", "")]));
+    ready(&node, "own");
+    let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap();
+    assert_eq!(inside(&node, "own", "main", "hostname; cat /etc/hostname; echo $HOSTNAME"), name.repeat(3).trim_end());
+    let hosts = inside(&node, "own", "main", "cat /etc/hosts");
+    assert!(
+        hosts.contains(std::fs::read_to_string("/etc/hosts").unwrap_or_default().trim()) && hosts.ends_with("alias"),
+        "{hosts}"
+    );
+}
+
+#[test]
+fn datagrams_from_one_source_port_reach_the_next_pod_at_a_host_port() {
+    use std::net::UdpSocket;
+    let node = super::node_on(None);
+    let (client, port) = (UdpSocket::bind("127.0.0.1:0").unwrap(), free_port());
+    let ports = format!("ports: [{{containerPort: 5000, hostPort: {port}, protocol: UDP}}]");
+    for name in ["first", "second"] {
+        node.apply(&pod(name, "", &[super::shell("exec sleep 1000", &ports)]));
+        ready(&node, name);
+        let network = format!("/proc/{}/ns/net", super::processes(&node, "/pod")[0]);
+        let listen = move || {
+            shoal::runtime::netns::enter(network.as_ref()).unwrap();
+            UdpSocket::bind("0.0.0.0:5000").unwrap()
+        };
+        let server = std::thread::spawn(listen).join().unwrap();
+        server.set_nonblocking(true).unwrap();
+        super::until(name, &true, || {
+            client.send_to(b"x", ("127.0.0.1", port)).unwrap();
+            server.recv(&mut [0]).is_ok()
+        });
+        node.kubectl(&["delete", "pod", name, "--timeout=90s"]);
+    }
+}

@@ -209,8 +209,13 @@ fn never_pulled(image: &str, is_here: bool) -> ActionOutcome {
     ActionOutcome::Failed(ActionFailure { reason: "ErrImageNeverPull", message })
 }
 
+/// An image as `imageID` prints it.
+pub fn printed_id(image: &Image) -> String {
+    image.digests.first().unwrap_or(&image.id).clone()
+}
+
 fn image_outcome(image: Image, pulled_in: Option<Duration>) -> ActionOutcome {
-    let printed = image.digests.first().unwrap_or(&image.id).clone();
+    let printed = printed_id(&image);
     ActionOutcome::Image { printed, size_bytes: image.size_bytes, pulled_in, id: image.id }
 }
 

@@ -17,6 +17,7 @@ use shoal_kube::object::Object;
 use shoal_model::{ObjectKey, Revision, Timestamp};
 use shoal_plan::cluster::fencing::PodPermission;
 use shoal_plan::cluster::pressure::Candidate;
+use shoal_plan::pod::adopt::Found;
 use shoal_plan::pod::observed::IncarnationPhase;
 use shoal_plan::pod::volumes::MountedVolume;
 use shoal_plan::pod::{self, ActionOutcome, Observed, PodAction, PodEvent, Terminated};
@@ -80,6 +81,18 @@ impl PodState {
             let IncarnationPhase::Exited(end) = &mut current.phase else { continue };
             if end.message.is_empty() {
                 end.message = perform::last_words(&site, &site.id(name, current.attempt), end.code).await;
+            }
+        }
+    }
+
+    /// Finds the `imageID` of containers that were made after the last report. The runtime has said which image they are of.
+    pub async fn recall_images(&mut self, found: &[Found]) {
+        for one in found {
+            let current = self.observed.view_mut(&one.name).current.as_mut();
+            if let Some(current) = current.filter(|it| it.attempt == one.incarnation.attempt && it.image_id.is_empty())
+                && let Ok(Some(image)) = self.parts.runtime.image(&one.image).await
+            {
+                current.image_id = perform::printed_id(&image);
             }
         }
     }

@@ -27,7 +27,7 @@ impl Bench {
         self.node_condition("DiskPressure")
     }
 
-    fn node_condition(&self, name: &str) -> String {
+    pub fn node_condition(&self, name: &str) -> String {
         let node = self.api.value(&ObjectKey::new(id::NODES, "", "n1")).unwrap();
         condition(&node, name).to_owned()
     }
@@ -112,5 +112,20 @@ async fn a_node_without_memory_evicts_who_has_most_beyond_its_request() {
     bench.machine.set_room(MachineRoom { free_memory: 1 << 30, free_processes: (49, 1000) });
     bench.pass(15).await;
     assert_eq!(bench.node_condition("PIDPressure"), "True");
+    bench.halt().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn unused_images_are_collected_before_there_is_pressure() {
+    let mut bench = Bench::start().await;
+    bench.parts.runtime.pull("registry.example/unused:1", None).await.unwrap();
+    bench.api.put(key("web"), pod("web", json!({ "image": "registry.example/used:1" }), json!({})));
+    for (free, kept) in [(15, true), (14, false)] {
+        bench.free_disk(free);
+        bench.pass(301).await;
+        let has = async |name: &str| bench.parts.runtime.image(name).await.unwrap().is_some();
+        assert_eq!((has("registry.example/unused:1").await, has("registry.example/used:1").await), (kept, true));
+    }
+    assert_eq!(bench.disk_pressure(), "False");
     bench.halt().await;
 }

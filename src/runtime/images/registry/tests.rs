@@ -141,3 +141,34 @@ fn only_registries_on_this_machine_are_spoken_to_without_tls() {
         assert_eq!(is_loopback(registry), expect, "{registry}");
     }
 }
+
+#[tokio::test]
+async fn a_layer_that_breaks_off_is_resumed_by_range() {
+    use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let storage = format!("http://{}/", listener.local_addr().unwrap());
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            let (mut stream, mut head) = (BufReader::new(stream), String::new());
+            while stream.read_line(&mut head).await.unwrap() > 2 {}
+            let rest = if head.contains("bytes=3-") {
+                "206 Partial\r\ncontent-length: 2\r\n\r\ner"
+            } else {
+                "200 OK\r\ncontent-length: 5\r\n\r\nlay"
+            };
+            stream.write_all(format!("HTTP/1.1 {rest}").as_bytes()).await.unwrap();
+        }
+    });
+    let (manifest, config) = image(&Digest::of(b"plain").to_string());
+    let name = registry(move |request| match request.uri().path() {
+        "/v2/a/b/manifests/1" => answer(200, manifest.clone()),
+        path if path.ends_with(&Digest::of(b"layer").hex()) => {
+            Response::builder().status(307).header("location", &storage).body(Full::default()).unwrap()
+        }
+        _ => answer(200, config.clone()),
+    })
+    .await;
+    let file = tempfile::NamedTempFile::new().unwrap();
+    open(&name, None).await.unwrap().fetch(&[(0, file.path().to_owned())]).await.unwrap();
+    assert_eq!(std::fs::read(file).unwrap(), b"layer");
+}

@@ -117,3 +117,47 @@ async fn what_a_pod_plants_among_the_logs_is_neither_read_nor_written() {
     }
     assert!(fs::read_to_string(dir.path().join("secret")).unwrap().ends_with(" secret\n"));
 }
+
+/// A model: numbered lines are written while rotation fails now and then, and a follower reads at random times.
+#[test]
+fn a_follower_sees_lines_in_order_and_is_told_of_every_gap() {
+    use rand::Rng as _;
+    use shoal_world::entropy::{Entropy as _, SeededEntropy};
+    let mut gaps = 0;
+    for seed in 0..20 {
+        let (dir, mut random) = (tempfile::tempdir().unwrap(), SeededEntropy::new(seed).fork());
+        let (path, blocked) = (dir.path().join("0.log"), dir.path().join("0.log.new"));
+        let mut writer = LogWriter::open(&path, ROTATION).unwrap();
+        let mut reader = Reader::open(&path, &ReadOptions { follow: true, ..ReadOptions::default() }).unwrap();
+        let mut seen = Vec::new();
+        let mut follow = || {
+            while let Chunk::Bytes(bytes) = reader.next_chunk().unwrap() {
+                seen.extend_from_slice(&bytes);
+            }
+        };
+        for n in 0..1_000 {
+            let _ = writer.write(Timestamp(0), Stream::Stdout, format!("line {n}\n").as_bytes());
+            match random.random_range(0..100) {
+                0 => drop(fs::create_dir(&blocked)),
+                1 | 2 => drop(fs::remove_dir(&blocked)),
+                3 | 4 => follow(),
+                _ => {}
+            }
+            assert!(fs::metadata(&path).unwrap().len() <= 2 * ROTATION.file_bytes + 128 && !aged(&path, 3).exists());
+        }
+        let _ = fs::remove_dir(&blocked);
+        write(&mut writer, 1_000..1_001);
+        follow();
+        let (mut next, mut told) = (0, false);
+        for line in String::from_utf8(seen).unwrap().lines() {
+            let number = line.strip_prefix("line ").map(|number| number.parse::<i32>().unwrap());
+            assert!(number.is_none_or(|n| n == next || (told && n > next)), "seed {seed}: {line} in place of {next}");
+            (next, told) = (number.map_or(next, |n| n + 1), number.is_none());
+            gaps += u32::from(told);
+        }
+        assert_eq!(next, 1_001, "seed {seed}");
+        LogFiles.remove(&path).unwrap();
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
+    }
+    assert!(gaps > 20, "{gaps}");
+}

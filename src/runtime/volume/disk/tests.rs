@@ -67,3 +67,12 @@ async fn a_path_of_the_node_is_made_a_directory_where_nothing_else_was_asked_for
     let refused = prepare("absent", "Directory").await.unwrap_err().to_string();
     assert!(refused.contains("absent is not a directory"), "{refused}");
 }
+
+#[tokio::test]
+async fn an_empty_directory_that_a_crash_left_half_made_gets_its_mode() {
+    let at = tempfile::tempdir().unwrap();
+    fs::create_dir_all(at.path().join("pod/volumes/v.new")).unwrap();
+    let volume = VolumeSpec { name: "v".into(), kind: VolumeKind::Empty, group: None };
+    let path = DiskVolumes::new(at.path().to_owned()).prepare("pod", &volume).await.unwrap();
+    assert_eq!(fs::metadata(path).unwrap().mode() & 0o7777, 0o777);
+}

@@ -1,0 +1,123 @@
+//! Pods come and go in random order while their processes, their shims, the runtime and the node are killed. Afterwards the machine
+//! is as it was. `CHURN_PODS` and `CHURN_SEED` change size and order.
+
+use std::fs;
+use std::process::Command;
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use rand::SeedableRng as _;
+use rand::seq::{IndexedRandom as _, SliceRandom as _};
+use rand_chacha::ChaCha8Rng;
+
+use super::super::node::{Node, run, text};
+use super::leftovers::marks;
+use super::{node_on, pod, processes, ready, shell, until};
+use crate::runtime_contract::daemon::Containerd;
+
+/// Most pods that are created between two faults.
+const BATCH: usize = 20;
+/// Kinds of faults.
+const FAULTS: usize = 4;
+const VOLUMES: &str = "  volumes: [{name: a, emptyDir: {}}, {name: b, emptyDir: {medium: Memory}}]\n";
+const MOUNTS: &str = "volumeMounts: [{name: a, mountPath: /a, subPath: part}, {name: b, mountPath: /b}]";
+const STAYS: &str = "trap exit 37; sleep 10000 & wait";
+
+#[test]
+fn pods_and_kills_leave_no_residue_on_the_embedded_runtime() {
+    churn(None, setting("CHURN_PODS", 200));
+}
+
+#[test]
+fn pods_and_kills_leave_no_residue_on_containerd() {
+    churn(Some(Containerd::start()), setting("CHURN_PODS", 24));
+}
+
+fn setting(name: &str, default: usize) -> usize {
+    std::env::var(name).map_or(default, |text| text.parse().expect("a number"))
+}
+
+fn churn(mut daemon: Option<Containerd>, pods: usize) {
+    let mut node = node_on(daemon.as_ref());
+    let mut random = ChaCha8Rng::seed_from_u64(setting("CHURN_SEED", 1) as u64);
+    come_and_go(&node);
+    let before = snapshot(&node, daemon.as_ref());
+    let (all, mut living): (Vec<usize>, Vec<String>) = ((0..pods).collect(), Vec::new());
+    for (round, batch) in all.chunks(BATCH.min(pods.div_ceil(FAULTS))).enumerate() {
+        node.apply(&batch.iter().map(|nth| manifest(*nth)).collect::<String>());
+        living.extend(batch.iter().map(|nth| format!("p{nth}")));
+        // One of them has started; the others are anywhere on their way.
+        let first = ["get", "pod", &format!("p{}", batch[0]), "-o=jsonpath={.status.containerStatuses[0].containerID}"];
+        node.eventually(&first, |id| !id.is_empty());
+        living.shuffle(&mut random);
+        let leaving = living.split_off(living.len() / 3);
+        let how = ["--wait=false", "--force"].choose(&mut random).unwrap();
+        run(node.command("kubectl", &["delete", "pod", how]).args(leaving));
+        fault(&mut node, daemon.as_mut(), round % FAULTS, &mut random);
+    }
+    node.kubectl(&["delete", "pods", "--all", "--wait=false"]);
+    node.eventually(&["get", "pods", "--no-headers"], str::is_empty);
+    come_and_go(&node);
+    let residue = || snapshot(&node, daemon.as_ref()).into_iter().filter(|mark| !before.contains(mark)).collect();
+    until("residue", &Vec::new(), residue);
+}
+
+/// Shows that the node works, and starts what all pods share.
+fn come_and_go(node: &Node) {
+    node.apply(&pod("one", "", &[shell(STAYS, "")]));
+    ready(node, "one");
+    node.kubectl(&["delete", "pod", "one", "--timeout=90s"]);
+}
+
+fn manifest(nth: usize) -> String {
+    let (spec, container) = match nth % 7 {
+        0 => (VOLUMES, shell(STAYS, MOUNTS)),
+        1 => (VOLUMES, shell("exit 1", MOUNTS)),
+        2 => ("", shell("", "").replace("[sh,", "[absent,")),
+        3 => ("  restartPolicy: Never\n", shell("echo done", "")),
+        4 => ("  hostPID: true\n", shell(STAYS, "")),
+        5 => ("  shareProcessNamespace: true\n", shell(STAYS, "")),
+        _ => ("", shell(STAYS, "stdin: true")),
+    };
+    pod(&format!("p{nth}"), spec, &[container])
+}
+
+fn fault(node: &mut Node, daemon: Option<&mut Containerd>, kind: usize, random: &mut ChaCha8Rng) {
+    let victims = match (kind, daemon) {
+        (0, _) => processes(node, "/pod"),
+        (1, Some(daemon)) => helpers(text(&daemon.socket())).into_iter().map(|(pid, _)| pid).collect(),
+        (2, Some(daemon)) => return daemon.crash(),
+        (1 | 2, None) => processes(node, "/shims"),
+        _ => {
+            node.kill_9();
+            return node.launch();
+        }
+    };
+    for pid in victims.choose_multiple(random, 3) {
+        // It may have ended by itself.
+        let _ = kill(Pid::from_raw(*pid), Signal::SIGKILL);
+    }
+}
+
+/// Shims of containerd and log pumps whose command line has `path`, which is of this test alone.
+fn helpers(path: &str) -> Vec<(i32, String)> {
+    let pids =
+        fs::read_dir("/proc").unwrap().flatten().filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
+    let lines = pids.filter_map(|pid| Some((pid, fs::read_to_string(format!("/proc/{pid}/cmdline")).ok()?)));
+    lines
+        .filter(|(_, line)| line.contains(path) && (line.contains("containerd-shim") || line.contains("log-pump")))
+        .collect()
+}
+
+fn snapshot(node: &Node, daemon: Option<&Containerd>) -> Vec<String> {
+    let mut found = marks(node);
+    // The zygote stays.
+    found.extend(processes(node, "/").iter().skip(1).map(|pid| format!("process {pid}")));
+    let Some(socket) = daemon.map(Containerd::socket) else { return found };
+    found.extend([text(&socket), text(node.data.path())].into_iter().flat_map(helpers).map(|(_, line)| line));
+    for kind in ["containers", "tasks", "snapshots"] {
+        let list = run(Command::new("ctr").args(["--address", text(&socket), "--namespace", "shoal", kind, "list"]));
+        found.extend(list.lines().filter_map(|line| line.split(' ').next()).map(|id| format!("{kind} {id}")));
+    }
+    found
+}
