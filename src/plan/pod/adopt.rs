@@ -47,7 +47,7 @@ pub fn adopt(pod: &Pod, mut found: Vec<Found>, sandbox: bool, now: Timestamp) ->
     for slot in slots {
         let Some(reported) = reported(pod, slot.name()) else { continue };
         let view = observed.view_mut(slot.name());
-        if view.current.is_none() {
+        if view.current.as_ref().is_none_or(|current| failed_to_start(current, reported)) {
             view.lose(reported, now);
         } else {
             view.explain_ends(reported);
@@ -58,6 +58,12 @@ pub fn adopt(pod: &Pod, mut found: Vec<Found>, sandbox: bool, now: Timestamp) ->
         observed.sandbox_gone(pod, now);
     }
     observed
+}
+
+/// A runtime has a container whose start failed as one that was never started; the report knows of its end.
+fn failed_to_start(found: &Incarnation, reported: &ContainerStatus) -> bool {
+    let ended = reported.state.as_ref().is_some_and(|state| state.terminated.is_some());
+    ended && found.phase == IncarnationPhase::Created && u32::try_from(reported.restart_count) == Ok(found.attempt)
 }
 
 /// An eviction that the process before had begun.
@@ -211,5 +217,17 @@ mod tests {
         assert_eq!(words(view.exited()), ("StartError".into(), "no such program".into()));
         assert_eq!(words(view.last.as_ref()), ("Error".into(), String::new()));
         assert_eq!(view.removable, [0, 3].into());
+    }
+
+    #[test]
+    fn a_failed_start_stays_failed() {
+        let state = json!({ "terminated": { "exitCode": 128, "reason": "StartError" } });
+        let status = json!({ "name": "a", "containerID": "r://0", "restartCount": 0, "state": state });
+        let mut created = found(0, false);
+        created.incarnation.phase = IncarnationPhase::Created;
+        assert_eq!(
+            adopt(&pod(status), vec![created], true, Timestamp(9)).view("a").exited().unwrap().reason,
+            "StartError"
+        );
     }
 }

@@ -35,7 +35,7 @@ pub enum Cause {
 
 /// Whether the pod ends.
 pub fn cause(pod: &Pod, observed: &Observed, now: Timestamp, wake: &mut Wake) -> Option<Cause> {
-    if observed.orphaned || pod.metadata.deletion_timestamp.is_some() {
+    if observed.orphaned || (pod.metadata.deletion_timestamp.is_some() && !observed.awaits_its_stage()) {
         return Some(Cause::Deleted);
     }
     if observed.evicted.is_some() || observed.refused.is_some() {

@@ -43,7 +43,9 @@ pub struct Observed {
     pub ending_since: Option<Timestamp>,
     /// No service leads to it any more, or that was waited for long enough.
     pub left_services: bool,
-    /// The machine shuts down: when the pod's containers are killed at the latest.
+    /// The machine shuts down.
+    pub shutting_down: bool,
+    /// The pod's stage of the shutdown has begun: when the pod's containers are killed at the latest.
     pub shutdown_by: Option<Timestamp>,
     /// Why the node has evicted the pod.
     pub evicted: Option<String>,

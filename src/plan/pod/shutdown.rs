@@ -29,6 +29,11 @@ pub fn share(time_left: Duration, stages_left: usize) -> Duration {
 }
 
 impl Observed {
+    /// Whether the pod runs on until its stage even where it is deleted: a node that is not ready has all its pods evicted at once.
+    pub(super) fn awaits_its_stage(&self) -> bool {
+        self.shutting_down && self.shutdown_by.is_none() && self.ending_since.is_none() && self.any_running()
+    }
+
     /// The pod was taken after the shutdown had begun, and belongs to no stage.
     pub fn arrived_during_shutdown(&mut self, pod: &Pod, now: Timestamp) {
         if self.any_running() {

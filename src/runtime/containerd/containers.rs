@@ -252,6 +252,8 @@ pub(super) async fn start(
     };
     let result = started.await;
     if result.is_err() {
+        // Where only the answer was lost, it would run beside its successor.
+        let _ = signal(api, &container.id, SIGKILL.cast_signed()).await;
         let delete = DeleteTaskRequest { container_id: container.id.clone() };
         // There may be none.
         let _ = api.tasks().delete(request(delete)).await;

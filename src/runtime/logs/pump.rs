@@ -22,7 +22,7 @@ use nix::sys::stat::Mode;
 use super::cri::Stream;
 use super::writer::{LogWriter, Rotation};
 use crate::{cgroup, uptime};
-use clients::Clients;
+use clients::PumpClients;
 use shoal_world::clock::{Clock as _, SystemClock};
 
 /// The argument that makes it read named pipes.
@@ -102,7 +102,7 @@ pub fn main(args: &[OsString]) -> ExitCode {
 fn run(pumped: &Pumped, from_fifos: bool) -> io::Result<()> {
     ignore_sigterm()?;
     let mut writer = LogWriter::open(&pumped.log, Rotation::default())?;
-    let mut clients = Clients::listen(&pumped.streams);
+    let mut clients = PumpClients::listen(&pumped.streams);
     let [stdout, stderr] = if from_fifos { named(pumped)? } else { inherited()? };
     let mut sources = vec![(Stream::Stdout, stdout), (Stream::Stderr, stderr)];
     let mut buffer = vec![0; READ_BYTES];
@@ -124,7 +124,7 @@ fn run(pumped: &Pumped, from_fifos: bool) -> io::Result<()> {
 }
 
 /// Waits for output and serves clients. Answers which sources are to be read.
-fn wait(sources: &[(Stream, OwnedFd)], clients: &mut Clients, patience: Duration) -> io::Result<Vec<bool>> {
+fn wait(sources: &[(Stream, OwnedFd)], clients: &mut PumpClients, patience: Duration) -> io::Result<Vec<bool>> {
     let behind = clients.are_behind();
     let sources = if behind { &[] } else { sources };
     let outputs = sources.iter().map(|(_, fd)| PollFd::new(fd.as_fd(), PollFlags::POLLIN));

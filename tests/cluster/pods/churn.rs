@@ -64,7 +64,7 @@ fn churn(mut daemon: Option<Containerd>, pods: usize) {
 
 /// Shows that the node works, and starts what all pods share.
 fn come_and_go(node: &Node) {
-    node.apply(&pod("one", "", &[shell(STAYS, "")]));
+    node.apply(&pod("one", "  shareProcessNamespace: true\n", &[shell(STAYS, "")]));
     ready(node, "one");
     node.kubectl(&["delete", "pod", "one", "--timeout=90s"]);
 }
@@ -117,7 +117,13 @@ fn snapshot(node: &Node, daemon: Option<&Containerd>) -> Vec<String> {
     found.extend([text(&socket), text(node.data.path())].into_iter().flat_map(helpers).map(|(_, line)| line));
     for kind in ["containers", "tasks", "snapshots"] {
         let list = run(Command::new("ctr").args(["--address", text(&socket), "--namespace", "shoal", kind, "list"]));
-        found.extend(list.lines().filter_map(|line| line.split(' ').next()).map(|id| format!("{kind} {id}")));
+        // Committed snapshots are layers of images.
+        found.extend(
+            list.lines()
+                .filter(|line| !line.contains("Committed"))
+                .filter_map(|line| line.split(' ').next())
+                .map(|id| format!("{kind} {id}")),
+        );
     }
     found
 }

@@ -8,6 +8,8 @@ use super::hardened::shim_of;
 use super::{becomes, field, inside, node_becomes, node_on, pod, processes, ready, shell};
 use crate::runtime_contract::daemon::Containerd;
 
+/// Keeps a pod from being deleted while its node is not ready.
+const TOLERANT: &str = "  tolerations: [{key: node.kubernetes.io/not-ready, operator: Exists}]\n";
 const RESTARTS: &str = ".status.containerStatuses[0].restartCount";
 
 #[test]
@@ -17,7 +19,7 @@ fn a_shutdown_of_the_machine_ends_pods_by_priority() {
     for (name, priority, lingers) in [("high", 100, 0), ("low", 1, 1)] {
         node.kubectl(&["create", "priorityclass", name, &format!("--value={priority}")]);
         let volumes = format!("  volumes: [{{name: ends, hostPath: {{path: {}}}}}]\n", text(&ends));
-        let spec = format!("  priorityClassName: {name}\n  terminationGracePeriodSeconds: 60\n{volumes}");
+        let spec = format!("  priorityClassName: {name}\n  terminationGracePeriodSeconds: 60\n{volumes}{TOLERANT}");
         let script = format!("trap 'sleep {lingers}; echo {name} >> /ends/order; exit' 37; echo up; sleep 1000 & wait");
         node.apply(&pod(name, &spec, &[shell(&script, "volumeMounts: [{name: ends, mountPath: /ends}]")]));
         node.eventually(&["logs", name], |log| log == "up\n");
@@ -90,7 +92,7 @@ fn without_containerd_the_node_is_not_ready_and_probes_kill_nothing() {
     let mut daemon = Containerd::start();
     let node = node_on(Some(&daemon));
     let probe = "livenessProbe: {exec: {command: ['true']}, periodSeconds: 1, timeoutSeconds: 30}";
-    node.apply(&pod("well", "", &[shell("sleep 1000", probe)]));
+    node.apply(&pod("well", TOLERANT, &[shell("sleep 1000", probe)]));
     ready(&node, "well");
     daemon.stop();
     node_becomes(&node, "Ready", "False");

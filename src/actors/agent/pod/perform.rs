@@ -23,7 +23,9 @@ use shoal_runtime::{ContainerId, Error, Image, PodAddresses, logs};
 const KILL: i32 = 9;
 /// Longest termination message (Kubernetes' limit).
 const MAX_MESSAGE_BYTES: usize = 4096;
-/// How long after a failed wait for a container's end the next one follows.
+/// Tries of one start while the runtime does not answer.
+const START_TRIES: u32 = 30;
+/// How long after such a try, or a failed wait for a container's end, the next one follows.
 const WAIT_AGAIN_AFTER: Duration = Duration::from_secs(1);
 
 /// Where an action is done: one pod at one version, with the doors to the outside. Cheap to clone.
@@ -77,7 +79,7 @@ async fn act(site: &PodContext, action: &PodAction, myself: &ActorRef<PodMessage
         }
         PodAction::StartContainer { container, attempt } => {
             let id = site.id(container, *attempt);
-            let started = parts.starts.run(parts.runtime.start(&id)).await;
+            let started = start(site, &id).await;
             if started.is_ok() {
                 tracing::info!(container, attempt, "container started");
             }
@@ -123,6 +125,18 @@ impl PodContext {
 async fn create_sandbox(site: &PodContext) -> Result<(), Error> {
     super::report::caveats(site).await;
     site.parts.runtime.create_sandbox(&spec::sandbox(site)?).await
+}
+
+/// Where the runtime itself fails, the container may have started or not; asking again is safe, and finds out.
+async fn start(site: &PodContext, id: &ContainerId) -> Result<(), Error> {
+    let mut tries = 1;
+    loop {
+        match site.parts.starts.run(site.parts.runtime.start(id)).await {
+            Err(Error::System(_)) if tries < START_TRIES => tries += 1,
+            answer => return answer,
+        }
+        tokio::time::sleep(WAIT_AGAIN_AFTER).await;
+    }
 }
 
 async fn end(site: &PodContext, id: &ContainerId, signal: EndSignal) -> ActionOutcome {

@@ -236,6 +236,7 @@ impl PodState {
 
     /// Steps until nothing new is asked for, then reports and sleeps.
     pub fn turn(&mut self) -> Result<(), ActorProcessingErr> {
+        self.observed.shutting_down = self.parts.shutdown.has_begun();
         for _ in 0..MAX_NOTES {
             let now = self.parts.clock.now();
             let step = pod::step(&self.pod, &self.observed, now);

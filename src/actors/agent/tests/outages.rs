@@ -106,15 +106,18 @@ async fn a_supervisor_that_fails_while_the_runtime_is_away_fails_alone() {
 #[tokio::test(start_paused = true)]
 async fn a_shutdown_shares_its_grace_between_priorities_and_rejects_new_pods() {
     let mut bench = Bench::start().await;
-    for (name, priority, takes) in [("quick", 0, "0"), ("deaf", 1, "never"), ("last", 2, "never")] {
+    for (name, priority, takes) in [("quick", 0, "0"), ("deaf", 1, "never"), ("last", 2, "never"), ("evicted", 2, "0")]
+    {
         bench
             .api
             .put(key(name), pod(name, json!({ "env": env("HOLLOW_TERM_MS", takes) }), json!({ "priority": priority })));
     }
     bench.pass(1).await;
     let watch = async {
-        bench.pass(14).await;
-        assert_eq!((bench.running(), bench.node_condition("Ready").as_str()), (2, "False"));
+        bench.pass(1).await;
+        bench.api.delete(&key("evicted"), 30);
+        bench.pass(13).await;
+        assert_eq!((bench.running(), bench.node_condition("Ready").as_str()), (3, "False"));
         bench.api.put(key("late"), pod("late", json!({}), json!({})));
         bench.pass(2).await;
         assert_eq!((bench.running(), bench.line("deaf").as_str()), (1, "Failed ready=False restarts=0 exit 137"));

@@ -14,13 +14,13 @@ use crate::shim::wire::{Reply, Request, accept, listen_here, receive, send};
 const MAX_CLIENTS: usize = 128;
 
 /// The listener and its connections.
-pub(super) struct Clients {
+pub(super) struct PumpClients {
     listener: Option<OwnedFd>,
     /// Each with its pipes, once they have come.
     connections: Vec<(OwnedFd, Option<Attached>)>,
 }
 
-impl Clients {
+impl PumpClients {
     /// Listens in `directory`. Where that fails, as on a full disk, the container runs and nobody can attach.
     pub(super) fn listen(directory: &Path) -> Self {
         let listener = std::env::set_current_dir(directory).and_then(|()| listen_here()).ok();
