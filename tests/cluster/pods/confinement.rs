@@ -23,6 +23,7 @@ fn user_namespaces_are_refused_and_apparmor_is_enforced_or_refused() {
     node.apply(&pod("users", "  hostUsers: false\n", &[shell("sleep 1000", "")]));
     is_refused(&node, "users", "UserNamespacesUnsupported");
     if shoal::runtime::apparmor::prepare() {
+        drop(node);
         return on_both_runtimes(profiles_are_enforced);
     }
     node.apply(&confined("default", "{type: RuntimeDefault}"));
