@@ -56,6 +56,7 @@ impl Node {
         let api_ready = started.elapsed();
         poll(&mut wire, "/api/v1/nodes/bench", |body| body.contains(r#""reason":"KubeletReady""#)).await?;
         let node_ready = started.elapsed();
+        poll(&mut wire, "/api/v1/namespaces/default", |_| true).await?;
         Ok(Self { data, process, door, api_ready, node_ready })
     }
 
