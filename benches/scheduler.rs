@@ -1,143 +1,182 @@
-//! What the read model of a large cluster takes, and rounds of the scheduler on it: 5,000 nodes with 30 pods each. The peer is the
-//! same round from a snapshot that keeps no projection, so that all pods are added up anew.
+//! Pods bound a second, beside Kubernetes' floors: the shipped control actor, the API's registry with admission, a durable store, and
+//! Node objects without processes. Every node is scored. `Scheduled` events are written too, and are part of the time.
 //!
-//! `cargo bench --bench scheduler`.
+//! `cargo bench --bench scheduler`; `BENCH_PARTS=spreading` runs the workloads whose names contain that.
 
-use std::hint::black_box;
+#[path = "scheduler/workloads.rs"]
+mod workloads;
+
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use rand::SeedableRng;
-use rand_chacha::ChaCha12Rng;
-use shoal::kube::object::Object;
+use futures::{StreamExt as _, TryStreamExt as _};
+use ractor::Actor;
+use serde_json::{Value, json};
+use shoal::actors::control::{Control, ControlActor};
+use shoal::api::admission::{DefaultToleration, ServiceAddresses, standard};
+use shoal::api::identity::Identity;
+use shoal::api::registry::{Caller, Registry};
+use shoal::kube::catalog::Catalog;
+use shoal::kube::json::text;
 use shoal::kube::resource::id;
-use shoal::model::{ObjectKey, Revision, Timestamp};
-use shoal::plan::scheduler::{BATCH_PODS, Scheduler};
-use shoal::plan::{Controller as _, Snapshot};
+use shoal::model::{ObjectKey, ResourceId};
+use shoal::plan::controllers::apps::{deployment::Deployments, replicaset::REPLICA_SETS};
+use shoal::plan::scheduler::Scheduler;
+use shoal::plan::{Command, Controller};
+use shoal::store::{Store, StoreOptions};
+use shoal::view::ObjectCache;
+use shoal::world::{World, clock::SystemClock, disk::real::RealDisk, entropy::SystemEntropy};
+use workloads::{Arrival, Workload, cores, node, object, pod};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-const NODES: usize = 5_000;
-const PODS_PER_NODE: usize = 30;
-/// Pods that change between two rounds.
-const CHANGES: usize = 100;
-/// Rounds of which the median counts.
-const ROUNDS: usize = 9;
+/// Objects that are created at once.
+const WRITERS: usize = 128;
+/// After this a workload has failed.
+const PATIENCE: Duration = Duration::from_secs(60);
 
 type Failure = Box<dyn std::error::Error>;
 
+struct Cluster {
+    registry: Arc<Registry>,
+    cache: Arc<ObjectCache>,
+}
+
 fn main() -> Result<(), Failure> {
     println!("load {}", std::fs::read_to_string("/proc/loadavg")?.trim());
-    let mut cluster = Cluster { snapshot: Snapshot::default(), revision: 0 };
-    Scheduler.prepare(&mut cluster.snapshot);
-    let before = resident()?;
-    let mut json = 0;
-    for node in 0..NODES {
-        json += cluster.put(ObjectKey::new(id::NODES, "", &node_name(node)), node_body(node));
-    }
-    let pods = NODES * PODS_PER_NODE;
-    for nth in 0..pods {
-        json += cluster.put(pod_key(nth), pod_body(nth, Some(nth % NODES)));
-    }
-    cluster.plan(&[pod_key(0)]);
-    let taken = resident()?.saturating_sub(before);
-    println!("{pods} pods and {NODES} nodes: {} MB resident, of which JSON {} MB", taken >> 20, json >> 20);
-    println!("beyond the JSON, projections and indexes counted: {} bytes a pod", taken.saturating_sub(json) / pods);
-
-    let waiting: Vec<ObjectKey> = (pods..pods + BATCH_PODS).map(pod_key).collect();
-    for (nth, key) in (pods..).zip(&waiting) {
-        cluster.put(key.clone(), pod_body(nth, None));
-    }
-    let mut anew = Cluster { snapshot: Snapshot::default(), revision: cluster.revision };
-    cluster.snapshot.all().for_each(|object| anew.snapshot.put(Arc::clone(object)));
-    println!("{:<44} {:>10} {:>10} {:>7}", "a round after 100 pods have changed", "kept ms", "anew ms", "x");
-    for (what, keys) in [("one pod", waiting.get(..1).unwrap_or_default()), ("512 pods", &*waiting)] {
-        let [kept, anew] = [&mut cluster, &mut anew].map(|cluster| cluster.median_round(keys));
-        let ratio = anew.as_secs_f64() / kept.as_secs_f64();
-        println!("{what:<44} {:>10.1} {:>10.1} {ratio:>7.1}", ms(kept), ms(anew));
+    println!(
+        "{:<28} {:>6} {:>6} {:>10} {:>8} {:>6} {:>5}",
+        "workload", "nodes", "pods", "decided/s", "bound/s", "floor", "x"
+    );
+    let chosen = std::env::var("BENCH_PARTS").unwrap_or_default();
+    for workload in workloads::ALL.iter().filter(|workload| workload.name.contains(&chosen)) {
+        let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"))?;
+        let runtime = tokio::runtime::Runtime::new()?;
+        let (decided, bound) =
+            runtime.block_on(async { Cluster::open(directory.path()).await?.run(workload).await })?;
+        let Workload { name, nodes, pods, floor, .. } = *workload;
+        let [decided, ratio, floor] = [decided, floor.map(|floor| bound / floor), floor]
+            .map(|rate| rate.map(|rate| format!("{rate:.0}")).unwrap_or_default());
+        println!("{name:<28} {nodes:>6} {pods:>6} {decided:>10} {bound:>8.0} {floor:>6} {ratio:>5}");
     }
     Ok(())
 }
 
-struct Cluster {
-    snapshot: Snapshot,
-    revision: u64,
-}
-
 impl Cluster {
-    /// Stores an object; gives the bytes of its JSON.
-    fn put(&mut self, key: ObjectKey, body: String) -> usize {
-        self.revision += 1;
-        let bytes = body.len();
-        // As the store keeps it: without room to grow.
-        let body = body.into_bytes().into_boxed_slice();
-        self.snapshot.put(Arc::new(Object::read(key, Revision(self.revision), body.into())));
-        bytes
-    }
-
-    fn plan(&self, keys: &[ObjectKey]) {
-        let mut rng = ChaCha12Rng::seed_from_u64(1);
-        black_box(Scheduler.reconcile_batch(keys, &self.snapshot, Timestamp(1), &mut rng));
-    }
-
-    fn median_round(&mut self, keys: &[ObjectKey]) -> Duration {
-        let mut times: Vec<Duration> = (0..ROUNDS).map(|round| self.round(round, keys)).collect();
-        times.sort_unstable();
-        times.get(ROUNDS / 2).copied().unwrap_or_default()
-    }
-
-    fn round(&mut self, round: usize, keys: &[ObjectKey]) -> Duration {
-        for nth in (round * CHANGES..).take(CHANGES) {
-            self.put(pod_key(nth), pod_body(nth, Some(nth % NODES)));
+    async fn open(directory: &std::path::Path) -> Result<Self, Failure> {
+        let world =
+            World { clock: Arc::new(SystemClock), entropy: Arc::new(SystemEntropy::new()), disk: Arc::new(RealDisk) };
+        let store = Store::open(StoreOptions::new(directory, "bench"), world.clone()).await?;
+        let cache = Arc::new(ObjectCache::default());
+        let admission = standard(
+            ServiceAddresses::default(),
+            DefaultToleration { wait: Duration::from_secs(5) },
+            Arc::clone(&cache),
+        );
+        let cluster = Self {
+            registry: Registry::new(store.clone(), world, admission, Arc::default()),
+            cache: Arc::clone(&cache),
+        };
+        tokio::spawn(async move { cache.follow(&store).await });
+        for kind in ["Namespace", "ServiceAccount"] {
+            cluster.create(object("v1", kind, "default", &json!({}))).await?;
         }
-        let begun = Instant::now();
-        self.plan(keys);
-        begun.elapsed()
+        cluster.create(object("scheduling.k8s.io/v1", "PriorityClass", "high", &json!({ "value": 10 }))).await?;
+        Ok(cluster)
+    }
+
+    /// Pods a second that are decided in memory, and that are bound.
+    async fn run(&self, workload: &Workload) -> Result<(Option<f64>, f64), Failure> {
+        self.create_all(workload.nodes, node).await?;
+        self.create_all(workload.others, |nth| pod(&format!("other-{nth}"), &(workload.other_spec)(nth))).await?;
+        let pods = || self.create_all(workload.pods, |nth| pod(&format!("pod-{nth}"), &(workload.spec)(nth)));
+        if matches!(workload.arrival, Arrival::Before | Arrival::WithChurn) {
+            pods().await?;
+        }
+        let (decided, started) = (self.decide(), Instant::now());
+        self.start(Scheduler).await?;
+        match workload.arrival {
+            Arrival::Meanwhile => pods().await?,
+            Arrival::ByDeployment => {
+                self.start(Deployments).await?;
+                self.start(REPLICA_SETS).await?;
+                self.create(workloads::deployment(workload.pods)).await?;
+            }
+            Arrival::Before | Arrival::WithChurn => {}
+        }
+        tokio::time::timeout(PATIENCE, self.until_bound(workload)).await??;
+        Ok((decided, workload.pods as f64 / started.elapsed().as_secs_f64()))
+    }
+
+    /// Plans for all waiting pods on a copy of the snapshot, whose nodes are read for that.
+    fn decide(&self) -> Option<f64> {
+        let (mut snapshot, world) = (Arc::unwrap_or_clone(self.cache.snapshot()), self.registry.world());
+        Scheduler.prepare(&mut snapshot);
+        let keys: Vec<ObjectKey> = snapshot.unbound_pods().map(|pod| pod.key.clone()).collect();
+        let started = Instant::now();
+        let plans = Scheduler.reconcile_batch(&keys, &snapshot, world.clock.now(), &mut world.entropy.fork());
+        (!plans.is_empty()).then(|| plans.len() as f64 / started.elapsed().as_secs_f64())
+    }
+
+    async fn until_bound(&self, workload: &Workload) -> Result<(), Failure> {
+        let bound = || {
+            self.cache
+                .snapshot()
+                .list(id::PODS, None)
+                .filter(|pod| pod.pod_node().is_some() && pod.key.name.starts_with("pod-"))
+                .count()
+        };
+        while bound() < workload.pods {
+            if workload.arrival == Arrival::WithChurn {
+                let service = object("v1", "Service", "churn", &json!({ "spec": { "clusterIP": "None" } }));
+                let full = object("v1", "Node", "churn", &json!({}));
+                for body in [service, full, pod("churn", &cores("9"))] {
+                    let (resource, namespace) = place(&body)?;
+                    let key = ObjectKey::new(resource, namespace, "churn");
+                    self.execute(Command::Delete {
+                        key,
+                        uid: None,
+                        revision: None,
+                        propagation: None,
+                        grace_seconds: None,
+                    })
+                    .await?;
+                    self.create(body).await?;
+                }
+            }
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        Ok(())
+    }
+
+    async fn start(&self, controller: impl Controller) -> Result<(), Failure> {
+        let (cache, world) = (Arc::clone(&self.cache), self.registry.world().clone());
+        let control = Control::new(Arc::new(controller), cache, self.registry.clone(), world, Default::default());
+        Ok(Actor::spawn(None, ControlActor, control).await.map(drop)?)
+    }
+
+    async fn create_all(&self, count: usize, body: impl Fn(usize) -> Value) -> Result<(), Failure> {
+        futures::stream::iter(0..count).map(Ok).try_for_each_concurrent(WRITERS, |nth| self.create(body(nth))).await?;
+        self.cache.reached(self.registry.store().revision()).await;
+        Ok(())
+    }
+
+    async fn create(&self, body: Value) -> Result<(), Failure> {
+        let (resource, namespace) = place(&body)?;
+        self.execute(Command::Create { resource, namespace: namespace.into(), body }).await
+    }
+
+    async fn execute(&self, command: Command) -> Result<(), Failure> {
+        self.registry
+            .execute(&Caller::new(Identity::admin(), 0), command)
+            .await
+            .map(drop)
+            .map_err(|status| status.message.into())
     }
 }
 
-fn ms(time: Duration) -> f64 {
-    time.as_secs_f64() * 1000.0
-}
-
-fn resident() -> Result<usize, Failure> {
-    let status = std::fs::read_to_string("/proc/self/status")?;
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).ok_or("no VmRSS")?;
-    Ok(line.trim().trim_end_matches(" kB").parse::<usize>()? * 1024)
-}
-
-fn node_name(node: usize) -> String {
-    format!("node-{node:04}")
-}
-
-fn node_body(node: usize) -> String {
-    let room = r#"{"cpu":"64","memory":"256Gi","pods":"110"}"#;
-    let name = node_name(node);
-    format!(
-        r#"{{"apiVersion":"v1","kind":"Node","metadata":{{"name":"{name}","uid":"{name}","labels":{{"kubernetes.io/hostname":"{name}","topology.kubernetes.io/zone":"z{}"}}}},"spec":{{}},"status":{{"allocatable":{room},"capacity":{room}}}}}"#,
-        node % 3
-    )
-}
-
-fn pod_key(nth: usize) -> ObjectKey {
-    ObjectKey::new(id::PODS, "default", &format!("pod-{nth:06}"))
-}
-
-/// As large as those of the other benches.
-fn pod_body(nth: usize, node: Option<usize>) -> String {
-    let env: Vec<String> = (0..50)
-        .map(|i| {
-            format!(
-                r#"{{"name":"SETTING_NUMBER_{i}","value":"a value of the usual length, number {i}, for the bench"}}"#
-            )
-        })
-        .collect();
-    let bound = node.map(|node| format!(r#""nodeName":"{}","#, node_name(node))).unwrap_or_default();
-    format!(
-        r#"{{"apiVersion":"v1","kind":"Pod","metadata":{{"name":"pod-{nth:06}","namespace":"default","uid":"00000000-0000-0000-0000-{nth:012}","labels":{{"app":"bench"}},"ownerReferences":[{{"apiVersion":"apps/v1","kind":"ReplicaSet","name":"set-{set}","uid":"set-{set}","controller":true}}]}},"spec":{{{bound}"containers":[{{"name":"c","image":"shoal.local/toolbox:latest","resources":{{"requests":{{"cpu":"10m","memory":"16Mi"}}}},"env":[{}]}}]}},"status":{{"phase":"{}"}}}}"#,
-        env.join(","),
-        if node.is_some() { "Running" } else { "Pending" },
-        set = nth / 10,
-    )
+fn place(body: &Value) -> Result<(ResourceId, &'static str), Failure> {
+    let kind = Catalog::built_in().by_kind(text(body, "/apiVersion"), text(body, "/kind")).ok_or("no such kind")?;
+    Ok((kind.id, if kind.namespaced { "default" } else { "" }))
 }

@@ -28,4 +28,5 @@ pub use shoal_plan as plan;
 pub use shoal_runtime as runtime;
 pub use shoal_sim as sim;
 pub use shoal_store as store;
+pub use shoal_view as view;
 pub use shoal_world as world;

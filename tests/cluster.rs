@@ -13,6 +13,7 @@ mod cluster {
     pub mod node;
     pub mod pods;
     pub mod python;
+    pub mod scheduling;
     pub mod tutorial;
     pub mod users;
 }

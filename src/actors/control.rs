@@ -189,10 +189,13 @@ impl Actor for ControlActor {
     ) -> Result<(), ActorProcessingErr> {
         state.follow_clock();
         match message {
-            Message::Changed => state.look(),
-            Message::Tick => {}
+            Message::Changed | Message::Tick => {}
             Message::Ended(execution) => state.settle(*execution),
             Message::Broken(key) => return Err(format!("the plan for {key} could not be carried out").into()),
+        }
+        // Changes gather in the inbox for as long as nothing could be planned.
+        if state.room() > 0 {
+            state.look();
         }
         state.round(&myself).await;
         state.control.report.waits(state.queue.len());
@@ -215,7 +218,7 @@ impl State {
     /// Marks the keys that the inbox gives reason for.
     fn look(&mut self) {
         let changes = self.inbox.take();
-        if !self.control.cache.is_filled() {
+        if !self.control.cache.is_filled() || changes.objects.is_empty() && !changes.everything {
             return;
         }
         let now = self.control.world.clock.now();
@@ -228,6 +231,10 @@ impl State {
             for key in self.control.controller.initial() {
                 self.queue.mark(key, 0, now);
             }
+        }
+        let objects: Vec<_> = noted.iter().map(|change| &*change.object).collect();
+        for key in self.control.controller.wakes(&objects, &snapshot) {
+            self.queue.mark(key, 0, now);
         }
         for change in noted {
             for key in self.control.controller.marks(&change.object, &snapshot) {

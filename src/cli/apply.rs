@@ -36,40 +36,59 @@ pub fn run(flags: &ApplyFlags) -> Result<ExitCode, Failure> {
     })
 }
 
-/// An object that was applied.
-pub struct Applied {
+/// The object that a manifest means.
+pub struct Target {
     /// Its resource.
     pub resource: Resource,
     /// Its path.
     pub path: String,
+    /// The manifest's namespace, or the session's.
+    pub namespace: String,
     /// Its name.
     pub name: String,
 }
 
-async fn apply(session: &Session, served: &[Resource], manifest: &Manifest, force: bool) -> Result<Applied, Failure> {
-    let object = &manifest.object;
-    let resource = resources::of_object(served, object).cloned().ok_or_else(|| {
-        Failure::new(format!("the server has no {} in {}", text(object, "/kind"), text(object, "/apiVersion")))
-    })?;
-    let name = text(object, "/metadata/name");
-    let namespace = Some(text(object, "/metadata/namespace")).filter(|name| !name.is_empty());
-    let namespace = namespace.unwrap_or_else(|| session.namespace.clone());
-    if name.is_empty() {
-        return Err(Failure::new("metadata.name is missing; apply must know which object is meant"));
+async fn apply(session: &Session, served: &[Resource], manifest: &Manifest, force: bool) -> Result<Target, Failure> {
+    let target = Target::of(session, served, &manifest.object)?;
+    let (done, _) = target.apply(session, &manifest.object, &format!("force={force}")).await?;
+    println!("{} {done}", target.resource.qualified(&target.name));
+    Ok(target)
+}
+
+impl Target {
+    /// Finds it among what the server serves.
+    pub fn of(session: &Session, served: &[Resource], object: &Value) -> Result<Self, Failure> {
+        let resource = resources::of_object(served, object).cloned().ok_or_else(|| {
+            Failure::new(format!("the server has no {} in {}", text(object, "/kind"), text(object, "/apiVersion")))
+        })?;
+        let name = text(object, "/metadata/name");
+        let namespace = Some(text(object, "/metadata/namespace")).filter(|name| !name.is_empty());
+        let namespace = namespace.unwrap_or_else(|| session.namespace.clone());
+        if name.is_empty() {
+            return Err(Failure::new("metadata.name is missing; apply must know which object is meant"));
+        }
+        Ok(Self { path: resource.path(Some(&namespace), Some(&name)), resource, namespace, name })
     }
-    let path = resource.path(Some(&namespace), Some(&name));
-    let before = session.find(&path).await?;
-    let target = format!("{path}?fieldManager={MANAGER}&force={force}");
-    // A manifest that was exported from a cluster names that cluster's version and managers.
-    let config = without(object.clone(), &["managedFields", "resourceVersion", "uid"]);
-    let after = session.write(Method::PATCH, &target, APPLY, &config).await.map_err(with_advice)?;
-    let done = match before.map(|before| desired(before) == desired(after)) {
-        None => "created",
-        Some(true) => "unchanged",
-        Some(false) => "configured",
-    };
-    println!("{} {done}", resource.qualified(&name));
-    Ok(Applied { resource, path, name })
+
+    /// Applies a manifest with these query parameters; gives what that did, in a word, and the object afterwards.
+    pub async fn apply(
+        &self,
+        session: &Session,
+        object: &Value,
+        query: &str,
+    ) -> Result<(&'static str, Value), Failure> {
+        let before = session.find(&self.path).await?;
+        let url = format!("{}?fieldManager={MANAGER}&{query}", self.path);
+        // A manifest that was exported from a cluster names that cluster's version and managers.
+        let config = without(object.clone(), &["managedFields", "resourceVersion", "uid"]);
+        let after = session.write(Method::PATCH, &url, APPLY, &config).await.map_err(with_advice)?;
+        let done = match before.map(|before| desired(before) == desired(after.clone())) {
+            None => "created",
+            Some(true) => "unchanged",
+            Some(false) => "configured",
+        };
+        Ok((done, after))
+    }
 }
 
 fn with_advice(failure: Failure) -> Failure {

@@ -5,6 +5,7 @@ pub mod chaos;
 pub mod cluster;
 pub mod net;
 mod node;
+pub mod planning;
 
 use std::path::PathBuf;
 
@@ -48,6 +49,10 @@ pub enum Command {
     Install(InstallFlags),
     /// Make the cluster say what manifests say
     Apply(ApplyFlags),
+    /// Show what applying manifests would do to objects and pods, without doing it
+    Plan(planning::PlanFlags),
+    /// Show which nodes can take a pod, why the others cannot, and how the best score
+    Why(planning::WhyFlags),
     /// Print objects
     Get(GetFlags),
     /// Explain an object: what it is, how it is, what happened to it

@@ -4,6 +4,7 @@
 
 pub mod manifest;
 pub mod resources;
+pub mod snapshot;
 
 use std::path::{Path, PathBuf};
 

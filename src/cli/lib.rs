@@ -26,6 +26,7 @@ mod logging;
 mod logs;
 mod members;
 mod net;
+mod plan;
 mod preflight;
 mod reader;
 mod recover;
@@ -36,6 +37,7 @@ mod status;
 pub mod token;
 mod up;
 mod user;
+mod why;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -91,6 +93,8 @@ fn dispatch(arguments: Arguments, chaos: RunChaos) -> Result<ExitCode, Failure> 
         Command::Doctor(flags) => doctor::run(&flags),
         Command::Install(flags) => install::run(&flags),
         Command::Apply(flags) => apply::run(&flags),
+        Command::Plan(flags) => plan::run(&flags),
+        Command::Why(flags) => why::run(&flags),
         Command::Get(flags) => get::run(&flags),
         Command::Describe(flags) => describe::run(&flags),
         Command::Logs(flags) => logs::run(&flags),

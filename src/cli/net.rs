@@ -5,28 +5,19 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use super::arguments::net::{NetCommand, NetFlags, NetTableFlags, NetTraceFlags};
-use super::client::resources::{items, text};
-use super::client::{self, JSON, Session};
+use super::client::{self, Session, snapshot};
 use super::failure::Failure;
 use super::get::table::ObjectTable;
-use shoal_kube::object::Object;
 use shoal_kube::resource::id;
-use shoal_model::{ObjectKey, ResourceId, Revision};
-use shoal_plan::Snapshot;
+use shoal_model::{ObjectKey, ResourceId};
 use shoal_plan::controllers::core::dns_service;
 use shoal_plan::net::Protocol;
 use shoal_plan::net::services::table::{Backends, Clients, Frontend};
 use shoal_plan::net::trace::{TracedPacket, service_table, trace};
 
-/// What the tables are made from, and where it is listed.
-const SOURCES: [(ResourceId, &str); 6] = [
-    (id::NODES, "/api/v1/nodes"),
-    (id::NAMESPACES, "/api/v1/namespaces"),
-    (id::PODS, "/api/v1/pods"),
-    (id::SERVICES, "/api/v1/services"),
-    (id::ENDPOINT_SLICES, "/apis/discovery.k8s.io/v1/endpointslices"),
-    (id::NETWORK_POLICIES, "/apis/networking.k8s.io/v1/networkpolicies"),
-];
+/// What the tables are made from.
+const SOURCES: [ResourceId; 6] =
+    [id::NODES, id::NAMESPACES, id::PODS, id::SERVICES, id::ENDPOINT_SLICES, id::NETWORK_POLICIES];
 const COLUMNS: [&str; 4] = ["address", "clients", "service", "leads to"];
 /// Endpoints that a line names.
 const SHOWN: usize = 4;
@@ -39,22 +30,8 @@ pub fn run(flags: &NetFlags) -> Result<ExitCode, Failure> {
     }
 }
 
-async fn read(session: &Session) -> Result<Snapshot, Failure> {
-    let mut snapshot = Snapshot::default();
-    for (resource, path) in SOURCES {
-        let list = session.get(path, JSON).await?;
-        for item in items(&list, "items") {
-            let (namespace, name) = (text(item, "/metadata/namespace"), text(item, "/metadata/name"));
-            let revision = text(item, "/metadata/resourceVersion").parse().unwrap_or_default();
-            let key = ObjectKey::new(resource, &namespace, &name);
-            snapshot.put(Arc::new(Object::read(key, Revision(revision), item.to_string().into())));
-        }
-    }
-    Ok(snapshot)
-}
-
 async fn print_table(flags: &NetTableFlags) -> Result<ExitCode, Failure> {
-    let snapshot = read(&Session::open(&flags.client).await?).await?;
+    let snapshot = snapshot::read(&Session::open(&flags.client).await?, SOURCES).await?;
     let first = || snapshot.list(id::NODES, None).next().map(|node| node.key.name.to_string());
     let node = flags.node.clone().or_else(first).unwrap_or_default();
     if snapshot.get(&ObjectKey::new(id::NODES, "", &node)).is_none() {
@@ -99,7 +76,7 @@ async fn print_trace(flags: &NetTraceFlags) -> Result<ExitCode, Failure> {
     let port = port.parse().map_err(|_| wrong())?;
     let protocol = Protocol::parse(&flags.protocol.to_uppercase()).ok_or_else(wrong)?;
     let session = Session::open(&flags.client).await?;
-    let snapshot = read(&session).await?;
+    let snapshot = snapshot::read(&session, SOURCES).await?;
     let pod = ObjectKey::new(id::PODS, &session.namespace, &flags.pod);
     let lines = trace(&snapshot, &flags.domain, &pod, TracedPacket { to, port, protocol });
     lines.iter().for_each(|line| println!("{line}"));

@@ -15,10 +15,7 @@ use shoal_model::ResourceId;
 type Rule = (&'static str, fn(&Value) -> bool, &'static str);
 
 const POD: &[Rule] = &[
-    ("affinity/podAffinity", any, "a pod's place does not depend on other pods yet"),
-    ("affinity/podAntiAffinity", any, "a pod's place does not depend on other pods yet"),
     ("hostUsers", no, "nodes have no user namespaces yet: the pod will fail"),
-    ("priorityClassName", any, "it decides who is placed first; no pod makes room for another yet"),
     ("resourceClaims", any, "no devices are claimed yet"),
     ("resources", any, "limits are those of containers so far, not of the whole pod"),
     ("schedulingGroup", any, "pods are placed one by one so far"),
@@ -26,7 +23,6 @@ const POD: &[Rule] = &[
     ("securityContext/seLinuxChangePolicy", any, "no SELinux label is applied yet"),
     ("securityContext/seLinuxOptions", any, "no SELinux label is applied yet"),
     ("securityContext/windowsOptions", any, "no node runs Windows"),
-    ("topologySpreadConstraints", any, "pods are spread over nodes, and by no other rule yet"),
     ("volumes", unmade_volume, "this kind of volume cannot be made yet: the pod will not start"),
     ("volumes/emptyDir/medium", huge, "the volume is on disk so far"),
     ("volumes/projected/sources", unmade_source, "this kind of source cannot be read yet: the pod will not start"),

@@ -42,6 +42,12 @@ pub trait Controller: Send + Sync + 'static {
     /// `snapshot` already includes the change.
     fn marks(&self, object: &Object, snapshot: &Snapshot) -> Vec<ObjectKey>;
 
+    /// More keys to reconcile, for all the objects together that have changed since the last call. For a controller in which
+    /// each of many changes would mark the same many keys.
+    fn wakes(&self, _changed: &[&Object], _snapshot: &Snapshot) -> Vec<ObjectKey> {
+        Vec::new()
+    }
+
     /// Keys to reconcile at start, besides what `marks` says of every existing object.
     fn initial(&self) -> Vec<ObjectKey> {
         Vec::new()

@@ -2,7 +2,8 @@
 //! source, all arguments; actors carry it out.
 //!
 //! Rooms: `snapshot` what planners see, `command` what they ask for, `controller` their shape, `queue` when which key is
-//! due, `pace` what can wait its turn, `fight` what is slowed; `controllers` by API group, `scheduler`, `pod` the life of a pod on its node,
+//! due, `pace` what can wait its turn, `fight` what is slowed; `controllers` by API group, `scheduler`, `preview` what they
+//! would do, `pod` the life of a pod on its node,
 //! `cluster` nodes, quorum and authority, `net` addresses, routes and services, `quota` what objects take of quotas, `rights` who may
 //! do what, `flow` which requests wait for which; `readiness`, `references`, `write` what they share.
 
@@ -17,6 +18,7 @@ pub mod net;
 mod node_match;
 pub mod pace;
 pub mod pod;
+pub mod preview;
 pub mod projection;
 pub mod queue;
 pub mod quota;
@@ -86,16 +88,7 @@ pub fn controllers(cluster: &Cluster) -> Vec<Box<dyn Controller>> {
         Box::new(namespace::Namespaces),
         Box::new(Definitions),
         Box::new(service_account::ServiceAccounts::new(cluster.ca_pem.clone())),
-        Box::new(scheduler::Scheduler),
-        Box::new(deployment::Deployments),
-        Box::new(replicaset::REPLICA_SETS),
-        Box::new(replicaset::REPLICATION_CONTROLLERS),
-        Box::new(StatefulSets),
-        Box::new(DaemonSets),
-        Box::new(Jobs),
         Box::new(CronJobs),
-        Box::new(StartOrder),
-        Box::new(RestartOnChange),
         Box::new(DisruptionBudgets),
         Box::new(garbage::GarbageCollector),
         Box::new(endpoints::EndpointsOfServices),
@@ -118,6 +111,22 @@ pub fn controllers(cluster: &Cluster) -> Vec<Box<dyn Controller>> {
         Box::new(load_balancer::LoadBalancers { pools: cluster.balancer_pools.clone(), cloud: cluster.cloud }),
         Box::new(controllers::networking::service_warnings::ServiceWarnings),
     ];
+    controllers.extend(workload_controllers());
     controllers.extend(dns);
     controllers
+}
+
+/// The controllers that make and place pods.
+fn workload_controllers() -> Vec<Box<dyn Controller>> {
+    vec![
+        Box::new(scheduler::Scheduler),
+        Box::new(deployment::Deployments),
+        Box::new(replicaset::REPLICA_SETS),
+        Box::new(replicaset::REPLICATION_CONTROLLERS),
+        Box::new(StatefulSets),
+        Box::new(DaemonSets),
+        Box::new(Jobs),
+        Box::new(StartOrder),
+        Box::new(RestartOnChange),
+    ]
 }

@@ -53,13 +53,15 @@ pub(crate) fn untolerated<'a>(spec: &PodSpec, taints: &'a [Taint], effects: &[&s
 
 /// Whether a toleration covers a taint.
 pub(crate) fn tolerates(toleration: &Toleration, taint: &Taint) -> bool {
-    let given = |field: &Option<String>| field.clone().filter(|text| !text.is_empty());
-    let effect = given(&toleration.effect).is_none_or(|effect| effect == taint.effect);
-    let key = given(&toleration.key).is_none_or(|key| key == taint.key);
+    fn given(field: Option<&str>) -> Option<&str> {
+        field.filter(|text| !text.is_empty())
+    }
+    let effect = given(toleration.effect.as_deref()).is_none_or(|effect| effect == taint.effect);
+    let key = given(toleration.key.as_deref()).is_none_or(|key| key == taint.key);
     let have = taint.value.as_deref().unwrap_or_default();
     let bound = toleration.value.as_deref().unwrap_or_default();
     let value = match toleration.operator.as_deref().unwrap_or_default() {
-        "" | "Equal" => given(&toleration.key).is_some() && bound == have,
+        "" | "Equal" => given(toleration.key.as_deref()).is_some() && bound == have,
         "Exists" => true,
         _ => false,
     };

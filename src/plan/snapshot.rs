@@ -323,7 +323,11 @@ fn is_controlled(object: &Object) -> bool {
 /// Whether two versions of a node are the same to a pod that looks for a place.
 fn offers_same(before: &Object, after: &Object) -> bool {
     let (Ok(before), Ok(after)) = (before.view::<Node>(), after.view::<Node>()) else { return false };
-    let room = |node: &Node| node.status.as_ref().map(|status| (status.allocatable.clone(), status.capacity.clone()));
+    let room = |node: &Node| {
+        node.status
+            .as_ref()
+            .map(|status| (status.allocatable.clone(), status.capacity.clone(), status.declared_features.clone()))
+    };
     before.spec == after.spec
         && before.metadata.labels == after.metadata.labels
         && before.metadata.annotations == after.metadata.annotations

@@ -166,8 +166,9 @@ impl TestCluster {
             for controller in controllers {
                 let queue = self.queues.entry(controller.name()).or_default();
                 let (follows, snapshot) = (controller.follows(), self.snapshot.narrowed(controller.follows()));
-                let followed = changed.iter().filter(|object| follows.covers(&object.key));
-                for key in followed.flat_map(|object| controller.marks(object, &snapshot)) {
+                let followed = Vec::from_iter(changed.iter().map(|one| &**one).filter(|one| follows.covers(&one.key)));
+                let marked = followed.iter().flat_map(|object| controller.marks(object, &snapshot));
+                for key in marked.chain(controller.wakes(&followed, &snapshot)) {
                     queue.mark(key, 0, self.now);
                 }
                 let keys: Vec<_> = queue.take_due(self.now, 512).into_iter().map(|due| due.key).collect();

@@ -256,6 +256,9 @@ fn bound(place: &ResourceRef<'_>, old: &Value, binding: &Value, now: &str) -> Re
     if let Some(spec) = new.get_mut("spec").and_then(Value::as_object_mut) {
         spec.insert("nodeName".into(), text(binding, "/target/name").into());
     }
+    if let Some(status) = new.get_mut("status").and_then(Value::as_object_mut) {
+        status.remove("nominatedNodeName");
+    }
     for field in ["annotations", "labels"] {
         overwrite(&mut new, field, binding.pointer(&format!("/metadata/{field}")));
     }

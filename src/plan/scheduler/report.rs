@@ -1,78 +1,68 @@
-//! What a pod that fits nowhere is told: how many nodes failed for which reason.
-
-use std::collections::BTreeMap;
+//! What a pod that fits nowhere is told: how many nodes failed for which reason, and on which one room is being made.
 
 use serde_json::{Value, json};
 
-use super::filter::FilterStatus;
-use super::pod_info::PodInfo;
-use crate::{Command, readiness, write};
-use shoal_kube::object::DecodeError;
+use super::evaluation::Diagnosis;
+use super::spec;
+use crate::{Command, write};
+use shoal_kube::object::{DecodeError, Object};
+use shoal_kube::{json, strategy};
 use shoal_model::Timestamp;
 
-/// The event and the condition, where they would say something new.
+const NOMINATED: &str = "nominatedNodeName";
+
+/// The event, the condition and the nominated node, where they would say something new.
 pub(super) fn unschedulable(
-    wanted: &PodInfo,
-    verdicts: &[FilterStatus],
+    pod: &Object,
+    message: String,
+    nominated: Option<&str>,
     now: Timestamp,
 ) -> Result<Vec<Command>, DecodeError> {
-    let message = message(wanted, verdicts);
-    let current = readiness::condition(&wanted.pod, "PodScheduled");
-    if current.is_some_and(|one| one.status == "False" && one.message.as_deref() == Some(&message)) {
+    let current = spec::status(pod)?;
+    let conditions = current.conditions.unwrap_or_default();
+    let same_node = current.nominated_node_name.as_deref().filter(|node| !node.is_empty()) == nominated;
+    if same_node && conditions.iter().any(|one| one.type_ == "PodScheduled" && one.message.as_ref() == Some(&message)) {
         return Ok(Vec::new());
     }
-    let since = current.filter(|one| one.status == "False").and_then(|one| one.last_transition_time.as_ref());
-    let since = since.map_or_else(|| now, |time| Timestamp::from(time.0)).rfc3339();
+    let mut status = json!({ "conditions": conditions });
+    if !same_node {
+        json::set(&mut status, NOMINATED, nominated.map_or(Value::Null, Value::from));
+    }
+    let mut body = json!({ "metadata": { "resourceVersion": pod.revision.to_string() }, "status": status });
     let condition = json!({
-        "type": "PodScheduled",
-        "status": "False",
-        "reason": "Unschedulable",
-        "message": message,
-        "lastProbeTime": null,
-        "lastTransitionTime": since,
-        "observedGeneration": wanted.object.meta.generation,
+        "type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": message,
+        "observedGeneration": pod.meta.generation,
     });
-    let event = write::event(&wanted.object, true, "FailedScheduling", message);
-    Ok(vec![event, with_condition(wanted, condition)?])
+    strategy::set_condition(&mut body, condition, &now.rfc3339());
+    let patch = Command::Patch { key: pod.key.clone(), subresource: Some("status"), body };
+    Ok(vec![write::event(pod, true, "FailedScheduling", message), patch])
 }
 
-/// Replaces the condition, from the version that was read: nothing else of the pod is looked at.
-fn with_condition(wanted: &PodInfo, condition: Value) -> Result<Command, DecodeError> {
-    let status = wanted.pod.status.as_ref().and_then(|status| status.conditions.as_deref()).unwrap_or_default();
-    let others = status.iter().filter(|one| one.type_ != "PodScheduled");
-    let mut conditions = others.map(|one| write::to_value(&wanted.object, one)).collect::<Result<Vec<_>, _>>()?;
-    conditions.push(condition);
-    let version = json!({ "resourceVersion": wanted.object.revision.to_string() });
-    let body = json!({ "metadata": version, "status": { "conditions": conditions } });
-    Ok(Command::Patch { key: wanted.object.key.clone(), subresource: Some("status"), body })
+/// Whether a command writes the condition and nothing else.
+pub(super) fn only_tells(command: &Command) -> bool {
+    matches!(command, Command::Patch { subresource: Some("status"), body, .. } if json::at(body, "/status").get(NOMINATED).is_none())
 }
 
 /// `0/3 nodes are available: 1 Insufficient cpu, 2 node(s) were unschedulable. preemption: ...`
-fn message(wanted: &PodInfo, verdicts: &[FilterStatus]) -> String {
-    if verdicts.is_empty() {
+pub(super) fn message(nodes: usize, diagnosis: &Diagnosis, preemption: Option<&str>) -> String {
+    if nodes == 0 {
         return "no nodes available to schedule pods".into();
     }
-    let reasons = verdicts.iter().flatten().map(|refusal| &*refusal.reason);
-    let filtered = sentence(verdicts.len(), reasons);
-    if wanted.spec().and_then(|spec| spec.preemption_policy.as_deref()) == Some("Never") {
-        return format!("{filtered} preemption: not eligible due to preemptionPolicy=Never.");
-    }
-    let cures = verdicts.iter().map(|verdict| {
-        if verdict.iter().all(|refusal| refusal.curable) {
-            "No preemption victims found for incoming pod"
-        } else {
-            "Preemption is not helpful for scheduling"
-        }
-    });
-    format!("{filtered} preemption: {}", sentence(verdicts.len(), cures))
+    let filtered = sentence(nodes, diagnosis.reasons.iter().map(|((_, reason), count)| (reason.as_str(), *count)));
+    preemption.map(|why| format!("{filtered} preemption: {why}")).unwrap_or(filtered)
 }
 
-fn sentence<'a>(nodes: usize, reasons: impl Iterator<Item = &'a str>) -> String {
-    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
-    for reason in reasons {
-        *counts.entry(reason).or_default() += 1;
-    }
-    let mut parts: Vec<String> = counts.into_iter().map(|(reason, count)| format!("{count} {reason}")).collect();
+/// Why preemption makes room nowhere.
+pub(super) fn no_preemption(nodes: usize, diagnosis: &Diagnosis) -> String {
+    let reasons = [
+        ("No preemption victims found for incoming pod", diagnosis.without_victims),
+        ("Preemption is not helpful for scheduling", nodes - diagnosis.without_victims),
+    ];
+    sentence(nodes, reasons.into_iter().filter(|(_, count)| *count > 0))
+}
+
+fn sentence<'a>(nodes: usize, reasons: impl Iterator<Item = (&'a str, usize)>) -> String {
+    let mut parts: Vec<String> = reasons.map(|(reason, count)| format!("{count} {reason}")).collect();
     parts.sort();
     format!("0/{nodes} nodes are available: {}.", parts.join(", "))
 }

@@ -1,5 +1,9 @@
 //! Tables of placements.
 
+mod differential;
+mod priorities;
+mod reference;
+
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
@@ -61,7 +65,7 @@ fn a_refusal_counts_the_nodes_by_reason() {
     check(
         &[small.clone(), tainted, closed],
         requests("2", "2Gi"),
-        "0/3 nodes are available: 1 Insufficient cpu, 1 Insufficient memory, 1 node(s) had untolerated taint {gpu: yes}, \
+        "0/3 nodes are available: 1 Insufficient cpu, 1 Insufficient memory, 1 node(s) had untolerated taint(s), \
          1 node(s) were unschedulable. preemption: 0/3 nodes are available: 3 Preemption is not helpful for scheduling.",
     );
     check(
@@ -197,29 +201,4 @@ fn pods_of_other_schedulers_and_gated_pods_are_left_alone() {
     cluster.put(asking("gated", json!({ "schedulingGates": [{ "name": "wait" }] })));
     cluster.settle(&[&Scheduler]);
     assert_eq!(cluster.writes, Vec::<String>::new());
-}
-
-#[test]
-fn only_a_node_that_offers_something_else_is_a_reason_to_try_the_backlog_again() {
-    let mut cluster = TestCluster::new();
-    let (small, large) = (node("a", "1", "1Gi", 10), node("a", "8", "8Gi", 10));
-    let key = cluster.put(small.clone());
-    let waiting = cluster.put(asking("p", requests("2", "2Gi")));
-    let marks = |cluster: &TestCluster| {
-        let object = cluster.snapshot.get(&key).unwrap();
-        Scheduler.marks(object, &cluster.snapshot)
-    };
-    assert_eq!(marks(&cluster), [waiting.clone()]);
-    cluster.put(with(small.clone(), json!({ "status": { "images": [{ "names": ["a"], "sizeBytes": 1 }] } })));
-    assert_eq!(marks(&cluster), []);
-    // A node that gossip suspected, and takes back, is a place again; its object has not changed.
-    cluster.snapshot.doubt(["a".to_owned()].into());
-    cluster.put(small);
-    assert_eq!(marks(&cluster), []);
-    cluster.snapshot.doubt([].into());
-    assert_eq!(marks(&cluster), [waiting.clone()]);
-    cluster.put(large);
-    assert_eq!(marks(&cluster), [waiting]);
-    let gone = cluster.snapshot.remove(&key).unwrap();
-    assert_eq!(Scheduler.marks(&gone, &cluster.snapshot).len(), 1, "fewer nodes, another message");
 }

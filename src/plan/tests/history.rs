@@ -13,16 +13,21 @@ const CHANGES: u64 = 1500;
 const NODES: [&str; 3] = ["n0", "n1", "n2"];
 
 /// The contract of a projection. `look` shows all that is in it.
-pub(crate) fn holds<P: Projection, T: PartialEq + Debug>(look: impl Fn(&P) -> T) {
+pub(crate) fn holds<P: Projection, T: PartialEq + Debug>(look: impl Fn(&P, &Snapshot) -> T) {
+    let look = |snapshot: &Snapshot| look(&snapshot.projection(), snapshot);
     let mut rng = ChaCha12Rng::seed_from_u64(10);
     let mut kept = Snapshot::default();
     kept.keep::<P>();
+    for name in NODES {
+        let body = node(name, "1", "1Gi", 9).to_string();
+        kept.put(Arc::new(Object::read(ObjectKey::new(id::NODES, "", name), Revision(0), body.into())));
+    }
     for at in 1..=CHANGES {
         let before = kept.clone();
-        let seen = look(&before.projection());
+        let seen = look(&before);
         change(&mut kept, at, &mut rng);
-        assert_eq!(look(&before.projection()), seen, "a copy has changed at {at}");
-        assert_eq!(look(&kept.projection()), look(&made_at_once(&kept).projection()), "at {at}");
+        assert_eq!(look(&before), seen, "a copy has changed at {at}");
+        assert_eq!(look(&kept), look(&made_at_once(&kept)), "at {at}");
     }
 }
 

@@ -1,0 +1,31 @@
+//! Flags of `shoal why` and `shoal plan`.
+
+use std::path::PathBuf;
+
+use clap::Args;
+
+use super::ClientFlags;
+
+/// Flags of `shoal why`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  shoal why pod/web-7d4b9")]
+pub struct WhyFlags {
+    /// How to reach the API
+    #[command(flatten)]
+    pub client: ClientFlags,
+    /// The pod
+    #[arg(value_name = "pod/NAME")]
+    pub pod: String,
+}
+
+/// Flags of `shoal plan`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  shoal plan -f examples/hello.yaml")]
+pub struct PlanFlags {
+    /// How to reach the API
+    #[command(flatten)]
+    pub client: ClientFlags,
+    /// File or directory of manifests, or - for standard input (repeatable)
+    #[arg(short = 'f', long = "filename", value_name = "FILE", required = true)]
+    pub files: Vec<PathBuf>,
+}

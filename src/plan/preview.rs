@@ -1,0 +1,142 @@
+//! What the workload controllers and the scheduler would do about some objects, played through in memory: `shoal plan`.
+//!
+//! Nodes are taken to succeed at once: a pod that is placed is ready, one that is deleted is gone. What controllers write gets the
+//! defaults of its kind and passes no admission, so quotas and limit ranges are not asked; only a pod's priority is looked up.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use rand::RngCore;
+use serde_json::{Value, json};
+
+use crate::{Command, Controller, Snapshot, scheduler};
+use shoal_kube::json::{at, is_true, number, set, text};
+use shoal_kube::object::Object;
+use shoal_kube::patch::{self, Kind};
+use shoal_kube::resource::id;
+use shoal_model::{ObjectKey, ResourceId, Revision, Timestamp, Uid};
+
+/// Turns of all controllers after which the preview is given up.
+pub const MAX_TURNS: usize = 10_000;
+/// For how long new pods are taken to have been ready, so that no `minReadySeconds` is waited for.
+const READY_FOR: Duration = Duration::from_hours(24);
+
+/// The outcome.
+pub struct Preview {
+    /// The cluster afterwards.
+    pub snapshot: Snapshot,
+    /// Objects that are deleted, each with the controller that does it.
+    pub deleted: BTreeMap<ObjectKey, &'static str>,
+    /// Whether the controllers came to rest within [`MAX_TURNS`].
+    pub settled: bool,
+    changed: Vec<Arc<Object>>,
+    now: Timestamp,
+}
+
+/// The resources that a preview is made from.
+pub fn sources() -> BTreeSet<ResourceId> {
+    let made = [
+        id::DEPLOYMENTS,
+        id::DAEMON_SETS,
+        id::JOBS,
+        id::PRIORITY_CLASSES,
+        ResourceId::new("apps", "controllerrevisions"),
+    ];
+    scheduler::SOURCES.iter().copied().chain(made).collect()
+}
+
+impl Preview {
+    /// Stores `objects`, and lets the controllers act. Those without a uid are completed as new ones.
+    pub fn of(snapshot: &Snapshot, objects: Vec<(ObjectKey, Value)>, now: Timestamp, rng: &mut dyn RngCore) -> Self {
+        let mut preview =
+            Self { snapshot: snapshot.clone(), deleted: BTreeMap::new(), settled: false, changed: Vec::new(), now };
+        let controllers = crate::workload_controllers();
+        controllers.iter().for_each(|controller| controller.prepare(&mut preview.snapshot));
+        for (key, body) in objects {
+            if text(&body, "/metadata/uid").is_empty() {
+                preview.create(key, &body, rng);
+            } else {
+                preview.store(key, body);
+            }
+        }
+        preview.settled = (0..MAX_TURNS).any(|_| {
+            let changed = std::mem::take(&mut preview.changed);
+            controllers.iter().for_each(|controller| preview.turn(&**controller, &changed, rng));
+            changed.is_empty()
+        });
+        preview
+    }
+
+    fn turn(&mut self, controller: &dyn Controller, changed: &[Arc<Object>], rng: &mut dyn RngCore) {
+        let followed: Vec<&Object> =
+            changed.iter().map(|one| &**one).filter(|one| controller.follows().covers(&one.key)).collect();
+        let marked = followed.iter().flat_map(|object| controller.marks(object, &self.snapshot));
+        let keys = Vec::from_iter(marked.chain(controller.wakes(&followed, &self.snapshot)).collect::<BTreeSet<_>>());
+        for plan in controller.reconcile_batch(&keys, &self.snapshot, self.now, rng).into_iter().flatten() {
+            plan.commands.into_iter().for_each(|command| self.execute(controller.name(), command, rng));
+        }
+    }
+
+    fn execute(&mut self, by: &'static str, command: Command, rng: &mut dyn RngCore) {
+        match command {
+            Command::Create { resource, namespace, body } => {
+                self.create(ObjectKey::new(resource, &namespace, text(&body, "/metadata/name")), &body, rng);
+            }
+            Command::Update { key, body, .. } => self.edit(key, |_| body),
+            Command::Patch { key, body, .. } => self.edit(key, |old| merged(old, &body)),
+            Command::Bind { key, node, .. } => {
+                let since = Timestamp(self.now.0 - READY_FOR.as_micros() as i64).rfc3339();
+                let status = json!({ "phase": "Running", "conditions": [{ "type": "Ready", "status": "True", "lastTransitionTime": since }] });
+                self.edit(key, |pod| merged(pod, &json!({ "spec": { "nodeName": node }, "status": status })));
+            }
+            Command::Delete { key, .. } => {
+                self.changed.extend(self.snapshot.remove(&key));
+                self.deleted.entry(key).or_insert(by);
+            }
+            Command::Event { .. } => {}
+        }
+    }
+
+    fn create(&mut self, key: ObjectKey, body: &Value, mut rng: &mut dyn RngCore) {
+        let catalog = self.snapshot.catalog().current();
+        let Some(kind) = catalog.of_key(&key).filter(|_| self.snapshot.get(&key).is_none()) else { return };
+        let (uid, now) = (Uid::random(&mut rng).to_string(), self.now.rfc3339());
+        let mut stamp = json!({ "metadata": { "namespace": &*key.namespace, "uid": uid, "creationTimestamp": now, "generation": 1 } });
+        if key.is(id::PODS) {
+            set(&mut stamp, "spec", self.priority(text(body, "/spec/priorityClassName")));
+            set(&mut stamp, "status", json!({ "phase": "Pending" }));
+        }
+        let mut body = merged(body, &stamp);
+        shoal_kube::default::apply(kind, &mut body);
+        self.store(key, body);
+    }
+
+    /// What a pod's spec gets of the class that it names, or of the default one.
+    fn priority(&self, name: &str) -> Value {
+        let mut classes = self.snapshot.list(id::PRIORITY_CLASSES, None).filter_map(|class| class.value().ok());
+        let class = classes
+            .find(|class| text(class, "/metadata/name") == name || name.is_empty() && is_true(class, "/globalDefault"));
+        let class = class.unwrap_or_default();
+        json!({ "priority": number(&class, "/value"), "preemptionPolicy": at(&class, "/preemptionPolicy") })
+    }
+
+    fn edit(&mut self, key: ObjectKey, edit: impl FnOnce(&Value) -> Value) {
+        let Some(old) = self.snapshot.get(&key).and_then(|object| object.value().ok()) else { return };
+        let new = edit(&old);
+        if new != old {
+            self.store(key, new);
+        }
+    }
+
+    fn store(&mut self, key: ObjectKey, body: Value) {
+        let object = Arc::new(Object::read(key, Revision(self.snapshot.revision().0 + 1), body.to_string().into()));
+        self.changed.extend(self.snapshot.get(&object.key).cloned());
+        self.snapshot.put(Arc::clone(&object));
+        self.changed.push(object);
+    }
+}
+
+fn merged(object: &Value, patch: &Value) -> Value {
+    patch::apply(Kind::Merge, "", object, patch).unwrap_or_else(|_| object.clone())
+}

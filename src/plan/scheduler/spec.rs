@@ -1,0 +1,87 @@
+//! The part of a pod that the scheduler reads. The rest of its JSON is skipped, and what is kept stays text until it is needed.
+
+use k8s_openapi::api::core::v1::{PodSpec, PodStatus};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+use shoal_kube::object::{DecodeError, Object};
+
+type Raw = Option<Box<RawValue>>;
+
+/// Declares a struct of fields that are kept as they are written, and left out where they are missing.
+macro_rules! kept {
+    ($name:ident { $($raw:ident),* ; $($field:ident: $type:ty),* }) => {
+        #[derive(Default, Serialize, Deserialize)]
+        #[serde(default, rename_all = "camelCase")]
+        struct $name {
+            $(#[serde(skip_serializing_if = "Option::is_none")] $raw: Raw,)*
+            $(#[serde(skip_serializing_if = "Option::is_none")] $field: Option<$type>,)*
+        }
+    };
+}
+
+kept!(Spec {
+    active_deadline_seconds, affinity, host_network, host_users, node_selector, overhead, preemption_policy, priority,
+    resources, scheduler_name, scheduling_gates, tolerations, topology_spread_constraints;
+    containers: Vec<Container>, init_containers: Vec<Container>, volumes: Vec<Volume>
+});
+kept!(Container { image, ports, resources, restart_policy, restart_policy_rules; });
+kept!(Volume { name, ephemeral, persistent_volume_claim; });
+kept!(Status { ; nominated_node_name: String });
+kept!(Pod { ; spec: Spec, status: Status });
+
+/// What the scheduler reads of one version of a pod.
+pub(super) struct PodSummary {
+    /// The JSON of a `PodSpec`; the same text for pods of one template.
+    pub spec: String,
+    /// The node on which other pods were preempted for it.
+    pub nominated: Option<String>,
+    /// Whether it has claims that are named after it.
+    pub has_own_claims: bool,
+}
+
+impl PodSummary {
+    pub fn read(pod: &Object) -> Result<Self, DecodeError> {
+        let Pod { spec, status } = pod.decode()?;
+        let mut spec = spec.unwrap_or_default();
+        let volumes = spec.volumes.get_or_insert_default();
+        volumes.retain(|volume| volume.ephemeral.is_some() || volume.persistent_volume_claim.is_some());
+        Ok(Self {
+            has_own_claims: volumes.iter().any(|volume| volume.ephemeral.is_some()),
+            spec: serde_json::to_string(&spec).map_err(|error| fault(pod, error))?,
+            nominated: status.and_then(|status| status.nominated_node_name).filter(|node| !node.is_empty()),
+        })
+    }
+}
+
+/// A pod's spec, with only the fields that decide where it may go.
+pub(super) fn typed(pod: &Object) -> Result<PodSpec, DecodeError> {
+    serde_json::from_str(&PodSummary::read(pod)?.spec).map_err(|error| fault(pod, error))
+}
+
+/// A pod's status, without decoding its spec.
+pub(super) fn status(pod: &Object) -> Result<PodStatus, DecodeError> {
+    #[derive(Deserialize)]
+    struct Head {
+        status: Option<PodStatus>,
+    }
+    Ok(pod.decode::<Head>()?.status.unwrap_or_default())
+}
+
+/// The `spec.selector` of a service or a workload.
+pub(super) fn selector<T: DeserializeOwned>(object: &Object) -> Option<T> {
+    #[derive(Deserialize)]
+    struct Head<T> {
+        spec: Selecting<T>,
+    }
+    #[derive(Deserialize)]
+    struct Selecting<T> {
+        selector: T,
+    }
+    object.decode::<Head<T>>().ok().map(|head| head.spec.selector)
+}
+
+pub(super) fn fault(object: &Object, reason: impl ToString) -> DecodeError {
+    DecodeError { key: object.key.clone(), reason: reason.to_string() }
+}
