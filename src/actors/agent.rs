@@ -3,7 +3,7 @@
 //! Rooms: `parts` what the agent is given; `pod` one pod's supervisor; `follow` the stream of objects; `roster` who
 //! supervises what; `orphans` what nobody supervises; `node` the Node object and its lease; `spec` what runtimes are
 //! asked with; `slots` what is done at once; `unreadable` pods that cannot be read; `pressure` what pods may run out of; `fence` whether the quorum still hears the node; `probing`, `puller`, `credentials`, `image_access` the work of actions;
-//! `gateway` logs and exec for the API; `shutdown` the end of all pods with their machine.
+//! `provisioner` directories of persistent volumes; `gateway` logs and exec for the API; `shutdown` the end of all pods with their machine.
 
 mod credentials;
 mod fence;
@@ -17,6 +17,7 @@ pub mod parts;
 mod pod;
 mod pressure;
 mod probing;
+mod provisioner;
 mod puller;
 mod roster;
 pub mod shutdown;

@@ -6,8 +6,8 @@
 
 mod allocation;
 mod approval;
+mod default_class;
 mod escalation;
-mod ingress_class;
 mod lifecycle;
 mod limit_range;
 mod node_restriction;
@@ -16,6 +16,7 @@ mod priority;
 mod resource_quota;
 mod runtime_class;
 mod service_account;
+mod storage;
 #[cfg(test)]
 mod tests;
 mod toleration;
@@ -27,8 +28,8 @@ use serde_json::Value;
 
 pub use allocation::ServiceAddresses;
 pub use approval::CertificateApproval;
+pub use default_class::DefaultClass;
 pub use escalation::Escalation;
-pub use ingress_class::DefaultIngressClass;
 pub use lifecycle::NamespaceLifecycle;
 pub use limit_range::LimitRanger;
 pub use node_restriction::NodeRestriction;
@@ -37,6 +38,7 @@ pub use priority::Priority;
 pub use resource_quota::ResourceQuota;
 pub use runtime_class::RuntimeClass;
 pub use service_account::ServiceAccount;
+pub use storage::{ClaimResize, StorageProtection};
 pub use toleration::DefaultToleration;
 
 use super::identity::Identity;
@@ -205,7 +207,10 @@ pub fn standard(
         Box::new(Priority),
         Box::new(toleration),
         Box::new(RuntimeClass),
-        Box::new(DefaultIngressClass),
+        Box::new(DefaultClass::INGRESS),
+        Box::new(DefaultClass::STORAGE),
+        Box::new(StorageProtection),
+        Box::new(ClaimResize),
         Box::new(LimitRanger),
         Box::new(addresses),
         Box::new(CertificateApproval { objects: Arc::clone(&objects) }),

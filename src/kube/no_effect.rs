@@ -19,7 +19,6 @@ const POD: &[Rule] = &[
     ("resourceClaims", any, "no devices are claimed yet"),
     ("resources", any, "limits are those of containers so far, not of the whole pod"),
     ("schedulingGroup", any, "pods are placed one by one so far"),
-    ("securityContext/fsGroupChangePolicy", not_always, "the group is always set on the whole volume so far"),
     ("securityContext/seLinuxChangePolicy", any, "no SELinux label is applied yet"),
     ("securityContext/seLinuxOptions", any, "no SELinux label is applied yet"),
     ("securityContext/windowsOptions", any, "no node runs Windows"),
@@ -39,14 +38,20 @@ const CONTAINER: &[Rule] = &[
 ];
 
 /// Of kinds without a pod template; the path begins at the object.
-const OTHERS: &[(ResourceId, &[Rule])] = &[(
-    id::NAMESPACES,
-    &[
-        ("metadata/labels/pod-security.kubernetes.io~enforce", restricts, "pods are not judged by it yet"),
-        ("metadata/labels/pod-security.kubernetes.io~audit", restricts, "pods are not judged by it yet"),
-        ("metadata/labels/pod-security.kubernetes.io~warn", restricts, "pods are not judged by it yet"),
-    ],
-)];
+const OTHERS: &[(ResourceId, &[Rule])] = &[
+    (
+        id::PERSISTENT_VOLUMES,
+        &[("spec", unmounted, "only local and hostPath volumes are mounted so far: its pods will not start")],
+    ),
+    (
+        id::NAMESPACES,
+        &[
+            ("metadata/labels/pod-security.kubernetes.io~enforce", restricts, "pods are not judged by it yet"),
+            ("metadata/labels/pod-security.kubernetes.io~audit", restricts, "pods are not judged by it yet"),
+            ("metadata/labels/pod-security.kubernetes.io~warn", restricts, "pods are not judged by it yet"),
+        ],
+    ),
+];
 
 /// Kinds whose objects make pods of `spec.template`.
 const WORKLOADS: [ResourceId; 6] =
@@ -63,10 +68,6 @@ fn any(value: &Value) -> bool {
 
 fn no(value: &Value) -> bool {
     value == &Value::Bool(false)
-}
-
-fn not_always(value: &Value) -> bool {
-    any(value) && value != "Always"
 }
 
 fn restricts(value: &Value) -> bool {
@@ -87,7 +88,24 @@ fn beside(value: &Value, known: &[&str]) -> bool {
 }
 
 fn unmade_volume(volume: &Value) -> bool {
-    beside(volume, &["configMap", "downwardAPI", "emptyDir", "hostPath", "name", "projected", "secret"])
+    beside(
+        volume,
+        &[
+            "configMap",
+            "downwardAPI",
+            "emptyDir",
+            "ephemeral",
+            "hostPath",
+            "name",
+            "persistentVolumeClaim",
+            "projected",
+            "secret",
+        ],
+    )
+}
+
+fn unmounted(spec: &Value) -> bool {
+    spec.get("local").or(spec.get("hostPath")).is_none() && json::text(spec, "/csi/driver") != "local.shoal.dev"
 }
 
 fn unmade_source(source: &Value) -> bool {

@@ -339,6 +339,8 @@ pub mod id {
     pub const CUSTOM_RESOURCE_DEFINITIONS: ResourceId =
         ResourceId::new("apiextensions.k8s.io", "customresourcedefinitions");
     pub const PERSISTENT_VOLUMES: ResourceId = ResourceId::new("", "persistentvolumes");
+    pub const STORAGE_CLASSES: ResourceId = ResourceId::new("storage.k8s.io", "storageclasses");
+    pub const CSI_NODES: ResourceId = ResourceId::new("storage.k8s.io", "csinodes");
     pub const COMPONENT_STATUSES: ResourceId = ResourceId::new("", "componentstatuses");
     pub const DAEMON_SETS: ResourceId = ResourceId::new("apps", "daemonsets");
     pub const STATEFUL_SETS: ResourceId = ResourceId::new("apps", "statefulsets");

@@ -17,4 +17,5 @@ pub(crate) mod owner;
 pub mod rbac;
 pub mod scheduling;
 pub(crate) mod select;
+pub mod storage;
 pub(crate) mod workload;

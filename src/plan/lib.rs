@@ -4,7 +4,7 @@
 //! Rooms: `snapshot` what planners see, `command` what they ask for, `controller` their shape, `queue` when which key is
 //! due, `pace` what can wait its turn, `fight` what is slowed; `controllers` by API group, `scheduler`, `preview` what they
 //! would do, `pod` the life of a pod on its node,
-//! `cluster` nodes, quorum and authority, `net` addresses, routes and services, `quota` what objects take of quotas, `rights` who may
+//! `cluster` nodes, quorum and authority, `net` addresses, routes and services, `storage` claims and volumes, `quota` what objects take of quotas, `rights` who may
 //! do what, `flow` which requests wait for which; `readiness`, `references`, `write` what they share.
 
 pub mod cluster;
@@ -27,6 +27,7 @@ pub mod references;
 pub mod rights;
 pub mod scheduler;
 pub mod snapshot;
+pub mod storage;
 #[cfg(test)]
 mod tests;
 mod write;
@@ -120,6 +121,7 @@ pub fn controllers(cluster: &Cluster) -> Vec<Box<dyn Controller>> {
 fn workload_controllers() -> Vec<Box<dyn Controller>> {
     vec![
         Box::new(scheduler::Scheduler),
+        Box::new(controllers::storage::PersistentVolumes),
         Box::new(deployment::Deployments),
         Box::new(replicaset::REPLICA_SETS),
         Box::new(replicaset::REPLICATION_CONTROLLERS),

@@ -12,6 +12,7 @@ pub mod action;
 pub mod adopt;
 pub mod backoff;
 pub mod build;
+pub mod claims;
 pub mod compute;
 pub mod containers;
 pub mod disk;

@@ -1,6 +1,6 @@
 //! What the workload controllers and the scheduler would do about some objects, played through in memory: `shoal plan`.
 //!
-//! Nodes are taken to succeed at once: a pod that is placed is ready, one that is deleted is gone. What controllers write gets the
+//! Nodes are taken to succeed at once: a pod that is placed is ready, one that is deleted is gone, a volume is made. What controllers write gets the
 //! defaults of its kind and passes no admission, so quotas and limit ranges are not asked; only a pod's priority is looked up.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,7 +10,8 @@ use std::time::Duration;
 use rand::RngCore;
 use serde_json::{Value, json};
 
-use crate::{Command, Controller, Snapshot, scheduler};
+use crate::storage::local;
+use crate::{Command, Controller, Snapshot, scheduler, write};
 use shoal_kube::json::{at, is_true, number, set, text};
 use shoal_kube::object::Object;
 use shoal_kube::patch::{self, Kind};
@@ -36,13 +37,7 @@ pub struct Preview {
 
 /// The resources that a preview is made from.
 pub fn sources() -> BTreeSet<ResourceId> {
-    let made = [
-        id::DEPLOYMENTS,
-        id::DAEMON_SETS,
-        id::JOBS,
-        id::PRIORITY_CLASSES,
-        ResourceId::new("apps", "controllerrevisions"),
-    ];
+    let made = [id::DEPLOYMENTS, id::DAEMON_SETS, id::JOBS, id::PRIORITY_CLASSES, id::CONTROLLER_REVISIONS];
     scheduler::SOURCES.iter().copied().chain(made).collect()
 }
 
@@ -106,6 +101,8 @@ impl Preview {
         if key.is(id::PODS) {
             set(&mut stamp, "spec", self.priority(text(body, "/spec/priorityClassName")));
             set(&mut stamp, "status", json!({ "phase": "Pending" }));
+        } else if key.is(id::PERSISTENT_VOLUMES) {
+            write::set_at(&mut stamp, &["metadata", "annotations", local::STATE], local::PROVISIONED);
         }
         let mut body = merged(body, &stamp);
         shoal_kube::default::apply(kind, &mut body);

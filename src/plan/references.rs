@@ -15,7 +15,7 @@ pub struct References {
     pub secrets: BTreeSet<String>,
     /// ConfigMaps.
     pub config_maps: BTreeSet<String>,
-    /// Claims of persistent volumes.
+    /// Claims of persistent volumes; an ephemeral one by the name of its volume.
     pub claims: BTreeSet<String>,
     /// The account that it runs as.
     pub service_accounts: BTreeSet<String>,
@@ -69,6 +69,7 @@ impl References {
         self.secrets.extend(volume.secret.iter().filter_map(|secret| secret.secret_name.clone()));
         self.config_maps.extend(volume.config_map.iter().map(|map| map.name.clone()));
         self.claims.extend(volume.persistent_volume_claim.iter().map(|claim| claim.claim_name.clone()));
+        self.claims.extend(volume.ephemeral.iter().map(|_| volume.name.clone()));
         let projected = volume.projected.iter().flat_map(|projected| projected.sources.iter().flatten());
         for source in projected {
             self.secrets.extend(source.secret.iter().map(|secret| secret.name.clone()));

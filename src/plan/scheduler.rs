@@ -38,7 +38,6 @@ pub const BATCH_PODS: usize = 512;
 pub const RETRY_SECONDS: u64 = 300;
 /// The scheduler that pods ask for unless they name another.
 pub const NAME: &str = "default-scheduler";
-const BUDGETS: ResourceId = ResourceId::new("policy", "poddisruptionbudgets");
 /// What decisions are made from.
 pub const SOURCES: &[ResourceId] = &[
     id::NODES,
@@ -49,7 +48,11 @@ pub const SOURCES: &[ResourceId] = &[
     id::REPLICATION_CONTROLLERS,
     id::STATEFUL_SETS,
     id::CONFIG_MAPS,
-    BUDGETS,
+    id::POD_DISRUPTION_BUDGETS,
+    id::PERSISTENT_VOLUME_CLAIMS,
+    id::PERSISTENT_VOLUMES,
+    id::STORAGE_CLASSES,
+    id::CSI_NODES,
 ];
 
 /// Places pods on nodes.

@@ -174,3 +174,14 @@ pub fn refused(key: &ObjectKey, command: &Command, message: &str, snapshot: &Sna
         .into_iter()
         .collect()
 }
+
+/// A merge patch that holds only for the version that was read.
+pub fn patch(object: &Object, subresource: Option<&'static str>, mut body: Value) -> Command {
+    set_at(&mut body, &["metadata", "resourceVersion"], object.revision.to_string());
+    Command::Patch { key: object.key.clone(), subresource, body }
+}
+
+/// Sets an annotation, or removes it, in the version that was read.
+pub fn annotate(object: &Object, name: &str, value: Option<&str>) -> Command {
+    patch(object, None, json!({ "metadata": { "annotations": { name: value } } }))
+}

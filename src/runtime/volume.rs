@@ -1,7 +1,7 @@
 //! Volumes and files of pods on one node: a trait, its real implementation on disk and its fake.
 //!
 //! `disk` makes directories, tmpfs mounts and files under one root; `payload` writes files so that readers see all of
-//! a change or nothing of it; `sub_path` mounts a part of a volume; `hollow` keeps only names, for scale and for the
+//! a change or nothing of it; `sub_path` mounts a part of a volume; `persistent` is what outlives pods; `hollow` keeps only names, for scale and for the
 //! simulator.
 //!
 //! Containers can write to most volumes. So nothing below one is reached by a path: see [`super::directory`].
@@ -9,6 +9,7 @@
 pub mod disk;
 pub mod hollow;
 pub mod payload;
+mod persistent;
 mod sub_path;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,6 +22,7 @@ use super::Error;
 pub use disk::DiskVolumes;
 pub use hollow::HollowVolumes;
 pub use shoal_plan::cluster::pressure::DiskSpace;
+pub use shoal_plan::pod::claims::ClaimedSource;
 pub use shoal_plan::pod::files::{File as PayloadFile, Files as Payload};
 
 /// A volume to make.
@@ -53,6 +55,15 @@ pub enum VolumeKind {
         /// `hostPath.type`; empty: no check.
         check: String,
     },
+    /// The persistent volume of a claim.
+    Claimed {
+        /// Where its data is.
+        source: ClaimedSource,
+        /// Whether the pod asks for it read-only.
+        read_only: bool,
+        /// Whether the group is set on all of it even where its root has it (`fsGroupChangePolicy`).
+        always_share: bool,
+    },
     /// Files with given content, in memory.
     Files {
         /// The files.
@@ -65,7 +76,7 @@ pub enum VolumeKind {
 impl VolumeKind {
     /// Whether containers may only read it, whatever they ask for.
     pub fn is_read_only(&self) -> bool {
-        matches!(self, Self::Files { .. })
+        matches!(self, Self::Files { .. } | Self::Claimed { read_only: true, .. })
     }
 }
 
@@ -107,6 +118,11 @@ pub trait Volumes: Send + Sync + 'static {
     /// Bytes that each of the pod's volumes takes on the node's disk. Those in memory and the node's own (`hostPath`) take
     /// none. The pod's own files, which containers can write to, count as the volume `.files`.
     async fn disk_usage(&self, pod_uid: &str) -> Result<BTreeMap<String, u64>, Error>;
+
+    /// Makes the directory of a persistent volume, durably.
+    async fn provision(&self, name: &str) -> Result<(), Error>;
+    /// Removes it with its data; one that is not there is fine.
+    async fn delete(&self, name: &str) -> Result<(), Error>;
 
     /// The disk that volumes are on.
     async fn disk(&self) -> Result<DiskSpace, Error>;

@@ -8,6 +8,7 @@
 
 mod account;
 mod churn;
+mod claims;
 mod confinement;
 mod connections;
 mod disk;

@@ -72,6 +72,7 @@ impl Roster {
         let fence = NodeFence::new(parts.runtime.clone());
         let mut tasks = JoinSet::new();
         tasks.spawn(follow::run(parts.clone(), myself.clone()));
+        tasks.spawn(super::provisioner::run(parts.clone()));
         tasks.spawn(tick(myself.clone()));
         tasks.spawn(repair(parts.clone()));
         tasks.spawn(pressure::run(parts.clone(), myself.clone()));

@@ -22,12 +22,13 @@ use shoal_plan::pod::containers;
 use shoal_plan::pod::env::Environment;
 use shoal_plan::pod::fields::SpecInputs;
 use shoal_plan::pod::runtime_spec::PinnedNamespaces;
-use shoal_plan::pod::{ActionFailure, PodEvent, env, etc, files, resources, security};
+use shoal_plan::pod::{ActionFailure, PodEvent, claims, env, etc, files, resources, security};
 use shoal_runtime::container::{Security, Stdin};
 use shoal_runtime::network::{HostPort, Protocol};
 use shoal_runtime::volume::{VolumeKind, VolumeSpec};
 use shoal_runtime::{ContainerSpec, Error, PodRuntimeSpec};
 use shoal_runtime::{apparmor, logs};
+use shoal_view::Stored as _;
 pub use sources::ObjectSources;
 
 /// Label of a container: its pod's name.
@@ -118,9 +119,18 @@ pub fn volume(site: &PodContext, volume: &Volume, tokens: &BTreeMap<TokenTerms, 
     let sources = ObjectSources { parts: &site.parts, tokens };
     let facts = facts(site, &sources);
     let spec = site.pod.spec.as_ref();
-    let group = spec.and_then(|spec| spec.security_context.as_ref()).and_then(|context| context.fs_group);
-    let group = group.and_then(|group| u32::try_from(group).ok());
-    Ok(VolumeSpec { name: volume.name.clone(), kind: volume_kind(volume, &facts)?, group })
+    let context = spec.and_then(|spec| spec.security_context.as_ref());
+    let group = context.and_then(|context| u32::try_from(context.fs_group?).ok());
+    let kind = match claims::source(&site.object, volume, &|key| Some(site.parts.objects.get(key)?.object()))? {
+        Some(source) => VolumeKind::Claimed {
+            source,
+            read_only: volume.persistent_volume_claim.as_ref().is_some_and(|claim| claim.read_only == Some(true)),
+            always_share: context.and_then(|context| context.fs_group_change_policy.as_deref())
+                != Some("OnRootMismatch"),
+        },
+        None => volume_kind(volume, &facts)?,
+    };
+    Ok(VolumeSpec { name: volume.name.clone(), kind, group })
 }
 
 fn volume_kind(volume: &Volume, facts: &SpecInputs<'_>) -> Result<VolumeKind, String> {

@@ -11,6 +11,7 @@ use shoal_kube::resource::id;
 use shoal_kube::status::Status;
 use shoal_model::{IpRanges, ObjectKey, Scope};
 use shoal_plan::references::References;
+use shoal_plan::storage::local;
 
 /// Annotation of a pod that only shows what a node runs by itself.
 const MIRROR: &str = "/metadata/annotations/kubernetes.io~1config.mirror";
@@ -77,6 +78,19 @@ fn check(node: &str, attempt: &Attempt<'_>, object: &Value) -> Result<(), String
                 unchanged(old, object, &["/metadata/ownerReferences", "/metadata/finalizers", "/spec/taints"])?;
             }
             labels(old, object)
+        }
+        // Of which volumes is the authorizer's to say.
+        (id::PERSISTENT_VOLUMES, None, Operation::Update, Some(old)) => {
+            unchanged(
+                old,
+                object,
+                &["/metadata/labels", "/metadata/ownerReferences", "/metadata/finalizers", "/spec"],
+            )?;
+            let [before, after] = [old, object].map(|volume| {
+                let all = volume.pointer("/metadata/annotations").and_then(Value::as_object);
+                all.into_iter().flatten().filter(|(name, _)| *name != local::STATE)
+            });
+            demand(before.eq(after), || format!("a node may only change the annotation {}", local::STATE))
         }
         (id::LEASES, None, _, _) => {
             let own = attempt.namespace == NODE_LEASES;

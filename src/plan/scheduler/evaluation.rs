@@ -82,6 +82,11 @@ impl<'s> Evaluation<'s> {
         self.plugins.iter().all(|active| active.plugin.filter(at, node).is_none())
     }
 
+    /// See [`Plugin::before_binding`].
+    pub fn before_binding(&self, node: &NodeState) -> Option<Vec<crate::Command>> {
+        self.plugins.iter().find_map(|active| active.plugin.before_binding(node))
+    }
+
     /// The feasible nodes, and their total scores.
     pub fn totals(&self, nodes: &Nodes<'_>) -> (Cow<'_, [usize]>, Cow<'_, [i64]>) {
         let (mut feasible, mut totals) = (Cow::Borrowed(&*self.passing), Cow::Borrowed(&*self.scores));

@@ -9,6 +9,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity as WireQuantity;
 use super::selection::AffinityTerm;
 use super::spec;
 use crate::pod::peak::{InitAmount, peak};
+use crate::storage::claim_name;
 use shoal_kube::object::{DecodeError, Object};
 use shoal_model::Quantity;
 
@@ -61,7 +62,7 @@ impl Footprint {
             extended: extended.map(|name| (name.clone(), request(spec, name, 0))).collect(),
             ports: ports(spec),
             terms: AffinityTerm::all(pod, spec),
-            claims: claims(pod, spec),
+            claims: spec.volumes.iter().flatten().filter_map(|volume| claim_name(&pod.key.name, volume)).collect(),
         };
         Self {
             requests: BASIC.map(|name| request(spec, name, 0)),
@@ -113,12 +114,4 @@ fn ports(spec: &PodSpec) -> Vec<HostPort> {
         Some((protocol, port.host_ip.clone().unwrap_or_default(), number))
     })
     .collect()
-}
-
-fn claims(pod: &Object, spec: &PodSpec) -> Vec<String> {
-    let names = spec.volumes.iter().flatten().map(|volume| match &volume.persistent_volume_claim {
-        Some(named) => named.claim_name.clone(),
-        None => format!("{}-{}", pod.key.name, volume.name),
-    });
-    names.collect()
 }

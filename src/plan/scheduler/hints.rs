@@ -13,10 +13,14 @@ use super::spec::PodSummary;
 use crate::Snapshot;
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
-use shoal_model::ObjectKey;
+use shoal_model::{ObjectKey, ResourceId};
 
 /// With new room on more nodes than this, every waiting pod is tried: asking for each would cost as much.
 const NODES_ASKED: usize = 64;
+
+/// Beside pods and nodes, the changes that plugins are asked about.
+const ASKED_ABOUT: [ResourceId; 5] =
+    [id::NAMESPACES, id::PERSISTENT_VOLUME_CLAIMS, id::PERSISTENT_VOLUMES, id::STORAGE_CLASSES, id::CSI_NODES];
 
 #[derive(Default)]
 struct Changes<'c> {
@@ -59,7 +63,7 @@ impl<'c> Changes<'c> {
                 self.roomier.insert(object.key.name.to_string());
                 self.relevant.push(object);
             }
-        } else if object.key.is(id::NAMESPACES) {
+        } else if ASKED_ABOUT.iter().any(|resource| object.key.is(*resource)) {
             self.relevant.push(object);
         } else {
             self.may_help_all |= profile::is_source(&object.key);

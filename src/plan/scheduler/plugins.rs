@@ -9,13 +9,14 @@ mod nodes;
 mod pod_affinity;
 mod resources;
 mod topology_spread;
+mod volumes;
 
 pub(super) use self::nodes::Nodes;
 use super::demand::Demand;
 use super::index::SchedulerIndex;
 use super::node::{NodeState, PlacedPod};
 use super::profile::Profile;
-use crate::Snapshot;
+use crate::{Command, Snapshot};
 use shoal_kube::object::Object;
 
 /// The best score that a plugin gives.
@@ -28,6 +29,10 @@ pub(super) const PLUGINS: &[PluginRow] = &[
     row("NodeAffinity", 2, node_rules::affinity),
     row("NodePorts", 0, node_rules::ports),
     row("NodeResourcesFit", 1, resources::fit),
+    row("VolumeRestrictions", 0, volumes::restrictions),
+    row("NodeVolumeLimits", 0, volumes::limits),
+    PluginRow { requeue: volumes::requeue, ..row("VolumeBinding", 0, volumes::binding) },
+    row("VolumeZone", 0, volumes::zone),
     PluginRow { requeue: topology_spread::requeue, ..row("PodTopologySpread", 2, topology_spread::prepare) },
     PluginRow { requeue: pod_affinity::requeue, ..row("InterPodAffinity", 2, pod_affinity::prepare) },
     PluginRow { filters: false, ..row("NodeResourcesBalancedAllocation", 1, resources::balance) },
@@ -102,6 +107,11 @@ pub(super) trait Plugin {
 
     /// Scores of the feasible nodes that are relative to each other, in their order.
     fn rank(&self, _feasible: &[usize]) -> Option<Vec<i64>> {
+        None
+    }
+
+    /// `Some` where the pod must wait before it is bound to this node, with what is to be written for that. Its room is held.
+    fn before_binding(&self, _node: &NodeState) -> Option<Vec<Command>> {
         None
     }
 

@@ -10,10 +10,11 @@ use rand::{Rng as _, RngCore};
 use super::evaluation::Evaluation;
 use super::node::{NodeState, PlacedPod};
 use super::plugins::{Nodes, Reservation};
-use super::{BUDGETS, report};
+use super::report;
 use crate::Snapshot;
 use crate::controllers::select;
 use shoal_kube::object::Object;
+use shoal_kube::resource::id;
 use shoal_model::selector::LabelSelector;
 use shoal_model::{ObjectKey, Timestamp};
 
@@ -139,7 +140,8 @@ impl DisruptionAllowances {
         };
         let namespace = &pod.key.namespace;
         let all = self.known.entry(Arc::clone(namespace));
-        let all = all.or_insert_with(|| snapshot.list(BUDGETS, Some(namespace)).filter_map(read).collect());
+        let all = all
+            .or_insert_with(|| snapshot.list(id::POD_DISRUPTION_BUDGETS, Some(namespace)).filter_map(read).collect());
         let covering = all.iter().filter(|(_, selector, _)| !pod.is_terminating() && select::matches(selector, pod));
         let left = covering.map(|(key, _, budget)| {
             let allowed =

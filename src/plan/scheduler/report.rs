@@ -28,14 +28,19 @@ pub(super) fn unschedulable(
     if !same_node {
         json::set(&mut status, NOMINATED, nominated.map_or(Value::Null, Value::from));
     }
-    let mut body = json!({ "metadata": { "resourceVersion": pod.revision.to_string() }, "status": status });
+    let mut body = json!({ "status": status });
     let condition = json!({
         "type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": message,
         "observedGeneration": pod.meta.generation,
     });
     strategy::set_condition(&mut body, condition, &now.rfc3339());
-    let patch = Command::Patch { key: pod.key.clone(), subresource: Some("status"), body };
+    let patch = write::patch(pod, Some("status"), body);
     Ok(vec![write::event(pod, true, "FailedScheduling", message), patch])
+}
+
+/// Holds room on a node for a pod that waits for its volumes.
+pub(super) fn nominate(pod: &Object, node: &str) -> Command {
+    write::patch(pod, Some("status"), json!({ "status": { NOMINATED: node } }))
 }
 
 /// Whether a command writes the condition and nothing else.

@@ -122,16 +122,22 @@ impl<'s> Round<'s> {
         let mut evaluation = self.evaluate(inputs);
         let ready = promised.filter(|at| self.nodes.get(*at).is_some_and(|node| evaluation.fits(*at, node)));
         let chosen = ready.or_else(|| evaluation.best(&self.nodes, rng));
+        let first = chosen.and_then(|at| evaluation.before_binding(self.nodes.get(at)?));
+        let waits = chosen.is_none() || first.is_some();
         let (taken, commands) = match chosen {
+            Some(at) if waits => {
+                let hold = (chosen != promised).then(|| report::nominate(pod, self.nodes.name(at)));
+                (chosen, first.into_iter().flatten().chain(hold).collect())
+            }
             Some(at) => (chosen, bind(pod, self.nodes.name(at))),
             None if promised.is_some_and(|at| self.is_being_cleared(at, &evaluation)) => (promised, Vec::new()),
             None => self.make_room(pod, &mut evaluation, now, rng)?,
         };
         self.keep(evaluation);
         if let Some(at) = taken {
-            self.reserve(Reservation { at, pod: &placed, delta: 1, nominated: chosen.is_none() });
+            self.reserve(Reservation { at, pod: &placed, delta: 1, nominated: waits });
         }
-        Ok(Plan { commands, again_after: chosen.is_none().then_some(Duration::from_secs(RETRY_SECONDS)) })
+        Ok(Plan { commands, again_after: waits.then_some(Duration::from_secs(RETRY_SECONDS)) })
     }
 
     /// Whether victims are still ending on a node that can take the pod: no more are preempted meanwhile.

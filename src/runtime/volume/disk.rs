@@ -5,6 +5,7 @@
 //! <root>/<pod uid>/objects/<name>    volumes made from API objects; a tmpfs, for Secrets are among them
 //! <root>/<pod uid>/parts/<mount>     parts of volumes, mounted
 //! <root>/<pod uid>/files/<name>      files of the pod's own
+//! <root>/../volumes/<name>           persistent volumes
 //! ```
 //!
 //! Work that blocks runs on tokio's blocking threads.
@@ -22,7 +23,7 @@ use nix::sys::statvfs::statvfs;
 use parking_lot::Mutex;
 
 use super::payload::{self, VolumeContent};
-use super::{DiskSpace, PayloadFile, SubPath, VolumeKind, VolumeSpec, Volumes, sub_path};
+use super::{ClaimedSource, DiskSpace, PayloadFile, SubPath, VolumeKind, VolumeSpec, Volumes, persistent, sub_path};
 use crate::container::name_of_pod;
 use crate::directory::{self, Access, Directory};
 use crate::{Error, mounts};
@@ -48,6 +49,15 @@ impl DiskVolumes {
     /// Volumes below `root`, which is made when needed.
     pub fn new(root: PathBuf) -> Self {
         Self { root, turns: Mutex::default() }
+    }
+
+    fn provisioned(&self) -> PathBuf {
+        self.root.with_file_name("volumes")
+    }
+
+    async fn with_provisioned(&self, name: &str, job: fn(&Path, &str) -> io::Result<()>) -> Result<(), Error> {
+        let (root, directory) = (self.provisioned(), name_of_pod(name)?.to_owned());
+        blocking(move || job(&root, &directory)).await.map_err(|error| Error::System(format!("volume {name}: {error}")))
     }
 
     /// Runs `job` with the pod's path, after those that were asked for before; not at all where the caller has gone by
@@ -86,7 +96,8 @@ impl Volumes for DiskVolumes {
     async fn prepare(&self, pod_uid: &str, volume: &VolumeSpec) -> Result<PathBuf, Error> {
         let volume = volume.clone();
         let what = format!("MountVolume.SetUp failed for volume {:?} ", volume.name);
-        self.in_turn(pod_uid, what, move |path| Pod::open(path)?.make(&volume)).await
+        let provisioned = self.provisioned();
+        self.in_turn(pod_uid, what, move |path| Pod::open(path)?.make(&volume, &provisioned)).await
     }
 
     async fn write(&self, pod_uid: &str, name: &str, file: &PayloadFile) -> Result<PathBuf, Error> {
@@ -158,6 +169,14 @@ impl Volumes for DiskVolumes {
         Ok(usage)
     }
 
+    async fn provision(&self, name: &str) -> Result<(), Error> {
+        self.with_provisioned(name, persistent::provision).await
+    }
+
+    async fn delete(&self, name: &str) -> Result<(), Error> {
+        self.with_provisioned(name, persistent::delete).await
+    }
+
     async fn disk(&self) -> Result<DiskSpace, Error> {
         // Its directory may not be made yet.
         let at = self.root.ancestors().find(|path| path.exists()).unwrap_or(Path::new("/"));
@@ -185,7 +204,7 @@ impl Pod {
     }
 
     /// Makes a volume, and answers what containers mount.
-    fn make(&self, volume: &VolumeSpec) -> io::Result<PathBuf> {
+    fn make(&self, volume: &VolumeSpec, provisioned: &Path) -> io::Result<PathBuf> {
         let VolumeSpec { name, kind, group } = volume;
         match kind {
             VolumeKind::Empty => {
@@ -201,10 +220,29 @@ impl Pod {
                 check_host(path, check)?;
                 Ok(path.clone())
             }
+            VolumeKind::Claimed { source, read_only, always_share } => {
+                let path = match source {
+                    ClaimedSource::Host(path, check) => {
+                        return check_host(Path::new(path), check).map(|()| path.into());
+                    }
+                    ClaimedSource::Directory(path) => path.into(),
+                    ClaimedSource::Provisioned(volume) => provisioned.join(volume),
+                };
+                self.claimed(name, &path, group.filter(|_| !read_only), *always_share).map(|()| path)
+            }
             VolumeKind::Files { files, mount_points } => {
                 self.objects(name, &VolumeContent { files, mount_points, group: *group })
             }
         }
+    }
+
+    /// The group is set once for a pod: not again under its running containers, when the node starts anew.
+    fn claimed(&self, name: &str, path: &Path, group: Option<u32>, always: bool) -> io::Result<()> {
+        let volume = Directory::open(path).map_err(|error| io::Error::other(format!("{}: {error}", path.display())))?;
+        let done = self.directory.make("shared", PRIVATE)?;
+        let Some(group) = group.filter(|_| done.enter(name).is_err()) else { return Ok(()) };
+        persistent::share(&volume, group, always)?;
+        done.make(name, PRIVATE).map(drop)
     }
 
     fn objects(&self, name: &str, wanted: &VolumeContent<'_>) -> io::Result<PathBuf> {

@@ -87,6 +87,14 @@ impl Volumes for HollowVolumes {
         Ok(BTreeMap::new())
     }
 
+    async fn provision(&self, _: &str) -> Result<(), Error> {
+        Ok(())
+    }
+
+    async fn delete(&self, _: &str) -> Result<(), Error> {
+        Ok(())
+    }
+
     async fn disk(&self) -> Result<DiskSpace, Error> {
         Ok(*self.disk.lock())
     }

@@ -37,7 +37,6 @@ pub(in crate::kinds) fn kind() -> Resource {
     Resource {
         short_names: vec!["pv"],
         subresources: vec![Subresource::status("PersistentVolume")],
-        no_effect: Some("volumes are not given to claims yet"),
         printer: Printer::new(COLUMNS, cells),
         ..Resource::of::<PersistentVolume>(Strategy { shows_deleted: true, ..Strategy::PLAIN }, rules)
     }

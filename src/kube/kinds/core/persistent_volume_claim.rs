@@ -36,7 +36,6 @@ pub(in crate::kinds) fn kind() -> Resource {
     Resource {
         short_names: vec!["pvc"],
         subresources: vec![Subresource::status("PersistentVolumeClaim")],
-        no_effect: Some("claims get no volumes yet: pods that use them wait"),
         printer: Printer::new(COLUMNS, cells),
         ..Resource::of::<PersistentVolumeClaim>(Strategy { shows_deleted: true, ..Strategy::PLAIN }, rules)
     }

@@ -33,7 +33,6 @@ pub(in crate::kinds) fn kind() -> Resource {
     };
     Resource {
         short_names: vec!["sc"],
-        no_effect: Some("no volumes are made of it yet"),
         printer: Printer::new(COLUMNS, cells),
         ..Resource::of::<StorageClass>(Strategy { shows_deleted: true, ..Strategy::PLAIN }, rules)
     }

@@ -8,7 +8,7 @@ use crate::scheduler::footprint::{HostPort, containers};
 use crate::scheduler::node::{NodeInfo, NodeState};
 
 /// A test of nodes, and perhaps a preference among them.
-struct NodeRule<F> {
+pub(super) struct NodeRule<F> {
     passes: F,
     otherwise: Unfit<'static>,
     /// By node; empty where it is zero for all.
@@ -84,7 +84,7 @@ impl<F: Fn(&NodeState) -> bool> Plugin for NodeRule<F> {
     }
 }
 
-fn rule<F: Fn(&NodeState) -> bool>(otherwise: Unfit<'static>, passes: F) -> NodeRule<F> {
+pub(super) fn rule<F: Fn(&NodeState) -> bool>(otherwise: Unfit<'static>, passes: F) -> NodeRule<F> {
     NodeRule { passes, otherwise, points: Vec::new(), fewer_is_better: false }
 }
 

@@ -50,7 +50,9 @@ pub(super) fn requeue(demand: &Demand, changed: &[&Object], snapshot: &Snapshot)
     let mut required =
         demand.footprint.extras().terms.iter().filter(|term| !matches!(term.kind, TermKind::Preferred(_)));
     required.any(|term| {
-        changed.iter().any(|one| !one.key.is(id::PODS) || term.pods.covers(one, LabelBits::of(one), snapshot))
+        changed.iter().any(|one| {
+            one.key.is(id::NODES) || one.key.is(id::NAMESPACES) || term.pods.covers(one, LabelBits::of(one), snapshot)
+        })
     })
 }
 

@@ -1,0 +1,112 @@
+//! The provisioner `local.shoal.dev`: a volume is a directory on one node's data disk.
+//!
+//! The volume controller writes the PersistentVolume. Its node makes the directory and says so in [`STATE`]; only then is the claim
+//! bound. Once the volume is `Released` under the policy `Delete`, the node removes the directory, says so, and the object goes.
+
+use k8s_openapi::api::core::v1::PersistentVolumeSpec;
+use k8s_openapi::api::storage::v1::StorageClass;
+use serde_json::{Value, json};
+
+use super::{ClaimRef, DEFAULT_CLASS, PROVISIONED_BY, VolumeFacts};
+use crate::controllers::select;
+use crate::write::annotate;
+use crate::{Command, write};
+use shoal_kube::object::Object;
+
+/// Its name, and that of the driver in its volumes.
+pub const PROVISIONER: &str = "local.shoal.dev";
+/// The class that every cluster has.
+pub const CLASS: &str = "local";
+/// What the node has done about a volume. The only thing that a node may write of one.
+pub const STATE: &str = "local.shoal.dev/state";
+pub(crate) const PROVISIONED: &str = "provisioned";
+pub(crate) const DELETED: &str = "deleted";
+
+/// What a node has to do about one of its volumes. The directory has the volume's name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum VolumeTask {
+    /// Make the directory.
+    Provision,
+    /// Remove it.
+    Delete,
+}
+
+impl VolumeTask {
+    /// What `node` has to do about this version of a volume.
+    pub fn of(volume: &Object, node: &str) -> Option<Self> {
+        let facts = VolumeFacts::of(volume).ok().filter(|_| is_on(volume, node))?;
+        match state(volume) {
+            None => Some(Self::Provision),
+            Some(PROVISIONED) if facts.phase == "Released" && facts.reclaim == "Delete" && facts.claim.is_some() => {
+                Some(Self::Delete)
+            }
+            Some(_) => None,
+        }
+    }
+
+    /// What the node writes once it has tried.
+    pub fn report(self, volume: &Object, outcome: Result<(), String>) -> Command {
+        let (done, failed) = match self {
+            Self::Provision => (PROVISIONED, "ProvisioningFailed"),
+            Self::Delete => (DELETED, "VolumeFailedDelete"),
+        };
+        outcome.map_or_else(|why| write::event(volume, true, failed, why), |()| annotate(volume, STATE, Some(done)))
+    }
+}
+
+/// The node of a volume of this provisioner. It is part of the source, which cannot be changed.
+pub fn home(volume: &PersistentVolumeSpec) -> Option<&str> {
+    let source = volume.csi.as_ref().filter(|source| source.driver == PROVISIONER)?;
+    source.volume_attributes.as_ref()?.get("node").map(String::as_str)
+}
+
+/// Whether a volume is of this provisioner, and on `node`.
+pub fn is_on(volume: &Object, node: &str) -> bool {
+    VolumeFacts::of(volume).is_ok_and(|facts| facts.home.as_deref() == Some(node))
+}
+
+pub(crate) fn state(volume: &Object) -> Option<&str> {
+    select::annotation(volume, STATE)
+}
+
+pub(crate) fn class(is_default: bool) -> Value {
+    json!({
+        "apiVersion": "storage.k8s.io/v1", "kind": "StorageClass",
+        "metadata": { "name": CLASS, "annotations": { DEFAULT_CLASS: is_default.to_string() } },
+        "provisioner": PROVISIONER, "reclaimPolicy": "Delete", "volumeBindingMode": "WaitForFirstConsumer", "allowVolumeExpansion": true,
+    })
+}
+
+/// A new volume for a claim, or why there can be none.
+pub(crate) fn volume(claim: &ClaimRef<'_>, class: &StorageClass, node: Option<&str>) -> Result<Value, String> {
+    refusal(claim, class).map_or(Ok(()), Err)?;
+    let node = node.ok_or("its class needs volumeBindingMode: WaitForFirstConsumer")?;
+    let name = format!("pvc-{}", claim.object.uid());
+    let on_node = json!({ "matchFields": [{ "key": "metadata.name", "operator": "In", "values": [node] }] });
+    let size = claim.spec.resources.as_ref().and_then(|all| all.requests.as_ref()?.get("storage"));
+    Ok(json!({
+        "apiVersion": "v1", "kind": "PersistentVolume", "metadata": { "name": name, "annotations": { PROVISIONED_BY: PROVISIONER } },
+        "spec": {
+            "capacity": { "storage": size }, "accessModes": claim.modes(), "claimRef": claim.reference(),
+            "storageClassName": claim.class_name(), "persistentVolumeReclaimPolicy": class.reclaim_policy,
+            "csi": { "driver": PROVISIONER, "volumeHandle": name, "volumeAttributes": { "node": node } },
+            "nodeAffinity": { "required": { "nodeSelectorTerms": [on_node] } },
+        },
+    }))
+}
+
+fn refusal(claim: &ClaimRef<'_>, class: &StorageClass) -> Option<String> {
+    let is_known = |name: &str, value: &str| name == "enforce" && matches!(value, "auto" | "none");
+    if let Some((name, value)) = class.parameters.iter().flatten().find(|(name, value)| !is_known(name, value)) {
+        return Some(format!("the parameter {name}: {value:?} is not supported; there is only enforce: auto or none"));
+    }
+    let unsupported = [
+        (claim.is_block(), "volumeMode: Block"),
+        (claim.modes().iter().any(|mode| mode.ends_with("Many")), "access from many nodes"),
+        (claim.spec.selector.is_some(), "a selector"),
+        (claim.spec.data_source.is_some() || claim.spec.data_source_ref.is_some(), "a data source"),
+        (claim.spec.volume_attributes_class_name.is_some(), "a volume attributes class"),
+        (class.mount_options.is_some(), "mountOptions"),
+    ];
+    unsupported.into_iter().find_map(|(is, what)| is.then(|| format!("{what} is not supported")))
+}
