@@ -86,7 +86,13 @@ fn namespaces_are_equipped_and_emptied_before_they_go() {
     cluster.delete(&shop, None, None);
     cluster.settle(&all);
     let conditions = cluster.value(&shop)["status"]["conditions"].clone();
-    assert_eq!(conditions[3]["message"], "Some resources are remaining: pods has 1 resource instances");
+    let remaining = ["configmaps", "pods", "replicasets.apps", "serviceaccounts"]
+        .map(|kind| format!("{kind} has 1 resource instances"));
+    assert_eq!(
+        conditions[3]["message"],
+        format!("Some resources are remaining: {}", remaining.join(", ")),
+        "pods go first"
+    );
     cluster.remove(&pod);
     cluster.settle(&all);
     assert!(cluster.names(id::NAMESPACES).iter().all(|name| name != "shop"));
