@@ -164,7 +164,8 @@ impl Node {
         let authorizer = authz::standard(Arc::clone(&cache));
         let agent = agent_executor(&parts, &registry, &authorizer);
         let tokens = ServiceAccountTokens::new(Arc::clone(&registry));
-        let doors = doors(&parts, &agent, AuthorizedTokens { tokens, authorizer: Arc::clone(&authorizer) });
+        let objects = (Arc::clone(&cache), parts.store.clone());
+        let doors = doors(&parts, &agent, AuthorizedTokens { tokens, authorizer: Arc::clone(&authorizer), objects });
         let gateway = gateway(&parts, &doors);
         let service = Service::new(registry.clone(), gateway, authorizer, cache.clone(), &parts.limits);
         let controllers: Vec<_> = control_actors(&parts).into_iter().map(wrap).collect();

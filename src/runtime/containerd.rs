@@ -11,6 +11,7 @@ mod content;
 mod exec;
 mod images;
 mod pods;
+mod shims;
 mod streams;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -214,7 +215,11 @@ impl ContainerRuntime for Containerd {
         directory::remove(&self.pods.streams(id)?)
             .map_err(|error| pods::system("remove a container's streams", &error))?;
         let cgroup = self.cgroup_of(&container.spec);
-        on_groups("remove a container's control group", move || cgroup::remove(&cgroup)).await
+        let remove = move || {
+            shims::end_leftovers(&container.id);
+            cgroup::remove(&cgroup)
+        };
+        on_groups("remove a container's control group", remove).await
     }
 
     async fn containers(&self) -> Result<Vec<ContainerState>, Error> {

@@ -7,9 +7,9 @@ use std::process::{ExitCode, Stdio};
 
 use nix::sched::{CloneFlags, unshare};
 use nix::sys::signal::{SigSet, SigmaskHow, Signal, sigprocmask};
-use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::{ForkResult, fork, setsid};
 
+use crate::shim::signals::collect_child;
 use crate::{Error, cgroup};
 
 /// Its group below the pod's: no container's, whose groups have a dot in their names.
@@ -46,7 +46,7 @@ fn wait_for_ever() -> io::Result<()> {
     mask.add(Signal::SIGCHLD);
     sigprocmask(SigmaskHow::SIG_BLOCK, Some(&mask), None)?;
     loop {
-        while !matches!(waitpid(None, Some(WaitPidFlag::WNOHANG)), Ok(WaitStatus::StillAlive) | Err(_)) {}
+        while collect_child().is_some() {}
         mask.wait()?;
     }
 }

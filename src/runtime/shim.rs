@@ -13,7 +13,7 @@ mod mounts;
 mod overlay;
 mod pipes;
 mod pod;
-mod signals;
+pub(crate) mod signals;
 mod state;
 pub mod wire;
 mod zygote;

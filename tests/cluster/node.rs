@@ -119,6 +119,8 @@ impl Node {
             let ready = r"-o=jsonpath={.status.conditions[?(@.type=='Ready')].status}";
             if self.kubeconfig().exists()
                 && self.try_kubectl(&["get", "node", "node-a", ready]).is_ok_and(|out| out == "True")
+                // A new cluster makes its first namespace and that one's account a moment later.
+                && self.try_kubectl(&["get", "serviceaccount", "default"]).is_ok()
             {
                 return;
             }

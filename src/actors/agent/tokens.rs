@@ -40,6 +40,8 @@ pub struct AuthorizedTokens {
     pub tokens: ServiceAccountTokens,
     /// Who may do what.
     pub authorizer: Arc<dyn Authorizer>,
+    /// What the authorizer reads, and the store that it follows.
+    pub objects: (Arc<shoal_view::ObjectCache>, shoal_store::Store),
 }
 
 #[async_trait]
@@ -48,7 +50,13 @@ impl TokenSource for AuthorizedTokens {
         let identity = Identity::node(node);
         let row = Catalog::built_in().by_id(id::SERVICE_ACCOUNTS).ok_or_else(Status::no_such_path)?;
         let object = Some(Named::of(row, "token", namespace, name));
-        authz::check(&*self.authorizer, &RequestAttributes { identity: &identity, verb: "create", path: "", object })?;
+        let request = RequestAttributes { identity: &identity, verb: "create", path: "", object };
+        if authz::check(&*self.authorizer, &request).is_err() {
+            // The agent reads the store itself, and may know of a new pod before the authorizer does.
+            let (cache, store) = &self.objects;
+            let _ = tokio::time::timeout(crate::control::CACHE_PATIENCE, cache.reached(store.revision())).await;
+            authz::check(&*self.authorizer, &request)?;
+        }
         self.tokens.make(&identity, (namespace, name), &body).await
     }
 }

@@ -79,8 +79,9 @@ fn check(node: &str, attempt: &Attempt<'_>, object: &Value) -> Result<(), String
             }
             labels(old, object)
         }
-        // Of which volumes is the authorizer's to say.
         (id::PERSISTENT_VOLUMES, None, Operation::Update, Some(old)) => {
+            let spec = old.get("spec").and_then(|spec| serde::Deserialize::deserialize(spec).ok());
+            demand(spec.as_ref().and_then(local::home) == Some(node), || "the volume is not on this node".into())?;
             unchanged(
                 old,
                 object,

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use super::{Authorizer, Decision, Named, RequestAttributes};
 use shoal_kube::resource::id;
 use shoal_model::ObjectKey;
-use shoal_plan::storage::local;
 use shoal_plan::{Snapshot, references};
 use shoal_view::ObjectCache;
 
@@ -54,10 +53,8 @@ pub fn decide(node: &str, verb: &str, object: &Named<'_>, objects: &Snapshot) ->
             let named = references::is_named(objects, node, resource.id, (object.namespace, object.name));
             (named, "no pod that is bound to this node names it")
         }
-        (id::PERSISTENT_VOLUMES, "", "get" | "patch") => {
-            let volume = objects.get(&ObjectKey::new(id::PERSISTENT_VOLUMES, "", object.name));
-            (volume.is_some_and(|volume| local::is_on(volume, node)), "the volume is not a local one of this node")
-        }
+        // Of which volume is checked with the volume at hand.
+        (id::PERSISTENT_VOLUMES, "", "patch") => (true, ""),
         (id::SERVICES, "", "get" | "list" | "watch") | (id::ENDPOINTS, "", "get") => (true, ""),
         // For which pod is checked where the token is made.
         (id::SERVICE_ACCOUNTS, "token", "create") => {

@@ -12,12 +12,11 @@ use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::{SigSet, SigmaskHow, Signal, sigprocmask};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
-use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 
 use super::attached::Attached;
 use super::launch::{self, Stdio};
 use super::pipes::{pipes, report_pair, set_nonblocking};
-use super::signals::{deliver, end_session};
+use super::signals::{collect_child, deliver, end_session};
 use super::state::{Container, Strays};
 use super::wire::{Exec, Reply, Request, Start, accept, listen_here, receive, send};
 use crate::logs::cri::Stream;
@@ -30,8 +29,6 @@ const CLIENTS: usize = 256;
 const SESSIONS: usize = 128;
 /// Longest wait while the containers have an end.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// Exit code of a program that was stopped before it could tell one, as shells have it.
-const SIGNAL_BASE: i32 = 128;
 
 /// The shim of one pod.
 pub(super) struct Pod {
@@ -331,16 +328,9 @@ impl Pod {
     /// Collects every child that has ended.
     fn reap(&mut self) {
         while let Ok(Some(_)) = self.signals.read_signal() {}
-        loop {
-            let (pid, code, signal) = match waitpid(None, Some(WaitPidFlag::WNOHANG)) {
-                Ok(WaitStatus::Exited(pid, code)) => (pid, code, None),
-                Ok(WaitStatus::Signaled(pid, signal, _)) => (pid, SIGNAL_BASE + signal as i32, Some(signal as i32)),
-                Ok(WaitStatus::StillAlive) | Err(Errno::ECHILD) => break,
-                Ok(_) | Err(Errno::EINTR) => continue,
-                Err(_) => break,
-            };
-            self.strays.put(pid.as_raw(), code, signal);
-            self.resolve(pid.as_raw());
+        while let Some((pid, code, signal)) = collect_child() {
+            self.strays.put(pid, code, signal);
+            self.resolve(pid);
         }
     }
 

@@ -33,6 +33,17 @@ fn pods_and_kills_leave_no_residue_on_containerd() {
     churn(Some(Containerd::start()), setting("CHURN_PODS", 24));
 }
 
+#[test]
+fn a_container_that_a_real_time_signal_kills_is_seen_to_end() {
+    let node = node_on(None);
+    node.apply(&pod(
+        "one",
+        "  shareProcessNamespace: true\n  restartPolicy: Never\n",
+        &[shell("kill -37 $$$$; sleep 1000", "")],
+    ));
+    super::becomes(&node, "one", ".status.containerStatuses[0].state.terminated.exitCode", "165");
+}
+
 fn setting(name: &str, default: usize) -> usize {
     std::env::var(name).map_or(default, |text| text.parse().expect("a number"))
 }

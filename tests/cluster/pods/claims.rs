@@ -37,11 +37,24 @@ fn a_stateful_set_keeps_its_data_until_its_claim_is_deleted() {
     node.eventually(&["get", "pvc", "data-db-0"], |row| row.contains("3Gi"));
 
     let volume = node.kubectl(&["get", "pvc", "data-db-0", "-o=jsonpath={.spec.volumeName}"]);
-    let said = r#"{"metadata":{"annotations":{"local.shoal.dev/state":"deleted"}}}"#;
-    for (who, patch) in [("node-b", said), ("node-a", r#"{"spec":{"claimRef":null}}"#)] {
+    let said = "annotations: {local.shoal.dev/state: deleted}";
+    for (who, change, why) in [("node-b", said, "not on this node"), ("node-a", "labels: {a: b}", "may not change")] {
+        std::fs::write(
+            &file,
+            format!("apiVersion: v1\nkind: PersistentVolume\nmetadata: {{name: {volume}, {change}}}\n"),
+        )
+        .unwrap();
         let who = format!("--as=system:node:{who}");
-        let refused = node.try_kubectl(&["patch", "pv", &volume, "-p", patch, &who, "--as-group=system:nodes"]);
-        assert!(refused.is_err_and(|why| why.contains("Forbidden")), "{who} {patch}");
+        let refused = node.try_kubectl(&[
+            "apply",
+            "--server-side",
+            "--force-conflicts",
+            "-f",
+            text(&file),
+            &who,
+            "--as-group=system:nodes",
+        ]);
+        assert!(refused.as_ref().is_err_and(|said| said.contains(why)), "{refused:?}");
     }
     let row = node.kubeconfig().with_file_name("volumes").join(volume).join("row");
     node.kubectl(&["delete", "pvc", "data-db-0", "--wait=false"]);
