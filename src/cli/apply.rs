@@ -37,7 +37,7 @@ pub fn run(flags: &ApplyFlags) -> Result<ExitCode, Failure> {
 }
 
 /// The object that a manifest means.
-pub struct Target {
+pub struct ApplyTarget {
     /// Its resource.
     pub resource: Resource,
     /// Its path.
@@ -48,14 +48,19 @@ pub struct Target {
     pub name: String,
 }
 
-async fn apply(session: &Session, served: &[Resource], manifest: &Manifest, force: bool) -> Result<Target, Failure> {
-    let target = Target::of(session, served, &manifest.object)?;
+async fn apply(
+    session: &Session,
+    served: &[Resource],
+    manifest: &Manifest,
+    force: bool,
+) -> Result<ApplyTarget, Failure> {
+    let target = ApplyTarget::of(session, served, &manifest.object)?;
     let (done, _) = target.apply(session, &manifest.object, &format!("force={force}")).await?;
     println!("{} {done}", target.resource.qualified(&target.name));
     Ok(target)
 }
 
-impl Target {
+impl ApplyTarget {
     /// Finds it among what the server serves.
     pub fn of(session: &Session, served: &[Resource], object: &Value) -> Result<Self, Failure> {
         let resource = resources::of_object(served, object).cloned().ok_or_else(|| {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 
-use super::apply::Target;
+use super::apply::ApplyTarget;
 use super::arguments::planning::PlanFlags;
 use super::client::resources::{self, Resource};
 use super::client::{self, Session, manifest, snapshot};
@@ -54,7 +54,7 @@ async fn dry_run(
     before: &Snapshot,
     changes: &mut Changes,
 ) -> Result<(), Failure> {
-    let target = Target::of(session, served, object)?;
+    let target = ApplyTarget::of(session, served, object)?;
     let namespace = if target.resource.namespaced { &target.namespace } else { "" };
     let home = ObjectKey::new(id::NAMESPACES, "", namespace);
     let (outcome, after) = if before.get(&home).is_none() && changes.iter().any(|(key, _)| *key == home) {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::Target;
+use super::ApplyTarget;
 use crate::client::Session;
 use crate::client::resources::{items, text};
 use crate::failure::Failure;
@@ -14,7 +14,7 @@ use crate::failure::Failure;
 const POLL: Duration = Duration::from_millis(100);
 
 /// Waits for every object.
-pub async fn until_ready(session: &Session, applied: &[Target], patience: Duration) -> Result<(), Failure> {
+pub async fn until_ready(session: &Session, applied: &[ApplyTarget], patience: Duration) -> Result<(), Failure> {
     let deadline = tokio::time::Instant::now() + patience;
     for object in applied {
         let mut shown = String::new();

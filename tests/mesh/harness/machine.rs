@@ -67,7 +67,7 @@ impl Machine {
     pub fn found(segment: &Segment, name: &str, runtime: &str) -> Self {
         let mut machine = Self::new(segment, name, runtime);
         machine.up(&[]);
-        machine.wait_ready();
+        machine.wait_usable();
         machine
     }
 
@@ -89,7 +89,7 @@ impl Machine {
                 Some(seed) => machine.join(seed, &seed.token(&[])),
                 None => machine.up(&[]),
             }
-            machine.wait_ready();
+            machine.wait_usable();
             all.push(machine);
         }
         all
@@ -194,6 +194,12 @@ impl Machine {
             assert!(ended.is_none(), "{} ended ({ended:?}):\n{}", self.name, self.log());
             self.sees_ready(&self.name, true)
         });
+    }
+
+    /// Waits until pods can be made, too: a new cluster has its first namespace and account a moment after its node is Ready.
+    fn wait_usable(&mut self) {
+        self.wait_ready();
+        wait_until("the first account", PATIENCE, || self.try_kubectl(&["get", "serviceaccount", "default"]).map(drop));
     }
 
     /// Whether its API shows a node as Ready, or as not.
