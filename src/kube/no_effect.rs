@@ -254,8 +254,11 @@ mod tests {
                 "serviceAccountName": "default", "volumes": [{ "name": "v", "emptyDir": { "sizeLimit": "1Mi" } }],
                 "containers": [{ "name": "a", "image": "b", "resources": { "limits": { "cpu": "1", "ephemeral-storage": "1Mi" } } }],
             });
-            let spec =
-                if row.kind == "Pod" { pod } else { json!({ "template": { "spec": pod }, "ports": [{ "port": 1 }] }) };
+            let spec = match row.kind {
+                "Pod" => pod,
+                "PersistentVolume" => json!({ "hostPath": { "path": "/a" } }),
+                _ => json!({ "template": { "spec": pod }, "ports": [{ "port": 1 }] }),
+            };
             let mut object = json!({ "metadata": { "name": "a" }, "spec": spec });
             crate::default::apply(row, &mut object);
             assert_eq!(of(row, &object), Vec::<String>::new(), "{}", row.kind);
