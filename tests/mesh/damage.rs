@@ -65,7 +65,7 @@ fn the_only_voter_refuses_damage_and_changes_nothing() {
     let segment = Segment::new();
     let mut alone = Machine::tuned(&segment, "alone", "hollow", SETTINGS);
     alone.up(&[]);
-    alone.wait_ready();
+    alone.wait_usable();
     alone.kubectl(&["create", "configmap", "kept", "--from-literal=k=v"]);
     let store = alone.data.join("store");
     let pad = format!("--from-literal=k={}", "x".repeat(100_000));

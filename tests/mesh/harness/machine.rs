@@ -197,7 +197,7 @@ impl Machine {
     }
 
     /// Waits until pods can be made, too: a new cluster has its first namespace and account a moment after its node is Ready.
-    fn wait_usable(&mut self) {
+    pub fn wait_usable(&mut self) {
         self.wait_ready();
         wait_until("the first account", PATIENCE, || self.try_kubectl(&["get", "serviceaccount", "default"]).map(drop));
     }
