@@ -26,12 +26,13 @@ pub fn may_touch(key: &ObjectKey) -> bool {
 }
 
 /// The pass that writes an object: a namespace before what is in it, an owner before what it owns, or the collector of
-/// garbage would take those away again.
+/// garbage would take those away again. A volume comes after its claim, or it would be released and its data deleted.
 pub fn pass(key: &ObjectKey, object: &Value) -> u8 {
     let owned =
         object.pointer("/metadata/ownerReferences").and_then(Value::as_array).is_some_and(|all| !all.is_empty());
     match () {
         () if key.is(id::NAMESPACES) => 0,
+        () if key.is(id::PERSISTENT_VOLUMES) => 3,
         () if !owned => 1,
         () if key.is(id::PODS) => 3,
         () => 2,
@@ -59,6 +60,15 @@ mod tests {
 
     fn key(resource: &str, namespace: &str, name: &str) -> ObjectKey {
         ObjectKey { resource: resource.into(), namespace: namespace.into(), name: name.into() }
+    }
+
+    #[test]
+    fn a_volume_is_restored_after_its_claim() {
+        let owned = json!({ "metadata": { "ownerReferences": [{}] } });
+        assert!(
+            pass(&key("persistentvolumeclaims", "a", "b"), &owned)
+                < pass(&key("persistentvolumes", "", "c"), &json!({}))
+        );
     }
 
     #[test]
