@@ -177,6 +177,8 @@ impl Storm {
             let told = at + self.some(50, 1_000);
             self.later(told, Later::Tell { slot, revoked: victim });
         }
+        // The intruder is a member like the others if the token that it drew still had a use left.
+        self.later(at + Duration::from_secs(1), Later::Tell { slot: self.intruder, revoked: victim });
     }
 }
 
