@@ -44,6 +44,17 @@ const OTHERS: &[(ResourceId, &[Rule])] = &[
         &[("spec", unmounted, "only local and hostPath volumes are mounted so far: its pods will not start")],
     ),
     (
+        id::CSI_DRIVERS,
+        &[
+            ("spec/seLinuxMount", |value| *value == true, "no SELinux label is applied yet"),
+            (
+                "spec/preventPodSchedulingIfMissing",
+                |value| *value == true,
+                "pods are placed on nodes without the driver too",
+            ),
+        ],
+    ),
+    (
         id::NAMESPACES,
         &[
             ("metadata/labels/pod-security.kubernetes.io~enforce", restricts, "pods are not judged by it yet"),
@@ -92,6 +103,7 @@ fn unmade_volume(volume: &Value) -> bool {
         volume,
         &[
             "configMap",
+            "csi",
             "downwardAPI",
             "emptyDir",
             "ephemeral",

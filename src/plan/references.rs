@@ -67,6 +67,8 @@ impl References {
 
     fn volume(&mut self, volume: &Volume) {
         self.secrets.extend(volume.secret.iter().filter_map(|secret| secret.secret_name.clone()));
+        self.secrets
+            .extend(volume.csi.iter().filter_map(|csi| Some(csi.node_publish_secret_ref.as_ref()?.name.clone())));
         self.config_maps.extend(volume.config_map.iter().map(|map| map.name.clone()));
         self.claims.extend(volume.persistent_volume_claim.iter().map(|claim| claim.claim_name.clone()));
         self.claims.extend(volume.ephemeral.iter().map(|_| volume.name.clone()));

@@ -76,6 +76,7 @@ fn check(node: &str, attempt: &Attempt<'_>, object: &Value) -> Result<(), String
             itself(node, object)?;
             if let Some(old) = old {
                 unchanged(old, object, &["/metadata/ownerReferences", "/metadata/finalizers", "/spec/taints"])?;
+                unchanged(old, object, &["/status/volumesAttached"])?;
             }
             labels(old, object)
         }
@@ -97,6 +98,7 @@ fn check(node: &str, attempt: &Attempt<'_>, object: &Value) -> Result<(), String
             let own = attempt.namespace == NODE_LEASES;
             itself(node, object).and_then(|()| demand(own, || "its Lease is in kube-node-lease".into()))
         }
+        (id::CSI_NODES, None, Operation::Create | Operation::Update, _) => itself(node, object),
         (id::EVENTS | id::EVENTS_V1, None, Operation::Create | Operation::Update, _) => Ok(()),
         _ => Err(format!("node {node:?} may not write this")),
     }

@@ -61,6 +61,8 @@ pub fn decide(node: &str, verb: &str, object: &Named<'_>, objects: &Snapshot) ->
             let named = references::is_named(objects, node, resource.id, (object.namespace, object.name));
             (named, "no pod that is bound to this node runs as it")
         }
+        (id::CSI_NODES, "", "create") => (true, ""),
+        (id::CSI_NODES, "", "get" | "update" | "patch") => (own, "a node has access to its own CSINode only"),
         (id::LEASES, "", "create") => (object.namespace == NODE_LEASES, "a node has one Lease, in kube-node-lease"),
         (id::LEASES, "", "get" | "update" | "patch" | "delete") => {
             (own && object.namespace == NODE_LEASES, "a node has access to its own Lease only")

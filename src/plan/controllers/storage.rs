@@ -1,8 +1,11 @@
 //! The volume controller: binds claims, has volumes provisioned and reclaimed, protects both, and makes the claims of ephemeral volumes.
 //!
 //! Each plan is one conditional write, so that a crash or a race leaves a state that the next plan goes on from. A binding is written on
-//! the volume first: no volume gets two claims. `claim` and `volume` have the steps of each side.
+//! the volume first: no volume gets two claims. `claim` and `volume` have the steps of each side; `attach` brings CSI volumes to
+//! nodes; `attributes_class` protects classes in use.
 
+mod attach;
+mod attributes_class;
 mod claim;
 #[cfg(test)]
 mod tests;
@@ -32,7 +35,20 @@ impl Controller for PersistentVolumes {
     }
 
     fn follows(&self) -> Follows {
-        Follows::Resources(&[CLAIMS, VOLUMES, id::STORAGE_CLASSES, id::PODS, id::NODES])
+        Follows::Resources(&[
+            CLAIMS,
+            VOLUMES,
+            id::STORAGE_CLASSES,
+            id::PODS,
+            id::NODES,
+            id::CSI_DRIVERS,
+            id::VOLUME_ATTACHMENTS,
+            id::VOLUME_ATTRIBUTES_CLASSES,
+        ])
+    }
+
+    fn prepare(&self, snapshot: &mut Snapshot) {
+        snapshot.keep::<attach::index::AttachIndex>();
     }
 
     fn initial(&self) -> Vec<ObjectKey> {
@@ -57,7 +73,7 @@ impl Controller for PersistentVolumes {
         } else {
             keys.retain(|key| self.initial().contains(key));
         }
-        keys
+        [keys, attach::marks(object, snapshot), attributes_class::marks(object, snapshot)].concat()
     }
 
     /// Volumes whose claim or node has changed, and unbound claims where there is a new class or a free volume.
@@ -89,6 +105,8 @@ impl Controller for PersistentVolumes {
             Some(object) if key.is(CLAIMS) => claim::step(&ClaimRef::of(object)?, snapshot)?,
             Some(object) if key.is(VOLUMES) => volume::step(&VolumeRef::of(object)?, snapshot, now)?,
             Some(pod) if key.is(id::PODS) && !pod.is_terminating() => ephemeral_claims(pod, snapshot),
+            Some(class) if key.is(id::VOLUME_ATTRIBUTES_CLASSES) => attributes_class::step(class, snapshot),
+            None if key.is(id::VOLUME_ATTACHMENTS) => return attach::plan(key, snapshot),
             None if key.is(id::STORAGE_CLASSES) => {
                 let body = local::class(default_class(snapshot).is_none());
                 vec![Command::Create { resource: id::STORAGE_CLASSES, namespace: String::new(), body }]

@@ -14,6 +14,7 @@ use shoal_kube::resource::id;
 const BIND_COMPLETED: &str = "pv.kubernetes.io/bind-completed";
 /// Tells an external provisioner that the claim is for it.
 const PROVISIONER: &str = "volume.kubernetes.io/storage-provisioner";
+const BETA_PROVISIONER: &str = "volume.beta.kubernetes.io/storage-provisioner";
 
 pub(super) fn step(claim: &ClaimRef<'_>, snapshot: &Snapshot) -> Result<Vec<Command>, DecodeError> {
     if let Some(command) = protect(claim.object, CLAIM_PROTECTION, || is_used(claim.object, snapshot)) {
@@ -93,7 +94,10 @@ fn provision(claim: &ClaimRef<'_>, snapshot: &Snapshot) -> Vec<Command> {
             "ExternalProvisioning",
             &format!("waiting for a volume from the external provisioner {:?}", class.provisioner),
         ),
-        Some(class) => annotate(claim.object, PROVISIONER, Some(&class.provisioner)),
+        Some(class) => {
+            let annotations = json!({ PROVISIONER: class.provisioner, BETA_PROVISIONER: class.provisioner });
+            patch(claim.object, None, json!({ "metadata": { "annotations": annotations } }))
+        }
     }]
 }
 
@@ -105,7 +109,10 @@ fn bind(claim: &ClaimRef<'_>, volume: &VolumeRef<'_>) -> Result<Vec<Command>, De
         return Ok(Vec::new());
     }
     if claim.volume().is_none() || select::annotation(claim.object, BIND_COMPLETED).is_none() {
-        let body = json!({ "metadata": { "annotations": { BIND_COMPLETED: "yes" } }, "spec": { "volumeName": volume.object.key.name } });
+        let chosen = claim.volume().is_none().then_some("yes");
+        let annotations = json!({ BIND_COMPLETED: "yes", crate::storage::BOUND_BY_CONTROLLER: chosen });
+        let body =
+            json!({ "metadata": { "annotations": annotations }, "spec": { "volumeName": volume.object.key.name } });
         return Ok(vec![patch(claim.object, None, body)]);
     }
     let (asked, given) = (claim.object.value()?, volume.object.value()?);
@@ -118,7 +125,12 @@ fn bind(claim: &ClaimRef<'_>, volume: &VolumeRef<'_>) -> Result<Vec<Command>, De
     if claim.phase == "Bound" && (volume.home.is_none() || at(&asked, "/status/capacity") == capacity) {
         return Ok(Vec::new());
     }
-    let status = json!({ "phase": "Bound", "accessModes": at(&given, "/spec/accessModes"), "capacity": capacity });
+    let status = json!({
+        "phase": "Bound",
+        "accessModes": at(&given, "/spec/accessModes"),
+        "capacity": capacity,
+        "currentVolumeAttributesClassName": at(&given, "/spec/volumeAttributesClassName"),
+    });
     Ok(vec![patch(claim.object, Some("status"), json!({ "status": status }))])
 }
 
