@@ -16,7 +16,7 @@ use nix::libc::{S_IFIFO, S_IFMT, sock_filter};
 use nix::sys::prctl;
 use nix::sys::signal::{SigHandler, SigSet, SigmaskHow, Signal, signal, sigprocmask};
 use nix::sys::stat::{Mode, fstat, umask};
-use nix::unistd::{ForkResult, fork, pipe2};
+use nix::unistd::{ForkResult, Pid, fork, pipe2, setpgid};
 use serde::Deserialize as _;
 use serde_json::Value;
 
@@ -40,21 +40,26 @@ pub(super) type Stdio = [OwnedFd; 3];
 /// A started process, and the master of its terminal.
 type Started = (i32, Option<OwnedFd>);
 
-/// Forks; the child makes and starts the container, tells `report`, and ends.
-pub(super) fn start(start: &Start, stdio: Option<Stdio>, report: &OwnedFd) -> io::Result<()> {
+/// Forks; the child makes and starts the container, tells `report`, and ends. Gives its process group.
+pub(super) fn start(start: &Start, stdio: Option<Stdio>, report: &OwnedFd) -> io::Result<Pid> {
     in_child(report, || start_here(start, stdio))
 }
 
 /// Forks; the child starts another process in the container, tells `report`, and ends.
 pub(super) fn exec(exec: &Exec, stdio: Option<Stdio>, report: &OwnedFd) -> io::Result<()> {
-    in_child(report, || exec_here(exec, stdio))
+    in_child(report, || exec_here(exec, stdio)).map(drop)
 }
 
-fn in_child(report: &OwnedFd, work: impl FnOnce() -> Result<Started, String>) -> io::Result<()> {
+fn in_child(report: &OwnedFd, work: impl FnOnce() -> Result<Started, String>) -> io::Result<Pid> {
     // SAFETY: the shim has one thread, so the child may run any code.
     match unsafe { fork() }? {
-        ForkResult::Parent { .. } => Ok(()),
+        ForkResult::Parent { child } => {
+            // By both, so that it holds whichever runs first.
+            let _ = setpgid(child, child);
+            Ok(child)
+        }
         ForkResult::Child => {
+            let _ = setpgid(Pid::this(), Pid::this());
             let told = as_started_afresh().map_err(|error| error.to_string()).and_then(|()| work());
             let (reply, master) = match told {
                 Ok((pid, master)) => (Reply::Running(pid), master),
