@@ -1,6 +1,7 @@
 //! The real pod network, seen from inside pods, from the node and from outside. Needs root.
 
 mod across;
+mod machine;
 mod policies;
 mod services;
 

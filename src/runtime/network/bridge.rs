@@ -63,8 +63,10 @@ impl BridgeNetwork {
         let gateway = link::gateway(options.pod_cidr.primary())?;
         let ipam = Ipam::open(&options.run.join("ns"), options.pod_cidr)?;
         let host = link::connect()?;
+        let lock = owner::lock().await;
         owner::check(&host, &options.bridge, &options.owner()).await?;
         let (bridge, isolated) = raise(&host, &options).await?;
+        drop(lock);
         for uid in ipam.uids() {
             link::set_up_port(&host, &link_name(&options.bridge, &uid), isolated).await?;
         }
