@@ -72,6 +72,7 @@ fn pod(uid: &str, ports: &[(&str, u16)]) -> PodAttachment {
         hostname: format!("host-{uid}"),
         host_network: false,
         host_ipc: false,
+        host_users: true,
         host_ports: ports.iter().map(port).collect(),
     }
 }

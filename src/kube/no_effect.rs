@@ -15,7 +15,6 @@ use shoal_model::ResourceId;
 type Rule = (&'static str, fn(&Value) -> bool, &'static str);
 
 const POD: &[Rule] = &[
-    ("hostUsers", no, "nodes have no user namespaces yet: the pod will fail"),
     ("resourceClaims", any, "no devices are claimed yet"),
     ("resources", any, "limits are those of containers so far, not of the whole pod"),
     ("schedulingGroup", any, "pods are placed one by one so far"),
@@ -75,10 +74,6 @@ fn any(value: &Value) -> bool {
         Value::Object(fields) => !fields.is_empty(),
         _ => true,
     }
-}
-
-fn no(value: &Value) -> bool {
-    value == &Value::Bool(false)
 }
 
 fn restricts(value: &Value) -> bool {
@@ -239,7 +234,6 @@ mod tests {
         });
         let lines = [
             "containers[1].securityContext.seLinuxOptions: no SELinux label is applied yet",
-            "hostUsers: nodes have no user namespaces yet: the pod will fail",
             "initContainers[0].resources.limits: huge pages are counted, not limited yet",
         ];
         let below = |path: &str| lines.map(|line| format!("{path}.{line}")).to_vec();
@@ -252,11 +246,9 @@ mod tests {
     fn what_a_client_knows_is_not_said_again() {
         let row = Catalog::built_in().by_kind("v1", "Pod").unwrap();
         let old = json!({ "spec": { "schedulingGroup": { "podGroupName": "a" } } });
-        let new = json!({ "spec": { "schedulingGroup": { "podGroupName": "a" }, "hostUsers": false } });
-        assert_eq!(
-            of_change(row, &old, &new),
-            ["spec.hostUsers: nodes have no user namespaces yet: the pod will fail"]
-        );
+        let new =
+            json!({ "spec": { "schedulingGroup": { "podGroupName": "a" }, "resourceClaims": [{ "name": "a" }] } });
+        assert_eq!(of_change(row, &old, &new), ["spec.resourceClaims: no devices are claimed yet"]);
     }
 
     #[test]

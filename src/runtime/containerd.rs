@@ -143,7 +143,7 @@ impl ContainerRuntime for Containerd {
         let (groups, added) = (Arc::clone(&self.groups), spec.clone());
         on_groups("make a pod's control group", move || groups.add(&added)).await?;
         if spec.share_processes {
-            pause::hold(&self.options.log_binary, &self.pod_cgroup(spec)).await?;
+            pause::hold(&self.options.log_binary, &self.pod_cgroup(spec), spec.user_namespace.as_ref()).await?;
         }
         Ok(())
     }

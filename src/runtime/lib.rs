@@ -26,6 +26,7 @@ pub mod probe;
 pub mod seccomp;
 pub mod shim;
 mod temporary;
+pub mod userns;
 pub mod volume;
 
 use std::collections::BTreeMap;
@@ -58,7 +59,7 @@ pub fn hidden_command(args: &[OsString]) -> Option<ExitCode> {
     match command.to_str()? {
         "shim" => Some(shim::main(rest)),
         "log-pump" => Some(logs::pump::main(rest)),
-        "pause" => Some(pause::main()),
+        "pause" => Some(pause::main(rest)),
         _ => None,
     }
 }

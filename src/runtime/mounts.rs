@@ -68,6 +68,19 @@ pub fn memory(point: &Path, access: Access, limit_bytes: Option<u64>) -> io::Res
     }
 }
 
+/// Cuts the ties of a new mount namespace to the one that it is a copy of.
+pub(crate) fn make_all_private() -> io::Result<()> {
+    Ok(mount(None::<&str>, "/", None::<&str>, MsFlags::MS_PRIVATE | MsFlags::MS_REC, None::<&str>)?)
+}
+
+/// Replaces all mounts of a private mount namespace by one empty directory. `point` is any directory that exists.
+pub(crate) fn change_to_empty_root(point: &Path) -> io::Result<()> {
+    mount(Some("tmpfs"), point, Some("tmpfs"), MsFlags::empty(), Some("mode=755"))?;
+    std::env::set_current_dir(point)?;
+    nix::unistd::pivot_root(".", ".")?;
+    Ok(umount2(".", MntFlags::MNT_DETACH)?)
+}
+
 /// Whether something is mounted at `point`, by its device: binds of the same file system are not told apart.
 fn is_file_system(point: &Path) -> io::Result<bool> {
     use std::os::unix::fs::MetadataExt as _;

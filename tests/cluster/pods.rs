@@ -22,6 +22,7 @@ mod outages;
 mod pressure;
 mod security;
 mod streams;
+mod user_namespaces;
 mod values;
 
 use super::node::{Node, PATIENCE};

@@ -79,6 +79,7 @@ fn sandbox(uid: &str) -> PodRuntimeSpec {
         network_namespace: None,
         ipc_namespace: None,
         uts_namespace: None,
+        user_namespace: None,
         host_pid: false,
         share_processes: false,
         process_namespace: None,

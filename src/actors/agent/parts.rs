@@ -97,6 +97,8 @@ pub struct MachineFacts {
     pub architecture: String,
     /// Whether containers can be confined by AppArmor.
     pub apparmor: bool,
+    /// Whether kernel and runtime can give pods user namespaces.
+    pub user_namespaces: bool,
 }
 
 /// Everything that the agent and its pods use. Cheap to clone.

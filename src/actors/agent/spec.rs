@@ -46,6 +46,7 @@ pub fn sandbox(site: &PodContext) -> Result<PodRuntimeSpec, Error> {
         network: pins.network_namespace,
         ipc: pins.ipc_namespace,
         uts: pins.uts_namespace,
+        user: pins.user_namespace,
     });
     PodRuntimeSpec::of(&site.pod, hostname(site), pinned.unwrap_or_default())
         .ok_or_else(|| Error::System("the pod's namespaces are not there".to_owned()))

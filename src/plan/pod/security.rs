@@ -122,11 +122,16 @@ fn forbidden_sysctl(pod: &Pod, allowed: &[String]) -> Option<String> {
 }
 
 /// Why a node does not run the pod at all: reason and message. No pod runs with less isolation than it asks for.
-pub fn refusal(pod: &Pod, allowed_sysctls: &[String], has_apparmor: bool) -> Option<(&'static str, String)> {
+pub fn refusal(
+    pod: &Pod,
+    allowed_sysctls: &[String],
+    has_apparmor: bool,
+    has_user_namespaces: bool,
+) -> Option<(&'static str, String)> {
     if let Some(name) = forbidden_sysctl(pod, allowed_sysctls) {
         return Some(("SysctlForbidden", format!("forbidden sysctl: {name:?} not allowlisted")));
     }
-    if pod.spec.as_ref()?.host_users == Some(false) {
+    if pod.spec.as_ref()?.host_users == Some(false) && !has_user_namespaces {
         let message = "can't set `spec.hostUsers: false`, the runtime does not support user namespaces";
         return Some(("UserNamespacesUnsupported", message.to_owned()));
     }
@@ -237,7 +242,11 @@ mod tests {
             let spec = json!({ "securityContext": outer, "containers": [{ "name": "a", "securityContext": own }] });
             let pod: Pod = serde_json::from_value(json!({ "metadata": metadata, "spec": spec })).unwrap();
             assert_eq!(apparmor_profile(&pod, &pod.spec.as_ref().unwrap().containers[0]), profile, "{spec}");
-            assert_eq!((refusal(&pod, &[], false).is_some(), refusal(&pod, &[], true)), (needed, None), "{spec}");
+            assert_eq!(
+                (refusal(&pod, &[], false, true).is_some(), refusal(&pod, &[], true, true)),
+                (needed, None),
+                "{spec}"
+            );
         };
         check(json!({}), "", json!({}), Some(DEFAULT_APPARMOR), false);
         check(json!({}), "", json!({ "privileged": true }), None, false);

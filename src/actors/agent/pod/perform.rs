@@ -203,6 +203,7 @@ async fn attach(site: &PodContext, myself: &ActorRef<PodMessage>) -> ActionOutco
         hostname,
         host_network: spec.and_then(|spec| spec.host_network) == Some(true),
         host_ipc: spec.and_then(|spec| spec.host_ipc) == Some(true),
+        host_users: spec.and_then(|spec| spec.host_users) != Some(false),
         host_ports: spec::host_ports(&site.pod),
     };
     match site.parts.network.attach(&attachment).await {
