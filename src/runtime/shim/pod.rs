@@ -65,10 +65,8 @@ impl Launch {
     /// Kills the fork and what it has made so far, which has either its process group or the container's control group.
     fn abort(&self) {
         let Some(container) = &self.container else { return };
-        if let Some(group) = self.group {
-            // It may have ended.
-            let _ = killpg(group, Signal::SIGKILL);
-        }
+        // It may have ended.
+        let _ = self.group.map(|group| killpg(group, Signal::SIGKILL));
         cgroup::kill_everything(&container.cgroup);
     }
 }
