@@ -33,14 +33,13 @@ const CONTAINER: &[Rule] = &[
     ("resources/limits", huge_pages, "huge pages are counted, not limited yet"),
     ("securityContext/seLinuxOptions", any, "no SELinux label is applied yet"),
     ("securityContext/windowsOptions", any, "no node runs Windows"),
-    ("volumeDevices", any, "block devices are not given to containers yet"),
 ];
 
 /// Of kinds without a pod template; the path begins at the object.
 const OTHERS: &[(ResourceId, &[Rule])] = &[
     (
         id::PERSISTENT_VOLUMES,
-        &[("spec", unmounted, "only local and hostPath volumes are mounted so far: its pods will not start")],
+        &[("spec", unmounted, "only local, hostPath and nfs volumes are mounted so far: its pods will not start")],
     ),
     (
         id::CSI_DRIVERS,
@@ -104,6 +103,7 @@ fn unmade_volume(volume: &Value) -> bool {
             "ephemeral",
             "hostPath",
             "name",
+            "nfs",
             "persistentVolumeClaim",
             "projected",
             "secret",
@@ -112,7 +112,8 @@ fn unmade_volume(volume: &Value) -> bool {
 }
 
 fn unmounted(spec: &Value) -> bool {
-    spec.get("local").or(spec.get("hostPath")).is_none() && json::text(spec, "/csi/driver") != "local.shoal.dev"
+    spec.get("local").or(spec.get("hostPath")).or(spec.get("nfs")).is_none()
+        && json::text(spec, "/csi/driver") != "local.shoal.dev"
 }
 
 fn unmade_source(source: &Value) -> bool {

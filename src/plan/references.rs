@@ -88,6 +88,15 @@ pub fn is_named(snapshot: &Snapshot, node: &str, resource: ResourceId, (namespac
     specs.any(|spec| References::of(&spec).have(resource, name))
 }
 
+/// Whether a pod that is bound to `node` uses a claim.
+pub fn is_claimed(snapshot: &Snapshot, node: &str, (namespace, name): (&str, &str)) -> bool {
+    snapshot.pods_on(node).filter(|pod| *pod.key.namespace == *namespace).any(|pod| {
+        let typed = pod.view::<Pod>().ok();
+        let mut volumes = typed.iter().flat_map(|typed| &typed.spec).flat_map(|spec| spec.volumes.iter().flatten());
+        volumes.any(|volume| crate::storage::claim_name(&pod.key.name, volume).as_deref() == Some(name))
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;

@@ -1,9 +1,11 @@
 //! Claims and persistent volumes as the binder, the scheduler and nodes read them, and which volume suits which claim.
 //!
-//! `local` is the provisioner in the box.
+//! `local` is the provisioner in the box; `node_volume` is what drivers are told; `expansion` a node's part in growth.
 
 pub mod attachment;
+pub mod expansion;
 pub mod local;
+pub mod node_volume;
 
 use std::sync::Arc;
 

@@ -167,6 +167,12 @@ fn linux(container: &ContainerSpec, cgroup: &str, host: &HostFacts) -> Value {
         "resources": resources::resources(&container.resources, privileged, host),
         "sysctl": container.security.sysctls,
     });
+    if let Some(Value::Array(rules)) = linux.pointer_mut("/resources/devices").filter(|_| !privileged) {
+        rules.extend(container.security.block_devices.iter().map(|device| {
+            let access = if device.read_only { "r" } else { "rw" };
+            json!({ "allow": true, "type": "b", "major": device.major, "minor": device.minor, "access": access })
+        }));
+    }
     if privileged {
         put(&mut linux, "devices", host.devices.iter().map(device).collect());
     } else {

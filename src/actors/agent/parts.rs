@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::mounter::Mounter;
 use super::puller::ImagePuller;
 use super::shutdown::MachineShutdown;
 use super::slots::Slots;
@@ -114,6 +115,8 @@ pub struct AgentServices {
     pub network: Arc<dyn PodNetwork>,
     /// Volumes and files of pods.
     pub volumes: Arc<dyn Volumes>,
+    /// What drivers have staged and published.
+    pub mounter: Arc<Mounter>,
     /// Probes over the network.
     pub prober: Arc<dyn Prober>,
     /// Logs of containers.

@@ -31,6 +31,18 @@ const OWN_LABELS: &[&str] = &[
 ];
 /// Prefixes of further ones, and of all below them.
 const OWN_PREFIXES: &[&str] = &["kubelet.kubernetes.io", "node.kubernetes.io"];
+/// What a node leaves alone of a claim whose volume it grows.
+const BESIDE_EXPANSION: &[&str] = &[
+    "/metadata/annotations",
+    "/metadata/finalizers",
+    "/metadata/labels",
+    "/metadata/ownerReferences",
+    "/spec",
+    "/status/accessModes",
+    "/status/currentVolumeAttributesClassName",
+    "/status/modifyVolumeStatus",
+    "/status/phase",
+];
 
 /// Keeps nodes to what is theirs.
 pub struct NodeRestriction;
@@ -93,6 +105,9 @@ fn check(node: &str, attempt: &Attempt<'_>, object: &Value) -> Result<(), String
                 all.into_iter().flatten().filter(|(name, _)| *name != local::STATE)
             });
             demand(before.eq(after), || format!("a node may only change the annotation {}", local::STATE))
+        }
+        (id::PERSISTENT_VOLUME_CLAIMS, Some("status"), Operation::Update, Some(old)) => {
+            unchanged(old, object, BESIDE_EXPANSION)
         }
         (id::LEASES, None, _, _) => {
             let own = attempt.namespace == NODE_LEASES;

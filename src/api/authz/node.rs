@@ -55,6 +55,10 @@ pub fn decide(node: &str, verb: &str, object: &Named<'_>, objects: &Snapshot) ->
         }
         // Of which volume is checked with the volume at hand.
         (id::PERSISTENT_VOLUMES, "", "patch") => (true, ""),
+        (id::PERSISTENT_VOLUME_CLAIMS, "status", "update" | "patch") => (
+            references::is_claimed(objects, node, (object.namespace, object.name)),
+            "no pod that is bound to this node uses it",
+        ),
         (id::SERVICES, "", "get" | "list" | "watch") | (id::ENDPOINTS, "", "get") => (true, ""),
         // For which pod is checked where the token is made.
         (id::SERVICE_ACCOUNTS, "token", "create") => {

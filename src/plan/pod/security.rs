@@ -12,6 +12,17 @@ pub const DEFAULT_APPARMOR: &str = "shoal-default";
 /// Before a container's name: the annotation that named its profile before there was a field.
 const APPARMOR_ANNOTATION: &str = "container.apparmor.security.beta.kubernetes.io/";
 
+/// Access to a block device.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BlockDevice {
+    /// Major number.
+    pub major: u64,
+    /// Minor number.
+    pub minor: u64,
+    /// Whether it may only be read.
+    pub read_only: bool,
+}
+
 /// User, privileges and file system of a container, as runtimes take them. Written down by them: fields can be added.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Security {
@@ -48,6 +59,9 @@ pub struct Security {
     /// Name of the AppArmor profile.
     #[serde(default)]
     pub apparmor_profile: Option<String>,
+    /// Block volumes that it may open.
+    #[serde(default)]
+    pub block_devices: Vec<BlockDevice>,
     /// Kernel parameters of the pod.
     pub sysctls: BTreeMap<String, String>,
 }
@@ -78,6 +92,7 @@ pub fn of(pod: &Pod, container: &Container, seccomp_default: bool) -> Security {
         seccomp: seccomp && !privileged,
         seccomp_profile: None,
         apparmor_profile: None,
+        block_devices: Vec::new(),
         sysctls: sysctls.into_iter().map(|one| (one.name, one.value)).collect(),
     }
 }

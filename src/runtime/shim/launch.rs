@@ -143,7 +143,8 @@ fn restrict_devices(group: &Path, config: &Value) -> Result<(), String> {
     if !cgroup::is_v2() || config.pointer("/linux/resources/devices/0/allow") == Some(&Value::Bool(true)) {
         return Ok(());
     }
-    cgroup::devices::restrict(group).map_err(|error| {
+    let rules = config.pointer("/linux/resources/devices").and_then(Value::as_array);
+    cgroup::devices::restrict(group, rules.map_or(&[], Vec::as_slice)).map_err(|error| {
         cgroup::kill_everything(group);
         format!("cannot restrict the container's devices: {error}")
     })

@@ -192,7 +192,7 @@ fn pods_go_where_their_volumes_are_or_hear_why_not() {
     check(&[], "persistentvolumeclaim \"x\" not found");
     check(&[by_hand.clone()], "pod has unbound immediate PersistentVolumeClaims");
     check(&[claim("x", json!({ "storageClassName": "no" }))], "storageclass.storage.k8s.io \"no\" not found");
-    check(&[claim("x", json!({ "volumeMode": "Block" }))], "Block is not supported");
+    check(&[claim("x", json!({ "accessModes": ["ReadWriteMany"] }))], "many nodes is not supported");
     check(
         &[by_hand.clone(), volume("v", "2Gi", json!({ "nodeAffinity": on("c") }))],
         "2 node(s) didn't match PersistentVolume's node affinity",
@@ -225,4 +225,29 @@ fn pods_go_where_their_volumes_are_or_hear_why_not() {
         &[a, b, by_hand, volume("v", "2Gi", json!({ "csi": { "driver": "d", "volumeHandle": "v" } }))],
         "2 node(s) exceed max volume count",
     );
+}
+
+#[test]
+fn a_local_claim_says_that_its_node_is_away_and_leaves_its_growth_to_the_node() {
+    let mut cluster = cluster(&[claim("x", json!({})), user("p", "x")]);
+    work(&mut cluster);
+    let home = all(&cluster, VOLUMES, "/spec/csi/volumeAttributes/node").remove(0);
+    for (ready, condition) in [("Unknown", "NodeUnavailable"), ("True", "")] {
+        cluster.edit(&ObjectKey::new(id::NODES, "", &home), |node| {
+            node["status"]["conditions"] = json!([{ "type": "Ready", "status": ready }])
+        });
+        settle(&mut cluster);
+        assert_eq!(all(&cluster, CLAIMS, "/status/conditions/0/type"), [condition]);
+    }
+    for size in ["9Ti", "3Gi"] {
+        cluster.edit(&ObjectKey::new(CLAIMS, "default", "x"), |claim| {
+            claim["spec"]["resources"]["requests"]["storage"] = size.into()
+        });
+        settle(&mut cluster);
+        let status = ["capacity/storage", "allocatedResources/storage", "conditions/0/type"];
+        assert_eq!(
+            status.map(|part| all(&cluster, CLAIMS, &format!("/status/{part}")).remove(0)),
+            ["2Gi", size, "FileSystemResizePending"]
+        );
+    }
 }
