@@ -39,7 +39,7 @@ const CONTAINER: &[Rule] = &[
 const OTHERS: &[(ResourceId, &[Rule])] = &[
     (
         id::PERSISTENT_VOLUMES,
-        &[("spec", unmounted, "only local, hostPath and nfs volumes are mounted so far: its pods will not start")],
+        &[("spec", unmounted, "only local, hostPath, nfs and csi volumes are mounted so far: its pods will not start")],
     ),
     (
         id::CSI_DRIVERS,
@@ -112,8 +112,7 @@ fn unmade_volume(volume: &Value) -> bool {
 }
 
 fn unmounted(spec: &Value) -> bool {
-    spec.get("local").or(spec.get("hostPath")).or(spec.get("nfs")).is_none()
-        && json::text(spec, "/csi/driver") != "local.shoal.dev"
+    spec.get("local").or(spec.get("hostPath")).or(spec.get("nfs")).or(spec.get("csi")).is_none()
 }
 
 fn unmade_source(source: &Value) -> bool {

@@ -8,6 +8,7 @@ pub mod apparmor;
 pub mod cgroup;
 pub mod container;
 pub mod containerd;
+pub mod csi;
 pub mod directory;
 pub mod embedded;
 pub mod error;

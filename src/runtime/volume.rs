@@ -145,6 +145,11 @@ pub trait Volumes: Send + Sync + 'static {
     /// Gives the pod a device file of its own, which any of its users may open, for the block device at `path`.
     async fn device(&self, pod_uid: &str, path: &Path) -> Result<(PathBuf, BlockDevice), Error>;
 
+    /// The node's CSI drivers, where it can have any.
+    fn csi(&self) -> Option<Arc<crate::csi::CsiPlugins>> {
+        None
+    }
+
     /// The disk that volumes are on.
     async fn disk(&self) -> Result<DiskSpace, Error>;
 

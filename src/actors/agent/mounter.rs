@@ -49,7 +49,7 @@ struct Known {
 
 /// The driver of that name.
 fn driver(parts: &AgentServices, name: &str) -> Result<Arc<dyn VolumeDriver>, Error> {
-    let found = parts.volumes.driver(name);
+    let found = parts.volumes.driver(name).or_else(|| super::csi::driver(parts));
     found.ok_or_else(|| Error::Config(format!("driver name {name} not found in the list of registered CSI drivers")))
 }
 

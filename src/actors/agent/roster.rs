@@ -75,6 +75,9 @@ impl Roster {
         tasks.spawn(super::provisioner::run(parts.clone()));
         tasks.spawn(super::mounter::in_use::run(parts.clone()));
         tasks.spawn(super::mounter::expansion::run(parts.clone()));
+        if let Some(plugins) = parts.volumes.csi() {
+            tasks.spawn(super::csi::registration::run(parts.clone(), plugins));
+        }
         tasks.spawn(tick(myself.clone()));
         tasks.spawn(repair(parts.clone()));
         tasks.spawn(pressure::run(parts.clone(), myself.clone()));

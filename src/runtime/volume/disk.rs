@@ -35,6 +35,7 @@ use super::payload::{self, VolumeContent};
 use super::{BlockDevice, MountPaths, NamedLocks, NodeVolume, VolumeDriver, VolumeRecord, record};
 use super::{DiskSpace, PayloadFile, SubPath, VolumeKind, VolumeSpec, Volumes, persistent, sub_path};
 use crate::container::name_of_pod;
+use crate::csi::CsiPlugins;
 use crate::directory::{self, Access, Directory};
 use crate::{Error, mounts};
 use shoal_plan::storage::local::PROVISIONER;
@@ -50,6 +51,7 @@ pub struct DiskVolumes {
     turns: Mutex<BTreeMap<String, Arc<Mutex<()>>>>,
     drivers: BTreeMap<&'static str, Arc<dyn VolumeDriver>>,
     records: NamedLocks,
+    csi: Arc<CsiPlugins>,
 }
 
 /// A pod's directory.
@@ -67,7 +69,8 @@ impl DiskVolumes {
             (HOST_PATH, Arc::new(HostPathDriver::default())),
             (NFS, Arc::new(NfsDriver)),
         ];
-        Self { root, turns: Mutex::default(), drivers: drivers.into(), records: NamedLocks::default() }
+        let csi = Arc::new(CsiPlugins::new(root.with_file_name("")));
+        Self { csi, root, turns: Mutex::default(), drivers: drivers.into(), records: NamedLocks::default() }
     }
 
     /// The same on shared mounts, so that what a driver's pod or a `Bidirectional` mount puts there reaches the node.
@@ -113,7 +116,10 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send
 #[async_trait]
 impl Volumes for DiskVolumes {
     async fn prepare(&self, pod_uid: &str, volume: &VolumeSpec) -> Result<PathBuf, Error> {
-        let volume = volume.clone();
+        let mut volume = volume.clone();
+        if let VolumeKind::Host { path, .. } = &mut volume.kind {
+            *path = self.csi.on_node(path);
+        }
         self.in_turn(pod_uid, String::new(), move |path| Pod::open(path)?.make(&volume)).await
     }
 
@@ -187,6 +193,10 @@ impl Volumes for DiskVolumes {
 
     fn driver(&self, name: &str) -> Option<Arc<dyn VolumeDriver>> {
         self.drivers.get(name).cloned()
+    }
+
+    fn csi(&self) -> Option<Arc<CsiPlugins>> {
+        Some(self.csi.clone())
     }
 
     fn paths(&self, volume: &NodeVolume, pod_uid: &str, name: &str) -> MountPaths {

@@ -59,6 +59,7 @@ pub async fn of(
     if let Some(place) = place(SHARED_MEMORY) {
         own(&mut out, place.path.clone(), "/dev/shm");
     }
+    out.extend(kubelet_directories(site, &out));
     own_files(site, slot, attempt, &mut out).await?;
     out.sort_by_key(|mount| mount.destination.components().count());
     Ok((out, devices))
@@ -94,6 +95,16 @@ async fn volume_mount(
             _ => MountPropagation::Private,
         },
     })
+}
+
+/// What belongs into a mount of the whole of `/var/lib/kubelet`, unless the container mounts something there itself.
+fn kubelet_directories(site: &PodContext, mounts: &[Mount]) -> Vec<Mount> {
+    let Some(csi) = site.parts.volumes.csi() else { return Vec::new() };
+    let inner = mounts.iter().flat_map(|outer| {
+        let below = csi.below(&outer.source).into_iter();
+        below.map(move |(name, source)| Mount { source, destination: outer.destination.join(name), ..outer.clone() })
+    });
+    inner.filter(|inner| mounts.iter().all(|own| own.destination != inner.destination)).collect()
 }
 
 /// Adds a mount of the node's own, unless the pod has one in its place.
