@@ -18,6 +18,27 @@ SAMPLES = {
 WALKED_IN = {"PodSpec": "Pod", "JobSpec": "Job", "ObjectMeta": "ConfigMap", "ResourceClaimSpec": "ResourceClaim",
              "PersistentVolumeSpec": "PersistentVolume", "PersistentVolumeClaimSpec": "PersistentVolumeClaim",
              "EphemeralContainer": None, "JSONSchemaProps": None, "ManagedFieldsEntry": None}
+# Valid values where the schema does not tell one: with an invalid neighbour, no field could change a verdict.
+PLAUSIBLE = {
+    "AzureDiskVolumeSource": {"diskURI": "https://a"}, "CELDeviceSelector": {"expression": "true"}, "Condition": {"status": "True"},
+    "Container": {"image": "b"}, "ConfigMapKeySelector": {"name": "b"}, "ConfigMapProjection": {"name": "b"},
+    "ConfigMapVolumeSource": {"name": "b"}, "CustomResourceColumnDefinition": {"type": "string", "jsonPath": ".a"},
+    "CustomResourceSubresourceScale": {"specReplicasPath": ".spec.a", "statusReplicasPath": ".status.a"},
+    "DeviceRequestAllocationResult": {"request": "a"}, "EndpointAddress": {"ip": "10.0.0.1"},
+    "EndpointSubset": {"addresses": [{"ip": "10.0.0.1"}]}, "HostAlias": {"ip": "10.0.0.1"}, "IPBlock": {"cidr": "10.0.0.0/8"},
+    "ISCSIVolumeSource": {"iqn": "iqn.2001-04.a.b:c"}, "ISCSIPersistentVolumeSource": {"iqn": "iqn.2001-04.a.b:c"},
+    "LabelSelectorRequirement": {"operator": "Exists"}, "LimitRangeItem": {"type": "Container"}, "MatchCondition": {"expression": "true"},
+    "NFSVolumeSource": {"path": "/a"}, "QuobyteVolumeSource": {"registry": "a:1"}, "SecretKeySelector": {"name": "b"},
+    "SecretProjection": {"name": "b"}, "SecretVolumeSource": {"secretName": "b"}, "Toleration": {"key": "b"},
+    "TypedLocalObjectReference": {"kind": "PersistentVolumeClaim"}, "TypedObjectReference": {"kind": "PersistentVolumeClaim"},
+    "Variable": {"expression": "true"}, "AuditAnnotation": {"valueExpression": "'a'"}, "PodIP": {"ip": "10.0.0.1"},
+    "Probe": {"exec": {"command": ["a"]}}, "HTTPIngressPath": {"path": "/", "backend": {"service": {"name": "a", "port": {"number": 1}}}},
+    "MetricTarget": {"type": "AverageValue", "averageValue": "1"}, "HPAScalingPolicy": {"type": "Pods"},
+}
+# A field of the valid object, and the fields or types that exclude it.
+REPLACED = {"hostPath": "VolumeSource'", "exec": "Action'", "exactly": "DeviceSubRequest", "url": "ServiceReference", "devices": "CounterSet"}
+# What 1.36 words differently from older servers.
+REWORDED = [("a qualified name must", "a valid label key must"), (r"(must be no more than \d+) characters", r"\1 bytes")]
 # What each server chooses itself.
 CHOSEN = re.compile(r"\.metadata\.(uid|resourceVersion|creationTimestamp|managedFields)|kube-api-access|controller-uid|clusterIP|[nN]odePort="
                     r"|Time=|\.spec\.(username|uid|extra)|=\{\}$")
@@ -41,16 +62,19 @@ def variants(schema, value, kind):
             yield from ((f"[{key}]{path}", {**(value or {}), key: one}) for path, one in variants(schema["additionalProperties"], None, kind))
     else:
         yield "={}", {}
-        value = value or plausible(schema)
+        value = value or {**plausible(schema), **PLAUSIBLE.get(name, {})}
         for field, inner in schema.get("properties", {}).items():
-            yield from ((f".{field}{path}", {**value, field: one}) for path, one in variants(inner, value.get(field), kind))
+            others = {key: one for key, one in value.items() if key not in REPLACED or REPLACED[key] not in str(inner)}
+            yield from ((f".{field}{path}", {**others, field: one}) for path, one in variants(inner, value.get(field), kind))
 
 
 def plausible(schema):
     """A value with all that its schema requires."""
     if "$ref" in schema:
-        samples = SAMPLES.get(schema["$ref"].rsplit(".", 1)[-1])
-        return samples[:3][-1] if samples else plausible(TYPES[schema["$ref"].rsplit("/", 1)[-1]])
+        name = schema["$ref"].rsplit(".", 1)[-1]
+        if name in SAMPLES:
+            return SAMPLES[name][:3][-1]
+        return {**plausible(TYPES[schema["$ref"].rsplit("/", 1)[-1]]), **PLAUSIBLE.get(name, {})}
     if "items" in schema:
         return [plausible(schema["items"])]
     if schema.get("type") == "object":
@@ -62,6 +86,9 @@ def told(code, body, with_status):
     if code < 300:
         return [line for line in leaves({**body, "status": body.get("status") if with_status else None}) if not CHOSEN.search(line)]
     causes = [f"{cause.get('field')}: {cause['message'].splitlines()[0]}" for cause in body.get("details", {}).get("causes", [])]
+    if MINOR < 36:
+        for old, new in REWORDED:
+            causes = [re.sub(old, new, cause) for cause in causes]
     # Kubernetes prints structures as its own internal types.
     return [re.sub(r'(value: )(null|[\[{].*[\]}])(: |$)', r"\1_\3", cause) for cause in causes] or [f"{code} {body['message']}"]
 
@@ -83,11 +110,13 @@ def compare_kind(collection, schema, group, version, kind):
     base = {"apiVersion": f"{group}/{version}".lstrip("/"), "kind": kind, **copy.deepcopy(VALID[kind])}
     one = f"{collection}/{base.setdefault('metadata', {}).setdefault('name', 'a')}"
     changes = [(path, body) for path, body in variants(schema, base, kind) if not re.match(r"=|\.(apiVersion|kind)=", path)]
+    changes += [(f".metadata.{field}={one}", {**base, "metadata": {**base["metadata"], field: one}})
+                for field, one in (("finalizers", ["a"]), ("name", "a.b"), ("name", "A:b"), ("name", "1"))]
     accepted = [(path, body) for path, body in changes
                 if not path.startswith(".status") and compare(f"create {kind}{path}", "POST", f"{collection}?dryRun=All", body)]
     for server in SERVERS:
         server.ask("POST", collection, base)
-    for path, body in accepted:
+    for path, body in (one for one in accepted if not one[0].startswith(".metadata.name=")):
         compare(f"change {kind}{path}", "PATCH", f"{one}?dryRun=All", body, MERGE, with_status=False)
     for path, body in changes:
         if path.startswith(".status"):
@@ -101,9 +130,14 @@ def compare_kind(collection, schema, group, version, kind):
 SERVERS, SEEN, COUNTS = both(), set(), collections.Counter()
 DOCUMENT = SERVERS[1].ask("GET", "/openapi/v2")[1]
 TYPES = DOCUMENT["definitions"]
+MINOR = int(SERVERS[1].ask("GET", "/version")[1]["minor"].rstrip("+"))
 # No controller runs beside the kube-apiserver, and no scheduler may take the pod.
 SERVERS[1].ask("POST", "/api/v1/namespaces/default/serviceaccounts", {"metadata": {"name": "default"}})
 VALID["Pod"]["spec"].update(schedulerName="none", automountServiceAccountToken=False)
+# What depends on a cluster's configuration and controllers is given: default classes and tolerations, who manages a job.
+VALID["Pod"]["spec"]["tolerations"] = [{"operator": "Exists"}]
+VALID["PersistentVolumeClaim"]["spec"]["storageClassName"] = VALID["Ingress"]["spec"]["ingressClassName"] = "none"
+VALID["Job"] = {"spec": {**VALID["Job"]["spec"], "managedBy": "a.b/c"}}
 for path, item in DOCUMENT["paths"].items():
     kind = item.get("post", {}).get("x-kubernetes-group-version-kind", {})
     if "get" in item and "{name}" not in path and kind.get("kind") in (os.environ.get("KINDS", "").split() or VALID):
