@@ -37,6 +37,8 @@ pub struct Facts {
     pub required: Option<&'static str>,
     /// Whether the field belongs to a feature that Kubernetes has switched off: then it is dropped.
     pub is_off: bool,
+    /// Whether an absent scalar is stored as its zero; `None` where that follows from whether it is required.
+    pub writes_zero: Option<bool>,
 }
 
 /// Nothing special.
@@ -50,6 +52,7 @@ pub static NONE: Facts = Facts {
     optional: None,
     required: None,
     is_off: false,
+    writes_zero: None,
 };
 
 impl Facts {
@@ -99,6 +102,7 @@ fn parse(words: impl Iterator<Item = &'static str>) -> Facts {
             ("union", text) => facts.union = text.split_once(':'),
             ("optional", fields) => facts.optional = Some(fields),
             ("required", fields) => facts.required = Some(fields),
+            ("zero", form) => facts.writes_zero = Some(form == "written"),
             ("gate", "off") => facts.is_off = true,
             ("patch", names) => facts.patch_strategies = names.split(',').collect(),
             _ => {}

@@ -17,13 +17,11 @@ type Rule = (&'static str, fn(&Value) -> bool, &'static str);
 const POD: &[Rule] = &[
     ("resourceClaims", any, "no devices are claimed yet"),
     ("resources", any, "limits are those of containers so far, not of the whole pod"),
-    ("schedulingGroup", any, "pods are placed one by one so far"),
     ("securityContext/seLinuxChangePolicy", any, "no SELinux label is applied yet"),
     ("securityContext/seLinuxOptions", any, "no SELinux label is applied yet"),
     ("securityContext/windowsOptions", any, "no node runs Windows"),
     ("volumes", unmade_volume, "this kind of volume cannot be made yet: the pod will not start"),
     ("volumes/emptyDir/medium", huge, "the volume is on disk so far"),
-    ("volumes/projected/sources", unmade_source, "this kind of source cannot be read yet: the pod will not start"),
 ];
 
 const CONTAINER: &[Rule] = &[
@@ -113,10 +111,6 @@ fn unmade_volume(volume: &Value) -> bool {
 
 fn unmounted(spec: &Value) -> bool {
     spec.get("local").or(spec.get("hostPath")).or(spec.get("nfs")).or(spec.get("csi")).is_none()
-}
-
-fn unmade_source(source: &Value) -> bool {
-    beside(source, &["configMap", "downwardAPI", "secret", "serviceAccountToken"])
 }
 
 /// Rules by the names on their paths, so that an object is walked through once, and only where there is a rule.

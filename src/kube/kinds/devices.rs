@@ -21,6 +21,7 @@ fn requests(spec: &mut Fields) {
 }
 
 fn counted(request: &mut Fields) {
+    items(request, "tolerations").for_each(|toleration| put_over_zero(toleration, "operator", "Equal"));
     put_over_zero(request, "allocationMode", "ExactCount");
     if request.get("allocationMode").is_some_and(|mode| mode == "ExactCount") {
         put_over_zero(request, "count", 1);

@@ -245,7 +245,12 @@ fn status(facts: &NodeFacts) -> Map<String, Value> {
         "memory": kibibytes(facts.memory_bytes),
         "pods": facts.max_pods.to_string(),
     });
-    let addresses = facts.ips.iter().map(|ip| json!({ "type": "InternalIP", "address": ip.to_string() }));
+    let mut seen = std::collections::BTreeSet::new();
+    let addresses = facts
+        .ips
+        .iter()
+        .filter(|ip| seen.insert(**ip))
+        .map(|ip| json!({ "type": "InternalIP", "address": ip.to_string() }));
     let addresses: Vec<Value> = addresses.chain([json!({ "type": "Hostname", "address": facts.name })]).collect();
     let body = json!({
         "addresses": addresses,

@@ -143,4 +143,4 @@ for path, item in DOCUMENT["paths"].items():
     if "get" in item and "{name}" not in path and kind.get("kind") in (os.environ.get("KINDS", "").split() or VALID):
         compare_kind(path.replace("{namespace}", "default"), item["post"]["responses"]["201"]["schema"], **kind)
 print("{requests} requests: {verdicts} with the same verdict, {answers} with the same answer".format_map(COUNTS))
-sys.exit(COUNTS["requests"] - COUNTS["verdicts"] > int(os.environ.get("KNOWN_VERDICTS", 0)))
+sys.exit(not COUNTS or any(COUNTS["requests"] - COUNTS[same] > int(os.environ.get(f"KNOWN_{same.upper()}", 0)) for same in ("verdicts", "answers")))

@@ -114,13 +114,15 @@ fn to_v2(mut object: Value) -> Value {
     let (measured, conditions) = (kept(MEASURED), kept(CONDITIONS));
     let mut metrics: Vec<Value> = list(&metrics, "").iter().map(|metric| renamed(metric, "target", true)).collect();
     let percent = take(&mut object, "spec", "targetCPUUtilizationPercentage");
-    take(&mut object, "status", "currentCPUUtilizationPercentage");
+    let used = take(&mut object, "status", "currentCPUUtilizationPercentage");
     if !percent.is_null() || metrics.is_empty() {
         let percent = if percent.is_null() { CPU_PERCENT.into() } else { percent };
         let target = json!({ "type": "Utilization", "averageUtilization": percent });
         metrics.push(json!({ "type": "Resource", "resource": { "name": "cpu", "target": target } }));
     }
     let measured = measured.map(|all| list(&all, "").iter().map(|one| renamed(one, "current", true)).collect());
+    let cpu = json!({ "name": "cpu", "current": { "averageUtilization": used } });
+    let measured = measured.or_else(|| used.is_number().then(|| json!([{ "type": "Resource", "resource": cpu }])));
     if let Some(spec) = object.get_mut("spec") {
         set(spec, "metrics", metrics);
         behavior.into_iter().for_each(|behavior| set(spec, "behavior", behavior));

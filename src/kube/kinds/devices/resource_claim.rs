@@ -21,6 +21,7 @@ pub(in crate::kinds) fn kind() -> Resource {
         status: Some(|| json!({})),
         validate: |claim, found| devices::claim(&claim.get("spec"), found),
         change: |old, new, found| amounts::immutable(&old.get("spec"), &new.get("spec"), found),
+        status_change: devices::allocation::status,
         ..Plain::RULES
     };
     Resource {
