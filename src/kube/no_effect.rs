@@ -239,9 +239,8 @@ mod tests {
     #[test]
     fn what_a_client_knows_is_not_said_again() {
         let row = Catalog::built_in().by_kind("v1", "Pod").unwrap();
-        let old = json!({ "spec": { "schedulingGroup": { "podGroupName": "a" } } });
-        let new =
-            json!({ "spec": { "schedulingGroup": { "podGroupName": "a" }, "resourceClaims": [{ "name": "a" }] } });
+        let old = json!({ "spec": { "resources": { "limits": { "cpu": "1" } } } });
+        let new = json!({ "spec": { "resources": { "limits": { "cpu": "1" } }, "resourceClaims": [{ "name": "a" }] } });
         assert_eq!(of_change(row, &old, &new), ["spec.resourceClaims: no devices are claimed yet"]);
     }
 

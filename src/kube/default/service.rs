@@ -66,6 +66,7 @@ pub(crate) fn endpoints(object: &mut Fields) {
 }
 
 pub(crate) fn endpoint_slice(object: &mut Fields) {
+    items(object, "endpoints").for_each(|endpoint| drop(endpoint.remove("deprecatedTopology")));
     for port in items(object, "ports") {
         put(port, "name", "");
         put(port, "protocol", "TCP");

@@ -3,7 +3,7 @@
 
 use serde_json::{Map, Value};
 
-use super::graph::{Graph, Leaf, Node, Type, graph};
+use super::graph::{Graph, Leaf, Node, SchemaField, Type, graph};
 use super::zero::ZeroForm;
 use shoal_model::{Quantity, Timestamp};
 
@@ -22,12 +22,21 @@ struct Walk {
 }
 
 impl Walk {
-    fn object(&self, kind: &Type, value: &mut Value) {
-        let Value::Object(fields) = value else { return };
-        let mut written = 0;
+    /// Whether the object stays: not where it stood for a feature that is switched off.
+    fn object(&self, kind: &Type, value: &mut Value) -> bool {
+        let Value::Object(fields) = value else { return true };
+        let (mut written, mut has_lost, mut is_void) = (0, false, false);
         fields.retain(|name, value| match kind.field(name) {
             None => !self.drop_unknown,
-            Some(entry) if value.is_null() || entry.facts.is_off => false,
+            Some(_) if value.is_null() => false,
+            Some(entry) if entry.facts.is_off => {
+                has_lost = true;
+                is_void |= entry.facts.drops_holder && *value != "";
+                false
+            }
+            Some(SchemaField { node: Node::Object(id), .. }) => {
+                self.graph.by_id(*id).is_none_or(|inner| self.object(inner, value))
+            }
             Some(entry) => {
                 self.node(&entry.node, value);
                 written += usize::from(entry.zero == ZeroForm::Written);
@@ -43,6 +52,7 @@ impl Walk {
                 fields.entry(entry.name()).or_insert_with(|| zero(&entry.node));
             }
         }
+        !(is_void || has_lost && fields.is_empty())
     }
 
     fn node(&self, node: &Node, value: &mut Value) {

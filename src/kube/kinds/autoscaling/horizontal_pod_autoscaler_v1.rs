@@ -82,6 +82,9 @@ fn to_v1(mut object: Value) -> Value {
     if let Some(metric) = list(&metrics, "").iter().find(|metric| is_cpu(metric, "target")) {
         set(&mut object["spec"], "targetCPUUtilizationPercentage", percent(metric, "target"));
     }
+    if let Some(status) = object.get_mut("status").and_then(Value::as_object_mut) {
+        crate::default::put(status, "currentReplicas", 0);
+    }
     if let Some(metric) = list(&measured, "").iter().find(|metric| is_cpu(metric, "current")) {
         set(&mut object["status"], "currentCPUUtilizationPercentage", percent(metric, "current"));
     }

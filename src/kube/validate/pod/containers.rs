@@ -64,9 +64,7 @@ fn main<'v>(containers: &Field<'v, '_>, pod: &Context, names: &mut Names<'v>, fo
 /// An init container; one that restarts always is a sidecar, which lives as long as the others.
 fn before<'v>(container: &Field<'v, '_>, pod: &Context, names: &mut Names<'v>, found: &mut Causes) {
     any(container, pod, found);
-    if container.get("restartPolicy").is_set() {
-        restarts(container, found);
-    }
+    restarts(container, found);
     unique(container, names, found);
     // They run one after the other, so that they may have the same ports.
     host_ports(container, &mut BTreeSet::new(), found);

@@ -116,8 +116,7 @@ fn source(volume: &Field, pod: &str, found: &mut Causes) -> Option<&'static str>
         found.required(volume, "must specify a volume type");
         return None;
     };
-    let told = if source.kind == "gcePersistentDisk" { "persistentDisk" } else { source.kind };
-    let field = volume.get(told).holding(volume.get(source.kind).value());
+    let field = source_of(volume, source.kind);
     found.limits(&field, source.limits);
     if let Some(rule) = source.rule {
         rule(&field, found);
@@ -165,7 +164,7 @@ pub fn persistent(spec: &Field, found: &mut Causes) -> Option<&'static str> {
         found.required(spec, "must specify a volume type");
         return None;
     };
-    let field = spec.get(kind);
+    let field = source_of(spec, kind);
     match kind {
         "local" => {
             found.limits(&field, &[("path", Limit::Required), ("path", Limit::Text(syntax::without_backsteps))]);
@@ -183,7 +182,10 @@ pub fn persistent(spec: &Field, found: &mut Causes) -> Option<&'static str> {
         }
     }
     for other in given {
-        found.forbidden(&spec.get(other), "may not specify more than 1 volume type");
+        found.forbidden(
+            &spec.get(if other == "cephfs" { "cephFS" } else { other }),
+            "may not specify more than 1 volume type",
+        );
     }
     Some(kind)
 }
@@ -262,4 +264,10 @@ fn ephemeral(source: &Field, found: &mut Causes) {
     if template.is_set() {
         claim::template(&template, found);
     }
+}
+
+/// A source, under the name that Kubernetes tells its faults by.
+fn source_of<'v, 'p>(holder: &'p Field<'v, '_>, kind: &'p str) -> Field<'v, 'p> {
+    let source = holder.get(kind);
+    if kind == "gcePersistentDisk" { holder.get("persistentDisk").holding(source.value()) } else { source }
 }
