@@ -116,11 +116,6 @@ pub fn changed_claim(old: &Field, new: &Field, found: &mut Causes) {
             "spec is immutable after creation except resources.requests and volumeAttributesClassName for bound claims";
         found.forbidden(&after, why);
     }
-    let attributes = after.get("volumeAttributesClassName");
-    let is_applied = status.get("currentVolumeAttributesClassName").is_set();
-    if is_applied && attributes.is_empty() && !before.get("volumeAttributesClassName").is_empty() {
-        found.forbidden(&attributes, "may not be removed once status.currentVolumeAttributesClassName is set");
-    }
     let size = |spec: &Field| spec.get("resources").get("requests").get("storage").quantity();
     let has = status.get("capacity").get("storage").quantity().unwrap_or_default();
     if size(&after).zip(size(&before)).is_some_and(|(now, was)| now < was && now <= has) {

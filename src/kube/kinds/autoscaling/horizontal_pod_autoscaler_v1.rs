@@ -218,7 +218,7 @@ mod tests {
                     metric("Resource", "resource", json!({ "name": "cpu", "target": { "type": "Utilization", "averageUtilization": 70 } })),
                 ],
             },
-            "status": { "desiredReplicas": 2, "conditions": [{ "type": "AbleToScale", "status": "True" }] },
+            "status": { "currentReplicas": 1, "desiredReplicas": 2, "conditions": [{ "type": "AbleToScale", "status": "True" }] },
         });
         let v1 = to_v1(v2.clone());
         assert_eq!(v1["spec"]["targetCPUUtilizationPercentage"], 70);
