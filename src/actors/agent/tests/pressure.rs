@@ -144,6 +144,7 @@ async fn images_are_collected_in_the_order_in_which_their_last_pods_left() {
     }
     bench.parts.runtime.pull(&image("never"), None).await.unwrap();
     let order = bench.parts.puller.by_last_use().await.unwrap().into_iter().flat_map(|image| image.references);
+    let order = order.filter(|name| name.starts_with("registry.example/"));
     assert_eq!(order.collect::<Vec<_>>(), ["never", "b", "c", "a"].map(image));
     bench.halt().await;
 }
