@@ -12,6 +12,7 @@ mod claims;
 mod confinement;
 mod connections;
 mod disk;
+mod drivers;
 mod hardened;
 mod hostile;
 mod leftovers;
