@@ -77,6 +77,7 @@ pub(super) async fn set_up(
         call(parts, volume, "volume_record", parts.volumes.save(&known.record)).await?;
         if known.record.attachable {
             call(parts, volume, "report_in_use", in_use::announce(parts)).await?;
+            super::csi::attached(parts, volume, publication).await?;
         }
         call(parts, volume, "mount_device", driver.stage(volume, publication)).await?;
     }

@@ -66,6 +66,12 @@ async fn an_attachable_volume_is_in_use_from_before_it_is_staged_until_it_is_uns
     assert_eq!(bench.mounts(), (true, false, 0));
     bench.api.cut_off.store(false, Ordering::SeqCst);
     bench.pass(140).await;
+    assert_eq!(bench.mounts(), (true, false, 0), "it is not attached");
+    let volume = shoal_plan::storage::attachment::CsiVolumeId { driver: ATTACHABLE, handle: "v" };
+    bench.api.put(volume.attachment("n1"), json!({ "metadata": {}, "status": { "attached": true } }));
+    let attached = json!([{ "name": volume.unique_name(), "devicePath": "" }]);
+    bench.amend(ObjectKey::new(id::NODES, "", "n1"), json!({ "status": { "volumesAttached": attached } }));
+    bench.pass(320).await;
     bench.add_user("b").await;
     bench.halt().await;
     bench.volumes.reboot();
