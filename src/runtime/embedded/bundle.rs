@@ -29,6 +29,7 @@ pub(super) fn prepare(
     let name = name_of(&spec.id);
     let (directory, scratch) = pod.paths(&name);
     let mut staged = spec.clone();
+    crate::shim::dev_volume::put_aside(&mut staged.mounts);
     let (volumes, namespaces) = stage(&mut staged, &directory);
     let mut config = oci::spec(&staged, image, &user, "rootfs", &cgroup.to_string_lossy(), &host)?;
     if let Some(Value::String(propagation)) = config.pointer_mut("/linux/rootfsPropagation") {

@@ -104,9 +104,13 @@ fn start_here(start: &Start, stdio: Option<Stdio>) -> Result<Started, String> {
     let built = builder.as_init(&bundle).with_systemd(false).with_detach(true).build();
     let mut container = built.map_err(|error| explain(&error))?;
     restrict_devices(&start.cgroup, &config)?;
+    let pid = container.pid().ok_or("the container has no process")?.as_raw();
+    super::dev_volume::put_in_place(pid, &config).map_err(|error| {
+        cgroup::kill_everything(&start.cgroup);
+        format!("cannot mount the volume at /dev: {error}")
+    })?;
     container.start().map_err(|error| explain(&error))?;
     drop(report);
-    let pid = container.pid().ok_or("the container has no process")?.as_raw();
     match read_reason(reason) {
         Some(reason) => Err(reason),
         None => Ok((pid, console.map(Console::accept).transpose()?)),

@@ -17,6 +17,7 @@ spec:
       containers:
       - name: driver
         image: csi:soak
+        terminationMessagePath: /tmp/end
         securityContext: {privileged: true}
         env: [{name: NODE, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}]
         command: [hostpathplugin, --drivername=csi.test, "--endpoint=unix:///csi/csi.sock", --nodeid=id-$(NODE), --statedir=DISKS]

@@ -59,7 +59,7 @@ pub async fn of(
     if let Some(place) = place(SHARED_MEMORY) {
         own(&mut out, place.path.clone(), "/dev/shm");
     }
-    out.extend(kubelet_directories(site, &out));
+    kubelet_directories(site, &mut out);
     own_files(site, slot, attempt, &mut out).await?;
     out.sort_by_key(|mount| mount.destination.components().count());
     Ok((out, devices))
@@ -97,14 +97,20 @@ async fn volume_mount(
     })
 }
 
-/// What belongs into a mount of the whole of `/var/lib/kubelet`, unless the container mounts something there itself.
-fn kubelet_directories(site: &PodContext, mounts: &[Mount]) -> Vec<Mount> {
-    let Some(csi) = site.parts.volumes.csi() else { return Vec::new() };
-    let inner = mounts.iter().flat_map(|outer| {
-        let below = csi.below(&outer.source).into_iter();
-        below.map(move |(name, source)| Mount { source, destination: outer.destination.join(name), ..outer.clone() })
-    });
-    inner.filter(|inner| mounts.iter().all(|own| own.destination != inner.destination)).collect()
+/// Adds what belongs into a mount of the whole of `/var/lib/kubelet`, unless the container mounts something there itself.
+fn kubelet_directories(site: &PodContext, mounts: &mut Vec<Mount>) {
+    let Some(csi) = site.parts.volumes.csi() else { return };
+    let mut inner = Vec::new();
+    for outer in mounts.iter_mut() {
+        let asked = outer.clone();
+        for (name, source) in csi.below(&asked.source) {
+            inner.push(Mount { source, destination: asked.destination.join(name), ..asked.clone() });
+            // Or the inner mounts themselves would reach the node, once more with each start.
+            outer.propagation = MountPropagation::Private;
+        }
+    }
+    inner.retain(|inner| mounts.iter().all(|own| own.destination != inner.destination));
+    mounts.extend(inner);
 }
 
 /// Adds a mount of the node's own, unless the pod has one in its place.
