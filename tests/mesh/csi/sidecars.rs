@@ -15,6 +15,25 @@ impl Drop for Logs<'_> {
     }
 }
 
+/// The loop devices of the host-path driver's block volumes in a directory; detached when this is dropped.
+struct LoopDevices(std::path::PathBuf);
+
+impl LoopDevices {
+    /// Detaches each, and then runs a command, which finds the volume in `$file`.
+    fn detach(&self, then: &str) {
+        let script = format!(
+            r#"for file in "$0"/*; do for device in $(losetup -nO NAME -j "$file"); do losetup -d $device; {then}; done; done"#
+        );
+        _ = std::process::Command::new("sh").args(["-c", &script]).arg(&self.0).status();
+    }
+}
+
+impl Drop for LoopDevices {
+    fn drop(&mut self) {
+        self.detach("true");
+    }
+}
+
 fn with_sidecars(segment: &Segment) -> [Machine; 2] {
     let nodes = two_nodes(segment);
     nodes.iter().for_each(|node| import(node, &std::env::var("CSI_IMAGE").unwrap()));
@@ -68,6 +87,7 @@ fn with_the_tests_driver() {
 #[ignore = "needs the image of scripts/soak.d/csi, with hostpathplugin"]
 fn with_the_host_path_driver() {
     let segment = Segment::new();
+    let devices = LoopDevices(segment.dir().join("disks"));
     let [api, _other] = with_sidecars(&segment);
     let _logs = Logs(&api);
     api.apply(
@@ -84,6 +104,8 @@ fn with_the_host_path_driver() {
     none_left(&api, "volumeattachments");
     kubectl(&api, "label node n1 driver- controller-");
     none_left(&api, "pods -l csi");
+    // It makes a loop device only with the volume, and finds it by a path that went with its first container.
+    devices.detach(r#"losetup -f "$file""#);
     kubectl(&api, "label node n0 driver=here controller=here app=here");
     assert!(writers(&api, "n0", |_| {}).starts_with(&before));
     delete(&api, &segment);
