@@ -43,11 +43,7 @@ const OTHERS: &[(ResourceId, &[Rule])] = &[
         id::CSI_DRIVERS,
         &[
             ("spec/seLinuxMount", |value| *value == true, "no SELinux label is applied yet"),
-            (
-                "spec/preventPodSchedulingIfMissing",
-                |value| *value == true,
-                "pods are placed on nodes without the driver too",
-            ),
+            (|value| *value == true, "pods are placed on nodes without the driver too"),
         ],
     ),
     (
