@@ -39,13 +39,7 @@ const OTHERS: &[(ResourceId, &[Rule])] = &[
         id::PERSISTENT_VOLUMES,
         &[("spec", unmounted, "only local, hostPath, nfs and csi volumes are mounted so far: its pods will not start")],
     ),
-    (
-        id::CSI_DRIVERS,
-        &[
-            ("spec/seLinuxMount", |value| *value == true, "no SELinux label is applied yet"),
-            (|value| *value == true, "pods are placed on nodes without the driver too"),
-        ],
-    ),
+    (id::CSI_DRIVERS, &[("spec/seLinuxMount", |value| *value == true, "no SELinux label is applied yet")]),
     (
         id::NAMESPACES,
         &[
