@@ -16,7 +16,6 @@ mod cluster {
     pub mod scheduling;
     pub mod tutorial;
     pub mod users;
-    pub mod volume_drivers;
 }
 
 mod mesh;

@@ -7,7 +7,6 @@
 //! in a short-lived fork of the shim. `wire.rs` is what travels on the sockets.
 
 pub(crate) mod attached;
-pub(crate) mod dev_volume;
 mod executor;
 pub(crate) mod launch;
 mod mounts;

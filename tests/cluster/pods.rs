@@ -12,7 +12,6 @@ mod claims;
 mod confinement;
 mod connections;
 mod disk;
-mod drivers;
 mod hardened;
 mod hostile;
 mod leftovers;
@@ -23,7 +22,6 @@ mod outages;
 mod pressure;
 mod security;
 mod streams;
-mod user_namespaces;
 mod values;
 
 use super::node::{Node, PATIENCE};

@@ -2,7 +2,6 @@
 
 mod api;
 mod fencing;
-mod mounter;
 mod outages;
 mod pressure;
 
@@ -63,7 +62,6 @@ impl Bench {
             runtime: runtime.clone(),
             network: HollowNetwork::new(Arc::clone(&machine)),
             volumes: volumes.clone(),
-            mounter: Arc::default(),
             prober: prober.clone(),
             logs: MemoryLogs::new(Arc::clone(&machine)),
             objects: api.clone(),
@@ -80,7 +78,6 @@ impl Bench {
     }
 
     async fn boot(&mut self) {
-        self.parts.mounter = Arc::default();
         let (agent, task) = Actor::spawn(None, Agent, self.parts.clone()).await.unwrap();
         self.agent = Some((agent, task));
         self.pass(1).await;

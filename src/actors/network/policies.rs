@@ -201,10 +201,6 @@ impl PodNetwork for GuardedNetwork {
         self.inner.repair().await
     }
 
-    async fn repair_rules(&self) -> Result<(), Error> {
-        self.inner.repair_rules().await
-    }
-
     async fn attached(&self) -> Result<Vec<String>, Error> {
         self.inner.attached().await
     }

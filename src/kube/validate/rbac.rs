@@ -23,10 +23,7 @@ pub fn cluster_role(role: &Field, found: &mut Causes) {
     if selectors.is_empty() {
         found.required(&selectors, "at least one clusterRoleSelector required if aggregationRule is non-nil");
     }
-    for one in selectors.items().filter(|one| !selector::is_valid(one)) {
-        selector::selector(&one, found);
-        found.invalid(&one, "invalid label selector.");
-    }
+    selectors.items().for_each(|one| selector::selector(&one, found));
 }
 
 fn rule(rule: &Field, is_namespaced: bool, found: &mut Causes) {

@@ -14,7 +14,6 @@ const PARAMETERS_MAX: usize = 512;
 const PARAMETER_BYTES_MAX: usize = 256 * 1024;
 const NODE_ID_MAX: usize = 256;
 const ERROR_MAX: usize = 1024;
-const ATTRIBUTES: &str = "volumeAttributesClassName";
 /// Seconds that a token lives.
 const TOKEN: std::ops::RangeInclusive<i64> = 600..=1 << 32;
 const SPEC: FieldLimits = &[
@@ -32,12 +31,9 @@ pub fn volume(volume: &Field, found: &mut Causes) {
         found.required(&capacity, "");
     }
     if !capacity.entry("storage").is_set() || capacity.len() > 1 {
-        found.not_supported_as(&capacity, capacity.value(), &["storage"]);
+        found.not_supported(&capacity, &["storage"]);
     }
-    for (_, size) in capacity.entries() {
-        amounts::size(&size, found);
-        amounts::positive(&size, found);
-    }
+    capacity.entries().for_each(|(_, size)| amounts::positive(&size, found));
     found.limit(&policy, Limit::OneOf(&["Delete", "Recycle", "Retain"]));
     let affinity = spec.get("nodeAffinity");
     if affinity.is_set() {
@@ -53,10 +49,7 @@ pub fn volume(volume: &Field, found: &mut Causes) {
     }
     found.limits(&spec, SPEC);
     if class.is_set() {
-        if class.is_empty() {
-            found.required(&class, "an empty string is disallowed");
-        }
-        found.limit(&class, Limit::Text(syntax::subdomain_name));
+        names::required(&class, syntax::subdomain_name, found);
         if !spec.get("csi").is_set() {
             found.required(&spec.get("csi"), "has to be specified when using volumeAttributesClassName");
         }
@@ -65,18 +58,20 @@ pub fn volume(volume: &Field, found: &mut Causes) {
 
 fn node_affinity(affinity: &Field, found: &mut Causes) {
     let required = affinity.get("required");
+    let terms = required.get("nodeSelectorTerms");
     if !required.is_set() {
-        found.required(&required, "must specify required node constraints");
+        return found.required(&required, "must specify required node constraints");
     }
-    selector::nodes(&required, found);
+    if terms.is_empty() {
+        found.required(&terms, "must have at least one node selector term");
+    }
+    terms.items().for_each(|term| selector::node_term(&term, true, found));
 }
 
 /// What a volume is made of stays as it is.
 pub fn changed_volume(old: &Field, new: &Field, found: &mut Causes) {
     let (before, after) = (old.get("spec"), new.get("spec"));
-    // The secret for expansion may be added later.
-    let is_added = |field: &str| field == "controllerExpandSecretRef" && !before.get("csi").get(field).is_set();
-    if sources::PERSISTENT.iter().any(|kind| differs(&before.get(kind), &after.get(kind), is_added)) {
+    if sources::PERSISTENT.iter().any(|kind| before.get(kind).value() != after.get(kind).value()) {
         let told = after.get("persistentvolumesource");
         found.forbidden(&told, "spec.persistentvolumesource is immutable after creation");
     }
@@ -89,10 +84,6 @@ pub fn changed_volume(old: &Field, new: &Field, found: &mut Causes) {
     if was.is_set() {
         amounts::immutable(&was, &new.get("nodeAffinity").holding(is.value()), found);
     }
-    let class = after.get(ATTRIBUTES);
-    if before.get(ATTRIBUTES).is_set() && !class.is_set() {
-        found.forbidden(&class, "update from non-nil value to nil is forbidden");
-    }
 }
 
 /// A claim: once it is made, only its size may grow, and only where it is bound.
@@ -103,15 +94,11 @@ pub fn changed_claim(old: &Field, new: &Field, found: &mut Causes) {
         "volumeName" => before.get(name).is_empty(),
         "storageClassName" => !before.get(name).is_set(),
         "volumeAttributesClassName" => is_bound,
-        "resources" => {
-            let (was, is) = (before.get(name), after.get(name));
-            is_bound
-                && !differs(&was, &is, |part| part == "requests")
-                && !differs(&was.get("requests"), &is.get("requests"), |asked| asked == "storage")
-        }
+        "resources" => is_bound,
         _ => false,
     };
-    if differs(&before, &after, may_change) {
+    let all: BTreeSet<&str> = before.entries().chain(after.entries()).map(|(name, _)| name).collect();
+    if all.into_iter().any(|name| !may_change(name) && before.get(name).value() != after.get(name).value()) {
         let why =
             "spec is immutable after creation except resources.requests and volumeAttributesClassName for bound claims";
         found.forbidden(&after, why);
@@ -121,22 +108,6 @@ pub fn changed_claim(old: &Field, new: &Field, found: &mut Causes) {
     if size(&after).zip(size(&before)).is_some_and(|(now, was)| now < was && now <= has) {
         let resources = after.get("resources");
         found.forbidden(&resources.get("requests").get("storage"), "field can not be less than status.capacity");
-    }
-    amounts::immutable(
-        &before.get("volumeMode"),
-        &new.get("volumeMode").holding(after.get("volumeMode").value()),
-        found,
-    );
-    let class = after.get(ATTRIBUTES);
-    if class.is_empty()
-        && class.value() != before.get(ATTRIBUTES).value()
-        && status.get("currentVolumeAttributesClassName").is_set()
-    {
-        let to = if class.is_set() { "empty string" } else { "nil" };
-        found.forbidden(
-            &class,
-            &format!("update to {to} is forbidden when status.currentVolumeAttributesClassName is not nil"),
-        );
     }
 }
 
@@ -161,7 +132,7 @@ pub fn class(class: &Field, found: &mut Causes) {
             topology.push((key.text(), values.items().map(|value| value.text()).collect()));
         }
         topology.sort();
-        if topology.is_empty() || seen.contains(&topology) {
+        if seen.contains(&topology) {
             found.duplicate_as(&expressions, "");
         }
         seen.push(topology);
@@ -172,7 +143,8 @@ fn provisioner(name: &Field, found: &mut Causes) {
     if name.is_empty() {
         return found.required(name, "");
     }
-    found.syntax_of(name, &name.text().to_lowercase(), syntax::qualified_name);
+    let complaints = syntax::qualified_name(&name.text().to_lowercase());
+    complaints.iter().for_each(|complaint| found.invalid(name, complaint));
 }
 
 fn parameters(parameters: &Field, found: &mut Causes) {
@@ -220,10 +192,11 @@ pub fn attachment(attachment: &Field, found: &mut Causes) {
     }
     found.syntax(&spec.get("nodeName"), syntax::subdomain_name);
     for name in ["attachError", "detachError"] {
-        found.limits(
-            &status.get(name),
-            &[("message", Limit::Bytes(ERROR_MAX)), ("errorCode", Limit::Between(0, i32::MAX as i64))],
-        );
+        let error = status.get(name);
+        let message = error.get("message");
+        if message.text().len() > ERROR_MAX {
+            found.too_long(&message, ERROR_MAX);
+        }
     }
 }
 
@@ -279,7 +252,6 @@ pub fn node_drivers(node: &Field, found: &mut Causes) {
         }
         let mut known = BTreeSet::new();
         for key in keys.items() {
-            found.limit(&driver.holding(key.value()), Limit::Required);
             if !known.insert(key.text()) {
                 found.duplicate_as(&driver, key.text());
             }
@@ -310,10 +282,4 @@ pub fn capacity(capacity: &Field, found: &mut Causes) {
     selector::selector(&capacity.get("nodeTopology"), found);
     found.syntax(&capacity.get("storageClassName"), syntax::subdomain_name);
     amounts::not_negative(&capacity.get("capacity"), found);
-}
-
-fn differs(old: &Field, new: &Field, may_change: impl Fn(&str) -> bool) -> bool {
-    old.entries()
-        .chain(new.entries())
-        .any(|(name, _)| !may_change(name) && old.get(name).value() != new.get(name).value())
 }

@@ -9,8 +9,6 @@ use std::path::{Path, PathBuf};
 use nix::errno::Errno;
 
 use super::attached::Attached;
-use super::signals::deliver;
-use super::wire::Reply;
 use crate::logs::cri::Stream;
 use crate::logs::writer::LogWriter;
 use crate::{Exit, Phase, cgroup};
@@ -39,7 +37,7 @@ pub(super) struct Container {
     /// Its input is for one client.
     pub(super) once: bool,
     log: Option<LogWriter>,
-    pub(super) cgroup: PathBuf,
+    cgroup: PathBuf,
     /// See [`super::wire::Start::outlived`].
     outlived: bool,
 }
@@ -110,18 +108,6 @@ impl Container {
         self.phase = Phase::Exited { started_at, exit: exit.clone() };
         self.save();
         exit
-    }
-
-    /// Signals the first process, where it runs.
-    pub(super) fn signal(&self, signal: i32) -> Reply {
-        if !self.is_running() {
-            return Reply::Done;
-        }
-        let reply = deliver(self.pid, signal);
-        if signal == nix::libc::SIGKILL {
-            cgroup::thaw(&self.cgroup);
-        }
-        reply
     }
 
     pub(super) fn is_running(&self) -> bool {

@@ -25,14 +25,8 @@ const COLUMNS: &[Column] = &[
 ];
 
 pub(in crate::kinds) fn kind() -> Resource {
-    let rules = Plain {
-        defaults,
-        status: Some(|| json!({})),
-        counted: &["spec"],
-        validate: flow::level,
-        status_change: flow::status,
-        ..Plain::RULES
-    };
+    let rules =
+        Plain { defaults, status: Some(|| json!({})), counted: &["spec"], validate: flow::level, ..Plain::RULES };
     Resource {
         subresources: vec![Subresource::status("PriorityLevelConfiguration")],
         printer: Printer::new(COLUMNS, cells),

@@ -71,13 +71,10 @@ pub fn stateful_set(set: &Field, found: &mut Causes) {
     found.limit(&service, Limit::Text(syntax::label_name));
     let chosen = spec.get("selector");
     if !chosen.is_set() {
-        found.required(&chosen, "");
+        return found.required(&chosen, "");
     }
     selector::selector(&chosen, found);
-    if !selector::is_valid(&chosen) {
-        found.invalid_unshown(&chosen, &chosen.value().to_string());
-    }
-    if chosen.is_set() && says_nothing(&chosen) {
+    if says_nothing(&chosen) {
         found.invalid(&chosen, "empty selector is invalid for statefulset");
     }
     stateful_template(&spec, found);
@@ -142,10 +139,10 @@ fn says_nothing(selector: &Field) -> bool {
 }
 
 /// Whether the selector finds the pods that the template makes.
-pub(super) fn fits(selector: &Field, template: &Field, found: &mut Causes) {
+fn fits(selector: &Field, template: &Field, found: &mut Causes) {
     let metadata = template.get("metadata");
     let labels = metadata.get("labels");
-    if !selector.is_set() || !super::matches(selector, &labels) && selector::is_valid(selector) {
+    if !selector.is_set() || !super::matches(selector, &labels) {
         super::mismatch(&labels, found);
     }
 }
