@@ -298,7 +298,11 @@ pub fn kill_everything(path: &Path) {
         return;
     }
     let freezer = Path::new(MOUNT).join(if is_v2() { "" } else { "freezer" }).join(path);
-    freeze(&freezer, true);
+    // runc takes a frozen group for a paused container, even an empty one, and does not delete it.
+    let is_used = |group: &PathBuf| fs::read(group.join("cgroup.procs")).is_ok_and(|listed| !listed.is_empty());
+    if below(&freezer).iter().any(is_used) {
+        freeze(&freezer, true);
+    }
     for directory in directories(path) {
         below(&directory).iter().for_each(|group| kill_all(group));
     }
