@@ -2,11 +2,12 @@
 //! Kubernetes 1.36.2 with etcd 3.5 and containerd 2.1 took on the same class of machine (2 cores), and the ratio.
 //!
 //! `cargo bench --bench node`. Needs root. `BENCH_RUNTIME` chooses the runtime (embedded).
-//! `BENCH_PARTS` chooses among `pods`, `load` and `objects`; `BENCH_PODS` is the number of pods under `load` (500).
+//! `BENCH_PARTS` chooses among `pods`, `load`, `storage` and `objects`; `BENCH_PODS` is the number of pods under `load` (500).
 
 mod node {
     pub mod load;
     pub mod process;
+    pub mod storage;
     pub mod wire;
 }
 
@@ -37,12 +38,15 @@ fn main() -> Result<(), Failure> {
     println!("{:<44} {:>12} {:>12} {:>9}", "figure", "shoal", "kubernetes", "ratio");
     let binary = std::fs::metadata(process::binary())?.len();
     println!("{:<44} {:>9.1} MB", "binary (reach 40 MB)", megabytes(binary));
-    let parts = std::env::var("BENCH_PARTS").unwrap_or_else(|_| "pods,load,objects".into());
+    let parts = std::env::var("BENCH_PARTS").unwrap_or_else(|_| "pods,load,storage,objects".into());
     if parts.contains("pods") {
         runtime.block_on(pods())?;
     }
     if parts.contains("load") {
         runtime.block_on(node::load::run())?;
+    }
+    if parts.contains("storage") {
+        runtime.block_on(node::storage::run())?;
     }
     if parts.contains("objects") {
         runtime.block_on(objects())?;

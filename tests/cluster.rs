@@ -16,6 +16,7 @@ mod cluster {
     pub mod scheduling;
     pub mod tutorial;
     pub mod users;
+    pub mod volume_drivers;
 }
 
 mod mesh;

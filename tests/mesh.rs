@@ -7,6 +7,7 @@ mod access;
 mod backups;
 mod certificates;
 mod cloud;
+mod csi;
 mod cuts;
 mod damage;
 mod death;

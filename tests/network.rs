@@ -1,6 +1,7 @@
 //! The real pod network, seen from inside pods, from the node and from outside. Needs root.
 
 mod across;
+mod machine;
 mod policies;
 mod services;
 
@@ -71,6 +72,7 @@ fn pod(uid: &str, ports: &[(&str, u16)]) -> PodAttachment {
         hostname: format!("host-{uid}"),
         host_network: false,
         host_ipc: false,
+        host_users: true,
         host_ports: ports.iter().map(port).collect(),
     }
 }

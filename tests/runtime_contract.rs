@@ -1,10 +1,11 @@
 //! One contract, three runtimes: what every [`ContainerRuntime`] does, whatever is behind it. Needs root, `busybox` and
 //! (for its part) `containerd`, `runc` and `docker-registry`.
 //!
-//! `image.rs` packs the test image, `scenarios.rs`, `mounts.rs`, `processes.rs`, `seccomp.rs` and `strangers.rs` are the contract,
+//! `image.rs` packs the test image, `scenarios.rs`, `frozen.rs`, `mounts.rs`, `processes.rs`, `seccomp.rs` and `strangers.rs` are the contract,
 //! `registry.rs` runs a registry; here are the runtimes.
 
 pub mod daemon;
+mod frozen;
 pub mod image;
 mod mounts;
 mod processes;

@@ -72,6 +72,11 @@ impl Node {
         if done.success() { Ok(()) } else { Err("apply failed".into()) }
     }
 
+    /// Its data directory.
+    pub fn directory(&self) -> std::path::PathBuf {
+        self.data.path().join("node")
+    }
+
     /// Bytes of all pods' logs.
     pub fn log_bytes(&self) -> std::io::Result<u64> {
         shoal::runtime::directory::Directory::open(&self.data.path().join("node/logs"))?.disk_usage()

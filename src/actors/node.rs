@@ -266,6 +266,7 @@ fn doors(parts: &NodeParts, agent: &Arc<dyn Executor>, tokens: AuthorizedTokens)
         executor: agent.clone(),
         tokens: Arc::new(PodTokens::new(Arc::new(tokens))),
         puller: parts.puller.clone(),
+        mounter: Arc::default(),
         starts: starts(),
         quorum: Arc::new(parts.store.clone()),
         shutdown: Arc::default(),

@@ -291,6 +291,8 @@ pub enum Scenario {
     Cluster,
     /// Many whole nodes with pods, which are cut off and lose their power
     Nodes,
+    /// The same with claims and volumes
+    Storage,
     /// Membership alone: many small clusters' worth of faults in a second
     Gossip,
 }

@@ -16,7 +16,7 @@ use super::{client, started};
 use shoal_actors::node::boot::platform;
 use shoal_actors::settings::{NodeSettings, RuntimeKind};
 use shoal_runtime::network::bridge::BridgeNetwork;
-use shoal_runtime::{cgroup, directory, mounts};
+use shoal_runtime::{cgroup, directory, mounts, volume};
 use shoal_world::World;
 use shoal_world::clock::SystemClock;
 use shoal_world::disk::real::RealDisk;
@@ -58,6 +58,7 @@ async fn end_all(settings: &NodeSettings) -> Result<(), Failure> {
     let network = BridgeNetwork::destroy(&platform::network_options(settings, settings.network.own_pod_cidr())).await;
     let mounts = mounts::forget(&settings.run)
         .and_then(|()| mounts::detach_below(&settings.data))
+        .and_then(|()| volume::detach_images(&settings.data))
         .map_err(|error| Failure::new(format!("cannot unmount what the node has mounted: {error}")));
     let own = *network.as_ref().unwrap_or(&true);
     sandboxes?;

@@ -15,6 +15,7 @@ use shoal_sim::controllers::{self, faults};
 use shoal_sim::gossip;
 use shoal_sim::mesh::run::{self as mesh, MeshOptions};
 use shoal_sim::run::{Options, Summary, run as simulate};
+use shoal_sim::storage::{self, StorageScenario};
 use shoal_store::mutant::{CLUSTER_MUTANTS, MUTANTS, NODE_MUTANTS};
 use shoal_world::entropy::{Entropy, SystemEntropy};
 
@@ -33,7 +34,7 @@ pub fn run(flags: &SimFlags) -> Result<ExitCode, Failure> {
         Scenario::Node => run_node(flags, seed),
         Scenario::Workloads => run_workloads(flags, seed),
         Scenario::Mesh => run_mesh(flags, seed),
-        Scenario::Cluster | Scenario::Nodes => run_cluster(flags, seed),
+        Scenario::Cluster | Scenario::Nodes | Scenario::Storage => run_cluster(flags, seed),
         Scenario::Gossip => run_gossip(flags, seed),
     }
 }
@@ -42,6 +43,7 @@ fn list_mutants(scenario: Scenario) {
     let mutants = match scenario {
         Scenario::Node => &MUTANTS[..],
         Scenario::Workloads => return faults::ALL.iter().for_each(|fault| println!("{}", fault.name)),
+        Scenario::Storage => return storage::faults::ALL.iter().for_each(|fault| println!("{}", fault.name)),
         Scenario::Cluster => CLUSTER_MUTANTS,
         Scenario::Nodes => NODE_MUTANTS,
         Scenario::Mesh | Scenario::Gossip => mesh_mutant::MUTANTS,
@@ -66,9 +68,8 @@ fn run_node(flags: &SimFlags, seed: u64) -> Result<ExitCode, Failure> {
 }
 
 fn run_workloads(flags: &SimFlags, seed: u64) -> Result<ExitCode, Failure> {
-    let (minutes, asked) = (flags.minutes, std::env::var("SHOAL_MUTANT").unwrap_or_default());
-    let (outcome, trace) =
-        controllers::run(Options { seed, minutes }, faults::ALL.iter().find(|one| one.name == asked));
+    let minutes = flags.minutes;
+    let (outcome, trace) = controllers::run(Options { seed, minutes }, planted(faults::ALL));
     keep(flags.trace.as_deref(), trace)?;
     let replay = format!("--scenario workloads --minutes {minutes}");
     let said = outcome.map_err(|breach| failure(seed, &breach.what, &breach.tail, &replay))?;
@@ -100,9 +101,12 @@ fn run_cluster(flags: &SimFlags, seed: u64) -> Result<ExitCode, Failure> {
     let nodes = flags.nodes.and_then(|nodes| usize::try_from(nodes).ok());
     let minutes = flags.minutes;
     let started = Instant::now();
-    let whole = flags.scenario == Scenario::Nodes;
-    let name = if whole { "nodes" } else { "cluster" };
-    let (outcome, trace) = cluster::run(ClusterOptions { seed, nodes, minutes, whole });
+    let (name, whole, storage) = match flags.scenario {
+        Scenario::Storage => ("storage", true, Some(StorageScenario { planted: planted(storage::faults::ALL) })),
+        Scenario::Nodes => ("nodes", true, None),
+        _ => ("cluster", false, None),
+    };
+    let (outcome, trace) = cluster::run(ClusterOptions { seed, nodes, minutes, whole, storage });
     let took = started.elapsed();
     keep(flags.trace.as_deref(), trace)?;
     match outcome {
@@ -147,6 +151,11 @@ fn run_gossip(flags: &SimFlags, seed: u64) -> Result<ExitCode, Failure> {
             Err(failure(seed, &what, &tail, "--scenario gossip"))
         }
     }
+}
+
+fn planted(all: &[faults::PlantedFault]) -> Option<&faults::PlantedFault> {
+    let asked = std::env::var("SHOAL_MUTANT").ok()?;
+    all.iter().find(|fault| fault.name == asked)
 }
 
 fn keep(path: Option<&Path>, trace: String) -> Result<(), Failure> {

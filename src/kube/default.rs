@@ -20,6 +20,14 @@ pub fn apply(resource: &Resource, value: &mut Value) {
     resource.rules.apply_defaults(object);
 }
 
+/// A pod template as it would be stored now. An older release may have stored it with other zeros and fewer defaults.
+pub fn current_template(mut template: Value) -> Value {
+    crate::schema::normalize("io.k8s.api.core.v1.PodTemplateSpec", &mut template, false);
+    let mut holder = Fields::from_iter([("template".to_owned(), template)]);
+    pod::template(&mut holder);
+    holder.remove("template").unwrap_or_default()
+}
+
 /// Sets `field` where it is unset.
 pub(crate) fn put(map: &mut Fields, field: &str, value: impl Into<Value>) {
     if map.get(field).is_none_or(Value::is_null) {

@@ -37,6 +37,10 @@ pub struct Facts {
     pub required: Option<&'static str>,
     /// Whether the field belongs to a feature that Kubernetes has switched off: then it is dropped.
     pub is_off: bool,
+    /// Whether the object that has the field is dropped with it, since the rest would mean something else.
+    pub drops_holder: bool,
+    /// Whether an absent scalar is stored as its zero; `None` where that follows from whether it is required.
+    pub writes_zero: Option<bool>,
 }
 
 /// Nothing special.
@@ -50,6 +54,8 @@ pub static NONE: Facts = Facts {
     optional: None,
     required: None,
     is_off: false,
+    drops_holder: false,
+    writes_zero: None,
 };
 
 impl Facts {
@@ -99,6 +105,8 @@ fn parse(words: impl Iterator<Item = &'static str>) -> Facts {
             ("union", text) => facts.union = text.split_once(':'),
             ("optional", fields) => facts.optional = Some(fields),
             ("required", fields) => facts.required = Some(fields),
+            ("zero", form) => facts.writes_zero = Some(form == "written"),
+            ("drops", "holder") => facts.drops_holder = true,
             ("gate", "off") => facts.is_off = true,
             ("patch", names) => facts.patch_strategies = names.split(',').collect(),
             _ => {}

@@ -113,6 +113,7 @@ pub fn accept(row: &Resource, mut document: Value) -> bool {
         _ => row,
     };
     default::apply(row, &mut document);
+    crate::strategy::times::settle(row, &Value::Null, &mut document, Timestamp::default());
     let document = headed(row, document);
     assert_eq!(object::check(&row.id.to_string(), &document), Ok(()), "{document}");
     let read = through_type(row, document.to_string().as_bytes());

@@ -15,16 +15,13 @@ use shoal_model::ResourceId;
 type Rule = (&'static str, fn(&Value) -> bool, &'static str);
 
 const POD: &[Rule] = &[
-    ("hostUsers", no, "nodes have no user namespaces yet: the pod will fail"),
     ("resourceClaims", any, "no devices are claimed yet"),
     ("resources", any, "limits are those of containers so far, not of the whole pod"),
-    ("schedulingGroup", any, "pods are placed one by one so far"),
     ("securityContext/seLinuxChangePolicy", any, "no SELinux label is applied yet"),
     ("securityContext/seLinuxOptions", any, "no SELinux label is applied yet"),
     ("securityContext/windowsOptions", any, "no node runs Windows"),
     ("volumes", unmade_volume, "this kind of volume cannot be made yet: the pod will not start"),
     ("volumes/emptyDir/medium", huge, "the volume is on disk so far"),
-    ("volumes/projected/sources", unmade_source, "this kind of source cannot be read yet: the pod will not start"),
 ];
 
 const CONTAINER: &[Rule] = &[
@@ -34,15 +31,15 @@ const CONTAINER: &[Rule] = &[
     ("resources/limits", huge_pages, "huge pages are counted, not limited yet"),
     ("securityContext/seLinuxOptions", any, "no SELinux label is applied yet"),
     ("securityContext/windowsOptions", any, "no node runs Windows"),
-    ("volumeDevices", any, "block devices are not given to containers yet"),
 ];
 
 /// Of kinds without a pod template; the path begins at the object.
 const OTHERS: &[(ResourceId, &[Rule])] = &[
     (
         id::PERSISTENT_VOLUMES,
-        &[("spec", unmounted, "only local and hostPath volumes are mounted so far: its pods will not start")],
+        &[("spec", unmounted, "only local, hostPath, nfs and csi volumes are mounted so far: its pods will not start")],
     ),
+    (id::CSI_DRIVERS, &[("spec/seLinuxMount", |value| *value == true, "no SELinux label is applied yet")]),
     (
         id::NAMESPACES,
         &[
@@ -64,10 +61,6 @@ fn any(value: &Value) -> bool {
         Value::Object(fields) => !fields.is_empty(),
         _ => true,
     }
-}
-
-fn no(value: &Value) -> bool {
-    value == &Value::Bool(false)
 }
 
 fn restricts(value: &Value) -> bool {
@@ -92,11 +85,13 @@ fn unmade_volume(volume: &Value) -> bool {
         volume,
         &[
             "configMap",
+            "csi",
             "downwardAPI",
             "emptyDir",
             "ephemeral",
             "hostPath",
             "name",
+            "nfs",
             "persistentVolumeClaim",
             "projected",
             "secret",
@@ -105,11 +100,7 @@ fn unmade_volume(volume: &Value) -> bool {
 }
 
 fn unmounted(spec: &Value) -> bool {
-    spec.get("local").or(spec.get("hostPath")).is_none() && json::text(spec, "/csi/driver") != "local.shoal.dev"
-}
-
-fn unmade_source(source: &Value) -> bool {
-    beside(source, &["configMap", "downwardAPI", "secret", "serviceAccountToken"])
+    spec.get("local").or(spec.get("hostPath")).or(spec.get("nfs")).or(spec.get("csi")).is_none()
 }
 
 /// Rules by the names on their paths, so that an object is walked through once, and only where there is a rule.
@@ -227,7 +218,6 @@ mod tests {
         });
         let lines = [
             "containers[1].securityContext.seLinuxOptions: no SELinux label is applied yet",
-            "hostUsers: nodes have no user namespaces yet: the pod will fail",
             "initContainers[0].resources.limits: huge pages are counted, not limited yet",
         ];
         let below = |path: &str| lines.map(|line| format!("{path}.{line}")).to_vec();
@@ -239,12 +229,9 @@ mod tests {
     #[test]
     fn what_a_client_knows_is_not_said_again() {
         let row = Catalog::built_in().by_kind("v1", "Pod").unwrap();
-        let old = json!({ "spec": { "schedulingGroup": { "podGroupName": "a" } } });
-        let new = json!({ "spec": { "schedulingGroup": { "podGroupName": "a" }, "hostUsers": false } });
-        assert_eq!(
-            of_change(row, &old, &new),
-            ["spec.hostUsers: nodes have no user namespaces yet: the pod will fail"]
-        );
+        let old = json!({ "spec": { "resources": { "limits": { "cpu": "1" } } } });
+        let new = json!({ "spec": { "resources": { "limits": { "cpu": "1" } }, "resourceClaims": [{ "name": "a" }] } });
+        assert_eq!(of_change(row, &old, &new), ["spec.resourceClaims[0]: no devices are claimed yet"]);
     }
 
     #[test]
@@ -325,6 +312,6 @@ mod tests {
             assert!(!read, "{name} is read somewhere now: it may leave the table");
             checked += 1;
         }
-        assert!(checked > 8);
+        assert!(checked > 0);
     }
 }

@@ -340,6 +340,10 @@ pub mod id {
         ResourceId::new("apiextensions.k8s.io", "customresourcedefinitions");
     pub const PERSISTENT_VOLUMES: ResourceId = ResourceId::new("", "persistentvolumes");
     pub const STORAGE_CLASSES: ResourceId = ResourceId::new("storage.k8s.io", "storageclasses");
+    pub const VOLUME_ATTACHMENTS: ResourceId = ResourceId::new("storage.k8s.io", "volumeattachments");
+    pub const VOLUME_ATTRIBUTES_CLASSES: ResourceId = ResourceId::new("storage.k8s.io", "volumeattributesclasses");
+    pub const CSI_DRIVERS: ResourceId = ResourceId::new("storage.k8s.io", "csidrivers");
+    pub const CSI_STORAGE_CAPACITIES: ResourceId = ResourceId::new("storage.k8s.io", "csistoragecapacities");
     pub const CSI_NODES: ResourceId = ResourceId::new("storage.k8s.io", "csinodes");
     pub const COMPONENT_STATUSES: ResourceId = ResourceId::new("", "componentstatuses");
     pub const DAEMON_SETS: ResourceId = ResourceId::new("apps", "daemonsets");

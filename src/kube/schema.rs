@@ -2,12 +2,14 @@
 //!
 //! `roots` lists the types that bodies can have and asks `k8s-openapi` for their schemas; `graph` compiles them, once, to
 //! a compact table; `check` and `normalize` walk a body beside it, `stored` what is read back from the store.
+//! `zero` knows where a zero value and an absent field are the same.
 
 mod check;
 mod graph;
 mod normalize;
 mod roots;
 mod stored;
+mod zero;
 
 pub use check::{Fault, Finding, check};
 pub use normalize::normalize;

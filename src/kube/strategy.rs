@@ -6,7 +6,7 @@
 mod deletion;
 pub(crate) mod pod;
 pub(crate) mod service;
-mod times;
+pub(crate) mod times;
 
 use serde_json::{Map, Value, json};
 
@@ -15,7 +15,7 @@ pub use pod::{set_condition, set_qos_class};
 
 use crate::json;
 use crate::resource::Resource;
-use crate::status::Status;
+use crate::status::{Cause, Status};
 use shoal_model::{Timestamp, Uid};
 
 /// Who writes, as objects tell it.
@@ -49,7 +49,7 @@ pub fn prepare_create(res: &Resource, namespace: &str, value: &mut Value, stamp:
     identify(res, value);
     let meta = metadata(value)?;
     agree_on_namespace(meta, namespace)?;
-    if text(meta, "resourceVersion").is_some_and(|version| !matches!(version, "" | "0")) {
+    if text(meta, "resourceVersion").is_some_and(|version| version.parse::<u64>().is_ok_and(|version| version > 0)) {
         return Err(Status::bad_request("resourceVersion should not be set on objects to be created"));
     }
     complete_name(meta, stamp.suffix);
@@ -74,7 +74,7 @@ pub fn prepare_create(res: &Resource, namespace: &str, value: &mut Value, stamp:
 /// this object.
 ///
 /// # Errors
-/// Where its metadata are none.
+/// Where its metadata are none, or would begin its deletion.
 pub fn prepare_update(
     res: &Resource,
     subresource: Option<&str>,
@@ -83,6 +83,9 @@ pub fn prepare_update(
     stamp: &Stamp,
 ) -> Result<(), Status> {
     identify(res, new);
+    if subresource.is_none() {
+        refuse_deletion(res, old, new)?;
+    }
     carry_identity(json::at(old, "/metadata"), metadata(new)?);
     match subresource {
         Some("status" | "approval") => carry(old, new, "spec"),
@@ -113,6 +116,20 @@ pub fn merge_owners(value: &mut Value) -> Vec<String> {
         is_new
     });
     twice
+}
+
+/// Only a DELETE marks an object as deleted.
+fn refuse_deletion(res: &Resource, old: &Value, new: &Value) -> Result<(), Status> {
+    let cause = |name: &str| {
+        let value = json::field(json::at(new, "/metadata"), name).filter(|value| !value.is_null())?;
+        Some(Cause::invalid(format!("metadata.{name}"), value, "field is immutable"))
+    };
+    let causes: Vec<Cause> =
+        ["deletionTimestamp", "deletionGracePeriodSeconds"].into_iter().filter_map(cause).collect();
+    if causes.is_empty() || !json::at(old, "/metadata/deletionTimestamp").is_null() {
+        return Ok(());
+    }
+    Err(Status::invalid(res.id.group, res.kind, json::text(old, "/metadata/name"), causes))
 }
 
 fn identify(res: &Resource, value: &mut Value) {

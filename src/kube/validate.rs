@@ -8,6 +8,7 @@ pub(crate) mod amounts;
 pub(crate) mod causes;
 pub(crate) mod certificate;
 pub(crate) mod claim;
+pub(crate) mod definition;
 pub(crate) mod devices;
 pub(crate) mod endpoints;
 pub(crate) mod event;
@@ -64,6 +65,17 @@ pub fn as_written(res: &Resource, old: Option<&Value>, new: &Value) -> Vec<Cause
 /// What was wrong before and still is in the same way holds nothing up: the object may be older than the rule, and its
 /// finalizers must come off, its replicas change all the same.
 pub fn update(res: &Resource, subresource: Option<&str>, old: &Value, new: &Value) -> Vec<Cause> {
+    let causes = change(res, subresource, old, new);
+    if causes.is_empty() || res.custom().is_some() {
+        return causes;
+    }
+    // An older release may have stored the same with other zeros and fewer defaults: that is no change.
+    let mut current = old.clone();
+    crate::default::apply(res, &mut current);
+    if current == *old { causes } else { change(res, subresource, &current, new) }
+}
+
+fn change(res: &Resource, subresource: Option<&str>, old: &Value, new: &Value) -> Vec<Cause> {
     let mut found = Causes::default();
     let (before, after) = (Field::root(old), Field::root(new));
     meta::change(&before.get("metadata"), &after.get("metadata"), &mut found);

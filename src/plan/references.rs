@@ -67,6 +67,8 @@ impl References {
 
     fn volume(&mut self, volume: &Volume) {
         self.secrets.extend(volume.secret.iter().filter_map(|secret| secret.secret_name.clone()));
+        self.secrets
+            .extend(volume.csi.iter().filter_map(|csi| Some(csi.node_publish_secret_ref.as_ref()?.name.clone())));
         self.config_maps.extend(volume.config_map.iter().map(|map| map.name.clone()));
         self.claims.extend(volume.persistent_volume_claim.iter().map(|claim| claim.claim_name.clone()));
         self.claims.extend(volume.ephemeral.iter().map(|_| volume.name.clone()));
@@ -84,6 +86,15 @@ pub fn is_named(snapshot: &Snapshot, node: &str, resource: ResourceId, (namespac
     let pods = snapshot.pods_on(node).filter(|pod| *pod.key.namespace == *namespace);
     let mut specs = pods.filter_map(|pod| pod.view::<Pod>().ok()?.spec.clone());
     specs.any(|spec| References::of(&spec).have(resource, name))
+}
+
+/// Whether a pod that is bound to `node` uses a claim.
+pub fn is_claimed(snapshot: &Snapshot, node: &str, (namespace, name): (&str, &str)) -> bool {
+    snapshot.pods_on(node).filter(|pod| *pod.key.namespace == *namespace).any(|pod| {
+        let typed = pod.view::<Pod>().ok();
+        let mut volumes = typed.iter().flat_map(|typed| &typed.spec).flat_map(|spec| spec.volumes.iter().flatten());
+        volumes.any(|volume| crate::storage::claim_name(&pod.key.name, volume).as_deref() == Some(name))
+    })
 }
 
 #[cfg(test)]

@@ -53,6 +53,9 @@ pub const SOURCES: &[ResourceId] = &[
     id::PERSISTENT_VOLUMES,
     id::STORAGE_CLASSES,
     id::CSI_NODES,
+    id::CSI_DRIVERS,
+    id::CSI_STORAGE_CAPACITIES,
+    id::VOLUME_ATTACHMENTS,
 ];
 
 /// Places pods on nodes.

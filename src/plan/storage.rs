@@ -1,8 +1,13 @@
 //! Claims and persistent volumes as the binder, the scheduler and nodes read them, and which volume suits which claim.
 //!
-//! `local` is the provisioner in the box.
+//! `local` is the provisioner in the box; `node_volume` is what drivers are told; `expansion` a node's part in growth.
 
+pub mod attachment;
+pub mod csi_driver;
+pub mod csi_node;
+pub mod expansion;
 pub mod local;
+pub mod node_volume;
 
 use std::sync::Arc;
 
@@ -24,6 +29,8 @@ pub const CLAIM_PROTECTION: &str = "kubernetes.io/pvc-protection";
 pub const VOLUME_PROTECTION: &str = "kubernetes.io/pv-protection";
 /// Marks the class of claims that name none.
 pub const DEFAULT_CLASS: &str = "storageclass.kubernetes.io/is-default-class";
+/// Names the class in older manifests, and goes before `storageClassName`.
+pub const BETA_CLASS: &str = "volume.beta.kubernetes.io/storage-class";
 /// On a claim: the node that the scheduler wants its volume on.
 pub(crate) const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
 /// On a volume: its `claimRef` is not a user's.
@@ -58,6 +65,7 @@ pub(crate) struct VolumeFacts {
     pub driver: Option<String>,
     /// Its node, where it is of the [`local`] provisioner.
     pub home: Option<String>,
+    handle: Option<String>,
     class: String,
     attributes_class: Option<String>,
     is_block: bool,
@@ -120,7 +128,9 @@ impl ClaimFacts {
     pub fn of(claim: &Object) -> Result<Arc<Self>, DecodeError> {
         claim.derive(|claim| {
             let PersistentVolumeClaim { spec, status, .. } = claim.decode()?;
-            let spec = spec.unwrap_or_default();
+            let mut spec = spec.unwrap_or_default();
+            spec.storage_class_name = beta_class(claim).or(spec.storage_class_name);
+            spec.volume_attributes_class_name.take_if(|name| name.is_empty());
             let size =
                 spec.resources.as_ref().and_then(|all| Quantity::parse(&all.requests.as_ref()?.get("storage")?.0));
             Ok(Self {
@@ -201,14 +211,25 @@ impl VolumeFacts {
                         [claim.namespace, claim.name, claim.uid].map(Option::unwrap_or_default);
                     (ObjectKey::new(id::PERSISTENT_VOLUME_CLAIMS, &namespace, &name), uid)
                 }),
+                handle: spec.csi.as_ref().map(|csi| csi.volume_handle.clone()),
                 driver: spec.csi.map(|csi| csi.driver),
-                class: spec.storage_class_name.unwrap_or_default(),
+                class: beta_class(volume).or(spec.storage_class_name).unwrap_or_default(),
                 attributes_class: spec.volume_attributes_class_name,
                 is_block: spec.volume_mode.as_deref() == Some("Block"),
                 modes: spec.access_modes.unwrap_or_default(),
                 affinity: spec.node_affinity,
             })
         })
+    }
+
+    /// What its CSI driver calls it, where that is not the one in the box.
+    pub fn external(&self) -> Option<attachment::CsiVolumeId<'_>> {
+        let driver = self.driver.as_deref().filter(|driver| *driver != local::PROVISIONER)?;
+        Some(attachment::CsiVolumeId { driver, handle: self.handle.as_deref()? })
+    }
+
+    pub fn is_exclusive(&self) -> bool {
+        attachment::is_exclusive(&self.modes)
     }
 
     /// Whether it names the claim, with its uid or with none.
@@ -230,4 +251,8 @@ impl VolumeFacts {
             required.node_selector_terms.iter().any(|term| node_match::fits(term, &node.key.name, labels))
         })
     }
+}
+
+fn beta_class(object: &Object) -> Option<String> {
+    select::annotation(object, BETA_CLASS).map(str::to_owned)
 }

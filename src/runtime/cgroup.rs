@@ -297,16 +297,23 @@ pub fn kill_everything(path: &Path) {
     if is_v2() && fs::write(Path::new(MOUNT).join(path).join("cgroup.kill"), "1").is_ok() {
         return;
     }
-    let freezer = Path::new(MOUNT).join(if is_v2() { "" } else { "freezer" }).join(path);
-    // runc takes a frozen group for a paused container, even an empty one, and does not delete it.
-    let is_used = |group: &PathBuf| fs::read(group.join("cgroup.procs")).is_ok_and(|listed| !listed.is_empty());
-    if below(&freezer).iter().any(is_used) {
-        freeze(&freezer, true);
+    let groups = || directories(path).into_iter().flat_map(|directory| below(&directory));
+    // runc takes a frozen group for a paused container, even an empty one, and refuses to delete that.
+    if groups().any(|group| fs::read(group.join("cgroup.procs")).is_ok_and(|pids| !pids.is_empty())) {
+        freeze(&freezer(path), true);
+        groups().for_each(|group| kill_all(&group));
     }
-    for directory in directories(path) {
-        below(&directory).iter().for_each(|group| kill_all(group));
-    }
-    freeze(&freezer, false);
+    thaw(path);
+}
+
+/// Thaws the group and those below it. A caller of [`kill_everything`] that dies leaves them frozen, and on cgroup v1 a frozen
+/// process outlives even SIGKILL.
+pub fn thaw(path: &Path) {
+    below(&freezer(path)).iter().for_each(|group| freeze(group, false));
+}
+
+fn freezer(path: &Path) -> PathBuf {
+    Path::new(MOUNT).join(if is_v2() { "" } else { "freezer" }).join(path.strip_prefix("/").unwrap_or(path))
 }
 
 /// What is frozen makes no processes; signals reach it when it goes on.

@@ -143,7 +143,7 @@ impl ContainerRuntime for Containerd {
         let (groups, added) = (Arc::clone(&self.groups), spec.clone());
         on_groups("make a pod's control group", move || groups.add(&added)).await?;
         if spec.share_processes {
-            pause::hold(&self.options.log_binary, &self.pod_cgroup(spec)).await?;
+            pause::hold(&self.options.log_binary, &self.pod_cgroup(spec), spec.user_namespace.as_ref()).await?;
         }
         Ok(())
     }
@@ -200,7 +200,11 @@ impl ContainerRuntime for Containerd {
 
     async fn signal(&self, id: &ContainerId, signal: i32) -> Result<(), Error> {
         let container = self.container(id).await?;
-        containers::signal(&self.api, &container.id, signal).await
+        containers::signal(&self.api, &container.id, signal).await?;
+        if signal == nix::libc::SIGKILL {
+            cgroup::thaw(&self.cgroup_of(&container.spec));
+        }
+        Ok(())
     }
 
     async fn wait(&self, id: &ContainerId) -> Result<Exit, Error> {
@@ -211,10 +215,10 @@ impl ContainerRuntime for Containerd {
 
     async fn remove(&self, id: &ContainerId) -> Result<(), Error> {
         let Some(container) = containers::get(&self.api, id).await? else { return Ok(()) };
-        containers::remove(&self.api, &container.id).await?;
+        let cgroup = self.cgroup_of(&container.spec);
+        containers::remove(&self.api, &container.id, &cgroup).await?;
         directory::remove(&self.pods.streams(id)?)
             .map_err(|error| pods::system("remove a container's streams", &error))?;
-        let cgroup = self.cgroup_of(&container.spec);
         let remove = move || {
             shims::end_leftovers(&container.id);
             cgroup::remove(&cgroup)

@@ -191,7 +191,7 @@ impl ContainerRuntime for Embedded {
         let made = move || groups.add(&sandbox).map_err(|error| layout::system("make a pod's control group", &error));
         blocking(made).await?;
         if spec.share_processes {
-            pause::hold(&self.binary, &self.pod_cgroup(spec)).await?;
+            pause::hold(&self.binary, &self.pod_cgroup(spec), spec.user_namespace.as_ref()).await?;
         }
         if !has_shim {
             self.zygote.spawn(&pod.directory).await?;

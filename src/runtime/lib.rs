@@ -8,6 +8,7 @@ pub mod apparmor;
 pub mod cgroup;
 pub mod container;
 pub mod containerd;
+pub mod csi;
 pub mod directory;
 pub mod embedded;
 pub mod error;
@@ -26,6 +27,7 @@ pub mod probe;
 pub mod seccomp;
 pub mod shim;
 mod temporary;
+pub mod userns;
 pub mod volume;
 
 use std::collections::BTreeMap;
@@ -58,7 +60,7 @@ pub fn hidden_command(args: &[OsString]) -> Option<ExitCode> {
     match command.to_str()? {
         "shim" => Some(shim::main(rest)),
         "log-pump" => Some(logs::pump::main(rest)),
-        "pause" => Some(pause::main()),
+        "pause" => Some(pause::main(rest)),
         _ => None,
     }
 }

@@ -2,9 +2,11 @@
 
 use std::fs;
 use std::io;
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use nix::errno::Errno;
+use nix::fcntl::{AT_FDCWD, OFlag, OpenHow, ResolveFlag, openat2};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sys::statfs::{TMPFS_MAGIC, statfs};
 
@@ -13,6 +15,37 @@ use super::directory::{self, Access};
 /// Mount points below `directory` (itself not counted), in the order of their mounting.
 pub fn below(directory: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(points(&fs::read_to_string("/proc/self/mountinfo")?, directory))
+}
+
+/// Whether something is mounted at `path`. What is mounted is not asked: its server may hang.
+pub fn is_point(path: &Path) -> io::Result<bool> {
+    let (Some(above), Some(name)) = (path.parent(), path.file_name()) else { return Ok(true) };
+    let how = OpenHow::new().flags(OFlag::O_PATH | OFlag::O_CLOEXEC);
+    match openat2(AT_FDCWD, above, how)
+        .and_then(|above| openat2(above, name, how.resolve(ResolveFlag::RESOLVE_NO_XDEV)))
+    {
+        Err(Errno::EXDEV) => Ok(true),
+        Ok(_) | Err(Errno::ENOENT) => Ok(false),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Makes `directory`, and a shared mount of it where it is not on one. Under systemd all are.
+pub fn share(directory: &Path) -> io::Result<()> {
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+    let (directory, all) = (directory.canonicalize()?, fs::read_to_string("/proc/self/mountinfo")?);
+    let above = all.lines().filter_map(|line| Some((unescape(line.split(' ').nth(4)?), line)));
+    let nearest =
+        above.filter(|(point, _)| directory.starts_with(point)).max_by_key(|(point, _)| point.components().count());
+    // A new mount would hide those of pods that run already.
+    if nearest.is_some_and(|(_, line)| line.contains(" shared:")) || !points(&all, &directory).is_empty() {
+        return Ok(());
+    }
+    let none: Option<&str> = None;
+    if !is_point(&directory)? {
+        mount(Some(&directory), &directory, none, MsFlags::MS_BIND, none)?;
+    }
+    Ok(mount(none, &directory, none, MsFlags::MS_SHARED, none)?)
 }
 
 /// Takes away everything that is mounted below `directory`, the innermost first.
@@ -66,6 +99,19 @@ pub fn memory(point: &Path, access: Access, limit_bytes: Option<u64>) -> io::Res
         Err(Errno::EINVAL) => Ok(mount(&options)?),
         other => Ok(other?),
     }
+}
+
+/// Cuts the ties of a new mount namespace to the one that it is a copy of.
+pub(crate) fn make_all_private() -> io::Result<()> {
+    Ok(mount(None::<&str>, "/", None::<&str>, MsFlags::MS_PRIVATE | MsFlags::MS_REC, None::<&str>)?)
+}
+
+/// Replaces all mounts of a private mount namespace by one empty directory. `point` is any directory that exists.
+pub(crate) fn change_to_empty_root(point: &Path) -> io::Result<()> {
+    mount(Some("tmpfs"), point, Some("tmpfs"), MsFlags::empty(), Some("mode=755"))?;
+    std::env::set_current_dir(point)?;
+    nix::unistd::pivot_root(".", ".")?;
+    Ok(umount2(".", MntFlags::MNT_DETACH)?)
 }
 
 /// Whether something is mounted at `point`, by its device: binds of the same file system are not told apart.

@@ -13,6 +13,7 @@ use nix::sys::statfs::{FsType, statfs};
 use tokio::sync::oneshot;
 
 use super::Error;
+use super::userns::NamespaceHolder;
 
 /// File system type of namespace files (`NSFS_MAGIC` in the kernel's `magic.h`).
 const NSFS: FsType = FsType(0x6e73_6673);
@@ -29,11 +30,13 @@ pub enum NamespaceKind {
     Ipc,
     /// Hostname.
     Uts,
+    /// Users and groups.
+    User,
 }
 
 impl NamespaceKind {
     /// Every kind that is pinned.
-    pub const ALL: [Self; 3] = [Self::Net, Self::Ipc, Self::Uts];
+    pub const ALL: [Self; 4] = [Self::Net, Self::Ipc, Self::Uts, Self::User];
 
     /// Its name in `/proc/self/ns`, and of its pin.
     pub fn name(self) -> &'static str {
@@ -41,6 +44,7 @@ impl NamespaceKind {
             Self::Net => "net",
             Self::Ipc => "ipc",
             Self::Uts => "uts",
+            Self::User => "user",
         }
     }
 
@@ -49,6 +53,7 @@ impl NamespaceKind {
             Self::Net => CloneFlags::CLONE_NEWNET,
             Self::Ipc => CloneFlags::CLONE_NEWIPC,
             Self::Uts => CloneFlags::CLONE_NEWUTS,
+            Self::User => CloneFlags::CLONE_NEWUSER,
         }
     }
 }
@@ -97,20 +102,34 @@ pub fn connect(namespace: Option<&Path>, port: u16) -> Result<TcpStream, Error> 
         .map_err(|error| Error::System(format!("failed to connect to localhost:{port} inside the pod: {error}")))
 }
 
-/// Moves the calling thread into new namespaces and pins them in `dir`. Call inside [`in_thread`] only.
+/// Moves the calling thread into new namespaces and pins them in `dir`. With `first_id` they belong to a new user namespace,
+/// which is pinned too. Call inside [`in_thread`] only.
 ///
 /// # Errors
 /// Where the kernel refuses.
-pub fn unshare_and_pin(dir: &Path, kinds: &[NamespaceKind], hostname: &str) -> Result<(), Error> {
+pub fn unshare_and_pin(
+    dir: &Path,
+    kinds: &[NamespaceKind],
+    hostname: &str,
+    first_id: Option<u32>,
+) -> Result<(), Error> {
     let flags = kinds.iter().fold(CloneFlags::empty(), |flags, kind| flags | kind.flag());
-    unshare(flags).map_err(|error| {
+    let refused = |error: io::Error| {
         Error::System(format!("cannot make namespaces: {error} (needs root and CONFIG_NAMESPACES in the kernel)"))
-    })?;
+    };
+    if let Some(first_id) = first_id {
+        let holder = NamespaceHolder::spawn(first_id, flags).map_err(refused)?;
+        let join = |kind: &NamespaceKind| Ok(setns(File::open(holder.namespaces().join(kind.name()))?, kind.flag())?);
+        kinds.iter().try_for_each(join).map_err(refused)?;
+        pin(&holder.namespaces(), dir, NamespaceKind::User)?;
+    } else {
+        unshare(flags).map_err(|error| refused(error.into()))?;
+    }
     if kinds.contains(&NamespaceKind::Uts) {
         nix::unistd::sethostname(hostname)
             .map_err(|error| Error::System(format!("cannot set hostname {hostname:?}: {error}")))?;
     }
-    kinds.iter().try_for_each(|kind| pin(dir, *kind))
+    kinds.iter().try_for_each(|kind| pin(Path::new("/proc/thread-self/ns"), dir, *kind))
 }
 
 /// Takes all pins in `dir` away, and the directory. The namespaces end with their last process.
@@ -139,10 +158,10 @@ pub fn private_dir(dir: &Path) -> Result<(), Error> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(|error| failed("make", dir, error))
 }
 
-fn pin(dir: &Path, kind: NamespaceKind) -> Result<(), Error> {
+fn pin(namespaces: &Path, dir: &Path, kind: NamespaceKind) -> Result<(), Error> {
     let path = pin_path(dir, kind);
     File::create(&path).map_err(|error| failed("make", &path, error))?;
-    let source = Path::new("/proc/thread-self/ns").join(kind.name());
+    let source = namespaces.join(kind.name());
     mount(Some(&source), &path, None::<&str>, MsFlags::MS_BIND, None::<&str>)
         .map_err(|error| failed("pin a namespace at", &path, error.into()))
 }

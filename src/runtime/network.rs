@@ -20,6 +20,7 @@ use async_trait::async_trait;
 use tokio::net::TcpStream;
 
 use super::Error;
+use super::userns::UserNamespace;
 
 pub use routes::{PeerRoute, PodRoutes};
 pub use shoal_model::{Cidr, IpFamily, IpRanges};
@@ -80,6 +81,8 @@ pub struct PodAttachment {
     pub host_network: bool,
     /// The pod uses the node's IPC namespace.
     pub host_ipc: bool,
+    /// The pod uses the node's user namespace.
+    pub host_users: bool,
     /// Ports of the node that lead to the pod.
     pub host_ports: Vec<HostPort>,
 }
@@ -106,4 +109,6 @@ pub struct PodAddresses {
     pub ipc_namespace: Option<PathBuf>,
     /// Pinned UTS namespace; `None` for `hostNetwork`.
     pub uts_namespace: Option<PathBuf>,
+    /// Pinned user namespace; `None` for `hostUsers`.
+    pub user_namespace: Option<UserNamespace>,
 }

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::container::{Mount, MountPropagation};
-use super::{ContainerSpec, Error, PodRuntimeSpec, seccomp};
+use super::{ContainerSpec, Error, PodRuntimeSpec, seccomp, userns};
 pub use user::User;
 
 /// The part of an image's configuration that running it needs (the `config` object of an OCI image configuration).
@@ -82,6 +82,7 @@ pub fn spec(
     if container.security.run_as_non_root && user.uid == 0 {
         return Err(Error::Config(runs_as_root(container)));
     }
+    has_ids(&container.sandbox, user)?;
     let capabilities = capabilities(container, host);
     let mut process = json!({
         "terminal": container.tty,
@@ -139,6 +140,15 @@ pub fn process_of_exec(mut spec: Value, command: &[String], terminal: bool) -> O
     Some(process)
 }
 
+/// Refuses users and groups that the pod's user namespace does not have.
+fn has_ids(sandbox: &PodRuntimeSpec, user: &User) -> Result<(), Error> {
+    let highest = user.additional_gids.iter().copied().fold(user.uid.max(user.gid), u32::max);
+    if sandbox.user_namespace.is_some() && highest >= userns::IDS {
+        return Err(Error::Config(format!("with `hostUsers: false` ids must be below {}, not {highest}", userns::IDS)));
+    }
+    Ok(())
+}
+
 /// Why a container that must not run as root does not run, in the kubelet's words.
 fn runs_as_root(container: &ContainerSpec) -> String {
     let why = match container.security.run_as_user {
@@ -157,6 +167,12 @@ fn linux(container: &ContainerSpec, cgroup: &str, host: &HostFacts) -> Value {
         "resources": resources::resources(&container.resources, privileged, host),
         "sysctl": container.security.sysctls,
     });
+    if let Some(Value::Array(rules)) = linux.pointer_mut("/resources/devices").filter(|_| !privileged) {
+        rules.extend(container.security.block_devices.iter().map(|device| {
+            let access = if device.read_only { "r" } else { "rw" };
+            json!({ "allow": true, "type": "b", "major": device.major, "minor": device.minor, "access": access })
+        }));
+    }
     if privileged {
         put(&mut linux, "devices", host.devices.iter().map(device).collect());
     } else {
@@ -273,6 +289,7 @@ fn namespaces(container: &ContainerSpec, host: &HostFacts) -> Value {
     let pinned =
         [("network", &sandbox.network_namespace), ("ipc", &sandbox.ipc_namespace), ("uts", &sandbox.uts_namespace)];
     list.extend(pinned.iter().filter_map(|(kind, path)| Some(json!({ "type": kind, "path": path.as_ref()? }))));
+    list.extend(sandbox.user_namespace.iter().map(|users| json!({ "type": "user", "path": users.path })));
     Value::Array(list)
 }
 

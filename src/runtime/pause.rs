@@ -1,6 +1,8 @@
 //! `shoal pause`: the first process of a namespace that the containers of a pod share. It does nothing but let go of processes whose
 //! parents have ended, and ends with the pod's control group, where it is found again.
 
+use std::ffi::OsString;
+use std::fs::File;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{ExitCode, Stdio};
@@ -10,14 +12,17 @@ use nix::sys::signal::{SigSet, SigmaskHow, Signal, sigprocmask};
 use nix::unistd::{ForkResult, fork, setsid};
 
 use crate::shim::signals::collect_child;
-use crate::{Error, cgroup};
+use crate::userns::{self, UserNamespace};
+use crate::{Error, cgroup, mounts};
 
 /// Its group below the pod's: no container's, whose groups have a dot in their names.
 const GROUP: &str = "pause";
+/// Its user and group, as in Kubernetes.
+const USER: u32 = 65_535;
 
-/// Runs the command: prints the process's number when it is there.
-pub fn main() -> ExitCode {
-    match begin() {
+/// Runs the command: prints the process's number when it is there. The argument is the pod's user namespace, if it has one.
+pub fn main(args: &[OsString]) -> ExitCode {
+    match begin(args.first()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("shoal pause: {error}");
@@ -26,22 +31,29 @@ pub fn main() -> ExitCode {
     }
 }
 
-fn begin() -> io::Result<()> {
-    unshare(CloneFlags::CLONE_NEWPID)?;
+fn begin(users: Option<&OsString>) -> io::Result<()> {
+    let users = users.map(File::open).transpose()?;
+    let null = File::options().read(true).write(true).open("/dev/null")?;
+    // A container with `SYS_PTRACE` can act as the child, which therefore gets neither the node's files, its network nor its root
+    // user.
+    unshare(CloneFlags::CLONE_NEWNS)?;
+    mounts::make_all_private()?;
+    mounts::change_to_empty_root(Path::new("/dev"))?;
+    users.map_or(Ok(()), |users| userns::enter(&users))?;
+    unshare(CloneFlags::CLONE_NEWPID | CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWIPC)?;
+    userns::become_user(USER)?;
     // SAFETY: this process has one thread, so the child may run any code.
     match unsafe { fork() }? {
         ForkResult::Parent { child } => writeln!(io::stdout(), "{child}"),
-        ForkResult::Child => wait_for_ever(),
+        ForkResult::Child => wait_for_ever(null),
     }
 }
 
-fn wait_for_ever() -> io::Result<()> {
+fn wait_for_ever(null: File) -> io::Result<()> {
     setsid()?;
-    let null = std::fs::OpenOptions::new().read(true).write(true).open("/dev/null")?;
     nix::unistd::dup2_stdin(&null)?;
     nix::unistd::dup2_stdout(&null)?;
-    nix::unistd::dup2_stderr(&null)?;
-    std::env::set_current_dir("/")?;
+    nix::unistd::dup2_stderr(null)?;
     let mut mask = SigSet::empty();
     mask.add(Signal::SIGCHLD);
     sigprocmask(SigmaskHow::SIG_BLOCK, Some(&mask), None)?;
@@ -61,14 +73,15 @@ pub fn namespace(pod: &Path) -> Option<PathBuf> {
 ///
 /// # Errors
 /// Where the kernel refuses.
-pub async fn hold(binary: &Path, pod: &Path) -> Result<(), Error> {
+pub async fn hold(binary: &Path, pod: &Path, users: Option<&UserNamespace>) -> Result<(), Error> {
     if namespace(pod).is_some() {
         return Ok(());
     }
     let failed =
         |error: &dyn std::fmt::Display| Error::System(format!("cannot make a namespace for processes: {error}"));
     let mut command = tokio::process::Command::new(binary);
-    let made = command.arg("pause").env_clear().stdin(Stdio::null()).output().await.map_err(|error| failed(&error))?;
+    command.arg("pause").args(users.map(|users| &users.path));
+    let made = command.env_clear().stdin(Stdio::null()).output().await.map_err(|error| failed(&error))?;
     let text = String::from_utf8_lossy(&made.stdout);
     let pid = text.trim().parse().map_err(|_| failed(&String::from_utf8_lossy(&made.stderr)))?;
     cgroup::enter(&pod.join(GROUP), pid).map_err(|error| failed(&error))

@@ -7,6 +7,7 @@
 //! in a short-lived fork of the shim. `wire.rs` is what travels on the sockets.
 
 pub(crate) mod attached;
+pub(crate) mod dev_volume;
 mod executor;
 pub(crate) mod launch;
 mod mounts;

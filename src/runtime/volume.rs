@@ -4,26 +4,46 @@
 //! a change or nothing of it; `sub_path` mounts a part of a volume; `persistent` is what outlives pods; `hollow` keeps only names, for scale and for the
 //! simulator.
 //!
+//! `driver` is the interface of `local`, `host`, `nfs` and `ephemeral`, which work with `file_system`, `program` and `locks`; `record`
+//! is what the node remembers of their volumes.
+//!
 //! Containers can write to most volumes. So nothing below one is reached by a path: see [`super::directory`].
 
 pub mod disk;
+pub mod driver;
+mod ephemeral;
+mod file_system;
 pub mod hollow;
+mod host;
+mod local;
+mod locks;
+mod nfs;
 pub mod payload;
 mod persistent;
+mod program;
+mod record;
 mod sub_path;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use async_trait::async_trait;
 
 use super::Error;
 
 pub use disk::DiskVolumes;
+pub use driver::{MountPaths, Publication, PublishedVolume, VolumeDriver, VolumeUsage};
+pub use ephemeral::EphemeralDriver;
 pub use hollow::HollowVolumes;
+pub use local::detach_images;
+pub use locks::NamedLocks;
+pub use record::VolumeRecord;
 pub use shoal_plan::cluster::pressure::DiskSpace;
-pub use shoal_plan::pod::claims::ClaimedSource;
 pub use shoal_plan::pod::files::{File as PayloadFile, Files as Payload};
+pub use shoal_plan::pod::security::BlockDevice;
+pub use shoal_plan::storage::expansion::Growth;
+pub use shoal_plan::storage::node_volume::NodeVolume;
 
 /// A volume to make.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,15 +75,6 @@ pub enum VolumeKind {
         /// `hostPath.type`; empty: no check.
         check: String,
     },
-    /// The persistent volume of a claim.
-    Claimed {
-        /// Where its data is.
-        source: ClaimedSource,
-        /// Whether the pod asks for it read-only.
-        read_only: bool,
-        /// Whether the group is set on all of it even where its root has it (`fsGroupChangePolicy`).
-        always_share: bool,
-    },
     /// Files with given content, in memory.
     Files {
         /// The files.
@@ -76,7 +87,7 @@ pub enum VolumeKind {
 impl VolumeKind {
     /// Whether containers may only read it, whatever they ask for.
     pub fn is_read_only(&self) -> bool {
-        matches!(self, Self::Files { .. } | Self::Claimed { read_only: true, .. })
+        matches!(self, Self::Files { .. })
     }
 }
 
@@ -119,10 +130,25 @@ pub trait Volumes: Send + Sync + 'static {
     /// none. The pod's own files, which containers can write to, count as the volume `.files`.
     async fn disk_usage(&self, pod_uid: &str) -> Result<BTreeMap<String, u64>, Error>;
 
-    /// Makes the directory of a persistent volume, durably.
-    async fn provision(&self, name: &str) -> Result<(), Error>;
-    /// Removes it with its data; one that is not there is fine.
-    async fn delete(&self, name: &str) -> Result<(), Error>;
+    /// A driver that is part of the node.
+    fn driver(&self, name: &str) -> Option<Arc<dyn VolumeDriver>>;
+    /// Where a driver is to put a volume that a pod calls `name`.
+    fn paths(&self, volume: &NodeVolume, pod_uid: &str, name: &str) -> MountPaths;
+    /// Writes a record durably and makes the directories of its paths; removes one that has no users.
+    async fn save(&self, record: &VolumeRecord) -> Result<(), Error>;
+    /// All records.
+    async fn records(&self) -> Result<Vec<VolumeRecord>, Error>;
+
+    /// Gives what is published at `path` to `group`; unless `always`, only where its root does not have it. Once for a pod: not
+    /// again under its running containers, when the node starts anew.
+    async fn share(&self, at: &MountPaths, path: &Path, group: u32, always: bool) -> Result<(), Error>;
+    /// Gives the pod a device file of its own, which any of its users may open, for the block device at `path`.
+    async fn device(&self, pod_uid: &str, path: &Path) -> Result<(PathBuf, BlockDevice), Error>;
+
+    /// The node's CSI drivers, where it can have any.
+    fn csi(&self) -> Option<Arc<crate::csi::CsiPlugins>> {
+        None
+    }
 
     /// The disk that volumes are on.
     async fn disk(&self) -> Result<DiskSpace, Error>;

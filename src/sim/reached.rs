@@ -33,7 +33,17 @@ pub const ALONE: &str = "pods-without-their-node";
 pub const ENDED: &str = "pods-ended-in-time";
 /// A pod that must not run twice came to another machine.
 pub const MOVED: &str = "pods-moved";
+/// A volume was unstaged on one machine and then written on another.
+pub const REATTACHED: &str = "volumes-moved";
+/// A volume was written on a machine while a dead one still had it staged.
+pub const FORCED: &str = "volumes-detached-by-force";
+/// The data of a volume went after its claim.
+pub const RECLAIMED: &str = "volumes-reclaimed";
+/// The data of a volume outlived its claim under `Retain`.
+pub const RETAINED: &str = "volumes-retained";
 
+/// What runs with volumes may meet.
+pub const OF_STORAGE: &[&str] = &[DECLARED, REATTACHED, FORCED, RECLAIMED, RETAINED];
 /// What runs of stores may meet.
 pub const OF_STORES: &[&str] = &[LIED, DAMAGED, EMPTIED, PUT_BACK, STOPPED, SLEPT, VOTERS, COMPACTED];
 /// What runs of whole nodes may meet besides.

@@ -12,6 +12,7 @@ mod claims;
 mod confinement;
 mod connections;
 mod disk;
+mod drivers;
 mod hardened;
 mod hostile;
 mod leftovers;
@@ -22,6 +23,7 @@ mod outages;
 mod pressure;
 mod security;
 mod streams;
+mod user_namespaces;
 mod values;
 
 use super::node::{Node, PATIENCE};

@@ -10,7 +10,7 @@ use shoal::runtime::{ContainerId, ContainerSpec, Error, ExecSession, ExecSpec, E
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::registry::{PASSWORD, Registry, USER};
-use super::{Bed, image, mounts, processes, seccomp, strangers};
+use super::{Bed, frozen, image, mounts, processes, seccomp, strangers};
 
 /// Longest that anything here may take.
 pub const PATIENCE: Duration = Duration::from_secs(20);
@@ -24,6 +24,8 @@ pub async fn all(mut bed: Bed) {
     removal_is_complete_and_can_be_repeated(&bed).await;
     what_is_held_ends_in_time_unless_that_is_put_off(&bed).await;
     if bed.real {
+        frozen::end_and_are_removed(&bed).await;
+        frozen::a_start_that_hangs_ends_with_its_pod(&bed).await;
         output_is_logged(&bed).await;
         the_process_is_as_the_spec_says(&bed).await;
         mounts_and_read_only_roots_hold(&bed).await;
@@ -77,6 +79,7 @@ fn sandbox(uid: &str) -> PodRuntimeSpec {
         network_namespace: None,
         ipc_namespace: None,
         uts_namespace: None,
+        user_namespace: None,
         host_pid: false,
         share_processes: false,
         process_namespace: None,

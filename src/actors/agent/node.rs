@@ -135,6 +135,7 @@ fn facts(parts: &AgentServices, health: Health) -> node::NodeFacts {
         kernel_version: machine.kernel_version.clone(),
         os_image: machine.os_image.clone(),
         runtime_version: health.version,
+        user_namespaces: machine.user_namespaces,
         images: health.images,
         shutting_down: parts.shutdown.has_begun(),
         ..node::NodeFacts::default()

@@ -3,8 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
+use ractor::ActorRef;
+
 use super::node::ANSWERS_WITHIN;
 use super::parts::AgentServices;
+use super::{Message, mounter};
 use shoal_plan::pod::Terminated;
 use shoal_plan::pod::adopt::Found;
 use shoal_plan::pod::observed::{Incarnation, IncarnationPhase};
@@ -74,14 +77,29 @@ pub fn reason(exit: &runtime::Exit) -> &'static str {
     }
 }
 
-/// Removes every sandbox, network, volume and log of the pods `strays`.
-pub async fn remove(parts: &AgentServices, strays: &BTreeSet<String>) {
-    for uid in strays {
+/// Removes every sandbox, network, volume and log of the pods `strays`. Drivers come last, for they may hang. Where one fails (it
+/// may not have registered yet) the agent sweeps again soon: another node may wait for the volume.
+pub async fn remove(parts: AgentServices, strays: BTreeSet<String>, agent: ActorRef<Message>) {
+    let mut releases = Vec::new();
+    for uid in &strays {
         tracing::info!(uid, "removing what is left of a pod that no longer exists");
-        if let Err(error) = remove_one(parts, uid).await {
-            tracing::warn!(uid, %error, "what is left of a pod could not be removed");
+        match remove_one(&parts, uid).await {
+            Ok(()) => releases.push(remove_volumes(&parts, uid)),
+            Err(error) => tracing::warn!(uid, %error, "what is left of a pod could not be removed"),
         }
     }
+    if let Some(error) = futures::future::join_all(releases).await.into_iter().find_map(Result::err) {
+        tracing::warn!(%error, "the volumes of a pod that no longer exists could not be removed");
+        if let Ok(_only) = parts.mounter.next_sweep.try_lock() {
+            tokio::time::sleep(mounter::AGAIN_AFTER).await;
+            let _ = agent.cast(Message::Sweep);
+        }
+    }
+}
+
+async fn remove_volumes(parts: &AgentServices, uid: &str) -> Result<(), Error> {
+    mounter::tear_down(parts, uid, None).await?;
+    parts.volumes.clean(uid).await
 }
 
 /// Uids of the pods that have something on the node.
@@ -93,6 +111,7 @@ pub async fn present(parts: &AgentServices) -> Result<BTreeSet<String>, Error> {
     here.extend(parts.runtime.containers().await?.into_iter().map(|state| state.id.pod_uid));
     here.extend(parts.network.attached().await?);
     here.extend(parts.volumes.present().await?);
+    here.extend(mounter::pods(parts).await?);
     here.extend(log_directories(parts)?.into_iter().map(|(uid, _)| uid));
     Ok(here)
 }
@@ -100,7 +119,6 @@ pub async fn present(parts: &AgentServices) -> Result<BTreeSet<String>, Error> {
 async fn remove_one(parts: &AgentServices, uid: &str) -> Result<(), Error> {
     parts.runtime.remove_sandbox(uid).await?;
     parts.network.detach(uid).await?;
-    parts.volumes.clean(uid).await?;
     for (_, directory) in log_directories(parts)?.iter().filter(|(owner, _)| owner == uid) {
         parts.logs.remove_pod(directory).map_err(|error| Error::System(format!("cannot remove logs: {error}")))?;
     }

@@ -68,7 +68,7 @@ async fn metrics(parts: &AgentServices) -> Result<String, Status> {
         ("kubelet_running_pods", "Pods with a container that runs", "", pods.len()),
         ("kubelet_running_containers", "Containers by state", "{container_state=\"running\"}", running.len()),
     ];
-    let mut out = String::new();
+    let mut out = super::mounter::metrics::text(parts).await;
     for (name, help, labels, value) in gauges {
         // Writing to a string cannot fail.
         let _ = write!(out, "# HELP {name} {help}.\n# TYPE {name} gauge\n{name}{labels} {value}\n");

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::mounter::Mounter;
 use super::puller::ImagePuller;
 use super::shutdown::MachineShutdown;
 use super::slots::Slots;
@@ -97,6 +98,8 @@ pub struct MachineFacts {
     pub architecture: String,
     /// Whether containers can be confined by AppArmor.
     pub apparmor: bool,
+    /// Whether kernel and runtime can give pods user namespaces.
+    pub user_namespaces: bool,
 }
 
 /// Everything that the agent and its pods use. Cheap to clone.
@@ -112,6 +115,8 @@ pub struct AgentServices {
     pub network: Arc<dyn PodNetwork>,
     /// Volumes and files of pods.
     pub volumes: Arc<dyn Volumes>,
+    /// What drivers have staged and published.
+    pub mounter: Arc<Mounter>,
     /// Probes over the network.
     pub prober: Arc<dyn Prober>,
     /// Logs of containers.

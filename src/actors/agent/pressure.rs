@@ -145,7 +145,7 @@ fn evict(pods: &[Supervised], candidates: Vec<Candidate>, lacks: &str) {
 }
 
 /// Removes the images that no container was made of and no pod here names. Those that no registry has are kept: nobody could
-/// fetch them again. The largest go first, until the disk has room. Answers how many went.
+/// fetch them again. The least recently used go first, until the disk has room. Answers how many went.
 async fn remove_images(parts: &AgentServices, pods: &[Supervised]) -> Result<usize, Error> {
     let containers = parts.runtime.containers().await?;
     let mut used: BTreeSet<String> = containers.into_iter().map(|container| container.image_id).collect();
@@ -155,10 +155,8 @@ async fn remove_images(parts: &AgentServices, pods: &[Supervised]) -> Result<usi
         }
     }
     let mut removed = 0;
-    let mut images = parts.runtime.images().await?;
-    images.sort_by_key(|image| std::cmp::Reverse(image.size_bytes));
     let wanted = COLLECT_UNTIL.max(parts.node.reserves.least_free_disk);
-    for image in images {
+    for image in parts.puller.by_last_use().await? {
         if !used.contains(&image.id) && !image.digests.is_empty() && disk_lacks(parts, wanted).await {
             removed += usize::from(remove(parts, &image).await);
         }

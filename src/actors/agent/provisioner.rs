@@ -1,18 +1,21 @@
-//! The node's side of the `local` provisioner: makes and removes the directories of its volumes, as `plan::storage::local` says.
+//! The node's side of the `local` provisioner: makes and removes its volumes, as `plan::storage::local` says.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+
+use super::mounter::{self, AGAIN_AFTER};
 use super::parts::AgentServices;
-use shoal_api::identity::NODE_PREFIX;
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, Scope};
-use shoal_plan::storage::local::VolumeTask;
+use shoal_plan::storage::local::{self, VolumeTask};
+use shoal_runtime::volume::NodeVolume;
 use shoal_store::Error;
 use shoal_view::Stored as _;
 
-/// When what has failed is tried again.
-const AGAIN_AFTER: Duration = Duration::from_secs(10);
+/// Volumes that are made or removed at the same time.
+const MAX_AT_ONCE: usize = 8;
 
 /// Works until the agent ends.
 pub async fn run(parts: AgentServices) {
@@ -29,14 +32,20 @@ async fn follow(parts: &AgentServices) -> Result<(), Error> {
     let mut changes = parts.objects.watch(scope.clone(), revision)?;
     let (mut failed, mut again) = (BTreeSet::new(), tokio::time::interval(AGAIN_AFTER));
     again.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let (mut running, mut begun) = (FuturesUnordered::new(), BTreeSet::new());
     loop {
-        while let Some(key) = due.pop_first() {
-            if !tend(parts, &key).await {
-                failed.insert(key);
-            }
+        let next: Vec<_> = due.difference(&begun).take(MAX_AT_ONCE - begun.len()).cloned().collect();
+        for key in next {
+            due.remove(&key);
+            begun.insert(key.clone());
+            running.push(async move { (tend(parts, &key).await, key) });
         }
         tokio::select! {
             biased;
+            Some((done, key)) = running.next() => {
+                begun.remove(&key);
+                failed.extend((!done).then_some(key));
+            }
             _ = again.tick(), if !failed.is_empty() => due.append(&mut failed),
             batch = changes.next() => {
                 due.extend(batch?.changes.iter().map(|change| change.record.key.clone()).filter(|key| scope.covers(key)));
@@ -56,10 +65,15 @@ async fn tend(parts: &AgentServices, key: &ObjectKey) -> bool {
     if !parts.quorum.answers().await || look().is_none_or(|(_, newest)| newest.revision != volume.revision) {
         return false;
     }
-    let outcome = match task {
-        VolumeTask::Provision => parts.volumes.provision(&key.name).await,
-        VolumeTask::Delete => parts.volumes.delete(&key.name).await,
+    let Ok(source) = NodeVolume::of_persistent(&volume) else { return true };
+    let (outcome, events) = match task {
+        VolumeTask::Provision => {
+            let outcome = mounter::provision(parts, &source).await.map_err(|error| error.to_string());
+            let events = local::claim_events(&volume, &outcome, &|key| Some(parts.objects.get(key)?.object()));
+            (outcome.map(drop), events)
+        }
+        VolumeTask::Delete => (mounter::delete(parts, &source).await.map_err(|error| error.to_string()), Vec::new()),
     };
-    let (done, report) = (outcome.is_ok(), task.report(&volume, outcome.map_err(|error| error.to_string())));
-    parts.executor.execute(&format!("{NODE_PREFIX}{}", parts.node.name), 0, report).await.is_ok() && done
+    let (done, report) = (outcome.is_ok(), task.report(&volume, outcome));
+    mounter::write(parts, [report].into_iter().chain(events).collect()).await.is_ok() && done
 }

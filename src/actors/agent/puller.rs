@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
+use tokio::time::Instant;
 
 use super::image_access::ImageAccess;
 use super::slots::Slots;
@@ -31,6 +32,8 @@ pub struct ImagePuller {
     // One entry for each pull that somebody waits for: bounded by the containers of the node.
     running: Mutex<BTreeMap<(String, String), Shared>>,
     access: ImageAccess,
+    /// When each image was last used, by id; bounded by the images of the node.
+    last_use: Mutex<BTreeMap<String, Instant>>,
 }
 
 impl ImagePuller {
@@ -43,12 +46,29 @@ impl ImagePuller {
         access: Option<PathBuf>,
     ) -> Arc<Self> {
         let (slots, access) = (Slots::new(at_once, SLOT_TIME), ImageAccess::open(access));
-        Arc::new(Self { runtime, builtin, slots, running: Mutex::default(), access })
+        Arc::new(Self { runtime, builtin, slots, running: Mutex::default(), access, last_use: Mutex::default() })
     }
 
     /// Whether a pod with these credentials may use an image that is here, without asking the registry that it came from.
     pub fn may_use(&self, image: &Image, auths: &[PullAuth]) -> bool {
         self.access.allows(&image.id, &fingerprint(auths))
+    }
+
+    /// Notes that a pod begins or ceases to use an image.
+    pub fn note_use(&self, id: &str) {
+        self.last_use.lock().insert(id.to_owned(), Instant::now());
+    }
+
+    /// All images, the least recently used first. Those that were not used since the node started lead, the largest first.
+    ///
+    /// # Errors
+    /// The runtime's.
+    pub async fn by_last_use(&self) -> Result<Vec<Image>, Error> {
+        let mut images = self.runtime.images().await?;
+        let mut last_use = self.last_use.lock();
+        last_use.retain(|id, _| images.iter().any(|image| image.id == *id));
+        images.sort_by_key(|image| (last_use.get(&image.id).copied(), std::cmp::Reverse(image.size_bytes)));
+        Ok(images)
     }
 
     /// Pulls `reference`, trying each of `auths` in turn (without credentials where there are none). Joins a pull of the

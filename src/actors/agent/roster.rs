@@ -73,6 +73,11 @@ impl Roster {
         let mut tasks = JoinSet::new();
         tasks.spawn(follow::run(parts.clone(), myself.clone()));
         tasks.spawn(super::provisioner::run(parts.clone()));
+        tasks.spawn(super::mounter::in_use::run(parts.clone()));
+        tasks.spawn(super::mounter::expansion::run(parts.clone()));
+        if let Some(plugins) = parts.volumes.csi() {
+            tasks.spawn(super::csi::registration::run(parts.clone(), plugins));
+        }
         tasks.spawn(tick(myself.clone()));
         tasks.spawn(repair(parts.clone()));
         tasks.spawn(pressure::run(parts.clone(), myself.clone()));
@@ -349,8 +354,7 @@ impl Roster {
     /// not taken for a stray.
     pub fn present(&mut self, mut here: BTreeSet<String>) {
         here.retain(|uid| !self.pods.contains_key(uid) && !self.unreadable.may_be(uid));
-        let parts = self.parts.clone();
-        self.tasks.spawn(async move { orphans::remove(&parts, &here).await });
+        self.tasks.spawn(orphans::remove(self.parts.clone(), here, self.myself.clone()));
     }
 }
 

@@ -22,13 +22,12 @@ use shoal_plan::pod::containers;
 use shoal_plan::pod::env::Environment;
 use shoal_plan::pod::fields::SpecInputs;
 use shoal_plan::pod::runtime_spec::PinnedNamespaces;
-use shoal_plan::pod::{ActionFailure, PodEvent, claims, env, etc, files, resources, security};
+use shoal_plan::pod::{ActionFailure, PodEvent, env, etc, files, resources, security};
 use shoal_runtime::container::{Security, Stdin};
 use shoal_runtime::network::{HostPort, Protocol};
 use shoal_runtime::volume::{VolumeKind, VolumeSpec};
 use shoal_runtime::{ContainerSpec, Error, PodRuntimeSpec};
 use shoal_runtime::{apparmor, logs};
-use shoal_view::Stored as _;
 pub use sources::ObjectSources;
 
 /// Label of a container: its pod's name.
@@ -46,6 +45,7 @@ pub fn sandbox(site: &PodContext) -> Result<PodRuntimeSpec, Error> {
         network: pins.network_namespace,
         ipc: pins.ipc_namespace,
         uts: pins.uts_namespace,
+        user: pins.user_namespace,
     });
     PodRuntimeSpec::of(&site.pod, hostname(site), pinned.unwrap_or_default())
         .ok_or_else(|| Error::System("the pod's namespaces are not there".to_owned()))
@@ -121,15 +121,7 @@ pub fn volume(site: &PodContext, volume: &Volume, tokens: &BTreeMap<TokenTerms, 
     let spec = site.pod.spec.as_ref();
     let context = spec.and_then(|spec| spec.security_context.as_ref());
     let group = context.and_then(|context| u32::try_from(context.fs_group?).ok());
-    let kind = match claims::source(&site.object, volume, &|key| Some(site.parts.objects.get(key)?.object()))? {
-        Some(source) => VolumeKind::Claimed {
-            source,
-            read_only: volume.persistent_volume_claim.as_ref().is_some_and(|claim| claim.read_only == Some(true)),
-            always_share: context.and_then(|context| context.fs_group_change_policy.as_deref())
-                != Some("OnRootMismatch"),
-        },
-        None => volume_kind(volume, &facts)?,
-    };
+    let kind = volume_kind(volume, &facts)?;
     Ok(VolumeSpec { name: volume.name.clone(), kind, group })
 }
 
@@ -183,7 +175,8 @@ pub async fn container(
         let sources = ObjectSources { parts: &site.parts, tokens: &BTreeMap::new() };
         env::of(slot.container, &facts(site, &sources)).map_err(config)?
     };
-    let mounts = mounts::of(site, &slot, attempt, &env).await.map_err(|error| config(error.to_string()))?;
+    let (mounts, block_devices) =
+        mounts::of(site, &slot, attempt, &env).await.map_err(|error| config(error.to_string()))?;
     let container = slot.container;
     let memory_bytes = site.parts.node.machine.memory_bytes;
     let spec = ContainerSpec {
@@ -198,6 +191,7 @@ pub async fn container(
         security: Security {
             seccomp_profile: seccomp_profile(site, container).await.map_err(config)?,
             apparmor_profile: apparmor_profile(site, container).await?,
+            block_devices,
             ..security::of(&site.pod, container, site.parts.node.seccomp_default)
         },
         tty: container.tty == Some(true),

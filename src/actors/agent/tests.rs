@@ -2,6 +2,7 @@
 
 mod api;
 mod fencing;
+mod mounter;
 mod outages;
 mod pressure;
 
@@ -62,6 +63,7 @@ impl Bench {
             runtime: runtime.clone(),
             network: HollowNetwork::new(Arc::clone(&machine)),
             volumes: volumes.clone(),
+            mounter: Arc::default(),
             prober: prober.clone(),
             logs: MemoryLogs::new(Arc::clone(&machine)),
             objects: api.clone(),
@@ -78,6 +80,7 @@ impl Bench {
     }
 
     async fn boot(&mut self) {
+        self.parts.mounter = Arc::default();
         let (agent, task) = Actor::spawn(None, Agent, self.parts.clone()).await.unwrap();
         self.agent = Some((agent, task));
         self.pass(1).await;

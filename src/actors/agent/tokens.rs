@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use k8s_openapi::api::core::v1::{ServiceAccountTokenProjection, Volume};
+use k8s_openapi::api::core::v1::{Pod, ServiceAccountTokenProjection, Volume};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
+use super::parts::AgentServices;
 use super::pod::perform::PodContext;
 use shoal_api::authz::{self, Authorizer, Named, RequestAttributes};
 use shoal_api::identity::Identity;
@@ -68,9 +69,11 @@ pub struct PodTokens {
     held: Mutex<BTreeMap<String, BTreeMap<TokenTerms, HeldToken>>>,
 }
 
+/// A token and its times.
 #[derive(Clone)]
-struct HeldToken {
-    token: String,
+pub(super) struct HeldToken {
+    pub token: String,
+    pub ends: Timestamp,
     renewed_at: Timestamp,
 }
 
@@ -89,35 +92,46 @@ impl PodTokens {
         site: &PodContext,
         volume: &Volume,
     ) -> Result<(BTreeMap<TokenTerms, String>, Option<Timestamp>), String> {
-        let (now, uid) = (site.parts.clock.now(), site.uid());
         let (mut tokens, mut renewals) = (BTreeMap::new(), Vec::new());
         for terms in terms(volume) {
-            let known = self.held.lock().get(uid).and_then(|held| held.get(&terms)).cloned();
-            let held = match known.filter(|known| now < known.renewed_at) {
-                Some(known) => known,
-                None => self.request(site, &terms, now).await?,
-            };
-            self.held.lock().entry(uid.to_owned()).or_default().insert(terms.clone(), held.clone());
+            let held = self.of_pod(&site.parts, &site.pod, &terms).await?;
             renewals.push(held.renewed_at);
             tokens.insert(terms, held.token);
         }
         Ok((tokens, renewals.into_iter().min()))
     }
 
-    async fn request(&self, site: &PodContext, terms: &TokenTerms, now: Timestamp) -> Result<HeldToken, String> {
-        let key = &site.object.key;
-        let account = site.pod.spec.as_ref().and_then(|spec| spec.service_account_name.as_deref()).unwrap_or("default");
+    /// One token of a pod's account, a new one where it is time.
+    pub(super) async fn of_pod(
+        &self,
+        parts: &AgentServices,
+        pod: &Pod,
+        terms: &TokenTerms,
+    ) -> Result<HeldToken, String> {
+        let (now, uid) = (parts.clock.now(), pod.metadata.uid.clone().unwrap_or_default());
+        let known = self.held.lock().get(&uid).and_then(|held| held.get(terms)).cloned();
+        let held = match known.filter(|known| now < known.renewed_at) {
+            Some(known) => known,
+            None => self.request(&parts.node.name, pod, terms, now).await?,
+        };
+        self.held.lock().entry(uid).or_default().insert(terms.clone(), held.clone());
+        Ok(held)
+    }
+
+    async fn request(&self, node: &str, pod: &Pod, terms: &TokenTerms, now: Timestamp) -> Result<HeldToken, String> {
+        let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
+        let account = pod.spec.as_ref().and_then(|spec| spec.service_account_name.as_deref()).unwrap_or("default");
         let audiences: Vec<&str> = Some(terms.0.as_str()).filter(|audience| !audience.is_empty()).into_iter().collect();
-        let bound = json!({ "apiVersion": "v1", "kind": "Pod", "name": &*key.name, "uid": site.uid() });
+        let bound = json!({ "apiVersion": "v1", "kind": "Pod", "name": pod.metadata.name, "uid": pod.metadata.uid });
         let body = json!({
             "spec": { "audiences": audiences, "expirationSeconds": terms.1, "boundObjectRef": bound },
         });
-        let asked = self.source.request(&site.parts.node.name, (&key.namespace, account), body).await;
+        let asked = self.source.request(node, (namespace, account), body).await;
         let answer = asked.map_err(|status| format!("failed to fetch token: {}", status.message))?;
         let text = |pointer: &str| answer.pointer(pointer).and_then(Value::as_str).unwrap_or_default();
         let ends = Timestamp::parse(text("/status/expirationTimestamp")).unwrap_or(now);
         let renewed_at = now + ends.since(now) * RENEWED_AT / 100;
-        Ok(HeldToken { token: text("/status/token").to_owned(), renewed_at })
+        Ok(HeldToken { token: text("/status/token").to_owned(), ends, renewed_at })
     }
 
     /// A pod is over.

@@ -201,6 +201,10 @@ impl PodNetwork for GuardedNetwork {
         self.inner.repair().await
     }
 
+    async fn repair_rules(&self) -> Result<(), Error> {
+        self.inner.repair_rules().await
+    }
+
     async fn attached(&self) -> Result<Vec<String>, Error> {
         self.inner.attached().await
     }

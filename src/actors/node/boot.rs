@@ -200,7 +200,7 @@ fn parts(
 ) -> NodeParts {
     NodeParts {
         puller: platform::puller(settings, &ground.runtime),
-        agent: agent(settings, place),
+        agent: agent(settings, place, ground),
         runtime: ground.runtime.clone(),
         network: ground.network.clone(),
         volumes: ground.volumes.clone(),
@@ -287,7 +287,7 @@ pub fn rebuild(settings: &NodeSettings, rebuild: &Rebuild) -> Result<Revision, E
     recovery::rebuild(&options, rebuild, &world()).map_err(failed)
 }
 
-fn agent(settings: &NodeSettings, place: &NodeMembership) -> AgentSettings {
+fn agent(settings: &NodeSettings, place: &NodeMembership, ground: &Platform) -> AgentSettings {
     let facts = machine::facts(&settings.data);
     AgentSettings {
         name: settings.name.clone(),
@@ -308,6 +308,8 @@ fn agent(settings: &NodeSettings, place: &NodeMembership) -> AgentSettings {
             os_image: facts.os_image,
             architecture: facts.architecture,
             apparmor: settings.runtime != RuntimeKind::Hollow && shoal_runtime::apparmor::prepare(),
+            user_namespaces: ground.runtime.name() == "embedded"
+                && shoal_runtime::userns::is_supported(&[&settings.data, &settings.run]),
         },
         log_root: settings.data.join("logs"),
         cluster_dns: settings.network.dns_address(place.service_cidr),

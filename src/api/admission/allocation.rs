@@ -113,6 +113,11 @@ impl ServiceAddresses {
             return Ok(());
         };
 
+        // What cannot be read is for validation to refuse.
+        let is_unreadable = |ip: &String| ip != "None" && ip.parse::<IpAddr>().is_err();
+        if at(spec, "/ipFamilyPolicy") == "" || families::addresses(spec).iter().any(is_unreadable) {
+            return Ok(());
+        }
         let old = attempt.old.map_or(&Value::Null, |old| at(old, "/spec"));
         let invalid = |cause| Status::invalid("", "Service", &name, vec![cause]);
         let mut stack = families::IpStack::settle(old, spec, self.ranges).map_err(invalid)?;
@@ -200,7 +205,7 @@ impl ServiceAddresses {
                 number
             }
             // One that was never needed stays, for validation to complain of.
-            (false, Some(number)) if asked.is_some() && before.is_none() => number,
+            (false, _) if before.is_none() => return Ok(()),
             (false, _) => 0,
         };
         let Some(spec) = object.get_mut("spec").and_then(Value::as_object_mut) else { return Ok(()) };

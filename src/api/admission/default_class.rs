@@ -17,7 +17,7 @@ pub struct DefaultClass {
     /// The field of the spec that names the class.
     field: &'static str,
     /// The annotation by which older objects name it.
-    older: Option<&'static str>,
+    older: &'static str,
     classes: ResourceId,
     /// The annotation of the default class.
     mark: &'static str,
@@ -29,7 +29,7 @@ impl DefaultClass {
         name: "DefaultIngressClass",
         of: &[id::INGRESSES],
         field: "ingressClassName",
-        older: Some("kubernetes.io/ingress.class"),
+        older: "kubernetes.io/ingress.class",
         classes: id::INGRESS_CLASSES,
         mark: "ingressclass.kubernetes.io/is-default-class",
     };
@@ -39,7 +39,7 @@ impl DefaultClass {
         name: "DefaultStorageClass",
         of: &[id::PERSISTENT_VOLUME_CLAIMS],
         field: "storageClassName",
-        older: None,
+        older: shoal_plan::storage::BETA_CLASS,
         classes: id::STORAGE_CLASSES,
         mark: shoal_plan::storage::DEFAULT_CLASS,
     };
@@ -56,9 +56,7 @@ impl Admission for DefaultClass {
     }
 
     async fn admit(&self, attempt: &Attempt<'_>, object: &mut Value) -> Result<(), Status> {
-        if at(object, "/spec").get(self.field).is_some()
-            || self.older.and_then(|name| annotation(object, name)).is_some()
-        {
+        if at(object, "/spec").get(self.field).is_some() || annotation(object, self.older).is_some() {
             return Ok(());
         }
         let classes = readable(attempt.store, self.classes, None)?;

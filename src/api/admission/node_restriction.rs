@@ -31,6 +31,18 @@ const OWN_LABELS: &[&str] = &[
 ];
 /// Prefixes of further ones, and of all below them.
 const OWN_PREFIXES: &[&str] = &["kubelet.kubernetes.io", "node.kubernetes.io"];
+/// What a node leaves alone of a claim whose volume it grows.
+const BESIDE_EXPANSION: &[&str] = &[
+    "/metadata/annotations",
+    "/metadata/finalizers",
+    "/metadata/labels",
+    "/metadata/ownerReferences",
+    "/spec",
+    "/status/accessModes",
+    "/status/currentVolumeAttributesClassName",
+    "/status/modifyVolumeStatus",
+    "/status/phase",
+];
 
 /// Keeps nodes to what is theirs.
 pub struct NodeRestriction;
@@ -76,6 +88,7 @@ fn check(node: &str, attempt: &Attempt<'_>, object: &Value) -> Result<(), String
             itself(node, object)?;
             if let Some(old) = old {
                 unchanged(old, object, &["/metadata/ownerReferences", "/metadata/finalizers", "/spec/taints"])?;
+                unchanged(old, object, &["/status/volumesAttached"])?;
             }
             labels(old, object)
         }
@@ -93,10 +106,14 @@ fn check(node: &str, attempt: &Attempt<'_>, object: &Value) -> Result<(), String
             });
             demand(before.eq(after), || format!("a node may only change the annotation {}", local::STATE))
         }
+        (id::PERSISTENT_VOLUME_CLAIMS, Some("status"), Operation::Update, Some(old)) => {
+            unchanged(old, object, BESIDE_EXPANSION)
+        }
         (id::LEASES, None, _, _) => {
             let own = attempt.namespace == NODE_LEASES;
             itself(node, object).and_then(|()| demand(own, || "its Lease is in kube-node-lease".into()))
         }
+        (id::CSI_NODES, None, Operation::Create | Operation::Update, _) => itself(node, object),
         (id::EVENTS | id::EVENTS_V1, None, Operation::Create | Operation::Update, _) => Ok(()),
         _ => Err(format!("node {node:?} may not write this")),
     }

@@ -5,11 +5,11 @@ use serde_json::Value;
 
 use super::{Admission, Attempt, Matcher, Operation};
 use crate::registry::parse;
-use shoal_kube::json::{is_true, list, set, text};
+use shoal_kube::json::{at, is_true, list, set, text};
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
 use shoal_model::{ObjectKey, Quantity};
-use shoal_plan::storage::{CLAIM_PROTECTION, VOLUME_PROTECTION};
+use shoal_plan::storage::{BETA_CLASS, CLAIM_PROTECTION, VOLUME_PROTECTION};
 
 /// Adds the finalizer that the volume controller takes away.
 pub struct StorageProtection;
@@ -50,14 +50,23 @@ impl Admission for ClaimResize {
 
     async fn validate(&self, attempt: &Attempt<'_>, claim: &Value) -> Result<Vec<shoal_store::Op>, Status> {
         let size = |claim: &Value| Quantity::parse(text(claim, "/spec/resources/requests/storage"));
-        let class = attempt.store.get(&ObjectKey::new(id::STORAGE_CLASSES, "", text(claim, "/spec/storageClassName")));
+        let class = attempt.store.get(&ObjectKey::new(id::STORAGE_CLASSES, "", class_of(claim)));
         let allows = |class: std::sync::Arc<shoal_store::Record>| {
             parse(&class.value).is_ok_and(|class| is_true(&class, "/allowVolumeExpansion"))
         };
+        if attempt.old.map(class_of).is_some_and(|was| was != class_of(claim) && !was.is_empty()) {
+            let why = "the storage class of a claim cannot be changed";
+            return Err(Status::forbidden("", attempt.resource.id.plural, text(claim, "/metadata/name"), why));
+        }
         if size(claim) <= attempt.old.and_then(size) || class.is_some_and(allows) {
             return Ok(Vec::new());
         }
         let why = "only dynamically provisioned pvc can be resized and the storageclass that provisions the pvc must support resize";
         Err(Status::forbidden("", attempt.resource.id.plural, text(claim, "/metadata/name"), why))
     }
+}
+
+fn class_of(claim: &Value) -> &str {
+    let older = at(claim, "/metadata/annotations").get(BETA_CLASS).and_then(Value::as_str);
+    older.unwrap_or_else(|| text(claim, "/spec/storageClassName"))
 }

@@ -55,12 +55,18 @@ pub fn decide(node: &str, verb: &str, object: &Named<'_>, objects: &Snapshot) ->
         }
         // Of which volume is checked with the volume at hand.
         (id::PERSISTENT_VOLUMES, "", "patch") => (true, ""),
+        (id::PERSISTENT_VOLUME_CLAIMS, "status", "update" | "patch") => (
+            references::is_claimed(objects, node, (object.namespace, object.name)),
+            "no pod that is bound to this node uses it",
+        ),
         (id::SERVICES, "", "get" | "list" | "watch") | (id::ENDPOINTS, "", "get") => (true, ""),
         // For which pod is checked where the token is made.
         (id::SERVICE_ACCOUNTS, "token", "create") => {
             let named = references::is_named(objects, node, resource.id, (object.namespace, object.name));
             (named, "no pod that is bound to this node runs as it")
         }
+        (id::CSI_NODES, "", "create") => (true, ""),
+        (id::CSI_NODES, "", "get" | "update" | "patch") => (own, "a node has access to its own CSINode only"),
         (id::LEASES, "", "create") => (object.namespace == NODE_LEASES, "a node has one Lease, in kube-node-lease"),
         (id::LEASES, "", "get" | "update" | "patch" | "delete") => {
             (own && object.namespace == NODE_LEASES, "a node has access to its own Lease only")

@@ -3,8 +3,25 @@
 use serde_json::{Value, json};
 
 use super::{Fields, existing, items, part, put, put_over_zero};
+use crate::validate::field::Field;
+use crate::validate::pod::resources;
+use shoal_model::Quantity;
 
 const CONTAINER_LISTS: [&str; 3] = ["initContainers", "containers", "ephemeralContainers"];
+const REPOSITORY_MAX: usize = 255;
+/// Source, field and default.
+const OF_SOURCES: [(&str, &str, &str); 10] = [
+    ("azureDisk", "cachingMode", "ReadWrite"),
+    ("azureDisk", "fsType", "ext4"),
+    ("azureDisk", "kind", "Shared"),
+    ("hostPath", "type", ""),
+    ("iscsi", "iscsiInterface", "default"),
+    ("rbd", "keyring", "/etc/ceph/keyring"),
+    ("rbd", "pool", "rbd"),
+    ("rbd", "user", "admin"),
+    ("scaleIO", "fsType", "xfs"),
+    ("scaleIO", "storageMode", "ThinProvisioned"),
+];
 
 /// A pod: its spec as in a template, and what only a pod itself gets.
 pub(crate) fn pod(object: &mut Fields) {
@@ -21,7 +38,12 @@ pub(crate) fn pod(object: &mut Fields) {
             }
         }
     }
-    requests_from_limits(spec);
+    pod_requests(spec);
+    if let Some(grace) =
+        spec.get_mut("terminationGracePeriodSeconds").filter(|grace| grace.as_i64().is_some_and(i64::is_negative))
+    {
+        *grace = 1.into();
+    }
 }
 
 /// The template in a workload's spec.
@@ -77,6 +99,7 @@ fn container(container: &mut Fields) {
     for variable in items(container, "env") {
         if let Some(source) = existing(variable, "valueFrom") {
             downward(source);
+            existing(source, "fileKeyRef").into_iter().for_each(|file| put(file, "optional", false));
         }
     }
 }
@@ -89,6 +112,14 @@ fn pull_policy(image: &str) -> &'static str {
 fn is_latest(image: &str) -> bool {
     let (name, digest) = image.split_once('@').map_or((image, None), |(name, digest)| (name, Some(digest)));
     let last = name.rsplit('/').next().unwrap_or(name);
+    // What is no reference has no tag.
+    let repository = last.split(':').next().unwrap_or(last);
+    if repository.is_empty()
+        || repository.len() > REPOSITORY_MAX
+        || !repository.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'.' | b'_' | b'-'))
+    {
+        return false;
+    }
     match last.rsplit_once(':') {
         Some((_, tag)) => tag == "latest",
         None => digest.is_none(),
@@ -125,7 +156,7 @@ fn downward(source: &mut Fields) {
 }
 
 fn volume(volume: &mut Fields) {
-    if volume.len() == 1 && volume.contains_key("name") {
+    if volume.keys().all(|key| key == "name") {
         volume.insert("emptyDir".into(), json!({}));
     }
     for source in ["secret", "configMap", "downwardAPI", "projected"] {
@@ -133,9 +164,7 @@ fn volume(volume: &mut Fields) {
             put(source, "defaultMode", 0o644);
         }
     }
-    if let Some(path) = existing(volume, "hostPath") {
-        put(path, "type", "");
-    }
+    volume_source(volume);
     if let Some(image) = existing(volume, "image") {
         let policy = pull_policy(image.get("reference").and_then(Value::as_str).unwrap_or_default());
         put_over_zero(image, "pullPolicy", policy);
@@ -146,8 +175,9 @@ fn volume(volume: &mut Fields) {
     if let Some(projected) = existing(volume, "projected") {
         items(projected, "sources").for_each(projection);
     }
-    if let Some(iscsi) = existing(volume, "iscsi") {
-        put_over_zero(iscsi, "iscsiInterface", "default");
+    if let Some(claim) = existing(volume, "ephemeral").and_then(|source| existing(source, "volumeClaimTemplate")) {
+        part(claim, "metadata");
+        part(claim, "spec").into_iter().for_each(|spec| put(spec, "volumeMode", "Filesystem"));
     }
 }
 
@@ -175,4 +205,34 @@ fn host_port(port: &mut Fields) {
     if let Some(number) = port.get("containerPort").cloned() {
         put_over_zero(port, "hostPort", number);
     }
+}
+
+/// The sources that a pod's volume and a persistent volume have alike.
+pub(crate) fn volume_source(holder: &mut Fields) {
+    for (kind, source) in holder {
+        let Some(source) = source.as_object_mut() else { continue };
+        OF_SOURCES.iter().filter(|(of, ..)| of == kind).for_each(|(_, field, value)| put(source, field, *value));
+        if kind == "azureDisk" {
+            put(source, "readOnly", false);
+        }
+    }
+}
+
+/// A pod with limits of its own requests what its containers request together, or else its limits.
+fn pod_requests(spec: &mut Fields) {
+    let Some(Value::Object(limits)) = spec.get("resources").and_then(|own| own.get("limits")).cloned() else { return };
+    let whole = Value::Object(spec.clone());
+    let sums = resources::together(&Field::root(&whole), "requests");
+    let Some(requests) = part(spec, "resources").and_then(|own| part(own, "requests")) else { return };
+    for (name, sum) in sums.into_iter().filter(|(name, _)| matches!(*name, "cpu" | "memory")) {
+        let mut containers =
+            ["/containers", "/initContainers"].into_iter().flat_map(|list| crate::json::list(&whole, list));
+        let first = containers
+            .find_map(|one| Quantity::parse_with_family(one.pointer("/resources/requests")?.get(name)?.as_str()?));
+        first.into_iter().for_each(|(_, family)| put(requests, name, sum.format(family)));
+    }
+    limits
+        .into_iter()
+        .filter(|(name, _)| resources::is_of_pods(name))
+        .for_each(|(name, limit)| put(requests, &name, limit));
 }

@@ -28,7 +28,7 @@ pub(crate) fn service(object: &mut Fields) {
     if kind == "ExternalName" {
         return;
     }
-    put_over_zero(spec, "internalTrafficPolicy", "Cluster");
+    put(spec, "internalTrafficPolicy", "Cluster");
     let has_own = spec.get("externalIPs").and_then(Value::as_array).is_some_and(|addresses| !addresses.is_empty());
     if has_own || matches!(kind.as_str(), "NodePort" | "LoadBalancer") {
         put_over_zero(spec, "externalTrafficPolicy", "Cluster");
@@ -66,6 +66,7 @@ pub(crate) fn endpoints(object: &mut Fields) {
 }
 
 pub(crate) fn endpoint_slice(object: &mut Fields) {
+    items(object, "endpoints").for_each(|endpoint| drop(endpoint.remove("deprecatedTopology")));
     for port in items(object, "ports") {
         put(port, "name", "");
         put(port, "protocol", "TCP");

@@ -5,14 +5,14 @@ use serde_json::{Value, json};
 
 use super::custom::{cause, lasting_names};
 use super::{Fields, Rules};
-use crate::default::{items, part, put, put_over_zero};
+use crate::default::{existing, items, part, put, put_over_zero};
 use crate::resource::{Resource, Strategy, Subresource};
 use crate::strategy::Stamp;
 use crate::structural::Schema;
 use crate::validate::causes::{Causes, Limit};
 use crate::validate::field::Field;
-use crate::validate::syntax;
 use crate::validate::warnings::Warnings;
+use crate::validate::{definition, syntax};
 use shoal_model::intern;
 
 /// Keeps a definition until its objects are gone.
@@ -34,8 +34,11 @@ struct DefinitionRules;
 impl Rules for DefinitionRules {
     fn apply_defaults(&self, object: &mut Fields) {
         let Some(spec) = part(object, "spec") else { return };
-        if let Some(conversion) = part(spec, "conversion") {
-            put_over_zero(conversion, "strategy", "None");
+        put(spec, "conversion", json!({ "strategy": "None" }));
+        if let Some(Value::Object(service)) =
+            spec.get_mut("conversion").and_then(|conversion| conversion.pointer_mut("/webhook/clientConfig/service"))
+        {
+            put(service, "port", 443);
         }
         if let Some(names) = part(spec, "names") {
             let kind = names.get("kind").and_then(Value::as_str).unwrap_or_default().to_owned();
@@ -44,9 +47,11 @@ impl Rules for DefinitionRules {
                 put_over_zero(names, "listKind", format!("{kind}List"));
             }
         }
-        for version in items(spec, "versions") {
-            put(version, "served", false);
-            put(version, "storage", false);
+        let stored = items(spec, "versions")
+            .find(|version| version.get("storage").is_some_and(|is| is == true))
+            .and_then(|version| version.get("name").cloned());
+        if let Some((status, stored)) = existing(object, "status").zip(stored) {
+            put(status, "storedVersions", json!([stored]));
         }
     }
 
@@ -84,15 +89,14 @@ impl Rules for DefinitionRules {
         let spec = object.get("spec");
         let (group, names, versions) = (spec.get("group"), spec.get("names"), spec.get("versions"));
         names_of(object, &group, &names, found);
-        found.limit(&spec.get("scope"), Limit::MustBe(&["Cluster", "Namespaced"]));
-        if versions.is_empty() {
-            found.required(&versions, "must have at least one version");
-        }
+        found.limit(&spec.get("scope"), Limit::Choice(&["Cluster", "Namespaced"]));
+
         let stored = versions.items().filter(|version| version.get("storage").is_true()).count();
-        if !versions.is_empty() && stored != 1 {
-            found.invalid(&versions, "must have exactly one version marked as storage version");
+        if stored != 1 {
+            found.invalid_whole(&versions, "must have exactly one version marked as storage version");
         }
         versions.items().for_each(|version| self::version(&version, found));
+        definition::spec(&spec, found);
         let names = lasting_names(spec.value());
         if found.is_empty() && !intern::has_room(names.iter().map(String::as_str)) {
             let most = intern::MAX_BYTES >> 20;
@@ -103,6 +107,10 @@ impl Rules for DefinitionRules {
         }
         conversion(&spec, found);
         stored_versions(object, &versions, found);
+    }
+
+    fn validate_part(&self, _subresource: &str, _old: &Field, new: &Field, found: &mut Causes) {
+        definition::names(&new.get("status").get("acceptedNames"), found);
     }
 
     fn validate_update(&self, _subresource: Option<&str>, old: &Field, new: &Field, found: &mut Causes) {
@@ -153,7 +161,7 @@ fn names_of(object: &Field, group: &Field, names: &Field, found: &mut Causes) {
         found.required(group, "");
     } else {
         found.syntax(group, syntax::subdomain_name);
-        if !group.text().contains('.') {
+        if !group.text().contains('.') && syntax::subdomain_name(group.text()).is_empty() {
             found.invalid(group, "should be a domain with at least one dot");
         }
     }
@@ -165,28 +173,16 @@ fn names_of(object: &Field, group: &Field, names: &Field, found: &mut Causes) {
         let why = "protected groups must have approval annotation \"api-approved.kubernetes.io\", see https://github.com/kubernetes/enhancements/pull/1111";
         found.required(&annotations.entry(APPROVAL), why);
     }
-    for (name, lower) in [("plural", false), ("singular", false), ("kind", true), ("listKind", true)] {
-        let field = names.get(name);
-        if field.is_empty() {
-            found.required(&field, "");
-        } else {
-            let text = if lower { field.text().to_lowercase() } else { field.text().to_owned() };
-            for complaint in syntax::label_name(&text) {
-                found.invalid(&field, &complaint);
-            }
-        }
-    }
-    if !names.get("kind").is_empty() && names.get("kind").text() == names.get("listKind").text() {
-        found.invalid(&names.get("listKind"), "kind and listKind may not be the same");
-    }
+    ["plural", "singular", "kind", "listKind"].iter().for_each(|name| found.limit(&names.get(name), Limit::Required));
+    definition::names(names, found);
 }
 
 fn version(version: &Field, found: &mut Causes) {
-    found.limit(&version.get("name"), Limit::Name(syntax::label_name));
+    found.limit(&version.get("name"), Limit::Name(definition::label));
     let outer = version.get("schema");
     let schema = outer.get("openAPIV3Schema");
     if !schema.is_set() {
-        return found.required(&schema, "schemas are required");
+        return found.required(&schema, "");
     }
     if let Err(violations) = Schema::compile(schema.value(), &schema.path()) {
         violations.into_iter().for_each(|violation| found.add(|| cause(violation)));
@@ -197,7 +193,7 @@ fn version(version: &Field, found: &mut Causes) {
 fn conversion(spec: &Field, found: &mut Causes) {
     let conversion = spec.get("conversion");
     let strategy = conversion.get("strategy");
-    found.limit(&strategy, Limit::MustBe(&["None", "Webhook"]));
+    found.limit(&strategy, Limit::Choice(&["None", "Webhook"]));
     let served = spec.get("versions").items().filter(|version| version.get("served").is_true()).count();
     if strategy.text() == "Webhook" && served > 1 {
         found.invalid(&strategy, "conversion webhooks are not called yet: only one version may be served");
@@ -208,7 +204,9 @@ fn stored_versions(object: &Field, versions: &Field, found: &mut Causes) {
     let status = object.get("status");
     for stored in status.get("storedVersions").items() {
         let name = stored.text();
-        if !versions.items().any(|version| version.get("name").text() == name) {
+        if name.is_empty() && !versions.items().any(|version| version.get("storage").is_true()) {
+            found.invalid_as(&status.get("storedVersions"), Value::Null, "must have at least one stored version");
+        } else if !versions.items().any(|version| version.get("name").text() == name) {
             found.invalid(&stored, &format!(
                 "missing from spec.versions; {name} was previously a storage version, and must remain in spec.versions until a storage migration ensures no data remains persisted in {name} and removes {name} from status.storedVersions"
             ));

@@ -21,8 +21,13 @@ fn requests(spec: &mut Fields) {
 }
 
 fn counted(request: &mut Fields) {
+    tolerations(request);
     put_over_zero(request, "allocationMode", "ExactCount");
     if request.get("allocationMode").is_some_and(|mode| mode == "ExactCount") {
         put_over_zero(request, "count", 1);
     }
+}
+
+fn tolerations(holder: &mut Fields) {
+    items(holder, "tolerations").for_each(|toleration| put_over_zero(toleration, "operator", "Equal"));
 }

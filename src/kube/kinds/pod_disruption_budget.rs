@@ -11,7 +11,7 @@ use crate::print::peek::number;
 use crate::resource::{Resource, Strategy, Subresource};
 use crate::validate::causes::{Causes, Limit};
 use crate::validate::field::Field;
-use crate::validate::{amounts, selector};
+use crate::validate::{amounts, names, selector};
 
 const COUNTERS: [&str; 4] = ["disruptionsAllowed", "currentHealthy", "desiredHealthy", "expectedPods"];
 const COLUMNS: &[Column] = &[
@@ -29,6 +29,7 @@ pub(super) fn kind() -> Resource {
             || json!({ "currentHealthy": 0, "desiredHealthy": 0, "disruptionsAllowed": 0, "expectedPods": 0 }),
         ),
         counted: &["spec"],
+        name: names::path_segment,
         validate: budget,
         status_change: status,
         ..Plain::RULES

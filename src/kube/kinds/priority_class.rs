@@ -67,7 +67,7 @@ impl Rules for ClassRules {
         } else if value.int().is_some_and(|value| value > VALUE_MAX) {
             found.forbidden(&value, &format!("maximum allowed value of a user defined priority is {VALUE_MAX}"));
         }
-        found.limit(&object.get("preemptionPolicy"), Limit::OneOf(&[PREEMPTION_POLICY, "Never"]));
+        found.limit(&object.get("preemptionPolicy"), Limit::Choice(&[PREEMPTION_POLICY, "Never"]));
     }
 
     fn validate_update(&self, _subresource: Option<&str>, old: &Field, new: &Field, found: &mut Causes) {

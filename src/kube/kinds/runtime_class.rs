@@ -34,7 +34,7 @@ fn cells(shown: Shown<'_>) -> Vec<Value> {
 fn class(class: &Field, found: &mut Causes) {
     names::required(&class.get("handler"), syntax::label_name, found);
     let (overhead, placed) = (class.get("overhead"), class.get("scheduling"));
-    resources::overhead(&overhead.get("podFixed"), found);
+    resources::overhead(&overhead.holding(overhead.get("podFixed").value()), found);
     meta::labels(&placed.get("nodeSelector"), found);
     let tolerations = placed.get("tolerations");
     scheduling::tolerations(&tolerations, found);

@@ -6,6 +6,3 @@ pub(super) mod csi_storage_capacity;
 pub(super) mod storage_class;
 pub(super) mod volume_attachment;
 pub(super) mod volume_attributes_class;
-
-/// Why drivers do not matter so far.
-const NO_DRIVERS: &str = "no drivers of volumes are called yet";

@@ -74,7 +74,10 @@ impl Walk {
                 None => self.report(&place, Fault::Unknown),
             }
         }
-        for time in kind.times.iter().filter(|time| fields.get(&***time).is_none_or(Value::is_null)) {
+        // `strategy` fills in the times of an object's own conditions.
+        let is_filled =
+            matches!(place, Place::Item(Place::Field(Place::Field(Place::Root, "status"), "conditions"), _));
+        for time in kind.times.iter().filter(|time| !is_filled && fields.get(&***time).is_none_or(Value::is_null)) {
             self.report(&Place::Field(place, time), Fault::WrongType(format!("{} needs a {time}", kind.go_name())));
         }
     }

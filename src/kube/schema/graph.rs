@@ -6,6 +6,7 @@ use std::sync::OnceLock;
 use serde_json::Value;
 
 use super::roots;
+use super::zero::{ZeroForm, ZeroForms};
 use crate::facts::{self, Facts};
 use crate::resource::{Resource, TABLE};
 
@@ -27,6 +28,8 @@ pub(crate) struct Type {
     slots: Box<[u16]>,
     /// Times without which no decoder makes a value of this type; of every other field there is a value that stands for "unset".
     pub times: Vec<Box<str>>,
+    /// The fields that are [`ZeroForm::Written`].
+    pub written: Vec<Box<str>>,
     /// `apiVersion` and `kind` of its objects, where it is a resource's.
     head: Option<[String; 2]>,
 }
@@ -38,6 +41,8 @@ pub(crate) struct SchemaField {
     pub node: Node,
     /// Whether the schema requires it.
     pub required: bool,
+    /// What is stored for its zero value.
+    pub zero: ZeroForm,
     /// How it merges.
     pub facts: &'static Facts,
 }
@@ -101,7 +106,8 @@ impl Graph {
         let objects = definitions.iter().filter(|(_, schema)| schema.get("properties").is_some());
         let names: HashMap<Box<str>, u16> =
             objects.clone().zip(0..).map(|((name, _), id)| (name.as_str().into(), id)).collect();
-        let types = objects.map(|(name, schema)| Type::compile(name, schema, &names)).collect();
+        let zeros = ZeroForms::read();
+        let types = objects.map(|(name, schema)| Type::compile(name, schema, &names, &zeros)).collect();
         let rows = TABLE.iter().filter(|row| row.stored_as.is_none());
         let stored = rows.filter_map(|row| Some((row.id.to_string(), (&**row, *names.get(row.type_name)?)))).collect();
         Self { types, names, stored }
@@ -147,16 +153,15 @@ impl Type {
         self.name.rsplit('.').next().unwrap_or(&self.name)
     }
 
-    fn compile(name: &str, schema: &Value, names: &HashMap<Box<str>, u16>) -> Self {
+    fn compile(name: &str, schema: &Value, names: &HashMap<Box<str>, u16>, zeros: &ZeroForms) -> Self {
         let required: Vec<&str> =
             schema["required"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
         let properties = schema["properties"].as_object().into_iter().flatten();
         let mut fields: Vec<SchemaField> = properties
-            .map(|(field, schema)| SchemaField {
-                name: field.as_str().into(),
-                node: Node::compile(schema, names),
-                required: required.contains(&field.as_str()),
-                facts: facts::of(name, field),
+            .map(|(field, schema)| {
+                let (node, required) = (Node::compile(schema, names), required.contains(&field.as_str()));
+                let zero = zeros.of(name, field, &node, required);
+                SchemaField { name: field.as_str().into(), node, required, zero, facts: facts::of(name, field) }
             })
             .collect();
         fields.sort_by(|a, b| a.name.cmp(&b.name));
@@ -166,7 +171,9 @@ impl Type {
         let row = TABLE.iter().find(|row| row.type_name == name);
         let head = row.map(|row| [row.api_version(), row.kind.to_owned()]);
         let slots = slots(&fields);
-        Self { name: name.into(), fields, slots, times, head }
+        let written =
+            fields.iter().filter(|entry| entry.zero == ZeroForm::Written).map(|entry| entry.name.clone()).collect();
+        Self { name: name.into(), fields, slots, times, written, head }
     }
 }
 

@@ -1,9 +1,10 @@
-//! A body as a typed decoder would have left it: no nulls, no empty lists and maps where those mean "unset", quantities
+//! A body as a typed decoder would have left it: no nulls, no zeros, empty lists and maps where those mean "unset", quantities
 //! and times in their canonical form.
 
 use serde_json::{Map, Value};
 
-use super::graph::{Graph, Leaf, Node, Type, graph};
+use super::graph::{Graph, Leaf, Node, SchemaField, Type, graph};
+use super::zero::ZeroForm;
 use shoal_model::{Quantity, Timestamp};
 
 /// Brings a body to the form that Kubernetes stores. Unknown fields stay, or go where `drop_unknown` says so. Values of
@@ -21,16 +22,37 @@ struct Walk {
 }
 
 impl Walk {
-    fn object(&self, kind: &Type, value: &mut Value) {
-        let Value::Object(fields) = value else { return };
+    /// Whether the object stays: not where it stood for a feature that is switched off.
+    fn object(&self, kind: &Type, value: &mut Value) -> bool {
+        let Value::Object(fields) = value else { return true };
+        let (mut written, mut has_lost, mut is_void) = (0, false, false);
         fields.retain(|name, value| match kind.field(name) {
             None => !self.drop_unknown,
-            Some(entry) if value.is_null() || entry.facts.is_off => false,
+            Some(_) if value.is_null() => false,
+            Some(entry) if entry.facts.is_off => {
+                has_lost = true;
+                is_void |= entry.facts.drops_holder && *value != "";
+                false
+            }
+            Some(SchemaField { node: Node::Object(id), .. }) => {
+                self.graph.by_id(*id).is_none_or(|inner| self.object(inner, value))
+            }
             Some(entry) => {
                 self.node(&entry.node, value);
-                entry.required || !is_unset(&entry.node, value)
+                written += usize::from(entry.zero == ZeroForm::Written);
+                if entry.zero == ZeroForm::Omitted {
+                    *value != "" && *value != false && *value != 0
+                } else {
+                    entry.required || !is_unset(&entry.node, value)
+                }
             }
         });
+        if written < kind.written.len() {
+            for entry in kind.written.iter().filter_map(|name| kind.field(name)) {
+                fields.entry(entry.name()).or_insert_with(|| zero(&entry.node));
+            }
+        }
+        !(is_void || has_lost && fields.is_empty())
     }
 
     fn node(&self, node: &Node, value: &mut Value) {

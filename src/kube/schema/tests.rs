@@ -124,7 +124,7 @@ fn a_null_in_a_list_or_a_map_is_the_zero_of_its_type() {
         POD,
         json!({ "spec": { "containers": [{ "resources": { "limits": { "cpu": null } }, "args": [null] }, null],
             "securityContext": { "supplementalGroups": [null] }, "nodeSelector": { "a": null }, "volumes": null } }),
-        json!({ "spec": { "containers": [{ "resources": { "limits": { "cpu": "0" } }, "args": [""] }, {}],
+        json!({ "spec": { "containers": [{ "resources": { "limits": { "cpu": "0" } }, "args": [""], "name": "" }, { "name": "" }],
             "securityContext": { "supplementalGroups": [0] }, "nodeSelector": { "a": "" } } }),
     );
     check("io.k8s.api.core.v1.Secret", json!({ "data": { "a": null } }), json!({ "data": { "a": "" } }));
@@ -141,6 +141,8 @@ fn an_empty_time_is_no_time() {
     let leap = json!({ "metadata": { "deletionTimestamp": "2016-12-31T23:59:60Z" } });
     assert_eq!(findings("io.k8s.api.core.v1.ConfigMap", &leap).len(), 1, "Kubernetes has no such second");
     let timeless = json!({ "status": { "conditions": [{ "type": "A", "lastTransitionTime": null }] } });
-    let found = findings("io.k8s.api.core.v1.Service", &timeless);
-    assert_eq!(found, ["status.conditions[0].lastTransitionTime | Condition needs a lastTransitionTime"]);
+    assert_eq!(findings("io.k8s.api.core.v1.Service", &timeless), [""; 0], "the server fills it in");
+    let found =
+        findings("io.k8s.api.resource.v1.ResourceClaim", &json!({ "status": { "devices": [timeless["status"]] } }));
+    assert_eq!(found, ["status.devices[0].conditions[0].lastTransitionTime | Condition needs a lastTransitionTime"]);
 }

@@ -38,8 +38,9 @@ fn keep_address(old: &Value, new: &mut Value) {
         spec.insert("clusterIPs".into(), json!([address]));
     }
     let unset = |value: Option<&Value>| value.and_then(Value::as_str).is_none_or(str::is_empty);
-    let no_address =
-        unset(spec.get("clusterIP")) && spec.get("clusterIPs").and_then(Value::as_array).is_none_or(Vec::is_empty);
+    let no_address = unset(spec.get("clusterIP"))
+        && (spec.get("clusterIPs").and_then(Value::as_array).is_none_or(Vec::is_empty)
+            || spec.get("clusterIPs") == before.get("clusterIPs"));
     let missing = |field: &str| match field {
         "clusterIP" | "clusterIPs" => no_address,
         _ => spec.get(field).is_none_or(Value::is_null),

@@ -32,7 +32,7 @@ pub fn at_most_all(field: &Field, found: &mut Causes) {
 
 /// Whether a number or percentage is none.
 pub fn is_zero(field: &Field) -> bool {
-    field.int() == Some(0) || percent(field) == Some(0)
+    field.int().map_or_else(|| percent(field).unwrap_or(0) == 0, |number| number == 0)
 }
 
 fn percent(field: &Field) -> Option<u64> {
@@ -130,4 +130,17 @@ pub fn itself(item: &Value) -> &str {
 /// The name that an item has.
 pub fn its_name(item: &Value) -> &str {
     item.get("name").and_then(Value::as_str).unwrap_or_default()
+}
+
+/// No two items of a list have the same text in `key`, where a duplicate is told.
+pub fn unique_by(list: &Field, key: &str, found: &mut Causes) {
+    let mut seen = BTreeSet::new();
+    list.items().filter(|item| !seen.insert(item.get(key).text())).for_each(|item| found.duplicate(&item.get(key)));
+}
+
+/// The size of a volume.
+pub fn size(field: &Field, found: &mut Causes) {
+    if let Some(amount) = field.quantity().filter(|amount| *amount < Quantity::ZERO) {
+        found.invalid_as(field, amount.units(), "must be a valid resource quantity");
+    }
 }

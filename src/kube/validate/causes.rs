@@ -32,6 +32,14 @@ pub enum Limit {
     Text(Syntax),
     /// A text of this syntax; missing counts as empty.
     Name(Syntax),
+    /// A text of this syntax, where it is there, even empty.
+    Given(Syntax),
+    /// Required, and one of these.
+    Choice(&'static [&'static str]),
+    /// A text of at most so many bytes.
+    Bytes(usize),
+    /// A list or map of at most so many items.
+    Items(usize),
 }
 
 /// Limits of the fields of one object, in the order in which faults are told.
@@ -93,6 +101,20 @@ impl Causes {
     /// A wrong value that is told as another one: a part of it, or what it belongs to.
     pub fn invalid_as(&mut self, field: &Field, told: impl Into<Value>, detail: &str) {
         self.add(|| Cause::invalid(field.path(), &told.into(), detail));
+    }
+
+    /// A wrong value that is not repeated.
+    pub fn invalid_unshown(&mut self, field: &Field, detail: &str) {
+        self.add(|| Cause {
+            reason: "FieldValueInvalid",
+            message: format!("Invalid value: {detail}"),
+            field: field.path(),
+        });
+    }
+
+    /// A wrong list or structure; a missing one is told as null.
+    pub fn invalid_whole(&mut self, field: &Field, detail: &str) {
+        self.add(|| Cause::invalid(field.path(), field.value(), detail));
     }
 
     /// A value outside a fixed set.
@@ -167,9 +189,9 @@ impl Causes {
     pub fn limit(&mut self, field: &Field, limit: Limit) {
         let among = |allowed: &[&str]| allowed.contains(&field.text());
         match limit {
-            Limit::Required if field.is_empty() => self.required(field, ""),
+            Limit::Required | Limit::Choice(_) if field.is_empty() => self.required(field, ""),
             Limit::OneOf(allowed) if field.is_set() && !among(allowed) => self.not_supported(field, allowed),
-            Limit::MustBe(allowed) if !among(allowed) => self.not_supported(field, allowed),
+            Limit::MustBe(allowed) | Limit::Choice(allowed) if !among(allowed) => self.not_supported(field, allowed),
             Limit::Between(least, most) if field.int().is_some_and(|number| !(least..=most).contains(&number)) => {
                 self.invalid(field, &format!("must be between {least} and {most}, inclusive"));
             }
@@ -180,6 +202,9 @@ impl Causes {
                 self.invalid(field, "must be a number between 0 and 0777 (octal), both inclusive");
             }
             Limit::Text(syntax) if !field.text().is_empty() => self.syntax(field, syntax),
+            Limit::Given(syntax) if field.is_set() => self.syntax(field, syntax),
+            Limit::Bytes(most) if field.text().len() > most => self.too_long(field, most),
+            Limit::Items(most) if field.len() > most => self.too_many(field, most),
             Limit::Name(syntax) => self.syntax(field, syntax),
             _ => {}
         }

@@ -40,6 +40,11 @@ pub fn spec(spec: &Field, found: &mut Causes) {
             data_source(&source, found);
         }
     }
+    let (older, newer) = (spec.get("dataSource"), spec.get("dataSourceRef"));
+    if older.is_set() && newer.is_set() && older.value() != newer.value() {
+        found.invalid_as(spec, older.path(), "must match dataSourceRef");
+    }
+    found.limit(&spec.get("volumeAttributesClassName"), Limit::Text(syntax::subdomain_name));
 }
 
 /// How many nodes and pods may use a volume at once.

@@ -1,21 +1,19 @@
 //! Devices: what claims ask for, and what drivers say of the devices that they have.
 
-use std::collections::{BTreeMap, BTreeSet};
+pub(crate) mod allocation;
+pub(crate) mod slice;
 
-use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::causes::{Causes, Limit};
 use super::field::Field;
-use super::{amounts, names, selector, syntax};
+use super::{amounts, names, syntax};
 
 const REQUESTS_MAX: usize = 32;
 const ALTERNATIVES_MAX: usize = 8;
 const EXPRESSION_MAX: usize = 10 * 1024;
 const PARAMETERS_MAX: usize = 10 * 1024;
 const POOL_MAX: usize = 253;
-const DEVICES_MAX: usize = 128;
-const ATTRIBUTES_MAX: usize = 32;
-const VALUE_MAX: usize = 64;
 const ID_MAX: usize = 32;
 
 /// What a claim asks for.
@@ -23,7 +21,7 @@ pub fn claim(spec: &Field, found: &mut Causes) {
     let devices = spec.get("devices");
     let requests = devices.get("requests");
     amounts::distinct(&requests, REQUESTS_MAX, amounts::its_name, found);
-    let mut known: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+    let known = request_names(spec);
     for request in requests.items() {
         let (exactly, alternatives) = (request.get("exactly"), request.get("firstAvailable"));
         found.syntax(&request.get("name"), syntax::label_name);
@@ -40,9 +38,8 @@ pub fn claim(spec: &Field, found: &mut Causes) {
                 }
             }
         }
-        let parts = alternatives.items().map(|part| part.get("name").text()).collect();
-        known.insert(request.get("name").text(), parts);
     }
+    found.limits(&devices, &[("constraints", Limit::Items(REQUESTS_MAX)), ("config", Limit::Items(REQUESTS_MAX))]);
     for constraint in devices.get("constraints").items() {
         referred(&constraint.get("requests"), &known, found);
         let (same, distinct) = (constraint.get("matchAttribute"), constraint.get("distinctAttribute"));
@@ -50,7 +47,8 @@ pub fn claim(spec: &Field, found: &mut Causes) {
             (true, _) => full_name(&same, found),
             (false, true) => full_name(&distinct, found),
             (false, false) => {
-                found.required(&constraint, "exactly one of \"matchAttribute\" or \"distinctAttribute\" is required");
+                let one = "exactly one of \"matchAttribute\" or \"distinctAttribute\" is required";
+                found.required(&constraint, &format!("{one}, but multiple fields are set"));
             }
         }
     }
@@ -103,16 +101,35 @@ fn selectors(selectors: &Field, found: &mut Causes) {
     }
 }
 
-fn referred(list: &Field, known: &BTreeMap<&str, BTreeSet<&str>>, found: &mut Causes) {
+fn referred(list: &Field, known: &RequestNames, found: &mut Causes) {
+    list.items().for_each(|name| request_name(&name, known, found));
     amounts::distinct(list, REQUESTS_MAX, amounts::itself, found);
-    for name in list.items() {
-        let (request, part) = name.text().split_once('/').unwrap_or((name.text(), ""));
-        let is_known = known.get(request).is_some_and(|parts| part.is_empty() || parts.contains(part));
-        if !is_known {
-            let why =
-                "must be the name of a request in the claim or the name of a request and a subrequest separated by '/'";
-            found.invalid(&name, why);
-        }
+}
+
+/// The requests of a claim, each with its alternatives.
+type RequestNames<'v> = BTreeMap<&'v str, BTreeSet<&'v str>>;
+
+fn request_names<'v>(spec: &Field<'v, '_>) -> RequestNames<'v> {
+    let name = |one: Field<'v, '_>| one.get("name").text();
+    spec.get("devices")
+        .get("requests")
+        .items()
+        .map(|one| (name(one), one.get("firstAvailable").items().map(name).collect()))
+        .collect()
+}
+
+fn request_name(name: &Field, known: &RequestNames, found: &mut Causes) {
+    const WHY: &str =
+        "must be the name of a request in the claim or the name of a request and a subrequest separated by '/'";
+    let parts: Vec<&str> = name.text().split('/').collect();
+    let is_known = match parts.as_slice() {
+        [request] => known.contains_key(request),
+        [request, part] => known.get(request).is_some_and(|all| all.contains(part)),
+        _ => return found.invalid(name, WHY),
+    };
+    parts.iter().for_each(|part| found.syntax_of(name, part, syntax::label_name));
+    if !is_known {
+        found.invalid(name, WHY);
     }
 }
 
@@ -122,7 +139,10 @@ fn configuration(config: &Field, found: &mut Causes) {
         return found.required(&opaque, "");
     }
     names::driver(&opaque.get("driver"), found);
-    let parameters = opaque.get("parameters");
+    parameters(opaque.get("parameters"), found);
+}
+
+fn parameters(parameters: Field, found: &mut Causes) {
     if !parameters.is_set() {
         found.required(&parameters, "");
     } else if !parameters.value().is_object() {
@@ -163,27 +183,10 @@ pub fn class(class: &Field, found: &mut Causes) {
         found.too_many(&config, REQUESTS_MAX);
     }
     config.items().for_each(|config| configuration(&config, found));
-}
-
-/// Devices of one pool, as a driver tells them.
-pub fn slice(slice: &Field, found: &mut Causes) {
-    let spec = slice.get("spec");
-    let pool = spec.get("pool");
-    names::driver(&spec.get("driver"), found);
-    pool_name(&pool.get("name"), found);
-    if pool.get("resourceSliceCount").int().unwrap_or(0) <= 0 {
-        found.invalid(&pool.get("resourceSliceCount"), "must be greater than zero");
+    let extended = spec.get("extendedResourceName");
+    if extended.is_set() && !super::pod::resources::is_extended(extended.text()) {
+        found.invalid(&extended, "must be a valid extended resource name");
     }
-    if pool.get("generation").int().is_some_and(|generation| generation < 0) {
-        found.invalid(&pool.get("generation"), "must be greater than or equal to zero");
-    }
-    places(&spec, &["nodeName", "nodeSelector", "allNodes", "perDeviceNodeSelection"], found);
-    let (devices, counters) = (spec.get("devices"), spec.get("sharedCounters"));
-    if devices.is_set() && counters.is_set() {
-        found.invalid_as(&spec, "", "only one of `sharedCounters` or `devices` is allowed");
-    }
-    amounts::distinct(&devices, DEVICES_MAX, amounts::its_name, found);
-    devices.items().for_each(|device| self::device(&device, found));
 }
 
 fn pool_name(name: &Field, found: &mut Causes) {
@@ -196,48 +199,21 @@ fn pool_name(name: &Field, found: &mut Causes) {
     name.text().split('/').for_each(|part| found.syntax_of(name, part, syntax::subdomain_name));
 }
 
-/// On which nodes devices are: said in one way.
-fn places(holder: &Field, ways: &[&str], found: &mut Causes) {
-    let set: Vec<&&str> = ways.iter().filter(|way| holder.get(way).is_set()).collect();
-    let all: Vec<String> = ways.iter().map(|way| format!("`{way}`")).collect();
-    let one = format!("exactly one of {} is required", all.join(", "));
-    match set.as_slice() {
-        [] => found.required(holder, &one),
-        [_] => {}
-        _ => found.invalid_as(holder, "", &format!("{one}, but multiple fields are set")),
-    }
-    let (node, chosen) = (holder.get("nodeName"), holder.get("nodeSelector"));
-    if node.is_set() {
-        found.syntax(&node, syntax::subdomain_name);
-    }
-    chosen.get("nodeSelectorTerms").items().for_each(|term| selector::node_term(&term, true, found));
-}
-
-fn device(device: &Field, found: &mut Causes) {
-    found.syntax(&device.get("name"), syntax::label_name);
-    let (attributes, capacity) = (device.get("attributes"), device.get("capacity"));
-    let together = attributes.len() + capacity.len();
-    if together > ATTRIBUTES_MAX {
-        let why = format!("the total number of attributes and capacities must not exceed {ATTRIBUTES_MAX}");
-        found.invalid_as(device, Value::from(together), &why);
-    }
-    for (name, attribute) in attributes.entries() {
-        qualified(&attributes, name, found);
-        if attribute.len() != 1 {
-            found.invalid(&attribute, "exactly one value must be specified");
-        }
-        for kind in ["string", "version"] {
-            let value = attribute.get(kind);
-            if value.text().len() > VALUE_MAX {
-                found.too_long(&value, VALUE_MAX);
-            }
+/// The conditions that binding a device waits for, and those that end the wait.
+fn binding(device: &Field, found: &mut Causes) {
+    const CONDITIONS_MAX: usize = 4;
+    let (good, bad) = ("bindingConditions", "bindingFailureConditions");
+    for (name, other) in [(good, bad), (bad, good)] {
+        let list = device.get(name);
+        list.items().for_each(|condition| found.syntax(&condition, syntax::qualified_name));
+        amounts::distinct(&list, CONDITIONS_MAX, amounts::itself, found);
+        if list.is_empty() && !device.get(other).is_empty() {
+            found.invalid_whole(&list, &format!("{name} are required to use {other}"));
         }
     }
-    capacity.entries().for_each(|(name, _)| qualified(&capacity, name, found));
-    for taint in device.get("taints").items() {
-        let effect = taint.get("effect");
-        found.syntax(&taint.get("key"), syntax::qualified_name);
-        found.limit(&taint.get("value"), Limit::Text(syntax::label_value));
-        found.limit(&effect, if effect.is_empty() { Limit::Required } else { Limit::OneOf(DEVICE_EFFECTS) });
+    for condition in device.get(bad).items().take(CONDITIONS_MAX) {
+        if device.get(good).items().any(|other| other.value() == condition.value()) {
+            found.invalid(&condition, &format!("{bad} must not overlap with {good}"));
+        }
     }
 }

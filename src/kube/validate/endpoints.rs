@@ -17,11 +17,11 @@ const API: &str = "kubernetes";
 
 /// What an address is called, and the node that has it.
 const NAMES: FieldLimits =
-    &[("hostname", Limit::Text(syntax::label_name)), ("nodeName", Limit::Text(syntax::subdomain_name))];
+    &[("hostname", Limit::Given(syntax::label_name)), ("nodeName", Limit::Given(syntax::subdomain_name))];
 const PORT: FieldLimits = &[
     ("name", Limit::Text(syntax::label_name)),
     ("protocol", Limit::OneOf(&["SCTP", "TCP", "UDP"])),
-    ("appProtocol", Limit::Text(syntax::qualified_name)),
+    ("appProtocol", Limit::Given(syntax::qualified_name)),
 ];
 
 /// An address that somebody's service leads to.

@@ -28,7 +28,10 @@ pub fn schema(schema: &Field, found: &mut Causes) {
     }
     let method = spec.get("distinguisherMethod");
     if method.is_set() {
-        found.limit(&method.get("type"), Limit::MustBe(&["ByNamespace", "ByUser"]));
+        let (kind, known) = (method.get("type"), ["ByNamespace", "ByUser"]);
+        if !known.contains(&kind.text()) {
+            found.not_supported_as(&kind, method.value(), &known);
+        }
     }
     let level = spec.get("priorityLevelConfiguration");
     let name = level.get("name");
@@ -62,6 +65,7 @@ fn rule(rule: &Field, found: &mut Causes) {
             let missing = "resource rules that are not cluster scoped must supply at least one namespace";
             listed(&namespaces, missing, "namespaces", found);
         }
+        namespaces.items().filter(|name| name.text() != "*").for_each(|name| found.syntax(&name, namespace));
     }
     for rule in urls.items() {
         verbs(&rule.get("verbs"), found);
@@ -86,6 +90,13 @@ fn subject(subject: &Field, found: &mut Causes) {
         }
     }
     let account = subject.get("serviceAccount");
+    if kind.text() != "ServiceAccount" {
+        return;
+    }
+    if account.get("name").text() != "*" {
+        found.limit(&account.get("name"), Limit::Text(syntax::subdomain_name));
+    }
+    found.limit(&account.get("namespace"), Limit::Text(syntax::label_name));
     if account.is_set() && account.get("namespace").is_empty() {
         found.required(&account.get("namespace"), "must specify namespace for service account");
     }
@@ -190,4 +201,17 @@ fn queues(queuing: &Field, found: &mut Causes) {
     if queues > 0 && hand > queues {
         found.invalid(&queuing.get("handSize"), &format!("should not be greater than queues ({queues})"));
     }
+}
+
+fn namespace(text: &str) -> Vec<String> {
+    let why = |complaint| format!("each member of this list must be '*' or a DNS-1123 label; {complaint}");
+    syntax::label_name(text).into_iter().map(why).collect()
+}
+
+/// The status of a schema or a level.
+pub fn status(_old: &Field, new: &Field, found: &mut Causes) {
+    let status = new.get("status");
+    let conditions = status.get("conditions");
+    super::amounts::unique_by(&conditions, "type", found);
+    conditions.items().for_each(|condition| found.limit(&condition.get("type"), Limit::Required));
 }

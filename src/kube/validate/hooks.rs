@@ -51,7 +51,7 @@ fn webhook(hook: &Field, found: &mut Causes) {
 }
 
 /// How something is asked: at a URL, or at a service.
-fn client(client: &Field, found: &mut Causes) {
+pub(super) fn client(client: &Field, found: &mut Causes) {
     let (url, service) = (client.get("url"), client.get("service"));
     match (url.is_set(), service.is_set()) {
         (true, false) => self::url(&url, found),
@@ -66,7 +66,7 @@ fn url(url: &Field, found: &mut Causes) {
         found.invalid_as(url, scheme, &format!("'https' is the only allowed URL scheme{FORM}"));
     }
     let host = rest.split(['/', '?', '#']).next().unwrap_or_default();
-    if host.is_empty() {
+    if host.is_empty() || scheme.is_empty() {
         found.invalid_as(url, "", &format!("host must be specified{FORM}"));
     }
     if let Some((user, _)) = host.rsplit_once('@') {
@@ -107,7 +107,7 @@ fn service(service: &Field, found: &mut Causes) {
     }
 }
 
-fn review_versions(versions: &Field, found: &mut Causes) {
+pub(super) fn review_versions(versions: &Field, found: &mut Causes) {
     if versions.is_empty() {
         return found.required(versions, &format!("must specify one of {}", VERSIONS.join(", ")));
     }
@@ -183,7 +183,8 @@ fn resources(resources: &Field, found: &mut Causes) {
 }
 
 fn conditions(conditions: &Field, found: &mut Causes) {
-    amounts::distinct(conditions, CONDITIONS_MAX, amounts::its_name, found);
+    found.limit(conditions, Limit::Items(CONDITIONS_MAX));
+    amounts::unique_by(conditions, "name", found);
     for condition in conditions.items() {
         expression(&condition.get("expression"), "", found);
         names::required(&condition.get("name"), syntax::qualified_name, found);
@@ -228,19 +229,15 @@ fn parameter_kind(kind: &Field, found: &mut Causes) {
     let (group, number) = version.text().rsplit_once('/').unwrap_or(("", version.text()));
     if version.is_empty() {
         found.required(&version, "");
+    } else if group.contains('/') {
+        found.syntax(&version, names::group_version);
     } else {
         if !group.is_empty() {
             found.syntax_of(&version, group, syntax::subdomain_name);
         }
         found.syntax_of(&version, number, names::letter_label);
     }
-    let complaints = names::letter_label(&name.text().to_lowercase());
-    if name.is_empty() {
-        found.required(&name, "");
-    } else if !complaints.is_empty() {
-        let why = format!("may have mixed case, but should otherwise match: {}", complaints.join(","));
-        found.invalid(&name, &why);
-    }
+    names::required(&name, names::kind, found);
 }
 
 fn validations(spec: &Field, metadata: &Field, found: &mut Causes) {

@@ -131,7 +131,6 @@ pub fn class(class: &Field, found: &mut Causes) {
     names::reference(&parameters, found);
     let (scope, namespace) = (parameters.get("scope"), parameters.get("namespace"));
     match (scope.text(), namespace.is_set()) {
-        ("", _) => found.required(&scope, ""),
         ("Namespace", false) => found.required(&namespace, "`parameters.scope` is set to 'Namespace'"),
         ("Namespace", true) => found.syntax(&namespace, syntax::label_name),
         ("Cluster", true) => found.forbidden(&namespace, "`parameters.scope` is set to 'Cluster'"),

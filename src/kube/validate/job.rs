@@ -1,5 +1,7 @@
 //! Jobs: how many pods must succeed, and what their failures mean.
 
+pub(crate) mod status;
+
 use std::collections::BTreeSet;
 
 use serde_json::Value;
@@ -49,7 +51,7 @@ pub fn job(job: &Field, found: &mut Causes) {
     let template = spec.get("template");
     let about = template.get("metadata");
     let labels = about.get("labels");
-    if !super::workload::matches(&chosen, &labels) {
+    if !super::workload::matches(&chosen, &labels) && selector::is_valid(&chosen) {
         super::workload::mismatch(&labels, found);
     }
     let (name, completions) = (metadata.get("name"), spec.get("completions").int().unwrap_or(0));
@@ -77,11 +79,8 @@ fn own_selector(metadata: &Field, spec: &Field, found: &mut Causes) {
         }
     }
     let chosen = spec.get("selector");
-    let chosen_labels = chosen.get("matchLabels");
-    let is_made = |(key, value): (&str, Field)| {
-        LABELS.iter().any(|(label, field)| *label == key && metadata.get(field).text() == value.text())
-    };
-    if !chosen_labels.entries().all(is_made) {
+    let made: Value = LABELS.iter().map(|(label, field)| (*label, metadata.get(field).text())).collect();
+    if !super::workload::matches(&chosen, &Field::root(&made)) && selector::is_valid(&chosen) {
         found.invalid(&chosen, "`selector` not auto-generated");
     }
 }
@@ -202,7 +201,7 @@ fn failure_policy(spec: &Field, found: &mut Causes) {
             (false, true) => "specifying one of OnExitCodes and OnPodConditions is required",
             _ => continue,
         };
-        found.invalid(&rule, both);
+        found.invalid_unshown(&rule, both);
     }
 }
 
@@ -217,7 +216,7 @@ fn exit_codes(rule: &Field, containers: &BTreeSet<&str>, found: &mut Causes) {
         found.invalid(&container, "must be one of the container or initContainer names in the pod template");
     }
     if values.is_empty() {
-        found.invalid(&values, "at least one value is required");
+        found.invalid_whole(&values, "at least one value is required");
     } else if values.len() > VALUES_MAX {
         found.too_many(&values, VALUES_MAX);
     }

@@ -11,6 +11,15 @@ use crate::resource::Resource;
 pub(crate) const ANNOTATIONS_MAX: usize = 256 * 1024;
 
 const STANDARD_FINALIZERS: [&str; 3] = ["kubernetes", "orphan", "foregroundDeletion"];
+/// Groups whose finalizers need no domain, like those of custom resources and events.
+const ANY_FINALIZERS: [&str; 6] = [
+    "admissionregistration.k8s.io",
+    "apiextensions.k8s.io",
+    "apiregistration.k8s.io",
+    "coordination.k8s.io",
+    "node.k8s.io",
+    "policy",
+];
 
 /// Metadata of any object.
 pub fn object(res: &Resource, meta: &Field, found: &mut Causes) {
@@ -27,7 +36,12 @@ pub fn object(res: &Resource, meta: &Field, found: &mut Causes) {
     annotations(&meta.get("annotations"), found);
     owners(&meta.get("ownerReferences"), found);
     let finalizers = meta.get("finalizers");
-    finalizers.items().for_each(|name| finalizer(&name, found));
+    for name in finalizers.items() {
+        found.syntax_of(&finalizers, name.text(), syntax::qualified_name);
+        if res.custom().is_none() && !ANY_FINALIZERS.contains(&res.id.group) && res.kind != "Event" {
+            has_domain(&name, found);
+        }
+    }
     if ["orphan", "foregroundDeletion"].iter().all(|one| finalizers.items().any(|own| own.text() == *one)) {
         found.invalid(&finalizers, "finalizer orphan and foregroundDeletion cannot be both set");
     }
@@ -45,6 +59,10 @@ fn generated_name(res: &Resource, prefix: &Field, found: &mut Causes) {
 /// The name of something that holds an object.
 pub fn finalizer(finalizer: &Field, found: &mut Causes) {
     found.syntax(finalizer, syntax::qualified_name);
+    has_domain(finalizer, found);
+}
+
+fn has_domain(finalizer: &Field, found: &mut Causes) {
     let name = finalizer.text();
     if !name.contains('/') && !STANDARD_FINALIZERS.contains(&name) {
         found.invalid(finalizer, "name is neither a standard finalizer name nor is it fully qualified");
@@ -113,7 +131,7 @@ pub fn annotations_as(annotations: &Field, told: &Field, found: &mut Causes) {
 
 fn owners(owners: &Field, found: &mut Causes) {
     let mut controllers = Vec::new();
-    for owner in owners.items() {
+    for owner in owners.items().map(|owner| owners.holding(owner.value())) {
         for name in ["apiVersion", "kind", "name", "uid"] {
             let field = owner.get(name);
             if field.is_empty() {

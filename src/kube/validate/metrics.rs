@@ -35,10 +35,17 @@ pub fn autoscaler(autoscaler: &Field, found: &mut Causes) {
         found.invalid(&most, "must be greater than or equal to `minReplicas`");
     }
     described(&target, found);
-    if !target.get("apiVersion").text().contains('/') {
+    if !target.get("apiVersion").text().contains('/') && target.get("kind").text() != "ReplicationController" {
         found.invalid(&target.get("apiVersion"), "apiVersion must specify API group");
     }
     spec.get("metrics").items().for_each(|metric| self::metric(&metric, found));
+    let is_outside = |metric: Field| matches!(metric.get("type").text(), "Object" | "External");
+    if least.int() == Some(0) && !spec.get("metrics").items().any(is_outside) {
+        found.forbidden(
+            &spec.get("metrics"),
+            "must specify at least one Object or External metric to support scaling to zero replicas",
+        );
+    }
     for direction in ["scaleUp", "scaleDown"] {
         let behavior = spec.get("behavior");
         let rules = behavior.get(direction);
@@ -51,6 +58,7 @@ pub fn autoscaler(autoscaler: &Field, found: &mut Causes) {
 fn described(reference: &Field, found: &mut Causes) {
     names::required(&reference.get("kind"), names::path_segment, found);
     names::required(&reference.get("name"), names::path_segment, found);
+    found.syntax(&reference.get("apiVersion"), names::group_version);
 }
 
 fn scaling(rules: &Field, found: &mut Causes) {

@@ -132,3 +132,19 @@ pub fn reference(reference: &Field, found: &mut Causes) {
     required(&reference.get("kind"), path_segment, found);
     required(&reference.get("name"), path_segment, found);
 }
+
+/// The name of a kind.
+pub fn kind(text: &str) -> Vec<String> {
+    let why = |complaint| format!("may have mixed case, but should otherwise match: {complaint}");
+    joined(&letter_label(&text.to_lowercase())).into_iter().map(why).collect()
+}
+
+/// Several complaints as one.
+pub fn joined(complaints: &[String]) -> Vec<String> {
+    if complaints.is_empty() { Vec::new() } else { vec![complaints.join(",")] }
+}
+
+/// `version` or `group/version`.
+pub fn group_version(text: &str) -> Vec<String> {
+    if text.matches('/').count() > 1 { vec![format!("unexpected GroupVersion string: {text}")] } else { Vec::new() }
+}

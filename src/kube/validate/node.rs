@@ -41,6 +41,9 @@ pub fn change(old: &Field, new: &Field, found: &mut Causes) {
             found.forbidden(&after, &format!("node updates may not change {told} except from \"\" to valid"));
         }
     }
+    if old.get("externalID").value() != new.get("externalID").value() {
+        found.forbidden(&new.get("externalID"), "may not be updated");
+    }
 }
 
 fn taints(taints: &Field, found: &mut Causes) {
@@ -61,4 +64,13 @@ fn taints(taints: &Field, found: &mut Causes) {
             });
         }
     }
+}
+
+/// The addresses in a node's status, where that is written.
+pub fn addresses(addresses: &Field, found: &mut Causes) {
+    let mut seen = BTreeSet::new();
+    addresses
+        .items()
+        .filter(|one| !seen.insert((one.get("type").text(), one.get("address").text())))
+        .for_each(|one| found.duplicate(&one));
 }

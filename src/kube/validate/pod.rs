@@ -7,6 +7,7 @@ mod annotations;
 mod change;
 mod containers;
 mod env;
+mod legacy_volumes;
 mod mounts;
 mod network;
 mod probes;
@@ -14,6 +15,7 @@ mod projected;
 pub(crate) mod resources;
 pub(crate) mod scheduling;
 mod security;
+pub(crate) mod status;
 mod system;
 pub(crate) mod volumes;
 
@@ -52,7 +54,7 @@ const NAMES: FieldLimits = &[
 ];
 const CLASSES: FieldLimits = &[
     ("priorityClassName", Limit::Text(syntax::subdomain_name)),
-    ("runtimeClassName", Limit::Text(syntax::subdomain_name)),
+    ("runtimeClassName", Limit::Given(syntax::subdomain_name)),
     ("preemptionPolicy", Limit::OneOf(&["PreemptLowerPriority", "Never"])),
 ];
 
@@ -123,7 +125,7 @@ fn spec(spec: &Field, pod: &str, found: &mut Causes) {
         host_users: !spec.get("hostUsers").is_false(),
     };
     containers::containers(spec, &context, found);
-    resources::of_pod(spec, found);
+    resources::of_pod(spec, &context, found);
     if spec.get("hostNetwork").is_true() {
         containers::in_host_network(spec, is_pod, found);
     }

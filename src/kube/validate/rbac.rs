@@ -23,7 +23,10 @@ pub fn cluster_role(role: &Field, found: &mut Causes) {
     if selectors.is_empty() {
         found.required(&selectors, "at least one clusterRoleSelector required if aggregationRule is non-nil");
     }
-    selectors.items().for_each(|one| selector::selector(&one, found));
+    for one in selectors.items().filter(|one| !selector::is_valid(one)) {
+        selector::selector(&one, found);
+        found.invalid(&one, "invalid label selector.");
+    }
 }
 
 fn rule(rule: &Field, is_namespaced: bool, found: &mut Causes) {

@@ -62,3 +62,19 @@ fn node_field(expression: &Field, found: &mut Causes) {
         found.invalid(&key, "not a valid field selector key");
     }
 }
+
+/// A selector of nodes, where there is one.
+pub fn nodes(selector: &Field, found: &mut Causes) {
+    let terms = selector.get("nodeSelectorTerms");
+    if selector.is_set() && terms.is_empty() {
+        found.required(&terms, "must have at least one node selector term");
+    }
+    terms.items().for_each(|term| node_term(&term, true, found));
+}
+
+/// Whether a label selector has no fault.
+pub fn is_valid(field: &Field) -> bool {
+    let mut found = Causes::default();
+    selector(field, &mut found);
+    found.is_empty()
+}

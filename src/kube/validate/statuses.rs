@@ -1,5 +1,7 @@
 //! What a new status may be: counters that fit together, states that do not go back, addresses that are some.
 
+use std::collections::BTreeSet;
+
 use serde_json::Value;
 
 use super::amounts;
@@ -92,7 +94,7 @@ pub fn workload(counters: &StatusCounts, old: &Field, new: &Field, found: &mut C
     amounts::counters(&status, counters.names, &whole, found);
     amounts::counters(&status, &[], &[("availableReplicas", "readyReplicas", counters.available)], found);
     let (was, collisions) = (before.get("collisionCount"), status.get("collisionCount"));
-    if was.int().unwrap_or(0) > collisions.int().unwrap_or(0) {
+    if was.is_set() && was.int() > collisions.int().or(Some(0)) {
         found.invalid_as(&collisions, collisions.int().unwrap_or(0), "cannot be decremented");
     }
 }
@@ -152,7 +154,18 @@ pub fn pod(old: &Field, new: &Field, found: &mut Causes) {
         {
             found.syntax_of(&address, address.get("ip").text(), syntax::ip_address);
         }
+        let all = status.get(addresses);
+        let families: BTreeSet<bool> = all.items().map(|one| one.get("ip").text().contains(':')).collect();
+        if families.len() < all.len() && all.value() != known.value() {
+            found.invalid(&all, "may specify no more than one IP for each IP family");
+        }
     }
+    if let Some(first) =
+        status.get("hostIPs").items().next().filter(|first| first.get("ip").text() != status.get("hostIP").text())
+    {
+        found.invalid(&first.get("ip"), "must be equal to `hostIP`");
+    }
+    super::pod::status::status(&old.get("spec"), &status, found);
 }
 
 fn not_negative(number: &Field, found: &mut Causes) {
@@ -193,10 +206,35 @@ fn may_restart(spec: &Value, containers: &str, name: &str, code: Option<i64>) ->
 
 /// What a claim has.
 pub fn claim(claim: &Field, found: &mut Causes) {
+    const RESIZES: &[&str] = &[
+        "ControllerResizeInProgress",
+        "ControllerResizeInfeasible",
+        "NodeResizeInProgress",
+        "NodeResizeInfeasible",
+        "NodeResizePending",
+    ];
     let status = claim.get("status");
-    for (_, amount) in status.get("capacity").entries() {
-        if amount.quantity().is_some_and(|amount| amount.nano < 0) {
-            found.invalid(&amount, "must be a valid resource quantity");
+    status.get("capacity").entries().for_each(|(_, size)| amounts::size(&size, found));
+    let (resizes, allocated) = (status.get("allocatedResourceStatuses"), status.get("allocatedResources"));
+    for (name, state) in resizes.entries() {
+        claimed_resource(&resizes, name, found);
+        if !RESIZES.contains(&state.text()) {
+            found.not_supported_as(&resizes, &name.into(), RESIZES);
         }
     }
+    for (name, size) in allocated.entries() {
+        if claimed_resource(&allocated, name, found) {
+            amounts::size(&size, found);
+        }
+    }
+}
+
+/// Whether a claim can have a resource of this name.
+fn claimed_resource(told: &Field, name: &str, found: &mut Causes) -> bool {
+    let before = found.len();
+    found.syntax_of(told, name, syntax::qualified_name);
+    if found.len() == before && name != "storage" && super::pod::resources::is_native(name) {
+        found.not_supported_as(told, &name.into(), &["storage"]);
+    }
+    found.len() == before
 }

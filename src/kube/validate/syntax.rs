@@ -12,6 +12,11 @@ fn longer(max: usize) -> String {
     format!("must be no more than {max} characters")
 }
 
+/// The length of a label's key or value is told in bytes.
+fn in_bytes(complaint: String) -> String {
+    complaint.strip_suffix(" characters").map(|length| format!("{length} bytes")).unwrap_or(complaint)
+}
+
 fn is_label(text: &str) -> bool {
     let inner = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
     bounded(text, |byte| byte.is_ascii_lowercase() || byte.is_ascii_digit(), inner)
@@ -97,7 +102,9 @@ pub fn qualified_name(text: &str) -> Vec<String> {
     match prefix {
         Some("") => complaints.push("prefix part must be non-empty".to_owned()),
         Some(prefix) => {
-            complaints.extend(subdomain_name(prefix).into_iter().map(|complaint| format!("prefix part {complaint}")));
+            complaints.extend(
+                subdomain_name(prefix).into_iter().map(|complaint| format!("prefix part {}", in_bytes(complaint))),
+            );
         }
         None => {}
     }
@@ -105,7 +112,7 @@ pub fn qualified_name(text: &str) -> Vec<String> {
         complaints.push("name part must be non-empty".to_owned());
     }
     for complaint in with_length(name, LABEL_MAX, is_qualified_part(name), QUALIFIED) {
-        complaints.push(format!("name part {complaint}"));
+        complaints.push(format!("name part {}", in_bytes(complaint)));
     }
     complaints
 }
@@ -117,7 +124,7 @@ pub fn label_value(text: &str) -> Vec<String> {
         LABEL_MAX,
         text.is_empty() || is_qualified_part(text),
         "a valid label must be an empty string or consist of alphanumeric characters, '-', '_' or '.', and must start and end with an alphanumeric character (e.g. 'MyValue',  or 'my_value',  or '12345', regex used for validation is '(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?')",
-    )
+    ).into_iter().map(in_bytes).collect()
 }
 
 /// Keys of config maps and secrets: names of files.

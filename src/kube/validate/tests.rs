@@ -129,7 +129,9 @@ const TABLES: [(&str, &str); 8] = [
 ];
 
 /// Tables of several kinds, each block with the name of its own.
-const MIXED: [&str; 7] = [
+const MIXED: [&str; 9] = [
+    include_str!("tests/fields.txt"),
+    include_str!("tests/statuses.txt"),
     include_str!("tests/small.txt"),
     include_str!("tests/jobs.txt"),
     include_str!("tests/sets.txt"),
@@ -164,7 +166,29 @@ fn judged(kind: &str, asked: &Value) -> Vec<String> {
         born(kind, object)
     };
     let (old, new) = (with(&[&asked["old"]]), with(&[&asked["old"], &asked["new"]]));
-    lines(update(res(kind), None, &old, &new))
+    lines(update(res(kind), asked["part"].as_str(), &old, &new))
+}
+
+#[test]
+fn zeros_and_defaults_are_stored_as_kubernetes_stores_them() {
+    check_table(include_str!("tests/stored.txt"), |asked| {
+        let kind = asked["kind"].as_str().unwrap();
+        let mut object = valid(kind);
+        json_patch::merge(&mut object, asked);
+        crate::default::apply(res(kind), &mut object);
+        vec![crate::json::at(&object, asked["show"].as_str().unwrap()).to_string()]
+    });
+}
+
+#[test]
+fn zeros_that_an_older_release_stored_are_no_change() {
+    let mut new = valid("Pod");
+    crate::default::apply(res("Pod"), &mut new);
+    let mut old = new.clone();
+    for (was, causes) in [(false, 0), (true, 1)] {
+        old["spec"]["hostPID"] = was.into();
+        assert_eq!(update(res("Pod"), None, &old, &new).len(), causes);
+    }
 }
 
 #[test]

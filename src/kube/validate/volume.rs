@@ -14,6 +14,7 @@ const PARAMETERS_MAX: usize = 512;
 const PARAMETER_BYTES_MAX: usize = 256 * 1024;
 const NODE_ID_MAX: usize = 256;
 const ERROR_MAX: usize = 1024;
+const ATTRIBUTES: &str = "volumeAttributesClassName";
 /// Seconds that a token lives.
 const TOKEN: std::ops::RangeInclusive<i64> = 600..=1 << 32;
 const SPEC: FieldLimits = &[
@@ -31,9 +32,12 @@ pub fn volume(volume: &Field, found: &mut Causes) {
         found.required(&capacity, "");
     }
     if !capacity.entry("storage").is_set() || capacity.len() > 1 {
-        found.not_supported(&capacity, &["storage"]);
+        found.not_supported_as(&capacity, capacity.value(), &["storage"]);
     }
-    capacity.entries().for_each(|(_, size)| amounts::positive(&size, found));
+    for (_, size) in capacity.entries() {
+        amounts::size(&size, found);
+        amounts::positive(&size, found);
+    }
     found.limit(&policy, Limit::OneOf(&["Delete", "Recycle", "Retain"]));
     let affinity = spec.get("nodeAffinity");
     if affinity.is_set() {
@@ -49,7 +53,10 @@ pub fn volume(volume: &Field, found: &mut Causes) {
     }
     found.limits(&spec, SPEC);
     if class.is_set() {
-        names::required(&class, syntax::subdomain_name, found);
+        if class.is_empty() {
+            found.required(&class, "an empty string is disallowed");
+        }
+        found.limit(&class, Limit::Text(syntax::subdomain_name));
         if !spec.get("csi").is_set() {
             found.required(&spec.get("csi"), "has to be specified when using volumeAttributesClassName");
         }
@@ -58,20 +65,18 @@ pub fn volume(volume: &Field, found: &mut Causes) {
 
 fn node_affinity(affinity: &Field, found: &mut Causes) {
     let required = affinity.get("required");
-    let terms = required.get("nodeSelectorTerms");
     if !required.is_set() {
-        return found.required(&required, "must specify required node constraints");
+        found.required(&required, "must specify required node constraints");
     }
-    if terms.is_empty() {
-        found.required(&terms, "must have at least one node selector term");
-    }
-    terms.items().for_each(|term| selector::node_term(&term, true, found));
+    selector::nodes(&required, found);
 }
 
 /// What a volume is made of stays as it is.
 pub fn changed_volume(old: &Field, new: &Field, found: &mut Causes) {
     let (before, after) = (old.get("spec"), new.get("spec"));
-    if sources::PERSISTENT.iter().any(|kind| before.get(kind).value() != after.get(kind).value()) {
+    // The secret for expansion may be added later.
+    let is_added = |field: &str| field == "controllerExpandSecretRef" && !before.get("csi").get(field).is_set();
+    if sources::PERSISTENT.iter().any(|kind| differs(&before.get(kind), &after.get(kind), is_added)) {
         let told = after.get("persistentvolumesource");
         found.forbidden(&told, "spec.persistentvolumesource is immutable after creation");
     }
@@ -84,6 +89,10 @@ pub fn changed_volume(old: &Field, new: &Field, found: &mut Causes) {
     if was.is_set() {
         amounts::immutable(&was, &new.get("nodeAffinity").holding(is.value()), found);
     }
+    let class = after.get(ATTRIBUTES);
+    if before.get(ATTRIBUTES).is_set() && !class.is_set() {
+        found.forbidden(&class, "update from non-nil value to nil is forbidden");
+    }
 }
 
 /// A claim: once it is made, only its size may grow, and only where it is bound.
@@ -94,11 +103,15 @@ pub fn changed_claim(old: &Field, new: &Field, found: &mut Causes) {
         "volumeName" => before.get(name).is_empty(),
         "storageClassName" => !before.get(name).is_set(),
         "volumeAttributesClassName" => is_bound,
-        "resources" => is_bound,
+        "resources" => {
+            let (was, is) = (before.get(name), after.get(name));
+            is_bound
+                && !differs(&was, &is, |part| part == "requests")
+                && !differs(&was.get("requests"), &is.get("requests"), |asked| asked == "storage")
+        }
         _ => false,
     };
-    let all: BTreeSet<&str> = before.entries().chain(after.entries()).map(|(name, _)| name).collect();
-    if all.into_iter().any(|name| !may_change(name) && before.get(name).value() != after.get(name).value()) {
+    if differs(&before, &after, may_change) {
         let why =
             "spec is immutable after creation except resources.requests and volumeAttributesClassName for bound claims";
         found.forbidden(&after, why);
@@ -108,6 +121,22 @@ pub fn changed_claim(old: &Field, new: &Field, found: &mut Causes) {
     if size(&after).zip(size(&before)).is_some_and(|(now, was)| now < was && now <= has) {
         let resources = after.get("resources");
         found.forbidden(&resources.get("requests").get("storage"), "field can not be less than status.capacity");
+    }
+    amounts::immutable(
+        &before.get("volumeMode"),
+        &new.get("volumeMode").holding(after.get("volumeMode").value()),
+        found,
+    );
+    let class = after.get(ATTRIBUTES);
+    if class.is_empty()
+        && class.value() != before.get(ATTRIBUTES).value()
+        && status.get("currentVolumeAttributesClassName").is_set()
+    {
+        let to = if class.is_set() { "empty string" } else { "nil" };
+        found.forbidden(
+            &class,
+            &format!("update to {to} is forbidden when status.currentVolumeAttributesClassName is not nil"),
+        );
     }
 }
 
@@ -132,7 +161,7 @@ pub fn class(class: &Field, found: &mut Causes) {
             topology.push((key.text(), values.items().map(|value| value.text()).collect()));
         }
         topology.sort();
-        if seen.contains(&topology) {
+        if topology.is_empty() || seen.contains(&topology) {
             found.duplicate_as(&expressions, "");
         }
         seen.push(topology);
@@ -143,8 +172,7 @@ fn provisioner(name: &Field, found: &mut Causes) {
     if name.is_empty() {
         return found.required(name, "");
     }
-    let complaints = syntax::qualified_name(&name.text().to_lowercase());
-    complaints.iter().for_each(|complaint| found.invalid(name, complaint));
+    found.syntax_of(name, &name.text().to_lowercase(), syntax::qualified_name);
 }
 
 fn parameters(parameters: &Field, found: &mut Causes) {
@@ -192,11 +220,10 @@ pub fn attachment(attachment: &Field, found: &mut Causes) {
     }
     found.syntax(&spec.get("nodeName"), syntax::subdomain_name);
     for name in ["attachError", "detachError"] {
-        let error = status.get(name);
-        let message = error.get("message");
-        if message.text().len() > ERROR_MAX {
-            found.too_long(&message, ERROR_MAX);
-        }
+        found.limits(
+            &status.get(name),
+            &[("message", Limit::Bytes(ERROR_MAX)), ("errorCode", Limit::Between(0, i32::MAX as i64))],
+        );
     }
 }
 
@@ -252,6 +279,7 @@ pub fn node_drivers(node: &Field, found: &mut Causes) {
         }
         let mut known = BTreeSet::new();
         for key in keys.items() {
+            found.limit(&driver.holding(key.value()), Limit::Required);
             if !known.insert(key.text()) {
                 found.duplicate_as(&driver, key.text());
             }
@@ -282,4 +310,10 @@ pub fn capacity(capacity: &Field, found: &mut Causes) {
     selector::selector(&capacity.get("nodeTopology"), found);
     found.syntax(&capacity.get("storageClassName"), syntax::subdomain_name);
     amounts::not_negative(&capacity.get("capacity"), found);
+}
+
+fn differs(old: &Field, new: &Field, may_change: impl Fn(&str) -> bool) -> bool {
+    old.entries()
+        .chain(new.entries())
+        .any(|(name, _)| !may_change(name) && old.get(name).value() != new.get(name).value())
 }

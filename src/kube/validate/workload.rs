@@ -22,7 +22,7 @@ pub fn workload(kind: &str, object: &Field, found: &mut Causes) {
     if kind == "ReplicationController" {
         plain_selector(&spec, found);
     } else {
-        full_selector(&spec, kind, found);
+        full_selector(&spec, found);
     }
     if template.is_set() {
         self::template(&template, kind, found);
@@ -67,21 +67,18 @@ fn plain_selector(spec: &Field, found: &mut Causes) {
     }
 }
 
-fn full_selector(spec: &Field, kind: &str, found: &mut Causes) {
+fn full_selector(spec: &Field, found: &mut Causes) {
     let (selector, template) = (spec.get("selector"), spec.get("template"));
     if !selector.is_set() {
-        return found.required(&selector, "");
+        found.required(&selector, "");
+    } else if selector.is_empty() {
+        found.invalid(&selector, "empty selector is invalid for deployment");
     }
-    if selector.get("matchLabels").is_empty() && selector.get("matchExpressions").is_empty() {
-        found.invalid(&selector, &format!("empty selector is invalid for {}", kind.to_lowercase()));
+    if !selector::is_valid(&selector) {
+        selector::selector(&selector, found);
+        found.invalid(&selector, "invalid label selector");
     }
-    let before = found.len();
-    selector::selector(&selector, found);
-    let meta = template.get("metadata");
-    let labels = meta.get("labels");
-    if before == found.len() && template.is_set() && !matches(&selector, &labels) {
-        mismatch(&labels, found);
-    }
+    sets::fits(&selector, &template, found);
 }
 
 /// Says that the selector does not find the pods of the template.
@@ -113,7 +110,8 @@ fn deployment(spec: &Field, found: &mut Causes) {
         "Recreate" if rolling.is_set() => {
             found.forbidden(&rolling, "may not be specified when strategy `type` is 'Recreate'");
         }
-        _ => found.limit(&kind, Limit::MustBe(&["Recreate", "RollingUpdate"])),
+        "Recreate" => {}
+        _ => found.not_supported(&strategy, &["Recreate", "RollingUpdate"]),
     }
     let deadline = spec.get("progressDeadlineSeconds");
     let ready = spec.get("minReadySeconds").int().unwrap_or(0);

@@ -81,6 +81,8 @@ pub struct NodeFacts {
     pub os_image: String,
     /// `containerd://1.6.20`, ...
     pub runtime_version: String,
+    /// Whether it runs pods with `hostUsers: false`.
+    pub user_namespaces: bool,
     /// Images that are here.
     pub images: Vec<NodeImage>,
 }
@@ -243,7 +245,12 @@ fn status(facts: &NodeFacts) -> Map<String, Value> {
         "memory": kibibytes(facts.memory_bytes),
         "pods": facts.max_pods.to_string(),
     });
-    let addresses = facts.ips.iter().map(|ip| json!({ "type": "InternalIP", "address": ip.to_string() }));
+    let mut seen = std::collections::BTreeSet::new();
+    let addresses = facts
+        .ips
+        .iter()
+        .filter(|ip| seen.insert(**ip))
+        .map(|ip| json!({ "type": "InternalIP", "address": ip.to_string() }));
     let addresses: Vec<Value> = addresses.chain([json!({ "type": "Hostname", "address": facts.name })]).collect();
     let body = json!({
         "addresses": addresses,
@@ -258,7 +265,7 @@ fn status(facts: &NodeFacts) -> Map<String, Value> {
             "operatingSystem": "linux", "osImage": facts.os_image, "systemUUID": facts.system_uuid,
         },
         "runtimeHandlers": RUNTIME_HANDLERS.map(|name| json!({
-            "name": name, "features": { "recursiveReadOnlyMounts": true, "userNamespaces": false },
+            "name": name, "features": { "recursiveReadOnlyMounts": true, "userNamespaces": facts.user_namespaces },
         })),
     });
     body.as_object().cloned().unwrap_or_default()

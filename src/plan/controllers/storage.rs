@@ -1,8 +1,11 @@
 //! The volume controller: binds claims, has volumes provisioned and reclaimed, protects both, and makes the claims of ephemeral volumes.
 //!
 //! Each plan is one conditional write, so that a crash or a race leaves a state that the next plan goes on from. A binding is written on
-//! the volume first: no volume gets two claims. `claim` and `volume` have the steps of each side.
+//! the volume first: no volume gets two claims. `claim` and `volume` have the steps of each side; `attach` brings CSI volumes to
+//! nodes; `attributes_class` protects classes in use.
 
+mod attach;
+mod attributes_class;
 mod claim;
 #[cfg(test)]
 mod tests;
@@ -32,7 +35,20 @@ impl Controller for PersistentVolumes {
     }
 
     fn follows(&self) -> Follows {
-        Follows::Resources(&[CLAIMS, VOLUMES, id::STORAGE_CLASSES, id::PODS, id::NODES])
+        Follows::Resources(&[
+            CLAIMS,
+            VOLUMES,
+            id::STORAGE_CLASSES,
+            id::PODS,
+            id::NODES,
+            id::CSI_DRIVERS,
+            id::VOLUME_ATTACHMENTS,
+            id::VOLUME_ATTRIBUTES_CLASSES,
+        ])
+    }
+
+    fn prepare(&self, snapshot: &mut Snapshot) {
+        snapshot.keep::<attach::index::AttachIndex>();
     }
 
     fn initial(&self) -> Vec<ObjectKey> {
@@ -57,25 +73,29 @@ impl Controller for PersistentVolumes {
         } else {
             keys.retain(|key| self.initial().contains(key));
         }
-        keys
+        [keys, attach::marks(object, snapshot), attributes_class::marks(object, snapshot)].concat()
     }
 
-    /// Volumes whose claim or node has changed, and unbound claims where there is a new class or a free volume.
+    /// Volumes whose claim or node has changed, the claims of the latter, and unbound claims where there is a new class or a free volume.
     fn wakes(&self, changed: &[&Object], snapshot: &Snapshot) -> Vec<ObjectKey> {
         let keys = changed.iter().map(|object| &object.key).filter(|key| key.is(CLAIMS) || key.is(id::NODES));
         let keys: std::collections::BTreeSet<_> = keys.collect();
-        let is_touched = |volume: &VolumeRef<'_>| {
-            volume.claim.as_ref().is_some_and(|(claim, _)| keys.contains(claim))
-                || volume.home.as_ref().is_some_and(|node| keys.contains(&ObjectKey::new(id::NODES, "", node)))
-        };
-        let touched = volumes(snapshot).take_while(|_| !keys.is_empty()).filter(is_touched).map(|volume| volume.object);
+        let mut touched = Vec::new();
+        for volume in volumes(snapshot).take_while(|_| !keys.is_empty()) {
+            let claim = volume.claim.as_ref().map(|(claim, _)| claim);
+            if volume.home.as_ref().is_some_and(|node| keys.contains(&ObjectKey::new(id::NODES, "", node))) {
+                touched.extend([&volume.object.key].into_iter().chain(claim).cloned());
+            } else if claim.is_some_and(|claim| keys.contains(claim)) {
+                touched.push(volume.object.key.clone());
+            }
+        }
         let is_free = |object: &Object| {
             object.key.is(VOLUMES) && VolumeFacts::of(object).is_ok_and(|volume| volume.claim.is_none())
         };
         let offered = changed.iter().any(|object| object.key.is(id::STORAGE_CLASSES) || is_free(object));
         let claims = snapshot.list(CLAIMS, None).take_while(|_| offered);
         let unbound = claims.filter(|claim| ClaimFacts::of(claim).is_ok_and(|claim| claim.phase != "Bound"));
-        touched.chain(unbound).map(|object| object.key.clone()).collect()
+        touched.into_iter().chain(unbound.map(|object| object.key.clone())).collect()
     }
 
     fn reconcile(
@@ -86,9 +106,11 @@ impl Controller for PersistentVolumes {
         _: &mut dyn RngCore,
     ) -> Result<Plan, DecodeError> {
         Ok(Plan::of(match snapshot.get(key) {
-            Some(object) if key.is(CLAIMS) => claim::step(&ClaimRef::of(object)?, snapshot)?,
+            Some(object) if key.is(CLAIMS) => claim::step(&ClaimRef::of(object)?, snapshot, now)?,
             Some(object) if key.is(VOLUMES) => volume::step(&VolumeRef::of(object)?, snapshot, now)?,
             Some(pod) if key.is(id::PODS) && !pod.is_terminating() => ephemeral_claims(pod, snapshot),
+            Some(class) if key.is(id::VOLUME_ATTRIBUTES_CLASSES) => attributes_class::step(class, snapshot),
+            None if key.is(id::VOLUME_ATTACHMENTS) => return attach::plan(key, snapshot),
             None if key.is(id::STORAGE_CLASSES) => {
                 let body = local::class(default_class(snapshot).is_none());
                 vec![Command::Create { resource: id::STORAGE_CLASSES, namespace: String::new(), body }]

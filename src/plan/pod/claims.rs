@@ -1,25 +1,15 @@
 //! From a pod's claim to what its node mounts. A pod can name a node itself, so nothing that the scheduler checks is taken for granted.
 
-use k8s_openapi::api::core::v1::{PersistentVolume, Volume};
+use k8s_openapi::api::core::v1::Volume;
 
 use crate::controllers::owner;
+use crate::storage::node_volume::NodeVolume;
 use crate::storage::{ClaimFacts, VolumeFacts, claim_name, local};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_model::ObjectKey;
 
-/// Where the data of a persistent volume is on its node.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ClaimedSource {
-    /// The directory that the `local` provisioner made, by the volume's name.
-    Provisioned(String),
-    /// The directory of a `local` volume that was made by hand.
-    Directory(String),
-    /// A `hostPath`, with its type.
-    Host(String, String),
-}
-
-/// The source behind a volume of a pod; `None` where it is no claim.
+/// The source behind a volume of a pod; `None` where it is neither a claim nor `nfs` nor `csi`.
 ///
 /// # Errors
 /// Why it cannot be mounted on the pod's node.
@@ -27,8 +17,8 @@ pub fn source(
     pod: &Object,
     volume: &Volume,
     get: &dyn Fn(&ObjectKey) -> Option<Object>,
-) -> Result<Option<ClaimedSource>, String> {
-    let Some(name) = claim_name(&pod.key.name, volume) else { return Ok(None) };
+) -> Result<Option<NodeVolume>, String> {
+    let Some(name) = claim_name(&pod.key.name, volume) else { return inline(pod, volume) };
     let get = |key: ObjectKey| get(&key).ok_or_else(|| format!("{key} not found"));
     let claim = get(ObjectKey::new(id::PERSISTENT_VOLUME_CLAIMS, &pod.key.namespace, &name))?;
     if volume.ephemeral.is_some() && owner::controller(&claim).is_none_or(|owner| owner.uid != pod.uid()) {
@@ -41,14 +31,17 @@ pub fn source(
     if !facts.reaches(&get(ObjectKey::new(id::NODES, "", pod.pod_node().unwrap_or_default()))?) {
         return Err(format!("this node does not match the node affinity of volume {}", stored.key.name));
     }
-    let spec = stored.decode::<PersistentVolume>().map_err(|error| error.to_string())?.spec.unwrap_or_default();
-    match (local::home(&spec), &spec.local, &spec.host_path) {
-        _ if asked.is_block() || spec.mount_options.is_some() => {
-            Err("block volumes and mountOptions are not supported yet".into())
-        }
-        (Some(_), ..) => Ok(Some(ClaimedSource::Provisioned(stored.key.name.to_string()))),
-        (_, Some(local), _) => Ok(Some(ClaimedSource::Directory(local.path.clone()))),
-        (.., Some(host)) => Ok(Some(ClaimedSource::Host(host.path.clone(), host.type_.clone().unwrap_or_default()))),
-        _ => Err("only local and hostPath volumes can be mounted so far".into()),
+    let volume = NodeVolume::of_persistent(&stored)?;
+    if volume.driver == local::PROVISIONER && facts.home.as_deref() != pod.pod_node() {
+        return Err(format!("volume {} is on another node", stored.key.name));
+    }
+    Ok(Some(volume))
+}
+
+/// The attributes are the pod author's: a driver of the node's own would take them for paths of the node.
+fn inline(pod: &Object, volume: &Volume) -> Result<Option<NodeVolume>, String> {
+    match volume.csi.as_ref().filter(|csi| csi.driver.contains('/') || csi.driver == local::PROVISIONER) {
+        Some(csi) => Err(format!("the driver {} has no inline volumes: use an ephemeral claim", csi.driver)),
+        None => Ok(NodeVolume::of_inline(pod.uid(), volume)),
     }
 }

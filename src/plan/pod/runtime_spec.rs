@@ -24,6 +24,9 @@ pub struct PodRuntimeSpec {
     pub ipc_namespace: Option<PathBuf>,
     /// Pinned UTS namespace.
     pub uts_namespace: Option<PathBuf>,
+    /// Owner of the other namespaces; `None` means the node's own (`hostUsers`).
+    #[serde(default)]
+    pub user_namespace: Option<UserNamespace>,
     /// Use the node's PID namespace (`hostPID`).
     pub host_pid: bool,
     /// Its containers see each other's processes (`shareProcessNamespace`).
@@ -39,6 +42,15 @@ pub struct PodRuntimeSpec {
     pub resources: Resources,
 }
 
+/// The user namespace of a pod.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UserNamespace {
+    /// Where it is pinned.
+    pub path: PathBuf,
+    /// The user and group id that its root has on the machine.
+    pub first_id: u32,
+}
+
 /// Paths of the kernel namespaces that were made for a pod.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PinnedNamespaces {
@@ -48,6 +60,8 @@ pub struct PinnedNamespaces {
     pub ipc: Option<PathBuf>,
     /// Host name.
     pub uts: Option<PathBuf>,
+    /// Users.
+    pub user: Option<UserNamespace>,
 }
 
 impl PodRuntimeSpec {
@@ -56,7 +70,8 @@ impl PodRuntimeSpec {
         let asks = |field: fn(&PodSpec) -> Option<bool>| pod.spec.as_ref().and_then(field) == Some(true);
         let network = pinned.network.is_some() || asks(|spec| spec.host_network);
         let ipc = pinned.ipc.is_some() || asks(|spec| spec.host_ipc);
-        (network && ipc).then(|| Self {
+        let user = pinned.user.is_some() || !asks(|spec| spec.host_users.map(|shared| !shared));
+        (network && ipc && user).then(|| Self {
             pod_uid: pod.metadata.uid.clone().unwrap_or_default(),
             namespace: pod.metadata.namespace.clone().unwrap_or_default(),
             name: pod.metadata.name.clone().unwrap_or_default(),
@@ -64,6 +79,7 @@ impl PodRuntimeSpec {
             network_namespace: pinned.network,
             ipc_namespace: pinned.ipc,
             uts_namespace: pinned.uts,
+            user_namespace: pinned.user,
             host_pid: asks(|spec| spec.host_pid),
             share_processes: asks(|spec| spec.share_process_namespace),
             process_namespace: None,
@@ -89,5 +105,7 @@ mod tests {
         assert!(accepted(true, true, none()));
         assert!(!accepted(true, false, none()) && !accepted(false, true, none()));
         assert!(accepted(false, true, PinnedNamespaces { network: Some("/net".into()), ..none() }));
+        let pod = json!({ "spec": { "containers": [], "hostNetwork": true, "hostIPC": true, "hostUsers": false } });
+        assert_eq!(PodRuntimeSpec::of(&serde_json::from_value(pod).unwrap(), String::new(), none()), None);
     }
 }

@@ -12,6 +12,17 @@ pub const DEFAULT_APPARMOR: &str = "shoal-default";
 /// Before a container's name: the annotation that named its profile before there was a field.
 const APPARMOR_ANNOTATION: &str = "container.apparmor.security.beta.kubernetes.io/";
 
+/// Access to a block device.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BlockDevice {
+    /// Major number.
+    pub major: u64,
+    /// Minor number.
+    pub minor: u64,
+    /// Whether it may only be read.
+    pub read_only: bool,
+}
+
 /// User, privileges and file system of a container, as runtimes take them. Written down by them: fields can be added.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Security {
@@ -48,6 +59,9 @@ pub struct Security {
     /// Name of the AppArmor profile.
     #[serde(default)]
     pub apparmor_profile: Option<String>,
+    /// Block volumes that it may open.
+    #[serde(default)]
+    pub block_devices: Vec<BlockDevice>,
     /// Kernel parameters of the pod.
     pub sysctls: BTreeMap<String, String>,
 }
@@ -78,6 +92,7 @@ pub fn of(pod: &Pod, container: &Container, seccomp_default: bool) -> Security {
         seccomp: seccomp && !privileged,
         seccomp_profile: None,
         apparmor_profile: None,
+        block_devices: Vec::new(),
         sysctls: sysctls.into_iter().map(|one| (one.name, one.value)).collect(),
     }
 }
@@ -122,11 +137,16 @@ fn forbidden_sysctl(pod: &Pod, allowed: &[String]) -> Option<String> {
 }
 
 /// Why a node does not run the pod at all: reason and message. No pod runs with less isolation than it asks for.
-pub fn refusal(pod: &Pod, allowed_sysctls: &[String], has_apparmor: bool) -> Option<(&'static str, String)> {
+pub fn refusal(
+    pod: &Pod,
+    allowed_sysctls: &[String],
+    has_apparmor: bool,
+    has_user_namespaces: bool,
+) -> Option<(&'static str, String)> {
     if let Some(name) = forbidden_sysctl(pod, allowed_sysctls) {
         return Some(("SysctlForbidden", format!("forbidden sysctl: {name:?} not allowlisted")));
     }
-    if pod.spec.as_ref()?.host_users == Some(false) {
+    if pod.spec.as_ref()?.host_users == Some(false) && !has_user_namespaces {
         let message = "can't set `spec.hostUsers: false`, the runtime does not support user namespaces";
         return Some(("UserNamespacesUnsupported", message.to_owned()));
     }
@@ -237,7 +257,11 @@ mod tests {
             let spec = json!({ "securityContext": outer, "containers": [{ "name": "a", "securityContext": own }] });
             let pod: Pod = serde_json::from_value(json!({ "metadata": metadata, "spec": spec })).unwrap();
             assert_eq!(apparmor_profile(&pod, &pod.spec.as_ref().unwrap().containers[0]), profile, "{spec}");
-            assert_eq!((refusal(&pod, &[], false).is_some(), refusal(&pod, &[], true)), (needed, None), "{spec}");
+            assert_eq!(
+                (refusal(&pod, &[], false, true).is_some(), refusal(&pod, &[], true, true)),
+                (needed, None),
+                "{spec}"
+            );
         };
         check(json!({}), "", json!({}), Some(DEFAULT_APPARMOR), false);
         check(json!({}), "", json!({ "privileged": true }), None, false);

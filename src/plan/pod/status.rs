@@ -91,7 +91,7 @@ fn set_phase(status: &mut PodStatus, pod: &Pod, observed: &Observed, now: Timest
     let counts = |(reason, _): &(&str, String)| !deleting && (!ended || status.reason.as_deref() == Some(reason));
     if let Some((reason, message)) = cut_short(pod, observed, now).filter(counts) {
         status.reason = Some(reason.to_owned());
-        status.message = Some(message);
+        status.message = Some(message).filter(|message| !message.is_empty());
         phase = if observed.any_running() { "Running" } else { "Failed" };
     }
     if deleting && observed.ending_since.is_some() && !observed.any_running() {
@@ -105,7 +105,11 @@ fn set_phase(status: &mut PodStatus, pod: &Pod, observed: &Observed, now: Timest
 }
 
 fn addresses(status: &mut PodStatus, observed: &Observed) {
-    let print = |ips: &[IpAddr]| ips.iter().map(ToString::to_string).collect::<Vec<_>>();
+    // The API takes one address of each family.
+    let print = |ips: &[IpAddr]| {
+        let other = ips.iter().find(|ip| ips.first().is_some_and(|first| first.is_ipv4() != ip.is_ipv4()));
+        ips.first().into_iter().chain(other).map(ToString::to_string).collect::<Vec<_>>()
+    };
     let hosts = print(&observed.node_ips);
     if let Some(first) = hosts.first() {
         status.host_ip = Some(first.clone());

@@ -62,10 +62,30 @@ pub struct MountedVolume {
 
 /// The volumes of the spec that a container mounts. As with kubelet, others are not set up.
 pub fn used(pod: &Pod) -> impl Iterator<Item = &Volume> {
-    let is_used = move |name: &str| {
-        containers::slots(pod).any(|slot| slot.container.volume_mounts.iter().flatten().any(|mount| mount.name == name))
-    };
+    let is_used = move |name: &str| is_mount(pod, name) || is_device(pod, name);
     pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten()).filter(move |volume| is_used(&volume.name))
+}
+
+/// Whether a container has the volume among its `volumeDevices`.
+pub fn is_device(pod: &Pod, name: &str) -> bool {
+    containers::slots(pod).any(|slot| slot.container.volume_devices.iter().flatten().any(|device| device.name == name))
+}
+
+/// Whether containers use a volume as its mode allows, or why not.
+pub fn check_mode(pod: &Pod, name: &str, is_block: bool) -> Result<(), String> {
+    match is_block {
+        true if is_mount(pod, name) => {
+            Err(format!("volume {name} has volumeMode Block, but is specified in volumeMounts"))
+        }
+        false if is_device(pod, name) => {
+            Err(format!("volume {name} has volumeMode Filesystem, but is specified in volumeDevices"))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn is_mount(pod: &Pod, name: &str) -> bool {
+    containers::slots(pod).any(|slot| slot.container.volume_mounts.iter().flatten().any(|mount| mount.name == name))
 }
 
 /// Asks for the volumes that are missing or out of date. Answers whether all are mounted.

@@ -19,8 +19,16 @@ use shoal_model::{ObjectKey, ResourceId};
 const NODES_ASKED: usize = 64;
 
 /// Beside pods and nodes, the changes that plugins are asked about.
-const ASKED_ABOUT: [ResourceId; 5] =
-    [id::NAMESPACES, id::PERSISTENT_VOLUME_CLAIMS, id::PERSISTENT_VOLUMES, id::STORAGE_CLASSES, id::CSI_NODES];
+const ASKED_ABOUT: [ResourceId; 8] = [
+    id::NAMESPACES,
+    id::PERSISTENT_VOLUME_CLAIMS,
+    id::PERSISTENT_VOLUMES,
+    id::STORAGE_CLASSES,
+    id::CSI_NODES,
+    id::CSI_DRIVERS,
+    id::CSI_STORAGE_CAPACITIES,
+    id::VOLUME_ATTACHMENTS,
+];
 
 #[derive(Default)]
 struct Changes<'c> {

@@ -1,4 +1,4 @@
-//! The provisioner `local.shoal.dev`: a volume is a directory on one node's data disk.
+//! The provisioner `local.shoal.dev`: a volume is a directory or an image on one node's data disk.
 //!
 //! The volume controller writes the PersistentVolume. Its node makes the directory and says so in [`STATE`]; only then is the claim
 //! bound. Once the volume is `Released` under the policy `Delete`, the node removes the directory, says so, and the object goes.
@@ -12,6 +12,7 @@ use crate::controllers::select;
 use crate::write::annotate;
 use crate::{Command, write};
 use shoal_kube::object::Object;
+use shoal_model::ObjectKey;
 
 /// Its name, and that of the driver in its volumes.
 pub const PROVISIONER: &str = "local.shoal.dev";
@@ -19,6 +20,8 @@ pub const PROVISIONER: &str = "local.shoal.dev";
 pub const CLASS: &str = "local";
 /// What the node has done about a volume. The only thing that a node may write of one.
 pub const STATE: &str = "local.shoal.dev/state";
+/// The parameter of a class, and attribute of a volume, that says how its size is enforced.
+pub const ENFORCE: &str = "enforce";
 pub(crate) const PROVISIONED: &str = "provisioned";
 pub(crate) const DELETED: &str = "deleted";
 
@@ -36,10 +39,12 @@ impl VolumeTask {
     pub fn of(volume: &Object, node: &str) -> Option<Self> {
         let facts = VolumeFacts::of(volume).ok().filter(|_| is_on(volume, node))?;
         match state(volume) {
-            None => Some(Self::Provision),
-            Some(PROVISIONED) if facts.phase == "Released" && facts.reclaim == "Delete" && facts.claim.is_some() => {
+            None | Some(PROVISIONED)
+                if facts.phase == "Released" && facts.reclaim == "Delete" && facts.claim.is_some() =>
+            {
                 Some(Self::Delete)
             }
+            None => Some(Self::Provision),
             Some(_) => None,
         }
     }
@@ -51,6 +56,28 @@ impl VolumeTask {
             Self::Delete => (DELETED, "VolumeFailedDelete"),
         };
         outcome.map_or_else(|why| write::event(volume, true, failed, why), |()| annotate(volume, STATE, Some(done)))
+    }
+}
+
+/// What the claim of a volume hears of its provisioning: whether the size is enforced, or why it has failed.
+pub fn claim_events(
+    volume: &Object,
+    outcome: &Result<bool, String>,
+    get: &dyn Fn(&ObjectKey) -> Option<Object>,
+) -> Vec<Command> {
+    let claim = VolumeFacts::of(volume).ok().and_then(|facts| get(&facts.claim.as_ref()?.0));
+    let Some(claim) = claim else { return Vec::new() };
+    let made = write::event(
+        &claim,
+        false,
+        "ProvisioningSucceeded",
+        format!("Successfully provisioned volume {}", volume.key.name),
+    );
+    let plain = "the volume is a directory of its node's disk without a project quota: its size is not enforced";
+    match outcome {
+        Ok(true) => vec![made],
+        Ok(false) => vec![made, write::event(&claim, false, "SizeNotEnforced", plain)],
+        Err(why) => vec![write::event(&claim, true, "ProvisioningFailed", why)],
     }
 }
 
@@ -89,24 +116,30 @@ pub(crate) fn volume(claim: &ClaimRef<'_>, class: &StorageClass, node: Option<&s
         "spec": {
             "capacity": { "storage": size }, "accessModes": claim.modes(), "claimRef": claim.reference(),
             "storageClassName": claim.class_name(), "persistentVolumeReclaimPolicy": class.reclaim_policy,
-            "csi": { "driver": PROVISIONER, "volumeHandle": name, "volumeAttributes": { "node": node } },
+            "csi": { "driver": PROVISIONER, "volumeHandle": name, "volumeAttributes": { "node": node, ENFORCE: enforce(class) } },
+            "volumeMode": if claim.is_block() { "Block" } else { "Filesystem" }, "mountOptions": class.mount_options,
             "nodeAffinity": { "required": { "nodeSelectorTerms": [on_node] } },
         },
     }))
 }
 
 fn refusal(claim: &ClaimRef<'_>, class: &StorageClass) -> Option<String> {
-    let is_known = |name: &str, value: &str| name == "enforce" && matches!(value, "auto" | "none");
+    let is_known = |name: &str, value: &str| name == ENFORCE && matches!(value, "auto" | "quota" | "loop" | "none");
     if let Some((name, value)) = class.parameters.iter().flatten().find(|(name, value)| !is_known(name, value)) {
-        return Some(format!("the parameter {name}: {value:?} is not supported; there is only enforce: auto or none"));
+        return Some(format!(
+            "the parameter {name}: {value:?} is not supported; there is only enforce: auto, quota, loop or none"
+        ));
     }
     let unsupported = [
-        (claim.is_block(), "volumeMode: Block"),
+        (claim.is_block() && matches!(enforce(class), "quota" | "none"), "volumeMode: Block without a loop device"),
         (claim.modes().iter().any(|mode| mode.ends_with("Many")), "access from many nodes"),
         (claim.spec.selector.is_some(), "a selector"),
         (claim.spec.data_source.is_some() || claim.spec.data_source_ref.is_some(), "a data source"),
         (claim.spec.volume_attributes_class_name.is_some(), "a volume attributes class"),
-        (class.mount_options.is_some(), "mountOptions"),
     ];
     unsupported.into_iter().find_map(|(is, what)| is.then(|| format!("{what} is not supported")))
+}
+
+fn enforce(class: &StorageClass) -> &str {
+    class.parameters.as_ref().and_then(|all| all.get(ENFORCE)).map_or("auto", String::as_str)
 }

@@ -10,6 +10,7 @@ use std::path::Path;
 
 use nix::errno::Errno;
 use nix::libc;
+use serde_json::Value;
 
 /// Character devices that every container may open, by major and minor (`None`: all): null, zero, full, random, urandom, tty,
 /// ptmx, tun and terminals.
@@ -32,6 +33,8 @@ const PROG_TYPE_CGROUP_DEVICE: u32 = 15;
 const ATTACH_CGROUP_DEVICE: u32 = 6;
 const F_ALLOW_MULTI: u32 = 2;
 const ACCESS_MKNOD: i32 = 1;
+const ACCESS_READ: i32 = 2;
+const DEVICE_BLOCK: i32 = 1;
 const DEVICE_CHAR: i32 = 2;
 const LOAD_WORD: u8 = 0x61;
 const AND: u8 = 0x57;
@@ -61,10 +64,11 @@ struct Load {
     license: u64,
 }
 
-/// Lets the processes of the group `path` open only the devices that every container has. The filter goes with the group.
-pub fn restrict(path: &Path) -> io::Result<()> {
+/// Lets the processes of the group `path` open only the devices that every container has, and the block devices of the
+/// OCI `rules`. The filter goes with the group.
+pub fn restrict(path: &Path, rules: &[Value]) -> io::Result<()> {
     let group = File::open(Path::new(super::MOUNT).join(path.strip_prefix("/").unwrap_or(path)))?;
-    let program = program();
+    let program = program(rules);
     let load = Load {
         kind: PROG_TYPE_CGROUP_DEVICE,
         count: u32::try_from(program.len()).map_err(io::Error::other)?,
@@ -79,7 +83,7 @@ pub fn restrict(path: &Path) -> io::Result<()> {
 }
 
 /// Its context is three words: access and kind in one, major, minor.
-fn program() -> Vec<Instruction> {
+fn program(rules: &[Value]) -> Vec<Instruction> {
     let load = |register: u8, offset| Instruction(LOAD_WORD, (CONTEXT << 4) | register, offset, 0);
     let mut program = vec![load(ACCESS, 0), load(KIND, 0), load(MAJOR, 4), load(MINOR, 8)];
     program.extend([Instruction(SHIFT_RIGHT, ACCESS, 0, 16), Instruction(AND, KIND, 0, 0xffff)]);
@@ -89,8 +93,16 @@ fn program() -> Vec<Instruction> {
         conditions.extend(minor.map(|minor| (MINOR, minor)));
         program.extend(rule(&conditions, true));
     }
+    program.extend(rules.iter().filter_map(block_rule).flatten());
     program.extend(rule(&[], false));
     program
+}
+
+fn block_rule(given: &Value) -> Option<Vec<Instruction>> {
+    let number = |name: &str| i32::try_from(given.get(name)?.as_i64()?).ok();
+    let mut conditions = vec![(KIND, DEVICE_BLOCK), (MAJOR, number("major")?), (MINOR, number("minor")?)];
+    conditions.extend((given.get("access")? == "r").then_some((ACCESS, ACCESS_READ)));
+    (given.get("type")? == "b" && given.get("allow")? == true).then(|| rule(&conditions, true))
 }
 
 /// Ends the program with `allow` where each register has its value. Built from its end, which the jumps count to.

@@ -50,10 +50,12 @@ const LOG_PATIENCE: Duration = Duration::from_secs(1);
 /// Attempts before waiting fails: the daemon may be restarted.
 const WAIT_ATTEMPTS: u32 = 120;
 /// Tries of one task's removal, and the pause between two.
-const REMOVALS: u32 = 5;
+const REMOVALS: u32 = 20;
 const REMOVE_AGAIN: Duration = Duration::from_millis(100);
 /// What the daemon says where a task's shim ended before it answered.
 const SHIM_IS_GONE: &str = "ttrpc: closed";
+/// What runc calls a container whose control group is frozen.
+const PAUSED: &str = "paused";
 const SIGKILL: u32 = 9;
 
 /// A container that the daemon has.
@@ -254,9 +256,7 @@ pub(super) async fn start(
     if result.is_err() {
         // Where only the answer was lost, it would run beside its successor.
         let _ = signal(api, &container.id, SIGKILL.cast_signed()).await;
-        let delete = DeleteTaskRequest { container_id: container.id.clone() };
-        // There may be none.
-        let _ = api.tasks().delete(request(delete)).await;
+        let _ = remove_task(api, &container.id, &pumped.cgroup).await;
         set_label(api, &container.id, LABEL_STARTED, String::new()).await?;
     }
     result
@@ -319,9 +319,9 @@ pub(super) async fn wait(api: &Api, container: &Found, cgroup: &Path, world: &Wo
             Ok(answer) => {
                 let answer = answer.into_inner();
                 let exit = exit(answer.exit_status, answer.exited_at, cgroup, world.clock.now());
-                return conclude(api, container, exit).await;
+                return conclude(api, container, cgroup, exit).await;
             }
-            Err(status) if status.code() == Code::NotFound => return without_task(api, container, world).await,
+            Err(status) if status.code() == Code::NotFound => return without_task(api, container, cgroup, world).await,
             Err(status) if attempts == WAIT_ATTEMPTS => return Err(system("wait for a container", &status)),
             Err(_) => attempts += 1,
         }
@@ -331,49 +331,51 @@ pub(super) async fn wait(api: &Api, container: &Found, cgroup: &Path, world: &Wo
 
 /// Notes the end and lets go of the task: only that closes the pipe of the log, whose last words count too, and ends the
 /// daemon's shim.
-async fn conclude(api: &Api, container: &Found, exit: Exit) -> Result<Exit, Error> {
+async fn conclude(api: &Api, container: &Found, cgroup: &Path, exit: Exit) -> Result<Exit, Error> {
     let text = serde_json::to_string(&exit).map_err(|error| Error::System(error.to_string()))?;
     set_label(api, &container.id, LABEL_EXIT, text).await?;
-    let delete = DeleteTaskRequest { container_id: container.id.clone() };
-    // Somebody else who waited may have been faster.
-    found(api.tasks().delete(request(delete)).await, "let go of an ended container")?;
+    remove_task(api, &container.id, cgroup).await?;
     settled(&container.spec.log_path, LOG_PATIENCE).await;
     Ok(exit)
 }
 
 /// Its end was noted, or nobody saw it, or it never began.
-async fn without_task(api: &Api, container: &Found, world: &World) -> Result<Exit, Error> {
+async fn without_task(api: &Api, container: &Found, cgroup: &Path, world: &World) -> Result<Exit, Error> {
     let now = get(api, &container.spec.id).await?;
     let now = now.ok_or_else(|| Error::NotFound(format!("container {}", container.spec.id)))?;
     match (now.exit, now.started) {
         (Some(exit), _) => Ok(exit),
-        (None, Some(_)) => conclude(api, container, unseen(world.clock.now())).await,
+        (None, Some(_)) => conclude(api, container, cgroup, unseen(world.clock.now())).await,
         (None, None) => Err(Error::Start(format!("container {} was never started", container.spec.id))),
     }
 }
 
 /// Kills what runs and removes task, container and snapshot.
-pub(super) async fn remove(api: &Api, id: &str) -> Result<(), Error> {
+pub(super) async fn remove(api: &Api, id: &str, cgroup: &Path) -> Result<(), Error> {
     let kill = KillRequest { container_id: id.to_owned(), exec_id: String::new(), signal: SIGKILL, all: true };
     // It may have no task, or one that has ended.
     let _ = api.tasks().kill(request(kill)).await;
+    cgroup::thaw(cgroup);
     let wait = WaitRequest { container_id: id.to_owned(), exec_id: String::new() };
     let _ = api.tasks().wait(request(wait)).await;
-    remove_task(api, id).await?;
+    remove_task(api, id, cgroup).await?;
     let delete = DeleteContainerRequest { id: id.to_owned() };
     found(api.containers().delete(request(delete)).await, "remove a container")?;
     remove_snapshot(api, id).await
 }
 
-/// The task's shim may end in the middle of a removal, which the daemon then cannot answer; the next one finds out.
-async fn remove_task(api: &Api, id: &str) -> Result<(), Error> {
+/// The task's shim may end in the middle of a removal, which the daemon then cannot answer; the next one finds out. And the
+/// log pump may freeze the group at any moment, to kill what is in it. A task that is not there is fine.
+async fn remove_task(api: &Api, id: &str, cgroup: &Path) -> Result<(), Error> {
+    let passes = |message: &str| message.contains(SHIM_IS_GONE) || message.contains(PAUSED);
     let mut tries = 1;
     loop {
         let delete = DeleteTaskRequest { container_id: id.to_owned() };
         match api.tasks().delete(request(delete)).await {
-            Err(status) if tries < REMOVALS && status.message().contains(SHIM_IS_GONE) => tries += 1,
+            Err(status) if tries < REMOVALS && passes(status.message()) => tries += 1,
             answer => return found(answer, "remove a task").map(drop),
         }
+        cgroup::thaw(cgroup);
         tokio::time::sleep(REMOVE_AGAIN).await;
     }
 }

@@ -28,7 +28,9 @@ pub(super) fn prepare(
     }
     let name = name_of(&spec.id);
     let (directory, scratch) = pod.paths(&name);
-    let (staged, volumes) = stage(spec, &directory);
+    let mut staged = spec.clone();
+    crate::shim::dev_volume::put_aside(&mut staged.mounts);
+    let (volumes, namespaces) = stage(&mut staged, &directory);
     let mut config = oci::spec(&staged, image, &user, "rootfs", &cgroup.to_string_lossy(), &host)?;
     if let Some(Value::String(propagation)) = config.pointer_mut("/linux/rootfsPropagation") {
         // `libcontainer` applies it to all mounts, and knows only the name for one.
@@ -47,6 +49,8 @@ pub(super) fn prepare(
         work: scratch.join("work"),
         cgroup: cgroup.to_owned(),
         volumes,
+        namespaces,
+        users: spec.sandbox.user_namespace.clone(),
         outlived: spec.sandbox.host_pid || spec.sandbox.share_processes,
     };
     make(&directory.join("rootfs"))
@@ -54,6 +58,7 @@ pub(super) fn prepare(
         .and_then(|()| make(&start.work))
         // The root directory that the container's users see.
         .and_then(|()| std::fs::set_permissions(&start.upper, std::fs::Permissions::from_mode(0o755)))
+        .and_then(|()| admit_users(&start, [&pod.directory, &directory]))
         .and_then(|()| write(&directory.join("config.json"), &config))
         .and_then(|()| write(&directory.join("start.json"), &start))
         .and_then(|()| write(&directory.join("spec.json"), spec))
@@ -74,17 +79,26 @@ fn allow_filter(config: &mut Value) {
     }
 }
 
-/// Volumes that mounts are passed on in are found below the container's directory, where its shim puts them:
-/// `libcontainer` takes over how a mount passes on what happens, and cannot change it.
-fn stage(spec: &ContainerSpec, directory: &Path) -> (ContainerSpec, Vec<Volume>) {
-    let mut staged = spec.clone();
-    let mut volumes = Vec::new();
-    for (nth, mount) in
-        staged.mounts.iter_mut().enumerate().filter(|(_, mount)| mount.propagation != MountPropagation::Private)
-    {
-        let target = directory.join("volumes").join(nth.to_string());
-        let source = std::mem::replace(&mut mount.source, target.clone());
-        volumes.push(Volume { source, target, tells: mount.propagation == MountPropagation::Shared });
-    }
-    (staged, volumes)
+/// Leads every path of the node in `spec` below the container's directory, where its shim mounts it (see `shim::mounts`). Gives
+/// the volumes and the namespaces.
+fn stage(spec: &mut ContainerSpec, directory: &Path) -> (Vec<Volume>, Vec<Volume>) {
+    let mut count = 0;
+    let mut redirect = |path: &mut PathBuf, propagation| {
+        count += 1;
+        let target = directory.join(format!("volumes/{count}"));
+        let (private, tells) = (propagation == MountPropagation::Private, propagation == MountPropagation::Shared);
+        Volume { source: std::mem::replace(path, target.clone()), target, private, tells }
+    };
+    let volumes = spec.mounts.iter_mut().map(|mount| redirect(&mut mount.source, mount.propagation)).collect();
+    let pod = &mut spec.sandbox;
+    let pins = [&mut pod.network_namespace, &mut pod.ipc_namespace, &mut pod.uts_namespace, &mut pod.process_namespace];
+    let pins = pins.into_iter().flatten().chain(pod.user_namespace.as_mut().map(|users| &mut users.path));
+    (volumes, pins.map(|pin| redirect(pin, MountPropagation::Private)).collect())
+}
+
+/// Root of the pod's user namespace owns the root directory, and passes through `directories` to get there.
+fn admit_users(start: &Start, directories: [&Path; 2]) -> std::io::Result<()> {
+    let Some(users) = &start.users else { return Ok(()) };
+    std::os::unix::fs::chown(&start.upper, Some(users.first_id), Some(users.first_id))?;
+    directories.iter().try_for_each(|path| std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o711)))
 }

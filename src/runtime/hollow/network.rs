@@ -67,6 +67,7 @@ fn addresses(pod: &PodAttachment, address: IpAddr) -> PodAddresses {
         network_namespace: pin("net", pod.host_network),
         ipc_namespace: pin("ipc", pod.host_ipc),
         uts_namespace: pin("uts", pod.host_network),
+        user_namespace: None,
     }
 }
 

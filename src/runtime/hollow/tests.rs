@@ -30,6 +30,7 @@ fn sandbox() -> PodRuntimeSpec {
         network_namespace: None,
         ipc_namespace: None,
         uts_namespace: None,
+        user_namespace: None,
         host_pid: false,
         share_processes: false,
         process_namespace: None,
@@ -131,6 +132,7 @@ async fn pods_have_addresses_of_their_own_and_give_them_back() {
         hostname: uid.into(),
         host_network: false,
         host_ipc: false,
+        host_users: true,
         host_ports: vec![HostPort {
             host: SocketAddr::from(([0, 0, 0, 0], port)),
             container_port: 80,

@@ -9,7 +9,7 @@ mod held;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::io::{self, Read};
+use std::io::{self, Read, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -263,10 +263,12 @@ impl ImageStore {
     fn save(&self, index: &Index) -> Result<(), Error> {
         let write = || -> io::Result<()> {
             let path = self.root.join("images.new");
-            let file = fs::File::create(&path)?;
-            serde_json::to_writer(io::BufWriter::new(&file), index)?;
+            let mut file = fs::File::create(&path)?;
+            file.write_all(&serde_json::to_vec(index)?)?;
             file.sync_data()?;
-            fs::rename(path, self.root.join(INDEX))
+            fs::rename(path, self.root.join(INDEX))?;
+            // Layers that only the old index names are removed next.
+            fs::File::open(&self.root)?.sync_all()
         };
         write().map_err(|error| system("write the image index", &error))
     }

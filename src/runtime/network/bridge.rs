@@ -28,6 +28,7 @@ use crate::Error;
 use crate::netns::{self, NamespaceKind};
 use crate::nft::kept::KeptTable;
 use crate::nft::{self, Forward, NftTable};
+use crate::userns::UserNamespace;
 
 /// Pods that are attached or detached at once; the kernel makes namespaces one after the other anyway.
 const PARALLEL: usize = 8;
@@ -63,8 +64,10 @@ impl BridgeNetwork {
         let gateway = link::gateway(options.pod_cidr.primary())?;
         let ipam = Ipam::open(&options.run.join("ns"), options.pod_cidr)?;
         let host = link::connect()?;
+        let lock = owner::lock().await;
         owner::check(&host, &options.bridge, &options.owner()).await?;
         let (bridge, isolated) = raise(&host, &options).await?;
+        drop(lock);
         for uid in ipam.uids() {
             link::set_up_port(&host, &link_name(&options.bridge, &uid), isolated).await?;
         }
@@ -153,8 +156,8 @@ impl BridgeNetwork {
             return Ok(());
         }
         let _turn = self.turns.acquire().await;
-        let (dir, hostname) = (dir.to_path_buf(), pod.hostname.clone());
-        netns::in_thread(move || set_up(&dir, &kinds, &hostname, pair.as_ref())).await
+        let (dir, hostname, first_id) = (dir.to_path_buf(), pod.hostname.clone(), record.first_id);
+        netns::in_thread(move || set_up(&dir, &kinds, &hostname, first_id, pair.as_ref())).await
     }
 
     async fn tear_down(&self, uid: &str, dir: &Path) -> Result<(), Error> {
@@ -176,6 +179,9 @@ impl BridgeNetwork {
             network_namespace: pin(NamespaceKind::Net, networked),
             ipc_namespace: pin(NamespaceKind::Ipc, !record.host_ipc),
             uts_namespace: pin(NamespaceKind::Uts, networked),
+            user_namespace: record
+                .first_id
+                .map(|first_id| UserNamespace { path: netns::pin_path(dir, NamespaceKind::User), first_id }),
         }
     }
 
@@ -291,17 +297,24 @@ fn is_pinned(pod: &PodAttachment, record: &Allocation, dir: &Path) -> bool {
     let networked = record.address.is_some();
     networked != pod.host_network
         && record.host_ipc == pod.host_ipc
+        && pinned(NamespaceKind::User, !pod.host_users)
         && pinned(NamespaceKind::Net, networked)
         && pinned(NamespaceKind::Uts, networked)
         && pinned(NamespaceKind::Ipc, !record.host_ipc)
 }
 
 /// Runs on a thread of its own.
-fn set_up(dir: &Path, kinds: &[NamespaceKind], hostname: &str, pair: Option<&link::Pair>) -> Result<(), Error> {
+fn set_up(
+    dir: &Path,
+    kinds: &[NamespaceKind],
+    hostname: &str,
+    first_id: Option<u32>,
+    pair: Option<&link::Pair>,
+) -> Result<(), Error> {
     on_this_thread(async {
         // The first socket stays in the node's network, the second one is the pod's.
         let host = link::connect()?;
-        netns::unshare_and_pin(dir, kinds, hostname)?;
+        netns::unshare_and_pin(dir, kinds, hostname, first_id)?;
         match pair {
             Some(pair) => link::join(&host, &link::connect()?, pair).await,
             None => Ok(()),

@@ -1,4 +1,4 @@
-//! Which pod has which address and host ports: kept as a file beside the pod's pins, read again after a restart.
+//! Which pod has which address, user ids and host ports: kept as a file beside the pod's pins, read again after a restart.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::{HostPort, IpFamily, IpRanges, PodAttachment, Protocol};
 use crate::container::name_of_pod;
 use crate::nft::{Forward, pod_offsets};
-use crate::{Error, netns};
+use crate::{Error, netns, userns};
 
 const RECORD: &str = "pod.json";
 
@@ -25,6 +25,9 @@ pub struct Allocation {
     pub secondary: Option<IpAddr>,
     /// Shares the node's IPC namespace.
     pub host_ipc: bool,
+    /// First of its user and group ids on the machine; `None` for `hostUsers`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_id: Option<u32>,
     /// Ports of the node that lead to it.
     pub ports: Vec<Port>,
 }
@@ -153,7 +156,8 @@ impl Ipam {
         let (address, secondary) = (addresses.first().copied(), addresses.get(1).copied());
         let ports =
             if pod.host_network { Vec::new() } else { pod.host_ports.iter().copied().map(Port::from).collect() };
-        let record = Allocation { address, secondary, host_ipc: pod.host_ipc, ports };
+        let first_id = (!pod.host_users).then(|| self.free_ids(&pod.pod_uid)).transpose()?;
+        let record = Allocation { address, secondary, host_ipc: pod.host_ipc, first_id, ports };
         write(&dir, &record)?;
         // Only so that an address that was freed rests over a restart, too.
         let _ = fs::write(next_file(&self.dir), self.next.to_string());
@@ -167,6 +171,14 @@ impl Ipam {
         if let Some(address) = self.records.remove(uid).and_then(|record| record.address) {
             self.taken.remove(&address);
         }
+    }
+
+    /// A range of ids that no other pod has. Found by the uid's hash, so that one that was freed is not the next to be given.
+    fn free_ids(&self, uid: &str) -> Result<u32, Error> {
+        let others = self.records.iter().filter(|(other, _)| *other != uid);
+        let taken: BTreeSet<u32> = others.filter_map(|(_, record)| record.first_id).collect();
+        let free = userns::ranges(super::link::digest(uid.bytes())).find(|first| !taken.contains(first));
+        free.ok_or_else(|| Error::System("no range of user ids is free".to_owned()))
     }
 
     /// The next free address after the last one given: a freed address rests as long as it can.
@@ -233,6 +245,7 @@ mod tests {
             hostname: uid.into(),
             host_network: false,
             host_ipc: false,
+            host_users: true,
             host_ports: ports.iter().map(port).collect(),
         }
     }
@@ -246,6 +259,18 @@ mod tests {
             Some(IpAddr::V4(address)) => address.octets()[3],
             other => panic!("{other:?}"),
         }
+    }
+
+    #[test]
+    fn pods_whose_uids_hash_alike_get_distinct_user_ids_over_a_restart() {
+        let dir = tempfile::tempdir().unwrap();
+        let preferred = |uid: &str| userns::ranges(crate::network::link::digest(uid.bytes())).next();
+        let twin = (0..u32::MAX).map(|n| n.to_string()).find(|uid| preferred(uid) == preferred("a")).unwrap();
+        let [first, second] = ["a", &twin].map(|uid| {
+            let mut ipam = Ipam::open(&dir.path().join("ns"), "10.0.0.0/24".parse().unwrap()).unwrap();
+            ipam.grant(&PodAttachment { host_users: false, ..pod(uid, &[]) }).unwrap().first_id.unwrap()
+        });
+        assert!(first.abs_diff(second) >= userns::IDS);
     }
 
     #[test]

@@ -1,8 +1,12 @@
 //! Whose a bridge is, written on it: nodes that share a machine neither use nor remove what another one has made.
 
+use std::fs::File;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use futures::TryStreamExt as _;
+use nix::errno::Errno;
+use nix::fcntl::{Flock, FlockArg};
 use rtnetlink::packet_route::link::{LinkAttribute, LinkMessage};
 use rtnetlink::{Handle, LinkUnspec};
 
@@ -13,6 +17,9 @@ use crate::Error;
 const MARK: &str = "shoal";
 /// Bytes that the kernel keeps of such a text.
 const MOST: usize = 255;
+/// Tries to take the [`lock`], and the pause between two.
+const LOCK_TRIES: u32 = 2_000;
+const LOCK_AGAIN: Duration = Duration::from_millis(10);
 
 /// A node, by what it shares the machine's names and addresses with.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,6 +50,20 @@ impl Owner {
         let (table, pods, run) = (words.next()?.to_owned(), words.next()?.parse().ok()?, PathBuf::from(words.next()?));
         (is_marked && run.exists()).then_some(Self { table, pods, run })
     }
+}
+
+/// Keeps other nodes in this network namespace from [`check`] and [`mark`] until it is dropped or the process ends. Any user can
+/// lock that file, so a node that does not get it in time goes on without.
+pub async fn lock() -> Option<Flock<File>> {
+    for _ in 0..LOCK_TRIES {
+        match Flock::lock(File::open("/proc/thread-self/ns/net").ok()?, FlockArg::LockExclusiveNonblock) {
+            Ok(lock) => return Some(lock),
+            Err((_, Errno::EWOULDBLOCK)) => tokio::time::sleep(LOCK_AGAIN).await,
+            Err(_) => break,
+        }
+    }
+    tracing::warn!("the network namespace cannot be locked: a node that starts just now may take the same pod range");
+    None
 }
 
 /// Makes sure that no other node of this machine uses the bridge `name`, the table or the addresses of `own`.

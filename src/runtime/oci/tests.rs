@@ -15,6 +15,7 @@ fn container() -> ContainerSpec {
             network_namespace: Some("/run/netns/u".into()),
             ipc_namespace: None,
             uts_namespace: None,
+            user_namespace: None,
             host_pid: false,
             share_processes: false,
             process_namespace: None,

@@ -55,6 +55,8 @@ fn try_exec(spec: &Spec, filter: &[sock_filter]) -> Result<std::convert::Infalli
         |text: &str| std::ffi::CString::new(text).map_err(|_| format!("{PREFIX}exec: {name:?}: invalid argument"));
     let words = args.iter().map(|arg| text(arg)).collect::<Result<Vec<_>, _>>()?;
     let path = text(&program.to_string_lossy())?;
+    // The node turns huge pages off for itself and its children. Any earlier, each fork on the way here would clear some.
+    nix::sys::prctl::set_thp_disable(false).map_err(|error| format!("{PREFIX}huge pages: {}", describe(error)))?;
     if !filter.is_empty() {
         // Last, so that the filter need not let through what comes before.
         filter::install(filter).map_err(|error| format!("{PREFIX}seccomp: {}", describe(error)))?;

@@ -13,21 +13,21 @@ use libcontainer::oci_spec::runtime::LinuxSeccomp;
 use libcontainer::syscall::syscall::SyscallType;
 use nix::fcntl::OFlag;
 use nix::libc::{S_IFIFO, S_IFMT, sock_filter};
-use nix::sys::prctl;
 use nix::sys::signal::{SigHandler, SigSet, SigmaskHow, Signal, signal, sigprocmask};
 use nix::sys::stat::{Mode, fstat, umask};
-use nix::unistd::{ForkResult, fork, pipe2};
+use nix::unistd::{ForkResult, Pid, fork, pipe2, setpgid};
 use serde::Deserialize as _;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::executor::{PREFIX, Program};
 use super::mounts;
 use super::wire::{Exec, Reply, Start, send};
-use crate::cgroup;
 use crate::directory::{Access, Directory};
 use crate::oci::defaults::UMASK;
 use crate::oci::process_of_exec;
 use crate::seccomp::filter;
+use crate::{cgroup, userns};
 
 /// Directory of `libcontainer`'s own state below the pod's.
 pub(crate) const STATE: &str = "oci";
@@ -40,21 +40,26 @@ pub(super) type Stdio = [OwnedFd; 3];
 /// A started process, and the master of its terminal.
 type Started = (i32, Option<OwnedFd>);
 
-/// Forks; the child makes and starts the container, tells `report`, and ends.
-pub(super) fn start(start: &Start, stdio: Option<Stdio>, report: &OwnedFd) -> io::Result<()> {
+/// Forks; the child makes and starts the container, tells `report`, and ends. Gives its process group.
+pub(super) fn start(start: &Start, stdio: Option<Stdio>, report: &OwnedFd) -> io::Result<Pid> {
     in_child(report, || start_here(start, stdio))
 }
 
 /// Forks; the child starts another process in the container, tells `report`, and ends.
 pub(super) fn exec(exec: &Exec, stdio: Option<Stdio>, report: &OwnedFd) -> io::Result<()> {
-    in_child(report, || exec_here(exec, stdio))
+    in_child(report, || exec_here(exec, stdio)).map(drop)
 }
 
-fn in_child(report: &OwnedFd, work: impl FnOnce() -> Result<Started, String>) -> io::Result<()> {
+fn in_child(report: &OwnedFd, work: impl FnOnce() -> Result<Started, String>) -> io::Result<Pid> {
     // SAFETY: the shim has one thread, so the child may run any code.
     match unsafe { fork() }? {
-        ForkResult::Parent { .. } => Ok(()),
+        ForkResult::Parent { child } => {
+            // By both, so that it holds whichever runs first.
+            let _ = setpgid(child, child);
+            Ok(child)
+        }
         ForkResult::Child => {
+            let _ = setpgid(Pid::this(), Pid::this());
             let told = as_started_afresh().map_err(|error| error.to_string()).and_then(|()| work());
             let (reply, master) = match told {
                 Ok((pid, master)) => (Reply::Running(pid), master),
@@ -71,8 +76,6 @@ fn in_child(report: &OwnedFd, work: impl FnOnce() -> Result<Started, String>) ->
 
 /// What a program expects: nothing blocked, and the end of a pipe ends its writer (Rust programs ignore that signal).
 fn as_started_afresh() -> nix::Result<()> {
-    // The node turns huge pages off for itself, which its children inherit, as they do the mask of permissions.
-    prctl::set_thp_disable(false)?;
     umask(Mode::from_bits_truncate(UMASK));
     // SAFETY: no handler runs; the signal's disposition only changes.
     unsafe { signal(Signal::SIGPIPE, SigHandler::SigDfl) }?;
@@ -81,10 +84,19 @@ fn as_started_afresh() -> nix::Result<()> {
 
 fn start_here(start: &Start, stdio: Option<Stdio>) -> Result<Started, String> {
     let bundle = here()?.join(&start.container);
-    mounts::prepare(start, &bundle).map_err(|error| format!("cannot mount the root file system: {error}"))?;
     let config = configuration(&bundle)?;
-    make_working_dir(&bundle, &config)?;
-    give_pipes_to_user(stdio.as_ref(), &config)?;
+    let users = open_users(start)?;
+    let working_dir = config.pointer("/process/cwd").and_then(Value::as_str).unwrap_or("/");
+    let volume = volume_at(start, &config, Path::new(working_dir));
+    if let Some((source, below)) = volume {
+        make_in_volume(source, below)
+            .map_err(|error| format!("cannot make the working directory {working_dir}: {error}"))?;
+    }
+    mounts::prepare(start, &here()?).map_err(|error| format!("cannot mount the container's file systems: {error}"))?;
+    if volume.is_none() {
+        make_in_image(&bundle, working_dir, users.as_ref())?;
+    }
+    give_pipes_to_user(stdio.as_ref(), &config, start)?;
     let (reason, report) = pipe2(OFlag::O_CLOEXEC).map_err(|error| error.to_string())?;
     let console = start.tty.then(|| Console::listen(&start.container)).transpose()?;
     let program = Program::new(&report, seccomp(&config)?);
@@ -92,9 +104,13 @@ fn start_here(start: &Start, stdio: Option<Stdio>) -> Result<Started, String> {
     let built = builder.as_init(&bundle).with_systemd(false).with_detach(true).build();
     let mut container = built.map_err(|error| explain(&error))?;
     restrict_devices(&start.cgroup, &config)?;
+    let pid = container.pid().ok_or("the container has no process")?.as_raw();
+    super::dev_volume::put_in_place(pid, &config).map_err(|error| {
+        cgroup::kill_everything(&start.cgroup);
+        format!("cannot mount the volume at /dev: {error}")
+    })?;
     container.start().map_err(|error| explain(&error))?;
     drop(report);
-    let pid = container.pid().ok_or("the container has no process")?.as_raw();
     match read_reason(reason) {
         Some(reason) => Err(reason),
         None => Ok((pid, console.map(Console::accept).transpose()?)),
@@ -105,12 +121,17 @@ fn exec_here(exec: &Exec, stdio: Option<Stdio>) -> Result<Started, String> {
     let bundle = here()?.join(&exec.container);
     let config = configuration(&bundle)?;
     let filter = seccomp(&config)?;
-    give_pipes_to_user(stdio.as_ref(), &config)?;
+    let start = read(&bundle, "start.json")?;
+    give_pipes_to_user(stdio.as_ref(), &config, &start)?;
     let process = write_process(exec, &bundle, config)?;
     let (reason, report) = pipe2(OFlag::O_CLOEXEC).map_err(|error| error.to_string())?;
     let console = exec.tty.then(|| Console::listen(&exec.container)).transpose()?;
     let program = Program::new(&report, filter);
     let builder = builder(&exec.container, stdio, console.as_ref())?.with_executor(program);
+    // `libcontainer` joins every namespace of the container but this one: the command would be root of the machine.
+    if let Some(users) = open_users(&start)? {
+        userns::enter(&users).map_err(|error| format!("cannot enter the pod's user namespace: {error}"))?;
+    }
     let built = builder.as_tenant().with_process(Some(&process)).with_detach(true).build();
     let _ = fs::remove_file(&process);
     let pid = built.map_err(|error| explain(&error))?.as_raw();
@@ -126,15 +147,17 @@ fn restrict_devices(group: &Path, config: &Value) -> Result<(), String> {
     if !cgroup::is_v2() || config.pointer("/linux/resources/devices/0/allow") == Some(&Value::Bool(true)) {
         return Ok(());
     }
-    cgroup::devices::restrict(group).map_err(|error| {
+    let rules = config.pointer("/linux/resources/devices").and_then(Value::as_array);
+    cgroup::devices::restrict(group, rules.map_or(&[], Vec::as_slice)).map_err(|error| {
         cgroup::kill_everything(group);
         format!("cannot restrict the container's devices: {error}")
     })
 }
 
 /// Programs that log to `/dev/stdout` open their pipe again, which only its owner may.
-fn give_pipes_to_user(stdio: Option<&Stdio>, config: &Value) -> Result<(), String> {
+fn give_pipes_to_user(stdio: Option<&Stdio>, config: &Value, start: &Start) -> Result<(), String> {
     let uid = config.pointer("/process/user/uid").and_then(Value::as_u64).and_then(|uid| u32::try_from(uid).ok());
+    let uid = uid.map(|uid| uid.saturating_add(start.users.as_ref().map_or(0, |users| users.first_id)));
     let is_pipe = |fd: &&OwnedFd| fstat(fd).is_ok_and(|found| found.st_mode & S_IFMT == S_IFIFO);
     let given = stdio.into_iter().flatten().filter(is_pipe).try_for_each(|fd| std::os::unix::fs::fchown(fd, uid, None));
     given.map_err(|error| format!("cannot give the standard streams to the container's user: {error}"))
@@ -158,8 +181,17 @@ fn builder(container: &str, stdio: Option<Stdio>, console: Option<&Console>) -> 
 
 /// The container's OCI spec.
 fn configuration(bundle: &Path) -> Result<Value, String> {
-    let bytes = fs::read(bundle.join("config.json")).map_err(|error| format!("config.json: {error}"))?;
-    serde_json::from_slice(&bytes).map_err(|error| format!("config.json: {error}"))
+    read(bundle, "config.json")
+}
+
+fn read<T: DeserializeOwned>(bundle: &Path, name: &str) -> Result<T, String> {
+    let bytes = fs::read(bundle.join(name)).map_err(|error| format!("{name}: {error}"))?;
+    serde_json::from_slice(&bytes).map_err(|error| format!("{name}: {error}"))
+}
+
+fn open_users(start: &Start) -> Result<Option<File>, String> {
+    let opened = start.users.as_ref().map(|users| File::open(&users.path)).transpose();
+    opened.map_err(|error| format!("cannot open the pod's user namespace: {error}"))
 }
 
 /// What every process of the container is held to. `libcontainer` could do it too, with a C library.
@@ -169,32 +201,26 @@ fn seccomp(config: &Value) -> Result<Vec<sock_filter>, String> {
     filter::compile(&profile)
 }
 
-/// Makes the working directory where image and volumes have none.
-fn make_working_dir(bundle: &Path, config: &Value) -> Result<(), String> {
-    let directory = config.pointer("/process/cwd").and_then(Value::as_str).unwrap_or("/");
-    let Some((source, below)) = volume_at(config, Path::new(directory)) else {
-        return make_in_image(bundle, directory);
-    };
+/// Makes a working directory. Links that containers have made in a volume do not lead out of it.
+fn make_in_volume(source: &Path, below: &Path) -> io::Result<()> {
     if below.as_os_str().is_empty() {
         return Ok(());
     }
-    // Links that containers have made in a volume do not lead out of it.
-    let made = Directory::open(source).and_then(|volume| volume.make_all(below, Access { mode: 0o755, group: None }));
-    made.map_err(|error| format!("cannot make the working directory {directory}: {error}"))
+    Directory::open(source)?.make_all(below, Access { mode: 0o755, group: None })
 }
 
 /// The volume that a path of the container is in, and the path in it; `None` where it is the image's.
-fn volume_at<'a>(config: &'a Value, path: &'a Path) -> Option<(&'a Path, &'a Path)> {
+fn volume_at<'a>(start: &'a Start, config: &'a Value, path: &'a Path) -> Option<(&'a Path, &'a Path)> {
     let text = |mount: &'a Value, field: &str| mount.get(field).and_then(Value::as_str).map(Path::new);
     let mounts = config.get("mounts").and_then(Value::as_array)?.iter();
     let holding = mounts.filter_map(|mount| Some((mount, path.strip_prefix(text(mount, "destination")?).ok()?)));
     let (mount, below) = holding.min_by_key(|(_, below)| below.components().count())?;
-    let is_bind = mount.get("type").is_some_and(|kind| kind == "bind");
-    Some((text(mount, "source").filter(|_| is_bind)?, below))
+    let staged = text(mount, "source")?;
+    Some((&start.volumes.iter().find(|volume| volume.target == staged)?.source, below))
 }
 
 /// In a child with its root there, so that no link leads outside.
-fn make_in_image(bundle: &Path, directory: &str) -> Result<(), String> {
+fn make_in_image(bundle: &Path, directory: &str, users: Option<&File>) -> Result<(), String> {
     if directory == "/" {
         return Ok(());
     }
@@ -206,6 +232,8 @@ fn make_in_image(bundle: &Path, directory: &str) -> Result<(), String> {
         }
         ForkResult::Child => {
             let made = nix::unistd::chroot(&bundle.join("rootfs")).map_err(io::Error::from);
+            let as_their_root = |users| userns::enter(users).and_then(|()| userns::become_user(0));
+            let made = made.and_then(|()| users.map_or(Ok(()), as_their_root));
             // A failure shows when the container is started: it cannot change to the directory.
             let _ = made.and_then(|()| std::env::set_current_dir("/")).and_then(|()| fs::create_dir_all(directory));
             // SAFETY: ends this process, nothing else.

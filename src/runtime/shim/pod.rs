@@ -10,18 +10,19 @@ use std::time::Duration;
 
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use nix::sys::signal::{SigSet, SigmaskHow, Signal, sigprocmask};
+use nix::sys::signal::{SigSet, SigmaskHow, Signal, killpg, sigprocmask};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
+use nix::unistd::Pid;
 
 use super::attached::Attached;
 use super::launch::{self, Stdio};
 use super::pipes::{pipes, report_pair, set_nonblocking};
-use super::signals::{collect_child, deliver, end_session};
+use super::signals::{collect_child, end_session};
 use super::state::{Container, Strays};
 use super::wire::{Exec, Reply, Request, Start, accept, listen_here, receive, send};
 use crate::logs::cri::Stream;
 use crate::logs::writer::{LogWriter, Rotation};
-use crate::uptime;
+use crate::{cgroup, uptime};
 
 /// Connections that are served at the same time; more wait.
 const CLIENTS: usize = 256;
@@ -52,6 +53,22 @@ struct Launch {
     client: u64,
     /// `None` for an exec.
     container: Option<Container>,
+    /// The fork's process group, until the fork is reaped.
+    group: Option<Pid>,
+}
+
+impl Launch {
+    fn starts(&self, name: &str) -> bool {
+        self.container.as_ref().is_some_and(|container| container.name == name)
+    }
+
+    /// Kills the fork and what it has made so far, which has either its process group or the container's control group.
+    fn abort(&self) {
+        let Some(container) = &self.container else { return };
+        // It may have ended.
+        let _ = self.group.map(|group| killpg(group, Signal::SIGKILL));
+        cgroup::kill_everything(&container.cgroup);
+    }
 }
 
 /// What became readable.
@@ -159,8 +176,8 @@ impl Pod {
     }
 
     fn kill_all(&self) {
-        let running = self.containers.values().filter(|container| container.is_running());
-        running.for_each(|container| drop(deliver(container.pid, Signal::SIGKILL as i32)));
+        self.launches.iter().for_each(Launch::abort);
+        self.containers.values().for_each(|container| drop(container.signal(Signal::SIGKILL as i32)));
     }
 
     fn handle(&mut self, event: Event) {
@@ -213,9 +230,10 @@ impl Pod {
                 None => self.answer(id, &Reply::Unknown),
             },
             Request::Signal { container, signal } => {
-                let reply = self.containers.get(&container).map_or(Reply::Unknown, |found| {
-                    if found.is_running() { deliver(found.pid, signal) } else { Reply::Done }
-                });
+                if signal == Signal::SIGKILL as i32 {
+                    self.launches.iter().filter(|launch| launch.starts(&container)).for_each(Launch::abort);
+                }
+                let reply = self.containers.get(&container).map_or(Reply::Unknown, |found| found.signal(signal));
                 self.answer(id, &reply);
             }
             Request::States => {
@@ -252,7 +270,10 @@ impl Pod {
             return self.answer(id, &Reply::Done);
         }
         self.held = start.until_ms.map(Duration::from_millis).or(self.held);
-        if let Err(error) = self.try_start(id, start) {
+        // A restarted node asks again for what is under way.
+        if let Some(launch) = self.launches.iter_mut().find(|launch| launch.starts(&start.container)) {
+            self.clients.remove(&std::mem::replace(&mut launch.client, id));
+        } else if let Err(error) = self.try_start(id, start) {
             self.answer(id, &Reply::Failed(error.to_string()));
         }
     }
@@ -262,8 +283,8 @@ impl Pod {
         let mut container = Container::new(start.container.clone(), log, start.cgroup.clone(), start.outlived);
         let stdio = if start.tty { None } else { Some(pipes(&mut container, start.stdin)?) };
         let (report, child) = report_pair()?;
-        launch::start(start, stdio, &child)?;
-        self.launches.push(Launch { report, client: id, container: Some(container) });
+        let group = Some(launch::start(start, stdio, &child)?);
+        self.launches.push(Launch { report, client: id, container: Some(container), group });
         Ok(())
     }
 
@@ -277,7 +298,7 @@ impl Pod {
             (false, Err(_)) => return self.answer(id, &Reply::Failed("three descriptors are needed".to_owned())),
         };
         match report_pair().and_then(|(report, child)| launch::exec(exec, stdio, &child).map(|()| report)) {
-            Ok(report) => self.launches.push(Launch { report, client: id, container: None }),
+            Ok(report) => self.launches.push(Launch { report, client: id, container: None, group: None }),
             Err(error) => self.answer(id, &Reply::Failed(error.to_string())),
         }
     }
@@ -287,7 +308,7 @@ impl Pod {
         if index >= self.launches.len() {
             return;
         }
-        let Launch { report, client, container } = self.launches.remove(index);
+        let Launch { report, client, container, .. } = self.launches.remove(index);
         let (reply, mut fds) = match receive::<Reply>(report.as_fd()) {
             Ok(Some(told)) => told,
             _ => (Reply::Failed("the process that starts containers has died".to_owned()), Vec::new()),
@@ -329,6 +350,9 @@ impl Pod {
     fn reap(&mut self) {
         while let Ok(Some(_)) = self.signals.read_signal() {}
         while let Some((pid, code, signal)) = collect_child() {
+            for launch in &mut self.launches {
+                launch.group.take_if(|group| group.as_raw() == pid);
+            }
             self.strays.put(pid, code, signal);
             self.resolve(pid);
         }

@@ -9,6 +9,8 @@ use std::path::{Path, PathBuf};
 use nix::errno::Errno;
 
 use super::attached::Attached;
+use super::signals::deliver;
+use super::wire::Reply;
 use crate::logs::cri::Stream;
 use crate::logs::writer::LogWriter;
 use crate::{Exit, Phase, cgroup};
@@ -37,7 +39,7 @@ pub(super) struct Container {
     /// Its input is for one client.
     pub(super) once: bool,
     log: Option<LogWriter>,
-    cgroup: PathBuf,
+    pub(super) cgroup: PathBuf,
     /// See [`super::wire::Start::outlived`].
     outlived: bool,
 }
@@ -108,6 +110,18 @@ impl Container {
         self.phase = Phase::Exited { started_at, exit: exit.clone() };
         self.save();
         exit
+    }
+
+    /// Signals the first process, where it runs.
+    pub(super) fn signal(&self, signal: i32) -> Reply {
+        if !self.is_running() {
+            return Reply::Done;
+        }
+        let reply = deliver(self.pid, signal);
+        if signal == nix::libc::SIGKILL {
+            cgroup::thaw(&self.cgroup);
+        }
+        reply
     }
 
     pub(super) fn is_running(&self) -> bool {

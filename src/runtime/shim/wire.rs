@@ -13,6 +13,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::container::Stdin;
+use crate::userns::UserNamespace;
 use crate::{Exit, Phase};
 
 /// Largest packet: a socket's default send buffer holds it.
@@ -101,8 +102,14 @@ pub struct Start {
     pub work: PathBuf,
     /// Its cgroup below the hierarchies' roots.
     pub cgroup: PathBuf,
-    /// Volumes whose mounts are passed on between node and container.
+    /// All that is mounted into it.
     pub volumes: Vec<Volume>,
+    /// The namespaces that it joins.
+    #[serde(default)]
+    pub namespaces: Vec<Volume>,
+    /// The pod's user namespace, for which layers and volumes are id-mapped.
+    #[serde(default)]
+    pub users: Option<UserNamespace>,
     /// Its processes outlive the first one, for they have no namespace of their own: they are ended with it.
     #[serde(default)]
     pub outlived: bool,
@@ -111,13 +118,16 @@ pub struct Start {
     pub until_ms: Option<u64>,
 }
 
-/// A volume in which the container sees what the node mounts there later.
+/// A path of the node that is needed to make a container.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Volume {
     /// Where it is.
     pub source: PathBuf,
     /// Where the container's runtime finds it.
     pub target: PathBuf,
+    /// Whether the container does not see what the node mounts there later.
+    #[serde(default)]
+    pub private: bool,
     /// Whether the node sees what the container mounts there, too.
     pub tells: bool,
 }

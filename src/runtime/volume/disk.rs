@@ -5,7 +5,11 @@
 //! <root>/<pod uid>/objects/<name>    volumes made from API objects; a tmpfs, for Secrets are among them
 //! <root>/<pod uid>/parts/<mount>     parts of volumes, mounted
 //! <root>/<pod uid>/files/<name>      files of the pod's own
-//! <root>/../volumes/<name>           persistent volumes
+//! <root>/<pod uid>/mounts/<name>     where drivers publish
+//! <root>/<pod uid>/devices/<number>  block volumes
+//! <root>/../plugins/staging/<hash>   where drivers stage
+//! <root>/../mounted/<hash>           records of both
+//! <root>/../volumes/<name>           local volumes
 //! ```
 //!
 //! Work that blocks runs on tokio's blocking threads.
@@ -19,24 +23,35 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use nix::fcntl::OFlag;
+use nix::mount::{MsFlags, mount};
+use nix::sys::stat::{Mode, SFlag, major, minor, mknod};
 use nix::sys::statvfs::statvfs;
 use parking_lot::Mutex;
 
+use super::host::{HostPathDriver, StaticLocalDriver, check_host};
+use super::local::LocalDriver;
+use super::nfs::NfsDriver;
 use super::payload::{self, VolumeContent};
-use super::{ClaimedSource, DiskSpace, PayloadFile, SubPath, VolumeKind, VolumeSpec, Volumes, persistent, sub_path};
+use super::{BlockDevice, MountPaths, NamedLocks, NodeVolume, VolumeDriver, VolumeRecord, record};
+use super::{DiskSpace, PayloadFile, SubPath, VolumeKind, VolumeSpec, Volumes, persistent, sub_path};
 use crate::container::name_of_pod;
+use crate::csi::CsiPlugins;
 use crate::directory::{self, Access, Directory};
 use crate::{Error, mounts};
+use shoal_plan::storage::local::PROVISIONER;
+use shoal_plan::storage::node_volume::{HOST_PATH, NFS, STATIC_LOCAL};
 
 /// Containers see what is mounted for them, and nothing above it.
 const PRIVATE: Access = Access { mode: 0o700, group: None };
 
 /// The [`Volumes`] below a directory of this machine.
-#[derive(Debug)]
 pub struct DiskVolumes {
     root: PathBuf,
     /// One job a pod at a time; as many as there are pods.
     turns: Mutex<BTreeMap<String, Arc<Mutex<()>>>>,
+    drivers: BTreeMap<&'static str, Arc<dyn VolumeDriver>>,
+    records: NamedLocks,
+    csi: Arc<CsiPlugins>,
 }
 
 /// A pod's directory.
@@ -48,16 +63,22 @@ struct Pod {
 impl DiskVolumes {
     /// Volumes below `root`, which is made when needed.
     pub fn new(root: PathBuf) -> Self {
-        Self { root, turns: Mutex::default() }
+        let drivers: [(_, Arc<dyn VolumeDriver>); 4] = [
+            (PROVISIONER, Arc::new(LocalDriver::new(root.with_file_name("volumes")))),
+            (STATIC_LOCAL, Arc::new(StaticLocalDriver::default())),
+            (HOST_PATH, Arc::new(HostPathDriver::default())),
+            (NFS, Arc::new(NfsDriver)),
+        ];
+        let csi = Arc::new(CsiPlugins::new(root.with_file_name("")));
+        Self { csi, root, turns: Mutex::default(), drivers: drivers.into(), records: NamedLocks::default() }
     }
 
-    fn provisioned(&self) -> PathBuf {
-        self.root.with_file_name("volumes")
-    }
-
-    async fn with_provisioned(&self, name: &str, job: fn(&Path, &str) -> io::Result<()>) -> Result<(), Error> {
-        let (root, directory) = (self.provisioned(), name_of_pod(name)?.to_owned());
-        blocking(move || job(&root, &directory)).await.map_err(|error| Error::System(format!("volume {name}: {error}")))
+    /// The same on shared mounts, so that what a driver's pod or a `Bidirectional` mount puts there reaches the node.
+    pub fn shared(root: PathBuf) -> io::Result<Self> {
+        [&root, &root.with_file_name("plugins"), &root.with_file_name("volumes")]
+            .into_iter()
+            .try_for_each(|path| mounts::share(path))?;
+        Ok(Self::new(root))
     }
 
     /// Runs `job` with the pod's path, after those that were asked for before; not at all where the caller has gone by
@@ -76,7 +97,8 @@ impl DiskVolumes {
             let _turn = turn.lock();
             if waits.strong_count() == 0 { Err(io::Error::other("nobody waits for it")) } else { job(&path) }
         });
-        let result = result.await.map_err(|error| Error::System(format!("{what}: {error}")));
+        let colon = if what.is_empty() { "" } else { ": " };
+        let result = result.await.map_err(|error| Error::System(format!("{what}{colon}{error}")));
         drop(caller);
         let mut turns = self.turns.lock();
         // More than the map's own means that somebody waits.
@@ -94,10 +116,11 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send
 #[async_trait]
 impl Volumes for DiskVolumes {
     async fn prepare(&self, pod_uid: &str, volume: &VolumeSpec) -> Result<PathBuf, Error> {
-        let volume = volume.clone();
-        let what = format!("MountVolume.SetUp failed for volume {:?} ", volume.name);
-        let provisioned = self.provisioned();
-        self.in_turn(pod_uid, what, move |path| Pod::open(path)?.make(&volume, &provisioned)).await
+        let mut volume = volume.clone();
+        if let VolumeKind::Host { path, .. } = &mut volume.kind {
+            *path = self.csi.on_node(path);
+        }
+        self.in_turn(pod_uid, String::new(), move |path| Pod::open(path)?.make(&volume)).await
     }
 
     async fn write(&self, pod_uid: &str, name: &str, file: &PayloadFile) -> Result<PathBuf, Error> {
@@ -130,7 +153,6 @@ impl Volumes for DiskVolumes {
     }
 
     async fn tear_down(&self, pod_uid: &str, volume: &str) -> Result<(), Error> {
-        let what = format!("UnmountVolume.TearDown failed for volume {volume:?} ");
         let (volume, prefix) = (volume.to_owned(), format!("{volume}."));
         let unmount = move |path: &Path| {
             let parts = path.join("parts");
@@ -139,7 +161,7 @@ impl Volumes for DiskVolumes {
             }
             mounts::detach(&path.join("volumes").join(volume))
         };
-        self.in_turn(pod_uid, what, unmount).await
+        self.in_turn(pod_uid, String::new(), unmount).await
     }
 
     async fn remove_file(&self, pod_uid: &str, name: &str) -> Result<(), Error> {
@@ -169,12 +191,40 @@ impl Volumes for DiskVolumes {
         Ok(usage)
     }
 
-    async fn provision(&self, name: &str) -> Result<(), Error> {
-        self.with_provisioned(name, persistent::provision).await
+    fn driver(&self, name: &str) -> Option<Arc<dyn VolumeDriver>> {
+        self.drivers.get(name).cloned()
     }
 
-    async fn delete(&self, name: &str) -> Result<(), Error> {
-        self.with_provisioned(name, persistent::delete).await
+    fn csi(&self) -> Option<Arc<CsiPlugins>> {
+        Some(self.csi.clone())
+    }
+
+    fn paths(&self, volume: &NodeVolume, pod_uid: &str, name: &str) -> MountPaths {
+        record::paths(&self.root, volume, pod_uid, name)
+    }
+
+    async fn save(&self, record: &VolumeRecord) -> Result<(), Error> {
+        record.users.iter().try_for_each(|(uid, _)| name_of_pod(uid).map(drop))?;
+        let (root, own) = (self.root.clone(), record.clone());
+        self.records.run(&record.volume.unique_name(), move || record::save(&root, &own)).await
+    }
+
+    async fn records(&self) -> Result<Vec<VolumeRecord>, Error> {
+        let root = self.root.clone();
+        blocking(move || record::load(&root))
+            .await
+            .map_err(|error| Error::System(format!("cannot read the records of volumes: {error}")))
+    }
+
+    async fn share(&self, at: &MountPaths, path: &Path, group: u32, always: bool) -> Result<(), Error> {
+        let (name, volume) = (at.name.clone(), path.to_owned());
+        let share = move |path: &Path| Pod::open(path)?.share(&name, &volume, group, always);
+        self.in_turn(&at.pod_uid, "cannot apply fsGroup".to_owned(), share).await
+    }
+
+    async fn device(&self, pod_uid: &str, path: &Path) -> Result<(PathBuf, BlockDevice), Error> {
+        let (what, device) = (format!("cannot map {}", path.display()), path.to_owned());
+        self.in_turn(pod_uid, what, move |path| Pod::open(path)?.device(&device)).await
     }
 
     async fn disk(&self) -> Result<DiskSpace, Error> {
@@ -204,7 +254,7 @@ impl Pod {
     }
 
     /// Makes a volume, and answers what containers mount.
-    fn make(&self, volume: &VolumeSpec, provisioned: &Path) -> io::Result<PathBuf> {
+    fn make(&self, volume: &VolumeSpec) -> io::Result<PathBuf> {
         let VolumeSpec { name, kind, group } = volume;
         match kind {
             VolumeKind::Empty => {
@@ -220,29 +270,37 @@ impl Pod {
                 check_host(path, check)?;
                 Ok(path.clone())
             }
-            VolumeKind::Claimed { source, read_only, always_share } => {
-                let path = match source {
-                    ClaimedSource::Host(path, check) => {
-                        return check_host(Path::new(path), check).map(|()| path.into());
-                    }
-                    ClaimedSource::Directory(path) => path.into(),
-                    ClaimedSource::Provisioned(volume) => provisioned.join(volume),
-                };
-                self.claimed(name, &path, group.filter(|_| !read_only), *always_share).map(|()| path)
-            }
             VolumeKind::Files { files, mount_points } => {
                 self.objects(name, &VolumeContent { files, mount_points, group: *group })
             }
         }
     }
 
-    /// The group is set once for a pod: not again under its running containers, when the node starts anew.
-    fn claimed(&self, name: &str, path: &Path, group: Option<u32>, always: bool) -> io::Result<()> {
-        let volume = Directory::open(path).map_err(|error| io::Error::other(format!("{}: {error}", path.display())))?;
+    fn share(&self, name: &str, path: &Path, group: u32, always: bool) -> io::Result<()> {
         let done = self.directory.make("shared", PRIVATE)?;
-        let Some(group) = group.filter(|_| done.enter(name).is_err()) else { return Ok(()) };
-        persistent::share(&volume, group, always)?;
+        if done.enter(name).is_err() {
+            persistent::share(&Directory::open(path)?, group, always)?;
+        }
         done.make(name, PRIVATE).map(drop)
+    }
+
+    /// On a tmpfs of its own: the data disk may be mounted with `nodev`.
+    fn device(&self, source: &Path) -> io::Result<(PathBuf, BlockDevice)> {
+        let found = fs::metadata(source)?;
+        if !found.file_type().is_block_device() {
+            return Err(io::Error::other("it is not a block device"));
+        }
+        let (devices, number) = (self.path.join("devices"), found.rdev());
+        if !mounts::is_point(&devices)? {
+            self.directory.make("devices", PRIVATE)?;
+            mount(Some("tmpfs"), &devices, Some("tmpfs"), MsFlags::MS_NOSUID, Some("mode=700,size=4k"))?;
+        }
+        let file = devices.join(number.to_string());
+        if !file.exists() {
+            mknod(&file, SFlag::S_IFBLK, Mode::empty(), number)?;
+        }
+        fs::set_permissions(&file, fs::Permissions::from_mode(0o666))?;
+        Ok((file, BlockDevice { major: major(number), minor: minor(number), read_only: false }))
     }
 
     fn objects(&self, name: &str, wanted: &VolumeContent<'_>) -> io::Result<PathBuf> {
@@ -259,7 +317,7 @@ fn writable(mode: u32, group: Option<u32>) -> Access {
 }
 
 /// Whoever finds it finds it as it should be: containers may have changed its rights since.
-fn empty(volumes: &Directory, name: &str, access: Access) -> io::Result<()> {
+pub(super) fn empty(volumes: &Directory, name: &str, access: Access) -> io::Result<()> {
     match volumes.enter(name) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         other => return other.map(drop),
@@ -267,29 +325,6 @@ fn empty(volumes: &Directory, name: &str, access: Access) -> io::Result<()> {
     let draft = format!("{name}.new");
     volumes.make(&draft, access)?;
     volumes.rename(draft, volumes, name)
-}
-
-fn check_host(path: &Path, check: &str) -> io::Result<()> {
-    let kind = fs::metadata(path).ok().map(|meta| meta.file_type());
-    let wrong =
-        |what: &str| Err(io::Error::other(format!("hostPath type check failed: {} is not a {what}", path.display())));
-    match check {
-        // What nothing is at, runtimes make a directory.
-        "" | "DirectoryOrCreate" if kind.is_none() => {
-            fs::create_dir_all(path)?;
-            fs::set_permissions(path, fs::Permissions::from_mode(0o755))
-        }
-        "FileOrCreate" if kind.is_none() => {
-            fs::File::create(path)?;
-            fs::set_permissions(path, fs::Permissions::from_mode(0o644))
-        }
-        "Directory" | "DirectoryOrCreate" if kind.is_none_or(|kind| !kind.is_dir()) => wrong("directory"),
-        "File" | "FileOrCreate" if kind.is_none_or(|kind| !kind.is_file()) => wrong("file"),
-        "Socket" if kind.is_none_or(|kind| !kind.is_socket()) => wrong("socket"),
-        "CharDevice" if kind.is_none_or(|kind| !kind.is_char_device()) => wrong("character device"),
-        "BlockDevice" if kind.is_none_or(|kind| !kind.is_block_device()) => wrong("block device"),
-        _ => Ok(()),
-    }
 }
 
 /// Keeps the file's inode: it may be mounted in containers, which may have written anything to it.

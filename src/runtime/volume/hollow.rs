@@ -1,20 +1,29 @@
-//! Volumes that only pretend: files in memory.
+//! Volumes that only pretend: files in memory. `driver` stands for all drivers.
+
+mod driver;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
 
+use super::{BlockDevice, MountPaths, NodeVolume, VolumeDriver, VolumeRecord, record};
 use super::{DiskSpace, PayloadFile, SubPath, VolumeKind, VolumeSpec, Volumes};
 use crate::Error;
+pub use driver::{ATTACHABLE, HollowVolume};
+use shoal_plan::storage::local::PROVISIONER;
+use shoal_plan::storage::node_volume::{HOST_PATH, NFS, STATIC_LOCAL};
 
 /// The [`Volumes`] of a pretended machine; shared by `Arc`, so that a node that restarts finds what it left.
 #[derive(Default)]
 pub struct HollowVolumes {
     pods: Mutex<BTreeMap<String, Pod>>,
     disk: Mutex<DiskSpace>,
+    driver: Arc<driver::HollowDriver>,
+    records: Mutex<BTreeMap<String, VolumeRecord>>,
 }
 
 #[derive(Default, Clone)]
@@ -32,6 +41,30 @@ impl HollowVolumes {
     /// Sets how full the disk is. At first it has room for everything.
     pub fn set_disk(&self, disk: DiskSpace) {
         *self.disk.lock() = disk;
+    }
+
+    /// The volumes that drivers have made or staged here.
+    pub fn persistent(&self) -> Vec<HollowVolume> {
+        self.driver.volumes.lock().values().cloned().collect()
+    }
+
+    /// Loses all mounts of drivers; data and records stay.
+    pub fn reboot(&self) {
+        self.driver.volumes.lock().retain(|_, volume| {
+            volume.staged = false;
+            volume.published.clear();
+            volume.provisioned
+        });
+    }
+
+    /// Whether drivers' calls fail from now on.
+    pub fn fail(&self, failing: bool) {
+        self.driver.failing.store(failing, Ordering::Relaxed);
+    }
+
+    /// Whether those that begin from now on never end.
+    pub fn hang(&self, hanging: bool) {
+        self.driver.hanging.store(hanging, Ordering::Relaxed);
     }
 
     /// What a volume is now.
@@ -87,12 +120,31 @@ impl Volumes for HollowVolumes {
         Ok(BTreeMap::new())
     }
 
-    async fn provision(&self, _: &str) -> Result<(), Error> {
+    fn driver(&self, name: &str) -> Option<Arc<dyn VolumeDriver>> {
+        [PROVISIONER, STATIC_LOCAL, HOST_PATH, NFS, ATTACHABLE].contains(&name).then(|| self.driver.clone() as _)
+    }
+
+    fn paths(&self, volume: &NodeVolume, pod_uid: &str, name: &str) -> MountPaths {
+        record::paths(Path::new("/hollow"), volume, pod_uid, name)
+    }
+
+    async fn save(&self, record: &VolumeRecord) -> Result<(), Error> {
+        let mut records = self.records.lock();
+        records.insert(record.volume.unique_name(), record.clone());
+        records.retain(|_, record| !record.users.is_empty());
         Ok(())
     }
 
-    async fn delete(&self, _: &str) -> Result<(), Error> {
+    async fn records(&self) -> Result<Vec<VolumeRecord>, Error> {
+        Ok(self.records.lock().values().cloned().collect())
+    }
+
+    async fn share(&self, _: &MountPaths, _: &Path, _: u32, _: bool) -> Result<(), Error> {
         Ok(())
+    }
+
+    async fn device(&self, _: &str, path: &Path) -> Result<(PathBuf, BlockDevice), Error> {
+        Ok((path.to_owned(), BlockDevice::default()))
     }
 
     async fn disk(&self) -> Result<DiskSpace, Error> {

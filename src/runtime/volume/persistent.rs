@@ -42,6 +42,25 @@ pub(super) fn delete(root: &Path, name: &str) -> io::Result<()> {
     }
 }
 
+/// Replaces a file: after a crash it has the old content or the new.
+pub(super) fn write_durably(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let draft = path.with_extension("draft");
+    fs::write(&draft, bytes).and_then(|()| rename_durably(&draft, path)).inspect_err(|_| drop(fs::remove_file(&draft)))
+}
+
+pub(super) fn rename_durably(draft: &Path, path: &Path) -> io::Result<()> {
+    File::open(draft)?.sync_all()?;
+    fs::rename(draft, path)?;
+    path.parent().map_or(Ok(()), |directory| File::open(directory)?.sync_all())
+}
+
+pub(super) fn unless_missing<T>(found: io::Result<T>) -> io::Result<Option<T>> {
+    match found {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        other => other.map(Some),
+    }
+}
+
 /// Gives everything in a volume to `group`. Unless `always`, a volume whose root has it already is left alone.
 pub(super) fn share(volume: &Directory, group: u32, always: bool) -> io::Result<()> {
     let root = fstat(volume)?;

@@ -19,6 +19,7 @@ use crate::mesh::net::{SimNet, Slot};
 use crate::mesh::time::{Hand, SimTime};
 use crate::nodes::census::Census;
 use crate::nodes::pod_host::PodHost;
+use crate::storage::audit::StorageAudit;
 use shoal_mesh::gossip;
 use shoal_mesh::handle::{Mesh, MeshParts};
 use shoal_mesh::member::Meta;
@@ -50,6 +51,8 @@ pub struct Fleet {
     pub replicas: u64,
     /// Who looks at the pods of whole nodes.
     pub census: Option<Census>,
+    /// Who looks at their volumes, where they have some.
+    pub storage: Option<StorageAudit>,
     rng: Rng,
 }
 
@@ -59,7 +62,7 @@ impl Fleet {
         let rng = Rng::seed_from_u64(seed ^ 0x0063_6c75_7374);
         let (net, replicas) = (SimNet::new(seed), FIRST_VOTER - 1);
         let census = sites.iter().any(|site| site.body.is_some()).then(Census::default);
-        Self { seed, net, hand, shared, sites, authorities, replicas, census, rng }
+        Self { seed, net, hand, shared, sites, authorities, replicas, census, storage: None, rng }
     }
 
     /// A number that no replica has had.

@@ -17,6 +17,7 @@ use crate::mesh::net::Slot;
 use crate::mesh::time::NodeClock;
 use crate::nodes::pod_host::PodHost;
 use crate::nodes::{boot, users};
+use crate::{home, storage};
 use shoal_actors::cluster::replicas::{self, MeshPeers};
 use shoal_mesh::handle::Mesh;
 use shoal_model::NodeId;
@@ -112,7 +113,13 @@ async fn be_a_node(lease: &Seat, body: &PodHost, store: &Store) -> Error {
         }
     };
     let rng = Rng::seed_from_u64(lease.seed ^ 0x6465_706c);
-    tokio::spawn(users::work(node.service.clone(), lease.slot, lease.shared.clone(), rng));
+    if body.storage.is_some() {
+        let client = || home::client(node.service.clone());
+        tokio::spawn(storage::attacher::work(client(), store.clone(), Rng::seed_from_u64(lease.seed)));
+        tokio::spawn(storage::users::work(client(), lease.nodes, lease.shared.clone(), rng));
+    } else {
+        tokio::spawn(users::work(node.service.clone(), lease.slot, lease.shared.clone(), rng));
+    }
     tokio::select! {
         biased;
         cause = store.failed() => cause,

@@ -20,6 +20,8 @@ use crate::nodes::pod_host::PodHost;
 use crate::reached::{self, Reached};
 use crate::run::Breach;
 use crate::stall;
+use crate::storage::StorageScenario;
+use crate::storage::audit::StorageAudit;
 use crate::trace::Trace;
 use shoal_model::NodeId;
 use shoal_world::entropy::Rng;
@@ -48,7 +50,7 @@ const TAIL: usize = 40;
 pub const NODES: std::ops::RangeInclusive<usize> = 3..=9;
 
 /// What to run.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy)]
 pub struct ClusterOptions {
     /// Decides everything.
     pub seed: u64,
@@ -58,6 +60,8 @@ pub struct ClusterOptions {
     pub minutes: u64,
     /// Whether whole nodes run, with pods, or only their stores.
     pub whole: bool,
+    /// Whether those pods have volumes.
+    pub storage: Option<StorageScenario>,
 }
 
 /// What a run did.
@@ -99,7 +103,8 @@ pub fn run(options: ClusterOptions) -> (Result<ClusterSummary, Breach>, String) 
     let nodes = options.nodes.unwrap_or(drawn).clamp(*NODES.start(), *NODES.end());
     let shared = Shared::new(trace.clone());
     let of_nodes = if options.whole { reached::OF_NODES } else { &[] };
-    shared.history.lock().reached = Reached::of(&[reached::OF_STORES, of_nodes].concat());
+    let usual = [reached::OF_STORES, of_nodes].concat();
+    shared.history.lock().reached = Reached::of(if options.storage.is_some() { reached::OF_STORAGE } else { &usual });
     let made = Authorities::generate(1)
         .and_then(|authorities| Ok((sites(&options, nodes, &hand, &authorities, &mut rng)?, authorities)));
     let (sites, authorities) = match made {
@@ -107,6 +112,7 @@ pub fn run(options: ClusterOptions) -> (Result<ClusterSummary, Breach>, String) 
         Err(what) => return (Err(Breach { what, tail: String::new() }), String::new()),
     };
     let mut fleet = Fleet::new(options.seed, hand, shared.clone(), sites, authorities);
+    fleet.storage = options.storage.map(|_| StorageAudit::default());
     let mut storm = Storm::new(&options, nodes, GROWS);
     let lived = live(&mut fleet, &mut storm, options);
     drop(guard);
@@ -138,7 +144,9 @@ fn sites(
         let votes = slot == FOUNDER || !options.whole;
         let papers = authorities.lasting_papers(&name, votes, clock.clone())?;
         let mut site = Site::new(slot, options.seed, clock.clone(), papers);
-        site.body = options.whole.then(|| PodHost::new(slot, options.seed ^ (slot as u64).rotate_left(32), clock));
+        site.body = options
+            .whole
+            .then(|| PodHost::new(slot, options.seed ^ (slot as u64).rotate_left(32), clock, options.storage));
         Ok(site)
     };
     (0..nodes).map(site).collect()
@@ -181,6 +189,10 @@ fn pass(fleet: &mut Fleet, storm: &mut Storm, to: SimTime) -> Result<(), String>
             census.look(fleet);
             fleet.census = Some(census);
         }
+        if let Some(mut audit) = fleet.storage.take() {
+            audit.look(fleet)?;
+            fleet.storage = Some(audit);
+        }
     }
 }
 
@@ -195,7 +207,11 @@ fn converge(fleet: &mut Fleet, storm: &mut Storm, until: SimTime) -> Result<(), 
         let replicas: Vec<(usize, FinalReplica)> =
             (0..nodes).filter_map(|slot| Some((slot, fleet.replica(slot)?))).collect();
         let same = replicas.windows(2).all(|pair| matches!(pair, [(_, a), (_, b)] if a == b && a.leader.is_some()));
-        let unsettled = if fleet.is_of_whole_nodes() { census::unsettled(fleet) } else { Vec::new() };
+        let unsettled = match &fleet.storage {
+            Some(audit) => audit.unsettled(),
+            None if fleet.is_of_whole_nodes() => census::unsettled(fleet),
+            None => Vec::new(),
+        };
         let agreed = replicas.len() == nodes && same && fleet.is_whole() && delivered(&fleet.shared.history.lock());
         settled = (agreed && unsettled.is_empty()).then(|| settled.unwrap_or(next));
         let leftovers = if fleet.is_of_whole_nodes() { census::leftovers(fleet) } else { Vec::new() };

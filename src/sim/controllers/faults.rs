@@ -11,13 +11,14 @@ use shoal_model::{ObjectKey, Timestamp};
 use shoal_plan::{Command, Controller, Follows, Plan, Snapshot};
 
 /// A fault of one controller.
+#[derive(Debug)]
 pub struct PlantedFault {
     /// As `SHOAL_MUTANT` has it.
     pub name: &'static str,
     /// A part of the controller's name.
-    controller: &'static str,
+    pub(crate) controller: &'static str,
     /// Is given the plan's commands and the object that they are for.
-    spoil: fn(&mut Vec<Command>, &Object),
+    pub(crate) spoil: fn(&mut Vec<Command>, &Object),
 }
 
 /// One for each invariant.
@@ -72,6 +73,14 @@ impl Controller for Spoilt {
 
     fn prepare(&self, snapshot: &mut Snapshot) {
         self.real.prepare(snapshot);
+    }
+
+    fn initial(&self) -> Vec<ObjectKey> {
+        self.real.initial()
+    }
+
+    fn wakes(&self, changed: &[&Object], snapshot: &Snapshot) -> Vec<ObjectKey> {
+        self.real.wakes(changed, snapshot)
     }
 
     fn marks(&self, object: &Object, snapshot: &Snapshot) -> Vec<ObjectKey> {

@@ -32,6 +32,7 @@ fn sandbox() -> PodRuntimeSpec {
         network_namespace: None,
         ipc_namespace: None,
         uts_namespace: None,
+        user_namespace: None,
         host_pid: false,
         share_processes: false,
         process_namespace: None,
@@ -81,6 +82,7 @@ async fn all_that_a_machine_has_of_a_pod_is_found_until_it_is_removed() {
         hostname: "p".into(),
         host_network: false,
         host_ipc: false,
+        host_users: true,
         host_ports: Vec::new(),
     };
     network.attach(&pod).await.unwrap();

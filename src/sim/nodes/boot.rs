@@ -10,6 +10,7 @@ use tokio::time::timeout;
 use super::pod_host::{DECLARE_AFTER, PodHost};
 use crate::cluster::keys::KeyHolder;
 use crate::cluster::quorum_driver::TERMS;
+use crate::controllers::faults::plant;
 use shoal_actors::cluster::cluster_config::ClusterConfig;
 use shoal_actors::cluster::quorum_controller::QuorumController;
 use shoal_actors::liveness::Liveness;
@@ -34,7 +35,8 @@ pub async fn start(body: &PodHost, name: &str, store: &Store, keys: &KeyHolder, 
     }
     let parts = body.parts(name, store.clone(), keys.mesh.clone(), world.clone());
     let share = |core: &Core| share(core, keys, world);
-    Node::assemble(parts, share).await.map_err(|error| error.to_string())
+    let planted = body.storage.and_then(|storage| storage.planted);
+    Node::assemble_with(parts, |controller| plant(planted, controller), share).await.map_err(|error| error.to_string())
 }
 
 /// What a node does for its cluster.

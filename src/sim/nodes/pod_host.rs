@@ -9,6 +9,7 @@ use std::time::Duration;
 use crate::holdings::{self, Holding, LOG_ROOT};
 use crate::mesh::net::Slot;
 use crate::mesh::time::{NodeClock, SteadyClock};
+use crate::storage::StorageScenario;
 use shoal_actors::agent::ImagePuller;
 use shoal_actors::agent::parts::{MachineFacts as Facts, NodeSettings};
 use shoal_actors::node::NodeParts;
@@ -38,6 +39,8 @@ const PULLS: usize = 4;
 /// The part of a machine that pods see. It survives its node's process as long as the power does not go. Cheap to clone.
 #[derive(Clone)]
 pub struct PodHost {
+    /// Whether its users have volumes.
+    pub storage: Option<StorageScenario>,
     slot: Slot,
     machine: Arc<HollowMachine>,
     volumes: Arc<HollowVolumes>,
@@ -45,7 +48,7 @@ pub struct PodHost {
 
 impl PodHost {
     /// A machine on which nothing runs yet; `seed` decides how long things take on it.
-    pub fn new(slot: Slot, seed: u64, clock: Arc<NodeClock>) -> Self {
+    pub fn new(slot: Slot, seed: u64, clock: Arc<NodeClock>, storage: Option<StorageScenario>) -> Self {
         let spread = |most: u64| (Duration::from_millis(1), Duration::from_millis(most));
         let options = MachineOptions {
             pull_latency: spread(500),
@@ -61,17 +64,23 @@ impl PodHost {
             options,
             World { clock: Arc::new(SteadyClock(clock)), entropy: Arc::new(SeededEntropy::new(seed)), disk },
         );
-        Self { slot, machine, volumes: HollowVolumes::new() }
+        Self { storage, slot, machine, volumes: HollowVolumes::new() }
     }
 
-    /// The power goes: containers end.
+    /// The power goes: containers end, mounts are lost.
     pub fn lose_power(&self) {
         self.machine.reboot();
+        self.volumes.reboot();
     }
 
     /// The pretended machine.
     pub fn machine(&self) -> &Arc<HollowMachine> {
         &self.machine
+    }
+
+    /// Its volumes.
+    pub fn volumes(&self) -> &HollowVolumes {
+        &self.volumes
     }
 
     /// Everything that it has of pods.

@@ -36,6 +36,29 @@ fn a_stateful_set_keeps_its_data_until_its_claim_is_deleted() {
     node.kubectl(&["patch", "pvc", "data-db-0", "-p", r#"{"spec":{"resources":{"requests":{"storage":"3Gi"}}}}"#]);
     node.eventually(&["get", "pvc", "data-db-0"], |row| row.contains("3Gi"));
 
+    for (who, status, why) in [
+        ("node-b", r#"{"capacity":{"storage":"9Gi"}}"#, "no pod that is bound"),
+        ("node-a", r#"{"phase":"Lost"}"#, "may not change"),
+    ] {
+        let mut claim: serde_json::Value =
+            serde_json::from_str(&node.kubectl(&["get", "pvc", "data-db-1", "-o=json"])).unwrap();
+        claim["status"] = serde_json::from_str(status).unwrap();
+        std::fs::write(&file, claim.to_string()).unwrap();
+        let (who, path) = (
+            format!("--as=system:node:{who}"),
+            "--raw=/api/v1/namespaces/default/persistentvolumeclaims/data-db-1/status",
+        );
+        let refused = node.try_kubectl(&[
+            "replace",
+            path,
+            "-f",
+            text(&file),
+            "--validate=false",
+            &who,
+            "--as-group=system:nodes",
+        ]);
+        assert!(refused.as_ref().is_err_and(|said| said.contains(why)), "{refused:?}");
+    }
     let volume = node.kubectl(&["get", "pvc", "data-db-0", "-o=jsonpath={.spec.volumeName}"]);
     let said = "annotations: {local.shoal.dev/state: deleted}";
     for (who, change, why) in [("node-b", said, "not on this node"), ("node-a", "labels: {a: b}", "may not change")] {

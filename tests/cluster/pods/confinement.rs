@@ -11,17 +11,15 @@ fn confined(name: &str, profile: &str) -> String {
     pod(name, "", &[shell("cat /proc/self/attr/current; sleep 1000", &context)])
 }
 
-fn is_refused(node: &Node, name: &str, reason: &str) {
+pub(super) fn is_refused(node: &Node, name: &str, reason: &str) {
     becomes(node, name, ".status.phase", "Failed");
     assert_eq!(field(node, name, ".status.reason"), reason);
     assert_eq!(field(node, name, ".status.containerStatuses[0].containerID"), "", "it never ran");
 }
 
 #[test]
-fn user_namespaces_are_refused_and_apparmor_is_enforced_or_refused() {
+fn apparmor_is_enforced_or_refused() {
     let node = node_on(None);
-    node.apply(&pod("users", "  hostUsers: false\n", &[shell("sleep 1000", "")]));
-    is_refused(&node, "users", "UserNamespacesUnsupported");
     if shoal::runtime::apparmor::prepare() {
         drop(node);
         return on_both_runtimes(profiles_are_enforced);

@@ -118,7 +118,8 @@ fn a_lost_bridge_and_a_lost_table_come_back() {
     };
     run("ip", &["link", "del", bridge]);
     run("nft", &["delete", "table", "ip", &table]);
-    becomes(&node, "web", ".status.conditions[?(@.type=='Ready')].status", "False");
+    // The repair may come before any probe has failed.
+    until("the route to the pod", &true, || run("ip", &["route"]).contains(&format!("dev {bridge} ")));
     ready(&node, "web");
     let served = || {
         let mut command = std::process::Command::new("curl");

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
 use ractor::ActorRef;
+use tokio::time::timeout;
 use tracing::Instrument as _;
 
 use super::{PodMessage, volumes};
@@ -23,6 +24,8 @@ use shoal_runtime::{ContainerId, Error, Image, PodAddresses, logs};
 const KILL: i32 = 9;
 /// Longest termination message (Kubernetes' limit).
 const MAX_MESSAGE_BYTES: usize = 4096;
+/// How long the runtime may take to make, start or give up a container (kubelet's `runtimeRequestTimeout`).
+const RUNTIME_DEADLINE: Duration = Duration::from_mins(2);
 /// Tries of one start while the runtime does not answer.
 const START_TRIES: u32 = 30;
 /// How long after such a try, or a failed wait for a container's end, the next one follows.
@@ -131,12 +134,34 @@ async fn create_sandbox(site: &PodContext) -> Result<(), Error> {
 async fn start(site: &PodContext, id: &ContainerId) -> Result<(), Error> {
     let mut tries = 1;
     loop {
-        match site.parts.starts.run(site.parts.runtime.start(id)).await {
-            Err(Error::System(_)) if tries < START_TRIES => tries += 1,
-            answer => return answer,
+        match in_time(site, site.parts.runtime.start(id)).await {
+            Some(Err(Error::System(_))) if tries < START_TRIES => tries += 1,
+            Some(answer) => return answer,
+            None => return Err(abandon(site, id).await),
         }
         tokio::time::sleep(WAIT_AGAIN_AFTER).await;
     }
+}
+
+/// Waits for a slot, then for the runtime; `None` after the deadline.
+async fn in_time<T>(site: &PodContext, call: impl Future<Output = T>) -> Option<T> {
+    site.parts.starts.run(async { timeout(RUNTIME_DEADLINE, call).await.ok() }).await
+}
+
+/// Removes a container whose start hangs: it might otherwise begin to run beside its successor.
+async fn abandon(site: &PodContext, id: &ContainerId) -> Error {
+    for _ in 0..START_TRIES {
+        match timeout(RUNTIME_DEADLINE, site.parts.runtime.remove(id)).await {
+            Ok(Ok(())) => break,
+            answer => tracing::warn!(container = id.container, ?answer, "a start that hangs could not be ended"),
+        }
+        tokio::time::sleep(WAIT_AGAIN_AFTER).await;
+    }
+    deadline_exceeded()
+}
+
+fn deadline_exceeded() -> Error {
+    Error::System(format!("context deadline exceeded: no answer from the runtime in {}s", RUNTIME_DEADLINE.as_secs()))
 }
 
 async fn end(site: &PodContext, id: &ContainerId, signal: EndSignal) -> ActionOutcome {
@@ -178,6 +203,7 @@ async fn attach(site: &PodContext, myself: &ActorRef<PodMessage>) -> ActionOutco
         hostname,
         host_network: spec.and_then(|spec| spec.host_network) == Some(true),
         host_ipc: spec.and_then(|spec| spec.host_ipc) == Some(true),
+        host_users: spec.and_then(|spec| spec.host_users) != Some(false),
         host_ports: spec::host_ports(&site.pod),
     };
     match site.parts.network.attach(&attachment).await {
@@ -249,7 +275,8 @@ async fn create(site: &PodContext, container: &str, attempt: u32, image_id: &str
         Err(failure) => return ActionOutcome::Failed(failure),
     };
     super::report::tell(site, events).await;
-    match site.parts.starts.run(site.parts.runtime.create(&spec)).await {
+    site.parts.puller.note_use(image_id);
+    match in_time(site, site.parts.runtime.create(&spec)).await.unwrap_or_else(|| Err(deadline_exceeded())) {
         Ok(()) => {
             let runtime = site.parts.runtime.name();
             ActionOutcome::Created { printed_id: format!("{runtime}://{}", spec.id) }
@@ -276,6 +303,11 @@ pub async fn disk_usage(site: &PodContext) -> Result<DiskUsage, Error> {
 }
 
 async fn remove_sandbox(site: &PodContext) -> ActionOutcome {
+    for image in shoal_plan::pod::containers::slots(&site.pod).filter_map(|slot| slot.container.image.as_deref()) {
+        if let Ok(Some(image)) = site.parts.runtime.image(image).await {
+            site.parts.puller.note_use(&image.id);
+        }
+    }
     let outcome = done(site.parts.runtime.remove_sandbox(site.uid()).await, "FailedKillPod");
     if outcome == ActionOutcome::Done
         && let Err(error) = site.parts.logs.remove_pod(&spec::log_directory(site))

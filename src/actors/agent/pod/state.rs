@@ -53,7 +53,8 @@ impl PodState {
         observed.node_ips.clone_from(&start.parts.node.ips);
         observed.fence(start.fence, now);
         let node = &start.parts.node;
-        observed.refused = pod::security::refusal(&pod, &node.allowed_sysctls, node.machine.apparmor);
+        observed.refused =
+            pod::security::refusal(&pod, &node.allowed_sysctls, node.machine.apparmor, node.machine.user_namespaces);
         if start.parts.shutdown.has_begun() {
             observed.arrived_during_shutdown(&pod, now);
         }

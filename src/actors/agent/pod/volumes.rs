@@ -1,36 +1,87 @@
 //! Set-up and tear-down of one volume. When and how often is decided by `plan::pod::volumes`.
 
+use k8s_openapi::api::core::v1::Volume;
+
 use super::perform::PodContext;
-use crate::agent::spec;
+use crate::agent::{mounter, spec};
 use shoal_plan::pod::volumes::{self, MountedVolume, SHARED_MEMORY};
-use shoal_plan::pod::{ActionFailure, ActionOutcome};
+use shoal_plan::pod::{ActionFailure, ActionOutcome, claims};
+use shoal_plan::storage::claim_name;
 use shoal_runtime::Error;
+use shoal_runtime::volume::{EphemeralDriver, MountPaths, NodeVolume, Publication, VolumeDriver as _, VolumeSpec};
+use shoal_view::Stored as _;
 
 /// Makes the volume `name` from its sources as they are now, or brings it up to date.
 pub async fn set_up(site: &PodContext, name: &str) -> ActionOutcome {
-    mount(site, name).await.map_or_else(|error| failure("FailedMount", &error), ActionOutcome::Mounted)
+    Box::pin(mount(site, name)).await.map_or_else(
+        |error| match volumes::is_device(&site.pod, name) {
+            true => failure("FailedMapVolume", "MapVolume.SetUp", name, &error),
+            false => failure("FailedMount", "MountVolume.SetUp", name, &error),
+        },
+        ActionOutcome::Mounted,
+    )
 }
 
 /// Unmounts the volume `name`. No container of the pod runs any more.
 pub async fn tear_down(site: &PodContext, name: &str) -> ActionOutcome {
-    let result = site.parts.volumes.tear_down(site.uid(), name).await;
-    result.map_or_else(|error| failure("FailedUnmount", &error), |()| ActionOutcome::Done)
+    let result = Box::pin(async {
+        EphemeralDriver(site.parts.volumes.clone()).unpublish(&NodeVolume::default(), &in_pod(site, name)).await?;
+        mounter::tear_down(&site.parts, site.uid(), Some(name)).await
+    });
+    result
+        .await
+        .map_or_else(|error| failure("FailedUnmount", "UnmountVolume.TearDown", name, &error), |()| ActionOutcome::Done)
 }
 
 async fn mount(site: &PodContext, name: &str) -> Result<MountedVolume, Error> {
-    let refused = |reason: String| Error::Config(format!("MountVolume.SetUp failed for volume {name:?} : {reason}"));
-    let (wanted, refresh_at) = if name == SHARED_MEMORY {
-        (spec::shared_memory(&site.pod), None)
-    } else {
-        let volume = volumes::used(&site.pod).find(|volume| volume.name == name);
-        let volume = volume.ok_or_else(|| refused("the pod has no such volume".to_owned()))?;
-        let (tokens, refresh_at) = site.parts.tokens.of_volume(site, volume).await.map_err(refused)?;
-        (spec::volume(site, volume, &tokens).map_err(refused)?, refresh_at)
-    };
-    let path = site.parts.volumes.prepare(site.uid(), &wanted).await?;
-    Ok(MountedVolume { path, read_only: wanted.kind.is_read_only(), refresh_at })
+    if name == SHARED_MEMORY {
+        return ephemeral(site, spec::shared_memory(&site.pod)).await;
+    }
+    let volume = volumes::used(&site.pod).find(|volume| volume.name == name);
+    let volume = volume.ok_or_else(|| Error::Config("the pod has no such volume".to_owned()))?;
+    let source = claims::source(&site.object, volume, &|key| Some(site.parts.objects.get(key)?.object()));
+    if let Some(source) = source.map_err(Error::Config)? {
+        return recorded(site, volume, &source).await;
+    }
+    let (tokens, refresh_at) = site.parts.tokens.of_volume(site, volume).await.map_err(Error::Config)?;
+    let wanted = spec::volume(site, volume, &tokens).map_err(Error::Config)?;
+    Ok(MountedVolume { refresh_at, ..ephemeral(site, wanted).await? })
 }
 
-fn failure(reason: &'static str, error: &Error) -> ActionOutcome {
-    ActionOutcome::Failed(ActionFailure { reason, message: error.to_string() })
+async fn ephemeral(site: &PodContext, VolumeSpec { name, kind, group }: VolumeSpec) -> Result<MountedVolume, Error> {
+    let read_only = kind.is_read_only();
+    let publication =
+        Publication { at: in_pod(site, &name), read_only, group, content: Some(kind), ..Publication::default() };
+    let published = EphemeralDriver(site.parts.volumes.clone()).publish(&NodeVolume::default(), &publication).await?;
+    Ok(MountedVolume { path: published.path, read_only, refresh_at: None })
+}
+
+async fn recorded(site: &PodContext, volume: &Volume, source: &NodeVolume) -> Result<MountedVolume, Error> {
+    volumes::check_mode(&site.pod, &volume.name, source.block).map_err(Error::Config)?;
+    let (parts, key) = (&site.parts, &site.object.key);
+    let context = site.pod.spec.as_ref().and_then(|spec| spec.security_context.as_ref());
+    let read_only =
+        source.read_only || volume.persistent_volume_claim.as_ref().is_some_and(|claim| claim.read_only == Some(true));
+    let publication = Publication {
+        at: parts.volumes.paths(source, site.uid(), &volume.name),
+        namespace: key.namespace.to_string(),
+        pod_name: key.name.to_string(),
+        read_only,
+        group: context.and_then(|context| u32::try_from(context.fs_group?).ok()),
+        content: None,
+    };
+    let published = mounter::set_up(parts, source, claim_name(&key.name, volume), &publication).await?;
+    if let Some(group) = publication.group.filter(|_| published.takes_group && !read_only && !source.block) {
+        let always = context.and_then(|context| context.fs_group_change_policy.as_deref()) != Some("OnRootMismatch");
+        parts.volumes.share(&publication.at, &published.path, group, always).await?;
+    }
+    Ok(MountedVolume { path: published.path, read_only, refresh_at: published.refresh_at })
+}
+
+fn in_pod(site: &PodContext, name: &str) -> MountPaths {
+    MountPaths { pod_uid: site.uid().to_owned(), name: name.to_owned(), ..MountPaths::default() }
+}
+
+fn failure(reason: &'static str, step: &str, name: &str, error: &Error) -> ActionOutcome {
+    ActionOutcome::Failed(ActionFailure { reason, message: format!("{step} failed for volume {name:?} : {error}") })
 }

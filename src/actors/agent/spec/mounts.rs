@@ -10,7 +10,7 @@ use shoal_plan::pod::volumes::{MountedVolume, SHARED_MEMORY};
 use shoal_plan::pod::{env, etc};
 use shoal_runtime::Error;
 use shoal_runtime::container::{Mount, MountPropagation};
-use shoal_runtime::volume::{PayloadFile, SubPath, VolumeKind, VolumeSpec};
+use shoal_runtime::volume::{BlockDevice, PayloadFile, SubPath, VolumeKind, VolumeSpec};
 
 /// Size of a pod's `/dev/shm` (what container engines give).
 const SHARED_MEMORY_BYTES: u64 = 64 * 1024 * 1024;
@@ -32,7 +32,7 @@ pub fn termination_file(container: &str, attempt: u32) -> String {
     format!("{container}.{attempt}.termination")
 }
 
-/// The mounts of one incarnation, outermost first.
+/// The mounts of one incarnation, outermost first, and the block devices among them.
 ///
 /// # Errors
 /// Where one of them is not there.
@@ -41,7 +41,7 @@ pub async fn of(
     slot: &ContainerSlot<'_>,
     attempt: u32,
     env: &[(String, String)],
-) -> Result<Vec<Mount>, Error> {
+) -> Result<(Vec<Mount>, Vec<BlockDevice>), Error> {
     let place = |name: &str| site.volumes.get(name);
     let mut out = Vec::new();
     for (nth, mount) in slot.container.volume_mounts.iter().flatten().enumerate() {
@@ -49,12 +49,20 @@ pub async fn of(
         let part = format!("{}.{}.{nth}", mount.name, slot.container.name);
         out.push(volume_mount(site, mount, place, part, env).await?);
     }
+    let mut devices = Vec::new();
+    for wanted in slot.container.volume_devices.iter().flatten() {
+        let place = place(&wanted.name).ok_or_else(|| Error::Config(format!("no volume {:?}", wanted.name)))?;
+        let (file, device) = site.parts.volumes.device(site.uid(), &place.path).await?;
+        own(&mut out, file, &wanted.device_path);
+        devices.push(BlockDevice { read_only: place.read_only, ..device });
+    }
     if let Some(place) = place(SHARED_MEMORY) {
         own(&mut out, place.path.clone(), "/dev/shm");
     }
+    kubelet_directories(site, &mut out);
     own_files(site, slot, attempt, &mut out).await?;
     out.sort_by_key(|mount| mount.destination.components().count());
-    Ok(out)
+    Ok((out, devices))
 }
 
 async fn volume_mount(
@@ -87,6 +95,22 @@ async fn volume_mount(
             _ => MountPropagation::Private,
         },
     })
+}
+
+/// Adds what belongs into a mount of the whole of `/var/lib/kubelet`, unless the container mounts something there itself.
+fn kubelet_directories(site: &PodContext, mounts: &mut Vec<Mount>) {
+    let Some(csi) = site.parts.volumes.csi() else { return };
+    let mut inner = Vec::new();
+    for outer in mounts.iter_mut() {
+        let asked = outer.clone();
+        for (name, source) in csi.below(&asked.source) {
+            inner.push(Mount { source, destination: asked.destination.join(name), ..asked.clone() });
+            // Or the inner mounts themselves would reach the node, once more with each start.
+            outer.propagation = MountPropagation::Private;
+        }
+    }
+    inner.retain(|inner| mounts.iter().all(|own| own.destination != inner.destination));
+    mounts.extend(inner);
 }
 
 /// Adds a mount of the node's own, unless the pod has one in its place.

@@ -144,3 +144,17 @@ async fn other_objects_do_not_reset_the_back_off_of_a_missing_one() {
     assert_eq!(bench.api.events().iter().filter(|event| event.contains("FailedMount")).count(), 1);
     bench.halt().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_start_that_hangs_fails_after_two_minutes_and_its_container_is_removed() {
+    let mut bench = Bench::start().await;
+    let hangs = json!({ "env": env("HOLLOW_START_MS", "600000") });
+    bench.api.put(key("web"), pod("web", hangs, json!({ "restartPolicy": "Never" })));
+    bench.pass(115).await;
+    assert_eq!(bench.pod("web").unwrap()["status"]["phase"], "Pending");
+    bench.pass(10).await;
+    assert_eq!(bench.line("web"), "Failed ready=False restarts=0 exit 128");
+    assert!(bench.pod("web").unwrap()["status"].to_string().contains("context deadline exceeded"));
+    assert_eq!(bench.parts.runtime.containers().await.unwrap(), []);
+    bench.halt().await;
+}

@@ -129,3 +129,22 @@ async fn unused_images_are_collected_before_there_is_pressure() {
     assert_eq!(bench.disk_pressure(), "False");
     bench.halt().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn images_are_collected_in_the_order_in_which_their_last_pods_left() {
+    let mut bench = Bench::start().await;
+    let image = |name: &str| format!("registry.example/{name}:1");
+    for name in ["a", "b", "c"] {
+        bench.api.put(key(name), pod(name, json!({ "image": image(name) }), json!({})));
+        bench.pass(5).await;
+    }
+    for name in ["b", "c", "a"] {
+        bench.api.delete(&key(name), 1);
+        bench.pass(5).await;
+    }
+    bench.parts.runtime.pull(&image("never"), None).await.unwrap();
+    let order = bench.parts.puller.by_last_use().await.unwrap().into_iter().flat_map(|image| image.references);
+    let order = order.filter(|name| name.starts_with("registry.example/"));
+    assert_eq!(order.collect::<Vec<_>>(), ["never", "b", "c", "a"].map(image));
+    bench.halt().await;
+}

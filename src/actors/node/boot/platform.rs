@@ -103,7 +103,7 @@ pub async fn ground(settings: &NodeSettings, options: NetworkOptions, world: &Wo
         dns: Mutex::new(Some(dns)),
         runtime: container_runtime(settings, world).await?,
         network: Arc::new(network),
-        volumes: Arc::new(DiskVolumes::new(settings.data.join("pods"))),
+        volumes: Arc::new(DiskVolumes::shared(settings.data.join("pods"))?),
         prober: NetProber::new()?,
         logs: Arc::new(LogFiles),
     })

@@ -71,7 +71,7 @@ async fn a_definition_gets_its_defaults_and_a_bad_one_is_refused_with_its_faults
     for (pointer, value, said) in [
         ("/metadata/name", json!("other.shop.example.com"), "must be spec.names.plural+\".\"+spec.group"),
         ("/spec/versions/0/storage", json!(true), "must have exactly one version marked as storage version"),
-        ("/spec/versions/0/schema", json!({}), "schemas are required"),
+        ("/spec/versions/0/schema", json!({}), "openAPIV3Schema: Required value"),
         (
             "/spec/versions/1/schema/openAPIV3Schema/properties/spec/type",
             json!(""),

@@ -10,6 +10,8 @@ use crate::kinds::plain::Plain;
 use crate::print::Printer;
 use crate::print::column::{AGE, Column, NAME};
 use crate::resource::{Resource, Strategy, Subresource};
+use crate::validate::causes::{Causes, Limit};
+use crate::validate::field::Field;
 use crate::validate::{amounts, hooks};
 
 const COLUMNS: &[Column] = &[NAME, Column::number("Validations", "How many expressions it has."), PARAMETERS, AGE];
@@ -20,7 +22,7 @@ pub(in crate::kinds) fn kind() -> Resource {
         status: Some(|| json!({})),
         counted: &["spec"],
         validate: |object, found| hooks::policy(object, false, found),
-        status_change: |_, new, found| amounts::conditions(&new.get("status").get("conditions"), found),
+        status_change,
         ..Plain::RULES
     };
     Resource {
@@ -35,4 +37,12 @@ pub(in crate::kinds) fn kind() -> Resource {
 fn defaults(object: &mut Fields) {
     policy(object);
     part(object, "status");
+}
+
+fn status_change(_old: &Field, new: &Field, found: &mut Causes) {
+    let status = new.get("status");
+    for warning in status.get("typeChecking").get("expressionWarnings").items() {
+        found.limits(&warning, &[("warning", Limit::Required), ("fieldRef", Limit::Required)]);
+    }
+    amounts::conditions(&status.get("conditions"), found);
 }

@@ -82,6 +82,9 @@ fn to_v1(mut object: Value) -> Value {
     if let Some(metric) = list(&metrics, "").iter().find(|metric| is_cpu(metric, "target")) {
         set(&mut object["spec"], "targetCPUUtilizationPercentage", percent(metric, "target"));
     }
+    if let Some(status) = object.get_mut("status").and_then(Value::as_object_mut) {
+        crate::default::put(status, "currentReplicas", 0);
+    }
     if let Some(metric) = list(&measured, "").iter().find(|metric| is_cpu(metric, "current")) {
         set(&mut object["status"], "currentCPUUtilizationPercentage", percent(metric, "current"));
     }
@@ -114,13 +117,15 @@ fn to_v2(mut object: Value) -> Value {
     let (measured, conditions) = (kept(MEASURED), kept(CONDITIONS));
     let mut metrics: Vec<Value> = list(&metrics, "").iter().map(|metric| renamed(metric, "target", true)).collect();
     let percent = take(&mut object, "spec", "targetCPUUtilizationPercentage");
-    take(&mut object, "status", "currentCPUUtilizationPercentage");
+    let used = take(&mut object, "status", "currentCPUUtilizationPercentage");
     if !percent.is_null() || metrics.is_empty() {
         let percent = if percent.is_null() { CPU_PERCENT.into() } else { percent };
         let target = json!({ "type": "Utilization", "averageUtilization": percent });
         metrics.push(json!({ "type": "Resource", "resource": { "name": "cpu", "target": target } }));
     }
     let measured = measured.map(|all| list(&all, "").iter().map(|one| renamed(one, "current", true)).collect());
+    let cpu = json!({ "name": "cpu", "current": { "averageUtilization": used } });
+    let measured = measured.or_else(|| used.is_number().then(|| json!([{ "type": "Resource", "resource": cpu }])));
     if let Some(spec) = object.get_mut("spec") {
         set(spec, "metrics", metrics);
         behavior.into_iter().for_each(|behavior| set(spec, "behavior", behavior));
@@ -213,7 +218,7 @@ mod tests {
                     metric("Resource", "resource", json!({ "name": "cpu", "target": { "type": "Utilization", "averageUtilization": 70 } })),
                 ],
             },
-            "status": { "desiredReplicas": 2, "conditions": [{ "type": "AbleToScale", "status": "True" }] },
+            "status": { "currentReplicas": 1, "desiredReplicas": 2, "conditions": [{ "type": "AbleToScale", "status": "True" }] },
         });
         let v1 = to_v1(v2.clone());
         assert_eq!(v1["spec"]["targetCPUUtilizationPercentage"], 70);

@@ -126,6 +126,8 @@ impl Rules for JobRules {
         if let Some(chosen) = part(spec, "selector").and_then(|selector| part(selector, "matchLabels")) {
             labels.into_iter().take(1).for_each(|(label, value)| put(chosen, label, value));
         }
+        // A job without labels gets those of its template.
+        object.as_object_mut().into_iter().for_each(|object| self.apply_defaults(object));
     }
 
     fn counts_generations(&self) -> bool {
@@ -142,6 +144,7 @@ impl Rules for JobRules {
 
     fn validate_part(&self, _subresource: &str, old: &Field, new: &Field, found: &mut Causes) {
         statuses::workload(&statuses::JOB, old, new, found);
+        job::status::change(old, new, found);
     }
 
     fn makes_pods(&self) -> bool {

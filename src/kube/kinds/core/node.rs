@@ -38,5 +38,6 @@ impl Rules for NodeRules {
 
     fn validate_part(&self, _subresource: &str, _old: &Field, new: &Field, found: &mut Causes) {
         node::status(&new.get("status"), found);
+        node::addresses(&new.get("status").get("addresses"), found);
     }
 }

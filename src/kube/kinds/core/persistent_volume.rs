@@ -46,6 +46,7 @@ fn defaults(volume: &mut Fields) {
     if let Some(spec) = part(volume, "spec") {
         put_over_zero(spec, "persistentVolumeReclaimPolicy", "Retain");
         put(spec, "volumeMode", "Filesystem");
+        crate::default::pod::volume_source(spec);
     }
     if let Some(status) = part(volume, "status") {
         put_over_zero(status, "phase", "Pending");

@@ -51,19 +51,16 @@ fn defaults(claim: &mut Fields) {
     }
 }
 
-/// Two fields say what a new volume is a copy of; the older one knows claims and snapshots only.
+/// `dataSource` and `dataSourceRef` say the same. Alone, the older field is ignored unless it names a claim or a snapshot.
 fn sources(spec: &mut Fields) {
-    let (older, newer) = (spec.get("dataSource").cloned(), spec.get("dataSourceRef").cloned());
-    match (older, newer) {
-        (Some(source), None) => drop(spec.insert("dataSourceRef".into(), source)),
-        (None, Some(source)) => {
-            let kind = (text(&source, "/apiGroup"), text(&source, "/kind"));
-            let is_known =
-                matches!(kind, ("", "PersistentVolumeClaim") | ("snapshot.storage.k8s.io", "VolumeSnapshot"));
-            if is_known && text(&source, "/namespace").is_empty() {
-                spec.insert("dataSource".into(), source);
+    match (spec.get("dataSource").cloned(), spec.get("dataSourceRef").cloned()) {
+        (Some(source), None) => match (text(&source, "/apiGroup"), text(&source, "/kind")) {
+            ("", "PersistentVolumeClaim") | ("snapshot.storage.k8s.io", "VolumeSnapshot") => {
+                put(spec, "dataSourceRef", source)
             }
-        }
+            _ => drop(spec.remove("dataSource")),
+        },
+        (None, Some(source)) => put(spec, "dataSource", source),
         _ => {}
     }
 }

@@ -54,8 +54,11 @@ impl Rules for QuotaRules {
         status(object, found);
         scopes(&spec, found);
         let selector = spec.get("scopeSelector");
-        for term in selector.get("matchExpressions").items() {
-            selected(&spec, &term, found);
+        let terms = selector.get("matchExpressions");
+        terms.items().for_each(|term| selected(&spec, &terms.holding(term.value()), found));
+        let has = |name: &&str| terms.items().any(|term| term.get("scopeName").text() == *name);
+        if OPPOSITES.iter().any(|pair| pair.iter().all(has)) {
+            found.invalid(&terms, "conflicting scopes");
         }
     }
 
@@ -113,19 +116,19 @@ fn selected(spec: &Field, term: &Field, found: &mut Causes) {
     let (scope, operator, values) = (term.get("scopeName"), term.get("operator"), term.get("values"));
     match allowed(scope.text()) {
         None => found.invalid(&scope, "unsupported scope"),
-        Some(names) if !fits(spec, names) => found.invalid(&scope, "unsupported scope applied to resource"),
+        Some(names) if !fits(spec, names) => found.invalid(term, "unsupported scope applied to resource"),
         Some(_) => {}
     }
     let has_values = matches!(scope.text(), "PriorityClass" | "VolumeAttributesClass");
-    if !has_values && operator.text() != "Exists" {
-        found.invalid(&operator, "must be 'Exists' for a scope that has no values");
+    if !has_values && allowed(scope.text()).is_some() && operator.text() != "Exists" {
+        found.invalid(&operator, "must be 'Exists' when scope is any of ResourceQuotaScopeTerminating, ResourceQuotaScopeNotTerminating, ResourceQuotaScopeBestEffort, ResourceQuotaScopeNotBestEffort or ResourceQuotaScopeCrossNamespacePodAffinity");
     }
     match operator.text() {
         "In" | "NotIn" if values.is_empty() => {
             found.required(&values, "must be at least one value when `operator` is 'In' or 'NotIn' for scope selector");
         }
         "Exists" | "DoesNotExist" if !values.is_empty() => {
-            found.invalid(&values, "must be no value when `operator` is 'Exists' or 'DoesNotExist' for scope selector");
+            found.invalid(&values, "must be no value when `operator` is 'Exist' or 'DoesNotExist' for scope selector");
         }
         "In" | "NotIn" | "Exists" | "DoesNotExist" => {}
         _ => found.invalid(&operator, "not a valid selector operator"),

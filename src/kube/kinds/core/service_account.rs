@@ -2,7 +2,9 @@
 
 use k8s_openapi::api::core::v1::ServiceAccount;
 
-use crate::kinds::NoRules;
+use crate::default::items;
+use crate::kinds::Fields;
+use crate::kinds::plain::Plain;
 use crate::print::Printer;
 use crate::resource::{Resource, Strategy, Subresource, Verb};
 
@@ -18,6 +20,14 @@ pub(in crate::kinds) fn kind() -> Resource {
         short_names: vec!["sa"],
         subresources: vec![token],
         printer: Printer::with_age(),
-        ..Resource::of::<ServiceAccount>(Strategy { shows_deleted: true, ..Strategy::PLAIN }, NoRules)
+        ..Resource::of::<ServiceAccount>(
+            Strategy { shows_deleted: true, ..Strategy::PLAIN },
+            Plain { defaults, ..Plain::RULES },
+        )
     }
+}
+
+/// Secrets are referred to by name only.
+fn defaults(account: &mut Fields) {
+    items(account, "secrets").for_each(|secret| secret.retain(|field, _| field == "name"));
 }

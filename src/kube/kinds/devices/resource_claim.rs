@@ -4,7 +4,7 @@ use k8s_openapi::api::resource::v1::ResourceClaim;
 use serde_json::{Value, json};
 
 use super::{NO_EFFECT, requests};
-use crate::default::part;
+use crate::default::{existing, items, part};
 use crate::kinds::Fields;
 use crate::kinds::plain::Plain;
 use crate::print::Printer;
@@ -21,6 +21,7 @@ pub(in crate::kinds) fn kind() -> Resource {
         status: Some(|| json!({})),
         validate: |claim, found| devices::claim(&claim.get("spec"), found),
         change: |old, new, found| amounts::immutable(&old.get("spec"), &new.get("spec"), found),
+        status_change: devices::allocation::status,
         ..Plain::RULES
     };
     Resource {
@@ -33,7 +34,8 @@ pub(in crate::kinds) fn kind() -> Resource {
 
 fn defaults(claim: &mut Fields) {
     part(claim, "spec").into_iter().for_each(requests);
-    part(claim, "status");
+    let devices = part(claim, "status").and_then(|status| existing(existing(status, "allocation")?, "devices"));
+    devices.into_iter().flat_map(|devices| items(devices, "results")).for_each(super::tolerations);
 }
 
 fn cells(shown: Shown<'_>) -> Vec<Value> {

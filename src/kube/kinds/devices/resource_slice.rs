@@ -45,7 +45,7 @@ impl Rules for SliceRules {
     }
 
     fn validate(&self, object: &Field, found: &mut Causes) {
-        devices::slice(object, found);
+        devices::slice::slice(object, found);
     }
 
     fn validate_update(&self, _subresource: Option<&str>, old: &Field, new: &Field, found: &mut Causes) {

@@ -23,8 +23,14 @@ const COLUMNS: &[Column] = &[
 ];
 
 pub(in crate::kinds) fn kind() -> Resource {
-    let rules =
-        Plain { defaults, status: Some(|| json!({})), counted: &["spec"], validate: flow::schema, ..Plain::RULES };
+    let rules = Plain {
+        defaults,
+        status: Some(|| json!({})),
+        counted: &["spec"],
+        validate: flow::schema,
+        status_change: flow::status,
+        ..Plain::RULES
+    };
     Resource {
         subresources: vec![Subresource::status("FlowSchema")],
         printer: Printer::new(COLUMNS, cells),

@@ -25,8 +25,14 @@ const COLUMNS: &[Column] = &[
 ];
 
 pub(in crate::kinds) fn kind() -> Resource {
-    let rules =
-        Plain { defaults, status: Some(|| json!({})), counted: &["spec"], validate: flow::level, ..Plain::RULES };
+    let rules = Plain {
+        defaults,
+        status: Some(|| json!({})),
+        counted: &["spec"],
+        validate: flow::level,
+        status_change: flow::status,
+        ..Plain::RULES
+    };
     Resource {
         subresources: vec![Subresource::status("PriorityLevelConfiguration")],
         printer: Printer::new(COLUMNS, cells),

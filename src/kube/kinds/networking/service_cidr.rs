@@ -9,7 +9,7 @@ use crate::print::Printer;
 use crate::print::column::{AGE, Column, NAME, Shown};
 use crate::print::peek::{joined, list};
 use crate::resource::{Resource, Strategy, Subresource};
-use crate::validate::{amounts, network_policy};
+use crate::validate::network_policy;
 
 const COLUMNS: &[Column] = &[NAME, Column::text("CIDRs", "The ranges, one for each family of addresses."), AGE];
 
@@ -19,7 +19,6 @@ pub(in crate::kinds) fn kind() -> Resource {
         status: Some(|| json!({})),
         validate: network_policy::ranges,
         change: network_policy::changed_ranges,
-        status_change: |_, new, found| amounts::conditions(&new.get("status").get("conditions"), found),
         ..Plain::RULES
     };
     Resource {

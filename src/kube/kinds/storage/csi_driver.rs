@@ -3,7 +3,6 @@
 use k8s_openapi::api::storage::v1::CSIDriver;
 use serde_json::{Value, json};
 
-use super::NO_DRIVERS;
 use crate::default::{part, put};
 use crate::kinds::Fields;
 use crate::kinds::plain::Plain;
@@ -30,7 +29,6 @@ const COLUMNS: &[Column] = &[
 pub(in crate::kinds) fn kind() -> Resource {
     let rules = Plain { defaults, validate: volume::driver, change, ..Plain::RULES };
     Resource {
-        no_effect: Some(NO_DRIVERS),
         printer: Printer::new(COLUMNS, cells),
         ..Resource::of::<CSIDriver>(Strategy { shows_deleted: true, ..Strategy::VERSIONED }, rules)
     }

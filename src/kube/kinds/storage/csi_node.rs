@@ -2,7 +2,6 @@
 
 use k8s_openapi::api::storage::v1::CSINode;
 
-use super::NO_DRIVERS;
 use crate::kinds::plain::Plain;
 use crate::print::Printer;
 use crate::print::column::{AGE, Column, NAME};
@@ -15,7 +14,6 @@ const COLUMNS: &[Column] = &[NAME, Column::number("Drivers", "How many drivers t
 pub(in crate::kinds) fn kind() -> Resource {
     let rules = Plain { validate: volume::node_drivers, change: volume::changed_drivers, ..Plain::RULES };
     Resource {
-        no_effect: Some(NO_DRIVERS),
         printer: Printer::new(COLUMNS, |shown| {
             vec![shown.name().into(), list(shown.object, "/spec/drivers").len().into(), shown.age().into()]
         }),

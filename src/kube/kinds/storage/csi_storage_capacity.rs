@@ -2,7 +2,6 @@
 
 use k8s_openapi::api::storage::v1::CSIStorageCapacity;
 
-use super::NO_DRIVERS;
 use crate::kinds::plain::Plain;
 use crate::print::Printer;
 use crate::print::column::{Column, NAME};
@@ -23,7 +22,6 @@ pub(in crate::kinds) fn kind() -> Resource {
         ..Plain::RULES
     };
     Resource {
-        no_effect: Some(NO_DRIVERS),
         printer: Printer::new(COLUMNS, |shown| {
             let class = text(shown.object, "/storageClassName");
             vec![shown.name().into(), class.into(), text_or(shown.object, "/capacity", "<unset>").into()]

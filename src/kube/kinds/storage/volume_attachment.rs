@@ -3,7 +3,6 @@
 use k8s_openapi::api::storage::v1::VolumeAttachment;
 use serde_json::{Value, json};
 
-use super::NO_DRIVERS;
 use crate::kinds::plain::Plain;
 use crate::print::Printer;
 use crate::print::column::{AGE, Column, NAME, Shown};
@@ -30,7 +29,6 @@ pub(in crate::kinds) fn kind() -> Resource {
     };
     Resource {
         subresources: vec![Subresource::status("VolumeAttachment")],
-        no_effect: Some(NO_DRIVERS),
         printer: Printer::new(COLUMNS, cells),
         ..Resource::of::<VolumeAttachment>(Strategy { shows_deleted: true, ..Strategy::VERSIONED }, rules)
     }

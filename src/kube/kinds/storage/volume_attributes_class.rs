@@ -2,7 +2,6 @@
 
 use k8s_openapi::api::storage::v1::VolumeAttributesClass;
 
-use super::NO_DRIVERS;
 use crate::kinds::plain::Plain;
 use crate::print::Printer;
 use crate::print::column::{AGE, Column, NAME};
@@ -18,7 +17,6 @@ pub(in crate::kinds) fn kind() -> Resource {
     let rules = Plain { validate: volume::attributes_class, change, ..Plain::RULES };
     Resource {
         short_names: vec!["vac"],
-        no_effect: Some(NO_DRIVERS),
         printer: Printer::new(COLUMNS, |shown| {
             vec![shown.name().into(), text(shown.object, "/driverName").into(), shown.age().into()]
         }),

@@ -15,45 +15,6 @@ const COUNTS: FieldLimits = &[
     ("failureThreshold", Limit::NotNegative),
 ];
 const HTTP: FieldLimits = &[("scheme", Limit::OneOf(&["HTTP", "HTTPS"]))];
-/// Signals without a number of their own; the others are those of real time.
-const SIGNALS: &[&str] = &[
-    "SIGABRT",
-    "SIGALRM",
-    "SIGBUS",
-    "SIGCHLD",
-    "SIGCLD",
-    "SIGCONT",
-    "SIGFPE",
-    "SIGHUP",
-    "SIGILL",
-    "SIGINT",
-    "SIGIO",
-    "SIGIOT",
-    "SIGKILL",
-    "SIGPIPE",
-    "SIGPOLL",
-    "SIGPROF",
-    "SIGPWR",
-    "SIGQUIT",
-    "SIGRTMAX",
-    "SIGRTMIN",
-    "SIGSEGV",
-    "SIGSTKFLT",
-    "SIGSTOP",
-    "SIGSYS",
-    "SIGTERM",
-    "SIGTRAP",
-    "SIGTSTP",
-    "SIGTTIN",
-    "SIGTTOU",
-    "SIGURG",
-    "SIGUSR1",
-    "SIGUSR2",
-    "SIGVTALRM",
-    "SIGWINCH",
-    "SIGXCPU",
-    "SIGXFSZ",
-];
 
 /// All hooks and probes of a container that may have them.
 pub fn hooks_and_probes(container: &Field, pod: &Context, found: &mut Causes) {
@@ -64,7 +25,7 @@ pub fn hooks_and_probes(container: &Field, pod: &Context, found: &mut Causes) {
             handler(&hook, HOOK_HANDLERS, pod, found);
         }
     }
-    stop_signal(&lifecycle.get("stopSignal"), pod, found);
+
     for name in ["livenessProbe", "readinessProbe", "startupProbe"] {
         let probe = container.get(name);
         if probe.is_set() {
@@ -128,18 +89,5 @@ fn sleep(sleep: &Field, pod: &Context, found: &mut Causes) {
     if let Some(grace) = pod.grace_seconds.filter(|grace| !(0..=*grace).contains(&seconds)) {
         let why = format!("must be non-negative and less than terminationGracePeriodSeconds ({grace})");
         found.invalid_as(sleep, seconds, &why);
-    }
-}
-
-fn stop_signal(signal: &Field, pod: &Context, found: &mut Causes) {
-    let of_real_time = ["SIGRTMIN+", "SIGRTMAX-"].iter().filter_map(|prefix| signal.text().strip_prefix(prefix));
-    let of_real_time =
-        of_real_time.filter_map(|number| number.parse::<u8>().ok()).any(|number| (1..=15).contains(&number));
-    match pod.os {
-        _ if !signal.is_set() => {}
-        "" => found.forbidden(signal, "may not be set for containers with empty `spec.os.name`"),
-        "windows" => found.limit(signal, Limit::OneOf(&["SIGKILL", "SIGTERM"])),
-        _ if !of_real_time => found.limit(signal, Limit::OneOf(SIGNALS)),
-        _ => {}
     }
 }

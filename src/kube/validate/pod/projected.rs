@@ -11,22 +11,14 @@ use crate::validate::syntax;
 const TOKEN_SECONDS_MIN: i64 = 600;
 const TOKEN_SECONDS_MAX: i64 = 1 << 32;
 
-/// Sources, with the fields of those that name their files themselves.
-const KINDS: &[(&str, &[&str])] = &[
-    ("secret", &[]),
-    ("configMap", &[]),
-    ("downwardAPI", &[]),
-    ("serviceAccountToken", &[]),
-    ("clusterTrustBundle", &["path"]),
-    ("podCertificate", &["credentialBundlePath", "keyPath", "certificateChainPath"]),
-];
+const KINDS: [&str; 4] = ["secret", "configMap", "downwardAPI", "serviceAccountToken"];
 
 /// All sources of a volume.
 pub fn sources(volume: &Field, found: &mut Causes) {
     let mut paths = BTreeSet::new();
     for source in volume.get("sources").items() {
-        let given: Vec<_> = KINDS.iter().filter(|(kind, _)| source.get(kind).is_set()).collect();
-        for (kind, files) in &given {
+        let given: Vec<_> = KINDS.into_iter().filter(|kind| source.get(kind).is_set()).collect();
+        for kind in &given {
             let projection = source.get(kind);
             match *kind {
                 "secret" | "configMap" => {
@@ -34,13 +26,11 @@ pub fn sources(volume: &Field, found: &mut Causes) {
                     keys(&projection, found);
                 }
                 "downwardAPI" => downward_api(&projection, found),
-                "serviceAccountToken" => token(volume, &projection, found),
-                _ => files.iter().for_each(|name| found.limit(&projection.get(name), Limit::Text(syntax::volume_path))),
+                _ => token(volume, &projection, found),
             }
             let named = projection.get("name");
             let items = projection.get("items");
-            let own = files.iter().map(|name| projection.get(name).text());
-            for path in items.items().map(|item| item.get("path").text()).chain(own) {
+            for path in items.items().map(|item| item.get("path").text()) {
                 if !path.is_empty() && !paths.insert(path) {
                     let told = if named.is_empty() { path } else { named.text() };
                     found.invalid_as(volume, told, "conflicting duplicate paths");

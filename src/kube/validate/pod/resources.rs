@@ -58,20 +58,24 @@ pub fn of_container(resources: &Field, pod: &Context, found: &mut Causes) {
 
 /// What a pod needs beside its containers.
 pub fn overhead(overhead: &Field, found: &mut Causes) {
-    amounts(overhead, container_name, found);
+    amounts(&overhead.get("limits").holding(overhead.value()), container_name, found);
 }
 
 /// What a pod asks for all its containers together.
-pub fn of_pod(spec: &Field, found: &mut Causes) {
+pub fn of_pod(spec: &Field, pod: &Context, found: &mut Causes) {
     let resources = spec.get("resources");
     if !resources.is_set() {
         return;
+    }
+    if pod.os == "windows" {
+        return found.forbidden(&resources, "may not be set for a windows pod");
     }
     let claims = resources.get("claims");
     if claims.is_set() {
         found.forbidden(&claims, "claims may not be set for Resources at pod-level");
     }
     requirements(&resources, pod_name, found);
+    self::claims(&claims, pod, found);
     let (requests, limits) = (resources.get("requests"), resources.get("limits"));
     for (name, sum) in together(spec, "requests") {
         let request = requests.entry(name);
@@ -91,7 +95,7 @@ pub fn of_pod(spec: &Field, found: &mut Causes) {
 }
 
 /// What all containers ask for at a time: those that run together, or an init container with the sidecars before it.
-fn together<'v>(spec: &Field<'v, '_>, part: &str) -> BTreeMap<&'v str, Quantity> {
+pub fn together<'v>(spec: &Field<'v, '_>, part: &str) -> BTreeMap<&'v str, Quantity> {
     type Sums<'a> = BTreeMap<&'a str, Quantity>;
     let add = |sums: &mut Sums<'v>, container: &Field<'v, '_>| {
         for (name, amount) in container.get("resources").get(part).entries() {
@@ -218,17 +222,18 @@ pub fn container_name(field: &Field, name: &str, found: &mut Causes) {
 fn pod_name(field: &Field, name: &str, found: &mut Causes) {
     let before = found.len();
     any_name(field, name, found);
-    if found.len() == before && !matches!(name, "cpu" | "memory") && !name.starts_with(HUGE_PAGES) {
+    if found.len() == before && !is_of_pods(name) {
         found.not_supported_as(field, &name.into(), &["cpu", HUGE_PAGES, "memory"]);
     }
 }
 
-fn is_native(name: &str) -> bool {
+/// Whether Kubernetes itself defines the resource.
+pub fn is_native(name: &str) -> bool {
     !name.contains('/') || name.contains("kubernetes.io/")
 }
 
 /// Whether a node's devices or the like are meant, which a plugin counts.
-fn is_extended(name: &str) -> bool {
+pub fn is_extended(name: &str) -> bool {
     !is_native(name) && !name.starts_with("requests.") && syntax::qualified_name(&format!("requests.{name}")).is_empty()
 }
 
@@ -273,14 +278,15 @@ pub fn resize_policy(policies: &Field, pod: &Context, found: &mut Causes) {
             found.duplicate_as(&policy, name.text());
         }
         // Kubernetes tells these on the list.
-        if !matches!(name.text(), "cpu" | "memory") {
-            found.not_supported_as(policies, name.value(), &["cpu", "memory"]);
-        }
-        if !matches!(restart.text(), "NotRequired" | "RestartContainer") {
-            found.not_supported_as(policies, restart.value(), &["NotRequired", "RestartContainer"]);
-        }
+        found.limit(&policies.holding(name.value()), Limit::Choice(&["cpu", "memory"]));
+        found.limit(&policies.holding(restart.value()), Limit::Choice(&["NotRequired", "RestartContainer"]));
         if pod.restart_policy == "Never" && restart.text() != "NotRequired" {
             found.invalid_as(policies, restart.text(), "must be 'NotRequired' when pod `restartPolicy` is 'Never'");
         }
     }
+}
+
+/// Whether a pod as a whole can ask for the resource.
+pub fn is_of_pods(name: &str) -> bool {
+    matches!(name, "cpu" | "memory") || name.starts_with(HUGE_PAGES)
 }

@@ -17,12 +17,7 @@ const ACTIONS: &[&str] = &["DoNotSchedule", "ScheduleAnyway"];
 /// Affinity to nodes, and to and against pods.
 pub fn affinity(affinity: &Field, is_pod: bool, found: &mut Causes) {
     let nodes = affinity.get("nodeAffinity");
-    let required = nodes.get(REQUIRED);
-    let terms = required.get("nodeSelectorTerms");
-    if required.is_set() && terms.is_empty() {
-        found.required(&terms, "must have at least one node selector term");
-    }
-    terms.items().for_each(|term| selector::node_term(&term, true, found));
+    selector::nodes(&nodes.get(REQUIRED), found);
     for term in nodes.get(PREFERRED).items() {
         weight(&term, found);
         selector::node_term(&term.get("preference"), false, found);

@@ -2,6 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use super::legacy_volumes::{
+    self, azure_disk, fibre_channel, flex_volume, flocker, iscsi, named_secret, partition, quobyte,
+};
 use super::{env, projected};
 use crate::validate::causes::{Causes, FieldLimits, Limit};
 use crate::validate::field::Field;
@@ -27,7 +30,6 @@ const fn ruled(kind: &'static str, limits: FieldLimits, rule: fn(&Field, &mut Ca
 
 const HOST_PATH_TYPES: &[&str] =
     &["", "BlockDevice", "CharDevice", "Directory", "DirectoryOrCreate", "File", "FileOrCreate", "Socket"];
-const PARTITION: Limit = Limit::Between(0, 255);
 
 /// In the order in which Kubernetes looks for them: the first is the volume's, others are too many.
 const SOURCES: &[Source] = &[
@@ -41,21 +43,21 @@ const SOURCES: &[Source] = &[
         ],
     ),
     plain("gitRepo", &[("repository", Limit::Required), ("directory", Limit::Text(syntax::descending_path))]),
-    plain("gcePersistentDisk", &[("pdName", Limit::Required), ("partition", PARTITION)]),
-    plain("awsElasticBlockStore", &[("volumeID", Limit::Required), ("partition", PARTITION)]),
+    ruled("gcePersistentDisk", &[("pdName", Limit::Required)], partition),
+    ruled("awsElasticBlockStore", &[("volumeID", Limit::Required)], partition),
     ruled("secret", &[("secretName", Limit::Required), ("defaultMode", Limit::FileMode)], keys),
     plain(
         "nfs",
         &[("server", Limit::Required), ("path", Limit::Required), ("path", Limit::Name(syntax::absolute_path))],
     ),
-    ruled("iscsi", &[("targetPortal", Limit::Required), ("iqn", Limit::Required), ("lun", PARTITION)], iscsi),
+    ruled("iscsi", &[("targetPortal", Limit::Required), ("iqn", Limit::Required), ("lun", legacy_volumes::LUN)], iscsi),
     plain("glusterfs", &[("endpoints", Limit::Required), ("path", Limit::Required)]),
     ruled("flocker", &[], flocker),
     plain("persistentVolumeClaim", &[("claimName", Limit::Required)]),
     plain("rbd", &[("monitors", Limit::Required), ("image", Limit::Required)]),
     ruled("cinder", &[("volumeID", Limit::Required)], named_secret),
     plain("cephfs", &[("monitors", Limit::Required)]),
-    plain("quobyte", &[("registry", Limit::Required), ("volume", Limit::Required)]),
+    ruled("quobyte", &[], quobyte),
     ruled("downwardAPI", &[("defaultMode", Limit::FileMode)], downward_api),
     ruled("fc", &[], fibre_channel),
     ruled("flexVolume", &[("driver", Limit::Required)], flex_volume),
@@ -64,7 +66,7 @@ const SOURCES: &[Source] = &[
     plain("vsphereVolume", &[("volumePath", Limit::Required)]),
     plain("photonPersistentDisk", &[("pdID", Limit::Required)]),
     plain("portworxVolume", &[("volumeID", Limit::Required)]),
-    plain(
+    ruled(
         "azureDisk",
         &[
             ("diskName", Limit::Required),
@@ -72,6 +74,7 @@ const SOURCES: &[Source] = &[
             ("cachingMode", Limit::OneOf(&["None", "ReadOnly", "ReadWrite"])),
             ("kind", Limit::OneOf(&["Dedicated", "Managed", "Shared"])),
         ],
+        azure_disk,
     ),
     ruled(
         "storageos",
@@ -113,7 +116,7 @@ fn source(volume: &Field, pod: &str, found: &mut Causes) -> Option<&'static str>
         found.required(volume, "must specify a volume type");
         return None;
     };
-    let field = volume.get(source.kind);
+    let field = source_of(volume, source.kind);
     found.limits(&field, source.limits);
     if let Some(rule) = source.rule {
         rule(&field, found);
@@ -161,7 +164,7 @@ pub fn persistent(spec: &Field, found: &mut Causes) -> Option<&'static str> {
         found.required(spec, "must specify a volume type");
         return None;
     };
-    let field = spec.get(kind);
+    let field = source_of(spec, kind);
     match kind {
         "local" => {
             found.limits(&field, &[("path", Limit::Required), ("path", Limit::Text(syntax::without_backsteps))]);
@@ -175,10 +178,14 @@ pub fn persistent(spec: &Field, found: &mut Causes) -> Option<&'static str> {
         _ => {
             let known = SOURCES.iter().find(|source| source.kind == kind);
             found.limits(&field, known.map_or(&[], |source| source.limits));
+            legacy_volumes::persistent(kind, &field, known.and_then(|source| source.rule), found);
         }
     }
     for other in given {
-        found.forbidden(&spec.get(other), "may not specify more than 1 volume type");
+        found.forbidden(
+            &spec.get(if other == "cephfs" { "cephFS" } else { other }),
+            "may not specify more than 1 volume type",
+        );
     }
     Some(kind)
 }
@@ -242,77 +249,13 @@ pub fn downward_api(source: &Field, found: &mut Causes) {
     }
 }
 
-fn iscsi(source: &Field, found: &mut Causes) {
-    for name in ["iqn", "initiatorName"] {
-        let field = source.get(name);
-        let (kind, rest) = field.text().split_at_checked(3).unwrap_or_default();
-        let fits = match kind {
-            "iqn" => rest.starts_with('.') && rest.contains(':'),
-            "eui" => rest.len() == 17,
-            "naa" => rest.len() == 33,
-            _ => false,
-        };
-        if !field.is_empty() && !fits {
-            found.invalid(&field, "must be valid format starting with iqn, eui, or naa");
-        }
-    }
-    let authenticated = ["chapAuthDiscovery", "chapAuthSession"].iter().any(|name| source.get(name).is_true());
-    let secret = source.get("secretRef");
-    if authenticated && !secret.is_set() {
-        found.required(&secret, "");
-    }
-}
-
-fn flocker(source: &Field, found: &mut Causes) {
-    let (name, uuid) = (source.get("datasetName"), source.get("datasetUUID"));
-    match (name.is_empty(), uuid.is_empty()) {
-        (true, true) => found.required(source, "one of datasetName and datasetUUID is required"),
-        (false, false) => {
-            found.invalid_as(source, "resource", "datasetName and datasetUUID can not be specified simultaneously");
-        }
-        _ => {}
-    }
-    if name.text().contains('/') {
-        found.invalid(&name, "must not contain '/'");
-    }
-}
-
-fn named_secret(source: &Field, found: &mut Causes) {
-    let secret = source.get("secretRef");
-    if secret.is_set() {
-        found.limit(&secret.get("name"), Limit::Required);
-    }
-}
-
-fn fibre_channel(source: &Field, found: &mut Causes) {
-    let (names, ids, lun) = (source.get("targetWWNs"), source.get("wwids"), source.get("lun"));
-    match (names.is_empty(), ids.is_empty()) {
-        (true, true) => found.required(&names, "must specify either targetWWNs or wwids, but not both"),
-        (false, false) => found.invalid(&names, "targetWWNs and wwids can not be specified simultaneously"),
-        _ => {}
-    }
-    if !names.is_empty() && !lun.is_set() {
-        found.required(&lun, "lun is required if targetWWNs is specified");
-    }
-    found.limit(&lun, PARTITION);
-}
-
-fn flex_volume(source: &Field, found: &mut Causes) {
-    for (key, option) in source.get("options").entries() {
-        let domain = format!(".{}", key.split('/').next().unwrap_or_default().to_lowercase());
-        if [".kubernetes.io", ".k8s.io"].iter().any(|reserved| domain.ends_with(reserved)) {
-            found.invalid_as(&option, key, "kubernetes.io and k8s.io namespaces are reserved");
-        }
-    }
-}
-
 fn csi(source: &Field, found: &mut Causes) {
     names::driver(&source.get("driver"), found);
     let secret = source.get("nodePublishSecretRef");
     if secret.is_set() {
         let name = secret.get("name");
         found.limit(&name, Limit::Required);
-        found.limit(&name, Limit::Text(syntax::subdomain_name));
+        found.limit(&source.get("name").holding(name.value()), Limit::Text(syntax::subdomain_name));
     }
 }
 
@@ -321,4 +264,10 @@ fn ephemeral(source: &Field, found: &mut Causes) {
     if template.is_set() {
         claim::template(&template, found);
     }
+}
+
+/// A source, under the name that Kubernetes tells its faults by.
+fn source_of<'v, 'p>(holder: &'p Field<'v, '_>, kind: &'p str) -> Field<'v, 'p> {
+    let source = holder.get(kind);
+    if kind == "gcePersistentDisk" { holder.get("persistentDisk").holding(source.value()) } else { source }
 }

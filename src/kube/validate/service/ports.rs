@@ -34,7 +34,7 @@ fn port(port: &Field, headless: bool, found: &mut Causes) {
     if !unused {
         syntax::port_reference(target.value()).iter().for_each(|complaint| found.invalid(&target, complaint));
     }
-    found.limit(&port.get("appProtocol"), Limit::Text(syntax::qualified_name));
+    found.limit(&port.get("appProtocol"), Limit::Given(syntax::qualified_name));
 }
 
 /// What all ports take together: no port of a node or of the service twice, and none of a node without need.

@@ -100,18 +100,8 @@ fn projected_files<'v>(source: &Field<'v, '_>) -> Vec<File<'v>> {
             return files(&source, &named(&source, what));
         }
     }
-    let (token, bundle) = (source.get("serviceAccountToken"), source.get("clusterTrustBundle"));
-    if token.is_set() {
-        return vec![file(token.get("path").text(), "ServiceAccountToken")];
-    }
-    if bundle.is_set() {
-        let name = if bundle.get("name").is_set() { bundle.get("name") } else { bundle.get("signerName") };
-        return vec![file(bundle.get("path").text(), &format!("ClusterTrustBundle {:?}", name.text()))];
-    }
-    let certificate = source.get("podCertificate");
-    let parts = [("certificateChainPath", "chain"), ("keyPath", "key"), ("credentialBundlePath", "credential bundle")];
-    let part = |(field, what)| file(certificate.get(field).text(), &format!("PodCertificate {what}"));
-    parts.map(part).into_iter().filter(|file| !file.path.is_empty()).collect()
+    let token = source.get("serviceAccountToken");
+    if token.is_set() { vec![file(token.get("path").text(), "ServiceAccountToken")] } else { Vec::new() }
 }
 
 /// Files at one path, and files where another one needs a directory.

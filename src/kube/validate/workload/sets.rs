@@ -71,10 +71,13 @@ pub fn stateful_set(set: &Field, found: &mut Causes) {
     found.limit(&service, Limit::Text(syntax::label_name));
     let chosen = spec.get("selector");
     if !chosen.is_set() {
-        return found.required(&chosen, "");
+        found.required(&chosen, "");
     }
     selector::selector(&chosen, found);
-    if says_nothing(&chosen) {
+    if !selector::is_valid(&chosen) {
+        found.invalid_unshown(&chosen, &chosen.value().to_string());
+    }
+    if chosen.is_set() && says_nothing(&chosen) {
         found.invalid(&chosen, "empty selector is invalid for statefulset");
     }
     stateful_template(&spec, found);
@@ -139,10 +142,10 @@ fn says_nothing(selector: &Field) -> bool {
 }
 
 /// Whether the selector finds the pods that the template makes.
-fn fits(selector: &Field, template: &Field, found: &mut Causes) {
+pub(super) fn fits(selector: &Field, template: &Field, found: &mut Causes) {
     let metadata = template.get("metadata");
     let labels = metadata.get("labels");
-    if !selector.is_set() || !super::matches(selector, &labels) {
+    if !selector.is_set() || !super::matches(selector, &labels) && selector::is_valid(selector) {
         super::mismatch(&labels, found);
     }
 }

@@ -52,7 +52,9 @@ impl Revisions {
         let mut older = readable.map(|one| read(set, one)).collect::<Result<Vec<_>, _>>()?;
         older.sort_by_key(|one| one.number);
         let (highest, template) = (older.last().map_or(0, |one| one.number), workload::template(set)?);
-        match older.iter().rposition(|one| one.template == template).map(|at| older.remove(at)) {
+        let current = |template: &Value| shoal_kube::default::current_template(template.clone());
+        let equivalent = || older.iter().rposition(|one| current(&one.template) == current(&template));
+        match older.iter().rposition(|one| one.template == template).or_else(equivalent).map(|at| older.remove(at)) {
             Some(newest) if newest.number == highest => return Ok(Some(Self { newest, older })),
             Some(undone) => {
                 let mut body = undone.object.value()?;

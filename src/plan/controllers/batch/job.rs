@@ -167,12 +167,14 @@ impl Run<'_> {
         }
         let (reason, message) =
             (target.reason.as_deref().unwrap_or_default(), target.message.as_deref().unwrap_or_default());
+        // A job can end while it is suspended, and another node's clock may have started it.
+        let start = self.status.start_time.get_or_insert(write::time(self.now)).clone();
         if failed {
             self.set_condition("Failed", "True", reason, message);
             self.plan.commands.push(write::event(self.job, true, reason.to_owned(), message));
         } else {
             self.set_condition("Complete", "True", reason, message);
-            self.status.completion_time = Some(write::time(self.now));
+            self.status.completion_time = Some(write::time(self.now).max(start));
             self.plan.commands.push(write::event(self.job, false, "Completed", "Job completed"));
         }
     }

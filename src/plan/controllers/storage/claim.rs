@@ -4,18 +4,24 @@ use serde_json::json;
 
 use super::{claims_of, default_class, protect};
 use crate::controllers::select;
-use crate::storage::{CLAIM_PROTECTION, ClaimRef, NO_PROVISIONER, SELECTED_NODE, VolumeRef, local, waits_for_consumer};
+use crate::storage::{
+    CLAIM_PROTECTION, ClaimRef, NO_PROVISIONER, SELECTED_NODE, VolumeRef, expansion, local, waits_for_consumer,
+};
 use crate::write::{annotate, patch};
 use crate::{Command, Snapshot, write};
 use shoal_kube::json::{at, text};
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
+use shoal_model::{Quantity, Timestamp};
 
 const BIND_COMPLETED: &str = "pv.kubernetes.io/bind-completed";
 /// Tells an external provisioner that the claim is for it.
 const PROVISIONER: &str = "volume.kubernetes.io/storage-provisioner";
+const BETA_PROVISIONER: &str = "volume.beta.kubernetes.io/storage-provisioner";
+/// The condition of a local claim whose node is dead or gone.
+const NODE_UNAVAILABLE: &str = "NodeUnavailable";
 
-pub(super) fn step(claim: &ClaimRef<'_>, snapshot: &Snapshot) -> Result<Vec<Command>, DecodeError> {
+pub(super) fn step(claim: &ClaimRef<'_>, snapshot: &Snapshot, now: Timestamp) -> Result<Vec<Command>, DecodeError> {
     if let Some(command) = protect(claim.object, CLAIM_PROTECTION, || is_used(claim.object, snapshot)) {
         return Ok(vec![command]);
     }
@@ -26,7 +32,12 @@ pub(super) fn step(claim: &ClaimRef<'_>, snapshot: &Snapshot) -> Result<Vec<Comm
     let was_bound = matches!(&*claim.phase, "Bound" | "Lost");
     let warn = |reason: &'static str, message: String| Ok(vec![write::event(claim.object, true, reason, message)]);
     match snapshot.get(&key).map(VolumeRef::of).transpose()? {
-        Some(volume) if volume.is_kept_for(claim.object) => bind(claim, &volume),
+        Some(volume) if volume.is_kept_for(claim.object) => match (bind(claim, &volume)?, &volume.home) {
+            (steps, Some(node)) if steps.is_empty() && claim.phase == "Bound" => {
+                tend_local(claim, &volume, node, snapshot, now)
+            }
+            (steps, _) => Ok(steps),
+        },
         Some(volume) if volume.claim.is_none() => match volume.mismatch(claim) {
             Some(why) => warn("VolumeMismatch", format!("Cannot bind to requested volume {:?}: {why}", key.name)),
             None => bind(claim, &volume),
@@ -78,13 +89,7 @@ fn provision(claim: &ClaimRef<'_>, snapshot: &Snapshot) -> Vec<Command> {
             Ok(_) if node.is_some_and(|node| super::volume::is_away(node, snapshot)) => {
                 annotate(claim.object, SELECTED_NODE, None)
             }
-            Ok(body) => {
-                let create = Command::Create { resource: id::PERSISTENT_VOLUMES, namespace: String::new(), body };
-                return vec![
-                    create,
-                    say("SizeNotEnforced", "the volume is a directory of its node's disk: its size is not enforced"),
-                ];
-            }
+            Ok(body) => Command::Create { resource: id::PERSISTENT_VOLUMES, namespace: String::new(), body },
             Err(why) => {
                 say("ProvisioningFailed", &format!("{} cannot provision this claim: {why}", local::PROVISIONER))
             }
@@ -93,7 +98,10 @@ fn provision(claim: &ClaimRef<'_>, snapshot: &Snapshot) -> Vec<Command> {
             "ExternalProvisioning",
             &format!("waiting for a volume from the external provisioner {:?}", class.provisioner),
         ),
-        Some(class) => annotate(claim.object, PROVISIONER, Some(&class.provisioner)),
+        Some(class) => {
+            let annotations = json!({ PROVISIONER: class.provisioner, BETA_PROVISIONER: class.provisioner });
+            patch(claim.object, None, json!({ "metadata": { "annotations": annotations } }))
+        }
     }]
 }
 
@@ -105,21 +113,64 @@ fn bind(claim: &ClaimRef<'_>, volume: &VolumeRef<'_>) -> Result<Vec<Command>, De
         return Ok(Vec::new());
     }
     if claim.volume().is_none() || select::annotation(claim.object, BIND_COMPLETED).is_none() {
-        let body = json!({ "metadata": { "annotations": { BIND_COMPLETED: "yes" } }, "spec": { "volumeName": volume.object.key.name } });
+        let chosen = claim.volume().is_none().then_some("yes");
+        let annotations = json!({ BIND_COMPLETED: "yes", crate::storage::BOUND_BY_CONTROLLER: chosen });
+        let body =
+            json!({ "metadata": { "annotations": annotations }, "spec": { "volumeName": volume.object.key.name } });
         return Ok(vec![patch(claim.object, None, body)]);
     }
+    if claim.phase == "Bound" {
+        return Ok(Vec::new());
+    }
+    let given = volume.object.value()?;
+    let capacity = at(&given, "/spec/capacity");
+    let status = json!({
+        "phase": "Bound",
+        "accessModes": at(&given, "/spec/accessModes"),
+        "capacity": capacity,
+        "currentVolumeAttributesClassName": at(&given, "/spec/volumeAttributesClassName"),
+    });
+    Ok(vec![patch(claim.object, Some("status"), json!({ "status": status }))])
+}
+
+/// Says where the node of a bound local claim is away, and is its resizer: other volumes have their own.
+fn tend_local(
+    claim: &ClaimRef<'_>,
+    volume: &VolumeRef<'_>,
+    node: &str,
+    snapshot: &Snapshot,
+    now: Timestamp,
+) -> Result<Vec<Command>, DecodeError> {
     let (asked, given) = (claim.object.value()?, volume.object.value()?);
-    // A directory grows without any work. Other volumes are grown, and their claims' capacity is written, by their own resizers.
-    if volume.home.is_some() && claim.size > volume.size {
+    if super::volume::is_away(node, snapshot) {
+        let message =
+            format!("the data is only on node {node}, which is dead or gone: pods that use the claim wait for it");
+        return Ok(expansion::announce(
+            claim.object,
+            &asked,
+            &(NODE_UNAVAILABLE, true, NODE_UNAVAILABLE, message),
+            now,
+        ));
+    }
+    if let Some(command) = expansion::retract(claim.object, &asked, NODE_UNAVAILABLE, now) {
+        return Ok(vec![command]);
+    }
+    // A request that the node has not met can be lowered again.
+    let is_pending = expansion::is_pending(&asked);
+    let is_lowered = is_pending
+        && claim.size < volume.size
+        && Quantity::parse(text(&asked, "/status/capacity/storage")) < Some(claim.size);
+    if claim.size > volume.size || is_lowered {
         let size = text(&asked, "/spec/resources/requests/storage");
         return Ok(vec![patch(volume.object, None, json!({ "spec": { "capacity": { "storage": size } } }))]);
     }
-    let capacity = at(&given, "/spec/capacity");
-    if claim.phase == "Bound" && (volume.home.is_none() || at(&asked, "/status/capacity") == capacity) {
-        return Ok(Vec::new());
-    }
-    let status = json!({ "phase": "Bound", "accessModes": at(&given, "/spec/accessModes"), "capacity": capacity });
-    Ok(vec![patch(claim.object, Some("status"), json!({ "status": status }))])
+    let known =
+        text(&asked, if is_pending { "/status/allocatedResources/storage" } else { "/status/capacity/storage" });
+    let is_new = Quantity::parse(known).is_none_or(|known| known.units() != volume.size.units());
+    Ok(is_new
+        .then(|| expansion::request(claim.object, &asked, at(&given, "/spec/capacity"), now))
+        .into_iter()
+        .collect())
 }
 
 fn lose(claim: &ClaimRef<'_>, reason: &'static str, message: &str) -> Vec<Command> {

@@ -13,23 +13,23 @@ fn object(kind: &str, metadata: Value, mut spec: Value, more: Value) -> Value {
     json!({ "apiVersion": "v1", "kind": kind, "metadata": metadata, "spec": spec })
 }
 
-fn claim(name: &str, more: Value) -> Value {
+pub(super) fn claim(name: &str, more: Value) -> Value {
     let spec = json!({ "resources": { "requests": { "storage": "2Gi" } } });
     object("PersistentVolumeClaim", json!({ "name": name, "namespace": "default" }), spec, more)
 }
 
-fn volume(name: &str, size: &str, more: Value) -> Value {
+pub(super) fn volume(name: &str, size: &str, more: Value) -> Value {
     let spec = json!({ "capacity": { "storage": size }, "hostPath": { "path": "/a" }, "persistentVolumeReclaimPolicy": "Retain" });
     object("PersistentVolume", json!({ "name": name, "labels": { "name": name } }), spec, more)
 }
 
-fn user(name: &str, claim: &str) -> Value {
+pub(super) fn user(name: &str, claim: &str) -> Value {
     let mut pod = pod(name, json!({}));
     pod["spec"]["volumes"] = json!([{ "name": "data", "persistentVolumeClaim": { "claimName": claim } }]);
     pod
 }
 
-fn cluster(objects: &[Value]) -> TestCluster {
+pub(super) fn cluster(objects: &[Value]) -> TestCluster {
     let mut cluster = TestCluster::new();
     ["a", "b"]
         .map(|name| node(name, "4", "4Gi", 10))
@@ -40,7 +40,7 @@ fn cluster(objects: &[Value]) -> TestCluster {
     cluster
 }
 
-fn settle(cluster: &mut TestCluster) {
+pub(super) fn settle(cluster: &mut TestCluster) {
     cluster.settle(&[&PersistentVolumes, &Scheduler]);
 }
 
@@ -55,7 +55,7 @@ fn work(cluster: &mut TestCluster) -> Vec<VolumeTask> {
     done
 }
 
-fn all(cluster: &TestCluster, resource: shoal_model::ResourceId, pointer: &str) -> Vec<String> {
+pub(super) fn all(cluster: &TestCluster, resource: shoal_model::ResourceId, pointer: &str) -> Vec<String> {
     cluster.list(resource).iter().map(|one| shoal_kube::json::text(one, pointer).to_owned()).collect()
 }
 
@@ -123,6 +123,64 @@ fn a_volume_goes_to_another_node_only_before_it_was_made_and_an_unreadable_claim
     }
 }
 
+fn storage(kind: &str, name: &str, mut body: Value) -> Value {
+    json_patch::merge(
+        &mut body,
+        &json!({ "apiVersion": "storage.k8s.io/v1", "kind": kind, "metadata": { "name": name } }),
+    );
+    body
+}
+
+#[test]
+fn an_external_provisioner_is_asked_for_a_node_with_room_and_a_free_slot() {
+    let mut older = claim("x", json!({}));
+    older["metadata"]["annotations"] = json!({ crate::storage::BETA_CLASS: "c" });
+    let room = |node: &str, most: &str| {
+        let body = json!({ "metadata": { "namespace": "default" }, "storageClassName": "c", "capacity": "9Gi", "maximumVolumeSize": most,
+            "nodeTopology": { "matchLabels": { "kubernetes.io/hostname": node } } });
+        storage("CSIStorageCapacity", node, body)
+    };
+    let mut cluster = cluster(&[
+        storage("StorageClass", "c", json!({ "provisioner": "d", "volumeBindingMode": "WaitForFirstConsumer" })),
+        storage("CSIDriver", "d", json!({ "spec": { "storageCapacity": true } })),
+        storage(
+            "CSINode",
+            "b",
+            json!({ "spec": { "drivers": [{ "name": "d", "nodeID": "b", "allocatable": { "count": 1 } }] } }),
+        ),
+        storage(
+            "VolumeAttachment",
+            "old",
+            json!({ "spec": { "attacher": "d", "nodeName": "b", "source": { "persistentVolumeName": "v" } } }),
+        ),
+        room("a", "1Gi"),
+        older,
+        user("p", "x"),
+    ]);
+    let said = "1 node(s) did not have enough free storage, 1 node(s) exceed max volume count";
+    assert!(cluster.events.iter().any(|event| event.contains(said)), "{:?}", cluster.events);
+    cluster.remove(&ObjectKey::new(id::VOLUME_ATTACHMENTS, "", "old"));
+    settle(&mut cluster);
+    cluster.put(room("b", "2Gi"));
+    settle(&mut cluster);
+    let noted = |name: &str| all(&cluster, CLAIMS, &format!("/metadata/annotations/volume.kubernetes.io~1{name}"));
+    assert_eq!([noted("selected-node"), noted("storage-provisioner")].concat(), ["b", "d"]);
+}
+
+#[test]
+fn an_attributes_class_is_noted_at_the_binding_and_stays_while_it_is_named() {
+    let named = json!({ "volumeAttributesClassName": "fast", "storageClassName": "" });
+    let class = storage("VolumeAttributesClass", "fast", json!({ "driverName": "d" }));
+    let mut cluster = cluster(&[class, claim("x", named.clone()), volume("v", "2Gi", named)]);
+    assert_eq!(all(&cluster, CLAIMS, "/status/currentVolumeAttributesClassName"), ["fast"]);
+    cluster.delete(&ObjectKey::new(id::VOLUME_ATTRIBUTES_CLASSES, "", "fast"), None, None);
+    for (user, left) in [(ObjectKey::new(CLAIMS, "default", "x"), 1), (ObjectKey::new(VOLUMES, "", "v"), 0)] {
+        cluster.remove(&user);
+        settle(&mut cluster);
+        assert_eq!(cluster.names(id::VOLUME_ATTRIBUTES_CLASSES).len(), left);
+    }
+}
+
 #[test]
 fn pods_go_where_their_volumes_are_or_hear_why_not() {
     let check = |objects: &[Value], expect: &str| {
@@ -134,7 +192,7 @@ fn pods_go_where_their_volumes_are_or_hear_why_not() {
     check(&[], "persistentvolumeclaim \"x\" not found");
     check(&[by_hand.clone()], "pod has unbound immediate PersistentVolumeClaims");
     check(&[claim("x", json!({ "storageClassName": "no" }))], "storageclass.storage.k8s.io \"no\" not found");
-    check(&[claim("x", json!({ "volumeMode": "Block" }))], "Block is not supported");
+    check(&[claim("x", json!({ "accessModes": ["ReadWriteMany"] }))], "many nodes is not supported");
     check(
         &[by_hand.clone(), volume("v", "2Gi", json!({ "nodeAffinity": on("c") }))],
         "2 node(s) didn't match PersistentVolume's node affinity",
@@ -167,4 +225,29 @@ fn pods_go_where_their_volumes_are_or_hear_why_not() {
         &[a, b, by_hand, volume("v", "2Gi", json!({ "csi": { "driver": "d", "volumeHandle": "v" } }))],
         "2 node(s) exceed max volume count",
     );
+}
+
+#[test]
+fn a_local_claim_says_that_its_node_is_away_and_leaves_its_growth_to_the_node() {
+    let mut cluster = cluster(&[claim("x", json!({})), user("p", "x")]);
+    work(&mut cluster);
+    let home = all(&cluster, VOLUMES, "/spec/csi/volumeAttributes/node").remove(0);
+    for (ready, condition) in [("Unknown", "NodeUnavailable"), ("True", "")] {
+        cluster.edit(&ObjectKey::new(id::NODES, "", &home), |node| {
+            node["status"]["conditions"] = json!([{ "type": "Ready", "status": ready }])
+        });
+        settle(&mut cluster);
+        assert_eq!(all(&cluster, CLAIMS, "/status/conditions/0/type"), [condition]);
+    }
+    for size in ["9Ti", "3Gi"] {
+        cluster.edit(&ObjectKey::new(CLAIMS, "default", "x"), |claim| {
+            claim["spec"]["resources"]["requests"]["storage"] = size.into()
+        });
+        settle(&mut cluster);
+        let status = ["capacity/storage", "allocatedResources/storage", "conditions/0/type"];
+        assert_eq!(
+            status.map(|part| all(&cluster, CLAIMS, &format!("/status/{part}")).remove(0)),
+            ["2Gi", size, "FileSystemResizePending"]
+        );
+    }
 }

@@ -149,7 +149,7 @@ fn terminated(end: &Terminated) -> ContainerState {
         started_at: Some(time(end.started_at.unwrap_or(Timestamp(0)))),
         finished_at: Some(time(end.finished_at)),
         message: Some(end.message.clone()).filter(|message| !message.is_empty()),
-        reason: Some(end.reason.clone()),
+        reason: Some(end.reason.clone()).filter(|reason| !reason.is_empty()),
         signal: end.signal,
     };
     ContainerState { terminated: Some(terminated), ..ContainerState::default() }

@@ -1,9 +1,9 @@
 //! The volume plugins: `VolumeRestrictions`, `NodeVolumeLimits`, `VolumeBinding`, `VolumeZone`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use k8s_openapi::api::storage::v1::{CSINode, StorageClass};
+use k8s_openapi::api::storage::v1::{CSIDriver, CSINode, CSIStorageCapacity, StorageClass, VolumeAttachment};
 
 use super::node_rules::rule;
 use super::{Inputs, Nodes, Plugin, Prepared, Reservation, Unfit};
@@ -16,7 +16,8 @@ use crate::write::annotate;
 use crate::{Command, Snapshot};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
-use shoal_model::ObjectKey;
+use shoal_model::selector::LabelSelector;
+use shoal_model::{ObjectKey, Quantity};
 
 const ZONE_LABELS: [&str; 2] = ["topology.kubernetes.io/zone", "topology.kubernetes.io/region"];
 
@@ -39,6 +40,8 @@ struct Delayed<'s> {
     claim: ClaimRef<'s>,
     class: Arc<StorageClass>,
     candidates: Vec<VolumeRef<'s>>,
+    /// The nodes where its driver has room for it, if the driver tells.
+    room: Option<Vec<LabelSelector>>,
 }
 
 /// What a delayed claim needs on one node.
@@ -64,14 +67,18 @@ pub(super) fn restrictions<'s>(
 pub(super) fn limits<'s>(Inputs { demand, snapshot, .. }: Inputs<'s>, _: &Nodes<'s>, _: &[usize]) -> Prepared<'s> {
     let attachments = move |pod: &Object, footprint: &Footprint| -> BTreeSet<(String, ObjectKey)> {
         claims(pod, footprint, snapshot)
-            .filter_map(|claim| Some((driver(&claim, snapshot)?, claim.object.key.clone())))
+            .filter_map(|claim| {
+                Some((driver(&claim, snapshot)?, claim.volume().unwrap_or_else(|| claim.object.key.clone())))
+            })
             .collect()
     };
     let own = Some(attachments(&demand.pod, &demand.footprint)).filter(|own| !own.is_empty())?;
+    let attached = attached(snapshot);
     Some(Box::new(rule(Unfit::curable("node(s) exceed max volume count"), move |node| {
         let known = snapshot.get(&ObjectKey::new(id::CSI_NODES, "", node.info.name()));
         let Some(known) = known.and_then(|known| known.view::<CSINode>().ok()) else { return true };
-        let there: BTreeSet<_> = node.pods.iter().flat_map(|pod| attachments(&pod.object, &pod.footprint)).collect();
+        let mut there = attached.get(node.info.name()).cloned().unwrap_or_default();
+        there.extend(node.pods.iter().flat_map(|pod| attachments(&pod.object, &pod.footprint)));
         own.difference(&there).all(|(driver, _)| {
             let most = known
                 .spec
@@ -105,7 +112,7 @@ pub(super) fn zone<'s>(Inputs { demand, snapshot, .. }: Inputs<'s>, _: &Nodes<'s
     })))
 }
 
-/// One of its claims, a pod that leaves one, a free volume, a class, a node's limits.
+/// One of its claims, a pod that leaves one, a free volume, a class, a node's limits, a driver's room, a detach.
 pub(super) fn requeue(demand: &Demand, changed: &[&Object], snapshot: &Snapshot) -> bool {
     let names = &demand.footprint.extras().claims;
     let is_own = |claim: &ObjectKey| {
@@ -119,7 +126,10 @@ pub(super) fn requeue(demand: &Demand, changed: &[&Object], snapshot: &Snapshot)
         key if key.is(id::PODS) => {
             key.namespace == demand.pod.key.namespace && (one.is_ended_pod() || snapshot.get(key).is_none())
         }
-        key => key.is(id::STORAGE_CLASSES) || key.is(id::CSI_NODES),
+        key if key.is(id::VOLUME_ATTACHMENTS) => snapshot.get(key).is_none(),
+        key => [id::STORAGE_CLASSES, id::CSI_NODES, id::CSI_DRIVERS, id::CSI_STORAGE_CAPACITIES]
+            .iter()
+            .any(|one| key.is(*one)),
     };
     !names.is_empty() && changed.iter().any(helps)
 }
@@ -151,13 +161,12 @@ impl Plugin for Binding<'_> {
                 .any(|volume| !volume.reaches(node))
                 .then_some("node(s) didn't match PersistentVolume's node affinity")
         };
-        let lacking =
-            || self.steps(node).is_none().then_some("node(s) didn't find available persistent volumes to bind");
+        let lacking = || self.steps(node).err();
         self.blocked.as_deref().or_else(elsewhere).or_else(lacking).map(Unfit::incurable)
     }
 
     fn before_binding(&self, node: &NodeState) -> Option<Vec<Command>> {
-        let steps = self.steps(&node.info.object).filter(|steps| !steps.is_empty())?;
+        let steps = self.steps(&node.info.object).ok().filter(|steps| !steps.is_empty())?;
         let commands = steps.into_iter().zip(&self.delayed).filter_map(|(step, Delayed { claim, .. })| match step {
             Step::Reserve(volume) => Some(volume.reserve(claim)),
             Step::SelectNode => Some(annotate(claim.object, SELECTED_NODE, Some(node.info.name()))),
@@ -182,18 +191,15 @@ impl<'s> Binding<'s> {
         let candidates = claim.candidates(snapshot);
         let is_open = claim.volume().is_none() || candidates.iter().any(|volume| volume.claim.is_some());
         let class = claim.class(snapshot).filter(|class| is_open && waits_for_consumer(class));
-        self.delayed.push(Delayed {
-            class: class.ok_or("pod has unbound immediate PersistentVolumeClaims")?,
-            candidates,
-            claim,
-        });
+        let class = class.ok_or("pod has unbound immediate PersistentVolumeClaims")?;
+        self.delayed.push(Delayed { room: room(&claim, &class, snapshot), class, candidates, claim });
         Ok(())
     }
 
-    /// One for each delayed claim; `None` where one of them can get no volume on this node.
-    fn steps(&self, node: &Object) -> Option<Vec<Step<'_>>> {
+    /// One for each delayed claim, or why one of them can get no volume on this node.
+    fn steps(&self, node: &Object) -> Result<Vec<Step<'_>>, &'static str> {
         let mut steps = Vec::new();
-        for Delayed { claim, class, candidates } in &self.delayed {
+        for Delayed { claim, class, candidates, room } in &self.delayed {
             let is_chosen = |volume: &VolumeRef<'_>| {
                 steps.iter().any(|step| matches!(step, Step::Reserve(other) if other.object.key == volume.object.key))
             };
@@ -205,16 +211,45 @@ impl<'s> Binding<'s> {
                 let free = candidates.iter().find(|volume| volume.reaches(node) && !is_chosen(volume));
                 free.map(Step::Reserve).or_else(|| provisions_on(class, node).then_some(Step::SelectNode))
             };
-            steps.push(step?);
+            let is_full = || room.as_ref().is_some_and(|room| !room.iter().any(|nodes| select::matches(nodes, node)));
+            if matches!(step, Some(Step::SelectNode)) && is_full() {
+                return Err("node(s) did not have enough free storage");
+            }
+            steps.push(step.ok_or("node(s) didn't find available persistent volumes to bind")?);
         }
-        Some(steps)
+        Ok(steps)
     }
+}
+
+fn room(claim: &ClaimRef<'_>, class: &StorageClass, snapshot: &Snapshot) -> Option<Vec<LabelSelector>> {
+    let driver = snapshot.get(&ObjectKey::new(id::CSI_DRIVERS, "", &class.provisioner))?.view::<CSIDriver>().ok()?;
+    let nodes = |object: &Arc<Object>| {
+        let one =
+            object.view::<CSIStorageCapacity>().ok().filter(|one| one.storage_class_name == claim.class_name())?;
+        let most = Quantity::parse(&one.maximum_volume_size.as_ref().or(one.capacity.as_ref())?.0)?;
+        one.node_topology.as_ref().filter(|_| most >= claim.size).map(select::of_object)
+    };
+    driver.spec.storage_capacity?.then(|| snapshot.list(id::CSI_STORAGE_CAPACITIES, None).filter_map(nodes).collect())
+}
+
+/// Driver and volume of each node's attachments: one takes its place also after its pod has left.
+fn attached(snapshot: &Snapshot) -> BTreeMap<String, BTreeSet<(String, ObjectKey)>> {
+    let mut nodes = BTreeMap::<_, BTreeSet<_>>::new();
+    for one in snapshot.list(id::VOLUME_ATTACHMENTS, None).filter_map(|one| one.view::<VolumeAttachment>().ok()) {
+        let volume = one.spec.source.persistent_volume_name.as_deref();
+        let entry = volume.map(|name| (one.spec.attacher.clone(), ObjectKey::new(id::PERSISTENT_VOLUMES, "", name)));
+        nodes.entry(one.spec.node_name.clone()).or_default().extend(entry);
+    }
+    nodes
 }
 
 fn provisions_on(class: &StorageClass, node: &Object) -> bool {
     let has = |key: &str, values: &[String]| values.iter().any(|value| select::label(node, key) == Some(value));
     let allowed = class.allowed_topologies.as_ref().is_none_or(|terms| {
-        terms.iter().any(|term| term.match_label_expressions.iter().flatten().all(|one| has(&one.key, &one.values)))
+        terms.is_empty()
+            || terms
+                .iter()
+                .any(|term| term.match_label_expressions.iter().flatten().all(|one| has(&one.key, &one.values)))
     });
     allowed && class.provisioner != NO_PROVISIONER
 }

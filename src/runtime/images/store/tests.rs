@@ -123,3 +123,26 @@ fn what_is_on_disk_is_found_again_and_what_is_not_is_forgotten() {
     fs::remove_dir_all(root.join(LAYERS).join(id(&layer).0.hex())).unwrap();
     assert_eq!(ImageStore::open(&root).unwrap().find("a.local/b:1"), None, "it can be fetched again");
 }
+
+/// A copy of a mounted loop file has what has reached the device, as a disk has after a loss of power.
+#[test]
+fn an_image_that_was_imported_is_whole_after_a_loss_of_power() {
+    let outer = tempfile::tempdir().unwrap();
+    let shell = |script: &str| {
+        let status = std::process::Command::new("sh").args(["-ec", script]).current_dir(&outer).status();
+        assert!(status.unwrap().success(), "{script}");
+    };
+    let test = || {
+        // Mounts and loop devices go with this thread.
+        nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNS).unwrap();
+        shell("mount --make-rprivate /; mkdir before after; mkfs.ext4 -q disk 8M; mount -o loop disk before");
+        let bed = Bed { store: ImageStore::open(&outer.path().join("before")).unwrap(), ..bed() };
+        let layer = tar("content");
+        bed.import(&[id(&layer).0.to_string()], &[&layer]).unwrap();
+        shell("cp disk copy; mount -o loop copy after");
+        let store = ImageStore::open(&outer.path().join("after")).unwrap();
+        let (layers, names) = store.layers(&store.find("a.local/b:1").unwrap());
+        assert_eq!(fs::read_to_string(layers.join(&names[0]).join("file")).unwrap(), "content");
+    };
+    std::thread::scope(|scope| scope.spawn(test).join().unwrap());
+}

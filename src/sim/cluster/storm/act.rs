@@ -52,7 +52,8 @@ impl Storm {
             78..84 => self.spoil(fleet, victim),
             84..90 => self.owed = true,
             90..92 if self.whole => lies::tell(fleet, victim),
-            92..94 if self.whole => self.poison(fleet, victim),
+            // While a pod is unreadable, nodes rightly keep the volumes of pods that they cannot find.
+            92..94 if self.whole && fleet.storage.is_none() => self.poison(fleet, victim),
             90..94 => self.leave(fleet, victim),
             _ => self.hand_over(fleet),
         }

@@ -1,0 +1,136 @@
+//! Registration of CSI drivers: one task for each socket in the registration directory, so that none can hold up another.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::{CsiVolumes, get, spec};
+use crate::agent::parts::AgentServices;
+use shoal_api::identity::NODE_PREFIX;
+use shoal_kube::object::Object;
+use shoal_kube::resource::id;
+use shoal_kube::status::Status;
+use shoal_plan::Command;
+use shoal_plan::command::Regarding;
+use shoal_plan::storage::csi_node;
+use shoal_runtime::Error;
+use shoal_runtime::csi::{CsiPlugin, CsiPlugins, Registrar, RegistrarSocket};
+
+/// How often the directory is read.
+const SCAN_EVERY: Duration = Duration::from_secs(1);
+/// How long a call may take: a little less than the mounter waits, so that the error names the call.
+const CALL_DEADLINE: Duration = Duration::from_secs(110);
+/// The wait after a failed registration doubles between these.
+const FIRST_RETRY: Duration = Duration::from_millis(250);
+const LAST_RETRY: Duration = Duration::from_mins(1);
+/// How often the objects are compared with what a registered driver has said.
+const COMPARE_EVERY: Duration = Duration::from_secs(10);
+/// While a socket is this new and not registered, nothing is withdrawn: it may be a known driver's.
+const SETTLES_WITHIN: Duration = Duration::from_secs(30);
+/// Most writes of one announcement, conflicts included.
+const MAX_WRITES: usize = 8;
+
+/// Works until the agent ends.
+pub async fn run(parts: AgentServices, plugins: Arc<CsiPlugins>) {
+    let csi = Arc::new(CsiVolumes { parts, plugins });
+    let (mut tasks, mut newest) = (BTreeMap::new(), Instant::now());
+    loop {
+        let sockets = csi.plugins.sockets().unwrap_or_else(|error| {
+            tracing::warn!(%error, "the registration directory of CSI drivers cannot be read");
+            tasks.keys().cloned().collect()
+        });
+        tasks.retain(|socket, _| sockets.contains(socket));
+        csi.plugins.retain(&sockets);
+        for socket in sockets {
+            tasks.entry(socket.clone()).or_insert_with(|| {
+                newest = Instant::now();
+                AbortOnDropHandle::new(tokio::spawn(csi.clone().serve(socket)))
+            });
+        }
+        let registered = csi.plugins.all();
+        if (registered.len() == tasks.len() || newest.elapsed() >= SETTLES_WITHIN)
+            && let Ok(known) = csi.own(id::CSI_NODES)
+            && let Ok(node) = csi.own(id::NODES)
+            && let Some(command) = csi_node::withdraw(|name| registered.contains_key(name), &node, &known)
+        {
+            // Planned again at the next scan.
+            let _ = csi.write(command).await;
+        }
+        sleep(SCAN_EVERY).await;
+    }
+}
+
+impl CsiVolumes {
+    async fn serve(self: Arc<Self>, socket: RegistrarSocket) {
+        let (registrar, mut wait) = (Registrar::at(socket.path.clone(), CALL_DEADLINE), FIRST_RETRY);
+        loop {
+            let Err(error) = self.register(&registrar, &socket).await else {
+                wait = FIRST_RETRY;
+                continue;
+            };
+            let message = format!("{}: {error}", socket.path.display());
+            tracing::warn!(message, "a CSI driver could not be registered");
+            if let Ok(node) = self.own(id::NODES) {
+                let _ = self.write(warning(&node, message)).await;
+            }
+            // The usual registrar exits when it is told of a failure: it is not told of one that may pass.
+            if let Error::Config(refusal) = error {
+                let _ = registrar.notify(Some(refusal)).await;
+            }
+            sleep(wait).await;
+            wait = LAST_RETRY.min(wait * 2);
+        }
+    }
+
+    /// Registers a driver and keeps it known, until it is time to ask it for its limit again.
+    async fn register(&self, registrar: &Registrar, socket: &RegistrarSocket) -> Result<(), Error> {
+        let (plugin, asked) = (Arc::new(registrar.plugin(&self.plugins).await?), Instant::now());
+        self.announce(&plugin).await?;
+        self.plugins.insert(socket.clone(), plugin.clone());
+        registrar.notify(None).await?;
+        loop {
+            sleep(COMPARE_EVERY).await;
+            if self.plugins.all().get(&plugin.name).is_some_and(|newest| Arc::ptr_eq(newest, &plugin)) {
+                let period = spec(&self.parts, &plugin.name).node_allocatable_update_period_seconds;
+                if period.is_some_and(|seconds| asked.elapsed().as_secs() >= seconds.unsigned_abs()) {
+                    return Ok(());
+                }
+                self.announce(&plugin).await?;
+            }
+        }
+    }
+
+    async fn announce(&self, plugin: &CsiPlugin) -> Result<(), Error> {
+        let mut last = String::new();
+        for _ in 0..MAX_WRITES {
+            let (node, known) = (self.own(id::NODES)?, self.own(id::CSI_NODES).ok());
+            let next = csi_node::announce(&plugin.name, &plugin.node, &node, known.as_ref()).map_err(Error::Config)?;
+            let Some(command) = next else { return Ok(()) };
+            match self.write(command).await {
+                Err(status) if matches!(status.code, 403 | 422) => return Err(Error::Config(status.message)),
+                Err(status) => last = status.message,
+                Ok(()) => {}
+            }
+            // Brings the write into this node's replica.
+            self.parts.quorum.answers().await;
+        }
+        Err(Error::System(format!("the CSINode could not be written: {last}")))
+    }
+
+    fn own(&self, resource: shoal_model::ResourceId) -> Result<Object, Error> {
+        get(&self.parts, resource, "", &self.parts.node.name)
+    }
+
+    async fn write(&self, command: Command) -> Result<(), Status> {
+        self.parts.executor.execute(&format!("{NODE_PREFIX}{}", self.parts.node.name), 0, command).await.map(drop)
+    }
+}
+
+fn warning(node: &Object, message: String) -> Command {
+    let (key, uid) = (node.key.clone(), node.uid().to_owned());
+    let regarding = Regarding { key, uid, api_version: "v1".into(), kind: "Node".into(), field_path: String::new() };
+    Command::Event { regarding: Box::new(regarding), warning: true, reason: "FailedRegisterCSIDriver".into(), message }
+}
