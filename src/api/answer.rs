@@ -79,6 +79,12 @@ pub async fn write(
     let ApiResponse { code, payload, warnings } = answer;
     let mut response = match (payload, accepted.shape) {
         (Payload::Whole(response), _) => response,
+        (Payload::Object(_, bytes), Shape::Metadata) if accepted.encoding == Encoding::Protobuf => {
+            response(protobuf::MEDIA, protobuf::partial(with.api_version, &bytes)?)
+        }
+        (Payload::List(_, listing), Shape::Metadata) if accepted.encoding == Encoding::Protobuf => {
+            protobuf::partial_list(with.api_version, &listing).await?
+        }
         (Payload::Object(resource, bytes), _) if accepted.encoding == Encoding::Protobuf => {
             response(protobuf::MEDIA, protobuf::object(messages, &resource, &bytes)?)
         }

@@ -84,7 +84,7 @@ pub fn alternatives(header: &str) -> Vec<Alternative<'_>> {
     all
 }
 
-/// Chooses among what `Accept` offers. Not everything has a form in protobuf: custom resources, tables and metadata alone do not.
+/// Chooses among what `Accept` offers. Not everything has a form in protobuf: custom resources and tables do not.
 ///
 /// # Errors
 /// 406 where nothing of it can be served.
@@ -100,9 +100,10 @@ pub fn accepted_of(header: &str, has_protobuf: bool, has_table: bool) -> Result<
     if header.trim().is_empty() {
         return Ok(Accepted { encoding: Encoding::Json, shape: Shape::Object, is_beta: false });
     }
-    let fits = |accepted: &Accepted| {
-        (has_table || accepted.shape != Shape::Table)
-            && (accepted.encoding != Encoding::Protobuf || (has_protobuf && accepted.shape == Shape::Object))
+    let fits = |accepted: &Accepted| match accepted.shape {
+        Shape::Object => has_protobuf || accepted.encoding != Encoding::Protobuf,
+        Shape::Table => has_table && accepted.encoding != Encoding::Protobuf,
+        Shape::Metadata => true,
     };
     let wanted = alternatives(header).into_iter().filter(|one| one.weight() > 0);
     wanted.filter_map(|one| acceptable(&one)).find(fits).ok_or_else(not_acceptable)
@@ -184,7 +185,7 @@ mod tests {
             ("application/vnd.kubernetes.protobuf,application/json", Some((Encoding::Protobuf, Shape::Object))),
             (
                 "application/vnd.kubernetes.protobuf;as=PartialObjectMetadata;g=meta.k8s.io;v=v1,application/json",
-                Some((Encoding::Json, Shape::Object)),
+                Some((Encoding::Protobuf, Shape::Metadata)),
             ),
             ("application/json;q=0.5, application/yaml", Some((Encoding::Yaml, Shape::Object))),
             (

@@ -11,9 +11,11 @@ use parking_lot::Mutex;
 use super::answer::{self, list_metadata};
 use super::body::{self, Body, Pieces};
 use super::registry::{Listing, face};
+use super::shapes::metadata_of;
 use shoal_kube::protobuf as form;
 use shoal_kube::resource::Resource;
 use shoal_kube::status::Status;
+use shoal_store::Record;
 
 /// The media type.
 pub const MEDIA: &str = "application/vnd.kubernetes.protobuf";
@@ -104,6 +106,18 @@ pub fn object(cache: &ProtobufCache, resource: &Resource, json: &Bytes) -> Resul
     Ok(enveloped(&resource.api_version(), resource.kind, &cache.message(resource, json)?))
 }
 
+/// An object's metadata as `PartialObjectMetadata` of `api_version`, in its envelope. Custom resources have that too.
+///
+/// # Errors
+/// 500 where the JSON has no metadata.
+pub fn partial(api_version: &str, json: &[u8]) -> Result<Bytes, Status> {
+    Ok(enveloped(api_version, "PartialObjectMetadata", &partial_message(json)?))
+}
+
+fn partial_message(json: &[u8]) -> Result<Bytes, Status> {
+    form::partial_metadata(metadata_of(json)?.as_bytes()).map(Bytes::from)
+}
+
 fn enveloped(api_version: &str, kind: &str, message: &[u8]) -> Bytes {
     let mut whole = form::envelope(api_version, kind, message.len());
     whole.extend_from_slice(message);
@@ -136,17 +150,35 @@ pub async fn list(
     resource: &Arc<Resource>,
     listing: &Listing,
 ) -> Result<Response<Body>, Status> {
+    let message = |record: &Record| cache.message(resource, &face(resource, record)?);
+    list_of(&resource.api_version(), &resource.list_kind, listing, message).await
+}
+
+/// A `PartialObjectMetadataList` of `api_version`.
+///
+/// # Errors
+/// As [`list`].
+pub async fn partial_list(api_version: &str, listing: &Listing) -> Result<Response<Body>, Status> {
+    list_of(api_version, "PartialObjectMetadataList", listing, |record| partial_message(&record.value)).await
+}
+
+async fn list_of(
+    api_version: &str,
+    kind: &str,
+    listing: &Listing,
+    message: impl Fn(&Record) -> Result<Bytes, Status>,
+) -> Result<Response<Body>, Status> {
     let metadata = form::list_metadata(list_metadata(listing).to_string().as_bytes())?;
     let mut pieces = vec![Bytes::from(metadata)];
     for records in listing.records.chunks(AT_ONCE) {
         for record in records {
-            let message = cache.message(resource, &face(resource, record)?)?;
+            let message = message(record)?;
             pieces.extend([form::item_head(message.len()).into(), message]);
         }
         tokio::task::yield_now().await;
     }
     let length = pieces.iter().map(Bytes::len).sum();
-    pieces.insert(0, form::envelope(&resource.api_version(), &resource.list_kind, length).into());
+    pieces.insert(0, form::envelope(api_version, kind, length).into());
     Ok(answer::typed(MEDIA, body::pieces(Pieces::new(pieces))))
 }
 

@@ -136,11 +136,16 @@ struct Head<'a> {
     metadata: &'a RawValue,
 }
 
-/// An object's metadata as `PartialObjectMetadata`, without managed fields.
-pub fn metadata_only(object: &[u8], with: TableOptions) -> Result<Bytes, Status> {
+/// The JSON of an object's metadata, without managed fields.
+pub fn metadata_of(object: &[u8]) -> Result<String, Status> {
     let object = managed_span::strip(object);
     let head: Head<'_> = serde_json::from_slice(&object).map_err(|error| Status::internal(error.to_string()))?;
-    let (version, metadata) = (with.api_version, head.metadata.get());
+    Ok(head.metadata.get().to_owned())
+}
+
+/// An object's metadata as `PartialObjectMetadata`, without managed fields.
+pub fn metadata_only(object: &[u8], with: TableOptions) -> Result<Bytes, Status> {
+    let (version, metadata) = (with.api_version, metadata_of(object)?);
     Ok(format!(r#"{{"kind":"PartialObjectMetadata","apiVersion":"{version}","metadata":{metadata}}}"#).into())
 }
 

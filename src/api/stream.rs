@@ -122,7 +122,10 @@ impl State {
 
     fn line(&mut self, out: &mut BytesMut, event: &WatchEvent) -> Result<(), Status> {
         if self.style.accepted.encoding == Encoding::Protobuf {
-            let object = protobuf::object(&self.style.messages, &self.style.resource, &event.object)?;
+            let object = match self.style.accepted.shape {
+                Shape::Metadata => protobuf::partial(self.style.table.api_version, &event.object)?,
+                _ => protobuf::object(&self.style.messages, &self.style.resource, &event.object)?,
+            };
             out.put_slice(&protobuf::event(event.kind.as_str(), &object));
             return Ok(());
         }

@@ -8,6 +8,9 @@ use super::catalog::Catalog;
 use super::json::set;
 use super::resource::{Resource, Subresource, Verb};
 
+/// Groups of Kubernetes 1.36 that have no stable version. They are not listed; whoever asks for one is told that it has no versions.
+pub const UNSTABLE_GROUPS: [&str; 2] = ["internal.apiserver.k8s.io", "storagemigration.k8s.io"];
+
 /// `/api`: versions of the core group. `server_address` is `host:port` as clients reach it.
 pub fn core_versions(server_address: &str) -> Value {
     json!({
@@ -26,7 +29,7 @@ pub fn groups(catalog: &Catalog) -> Value {
 
 /// `/apis/{group}`; `None` where there is no such group.
 pub fn group(catalog: &Catalog, name: &str) -> Option<Value> {
-    let name = catalog.groups().into_iter().find(|known| *known == name)?;
+    let name = catalog.groups().into_iter().chain(UNSTABLE_GROUPS).find(|known| *known == name)?;
     let mut entry = group_entry(name, &catalog.versions_of(name));
     set(&mut entry, "kind", "APIGroup");
     set(&mut entry, "apiVersion", "v1");

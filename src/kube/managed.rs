@@ -3,8 +3,8 @@
 //! Rooms: `place` how values of a type are merged, `field_set` sets of fields, `compare` which fields a value has or two differ
 //! in, `merge` a configuration into an object, `entries` the managers as objects have them.
 //!
-//! Managers are kept from the first write on that names one (`fieldManager`) or applies. What an object had before belongs to
-//! `before-first-apply` then.
+//! Managers are kept of objects that a client has created or anybody has applied. What an object without managers has at its first
+//! apply belongs to `before-first-apply`.
 
 mod compare;
 mod entries;
@@ -37,12 +37,15 @@ const FORMERLY_CLIENT_SIDE: [&str; 2] = ["kubectl", "shoal"];
 const IDENTITY: [&str; 8] =
     ["creationTimestamp", "generation", "managedFields", "name", "namespace", "resourceVersion", "selfLink", "uid"];
 
+/// Structures that built-in types have even where nobody has written them.
+const ALWAYS_THERE: [&str; 7] = ["jobTemplate", "metadata", "spec", "status", "strategy", "template", "updateStrategy"];
+
 /// Who writes an object.
 #[derive(Debug, Clone, Copy)]
 pub struct Writer<'a> {
     /// Who manages what is written.
     pub manager: &'a str,
-    /// Whether the request names its manager. Only such ones begin to be noted.
+    /// Whether the request names its manager, as `fieldManager` or user agent. What others create has no managers.
     pub is_named: bool,
     /// The version that the object is written in.
     pub api_version: &'a str,
@@ -65,26 +68,37 @@ impl Writer<'_> {
 
 /// Notes who manages what a create or an update has changed.
 pub fn note_update(resource: &Resource, old: Option<&Value>, new: &mut Value, by: &Writer<'_>) {
-    let said = new.get_mut("metadata").and_then(Value::as_object_mut).and_then(|all| all.remove("managedFields"));
-    let old = old.unwrap_or(&Value::Null);
-    let mut entries = entries::read(said.as_ref().unwrap_or_else(|| at(old, MANAGERS)));
-    if !by.is_named && entries.is_empty() {
+    // Those who write a part of an object have no say in who manages the rest.
+    let said = take_managers(new).filter(|_| by.subresource.is_none());
+    let mut entries = entries::read(said.or_else(|| Some(at(old?, MANAGERS).clone())).unwrap_or_default());
+    if entries.is_empty() && (old.is_some() || !by.is_named) {
         return;
     }
     let place = Place::root(resource);
-    let empty = Value::Object(Map::new());
-    let changes = difference(if old.is_null() { &empty } else { old }, new, place);
+    let changes = old.map_or_else(|| from_nothing(new, place), |old| difference(old, new, place));
     let set = managed_part(resource, by, changes.set);
     let mut own = take(&mut entries, &by.manager(Operation::Update));
-    let known = own.fields.clone();
-    own.fields.remove(&changes.removed);
-    own.fields.add(&set);
-    if own.fields != known || !set.is_empty() {
+    give_way(&mut entries, &set, &changes.removed);
+    if !set.is_empty() {
         own.time = by.now.rfc3339();
     }
-    give_way(&mut entries, &set, &changes.removed);
+    own.fields.remove(&changes.removed);
+    own.fields.add(set);
     entries.push(own);
     entries::write(new, entries);
+}
+
+fn take_managers(object: &mut Value) -> Option<Value> {
+    object.get_mut("metadata")?.as_object_mut()?.remove("managedFields")
+}
+
+/// What whoever has created an object has set.
+fn from_nothing(object: &Value, place: Place<'_>) -> Difference {
+    fn blank(value: &Value) -> Value {
+        let kept = |name: &str| Some((name.to_owned(), blank(value.get(name).filter(|one| one.is_object())?)));
+        ALWAYS_THERE.into_iter().filter_map(kept).collect::<Map<_, _>>().into()
+    }
+    difference(&if matches!(place, Place::BuiltIn { .. }) { blank(object) } else { Value::Null }, object, place)
 }
 
 /// What becomes of an object, `None` where there is none yet, when `config` is applied.
@@ -104,20 +118,24 @@ pub fn apply(
     drop_nulls(&mut config);
     check_keys(&config, place, "").map_err(|why| untyped(&config, &why))?;
     let applied = managed_part(resource, by, fields(&config, place));
-    let mut entries = live.map(|live| entries::read(at(live, MANAGERS))).unwrap_or_default();
+    let mut object = live.map_or_else(|| config.clone(), |live| merge::merged(live, &config, place));
+    let mut entries = entries::read(take_managers(&mut object).unwrap_or_default());
     if let Some(live) = live.filter(|_| entries.is_empty()) {
         let first = Manager { name: BEFORE.into(), subresource: String::new(), ..by.manager(Operation::Update) };
-        let all = managed_part(resource, by, fields(live, place));
+        let all = managed_part(resource, by, from_nothing(live, place).set);
         entries.push(Entry { manager: first, time: by.now.rfc3339(), fields: all });
     }
     let mut own = take(&mut entries, &by.manager(Operation::Apply));
-    let mut kept = applied.clone();
-    entries.iter().for_each(|entry| kept.add(&entry.fields));
-    let mut object = live.map_or_else(|| config.clone(), |live| merge::merged(live, &config, place));
-    merge::prune(&mut object, &own.fields, &kept, place);
+    if own.fields != applied {
+        let mut identity = FieldSet::default();
+        identity.put("f:metadata".into(), true, FieldSet::default());
+        let kept = entries.iter().map(|entry| &entry.fields.0).chain([&applied.0, &identity.0]);
+        merge::prune(&mut object, &own.fields.0, &kept.collect::<Vec<_>>(), place);
+    }
     if let Some(live) = live {
-        let changes = difference(live, &object, place);
-        let conflicts = conflicts(&entries, &changes.set.and(&applied), &superseded(live, by, place));
+        let Difference { set, removed } = difference(live, &object, place);
+        let changes = Difference { set: managed_part(resource, by, set), removed: managed_part(resource, by, removed) };
+        let conflicts = conflicts(&entries, &changes.set, &superseded(live, by, place));
         if !force && !conflicts.is_empty() {
             return Err(conflict(&conflicts));
         }
@@ -165,16 +183,15 @@ fn refresh_last_applied(object: &mut Value, config: &Value, by: &Writer<'_>) {
 
 /// The manager's entry, taken out; an empty one where it has none.
 fn take(entries: &mut Vec<Entry>, manager: &Manager) -> Entry {
-    let known = entries.iter().position(|entry| entry.manager == *manager);
+    let known = entries.iter().position(|entry| entry.manager.is(manager));
     let none = || Entry { manager: manager.clone(), time: String::new(), fields: FieldSet::default() };
-    known.map_or_else(none, |at| entries.remove(at))
+    known.map_or_else(none, |at| Entry { manager: manager.clone(), ..entries.remove(at) })
 }
 
 /// Others manage no more what somebody else has changed or removed.
 fn give_way(entries: &mut [Entry], changed: &FieldSet, removed: &FieldSet) {
     for entry in entries {
-        let taken = entry.fields.and(changed);
-        entry.fields.remove(&taken);
+        entry.fields.remove(changed);
         entry.fields.remove(removed);
     }
 }
@@ -187,14 +204,10 @@ fn difference(old: &Value, new: &Value, place: Place<'_>) -> Difference {
 
 /// Without the fields that say which object it is.
 fn identified(mut set: FieldSet) -> FieldSet {
-    set.below.retain(|step, _| !matches!(step.as_str(), "f:apiVersion" | "f:kind"));
-    if let Some(metadata) = set.below.get_mut("f:metadata") {
-        metadata.below.retain(|step, _| !IDENTITY.iter().any(|name| step.strip_prefix("f:") == Some(*name)));
-        metadata.itself = false;
-        if metadata.is_empty() {
-            set.below.remove("f:metadata");
-        }
-    }
+    set.0.retain(|step, _| !matches!(step.as_str(), "f:apiVersion" | "f:kind"));
+    let (_, mut metadata) = set.take("f:metadata");
+    metadata.0.retain(|step, _| !IDENTITY.iter().any(|name| step.strip_prefix("f:") == Some(*name)));
+    set.put("f:metadata".into(), false, metadata);
     set
 }
 
@@ -202,8 +215,8 @@ fn identified(mut set: FieldSet) -> FieldSet {
 fn managed_part(resource: &Resource, by: &Writer<'_>, set: FieldSet) -> FieldSet {
     let mut set = identified(set);
     match by.subresource {
-        Some("status") => set.below.retain(|step, _| step == "f:status" || step == "f:metadata"),
-        None if resource.subresource("status").is_some() => drop(set.below.remove("f:status")),
+        Some("status") => set.0.retain(|step, _| step == "f:status" || step == "f:metadata"),
+        None if resource.subresource("status").is_some() => drop(set.0.remove("f:status")),
         _ => {}
     }
     set
@@ -224,7 +237,7 @@ fn superseded(live: &Value, by: &Writer<'_>, place: Place<'_>) -> FieldSet {
 /// Who else manages what would change, and which fields.
 fn conflicts(entries: &[Entry], changed: &FieldSet, allowed: &FieldSet) -> Vec<(String, Vec<String>)> {
     let of = |entry: &Entry| {
-        let fields = entry.fields.and(changed).without(&entry.fields.and(allowed));
+        let fields = changed.and(&entry.fields).without(allowed);
         (entry.manager.shown(), fields.paths())
     };
     let mut found: Vec<_> = entries.iter().map(of).filter(|(_, paths)| !paths.is_empty()).collect();

@@ -86,9 +86,20 @@ pub fn item_head(length: usize) -> Vec<u8> {
 /// # Errors
 /// 500 where it is no such metadata.
 pub fn list_metadata(json: &[u8]) -> Result<Vec<u8>, Status> {
-    let metadata = encode("io.k8s.apimachinery.pkg.apis.meta.v1.ListMeta", json)?;
+    first_field("io.k8s.apimachinery.pkg.apis.meta.v1.ListMeta", json)
+}
+
+/// The message of a `PartialObjectMetadata`, given the JSON of its metadata.
+///
+/// # Errors
+/// 500 where it is no such metadata.
+pub fn partial_metadata(json: &[u8]) -> Result<Vec<u8>, Status> {
+    first_field("io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta", json)
+}
+
+fn first_field(type_name: &str, json: &[u8]) -> Result<Vec<u8>, Status> {
     let mut writer = FieldWriter::default();
-    writer.bytes(1, &metadata);
+    writer.bytes(1, &encode(type_name, json)?);
     Ok(writer.out)
 }
 

@@ -66,7 +66,7 @@ impl Registry {
     ) -> Writer<'a> {
         let names = [options.field_manager.as_str(), options.client.as_str(), caller.identity.manager_name()];
         let manager = names.into_iter().find(|name| !name.is_empty()).unwrap_or_default();
-        let is_named = !options.field_manager.is_empty();
+        let is_named = !options.field_manager.is_empty() || !options.client.is_empty();
         let subresource = subresource.or(options.part);
         Writer { manager, is_named, api_version, subresource, now: self.world.clock.now() }
     }

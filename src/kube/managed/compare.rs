@@ -1,25 +1,21 @@
-//! Which fields a value has, and which differ between two.
+//! Which fields a configuration has, and which differ between two versions of an object.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use serde_json::Value;
+use serde_json::{Map, Value};
 
-use super::field_set::FieldSet;
+use super::field_set::{FieldSet, field_step};
 use super::place::{Merge, Place};
 
-/// Every field of a value.
-pub(super) fn fields(value: &Value, place: Place<'_>) -> FieldSet {
-    let merge = place.merge(value);
-    match (&merge, value) {
-        (Merge::Fields, Value::Object(object)) if !object.is_empty() => {
-            FieldSet::of(object.iter().map(|(name, value)| (format!("f:{name}"), fields(value, place.field(name)))))
-        }
-        (Merge::Set | Merge::Keys(_), Value::Array(items)) if !items.is_empty() => {
-            let item = |(step, item): (String, &Value)| (step, FieldSet { itself: true, ..fields(item, place.item()) });
-            FieldSet::of(place.steps(&merge, items).into_iter().map(item))
-        }
-        _ => FieldSet::whole(),
+/// What whoever applies `config` manages: leaves, items, entries of maps and empty objects, but not the structures around them.
+pub(super) fn fields(config: &Value, place: Place<'_>) -> FieldSet {
+    let mut set = FieldSet::default();
+    for Part { step, value, place: inner } in parts(config, place) {
+        let is_leaf = matches!(inner.merge(value), Merge::Whole) || value.as_object().is_some_and(Map::is_empty);
+        let itself = is_leaf || !place.declares(&step);
+        set.put(step, itself, fields(value, inner));
     }
+    set
 }
 
 /// What differs between two versions of an object.
@@ -27,50 +23,74 @@ pub(super) fn fields(value: &Value, place: Place<'_>) -> FieldSet {
 pub(super) struct Difference {
     /// What is new, or has another value.
     pub set: FieldSet,
-    /// What is gone, each as a whole.
+    /// What is gone, with all that was in it.
     pub removed: FieldSet,
 }
 
 impl Difference {
     pub fn between(old: &Value, new: &Value, place: Place<'_>) -> Self {
-        if old == new {
-            return Self::default();
+        let mut found = Self::default();
+        let mut before: BTreeMap<_, _> =
+            parts(old, place).into_iter().map(|part| (part.step, (part.value, part.place))).collect();
+        let mut after = parts(new, place);
+        // Updates may have an item twice. The last counts.
+        if new.is_array() && !before.is_empty() {
+            after.reverse();
+            after.sort_by(|one, other| one.step.cmp(&other.step));
+            after.dedup_by(|one, other| one.step == other.step);
         }
-        let merge = place.merge(new);
-        let below: Vec<(String, Self)> = match (&merge, old, new) {
-            (Merge::Fields, Value::Object(old), Value::Object(new)) => {
-                let names = old.keys().chain(new.keys().filter(|name| !old.contains_key(*name)));
-                let field =
-                    |name: &String| (format!("f:{name}"), Self::of(old.get(name), new.get(name), place.field(name)));
-                names.map(field).collect()
+        for Part { step, value, place } in after {
+            match before.remove(&step) {
+                None => found.set.put(step, true, everything(value, place)),
+                Some((known, _)) if known == value => {}
+                Some((known, _)) => {
+                    let is_whole = |value| matches!(place.merge(value), Merge::Whole);
+                    let below = Self::between(known, value, place);
+                    found.removed.put(step.clone(), false, below.removed);
+                    found.set.put(step, is_whole(value) || is_whole(known), below.set);
+                }
             }
-            (Merge::Set | Merge::Keys(_), Value::Array(old), Value::Array(new)) => {
-                let (old, new) = (place.steps(&merge, old), place.steps(&merge, new));
-                let before: BTreeMap<&str, &Value> = old.iter().map(|(step, item)| (step.as_str(), *item)).collect();
-                let after: BTreeSet<&str> = new.iter().map(|(step, _)| step.as_str()).collect();
-                let gone = old.iter().filter(|(step, _)| !after.contains(step.as_str()));
-                let gone = gone.map(|(step, _)| (step.clone(), Self { removed: FieldSet::whole(), ..Self::default() }));
-                let there = new.iter().map(|(step, item)| {
-                    let known = before.get(step.as_str()).copied();
-                    let mut changes = Self::of(known, Some(item), place.item());
-                    changes.set.itself |= known.is_none();
-                    (step.clone(), changes)
-                });
-                gone.chain(there).collect()
-            }
-            _ => return Self { set: FieldSet::whole(), ..Self::default() },
-        };
-        let (set, removed): (Vec<_>, Vec<_>) =
-            below.into_iter().map(|(step, changes)| ((step.clone(), changes.set), (step, changes.removed))).unzip();
-        Self { set: FieldSet::of(set), removed: FieldSet::of(removed) }
+        }
+        for (step, (value, place)) in before {
+            found.removed.put(step, true, everything(value, place));
+        }
+        found
     }
+}
 
-    fn of(old: Option<&Value>, new: Option<&Value>, place: Place<'_>) -> Self {
-        match (old, new) {
-            (Some(old), Some(new)) => Self::between(old, new, place),
-            (None, Some(new)) => Self { set: fields(new, place), ..Self::default() },
-            (Some(_), None) => Self { removed: FieldSet::whole(), ..Self::default() },
-            (None, None) => Self::default(),
+fn everything(value: &Value, place: Place<'_>) -> FieldSet {
+    let mut set = FieldSet::default();
+    for Part { step, value, place } in parts(value, place) {
+        set.put(step, true, everything(value, place));
+    }
+    set
+}
+
+/// A field, an entry or an item that is merged by itself.
+struct Part<'v, 's> {
+    step: String,
+    value: &'v Value,
+    place: Place<'s>,
+}
+
+fn parts<'v, 's>(value: &'v Value, place: Place<'s>) -> Vec<Part<'v, 's>> {
+    let merge = place.merge(value);
+    match (&merge, value) {
+        (Merge::Fields, Value::Object(object)) => {
+            let part = |(name, value): (&String, &'v Value)| {
+                let is_scalar = !value.is_object() && !value.is_array();
+                Part {
+                    step: field_step(name),
+                    value,
+                    place: if is_scalar { Place::Unknown } else { place.field(name) },
+                }
+            };
+            object.iter().map(part).collect()
         }
+        (Merge::Set | Merge::Keys(_), Value::Array(items)) => {
+            let part = |(step, value)| Part { step, value, place: place.item() };
+            place.steps(&merge, items).into_iter().map(part).collect()
+        }
+        _ => Vec::new(),
     }
 }

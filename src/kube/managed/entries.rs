@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::field_set::FieldSet;
-use crate::json::{list, text};
+use crate::json::text;
 
 /// Most managers of one object that update it; the oldest are taken together beyond that, as in Kubernetes.
 const MAX_UPDATERS: usize = 10;
@@ -45,6 +45,12 @@ impl Operation {
 }
 
 impl Manager {
+    /// Whether two are the same. One that applies stays the same in another version of the API.
+    pub fn is(&self, other: &Self) -> bool {
+        (&self.name, self.operation, &self.subresource) == (&other.name, other.operation, &other.subresource)
+            && (self.operation == Operation::Apply || self.api_version == other.api_version)
+    }
+
     /// As conflicts name it.
     pub fn shown(&self) -> String {
         let mut shown = format!("{:?}", self.name);
@@ -59,8 +65,10 @@ impl Manager {
 }
 
 /// The managers in `metadata.managedFields`. Entries that say nothing are left out; an empty one is how a client resets them.
-pub(super) fn read(entries: &Value) -> Vec<Entry> {
-    let entry = |entry: &Value| {
+pub(super) fn read(entries: Value) -> Vec<Entry> {
+    let entry = |mut entry: Value| {
+        let fields = FieldSet(std::mem::take(entry.get_mut("fieldsV1")?.as_object_mut()?));
+        let entry = &entry;
         let operation = match text(entry, "/operation") {
             "Apply" => Operation::Apply,
             "Update" => Operation::Update,
@@ -69,10 +77,10 @@ pub(super) fn read(entries: &Value) -> Vec<Entry> {
         let said = |pointer: &str| text(entry, pointer).to_owned();
         let (name, api_version, subresource) = (said("/manager"), said("/apiVersion"), said("/subresource"));
         let manager = Manager { name, operation, api_version, subresource };
-        let fields = FieldSet::read(entry.get("fieldsV1")?);
         Some(Entry { manager, time: said("/time"), fields })
     };
-    list(entries, "").iter().filter_map(entry).collect()
+    let Value::Array(entries) = entries else { return Vec::new() };
+    entries.into_iter().filter_map(entry).collect()
 }
 
 /// Writes the managers into an object, in Kubernetes' order.
@@ -88,16 +96,16 @@ pub(super) fn write(object: &mut Value, mut entries: Vec<Entry>) {
     if entries.is_empty() {
         metadata.remove("managedFields");
     } else {
-        metadata.insert("managedFields".into(), entries.iter().map(shown).collect());
+        metadata.insert("managedFields".into(), entries.into_iter().map(shown).collect());
     }
 }
 
-fn shown(entry: &Entry) -> Value {
+fn shown(entry: Entry) -> Value {
     let mut value = json!({
         "manager": entry.manager.name, "operation": entry.manager.operation.as_str(),
         "apiVersion": entry.manager.api_version, "fieldsType": "FieldsV1",
     });
-    crate::json::set(&mut value, "fieldsV1", entry.fields.to_value());
+    crate::json::set(&mut value, "fieldsV1", entry.fields.0);
     for (name, said) in [("time", &entry.time), ("subresource", &entry.manager.subresource)] {
         if !said.is_empty() {
             crate::json::set(&mut value, name, said.as_str());
@@ -118,7 +126,7 @@ fn join_oldest(entries: &mut Vec<Entry>) {
     let mut oldest = FieldSet::default();
     let (mut api_version, mut time) = (String::new(), String::new());
     for entry in updaters.iter().filter_map(|at| entries.get(*at)) {
-        oldest.add(&entry.fields);
+        oldest.add(entry.fields.clone());
         api_version.clone_from(&entry.manager.api_version);
         time.clone_from(&entry.time);
     }

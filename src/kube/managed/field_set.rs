@@ -1,53 +1,59 @@
 //! A set of fields of an object, as `metadata.managedFields` has it (`FieldsV1`).
 
-use std::collections::BTreeMap;
-
 use serde_json::{Map, Value};
 
-/// Which fields of an object are meant. A step below is written as there: `f:spec`, `k:{"name":"web"}`, `v:"finalizer"`.
+/// The step from a place to itself.
+const ITSELF: &str = ".";
+
+/// Paths into an object, kept in the form in which they are stored, so that a write converts nothing.
+///
+/// Each key is a step: `f:spec`, `k:{"name":"web"}`, `v:"finalizer"`. The path to a node is a member where the node is empty or has
+/// the key `.`; that says nothing of the paths below it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct FieldSet {
-    /// The value at this place itself.
-    pub itself: bool,
-    /// What is below it; none of them is empty.
-    pub below: BTreeMap<String, FieldSet>,
-}
+pub struct FieldSet(pub Map<String, Value>);
 
 impl FieldSet {
-    /// The value at one place, as a whole.
-    pub fn whole() -> Self {
-        Self { itself: true, below: BTreeMap::new() }
-    }
-
-    /// What is below a place.
-    pub fn of(below: impl IntoIterator<Item = (String, Self)>) -> Self {
-        let below = below.into_iter().filter(|(_, set)| !set.is_empty());
-        Self { itself: false, below: below.collect() }
-    }
-
     /// Whether nothing is in it.
     pub fn is_empty(&self) -> bool {
-        !self.itself && self.below.is_empty()
+        self.0.is_empty()
+    }
+
+    /// Puts in the paths `below` a step, and the step itself if `itself`.
+    pub fn put(&mut self, step: String, itself: bool, mut below: Self) {
+        if mark(&mut below.0, itself) {
+            self.0.insert(step, below.0.into());
+        }
+    }
+
+    /// Takes out a step: whether it was a member, and the paths below it.
+    pub fn take(&mut self, step: &str) -> (bool, Self) {
+        self.0.remove(step).map(open).unwrap_or_default()
     }
 
     /// Adds what is in another one.
-    pub fn add(&mut self, other: &Self) {
-        self.itself |= other.itself;
-        for (step, set) in &other.below {
-            self.below.entry(step.clone()).or_default().add(set);
+    pub fn add(&mut self, other: Self) {
+        if self.is_empty() {
+            return *self = other;
+        }
+        for (step, node) in other.0 {
+            let ((ours, mut below), (theirs, more)) = (self.take(&step), open(node));
+            below.add(more);
+            self.put(step, ours || theirs, below);
         }
     }
 
-    /// Takes out what is in `other`. Where that has a value as a whole, nothing below is left.
+    /// Takes out what is in another one.
     pub fn remove(&mut self, other: &Self) {
-        if other.itself && other.below.is_empty() {
-            self.below.clear();
+        self.remove_steps(&other.0);
+    }
+
+    fn remove_steps(&mut self, other: &Map<String, Value>) {
+        for (step, node) in other {
+            let Some((step, known)) = self.0.remove_entry(step) else { continue };
+            let (itself, mut below) = open(known);
+            node.as_object().into_iter().for_each(|steps| below.remove_steps(steps));
+            self.put(step, itself && !is_member(node), below);
         }
-        self.itself &= !other.itself;
-        self.below.retain(|step, set| {
-            other.below.get(step).into_iter().for_each(|other| set.remove(other));
-            !set.is_empty()
-        });
     }
 
     /// What is left by [`remove`](Self::remove).
@@ -57,49 +63,57 @@ impl FieldSet {
         self
     }
 
-    /// What is in both.
+    /// What is in both. Costs as much as this one is large.
     #[must_use]
     pub fn and(&self, other: &Self) -> Self {
-        let both = |(step, set): (&String, &Self)| Some((step.clone(), set.and(other.below.get(step)?)));
-        Self { itself: self.itself && other.itself, ..Self::of(self.below.iter().filter_map(both)) }
+        intersection(&self.0, &other.0)
     }
 
-    /// Its fields as people read them: `.spec.containers[name="web"].image`.
+    /// Its fields as people read them, those of a place before those below it: `.spec.containers[name="web"].image`.
     pub fn paths(&self) -> Vec<String> {
-        let mut found = Vec::new();
-        self.write_paths("", &mut found);
-        found
+        paths(&self.0, "")
     }
+}
 
-    fn write_paths(&self, place: &str, found: &mut Vec<String>) {
-        if self.itself {
-            found.push(place.to_owned());
-        }
-        for (step, set) in &self.below {
-            set.write_paths(&format!("{place}{}", shown(step)), found);
-        }
-    }
+/// The step to a field or to a map's entry.
+pub fn field_step(name: &str) -> String {
+    ["f:", name].concat()
+}
 
-    /// As `FieldsV1`.
-    pub fn to_value(&self) -> Value {
-        let mut fields: Map<String, Value> =
-            self.below.iter().map(|(step, set)| (step.clone(), set.to_value())).collect();
-        if self.itself && !fields.is_empty() {
-            fields.insert(".".into(), Value::Object(Map::new()));
-        }
-        Value::Object(fields)
-    }
+/// Whether the path to a node is in its set.
+pub fn is_member(node: &Value) -> bool {
+    node.as_object().is_none_or(|steps| steps.is_empty() || steps.contains_key(ITSELF))
+}
 
-    /// Reads `FieldsV1`.
-    pub fn read(fields: &Value) -> Self {
-        let entries = fields.as_object().into_iter().flatten();
-        let read = |(step, value): (&String, &Value)| {
-            let set = Self::read(value);
-            (step.clone(), if set.is_empty() { Self::whole() } else { set })
-        };
-        let below = entries.clone().filter(|(step, _)| *step != ".").map(read);
-        Self { itself: entries.clone().any(|(step, _)| step == "."), ..Self::of(below) }
+fn open(node: Value) -> (bool, FieldSet) {
+    let Value::Object(mut steps) = node else { return (true, FieldSet::default()) };
+    (steps.is_empty() || steps.remove(ITSELF).is_some(), FieldSet(steps))
+}
+
+/// Makes a node of the steps below it; false where there is none to keep.
+fn mark(steps: &mut Map<String, Value>, itself: bool) -> bool {
+    if itself && !steps.is_empty() {
+        steps.insert(ITSELF.into(), Map::new().into());
     }
+    itself || !steps.is_empty()
+}
+
+fn intersection(one: &Map<String, Value>, other: &Map<String, Value>) -> FieldSet {
+    let mut both = FieldSet::default();
+    for (step, node) in one.iter().filter(|(step, _)| *step != ITSELF) {
+        let Some(same) = other.get(step) else { continue };
+        let below = node.as_object().zip(same.as_object()).map(|(one, other)| intersection(one, other));
+        both.put(step.clone(), is_member(node) && is_member(same), below.unwrap_or_default());
+    }
+    both
+}
+
+fn paths(steps: &Map<String, Value>, place: &str) -> Vec<String> {
+    let nodes = || steps.iter().filter(|(step, _)| *step != ITSELF);
+    let path = |step: &str| format!("{place}{}", shown(step));
+    let members = nodes().filter(|(_, node)| is_member(node)).map(|(step, _)| path(step));
+    let below = nodes().filter_map(|(step, node)| Some(paths(node.as_object()?, &path(step))));
+    members.chain(below.flatten()).collect()
 }
 
 /// A step as people read it.

@@ -4,8 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value};
 
-use super::field_set::FieldSet;
+use super::field_set::{field_step, is_member};
 use super::place::{Merge, Place};
+
+type Steps = Map<String, Value>;
 
 /// The object with everything that `config` says.
 pub(super) fn merged(live: &Value, config: &Value, place: Place<'_>) -> Value {
@@ -27,18 +29,22 @@ pub(super) fn merged(live: &Value, config: &Value, place: Place<'_>) -> Value {
     }
 }
 
-/// Items that are applied come in the order of the configuration; the others stay where they are between them.
+/// Items that are applied come in the order of the configuration; the others stay before the first applied one that followed them.
 fn list(live: &[Value], config: &[Value], place: Place<'_>, merge: &Merge<'_>) -> Vec<Value> {
     let (live, config) = (place.steps(merge, live), place.steps(merge, config));
     let known: BTreeMap<&str, usize> = live.iter().enumerate().map(|(at, (step, _))| (step.as_str(), at)).collect();
     let wanted: BTreeSet<&str> = config.iter().map(|(step, _)| step.as_str()).collect();
     let mut others = live.iter().enumerate().filter(|(_, (step, _))| !wanted.contains(step.as_str())).peekable();
     let mut items = Vec::with_capacity(live.len() + config.len());
+    let mut shared = config.iter().filter_map(|(step, _)| known.get(step.as_str())).peekable();
+    let mut passed = 0;
     for (step, item) in &config {
-        let place_before = known.get(step.as_str()).copied();
-        while let Some((_, (_, other))) = others.next_if(|(at, _)| place_before.is_some_and(|before| *at < before)) {
+        // Where the order is reversed, or nothing more is in both, all others come first.
+        passed = shared.peek().map(|at| **at).filter(|at| *at >= passed).unwrap_or(live.len());
+        while let Some((_, (_, other))) = others.next_if(|(at, _)| *at < passed) {
             items.push((*other).clone());
         }
+        let place_before = known.get(step.as_str()).and_then(|_| shared.next()).copied();
         let before = place_before.and_then(|at| live.get(at)).map(|(_, before)| *before);
         items.push(before.map_or_else(|| (*item).clone(), |before| merged(before, item, place.item())));
     }
@@ -46,46 +52,28 @@ fn list(live: &[Value], config: &[Value], place: Place<'_>, merge: &Merge<'_>) -
     items
 }
 
-/// Takes out what was applied `before` and is in nobody's hands any more; `kept` is in somebody's.
-pub(super) fn prune(value: &mut Value, before: &FieldSet, kept: &FieldSet, place: Place<'_>) {
+/// Takes out what was applied `before` and is in none of the sets `kept`; all are nodes of `FieldsV1`.
+///
+/// A structure goes with the last managed field in it, and the defaults that were filled into it go with it.
+pub(super) fn prune(value: &mut Value, before: &Steps, kept: &[&Steps], place: Place<'_>) {
+    let stays = |step: &str, value: &mut Value, inner: Place<'_>| {
+        let Some(before) = before.get(step) else { return true };
+        let holds = |node: &Value| is_member(node) || place.declares(step);
+        let kept = kept.iter().filter_map(|steps| steps.get(step));
+        if holds(before) && !kept.clone().any(holds) {
+            return false;
+        }
+        let Some(below) = before.as_object().filter(|below| !below.is_empty()) else { return true };
+        prune(value, below, &kept.filter_map(Value::as_object).collect::<Vec<_>>(), inner);
+        !value.as_array().is_some_and(Vec::is_empty)
+    };
     let merge = place.merge(value);
     match value {
-        Value::Object(object) => {
-            for (step, before) in &before.below {
-                let Some(name) = step.strip_prefix("f:") else { continue };
-                prune_field(object, name, before, kept.below.get(step), place.field(name));
-            }
+        _ if matches!(merge, Merge::Whole) => {}
+        Value::Object(object) => object.retain(|name, value| stays(&field_step(name), value, place.field(name))),
+        Value::Array(items) => {
+            items.retain_mut(|item| stays(&place.step(&merge, item).unwrap_or_default(), item, place.item()));
         }
-        Value::Array(items) => items.retain_mut(|item| {
-            let step = place.step(&merge, item).unwrap_or_default();
-            match (before.below.get(&step), kept.below.get(&step)) {
-                (Some(_), None) => false,
-                (Some(before), Some(kept)) => {
-                    prune(item, before, kept, place.item());
-                    true
-                }
-                (None, _) => true,
-            }
-        }),
         _ => {}
-    }
-}
-
-fn prune_field(
-    object: &mut Map<String, Value>,
-    name: &str,
-    before: &FieldSet,
-    kept: Option<&FieldSet>,
-    place: Place<'_>,
-) {
-    let Some(value) = object.get_mut(name) else { return };
-    let is_whole = before.below.is_empty();
-    let nothing = FieldSet::default();
-    if !is_whole {
-        prune(value, before, kept.unwrap_or(&nothing), place);
-    }
-    let is_bare = value.as_object().is_some_and(Map::is_empty) || value.as_array().is_some_and(Vec::is_empty);
-    if kept.is_none() && (is_whole || is_bare) {
-        object.remove(name);
     }
 }

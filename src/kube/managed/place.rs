@@ -52,6 +52,7 @@ impl<'s> Place<'s> {
         match self {
             Self::BuiltIn { shape, type_name, facts } => built_in(shape, type_name, facts),
             Self::CustomRoot(_) => Merge::Fields,
+            Self::Custom(schema) if schema.is_untyped() => Self::Unknown.merge(value),
             Self::Custom(schema) => match schema.merge() {
                 structural::Merge::Atomic => Merge::Whole,
                 structural::Merge::Fields => Merge::Fields,
@@ -79,6 +80,17 @@ impl<'s> Place<'s> {
         }
     }
 
+    /// Whether a step leads to a field that the schema names, and not to an item or an entry of a map.
+    pub fn declares(self, step: &str) -> bool {
+        let Some(name) = step.strip_prefix("f:") else { return false };
+        match self {
+            Self::BuiltIn { shape, .. } => shape == Shape::Object,
+            Self::CustomRoot(_) if name == "metadata" => true,
+            Self::CustomRoot(schema) | Self::Custom(schema) => schema.declares(name),
+            Self::Unknown => false,
+        }
+    }
+
     /// The place of a list's items.
     pub fn item(self) -> Self {
         match self {
@@ -97,6 +109,13 @@ impl<'s> Place<'s> {
     /// The step to an item; `None` where it lacks one of its keys.
     pub fn step(self, merge: &Merge<'_>, item: &Value) -> Option<String> {
         let Merge::Keys(names) = merge else { return Some(format!("v:{item}")) };
+        if let [name] = names[..]
+            && let Some(Value::String(key)) = item.get(name)
+            && is_unescaped(name)
+            && is_unescaped(key)
+        {
+            return Some(["k:{\"", name, "\":\"", key, "\"}"].concat());
+        }
         let key = |name: &&str| {
             let said = item.get(*name).filter(|value| !value.is_null()).cloned();
             let default = || match self.item() {
@@ -108,6 +127,11 @@ impl<'s> Place<'s> {
         let keys: Map<String, Value> = names.iter().map(key).collect::<Option<_>>()?;
         Some(format!("k:{}", Value::Object(keys)))
     }
+}
+
+/// Whether JSON writes a text as it is.
+fn is_unescaped(text: &str) -> bool {
+    text.bytes().all(|byte| byte >= b' ' && byte != b'"' && byte != b'\\')
 }
 
 fn built_in(shape: Shape, type_name: Option<&'static str>, facts: &'static Facts) -> Merge<'static> {

@@ -65,6 +65,35 @@ fn what_a_manager_applies_no_more_goes_unless_somebody_else_has_it() {
 }
 
 #[test]
+fn a_structure_that_is_applied_no_more_goes_with_its_defaults() {
+    let probed = json!([{ "name": "a", "image": "1", "livenessProbe": { "httpGet": { "port": 80 } } }]);
+    let mut live = applied(None, &config(probed, None), "one");
+    crate::default::apply(deployments(), &mut live);
+    let probe = "/spec/template/spec/containers/0/livenessProbe";
+    assert_eq!(at(&live, probe)["periodSeconds"], 10);
+    let next = applied(Some(&live), &config(json!([{ "name": "a", "image": "1" }]), None), "one");
+    assert_eq!(next.pointer(probe), None);
+}
+
+#[test]
+fn who_applies_in_another_version_is_the_same_manager() {
+    let live = applied(None, &config(json!([]), Some(1)), "one");
+    let newer = Writer { api_version: "apps/v2", ..by("one") };
+    let next = apply(deployments(), Some(&live), &config(json!([]), Some(2)), &newer, false).unwrap();
+    let versions: Vec<_> = crate::json::list(&next, MANAGERS).iter().map(|one| &one["apiVersion"]).collect();
+    assert_eq!(versions, ["apps/v2"]);
+}
+
+#[test]
+fn a_write_of_the_status_cannot_say_who_manages_the_rest() {
+    let live = applied(None, &config(json!([]), Some(1)), "one");
+    let mut next = live.clone();
+    next["metadata"]["managedFields"] = json!([{}]);
+    note_update(deployments(), Some(&live), &mut next, &Writer { subresource: Some("status"), ..by("two") });
+    assert_eq!(next, live);
+}
+
+#[test]
 fn a_conflict_names_managers_and_fields_and_force_takes_them_over() {
     let one = json!([{ "name": "a", "image": "1" }]);
     let mut live = applied(None, &config(one, Some(1)), "one");
@@ -94,7 +123,7 @@ fn lists_merge_by_key_and_keep_what_others_put_between() {
         |names: &str| names.chars().map(|name| json!({ "name": name.to_string(), "image": "1" })).collect::<Value>();
     let live =
         json!({ "metadata": { "name": "d" }, "spec": { "template": { "spec": { "containers": list("abcd") } } } });
-    for (names, expect) in [("b", "abcd"), ("db", "acdb"), ("xb", "xabcd"), ("dx", "abcdx")] {
+    for (names, expect) in [("b", "abcd"), ("db", "acdb"), ("xb", "axbcd"), ("x", "abcdx"), ("dx", "abcdx")] {
         let merged = apply(deployments(), Some(&live), &config(list(names), None), &by("m"), true).unwrap();
         let found = crate::json::list(&merged, "/spec/template/spec/containers").iter();
         assert_eq!(found.map(|one| one["name"].as_str().unwrap()).collect::<String>(), expect, "{names}");
@@ -111,10 +140,10 @@ fn an_object_without_managers_belongs_to_whoever_wrote_it_before() {
     let mut live = live;
     live["metadata"]["annotations"] = json!({ LAST_APPLIED: r#"{"spec":{"replicas":1}}"# });
     assert_eq!(apply(deployments(), Some(&live), &config, &by("kubectl"), false).unwrap()["spec"]["replicas"], 2);
-    // Nobody is noted where nobody gives a name.
+    // Nobody is noted where the other fields have no manager.
     let mut next = live.clone();
     next["spec"]["replicas"] = 7.into();
-    note_update(deployments(), Some(&live), &mut next, &by(""));
+    note_update(deployments(), Some(&live), &mut next, &by("editor"));
     assert_eq!(next["metadata"].get("managedFields"), None);
 }
 
@@ -131,18 +160,18 @@ fn items_without_keys_and_items_that_come_twice_are_refused() {
 
 #[test]
 fn many_updaters_are_taken_together() {
-    let mut object = json!({ "metadata": { "name": "d" }, "spec": {} });
+    let mut object = json!({ "metadata": { "name": "d", "annotations": {} }, "spec": {} });
     for at in 0..15 {
         let before = object.clone();
         object["metadata"]["annotations"][format!("a{at:02}")] = "x".into();
         let name = format!("m{at:02}");
         let now = Timestamp(NOW.0 + at * 1_000_000);
-        note_update(deployments(), Some(&before), &mut object, &Writer { now, ..by(&name) });
+        note_update(deployments(), (at > 0).then_some(&before), &mut object, &Writer { now, ..by(&name) });
     }
     let managers = managers(&object);
     assert_eq!(managers.as_object().unwrap().len(), 10);
     let ancient = managers["ancient-changes Update"]["f:metadata"]["f:annotations"].as_object().unwrap();
-    assert_eq!(ancient.len(), 6, "{ancient:?}");
+    assert_eq!(ancient.len(), 7, "the map and six entries: {ancient:?}");
 }
 
 #[test]

@@ -132,7 +132,7 @@ fn documents(catalog: &Catalog) -> Map<String, Value> {
     ] {
         put(path.into(), id, "openid", what, version.clone());
     }
-    for group in catalog.groups() {
+    for group in catalog.groups().into_iter().chain(crate::discovery::UNSTABLE_GROUPS) {
         let first = group.split('.').next().unwrap_or(group);
         let id = format!("get{}APIGroup", types::capital(first));
         put(format!("/apis/{group}/"), &id, first, "versions of a group", meta("APIGroup"));

@@ -27,6 +27,16 @@ impl<'s> MergeSchema<'s> {
         self.0.field(name).map(Self)
     }
 
+    /// Whether a field is among the schema's `properties`.
+    pub fn declares(self, name: &str) -> bool {
+        self.0.fields.get(name).is_some()
+    }
+
+    /// Whether values of any type may be here.
+    pub fn is_untyped(self) -> bool {
+        self.0.kind.is_none()
+    }
+
     /// The schema of a list's items.
     pub fn items(self) -> Option<Self> {
         self.0.items.as_deref().map(Self)

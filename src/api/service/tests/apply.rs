@@ -49,10 +49,12 @@ async fn a_configuration_creates_changes_and_takes_back_and_others_are_asked_fir
 }
 
 #[tokio::test]
-async fn who_names_no_manager_is_noted_only_where_others_are() {
+async fn a_client_manages_what_it_writes_under_the_name_that_it_gives() {
     let api = TestApi::start().await;
     let made = api.ok("POST", MAPS, config_map("a", "1")).await;
     assert_eq!(made["metadata"].get("managedFields"), None);
+    let made = api.with("POST", MAPS, &[("user-agent", "tool/v1")], config_map("c", "1").to_string()).await;
+    assert_eq!(managers(&made.body), ["tool Update"]);
     let named = api.ok("POST", &format!("{MAPS}?fieldManager=kubectl-create"), config_map("b", "1")).await;
     assert_eq!(managers(&named), ["kubectl-create Update"]);
     let headers = [("content-type", "application/merge-patch+json"), ("user-agent", "tool/v1 (linux)")];

@@ -62,3 +62,21 @@ async fn events_of_a_watch_in_protobuf_have_their_length_before_them() {
     let start = bytes.windows(4).position(|part| part == b"k8s\0").unwrap();
     assert_eq!(object(&bytes[start..]), made);
 }
+
+#[tokio::test]
+async fn metadata_alone_comes_in_protobuf_from_gets_lists_and_watches() {
+    let api = TestApi::start().await;
+    api.ok("POST", MAPS, config_map("a", "the content")).await;
+    let has = |bytes: &[u8], part: &[u8]| bytes.windows(part.len()).any(|one| one == part);
+    let (_, _, whole) = asked(&api, "GET", &format!("{MAPS}/a"), MEDIA).await;
+    // Field 1 of the message, whose first field is the name.
+    let name = whole.windows(3).position(|part| part == b"\x0a\x01a").unwrap();
+    let metadata = &whole[name..name + 12];
+    for (rest, list) in [("/a", ""), ("", "List"), ("?watch=1&timeoutSeconds=1", "")] {
+        let kind = format!("PartialObjectMetadata{list}");
+        let accept = format!("{MEDIA};as={kind};g=meta.k8s.io;v=v1");
+        let (code, media, bytes) = asked(&api, "GET", &format!("{MAPS}{rest}"), &accept).await;
+        assert!(code == 200 && media.starts_with(MEDIA), "{rest}: {code} {media}");
+        assert!(has(&bytes, kind.as_bytes()) && has(&bytes, metadata) && !has(&bytes, b"the content"), "{bytes:?}");
+    }
+}
