@@ -15,17 +15,18 @@ const RATCHET: &str = "tests/tidy/ratchet.txt";
 
 /// The layers, each a crate, and the ones that its manifest may name. The compiler keeps the rest.
 const EDGES: &[(&str, &[&str])] = &[
+    ("fault", &[]),
     ("model", &[]),
     ("world", &["model"]),
     ("kube", &["model"]),
     ("plan", &["kube", "model"]),
-    ("store", &["world", "model"]),
-    ("mesh", &["plan", "world", "model"]),
+    ("store", &["fault", "world", "model"]),
+    ("mesh", &["fault", "plan", "world", "model"]),
     ("runtime", &["plan", "world", "model"]),
     ("view", &["store", "plan", "kube", "world", "model"]),
     ("edge", &["plan", "kube", "world", "model"]),
     ("api", &["edge", "view", "runtime", "mesh", "store", "plan", "kube", "world", "model"]),
-    ("actors", &["edge", "api", "view", "runtime", "mesh", "store", "plan", "kube", "world", "model"]),
+    ("actors", &["fault", "edge", "api", "view", "runtime", "mesh", "store", "plan", "kube", "world", "model"]),
     ("sim", &["actors", "api", "view", "runtime", "mesh", "store", "plan", "kube", "world", "model"]),
     ("toolbox", &["runtime", "world", "model"]),
     ("cli", &["toolbox", "sim", "actors", "api", "view", "runtime", "mesh", "store", "plan", "kube", "world", "model"]),
@@ -47,7 +48,7 @@ const IMPURE_NAMES: &[&str] = &[
 ];
 /// Names that only the named file may contain.
 const OWNED_NAMES: &[(&str, &str)] =
-    &[("SystemTime::now", "src/world/clock.rs"), ("from_os_rng", "src/world/entropy.rs")];
+    &[("SystemTime::now", "src/world/clock.rs"), ("from_os_rng", "src/world/entropy.rs"), ("mutant(\"", "src/fault/lib.rs")];
 /// Words of our own that stood where the field has a term, and the term. They do not come back as names of types or modules.
 const OWN_WORDS: &[(&str, &str)] = &[
     ("office", "authority"),

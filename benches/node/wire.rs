@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use kube::client::ConfigExt as _;
 use rustls::pki_types::ServerName;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -23,7 +23,7 @@ pub struct Door {
 
 /// One connection.
 pub struct Wire {
-    stream: TlsStream<TcpStream>,
+    stream: TlsStream<BufReader<TcpStream>>,
     read: Vec<u8>,
 }
 
@@ -46,6 +46,8 @@ impl Door {
     pub async fn connect(&self) -> Result<Wire, Failure> {
         let stream = TcpStream::connect(&self.address).await?;
         stream.set_nodelay(true)?;
+        // rustls asks for 4 KB at a time.
+        let stream = BufReader::with_capacity(READ_BYTES, stream);
         let stream = self.tls.connect(ServerName::try_from("127.0.0.1")?, stream).await?;
         Ok(Wire { stream, read: vec![0; READ_BYTES] })
     }

@@ -37,9 +37,9 @@ use self::tasks::Tasks;
 use super::address::{CallError, Class};
 use super::fabric::{Close, Fabric};
 use super::member::SharedView;
-use super::mutant::mutant;
 use super::router::ActorRouter;
 use super::wire::Frame;
+use shoal_fault::fault;
 use shoal_model::NodeId;
 use shoal_world::entropy::Rng;
 
@@ -153,6 +153,8 @@ impl Links {
     }
 
     /// Asks and waits for the answer. The question is sent at most once.
+    #[fault("retry-after-send",
+        return Err(failure) => if !matches!(failure, CallError::Lost(_)) { return Err(failure) })]
     pub fn call<'a>(
         &'a self,
         to: &'a NodeId,
@@ -175,7 +177,6 @@ impl Links {
                 match link.lane(class).ask(&link, Some(until), ask).await {
                     Ok(reply) => return Ok(reply?),
                     Err(Unanswered::NotSent) => {}
-                    Err(Unanswered::Failure(CallError::Lost(_))) if mutant("retry-after-send") => {}
                     Err(Unanswered::Failure(failure)) => return Err(failure),
                 }
             }

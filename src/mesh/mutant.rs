@@ -1,6 +1,5 @@
 //! Faults that can be planted in the mesh.
 
-pub use shoal_world::mutant::mutant;
 #[cfg(all(test, feature = "mutants"))]
 pub use shoal_world::mutant::planted;
 

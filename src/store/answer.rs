@@ -1,10 +1,9 @@
 //! What other replicas ask of this one. Whatever it acknowledges to a leader is durable here.
 
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
-use openraft::{RaftLogReader as _, Snapshot};
+use openraft::Snapshot;
 use tokio::time::{Instant, timeout};
 
-use super::mutant::mutant;
 use super::raft::confirm::Follows;
 use super::raft::peers::{Appended, PeerAnswer, PeerRequest};
 use super::raft::transfer::{Chunk, Taken};
@@ -12,11 +11,15 @@ use super::raft::{LEASE, LogId, ReplicaRole, Types};
 use super::{Error, Store};
 use crate::alarms::Alarm;
 use crate::lineage::{Kin, Lineage};
+use shoal_fault::fault;
 use shoal_model::Revision;
 
 impl Store {
     /// Answers `request`, which node `from` sent; whoever carries it has made sure of that name. Bounded in time by the local
     /// disk, and by [`super::StoreOptions::patience`] where other voters are needed.
+    #[fault("vote-for-any-log",
+        self.inner.consensus.raft().vote(request) => self.inner.consensus.raft().vote(
+        openraft::raft::VoteRequest { last_log_id: request.last_log_id.max(self.inner.log.last()), ..request }))]
     pub async fn answer(&self, from: &str, request: PeerRequest) -> PeerAnswer {
         if let Some(refusal) = self.refuse(from, &request) {
             return refusal;
@@ -34,10 +37,7 @@ impl Store {
                 }
                 answer
             }
-            PeerRequest::Vote { mut request, .. } => {
-                if mutant("vote-for-any-log") {
-                    request.last_log_id = request.last_log_id.max(self.inner.log.last());
-                }
+            PeerRequest::Vote { request, .. } => {
                 self.inner.consensus.raft().vote(request).await.map_or(PeerAnswer::Failed, PeerAnswer::Vote)
             }
             PeerRequest::Canvass { last, asker, .. } => {
@@ -133,13 +133,12 @@ impl Store {
         matches!(kin, Kin::Same | Kin::Later)
     }
 
+    #[fault("match-by-index",
+        if let Some(before) = &mut request.prev_log_id
+        && let Ok(own) = openraft::RaftLogReader::try_get_log_entries(&mut self.inner.log.clone(), before.index..=before.index).await
+        { *before = own.first().map_or(*before, |own| own.log_id) })]
+    #[fault("acknowledge-before-durable", (&answer, last) => (&answer, None))]
     async fn append(&self, from: &str, mut request: AppendEntriesRequest<Types>) -> PeerAnswer {
-        if mutant("match-by-index")
-            && let Some(before) = &mut request.prev_log_id
-            && let Ok(own) = self.inner.log.clone().try_get_log_entries(before.index..=before.index).await
-        {
-            *before = own.first().map_or(*before, |own| own.log_id);
-        }
         let leader = request.vote.leader_id.node_id;
         let lacks_room = self.lacks_room(&request.entries).await;
         if lacks_room {
@@ -157,7 +156,6 @@ impl Store {
         if lacks_room && matches!(answer, AppendEntriesResponse::Success) {
             return PeerAnswer::Failed;
         }
-        let last = last.filter(|_| !mutant("acknowledge-before-durable"));
         if let (AppendEntriesResponse::Success, Some(last)) = (&answer, last) {
             match timeout(self.inner.forward.patience, self.inner.log.durable(last)).await {
                 Ok(Ok(())) => heard(),
@@ -168,10 +166,11 @@ impl Store {
     }
 
     /// Whether a candidate whose log ends with `last` would get this node's vote: not while a leader is heard.
+    #[fault("vote-for-any-log", last >= self.inner.log.last() => true)]
     fn would_vote(&self, last: Option<LogId>) -> bool {
         let now = Instant::now();
         let quiet = self.inner.forward.heard.at().is_none_or(|at| now.duration_since(at) >= LEASE);
-        !self.leads() && quiet && (last >= self.inner.log.last() || mutant("vote-for-any-log"))
+        !self.leads() && quiet && last >= self.inner.log.last()
     }
 
     async fn stand(&self, from: &str) -> PeerAnswer {

@@ -6,12 +6,12 @@ use openraft::{Entry, EntryPayload};
 use super::dedup::TxnId;
 use super::forward::{ForwardTarget, Search};
 use super::handle::{COMMIT_BYTES, DELETE_ROOM, TXN_BYTES};
-use super::mutant::mutant;
 use super::mvcc::{self, Refusal};
 use super::raft::peers::{PeerAnswer, PeerRequest, never_arrived};
 use super::raft::{ApplyResult, LogCommand, Types};
 use super::writer::Space;
 use super::{Committed, Error, OpAction, Store, Txn};
+use shoal_fault::fault;
 use shoal_model::Revision;
 
 /// Bytes that one operation is counted with beside its value.
@@ -54,6 +54,7 @@ impl Store {
         })
     }
 
+    #[fault("retry-as-new", unsure = true => (unsure, ticket) = (true, self.inner.tickets.issue(self.revision())))]
     async fn commit_once(&self, mut ticket: TxnId, txn: Txn, size: usize) -> Result<Committed, Error> {
         let mut search = self.inner.forward.search();
         // Whether an earlier attempt may yet succeed: no other answer than the state machine's is the truth then.
@@ -76,12 +77,7 @@ impl Store {
                 Attempt::Refused(error) => return Err(error),
                 Attempt::Forgotten(now) => ticket = self.inner.tickets.issue(now),
                 Attempt::Missed(error) => why = error,
-                Attempt::Unsure => {
-                    unsure = true;
-                    if mutant("retry-as-new") {
-                        ticket = self.inner.tickets.issue(self.revision());
-                    }
-                }
+                Attempt::Unsure => unsure = true,
             }
         }
     }

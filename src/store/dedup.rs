@@ -12,8 +12,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use rand::RngCore;
 use serde::{Deserialize, Serialize};
 
-use super::mutant::mutant;
 use super::mvcc::Refusal;
+use shoal_fault::fault;
 use shoal_model::Revision;
 use shoal_world::entropy::Rng;
 
@@ -93,11 +93,9 @@ impl DedupTable {
     }
 
     /// What must be answered at entry `now` without doing anything; `None` where it is to be done.
+    #[fault("apply-repeats", before if let Some(revision) => return None)]
     pub fn answer(&mut self, ticket: &TxnId, now: Revision) -> Option<Result<Revision, Refusal>> {
         self.forget(now);
-        if mutant("apply-repeats") {
-            return None;
-        }
         if let Some(revision) = self.revisions.get(&ticket.name()) {
             let at = self.done.binary_search_by_key(revision, |done| done.revision).ok()?;
             let refusal = self.done.get(at)?.refusal.as_deref();

@@ -13,7 +13,6 @@ use super::dedup::Tickets;
 use super::forward::{Forward, ForwardTarget};
 use super::history::Overtaken;
 use super::log::owner::Known;
-use super::mutant::mutant;
 use super::mvcc::Mvcc;
 use super::pins::Pins;
 use super::quorum_contact::Contact;
@@ -27,6 +26,7 @@ use super::wakes::Wakes;
 use super::watch::News;
 use super::writer::{WriterEnded, WriterState};
 use super::{Error, Record, Watch};
+use shoal_fault::fault;
 use shoal_model::{Epoch, ObjectKey, Revision, Scope};
 
 /// Bound on commits that wait; one more is [`Error::Busy`].
@@ -106,6 +106,8 @@ impl Store {
     /// # Errors
     /// [`Error::Unavailable`], after [`super::StoreOptions::patience`] where nobody leads, and [`Error::NoQuorum`] at once
     /// where that is known.
+    #[fault("read-without-index", before let wanted => return Ok(self.revision()))]
+    #[fault("read-before-applied", before if let Ok(applied) => return Ok(self.revision()))]
     pub fn barrier(&self) -> BoxFuture<'_, Result<Revision, Error>> {
         Box::pin(async move {
             self.check_alive()?;
@@ -114,13 +116,7 @@ impl Store {
                 return Ok(self.revision());
             }
             self.refuse_lost()?;
-            if mutant("read-without-index") {
-                return Ok(self.revision());
-            }
             let wanted = self.inner.reads.join(async || self.read_index().await).await?;
-            if mutant("read-before-applied") {
-                return Ok(self.revision());
-            }
             if let Ok(applied) = timeout(REMIND_AFTER, self.applied(wanted)).await {
                 applied?;
             } else {
@@ -138,14 +134,12 @@ impl Store {
     }
 
     /// Goes on through changes of leaders.
+    #[fault("lead-without-asking", before if let Some(Ok(())) => return Ok(self.revision()))]
     async fn read_index(&self) -> Result<Revision, Error> {
         let mut search = self.inner.forward.search();
         loop {
             if let Some(revision) = self.inner.forward.read_index(&mut search, false).await? {
                 return Ok(revision);
-            }
-            if mutant("lead-without-asking") {
-                return Ok(self.revision());
             }
             if let Some(Ok(())) = search.here(self.inner.consensus.read_index()).await {
                 return Ok(self.revision());
@@ -257,14 +251,16 @@ impl Store {
     ///
     /// # Errors
     /// As [`Store::watch`].
+    #[fault("watch-skips-on-resume",
+        before Ok => return Ok(self.watch_retained(scope, Revision(from.0 + 1).min(self.revision()), news)))]
     pub fn watch_when(&self, scope: Scope, from: Revision, news: News) -> Result<Watch, Error> {
         self.inner.state.read().check_retained(from)?;
-        let from = match from {
-            Revision(at) if mutant("watch-repeats-on-resume") => Revision(at.saturating_sub(1)),
-            Revision(at) if mutant("watch-skips-on-resume") => Revision(at + 1).min(self.revision()),
-            from => from,
-        };
-        Ok(Watch::new(scope, from, self.inner.state.clone(), news, self.inner.failed.subscribe()))
+        Ok(self.watch_retained(scope, from, news))
+    }
+
+    #[fault("watch-repeats-on-resume", from => Revision(from.0.saturating_sub(1)))]
+    fn watch_retained(&self, scope: Scope, from: Revision, news: News) -> Watch {
+        Watch::new(scope, from, self.inner.state.clone(), news, self.inner.failed.subscribe())
     }
 
     /// Forgets history up to `revision`, on every replica. The leader does so by itself, by age and by size.

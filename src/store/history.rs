@@ -10,11 +10,11 @@ use openraft::raft::AppendEntriesRequest;
 
 use super::Store;
 use super::alarms::Alarm;
-use super::mutant::mutant;
 use super::raft::log_store::LogStore;
 use super::raft::peers::ReplicaStatus;
 use super::raft::{LogId, Types};
 use super::survey::ReplicaSurvey;
+use shoal_fault::fault;
 
 /// A member that has applied what this replica, the only voter, lacks.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -52,12 +52,13 @@ impl Store {
 
     /// The leader on `from` knows that this replica held `held` once: one that lacks it has lost what it acknowledged, and must
     /// neither vote nor be counted. The same goes for what it had on disk when it `led` itself.
+    #[fault("trust-any-store", return)]
     pub(super) fn check_held(&self, from: &str, vote: &Vote<u64>, held: Option<LogId>, led: Option<LogId>) {
         let log = &self.inner.log;
         let last = log.last().max(self.inner.consensus.machine().last());
         // What it led with may have been replaced since, by entries of newer terms.
         let lost = held.is_some_and(|held| last < Some(held) || differs(log, held)) || last < led;
-        if lost && is_current(log, vote) && !mutant("trust-any-store") {
+        if lost && is_current(log, vote) {
             tracing::error!(
                 ?held,
                 ?led,

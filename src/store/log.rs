@@ -25,6 +25,7 @@ use self::index::{EntryLocation, Gap, Index};
 use self::reserve::Reserve;
 use self::synced::{SyncNote, SyncPoint};
 use super::Error;
+use shoal_fault::fault;
 use shoal_world::disk::{Disk, DiskFile};
 
 /// Name of the next segment, which is allocated ahead, so that a full disk is noticed one segment early.
@@ -95,15 +96,14 @@ impl Log {
         if is_news && has_room { self.append(&[], committed) } else { Ok(()) }
     }
 
+    #[fault("skip-fsync", self.tail.sync() => Ok(()))]
     fn append_unit(&mut self, records: &[LogRecord], committed: u64) -> io::Result<()> {
         let size = unit_size(records);
         if self.offset + size > self.segment_bytes {
             self.roll(size)?;
         }
         self.write_unit(records, committed)?;
-        if !super::mutant::mutant("skip-fsync") {
-            self.tail.sync()?;
-        }
+        self.tail.sync()?;
         self.note_sync();
         Ok(())
     }

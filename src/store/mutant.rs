@@ -1,7 +1,5 @@
 //! Faults that can be planted in the store, between replicas and in whole nodes.
 
-pub use shoal_world::mutant::mutant;
-
 /// Every fault that can be planted in a node of its own, with what it breaks.
 pub const MUTANTS: [(&str, &str); 10] = [
     ("skip-fsync", "a commit is written but never made durable"),
@@ -70,16 +68,4 @@ pub fn starts_after(index: u64) {
 #[cfg(feature = "mutants")]
 pub fn last_before_start() -> u64 {
     BEFORE_START.load(std::sync::atomic::Ordering::Relaxed)
-}
-
-/// Nothing, in this build.
-#[cfg(not(feature = "mutants"))]
-#[inline]
-pub const fn starts_after(_index: u64) {}
-
-/// Nothing, in this build.
-#[cfg(not(feature = "mutants"))]
-#[inline]
-pub const fn last_before_start() -> u64 {
-    0
 }

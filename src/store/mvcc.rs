@@ -15,9 +15,9 @@ use self::list::Counts;
 pub use self::splice::is_valid;
 use self::splice::spliced;
 use super::dedup::{DedupTable, Done, TxnId};
-use super::mutant::mutant;
 use super::record::Decoded;
 use super::{Change, ChangeKind, Error, Expect, Op, OpAction, Record, Txn};
+use shoal_fault::fault;
 use shoal_model::{Epoch, ObjectKey, Revision};
 
 /// Bytes that one change is counted with beside its value, for the bound on history.
@@ -142,12 +142,14 @@ impl Mvcc {
         self.applied = self.applied.max(revision);
     }
 
+    #[fault("ignore-fence", *epoch > fence.epoch => false)]
+    #[fault("ignore-compare", fits && holds => fits)]
     fn check(&self, txn: &Txn) -> Result<(), Refusal> {
         if !is_valid(txn) {
             return Err(Refusal::Invalid);
         }
         let stale = |fence: &super::Fence| self.fences.get(&fence.actor).is_some_and(|epoch| *epoch > fence.epoch);
-        if txn.fence.as_ref().is_some_and(stale) && !mutant("ignore-fence") {
+        if txn.fence.as_ref().is_some_and(stale) {
             return Err(Refusal::Fenced);
         }
         for op in &txn.ops {
@@ -162,7 +164,7 @@ impl Mvcc {
                 (OpAction::Reserve(amounts), Some(record)) => reserve::fits(record, amounts),
                 _ => true,
             };
-            if !(fits && (holds || mutant("ignore-compare"))) {
+            if !(fits && holds) {
                 return Err(Refusal::Conflict { key: op.key.clone(), actual: record.map(|record| record.modified) });
             }
         }
@@ -251,11 +253,12 @@ impl Mvcc {
         }
     }
 
+    #[fault("compact-live-version", versions.latest.record.is_none() => true)]
     fn prune(&mut self, key: &ObjectKey, revision: Revision) {
         let Some(versions) = self.keys.get_mut(key) else { return };
         if versions.latest.revision <= revision {
             versions.older = Vec::new();
-            if versions.latest.record.is_none() || mutant("compact-live-version") {
+            if versions.latest.record.is_none() {
                 self.keys.remove(key);
             }
             return;
@@ -295,6 +298,7 @@ impl Mvcc {
     }
 
     /// The state that an image holds.
+    #[fault("lose-tombstone-on-restart", before state.push => if change.kind == ChangeKind::Deleted { continue })]
     pub fn from_image(image: &Image) -> Self {
         let (fences, memory) = (image.fences.clone(), DedupTable::from_image(&image.done));
         let versions = |record: &Arc<Record>| {
@@ -308,9 +312,6 @@ impl Mvcc {
         let mut state =
             Self { keys, fences, memory, compacted, forgotten: Forgotten::all(compacted), counts, ..Self::default() };
         for change in &image.history {
-            if change.kind == ChangeKind::Deleted && mutant("lose-tombstone-on-restart") {
-                continue;
-            }
             state.push(Change::clone(change));
         }
         state.applied = image.applied;

@@ -15,7 +15,6 @@ use super::forward::Forward;
 use super::handle::{COMMIT_BYTES, COMMITS, Inner};
 use super::log::owner::{self, Known};
 use super::log::{Log, LogSize};
-use super::mutant::mutant;
 use super::quorum_contact::Contact;
 use super::raft::link::Wire;
 use super::raft::log_store::LogStore;
@@ -28,6 +27,7 @@ use super::table::ImageTable;
 use super::witness::Witnessed;
 use super::writer::{self, WriterState};
 use super::{Error, Store, compactor, disk_error, election_timer, level};
+use shoal_fault::fault;
 use shoal_world::World;
 
 /// Where the log's writer runs.
@@ -202,9 +202,10 @@ fn assemble(
 }
 
 /// Opens the log of the store that `options` mean, and gives the store's identity.
+#[fault("trust-any-store", options.known => None)]
 pub(super) fn open_log(options: &StoreOptions, world: &World) -> Result<(Log, u64), Error> {
     let (disk, dir) = (&world.disk, &options.dir);
-    let known = options.known.filter(|_| !mutant("trust-any-store"));
+    let known = options.known;
     if let Some(known) = known {
         owner::recognize(&**disk, dir, known.identity)?;
     }

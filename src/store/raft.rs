@@ -40,6 +40,7 @@ use super::dedup::TxnId;
 use super::lineage::Lineage;
 use super::mvcc::Refusal;
 use super::{Error, Txn};
+use shoal_fault::fault;
 use shoal_model::Revision;
 
 /// What a log entry asks of the state machine.
@@ -94,11 +95,9 @@ pub type LogId = openraft::LogId<u64>;
 pub type StorageError = openraft::StorageError<u64>;
 
 /// The revision that an entry makes: its index.
+#[fault("reuse-revision-after-restart",
+    if (41..id.index).contains(&super::mutant::last_before_start()) { return Revision(id.index - 40) })]
 fn revision_of(id: &LogId) -> Revision {
-    let before = super::mutant::last_before_start();
-    if super::mutant::mutant("reuse-revision-after-restart") && before > 40 && id.index > before {
-        return Revision(id.index - 40);
-    }
     Revision(id.index)
 }
 

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::Mutex;
 
 use super::Error;
-use super::mutant::mutant;
+use shoal_fault::fault;
 use shoal_model::Revision;
 
 /// Questions in rounds, one at a time.
@@ -22,11 +22,11 @@ impl Rounds {
     ///
     /// # Errors
     /// As `ask` says.
+    #[fault("join-a-question-under-way",
+        self.begun.load(Ordering::SeqCst) =>
+        self.begun.load(Ordering::SeqCst) - u64::from(self.last.try_lock().is_err()))]
     pub async fn join(&self, ask: impl AsyncFnOnce() -> Result<Revision, Error>) -> Result<Revision, Error> {
-        let mut came = self.begun.load(Ordering::SeqCst);
-        if mutant("join-a-question-under-way") && self.last.try_lock().is_err() {
-            came -= 1;
-        }
+        let came = self.begun.load(Ordering::SeqCst);
         let mut last = self.last.lock().await;
         match &*last {
             // The round was begun by somebody who came before us, after we came.

@@ -11,11 +11,11 @@ use tokio::time::{sleep, timeout};
 
 use super::Message;
 use super::parts::AgentServices;
+use shoal_fault::fault;
 use shoal_kube::resource::id;
 use shoal_model::ObjectKey;
 use shoal_plan::cluster::fencing::{self, QuorumSilence};
 use shoal_runtime::ContainerRuntime;
-use shoal_store::mutant::mutant;
 use shoal_view::Stored as _;
 
 /// Wait between two questions; one question a node, however many pods want to know.
@@ -60,15 +60,13 @@ impl NodeFence {
     }
 
     /// For how long the quorum has been silent.
+    #[fault("hear-the-quorum-always", return QuorumSilence::For(Duration::ZERO))]
+    #[fault("stop-too-late",
+        before heard.map_or_else =>
+        return heard.map_or(QuorumSilence::Never(Duration::ZERO), |at| QuorumSilence::For(since(at) / 2)))]
     pub fn silence(&self) -> QuorumSilence {
         let (heard, now) = (*self.heard.lock(), self.runtime.uptime());
-        if mutant("hear-the-quorum-always") {
-            return QuorumSilence::For(Duration::ZERO);
-        }
         let since = |at: Duration| now.saturating_sub(at);
-        if mutant("stop-too-late") {
-            return heard.map_or(QuorumSilence::Never(Duration::ZERO), |at| QuorumSilence::For(since(at) / 2));
-        }
         heard.map_or_else(|| QuorumSilence::Never(since(self.since)), |at| QuorumSilence::For(since(at)))
     }
 }

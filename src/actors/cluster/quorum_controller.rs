@@ -19,6 +19,7 @@ use super::key_tenure::KeyTenure;
 use crate::control::report::ActorReport;
 use crate::service::Service as Task;
 use crate::supervisor::Child;
+use shoal_fault::fault;
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
 use shoal_mesh::handle::Mesh;
@@ -28,7 +29,6 @@ use shoal_model::{Epoch, NodeId, ObjectKey, Revision};
 use shoal_plan::Command;
 use shoal_plan::cluster::placement::{self, ControlNode, Move, Placed};
 use shoal_plan::cluster::quorum::{self, NodeHealth, QuorumPolicy, Replica, Step};
-use shoal_store::mutant::mutant;
 use shoal_store::raft::ReplicaRole;
 use shoal_store::{Fence, Store, level};
 use shoal_view::ObjectCache;
@@ -334,14 +334,12 @@ impl QuorumController {
         outcome
     }
 
+    #[fault("move-within-an-epoch", before let fence => step.epoch = known.map_or(step.epoch, |known| known.epoch))]
     async fn move_actor(&self, step: &Move, known: Option<&Placed>) -> Result<(), Status> {
         let mut step = step.clone();
         // The Lease may have been lost or spoilt, and with it the epoch that it said.
         let newest = self.store.epoch(&step.actor).unwrap_or_default();
         step.epoch = step.epoch.max(Epoch(newest.0 + 1));
-        if mutant("move-within-an-epoch") {
-            step.epoch = known.map_or(step.epoch, |known| known.epoch);
-        }
         let fence = Fence { actor: step.actor.clone(), epoch: step.epoch };
         let command = placement::command(&step, known, self.world.clock.now());
         self.cluster_config.begin_epoch(fence, command).await?;

@@ -15,7 +15,7 @@ use super::{
     ADMINS_GROUP, AUTHORITY_LIFETIME, ApiNames, CLOCK_SKEW, Credential, Error, Fingerprint, NODE_PREFIX, NODES_GROUP,
     inspect,
 };
-use crate::mutant::mutant;
+use shoal_fault::fault;
 use shoal_model::{NodeId, Timestamp};
 
 /// What the common name of an authority begins with; the first digits of its fingerprint follow, so that nobody who
@@ -179,6 +179,7 @@ impl SigningAuthority {
         self.sign_request(&voter_leaf(itself)?, csr_pem, lifetime, now)
     }
 
+    #[fault("sign-any-name", request.params.subject_alt_names.first() => None)]
     fn sign_request(
         &self,
         leaf: &Leaf,
@@ -187,7 +188,7 @@ impl SigningAuthority {
         now: Timestamp,
     ) -> Result<String, SignError> {
         let request = read_request(csr_pem)?;
-        if let Some(stray) = request.params.subject_alt_names.first().filter(|_| !mutant("sign-any-name")) {
+        if let Some(stray) = request.params.subject_alt_names.first() {
             return Err(SignError::Stray(format!("{stray:?}")));
         }
         let certificate = self.sign(leaf, &request.public_key, lifetime, now)?;

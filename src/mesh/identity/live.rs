@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use super::inspect::{self, Certificate};
 use super::issue::Leaf;
 use super::{ApiNames, Bundle, Credential, Error, Fingerprint, Identity, Revocations, renewal_due};
-use crate::mutant::mutant;
+use shoal_fault::fault;
 use shoal_model::{NodeId, Timestamp};
 use shoal_world::clock::Clock;
 
@@ -257,6 +257,7 @@ impl IdentityState {
     }
 
     /// The node that a certificate names, unless it is refused.
+    #[fault("ignore-revocation", self.revocations.refuse_peer(&peer) => false)]
     pub fn peer(&self, der: &[u8]) -> Result<PeerName, PeerRejection> {
         let certificate = inspect::certificate_of(der).map_err(PeerRejection::Unreadable)?;
         if certificate.came_with_a_join() {
@@ -265,7 +266,7 @@ impl IdentityState {
         let node = certificate.node().ok_or(PeerRejection::NotANode)?;
         let (issued, ends) = (certificate.issued, certificate.not_after);
         let peer = PeerName { node, votes: certificate.votes(), issued, ends };
-        if self.revocations.refuse_peer(&peer) && !mutant("ignore-revocation") {
+        if self.revocations.refuse_peer(&peer) {
             return Err(PeerRejection::Revoked(peer.node));
         }
         Ok(peer)

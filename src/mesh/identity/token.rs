@@ -14,7 +14,7 @@ use rand::RngCore;
 use ring::digest::{SHA256, digest};
 
 use super::Fingerprint;
-use crate::mutant::mutant;
+use shoal_fault::fault;
 use shoal_model::Timestamp;
 
 /// What the name of a token's Secret in `kube-system` begins with; the id follows.
@@ -233,6 +233,7 @@ impl TokenRecord {
 /// Whether `presented` lets in: the record after this use, to be stored by compare-and-swap before anything is
 /// granted. `record` is that of the presented id, where there is one. Whoever does not have the secret learns nothing,
 /// neither from the answer nor from its time.
+#[fault("token-use-not-counted", uses - 1 => uses)]
 pub fn admit(record: Option<&TokenRecord>, presented: &Presented, now: Timestamp) -> Result<TokenRecord, TokenError> {
     let nobody = Fingerprint([0; 32]);
     let known = record.filter(|record| record.id == presented.id);
@@ -249,8 +250,8 @@ pub fn admit(record: Option<&TokenRecord>, presented: &Presented, now: Timestamp
     }
     let uses_left = match record.uses_left {
         Some(0) => return Err(TokenError::Spent),
-        Some(uses) if !mutant("token-use-not-counted") => Some(uses - 1),
-        same => same,
+        Some(uses) => Some(uses - 1),
+        None => None,
     };
     Ok(TokenRecord { uses_left, ..record.clone() })
 }

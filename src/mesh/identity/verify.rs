@@ -5,7 +5,6 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{ResolvesClientCert, Resumption};
@@ -18,9 +17,9 @@ use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Distinguishe
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 
 use super::live::SharedIdentity;
-use super::{CLOCK_SKEW, Error, LiveIdentity, NODE_PREFIX, PeerRejection, inspect};
-use crate::mutant::mutant;
+use super::{Error, LiveIdentity, NODE_PREFIX, PeerRejection, inspect};
 use crate::quic::{ALPN_HTTP3, ANY_NODE};
+use shoal_fault::fault;
 use shoal_model::Timestamp;
 use shoal_world::clock::Clock;
 
@@ -227,12 +226,15 @@ impl ServerCertVerifier for Judge {
 
 /// Whether a node's certificate is signed by an authority that `nodes` believes, and in date. Nodes show the same one
 /// whichever side dials, and it is good for clients only. Intermediates are not looked at: the cluster has none.
+#[fault("accept-expired",
+    nodes.verify_client_cert(end_entity, &[], now) =>
+    nodes.verify_client_cert(end_entity, &[], first_valid(end_entity)))]
 pub(super) fn signed(
     end_entity: &CertificateDer<'_>,
     nodes: &dyn ClientCertVerifier,
     now: UnixTime,
 ) -> Result<(), rustls::Error> {
-    nodes.verify_client_cert(end_entity, &[], judged_at(end_entity, now)).map(drop)
+    nodes.verify_client_cert(end_entity, &[], now).map(drop)
 }
 
 fn refusal(refused: &PeerRejection) -> rustls::Error {
@@ -244,12 +246,10 @@ fn refusal(refused: &PeerRejection) -> rustls::Error {
     error.into()
 }
 
-/// The time that a certificate is judged at: now, unless that fault is planted.
-fn judged_at(end_entity: &CertificateDer<'_>, now: UnixTime) -> UnixTime {
-    if !mutant("accept-expired") {
-        return now;
-    }
+/// When a certificate was made.
+#[cfg(feature = "mutants")]
+fn first_valid(end_entity: &CertificateDer<'_>) -> UnixTime {
     let start = inspect::certificate_of(end_entity)
-        .map_or(Duration::ZERO, |found| (found.not_before + CLOCK_SKEW).since(Timestamp::default()));
+        .map_or(std::time::Duration::ZERO, |found| (found.not_before + super::CLOCK_SKEW).since(Timestamp::default()));
     UnixTime::since_unix_epoch(start)
 }

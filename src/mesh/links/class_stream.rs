@@ -14,9 +14,9 @@ use super::pipe::{self, ReadError};
 use super::queue::{Full, Queue};
 use crate::address::{CallError, Class, Rejection};
 use crate::fabric::{Close, Lost};
-use crate::mutant::mutant;
 use crate::version::spoken;
 use crate::wire::Frame;
+use shoal_fault::fault;
 
 /// What comes back for a call or a watch.
 pub type CallReply = Result<Bytes, Rejection>;
@@ -71,6 +71,7 @@ impl ClassStream {
 
     /// Sends the question that `ask` makes for its number and waits for the reply. Dropping it before takes the
     /// question back.
+    #[fault("lose-call-on-disconnect", CallError::Lost(link.peer.clone()) => std::future::pending().await)]
     pub async fn ask(
         &self,
         link: &Arc<Link>,
@@ -94,7 +95,6 @@ impl ClassStream {
                 question.sent = None;
                 Ok(reply)
             }
-            Some(Err(_)) if mutant("lose-call-on-disconnect") => std::future::pending().await,
             Some(Err(_)) => Err(Unanswered::Failure(CallError::Lost(link.peer.clone()))),
             None => Err(Unanswered::Failure(CallError::Timeout)),
         }
@@ -132,9 +132,11 @@ impl ClassStream {
         }
     }
 
+    #[fault("wrong-id",
+        waiting.replies.remove(&id) =>
+        waiting.replies.keys().next().copied().and_then(|first| waiting.replies.remove(&first)))]
     fn reply(&self, link: &Link, id: u64, reply: CallReply) {
         let mut waiting = self.waiting.lock();
-        let id = if mutant("wrong-id") { waiting.replies.keys().next().copied().unwrap_or(id) } else { id };
         let asked = waiting.replies.remove(&id);
         drop(waiting);
         if asked.is_none_or(|asked| asked.send(reply).is_err()) {

@@ -19,10 +19,10 @@ use super::queue::{Full, Queue};
 use super::relay;
 use crate::address::{Class, Rejection};
 use crate::fabric::{Close, Duplex};
-use crate::mutant::mutant;
 use crate::router::Calls;
 use crate::version::spoken;
 use crate::wire::{Frame, FrameError};
+use shoal_fault::fault;
 
 /// Most streams that a peer may have open, those of classes included.
 pub const MAX_STREAMS: usize = 256;
@@ -233,6 +233,7 @@ impl Served {
         Ok(())
     }
 
+    #[fault("handle-twice", before let sender => drop(calls.answer(&served.link.sender(), body.clone()).await))]
     fn call(
         self: &Arc<Self>,
         id: u64,
@@ -244,9 +245,6 @@ impl Served {
         self.link.context.counters.calls_served.add_one();
         let served = self.clone();
         self.begin(id, slot, async move {
-            if mutant("handle-twice") {
-                let _ = calls.answer(&served.link.sender(), body.clone()).await;
-            }
             let sender = served.link.sender();
             let work = AssertUnwindSafe(calls.answer(&sender, body)).catch_unwind();
             match timeout(wait, work).await {

@@ -15,7 +15,7 @@ use super::settings::{LATE, MAX_SEEDS, MembershipSettings};
 use super::swim::{Dice, Id, Outbox, Rumours, SwimState, Wire};
 use super::wire::{DatagramBody, FOCA, Frame, encode_meta};
 use crate::member::{Life, Meta, View};
-use crate::mutant::mutant;
+use shoal_fault::fault;
 use shoal_model::{NodeId, Timestamp};
 
 /// Membership without I/O. Give it what comes in and call [`Membership::due`] at [`Membership::next_due`]; after each
@@ -199,9 +199,10 @@ impl Membership {
     ///
     /// A timer that is late says that this node was paused or starved: what others sent meanwhile has not been read
     /// yet, so everything that waits is put off by as much, and nobody is judged by an answer that lies unread.
+    #[fault("no-local-health", late > LATE => false)]
     pub(super) fn enter(&mut self, now: Timestamp) -> Option<Timestamp> {
         let late = now.since(self.next_due()?);
-        if late > LATE && !mutant("no-local-health") {
+        if late > LATE {
             self.lost = self.lost.saturating_add(i64::try_from(late.as_micros()).unwrap_or(i64::MAX));
             self.counts.late += 1;
             let steps = u32::try_from(late.as_millis() / 500).unwrap_or(u32::MAX);

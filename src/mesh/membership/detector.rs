@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::roster::{ME, MemberRecord, MemberState, Roster};
 use super::settings::{MAX_HEALTH, MembershipSettings};
 use super::swim::{Dice, Id};
-use crate::mutant::mutant;
+use shoal_fault::fault;
 use shoal_model::Timestamp;
 
 /// Most members that are asked at the same time; more wait for their turn.
@@ -59,10 +59,9 @@ impl LocalHealth {
     }
 
     /// Something speaks against this node.
+    #[fault("no-local-health", return)]
     pub(super) fn worse(&mut self, by: u32) {
-        if !mutant("no-local-health") {
-            self.0 = self.0.saturating_add(by).min(MAX_HEALTH);
-        }
+        self.0 = self.0.saturating_add(by).min(MAX_HEALTH);
     }
 
     fn better(&mut self) {
@@ -204,10 +203,8 @@ impl Detector {
         true
     }
 
+    #[fault("suspect-is-dead", return true)]
     fn is_over(&self, silence: Duration, roster: &Roster) -> bool {
-        if mutant("suspect-is-dead") {
-            return true;
-        }
         let limit = self.stretched(self.settings.dead_after(roster.active() + 1));
         silence >= if self.sees(roster) { limit } else { limit + self.settings.withhold }
     }
@@ -233,13 +230,14 @@ impl Detector {
         self.hears_half_of(|slot| roster.get(slot).is_some_and(|record| record.standing.is_active() || record.doubted))
     }
 
+    #[fault("no-local-health", return true)]
     fn hears_half_of(&self, counts: impl Fn(u32) -> bool) -> bool {
         let (mut asked, mut heard) = (0, 0);
         for (_, answered) in self.sight.iter().filter(|(slot, _)| counts(*slot)) {
             asked += 1;
             heard += usize::from(*answered);
         }
-        mutant("no-local-health") || 2 * (heard + 1) > asked
+        2 * (heard + 1) > asked
     }
 
     fn see(&mut self, slot: u32, heard: bool) {

@@ -7,7 +7,7 @@ use super::roster::{ME, MemberState};
 use super::settings::MAX_DATAGRAM;
 use super::swim::Id;
 use super::wire::{DatagramBody, FOCA, Frame, Item, MalformedDatagram};
-use crate::mutant::mutant;
+use shoal_fault::fault;
 use shoal_model::{NodeId, Timestamp};
 
 impl Membership {
@@ -61,12 +61,13 @@ impl Membership {
     }
 
     /// A member has spoken. False where it is held for dead or older than what is known: then it is told so.
+    #[fault("revive-tombstone", known.standing != MemberState::Unheard => false)]
     fn hear(&mut self, now: Timestamp, id: Id, incarnation: u16) -> bool {
         let refused = {
             let shared = self.shared.lock();
             let Some(known) = shared.roster.get(id.slot) else { return false };
             let past = known.number > id.number || (known.number == id.number && known.standing == MemberState::Down);
-            past && known.standing != MemberState::Unheard && !mutant("revive-tombstone")
+            past && known.standing != MemberState::Unheard
         };
         if refused {
             self.send_record(id.slot, id.slot);
@@ -134,10 +135,8 @@ impl Membership {
     }
 
     /// Somebody suspects this node: it counts its incarnation up and says so.
+    #[fault("forget-refute", return)]
     fn refute(&mut self, now: Timestamp, incarnation: u16) {
-        if mutant("forget-refute") {
-            return;
-        }
         let (number, own) = self.stamp();
         if incarnation >= own {
             self.shared.lock().refuted += 1;

@@ -4,6 +4,7 @@ use std::num::{NonZeroU8, NonZeroUsize};
 use std::time::Duration;
 
 use foca::{Config, PeriodicParams};
+use shoal_fault::fault;
 
 /// Largest datagram of gossip in bytes: fits QUIC's smallest packet (1,200 bytes) beside its header and seal.
 pub const MAX_DATAGRAM: usize = 1_150;
@@ -106,12 +107,13 @@ impl MembershipSettings {
     }
 
     /// The part that foca is told. Probing, suspicion and joining are not its (see [`super`]).
+    #[fault("revive-tombstone", self.remember_dead => Duration::from_millis(200))]
     pub(super) fn foca(&self, members: usize) -> Config {
         let some = |number: usize| NonZeroUsize::new(number).unwrap_or(NonZeroUsize::MIN);
         Config {
             num_indirect_probes: some(self.gossip_fanout),
             max_transmissions: NonZeroU8::new(Self::transmissions(members)).unwrap_or(NonZeroU8::MIN),
-            remove_down_after: Some(self.remember_dead()),
+            remove_down_after: Some(self.remember_dead),
             max_packet_size: some(MAX_DATAGRAM - 1),
             notify_down_members: true,
             periodic_gossip: Some(PeriodicParams {
@@ -120,10 +122,6 @@ impl MembershipSettings {
             }),
             ..Config::simple()
         }
-    }
-
-    fn remember_dead(&self) -> Duration {
-        if crate::mutant::mutant("revive-tombstone") { Duration::from_millis(200) } else { self.remember_dead }
     }
 }
 

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use super::roster::{ME, MemberState, Roster, number_of};
 use super::settings::{MAX_AHEAD, MAX_NAME};
 use super::wire::{MalformedDatagram, read_item};
-use crate::mutant::mutant;
+use shoal_fault::fault;
 use shoal_model::Timestamp;
 
 /// A member to foca. The same name with a larger number replaces the smaller.
@@ -35,8 +35,9 @@ impl Identity for Id {
         self.slot
     }
 
+    #[fault("revive-tombstone", return false)]
     fn win_addr_conflict(&self, adversary: &Self) -> bool {
-        self.number > adversary.number && !mutant("revive-tombstone")
+        self.number > adversary.number
     }
 }
 
@@ -170,14 +171,12 @@ impl Codec<Id> for Wire {
 
 impl SwimState {
     /// News about this node itself.
+    #[fault("forget-refute", before self.refuted => return Member::new(id, incarnation, State::Alive))]
     fn about_me(&mut self, id: Id, incarnation: u16, state: State) -> Member<Id> {
         let Some(me) = self.roster.get(ME) else { return Member::new(id, incarnation, state) };
         if id.number > me.number {
             self.claimed = self.claimed.max(id.number);
         } else if id.number == me.number && state == State::Suspect {
-            if mutant("forget-refute") {
-                return Member::new(id, incarnation, State::Alive);
-            }
             self.refuted += u32::from(incarnation >= me.incarnation);
         }
         Member::new(id, incarnation, state)

@@ -13,6 +13,7 @@ use super::reserve::Reserve;
 use super::synced::{SyncNote, SyncPoint};
 use super::{Log, LogSize, SPARE, Segment, segment_path};
 use crate::{Error, NO_COPIES, disk_error};
+use shoal_fault::fault;
 use shoal_world::disk::{Disk, DiskFile};
 
 /// A segment as found.
@@ -122,6 +123,7 @@ impl Log {
 }
 
 /// Reads the units of one segment into the index; gives where they end.
+#[fault("accept-torn-tail", before let rest => at = salvage(found, index, at))]
 fn scan(found: &Found, last: bool, index: &mut Index, entry: &mut Segment) -> Result<Extent, Error> {
     let (mut at, mut begin) = (HEADER_LEN, HEADER_LEN);
     while let Some(unit) = frame::parse(&found.bytes.slice(at.min(found.bytes.len())..), found.header.salt, at as u64) {
@@ -136,9 +138,6 @@ fn scan(found: &Found, last: bool, index: &mut Index, entry: &mut Segment) -> Re
         index.committed = index.committed.max(unit.committed);
         begin = at;
         at += unit.size;
-    }
-    if crate::mutant::mutant("accept-torn-tail") {
-        at = salvage(found, index, at);
     }
     let rest = found.bytes.get(at..).unwrap_or_default();
     let clean = rest.iter().all(|byte| *byte == 0);
@@ -158,6 +157,7 @@ fn scan(found: &Found, last: bool, index: &mut Index, entry: &mut Segment) -> Re
 }
 
 /// The planted fault of taking a torn unit's records without a valid checksum.
+#[cfg(feature = "mutants")]
 fn salvage(found: &Found, index: &mut Index, at: usize) -> usize {
     let rest = found.bytes.slice(at.min(found.bytes.len())..);
     let Some(unit) = frame::parse_unchecked(&rest) else { return at };

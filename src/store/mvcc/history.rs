@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::Mvcc;
-use crate::mutant::mutant;
 use crate::{Change, Error};
+use shoal_fault::fault;
 use shoal_model::{ResourceName, Revision, Scope};
 
 /// How far changes were forgotten, by resource: whoever waits for one that rarely changes misses nothing while others do.
@@ -44,13 +44,14 @@ impl Mvcc {
     ///
     /// # Errors
     /// [`Error::Compacted`], where something of `scope` after `from` is forgotten.
+    #[fault("drop-event-at-compaction",
+        start.min(self.history.len()) =>
+        (start + usize::from(from == self.compacted && from > Revision(0))).min(self.history.len()))]
     pub fn changes(&self, scope: &Scope, from: Revision, limit: usize) -> Result<(Vec<Arc<Change>>, Revision), Error> {
         if from < self.compacted && self.forgotten.holds(scope, from) {
             return Err(Error::Compacted { oldest: self.compacted });
         }
         let start = self.history.partition_point(|change| change.revision() <= from);
-        let drop_first = mutant("drop-event-at-compaction") && from == self.compacted && from > Revision(0);
-        let start = start + usize::from(drop_first);
         let mut found = Vec::new();
         let mut reached = from;
         for (looked, change) in self.history.range(start.min(self.history.len())..).enumerate() {

@@ -20,7 +20,7 @@ use super::match_index::{BACK, FEW, MatchIndexProbe};
 use super::peers::{Appended, PeerAnswer, PeerRequest, Peers};
 use super::{APPEND_WITHIN, LogId, Peer, Types, transfer};
 use crate::Error;
-use crate::mutant::mutant;
+use shoal_fault::fault;
 
 /// First wait before a replica that could not be reached is tried again; it doubles.
 const RETRY_FIRST: Duration = Duration::from_millis(50);
@@ -132,10 +132,14 @@ impl Link {
     ///
     /// openraft counts an entry of its own before it is durable (see [`super`]), so what it calls committed may be lost by
     /// a power cut here. Nobody is told before it cannot be. Entries that are not committed go out at once.
+    #[fault("tell-before-durable", request.leader_commit => None)]
+    #[fault("count-the-unreachable",
+        self.call(message).await? => if last.is_none() { self.call(message).await? } else {
+            let called = tokio::time::timeout(RETRY_MOST, self.call(message)).await;
+            called.ok().and_then(Result::ok).unwrap_or(PeerAnswer::Append(Appended::Success))
+        })]
     async fn append(&self, request: AppendEntriesRequest<Types>) -> io::Result<Appended> {
-        if let Some(committed) = request.leader_commit
-            && !mutant("tell-before-durable")
-        {
+        if let Some(committed) = request.leader_commit {
             self.wire.log.durable(committed.index).await?;
         }
         let term = request.vote.leader_id.term;
@@ -144,12 +148,7 @@ impl Link {
         let (held, led) = (self.wire.held(self.id, term), self.wire.led(self.id));
         let message =
             PeerRequest::Append { to: self.id, request, recovery, held, own: self.wire.log.on_disk(), led, digest };
-        let answer = if mutant("count-the-unreachable") && last.is_some() {
-            let called = timeout(RETRY_MOST, self.call(message)).await;
-            called.ok().and_then(Result::ok).unwrap_or(PeerAnswer::Append(Appended::Success))
-        } else {
-            self.call(message).await?
-        };
+        let answer = self.call(message).await?;
         let PeerAnswer::Append(answer) = answer else { return Err(unexpected(&answer)) };
         match (&answer, before) {
             (Appended::Success, _) => {

@@ -22,8 +22,8 @@ use crate::digest::Digests;
 use crate::lineage::Lineage;
 use crate::log::frame::{EntryId, LogRecord, RecordKind};
 use crate::log::{self};
-use crate::mutant::{self, mutant};
 use crate::writer::{Ack, Job, WriterState};
+use shoal_fault::fault;
 
 type Entry = openraft::Entry<Types>;
 
@@ -64,15 +64,17 @@ impl LogStore {
     ///
     /// # Errors
     /// Where it does not decode.
+    #[fault("forget-vote", index.vote.as_ref() => None)]
+    #[fault("reuse-revision-after-restart",
+        before drop(index) => crate::mutant::starts_after(last.map_or(0, |last| last.index)))]
     pub fn new(shared: Arc<WriterState>, jobs: mpsc::Sender<Job>, own: u64) -> io::Result<Self> {
         let index = shared.index.lock();
         let purged = index.purged.as_ref().map(|(_, payload)| decode(payload)).transpose()?;
         let vote = index.vote.as_ref().map(decode).transpose()?;
-        let vote = vote.map(|vote: Vote<u64>| reopened(vote, own)).filter(|_| !mutant("forget-vote"));
+        let vote = vote.map(|vote: Vote<u64>| reopened(vote, own));
         let last = index.last().map(log_id).or(purged);
         let committed = index.slot(index.committed).map(|slot| log_id(slot.place));
         drop(index);
-        mutant::starts_after(last.map_or(0, |last| last.index));
         let memory = Memory { last, purged, vote, committed, ..Memory::default() };
         let memory = Arc::new(Mutex::new(memory));
         let (recovery, digests, alarms) = Default::default();
@@ -220,12 +222,10 @@ impl RaftLogStorage<Types> for LogStore {
         LogReader::new(self.clone(), self.next.take())
     }
 
+    #[fault("vote-before-durable", self.submit_and_wait(record).await => self.submit(vec![record], None).await)]
     async fn save_vote(&mut self, vote: &Vote<u64>) -> Result<(), StorageError> {
         let write = async {
             let record = LogRecord { kind: RecordKind::Vote, place: EntryId::default(), payload: encode(vote)? };
-            if mutant("vote-before-durable") {
-                return self.submit(vec![record], None).await;
-            }
             self.submit_and_wait(record).await
         };
         write.await.map_err(|error| StorageIOError::write_vote(&error))?;
@@ -315,11 +315,9 @@ impl RaftLogStorage<Types> for LogStore {
 
 /// The vote as a new life takes it. A leader may have sent entries that its own disk then lost; it must never write others
 /// under the same term, so it does not lead again by its old right but asks for a new term.
+#[fault("lead-by-old-right", return vote)]
 fn reopened(vote: Vote<u64>, own: u64) -> Vote<u64> {
     let mut vote = vote;
-    if mutant("lead-by-old-right") {
-        return vote;
-    }
     vote.committed &= vote.leader_id.node_id != own;
     vote
 }

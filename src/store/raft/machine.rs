@@ -13,7 +13,6 @@ use tokio::sync::watch;
 use super::log_store::LogStore;
 use super::{ApplyResult, LogCommand, LogId, Peer, StorageError, Types, revision_of};
 use crate::level;
-use crate::mutant::mutant;
 use crate::mvcc::{Image, Mvcc};
 use crate::pins::Pins;
 use crate::table::Table;
@@ -21,6 +20,7 @@ use crate::wakes::Wakes;
 use crate::witness::{self, Witnessed};
 use crate::writer::{Persisted, WriterState};
 use crate::{Driver, Error};
+use shoal_fault::fault;
 use shoal_model::Revision;
 
 mod entry;
@@ -180,10 +180,8 @@ impl StateMachine {
         (*applied.membership.log_id(), ids)
     }
 
+    #[fault("answer-before-durable", return Ok(()))]
     async fn wait_durable(&self, index: u64) -> io::Result<()> {
-        if mutant("answer-before-durable") {
-            return Ok(());
-        }
         self.log.durable(index).await
     }
 
@@ -202,22 +200,15 @@ impl StateMachine {
         reply
     }
 
+    #[fault("lose-fences-in-snapshot", before image.consensus => image.fences.clear())]
+    #[fault("lose-tickets-in-snapshot", before image.consensus => image.done.clear())]
+    #[fault("lose-history-in-snapshot", before image.consensus => image.history.clear())]
+    #[fault("lose-members-in-snapshot",
+        self.applied.lock().clone() => Applied { membership: Membership::default(), ..self.applied.lock().clone() })]
     fn image(&self) -> Result<(Image, Applied), Error> {
         let state = self.state.read();
-        let mut applied = self.applied.lock().clone();
+        let applied = self.applied.lock().clone();
         let mut image = state.image();
-        if mutant("lose-fences-in-snapshot") {
-            image.fences.clear();
-        }
-        if mutant("lose-tickets-in-snapshot") {
-            image.done.clear();
-        }
-        if mutant("lose-history-in-snapshot") {
-            image.history.clear();
-        }
-        if mutant("lose-members-in-snapshot") {
-            applied.membership = Membership::default();
-        }
         image.consensus = rmp_serde::to_vec(&applied).map_err(|_| Error::Unavailable)?;
         Ok((image, applied))
     }
@@ -281,12 +272,17 @@ impl RaftStateMachine<Types> for StateMachine {
         Ok((applied.last, applied.membership.clone()))
     }
 
+    #[fault("apply-out-of-order",
+        self.apply_one(&mut state, &mut applied, entry) => {
+            let before = entries.iter().take_while(|other| other.log_id != entry.log_id).last();
+            self.apply_one(&mut state, &mut applied, before.or(entries.last()).unwrap_or(entry))
+        })]
     async fn apply<I>(&mut self, entries: I) -> Result<Vec<ApplyResult>, StorageError>
     where
         I: IntoIterator<Item = Entry> + Send,
         I::IntoIter: Send,
     {
-        let mut entries: Vec<Entry> = entries.into_iter().collect();
+        let entries: Vec<Entry> = entries.into_iter().collect();
         let Some(last) = entries.last().map(|entry| entry.log_id) else { return Ok(Vec::new()) };
         self.wait_durable(last.index).await.map_err(|error| StorageIOError::apply(last, &error))?;
         let levels = entries.iter().filter_map(|entry| match &entry.payload {
@@ -294,9 +290,6 @@ impl RaftStateMachine<Types> for StateMachine {
             _ => None,
         });
         self.check_level(levels.max().unwrap_or_default()).map_err(|error| StorageIOError::apply(last, &error))?;
-        if mutant("apply-out-of-order") {
-            entries.rotate_right(1);
-        }
         let replies = {
             let mut state = self.state.write();
             let mut applied = self.applied.lock();

@@ -12,6 +12,7 @@ use tracing::Instrument as _;
 use super::{PodMessage, volumes};
 use crate::agent::parts::AgentServices;
 use crate::agent::{probing, spec};
+use shoal_fault::fault;
 use shoal_kube::object::Object;
 use shoal_model::{Revision, Timestamp};
 use shoal_plan::pod::disk::DiskUsage;
@@ -69,6 +70,7 @@ pub async fn perform(site: &PodContext, action: &PodAction, myself: &ActorRef<Po
     act(site, action, myself).instrument(span).await
 }
 
+#[fault("leave-volumes", before parts.tokens.forget => return ActionOutcome::Done)]
 async fn act(site: &PodContext, action: &PodAction, myself: &ActorRef<PodMessage>) -> ActionOutcome {
     let parts = &site.parts;
     match action {
@@ -107,7 +109,6 @@ async fn act(site: &PodContext, action: &PodAction, myself: &ActorRef<PodMessage
         }
         PodAction::RemoveSandbox => remove_sandbox(site).await,
         PodAction::DetachNetwork => done(parts.network.detach(site.uid()).await, "FailedKillPod"),
-        PodAction::RemoveDirectory if shoal_store::mutant::mutant("leave-volumes") => ActionOutcome::Done,
         PodAction::RemoveDirectory => {
             parts.tokens.forget(site.uid());
             done(parts.volumes.clean(site.uid()).await, "FailedKillPod")
