@@ -38,7 +38,7 @@ const IDENTITY: [&str; 8] =
     ["creationTimestamp", "generation", "managedFields", "name", "namespace", "resourceVersion", "selfLink", "uid"];
 
 /// Structures that built-in types have even where nobody has written them.
-const ALWAYS_THERE: [&str; 7] = ["jobTemplate", "metadata", "spec", "status", "strategy", "template", "updateStrategy"];
+const ALWAYS_THERE: [&str; 8] = ["containers", "jobTemplate", "metadata", "spec", "status", "strategy", "template", "updateStrategy"];
 
 /// Who writes an object.
 #[derive(Debug, Clone, Copy)]
@@ -95,7 +95,7 @@ fn take_managers(object: &mut Value) -> Option<Value> {
 /// What whoever has created an object has set.
 fn from_nothing(object: &Value, place: Place<'_>) -> Difference {
     fn blank(value: &Value) -> Value {
-        let kept = |name: &str| Some((name.to_owned(), blank(value.get(name).filter(|one| one.is_object())?)));
+        let kept = |name: &str| Some((name.to_owned(), blank(value.get(name).filter(|one| !one.is_string())?)));
         ALWAYS_THERE.into_iter().filter_map(kept).collect::<Map<_, _>>().into()
     }
     difference(&if matches!(place, Place::BuiltIn { .. }) { blank(object) } else { Value::Null }, object, place)
