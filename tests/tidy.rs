@@ -47,8 +47,11 @@ const IMPURE_NAMES: &[&str] = &[
     "OsRng",
 ];
 /// Names that only the named file may contain.
-const OWNED_NAMES: &[(&str, &str)] =
-    &[("SystemTime::now", "src/world/clock.rs"), ("from_os_rng", "src/world/entropy.rs"), ("mutant(\"", "src/fault/lib.rs")];
+const OWNED_NAMES: &[(&str, &str)] = &[
+    ("SystemTime::now", "src/world/clock.rs"),
+    ("from_os_rng", "src/world/entropy.rs"),
+    ("mutant(\"", "src/fault/lib.rs"),
+];
 /// Words of our own that stood where the field has a term, and the term. They do not come back as names of types or modules.
 const OWN_WORDS: &[(&str, &str)] = &[
     ("office", "authority"),

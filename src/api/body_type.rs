@@ -6,9 +6,28 @@
 use serde_json::Value;
 
 use super::options::FieldValidation;
+use shoal_kube::decode::{Decoded, Format, Limits, decode, duplicate_yaml_key};
 use shoal_kube::resource::{Resource, Subresource};
 use shoal_kube::schema::{self, Fault, Finding};
 use shoal_kube::status::Status;
+
+/// Decodes the body of an apply.
+///
+/// # Errors
+/// 400 where it is no YAML, or has a key twice under strict validation.
+pub fn decode_configuration(bytes: &[u8], validation: FieldValidation) -> Result<Decoded, Status> {
+    // Most clients send JSON, which is read many times faster as such than as YAML.
+    let json = bytes.starts_with(b"{").then(|| decode(bytes, Format::Json, Limits::REQUEST).ok());
+    let decoded = json.flatten().map_or_else(|| decode(bytes, Format::Yaml, Limits::REQUEST), Ok)?;
+    if validation == FieldValidation::Strict
+        && !decoded.duplicates.is_empty()
+        && let Some(twice) = duplicate_yaml_key(bytes, Limits::REQUEST)
+    {
+        let stages = "error strict decoding YAML: error converting YAML to JSON: yaml: unmarshal errors";
+        return Err(Status::bad_request(format!("{stages}:\n  {twice}")));
+    }
+    Ok(decoded)
+}
 
 /// What a body must be.
 #[derive(Clone, Copy)]

@@ -74,6 +74,7 @@ pub fn serve(service: &Service, catalog: &Catalog, path: &str, incoming: &Incomi
         let why = "the server does not allow this method on the requested resource";
         return Err(Status::new(Reason::MethodNotAllowed, why));
     }
+    crate::service::deadline::of(&incoming.query)?;
     let headers = &incoming.headers;
     match path.split('/').filter(|part| !part.is_empty()).collect::<Vec<_>>().as_slice() {
         ["version"] => Ok(answer::response(JSON, version().to_string())),

@@ -223,11 +223,20 @@ impl<'a> ResourceRef<'a> {
 
 /// What a client reads of a record: the stored bytes, or their other face where the resource is one of two.
 pub fn face(resource: &Resource, record: &Record) -> Result<Bytes, Status> {
-    if !resource.is_converted() {
+    if !resource.is_converted_at(record.modified) {
         return Ok(record.value.clone());
     }
-    let value = language::from_storage(resource, parse(&record.value)?);
+    let value = language::from_storage(resource, read_stored(resource, record)?);
     serde_json::to_vec(&value).map(Bytes::from).map_err(|error| Status::internal(error.to_string()))
+}
+
+/// Reads a record. A custom resource is pruned and defaulted by its schema as that is now.
+fn read_stored(resource: &Resource, record: &Record) -> Result<Value, Status> {
+    let mut object = parse(&record.value)?;
+    if resource.custom().is_some_and(|custom| custom.changed > Some(record.modified)) {
+        language::apply_defaults(language::stored_row(resource), &mut object);
+    }
+    Ok(object)
 }
 
 /// Reads stored bytes.

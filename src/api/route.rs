@@ -134,6 +134,13 @@ fn target(
     })
 }
 
+/// Gives a request the header `Host`, which HTTP/2 and HTTP/3 carry in the URI.
+pub fn restore_host<B>(request: &mut http::Request<B>) {
+    if let Some(host) = request.uri().authority().and_then(|host| host.as_str().parse().ok()) {
+        request.headers_mut().insert(http::header::HOST, host);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -235,6 +235,7 @@ impl Service {
         cause: u64,
         labels: &mut Labels,
     ) -> Result<Response<Body>, Status> {
+        route::restore_host(&mut request);
         authn::take_protocol_token(request.headers_mut())?;
         let sender = self.authenticators.authenticate(peer, request.headers()).await?;
         let identity = impersonation::acting(sender, request.headers(), &*self.authorizer)?;

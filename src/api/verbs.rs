@@ -15,7 +15,7 @@ use self::offered::{is_offered, not_allowed};
 use super::answer::{self, ApiResponse, Payload};
 use super::authz::{self, Named, RequestAttributes};
 use super::body::{self, Body};
-use super::body_type::{check_object, check_subresource};
+use super::body_type::{check_object, check_subresource, decode_configuration};
 use super::metrics::GaugeGuard;
 use super::negotiate::{self, Accepted, BodyKind, Encoding};
 use super::options::{self, DeleteOptions, ListOptions, PatchKind, WatchOptions, WriteOptions};
@@ -25,7 +25,7 @@ use super::route::RequestTarget;
 use super::service::{Incoming, Service, header};
 use super::shapes::TableOptions;
 use super::{components, exec, log, node_proxy, parameters, portforward, protobuf, proxy, review, stream};
-use shoal_kube::decode::{self, Decoded, Format, Limits};
+use shoal_kube::decode::{self, Decoded, Limits};
 use shoal_kube::resource::id;
 use shoal_kube::status::{Reason, Status};
 use shoal_world::entropy::Entropy;
@@ -258,10 +258,9 @@ impl Request<'_> {
     /// Takes and decodes the body of an apply.
     async fn configuration(&mut self) -> Result<(Value, WriteOptions), Status> {
         let bytes = body::read(std::mem::replace(&mut self.incoming.body, body::empty())).await?;
-        // Most clients send JSON, which is read many times faster as such than as YAML.
-        let json = bytes.starts_with(b"{").then(|| decode::decode(&bytes, Format::Json, Limits::REQUEST).ok());
-        let decoded = json.flatten().map_or_else(|| decode::decode(&bytes, Format::Yaml, Limits::REQUEST), Ok)?;
-        Ok((decoded.value, self.written_by(WriteOptions::of_apply(&self.incoming.query)?, decoded.duplicates)))
+        let options = WriteOptions::of_apply(&self.incoming.query)?;
+        let decoded = decode_configuration(&bytes, options.field_validation)?;
+        Ok((decoded.value, self.written_by(options, decoded.duplicates)))
     }
 
     async fn apply(mut self) -> Result<ApiResponse, Status> {

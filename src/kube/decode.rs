@@ -17,7 +17,7 @@ use serde_json::Value;
 use self::build::{Builder, DecodeState};
 use super::status::{Reason, Status};
 
-pub use self::yaml::{Document, split_yaml_documents};
+pub use self::yaml::{Document, duplicate_yaml_key, split_yaml_documents};
 
 /// How a body is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

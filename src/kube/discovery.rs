@@ -79,7 +79,7 @@ fn entry(row: &Resource) -> Value {
     });
     put_list(&mut entry, "shortNames", &row.short_names);
     put_list(&mut entry, "categories", &row.categories);
-    if row.verbs.contains(&Verb::Watch) && row.custom().is_none() {
+    if row.verbs.contains(&Verb::Watch) {
         set(&mut entry, "storageVersionHash", storage_version_hash(row.stored_as.as_deref().unwrap_or(row)));
     }
     entry

@@ -38,7 +38,8 @@ const IDENTITY: [&str; 8] =
     ["creationTimestamp", "generation", "managedFields", "name", "namespace", "resourceVersion", "selfLink", "uid"];
 
 /// Structures that built-in types have even where nobody has written them.
-const ALWAYS_THERE: [&str; 8] = ["containers", "jobTemplate", "metadata", "spec", "status", "strategy", "template", "updateStrategy"];
+const ALWAYS_THERE: [&str; 8] =
+    ["containers", "jobTemplate", "metadata", "spec", "status", "strategy", "template", "updateStrategy"];
 
 /// Who writes an object.
 #[derive(Debug, Clone, Copy)]

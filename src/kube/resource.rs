@@ -270,7 +270,13 @@ impl Resource {
 
     /// Whether stored bytes may read otherwise than a client is to see them.
     pub fn is_converted(&self) -> bool {
-        self.stored_as.is_some() || self.custom().is_some_and(|custom| custom.has_versions)
+        self.is_converted_at(shoal_model::Revision(0))
+    }
+
+    /// The same of bytes that were stored at this revision.
+    pub fn is_converted_at(&self, stored: shoal_model::Revision) -> bool {
+        self.stored_as.is_some()
+            || self.custom().is_some_and(|custom| custom.has_versions || custom.changed > Some(stored))
     }
 }
 

@@ -4,8 +4,9 @@
 //! `selection` which other pods its rules are about, `node` a node with its pods, `profile` the configuration, and `index`, which
 //! keeps these between rounds. How it decides: `plugins` are the rules, `evaluation` their results for one group of equal pods,
 //! `round` a batch of pods, `preemption` which pods make room, `hints` which waiting pods a change may help. What it says:
-//! `report` to pods that fit nowhere, `explain` to `shoal why`.
+//! `report` to pods that fit nowhere, `explain` to `shoal why`. `admission` is the part that a node checks itself.
 
+pub mod admission;
 mod demand;
 mod evaluation;
 pub mod explain;

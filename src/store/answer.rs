@@ -1,7 +1,7 @@
 //! What other replicas ask of this one. Whatever it acknowledges to a leader is durable here.
 
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use openraft::Snapshot;
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use tokio::time::{Instant, timeout};
 
 use super::raft::confirm::Follows;

@@ -39,6 +39,8 @@ pub struct Start {
     pub cause: u64,
     /// What the node may do with it.
     pub fence: PodPermission,
+    /// Reason and message where it does not fit on the node.
+    pub rejected: Option<(String, String)>,
 }
 
 /// What it is told.

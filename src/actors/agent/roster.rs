@@ -1,6 +1,7 @@
 //! Who supervises what: one supervisor for each pod of this node, started again when it fails. `permissions` is about pods
 //! that must not run twice.
 
+mod admission;
 mod permissions;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -54,6 +55,8 @@ pub struct Roster {
 struct Entry {
     object: Arc<Object>,
     gone: bool,
+    // Why it does not fit on the node.
+    rejected: Option<(String, String)>,
     // How long its node may be declared dead before it is replaced; `None` where it may run twice.
     tolerated: Option<Duration>,
     fenced: PodPermission,
@@ -117,6 +120,7 @@ impl Roster {
             self.gone(&uid);
         }
         self.over.retain(|uid| present.contains(uid));
+        pods.sort_by_cached_key(|pod| shoal_plan::scheduler::admission::is_new(pod));
         for pod in pods {
             self.seen(pod, 0).await?;
         }
@@ -191,6 +195,7 @@ impl Roster {
         }
         let entry = Entry {
             tolerated: tolerated(&object),
+            rejected: self.rejection(&object),
             object,
             gone: false,
             fenced: PodPermission::Run,
@@ -269,6 +274,7 @@ impl Roster {
             sandbox: inventory.sandboxes.contains(uid),
             cause: entry.cause,
             fence: entry.fenced,
+            rejected: entry.rejected.clone(),
         };
         entry.since = Instant::now();
         match Actor::spawn_linked(None, PodSupervisor, start, self.myself.get_cell()).await {

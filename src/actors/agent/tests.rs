@@ -1,5 +1,6 @@
 //! The agent on a pretended machine, against an API in memory, on virtual time.
 
+mod admission;
 mod api;
 mod fencing;
 mod mounter;

@@ -113,7 +113,7 @@ impl Registry {
         change: &Modification<'_>,
         options: &WriteOptions,
     ) -> Result<Step, Status> {
-        let old = match (parse(&record.value), change) {
+        let old = match (super::read_stored(place.resource, record), change) {
             (Err(_), Modification::Replace(_)) => {
                 stand_in(place.resource, record, self.stamp(caller, "").uid, self.world.clock.now())
             }

@@ -63,12 +63,28 @@ pub(super) fn single(bytes: &[u8], seen: &mut DecodeState) -> Result<Value, Stri
 
 /// Reads one document; the error names line and column of the stream that it was cut from.
 pub(super) fn document(document: Document<'_>, seen: &mut DecodeState) -> Result<Value, String> {
-    let read = || {
-        serde_saphyr::with_deserializer_from_str_with_options(document.text, options(seen), |deserializer| {
-            Builder::root(seen).deserialize(deserializer)
+    read(document.text, options(seen), seen).map_err(|error| describe(&error, document.first_line))
+}
+
+/// The first key that a map has twice, in the words of Kubernetes' strict decoder.
+pub fn duplicate_yaml_key(bytes: &[u8], limits: super::Limits) -> Option<String> {
+    let (text, mut seen) = (std::str::from_utf8(bytes).ok()?, DecodeState::new(limits));
+    let mut strict = options(&seen);
+    strict.duplicate_keys = DuplicateKeyPolicy::Error;
+    match read(text, strict, &mut seen).err()?.without_snippet() {
+        serde_saphyr::Error::DuplicateMappingKey { key: Some(key), location } => {
+            Some(format!("line {}: key {key:?} already set in map", location.line()))
+        }
+        _ => None,
+    }
+}
+
+fn read(text: &str, options: Options, seen: &mut DecodeState) -> Result<Value, serde_saphyr::Error> {
+    stacker::grow(STACK_BYTES, || {
+        serde_saphyr::with_deserializer_from_str_with_options(text, options, |from| {
+            Builder::root(seen).deserialize(from)
         })
-    };
-    stacker::grow(STACK_BYTES, read).map_err(|error| describe(&error, document.first_line))
+    })
 }
 
 fn options(seen: &DecodeState) -> Options {

@@ -16,7 +16,7 @@ use crate::strategy::Stamp;
 use crate::structural::{MergeSchema, Schema, Violation};
 use crate::validate::causes::Causes;
 use crate::validate::field::Field;
-use shoal_model::{ResourceId, intern};
+use shoal_model::{ResourceId, Revision, intern};
 
 /// What a definition that is being deleted still offers.
 const ENDING: &[Verb] =
@@ -34,6 +34,8 @@ pub struct CustomType {
     pub scale: Option<ScalePaths>,
     /// Whether stored objects may be of another version.
     pub has_versions: bool,
+    /// Objects that were stored before this revision may be of another schema; `None` where the definition has never changed.
+    pub changed: Option<Revision>,
     has_status: bool,
 }
 
@@ -75,7 +77,7 @@ impl CustomColumn {
 }
 
 impl CustomType {
-    fn of(version: &Value, has_versions: bool) -> Option<Self> {
+    fn of(version: &Value, definition: &Definition<'_>) -> Option<Self> {
         let written =
             version.pointer("/schema/openAPIV3Schema").cloned().unwrap_or_else(|| json!({ "type": "object" }));
         let columns = version.get("additionalPrinterColumns").and_then(Value::as_array);
@@ -87,7 +89,8 @@ impl CustomType {
             written,
             columns: if columns.is_empty() { CustomColumn::of(&age).into_iter().collect() } else { columns },
             scale: scale.and_then(ScalePaths::of),
-            has_versions,
+            has_versions: definition.has_versions,
+            changed: definition.changed,
             has_status: version.pointer("/subresources/status").is_some_and(Value::is_object),
         })
     }
@@ -97,8 +100,8 @@ impl CustomType {
         self.schema.merge_schema()
     }
 
-    /// The schema for the documents. Version 2 cannot say all of it.
-    pub(crate) fn published(&self, v2: bool) -> Value {
+    /// The schema for the documents. Version 2 cannot say all of it. What all objects have is as in `built_in`, another kind's schema.
+    pub(crate) fn published(&self, v2: bool, built_in: &Value) -> Value {
         let mut schema = self.written.clone();
         if v2 {
             reduce(&mut schema);
@@ -106,12 +109,9 @@ impl CustomType {
         let Some(fields) = schema.as_object_mut() else { return schema };
         let properties = fields.entry("properties").or_insert_with(|| json!({}));
         if let Some(properties) = properties.as_object_mut() {
-            for (name, what) in [("apiVersion", "The version of this object's schema."), ("kind", "What it is.")] {
-                properties.insert(name.into(), json!({ "description": what, "type": "string" }));
+            for name in ["apiVersion", "kind", "metadata"] {
+                properties.insert(name.into(), crate::json::at(built_in, &format!("/properties/{name}")).clone());
             }
-            let metadata =
-                json!({ "description": "Name, labels and the like.", "$ref": format!("#/$defs/{OBJECT_META}") });
-            properties.insert("metadata".into(), metadata);
         }
         schema
     }
@@ -159,7 +159,9 @@ pub fn kinds_of(definition: &Object) -> Vec<Arc<Resource>> {
     let versions = spec.get("versions").and_then(Value::as_array);
     let mut versions: Vec<&Value> = versions.into_iter().flatten().collect();
     versions.sort_by_key(|version| std::cmp::Reverse(priority(text(version, "name"))));
-    let definition = Definition { spec, has_versions: versions.len() > 1, is_ending: definition.is_terminating() };
+    let changed = (definition.meta.generation > Some(1)).then_some(definition.revision);
+    let definition =
+        Definition { spec, changed, has_versions: versions.len() > 1, is_ending: definition.is_terminating() };
     let is_stored = |version: &Value| version.get("storage") == Some(&Value::Bool(true));
     let stored = versions.iter().find(|version| is_stored(version));
     let Some(stored) = stored.and_then(|version| definition.resource(version, None)) else { return Vec::new() };
@@ -184,6 +186,7 @@ pub fn is_established(definition: &Value) -> bool {
 struct Definition<'v> {
     spec: &'v Value,
     has_versions: bool,
+    changed: Option<Revision>,
     is_ending: bool,
 }
 
@@ -193,7 +196,7 @@ impl Definition<'_> {
         let names = self.spec.get("names")?;
         let (group, kind) = (intern(text(self.spec, "group"))?, intern(text(names, "kind"))?);
         let name = intern(text(version, "name"))?;
-        let custom = Arc::new(CustomType::of(version, self.has_versions)?);
+        let custom = Arc::new(CustomType::of(version, self)?);
         let mut subresources = Vec::new();
         subresources.extend(custom.scale.as_ref().map(|_| Subresource::scale()));
         subresources.extend(custom.has_status.then(|| Subresource::status(kind)));

@@ -40,14 +40,16 @@ pub(super) fn all(catalog: &Catalog, dialect: Dialect) -> Map<String, Value> {
         let rendered = render_type(catalog, &name, schema, dialect);
         (name, rendered)
     };
-    schema::definitions().into_iter().chain(custom(catalog, dialect)).map(render).collect()
+    let built_in = schema::definitions();
+    let custom = custom(catalog, dialect, built_in.get("io.k8s.api.core.v1.ConfigMap").unwrap_or(&Value::Null));
+    built_in.into_iter().chain(custom).map(render).collect()
 }
 
 /// The types that definitions describe, and lists of them.
-fn custom(catalog: &Catalog, dialect: Dialect) -> Vec<(String, Value)> {
+fn custom(catalog: &Catalog, dialect: Dialect, built_in: &Value) -> Vec<(String, Value)> {
     let described = catalog.resources().iter().filter_map(|row| Some((row, row.custom()?)));
     let types = described.flat_map(|(row, custom)| {
-        let published = custom.published(dialect == Dialect::V2);
+        let published = custom.published(dialect == Dialect::V2, built_in);
         [(row.type_name.to_owned(), published), (format!("{}List", row.type_name), schema::list_type(row))]
     });
     types.collect()

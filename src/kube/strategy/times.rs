@@ -16,7 +16,7 @@ const TWICE: [ResourceId; 2] = [id::DEPLOYMENTS, id::CERTIFICATE_SIGNING_REQUEST
 /// Settles them in the next version of an object. `old` is the last one, null for a new object. What a custom resource has
 /// under these names is its controllers' own.
 pub(crate) fn settle(res: &Resource, old: &Value, new: &mut Value, now: Timestamp) {
-    if res.custom().is_some() {
+    if res.custom().is_some() || res.id == id::CUSTOM_RESOURCE_DEFINITIONS {
         return;
     }
     if res.id == id::NODES {

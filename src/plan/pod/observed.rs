@@ -50,7 +50,7 @@ pub struct Observed {
     /// Why the node has evicted the pod.
     pub evicted: Option<String>,
     /// Why the node does not run the pod at all: reason and message.
-    pub refused: Option<(&'static str, String)>,
+    pub refused: Option<(String, String)>,
     /// When its disk usage is measured.
     pub measurement: Measurement,
     /// The pod object is gone: nothing more can be reported.

@@ -39,7 +39,8 @@ impl Observed {
         if self.any_running() {
             self.shutdown_by = Some(now + super::containers::grace(pod));
         } else if !status::is_terminal(pod, self) {
-            self.refused = Some(("NodeShutdown", "Pod was rejected as the node is shutting down.".to_owned()));
+            self.refused =
+                Some(("NodeShutdown".to_owned(), "Pod was rejected as the node is shutting down.".to_owned()));
         }
     }
 }

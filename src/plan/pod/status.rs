@@ -69,9 +69,9 @@ pub fn report(pod: &Pod, observed: &Observed, now: Timestamp) -> PodStatus {
 }
 
 /// Why the node ends a pod whose containers would run on: reason and message.
-fn cut_short(pod: &Pod, observed: &Observed, now: Timestamp) -> Option<(&'static str, String)> {
-    if let Some(refused) = &observed.refused {
-        return Some(refused.clone());
+fn cut_short<'a>(pod: &Pod, observed: &'a Observed, now: Timestamp) -> Option<(&'a str, String)> {
+    if let Some((reason, message)) = &observed.refused {
+        return Some((reason, message.clone()));
     }
     if let Some(why) = &observed.evicted {
         return Some((EVICTED, why.clone()));

@@ -118,7 +118,7 @@ impl NodeState {
 }
 
 impl PlacedPod {
-    fn read(pod: &Arc<Object>) -> Result<Self, DecodeError> {
+    pub fn read(pod: &Arc<Object>) -> Result<Self, DecodeError> {
         Ok(Self { object: Arc::clone(pod), footprint: Footprint::of(pod)?, bits: LabelBits::of(pod) })
     }
 

@@ -11,6 +11,7 @@ mod resources;
 mod topology_spread;
 mod volumes;
 
+pub(super) use self::node_rules::is_taken;
 pub(super) use self::nodes::Nodes;
 use super::demand::Demand;
 use super::index::SchedulerIndex;

@@ -53,8 +53,9 @@ impl PodState {
         observed.node_ips.clone_from(&start.parts.node.ips);
         observed.fence(start.fence, now);
         let node = &start.parts.node;
-        observed.refused =
+        let unsafe_here =
             pod::security::refusal(&pod, &node.allowed_sysctls, node.machine.apparmor, node.machine.user_namespaces);
+        observed.refused = unsafe_here.map(|(reason, why)| (reason.to_owned(), why)).or(start.rejected);
         if start.parts.shutdown.has_begun() {
             observed.arrived_during_shutdown(&pod, now);
         }

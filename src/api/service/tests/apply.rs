@@ -63,3 +63,11 @@ async fn a_client_manages_what_it_writes_under_the_name_that_it_gives() {
     let fields = &changed.body["metadata"]["managedFields"][1]["fieldsV1"];
     assert_eq!(*fields, json!({ "f:data": { "f:new": {} } }));
 }
+
+#[tokio::test]
+async fn a_key_that_comes_twice_is_refused_with_its_line() {
+    let api = TestApi::start().await;
+    let config = "apiVersion: v1\nkind: ConfigMap\ndata:\n  x: a\n  x: b\n";
+    let refused = apply(&api, &format!("{MAPS}/a"), "fieldManager=one&fieldValidation=Strict", config).await;
+    assert!(refused.code == 400 && refused.text.contains(r#"line 5: key \"x\" already set"#), "{}", refused.text);
+}

@@ -172,3 +172,19 @@ async fn custom_resources_are_in_the_documents() {
     assert_eq!(schema["x-kubernetes-group-version-kind"][0]["kind"], "Widget");
     assert!(api.get("/openapi/v2").await["definitions"]["com.example.shop.v1.WidgetList"].is_object());
 }
+
+#[tokio::test]
+async fn a_new_default_shows_in_older_objects_and_is_no_change_of_theirs() {
+    let api = with_widgets().await;
+    api.ok("POST", WIDGETS, widget(json!({ "size": 1 }))).await;
+    let path = format!("{DEFINITIONS}/widgets.shop.example.com");
+    let mut changed = api.ok("GET", &path, Value::Null).await;
+    changed["spec"]["versions"].as_array_mut().unwrap().remove(0);
+    changed["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"]["properties"]["shape"] =
+        json!({ "type": "string", "default": "round" });
+    api.ok("PUT", &path, changed).await;
+    let mut older = api.ok("GET", WIDGETS, Value::Null).await["items"][0].take();
+    assert_eq!(older["spec"]["shape"], "round");
+    older["metadata"]["labels"] = json!({ "a": "b" });
+    assert_eq!(api.ok("PUT", &format!("{WIDGETS}/a"), older).await["metadata"]["generation"], 1);
+}

@@ -87,3 +87,17 @@ async fn nodes_are_read_through_their_proxy_and_never_written() {
         assert!(answer.code == code && answer.text.contains(says), "{method} {path}: {answer:?}");
     }
 }
+
+#[tokio::test]
+async fn the_keys_of_tokens_are_found_over_http2_too() {
+    let api = TestApi::start().await;
+    let found = api.ok("GET", "https://cluster:6443/.well-known/openid-configuration", Value::Null).await;
+    assert_eq!(found["jwks_uri"], "https://cluster:6443/openid/v1/jwks");
+}
+
+#[tokio::test]
+async fn a_group_without_a_stable_version_has_none_and_is_not_listed() {
+    let api = TestApi::start().await;
+    assert_eq!(api.ok("GET", "/apis/storagemigration.k8s.io", Value::Null).await["versions"], json!([]));
+    assert!(!api.ok("GET", "/apis", Value::Null).await.to_string().contains("storagemigration"));
+}

@@ -93,7 +93,7 @@ fn points(nodes: &Nodes<'_>, asked: &[usize], of: impl Fn(&NodeInfo) -> i64) -> 
     if matter { nodes.iter().map(|(_, node)| of(&node.info)).collect() } else { Vec::new() }
 }
 
-fn is_taken((protocol, address, number): &HostPort, node: &NodeState) -> bool {
+pub fn is_taken((protocol, address, number): &HostPort, node: &NodeState) -> bool {
     let everywhere = |address: &str| matches!(address, "" | "0.0.0.0" | "::");
     let overlaps = |other: &str| other == address || everywhere(other) || everywhere(address);
     let mut taken = node.pods.iter().flat_map(|pod| &pod.footprint.extras().ports);

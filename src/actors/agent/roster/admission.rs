@@ -1,0 +1,23 @@
+//! Whether the node has room for a pod that it sees for the first time.
+
+use std::sync::Arc;
+
+use super::Roster;
+use shoal_kube::object::Object;
+use shoal_kube::resource::id;
+use shoal_model::ObjectKey;
+use shoal_plan::scheduler::admission;
+use shoal_view::Stored as _;
+
+impl Roster {
+    /// Reason and message where it has none.
+    pub(super) fn rejection(&self, pod: &Arc<Object>) -> Option<(String, String)> {
+        let is_here = self.inventory.as_ref().is_some_and(|found| found.sandboxes.contains(pod.uid()));
+        if is_here || !admission::is_new(pod) {
+            return None;
+        }
+        let node = self.parts.objects.get(&ObjectKey::new(id::NODES, "", &self.parts.node.name))?;
+        let admitted = self.pods.values().filter(|entry| !entry.gone && entry.rejected.is_none());
+        admission::rejection(pod, &std::sync::Arc::new(node.object()), admitted.map(|entry| &entry.object))
+    }
+}
