@@ -156,6 +156,7 @@ impl ContainerRuntime for Containerd {
             }
         }
         if let Some(sandbox) = sandbox {
+            containers::remove_snapshots_of(&self.api, pod_uid).await?;
             let (groups, cgroup) = (Arc::clone(&self.groups), self.pod_cgroup(&sandbox));
             let remove = move || cgroup::remove(&cgroup).and_then(|()| groups.forget(&sandbox));
             on_groups("remove a pod's control group", remove).await?;
@@ -216,14 +217,16 @@ impl ContainerRuntime for Containerd {
     async fn remove(&self, id: &ContainerId) -> Result<(), Error> {
         let Some(container) = containers::get(&self.api, id).await? else { return Ok(()) };
         let cgroup = self.cgroup_of(&container.spec);
-        containers::remove(&self.api, &container.id, &cgroup).await?;
+        containers::end(&self.api, &container.id, &cgroup).await?;
         directory::remove(&self.pods.streams(id)?)
             .map_err(|error| pods::system("remove a container's streams", &error))?;
         let remove = move || {
             shims::end_leftovers(&container.id);
             cgroup::remove(&cgroup)
         };
-        on_groups("remove a container's control group", remove).await
+        on_groups("remove a container's control group", remove).await?;
+        // Last: after a crash, the rest is found by it.
+        containers::remove(&self.api, &containers::id_of(id)).await
     }
 
     async fn containers(&self) -> Result<Vec<ContainerState>, Error> {

@@ -77,19 +77,20 @@ pub fn reason(exit: &runtime::Exit) -> &'static str {
     }
 }
 
-/// Removes every sandbox, network, volume and log of the pods `strays`. Drivers come last, for they may hang. Where one fails (it
-/// may not have registered yet) the agent sweeps again soon: another node may wait for the volume.
+/// Removes every sandbox, network, volume and log of the pods `strays`. Drivers come last, for they may hang. Where a step fails (a
+/// driver may not have registered yet) the agent sweeps again soon: another node may wait for the volume.
 pub async fn remove(parts: AgentServices, strays: BTreeSet<String>, agent: ActorRef<Message>) {
-    let mut releases = Vec::new();
+    let (mut releases, mut errors) = (Vec::new(), Vec::new());
     for uid in &strays {
         tracing::info!(uid, "removing what is left of a pod that no longer exists");
         match remove_one(&parts, uid).await {
             Ok(()) => releases.push(remove_volumes(&parts, uid)),
-            Err(error) => tracing::warn!(uid, %error, "what is left of a pod could not be removed"),
+            Err(error) => errors.push(error),
         }
     }
-    if let Some(error) = futures::future::join_all(releases).await.into_iter().find_map(Result::err) {
-        tracing::warn!(%error, "the volumes of a pod that no longer exists could not be removed");
+    errors.extend(futures::future::join_all(releases).await.into_iter().filter_map(Result::err));
+    if let Some(error) = errors.first() {
+        tracing::warn!(%error, pods = errors.len(), "what is left of pods that no longer exist could not be removed");
         if let Ok(_only) = parts.mounter.next_sweep.try_lock() {
             tokio::time::sleep(mounter::AGAIN_AFTER).await;
             let _ = agent.cast(Message::Sweep);

@@ -1,12 +1,12 @@
 //! Containers and their tasks (what the daemon calls a container's processes).
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use containerd_client::services::v1::container::Runtime;
 use containerd_client::services::v1::snapshots::{
-    MountsRequest, PrepareSnapshotRequest, RemoveSnapshotRequest, UsageRequest,
+    ListSnapshotsRequest, MountsRequest, PrepareSnapshotRequest, RemoveSnapshotRequest, UsageRequest,
 };
 use containerd_client::services::v1::{
     Container, CreateContainerRequest, CreateTaskRequest, DeleteContainerRequest, DeleteTaskRequest,
@@ -41,6 +41,8 @@ const EXTENSION: &str = "shoal.local/container";
 const LABEL_STARTED: &str = "shoal.local/started";
 /// Label: how it ended, JSON.
 const LABEL_EXIT: &str = "shoal.local/exit";
+/// Label of a snapshot: the uid of its pod.
+const LABEL_POD: &str = "shoal.local/pod";
 /// Exit code of a container whose end nobody saw: its task is gone.
 const UNSEEN: i32 = 137;
 /// Between two attempts to wait, where the daemon is away.
@@ -168,7 +170,7 @@ pub(super) async fn create(
             snapshotter: SNAPSHOTTER.to_owned(),
             key: id.clone(),
             parent: image.snapshot.clone(),
-            labels: HashMap::new(),
+            labels: [(LABEL_POD.to_owned(), spec.id.pod_uid.clone())].into(),
         };
         made(api.snapshots().prepare(leased(prepare, &lease)).await, "prepare a root file system")?;
         let container = describe(&id, spec, image, &mounts(api, &id).await?, cgroup, host)?;
@@ -350,15 +352,19 @@ async fn without_task(api: &Api, container: &Found, cgroup: &Path, world: &World
     }
 }
 
-/// Kills what runs and removes task, container and snapshot.
-pub(super) async fn remove(api: &Api, id: &str, cgroup: &Path) -> Result<(), Error> {
+/// Kills what runs and removes the task.
+pub(super) async fn end(api: &Api, id: &str, cgroup: &Path) -> Result<(), Error> {
     let kill = KillRequest { container_id: id.to_owned(), exec_id: String::new(), signal: SIGKILL, all: true };
     // It may have no task, or one that has ended.
     let _ = api.tasks().kill(request(kill)).await;
     cgroup::thaw(cgroup);
     let wait = WaitRequest { container_id: id.to_owned(), exec_id: String::new() };
     let _ = api.tasks().wait(request(wait)).await;
-    remove_task(api, id, cgroup).await?;
+    remove_task(api, id, cgroup).await
+}
+
+/// Removes a container without a task, and its snapshot.
+pub(super) async fn remove(api: &Api, id: &str) -> Result<(), Error> {
     let delete = DeleteContainerRequest { id: id.to_owned() };
     found(api.containers().delete(request(delete)).await, "remove a container")?;
     remove_snapshot(api, id).await
@@ -378,6 +384,20 @@ async fn remove_task(api: &Api, id: &str, cgroup: &Path) -> Result<(), Error> {
         cgroup::thaw(cgroup);
         tokio::time::sleep(REMOVE_AGAIN).await;
     }
+}
+
+/// Removes a pod's snapshots that have no container: the node or the daemon ended between making, or removing, the two.
+pub(super) async fn remove_snapshots_of(api: &Api, pod_uid: &str) -> Result<(), Error> {
+    let failed = |status| system("list root file systems", &status);
+    let filters = vec![format!("labels.{LABEL_POD:?}=={pod_uid:?}")];
+    let list = ListSnapshotsRequest { snapshotter: SNAPSHOTTER.to_owned(), filters };
+    let mut pages = api.snapshots().list(request(list)).await.map_err(failed)?.into_inner();
+    while let Some(page) = pages.message().await.map_err(failed)? {
+        for snapshot in page.info {
+            remove_snapshot(api, &snapshot.name).await?;
+        }
+    }
+    Ok(())
 }
 
 pub(super) async fn remove_snapshot(api: &Api, id: &str) -> Result<(), Error> {

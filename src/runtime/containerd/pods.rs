@@ -14,6 +14,9 @@ use crate::{ContainerId, Error, PodRuntimeSpec};
 use crate::{directory, temporary::Temporary};
 use shoal_world::entropy::Entropy;
 
+/// Extension of a pod's file while it is written.
+const DRAFT: &str = "new";
+
 /// The pods.
 pub(super) struct Pods {
     directory: PathBuf,
@@ -32,7 +35,7 @@ impl Pods {
     pub(super) fn put(&self, spec: &PodRuntimeSpec) -> Result<(), Error> {
         let path = self.path(&spec.pod_uid)?;
         let write = || -> io::Result<()> {
-            let temporary = path.with_extension("new");
+            let temporary = path.with_extension(DRAFT);
             fs::write(&temporary, serde_json::to_vec(spec)?)?;
             fs::rename(temporary, &path)
         };
@@ -52,10 +55,7 @@ impl Pods {
         let path = self.held(uid)?;
         let written = match until {
             Some(until) => fs::write(&path, pump::written(until)),
-            None => fs::remove_file(&path).or_else(|error| match error.kind() {
-                io::ErrorKind::NotFound => Ok(()),
-                _ => Err(error),
-            }),
+            None => unlink(&path),
         };
         written.map_err(|error| system("write down when a pod ends", &error))
     }
@@ -74,10 +74,10 @@ impl Pods {
         directory::remove(&self.directory.join(name_of_pod(uid)?))
             .map_err(|error| system("remove a pod's streams", &error))?;
         self.hold(uid, None)?;
-        match fs::remove_file(self.path(uid)?) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(system("remove a pod's file", &error)),
-            _ => Ok(()),
-        }
+        let path = self.path(uid)?;
+        unlink(&path.with_extension(DRAFT))
+            .and_then(|()| unlink(&path))
+            .map_err(|error| system("remove a pod's file", &error))
     }
 
     pub(super) fn all(&self) -> Result<Vec<String>, Error> {
@@ -97,6 +97,14 @@ impl Pods {
 pub(super) fn scratch(root: &Path, entropy: &dyn Entropy) -> Result<Temporary, Error> {
     let path = root.join(format!("containerd/scratch/{:016x}", entropy.fork().next_u64()));
     Temporary::make(path).map_err(|error| system("make a directory", &error))
+}
+
+/// A file that is not there is fine.
+fn unlink(path: &Path) -> io::Result<()> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
 }
 
 fn make(directory: &Path) -> io::Result<()> {

@@ -8,7 +8,7 @@ use nix::unistd::Pid;
 
 use super::NAMESPACE;
 
-/// Ends the shims of a container that was removed. Its id holds the pod's uid, so it is no other node's.
+/// Ends the shims of a container whose task was removed. Its id holds the pod's uid, so it is no other node's.
 pub(super) fn end_leftovers(id: &str) {
     let flags = format!("\0-namespace\0{NAMESPACE}\0-id\0{id}\0");
     let pids = fs::read_dir("/proc")

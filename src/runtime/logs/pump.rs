@@ -154,6 +154,10 @@ fn named(pumped: &Pumped) -> io::Result<[OwnedFd; 2]> {
     let [stdout, stderr] =
         FIFOS.map(|name| open(&pumped.streams.join(name), OFlag::O_RDONLY | OFlag::O_NONBLOCK, Mode::empty()));
     let sources = [stdout?, stderr?];
+    // `poll` reports the end of a named pipe only to a reader that has seen a writer, and the node may have died by now.
+    for name in FIFOS {
+        open(&pumped.streams.join(name), OFlag::O_WRONLY | OFlag::O_NONBLOCK, Mode::empty())?;
+    }
     nix::unistd::daemon(true, false)?;
     Ok(sources)
 }

@@ -14,6 +14,7 @@ use super::super::node::{Node, run, text};
 use super::leftovers::marks;
 use super::{node_on, pod, processes, ready, shell, until};
 use crate::runtime_contract::daemon::Containerd;
+use shoal_runtime::logs::pump;
 
 /// Most pods that are created between two faults.
 const BATCH: usize = 20;
@@ -31,6 +32,29 @@ fn pods_and_kills_leave_no_residue_on_the_embedded_runtime() {
 #[test]
 fn pods_and_kills_leave_no_residue_on_containerd() {
     churn(Some(Containerd::start()), setting("CHURN_PODS", 24));
+}
+
+/// Two moments that kills hit rarely: between a snapshot and its container, and before a log pump has opened its pipes.
+#[test]
+fn a_start_that_was_cut_off_leaves_no_snapshot_and_no_log_pump() {
+    let daemon = Containerd::start();
+    let node = node_on(Some(&daemon));
+    come_and_go(&node);
+    let before = snapshot(&node, Some(&daemon));
+    node.apply(&pod("one", "", &[shell(STAYS, "")]));
+    ready(&node, "one");
+    let label = format!("shoal.local/pod={}", node.kubectl(&["get", "pod", "one", "-o=jsonpath={.metadata.uid}"]));
+    ctr(&daemon, &["snapshots", "prepare", "lost"]);
+    ctr(&daemon, &["snapshots", "label", "lost", &label]);
+
+    let streams = node.data.path();
+    run(Command::new("mkfifo").args(pump::FIFOS).current_dir(streams));
+    let [log, until_file, cgroup] = ["pumped", "until", "none"].map(|name| streams.join(name));
+    let word = pump::Pumped { log, until: until_file, cgroup, streams: streams.to_owned() }.to_word();
+    run(Command::new(env!("CARGO_BIN_EXE_shoal")).arg("log-pump").arg(word).arg(pump::FROM_FIFOS));
+
+    node.kubectl(&["delete", "pod", "one", "--timeout=90s"]);
+    becomes_as(&before, &node, Some(&daemon));
 }
 
 #[test]
@@ -69,7 +93,11 @@ fn churn(mut daemon: Option<Containerd>, pods: usize) {
     node.kubectl(&["delete", "pods", "--all", "--wait=false"]);
     node.eventually(&["get", "pods", "--no-headers"], str::is_empty);
     come_and_go(&node);
-    let residue = || snapshot(&node, daemon.as_ref()).into_iter().filter(|mark| !before.contains(mark)).collect();
+    becomes_as(&before, &node, daemon.as_ref());
+}
+
+fn becomes_as(before: &[String], node: &Node, daemon: Option<&Containerd>) {
+    let residue = || snapshot(node, daemon).into_iter().filter(|mark| !before.contains(mark)).collect();
     until("residue", &Vec::new(), residue);
 }
 
@@ -120,14 +148,19 @@ fn helpers(path: &str) -> Vec<(i32, String)> {
         .collect()
 }
 
+fn ctr(daemon: &Containerd, args: &[&str]) -> String {
+    run(Command::new("ctr").args(["--address", text(&daemon.socket()), "--namespace", "shoal"]).args(args))
+}
+
 fn snapshot(node: &Node, daemon: Option<&Containerd>) -> Vec<String> {
     let mut found = marks(node);
     // The zygote stays.
     found.extend(processes(node, "/").iter().skip(1).map(|pid| format!("process {pid}")));
-    let Some(socket) = daemon.map(Containerd::socket) else { return found };
+    let Some(daemon) = daemon else { return found };
+    let socket = daemon.socket();
     found.extend([text(&socket), text(node.data.path())].into_iter().flat_map(helpers).map(|(_, line)| line));
     for kind in ["containers", "tasks", "snapshots"] {
-        let list = run(Command::new("ctr").args(["--address", text(&socket), "--namespace", "shoal", kind, "list"]));
+        let list = ctr(daemon, &[kind, "list"]);
         // Committed snapshots are layers of images.
         found.extend(
             list.lines()
