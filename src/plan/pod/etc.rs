@@ -51,9 +51,10 @@ pub fn kernel_hostname(pod: &Pod, domain: &str) -> Result<String, String> {
     Ok(full)
 }
 
-/// The name that the cluster's DNS has of a pod below its subdomain.
+/// The name that the cluster's DNS has of a pod below its subdomain. A pod with `hostnameOverride` does not call itself so.
 fn full_name(pod: &Pod, domain: &str) -> Option<String> {
-    let subdomain = pod.spec.as_ref()?.subdomain.as_deref().filter(|subdomain| !subdomain.is_empty())?;
+    let spec = pod.spec.as_ref().filter(|spec| spec.hostname_override.is_none())?;
+    let subdomain = spec.subdomain.as_deref().filter(|subdomain| !subdomain.is_empty())?;
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     Some(format!("{}.{subdomain}.{namespace}.svc.{domain}", hostname(pod)))
 }

@@ -21,6 +21,8 @@ pub struct File {
     pub bytes: Vec<u8>,
     /// Permission bits.
     pub mode: u32,
+    /// The user that it belongs to; root where `None`.
+    pub owner: Option<u32>,
 }
 
 /// Files by their path inside the volume.
@@ -118,10 +120,22 @@ fn project(
     if let Some(token) = &source.service_account_token {
         let seconds = token.expiration_seconds.unwrap_or(TOKEN_SECONDS);
         let text = facts.sources.token(token.audience.as_deref().unwrap_or_default(), seconds)?;
-        out.insert(token.path.clone(), file(text.into_bytes(), None, mode));
+        out.insert(token.path.clone(), token_file(facts.pod, text, mode));
         return Ok(());
     }
     Err("this kind of projected source is not supported".to_owned())
+}
+
+/// A token is private where the pod says who reads it: by `fsGroup`, or by one user for all containers.
+fn token_file(pod: &Pod, token: String, mode: Option<i32>) -> File {
+    let context = pod.spec.as_ref().and_then(|spec| spec.security_context.as_ref());
+    let mut users = containers::slots(pod).map(|slot| {
+        let own = slot.container.security_context.as_ref().and_then(|own| own.run_as_user);
+        u32::try_from(own.or_else(|| context?.run_as_user)?).ok()
+    });
+    let owner = users.next().flatten().filter(|first| users.all(|user| user == Some(*first)));
+    let is_private = owner.is_some() || context.is_some_and(|context| context.fs_group.is_some());
+    File { owner, ..file(token.into_bytes(), is_private.then_some(0o600), mode) }
 }
 
 fn config_map(
@@ -195,7 +209,7 @@ fn downward(
 
 fn file(bytes: Vec<u8>, own: Option<i32>, default: Option<i32>) -> File {
     let mode = own.or(default).unwrap_or(DEFAULT_MODE);
-    File { bytes, mode: u32::try_from(mode).unwrap_or(0o644) & 0o777 }
+    File { bytes, mode: u32::try_from(mode).unwrap_or(0o644) & 0o777, owner: None }
 }
 
 #[cfg(test)]
@@ -203,6 +217,23 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_token_is_private_only_where_every_container_can_still_read_it() {
+        let user = |id: u32| json!({ "runAsUser": id });
+        for (of_pod, of_one, expected) in [
+            (json!({}), user(7), (0o644, None)),
+            (user(7), json!({}), (0o600, Some(7))),
+            (user(7), user(8), (0o644, None)),
+            (json!({ "fsGroup": 9 }), user(8), (0o600, None)),
+        ] {
+            let containers = json!([{ "name": "a", "securityContext": of_one }, { "name": "b" }]);
+            let spec = json!({ "securityContext": of_pod, "containers": containers });
+            let pod = serde_json::from_value(json!({ "metadata": {}, "spec": spec })).unwrap();
+            let file = token_file(&pod, String::new(), None);
+            assert_eq!((file.mode, file.owner), expected, "{spec}");
+        }
+    }
 
     #[test]
     fn only_the_outermost_of_what_is_mounted_in_a_volume_is_a_directory_of_it() {

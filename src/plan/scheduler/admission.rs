@@ -22,6 +22,10 @@ pub fn rejection<'a>(
     node: &Arc<Object>,
     admitted: impl Iterator<Item = &'a Arc<Object>>,
 ) -> Option<(String, String)> {
+    if spec::typed(pod).ok()?.os.is_some_and(|os| os.name != "linux") {
+        let why = "Pod was rejected: Failed to admit pod as the OS field doesn't match node OS";
+        return Some(("PodOSNotSupported".to_owned(), why.to_owned()));
+    }
     let (demand, info) = (Demand::read(pod).ok()?, NodeInfo::read(node).ok().filter(|info| info.max_pods > 0)?);
     let others = admitted.filter(|other| !other.is_ended_pod()).filter_map(|other| PlacedPod::read(other).ok());
     // The network refuses the node's own port, and says why.

@@ -15,6 +15,8 @@ use std::ffi::{OsStr, OsString};
 use std::io;
 use std::path::{Component, Path};
 
+use nix::fcntl::AtFlags;
+use nix::unistd::{Uid, fchownat};
 use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
 
@@ -126,6 +128,9 @@ impl VolumeContent<'_> {
             }
             version.make_all(path.parent().unwrap_or(Path::new("")), self.directory())?;
             version.create(path, &file.bytes, self.file(file.mode))?;
+            if let Some(owner) = file.owner {
+                fchownat(version, path, Some(Uid::from_raw(owner)), None, AtFlags::AT_SYMLINK_NOFOLLOW)?;
+            }
         }
         Ok(())
     }

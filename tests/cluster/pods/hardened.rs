@@ -36,6 +36,10 @@ fn a_hardened_chart_runs_as_it_is_written() {
         );
         assert_eq!(main("cat /key/k; pwd; touch /x 2>/dev/null || echo refused"), "secret/app/work/today\nrefused");
         assert_eq!(main("id -G"), "102 1001", "not the group that the image has its user in");
+        assert_eq!(
+            main("stat -Lc %a:%u /var/run/secrets/kubernetes.io/serviceaccount/token"),
+            main("echo 640:$(id -u)")
+        );
         assert_eq!(main("stat -c %a /dev/shm /tmp"), "1777\n2777");
         assert_eq!(main("echo $(($(stat -fc '%b*%S' /memory) >> 20))"), "64", "as large as the pod's memory");
         assert!(host.is_dir(), "a path of the node that is not there is made");

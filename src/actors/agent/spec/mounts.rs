@@ -144,7 +144,7 @@ async fn own_files(
         (termination.as_str(), String::new(), message_path, 0o666),
     ];
     for (name, text, destination, mode) in files {
-        let file = PayloadFile { bytes: text.into_bytes(), mode };
+        let file = PayloadFile { bytes: text.into_bytes(), mode, owner: None };
         let path = site.parts.volumes.write(site.uid(), name, &file).await?;
         own(out, path, destination);
     }

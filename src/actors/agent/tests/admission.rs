@@ -16,6 +16,7 @@ async fn a_pod_that_does_not_fit_fails_and_one_that_runs_stays_over_a_restart() 
         ("a", json!({ "resources": cpu }), json!({}), "OutOfcpu"),
         ("b", json!({ "ports": port }), json!({}), "NodePorts"),
         ("c", json!({}), json!({ "nodeSelector": { "no": "where" } }), "NodeAffinity"),
+        ("d", json!({}), json!({ "os": { "name": "windows" } }), "PodOSNotSupported"),
     ];
     for (name, container, spec, _) in unfit.clone() {
         bench.api.put(key(name), pod(name, container, spec));

@@ -5,7 +5,7 @@ use std::os::unix::fs::{MetadataExt as _, symlink};
 use super::*;
 
 fn file(text: &str) -> PayloadFile {
-    PayloadFile { bytes: text.into(), mode: 0o644 }
+    PayloadFile { bytes: text.into(), mode: 0o644, owner: None }
 }
 
 #[tokio::test]

@@ -22,7 +22,7 @@ impl Bed {
     }
 
     fn write(&self, files: &[(&str, &str)], group: Option<u32>) -> io::Result<()> {
-        let file = |text: &str| PayloadFile { bytes: text.into(), mode: 0o400 };
+        let file = |text: &str| PayloadFile { bytes: text.into(), mode: 0o400, owner: None };
         let files: Payload = files.iter().map(|(name, text)| ((*name).to_owned(), file(text))).collect();
         let mount_points = ["other/here".to_owned()].into();
         write(&self.volume, &VolumeContent { files: &files, mount_points: &mount_points, group })
