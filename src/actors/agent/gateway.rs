@@ -1,5 +1,7 @@
 //! Logs, sessions and ports of this node's pods, for the API.
 
+mod detach;
+
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::StreamExt as _;
@@ -53,6 +55,13 @@ impl LocalGateway {
         }
         let value = object.value().map_err(|error| Status::internal(error.to_string()))?;
         log::attempt(&value, name, options.previous).map_err(Status::bad_request)?.ok_or_else(absent)
+    }
+
+    /// Whether a container's input stays open when a client's ends.
+    fn keeps_input(&self, container: &ContainerRef) -> Option<bool> {
+        let record = self.parts.objects.get(&ObjectKey::new(id::PODS, &container.namespace, &container.pod))?;
+        let pod = record.object().view::<Pod>().ok()?;
+        Some(containers::find(&pod, &container.container)?.container.stdin_once != Some(true))
     }
 
     async fn running(&self, container: &ContainerRef) -> Result<ContainerId, Status> {
@@ -125,6 +134,7 @@ impl NodeGateway for LocalGateway {
         let id = self.running(container).await?;
         let joined = self.parts.runtime.attach(&id, spec).await.map_err(|error| told(container, &error))?;
         match joined {
+            Some(session) if self.keeps_input(container) == Some(true) => Ok(detach::at_end_of_input(session)),
             Some(session) => Ok(session),
             None if spec.stdin => {
                 let runtime = self.parts.runtime.name();

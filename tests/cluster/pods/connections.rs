@@ -95,9 +95,13 @@ fn clients_attach_to_a_first_process_and_older_ones_speak_spdy() {
     node.apply(&pod("terminal", "", &[container("main", script)]));
     ["once", "box", "terminal"].iter().for_each(|name| ready(&node, name));
 
-    let typed = "(sleep 1; echo one; sleep 1) | timeout 5 kubectl attach -i terminal";
-    let said = node.command("sh", &["-c", typed]).output().expect("sh");
-    assert!(String::from_utf8_lossy(&said.stdout).contains("heard one"), "{said:?}");
+    // The end of its input detaches a client, and leaves the container's open.
+    for word in ["one", "two"] {
+        let heard = format!("until kubectl logs terminal | grep -q 'heard {word}'; do sleep 0.1; done");
+        let typed = format!("(echo {word}; {heard}) | kubectl attach -i terminal");
+        let said = run(&mut node.command("timeout", &["90", "sh", "-c", &typed]));
+        assert!(said.contains(&format!("heard {word}")), "{said}");
+    }
 
     let much: Vec<u8> = (0..300_000_u32).flat_map(u32::to_le_bytes).collect();
     let back = piped(&node, &["attach", "-i", "once"], &much, &[]);
