@@ -78,13 +78,13 @@ impl Schema {
         faults.into_vec()
     }
 
-    /// Objects inside of an object (`x-kubernetes-embedded-resource`) and their paths. Of their `metadata` only the type is
-    /// checked here.
-    pub fn embedded<'v>(&self, object: &'v Value) -> Vec<(String, &'v Value)> {
+    /// Where an object and those inside of it (`x-kubernetes-embedded-resource`) have their `metadata`: paths and JSON pointers.
+    pub fn metadata(&self, object: &Value) -> Vec<(String, String)> {
         let mut found = Vec::new();
-        shape::walk(&self.root, object, &Place::Root(""), &mut |node, value, place| {
-            if node.form == Form::Embedded {
-                found.push((place.path(), value));
+        shape::walk(&self.root, object, &Place::Root(""), &mut |node, _, place| {
+            if node.form == Form::Embedded || matches!(place, Place::Root(_)) {
+                let metadata = Place::Field(place, "metadata");
+                found.push((metadata.path(), metadata.pointer()));
             }
         });
         found

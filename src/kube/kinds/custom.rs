@@ -21,6 +21,8 @@ use shoal_model::{ResourceId, Revision, intern};
 /// What a definition that is being deleted still offers.
 const ENDING: &[Verb] =
     &[Verb::Delete, Verb::DeleteCollection, Verb::Get, Verb::List, Verb::Patch, Verb::Update, Verb::Watch];
+/// Most findings in the metadata of an object and of those inside of it.
+const FINDINGS_MAX: usize = 200;
 const OBJECT_META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta";
 
 /// The type of a custom resource at one version.
@@ -103,6 +105,10 @@ impl CustomType {
     /// The schema for the documents. Version 2 cannot say all of it. What all objects have is as in `built_in`, another kind's schema.
     pub(crate) fn published(&self, v2: bool, built_in: &Value) -> Value {
         let mut schema = self.written.clone();
+        if v2 && schema.get("x-kubernetes-preserve-unknown-fields") == Some(&Value::Bool(true)) {
+            // With any property named, clients would refuse all others.
+            return json!({ "type": "object" });
+        }
         if v2 {
             reduce(&mut schema);
         }
@@ -296,9 +302,12 @@ struct CustomRules(Arc<CustomType>);
 
 impl Rules for CustomRules {
     fn check(&self, _resource: &Resource, body: &Value) -> Vec<Finding> {
-        let metadata = body.get("metadata").map(|metadata| schema::check(OBJECT_META, metadata));
-        let within = |found: Finding| Finding { path: format!("metadata.{}", found.path), ..found };
-        let mut found: Vec<Finding> = metadata.into_iter().flatten().map(within).collect();
+        let mut found = Vec::new();
+        for (path, pointer) in self.0.schema.metadata(body) {
+            let within = |found: Finding| Finding { path: format!("{path}.{}", found.path), ..found };
+            let findings = body.pointer(&pointer).into_iter().flat_map(|metadata| schema::check(OBJECT_META, metadata));
+            found.extend(findings.take(FINDINGS_MAX - found.len()).map(within));
+        }
         let unknown = self.0.schema.prune(&mut body.clone());
         found.extend(unknown.into_iter().map(|path| Finding { path, fault: Fault::Unknown }));
         found
@@ -306,8 +315,10 @@ impl Rules for CustomRules {
 
     fn normalize(&self, _resource: &Resource, object: &mut Value) {
         self.0.schema.prune(object);
-        if let Some(metadata) = object.get_mut("metadata") {
-            schema::normalize(OBJECT_META, metadata, true);
+        for (_, pointer) in self.0.schema.metadata(object) {
+            if let Some(metadata) = object.pointer_mut(&pointer) {
+                schema::normalize(OBJECT_META, metadata, true);
+            }
         }
     }
 

@@ -28,6 +28,17 @@ impl Place<'_> {
         path
     }
 
+    /// As a JSON pointer.
+    pub fn pointer(&self) -> String {
+        match self {
+            Self::Root(_) => String::new(),
+            Self::Field(parent, name) | Self::Key(parent, name) => {
+                format!("{}/{}", parent.pointer(), name.replace('~', "~0").replace('/', "~1"))
+            }
+            Self::Item(parent, at) => format!("{}/{at}", parent.pointer()),
+        }
+    }
+
     /// The path of a field below.
     pub fn child(&self, name: &str) -> String {
         Place::Field(self, name).path()

@@ -130,7 +130,7 @@ fn embedded_objects_are_found() {
             "x-kubernetes-preserve-unknown-fields":true}}"#,
     );
     let object = object(r#"[{"kind":"B"}]"#);
-    assert_eq!(schema.embedded(&object), [("spec[0]".into(), &json!({ "kind": "B" }))]);
+    assert_eq!(schema.metadata(&object)[1..], [("spec[0].metadata".into(), "/spec/0/metadata".into())]);
 }
 
 /// Alternatives inside of each other, each of which looks at the whole list again.

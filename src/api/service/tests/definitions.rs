@@ -11,6 +11,7 @@ fn definition() -> Value {
         "properties": {
             "size": { "type": "integer", "minimum": 1 },
             "color": { "type": "string", "default": "red", "enum": ["red", "blue"] },
+            "inner": { "type": "object", "x-kubernetes-preserve-unknown-fields": true, "x-kubernetes-embedded-resource": true },
             "free": { "type": "object", "x-kubernetes-preserve-unknown-fields": true },
         },
     });
@@ -187,4 +188,13 @@ async fn a_new_default_shows_in_older_objects_and_is_no_change_of_theirs() {
     assert_eq!(older["spec"]["shape"], "round");
     older["metadata"]["labels"] = json!({ "a": "b" });
     assert_eq!(api.ok("PUT", &format!("{WIDGETS}/a"), older).await["metadata"]["generation"], 1);
+}
+
+#[tokio::test]
+async fn metadata_of_an_embedded_object_has_only_the_known_fields() {
+    let api = with_widgets().await;
+    let inner = json!({ "apiVersion": "v1", "kind": "Pod", "metadata": { "name": "p", "odd": 1 } });
+    let body = widget(json!({ "size": 1, "inner": inner }));
+    assert_eq!(api.send("POST", &format!("{WIDGETS}?fieldValidation=Strict"), body.clone()).await.code, 400);
+    assert_eq!(api.ok("POST", WIDGETS, body).await["spec"]["inner"]["metadata"], json!({ "name": "p" }));
 }
