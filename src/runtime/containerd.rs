@@ -12,6 +12,7 @@ mod exec;
 mod images;
 mod pods;
 mod shims;
+mod snapshots;
 mod streams;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -156,7 +157,7 @@ impl ContainerRuntime for Containerd {
             }
         }
         if let Some(sandbox) = sandbox {
-            containers::remove_snapshots_of(&self.api, pod_uid).await?;
+            snapshots::remove_of_pod(&self.api, pod_uid).await?;
             let (groups, cgroup) = (Arc::clone(&self.groups), self.pod_cgroup(&sandbox));
             let remove = move || cgroup::remove(&cgroup).and_then(|()| groups.forget(&sandbox));
             on_groups("remove a pod's control group", remove).await?;
@@ -245,7 +246,7 @@ impl ContainerRuntime for Containerd {
         for container in self.all().await? {
             let id = &container.spec.id;
             if id.pod_uid == pod_uid {
-                let bytes = containers::disk_usage(&self.api, &container.id).await?;
+                let bytes = snapshots::disk_usage(&self.api, &container.id).await?;
                 let sum: &mut u64 = usage.entry(id.container.clone()).or_default();
                 *sum = sum.saturating_add(bytes);
             }

@@ -5,9 +5,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use containerd_client::services::v1::container::Runtime;
-use containerd_client::services::v1::snapshots::{
-    ListSnapshotsRequest, MountsRequest, PrepareSnapshotRequest, RemoveSnapshotRequest, UsageRequest,
-};
 use containerd_client::services::v1::{
     Container, CreateContainerRequest, CreateTaskRequest, DeleteContainerRequest, DeleteTaskRequest,
     GetContainerRequest, KillRequest, ListContainersRequest, ListTasksRequest, StartRequest, UpdateContainerRequest,
@@ -20,6 +17,7 @@ use prost_types::Any;
 
 use super::api::{Api, SNAPSHOTTER, found, leased, made, request, system};
 use super::images::Unpacked;
+use super::snapshots::{self, layers, mounts};
 use super::streams::TaskStreams;
 use crate::logs::pump::Pumped;
 use crate::logs::reader::settled;
@@ -41,8 +39,6 @@ const EXTENSION: &str = "shoal.local/container";
 const LABEL_STARTED: &str = "shoal.local/started";
 /// Label: how it ended, JSON.
 const LABEL_EXIT: &str = "shoal.local/exit";
-/// Label of a snapshot: the uid of its pod.
-const LABEL_POD: &str = "shoal.local/pod";
 /// Exit code of a container whose end nobody saw: its task is gone.
 const UNSEEN: i32 = 137;
 /// Between two attempts to wait, where the daemon is away.
@@ -166,20 +162,14 @@ pub(super) async fn create(
     let lease = api.lease().await?;
     let id = id_of(&spec.id);
     let made_it = async {
-        let prepare = PrepareSnapshotRequest {
-            snapshotter: SNAPSHOTTER.to_owned(),
-            key: id.clone(),
-            parent: image.snapshot.clone(),
-            labels: [(LABEL_POD.to_owned(), spec.id.pod_uid.clone())].into(),
-        };
-        made(api.snapshots().prepare(leased(prepare, &lease)).await, "prepare a root file system")?;
+        snapshots::prepare(api, &id, &image.snapshot, &spec.id.pod_uid, &lease).await?;
         let container = describe(&id, spec, image, &mounts(api, &id).await?, cgroup, host)?;
         let create = CreateContainerRequest { container: Some(container) };
         made(api.containers().create(leased(create, &lease)).await, "make a container")
     };
     let result = made_it.await;
     if result.is_err() {
-        remove_snapshot(api, &id).await?;
+        snapshots::remove(api, &id).await?;
     }
     api.release(lease).await;
     result
@@ -212,27 +202,6 @@ fn describe(
         extensions: [(EXTENSION.to_owned(), Any { type_url: EXTENSION.to_owned(), value: asked })].into(),
         ..Container::default()
     })
-}
-
-/// Directories of the layers below a snapshot, topmost first, read from its mount options.
-fn layers(mounts: &[Mount]) -> Vec<PathBuf> {
-    let options = mounts.iter().flat_map(|mount| &mount.options);
-    let lower = options.filter_map(|option| option.strip_prefix("lowerdir=")).flat_map(|dirs| dirs.split(':'));
-    let bound = mounts.iter().filter(|mount| mount.r#type == "bind").map(|mount| mount.source.as_str());
-    lower.chain(bound).map(PathBuf::from).collect()
-}
-
-async fn mounts(api: &Api, id: &str) -> Result<Vec<Mount>, Error> {
-    let mounts = MountsRequest { snapshotter: SNAPSHOTTER.to_owned(), key: id.to_owned() };
-    let answer = api.snapshots().mounts(request(mounts)).await;
-    Ok(answer.map_err(|status| system("mount a root file system", &status))?.into_inner().mounts)
-}
-
-/// Bytes that a container keeps in its snapshot; 0 where that is gone.
-pub(super) async fn disk_usage(api: &Api, id: &str) -> Result<u64, Error> {
-    let usage = UsageRequest { snapshotter: SNAPSHOTTER.to_owned(), key: id.to_owned() };
-    let answer = found(api.snapshots().usage(request(usage)).await, "measure a container")?;
-    Ok(answer.and_then(|answer| u64::try_from(answer.into_inner().size).ok()).unwrap_or(0))
 }
 
 /// Makes the container's task and starts it. Where that fails, no task is left.
@@ -367,7 +336,7 @@ pub(super) async fn end(api: &Api, id: &str, cgroup: &Path) -> Result<(), Error>
 pub(super) async fn remove(api: &Api, id: &str) -> Result<(), Error> {
     let delete = DeleteContainerRequest { id: id.to_owned() };
     found(api.containers().delete(request(delete)).await, "remove a container")?;
-    remove_snapshot(api, id).await
+    snapshots::remove(api, id).await
 }
 
 /// The task's shim may end in the middle of a removal, which the daemon then cannot answer; the next one finds out. And the
@@ -384,23 +353,4 @@ async fn remove_task(api: &Api, id: &str, cgroup: &Path) -> Result<(), Error> {
         cgroup::thaw(cgroup);
         tokio::time::sleep(REMOVE_AGAIN).await;
     }
-}
-
-/// Removes a pod's snapshots that have no container: the node or the daemon ended between making, or removing, the two.
-pub(super) async fn remove_snapshots_of(api: &Api, pod_uid: &str) -> Result<(), Error> {
-    let failed = |status| system("list root file systems", &status);
-    let filters = vec![format!("labels.{LABEL_POD:?}=={pod_uid:?}")];
-    let list = ListSnapshotsRequest { snapshotter: SNAPSHOTTER.to_owned(), filters };
-    let mut pages = api.snapshots().list(request(list)).await.map_err(failed)?.into_inner();
-    while let Some(page) = pages.message().await.map_err(failed)? {
-        for snapshot in page.info {
-            remove_snapshot(api, &snapshot.name).await?;
-        }
-    }
-    Ok(())
-}
-
-pub(super) async fn remove_snapshot(api: &Api, id: &str) -> Result<(), Error> {
-    let remove = RemoveSnapshotRequest { snapshotter: SNAPSHOTTER.to_owned(), key: id.to_owned() };
-    found(api.snapshots().remove(request(remove)).await, "remove a root file system").map(drop)
 }

@@ -208,7 +208,7 @@ async fn unpack_layer(api: &Api, layer: &Layer, name: &str, parent: &str, lease:
     let mounts = prepared.map_err(|status| system("prepare a layer", &status))?.into_inner().mounts;
     let applied = apply(api, layer, mounts, lease).await;
     if applied.is_err() {
-        super::containers::remove_snapshot(api, &key).await?;
+        super::snapshots::remove(api, &key).await?;
         return applied;
     }
     let commit = CommitSnapshotRequest {
