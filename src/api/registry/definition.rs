@@ -9,7 +9,7 @@ use shoal_model::ObjectKey;
 use shoal_view::Stored as _;
 
 impl Registry {
-    /// What is served now. A client may ask for objects right after their definition was established, before whoever
+    /// What is served now. A client may ask for objects right after their definition was written, before whoever
     /// follows the store has told the catalog.
     pub fn catalog_for(&self, path: &str) -> Arc<Catalog> {
         let catalog = self.catalog.current();
@@ -29,12 +29,14 @@ impl Registry {
     }
 }
 
-/// The name of the definition that a path needs and the catalog does not have.
+/// The name of the definition that a path needs, unless it is of a built-in resource.
 fn definition_of(path: &str, catalog: &Catalog) -> Option<String> {
     let mut parts = path.strip_prefix("/apis/")?.split('/');
     let (group, version) = (parts.next()?, parts.next()?);
     let rest: Vec<&str> = parts.skip_while(|part| *part == "watch").collect();
     let (["namespaces", _, plural, ..] | [plural, ..]) = rest.as_slice() else { return None };
-    let is_missing = !plural.is_empty() && group.contains('.') && catalog.find(group, version, plural).is_none();
-    is_missing.then(|| format!("{plural}.{group}"))
+    let is_custom = !plural.is_empty()
+        && group.contains('.')
+        && catalog.find(group, version, plural).is_none_or(|row| row.custom().is_some());
+    is_custom.then(|| format!("{plural}.{group}"))
 }

@@ -66,7 +66,7 @@ async fn events_of_a_watch_in_protobuf_have_their_length_before_them() {
 #[tokio::test]
 async fn metadata_alone_comes_in_protobuf_from_gets_lists_and_watches() {
     let api = TestApi::start().await;
-    api.ok("POST", MAPS, config_map("a", "the content")).await;
+    api.ok("POST", MAPS, json!({ "metadata": { "name": "a" }, "data": { "k": "the content" } })).await;
     let has = |bytes: &[u8], part: &[u8]| bytes.windows(part.len()).any(|one| one == part);
     let (_, _, whole) = asked(&api, "GET", &format!("{MAPS}/a"), MEDIA).await;
     // Field 1 of the message, whose first field is the name.
