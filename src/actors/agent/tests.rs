@@ -135,7 +135,13 @@ fn settings() -> NodeSettings {
         mesh: Vec::new(),
         pod_cidr: "10.244.0.0/24".to_owned(),
         labels: BTreeMap::new(),
-        machine: Hardware { cpus: 2, memory_bytes: 4 << 30, architecture: "amd64".to_owned(), ..Hardware::default() },
+        machine: Hardware {
+            cpus: 2,
+            memory_bytes: 4 << 30,
+            disk_bytes: 64 << 30,
+            architecture: "amd64".to_owned(),
+            ..Hardware::default()
+        },
         log_root: "/var/log/pods".into(),
         cloud: Default::default(),
         cluster_dns: None,

@@ -55,12 +55,17 @@ fn the_node_evicts_who_keeps_more_than_its_limit_with_containerd() {
 
 #[test]
 fn a_node_without_memory_ends_who_uses_most_beyond_its_request() {
-    // More than any machine has: there is always too little. The scheduler would place nothing here.
-    let node = Node::start_with("embedded", "[agent]\nleast_free_memory = \"100000Gi\"");
+    let mut node = Node::start_with("embedded", "[agent]\nleast_free_memory = \"1Mi\"");
     let asks = |memory: &str| format!("args: [sleep, forever], resources: {{requests: {{memory: {memory}}}}}");
     let here = "  nodeName: node-a\n";
     node.apply(&pod("greedy", here, &[container("main", &asks("\"1\""))]));
     node.apply(&pod("modest", here, &[container("main", &asks("64Mi"))]));
+    ["greedy", "modest"].iter().for_each(|name| super::ready(&node, name));
+    // More than any machine has: there is always too little, and no new pod would be admitted.
+    node.kill_9();
+    let settings = std::fs::read_to_string(node.config()).expect("the settings");
+    std::fs::write(node.config(), settings.replace("\"1Mi\"", "\"100000Gi\"")).expect("the settings");
+    node.launch();
     becomes(&node, "greedy", ".status.reason", "Evicted");
     let message = field(&node, "greedy", ".status.message");
     assert!(message.starts_with("The node was low on resource: memory. The pod was using "), "{message}");
