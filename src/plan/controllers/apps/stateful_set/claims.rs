@@ -71,7 +71,8 @@ impl VolumeClaims<'_> {
         for claim in self.existing(&pod.key.name) {
             let is_free = owner::controller(claim).is_none_or(|one| is_ours(&one.uid));
             let owner = self.owner((!is_wanted).then_some(pod)).filter(|_| is_free);
-            if !claim.owner_uids().filter(|uid| is_ours(uid)).eq(owner.map(Object::uid)) {
+            let lacks_controller = owner.is_some() && owner::controller(claim).is_none();
+            if lacks_controller || !claim.owner_uids().filter(|uid| is_ours(uid)).eq(owner.map(Object::uid)) {
                 plan.commands.push(owner::edit_references(claim, |references| {
                     references.retain(|one| !is_ours(text(one, "/uid")));
                     references.extend(owner.map(owner::reference));

@@ -112,3 +112,16 @@ fn a_relabelled_pod_keeps_its_name_until_it_goes() {
     cluster.after(0);
     assert_eq!(cluster.pod_writes(), "+db-1");
 }
+
+#[test]
+fn a_set_that_owns_a_claim_also_controls_it() {
+    let (mut cluster, set) = running(json!({
+        "volumeClaimTemplates": [{ "metadata": { "name": "data" } }],
+        "persistentVolumeClaimRetentionPolicy": { "whenScaled": "Retain", "whenDeleted": "Delete" },
+    }));
+    let claim = ObjectKey::new(id::PERSISTENT_VOLUME_CLAIMS, &set.namespace, "data-db-0");
+    let mut owners = cluster.value(&claim)["metadata"]["ownerReferences"].clone();
+    owners[0]["controller"] = json!(false);
+    cluster.patch(&claim, json!({ "metadata": { "ownerReferences": owners } }));
+    assert_eq!(cluster.value(&claim)["metadata"]["ownerReferences"][0]["controller"], true);
+}
