@@ -251,7 +251,7 @@ fn metrics(service: &Service) -> String {
             f64::from(u8::from(stats.changing_voters)),
         ),
     ];
-    service.metrics.text(&gauges) + &without_effect(service)
+    service.metrics.text(&gauges) + &service.flow_metrics() + &without_effect(service)
 }
 
 /// How many objects there are of each kind that is stored and not obeyed yet.

@@ -5,6 +5,7 @@
 //! flow may hold more seats than are left free, so that one who asks without end gets half, and whoever comes newly finds room.
 
 use std::collections::BTreeMap;
+use std::fmt::Write as _;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -81,6 +82,22 @@ impl ConcurrencyLimit {
         Some(Permit { seats: Arc::clone(self), flow })
     }
 
+    /// Seats and requests of each level, as gauges with Kubernetes' names.
+    pub fn metrics(&self, flows: &Flows) -> String {
+        let (taken, mut text) = (self.taken.lock(), String::new());
+        let mut gauge = |name: &str, value: &dyn Fn(&Level) -> usize| {
+            let _ = writeln!(text, "# TYPE apiserver_flowcontrol_{name} gauge");
+            for level in flows.levels() {
+                let _ =
+                    writeln!(text, "apiserver_flowcontrol_{name}{{priority_level={:?}}} {}", level.name, value(level));
+            }
+        };
+        gauge("nominal_limit_seats", &nominal_seats(flows, self.all));
+        gauge("current_executing_requests", &|level| taken.levels.get(&level.name).map_or(0, |used| used.held));
+        gauge("current_inqueue_requests", &|level| taken.levels.get(&level.name).map_or(0, |used| used.waiting));
+        text
+    }
+
     fn try_take(&self, flow: &Flow, flows: &Flows) -> bool {
         let mut taken = self.taken.lock();
         let free = taken.free_for(&flow.level, flows, self.all);
@@ -107,11 +124,16 @@ impl ConcurrencyLimit {
     }
 }
 
+/// A level's own part of `all` seats.
+fn nominal_seats(flows: &Flows, all: usize) -> impl Fn(&Level) -> usize {
+    let shares = flows.levels().map(|one| one.shares as usize).sum::<usize>().max(1);
+    move |level| (all * level.shares as usize).div_ceil(shares)
+}
+
 impl Taken {
     /// How many more seats the level may take now.
     fn free_for(&self, level: &Level, flows: &Flows, all: usize) -> usize {
-        let shares = flows.levels().map(|one| one.shares as usize).sum::<usize>().max(1);
-        let own = |one: &Level| (all * one.shares as usize).div_ceil(shares);
+        let own = nominal_seats(flows, all);
         let held = |one: &Level| self.levels.get(&one.name).map_or(0, |seats| seats.held);
         let others = flows.levels().filter(|one| one.name != level.name);
         // What others keep for themselves, whether they use it now or not.

@@ -33,6 +33,11 @@ impl Turn {
 }
 
 impl Service {
+    /// The gauges of all levels, as text.
+    pub(crate) fn flow_metrics(&self) -> String {
+        self.concurrency.metrics(&self.objects.snapshot().projection::<Flows>())
+    }
+
     /// Waits until a request is to be served. Whoever stays connected needs no permit.
     pub(super) async fn turn(&self, action: &RequestAttributes<'_>) -> Result<Turn, Status> {
         let identity = action.identity;
