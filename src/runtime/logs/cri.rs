@@ -51,7 +51,11 @@ impl<'a> LogLine<'a> {
 
 /// Appends a record to `out`.
 pub fn encode(out: &mut Vec<u8>, at: Timestamp, stream: Stream, full: bool, text: &[u8]) {
-    out.extend_from_slice(at.rfc3339_nano().as_bytes());
+    record(out, &at.rfc3339_nano(), stream, full, text);
+}
+
+fn record(out: &mut Vec<u8>, time: &str, stream: Stream, full: bool, text: &[u8]) {
+    out.extend_from_slice(time.as_bytes());
     out.push(b' ');
     out.extend_from_slice(stream.name().as_bytes());
     out.extend_from_slice(if full { b" F " } else { b" P " });
@@ -74,17 +78,16 @@ impl Splitter {
 
     /// Takes what was read and appends the records that it completes.
     pub fn push(&mut self, out: &mut Vec<u8>, at: Timestamp, mut bytes: &[u8]) {
-        while let Some(end) = bytes.iter().position(|b| *b == b'\n') {
+        let time = at.rfc3339_nano();
+        out.reserve(self.rest.len() + bytes.len() + bytes.len() / 2);
+        while let Some(end) = memchr::memchr(b'\n', bytes) {
             let (line, rest) = bytes.split_at(end);
-            self.line(out, at, line);
+            let last = self.partial_records(out, &time, line);
+            self.record(out, &time, true, last);
             bytes = rest.get(1..).unwrap_or_default();
         }
-        self.rest.extend_from_slice(bytes);
-        while self.rest.len() > RECORD_BYTES {
-            let tail = self.rest.split_off(RECORD_BYTES);
-            encode(out, at, self.stream, false, &self.rest);
-            self.rest = tail;
-        }
+        let last = self.partial_records(out, &time, bytes);
+        self.rest.extend_from_slice(last);
     }
 
     /// Appends what is left when the output ends without a newline.
@@ -94,16 +97,23 @@ impl Splitter {
         }
     }
 
-    fn line(&mut self, out: &mut Vec<u8>, at: Timestamp, line: &[u8]) {
-        if self.rest.is_empty() && line.len() <= RECORD_BYTES {
-            return encode(out, at, self.stream, true, line);
+    /// Appends records until what is left of a line fits in one, and gives that.
+    fn partial_records<'b>(&mut self, out: &mut Vec<u8>, time: &str, mut bytes: &'b [u8]) -> &'b [u8] {
+        while self.rest.len() + bytes.len() > RECORD_BYTES {
+            let (part, rest) = bytes.split_at(RECORD_BYTES - self.rest.len());
+            self.record(out, time, false, part);
+            bytes = rest;
         }
-        let mut whole = std::mem::take(&mut self.rest);
-        whole.extend_from_slice(line);
-        let mut chunks = whole.chunks(RECORD_BYTES).peekable();
-        while let Some(chunk) = chunks.next() {
-            encode(out, at, self.stream, chunks.peek().is_none(), chunk);
+        bytes
+    }
+
+    /// Appends one record of what was kept and `text`.
+    fn record(&mut self, out: &mut Vec<u8>, time: &str, full: bool, text: &[u8]) {
+        if self.rest.is_empty() {
+            return record(out, time, self.stream, full, text);
         }
+        self.rest.extend_from_slice(text);
+        record(out, time, self.stream, full, &std::mem::take(&mut self.rest));
     }
 }
 

@@ -109,8 +109,8 @@ impl LogWriter {
 
     fn append(&mut self, records: &[u8]) -> io::Result<()> {
         // What was cut off would swallow the next record.
-        let whole = if self.torn { [b"\n", records].concat() } else { records.to_vec() };
-        let written = (&*self.file).write_all(&whole);
+        let whole = if self.torn { &[b"\n", records].concat() } else { records };
+        let written = (&*self.file).write_all(whole);
         if written.is_ok() {
             self.length += whole.len() as u64;
             self.torn = false;
@@ -128,7 +128,11 @@ impl LogWriter {
         let mut draft = self.path.clone().into_os_string();
         draft.push(".new");
         let file = open_locked(Path::new(&draft))?;
-        file.set_len(0)?;
+        // ext4 writes out at once a file that was truncated or that replaces another, and the store's syncs would wait for that.
+        if file.metadata()?.len() > 0 {
+            file.set_len(0)?;
+        }
+        let _ = fs::remove_file(aged(&self.path, self.rotation.files - 1));
         for age in (1..self.rotation.files).rev() {
             let from = if age == 1 { self.path.clone() } else { aged(&self.path, age - 1) };
             match fs::rename(from, aged(&self.path, age)) {

@@ -21,6 +21,8 @@ use shoal_world::clock::{Clock as _, SystemClock};
 pub(super) const STATE_FILE: &str = "state.json";
 /// Bytes that are read from an output at once.
 const READ_BYTES: usize = 16 << 10;
+/// The same once that was too little: all that a pipe holds.
+const PIPE_BYTES: usize = 64 << 10;
 /// Reads of one output in a row, so that one container cannot keep the shim from the others.
 const READS_IN_A_ROW: usize = 16;
 
@@ -70,13 +72,18 @@ impl Container {
 
     /// Moves output into the log; false when that output has ended.
     pub(super) fn pump(&mut self, index: usize) -> bool {
-        let mut buffer = [0; READ_BYTES];
+        let mut buffer = vec![0; READ_BYTES];
         for _ in 0..READS_IN_A_ROW {
             let Some((stream, fd)) = self.outputs.get(index) else { return false };
             match nix::unistd::read(fd.as_fd(), &mut buffer) {
                 // A terminal whose other side has closed reads EIO.
                 Ok(0) | Err(Errno::EIO) => return false,
-                Ok(count) => self.write(*stream, buffer.get(..count).unwrap_or_default()),
+                Ok(count) => {
+                    self.write(*stream, buffer.get(..count).unwrap_or_default());
+                    if count == READ_BYTES {
+                        buffer.resize(PIPE_BYTES, 0);
+                    }
+                }
                 Err(Errno::EINTR) => {}
                 Err(_) => return true,
             }
