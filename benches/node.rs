@@ -3,6 +3,7 @@
 //!
 //! `cargo bench --bench node`. Needs root. `BENCH_RUNTIME` chooses the runtime (embedded).
 //! `BENCH_PARTS` chooses among `pods`, `load`, `storage` and `objects`; `BENCH_PODS` is the number of pods under `load` (500).
+//! `BENCH_AGENT=NAME` makes creates name their client, as real ones do: pods then get `managedFields`.
 
 mod node {
     pub mod load;
@@ -121,7 +122,8 @@ async fn creates(node: &Node) -> Result<(), Failure> {
 
 /// One connection's share of the creates.
 async fn create(mut wire: Wire, body: &str, nth: usize) -> Result<(), Failure> {
-    let head = "POST /api/v1/namespaces/default/pods HTTP/1.1\r\ncontent-type: application/json\r\n";
+    let agent = std::env::var("BENCH_AGENT").map_or_else(|_| String::new(), |name| format!("user-agent: {name}\r\n"));
+    let head = &format!("POST /api/v1/namespaces/default/pods HTTP/1.1\r\ncontent-type: application/json\r\n{agent}");
     for i in (nth..CREATES).step_by(CONNECTIONS) {
         let body = body.replacen("NAME", &format!("pod-{i:05}"), 1);
         let answer = wire.send(head, body.as_bytes(), false).await?;

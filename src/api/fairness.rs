@@ -206,6 +206,16 @@ mod tests {
         flows
     }
 
+    #[tokio::test]
+    async fn gauges_tell_a_levels_seats_and_how_many_are_held() {
+        let (flows, limit) = (levels(&[("a", 1, 0, 0), ("b", 3, 0, 0)]), ConcurrencyLimit::new(8));
+        let level = Arc::clone(flows.levels().next().unwrap());
+        let _held = limit.take(Flow { level, ..Flow::of_user("u") }, &flows).await;
+        let text = limit.metrics(&flows);
+        assert!(text.contains("nominal_limit_seats{priority_level=\"b\"} 6\n"), "{text}");
+        assert!(text.contains("current_executing_requests{priority_level=\"a\"} 1\n"), "{text}");
+    }
+
     fn flow(flows: &Flows, level: &str, who: &str) -> Flow {
         let level = flows.levels().find(|one| &*one.name == level).unwrap();
         Flow { schema: "s".into(), level: Arc::clone(level), of: who.to_owned() }

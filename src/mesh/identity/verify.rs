@@ -17,7 +17,7 @@ use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Distinguishe
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 
 use super::live::SharedIdentity;
-use super::{Error, LiveIdentity, NODE_PREFIX, PeerRejection, inspect};
+use super::{Error, LiveIdentity, NODE_PREFIX, PeerRejection};
 use crate::quic::{ALPN_HTTP3, ANY_NODE};
 use shoal_fault::fault;
 use shoal_model::Timestamp;
@@ -249,7 +249,7 @@ fn refusal(refused: &PeerRejection) -> rustls::Error {
 /// When a certificate was made.
 #[cfg(feature = "mutants")]
 fn first_valid(end_entity: &CertificateDer<'_>) -> UnixTime {
-    let start = inspect::certificate_of(end_entity)
+    let start = super::inspect::certificate_of(end_entity)
         .map_or(std::time::Duration::ZERO, |found| (found.not_before + super::CLOCK_SKEW).since(Timestamp::default()));
     UnixTime::since_unix_epoch(start)
 }
