@@ -75,6 +75,10 @@ fn setting(name: &str, default: usize) -> usize {
 fn churn(mut daemon: Option<Containerd>, pods: usize) {
     let mut node = node_on(daemon.as_ref());
     let mut random = ChaCha8Rng::seed_from_u64(setting("CHURN_SEED", 1) as u64);
+    if let Some(daemon) = &daemon {
+        // A new node imports it in the background. What an import that is cut off leaves, the daemon keeps until its lease ends.
+        until("the toolbox's image", &true, || ctr(daemon, &["images", "list", "-q"]).contains("toolbox"));
+    }
     come_and_go(&node);
     let before = snapshot(&node, daemon.as_ref());
     let (all, mut living): (Vec<usize>, Vec<String>) = ((0..pods).collect(), Vec::new());
