@@ -80,11 +80,15 @@ impl Schema {
 
     /// Where an object and those inside of it (`x-kubernetes-embedded-resource`) have their `metadata`: paths and JSON pointers.
     pub fn metadata(&self, object: &Value) -> Vec<(String, String)> {
-        let mut found = Vec::new();
+        /// Once the paths have so many bytes, further objects are left out: each repeats the keys above it, which may be long.
+        const PATH_BYTES_MAX: usize = 1 << 20;
+        let (mut found, mut bytes) = (Vec::new(), 0);
         shape::walk(&self.root, object, &Place::Root(""), &mut |node, _, place| {
-            if node.form == Form::Embedded || matches!(place, Place::Root(_)) {
+            if bytes < PATH_BYTES_MAX && (node.form == Form::Embedded || matches!(place, Place::Root(_))) {
                 let metadata = Place::Field(place, "metadata");
-                found.push((metadata.path(), metadata.pointer()));
+                let path = metadata.path();
+                bytes += path.len();
+                found.push((path, metadata.pointer()));
             }
         });
         found

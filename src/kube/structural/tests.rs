@@ -160,3 +160,13 @@ fn a_schema_is_bounded() {
     let faults = Schema::compile(&root, "s").unwrap_err();
     assert!(told(&faults).iter().any(|fault| fault.starts_with("s: Forbidden: must have at most 100000 schemas")));
 }
+
+#[test]
+fn a_long_key_is_not_copied_for_every_embedded_object_below_it() {
+    let schema = schema(
+        r#"{"type":"object","additionalProperties":{"type":"array","items":{"type":"object",
+            "x-kubernetes-embedded-resource":true,"x-kubernetes-preserve-unknown-fields":true}}}"#,
+    );
+    let object = json!({ "spec": { "k".repeat(1 << 20): vec![json!({}); 20] } });
+    assert_eq!(schema.metadata(&object).len(), 2);
+}
