@@ -19,6 +19,7 @@ mod cluster {
     pub mod volume_drivers;
 }
 
+mod margin;
 mod mesh;
 mod network;
 pub mod runtime_contract;

@@ -231,7 +231,10 @@ impl Node {
         loop {
             let answer = self.try_kubectl(args);
             match &answer {
-                Ok(text) if accept(text) => return text.clone(),
+                Ok(text) if accept(text) => {
+                    crate::margin::note(&args, deadline, PATIENCE);
+                    return text.clone();
+                }
                 _ if Instant::now() > deadline => {
                     panic!("kubectl {args:?} still says {answer:?}\nnode:\n{}", self.log())
                 }

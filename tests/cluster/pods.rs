@@ -111,7 +111,7 @@ fn until<T: PartialEq + std::fmt::Debug>(what: &str, wanted: &T, found: impl Fn(
     loop {
         let now = found();
         if now == *wanted {
-            return;
+            return crate::margin::note(&what, deadline, PATIENCE);
         }
         assert!(std::time::Instant::now() < deadline, "{what}: {now:?} is not {wanted:?}");
         std::thread::sleep(std::time::Duration::from_millis(100));

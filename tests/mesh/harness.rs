@@ -28,7 +28,10 @@ pub fn wait_until<T>(what: &str, bound: Duration, mut ask: impl FnMut() -> Resul
     let deadline = Instant::now() + bound;
     loop {
         match ask() {
-            Ok(found) => return found,
+            Ok(found) => {
+                crate::margin::note(&what, deadline, bound);
+                return found;
+            }
             Err(complaint) if Instant::now() > deadline => panic!("{what}: not within {bound:?}: {complaint}"),
             Err(_) => sleep(POLL),
         }

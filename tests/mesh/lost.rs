@@ -36,7 +36,7 @@ fn the_only_voter_goes_on_with_an_older_disk_under_revisions_that_nobody_has_see
     let mut a = Machine::found(&segment, "a", "hollow");
     let b = Machine::joined(&segment, "b", "hollow", &a, &a.token(&[]));
     a.kubectl(&["create", "configmap", "kept"]);
-    wait_until("b has it", PATIENCE, || b.try_kubectl(&["get", "configmap", "kept"]).map(drop));
+    b.wait_caught_up(&a);
     a.kill_9();
     let copy = segment.dir().join("copy");
     a.copy_data(&copy);
@@ -46,7 +46,7 @@ fn the_only_voter_goes_on_with_an_older_disk_under_revisions_that_nobody_has_see
         a.kubectl(&["create", "configmap", name]);
     }
     let seen: u64 = a.kubectl(&["get", "configmap", "lost2", REVISION]).parse().expect("a revision");
-    wait_until("b has them", PATIENCE, || b.try_kubectl(&["get", "configmap", "lost2"]).map(drop));
+    b.wait_caught_up(&a);
     a.kill_9();
     put_back(&copy, &a.data);
     a.up(&[]);
@@ -77,7 +77,7 @@ fn the_second_of_two_nodes_goes_on_without_the_founder_and_lets_others_in() {
     wait_until("b holds the authority's key, too", PATIENCE, || {
         if b.data.join("pki/ca.key").exists() { Ok(()) } else { Err("it does not".into()) }
     });
-    wait_until("b has it", PATIENCE, || b.try_kubectl(&["get", "configmap", "kept"]).map(drop));
+    b.wait_caught_up(&a);
     a.kill_9();
     // The founder's disk is gone, and the administrator's kubeconfig with it.
     let kubeconfig = segment.dir().join("saved.kubeconfig");

@@ -219,6 +219,11 @@ fn where_no_voter_can_be_reached_standbys_answer_from_their_copies_and_say_so() 
     others.sort_by_key(|one| !is_standby(one));
     let [standby, other, plain] = &mut others;
     plain.kubectl(&["create", "configmap", "kept"]);
+    // A standby learns that an entry is committed with the next one at the latest, and keeps that through a restart.
+    plain.kubectl(&["create", "configmap", "next"]);
+    standby.wait_caught_up(&a);
+    plain.kubectl(&["delete", "configmap", "next"]);
+    [&*standby, &*other].iter().for_each(|one| one.wait_caught_up(&a));
 
     a.kill_9();
     for api in [&*standby, &*other, &*plain] {
@@ -226,7 +231,7 @@ fn where_no_voter_can_be_reached_standbys_answer_from_their_copies_and_say_so() 
         let output = api.command("kubectl").args(["get", "configmap", "kept"]).output().expect("kubectl runs");
         let warning = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success() && warning.contains("Warning: the cluster has no quorum"), "{warning}");
-        let refused = api.try_kubectl(&["create", "configmap", "late"]).expect_err("nobody can acknowledge it");
+        let refused = api.refuses_a_write();
         assert!(refused.contains("no quorum"), "{refused}");
     }
     assert_ne!(plain.quorum().expect("an answer")["me"], plain.name.as_str(), "it has nothing to show to clients");

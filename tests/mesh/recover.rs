@@ -15,6 +15,7 @@ fn the_last_of_three_voters_answers_refuses_and_is_recovered_and_the_others_come
     let c = Machine::joined(&segment, "c", "hollow", &a, &token);
     wait_until("three vote", PATIENCE * 2, || three_vote(&c));
     a.kubectl(&["create", "configmap", "kept", "--from-literal=k=v"]);
+    c.wait_caught_up(&a);
     let refused = c.try_shoal(&["recover", "--dry-run"]).expect_err("a quorum is there");
     assert!(refused.contains("leads: the quorum is there"), "{refused}");
 
@@ -28,14 +29,14 @@ fn the_last_of_three_voters_answers_refuses_and_is_recovered_and_the_others_come
     let output = c.command("kubectl").args(["get", "configmap", "kept"]).output().expect("kubectl runs");
     let warning = String::from_utf8_lossy(&output.stderr);
     assert!(warning.contains("Warning: the cluster has no quorum"), "{warning}");
-    let refused = c.try_kubectl(&["create", "configmap", "late"]).expect_err("nobody can acknowledge it");
+    let refused = c.refuses_a_write();
     assert!(refused.contains("no quorum: 1 of 3 voters are reachable"), "{refused}");
 
     let plan = c.shoal(&["recover", "--dry-run"]);
     assert!(plan.contains("c would be the only voter") && plan.contains("given up"), "{plan}");
     let refused = c.try_shoal(&["recover"]).expect_err("nobody has said that the others are gone");
     assert!(refused.contains("a,b would be given up") && refused.contains("--given-up a,b"), "{refused}");
-    let refused = c.try_kubectl(&["create", "configmap", "late"]).expect_err("nothing was changed");
+    let refused = c.refuses_a_write();
     assert!(refused.contains("no quorum"), "{refused}");
     let seen = revision(&c);
     let done = c.shoal(&["recover", "--given-up", "a,b"]);

@@ -446,9 +446,31 @@ impl Machine {
         lines[lines.len().saturating_sub(90)..].join("\n")
     }
 
-    /// Copies the data directory of a hollow node; pins of real pods cannot be copied.
+    /// Copies the data directory of a hollow node; pins of real pods cannot be copied. A node that runs may rename a file
+    /// under the copy, which then begins again.
     pub fn copy_data(&self, to: &Path) {
-        bounded(Command::new("cp").arg("-a").arg(&self.data).arg(to), ANSWER).expect("the data can be copied");
+        wait_until("the data is copied", PATIENCE, || {
+            let _ = fs::remove_dir_all(to);
+            bounded(Command::new("cp").arg("-a").arg(&self.data).arg(to), ANSWER)
+        });
+    }
+
+    /// Why its API refuses a write. Asked once: kubectl obeys `Retry-After` ten times.
+    pub fn refuses_a_write(&self) -> String {
+        self.try_shoal(&["token", "create"]).expect_err("nobody can acknowledge it")
+    }
+
+    /// Waits until this node's own copy has all that `voter` has now. Its API would not tell: it passes clients on.
+    pub fn wait_caught_up(&self, voter: &Self) {
+        let wanted = voter.quorum().expect("an answer")["revision"].as_u64();
+        wait_until("its copy is as far as the voter's", PATIENCE, || {
+            same(self.own_status()?["revision"].as_u64().min(wanted), wanted)
+        });
+    }
+
+    /// Like [`Self::quorum`], from the node itself, whatever its role.
+    pub fn own_status(&self) -> Result<Value, String> {
+        serde_json::from_str(&self.local(&["status", "-o", "json"])?).map_err(|error| error.to_string())
     }
 }
 

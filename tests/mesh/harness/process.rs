@@ -36,7 +36,9 @@ pub fn bounded(command: &mut Command, bound: Duration) -> Result<String, String>
     let pid = Pid::from_raw(i32::try_from(child.id()).expect("a process id"));
     let (done, wait) = mpsc::channel();
     std::thread::spawn(move || done.send(child.wait_with_output()));
-    if let Ok(output) = wait.recv_timeout(bound) {
+    let (deadline, ended) = (std::time::Instant::now() + bound, wait.recv_timeout(bound));
+    crate::margin::note(&command.get_args().collect::<Vec<_>>(), deadline, bound);
+    if let Ok(output) = ended {
         outcome(&output.map_err(|error| error.to_string())?)
     } else {
         let _ = kill(pid, Signal::SIGKILL);

@@ -1,0 +1,16 @@
+//! Waits that came close to their bounds: they are the ones that fail on a busier machine.
+
+use std::io::Write as _;
+use std::time::{Duration, Instant};
+
+/// Names a file that gets a line for each wait that took more than a third of its bound.
+const FILE: &str = "SHOAL_TEST_MARGINS";
+
+/// Notes a wait that has ended in time.
+pub fn note(what: &dyn std::fmt::Debug, deadline: Instant, bound: Duration) {
+    let took = bound.saturating_sub(deadline.saturating_duration_since(Instant::now()));
+    let Some(path) = std::env::var_os(FILE).filter(|_| took * 3 > bound) else { return };
+    let line = format!("{took:.1?} of {bound:?} {} {what:?}\n", std::thread::current().name().unwrap_or_default());
+    let file = std::fs::File::options().create(true).append(true).open(path);
+    file.and_then(|mut file| file.write_all(line.as_bytes())).expect("the file of margins can be written");
+}
