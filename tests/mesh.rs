@@ -33,4 +33,5 @@ mod tokens;
 mod unreadable;
 mod versions;
 mod voters;
+mod workers;
 mod workloads;

@@ -7,7 +7,8 @@
 //! nodes that have no vote; `senders` who may send which request; `neighbours` routes to pods of other nodes;
 //! `quorum_controller` the quorum and where control actors run, `quorum` both as they are told, `keys` the authority's
 //! key among voters, `key_tenure` until when a node keeps it; `recovery` what follows the loss of the quorum; `remember` where others are, `load` how busy this
-//! node is, `authority_work` what is done where the authority is, `client_certificates` and `account_tokens` what that is, `counts` its metrics, `backups` on a schedule.
+//! node is, `authority_work` what is done where the authority is, `client_certificates` and `account_tokens` what that is, `counts` its metrics, `backups` on a schedule;
+//! `feed` objects on their way to workers; `store_key` the rotation of the key of Secrets.
 
 pub mod account_tokens;
 pub mod api_certificate;
@@ -19,6 +20,7 @@ pub mod client_certificates;
 pub mod cluster_config;
 pub mod commands;
 pub mod counts;
+pub mod feed;
 pub mod join_endpoint;
 mod key_tenure;
 pub mod keys;
@@ -31,4 +33,5 @@ pub mod recovery;
 pub mod remember;
 pub mod replicas;
 pub mod senders;
+pub mod store_key;
 pub mod trust_sync;

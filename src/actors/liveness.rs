@@ -127,7 +127,11 @@ impl Liveness {
             }
             return Ok(());
         }
-        self.store.contacts().retain(&self.store.members().into_iter().map(|member| member.node).collect());
+        let mut nodes: BTreeSet<String> = self.store.members().into_iter().map(|member| member.node).collect();
+        nodes.extend(self.cache.snapshot().list(id::NODES, None).map(|node| node.key.name.to_string()));
+        // A worker may ask before its Node is in the cache.
+        nodes.extend(view.reachable().map(|member| member.node.to_string()));
+        self.store.contacts().retain(&nodes);
         let led = memory.leads_since.get_or_insert_with(Instant::now).elapsed();
         let seen = |name: &str| self.seen(name, view, memory, led);
         let now = self.world.clock.now();

@@ -248,12 +248,18 @@ fn is_ready(node: &k8s_openapi::api::core::v1::Node) -> bool {
 fn agent_executor(parts: &NodeParts, registry: &Arc<Registry>, authorizer: &Arc<dyn Authorizer>) -> Arc<dyn Executor> {
     let here = Arc::new(Authorized { registry: registry.clone(), authorizer: authorizer.clone() });
     let Some(mesh) = &parts.mesh else { return here };
-    commands::export(mesh.exports(), here.clone());
+    if !parts.store.is_worker() {
+        commands::export(mesh.exports(), here.clone());
+    }
     Arc::new(AgentExecutor { here, store: parts.store.clone(), mesh: mesh.clone() })
 }
 
 /// What the agent and its pods use.
 fn doors(parts: &NodeParts, agent: &Arc<dyn Executor>, tokens: AuthorizedTokens) -> AgentServices {
+    let tokens = match &parts.mesh {
+        Some(mesh) => commands::tokens::source(Arc::new(tokens), &parts.store, mesh),
+        None => Arc::new(tokens),
+    };
     AgentServices {
         node: Arc::new(parts.agent.clone()),
         clock: parts.world.clock.clone(),
@@ -264,7 +270,7 @@ fn doors(parts: &NodeParts, agent: &Arc<dyn Executor>, tokens: AuthorizedTokens)
         logs: parts.logs.clone(),
         objects: Arc::new(parts.store.clone()),
         executor: agent.clone(),
-        tokens: Arc::new(PodTokens::new(Arc::new(tokens))),
+        tokens: Arc::new(PodTokens::new(tokens)),
         puller: parts.puller.clone(),
         mounter: Arc::default(),
         starts: starts(),

@@ -36,7 +36,7 @@ use shoal_mesh::identity::{LiveIdentity, PeerRejection};
 use shoal_mesh::member::Life;
 use shoal_mesh::router::{Handler, Protocol as _};
 use shoal_model::NodeId;
-use shoal_plan::net::upstreams::{self, Upstream, is_standby};
+use shoal_plan::net::upstreams::{self, Upstream};
 use shoal_store::Store;
 use shoal_store::raft::{Replica, ReplicaRole};
 use shoal_world::World;
@@ -134,9 +134,7 @@ impl PassThrough {
     }
 
     fn standbys(&self) -> Vec<NodeId> {
-        let members = self.store.members();
-        let learners = || members.iter().filter(|one| one.standing == ReplicaRole::Learner);
-        self.ordered(learners().filter(|one| is_standby(one.raft_id, learners().map(|one| one.raft_id))).cloned())
+        self.ordered(self.store.members().into_iter().filter(|one| one.standing == ReplicaRole::Learner))
     }
 
     /// Other nodes, best first; none that gossip has given up.

@@ -8,6 +8,7 @@ use std::time::Duration;
 use shoal_api::oidc::OidcSettings;
 use shoal_model::{Cidr, IpFamily, IpRanges};
 use shoal_plan::cluster::cloud::CloudProvider;
+use shoal_plan::cluster::quorum::QuorumPolicy;
 
 /// Everything a node must be told.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -183,10 +184,14 @@ pub struct IngressSettings {
 }
 
 /// The quorum, the control actors, and what follows a node's death. Those of the node that leads count.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ControlSettings {
     /// Most voters: 1, 3 or 5.
     pub voters_max: u8,
+    /// Most replicas that do not vote.
+    pub standbys: u8,
+    /// Whether this node may hold a replica; counts when it joins.
+    pub eligible: bool,
     /// How long a voter is dead before another node votes instead.
     pub replace_after: Duration,
     /// Within which a node that has died is declared dead. Must be the same on every node: see `plan::fencing`.
@@ -197,17 +202,28 @@ pub struct ControlSettings {
     pub slow_disk: Duration,
 }
 
+impl ControlSettings {
+    /// What they say of the voters.
+    pub fn quorum(&self) -> QuorumPolicy {
+        QuorumPolicy { voters_max: usize::from(self.voters_max), replace_after: self.replace_after }
+    }
+}
+
 /// Store of the node.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StoreSettings {
     /// How long old revisions stay readable.
     pub history: Duration,
     /// Bytes of log after which the state is written as a whole and the log cut.
     pub snapshot_bytes: u64,
+    /// The keys that Secrets are encrypted with; absolute, or within the data directory.
+    pub key_file: PathBuf,
+    /// After which they are replaced.
+    pub key_lifetime: Duration,
 }
 
 /// Backups on a schedule. Those of the node that leads count.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct BackupSettings {
     /// Where to; empty for none.
     pub directory: PathBuf,
@@ -215,6 +231,10 @@ pub struct BackupSettings {
     pub every: Duration,
     /// How many are kept.
     pub keep: usize,
+    /// Public keys that they are encrypted for.
+    pub recipients: Vec<String>,
+    /// Whether they may be made without any.
+    pub plain: bool,
 }
 
 /// API server of the node.

@@ -33,18 +33,32 @@ pub fn run(flags: &ControlFlags) -> Result<ExitCode, Failure> {
 
 /// The quorum in a few lines, then the control actors as a table.
 pub fn print(quorum: &Value, now: Timestamp) {
+    if quorum["worker"].is_object() {
+        match quorum["worker"]["follows"].as_str() {
+            Some(replica) => println!("Role      worker, follows {replica}"),
+            None => println!("Role      worker, REACHES NO REPLICA: its pods go on as they are"),
+        }
+        return;
+    }
     let leader = Some(text(quorum, "/leader")).filter(|leader| !leader.is_empty());
     let leader = leader.unwrap_or_else(|| "nobody: writes are refused until a majority of the voters is back".into());
     let changing = if quorum["changingVoters"] == true { "; its voters are being changed" } else { "" };
     println!("Quorum    leader {leader}, term {}{changing}", quorum["term"]);
-    for replica in items(quorum, "replicas").iter().filter(|one| text(one, "/standing") != "learner") {
+    for replica in items(quorum, "replicas") {
         let lag = replica.get("lag").and_then(Value::as_u64);
         let lag = lag.map_or_else(String::new, |lag| format!(", {lag} entries behind"));
-        println!("          {} {}{lag}", text(replica, "/node"), text(replica, "/standing"));
+        println!(
+            "          {} {}{lag}",
+            text(replica, "/node"),
+            text(replica, "/standing").replace("learner", "standby")
+        );
     }
-    let learners = items(quorum, "replicas").iter().filter(|one| text(one, "/standing") == "learner").count();
-    if learners > 0 {
-        println!("          {learners} learners");
+    if let Some(workers) = quorum["workers"].as_u64().filter(|workers| *workers > 0) {
+        println!("          {workers} workers");
+    }
+    match quorum["storeKeyMade"].as_str() {
+        Some(made) => println!("Secrets   encrypted on this node's disk by a key of {made}"),
+        None => println!("Secrets   a new key is not in force yet; this node's log says why"),
     }
     println!("Features  {}", features(quorum));
     let full = quorum.pointer("/disk/full").and_then(Value::as_bool).unwrap_or_default();

@@ -5,7 +5,7 @@
 mod difference;
 
 use std::fs::{File, OpenOptions};
-use std::io::{self, BufReader, Write};
+use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -15,12 +15,15 @@ use tokio::io::AsyncReadExt;
 use tokio_util::compat::FuturesAsyncReadCompatExt;
 
 use self::difference::{Difference, compare};
+use super::actors::QUORUM;
 use super::arguments::cluster::{BackupFlags, RestoreFlags};
+use super::client::resources::items;
 use super::client::{self, JSON, Session};
 use super::failure::{FAILED, Failure};
 use shoal_api::backup::{Batch, RestoreWrite, Restored};
 use shoal_plan::cluster::restore::PASSES;
 use shoal_store::Txn;
+use shoal_store::backup::encryption::{BackupBytes, BackupFile, BackupKeys};
 use shoal_store::backup::{BackupReader, Head, verify};
 
 const BACKUP: &str = "/shoal/v1/backup";
@@ -34,28 +37,59 @@ const CHUNK_BYTES: usize = 64 * 1024;
 pub fn run(flags: &BackupFlags) -> Result<ExitCode, Failure> {
     client::run(async {
         let session = Session::open(&flags.client).await?;
-        let (head, objects) = fetch(&session, &flags.file).await?;
+        let (head, objects) = fetch(&session, &flags.file, &keys_to_write(&session, flags).await?).await?;
         println!("{objects} objects as of revision {} are in {}", head.revision, flags.file.display());
         Ok(ExitCode::SUCCESS)
     })
 }
 
+/// Whom the flags want a backup written for, or else the cluster's settings.
+async fn keys_to_write(session: &Session, flags: &BackupFlags) -> Result<BackupKeys, Failure> {
+    if let Some(file) = &flags.passphrase_file {
+        return BackupKeys::of_passphrase(file).map_err(about(file));
+    }
+    if flags.plain {
+        return Ok(BackupKeys::default());
+    }
+    let mut recipients = flags.recipient.clone();
+    if recipients.is_empty() {
+        let said = session.get(QUORUM, JSON).await?;
+        recipients.extend(items(&said, "backupRecipients").iter().filter_map(|one| one.as_str().map(str::to_owned)));
+    }
+    if recipients.is_empty() {
+        return Err(Failure::usage(
+            "a backup holds every Secret: give --passphrase-file or --recipient, set backup.recipients, or say --plain",
+        ));
+    }
+    Ok(BackupKeys::for_recipients(&recipients)?)
+}
+
+/// Names the file that an error is about.
+fn about<E: Into<Failure>>(file: &Path) -> impl Fn(E) -> Failure {
+    move |error| error.into().context(&file.display().to_string())
+}
+
 /// Runs `shoal restore`.
 pub fn restore(flags: &RestoreFlags) -> Result<ExitCode, Failure> {
-    let name = flags.file.display().to_string();
-    let file = File::open(&flags.file).map_err(|error| Failure::from(error).context(&name))?;
-    let (head, objects) = verify(BufReader::new(file)).map_err(|error| Failure::from(error).context(&name))?;
+    let keys = match (&flags.passphrase_file, &flags.identity_file) {
+        (Some(file), _) => BackupKeys::of_passphrase(file).map_err(about(file))?,
+        (_, Some(file)) => BackupKeys::of_identities(file).map_err(about(file))?,
+        _ => BackupKeys::default(),
+    };
+    let mut file = keys.reader(&flags.file).map_err(about(&flags.file))?;
+    let (head, objects) = verify(&mut file).map_err(about(&flags.file))?;
     println!("{objects} objects as of revision {}, made {}", head.revision, head.time);
     client::run(async {
         let session = Session::open(&flags.client).await?;
-        let now = beside(&flags.file, "now");
-        let (current, _) = fetch(&session, &now).await?;
+        // What the cluster has now is for nobody but this process.
+        let (now, own) = (beside(&flags.file, "now"), BackupKeys::for_recipients(&[])?);
+        let (current, _) = fetch(&session, &now, &own).await?;
         if current.cluster != head.cluster {
             eprintln!(
                 "note: it is of another cluster; what was signed by that one's authority is not good in this one"
             );
         }
-        let outcome = apply(&session, &flags.file, &now, flags.dry_run).await;
+        let outcome = apply(&session, file, own.reader(&now)?, flags.dry_run).await;
         let _ = std::fs::remove_file(&now);
         let told = outcome?;
         println!("{}{}", if flags.dry_run { "would have: " } else { "" }, told.text());
@@ -69,16 +103,19 @@ pub fn restore(flags: &RestoreFlags) -> Result<ExitCode, Failure> {
 }
 
 /// Fetches a backup, checks all of it, and only then gives it its name. Mode 0600: Secrets are in it.
-async fn fetch(session: &Session, path: &Path) -> Result<(Head, u64), Failure> {
+async fn fetch(session: &Session, path: &Path, keys: &BackupKeys) -> Result<(Head, u64), Failure> {
     let unwritable = |error: io::Error| Failure::from(error).context(&format!("cannot write {}", path.display()));
     let draft = beside(path, "part");
     let _ = std::fs::remove_file(&draft);
     // Before the cluster is asked: where there is no room for a file, none is made.
     let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&draft).map_err(unwritable)?;
-    let done = match fetch_into(session, file, &unwritable).await {
-        Ok(()) => keep(&draft, path, &unwritable),
-        Err(failure) => Err(failure),
+    let done = async {
+        fetch_into(session, keys.writer(file).map_err(unwritable)?, &unwritable).await?;
+        let found = verify(keys.reader(&draft)?)?;
+        rename(&draft, path).map_err(unwritable)?;
+        Ok(found)
     };
+    let done = done.await;
     if done.is_err() {
         let _ = std::fs::remove_file(&draft);
     }
@@ -87,7 +124,7 @@ async fn fetch(session: &Session, path: &Path) -> Result<(Head, u64), Failure> {
 
 async fn fetch_into(
     session: &Session,
-    mut file: File,
+    mut file: BackupFile,
     unwritable: &impl Fn(io::Error) -> Failure,
 ) -> Result<(), Failure> {
     let request = client::request(Method::GET, BACKUP, "*/*", None)?;
@@ -97,18 +134,16 @@ async fn fetch_into(
     loop {
         let read = stream.read(&mut chunk).await?;
         if read == 0 {
-            return file.sync_all().map_err(unwritable);
+            return file.finish().map_err(unwritable);
         }
-        file.write_all(chunk.get(..read).unwrap_or_default()).map_err(unwritable)?;
+        file.write(chunk.get(..read).unwrap_or_default()).map_err(unwritable)?;
     }
 }
 
-fn keep(draft: &Path, path: &Path, unwritable: &impl Fn(io::Error) -> Failure) -> Result<(Head, u64), Failure> {
-    let found = verify(BufReader::new(File::open(draft)?))?;
-    std::fs::rename(draft, path).map_err(unwritable)?;
+fn rename(draft: &Path, path: &Path) -> io::Result<()> {
+    std::fs::rename(draft, path)?;
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    File::open(dir).and_then(|dir| dir.sync_all()).map_err(unwritable)?;
-    Ok(found)
+    File::open(dir)?.sync_all()
 }
 
 fn beside(path: &Path, extension: &str) -> PathBuf {
@@ -149,12 +184,17 @@ impl RestoreTotals {
 }
 
 /// Sends what differs, owners before what they own, deletions last.
-async fn apply(session: &Session, backup: &Path, now: &Path, dry_run: bool) -> Result<RestoreTotals, Failure> {
-    let open = |path: &Path| -> Result<_, Failure> { Ok(BackupReader::open(BufReader::new(File::open(path)?))?) };
+async fn apply(
+    session: &Session,
+    mut backup: Box<dyn BackupBytes>,
+    mut now: Box<dyn BackupBytes>,
+    dry_run: bool,
+) -> Result<RestoreTotals, Failure> {
     let mut told = RestoreTotals::default();
     for pass in 0..=PASSES {
         let mut batch = Pending::default();
-        let mut differences = compare(open(backup)?, open(now)?);
+        backup.rewind().and_then(|()| now.rewind())?;
+        let mut differences = compare(BackupReader::open(&mut backup)?, BackupReader::open(&mut now)?);
         while let Some(difference) = differences.next_difference()? {
             if pass == 0 {
                 told.count(&difference);

@@ -116,7 +116,7 @@ pub enum Error {
         /// What the operating system said.
         source: std::io::Error,
     },
-    /// A file is not TOML.
+    /// A file is not TOML, or settings do not fit together.
     #[error("{origin}: {reason}")]
     Syntax {
         /// Where.
@@ -254,6 +254,11 @@ impl Settings {
             self.node.mesh.advertise = vec![SocketAddr::new(self.node.address, self.node.listen.port())];
         }
         self.node.oidc = self.oidc.issuers()?;
+        let backup = &self.node.backup;
+        if !backup.directory.as_os_str().is_empty() && backup.recipients.is_empty() && !backup.plain {
+            let reason = "backups hold every Secret: backup.directory needs backup.recipients, or backup.plain".into();
+            return Err(Error::Syntax { origin: Origin::Derived, reason });
+        }
         network::check(&self.node.network)
     }
 }

@@ -1,6 +1,7 @@
 //! Decisions about the cluster itself: `joining` and `registration` of nodes, `liveness` which nodes are dead, `fencing` what
 //! a node stops by itself, `pressure` whose pod leaves a full machine, `quorum` who votes, `placement` where control actors run, `authority` rotation of the certificate
-//! authority, `recovery` after the loss of a quorum, `restore` from a backup.
+//! authority, `recovery` after the loss of a quorum, `restore` from a backup, `roles` which nodes hold replicas,
+//! `worker_scope` what the others get to see.
 
 pub mod authority;
 pub mod cloud;
@@ -13,3 +14,5 @@ pub mod quorum;
 pub mod recovery;
 pub mod registration;
 pub mod restore;
+pub mod roles;
+pub mod worker_scope;

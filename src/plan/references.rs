@@ -49,11 +49,6 @@ impl References {
         names.contains(name)
     }
 
-    /// Whether there are any but the account.
-    pub fn is_empty(&self) -> bool {
-        self.secrets.is_empty() && self.config_maps.is_empty() && self.claims.is_empty()
-    }
-
     fn variable(&mut self, variable: &EnvVar) {
         let Some(from) = &variable.value_from else { return };
         self.secrets.extend(from.secret_key_ref.iter().map(|key| key.name.clone()));

@@ -77,6 +77,7 @@ impl Store {
     /// leads with another history.
     fn refuse(&self, from: &str, request: &PeerRequest) -> Option<PeerAnswer> {
         match request {
+            _ if self.is_worker() => Some(PeerAnswer::Stranger { raft_id: self.inner.raft_id }),
             PeerRequest::Append { to, .. }
             | PeerRequest::Vote { to, .. }
             | PeerRequest::Stand { to }

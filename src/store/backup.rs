@@ -1,10 +1,11 @@
 //! A backup as bytes: every object at one revision, in key order, in checksummed frames, with a digest over all of it.
 //!
-//! `source` makes one from a store that runs.
+//! `source` makes one from a store that runs, `encryption` keeps it from others.
 //!
 //! The file: eight bytes of magic; then frames of length and CRC-32 (four bytes each, little endian) and a body of named
 //! MessagePack: the head, the objects, and an end with their number and the SHA-256 of every byte before its frame.
 
+pub mod encryption;
 mod source;
 
 use std::io::{self, Read};

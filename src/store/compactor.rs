@@ -71,7 +71,7 @@ pub(super) fn start(inner: &Inner, options: &StoreOptions) {
         };
         tokio::select! {
             biased;
-            () = compactor.run(applied) => {}
+            () = compactor.run(applied), if consensus.id() != super::WORKER => {}
             () = ended => {
                 let cause = shared.durable.borrow().failed.clone().unwrap_or(Error::Unavailable);
                 super::watch::fail(&failed, (&told, &wakes), cause);

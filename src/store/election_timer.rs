@@ -152,6 +152,9 @@ impl ElectionTimer {
 
     /// The log may know less than was committed: after a start the leader is asked.
     async fn catch_up(&self) {
+        if self.forward.consensus.id() == super::WORKER {
+            return;
+        }
         let mut changes = self.forward.consensus.raft().server_metrics();
         loop {
             changes.borrow_and_update();

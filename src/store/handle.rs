@@ -72,6 +72,8 @@ pub(super) struct Inner {
     pub pins: Arc<Pins>,
     pub contacts: Contacts,
     pub caught_up: Arc<watch::Sender<bool>>,
+    /// See [`Store::awaited`].
+    pub awaited: watch::Sender<Revision>,
     pub contact: Arc<Contact>,
     pub tickets: Tickets,
 }
@@ -184,6 +186,9 @@ impl Store {
     /// # Errors
     /// [`Error::Unavailable`].
     pub async fn applied(&self, revision: Revision) -> Result<(), Error> {
+        if self.is_worker() && revision > self.revision() {
+            self.inner.awaited.send_modify(|awaited| *awaited = revision.max(*awaited));
+        }
         let mut applied = self.inner.applied.subscribe();
         let mut failed = self.inner.failed.subscribe();
         tokio::select! {

@@ -8,13 +8,15 @@ use super::raft::LogCommand;
 use super::{Error, Store};
 
 /// The level of this release; 1 is the first that has one.
-pub const OWN: u32 = RESERVE;
+pub const OWN: u32 = WORKERS;
 /// From here on the state has a running digest; see [`super::digest`].
 pub const DIGEST: u32 = 2;
 /// From here on transactions may expect [`Expect::NotTerminating`](super::Expect::NotTerminating).
 pub const NOT_TERMINATING: u32 = 3;
 /// From here on transactions may add to what an object counts; see [`OpAction::Reserve`](super::OpAction::Reserve).
 pub const RESERVE: u32 = 4;
+/// From here on nodes may be workers; see [`super::worker`].
+pub const WORKERS: u32 = 5;
 
 /// What this process can do. Builds for tests may be told of less: an older release then meets a newer cluster.
 pub fn able() -> u32 {

@@ -7,7 +7,7 @@
 //! `commit` the way of a write, `dedup` what keeps a repeated one from being done twice.
 //!
 //! `backup` all of it as a file. `level` what all replicas can do. `digest` what they made of the log, compared;
-//! `alarms` what nobody may miss.
+//! `alarms` what nobody may miss. `encryption` Secrets on the disk. `worker` the copy of a node that has no replica.
 //!
 //! With other nodes: `quorum_contact` whether a quorum answers, `survey` where everybody's log ends, `recovery` a new
 //! beginning with one of them, `cluster` who is in it, `answer` what they ask of this replica, `forward` what this one
@@ -27,6 +27,7 @@ pub mod dedup;
 pub mod digest;
 pub mod disk_health;
 mod election_timer;
+mod encryption;
 mod forward;
 mod hand_over;
 pub mod handle;
@@ -52,6 +53,7 @@ pub mod txn;
 mod wakes;
 pub mod watch;
 pub mod witness;
+pub mod worker;
 mod writer;
 
 pub use handle::Store;
@@ -66,6 +68,7 @@ pub use stats::Stats;
 pub use survey::{Answered, ReplicaSurvey};
 pub use txn::{Committed, Expect, Fence, Op, OpAction, Reservation, Txn};
 pub use watch::Watch;
+pub use worker::{CopyUpdate, WORKER};
 
 use shoal_model::{ObjectKey, Revision};
 

@@ -1,5 +1,6 @@
 //! The multi-version map: every object's retained versions and the ordered history of changes. Pure and in memory.
 
+mod copy;
 mod history;
 mod list;
 mod reserve;
@@ -187,7 +188,7 @@ impl Mvcc {
                 (kind, Record { key, created, modified: revision, value, splice: *splice, decoded: Decoded::default() })
             }
         };
-        self.push(Change { kind, record: Arc::new(record), previous, cause });
+        self.push(Change { kind, record: Arc::new(record), previous, cause, at: revision });
     }
 
     /// Takes in a change that is known to follow.

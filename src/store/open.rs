@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use super::contacts::Contacts;
 use super::dedup::Tickets;
+use super::encryption::Keyring;
 use super::forward::Forward;
 use super::handle::{COMMIT_BYTES, COMMITS, Inner};
 use super::log::owner::{self, Known};
@@ -26,9 +27,12 @@ use super::rounds::Rounds;
 use super::table::ImageTable;
 use super::witness::Witnessed;
 use super::writer::{self, WriterState};
-use super::{Error, Store, compactor, disk_error, election_timer, level};
+use super::{Error, Store, WORKER, compactor, disk_error, election_timer, level};
 use shoal_fault::fault;
 use shoal_world::World;
+
+/// The log of a worker stays empty.
+const EMPTY_LOG: LogSize = LogSize { segment_bytes: 4096, reserve_segments: 0 };
 
 /// Where the log's writer runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -57,7 +61,7 @@ pub struct StoreOptions {
     pub dir: PathBuf,
     /// This node's name.
     pub node: String,
-    /// This replica's number, never used before by another one of the cluster; [`FIRST_VOTER`] founds.
+    /// This replica's number, never used before by another one of the cluster; [`FIRST_VOTER`] founds, [`WORKER`] is none.
     pub raft_id: u64,
     /// How it begins.
     pub role: Role,
@@ -79,6 +83,9 @@ pub struct StoreOptions {
     pub level: u32,
     /// The store that must be there; `None` where there may be none yet.
     pub known: Option<Known>,
+    /// The file of the keys that Secrets are encrypted with, made where missing; its directory must be there. `None`: they are
+    /// written as they are.
+    pub key_file: Option<PathBuf>,
     /// Who is told of every entry that is applied: nobody but in the simulator.
     pub witness: Witnessed,
 }
@@ -100,6 +107,7 @@ impl StoreOptions {
             history_age: Duration::from_mins(5),
             level: level::able(),
             known: None,
+            key_file: None,
             witness: Witnessed::default(),
         }
     }
@@ -127,8 +135,7 @@ impl Store {
         let lock = lock(&world, &options.dir)?;
         let (log, identity) = open_log(&options, &world)?;
         let dir = options.dir.join("log");
-        let mut table = ImageTable::open(disk.clone(), &options.dir.join("state"))?;
-        table.settle(log.index().lock().purged())?;
+        let (table, keys) = open_table(&options, &log, &world)?;
         let shared = Arc::new(WriterState {
             index: log.index(),
             durable: watch::Sender::default(),
@@ -138,6 +145,7 @@ impl Store {
             space: parking_lot::Mutex::default(),
             disk,
             dir,
+            keys,
         });
         let (jobs, ended) = writer::start(log, shared.clone(), lock, options.driver)?;
         let log = LogStore::new(shared.clone(), jobs, options.raft_id)
@@ -196,6 +204,7 @@ fn assemble(
         pins,
         contacts: Contacts::default(),
         caught_up: Arc::default(),
+        awaited: watch::Sender::default(),
         contact: Arc::new(Contact::new(Instant::now())),
         tickets,
     }
@@ -211,6 +220,7 @@ pub(super) fn open_log(options: &StoreOptions, world: &World) -> Result<(Log, u6
     }
     let mut rng = world.entropy.fork();
     let size = LogSize { segment_bytes: options.segment_bytes, reserve_segments: options.reserve_segments };
+    let size = if options.raft_id == WORKER { EMPTY_LOG } else { size };
     let log = Log::open(disk.clone(), &dir.join("log"), size, rng.next_u64())?;
     let (used, end) = {
         let index = log.index();
@@ -228,6 +238,19 @@ pub(super) fn open_log(options: &StoreOptions, world: &World) -> Result<(Log, u6
     }
     let identity = owner::claim(&**disk, dir, options.raft_id, used, rng.next_u64())?;
     Ok((log, identity))
+}
+
+/// Opens the state beside `log`, and the keys of both.
+pub(super) fn open_table(
+    options: &StoreOptions,
+    log: &Log,
+    world: &World,
+) -> Result<(ImageTable, Option<Arc<Keyring>>), Error> {
+    let used = log.index().lock().vote.is_some();
+    let keys = options.key_file.as_ref().map(|path| Keyring::open(path, used, world).map(Arc::new)).transpose()?;
+    let mut table = ImageTable::open(world.disk.clone(), &options.dir.join("state"), keys.clone())?;
+    table.settle(log.index().lock().purged())?;
+    Ok((table, keys))
 }
 
 pub(super) fn lock(world: &World, dir: &Path) -> Result<Box<dyn Send + Sync>, Error> {

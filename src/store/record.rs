@@ -28,6 +28,11 @@ pub struct Record {
 }
 
 impl Record {
+    /// A version as workers get it, who never write it again.
+    pub fn copied(key: ObjectKey, modified: Revision, value: Bytes) -> Arc<Self> {
+        Arc::new(Self { key, created: modified, modified, value, splice: 0, decoded: Decoded::default() })
+    }
+
     /// Whether its deletion has been asked for. A value that cannot be read says nothing of the kind.
     pub fn is_terminating(&self) -> bool {
         let known = self.decoded.terminating.get();
@@ -143,11 +148,13 @@ pub struct Change {
     pub previous: Option<Arc<Record>>,
     /// The causal id of the request that asked for the change (0: none). Carried through the log.
     pub cause: u64,
+    /// When it was made. On a worker that may be later than the record says: an old object has come into its scope.
+    pub at: Revision,
 }
 
 impl Change {
     /// The revision that made the change.
     pub fn revision(&self) -> Revision {
-        self.record.modified
+        self.at
     }
 }

@@ -15,15 +15,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use openraft::{EntryPayload, LeaderId, Membership, Vote};
 use rand::RngCore as _;
 
+use super::encryption::{Keyring, entries};
 use super::lineage::Lineage;
 use super::log::frame::{EntryId, LogRecord, RecordKind};
 use super::log::owner::Known;
 use super::log::{self, Log};
-use super::open::{lock, open_log};
+use super::open::{lock, open_log, open_table};
 use super::raft::log_store::{decode, encode, place};
 use super::raft::machine::Replay;
 use super::raft::{LogId, Peer, Types};
-use super::table::{ImageTable, Table};
+use super::table::Table;
 use super::{Error, StoreOptions, disk_error};
 use shoal_model::Revision;
 use shoal_world::World;
@@ -80,13 +81,11 @@ fn remake(
     world: &World,
     decide: impl FnOnce(&Replay, u64) -> Result<Rebuild, Error>,
 ) -> Result<Revision, Error> {
-    let (disk, dir) = (world.disk.clone(), &options.dir);
-    let _lock = lock(world, dir)?;
+    let _lock = lock(world, &options.dir)?;
     let (mut log, _) = open_log(options, world)?;
-    let mut table = ImageTable::open(disk, &dir.join("state"))?;
-    table.settle(log.index().lock().purged())?;
+    let (mut table, keys) = open_table(options, &log, world)?;
     let mut replay = Replay::new(&table.load()?.unwrap_or_default())?;
-    let behind = replay_log(&log, &mut replay, world, options)?;
+    let behind = replay_log(&log, keys.as_deref(), &mut replay, world, options)?;
     let Some(last) = replay.last() else { return Err(Error::Invalid) };
     let newest = behind.term.max(last.leader_id.term);
     let rebuild = decide(&replay, newest)?;
@@ -113,7 +112,13 @@ struct Behind {
 }
 
 /// Applies what the log has and the state lacks.
-fn replay_log(log: &Log, replay: &mut Replay, world: &World, options: &StoreOptions) -> Result<Behind, Error> {
+fn replay_log(
+    log: &Log,
+    keys: Option<&Keyring>,
+    replay: &mut Replay,
+    world: &World,
+    options: &StoreOptions,
+) -> Result<Behind, Error> {
     let index = log.index();
     let index = index.lock();
     let unreadable = |what: &str| Error::Damaged(format!("the log's {what} is not readable"));
@@ -124,7 +129,7 @@ fn replay_log(log: &Log, replay: &mut Replay, world: &World, options: &StoreOpti
     for slots in slots.chunks(READ) {
         let read = log::read(&*world.disk, &options.dir.join("log"), slots).map_err(|error| disk_error(&error))?;
         for payload in &read {
-            replay.apply(&decode::<Entry>(payload).map_err(|_| unreadable("entry"))?);
+            replay.apply(&entries::decode(payload, keys).map_err(|_| unreadable("entry"))?);
         }
     }
     Ok(Behind { term: vote.map_or(0, |vote| vote.leader_id.term), committed: index.committed })

@@ -5,6 +5,7 @@ pub mod image;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use super::encryption::Keyring;
 use super::mvcc::Image;
 use super::{Error, NO_COPIES, disk_error};
 use shoal_world::disk::Disk;
@@ -38,16 +39,17 @@ const STAGED: &str = "staged";
 pub struct ImageTable {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
+    keys: Option<Arc<Keyring>>,
 }
 
 impl ImageTable {
-    /// Keeps images in `dir`, which is made.
+    /// Keeps images in `dir`, which is made; with `keys` the Secrets in them are encrypted.
     ///
     /// # Errors
     /// [`Error::Disk`].
-    pub fn open(disk: Arc<dyn Disk>, dir: &Path) -> Result<Self, Error> {
+    pub fn open(disk: Arc<dyn Disk>, dir: &Path, keys: Option<Arc<Keyring>>) -> Result<Self, Error> {
         disk.create_dir_all(dir).map_err(|error| disk_error(&error))?;
-        Ok(Self { disk, dir: dir.to_owned() })
+        Ok(Self { disk, dir: dir.to_owned(), keys })
     }
 
     fn images(&self) -> Result<Vec<PathBuf>, Error> {
@@ -65,12 +67,15 @@ impl ImageTable {
             return Ok(None);
         }
         let lent = lends.then(|| file.lend()).transpose().map_err(|error| disk_error(&error))?;
-        let image = image::decode(&mut |offset, out| file.read_at(offset, out), lent).map_err(|error| match error {
-            image::ReadError::Disk(error) => disk_error(&error),
-            image::ReadError::Damaged(what) => {
-                Error::Damaged(format!("{}: {what}. Nothing was changed. {NO_COPIES}", path.display()))
-            }
-        })?;
+        let image =
+            image::decode(&mut |offset, out| file.read_at(offset, out), lent, self.keys.clone()).map_err(|error| {
+                match error {
+                    image::ReadError::Disk(error) => disk_error(&error),
+                    image::ReadError::Damaged(what) => {
+                        Error::Damaged(format!("{}: {what}. Nothing was changed. {NO_COPIES}", path.display()))
+                    }
+                }
+            })?;
         Ok(Some(image))
     }
 
@@ -109,7 +114,7 @@ impl ImageTable {
         let mut file = self.disk.open(&new, true)?;
         file.set_len(0)?;
         let mut at = 0;
-        image::encode(image, &mut |chunk| {
+        image::encode(image, self.keys.clone(), &mut |chunk| {
             file.write_at(at, chunk)?;
             at += chunk.len() as u64;
             Ok(())

@@ -1,6 +1,7 @@
 //! The store as its users see it, on a real directory.
 
 mod contacts;
+mod encryption;
 mod formats;
 mod learners;
 mod lost;
@@ -294,7 +295,7 @@ async fn a_snapshot_installs_into_an_empty_store_with_its_history() {
         target.watch(Scope::ALL, Revision(9)).unwrap().next().await.unwrap().changes[0].revision(),
         Revision(10)
     );
-    let mut table = table::ImageTable::open(empty.boot(), Path::new("/data/state")).unwrap();
+    let mut table = table::ImageTable::open(empty.boot(), Path::new("/data/state"), None).unwrap();
     let kept = table::Table::load(&mut table).unwrap().unwrap();
     assert_eq!(kept.applied, store.revision(), "what was installed is durable");
 }

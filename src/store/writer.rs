@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
+use super::encryption::Keyring;
 use super::log::Log;
 use super::log::frame::{LogRecord, RecordKind};
 use super::log::index::Index;
@@ -83,6 +84,8 @@ pub struct WriterState {
     pub disk: Arc<dyn Disk>,
     /// Where the segments are.
     pub dir: PathBuf,
+    /// What Secrets are encrypted with.
+    pub keys: Option<Arc<Keyring>>,
 }
 
 /// Figures of the log's files.

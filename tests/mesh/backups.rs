@@ -46,7 +46,7 @@ fn a_cluster_is_backed_up_under_load_and_brought_back_while_it_runs() {
     let clients = Clients::start(&[a, b, c]);
     let file = segment.dir().join("cluster.backup");
     let path = file.to_str().expect("a plain path");
-    let told = c.shoal(&["backup", path]);
+    let told = c.shoal(&["backup", "--plain", path]);
     assert!(told.contains("objects as of revision"), "{told}");
     assert_eq!(fs::metadata(&file).expect("the file").permissions().mode() & 0o777, 0o600, "Secrets are in it");
     unwritable(c, &segment);
@@ -76,10 +76,57 @@ fn a_cluster_is_backed_up_under_load_and_brought_back_while_it_runs() {
     assert!(read(&scheduled.join(next)).1.contains_key("configmaps/default/shared-1"));
 }
 
+#[test]
+fn secrets_are_plain_on_no_disk_and_an_encrypted_backup_brings_them_into_an_empty_cluster() {
+    /// `hunter2hunter2!` as a Secret has it.
+    const STORED: &str = "aHVudGVyMmh1bnRlcjIh";
+    let segment = Segment::new();
+    let [identity, passphrase, scheduled, for_key, for_phrase] =
+        ["identity", "passphrase", "scheduled", "key.backup", "phrase.backup"]
+            .map(|name| segment.dir().join(name).display().to_string());
+    let key = age::x25519::Identity::generate();
+    fs::write(&identity, age::secrecy::ExposeSecret::expose_secret(&key.to_string())).expect("a file");
+    fs::write(&passphrase, "a long passphrase\n").expect("a file");
+    let mut a = Machine::found(&segment, "a", "hollow");
+    a.kubectl(&["create", "secret", "generic", "database-password", "--from-literal=k=hunter2hunter2!"]);
+    assert!(a.has_on_disk("database-password") && !a.has_on_disk(STORED));
+    assert!(a.try_shoal(&["backup", &for_key]).expect_err("it is for nobody").contains("--plain"));
+    a.kill_9();
+    a.set("SHOAL_BACKUP_DIRECTORY", &scheduled);
+    assert!(a.refused(&[], PATIENCE).contains("needs backup.recipients"));
+    a.set("SHOAL_BACKUP_RECIPIENTS", &key.to_public().to_string());
+    a.up(&[]);
+    a.wait_ready();
+    a.shoal(&["backup", &for_key]);
+    a.shoal(&["backup", &for_phrase, "--passphrase-file", &passphrase]);
+    let by_schedule = wait_until("one is made by the schedule", PATIENCE, || {
+        let all = fs::read_dir(&scheduled).into_iter().flatten().flatten();
+        all.map(|file| file.path().display().to_string()).find(|name| name.ends_with(".backup")).ok_or("none".into())
+    });
+
+    let empty = Machine::found(&segment, "empty", "hollow");
+    let (by_key, by_phrase) = (["--identity-file", &identity], ["--passphrase-file", &passphrase]);
+    for (file, right, wrong) in
+        [(for_key, by_key, by_phrase), (by_schedule, by_key, by_phrase), (for_phrase, by_phrase, by_key)]
+    {
+        assert!(!String::from_utf8_lossy(&fs::read(&file).expect("the file")).contains(STORED));
+        assert!(empty.try_shoal(&["restore", &file]).expect_err("no key").contains("it is encrypted"));
+        assert!(
+            empty
+                .try_shoal(&["restore", &file, wrong[0], wrong[1]])
+                .expect_err("not its key")
+                .contains("cannot be decrypted")
+        );
+        empty.shoal(&["restore", &file, right[0], right[1]]);
+        assert_eq!(empty.field("secret/database-password", ".data.k"), STORED);
+        empty.kubectl(&["delete", "secret", "database-password"]);
+    }
+}
+
 /// Three voters that back up to one directory; a leads.
 fn three(segment: &Segment, scheduled: &Path) -> [Machine; 3] {
     let settings = format!(
-        "default_toleration = \"300s\"\n[backup]\ndirectory = {:?}\nevery = \"24h\"\nkeep = 2",
+        "default_toleration = \"300s\"\n[backup]\ndirectory = {:?}\nevery = \"24h\"\nkeep = 2\nplain = true",
         scheduled.display()
     );
     let mut a = Machine::tuned(segment, "a", "hollow", &settings);
@@ -136,7 +183,7 @@ fn unwritable(api: &Machine, segment: &Segment) {
     fs::write(&file, "mine").expect("a file");
     for path in [segment.dir().join("missing/x.backup"), file.join("x.backup"), "/proc/x.backup".into()] {
         let path = path.to_str().expect("a plain path");
-        let refused = api.try_shoal(&["backup", path]).expect_err("nothing can be written there");
+        let refused = api.try_shoal(&["backup", "--plain", path]).expect_err("nothing can be written there");
         assert!(refused.contains(&format!("cannot write {path}")), "{refused}");
     }
     assert_eq!(fs::read_to_string(&file).expect("the file"), "mine");

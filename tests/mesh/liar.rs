@@ -1,6 +1,8 @@
 //! A member that lies: a node without a vote, taken over, sends what only voters, the leader or other nodes may. All of it is
 //! refused, and nothing has changed.
 
+mod worker;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -60,7 +62,7 @@ fn a_stolen_learner_can_neither_lead_nor_write_nor_remove_nor_reach_into_pods() 
     let (data, at, target) = (b.data.clone(), (b.ip, 6443).into(), (a.ip, 6443).into());
     let lies = b.inside(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-        runtime.block_on(async move { lie(Liar::start(&data, at, target)).await })
+        runtime.block_on(async move { lie(&Liar::start(&data, at, target)).await })
     });
     for (what, outcome) in &lies {
         assert!(outcome.starts_with("refused: "), "{what}: {outcome}");
@@ -88,6 +90,10 @@ fn everything(a: &Machine) -> String {
     a.kubectl(&["get", "pods,secrets,configmaps,serviceaccounts", "--all-namespaces", columns])
 }
 
+fn world() -> World {
+    World { clock: Arc::new(SystemClock), entropy: Arc::new(SystemEntropy::new()), disk: Arc::new(RealDisk) }
+}
+
 struct Liar {
     mesh: Mesh,
     victim: NodeId,
@@ -97,8 +103,7 @@ struct Liar {
 impl Liar {
     /// A mesh with the identity of the node whose data is in `data`.
     fn start(data: &std::path::Path, at: SocketAddr, target: SocketAddr) -> Self {
-        let world =
-            World { clock: Arc::new(SystemClock), entropy: Arc::new(SystemEntropy::new()), disk: Arc::new(RealDisk) };
+        let world = world();
         let (pki, me, victim) = (data.join("pki"), NodeId("b".into()), NodeId("a".into()));
         let identity = Identity::load(&pki, &me, &Lifetimes::default(), world.clock.now());
         let identity = identity.expect("its files are readable").expect("it has joined");
@@ -166,7 +171,7 @@ fn verdict<T: std::fmt::Debug>(outcome: Result<T, CallError>) -> String {
     }
 }
 
-async fn lie(liar: Liar) -> BTreeMap<String, String> {
+async fn lie(liar: &Liar) -> BTreeMap<String, String> {
     let mut lies = BTreeMap::new();
     for (what, request) in to_replica() {
         lies.insert(what.to_owned(), liar.to_replica(request).await);
@@ -210,6 +215,18 @@ fn commands() -> Vec<(&'static str, Command)> {
         (
             "its own taints",
             patch(node("b"), None, json!({ "spec": { "taints": [{ "key": "k", "effect": "NoExecute" }] } })),
+        ),
+        (
+            "a place as standby",
+            patch(node("b"), None, json!({ "metadata": { "labels": { "shoal.dev/control": "true" } } })),
+        ),
+        (
+            "keys of Ingresses",
+            patch(node("b"), None, json!({ "metadata": { "labels": { "shoal.dev/ingress": "true" } } })),
+        ),
+        (
+            "another role",
+            patch(node("b"), None, json!({ "metadata": { "annotations": { "shoal.dev/replica": "7" } } })),
         ),
         ("remove a node", delete(node("a"))),
         ("a placement", delete(ObjectKey::new(id::LEASES, "kube-system", "default-scheduler"))),

@@ -18,7 +18,7 @@ fn who_is_alone_without_its_store_founds_no_empty_cluster_and_goes_on_from_a_bac
     a.kubectl(&["create", "configmap", "kept", "--from-literal=k=v"]);
     let backup = segment.dir().join("cluster.backup");
     let file = backup.to_str().expect("a plain path");
-    a.shoal(&["backup", file]);
+    a.shoal(&["backup", "--plain", file]);
     a.kill_9();
     fs::remove_dir_all(a.data.join("store")).expect("the store was there");
     let refused = a.refused(&[], ENDS);
@@ -74,6 +74,7 @@ fn the_second_of_two_nodes_goes_on_without_the_founder_and_lets_others_in() {
     let mut a = Machine::found(&segment, "a", "hollow");
     let mut b = Machine::joined(&segment, "b", "hollow", &a, &a.token(&[]));
     a.kubectl(&["create", "configmap", "kept"]);
+    a.kubectl(&["create", "secret", "generic", "kept", "--from-literal=k=v"]);
     wait_until("b holds the authority's key, too", PATIENCE, || {
         if b.data.join("pki/ca.key").exists() { Ok(()) } else { Err("it does not".into()) }
     });
@@ -88,6 +89,7 @@ fn the_second_of_two_nodes_goes_on_without_the_founder_and_lets_others_in() {
     assert!(done.contains("b leads; writes are taken again"), "{done}");
     wait_until("it is Ready", PATIENCE, || b.sees_ready("b", true));
     b.kubectl(&["get", "configmap", "kept"]);
+    assert_eq!(b.field("secret/kept", ".data.k"), "dg==", "by its own key");
     let c = Machine::joined(&segment, "c", "hollow", &b, &b.token(&[]));
     c.kubectl(&["get", "configmap", "kept"]);
 }

@@ -16,9 +16,7 @@ use shoal_mesh::handle::Mesh;
 use shoal_mesh::identity::{ApiNames, Credential, Identity, Lifetimes, LiveIdentity, request};
 use shoal_mesh::member::Life;
 use shoal_model::NodeId;
-use shoal_plan::net::upstreams::is_standby;
 use shoal_store::Store;
-use shoal_store::raft::ReplicaRole;
 use shoal_world::World;
 
 /// Most addresses in the certificate. Clients find the API at further ones too, by the name that kubeconfigs give.
@@ -129,9 +127,7 @@ impl ApiCertificate {
         if self.sign() {
             return;
         }
-        let (me, members) = (self.store.raft_id(), self.store.members());
-        let learners = members.iter().filter(|one| one.standing == ReplicaRole::Learner).map(|one| one.raft_id);
-        let outcome = if self.store.role() == ReplicaRole::Learner && !is_standby(me, learners) {
+        let outcome = if self.store.node_of(self.store.raft_id()).is_none() {
             self.give_up()
         } else if self.live.api_is_fresh(self.lifetimes.renew_fraction, self.world.clock.now()) {
             Ok(())

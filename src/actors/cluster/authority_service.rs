@@ -2,12 +2,13 @@
 //! that has the authority's key; the others find it through [`super::authority_client`].
 //!
 //! Rooms: `admission` one join from its request to its answer; `leaving` the way out; `renumber` a new replica
-//! for a node; `rotation` one authority after the
+//! for a node; `roles` which nodes have one; `rotation` one authority after the
 //! other.
 
 mod admission;
 mod leaving;
 mod renumber;
+pub mod roles;
 pub mod rotation;
 
 use std::sync::Arc;
@@ -30,7 +31,6 @@ use shoal_mesh::member::SharedView;
 use shoal_mesh::router::Handler;
 use shoal_model::{IpRanges, NodeId};
 use shoal_plan::cluster::joining;
-use shoal_plan::net::upstreams::is_standby;
 use shoal_store::Store;
 use shoal_store::raft::ReplicaRole;
 use shoal_view::ObjectCache;
@@ -80,6 +80,8 @@ pub struct JoinPolicy {
     pub cloud: shoal_plan::cluster::cloud::CloudProvider,
     /// How long certificates live.
     pub lifetimes: Lifetimes,
+    /// How many nodes hold replicas.
+    pub control: crate::settings::ControlSettings,
 }
 
 /// What the authority needs besides its keys.
@@ -155,10 +157,7 @@ impl AuthorityService {
 
     /// A certificate of the API, for a standby: where no voter can be reached it answers clients from its copy.
     fn serve_api(&self, from: &NodeId, csr_pem: &str) -> Result<AuthorityResponse, Rejection> {
-        let members = self.store.members();
-        let learners = || members.iter().filter(|one| one.standing == ReplicaRole::Learner);
-        let asks = learners().find(|one| *one.node == *from.0);
-        if !asks.is_some_and(|one| is_standby(one.raft_id, learners().map(|one| one.raft_id))) {
+        if !self.store.members().iter().any(|one| *one.node == *from.0 && one.standing == ReplicaRole::Learner) {
             return Err(Rejection::Forbidden(format!("{from} is no standby: it may not serve the API")));
         }
         let (names, lifetime) = (self.addresses.names(), self.terms.lifetimes.node);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use ractor::ActorProcessingErr;
-use tokio::io::AsyncWriteExt as _;
+use tokio::task::spawn_blocking;
 
 use crate::service::Service as Task;
 use crate::settings::BackupSettings;
@@ -14,6 +14,7 @@ use crate::supervisor::Child;
 use shoal_mesh::identity::LiveIdentity;
 use shoal_model::Timestamp;
 use shoal_store::Store;
+use shoal_store::backup::encryption::{BackupFile, BackupKeys};
 use shoal_store::backup::{Head, chunks};
 use shoal_world::World;
 
@@ -78,7 +79,7 @@ impl Backups {
             time: now.rfc3339(),
             release: env!("CARGO_PKG_VERSION").into(),
         };
-        write(&self.store, &head, &path).await?;
+        write(&self.store, &head, &path, &self.settings.recipients).await?;
         tracing::info!(file = %path.display(), revision = head.revision, "a backup was made");
         let excess = (made.len() + 1).saturating_sub(self.settings.keep);
         let drafts = list(directory, DRAFT_END).await?;
@@ -113,18 +114,21 @@ async fn list(directory: &Path, end: &str) -> io::Result<Vec<(Timestamp, PathBuf
     Ok(found)
 }
 
-/// Writes one (mode 0600), as a whole or not at all.
-async fn write(store: &Store, head: &Head, path: &Path) -> io::Result<()> {
+/// Writes one (mode 0600), as a whole or not at all; plain where there are no recipients.
+async fn write(store: &Store, head: &Head, path: &Path, recipients: &[String]) -> io::Result<()> {
     let draft = path.with_extension("backup.part");
     let written = async {
         let mut options = tokio::fs::OpenOptions::new();
-        let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(&draft).await?;
+        let file = options.write(true).create(true).truncate(true).mode(0o600).open(&draft).await?.into_std().await;
+        let mut file = match recipients {
+            [] => BackupFile::Plain(file),
+            _ => BackupKeys::for_recipients(recipients)?.writer(file)?,
+        };
         let mut chunks = std::pin::pin!(chunks(store.clone(), head));
         while let Some(chunk) = chunks.next().await {
-            file.write_all(&chunk?).await?;
+            file = spawn_blocking(move || file.write(&chunk?).map(|()| file)).await??;
         }
-        file.flush().await?;
-        file.sync_all().await?;
+        spawn_blocking(move || file.finish()).await??;
         tokio::fs::rename(&draft, path).await?;
         tokio::fs::File::open(path.parent().unwrap_or(Path::new("."))).await?.sync_all().await
     };
@@ -177,10 +181,10 @@ mod tests {
         let head = Head { cluster: "c".into(), revision: store.revision().0, time: "t".into(), release: "r".into() };
         store.commit(put("later".into())).await.unwrap();
         let path = dir.path().join("b");
-        write(&store, &head, &path).await.unwrap();
+        write(&store, &head, &path, &[]).await.unwrap();
         assert_eq!(verify(std::fs::File::open(&path).unwrap()).unwrap(), (head.clone(), 50));
         store.compact(Revision(store.revision().0)).await.unwrap();
-        assert!(write(&store, &head, &path).await.is_err(), "that revision is not retained any more");
+        assert!(write(&store, &head, &path, &[]).await.is_err(), "that revision is not retained any more");
         assert_eq!(verify(std::fs::File::open(&path).unwrap()).unwrap().1, 50, "the last one is still there");
     }
 }

@@ -1,11 +1,12 @@
 //! How a node's agent writes: as its node, through this node's own registry where it votes, else as typed commands that a
 //! voter carries out. Either way the same authorizer and the same admission say what a node may write.
 //!
-//! Rooms: `sent` commands as they travel.
+//! Rooms: `sent` commands as they travel, `tokens` those of a worker's pods.
 
 mod sent;
 #[cfg(test)]
 mod tests;
+pub mod tokens;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -101,7 +102,8 @@ impl Executor for AgentExecutor {
         if self.store.role() != ReplicaRole::Learner {
             return self.here.execute(identity, cause, command).await;
         }
-        let written = self.send(Request { cause, command: Sent::new(command)? }).await?;
+        let request = Request { cause, command: Sent::new(command)? };
+        let written = ask_voter::<CommandCalls>(&self.store, &self.mesh, request).await??;
         if let Some(revision) = written {
             // Whoever asked looks at this node's copy next; one that is late only makes it ask again.
             let _ = self.store.reach(revision, SHOWN_WITHIN).await;
@@ -110,50 +112,49 @@ impl Executor for AgentExecutor {
     }
 }
 
-impl AgentExecutor {
-    /// Asks the leader, or any voter where none is known. Another one only where nothing can have been done: what became of
-    /// a command whose answer is lost is not known, and the agent plans again from what it then sees.
-    async fn send(&self, request: Request) -> Result<Option<Revision>, Status> {
-        let until = Instant::now() + SEARCH;
-        let mut turn = 0;
-        loop {
-            let failure = match self.voter(turn) {
-                Some(voter) => {
-                    let to = Address::new(&voter, CommandCalls::ACTOR);
-                    match self.mesh.call::<CommandCalls>(&to, request.clone(), CALL).await {
-                        Ok(done) => return done.map_err(Status::from),
-                        Err(failure) => failure,
-                    }
+/// Asks the leader, or any voter where none is known. Another one only where nothing can have been done: what became of
+/// a command whose answer is lost is not known, and the agent plans again from what it then sees.
+async fn ask_voter<P: Protocol<Request: Clone>>(
+    store: &Store,
+    mesh: &Mesh,
+    request: P::Request,
+) -> Result<P::Answer, Status> {
+    let until = Instant::now() + SEARCH;
+    let mut turn = 0;
+    loop {
+        let failure = match voter(store, turn) {
+            Some(voter) => {
+                let to = Address::new(&voter, P::ACTOR);
+                match mesh.call::<P>(&to, request.clone(), CALL).await {
+                    Ok(done) => return Ok(done),
+                    Err(failure) => failure,
                 }
-                None => Rejection::Busy.into(),
-            };
-            let undone = match &failure {
-                CallError::Unreachable(_) | CallError::Shed(_) => true,
-                CallError::Refused(refusal) => !matches!(refusal, Rejection::Failed(_)),
-                CallError::Timeout | CallError::Lost(_) => false,
-            };
-            if !undone {
-                return Err(Status::new(
-                    Reason::Timeout,
-                    format!("it is not known whether this was written: {failure}"),
-                ));
             }
-            if Instant::now() >= until {
-                let why = format!("nothing was written: no voter takes it: {failure}");
-                return Err(Status::new(Reason::ServiceUnavailable, why));
-            }
-            turn += 1;
-            tokio::time::sleep(PAUSE).await;
-        }
-    }
-
-    fn voter(&self, turn: usize) -> Option<NodeId> {
-        let leader = self.store.leader().filter(|_| turn.is_multiple_of(2));
-        let any = || {
-            let voters = self.store.members().into_iter().filter(|one| one.standing != ReplicaRole::Learner);
-            let voters: Vec<String> = voters.map(|one| one.node).collect();
-            voters.get((turn / 2) % voters.len().max(1)).cloned()
+            None => Rejection::Busy.into(),
         };
-        leader.or_else(any).map(|node| NodeId(node.into()))
+        let undone = match &failure {
+            CallError::Unreachable(_) | CallError::Shed(_) => true,
+            CallError::Refused(refusal) => !matches!(refusal, Rejection::Failed(_)),
+            CallError::Timeout | CallError::Lost(_) => false,
+        };
+        if !undone {
+            return Err(Status::new(Reason::Timeout, format!("it is not known whether this was written: {failure}")));
+        }
+        if Instant::now() >= until {
+            let why = format!("nothing was written: no voter takes it: {failure}");
+            return Err(Status::new(Reason::ServiceUnavailable, why));
+        }
+        turn += 1;
+        tokio::time::sleep(PAUSE).await;
     }
+}
+
+fn voter(store: &Store, turn: usize) -> Option<NodeId> {
+    let leader = store.leader().filter(|_| turn.is_multiple_of(2));
+    let any = || {
+        let voters = store.members().into_iter().filter(|one| one.standing != ReplicaRole::Learner);
+        let voters: Vec<String> = voters.map(|one| one.node).collect();
+        voters.get((turn / 2) % voters.len().max(1)).cloned()
+    };
+    leader.or_else(any).map(|node| NodeId(node.into()))
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
+use super::feed::follower::Follower;
 use crate::control::report::{Reports, Row};
 use shoal_kube::object::Object;
 use shoal_mesh::address::Address;
@@ -13,6 +14,7 @@ use shoal_mesh::handle::Mesh;
 use shoal_mesh::router::Protocol as _;
 use shoal_model::NodeId;
 use shoal_plan::cluster::placement::{self, Placed};
+use shoal_plan::cluster::roles;
 use shoal_store::raft::{Replica, ReplicaRole};
 use shoal_store::{Store, level};
 use shoal_view::ObjectCache;
@@ -30,6 +32,10 @@ pub struct Quorum {
     pub mesh: Mesh,
     /// Placements.
     pub cache: Arc<ObjectCache>,
+    /// On a worker: whom it follows.
+    pub follower: Option<Arc<Follower>>,
+    /// For `shoal backup`.
+    pub backup_recipients: Vec<String>,
 }
 
 impl Quorum {
@@ -52,6 +58,10 @@ impl Quorum {
             "changingVoters": stats.changing_voters,
             "featureLevel": { "cluster": stats.level, "release": level::OWN },
             "replicas": self.store.members().iter().map(replica).collect::<Vec<_>>(),
+            "workers": roles::workers(&self.cache.snapshot()).count(),
+            "worker": self.follower.as_ref().map(|follower| json!({ "follows": follower.following() })),
+            "storeKeyMade": self.store.key_made().filter(|made| made.0 > 0).map(|made| made.rfc3339()),
+            "backupRecipients": self.backup_recipients,
             "disk": {
                 "syncP99Micros": u64::try_from(stats.sync_recent_p99.as_micros()).unwrap_or(u64::MAX),
                 "full": stats.disk_full,

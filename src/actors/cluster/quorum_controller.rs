@@ -20,15 +20,17 @@ use crate::control::report::ActorReport;
 use crate::service::Service as Task;
 use crate::supervisor::Child;
 use shoal_fault::fault;
+use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
 use shoal_mesh::handle::Mesh;
 use shoal_mesh::identity::HeldKeys;
 use shoal_mesh::member::{Life, View};
-use shoal_model::{Epoch, NodeId, ObjectKey, Revision};
+use shoal_model::{Epoch, NodeId, ObjectKey, Revision, Timestamp};
 use shoal_plan::Command;
 use shoal_plan::cluster::placement::{self, ControlNode, Move, Placed};
 use shoal_plan::cluster::quorum::{self, NodeHealth, QuorumPolicy, Replica, Step};
+use shoal_plan::cluster::roles::{self, Eligibility};
 use shoal_store::raft::ReplicaRole;
 use shoal_store::{Fence, Store, level};
 use shoal_view::ObjectCache;
@@ -147,7 +149,8 @@ impl QuorumController {
         let placed = if leaves { Ok(()) } else { self.place(&replicas).await };
         self.give(&replicas).await;
         // Whatever became of the actors: the quorum is what everything else needs.
-        if let Some(step) = quorum::next(&replicas, &self.store.configurations(), &self.terms) {
+        let workers = roles::workers(&self.cache.snapshot()).filter(|node| !is_barred(node)).count();
+        if let Some(step) = quorum::next_beside(workers, &replicas, &self.store.configurations(), &self.terms) {
             self.take(step, &replicas).await?;
         }
         self.raise_level().await;
@@ -169,7 +172,11 @@ impl QuorumController {
 
     /// Gossip says who votes.
     fn tell(&self, role: ReplicaRole) {
-        let told = if role == ReplicaRole::Learner { "learner" } else { "voter" };
+        let told = match role {
+            _ if self.store.is_worker() => "worker",
+            ReplicaRole::Learner => "learner",
+            _ => "voter",
+        };
         let view = self.mesh.view();
         let known = view.borrow().members.get(self.mesh.me()).is_some_and(|me| me.meta.role == told);
         if !known {
@@ -207,18 +214,19 @@ impl QuorumController {
         // Where it cannot be read, the authority writes it anew; the quorum is kept meanwhile.
         let leaving = self.cluster_config.read(id::CONFIG_MAPS, LEAVING).ok().flatten();
         let leaving = leaving.map(|page| page.entries).unwrap_or_default();
+        let (snapshot, now) = (self.cache.snapshot(), self.world.clock.now());
+        let barred =
+            |node: &str| snapshot.get(&ObjectKey::new(id::NODES, "", node)).is_some_and(|node| is_barred(node));
+        // A voter that is barred goes like one that leaves, once another can vote.
+        let replaceable = self.store.members().iter().any(|one| {
+            !barred(&one.node) && one.matched.is_some() && health(view, &one.node, since, now) == NodeHealth::Well
+        });
         let leader_state = self.leader_state.lock();
         let held = self.key_holders.held();
         let replica = |one: shoal_store::raft::Replica| {
             let member = view.members.get(&NodeId(one.node.as_str().into()));
-            let silent = |from| NodeHealth::Silent(self.world.clock.now().since(from));
-            let health = match member.map(|member| (member.life, member.since)) {
-                _ if leaving.contains_key(&one.node) => NodeHealth::Leaving,
-                _ if *view.me.0 == *one.node => NodeHealth::Well,
-                Some((Life::Alive, _)) => NodeHealth::Well,
-                Some((_, from)) => silent(from),
-                None => NodeHealth::Silent(since.elapsed()),
-            };
+            let goes = leaving.contains_key(&one.node) || (replaceable && barred(&one.node));
+            let health = if goes { NodeHealth::Leaving } else { health(view, &one.node, since, now) };
             let mine = one.raft_id == self.store.raft_id();
             Replica {
                 id: one.raft_id,
@@ -358,4 +366,18 @@ impl QuorumController {
         let body = json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": { "name": placement::NAMESPACE } });
         self.cluster_config.execute(Command::Create { resource: id::NAMESPACES, namespace: String::new(), body }).await
     }
+}
+
+/// How a node is by gossip, for one that has led `since`.
+pub(super) fn health(view: &View, node: &str, since: Instant, now: Timestamp) -> NodeHealth {
+    match view.members.get(&NodeId(node.into())).map(|member| (member.life, member.since)) {
+        _ if *view.me.0 == *node => NodeHealth::Well,
+        Some((Life::Alive, _)) => NodeHealth::Well,
+        Some((_, from)) => NodeHealth::Silent(now.since(from)),
+        None => NodeHealth::Silent(since.elapsed()),
+    }
+}
+
+fn is_barred(node: &Object) -> bool {
+    Eligibility::of(node) == Eligibility::Barred
 }

@@ -68,6 +68,11 @@ impl Recovery {
     /// # Errors
     /// 409 with the reason and what each replica said.
     pub async fn run(&self, dry_run: bool, given_up: &[String]) -> Result<Value, Status> {
+        if self.store.is_worker() {
+            let replicas: Vec<String> = self.store.members().into_iter().map(|one| one.node).collect();
+            let message = format!("a worker has no replica to recover from; run it on one of {}", replicas.join(", "));
+            return Err(Status::new(Reason::Conflict, message));
+        }
         let survey = self.store.survey().await;
         let picture = picture(&self.node, &survey);
         let keep = recovery::decide(&picture)
@@ -104,6 +109,9 @@ impl Recovery {
             async move {
                 let due = async {
                     let by = this.store.removed().await;
+                    if this.store.is_worker() {
+                        return format!("{by} has made this worker a standby");
+                    }
                     format!("{by} knows a cluster that has gone on without it")
                 };
                 let telling = async {
@@ -155,7 +163,8 @@ impl Recovery {
             }
             let members: BTreeSet<String> = self.store.members().into_iter().map(|one| one.node).collect();
             let view = self.view.borrow().clone();
-            for stranger in view.reachable().filter(|member| !members.contains(&*member.node.0)).take(MET) {
+            let replicas = view.reachable().filter(|member| member.meta.role != "worker");
+            for stranger in replicas.filter(|member| !members.contains(&*member.node.0)).take(MET) {
                 let _ = timeout(MEET_WITHIN, self.store.meet(&stranger.node.0)).await;
             }
         }

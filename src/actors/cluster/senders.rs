@@ -21,6 +21,11 @@ pub const API_CLIENTS: Senders = Senders::Members;
 /// Who may read logs of this node's pods and run programs in them: the API of a voter has authorized it.
 pub const PODS: Senders = Senders::Voters;
 
+/// Who may follow this replica: it is sent what its own pods need.
+pub const FEED: Senders = Senders::Members;
+/// Who may tell this node that its role has changed. It asks the authority then.
+pub const ROLE: Senders = Senders::Voters;
+
 /// Who may ask this of a replica.
 pub fn of_replica(request: &PeerRequest) -> Senders {
     match request {

@@ -80,7 +80,7 @@ impl LateApi {
             splice: 0,
             decoded: Decoded::default(),
         });
-        let change = Change { kind: ChangeKind::Created, record, previous: None, cause: 42 };
+        let change = Change { at: record.modified, kind: ChangeKind::Created, record, previous: None, cause: 42 };
         self.cache.apply(&[Arc::new(change)], revision);
     }
 

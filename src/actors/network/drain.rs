@@ -17,6 +17,7 @@ use shoal_mesh::sender::Senders;
 use shoal_model::{NodeId, Revision};
 use shoal_plan::net::policies::addresses_of;
 use shoal_plan::net::services::Services;
+use shoal_store::Store;
 use shoal_view::ObjectCache;
 
 /// How often it is looked whether the endpoints are told of the pod's end.
@@ -43,6 +44,8 @@ impl Protocol for ServiceRulesReached {
 pub struct RulesOfNode {
     /// The objects that the rules are made from.
     pub cache: Arc<ObjectCache>,
+    /// Where these come from.
+    pub store: Store,
     /// The task that makes them.
     pub applied: Arc<AppliedRules>,
 }
@@ -50,6 +53,7 @@ pub struct RulesOfNode {
 #[async_trait]
 impl Handler<ServiceRulesReached> for RulesOfNode {
     async fn handle(&self, _from: &NodeId, revision: Revision) -> Result<(), Rejection> {
+        self.store.applied(revision).await.map_err(|error| Rejection::Failed(error.to_string()))?;
         self.cache.reached(revision).await;
         self.applied.reached().await;
         Ok(())

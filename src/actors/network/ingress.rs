@@ -28,8 +28,6 @@ use shoal_store::Store;
 use shoal_store::raft::ReplicaRole;
 use shoal_view::{ObjectCache, Subscription};
 
-/// The label of nodes whose proxies listen; where no node has it, those that vote do.
-const CHOSEN: &str = "shoal.dev/ingress";
 /// How often a port that is taken is tried again.
 const AGAIN: Duration = Duration::from_secs(10);
 const ROUTES: Follows = Follows::Resources(&[id::INGRESSES, id::INGRESS_CLASSES, id::SERVICES, id::NODES]);
@@ -147,7 +145,7 @@ impl IngressNode {
         let is_chosen = |key: &str| {
             let node = snapshot.get(&ObjectKey::new(id::NODES, "", key));
             let labels = node.and_then(|node| node.meta.labels.as_ref());
-            labels.and_then(|labels| labels.get(CHOSEN)).is_some_and(|value| value == "true")
+            labels.and_then(|labels| labels.get(ingress::NODE_LABEL)).is_some_and(|value| value == "true")
         };
         if snapshot.list(id::NODES, None).any(|node| is_chosen(&node.key.name)) {
             return is_chosen(&self.node);

@@ -19,7 +19,6 @@ use super::restart::Restarts;
 use super::{Node, NodeParts, joining, rejoin, remembered};
 use crate::agent::ImagePuller;
 use crate::agent::parts::{MachineFacts as NodeMachine, NodeSettings as AgentSettings};
-use crate::cluster::replicas;
 use crate::network::policies::GuardedNetwork;
 use crate::passthrough::PassThrough;
 use crate::service::Service as Task;
@@ -39,7 +38,7 @@ use shoal_runtime::images::toolbox;
 use shoal_runtime::machine::{self, MachineNames};
 use shoal_runtime::{self as runtime};
 use shoal_store::recovery::Rebuild;
-use shoal_store::{Role, Store, StoreOptions, recovery};
+use shoal_store::{Role, Store, StoreOptions, WORKER, recovery};
 use shoal_world::World;
 use shoal_world::clock::SystemClock;
 use shoal_world::disk::real::RealDisk;
@@ -146,16 +145,19 @@ pub enum Error {
 pub async fn start(settings: &NodeSettings, restarts: &Restarts) -> Result<Node, Error> {
     let world = world();
     // The first write needs the shapes of all types: compiled while the disk and the machine answer.
-    drop(tokio::task::spawn_blocking(|| schema::knows("")));
+    if Remembered::load(&settings.data)?.map_or(settings.mesh.join.is_empty(), |known| known.raft_id != WORKER) {
+        drop(tokio::task::spawn_blocking(|| schema::knows("")));
+    }
     let issuers = settings.oidc.iter().cloned().map(Issuer::new).collect::<Result<_, _>>().map_err(Error::Oidc)?;
     let mut place = membership::take(settings, &world).await?;
     membership::admin_kubeconfig(settings, &place, &world)?;
     let mut body = mesh_stack::start(settings, &place, &world).await?;
-    let tasks = body.take_tasks();
     let network = platform::member_network(settings, &place);
     let store = store::open(settings, &mut place, &body.mesh, &world);
     let (store, ground) = futures::try_join!(store, platform::ground(settings, network, &world))?;
-    replicas::export(body.mesh.exports(), &store);
+    membership::remove_replica_credentials(settings, &mut place)?;
+    body.connect(&store, &world);
+    let tasks = body.take_tasks();
     catch_up(&store, &place, settings).await?;
     let guards = Arc::new(OnceLock::new());
     let network = Arc::new(GuardedNetwork { inner: ground.network.clone(), guards: guards.clone() });
@@ -230,17 +232,19 @@ async fn catch_up(store: &Store, place: &NodeMembership, settings: &NodeSettings
     if store.leads() {
         return Ok(());
     }
-    let patience = if place.is_new() { CATCH_UP } else { CATCH_UP_AGAIN };
+    // With nothing in its copy a worker would end all its pods.
+    let is_new = place.is_new() || (store.is_worker() && store.revision() == Revision(0));
+    let patience = if is_new { CATCH_UP } else { CATCH_UP_AGAIN };
     let caught_up = tokio::select! {
         biased;
         caught_up = tokio::time::timeout(patience, store.caught_up()) => caught_up,
         // Nothing comes for a replica that was given up; what runs next begins anew.
-        _ = store.removed(), if !place.is_new() => return Ok(()),
+        _ = store.removed(), if !is_new => return Ok(()),
     };
     match caught_up {
         Ok(Ok(())) => Ok(()),
         Ok(Err(source)) => Err(Error::Store { dir: settings.data.join("store").display().to_string(), source }),
-        Err(_) if place.is_new() => Err(Error::NoObjects { port: settings.listen.port() }),
+        Err(_) if is_new => Err(Error::NoObjects { port: settings.listen.port() }),
         Err(_) => {
             tracing::warn!("the cluster's leader is not reached yet; going on with what this node has");
             Ok(())
@@ -272,6 +276,7 @@ fn store_options(settings: &NodeSettings, remembered: &Remembered) -> StoreOptio
         raft_id: remembered.raft_id,
         role: if remembered.founder { Role::Found } else { Role::Join },
         known: remembered.store,
+        key_file: Some(settings.data.join(&settings.store.key_file)),
         ..StoreOptions::new(settings.data.join("store"), settings.name.clone())
     }
 }

@@ -113,6 +113,7 @@ fn ask_for(settings: &NodeSettings, token: &JoinToken) -> Result<Asked, Error> {
         capacity: Capacity { millicores: facts.cpus * 1000, memory_bytes: facts.memory_bytes },
         pod_cidr: settings.network.pod_cidr.map(|range| range.to_string()).unwrap_or_default(),
         returns: false,
+        worker: !settings.control.eligible,
         level: level::able(),
     };
     Ok(Asked { request, node_key_pem })
@@ -161,6 +162,7 @@ pub async fn come_back(
         capacity: Capacity::default(),
         pod_cidr: String::new(),
         returns: true,
+        worker: false,
         level: level::able(),
     };
     let mut last = Error::Answer("no other node is known".into());

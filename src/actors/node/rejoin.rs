@@ -1,5 +1,6 @@
 //! A node whose replica is of no use any more begins anew under a number that was never used: its store is put aside, the
-//! cluster's authority gives it a number, and it follows as a learner until the quorum controller lets it vote again.
+//! cluster's authority gives it a number, and it follows as a learner until the quorum controller lets it vote again. A change
+//! between worker and standby goes the same way.
 //!
 //! Each step can be repeated: the reason is noted first, then the number, and the old store goes last.
 
@@ -15,6 +16,7 @@ use crate::cluster::authority_client::{AuthorityCalls, AuthorityRequest, Authori
 use shoal_mesh::address::{Address, CallError};
 use shoal_mesh::handle::Mesh;
 use shoal_mesh::identity::write_private;
+use shoal_mesh::member::Life;
 use shoal_mesh::router::Protocol as _;
 use shoal_model::{NodeId, Timestamp};
 use shoal_store as store;
@@ -115,6 +117,10 @@ pub fn finish(data: &Path, remembered: &mut Remembered, now: Timestamp) -> Resul
         return Ok(());
     }
     put_aside(data, now)?;
+    // A worker keeps nothing of a replica, and nobody needs a worker's copy.
+    if remembered.raft_id == store::WORKER || remembered.former == Some(store::WORKER) {
+        aside(data)?.into_iter().try_for_each(std::fs::remove_dir_all)?;
+    }
     (remembered.former, remembered.store) = (None, None);
     remembered.save(data)?;
     match std::fs::remove_file(data.join(NOTE)) {
@@ -131,7 +137,10 @@ async fn ask(remembered: &Remembered, mesh: &Mesh) -> Result<u64, Error> {
         let view = mesh.view().borrow().clone();
         let found = view.reachable().map(|member| member.node.clone()).filter(|node| *node != view.me);
         let known = remembered.peers.keys().map(|node| NodeId(node.as_str().into()));
-        for node in known.chain(found).collect::<BTreeSet<_>>() {
+        let role = |node: &NodeId| view.members.get(node).map(|member| (&*member.meta.role, member.life));
+        let others = known.chain(found).filter(|node| !matches!(role(node), Some(("worker", _))));
+        let voters_first = others.map(|node| (role(&node) != Some(("voter", Life::Alive)), node));
+        for (_, node) in voters_first.collect::<BTreeSet<_>>() {
             let to = Address::new(&node, AuthorityCalls::ACTOR);
             match mesh.call::<AuthorityCalls>(&to, AuthorityRequest::Renumber, CALL).await {
                 Ok(AuthorityResponse::Number(number)) if mesh.links().votes(&node) => return Ok(number),
@@ -178,7 +187,7 @@ fn put_aside(data: &Path, now: Timestamp) -> io::Result<()> {
     let to = data.join(format!("{ASIDE}{}", now.rfc3339().replace(':', "")));
     std::fs::rename(&store, &to)?;
     std::fs::File::open(data)?.sync_all()?;
-    tracing::warn!(kept_in = %to.display(), "the store was put aside; this node follows the cluster as a new replica");
+    tracing::warn!(kept_in = %to.display(), "the store was put aside; this node begins anew");
     Ok(())
 }
 

@@ -31,6 +31,13 @@ const OWN_LABELS: &[&str] = &[
 ];
 /// Prefixes of further ones, and of all below them.
 const OWN_PREFIXES: &[&str] = &["kubelet.kubernetes.io", "node.kubernetes.io"];
+/// What the cluster's authority notes of a node; its role follows from it.
+const REGISTERED: &[&str] = &[
+    "/metadata/annotations/shoal.dev~1joined",
+    "/metadata/annotations/shoal.dev~1joined-zone",
+    "/metadata/annotations/shoal.dev~1key",
+    "/metadata/annotations/shoal.dev~1replica",
+];
 /// What a node leaves alone of a claim whose volume it grows.
 const BESIDE_EXPANSION: &[&str] = &[
     "/metadata/annotations",
@@ -90,6 +97,7 @@ fn check(node: &str, attempt: &Attempt<'_>, object: &Value) -> Result<(), String
                 unchanged(old, object, &["/metadata/ownerReferences", "/metadata/finalizers", "/spec/taints"])?;
                 unchanged(old, object, &["/status/volumesAttached"])?;
             }
+            unchanged(old.unwrap_or(&Value::Null), object, REGISTERED)?;
             labels(old, object)
         }
         (id::PERSISTENT_VOLUMES, None, Operation::Update, Some(old)) => {
@@ -130,8 +138,9 @@ fn itself(node: &str, object: &Value) -> Result<(), String> {
 
 fn unchanged(old: &Value, new: &Value, parts: &[&str]) -> Result<(), String> {
     let changed = parts.iter().find(|part| there(old.pointer(part)) != there(new.pointer(part)));
-    changed
-        .map_or(Ok(()), |part| Err(format!("a node may not change {}", part.trim_start_matches('/').replace('/', "."))))
+    changed.map_or(Ok(()), |part| {
+        Err(format!("a node may not change {}", part.trim_start_matches('/').replace('/', ".").replace("~1", "/")))
+    })
 }
 
 /// An empty list is none.
@@ -153,10 +162,12 @@ fn mirror_pod(node: &str, attempt: &Attempt<'_>, pod: &Value) -> Result<(), Stri
     demand(owned, || "a mirror pod has its own Node as only owner".into())?;
     let spec = pod.get("spec").cloned().unwrap_or_default();
     let spec = serde_json::from_value(spec).map_err(|error| error.to_string())?;
-    demand(References::of(&spec).is_empty(), || "a mirror pod may not name Secrets, ConfigMaps or claims".into())
+    let names_nothing = References::of(&spec) == References::default();
+    demand(names_nothing, || "a mirror pod may not name Secrets, ConfigMaps, claims or a service account".into())
 }
 
 /// Labels decide which pods come to a node: it sets those that say what it is, and none of the others that Kubernetes has.
+/// Those of `shoal.dev` decide what it is sent.
 fn labels(old: Option<&Value>, new: &Value) -> Result<(), String> {
     let of =
         |object: Option<&Value>| object.and_then(|object| object.pointer("/metadata/labels")?.as_object().cloned());
@@ -168,7 +179,7 @@ fn labels(old: Option<&Value>, new: &Value) -> Result<(), String> {
 fn may_label(key: &str) -> bool {
     let Some((prefix, _)) = key.split_once('/') else { return true };
     let within = |of: &str| prefix == of || prefix.strip_suffix(of).is_some_and(|rest| rest.ends_with('.'));
-    let reserved = within("kubernetes.io") || within("k8s.io");
+    let reserved = within("kubernetes.io") || within("k8s.io") || prefix == "shoal.dev";
     !within("node-restriction.kubernetes.io")
         && (!reserved || OWN_LABELS.contains(&key) || OWN_PREFIXES.iter().any(|own| within(own)))
 }

@@ -129,11 +129,20 @@ pub enum ControlCommand {
 
 /// Flags of `shoal backup`.
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  shoal backup cluster.backup")]
+#[command(after_help = "Examples:\n  shoal backup cluster.backup --passphrase-file passphrase.txt")]
 pub struct BackupFlags {
     /// How to reach the API
     #[command(flatten)]
     pub client: ClientFlags,
+    /// Encrypt it under the first line of this file
+    #[arg(long, value_name = "FILE", group = "keys")]
+    pub passphrase_file: Option<PathBuf>,
+    /// Encrypt it for this public key of age; may be repeated [default: the cluster's backup.recipients]
+    #[arg(long, value_name = "KEY", group = "keys")]
+    pub recipient: Vec<String>,
+    /// Do not encrypt it
+    #[arg(long, group = "keys")]
+    pub plain: bool,
     /// Where to; only its owner may read it, Secrets are in it
     #[arg(value_name = "FILE")]
     pub file: PathBuf,
@@ -149,6 +158,12 @@ pub struct RestoreFlags {
     /// Change nothing, and say what would change
     #[arg(long)]
     pub dry_run: bool,
+    /// Decrypt it with the first line of this file
+    #[arg(long, value_name = "FILE", group = "keys")]
+    pub passphrase_file: Option<PathBuf>,
+    /// Decrypt it with a private key of this file, as age-keygen writes it
+    #[arg(long, value_name = "FILE", group = "keys")]
+    pub identity_file: Option<PathBuf>,
     /// A backup
     #[arg(value_name = "FILE")]
     pub file: PathBuf,

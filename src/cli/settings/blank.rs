@@ -36,15 +36,9 @@ impl Settings {
                 certificate_lifetime: Duration::ZERO,
                 advertise: Vec::new(),
             },
-            control: ControlSettings {
-                voters_max: 0,
-                replace_after: Duration::ZERO,
-                declare_after: Duration::ZERO,
-                default_toleration: Duration::ZERO,
-                slow_disk: Duration::ZERO,
-            },
-            store: StoreSettings { history: Duration::ZERO, snapshot_bytes: 0 },
-            backup: BackupSettings { directory: PathBuf::new(), every: Duration::ZERO, keep: 0 },
+            control: ControlSettings::default(),
+            store: StoreSettings::default(),
+            backup: BackupSettings::default(),
             api: ApiSettings { max_in_flight: 0, protobuf_cache: 0 },
             agent: AgentSettings {
                 max_pods: 0,

@@ -197,3 +197,8 @@ pub fn size(text: &str) -> Result<u64, String> {
     let value: u64 = digits.parse().map_err(|_| expected())?;
     value.checked_mul(factor).ok_or_else(expected)
 }
+
+/// `true` or `false`.
+pub fn truth(text: &str) -> Result<bool, String> {
+    choice(text, &[("true", true), ("false", false)])
+}

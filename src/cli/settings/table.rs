@@ -8,6 +8,7 @@ use super::LogFormat;
 use super::parse;
 use super::row::{Setting, many, one};
 use shoal_actors::settings::RuntimeKind;
+use shoal_store::backup::encryption::BackupKeys;
 
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_hours(1);
@@ -130,9 +131,21 @@ const SETTINGS: &[Setting] = &[
         |s, v| parse::choice(v, &[("1", 1), ("3", 3), ("5", 5)]).map(|most| s.node.control.voters_max = most),
     ),
     one(
+        "control.standbys",
+        "number",
+        "Nodes that hold the whole store beside the voters, to vote when one is lost, 1 to 8. All other nodes are workers.",
+        |s, v| parse::number(v, 1..=8).map(|most| s.node.control.standbys = most),
+    ),
+    one(
+        "control.eligible",
+        "true or false",
+        "`false`: this node joins with the label `shoal.dev/control=false`, as a worker that is never sent the store. After the join the label counts.",
+        |s, v| parse::truth(v).map(|eligible| s.node.control.eligible = eligible),
+    ),
+    one(
         "control.replace_after",
         "duration",
-        "How long a voter is dead before another node votes instead, 1s to 24h.",
+        "How long a voter or a standby is dead before another node takes its place, 1s to 24h.",
         |s, v| parse::within(v, SECOND, DAY).map(|wait| s.node.control.replace_after = wait),
     ),
     one(
@@ -165,6 +178,27 @@ const SETTINGS: &[Setting] = &[
         "Size of the log after which the state is written as a whole and the log cut.",
         |s, v| parse::size(v).map(|bytes| s.node.store.snapshot_bytes = bytes),
     ),
+    one(
+        "store.key_file",
+        "file",
+        "The keys that this node encrypts Secrets on its disk with; made where missing. Relative to the data directory; best on another device.",
+        |s, v| parse::path(v).map(|file| s.node.store.key_file = file),
+    ),
+    one("store.key_lifetime", "duration", "After which a running node replaces that key, 1m to 365d.", |s, v| {
+        parse::lifetime(v).map(|lifetime| s.node.store.key_lifetime = lifetime)
+    }),
+    many(
+        "backup.recipients",
+        "list of keys",
+        "Public keys of age (`age1...`) that backups are encrypted for, also those of `shoal backup`.",
+        |s, v| {
+            BackupKeys::for_recipients(v).map_err(|_| "public keys of age (age1...)")?;
+            keep(&mut s.node.backup.recipients, v)
+        },
+    ),
+    one("backup.plain", "true or false", "Whether `backup.directory` may be used without recipients.", |s, v| {
+        parse::truth(v).map(|plain| s.node.backup.plain = plain)
+    }),
     one(
         "backup.directory",
         "directory",
@@ -241,9 +275,7 @@ const SETTINGS: &[Setting] = &[
         "agent.seccomp_default",
         "true or false",
         "Whether containers that say nothing about seccomp get the profile `RuntimeDefault`; `false`, as in Kubernetes: none.",
-        |s, v| {
-            parse::choice(v, &[("true", true), ("false", false)]).map(|default| s.node.agent.seccomp_default = default)
-        },
+        |s, v| parse::truth(v).map(|default| s.node.agent.seccomp_default = default),
     ),
     many(
         "agent.allowed_sysctls",

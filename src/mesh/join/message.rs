@@ -51,6 +51,9 @@ pub struct JoinRequest {
     /// The highest feature level that it can take part at; 0 of releases that do not say.
     #[serde(default)]
     pub level: u32,
+    /// Whether it is never to hold a replica.
+    #[serde(default)]
+    pub worker: bool,
 }
 
 impl std::fmt::Debug for JoinRequest {
@@ -97,7 +100,7 @@ pub struct Admission {
     pub node_chain_pem: String,
     /// Every authority that the cluster believes, newest first, PEM.
     pub authorities_pem: String,
-    /// Its number in the raft log's membership.
+    /// Its number in the raft log's membership; 0 for a worker.
     pub raft_id: u64,
     /// Addresses.
     pub network: ClusterNetwork,
@@ -163,7 +166,9 @@ pub enum JoinRefusal {
     #[error("the seed does not reach the cluster's quorum; try again, or another seed")]
     NoQuorum,
     /// Every range for pods is given away.
-    #[error("the cluster has no range of pod addresses left")]
+    #[error(
+        "the cluster has no range of pod addresses left: network.cluster_cidr is given away in parts of network.node_prefix"
+    )]
     NoRoom,
     /// The request cannot be read, or says what it must not.
     #[error("the request is malformed: {0}")]

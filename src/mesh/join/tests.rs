@@ -60,6 +60,7 @@ fn request() -> JoinRequest {
         pod_cidr: String::new(),
         returns: false,
         level: 1,
+        worker: false,
     }
 }
 

@@ -14,7 +14,7 @@ use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, Revision, Timestamp};
 
-/// Annotation of a Node: its number in the replicated log.
+/// Annotation of a Node: its number in the replicated log; 0 of a worker.
 pub const REPLICA: &str = "shoal.dev/replica";
 /// Annotation of a Node: the fingerprint of the key of its newest certificate, and when that was made (RFC 3339).
 pub const KEY: &str = "shoal.dev/key";

@@ -73,11 +73,17 @@ pub fn wanted(nodes: usize, voters_max: usize) -> usize {
 /// The next step, where one should be taken. `replicas` is everybody in the log's membership; `sets` are its voters: two sets
 /// while they are being changed, the newer one last.
 pub fn next(replicas: &[Replica], sets: &[BTreeSet<u64>], terms: &QuorumPolicy) -> Option<Step> {
-    let picture = Picture { replicas, terms };
+    next_beside(0, replicas, sets, terms)
+}
+
+/// Like [`next`], in a cluster that has so many `workers` that could hold replicas.
+pub fn next_beside(workers: usize, replicas: &[Replica], sets: &[BTreeSet<u64>], terms: &QuorumPolicy) -> Option<Step> {
+    let picture = Picture { workers, replicas, terms };
     picture.unfinished(sets).or_else(|| picture.next())
 }
 
 struct Picture<'a> {
+    workers: usize,
     replicas: &'a [Replica],
     terms: &'a QuorumPolicy,
 }
@@ -85,7 +91,7 @@ struct Picture<'a> {
 impl Picture<'_> {
     fn next(&self) -> Option<Step> {
         let nodes = self.replicas.iter().filter(|replica| replica.health != NodeHealth::Leaving).count();
-        let mut target = self.target(wanted(nodes, self.terms.voters_max));
+        let mut target = self.target(wanted(nodes + self.workers, self.terms.voters_max));
         if let Some(lacking) = self.replicas.iter().find(|one| target.contains(&one.id) && !one.holds_key) {
             // A voter that is silent is given the key when it is back.
             if !lacking.votes {

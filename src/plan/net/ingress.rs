@@ -15,6 +15,8 @@ use shoal_model::ObjectKey;
 
 /// What classes say whose Ingresses this cluster's own proxy serves.
 pub const CONTROLLER: &str = "shoal.dev/ingress";
+/// The label of nodes whose proxies listen; where no node has it, those that vote do.
+pub const NODE_LABEL: &str = "shoal.dev/ingress";
 /// The class that every cluster has.
 pub const CLASS: &str = "shoal";
 /// How older objects name their class.

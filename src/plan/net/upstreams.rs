@@ -3,9 +3,6 @@
 
 use rand::RngCore;
 
-/// Most nodes that do not vote and have the API's certificate all the same.
-pub const STANDBYS: usize = 2;
-
 /// A node that serves the API, as the one that looks for one sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Upstream {
@@ -21,18 +18,6 @@ pub struct Upstream {
 pub fn order(mut upstreams: Vec<Upstream>, rng: &mut dyn RngCore) -> Vec<String> {
     upstreams.sort_by_cached_key(|one| (!one.well, !one.near, rng.next_u64()));
     upstreams.into_iter().map(|one| one.node).collect()
-}
-
-/// Whether the replica `id` is a standby: of those that do not vote, the ones with the lowest numbers. Every node that
-/// knows the log's membership comes to the same answer.
-pub fn is_standby(id: u64, learners: impl IntoIterator<Item = u64>) -> bool {
-    let mut before = 0;
-    let mut known = false;
-    for learner in learners {
-        before += usize::from(learner < id);
-        known |= learner == id;
-    }
-    known && before < STANDBYS
 }
 
 #[cfg(test)]
@@ -56,17 +41,5 @@ mod tests {
             first.insert(order[0].clone());
         }
         assert_eq!(first.len(), 2, "{first:?}");
-    }
-
-    #[test]
-    fn two_of_those_that_do_not_vote_are_standbys_wherever_that_is_asked() {
-        let check = |learners: &[u64], expect: &[u64]| {
-            let found: Vec<u64> = (0..10).filter(|id| is_standby(*id, learners.iter().copied())).collect();
-            assert_eq!(found, expect, "{learners:?}");
-        };
-        check(&[], &[]);
-        check(&[7], &[7]);
-        check(&[7, 3, 9, 5], &[3, 5]);
-        check(&[9, 5, 3, 7], &[3, 5]);
     }
 }

@@ -170,7 +170,7 @@ fn reads_and_watches_from_every_retained_revision_are_exact_through_compaction_a
             }
             if rng.random_bool(0.1) {
                 let mut bytes = Vec::new();
-                crate::table::image::encode(&state.image(), &mut |chunk| {
+                crate::table::image::encode(&state.image(), None, &mut |chunk| {
                     bytes.extend_from_slice(chunk);
                     Ok(())
                 })
@@ -182,7 +182,7 @@ fn reads_and_watches_from_every_retained_revision_are_exact_through_compaction_a
                     out[..n].copy_from_slice(&rest[..n]);
                     Ok(n)
                 };
-                let image = crate::table::image::decode(&mut source, lent).unwrap();
+                let image = crate::table::image::decode(&mut source, lent, None).unwrap();
                 assert_eq!(state.adopt(&image.base), image.base.len());
                 model.agrees(&state);
                 let history_size = state.history_size();

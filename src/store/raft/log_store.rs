@@ -19,6 +19,7 @@ use super::{LogId, Peer, StorageError, Types};
 use crate::Error;
 use crate::alarms::Alarms;
 use crate::digest::Digests;
+use crate::encryption::entries;
 use crate::lineage::Lineage;
 use crate::log::frame::{EntryId, LogRecord, RecordKind};
 use crate::log::{self};
@@ -117,6 +118,11 @@ impl LogStore {
         self.memory.lock().last
     }
 
+    /// Whether no start will read entry `index` again.
+    pub fn has_purged(&self, index: u64) -> bool {
+        self.memory.lock().purged.is_some_and(|purged| purged.index >= index)
+    }
+
     /// The last entry that is durable.
     pub fn on_disk(&self) -> Option<LogId> {
         let next = self.shared.durable.borrow().next;
@@ -165,8 +171,9 @@ impl LogStore {
         let slots: Vec<_> = (from..to).filter_map(|at| index.slot(at)).collect();
         drop(index);
         let read = log::read(&*self.shared.disk, &self.shared.dir, &slots);
-        let read = read.inspect_err(|error| self.note_damage(error))?;
-        let entries: Vec<Entry> = read.iter().map(decode).collect::<io::Result<_>>()?;
+        let keys = self.shared.keys.as_deref();
+        let read = read.and_then(|read| read.iter().map(|bytes| entries::decode(bytes, keys)).collect());
+        let entries: Vec<Entry> = read.inspect_err(|error| self.note_damage(error))?;
         // A start reads the membership that is in effect, before anything is asked of this replica.
         for entry in &entries {
             if let EntryPayload::Membership(membership) = &entry.payload {
@@ -259,7 +266,7 @@ impl RaftLogStorage<Types> for LogStore {
         {
             let mut memory = self.memory.lock();
             for entry in entries {
-                let payload = encode(&entry).map_err(fail)?;
+                let payload = entries::encode(&entry, self.shared.keys.as_deref()).map_err(fail)?;
                 let place = place(&entry.log_id);
                 if let EntryPayload::Membership(membership) = &entry.payload {
                     self.saw(membership);

@@ -26,6 +26,7 @@ use shoal_model::Revision;
 mod entry;
 mod loaded;
 mod replay;
+mod worker;
 
 use self::entry::{apply_one, content};
 use self::loaded::{applied_of, check_log_reaches};
@@ -47,6 +48,9 @@ struct Applied {
     /// The running digest; see [`digest`].
     #[serde(default)]
     digest: u64,
+    /// On a worker, in place of the membership.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    replicas: Vec<super::Replica>,
 }
 
 /// The table, and the revision that it holds.

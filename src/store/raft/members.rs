@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use openraft::error::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::{ChangeMembers, ServerState};
+use serde::{Deserialize, Serialize};
 
 use super::peers::{Asker, Removal};
 use super::{Consensus, Peer};
-use crate::Error;
+use crate::{Error, WORKER};
 use shoal_model::Revision;
 
 /// Times that a change of members is tried while another is under way.
@@ -17,7 +18,7 @@ const ATTEMPTS: u32 = 50;
 const ATTEMPT_EVERY: Duration = Duration::from_millis(20);
 
 /// What a replica is in the cluster.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReplicaRole {
     /// It votes, and leads now.
     Leader,
@@ -28,7 +29,7 @@ pub enum ReplicaRole {
 }
 
 /// A replica, as this node knows it.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replica {
     /// Its number in the log's membership.
     pub raft_id: u64,
@@ -43,6 +44,11 @@ pub struct Replica {
 }
 
 impl Consensus {
+    /// On a worker, which has no membership: the replicas that it has heard of.
+    fn heard_of(&self) -> Option<impl Iterator<Item = Replica>> {
+        (self.id == WORKER).then(|| self.machine.replicas().into_iter())
+    }
+
     /// What this replica is.
     pub fn standing(&self) -> ReplicaRole {
         match self.raft.metrics().borrow().state {
@@ -67,6 +73,9 @@ impl Consensus {
 
     /// The leader's number and node, as far as known.
     pub fn leader(&self) -> Option<(u64, Option<String>)> {
+        if let Some(mut replicas) = self.heard_of() {
+            return replicas.find(|one| one.standing == ReplicaRole::Leader).map(|one| (one.raft_id, Some(one.node)));
+        }
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow();
         let leader = metrics.current_leader?;
@@ -83,6 +92,9 @@ impl Consensus {
 
     /// Everybody, by number.
     pub fn members(&self) -> Vec<Replica> {
+        if let Some(replicas) = self.heard_of() {
+            return replicas.collect();
+        }
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow();
         let membership = metrics.membership_config.membership();
@@ -105,6 +117,10 @@ impl Consensus {
 
     /// Other voters.
     pub fn other_voters(&self) -> Vec<(u64, Peer)> {
+        if let Some(replicas) = self.heard_of() {
+            let voters = replicas.filter(|one| one.standing != ReplicaRole::Learner);
+            return voters.map(|one| (one.raft_id, Peer::on(&one.node))).collect();
+        }
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow();
         let membership = metrics.membership_config.membership();

@@ -12,6 +12,7 @@ use serde::Deserialize as _;
 
 use self::item::{Item, Names, Row};
 use crate::dedup::Done;
+use crate::encryption::{Keyring, entries};
 use crate::mvcc::Image;
 use crate::{Change, ChangeKind, Record};
 use shoal_model::{Epoch, ObjectKey, Revision};
@@ -24,8 +25,10 @@ const FRAME_MAX: usize = 64 * 1024 * 1024;
 const PART_BYTES: usize = 4 * 1024 * 1024;
 /// Length and checksum before each frame.
 const PREFIX: usize = 8;
-/// Format that this build writes; it reads older ones too. 2 added the tickets.
-pub const VERSION: u32 = 2;
+/// Format that this build writes; it reads older ones too. 2 added the tickets, in 3 Secrets are encrypted.
+pub const VERSION: u32 = 3;
+/// The format without keys, as images travel between replicas.
+const PLAIN: u32 = 2;
 
 /// Why an image could not be read.
 #[derive(Debug)]
@@ -40,8 +43,12 @@ pub enum ReadError {
 ///
 /// # Errors
 /// As `sink` says.
-pub fn encode(image: &Image, sink: &mut dyn FnMut(&[u8]) -> io::Result<()>) -> io::Result<()> {
-    let mut encoder = Encoder::new(image);
+pub fn encode(
+    image: &Image,
+    keys: Option<Arc<Keyring>>,
+    sink: &mut dyn FnMut(&[u8]) -> io::Result<()>,
+) -> io::Result<()> {
+    let mut encoder = Encoder { keys, ..Encoder::new(image) };
     while let Some(frame) = encoder.next_frame()? {
         sink(&frame)?;
     }
@@ -54,12 +61,13 @@ pub struct Encoder<I> {
     /// Items written.
     items: usize,
     ended: bool,
+    keys: Option<Arc<Keyring>>,
 }
 
 impl<I: Borrow<Image>> Encoder<I> {
     /// Starts at the head.
     pub fn new(image: I) -> Self {
-        Self { image, items: 0, ended: false }
+        Self { image, items: 0, ended: false, keys: None }
     }
 
     /// The next frame: [`FRAME_BYTES`] and at most one object more; `None` behind the last.
@@ -74,7 +82,16 @@ impl<I: Borrow<Image>> Encoder<I> {
         while frame.len() < FRAME_BYTES && !self.ended {
             let item = item(self.image.borrow(), self.items);
             self.ended = item.is_none();
-            let item = item.unwrap_or(Item::End { items: self.items as u64 });
+            let encrypted;
+            let mut item = item.unwrap_or(Item::End { items: self.items as u64 });
+            match (&mut item, &self.keys) {
+                (Item::Head { version, .. }, Some(_)) => *version = VERSION,
+                (Item::Base(row) | Item::Change { row, .. }, Some(keys)) if let Some(key) = row.secret() => {
+                    encrypted = keys.encrypt(&key, row.value.0)?;
+                    row.value.0 = &encrypted;
+                }
+                _ => {}
+            }
             rmp_serde::encode::write(&mut frame, &item).map_err(io::Error::other)?;
             self.items += 1;
         }
@@ -87,7 +104,7 @@ impl<I: Borrow<Image>> Encoder<I> {
 fn item(image: &Image, nth: usize) -> Option<Item<'_>> {
     let Some(at) = nth.checked_sub(1) else {
         let (applied, compacted) = (image.applied.0, image.compacted.0);
-        return Some(Item::Head { version: VERSION, applied, compacted, consensus: image.consensus.clone().into() });
+        return Some(Item::Head { version: PLAIN, applied, compacted, consensus: image.consensus.clone().into() });
     };
     if let Some((actor, epoch)) = image.fences.iter().nth(at) {
         return Some(Item::Fence { actor: actor.clone(), epoch: epoch.0 });
@@ -124,8 +141,9 @@ fn seal(frame: &mut [u8]) -> io::Result<()> {
 pub fn decode(
     source: &mut dyn FnMut(u64, &mut [u8]) -> io::Result<usize>,
     lent: Option<Bytes>,
+    keys: Option<Arc<Keyring>>,
 ) -> Result<Image, ReadError> {
-    let mut decoder = Decoder { lent, ..Decoder::default() };
+    let mut decoder = Decoder { lent, keys, ..Decoder::default() };
     let mut part = vec![0; PART_BYTES];
     let mut at = 0;
     loop {
@@ -151,6 +169,8 @@ pub struct Decoder {
     taken: usize,
     /// All bytes again, where values are to be parts of them.
     lent: Option<Bytes>,
+    keys: Option<Arc<Keyring>>,
+    encrypted: bool,
 }
 
 impl Decoder {
@@ -209,6 +229,10 @@ impl Decoder {
             (from + value.len() <= all.len()).then(|| all.slice(from..from + value.len()))
         };
         let value = match &self.lent {
+            _ if let Some(key) = row.secret().filter(|_| self.encrypted) => {
+                let plain = self.keys.as_ref().and_then(|keys| keys.decrypt(&key, value));
+                plain.ok_or(ReadError::Damaged(entries::NO_KEY))?.into()
+            }
             Some(all) => lent(all).ok_or(ReadError::Damaged("it became shorter"))?,
             None => Bytes::copy_from_slice(value),
         };
@@ -216,6 +240,7 @@ impl Decoder {
     }
 
     fn take(&mut self, item: Item<'_>, frame: (&[u8], usize)) -> Result<(), ReadError> {
+        self.encrypted |= matches!(item, Item::Head { version, .. } if version > PLAIN);
         match item {
             Item::Base(row) if self.items > 0 => {
                 let record = self.record(row, frame)?;
@@ -237,7 +262,7 @@ impl Decoder {
             .ok_or(ReadError::Damaged("a change is of no known kind"))?;
         let previous = before(&self.image.base, &self.latest, &record.key);
         self.latest.insert(record.key.clone(), (kind != ChangeKind::Deleted).then(|| record.clone()));
-        self.image.history.push(Arc::new(Change { kind, record, previous, cause }));
+        self.image.history.push(Arc::new(Change { at: record.modified, kind, record, previous, cause }));
         Ok(())
     }
 }
@@ -308,6 +333,7 @@ mod tests {
                 Ok(read)
             },
             None,
+            None,
         )
     }
 
@@ -343,7 +369,7 @@ mod tests {
         };
         let image = Image { applied: Revision(2_000_000), done: (0..1000).map(done).collect(), ..Image::default() };
         let mut bytes = Vec::new();
-        encode(&image, &mut |part| {
+        encode(&image, None, &mut |part| {
             bytes.extend_from_slice(part);
             Ok(())
         })

@@ -10,7 +10,7 @@ use super::*;
 const KEPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/formats");
 
 fn options(dir: &Path) -> StoreOptions {
-    StoreOptions { segment_bytes: 4096, ..StoreOptions::new(dir, "n1") }
+    StoreOptions { segment_bytes: 4096, key_file: Some(dir.join("keys")), ..StoreOptions::new(dir, "n1") }
 }
 
 fn copy(from: &Path, to: &Path) {
@@ -31,8 +31,10 @@ async fn write(dir: &Path) {
     for name in ["a", "b", "c"] {
         store.commit(put(name, Expect::Any)).await.unwrap();
     }
+    store.commit(encryption::secret("persisted")).await.unwrap();
     store.compact(store.revision()).await.unwrap();
     store.snapshot().await.unwrap();
+    store.commit(encryption::secret("logged")).await.unwrap();
     store.commit(put("d", Expect::Any)).await.unwrap();
     store.commit(Txn::one(Op { key: key("a"), expect: Expect::Any, action: OpAction::Delete }, 7)).await.unwrap();
     store.close().await;
@@ -56,6 +58,9 @@ async fn stores_of_every_format_open_with_all_that_was_in_them() {
         let page = store.list(&Scope::resource(PODS, None), None, None, 0).unwrap();
         let names: Vec<&str> = page.records.iter().map(|record| &*record.key.name).collect();
         assert_eq!(names, ["b", "c", "d"], "{}", format.display());
+        if format.join("keys").exists() {
+            encryption::assert_has(&store, &["logged", "persisted"]);
+        }
         store.commit(put("e", Expect::Any)).await.unwrap();
         store.close().await;
     }

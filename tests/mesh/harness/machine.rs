@@ -15,7 +15,7 @@ use serde_json::Value;
 
 use super::process::{bounded, ip, nft, pin, within};
 use super::segment::{Place, Segment};
-use super::{PATIENCE, wait_until};
+use super::{PATIENCE, same, wait_until};
 
 /// The binary under test.
 const SHOAL: &str = env!("CARGO_BIN_EXE_shoal");
@@ -75,6 +75,15 @@ impl Machine {
     pub fn joined(segment: &Segment, name: &str, runtime: &str, seed: &Self, token: &str) -> Self {
         let mut machine = Self::new(segment, name, runtime);
         machine.join(seed, token);
+        machine.wait_ready();
+        machine
+    }
+
+    /// Like [`Machine::joined`], as a worker for good.
+    pub fn worker(segment: &Segment, name: &str, runtime: &str, seed: &Self) -> Self {
+        let mut machine = Self::new(segment, name, runtime);
+        machine.set("SHOAL_CONTROL_ELIGIBLE", "false");
+        machine.join(seed, &seed.token(&[]));
         machine.wait_ready();
         machine
     }
@@ -415,9 +424,22 @@ impl Machine {
 
     /// Memory that the node's process has now.
     pub fn resident_kb(&self) -> u64 {
+        self.memory_kb("VmRSS:")
+    }
+
+    /// How long its threads have run so far.
+    pub fn processor_time(&self) -> Duration {
+        let id = self.process.as_ref().expect("the node runs").id();
+        let stat = fs::read_to_string(format!("/proc/{id}/stat")).expect("the process is there");
+        let ticks: u64 = stat.split(' ').skip(13).take(2).map(|ticks| ticks.parse::<u64>().expect("a number")).sum();
+        Duration::from_millis(10 * ticks)
+    }
+
+    /// A line of its `/proc/PID/status`.
+    pub fn memory_kb(&self, name: &str) -> u64 {
         let id = self.process.as_ref().expect("the node runs").id();
         let status = fs::read_to_string(format!("/proc/{id}/status")).expect("the process is there");
-        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).expect("its memory");
+        let line = status.lines().find_map(|line| line.strip_prefix(name)).expect("its memory");
         line.trim_end_matches("kB").trim().parse().expect("a number")
     }
 
@@ -453,6 +475,12 @@ impl Machine {
             let _ = fs::remove_dir_all(to);
             bounded(Command::new("cp").arg("-a").arg(&self.data).arg(to), ANSWER)
         });
+    }
+
+    /// Whether a file of its data directory has this text.
+    pub fn has_on_disk(&self, text: &str) -> bool {
+        let found = Command::new("grep").args(["-rqsaF", text]).arg(&self.data).status();
+        found.expect("grep is installed").success()
     }
 
     /// Why its API refuses a write. Asked once: kubectl obeys `Retry-After` ten times.

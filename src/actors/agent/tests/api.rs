@@ -136,7 +136,7 @@ impl State {
         if value.is_some() {
             self.objects.insert(key, Arc::clone(&record));
         }
-        self.history.push(Arc::new(Change { kind, record, previous, cause: 0 }));
+        self.history.push(Arc::new(Change { at: record.modified, kind, record, previous, cause: 0 }));
         modified
     }
 }

@@ -16,7 +16,9 @@ use shoal_mesh::member::Life;
 use shoal_mesh::version::{Versions, spoken};
 use shoal_model::{Cidr, IpRanges, NodeId, Timestamp};
 use shoal_plan::cluster::joining::{self, Registered};
+use shoal_plan::cluster::roles;
 use shoal_plan::net::cidr::next_pod_cidr;
+use shoal_store::{WORKER, level};
 
 impl AuthorityService {
     /// Lets a node in, or says why not. A use of the token counts once everything about the request is sound.
@@ -28,6 +30,10 @@ impl AuthorityService {
         let (level, able) = (self.store.level(), request.level);
         if able < level {
             return Err(JoinRefusal::Older { level, able });
+        }
+        // An older leader after this one would not know what to do with it.
+        if request.worker && level < level::WORKERS {
+            return Err(JoinRefusal::Busy);
         }
         // One at a time: two must not get the same addresses.
         let _turn = self.turn.lock().await;
@@ -46,7 +52,9 @@ impl AuthorityService {
             if known.is_some() {
                 self.refuse_certificates(&request.name, now).await?;
             }
-            let raft_id = self.register(&request.name, known.as_ref(), &pod_cidr).await?;
+            let replica = !request.worker && self.has_room();
+            let raft_id = self.register(&request.name, known.as_ref(), &pod_cidr, replica).await?;
+            self.cluster_config.execute(roles::note_join(&request.name.0, &request.zone, !request.worker)).await?;
             self.cluster_config.execute(joining::note_join(&request.name.0, key, now)).await?;
             Ok(raft_id)
         };
@@ -172,13 +180,19 @@ impl AuthorityService {
         assigned.map(|all| all.join(",")).ok_or(JoinRefusal::NoRoom)
     }
 
-    /// A number in the log, and the node's object. A node that comes back under its name has a new number.
+    /// The node's object, and a number in the log where it gets a `replica`. A node that comes back under its name has a new number.
     pub(super) async fn register(
         &self,
         name: &NodeId,
         known: Option<&Registered>,
         pod_cidr: &str,
+        replica: bool,
     ) -> Result<u64, Status> {
+        if !replica {
+            // In this order: a standby that was removed and is not registered as a worker would never be told.
+            self.cluster_config.execute(joining::register(&name.0, known, WORKER, pod_cidr, self.terms.cloud)).await?;
+            return self.remove_replicas(name).await.map(|()| WORKER);
+        }
         let raft_id = joining::replica_number(self.world.clock.now(), &mut self.world.entropy.fork());
         let failed = |error: shoal_store::Error| Status::internal(error.to_string());
         self.remove_replicas(name).await?;

@@ -1,10 +1,12 @@
 //! What a node does for its cluster: its standing, the routes to other nodes' pods, the authority where it is here.
+//! `network` its part in services.
+
+mod network;
 
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
-use prometheus_client::metrics::histogram::Histogram;
 
 use super::membership::{NodeMembership, lifetimes};
 use super::mesh_stack::MeshStack;
@@ -18,8 +20,8 @@ use crate::cluster::backups::Backups;
 use crate::cluster::client_certificates::ClientCertificates;
 use crate::cluster::cluster_config::ClusterConfig;
 use crate::cluster::counts::NetworkMetrics;
+use crate::cluster::feed::server::FeedServer;
 use crate::cluster::keys::KeyRing;
-use crate::cluster::load;
 use crate::cluster::members::Members;
 use crate::cluster::neighbours::Neighbours;
 use crate::cluster::quorum::Quorum;
@@ -27,28 +29,20 @@ use crate::cluster::quorum_controller::{KeyHolders, QuorumController};
 use crate::cluster::recovery::Recovery;
 use crate::cluster::remember::Remember;
 use crate::cluster::trust_sync::{DeskSigner, TrustSync};
+use crate::cluster::{load, store_key};
 use crate::liveness::Liveness;
-use crate::network::applied::AppliedRules;
-use crate::network::dns::NodeDns;
-use crate::network::drain::{RulesOfNode, ServiceExit, ServiceRulesReached};
-use crate::network::host::HostChecks;
-use crate::network::ingress::{self, IngressNode};
-use crate::network::policies::{Guards, PolicyNetwork};
-use crate::network::services::{BUCKETS, ServiceNetwork};
+use crate::network::policies::Guards;
 use crate::node::Core;
 use crate::node::restart::Restarts;
 use crate::service::Service as Task;
 use crate::settings::NodeSettings;
 use crate::supervisor::Child;
 use shoal_edge::dns::DnsSockets;
-use shoal_edge::ingress::IngressProxy;
-use shoal_mesh::handle::Mesh;
 use shoal_mesh::identity::{Identity, OwnAuthority, Renewal, Signer};
 use shoal_mesh::join::ClusterNetwork;
 use shoal_mesh::membership;
 use shoal_mesh::router::Protocol as _;
 use shoal_plan::cluster::liveness::decide_after;
-use shoal_plan::cluster::quorum;
 use shoal_runtime::network::balancer::BalancerAddresses;
 use shoal_runtime::network::policies::PolicyRules;
 use shoal_runtime::network::routes::PodRoutes;
@@ -100,7 +94,7 @@ impl ClusterServices<'_> {
             cluster_config: cluster_config.clone(),
             authority_client: authority_client.clone(),
             live: body.live.clone(),
-            quorum: Quorum { store: store.clone(), mesh: body.mesh.clone(), cache: core.cache.clone() },
+            quorum: self.quorum(core, body),
             identity: identity.clone(),
             server: url_for_others(self.settings),
             world: self.world.clone(),
@@ -120,7 +114,7 @@ impl ClusterServices<'_> {
         let api = self.api_certificate(core, body, &identity, &authority_client, addresses);
         api.begin();
         let renewal = self.renewal(body, &identity, authority_client);
-        let signed = self.authority_work(core, &identity, &authority_service);
+        let signed = self.authority_work(core, body, &identity, &authority_service);
         let standing = TrustSync {
             identity,
             live: body.live.clone(),
@@ -141,18 +135,31 @@ impl ClusterServices<'_> {
         children
     }
 
-    /// Certificates and tokens, made where the authority works.
+    /// What `shoal status` is told.
+    fn quorum(&self, core: &Core, body: &MeshStack) -> Quorum {
+        Quorum {
+            store: core.registry.store().clone(),
+            mesh: body.mesh.clone(),
+            cache: core.cache.clone(),
+            follower: body.follower.clone(),
+            backup_recipients: self.settings.backup.recipients.clone(),
+        }
+    }
+
+    /// Certificates, tokens and roles, made where the authority works.
     fn authority_work(
         &self,
         core: &Core,
+        body: &MeshStack,
         identity: &Arc<Mutex<Identity>>,
         authority_service: &Arc<AuthorityService>,
-    ) -> [Child; 2] {
+    ) -> [Child; 3] {
+        let roles = authority_service.clone().roles(body.mesh.clone());
         let (authority_service, registry) = (authority_service.clone(), core.registry.clone());
         let place = AuthorityPlace { authority_service, registry: registry.clone() };
         let tokens = AccountTokens::new(registry.clone());
         let certificates = ClientCertificates { identity: identity.clone(), registry, world: self.world.clone() };
-        [place.clone().child(certificates), place.child(tokens)]
+        [place.clone().child(certificates), place.child(tokens), roles]
     }
 
     fn api_certificate(
@@ -196,6 +203,8 @@ impl ClusterServices<'_> {
             settings: self.settings.backup.clone(),
             world: self.world.clone(),
         };
+        let key = store_key::child(store.clone(), self.settings.store.key_lifetime, self.world.clone());
+        let feed = (!store.is_worker()).then(|| FeedServer::child(store.clone(), body.mesh.exports()));
         let liveness = Liveness {
             store,
             view: body.mesh.view(),
@@ -206,63 +215,10 @@ impl ClusterServices<'_> {
             doubted_after: membership::MembershipSettings::default().suspect_after,
         };
         let load = load::child(body.mesh.clone());
-        vec![neighbours.child(), remember.child(), liveness.child(), backups.child(), load]
-    }
-
-    /// The proxy for requests from outside.
-    fn ingress(&self, core: &Core) -> Child {
-        let node: Arc<str> = self.settings.name.as_str().into();
-        let proxy =
-            IngressProxy::new(ingress::endpoints(node.clone(), core.cache.clone()), self.settings.ingress.max_body);
-        core.service.metrics.extend(|registry| proxy.register(registry));
-        let ports = (self.settings.ingress.http_port, self.settings.ingress.https_port);
-        let store = core.registry.store().clone();
-        let executor = core.agent.clone();
-        IngressNode { node, cache: core.cache.clone(), store, executor, ports, proxy }.child()
-    }
-
-    /// Where services lead from this node, and what they are called.
-    fn service_network(&self, core: &Core, mesh: &Mesh) -> Vec<Child> {
-        let applied = Arc::new(AppliedRules::default());
-        let took = Histogram::new(BUCKETS);
-        let help = "Time from a change of services to the node's rules, in seconds";
-        core.service.metrics.extend(|registry| registry.register("shoal_service_rules_seconds", help, took.clone()));
-        let reached = RulesOfNode { cache: core.cache.clone(), applied: applied.clone() };
-        mesh.exports().serve::<ServiceRulesReached>(ServiceRulesReached::ACTOR, Arc::new(reached));
-        let (network, sockets) = (&self.settings.network, self.dns.lock().take());
-        let known = network.dns_address(self.place.service_cidr);
-        let services = ServiceNetwork {
-            node: self.settings.name.as_str().into(),
-            cache: core.cache.clone(),
-            rules: self.services.clone(),
-            dns: known.zip(sockets.as_ref().map(|sockets| sockets.address)),
-            balancer: self.balancer.clone(),
-            pools: network.load_balancer_pools.clone(),
-            applied: applied.clone(),
-            took: took.clone(),
-        };
-        let dns = sockets.map(|sockets| {
-            let dns = NodeDns {
-                domain: &self.place.remembered.cluster.cluster_domain,
-                pods: self.place.cluster_cidr,
-                own: self.place.addresses.iter().copied().chain(known).collect(),
-                cache: core.cache.clone(),
-                world: &self.world,
-            };
-            let (server, child) = dns.child(sockets);
-            core.service.metrics.extend(|registry| server.register(registry));
-            let pools = network.load_balancer_pools.clone();
-            let (node, cache, network) = (self.settings.name.clone(), core.cache.clone(), self.network.clone());
-            [child, HostChecks { node, cache, executor: core.agent.clone(), network, dns: server, pools }.child()]
-        });
-        let policies = self.policies.clone().map(|rules| {
-            let policies = PolicyNetwork::new(&self.settings.name, known, core.cache.clone(), rules);
-            let exit = ServiceExit { cache: core.cache.clone(), mesh: mesh.clone(), within: network.drain_wait };
-            let _ = self.guards.set(Guards { policies: policies.clone(), exit });
-            policies.child()
-        });
-        let ingress = self.policies.is_some().then(|| self.ingress(core));
-        [services.child()].into_iter().chain(dns.into_iter().flatten()).chain(policies).chain(ingress).collect()
+        [neighbours.child(), remember.child(), liveness.child(), backups.child(), load, key]
+            .into_iter()
+            .chain(feed)
+            .collect()
     }
 
     /// What follows the loss of the quorum, and of this replica.
@@ -288,7 +244,6 @@ impl ClusterServices<'_> {
         key_holders: Arc<dyn KeyHolders>,
         holds_key: Arc<AtomicBool>,
     ) -> QuorumController {
-        let control = &self.settings.control;
         QuorumController {
             store: core.registry.store().clone(),
             mesh: body.mesh.clone(),
@@ -296,10 +251,7 @@ impl ClusterServices<'_> {
             cluster_config: cluster_config.clone(),
             key_holders,
             world: self.world.clone(),
-            terms: quorum::QuorumPolicy {
-                voters_max: usize::from(control.voters_max),
-                replace_after: control.replace_after,
-            },
+            terms: self.settings.control.quorum(),
             actors: core.actors.clone(),
             report: core.placement.report().clone(),
             leader_state: Arc::default(),
@@ -360,6 +312,7 @@ impl ClusterServices<'_> {
             cluster_cidr: facts.cluster_cidr.parse().unwrap_or(self.settings.network.cluster_cidr),
             node_prefix: self.settings.network.node_prefix,
             cloud: self.settings.network.cloud,
+            control: self.settings.control,
             lifetimes: lifetimes(self.settings),
         }
     }

@@ -9,7 +9,7 @@ use crate::settings::NodeSettings;
 use shoal_mesh::identity::{ApiNames, Identity, Lifetimes, forget_given};
 use shoal_mesh::membership::generation;
 use shoal_model::{IpFamily, IpRanges, NodeId};
-use shoal_store::raft::FIRST_VOTER;
+use shoal_store::{FIRST_VOTER, WORKER};
 use shoal_world::World;
 
 use super::{ADMIN_KUBECONFIG, Error, url};
@@ -97,6 +97,24 @@ pub fn admin_kubeconfig(settings: &NodeSettings, place: &NodeMembership, world: 
     }
     if place.identity.authority().is_some() {
         place.identity.keep_admin_kubeconfig(&path, &url(settings), &lifetimes(settings), world.clock.now())?;
+    }
+    Ok(())
+}
+
+/// Takes from a worker what it had as a replica: the authority's key, the API's certificate, the administrator's kubeconfig.
+///
+/// # Errors
+/// Where the file system refuses.
+pub fn remove_replica_credentials(settings: &NodeSettings, place: &mut NodeMembership) -> Result<(), Error> {
+    if place.remembered.raft_id != WORKER {
+        return Ok(());
+    }
+    place.identity.dismiss()?;
+    place.identity.keep_api(None)?;
+    let path = settings.data.join(ADMIN_KUBECONFIG);
+    if path.exists() {
+        std::fs::remove_file(path)?;
+        tracing::warn!("a worker keeps no administrator's kubeconfig: `shoal kubeconfig` on a voter makes one");
     }
     Ok(())
 }

@@ -8,7 +8,9 @@ use tokio::task::JoinSet;
 
 use super::Error;
 use super::membership::NodeMembership;
+use crate::cluster::feed::follower::Follower;
 use crate::cluster::join_endpoint::JoinEndpoint;
+use crate::cluster::replicas;
 use crate::service::Service as Task;
 use crate::settings::NodeSettings;
 use crate::supervisor::Child;
@@ -22,6 +24,7 @@ use shoal_mesh::router::ActorRouter;
 use shoal_mesh::version::spoken;
 use shoal_model::NodeId;
 use shoal_runtime::machine;
+use shoal_store::{Store, WORKER};
 use shoal_world::World;
 
 /// Connections to the API at a time.
@@ -41,6 +44,8 @@ pub struct MeshStack {
     pub door: Arc<JoinEndpoint>,
     /// The API's sockets.
     pub listeners: Listeners,
+    /// What feeds the store of a worker.
+    pub follower: Option<Arc<Follower>>,
     tasks: JoinSet<String>,
 }
 
@@ -69,7 +74,7 @@ pub async fn start(settings: &NodeSettings, place: &NodeMembership, world: &Worl
     });
     let door = Arc::new(JoinEndpoint::default());
     let tasks = spawn(endpoint.clone(), task, door.clone());
-    Ok(MeshStack { mesh, live, endpoint, fabric, door, listeners, tasks })
+    Ok(MeshStack { mesh, live, endpoint, fabric, door, listeners, follower: None, tasks })
 }
 
 /// Both run as one: where either ends, the node cannot go on.
@@ -97,6 +102,19 @@ pub fn child(tasks: JoinSet<String>) -> Child {
 }
 
 impl MeshStack {
+    /// Lets objects come to `store`: from the leader, or on a worker from any replica.
+    pub fn connect(&mut self, store: &Store, world: &World) {
+        replicas::export(self.mesh.exports(), store);
+        if store.is_worker() {
+            let follower = Arc::new(Follower::new(store.clone(), self.mesh.clone(), world.clone()));
+            self.follower = Some(follower.clone());
+            self.tasks.spawn(async move {
+                follower.run().await;
+                "the worker follows no more".to_owned()
+            });
+        }
+    }
+
     /// The tasks, for [`child`].
     pub fn take_tasks(&mut self) -> JoinSet<String> {
         std::mem::take(&mut self.tasks)
@@ -115,7 +133,12 @@ fn meta(settings: &NodeSettings, place: &NodeMembership) -> Meta {
         load_millicores: 0,
         protocol: spoken().newest,
         release: env!("CARGO_PKG_VERSION").into(),
-        role: if place.remembered.founder { "voter" } else { "learner" }.into(),
+        role: match &place.remembered {
+            known if known.founder => "voter",
+            known if known.raft_id == WORKER => "worker",
+            _ => "learner",
+        }
+        .into(),
     }
 }
 

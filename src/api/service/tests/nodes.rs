@@ -162,6 +162,8 @@ async fn a_node_tells_of_and_ends_the_pods_that_are_bound_to_it_and_makes_none()
     };
     let mut curious = mirror("n1", &uid);
     curious["spec"]["volumes"] = json!([{ "name": "v", "secret": { "secretName": "other" } }]);
+    let mut pretender = mirror("n1", &uid);
+    pretender["spec"]["serviceAccountName"] = json!("default");
     let running = json!({ "status": { "phase": "Running" } });
     let relabelled = json!({ "metadata": { "labels": { "app": "victim" } }, "status": {} });
     let eviction = |name: &str| json!({ "metadata": { "name": name } });
@@ -174,6 +176,7 @@ async fn a_node_tells_of_and_ends_the_pods_that_are_bound_to_it_and_makes_none()
         (false, "POST", "", mirror("n2", &uid)),
         (false, "POST", "", mirror("n1", &json!("another"))),
         (false, "POST", "", curious),
+        (false, "POST", "", pretender),
         (true, "POST", "", mirror("n1", &uid)),
         (true, "PATCH", "/own/status", running.clone()),
         (false, "PATCH", "/other/status", running),

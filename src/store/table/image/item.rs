@@ -107,6 +107,13 @@ impl<'a> Row<'a> {
         }
     }
 
+    /// Its key, where its value is encrypted on the disk.
+    pub fn secret(&self) -> Option<ObjectKey> {
+        let Key { resource, namespace, name } = self.key;
+        let key = || ObjectKey { resource: resource.into(), namespace: namespace.into(), name: name.into() };
+        crate::encryption::covers(resource).then(key)
+    }
+
     /// The record, whose value is `value`.
     pub fn record(self, value: Bytes, names: &mut Names) -> Record {
         let resource = shared(&mut names.resource, self.key.resource);

@@ -1,0 +1,145 @@
+//! Makes workers standbys and standbys workers, as `plan::cluster::roles` says. The node is told, and begins anew in its role.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use futures::future::join_all;
+use ractor::ActorProcessingErr;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::AuthorityService;
+use crate::cluster::quorum_controller::health;
+use crate::cluster::senders;
+use crate::service::Service as Task;
+use crate::supervisor::Child;
+use shoal_kube::resource::id;
+use shoal_kube::status::Status;
+use shoal_mesh::address::{Address, Class, Rejection};
+use shoal_mesh::handle::Mesh;
+use shoal_mesh::router::{Handler, Protocol};
+use shoal_mesh::sender::Senders;
+use shoal_model::NodeId;
+use shoal_plan::cluster::joining;
+use shoal_plan::cluster::roles::{self, NodeRole, RoleChange, RoleHolder};
+use shoal_store::{ReplicaRole, Store, WORKER, level};
+
+/// How often the leader looks, and how long it waits for a node that it tells.
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// Bound on one change: joins wait for it.
+const CHANGE_WITHIN: Duration = Duration::from_secs(5);
+
+/// Tells a node whether it is a worker.
+pub struct RoleCalls;
+
+impl Protocol for RoleCalls {
+    const ACTOR: &'static str = "role";
+    const VERSION: u16 = 1;
+    const CLASS: Class = Class::Control;
+    type Request = bool;
+    type Answer = ();
+
+    fn senders(_: &bool) -> Senders {
+        senders::ROLE
+    }
+}
+
+struct OwnRole(Store);
+
+#[async_trait]
+impl Handler<RoleCalls> for OwnRole {
+    async fn handle(&self, from: &NodeId, worker: bool) -> Result<(), Rejection> {
+        if worker != self.0.is_worker() {
+            self.0.give_up(&from.0);
+        }
+        Ok(())
+    }
+}
+
+impl AuthorityService {
+    /// The child `roles` of a supervisor.
+    pub fn roles(self: Arc<Self>, mesh: Mesh) -> Child {
+        mesh.exports().serve::<RoleCalls>(RoleCalls::ACTOR, Arc::new(OwnRole(self.store.clone())));
+        Task::child("roles", move || self.clone().keep_roles(mesh.clone()))
+    }
+
+    async fn keep_roles(self: Arc<Self>, mesh: Mesh) -> Result<(), ActorProcessingErr> {
+        let mut since = Instant::now();
+        while !self.store.is_worker() {
+            sleep(LOOK_EVERY).await;
+            if !self.is_open() || self.store.level() < level::WORKERS {
+                since = Instant::now();
+            } else if self.next_change(since).is_some() || !self.misinformed().is_empty() {
+                let changed = timeout(CHANGE_WITHIN, self.change_roles(&mesh, since)).await;
+                tracing::debug!(?changed, "roles were looked after");
+            }
+        }
+        std::future::pending().await
+    }
+
+    async fn change_roles(&self, mesh: &Mesh, since: Instant) -> Result<(), Status> {
+        let turn = self.turn.lock().await;
+        // A leader that was deposed gets no further.
+        self.see_everything().await?;
+        let known = |node: &str| joining::registered(&self.cache.snapshot(), node);
+        if let Some(change @ (RoleChange::Promote(node) | RoleChange::Demote(node))) = &self.next_change(since) {
+            tracing::info!(?change, "a node's role changes");
+            let (name, replica) = (NodeId(node.as_str().into()), matches!(change, RoleChange::Promote(_)));
+            match known(node) {
+                Some(known) => drop(self.register(&name, Some(&known), &known.pod_cidr, replica).await?),
+                None => self.remove_replicas(&name).await?,
+            }
+        }
+        let misinformed = self.misinformed();
+        drop(turn);
+        let tell = |(node, worker)| async move {
+            mesh.call::<RoleCalls>(&Address::new(&node, RoleCalls::ACTOR), worker, LOOK_EVERY).await
+        };
+        join_all(misinformed.into_iter().map(tell)).await;
+        Ok(())
+    }
+
+    /// Nodes that gossip another role than they have, and whether they are workers. Not those that a recovery gave up: they may
+    /// be a cluster of their own.
+    fn misinformed(&self) -> Vec<(NodeId, bool)> {
+        let (view, replicas, snapshot) = (self.view.borrow().clone(), self.store.members(), self.cache.snapshot());
+        let is_registered =
+            |node| joining::registered(&snapshot, node).is_some_and(|known| known.replica == Some(WORKER));
+        let wrong = view.reachable().filter_map(|member| {
+            let worker = replicas.iter().all(|one| *one.node != *member.node.0);
+            let differs = worker != (member.meta.role == "worker") && (!worker || is_registered(&member.node.0));
+            differs.then(|| (member.node.clone(), worker))
+        });
+        wrong.collect()
+    }
+
+    fn next_change(&self, since: Instant) -> Option<RoleChange> {
+        let control = &self.terms.control;
+        roles::next(&self.holders(since), &control.quorum(), usize::from(control.standbys))
+    }
+
+    /// Whether a node that has no replica gets one at once.
+    pub(super) fn has_room(&self) -> bool {
+        let control = &self.terms.control;
+        self.store.level() < level::WORKERS
+            || roles::has_room(&self.holders(Instant::now()), &control.quorum(), usize::from(control.standbys))
+    }
+
+    /// The replicas, and the workers: those that are registered so, and those that are after a change that was cut off.
+    fn holders(&self, since: Instant) -> Vec<RoleHolder> {
+        let (view, snapshot, now) = (self.view.borrow().clone(), self.cache.snapshot(), self.world.clock.now());
+        let works =
+            |name: &Arc<str>| view.members.get(&NodeId(name.clone())).is_some_and(|one| one.meta.role == "worker");
+        let working = snapshot.list(id::NODES, None).map(|node| &**node).filter(|node| works(&node.key.name));
+        let workers = roles::workers(&snapshot).chain(working);
+        let mut all: BTreeMap<String, NodeRole> =
+            workers.map(|node| (node.key.name.to_string(), NodeRole::Worker)).collect();
+        all.extend(self.store.members().into_iter().map(|one| {
+            (one.node, if one.standing == ReplicaRole::Learner { NodeRole::Standby } else { NodeRole::Voter })
+        }));
+        all.iter()
+            .map(|(node, role)| RoleHolder::new(&snapshot, node, *role, health(&view, node, since, now)))
+            .collect()
+    }
+}

@@ -1,0 +1,182 @@
+//! A worker's side of the feed: follows one replica, and goes on at another from the same revision.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use super::{FeedFrame, FeedRequest, FeedStream, HEARTBEAT};
+use shoal_mesh::handle::Mesh;
+use shoal_mesh::member::{Life, SharedView};
+use shoal_model::{NodeId, ObjectKey};
+use shoal_plan::net::upstreams::{self, Upstream};
+use shoal_store::{Record, Store};
+use shoal_view::feed::FeedUpdate;
+use shoal_world::World;
+
+/// A replica that was asked and is silent for so long is left.
+const ANSWER_WITHIN: Duration = Duration::from_secs(2);
+/// Wait between two rounds through the replicas.
+const AGAIN_AFTER: Duration = Duration::from_millis(100);
+/// How long a replica without a quorum is followed before the next is tried.
+const STALE_FOR: Duration = Duration::from_secs(1);
+/// How soon the copy is written where only shared objects have changed.
+const PERSIST_EVERY: Duration = Duration::from_mins(1);
+/// Pause after it was written, for each megabyte of it.
+const PERSIST_PAUSE: Duration = Duration::from_millis(500);
+
+/// Keeps a worker's store up to date.
+pub struct Follower {
+    store: Store,
+    mesh: Mesh,
+    world: World,
+    following: Mutex<Option<NodeId>>,
+    /// Which objects of the copy are the worker's own; not known of one that was read from the disk.
+    own: Mutex<Option<BTreeSet<ObjectKey>>>,
+    /// Told of every change of the copy, and of those that should be on the disk soon.
+    changed: Notify,
+    urgent: Notify,
+}
+
+impl Follower {
+    /// One that follows nobody yet.
+    pub fn new(store: Store, mesh: Mesh, world: World) -> Self {
+        let (following, own, changed, urgent) = Default::default();
+        Self { store, mesh, world, following, own, changed, urgent }
+    }
+
+    /// The replica that it follows now.
+    pub fn following(&self) -> Option<NodeId> {
+        self.following.lock().clone()
+    }
+
+    /// Follows without end.
+    pub async fn run(&self) {
+        tokio::join!(self.follow_any(), self.persist());
+    }
+
+    async fn follow_any(&self) {
+        loop {
+            for replica in self.candidates() {
+                let mut view = self.mesh.view();
+                let doubted = |view: &SharedView| view.members.get(&replica).is_none_or(|one| one.life != Life::Alive);
+                let ended = tokio::select! {
+                    biased;
+                    _ = view.wait_for(doubted) => Err(io::Error::other("gossip suspects it")),
+                    ended = self.follow(&replica) => ended,
+                };
+                match (self.following.lock().take(), ended) {
+                    (Some(_), Err(error)) => {
+                        tracing::info!(%replica, %error, "this worker looks for another replica; its pods go on")
+                    }
+                    (_, ended) => tracing::debug!(%replica, ?ended, "a replica is not followed"),
+                }
+            }
+            sleep(AGAIN_AFTER).await;
+        }
+    }
+
+    fn is_replica(&self, node: &NodeId) -> bool {
+        self.store.members().iter().any(|replica| *replica.node == *node.0)
+    }
+
+    /// Those that a replica has named, then those that only say that they vote.
+    fn candidates(&self) -> Vec<NodeId> {
+        let view = self.mesh.view().borrow().clone();
+        let zone = view.members.get(&view.me).map(|me| &me.meta.zone);
+        let others = view.reachable().filter(|one| one.node != view.me && one.meta.role != "worker");
+        let known = others.filter_map(|one| {
+            let (node, well) = (one.node.to_string(), self.is_replica(&one.node));
+            (well || one.meta.role == "voter").then(|| Upstream { node, well, near: Some(&one.meta.zone) == zone })
+        });
+        upstreams::order(known.collect(), &mut self.world.entropy.fork())
+            .into_iter()
+            .map(|node| NodeId(node.into()))
+            .collect()
+    }
+
+    /// Ends well where the replica has no quorum.
+    async fn follow(&self, replica: &NodeId) -> io::Result<()> {
+        let request = FeedRequest { revision: self.store.revision(), resumes: self.own.lock().is_some() };
+        let mut stream = FeedStream::open(&self.mesh, replica, request).await?;
+        // Whoever is believed here decides what this node runs.
+        if !self.is_replica(replica) && !self.mesh.links().votes(replica) {
+            return Err(io::Error::other("its certificate is not a voter's"));
+        }
+        let (mut awaited, mut update) = (self.store.awaited(), FeedUpdate::default());
+        let (mut ask_at, mut answer_by, mut leave_at) = (Instant::now(), None, None);
+        loop {
+            tokio::select! {
+                biased;
+                _ = tokio::time::timeout_at(ask_at, awaited.changed()), if answer_by.is_none() => {
+                    let revision = *awaited.borrow_and_update();
+                    stream.send([revision]).await?;
+                    (ask_at, answer_by) = (Instant::now() + HEARTBEAT, Some(Instant::now() + ANSWER_WITHIN));
+                }
+                frame = stream.receive() => {
+                    let frame = frame?;
+                    if let FeedFrame::Source(source) = &frame {
+                        leave_at = source.stale.then(|| Instant::now() + STALE_FOR);
+                    }
+                    answer_by = None;
+                    self.take(replica, frame, &mut update)?;
+                }
+                () = sleep_until(answer_by.unwrap_or(ask_at)), if answer_by.is_some() => return Err(io::ErrorKind::TimedOut.into()),
+                () = sleep_until(leave_at.unwrap_or(ask_at)), if leave_at.is_some() => return Ok(()),
+            }
+        }
+    }
+
+    fn take(&self, replica: &NodeId, frame: FeedFrame, update: &mut FeedUpdate) -> io::Result<()> {
+        match frame {
+            FeedFrame::Source(source) if source.replicas == self.store.members() => {}
+            FeedFrame::Source(source) => {
+                self.store.set_replicas(source.replicas);
+                self.note_change(true);
+            }
+            FeedFrame::Object { key, version, own } => {
+                update.own.extend(own.then(|| key.clone()));
+                let record = version.map(|(modified, value)| Record::copied(key.clone(), modified, value));
+                update.copy.objects.insert(key, record);
+            }
+            FeedFrame::End { revision, whole } => {
+                (update.copy.revision, update.copy.whole) = (revision, whole);
+                let first = self.following.lock().replace(replica.clone()).is_none();
+                let mut own = self.own.lock();
+                let own = own.get_or_insert_default();
+                let (before, has_own) = (own.len(), !update.own.is_empty());
+                let copy = std::mem::take(update).into_copy(own, first);
+                let changes = !copy.objects.is_empty() && revision > self.store.revision();
+                self.store.update_copy(copy).map_err(io::Error::other)?;
+                if changes {
+                    self.note_change(whole || has_own || own.len() != before);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn note_change(&self, urgent: bool) {
+        self.changed.notify_one();
+        if urgent {
+            self.urgent.notify_one();
+        }
+    }
+
+    async fn persist(&self) {
+        loop {
+            self.changed.notified().await;
+            let _ = timeout(PERSIST_EVERY, self.urgent.notified()).await;
+            match self.store.persist_copy().await {
+                Ok(bytes) => sleep(PERSIST_PAUSE * u32::try_from(1 + (bytes >> 20)).unwrap_or(1)).await,
+                Err(error) => {
+                    tracing::warn!(%error, "this worker's copy is not on its disk");
+                    self.note_change(false);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,175 @@
+//! A replica's side of the feed. It costs nothing until the first worker comes.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use parking_lot::Mutex;
+use ractor::ActorProcessingErr;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use super::{ACTOR, FeedFrame, FeedRequest, FeedSource, FeedStream, STALLED_AFTER, VERSION};
+use crate::cluster::senders;
+use crate::service::Service as Task;
+use crate::supervisor::Child;
+use shoal_mesh::address::Rejection;
+use shoal_mesh::fabric::Duplex;
+use shoal_mesh::router::{ActorRouter, Stream, Streams};
+use shoal_model::{NodeId, Revision};
+use shoal_store::{Replica, Store};
+use shoal_view::feed::{Feed, FeedCursor, FeedUpdate};
+
+/// How often is looked who the replicas are.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// How often the leader is asked while somebody follows: a standby would not notice otherwise that it is cut off.
+const CONFIRM_EVERY: Duration = Duration::from_secs(1);
+/// How long a worker whose copy is newer waits for this replica.
+const REACH_WITHIN: Duration = Duration::from_millis(500);
+/// Least time between two updates of one worker: bounds what each costs, whatever is written and whatever it asks.
+const GATHER: Duration = Duration::from_millis(5);
+/// Bytes of a worker's frame.
+const MAX_ASKED: usize = 16;
+
+/// The feed, and what its streams share.
+struct Running {
+    feed: Mutex<Feed>,
+    revision: watch::Receiver<Revision>,
+    /// Closed when the feed has ended.
+    source: watch::Receiver<FeedSource>,
+}
+
+/// Serves workers.
+pub struct FeedServer {
+    store: Store,
+    wanted: watch::Sender<bool>,
+    running: watch::Sender<Option<Arc<Running>>>,
+}
+
+impl FeedServer {
+    /// The child `feed` of a supervisor; workers may come from here on.
+    pub fn child(store: Store, exports: &ActorRouter) -> Child {
+        let this = Arc::new(Self { store, wanted: watch::Sender::default(), running: watch::Sender::default() });
+        exports.serve_streams(ACTOR, VERSION..=VERSION, senders::FEED, this.clone());
+        Task::child("feed", move || {
+            let this = this.clone();
+            async move { this.run().await }
+        })
+    }
+
+    async fn run(&self) -> Result<(), ActorProcessingErr> {
+        self.running.send_replace(None);
+        self.wanted.subscribe().wait_for(|wanted| *wanted).await.map(drop)?;
+        let store = self.store.clone();
+        let (feed, mut changes) = tokio::task::spawn_blocking(|| Feed::open(store)).await??;
+        let ((reached, revision), (tell, source)) = (watch::channel(feed.revision()), watch::channel(self.source()));
+        let running = Arc::new(Running { feed: Mutex::new(feed), revision, source });
+        self.running.send_replace(Some(running.clone()));
+        let mut confirming = std::pin::pin!(self.confirm(&running));
+        let mut look = tokio::time::interval(LOOK_EVERY);
+        loop {
+            tokio::select! {
+                biased;
+                () = &mut confirming => return Ok(()),
+                _ = look.tick() => {
+                    tell.send_if_modified(|known| std::mem::replace(known, self.source()) != *known);
+                }
+                batch = changes.next() => {
+                    let batch = batch?;
+                    running.feed.lock().apply(&batch);
+                    reached.send_replace(batch.revision);
+                }
+            }
+        }
+    }
+
+    async fn confirm(&self, running: &Running) {
+        loop {
+            sleep(CONFIRM_EVERY).await;
+            if running.feed.lock().followers() > 0 {
+                let _ = self.store.refresh().await;
+            }
+        }
+    }
+
+    fn source(&self) -> FeedSource {
+        let replicas = self.store.members().into_iter().map(|one| Replica { matched: None, lag: None, ..one });
+        FeedSource { replicas: replicas.collect(), stale: self.store.lost().is_some() }
+    }
+}
+
+#[async_trait]
+impl Streams for FeedServer {
+    async fn open(&self, from: &NodeId, _: u16, header: Bytes) -> Result<Box<dyn Stream>, Rejection> {
+        let asked: FeedRequest =
+            rmp_serde::from_slice(&header).map_err(|error| Rejection::UnknownMessage(error.to_string()))?;
+        self.wanted.send_replace(true);
+        let running = self.running.subscribe().wait_for(Option::is_some).await.ok().and_then(|one| one.clone());
+        let running = running.ok_or(Rejection::Busy)?;
+        // A worker without a copy may have pods all the same, and would end those that an old state lacks.
+        let least = match asked.revision {
+            Revision(0) => self.store.barrier().await.map_err(|error| Rejection::Failed(error.to_string()))?,
+            revision => revision,
+        };
+        let mut revision = running.revision.clone();
+        if !matches!(timeout(REACH_WITHIN, revision.wait_for(|now| *now >= least)).await, Ok(Ok(_))) {
+            return Err(Rejection::Failed(format!("this replica has not reached revision {least}")));
+        }
+        let cursor = running.feed.lock().join(&from.0, asked.resumes.then_some(asked.revision));
+        Ok(Box::new(Served { running, cursor }))
+    }
+}
+
+/// One worker's stream.
+struct Served {
+    running: Arc<Running>,
+    cursor: FeedCursor,
+}
+
+impl Served {
+    async fn run(&self, mut stream: FeedStream) -> io::Result<()> {
+        let (mut sources, mut told) = (self.running.source.clone(), None);
+        let (mut awaited, mut heard) = (Revision(0), Instant::now());
+        loop {
+            let source = Some(sources.borrow_and_update().clone());
+            let news = if source == told { None } else { source.clone().map(FeedFrame::Source) };
+            told = source;
+            let update = self.running.feed.lock().next(&self.cursor, awaited).map_err(io::Error::other)?;
+            stream.send(news.into_iter().chain(frames(update))).await?;
+            sleep(GATHER).await;
+            tokio::select! {
+                biased;
+                changed = sources.changed() => changed.map_err(io::Error::other)?,
+                asked = stream.receive() => (awaited, heard) = (asked?, Instant::now()),
+                () = sleep_until(heard + STALLED_AFTER) => return Err(io::ErrorKind::TimedOut.into()),
+                () = self.cursor.wake.notified() => {}
+            }
+        }
+    }
+}
+
+fn frames(FeedUpdate { copy, own }: FeedUpdate) -> impl Iterator<Item = FeedFrame> + Send {
+    let objects = copy.objects.into_iter().map(move |(key, record)| FeedFrame::Object {
+        own: own.contains(&key),
+        version: record.map(|record| (record.modified, record.value.clone())),
+        key,
+    });
+    objects.chain([FeedFrame::End { revision: copy.revision, whole: copy.whole }])
+}
+
+#[async_trait]
+impl Stream for Served {
+    async fn serve(self: Box<Self>, duplex: Duplex) {
+        if let Err(error) = self.run(FeedStream::new(duplex, MAX_ASKED)).await {
+            tracing::debug!(%error, "a worker follows this replica no more");
+        }
+    }
+}
+
+impl Drop for Served {
+    fn drop(&mut self) {
+        self.running.feed.lock().leave(&self.cursor);
+    }
+}

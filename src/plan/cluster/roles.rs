@@ -1,0 +1,156 @@
+//! Which nodes hold replicas: the voters and a few standbys. All others are workers. Who of the replicas votes is
+//! [`super::quorum`]'s to say.
+//!
+//! Nothing here depends on what a node can say of itself after its join: a stolen worker cannot make itself the next standby.
+
+#[cfg(test)]
+mod tests;
+
+use std::cmp::Reverse;
+
+use k8s_openapi::api::core::v1::Node;
+use serde_json::json;
+
+use super::joining::{JOINED, REPLICA};
+use super::quorum::{NodeHealth, QuorumPolicy, wanted};
+use crate::controllers::select;
+use crate::{Command, Snapshot};
+use shoal_kube::object::Object;
+use shoal_kube::resource::id;
+use shoal_model::ObjectKey;
+
+/// Label or taint of a Node. `false`: it holds no replica. As a label, `true`: it gets one before others do.
+pub const CONTROL: &str = "shoal.dev/control";
+/// Annotation of a Node: the zone that it joined in.
+pub const ZONE: &str = "shoal.dev/joined-zone";
+
+/// What a node is for the store.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NodeRole {
+    /// It holds a replica that votes.
+    Voter,
+    /// It holds one that does not.
+    Standby,
+    /// It holds none.
+    Worker,
+}
+
+/// Whether a node should hold a replica, best first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Eligibility {
+    /// Before others.
+    Preferred,
+    /// Nothing is said.
+    Eligible,
+    /// No.
+    Barred,
+}
+
+impl Eligibility {
+    /// What a Node's label and taints say.
+    pub fn of(node: &Object) -> Self {
+        if memchr::memmem::find(&node.bytes, CONTROL.as_bytes()).is_none() {
+            return Self::Eligible;
+        }
+        let typed = node.view::<Node>().ok();
+        let mut taints = typed.iter().flat_map(|node| &node.spec).flat_map(|spec| spec.taints.iter().flatten());
+        match select::label(node, CONTROL) {
+            _ if taints.any(|taint| taint.key == CONTROL && taint.value.as_deref() == Some("false")) => Self::Barred,
+            Some("false") => Self::Barred,
+            Some("true") => Self::Preferred,
+            _ => Self::Eligible,
+        }
+    }
+}
+
+/// A node, as the leader knows it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RoleHolder {
+    /// Its name.
+    pub node: String,
+    /// What it is now.
+    pub role: NodeRole,
+    /// How it is.
+    pub health: NodeHealth,
+    /// What it may be.
+    pub eligibility: Eligibility,
+    /// Its failure domain.
+    pub zone: String,
+    /// When it joined, RFC 3339; empty for the founder.
+    pub joined: String,
+}
+
+impl RoleHolder {
+    /// With what its Node says, where it has one.
+    pub fn new(snapshot: &Snapshot, node: &str, role: NodeRole, health: NodeHealth) -> Self {
+        let object = snapshot.get(&ObjectKey::new(id::NODES, "", node));
+        let noted = |name| object.and_then(|object| select::annotation(object, name)).map(str::to_owned);
+        // The founder never joined, and who has a replica gains nothing by a lie.
+        let labelled = object.filter(|_| role != NodeRole::Worker);
+        let labelled = labelled.and_then(|object| select::label(object, "topology.kubernetes.io/zone"));
+        let zone = noted(ZONE).unwrap_or_else(|| labelled.unwrap_or_default().to_owned());
+        let eligibility = object.map_or(Eligibility::Eligible, |object| Eligibility::of(object));
+        Self { node: node.to_owned(), role, health, eligibility, zone, joined: noted(JOINED).unwrap_or_default() }
+    }
+
+    fn is_eligible(&self) -> bool {
+        self.eligibility != Eligibility::Barred
+    }
+
+    /// Whether it has a replica that the cluster can count on.
+    fn counts(&self, policy: &QuorumPolicy) -> bool {
+        let lost = matches!(self.health, NodeHealth::Silent(time) if time >= policy.replace_after);
+        self.role != NodeRole::Worker && self.is_eligible() && !lost
+    }
+}
+
+/// The next step.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum RoleChange {
+    /// This worker becomes a standby.
+    Promote(String),
+    /// This standby becomes a worker.
+    Demote(String),
+}
+
+/// The Nodes that are registered as workers.
+pub fn workers(snapshot: &Snapshot) -> impl Iterator<Item = &Object> {
+    snapshot.list(id::NODES, None).map(|node| &**node).filter(|node| select::annotation(node, REPLICA) == Some("0"))
+}
+
+/// Notes what a node has said at its join, and cannot take back.
+pub fn note_join(name: &str, zone: &str, eligible: bool) -> Command {
+    let labels = if eligible { json!({}) } else { json!({ CONTROL: "false" }) };
+    let body = json!({ "metadata": { "annotations": { ZONE: zone }, "labels": labels } });
+    Command::Patch { key: ObjectKey::new(id::NODES, "", name), subresource: None, body }
+}
+
+/// Whether one more node beside `nodes` gets a replica at once.
+pub fn has_room(nodes: &[RoleHolder], policy: &QuorumPolicy, standbys: usize) -> bool {
+    let eligible = nodes.iter().filter(|one| one.is_eligible()).count();
+    nodes.iter().filter(|one| one.counts(policy)).count() < wanted(eligible + 1, policy.voters_max) + standbys
+}
+
+/// The next step, where one should be taken. A replica goes only once another has come in its place, unless it is barred.
+pub fn next(nodes: &[RoleHolder], policy: &QuorumPolicy, standbys: usize) -> Option<RoleChange> {
+    let places = wanted(nodes.iter().filter(|one| one.is_eligible()).count(), policy.voters_max) + standbys;
+    let counted: Vec<&RoleHolder> = nodes.iter().filter(|one| one.counts(policy)).collect();
+    let crowd = |one: &RoleHolder| counted.iter().filter(|other| other.zone == one.zone).count();
+    let with = |role| nodes.iter().filter(move |one| one.role == role);
+    let candidates = with(NodeRole::Worker).filter(|one| one.is_eligible() && one.health == NodeHealth::Well);
+    let best = candidates.min_by_key(|one| (crowd(one).min(1), one.eligibility, crowd(one), &one.joined));
+    let worst = with(NodeRole::Standby)
+        .max_by_key(|one| (Reverse(one.counts(policy)), crowd(one).min(2), one.eligibility, &one.joined));
+    if let Some(worst) = worst {
+        let others = if worst.counts(policy) { counted.len() } else { nodes.len() - with(NodeRole::Worker).count() };
+        if others > places {
+            return Some(RoleChange::Demote(worst.node.clone()));
+        }
+    }
+    // Where all are barred the label says nothing.
+    if let Some(barred) = with(NodeRole::Standby).find(|one| !one.is_eligible() && !counted.is_empty()) {
+        return Some(RoleChange::Demote(barred.node.clone()));
+    }
+    let spreads = |best| counted.len() == places && crowd(best) == 0 && worst.is_some_and(|worst| crowd(worst) > 1);
+    best.filter(|best| counted.len() < places || spreads(*best)).map(|best| RoleChange::Promote(best.node.clone()))
+}

@@ -1,0 +1,80 @@
+//! Roles from any beginning to their end.
+
+use std::time::Duration;
+
+use rand::{Rng as _, SeedableRng as _};
+
+use super::*;
+
+const POLICY: QuorumPolicy = QuorumPolicy { voters_max: 3, replace_after: Duration::from_secs(30) };
+
+/// A word a node: `v`, `s` or `w`, then `+` preferred, `-` barred, `?` silent, `!` lost, `z` in another zone.
+fn nodes(words: &str) -> Vec<RoleHolder> {
+    let one = |(nth, word): (usize, &str)| {
+        let mark = |marks: &str| marks.chars().position(|mark| word.contains(mark));
+        RoleHolder {
+            node: nth.to_string(),
+            role: [NodeRole::Voter, NodeRole::Standby, NodeRole::Worker][mark("vsw").unwrap()],
+            health: mark("?!").map_or(NodeHealth::Well, |lost| NodeHealth::Silent(POLICY.replace_after * lost as u32)),
+            eligibility: mark("+-")
+                .map_or(Eligibility::Eligible, |at| [Eligibility::Preferred, Eligibility::Barred][at]),
+            zone: word.matches('z').collect(),
+            joined: format!("{nth:02}"),
+        }
+    };
+    words.split_whitespace().enumerate().map(one).collect()
+}
+
+/// Takes steps until there is none; gives them.
+fn settle(nodes: &mut [RoleHolder]) -> String {
+    let mut steps = Vec::new();
+    while let Some(step) = next(nodes, &POLICY, 2) {
+        let (sign, node, role) = match step {
+            RoleChange::Promote(node) => ('+', node, NodeRole::Standby),
+            RoleChange::Demote(node) => ('-', node, NodeRole::Worker),
+        };
+        nodes[node.parse::<usize>().unwrap()].role = role;
+        steps.push(format!("{sign}{node}"));
+        assert!(steps.len() <= 2 * nodes.len(), "{steps:?} {nodes:?}");
+    }
+    steps.join(" ")
+}
+
+#[test]
+fn replicas_are_replaced_by_the_oldest_worker_that_may() {
+    for (before, steps) in [
+        ("v v v s s w w", ""),
+        ("v v v s s s s", "-6 -5"),
+        ("v v v s? s w", ""),
+        ("v v v s! s", ""),
+        ("v v v s! s w- w? w w", "+7 -3"),
+        ("v v v s w w+", "+5"),
+        ("v v v! s s w", "+5"),
+        ("v v v s- s w", "-3 +5"),
+        ("v- s-", ""),
+        ("v- w", "+1"),
+        ("v v v s s w wz", "+6 -4"),
+    ] {
+        assert_eq!(settle(&mut nodes(before)), steps, "{before}");
+    }
+    assert!(has_room(&nodes("v v v s"), &POLICY, 2) && !has_room(&nodes("v v v s s"), &POLICY, 2));
+}
+
+#[test]
+fn every_cluster_comes_to_rest_with_no_place_free_that_a_worker_could_take() {
+    let mut rng = rand_chacha::ChaCha12Rng::seed_from_u64(1);
+    for _ in 0..2000 {
+        let mut words = "v v v".to_owned();
+        for _ in 0..rng.random_range(0..20) {
+            for marks in [[" s", " w", " w", " w"], ["", "", "+", "-"], ["", "", "?", "!"], ["", "z", "zz", "zzz"]] {
+                words.push_str(marks[rng.random_range(0..4)]);
+            }
+        }
+        let mut all = nodes(&words);
+        settle(&mut all);
+        let (workers, replicas): (Vec<_>, Vec<_>) = all.iter().partition(|one| one.role == NodeRole::Worker);
+        assert!(replicas.len() <= 5 && replicas.iter().all(|one| one.is_eligible()), "{words}");
+        let could = workers.iter().any(|one| one.is_eligible() && one.health == NodeHealth::Well);
+        assert!(!could || replicas.iter().filter(|one| one.counts(&POLICY)).count() == 5, "{words}");
+    }
+}

@@ -1,0 +1,125 @@
+//! Backups as files of [age](https://age-encryption.org/v1): for public keys, or under a passphrase. Keys are made by `age-keygen`.
+
+use std::fs::File;
+use std::io::{self, BufRead as _, BufReader, Read, Seek, Write};
+use std::path::Path;
+
+use age::stream::StreamWriter;
+use age::{Decryptor, Encryptor, IdentityFile, scrypt, x25519};
+
+/// How a file of age begins.
+const MAGIC: &[u8] = b"age-encryption.org/";
+/// Binary logarithm of scrypt's cost, as `age` has it, and the most that a file may ask for (4 GiB of memory). Fixed: a
+/// backup must be readable on a slower machine.
+const WORK: (u8, u8) = (18, 22);
+
+/// The plain bytes of a backup. Who reads them again rewinds: opening by a passphrase is slow on purpose.
+pub trait BackupBytes: Read + Seek {}
+
+impl<T: Read + Seek> BackupBytes for T {}
+
+/// Whom a backup is written for, and what opens one. Without any, backups are plain.
+#[derive(Default)]
+pub struct BackupKeys {
+    recipients: Vec<Box<dyn age::Recipient>>,
+    identities: Vec<Box<dyn age::Identity>>,
+}
+
+impl BackupKeys {
+    /// For these public keys (`age1...`), and for one that lives as long as this value: who writes a backup can check it.
+    ///
+    /// # Errors
+    /// Where one is no key.
+    pub fn for_recipients(recipients: &[String]) -> io::Result<Self> {
+        let own = x25519::Identity::generate();
+        let mut this = Self { recipients: vec![Box::new(own.to_public())], identities: vec![Box::new(own)] };
+        for text in recipients {
+            let key = text.parse::<x25519::Recipient>();
+            this.recipients
+                .push(Box::new(key.map_err(|_| io::Error::other("a recipient is no public key (age1...)"))?));
+        }
+        Ok(this)
+    }
+
+    /// Under the first line of a file.
+    ///
+    /// # Errors
+    /// Where it cannot be read, or is empty.
+    pub fn of_passphrase(file: &Path) -> io::Result<Self> {
+        let text = std::fs::read_to_string(file)?;
+        let line = text.lines().next().filter(|line| !line.is_empty());
+        let line = line.ok_or_else(|| io::Error::other("its first line is empty"))?;
+        let (mut recipient, mut identity) = (scrypt::Recipient::new(line.into()), scrypt::Identity::new(line.into()));
+        recipient.set_work_factor(WORK.0);
+        identity.set_max_work_factor(WORK.1);
+        Ok(Self { recipients: vec![Box::new(recipient)], identities: vec![Box::new(identity)] })
+    }
+
+    /// The private keys of a file, for reading.
+    ///
+    /// # Errors
+    /// Where it cannot be read, or has something else.
+    pub fn of_identities(file: &Path) -> io::Result<Self> {
+        let found = IdentityFile::from_buffer(BufReader::new(File::open(file)?))?;
+        Ok(Self { identities: found.into_identities().map_err(io::Error::other)?, ..Self::default() })
+    }
+
+    /// Begins to write into `file`.
+    ///
+    /// # Errors
+    /// As the file system says.
+    pub fn writer(&self, file: File) -> io::Result<BackupFile> {
+        if self.recipients.is_empty() {
+            return Ok(BackupFile::Plain(file));
+        }
+        let encryptor = Encryptor::with_recipients(self.recipients.iter().map(|one| &**one));
+        encryptor.map_err(io::Error::other)?.wrap_output(file).map(BackupFile::Encrypted)
+    }
+
+    /// The plain bytes of the backup at `path`.
+    ///
+    /// # Errors
+    /// Where it is not for these keys; a plain one is not for any, since anybody can have written it.
+    pub fn reader(&self, path: &Path) -> io::Result<Box<dyn BackupBytes>> {
+        let mut file = BufReader::new(File::open(path)?);
+        match (file.fill_buf()?.starts_with(MAGIC), self.identities.is_empty()) {
+            (false, true) => Ok(Box::new(file)),
+            (false, false) => Err(io::Error::other("it is not encrypted")),
+            (true, true) => Err(io::Error::other("it is encrypted: give --passphrase-file or --identity-file")),
+            (true, false) => {
+                let identities = self.identities.iter().map(|one| &**one);
+                let opened = Decryptor::new_buffered(file).and_then(|file| file.decrypt(identities));
+                Ok(Box::new(opened.map_err(|error| io::Error::other(format!("it cannot be decrypted: {error}")))?))
+            }
+        }
+    }
+}
+
+/// A backup that is being written.
+pub enum BackupFile {
+    /// As it is.
+    Plain(File),
+    /// For its recipients.
+    Encrypted(StreamWriter<File>),
+}
+
+impl BackupFile {
+    /// Adds bytes.
+    ///
+    /// # Errors
+    /// As the file system says; so for [`Self::finish`].
+    pub fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        match self {
+            Self::Plain(file) => file.write_all(bytes),
+            Self::Encrypted(stream) => stream.write_all(bytes),
+        }
+    }
+
+    /// Ends it, and makes it durable.
+    pub fn finish(self) -> io::Result<()> {
+        match self {
+            Self::Plain(file) => file.sync_all(),
+            Self::Encrypted(stream) => stream.finish()?.sync_all(),
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! What all workers share, what of it has changed lately, and which objects are on which node.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use shoal_kube::resource::id;
+use shoal_model::{ObjectKey, ResourceId, Revision};
+use shoal_plan::cluster::worker_scope::{Audience, audience};
+use shoal_store::handle::Page;
+use shoal_store::watch::Batch;
+use shoal_store::{ChangeKind, Record};
+
+/// Changes of shared objects that are remembered; a follower that is further behind gets all objects again.
+const MAX_CHANGES: usize = if cfg!(test) { 32 } else { 65_536 };
+
+#[derive(Default)]
+pub(super) struct FeedIndex {
+    pub revision: Revision,
+    shared: BTreeMap<ObjectKey, Arc<Record>>,
+    /// Whether there is a network policy: without one no worker needs the pods of others.
+    has_policies: bool,
+    /// All changes of what is shown after `oldest`.
+    changes: VecDeque<(Revision, ObjectKey)>,
+    oldest: Revision,
+    node_of: BTreeMap<ObjectKey, Arc<str>>,
+    on_node: BTreeMap<Arc<str>, BTreeSet<ObjectKey>>,
+}
+
+impl FeedIndex {
+    pub fn new(page: &Page) -> Self {
+        let mut this = Self::default();
+        for record in &page.records {
+            let Audience { shared, node } = audience(&record.key, &record.value);
+            this.share(record, shared);
+            this.place(&record.key, node);
+        }
+        Self { revision: page.revision, oldest: page.revision, changes: VecDeque::new(), ..this }
+    }
+
+    /// Gives whether something has changed for all, and the nodes that have got or lost an object.
+    pub fn apply(&mut self, batch: &Batch) -> (bool, BTreeSet<Arc<str>>) {
+        let (before, mut nodes) = (self.changes.len(), BTreeSet::new());
+        for change in &batch.changes {
+            let record = &change.record;
+            let Audience { shared, node } = match change.kind {
+                ChangeKind::Deleted => Audience::default(),
+                _ => audience(&record.key, &record.value),
+            };
+            self.share(record, shared);
+            nodes.extend(self.place(&record.key, node));
+        }
+        let changed = self.changes.len() > before;
+        let forgotten = self.changes.drain(..self.changes.len().saturating_sub(MAX_CHANGES)).next_back();
+        self.oldest = forgotten.map_or(self.oldest, |(revision, _)| revision);
+        self.revision = batch.revision;
+        (changed, nodes)
+    }
+
+    fn share(&mut self, Record { key, modified, .. }: &Record, value: Option<Vec<u8>>) {
+        if self.shared.get(key).map(|known| &known.value[..]) == value.as_deref() {
+            return;
+        }
+        let was_shown = self.shown(key).is_some();
+        match value {
+            Some(value) => self.shared.insert(key.clone(), Record::copied(key.clone(), *modified, value.into())),
+            None => self.shared.remove(key),
+        };
+        if was_shown || self.shown(key).is_some() {
+            self.changes.push_back((*modified, key.clone()));
+        }
+        if key.is(id::NETWORK_POLICIES) && self.has_policies != self.of(id::NETWORK_POLICIES).next().is_some() {
+            self.has_policies = !self.has_policies;
+            let pods: Vec<_> = self.of(id::PODS).map(|pod| (*modified, pod.clone())).collect();
+            self.changes.extend(pods);
+        }
+    }
+
+    /// Gives the node that it has left and the one that it has come to.
+    fn place(&mut self, key: &ObjectKey, node: Option<String>) -> Vec<Arc<str>> {
+        if self.node_of.get(key).map(|known| &**known) == node.as_deref() {
+            return Vec::new();
+        }
+        let (former, node) = (self.node_of.remove(key), node.map(Arc::<str>::from));
+        if let Some(former) = &former
+            && self.on_node.get_mut(former).is_some_and(|keys| keys.remove(key) && keys.is_empty())
+        {
+            self.on_node.remove(former);
+        }
+        if let Some(node) = &node {
+            self.node_of.insert(key.clone(), node.clone());
+            self.on_node.entry(node.clone()).or_default().insert(key.clone());
+        }
+        former.into_iter().chain(node).collect()
+    }
+
+    fn of(&self, resource: ResourceId) -> impl Iterator<Item = &ObjectKey> {
+        self.shared
+            .range(ObjectKey::new(resource, "", "")..)
+            .map(|(key, _)| key)
+            .take_while(move |key| key.is(resource))
+    }
+
+    /// What every worker sees of an object.
+    pub fn shown(&self, key: &ObjectKey) -> Option<&Arc<Record>> {
+        self.shared.get(key).filter(|record| self.has_policies || !key.is(id::PODS) || record.value.is_empty())
+    }
+
+    /// All that is shown.
+    pub fn all(&self) -> impl Iterator<Item = &ObjectKey> {
+        self.shared.keys().filter(|key| self.shown(key).is_some())
+    }
+
+    /// What is shown otherwise than at `revision`; `None` where that is forgotten.
+    pub fn changed_after(&self, revision: Revision) -> Option<impl Iterator<Item = &ObjectKey>> {
+        let newer = self.changes.iter().rev().take_while(move |(at, _)| *at > revision);
+        (revision >= self.oldest).then(|| newer.map(|(_, key)| key))
+    }
+
+    /// The objects that say that they are on `node`.
+    pub fn on(&self, node: &str) -> impl Iterator<Item = ObjectKey> {
+        self.on_node.get(node).into_iter().flatten().cloned()
+    }
+}

@@ -1,0 +1,188 @@
+//! Workers: nodes without a replica. They run pods like any other, follow on when replicas die, and take their places.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use super::harness::clients::Clients;
+use super::harness::{Machine, PATIENCE, Segment, holds, same, wait_until};
+
+const POD: &str = "
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: { name: data }
+spec: { accessModes: [ReadWriteOnce], resources: { requests: { storage: 1Mi } } }
+---
+apiVersion: v1
+kind: Pod
+metadata: { name: app }
+spec:
+  nodeSelector: { kubernetes.io/hostname: w }
+  containers:
+  - name: main
+    image: shoal.local/toolbox:latest
+    imagePullPolicy: IfNotPresent
+    args: [http-echo]
+    volumeMounts: [{ name: secret, mountPath: /secret }, { name: data, mountPath: /data }]
+  volumes:
+  - { name: secret, secret: { secretName: mine, optional: true } }
+  - { name: data, persistentVolumeClaim: { claimName: data } }
+";
+
+/// The replica that a worker follows.
+fn follows(worker: &Machine) -> Result<Option<String>, String> {
+    let status = worker.own_status()?;
+    let role = status["worker"].as_object().ok_or_else(|| format!("{} is no worker", worker.name))?;
+    Ok(role["follows"].as_str().map(str::to_owned))
+}
+
+fn replicas(api: &Machine) -> Result<String, String> {
+    let status = api.quorum()?;
+    let all = status["replicas"].as_array().into_iter().flatten().filter_map(|one| one["node"].as_str());
+    Ok(all.collect::<BTreeSet<_>>().into_iter().collect::<Vec<_>>().join(" "))
+}
+
+#[test]
+fn a_worker_runs_pods_with_what_they_name_and_keeps_them_without_any_replica() {
+    let segment = Segment::new();
+    let mut a = Machine::found(&segment, "a", "embedded");
+    a.kubectl(&["create", "secret", "generic", "mine", "--from-literal=k=first"]);
+    a.kubectl(&["create", "configmap", "nobodys-business"]);
+    let mut w = Machine::worker(&segment, "w", "embedded", &a);
+    w.apply(POD);
+    a.serve("web");
+    a.kubectl(&["expose", "pod", "web", "--port=80", "--target-port=8080"]);
+    let read = |w: &Machine, file: &str| w.try_kubectl(&["exec", "app", "--", "cat", file]);
+    wait_until("it has its Secret", PATIENCE, || same(read(&w, "/secret/k")?, "first".into()));
+    assert_eq!(
+        read(&w, "/var/run/secrets/kubernetes.io/serviceaccount/token").map(|one| one.split('.').count()),
+        Ok(3)
+    );
+    wait_until("it finds a service", PATIENCE, || same(w.fetch("app", "web")?, "web".into()));
+    a.kubectl(&["patch", "secret", "mine", "-p", r#"{"stringData":{"k":"second"}}"#]);
+    wait_until("and its next version", PATIENCE, || same(read(&w, "/secret/k")?, "second".into()));
+    let (at, container) =
+        (format!("http://{}:8080/", a.field("pod/app", ".status.podIP")), ".status.containerStatuses[0].containerID");
+    let before = a.field("pod/app", container);
+    wait_until("its copy is on its disk", PATIENCE, || same(w.has_on_disk(&before), true));
+    assert!(a.has_on_disk("nobodys-business") && !w.has_on_disk("nobodys-business"));
+
+    a.kill_9();
+    w.kill_9();
+    w.up(&[]);
+    wait_until("it says that it is alone", PATIENCE, || same(follows(&w)?, None));
+    assert!(w.local(&["status"]).unwrap_or_else(|said| said).contains("REACHES NO REPLICA"));
+    holds("its pod goes on", Duration::from_secs(2), || w.curl(&[&at]).map(drop));
+    a.up(&[]);
+    wait_until("it follows again", PATIENCE, || same(follows(&w)?, Some("a".into())));
+    wait_until("the pod has its Secret", PATIENCE, || same(read(&w, "/secret/k")?, "second".into()));
+    assert_eq!(a.field("pod/app", container), before);
+}
+
+/// Hollow nodes that join one after the other. The administrator's kubeconfig outlives the founder's role.
+fn cluster(segment: &Segment, count: usize, control: &str, prepare: impl Fn(&mut Machine)) -> Vec<Machine> {
+    let mut all: Vec<Machine> = Vec::new();
+    for nth in 0..count {
+        let mut machine = Machine::tuned(segment, &format!("n{nth}"), "hollow", control);
+        prepare(&mut machine);
+        match all.first() {
+            Some(seed) => machine.join(seed, &seed.token(&[])),
+            None => machine.up(&[]),
+        }
+        machine.wait_usable();
+        if nth == 0 {
+            let kept = segment.dir().join("admin.kubeconfig");
+            std::fs::copy(&machine.kubeconfig, &kept).expect("a copy");
+            machine.kubeconfig = kept;
+        }
+        all.push(machine);
+    }
+    all
+}
+
+#[test]
+fn a_worker_takes_the_place_of_a_lost_or_barred_replica_which_keeps_nothing() {
+    let segment = Segment::new();
+    let mut all = cluster(&segment, 3, "voters_max = 1\nstandbys = 1", |_| {});
+    let [founder, standby, worker] = &mut all[..] else { unreachable!() };
+    founder.kubectl(&["create", "configmap", "nobodys-business"]);
+    standby.wait_caught_up(founder);
+    assert!(standby.has_on_disk("nobodys-business") && !worker.has_on_disk("nobodys-business"));
+    standby.kill_9();
+    wait_until("the worker is a standby", PATIENCE, || same(replicas(founder)?, "n0 n2".into()));
+    worker.wait_caught_up(founder);
+    standby.up(&[]);
+    keeps_nothing(standby);
+
+    founder.kubectl(&["label", "node", "n0", "shoal.dev/control=false"]);
+    keeps_nothing(founder);
+    wait_until("the others have the store", PATIENCE, || same(replicas(founder)?, "n1 n2".into()));
+    for api in &all {
+        wait_until("all serve the API", PATIENCE, || api.try_kubectl(&["get", "configmap", "nobodys-business"]));
+    }
+}
+
+fn keeps_nothing(former: &Machine) {
+    wait_until("a replica is a worker now", PATIENCE, || follows(former)?.ok_or("it follows nobody".into()));
+    assert!(!former.has_on_disk("nobodys-business"));
+    for file in ["pki/ca.key", "pki/api.pem", "admin.kubeconfig"] {
+        assert!(!former.data.join(file).exists(), "{file}");
+    }
+}
+
+/// Three voters, two standbys and `workers`: a deployment rolls while each voter is killed in turn.
+fn voters_die_in_turn(segment: &Segment, workers: usize) -> Vec<Machine> {
+    let patient = |machine: &mut Machine| machine.set("SHOAL_CONTROL_REPLACE_AFTER", "10m");
+    let mut all = cluster(segment, 5 + workers, "voters_max = 3", patient);
+    let (control, workers) = all.split_at_mut(5);
+    let api = &workers[0];
+    wait_until("three vote", PATIENCE, || same(api.voters()?.len(), 3));
+    let voters = api.voters().expect("an answer");
+    control.iter().for_each(|one| drop(api.kubectl(&["cordon", &one.name])));
+    let pods = format!("--replicas={}", 2 * workers.len());
+    api.kubectl(&["create", "deployment", "web", "--image=shoal.local/toolbox:v1", &pods]);
+    let clients = Clients::start(&[api, &workers[1]]);
+    for voter in control.iter_mut().filter(|one| voters.contains(&one.name)) {
+        let round = format!("ROUND={}", voter.name);
+        wait_until("a rollout begins", PATIENCE, || api.try_kubectl(&["set", "env", "deployment/web", &round]));
+        voter.kill_9();
+        let died = Instant::now();
+        api.rolled_out("web");
+        println!("{} died; rolled out after {:.1?}", voter.name, died.elapsed());
+        for worker in &*workers {
+            wait_until("it follows on", PATIENCE, || {
+                follows(worker)?.filter(|one| *one != voter.name).ok_or("no".into())
+            });
+        }
+        clients.wait_progress();
+        voter.up(&[]);
+        voter.wait_ready();
+    }
+    println!("{} writes were acknowledged", clients.judge().written.len());
+    wait_until("no worker has a replica", PATIENCE, || same(replicas(api)?, "n0 n1 n2 n3 n4".into()));
+    all
+}
+
+#[test]
+fn workers_follow_on_while_each_voter_is_killed_in_turn() {
+    voters_die_in_turn(&Segment::new(), 2);
+}
+
+#[test]
+#[ignore = "55 processes: scripts/soak.d/workers"]
+fn fifty_workers_follow_on() {
+    let segment = Segment::new();
+    let all = voters_die_in_turn(&segment, 50);
+    let service = |nth| {
+        format!("---\n{{apiVersion: v1, kind: Service, metadata: {{name: s{nth}}}, spec: {{ports: [{{port: 80}}]}}}}\n")
+    };
+    all[0].apply(&(0..100).map(service).collect::<String>());
+    let (rest, mut before) = (Duration::from_secs(10), Vec::new());
+    std::thread::sleep(rest);
+    before.extend(all.iter().map(Machine::processor_time));
+    std::thread::sleep(rest);
+    for (machine, before) in all.iter().zip(before).take(10) {
+        let busy = 100.0 * machine.processor_time().saturating_sub(before).div_duration_f64(rest);
+        let (resident, own) = (machine.resident_kb(), machine.memory_kb("RssAnon:"));
+        println!("{}: {resident} KB resident, {own} KB of them no file's; {busy:.1} % of a core", machine.name);
+    }
+}
