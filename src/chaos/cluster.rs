@@ -162,17 +162,18 @@ impl Cluster {
         Ok(doors)
     }
 
-    /// The first running node that does not vote, as the first one that answers has it.
-    pub async fn learner(&self) -> Option<usize> {
+    /// The first running node whose replica has this role, or that has none, as the first one that answers has it.
+    pub async fn first_with(&self, role: Option<&str>) -> Option<usize> {
         let running = || self.machines.iter().enumerate().filter(|(_, machine)| machine.runs());
         for (_, machine) in running() {
             let Ok(door) = NodeApi::new(&self.kubeconfig, &machine.plot.at(), ANSWER).await else { continue };
             let Ok(said) = door.get(QUORUM).await else { continue };
-            let is_learner = |node: &str| {
+            let has_role = |node: &str| {
                 let replicas = items(&said, "replicas");
-                replicas.iter().any(|one| text(one, "/node") == node && text(one, "/standing") == "learner")
+                replicas.iter().find(|one| text(one, "/node") == node).map(|one| text(one, "/standing")).as_deref()
+                    == role
             };
-            return running().find(|(_, machine)| is_learner(&machine.plot.name)).map(|(nth, _)| nth);
+            return running().find(|(_, machine)| has_role(&machine.plot.name)).map(|(nth, _)| nth);
         }
         None
     }

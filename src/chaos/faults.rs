@@ -107,7 +107,8 @@ impl<'a> Faults<'a> {
                 Target::Node(nth) => vec![*nth],
                 Target::Leader => leader.into_iter().collect(),
                 Target::Followers => running.iter().copied().filter(|nth| Some(*nth) != leader).collect(),
-                Target::Learner => self.cluster.learner().await.into_iter().collect(),
+                Target::Learner => self.cluster.first_with(Some("learner")).await.into_iter().collect(),
+                Target::Worker => self.cluster.first_with(None).await.into_iter().collect(),
                 Target::Survivor => running.first().copied().into_iter().collect(),
             };
             met.extend(one);

@@ -11,7 +11,7 @@ use shoal_cli::failure::Failure;
 use shoal_cli::settings;
 
 /// Most nodes of a run.
-pub const MAX_NODES: u8 = 9;
+pub const MAX_NODES: u8 = 32;
 /// Longest load.
 const MAX_DURATION: Duration = Duration::from_hours(1);
 /// Longest wait for the cluster to heal and to converge.
@@ -230,6 +230,8 @@ pub enum Target {
     Followers,
     /// The first running node that does not vote.
     Learner,
+    /// The first running node that holds no replica.
+    Worker,
     /// The first node that runs.
     Survivor,
 }
@@ -243,10 +245,11 @@ impl<'de> Deserialize<'de> for Target {
             "leader" => Ok(Self::Leader),
             "followers" => Ok(Self::Followers),
             "learner" => Ok(Self::Learner),
+            "worker" => Ok(Self::Worker),
             "survivor" => Ok(Self::Survivor),
             name => name.strip_prefix('n').and_then(number).map(|nth| Self::Node(nth - 1)).ok_or_else(|| {
                 serde::de::Error::custom(format!(
-                    "nodes are n1 to n{MAX_NODES}, leader, followers, learner or survivor, not {name:?}"
+                    "nodes are n1 to n{MAX_NODES}, leader, followers, learner, worker or survivor, not {name:?}"
                 ))
             }),
         }
@@ -416,8 +419,10 @@ mod tests {
                 "poison",
                 "rollback",
                 "rolling-kill",
+                "stolen-node",
                 "suspend",
-                "wipe"
+                "wipe",
+                "workers"
             ]
         );
     }

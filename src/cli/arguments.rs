@@ -293,6 +293,8 @@ pub enum Scenario {
     Nodes,
     /// The same with claims and volumes
     Storage,
+    /// The same with workers beside the replicas, whose copies must be exact
+    Workers,
     /// Membership alone: many small clusters' worth of faults in a second
     Gossip,
 }
@@ -309,6 +311,9 @@ pub struct SimFlags {
     /// How many nodes the mesh or cluster has, 3 to 9 [default: the seed decides]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(3..=9))]
     pub nodes: Option<u64>,
+    /// How many workers the scenario of that name has beside them, 1 to 40
+    #[arg(long, value_name = "N", default_value_t = 20, value_parser = clap::value_parser!(u8).range(1..=40))]
+    pub workers: u8,
     /// Virtual minutes with faults, before the cluster must converge
     #[arg(long, value_name = "M", default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=1440))]
     pub minutes: u64,

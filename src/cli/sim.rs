@@ -16,7 +16,7 @@ use shoal_sim::gossip;
 use shoal_sim::mesh::run::{self as mesh, MeshOptions};
 use shoal_sim::run::{Options, Summary, run as simulate};
 use shoal_sim::storage::{self, StorageScenario};
-use shoal_store::mutant::{CLUSTER_MUTANTS, MUTANTS, NODE_MUTANTS};
+use shoal_store::mutant::{CLUSTER_MUTANTS, MUTANTS, NODE_MUTANTS, WORKER_MUTANTS};
 use shoal_world::entropy::{Entropy, SystemEntropy};
 
 /// Lines of the trace of gossip that a failure prints.
@@ -34,7 +34,7 @@ pub fn run(flags: &SimFlags) -> Result<ExitCode, Failure> {
         Scenario::Node => run_node(flags, seed),
         Scenario::Workloads => run_workloads(flags, seed),
         Scenario::Mesh => run_mesh(flags, seed),
-        Scenario::Cluster | Scenario::Nodes | Scenario::Storage => run_cluster(flags, seed),
+        Scenario::Cluster | Scenario::Nodes | Scenario::Storage | Scenario::Workers => run_cluster(flags, seed),
         Scenario::Gossip => run_gossip(flags, seed),
     }
 }
@@ -46,6 +46,7 @@ fn list_mutants(scenario: Scenario) {
         Scenario::Storage => return storage::faults::ALL.iter().for_each(|fault| println!("{}", fault.name)),
         Scenario::Cluster => CLUSTER_MUTANTS,
         Scenario::Nodes => NODE_MUTANTS,
+        Scenario::Workers => WORKER_MUTANTS,
         Scenario::Mesh | Scenario::Gossip => mesh_mutant::MUTANTS,
     };
     mutants.iter().for_each(|(name, _)| println!("{name}"));
@@ -104,9 +105,11 @@ fn run_cluster(flags: &SimFlags, seed: u64) -> Result<ExitCode, Failure> {
     let (name, whole, storage) = match flags.scenario {
         Scenario::Storage => ("storage", true, Some(StorageScenario { planted: planted(storage::faults::ALL) })),
         Scenario::Nodes => ("nodes", true, None),
+        Scenario::Workers => ("workers", true, None),
         _ => ("cluster", false, None),
     };
-    let (outcome, trace) = cluster::run(ClusterOptions { seed, nodes, minutes, whole, storage });
+    let workers = if matches!(flags.scenario, Scenario::Workers) { flags.workers.into() } else { 0 };
+    let (outcome, trace) = cluster::run(ClusterOptions { seed, nodes, workers, minutes, whole, storage });
     let took = started.elapsed();
     keep(flags.trace.as_deref(), trace)?;
     match outcome {
@@ -130,6 +133,7 @@ fn run_cluster(flags: &SimFlags, seed: u64) -> Result<ExitCode, Failure> {
         }
         Err(breach) => {
             let size = flags.nodes.map(|nodes| format!(" --nodes {nodes}")).unwrap_or_default();
+            let size = if workers > 0 { format!("{size} --workers {workers}") } else { size };
             Err(failure(seed, &breach.what, &breach.tail, &format!("--scenario {name}{size} --minutes {minutes}")))
         }
     }

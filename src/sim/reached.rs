@@ -41,7 +41,13 @@ pub const FORCED: &str = "volumes-detached-by-force";
 pub const RECLAIMED: &str = "volumes-reclaimed";
 /// The data of a volume outlived its claim under `Retain`.
 pub const RETAINED: &str = "volumes-retained";
+/// A worker's copy was compared while it had a Secret.
+pub const COPIES: &str = "copies-with-secrets";
+/// A worker took the place of a replica, whose node became a worker.
+pub const ROLES: &str = "roles-swapped";
 
+/// What runs with workers may meet.
+pub const OF_WORKERS: &[&str] = &[DECLARED, MOVED, COPIES, ROLES];
 /// What runs with volumes may meet.
 pub const OF_STORAGE: &[&str] = &[DECLARED, REATTACHED, FORCED, RECLAIMED, RETAINED];
 /// What runs of stores may meet.

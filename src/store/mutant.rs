@@ -54,6 +54,13 @@ pub const NODE_MUTANTS: &[(&str, &str)] = &[
     ("leave-volumes", "the volumes of a pod that has ended stay on its node"),
 ];
 
+/// Every fault that can be planted between replicas and workers, with what it breaks.
+pub const WORKER_MUTANTS: &[(&str, &str)] = &[
+    ("feed-of-another-node", "a worker is sent what another node's pods name"),
+    ("resume-from-now", "a worker that goes on at another replica misses what changed in between"),
+    ("keep-former-objects", "such a worker keeps the pods and Secrets that it lost in between"),
+];
+
 /// Index of the last log entry that was there at the last start of a store in this process.
 #[cfg(feature = "mutants")]
 static BEFORE_START: std::sync::atomic::AtomicU64 = std::sync::atomic::AtomicU64::new(0);

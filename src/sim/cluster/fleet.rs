@@ -1,6 +1,6 @@
 //! The machines of a run: which of them run, and how they are driven and looked at.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use rand::seq::SliceRandom as _;
@@ -26,7 +26,7 @@ use shoal_mesh::member::Meta;
 use shoal_mesh::router::ActorRouter;
 use shoal_model::{NodeId, Scope};
 use shoal_plan::cluster::quorum;
-use shoal_store::{FIRST_VOTER, ReplicaRole, Store};
+use shoal_store::{FIRST_VOTER, ReplicaRole, Store, WORKER};
 use shoal_world::World;
 use shoal_world::entropy::{Rng, SeededEntropy};
 
@@ -45,6 +45,8 @@ pub struct Fleet {
     pub shared: Shared,
     /// By number.
     pub sites: Vec<Site>,
+    /// Those that hold no replica now.
+    pub workers: BTreeSet<Slot>,
     /// Who signs.
     pub authorities: Authorities,
     /// Numbers of replicas that were given so far.
@@ -62,7 +64,19 @@ impl Fleet {
         let rng = Rng::seed_from_u64(seed ^ 0x0063_6c75_7374);
         let (net, replicas) = (SimNet::new(seed), FIRST_VOTER - 1);
         let census = sites.iter().any(|site| site.body.is_some()).then(Census::default);
-        Self { seed, net, hand, shared, sites, authorities, replicas, census, storage: None, rng }
+        Self {
+            seed,
+            net,
+            hand,
+            shared,
+            sites,
+            workers: BTreeSet::new(),
+            authorities,
+            replicas,
+            census,
+            storage: None,
+            rng,
+        }
     }
 
     /// A number that no replica has had.
@@ -75,7 +89,7 @@ impl Fleet {
     pub fn boot(&mut self, slot: Slot) -> Result<(), String> {
         let at = self.hand.at();
         let peers: Vec<_> = self.sites.iter().map(|site| (Some(site.name.clone()), site.at)).collect();
-        let Some(wanted) = self.shared.wanted.lock().get(&slot).copied() else { return Ok(()) };
+        let raft_id = self.shared.wanted.lock().get(&slot).map_or(WORKER, |wanted| wanted.raft_id);
         let nodes = self.sites.len();
         let Some(site) = self.sites.get_mut(slot).filter(|site| !site.is_up()) else { return Ok(()) };
         site.begin();
@@ -95,7 +109,8 @@ impl Fleet {
                 nodes,
                 life: site.life,
                 name: site.name.clone(),
-                raft_id: wanted.raft_id,
+                raft_id,
+                has_workers: !self.workers.is_empty(),
                 known: site.known.map(|(known, _)| known),
                 mesh,
                 keys: keys.clone(),
@@ -111,7 +126,7 @@ impl Fleet {
             keys
         });
         site.process = Some(Process { machine, exports, view, keys, leads: false });
-        self.shared.trace.note(format!("n{slot} starts for the {}. time as replica {}", site.life, wanted.raft_id));
+        self.shared.trace.note(format!("n{slot} starts for the {}. time as replica {raft_id}", site.life));
         Ok(())
     }
 
@@ -198,10 +213,14 @@ impl Fleet {
 
     /// A watch whose node is gone goes on elsewhere.
     fn move_watches(&mut self) {
-        let up: Vec<Slot> = self.sites.iter().filter(|site| site.is_up()).map(|site| site.slot).collect();
+        let up: Vec<Slot> = self.with_replicas().filter(|site| site.is_up()).map(|site| site.slot).collect();
         for on in self.shared.followed_on.lock().iter_mut().filter(|on| !up.contains(on)) {
             *on = up.get(self.rng.random_range(0..up.len().max(1))).copied().unwrap_or(*on);
         }
+    }
+
+    fn with_replicas(&self) -> impl Iterator<Item = &Site> {
+        self.sites.iter().filter(|site| !self.workers.contains(&site.slot))
     }
 
     /// Whether whole nodes run here.
@@ -240,7 +259,7 @@ impl Fleet {
         let agrees = |site: &Site| {
             site.store().is_some_and(|store| store.configurations().len() == 1 && voting(&store.members()) == all)
         };
-        let settled = self.sites.iter().all(agrees);
+        let settled = self.with_replicas().all(agrees);
         let may_lead = |(slot, one): (&Slot, &Wanted)| {
             all.get(&one.raft_id) != Some(&true) || self.sites.get(*slot).is_some_and(|site| site.papers.live.votes())
         };
@@ -265,7 +284,7 @@ impl Fleet {
 
     /// How a replica stands.
     pub fn replica(&self, slot: Slot) -> Option<FinalReplica> {
-        let store = self.sites.get(slot)?.store()?;
+        let store = self.sites.get(slot)?.store().filter(|store| !store.is_worker())?;
         let records = store.list(&Scope::ALL, None, None, 0).ok()?.records;
         let object = |record: &Arc<shoal_store::Record>| {
             (name_of(&record.key), (record.modified.0, value_in(&record.key, &record.value)))

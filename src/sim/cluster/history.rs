@@ -155,6 +155,8 @@ pub struct Followed {
 /// How things stood at the end.
 #[derive(Debug, Default)]
 pub struct End {
+    /// Machines without a replica, on which nobody uses the store.
+    pub workers: std::collections::BTreeSet<Slot>,
     /// When everything was mended.
     pub healed: SimTime,
     /// When all agreed, where they ever did.

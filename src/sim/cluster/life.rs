@@ -16,11 +16,12 @@ use super::workload::{ClusterUser, Shared, echoes, registers};
 use crate::mesh::net::Slot;
 use crate::mesh::time::NodeClock;
 use crate::nodes::pod_host::PodHost;
-use crate::nodes::{boot, users};
+use crate::nodes::{boot, users, workers};
 use crate::{home, storage};
+use shoal_actors::cluster::feed::follower::Follower;
 use shoal_actors::cluster::replicas::{self, MeshPeers};
 use shoal_mesh::handle::Mesh;
-use shoal_model::NodeId;
+use shoal_model::{NodeId, Revision};
 use shoal_store::witness::Witnessed;
 use shoal_store::{Driver, Error, FIRST_VOTER, Known, Role, Store, StoreOptions};
 use shoal_world::World;
@@ -46,6 +47,8 @@ pub struct Seat {
     pub name: NodeId,
     /// Its replica's number.
     pub raft_id: u64,
+    /// Whether some nodes are workers.
+    pub has_workers: bool,
     /// What the node remembers of its store.
     pub known: Option<Known>,
     /// Its mesh, which runs already.
@@ -79,6 +82,7 @@ pub async fn live(lease: Seat) {
         history_bytes: HISTORY_BYTES,
         history_age: HISTORY_AGE,
         known: lease.known,
+        key_file: lease.has_workers.then(|| "/data/store/keys".into()),
         witness: Witnessed(Some(Arc::new(recorder))),
         ..StoreOptions::new(PathBuf::from("/data/store"), &*lease.name.0)
     };
@@ -90,8 +94,14 @@ pub async fn live(lease: Seat) {
     replicas::export(lease.mesh.exports(), &store);
     lease.keys.export(lease.mesh.exports());
     lease.view.open(store.clone());
-    tokio::spawn(quorum_driver(&lease, &store).keep());
-    employ(&lease, &store);
+    if store.is_worker() {
+        let follower = Follower::new(store.clone(), lease.mesh.clone(), lease.world.clone());
+        tokio::spawn(async move { follower.run().await });
+        let _ = store.applied(Revision(1)).await;
+    } else {
+        tokio::spawn(quorum_driver(&lease, &store).keep());
+        employ(&lease, &store);
+    }
     let cause = match &lease.body {
         None => tokio::select! {
             biased;
@@ -105,7 +115,7 @@ pub async fn live(lease: Seat) {
 
 /// Lives as a whole node, with users of its API, until that or the store ends.
 async fn be_a_node(lease: &Seat, body: &PodHost, store: &Store) -> Error {
-    let node = match boot::start(body, &lease.name.0, store, &lease.keys, &lease.world).await {
+    let node = match boot::start(body, &lease.name.0, store, &lease.keys, &lease.world, lease.has_workers).await {
         Ok(node) => node,
         Err(why) => {
             lease.shared.trace.note(format!("n{} does not start: {why}", lease.slot));
@@ -117,8 +127,12 @@ async fn be_a_node(lease: &Seat, body: &PodHost, store: &Store) -> Error {
         let client = || home::client(node.service.clone());
         tokio::spawn(storage::attacher::work(client(), store.clone(), Rng::seed_from_u64(lease.seed)));
         tokio::spawn(storage::users::work(client(), lease.nodes, lease.shared.clone(), rng));
-    } else {
+    } else if !store.is_worker() {
         tokio::spawn(users::work(node.service.clone(), lease.slot, lease.shared.clone(), rng));
+        if lease.has_workers {
+            let client = home::client(node.service.clone());
+            tokio::spawn(workers::work(client, lease.shared.clone(), Rng::seed_from_u64(lease.seed)));
+        }
     }
     tokio::select! {
         biased;

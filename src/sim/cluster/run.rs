@@ -15,8 +15,8 @@ use super::workload::followers::FOLLOWERS;
 use super::workload::{Shared, Wanted};
 use crate::mesh::authority::Authorities;
 use crate::mesh::time::{Hand, NodeClock, SimTime};
-use crate::nodes::census;
 use crate::nodes::pod_host::PodHost;
+use crate::nodes::{census, workers};
 use crate::reached::{self, Reached};
 use crate::run::Breach;
 use crate::stall;
@@ -56,6 +56,8 @@ pub struct ClusterOptions {
     pub seed: u64,
     /// How many nodes; the seed decides where it is not said.
     pub nodes: Option<usize>,
+    /// How many more, which are whole nodes without a replica.
+    pub workers: usize,
     /// Virtual minutes with faults.
     pub minutes: u64,
     /// Whether whole nodes run, with pods, or only their stores.
@@ -100,10 +102,12 @@ pub fn run(options: ClusterOptions) -> (Result<ClusterSummary, Breach>, String) 
     let guard = stall::guard(hand.clone(), trace.clone());
     let mut rng = Rng::seed_from_u64(options.seed ^ 0x0063_6c75_7374_6572);
     let drawn = rng.random_range(NODES);
-    let nodes = options.nodes.unwrap_or(drawn).clamp(*NODES.start(), *NODES.end());
+    let replicas = options.nodes.unwrap_or(drawn).clamp(*NODES.start(), *NODES.end());
+    let nodes = replicas + options.workers;
     let shared = Shared::new(trace.clone());
     let of_nodes = if options.whole { reached::OF_NODES } else { &[] };
-    let usual = [reached::OF_STORES, of_nodes].concat();
+    let usual =
+        if options.workers > 0 { reached::OF_WORKERS.to_vec() } else { [reached::OF_STORES, of_nodes].concat() };
     shared.history.lock().reached = Reached::of(if options.storage.is_some() { reached::OF_STORAGE } else { &usual });
     let made = Authorities::generate(1)
         .and_then(|authorities| Ok((sites(&options, nodes, &hand, &authorities, &mut rng)?, authorities)));
@@ -113,6 +117,7 @@ pub fn run(options: ClusterOptions) -> (Result<ClusterSummary, Breach>, String) 
     };
     let mut fleet = Fleet::new(options.seed, hand, shared.clone(), sites, authorities);
     fleet.storage = options.storage.map(|_| StorageAudit::default());
+    fleet.workers = (replicas..nodes).collect();
     let mut storm = Storm::new(&options, nodes, GROWS);
     let lived = live(&mut fleet, &mut storm, options);
     drop(guard);
@@ -155,7 +160,7 @@ fn sites(
 fn live(fleet: &mut Fleet, storm: &mut Storm, options: ClusterOptions) -> Result<(), String> {
     let nodes = fleet.sites.len();
     *fleet.shared.followed_on.lock() = (0..FOLLOWERS).map(|number| number % nodes).collect();
-    for slot in 0..nodes {
+    for slot in 0..nodes - options.workers {
         let raft_id = fleet.next_replica();
         fleet.shared.wanted.lock().insert(slot, Wanted { raft_id, leaving: false });
     }
@@ -189,6 +194,7 @@ fn pass(fleet: &mut Fleet, storm: &mut Storm, to: SimTime) -> Result<(), String>
             census.look(fleet);
             fleet.census = Some(census);
         }
+        workers::compare(fleet)?;
         if let Some(mut audit) = fleet.storage.take() {
             audit.look(fleet)?;
             fleet.storage = Some(audit);
@@ -209,16 +215,20 @@ fn converge(fleet: &mut Fleet, storm: &mut Storm, until: SimTime) -> Result<(), 
         let same = replicas.windows(2).all(|pair| matches!(pair, [(_, a), (_, b)] if a == b && a.leader.is_some()));
         let unsettled = match &fleet.storage {
             Some(audit) => audit.unsettled(),
-            None if fleet.is_of_whole_nodes() => census::unsettled(fleet),
+            None if fleet.is_of_whole_nodes() => [census::unsettled(fleet), workers::unsettled(fleet)].concat(),
             None => Vec::new(),
         };
-        let agreed = replicas.len() == nodes && same && fleet.is_whole() && delivered(&fleet.shared.history.lock());
+        let agreed = replicas.len() + fleet.workers.len() == nodes
+            && same
+            && fleet.is_whole()
+            && delivered(&fleet.shared.history.lock());
         settled = (agreed && unsettled.is_empty()).then(|| settled.unwrap_or(next));
         let leftovers = if fleet.is_of_whole_nodes() { census::leftovers(fleet) } else { Vec::new() };
         let ends = settled.map_or(next >= until, |at| leftovers.is_empty() || next >= at + CLEANS_WITHIN);
         if ends {
             let mut history = fleet.shared.history.lock();
             history.end.unsettled = unsettled;
+            history.end.workers.clone_from(&fleet.workers);
             history.end.leftovers = leftovers;
             history.end.agreed = agreed.then_some(next);
             history.end.replicas = replicas.into_iter().collect();

@@ -12,13 +12,14 @@ use crate::cluster::keys::KeyHolder;
 use crate::cluster::quorum_driver::TERMS;
 use crate::controllers::faults::plant;
 use shoal_actors::cluster::cluster_config::ClusterConfig;
+use shoal_actors::cluster::feed::server::FeedServer;
 use shoal_actors::cluster::quorum_controller::QuorumController;
 use shoal_actors::liveness::Liveness;
 use shoal_actors::node::{Core, Node};
 use shoal_actors::supervisor::Child;
 use shoal_mesh::membership;
 use shoal_plan::cluster::liveness::decide_after;
-use shoal_store::Store;
+use shoal_store::{Driver, Store};
 use shoal_world::World;
 
 /// How long a node that starts waits for what it missed; it goes on with what it has.
@@ -28,13 +29,22 @@ const CATCH_UP: Duration = Duration::from_secs(3);
 ///
 /// # Errors
 /// Where its tree does not start.
-pub async fn start(body: &PodHost, name: &str, store: &Store, keys: &KeyHolder, world: &World) -> Result<Node, String> {
+pub async fn start(
+    body: &PodHost,
+    name: &str,
+    store: &Store,
+    keys: &KeyHolder,
+    world: &World,
+    has_workers: bool,
+) -> Result<Node, String> {
     if !store.leads() {
         // Nobody may be there yet.
         let _ = timeout(CATCH_UP, store.caught_up()).await;
     }
     let parts = body.parts(name, store.clone(), keys.mesh.clone(), world.clone());
-    let share = |core: &Core| share(core, keys, world);
+    let feed = (has_workers && !store.is_worker())
+        .then(|| FeedServer::child(store.clone(), Driver::Task, keys.mesh.exports()));
+    let share = |core: &Core| share(core, keys, world).into_iter().chain(feed).collect();
     let planted = body.storage.and_then(|storage| storage.planted);
     Node::assemble_with(parts, |controller| plant(planted, controller), share).await.map_err(|error| error.to_string())
 }

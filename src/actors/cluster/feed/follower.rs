@@ -9,6 +9,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::{FeedFrame, FeedRequest, FeedStream, HEARTBEAT};
+use shoal_fault::fault;
 use shoal_mesh::handle::Mesh;
 use shoal_mesh::member::{Life, SharedView};
 use shoal_model::{NodeId, ObjectKey};
@@ -130,6 +131,7 @@ impl Follower {
         }
     }
 
+    #[fault("keep-former-objects", self.following.lock().replace(replica.clone()).is_none() => false)]
     fn take(&self, replica: &NodeId, frame: FeedFrame, update: &mut FeedUpdate) -> io::Result<()> {
         match frame {
             FeedFrame::Source(source) if source.replicas == self.store.members() => {}

@@ -15,11 +15,12 @@ use super::{ACTOR, FeedFrame, FeedRequest, FeedSource, FeedStream, STALLED_AFTER
 use crate::cluster::senders;
 use crate::service::Service as Task;
 use crate::supervisor::Child;
+use shoal_fault::fault;
 use shoal_mesh::address::Rejection;
 use shoal_mesh::fabric::Duplex;
 use shoal_mesh::router::{ActorRouter, Stream, Streams};
 use shoal_model::{NodeId, Revision};
-use shoal_store::{Replica, Store};
+use shoal_store::{Driver, Replica, Store};
 use shoal_view::feed::{Feed, FeedCursor, FeedUpdate};
 
 /// How often is looked who the replicas are.
@@ -44,14 +45,16 @@ struct Running {
 /// Serves workers.
 pub struct FeedServer {
     store: Store,
+    driver: Driver,
     wanted: watch::Sender<bool>,
     running: watch::Sender<Option<Arc<Running>>>,
 }
 
 impl FeedServer {
     /// The child `feed` of a supervisor; workers may come from here on.
-    pub fn child(store: Store, exports: &ActorRouter) -> Child {
-        let this = Arc::new(Self { store, wanted: watch::Sender::default(), running: watch::Sender::default() });
+    pub fn child(store: Store, driver: Driver, exports: &ActorRouter) -> Child {
+        let this =
+            Arc::new(Self { store, driver, wanted: watch::Sender::default(), running: watch::Sender::default() });
         exports.serve_streams(ACTOR, VERSION..=VERSION, senders::FEED, this.clone());
         Task::child("feed", move || {
             let this = this.clone();
@@ -63,7 +66,10 @@ impl FeedServer {
         self.running.send_replace(None);
         self.wanted.subscribe().wait_for(|wanted| *wanted).await.map(drop)?;
         let store = self.store.clone();
-        let (feed, mut changes) = tokio::task::spawn_blocking(|| Feed::open(store)).await??;
+        let (feed, mut changes) = match self.driver {
+            Driver::Thread => tokio::task::spawn_blocking(|| Feed::open(store)).await??,
+            Driver::Task => Feed::open(store)?,
+        };
         let ((reached, revision), (tell, source)) = (watch::channel(feed.revision()), watch::channel(self.source()));
         let running = Arc::new(Running { feed: Mutex::new(feed), revision, source });
         self.running.send_replace(Some(running.clone()));
@@ -117,8 +123,7 @@ impl Streams for FeedServer {
         if !matches!(timeout(REACH_WITHIN, revision.wait_for(|now| *now >= least)).await, Ok(Ok(_))) {
             return Err(Rejection::Failed(format!("this replica has not reached revision {least}")));
         }
-        let cursor = running.feed.lock().join(&from.0, asked.resumes.then_some(asked.revision));
-        Ok(Box::new(Served { running, cursor }))
+        Ok(Box::new(Served::new(running, &from.0, asked)))
     }
 }
 
@@ -129,6 +134,13 @@ struct Served {
 }
 
 impl Served {
+    #[fault("feed-of-another-node", node => "n0")]
+    #[fault("resume-from-now", asked.revision => *running.revision.borrow())]
+    fn new(running: Arc<Running>, node: &str, asked: FeedRequest) -> Self {
+        let cursor = running.feed.lock().join(node, asked.resumes.then_some(asked.revision));
+        Self { running, cursor }
+    }
+
     async fn run(&self, mut stream: FeedStream) -> io::Result<()> {
         let (mut sources, mut told) = (self.running.source.clone(), None);
         let (mut awaited, mut heard) = (Revision(0), Instant::now());

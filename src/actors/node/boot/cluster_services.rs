@@ -47,6 +47,7 @@ use shoal_runtime::network::balancer::BalancerAddresses;
 use shoal_runtime::network::policies::PolicyRules;
 use shoal_runtime::network::routes::PodRoutes;
 use shoal_runtime::network::services::ServiceRules;
+use shoal_store::Driver;
 use shoal_world::World;
 
 /// What it is made from.
@@ -204,7 +205,7 @@ impl ClusterServices<'_> {
             world: self.world.clone(),
         };
         let key = store_key::child(store.clone(), self.settings.store.key_lifetime, self.world.clone());
-        let feed = (!store.is_worker()).then(|| FeedServer::child(store.clone(), body.mesh.exports()));
+        let feed = (!store.is_worker()).then(|| FeedServer::child(store.clone(), Driver::Thread, body.mesh.exports()));
         let liveness = Liveness {
             store,
             view: body.mesh.view(),

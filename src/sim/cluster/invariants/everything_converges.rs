@@ -33,7 +33,7 @@ fn check(history: &History) -> Result<(), String> {
     }
     let served = |slot: &Slot| history.operations.iter().filter(late).any(|one| one.node == *slot && is_served(one));
     let users: BTreeSet<Slot> = history.operations.iter().map(|operation| operation.node).collect();
-    if let Some(slot) = users.iter().find(|slot| !served(slot)) {
+    if let Some(slot) = users.difference(&history.end.workers).find(|slot| !served(slot)) {
         return Err(format!("long after healing n{slot} does nothing of what it is asked"));
     }
     if history.end.agreed.is_some() {

@@ -8,6 +8,7 @@ use rand::Rng as _;
 use super::{Later, Storm};
 use crate::cluster::fleet::Fleet;
 use crate::cluster::site::{Site, usual};
+use crate::cluster::workload::Wanted;
 use crate::mesh::net::Slot;
 use crate::reached;
 use shoal_world::disk::sim::Faults;
@@ -38,7 +39,7 @@ impl Storm {
 
     /// One disk lies, is damaged, or is replaced by an old copy: only one at a time, in a cluster that is whole.
     pub(super) fn mark(&mut self, fleet: &mut Fleet, victim: Slot) {
-        let up = fleet.sites.get(victim).is_some_and(Site::is_up);
+        let up = fleet.sites.get(victim).is_some_and(Site::is_up) && !fleet.workers.contains(&victim);
         if !up || self.marked.is_some() || self.snare.is_some() || !fleet.is_whole() {
             return;
         }
@@ -130,5 +131,22 @@ impl Storm {
             wanted.raft_id = raft_id;
         }
         fleet.shared.trace.note(format!("n{slot} will be replica {raft_id}, on an empty disk"));
+        self.swap_roles(fleet, slot);
+    }
+
+    /// Where there are workers, one of them gets the new replica instead, and `slot` is a worker from now on.
+    fn swap_roles(&mut self, fleet: &mut Fleet, slot: Slot) {
+        let Some(heir) = fleet.workers.pop_last() else { return };
+        fleet.workers.insert(slot);
+        fleet.kill(heir);
+        if let Some(site) = fleet.sites.get_mut(heir) {
+            site.replace_disk(self.rng.random());
+        }
+        let mut wanted = fleet.shared.wanted.lock();
+        let replica = wanted.remove(&slot);
+        wanted.extend(replica.map(|replica| (heir, Wanted { leaving: false, ..replica })));
+        fleet.shared.met(reached::ROLES, heir);
+        fleet.shared.trace.note(format!("n{heir} takes that replica, and n{slot} is a worker"));
+        self.later(fleet.hand.at(), Later::Start(heir));
     }
 }

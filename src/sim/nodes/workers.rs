@@ -1,0 +1,100 @@
+//! Workers: a user who keeps changing what they must see, and the comparison of their copies with the leader's store.
+//!
+//! INV-F1 copies-are-exact: at its revision a copy has exactly what is in its worker's scope, computed here from all objects.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rand::Rng as _;
+use serde_json::{Value, json};
+
+use super::users::NAMESPACE;
+use crate::client::Client;
+use crate::cluster::fleet::Fleet;
+use crate::cluster::site::Site;
+use crate::cluster::workload::Shared;
+use crate::reached;
+use shoal_kube::resource::id;
+use shoal_model::{ObjectKey, Scope};
+use shoal_plan::cluster::worker_scope::{audience, named, namesakes};
+use shoal_store::Record;
+use shoal_world::entropy::Rng;
+
+/// Time between two comparisons, each of one worker.
+const COMPARE_EVERY_MS: u128 = 250;
+
+type Objects = BTreeMap<ObjectKey, Vec<u8>>;
+
+/// Makes and deletes Secrets, Services and a policy, and lets pods name other Secrets, until there is quiet.
+pub async fn work(client: Client, shared: Shared, mut rng: Rng) {
+    while !shared.is_quiet() {
+        let name = format!("x{}", rng.random_range(0..3));
+        let (group, resource, name, spec) = match rng.random_range(0..8) {
+            0 => ("apis/networking.k8s.io", "networkpolicies", "only", json!({ "podSelector": {} })),
+            1..3 => ("api", "services", &*name, json!({ "selector": { "app": "web" }, "ports": [{ "port": 80 }] })),
+            3 => {
+                let names = json!({ "spec": { "template": { "spec": { "imagePullSecrets": [{ "name": name }] } } } });
+                client.patch(&format!("/apis/apps/v1/namespaces/{NAMESPACE}/deployments/web"), names).await;
+                continue;
+            }
+            _ => ("api", "secrets", &*name, Value::Null),
+        };
+        let path = format!("/{group}/v1/namespaces/{NAMESPACE}/{resource}");
+        if client.post(&path, json!({ "metadata": { "name": name }, "spec": spec })).await.code == 409 {
+            client.delete(&format!("{path}/{name}"), Value::Null).await;
+        }
+        tokio::time::sleep(Duration::from_millis(rng.random_range(1_000..8_000))).await;
+    }
+}
+
+/// Compares the copy of the worker whose turn it is, where the leader still has its revision.
+///
+/// # Errors
+/// The breach.
+pub fn compare(fleet: &Fleet) -> Result<(), String> {
+    let now = fleet.hand.at().as_millis();
+    let turn = usize::try_from(now / COMPARE_EVERY_MS).unwrap_or(0) % fleet.workers.len().max(1);
+    let slot = fleet.workers.iter().nth(turn).filter(|_| now.is_multiple_of(COMPARE_EVERY_MS));
+    let breach = slot.and_then(|slot| difference(fleet, fleet.sites.get(*slot)?, false));
+    breach.map_or(Ok(()), |what| Err(format!("INV-F1 copies-are-exact: {what}")))
+}
+
+/// What workers lack of the newest revision.
+pub fn unsettled(fleet: &Fleet) -> Vec<String> {
+    fleet.workers.iter().filter_map(|slot| difference(fleet, fleet.sites.get(*slot)?, true)).collect()
+}
+
+fn difference(fleet: &Fleet, site: &Site, newest: bool) -> Option<String> {
+    let copy = site.store()?.list(&Scope::ALL, None, None, 0).ok()?;
+    let all = fleet.leader()?.list(&Scope::ALL, (!newest).then_some(copy.revision), None, 0).ok()?;
+    let (has, needs) = (objects(&copy.records), scope(&objects(&all.records), &site.name.0));
+    if has.keys().any(|key| key.is(id::SECRETS)) {
+        fleet.shared.met(reached::COPIES, site.slot);
+    }
+    let key = has.keys().chain(needs.keys()).find(|key| has.get(key) != needs.get(key))?;
+    let [has, needs] = [&has, &needs].map(|all| all.get(key).map(|value| String::from_utf8_lossy(value)));
+    Some(format!("at {} {} has {key} as {has:?}, not {needs:?}", all.revision, site.name))
+}
+
+fn objects(records: &[Arc<Record>]) -> Objects {
+    records.iter().map(|record| (record.key.clone(), record.value.to_vec())).collect()
+}
+
+fn scope(all: &Objects, node: &str) -> Objects {
+    let has_policies = all.keys().any(|key| key.is(id::NETWORK_POLICIES));
+    let (mut shared, mut own, mut open) = (Objects::new(), Objects::new(), namesakes(node).to_vec());
+    for (key, value) in all {
+        let audience = audience(key, value);
+        let shown = audience.shared.filter(|shown| has_policies || !key.is(id::PODS) || shown.is_empty());
+        shared.extend(shown.map(|shown| (key.clone(), shown)));
+        open.extend(audience.node.filter(|on| on == node).map(|_| key.clone()));
+    }
+    while let Some(key) = open.pop() {
+        if let Some(value) = all.get(&key).filter(|_| !own.contains_key(&key)) {
+            open.extend(named(&key, value));
+            own.insert(key, value.clone());
+        }
+    }
+    shared.into_iter().chain(own).collect()
+}
