@@ -105,7 +105,10 @@ impl Liveness {
             let name = object.key.name.to_string();
             let life = view.members.get(&NodeId((&*name).into())).map(|member| member.life);
             let doubted = *view.me.0 != *name && matches!(life, Some(Life::Suspect | Life::Dead | Life::Left));
-            let declared = object.view::<Node>().is_ok_and(|node| fencing::is_declared(&node));
+            // Each word of gossip comes by every node: few are worth decoding.
+            let says = |word: &str| memchr::memmem::find(&object.bytes, word.as_bytes()).is_some();
+            let declared = (says("Unknown") || says(fencing::UNREACHABLE))
+                && object.view::<Node>().is_ok_and(|node| fencing::is_declared(&node));
             reports.insert(name, GossipReport { doubted, declared });
         }
         let now = memory.began.elapsed();

@@ -79,6 +79,8 @@ pub struct MeshSettings {
     pub zone: String,
     /// How long the node's certificates are good for; they renew themselves long before.
     pub certificate_lifetime: Duration,
+    /// Most nodes that this one probes and gossips with.
+    pub peers: usize,
     /// Where others dial this node, best first; never empty.
     pub advertise: Vec<SocketAddr>,
 }

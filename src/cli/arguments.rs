@@ -1,6 +1,7 @@
 //! What can be typed: commands and their flags. `cluster` has those about the cluster, `node` those
 //! about this machine's node, `chaos` those about runs with faults.
 
+pub mod bench;
 pub mod chaos;
 pub mod cluster;
 pub mod net;
@@ -95,6 +96,9 @@ pub enum Command {
     Sim(SimFlags),
     /// Run a cluster of real processes under load while things go wrong, and judge it from outside
     Chaos(ChaosFlags),
+    /// Measure a cluster of its own
+    #[command(subcommand)]
+    Bench(bench::BenchCommand),
     /// Print the version
     Version,
 }

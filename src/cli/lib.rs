@@ -8,6 +8,7 @@ mod apply;
 pub mod arguments;
 mod authority;
 mod backup;
+mod bench;
 pub mod client;
 mod control;
 mod delete;
@@ -44,6 +45,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 
+use arguments::bench::BenchCommand;
 use arguments::chaos::ChaosFlags;
 use arguments::{Arguments, Command};
 use failure::Failure;
@@ -84,7 +86,7 @@ fn dispatch(arguments: Arguments, chaos: RunChaos) -> Result<ExitCode, Failure> 
     // Both providers of cryptography may be linked; the first call decides, later ones change nothing.
     let _ = rustls::crypto::ring::default_provider().install_default();
     // Whoever has things to remove at the end must come to it.
-    if !matches!(arguments.command, Command::Up(_) | Command::Down(_) | Command::Chaos(_)) {
+    if !matches!(arguments.command, Command::Up(_) | Command::Down(_) | Command::Chaos(_) | Command::Bench(_)) {
         reader::end_quietly_without();
     }
     match arguments.command {
@@ -103,6 +105,7 @@ fn dispatch(arguments: Arguments, chaos: RunChaos) -> Result<ExitCode, Failure> 
         Command::Image(flags) => image::run(&flags),
         Command::Sim(flags) => sim::run(&flags),
         Command::Chaos(flags) => chaos(&flags),
+        Command::Bench(BenchCommand::Scale(flags)) => bench::scale(&flags),
         Command::Status(flags) => status::run(&flags),
         Command::Kubeconfig(flags) => kubeconfig::run(&flags),
         Command::Token(flags) => token::run(&flags),

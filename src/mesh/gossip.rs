@@ -19,11 +19,16 @@ const MAX_DIALS: usize = 64;
 
 /// Runs membership until the mesh ends.
 pub async fn drive(surroundings: Surroundings) -> std::io::Error {
+    drive_with(MembershipSettings::default(), surroundings).await
+}
+
+/// The same with other settings.
+pub async fn drive_with(settings: MembershipSettings, surroundings: Surroundings) -> std::io::Error {
     let Surroundings { me, generation, peers, view, meta, datagrams, leave, world } = surroundings;
     let started = world.clock.now();
     let seed = world.entropy.fork().next_u64();
     let first = meta.borrow().clone();
-    let Ok(mut core) = Membership::new(&me, generation, first, MembershipSettings::default(), seed, started) else {
+    let Ok(mut core) = Membership::new(&me, generation, first, settings, seed, started) else {
         return std::io::Error::other("what the node tells is too large");
     };
     core.join(started, peers.into_iter().map(|(node, address)| Seed { node, address }));

@@ -11,7 +11,8 @@
 //! - a member is a number to foca (`roster`), because it compares members all the time.
 //!
 //! `core` takes inputs and gives effects (`effect`), `frames` is its reading half, `telling` what this node says of itself, `wire`
-//! the bytes, `driver` the task. What a node is sure to remember: a tombstone's number never comes back to life, since
+//! the bytes, `driver` the task, `rings` whom a node of a large cluster talks to.
+//! What a node is sure to remember: a tombstone's number never comes back to life, since
 //! only a larger number replaces it, and only the node itself takes a larger number.
 //!
 //! A node that is cut off holds everybody else for dead after a while, and must not have the others believe it once it
@@ -25,6 +26,7 @@ mod driver;
 mod effect;
 mod frames;
 pub mod generation;
+mod rings;
 mod roster;
 mod settings;
 mod swim;

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use super::harness::clients::Clients;
+use super::harness::process::bounded;
 use super::harness::{Machine, PATIENCE, Segment, holds, same, wait_until};
 
 const POD: &str = "
@@ -185,4 +186,13 @@ fn fifty_workers_follow_on() {
         let (resident, own) = (machine.resident_kb(), machine.memory_kb("RssAnon:"));
         println!("{}: {resident} KB resident, {own} KB of them no file's; {busy:.1} % of a core", machine.name);
     }
+}
+
+#[test]
+#[ignore = "half a minute of rest: scripts/soak.d/workers"]
+fn the_bench_of_scale_comes_to_its_figures() {
+    let mut bench = std::process::Command::new(env!("CARGO_BIN_EXE_shoal"));
+    let said =
+        bounded(bench.args(["bench", "scale", "--nodes", "2", "--pods", "4"]), 3 * PATIENCE).expect("it ends well");
+    assert!(said.contains("at rest, a worker") && said.contains("a new Service at a worker     p50"), "{said}");
 }

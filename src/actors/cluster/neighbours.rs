@@ -13,7 +13,7 @@ use crate::supervisor::Child;
 use shoal_kube::resource::id;
 use shoal_mesh::handle::Mesh;
 use shoal_mesh::member::{Life, Member, View};
-use shoal_model::{IpFamily, IpRanges, NodeId};
+use shoal_model::{IpFamily, IpRanges, NodeId, Revision};
 use shoal_plan::Snapshot;
 use shoal_plan::cluster::joining::pod_cidr;
 use shoal_plan::cluster::registration::{addresses, internal_addresses};
@@ -24,6 +24,8 @@ use shoal_view::ObjectCache;
 const COMPARE_EVERY: Duration = Duration::from_secs(10);
 /// How often is looked while a member's Node object is not here yet.
 const SOON: Duration = Duration::from_millis(200);
+/// Pause after a look, for each node up to a thousand: a look reads all of them, and more of them have more news.
+const PAUSE: Duration = Duration::from_millis(2);
 
 /// What keeping routes takes.
 #[derive(Clone)]
@@ -48,10 +50,10 @@ impl Neighbours {
     }
 
     async fn run(self) -> Result<(), ActorProcessingErr> {
-        let mut members = self.mesh.view();
+        let (mut members, mut known) = (self.mesh.view(), BTreeMap::new());
         loop {
             let view = members.borrow_and_update().clone();
-            let known = registered(&self.cache.snapshot());
+            known = registered(&self.cache.snapshot(), known);
             let addresses = known.iter().map(|(node, one)| (NodeId(node.as_str().into()), one.addresses.clone()));
             self.mesh.locate(addresses.collect());
             let mut missing =
@@ -64,6 +66,7 @@ impl Neighbours {
                     tracing::warn!(?refused, "a node's pods are not reachable from here");
                 }
             }
+            tokio::time::sleep(PAUSE * u32::try_from(known.len()).unwrap_or(u32::MAX).min(1000)).await;
             let wait = if missing { SOON } else { COMPARE_EVERY };
             if let Ok(Err(_)) = tokio::time::timeout(wait, members.changed()).await {
                 return Err("the mesh has ended".into());
@@ -74,19 +77,29 @@ impl Neighbours {
 
 /// What the Node object of a node says of where it is.
 struct Registered {
+    revision: Revision,
     addresses: Vec<SocketAddr>,
     pod_cidr: Option<IpRanges>,
     internal: Vec<IpAddr>,
 }
 
-fn registered(snapshot: &Snapshot) -> BTreeMap<String, Registered> {
+/// Decodes those that are not `known` in their version.
+fn registered(snapshot: &Snapshot, mut known: BTreeMap<String, Registered>) -> BTreeMap<String, Registered> {
     let unreadable = snapshot.unreadable().filter(|object| object.key.is(id::NODES));
     let nodes = snapshot.list(id::NODES, None).chain(unreadable);
     let places = nodes.map(|node| {
+        if let Some(same) = known.remove_entry(&*node.key.name).filter(|(_, one)| one.revision == node.revision) {
+            return same;
+        }
         let pod_cidr = pod_cidr(node).and_then(|text| text.parse().ok());
         (
             node.key.name.to_string(),
-            Registered { addresses: addresses(node), pod_cidr, internal: internal_addresses(node) },
+            Registered {
+                revision: node.revision,
+                addresses: addresses(node),
+                pod_cidr,
+                internal: internal_addresses(node),
+            },
         )
     });
     places.collect()
@@ -95,7 +108,7 @@ fn registered(snapshot: &Snapshot) -> BTreeMap<String, Registered> {
 /// Who has pods, where. A dead node keeps its route: it may come back, and nothing else has its addresses.
 fn peers(me: &str, family: IpFamily, view: &View, known: &BTreeMap<String, Registered>) -> Vec<PeerRoute> {
     let route = |(node, member): (&NodeId, &Member)| {
-        let Registered { addresses, pod_cidr, internal } = known.get(&*node.0)?;
+        let Registered { addresses, pod_cidr, internal, .. } = known.get(&*node.0)?;
         let address =
             addresses.iter().map(SocketAddr::ip).chain(internal.iter().copied()).find(|ip| family.has(*ip))?;
         let pod_cidr = (*pod_cidr)?.of(family)?;

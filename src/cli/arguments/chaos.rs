@@ -44,7 +44,7 @@ pub struct ChaosRunFlags {
     /// Keep the nodes' logs there
     #[arg(long, value_name = "DIR")]
     pub logs: Option<PathBuf>,
-    /// How many nodes, 1 to 9 [default: the scenario's]
+    /// How many nodes, 1 to 32 [default: the scenario's]
     #[arg(long, value_name = "N")]
     pub nodes: Option<u8>,
     /// How long the load goes on, e.g. 30s; faults that end later are left out [default: the scenario's]

@@ -34,6 +34,7 @@ impl Settings {
                 token: None,
                 zone: String::new(),
                 certificate_lifetime: Duration::ZERO,
+                peers: 0,
                 advertise: Vec::new(),
             },
             control: ControlSettings::default(),

@@ -125,6 +125,12 @@ const SETTINGS: &[Setting] = &[
         |s, v| parse::lifetime(v).map(|lifetime| s.node.mesh.certificate_lifetime = lifetime),
     ),
     one(
+        "mesh.peers",
+        "number",
+        "Most nodes that one probes and gossips with, 8 to 64; the same on every node.",
+        |s, v| parse::number(v, 8..=64).map(|peers| s.node.mesh.peers = peers),
+    ),
+    one(
         "control.voters_max",
         "1, 3 or 5",
         "Most nodes that vote on writes. One votes in clusters of one or two nodes, three from three nodes on, five from seven on.",

@@ -62,7 +62,7 @@ impl Membership {
         let number = number_of(generation);
         let bytes = encode_meta(&meta).ok_or(TooLarge)?;
         let told = MemberInfo { generation, version: meta.version, left: false, meta, bytes };
-        let roster = Roster::new(me.clone(), number, told, now);
+        let roster = Roster::new(me.clone(), number, told, settings.peers, now);
         let shared = SwimState { roster, now, changed: true, claimed: 0, gone: Vec::new(), sender: ME, refuted: 0 };
         let shared = Arc::new(Mutex::new(shared));
         let mut dice = Dice(seed);
@@ -275,7 +275,8 @@ impl Membership {
             let mut datagram = Vec::with_capacity(bytes.len() + 1);
             datagram.push(FOCA);
             datagram.extend_from_slice(&bytes);
-            self.send(to.slot, datagram.into());
+            let to = self.shared.lock().addressee(&bytes).unwrap_or(to.slot);
+            self.send(to, datagram.into());
         }
         for (timer, after) in out.timers {
             match timer {

@@ -144,7 +144,7 @@ impl Detector {
             return;
         }
         let next = (0..DRAWS).find_map(|_| {
-            let slot = self.walk.next(roster.slots(), dice);
+            let slot = roster.choice(self.walk.next(roster.choices(), dice));
             let record = roster.get(slot).filter(|record| slot != ME && record.standing.is_active())?;
             (!self.checks.iter().any(|check| check.id.slot == slot)).then_some((slot, record))
         });
@@ -280,11 +280,13 @@ fn still(check: &Check, record: &MemberRecord) -> bool {
 /// Some other active members.
 fn relays(target: u32, wanted: usize, roster: &Roster, dice: &mut Dice) -> Vec<u32> {
     let mut chosen = Vec::with_capacity(wanted);
+    // In a large cluster each of them has to dial the target, which may only be slow: so always the same ones.
+    let dice = if roster.is_large() { &mut Dice(target.into()) } else { dice };
     for _ in 0..DRAWS {
         if chosen.len() >= wanted.min(roster.active().saturating_sub(1)) {
             break;
         }
-        let slot = dice.below(roster.slots());
+        let slot = roster.choice(dice.below(roster.choices()));
         let fits = |record: &MemberRecord| record.standing.is_active() && slot != ME && slot != target;
         if roster.get(slot).is_some_and(fits) && !chosen.contains(&slot) {
             chosen.push(slot);

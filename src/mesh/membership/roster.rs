@@ -2,10 +2,13 @@
 //!
 //! A member has a slot, so that foca and the detector compare numbers instead of names.
 
+mod neighbours;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::rings::Rings;
 use super::settings::{MAX_MEMBERS, MAX_NAME};
 use crate::member::{Life, Member, Meta, View};
 use shoal_model::{NodeId, Timestamp};
@@ -153,13 +156,15 @@ pub(super) struct Roster {
     down: usize,
     /// Slots by the address of the name that they were last found by: most names come from the same few connections.
     recent: Vec<u32>,
+    rings: Rings,
 }
 
 /// Names that are found without a search.
 const RECENT: usize = 128;
 
 impl Roster {
-    pub(super) fn new(me: NodeId, number: u64, told: MemberInfo, now: Timestamp) -> Self {
+    pub(super) fn new(me: NodeId, number: u64, told: MemberInfo, peers: usize, now: Timestamp) -> Self {
+        let (rings, recent) = (Rings::new(&me.0, peers), vec![ME; RECENT]);
         let me = MemberRecord {
             number,
             told: Some(told.into()),
@@ -167,7 +172,7 @@ impl Roster {
             standing: MemberState::Alive,
             ..MemberRecord::unheard(me)
         };
-        Self { records: vec![me], sorted: vec![ME], free: Vec::new(), active: 0, down: 0, recent: vec![ME; RECENT] }
+        Self { records: vec![me], sorted: vec![ME], free: Vec::new(), active: 0, down: 0, recent, rings }
     }
 
     /// Others that are alive or suspect.
@@ -294,6 +299,7 @@ impl Roster {
         self.active = (self.active + usize::from(standing.is_active())).saturating_sub(usize::from(was.is_active()));
         let down = |standing| usize::from(standing == MemberState::Down);
         self.down = (self.down + down(standing)).saturating_sub(down(was));
+        self.place_on_rings(slot);
         true
     }
 

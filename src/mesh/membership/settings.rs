@@ -29,6 +29,8 @@ pub struct MembershipSettings {
     pub probe_period: Duration,
     /// How long an answer is waited for before the question is repeated; the third time through others as well.
     pub probe_again: Duration,
+    /// Most members that this node probes and gossips with.
+    pub peers: usize,
     /// How many others are asked to ask.
     pub relays: usize,
     /// How long a member is asked in silence before everybody is told that it is suspect.
@@ -68,6 +70,7 @@ impl Default for MembershipSettings {
         Self {
             probe_period: Duration::from_millis(150),
             probe_again: Duration::from_millis(60),
+            peers: 16,
             relays: 3,
             suspect_after: Duration::from_millis(500),
             suspect_again: Duration::from_millis(50),

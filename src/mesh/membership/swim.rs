@@ -103,7 +103,12 @@ impl Codec<Id> for Wire {
             (me.number, me.incarnation) = (header.src.number, header.src_incarnation);
         }
         put_id(&shared.roster, header.src, &mut out)?;
-        put_id(&shared.roster, header.dst, &mut out)?;
+        let to = if matches!(header.message, Message::TurnUndead) {
+            header.dst
+        } else {
+            shared.roster.recipient(header.dst)
+        };
+        put_id(&shared.roster, to, &mut out)?;
         if out.remaining_mut() < 3 {
             return Err(MalformedDatagram);
         }
@@ -170,6 +175,12 @@ impl Codec<Id> for Wire {
 }
 
 impl SwimState {
+    /// Whom a datagram of foca is for, by its header.
+    pub(super) fn addressee(&mut self, mut datagram: &[u8]) -> Option<u32> {
+        datagram = datagram.get(usize::from(*datagram.first()?) + 9..)?;
+        get_id(self, &mut datagram).ok().map(|id| id.slot)
+    }
+
     /// News about this node itself.
     #[fault("forget-refute", before self.refuted => return Member::new(id, incarnation, State::Alive))]
     fn about_me(&mut self, id: Id, incarnation: u16, state: State) -> Member<Id> {

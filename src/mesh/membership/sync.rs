@@ -12,7 +12,7 @@ use super::core::Membership;
 use super::effect::{Effect, Recipient, Seed};
 use super::roster::{ME, MemberRecord, MemberState, Roster};
 use super::settings::MembershipSettings;
-use super::swim::Dice;
+use super::swim::{Dice, Id};
 use super::wire::{DatagramBody, Frame, Item, ItemsWriter};
 use shoal_model::{NodeId, Timestamp};
 
@@ -73,6 +73,7 @@ impl Membership {
             self.sync.due = now + self.dice.about(period);
             self.follow_size();
             if let Some(peer) = self.draw(|record| record.standing.is_active()) {
+                let peer = self.shared.lock().roster.recipient(Id { slot: peer, number: 0 }).slot;
                 self.ask(peer);
             }
         }

@@ -181,3 +181,19 @@ fn figures_of_a_small_cluster_are_within_their_bounds() {
     assert!(measure::spread(&mut world, 0.9999).is_some_and(|time| time < Duration::from_millis(1_500)));
     assert_eq!(measure::lives(30, Duration::from_mins(10), 0.2, 1).deaths, 0);
 }
+
+#[test]
+fn a_node_of_a_large_cluster_talks_to_its_neighbours_only_and_sees_every_death() {
+    let mut world = measure::acquainted(120, 1, Weather::default());
+    world.places.iter_mut().for_each(|place| place.recipients.clear());
+    assert!(measure::spread(&mut world, 1.0).is_some_and(|took| took < Duration::from_secs(1)));
+    world.run_for(Duration::from_secs(5));
+    let most = world.places.iter().map(|place| place.recipients.len()).max();
+    assert_eq!(most, Some(MembershipSettings::default().peers));
+    (80..120).for_each(|node| world.kill(node));
+    world.run_for(Duration::from_secs(10));
+    for node in 0..80 {
+        let count = |life| lives(&world, node).into_iter().filter(|one| *one == life).count();
+        assert_eq!((count(Life::Alive), count(Life::Dead)), (80, 40));
+    }
+}

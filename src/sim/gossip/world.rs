@@ -56,6 +56,8 @@ pub struct GossipNode {
     pub sent: u64,
     /// Datagrams that it sent.
     pub datagrams: u64,
+    /// To whom, since this was last cleared.
+    pub recipients: BTreeSet<usize>,
     /// Something changed in its view since this was last cleared.
     pub changed: bool,
 }
@@ -132,6 +134,7 @@ impl World {
             drift,
             sent: 0,
             datagrams: 0,
+            recipients: BTreeSet::new(),
             changed: false,
         });
         self.places.len() - 1
@@ -340,6 +343,7 @@ impl World {
         if let Some(place) = self.places.get_mut(from) {
             place.sent += bytes.len() as u64 + OVERHEAD;
             place.datagrams += 1;
+            place.recipients.insert(to);
         }
         let (from, to) = (index(from), index(to));
         if !self.cuts.is_empty() && self.cuts.contains(&(from, to)) {

@@ -19,6 +19,7 @@ use shoal_mesh::gossip;
 use shoal_mesh::handle::{Mesh, MeshParts, MeshTask};
 use shoal_mesh::identity::{LiveIdentity, Revocations};
 use shoal_mesh::member::Meta;
+use shoal_mesh::membership::MembershipSettings;
 use shoal_mesh::quic::{Endpoint, PortLimits, QuicFabric};
 use shoal_mesh::router::ActorRouter;
 use shoal_mesh::version::spoken;
@@ -73,18 +74,19 @@ pub async fn start(settings: &NodeSettings, place: &NodeMembership, world: &Worl
         world: world.clone(),
     });
     let door = Arc::new(JoinEndpoint::default());
-    let tasks = spawn(endpoint.clone(), task, door.clone());
+    let gossip = MembershipSettings { peers: settings.mesh.peers, ..MembershipSettings::default() };
+    let tasks = spawn(endpoint.clone(), task, door.clone(), gossip);
     Ok(MeshStack { mesh, live, endpoint, fabric, door, listeners, follower: None, tasks })
 }
 
 /// Both run as one: where either ends, the node cannot go on.
-fn spawn(endpoint: Endpoint, task: MeshTask, door: Arc<JoinEndpoint>) -> JoinSet<String> {
+fn spawn(endpoint: Endpoint, task: MeshTask, door: Arc<JoinEndpoint>, gossip: MembershipSettings) -> JoinSet<String> {
     let mut tasks = JoinSet::new();
     tasks.spawn(async move {
         endpoint.run(door).await;
         "the port was closed".to_owned()
     });
-    tasks.spawn(async move { task.run_with(gossip::drive).await.to_string() });
+    tasks.spawn(async move { task.run_with(|mesh| gossip::drive_with(gossip, mesh)).await.to_string() });
     tasks
 }
 

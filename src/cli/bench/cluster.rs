@@ -1,0 +1,155 @@
+//! The nodes of the bench, each with an address of its own on the loopback of a new network namespace: replicas as processes,
+//! workers in this one. All join with a token, as any node does.
+
+use std::net::Ipv4Addr;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::os::unix::process::CommandExt as _;
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use futures::{StreamExt as _, TryStreamExt as _};
+use http::Method;
+use nix::sched::{CloneFlags, unshare};
+use nix::sys::prctl::set_pdeathsig;
+use nix::sys::signal::Signal;
+use serde_json::json;
+use tokio::time::{Instant, sleep};
+
+use crate::actors::QUORUM;
+use crate::client::resources::{items, text};
+use crate::client::{JSON, Session};
+use crate::failure::Failure;
+use crate::settings::{Settings, Sources, TOKEN_VARIABLE};
+use shoal_actors::node::restart::Restarts;
+use shoal_actors::node::{Node, boot};
+use shoal_actors::settings::Secret;
+
+/// Three voters and two standbys.
+pub const REPLICAS: u16 = 5;
+/// Most workers that join at the same time; one a core, since all their handshakes are made on this machine.
+const AT_ONCE: usize = 16;
+/// Bound on the start of the replicas.
+const STARTS_WITHIN: Duration = Duration::from_mins(1);
+/// What all nodes are told.
+const SETTINGS: &str = "runtime = 'hollow'\n[control]\nvoters_max = 3\n[network]\nnode_prefix = 27\n";
+
+/// Its processes and its directory go with it.
+pub struct ScaleCluster {
+    dir: PathBuf,
+    replicas: Vec<Child>,
+    token: String,
+}
+
+impl ScaleCluster {
+    /// Moves the calling thread, and those that it starts, into the new network.
+    pub fn new() -> Result<Self, Failure> {
+        unshare(CloneFlags::CLONE_NEWNET)
+            .map_err(|error| Failure::from(error).context("a network of its own needs root"))?;
+        for words in ["link set lo up mtu 1500", "address add 10.213.0.1/16 dev lo"] {
+            if !Command::new("ip").args(words.split(' ')).status().is_ok_and(|status| status.success()) {
+                return Err(Failure::new(format!("`ip {words}` has failed")));
+            }
+        }
+        shoal_runtime::machine::raise_open_files();
+        let dir = std::env::temp_dir().join(format!("shoal-scale-{}", std::process::id()));
+        std::fs::DirBuilder::new().mode(0o700).create(&dir)?;
+        std::fs::write(dir.join("all.toml"), SETTINGS)?;
+        Ok(Self { dir, replicas: Vec::new(), token: String::new() })
+    }
+
+    /// Those of the replicas.
+    pub fn processes(&self) -> Vec<u32> {
+        self.replicas.iter().map(Child::id).collect()
+    }
+
+    /// Gives the founder's API once three vote.
+    pub async fn start_replicas(&mut self) -> Result<Session, Failure> {
+        self.spawn(0)?;
+        let (api, token) = until(async || {
+            let kubeconfig = std::fs::read_to_string(self.dir.join("n0").join(boot::ADMIN_KUBECONFIG))?;
+            let api = Session::from_text(&kubeconfig, &format!("https://{}:6443", address(0))).await?;
+            let made = api.write(Method::POST, "/shoal/v1/tokens", JSON, &json!({ "ttl_seconds": 3600 })).await?;
+            Ok((api, text(&made, "/token")))
+        })
+        .await?;
+        self.token = token;
+        (1..REPLICAS).try_for_each(|nth| self.spawn(nth))?;
+        until(async || {
+            let said = api.get(QUORUM, JSON).await?;
+            let all = items(&said, "replicas");
+            let standbys = all.iter().filter(|one| text(one, "/standing") == "learner").count();
+            ((all.len(), standbys) == (REPLICAS.into(), 2))
+                .then_some(())
+                .ok_or_else(|| Failure::new("three do not vote"))
+        })
+        .await?;
+        Ok(api)
+    }
+
+    /// Gives them once all are Ready.
+    pub async fn start_workers(&self, count: u16) -> Result<Vec<Node>, Failure> {
+        let start = async |nth| {
+            let mut flags = self.flags(nth);
+            flags.push(("control.eligible".into(), "false".into()));
+            let sources = Sources { file: Some(self.dir.join("all.toml")), flags, ..Sources::default() };
+            let mut settings = Settings::load(&sources)?.node;
+            settings.mesh.token = Some(Secret::new(self.token.clone()));
+            let node = boot::start(&settings, &Restarts::default()).await?;
+            node.ready(&settings.name).await;
+            Ok(node)
+        };
+        let at_once = std::thread::available_parallelism()?.get().min(AT_ONCE);
+        futures::stream::iter(REPLICAS..REPLICAS + count).map(start).buffered(at_once).try_collect().await
+    }
+
+    /// A seed lets few join from one address, so each has a few of the later ones.
+    fn flags(&self, nth: u16) -> Vec<(String, String)> {
+        let data = self.dir.join(format!("n{nth}")).display().to_string();
+        let own = [
+            ("name", format!("n{nth}")),
+            ("address", address(nth).to_string()),
+            ("listen", format!("{}:6443", address(nth))),
+            ("run", format!("{data}/run")),
+            ("data", data),
+        ];
+        let seed = (nth > 0).then(|| ("join", format!("{}:6443", address(nth / 24))));
+        own.into_iter().chain(seed).map(|(key, value)| (key.to_owned(), value)).collect()
+    }
+
+    fn spawn(&mut self, nth: u16) -> Result<(), Failure> {
+        let mut up = Command::new(std::env::current_exe()?);
+        up.args(["up", "--config"]).arg(self.dir.join("all.toml"));
+        up.args(self.flags(nth).iter().map(|(key, value)| format!("--set={key}={value}")));
+        up.envs((nth > 0).then_some((TOKEN_VARIABLE, &self.token)));
+        up.stdin(Stdio::null()).stderr(std::fs::File::create(self.dir.join(format!("n{nth}.log")))?);
+        // SAFETY: between fork and exec only one system call is made.
+        unsafe { up.pre_exec(|| Ok(set_pdeathsig(Signal::SIGKILL)?)) };
+        self.replicas.push(up.spawn()?);
+        Ok(())
+    }
+}
+
+impl Drop for ScaleCluster {
+    fn drop(&mut self) {
+        for replica in &mut self.replicas {
+            let _ = replica.kill().and_then(|()| replica.wait());
+        }
+        let _ = std::fs::remove_dir_all(&self.dir);
+    }
+}
+
+fn address(nth: u16) -> Ipv4Addr {
+    let [high, low] = (nth + 1).to_be_bytes();
+    Ipv4Addr::new(10, 213, high, low)
+}
+
+async fn until<T>(ask: impl AsyncFn() -> Result<T, Failure>) -> Result<T, Failure> {
+    let deadline = Instant::now() + STARTS_WITHIN;
+    loop {
+        match ask().await {
+            Err(_) if Instant::now() < deadline => sleep(Duration::from_millis(100)).await,
+            outcome => return outcome.map_err(|failure| failure.context("the replicas did not start")),
+        }
+    }
+}
