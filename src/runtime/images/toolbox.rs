@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Read as _, Seek as _, Write};
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use serde_json::json;
@@ -106,7 +106,7 @@ fn write_layer(out: impl Write, binary: &Path, programs: &[String]) -> io::Resul
     put(&mut layer, "etc/passwd", 0o644, passwd.as_bytes())?;
     put(&mut layer, "etc/group", 0o644, format!("root:x:0:\nnonroot:x:{NONROOT}:\n").as_bytes())?;
     put(&mut layer, "etc/nsswitch.conf", 0o644, b"hosts: files dns\n")?;
-    file(&mut layer, PROGRAM, binary)?;
+    program(&mut layer, binary)?;
     for name in programs {
         let mut header = header(0o777, 0);
         header.set_entry_type(tar::EntryType::Symlink);
@@ -132,33 +132,49 @@ fn libraries(binary: &Path) -> io::Result<BTreeSet<PathBuf>> {
     Ok(found)
 }
 
-/// The loader that an ELF file asks for (its `PT_INTERP` segment); `None` for a static one.
-fn interpreter(binary: &Path) -> io::Result<Option<PathBuf>> {
-    const PT_INTERP: u32 = 3;
-    let mut file = File::open(binary)?;
+/// A program header of an ELF file (`elf(5)`).
+struct Segment {
+    kind: u64,
+    offset: u64,
+    bytes: u64,
+}
+
+/// None where it is no ELF file of 64 bits.
+fn segments(file: &File) -> io::Result<Vec<Segment>> {
     let mut head = [0u8; 64];
-    file.read_exact(&mut head)?;
+    file.read_exact_at(&mut head, 0)?;
     let number = |bytes: &[u8], at: usize, length: usize| {
         let part = bytes.get(at..at + length).unwrap_or_default();
         part.iter().rev().fold(0u64, |value, byte| value << 8 | u64::from(*byte))
     };
-    if head.get(..5) != Some(b"\x7fELF\x02".as_slice()) {
-        return Ok(None);
+    if !head.starts_with(b"\x7fELF\x02") {
+        return Ok(Vec::new());
     }
     let (table, size, count) = (number(&head, 32, 8), number(&head, 54, 2), number(&head, 56, 2));
-    for index in 0..count {
-        let mut segment = [0u8; 56];
-        file.seek(io::SeekFrom::Start(table + index * size))?;
-        file.read_exact(&mut segment)?;
-        if number(&segment, 0, 4) == u64::from(PT_INTERP) {
-            let mut path = Vec::new();
-            file.seek(io::SeekFrom::Start(number(&segment, 8, 8)))?;
-            file.take(number(&segment, 32, 8).min(4096)).read_to_end(&mut path)?;
-            let path = String::from_utf8_lossy(&path).trim_end_matches('\0').to_owned();
-            return Ok(Some(PathBuf::from(path)));
-        }
-    }
-    Ok(None)
+    let read = |index| {
+        let mut entry = [0u8; 56];
+        file.read_exact_at(&mut entry, table + index * size)?;
+        Ok(Segment { kind: number(&entry, 0, 4), offset: number(&entry, 8, 8), bytes: number(&entry, 32, 8) })
+    };
+    (0..count).map(read).collect()
+}
+
+/// The loader that an ELF file asks for; `None` for a static one.
+fn interpreter(binary: &Path) -> io::Result<Option<PathBuf>> {
+    const PT_INTERP: u64 = 3;
+    let file = File::open(binary)?;
+    let Some(segment) = segments(&file)?.into_iter().find(|one| one.kind == PT_INTERP) else { return Ok(None) };
+    let mut path = vec![0; segment.bytes.min(4096) as usize];
+    file.read_exact_at(&mut path, segment.offset)?;
+    Ok(Some(String::from_utf8_lossy(&path).trim_end_matches('\0').into()))
+}
+
+/// The binary as far as the kernel loads it: symbols and debugging information follow, and may be most of it.
+fn program<W: Write>(archive: &mut tar::Builder<W>, binary: &Path) -> io::Result<()> {
+    let file = File::open(binary)?;
+    let loaded = segments(&file)?.iter().map(|one| one.offset + one.bytes).max();
+    let size = loaded.unwrap_or(u64::MAX).min(file.metadata()?.len());
+    archive.append_data(&mut header(0o755, size), PROGRAM, file.take(size))
 }
 
 fn header(mode: u32, size: u64) -> tar::Header {
