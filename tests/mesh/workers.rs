@@ -122,6 +122,21 @@ fn a_worker_takes_the_place_of_a_lost_or_barred_replica_which_keeps_nothing() {
     }
 }
 
+#[test]
+fn workers_that_may_vote_at_last_do_so_and_another_follows_through_a_recovery() {
+    let segment = Segment::new();
+    let mut a = Machine::found(&segment, "a", "hollow");
+    let [mut b, c, w] = ["b", "c", "w"].map(|name| Machine::worker(&segment, name, "hollow", &a));
+    a.kubectl(&["label", "node", "b", "c", "shoal.dev/control-"]);
+    wait_until("three vote", PATIENCE, || same(c.voters()?.len(), 3));
+    wait_until("writes go on", PATIENCE, || c.try_kubectl(&["label", "--overwrite", "node", "w", "seen=yes"]));
+    a.kill_9();
+    b.kill_9();
+    assert!(w.local(&["recover", "--dry-run"]).expect_err("it has no replica").contains("run it on one of"));
+    wait_until("c recovers", PATIENCE, || c.local(&["recover", "--given-up", "a,b"]));
+    w.serve("after");
+}
+
 fn keeps_nothing(former: &Machine) {
     wait_until("a replica is a worker now", PATIENCE, || follows(former)?.ok_or("it follows nobody".into()));
     assert!(!former.has_on_disk("nobodys-business"));

@@ -7,7 +7,7 @@ use parking_lot::RwLock;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use serde::{Deserialize, Serialize};
 
-use crate::{Error, NO_COPIES, disk_error};
+use crate::{Error, disk_error};
 use shoal_model::{ObjectKey, Timestamp};
 use shoal_world::World;
 
@@ -37,7 +37,7 @@ impl Keyring {
     /// rotation, which encrypts that data.
     ///
     /// # Errors
-    /// [`Error::Damaged`], and those of the disk.
+    /// [`Error::Foreign`] where the file has something else, and those of the disk.
     pub fn open(path: &Path, used: bool, world: &World) -> Result<Self, Error> {
         let this = Self { keys: RwLock::default(), path: path.to_owned(), world: world.clone() };
         let mut bytes = vec![0; FILE_BYTES];
@@ -52,9 +52,15 @@ impl Keyring {
                 world.disk.sync_dir(this.directory()).map_err(|error| disk_error(&error))?;
                 *this.keys.write() = keys;
             }
-            None if !used => this.keep(vec![this.new_key()])?,
-            None if bytes.is_empty() => this.keep(vec![Key { made: 0, ..this.new_key() }])?,
-            None => return Err(Error::Damaged(format!("{}: the keys are not readable. {NO_COPIES}", path.display()))),
+            None if !bytes.is_empty() => {
+                return Err(Error::Foreign(format!(
+                    "{}: these are no keys of a store (store.key_file). Nothing was changed. Put the keys back; or remove the \
+                     file, and this node gets a new copy of the store from the others",
+                    path.display()
+                )));
+            }
+            None if used => this.keep(vec![Key { made: 0, ..this.new_key() }])?,
+            None => this.keep(vec![this.new_key()])?,
         }
         Ok(this)
     }

@@ -54,7 +54,10 @@ async fn secrets_are_nowhere_plain_and_only_the_keys_of_now_read_them() {
     for wrong in [&old[..], &new[1..], b""] {
         fs::write(&keys, wrong).unwrap();
         let refused = crate::recovery::resume(&options(dir), &world());
-        assert!(matches!(&refused, Err(Error::Damaged(why)) if why.contains("keys")), "{refused:?}");
+        assert!(
+            matches!(&refused, Err(Error::Damaged(why) | Error::Foreign(why)) if why.contains("keys")),
+            "{refused:?}"
+        );
     }
     fs::write(&keys, new).unwrap();
     assert_has(&Store::open(options(dir), world()).await.unwrap(), &["base", "history", "log"]);

@@ -103,14 +103,7 @@ impl ClusterServices<'_> {
         let _ = core.service.cluster.set(members.shared());
         let counts = NetworkMetrics { mesh: body.mesh.clone(), endpoint: body.endpoint.clone() };
         core.service.metrics.extend(|registry| registry.register_collector(Box::new(counts)));
-        let keys = KeyRing {
-            identity: identity.clone(),
-            live: body.live.clone(),
-            lifetimes: lifetimes(self.settings),
-            mesh: body.mesh.clone(),
-            world: self.world.clone(),
-        };
-        keys.export(body.mesh.exports());
+        let keys = self.key_ring(body, &identity);
         let quorum_controller = self.quorum_controller(core, body, &cluster_config, Arc::new(keys), holds_key);
         let api = self.api_certificate(core, body, &identity, &authority_client, addresses);
         api.begin();
@@ -134,6 +127,21 @@ impl ClusterServices<'_> {
         children.extend(self.onlookers(core, body));
         children.extend(self.service_network(core, &body.mesh));
         children
+    }
+
+    /// Who takes the authority's key is made a voter. A worker takes none: about to be a standby, it could not vote yet.
+    fn key_ring(&self, body: &MeshStack, identity: &Arc<Mutex<Identity>>) -> KeyRing {
+        let keys = KeyRing {
+            identity: identity.clone(),
+            live: body.live.clone(),
+            lifetimes: lifetimes(self.settings),
+            mesh: body.mesh.clone(),
+            world: self.world.clone(),
+        };
+        if body.follower.is_none() {
+            keys.export(body.mesh.exports());
+        }
+        keys
     }
 
     /// What `shoal status` is told.
