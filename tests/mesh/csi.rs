@@ -33,7 +33,7 @@ fn none_left(api: &Machine, what: &str) {
 
 /// Two nodes with the busybox image; the first one votes.
 fn two_nodes(segment: &Segment) -> [Machine; 2] {
-    let nodes = Machine::cluster(segment, 2, |_| {});
+    let nodes = Machine::cluster(segment, 2, |machine| machine.set("SHOAL_CONTROL_ELIGIBLE", "false"));
     let archive = segment.dir().join("busybox.tar");
     image::write(&archive, image::NAME);
     nodes.iter().for_each(|node| import(node, archive.to_str().unwrap()));

@@ -43,6 +43,7 @@ pub(super) fn three(segment: &Segment, runtime: &str) -> Three {
         machine.wait_ready();
         machine
     });
+    wait_until("three vote", PATIENCE, || same(c.voters()?.len(), 3));
     Three { a, b, c }
 }
 
@@ -93,10 +94,12 @@ fn a_killed_node_is_avoided_then_declared_then_replaced_and_comes_back() {
 
     let watch = b.watch_ready("c");
     watch.wait("the watch begins", |ready| ready == "True");
+    let held_back = b.watch("endpoints/web", ".subsets[0].notReadyAddresses[*].ip");
+    held_back.wait("the watch begins", str::is_empty);
     let killed = Instant::now();
     c.kill_9();
     wait_until("nobody is sent to its pods", PATIENCE, || same(offered(&b, "web")?, (6 - mine, mine)));
-    let withdrawn = killed.elapsed();
+    let withdrawn = held_back.wait("since when", |all| all.split_whitespace().count() == mine) - killed;
     let declared = watch.wait("it is declared", |ready| ready != "True") - killed;
     wait_until("nobody is sent to its API either", PATIENCE, || same(offered(&b, "kubernetes")?, (2, 0)));
     wait_until("it is tainted", PATIENCE, || same(taints(&a)?, "NoExecute NoSchedule".to_owned()));

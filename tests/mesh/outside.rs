@@ -23,7 +23,7 @@ fn cluster(segment: &Segment) -> (Machine, Machine, Machine) {
     b.wait_ready();
     let client = Machine::new(segment, "client", "hollow");
     a.apply(&web("web", 2, "served"));
-    a.kubectl(&["rollout", "status", "deployment/web", "--timeout=30s"]);
+    a.rolled_out("web");
     (a, b, client)
 }
 

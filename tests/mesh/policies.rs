@@ -45,14 +45,13 @@ spec:
 fn only_those_whom_a_policy_names_reach_a_pod_and_all_find_names() {
     let segment = Segment::new();
     let a = Machine::found(&segment, "a", "embedded");
-    let token = a.token(&["--ttl", "1h"]);
-    let _b = Machine::joined(&segment, "b", "embedded", &a, &token);
+    let _b = Machine::worker(&segment, "b", "embedded", &a);
     for name in ["web", "friend", "stranger"] {
         a.apply(&web(name, 2, "served"));
     }
     a.kubectl(&["expose", "deployment", "web", "--port=80", "--target-port=8080"]);
     for name in ["web", "friend", "stranger"] {
-        a.kubectl(&["rollout", "status", &format!("deployment/{name}"), "--timeout=30s"]);
+        a.rolled_out(name);
     }
     let ask = |name: &str| -> Vec<Result<String, String>> {
         let names = a.kubectl(&["get", "pods", "-l", &format!("app={name}"), "-o", "name"]);
@@ -85,7 +84,7 @@ fn only_those_whom_a_policy_names_reach_a_pod_and_all_find_names() {
     assert_eq!(ready, "True True", "the node's own probes pass");
     // A pod that starts under the policies is never open.
     a.kubectl(&["rollout", "restart", "deployment/stranger"]);
-    a.kubectl(&["rollout", "status", "deployment/stranger", "--timeout=30s"]);
+    a.rolled_out("stranger");
     all("stranger", is_cut);
     a.kubectl(&["delete", "networkpolicy", "--all"]);
     all("stranger", is_served);

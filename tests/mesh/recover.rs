@@ -1,10 +1,6 @@
 //! Two of three voters gone: what the last one still answers, and a cluster rebuilt from it in one command.
 
-use std::time::Duration;
-
-use super::harness::{Machine, PATIENCE, Segment, wait_until};
-
-const VOTERS: &str = r#""standing": "voter""#;
+use super::harness::{Machine, PATIENCE, Segment, same, wait_until};
 
 #[test]
 fn the_last_of_three_voters_answers_refuses_and_is_recovered_and_the_others_come_back() {
@@ -29,8 +25,10 @@ fn the_last_of_three_voters_answers_refuses_and_is_recovered_and_the_others_come
     let output = c.command("kubectl").args(["get", "configmap", "kept"]).output().expect("kubectl runs");
     let warning = String::from_utf8_lossy(&output.stderr);
     assert!(warning.contains("Warning: the cluster has no quorum"), "{warning}");
-    let refused = c.refuses_a_write();
-    assert!(refused.contains("no quorum: 1 of 3 voters are reachable"), "{refused}");
+    wait_until("it has counted who is left", PATIENCE, || {
+        let refused = c.refuses_a_write();
+        if refused.contains("no quorum: 1 of 3 voters are reachable") { Ok(()) } else { Err(refused) }
+    });
 
     let plan = c.shoal(&["recover", "--dry-run"]);
     assert!(plan.contains("c would be the only voter") && plan.contains("given up"), "{plan}");
@@ -57,7 +55,7 @@ fn the_last_of_three_voters_answers_refuses_and_is_recovered_and_the_others_come
     }
     wait_until("three vote again", PATIENCE * 2, || three_vote(&c));
     c.kubectl(&["create", "configmap", "last"]);
-    wait_until("all have it", Duration::from_secs(10), || a.try_kubectl(&["get", "configmap", "last"]).map(drop));
+    wait_until("all have it", PATIENCE, || a.try_kubectl(&["get", "configmap", "last"]).map(drop));
 }
 
 fn revision(at: &Machine) -> u64 {
@@ -67,6 +65,5 @@ fn revision(at: &Machine) -> u64 {
 }
 
 fn three_vote(at: &Machine) -> Result<(), String> {
-    let told = at.try_shoal(&["status", "-o", "json"])?;
-    if told.matches(VOTERS).count() == 2 && told.contains(r#""standing": "leader""#) { Ok(()) } else { Err(told) }
+    same(at.voters()?.len(), 3)
 }

@@ -22,7 +22,7 @@ fn a_service_is_reached_from_everywhere_and_led_away_from_a_dead_node() {
     let mut c = Machine::joined(&segment, "c", "embedded", &a, &token);
     a.apply(&web("web", 6, "served"));
     a.kubectl(&["expose", "deployment", "web", "--port=80", "--target-port=8080", "--type=NodePort"]);
-    a.kubectl(&["rollout", "status", "deployment/web", "--timeout=30s"]);
+    a.rolled_out("web");
     let field = |path: &str| a.kubectl(&["get", "service", "web", "-o", &format!("jsonpath={path}")]);
     let (address, port) = (field("{.spec.clusterIP}"), field("{.spec.ports[0].nodePort}"));
     for machine in [&a, &b, &c] {
@@ -101,7 +101,7 @@ fn a_rolling_update_under_load_loses_no_request() {
     let b = Machine::joined(&segment, "b", "embedded", &a, &token);
     a.apply(&web("web", 3, "served"));
     a.kubectl(&["expose", "deployment", "web", "--port=80", "--target-port=8080"]);
-    a.kubectl(&["rollout", "status", "deployment/web", "--timeout=30s"]);
+    a.rolled_out("web");
     let address = a.kubectl(&["get", "service", "web", "-o", "jsonpath={.spec.clusterIP}"]);
     for machine in [&a, &b] {
         wait_until("the endpoints are in every table", PATIENCE, || same(targets(machine, &address), 3));
@@ -121,7 +121,7 @@ fn a_rolling_update_under_load_loses_no_request() {
         for _ in 0..ROLLOUTS {
             // Twice within a second is one restart, which kubectl refuses to ask for.
             wait_until("a restart", PATIENCE, || a.try_kubectl(&["rollout", "restart", "deployment/web"]));
-            a.kubectl(&["rollout", "status", "deployment/web", "--timeout=60s"]);
+            a.rolled_out("web");
         }
         done.store(true, std::sync::atomic::Ordering::Relaxed);
         let all = clients.map(|client| client.join().expect("a client"));

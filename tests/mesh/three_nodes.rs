@@ -99,7 +99,7 @@ fn tells_its_members(api: &Machine) {
 
 fn a_deployment_spreads(api: &Machine) -> Vec<Pod> {
     api.apply(&web("web", 6, "served"));
-    api.kubectl(&["rollout", "status", "deployment/web", "--timeout=20s"]);
+    api.rolled_out("web");
     let pods = pods_of(api);
     assert_eq!(pods.len(), 6, "{pods:?}");
     let mut one_of_each = BTreeMap::new();

@@ -32,7 +32,10 @@ fn plant(store: &Path) {
         World { clock: Arc::new(SystemClock), entropy: Arc::new(SystemEntropy::new()), disk: Arc::new(RealDisk) };
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     runtime.block_on(async {
-        let store = Store::open(StoreOptions::new(store, "a"), world).await.expect("the node's store");
+        let key_file = Some(store.with_file_name("pki/store.keys"));
+        let store = Store::open(StoreOptions { key_file, ..StoreOptions::new(store, "a") }, world)
+            .await
+            .expect("the node's store");
         for (resource, namespace, name) in BROKEN {
             let key = ObjectKey::new(resource, namespace, name);
             store.commit(unreadable(key)).await.expect("a commit");

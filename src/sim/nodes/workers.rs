@@ -30,12 +30,18 @@ type Objects = BTreeMap<ObjectKey, Vec<u8>>;
 pub async fn work(client: Client, shared: Shared, mut rng: Rng) {
     while !shared.is_quiet() {
         let name = format!("x{}", rng.random_range(0..3));
-        let (group, resource, name, spec) = match rng.random_range(0..8) {
+        let (group, resource, name, spec) = match rng.random_range(0..10) {
             0 => ("apis/networking.k8s.io", "networkpolicies", "only", json!({ "podSelector": {} })),
             1..3 => ("api", "services", &*name, json!({ "selector": { "app": "web" }, "ports": [{ "port": 80 }] })),
             3 => {
                 let names = json!({ "spec": { "template": { "spec": { "imagePullSecrets": [{ "name": name }] } } } });
                 client.patch(&format!("/apis/apps/v1/namespaces/{NAMESPACE}/deployments/web"), names).await;
+                continue;
+            }
+            // Without waiting for their nodes, which may be cut off.
+            4 => {
+                let pods = format!("/api/v1/namespaces/{NAMESPACE}/pods?labelSelector=app%3Dweb");
+                client.delete(&pods, json!({ "gracePeriodSeconds": 0 })).await;
                 continue;
             }
             _ => ("api", "secrets", &*name, Value::Null),

@@ -219,9 +219,14 @@ impl Machine {
 
     /// Changes of a node's Ready condition as its API tells them, each with the time at which it came.
     pub fn watch_ready(&self, node: &str) -> Watch {
-        let template = r"-o=jsonpath={.status.conditions[?(@.type=='Ready')].status}{'\n'}";
+        self.watch(&format!("node/{node}"), ".status.conditions[?(@.type=='Ready')].status")
+    }
+
+    /// The same of any field.
+    pub fn watch(&self, object: &str, path: &str) -> Watch {
+        let template = &format!(r"-o=jsonpath={{{path}}}{{'\n'}}");
         let mut command = self.command("kubectl");
-        command.args(["get", "node", node, "--watch", template]).stdout(Stdio::piped()).stderr(Stdio::null());
+        command.args(["get", object, "--watch", template]).stdout(Stdio::piped()).stderr(Stdio::null());
         let mut process = command.spawn().expect("kubectl is installed");
         let lines = BufReader::new(process.stdout.take().expect("a pipe")).lines();
         let (tell, changes) = mpsc::channel();
@@ -411,6 +416,10 @@ impl Machine {
     /// The nodes that vote, as this one knows.
     pub fn voters(&self) -> Result<BTreeSet<String>, String> {
         let quorum = self.quorum()?;
+        // Until then the death of one old voter may be too many.
+        if quorum["changingVoters"] == true {
+            return Err("the voters are being changed".into());
+        }
         let all = quorum["replicas"].as_array().into_iter().flatten();
         let voters = all.filter(|one| one["standing"] != "learner");
         Ok(voters.filter_map(|one| one["node"].as_str()).map(str::to_owned).collect())
