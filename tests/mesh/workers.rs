@@ -191,7 +191,10 @@ fn fifty_workers_follow_on() {
     let service = |nth| {
         format!("---\n{{apiVersion: v1, kind: Service, metadata: {{name: s{nth}}}, spec: {{ports: [{{port: 80}}]}}}}\n")
     };
-    all[0].apply(&(0..100).map(service).collect::<String>());
+    let file = segment.dir().join("services.yaml").display().to_string();
+    std::fs::write(&file, (0..100).map(service).collect::<String>()).expect("a manifest");
+    bounded(all[0].command("kubectl").args(["create", "--validate=false", "-f", &file]), PATIENCE)
+        .expect("they are made");
     let (rest, mut before) = (Duration::from_secs(10), Vec::new());
     std::thread::sleep(rest);
     before.extend(all.iter().map(Machine::processor_time));
