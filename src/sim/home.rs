@@ -185,6 +185,7 @@ fn agent() -> AgentSettings {
         name: "sim".into(),
         ips: vec![IpAddr::from([127, 0, 0, 1])],
         api_port: 6443,
+        barred: false,
         mesh: Vec::new(),
         pod_cidr: "10.244.0.0/24".into(),
         labels: BTreeMap::new(),

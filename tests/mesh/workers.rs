@@ -137,6 +137,17 @@ fn workers_that_may_vote_at_last_do_so_and_another_follows_through_a_recovery() 
     w.serve("after");
 }
 
+#[test]
+fn a_worker_stays_barred_when_its_node_is_deleted() {
+    let segment = Segment::new();
+    let a = Machine::found(&segment, "a", "hollow");
+    let _w = Machine::worker(&segment, "w", "hollow", &a);
+    a.kubectl(&["delete", "node", "w", "--wait=false"]);
+    let barred = || a.try_kubectl(&["get", "nodes", "-l", "shoal.dev/control=false", "-o", "name"]);
+    wait_until("it registers again", PATIENCE, || same(barred()?.trim(), "node/w"));
+    holds("it gets no replica", Duration::from_secs(2), || same(replicas(&a)?, "a".into()));
+}
+
 fn keeps_nothing(former: &Machine) {
     wait_until("a replica is a worker now", PATIENCE, || follows(former)?.ok_or("it follows nobody".into()));
     assert!(!former.has_on_disk("nobodys-business"));

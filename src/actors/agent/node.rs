@@ -122,6 +122,7 @@ fn facts(parts: &AgentServices, health: Health) -> node::NodeFacts {
         pod_cidr: settings.pod_cidr.clone(),
         cloud: settings.cloud,
         labels: settings.labels.clone(),
+        barred: settings.barred,
         architecture: machine.architecture.clone(),
         cpus: machine.cpus,
         memory_bytes: machine.memory_bytes,

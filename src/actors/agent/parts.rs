@@ -51,6 +51,8 @@ pub struct NodeSettings {
     pub cloud: shoal_plan::cluster::cloud::CloudProvider,
     /// Labels besides those that every node has.
     pub labels: BTreeMap<String, String>,
+    /// Whether it registers as one that holds no replica.
+    pub barred: bool,
     /// The machine.
     pub machine: MachineFacts,
     /// Directory of pods' logs.

@@ -135,6 +135,7 @@ fn settings() -> NodeSettings {
         mesh: Vec::new(),
         pod_cidr: "10.244.0.0/24".to_owned(),
         labels: BTreeMap::new(),
+        barred: false,
         machine: Hardware {
             cpus: 2,
             memory_bytes: 4 << 30,

@@ -302,6 +302,7 @@ fn agent(settings: &NodeSettings, place: &NodeMembership, ground: &Platform) -> 
         mesh: settings.mesh.advertise.clone(),
         pod_cidr: place.pod_cidr.to_string(),
         labels: labels(settings),
+        barred: !settings.control.eligible,
         machine: NodeMachine {
             cpus: facts.cpus,
             memory_bytes: facts.memory_bytes,

@@ -10,6 +10,7 @@ use shoal_kube::json::text;
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
 use shoal_model::{IpRanges, ObjectKey, Scope};
+use shoal_plan::cluster::roles::CONTROL;
 use shoal_plan::references::References;
 use shoal_plan::storage::local;
 
@@ -167,11 +168,13 @@ fn mirror_pod(node: &str, attempt: &Attempt<'_>, pod: &Value) -> Result<(), Stri
 }
 
 /// Labels decide which pods come to a node: it sets those that say what it is, and none of the others that Kubernetes has.
-/// Those of `shoal.dev` decide what it is sent.
+/// Those of `shoal.dev` decide what it is sent; a new Node may only bar itself from replicas.
 fn labels(old: Option<&Value>, new: &Value) -> Result<(), String> {
     let of =
         |object: Option<&Value>| object.and_then(|object| object.pointer("/metadata/labels")?.as_object().cloned());
-    let (old, new) = (of(old).unwrap_or_default(), of(Some(new)).unwrap_or_default());
+    let mut new = of(Some(new)).unwrap_or_default();
+    new.retain(|key, value| old.is_some() || key != CONTROL || value != "false");
+    let old = of(old).unwrap_or_default();
     let changed = old.keys().chain(new.keys()).filter(|key| old.get(*key) != new.get(*key));
     changed.filter(|key| !may_label(key)).try_for_each(|key| Err(format!("a node may not change its label {key:?}")))
 }

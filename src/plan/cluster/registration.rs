@@ -9,6 +9,7 @@ use serde_json::{Map, Value, json};
 
 use super::cloud::{CloudProvider, PROVIDED_ADDRESSES, UNINITIALIZED_TAINT};
 use super::pressure::Scarcity;
+use super::roles::CONTROL;
 use shoal_kube::VERSION;
 use shoal_kube::object::Object;
 use shoal_model::Quantity;
@@ -49,6 +50,8 @@ pub struct NodeFacts {
     pub cloud: CloudProvider,
     /// Labels besides those that every node has.
     pub labels: BTreeMap<String, String>,
+    /// Whether a new Node of it says that it holds no replica. An operator may take that back.
+    pub barred: bool,
     /// `amd64`, ...
     pub architecture: String,
     /// Cores.
@@ -98,9 +101,11 @@ pub struct NodeImage {
 
 /// The whole object, for a node that is not there yet.
 pub fn object(facts: &NodeFacts, now: Timestamp) -> Value {
+    let mut labels = labels(facts);
+    labels.extend(facts.barred.then(|| (CONTROL.to_owned(), json!("false"))));
     json!({
         "apiVersion": "v1", "kind": "Node",
-        "metadata": { "name": facts.name, "labels": labels(facts), "annotations": annotations(facts) },
+        "metadata": { "name": facts.name, "labels": labels, "annotations": annotations(facts) },
         "spec": first_spec(&facts.pod_cidr, facts.cloud),
         "status": with_times(status(facts), None, now),
     })
