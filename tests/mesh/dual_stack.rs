@@ -92,9 +92,12 @@ fn an_address_moves_with_its_endpoints(nodes: &[Machine], client: &Machine) {
         node.kubectl(&["patch", "service", "both", "-p", &patch]);
         let link = node.run("ip", &["-br", "link", "show", "eth0"]).expect("a link");
         let mac = link.split_whitespace().nth(2).expect("its address");
-        wait_until("the client is told", PATIENCE, || {
-            same(client.run("ip", &["neighbour", "show", "fd77::f0"])?.contains(mac), true)
-        });
+        let is_told = || same(client.run("ip", &["neighbour", "show", "fd77::f0"])?.contains(mac), true);
+        wait_until("the client is told", PATIENCE, is_told);
+        // As after the advertisement of a node that was behind.
+        let wrong = "neighbour replace fd77::f0 lladdr 02:00:00:00:00:01 dev eth0 nud stale";
+        client.run("ip", &wrong.split(' ').collect::<Vec<_>>()).expect("an entry");
+        wait_until("the client is told again", PATIENCE, is_told);
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddrV6, UdpSocket};
+use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::TryStreamExt as _;
@@ -9,6 +10,8 @@ use rtnetlink::Handle;
 use rtnetlink::packet_route::address::{AddressAttribute, AddressMessage, CacheInfo};
 use rtnetlink::packet_route::link::LinkAttribute;
 use socket2::{Domain, Protocol, Socket, Type};
+use tokio::sync::Mutex;
+use tokio::time::Instant;
 
 use super::link::{self, local};
 use super::{Cidr, IpFamily};
@@ -16,11 +19,14 @@ use crate::Error;
 
 /// Port of the datagrams that nobody has to take (RFC 863).
 const DISCARD: u16 = 9;
+/// How often neighbours are told again: an announcement can be lost, or be followed by that of a node that took the address for a
+/// moment because it was behind.
+const ANNOUNCE_EVERY: Duration = Duration::from_secs(5);
 
 /// Takes addresses for the machine.
 #[async_trait]
 pub trait BalancerAddresses: Send + Sync + 'static {
-    /// Has exactly these of the pools' addresses from now on.
+    /// Has exactly these of the pools' addresses from now on. Call it every few seconds: it repeats the announcements.
     ///
     /// # Errors
     /// Where the kernel refuses.
@@ -32,6 +38,8 @@ pub struct LinkAddresses {
     host: Handle,
     node: Vec<IpAddr>,
     pools: Vec<Cidr>,
+    /// When all were announced last.
+    announced: Mutex<Instant>,
 }
 
 impl LinkAddresses {
@@ -40,11 +48,11 @@ impl LinkAddresses {
     /// # Errors
     /// Where there is no netlink.
     pub fn new(node: Vec<IpAddr>, pools: Vec<Cidr>) -> Result<Self, Error> {
-        Ok(Self { host: link::connect()?, node, pools })
+        Ok(Self { host: link::connect()?, node, pools, announced: Mutex::new(Instant::now()) })
     }
 
-    /// Holds the wanted addresses of the family of `node` on its link.
-    async fn hold_beside(&self, node: IpAddr, wanted: &BTreeSet<IpAddr>) -> Result<(), Error> {
+    /// Holds the wanted addresses of the family of `node` on its link; with `repeat` those that it has are announced too.
+    async fn hold_beside(&self, node: IpAddr, wanted: &BTreeSet<IpAddr>, repeat: bool) -> Result<(), Error> {
         let all = self.found().await?;
         let link = all.iter().find(|one| local(one) == Some(node)).map(|one| one.header.index);
         let index = link.ok_or_else(|| Error::System(format!("no link has the node's address {node}")))?;
@@ -60,11 +68,13 @@ impl LinkAddresses {
                     .map_err(|error| link::failed("give up address", &address.to_string(), &error))?;
             }
         }
-        for address in missing {
+        for address in wanted.iter().copied().filter(|ip| missing.contains(ip) || (repeat && is_ours(ip))) {
             self.take(index, address)
                 .await
                 .map_err(|error| link::failed("take address", &address.to_string(), &error))?;
-            tracing::info!(%address, "this node answers for the address of a load balancer now");
+            if missing.contains(&address) {
+                tracing::info!(%address, "this node answers for the address of a load balancer now");
+            }
         }
         Ok(())
     }
@@ -103,10 +113,15 @@ impl LinkAddresses {
 #[async_trait]
 impl BalancerAddresses for LinkAddresses {
     async fn hold(&self, wanted: &BTreeSet<IpAddr>) -> Result<(), Error> {
+        let mut announced = self.announced.lock().await;
+        let repeat = announced.elapsed() >= ANNOUNCE_EVERY;
+        if repeat {
+            *announced = Instant::now();
+        }
         let mut outcome = Ok(());
         for node in &self.node {
             if self.pools.iter().any(|pool| pool.family().has(*node)) {
-                outcome = outcome.and(self.hold_beside(*node, wanted).await);
+                outcome = outcome.and(self.hold_beside(*node, wanted, repeat).await);
             }
         }
         outcome
