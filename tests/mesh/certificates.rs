@@ -72,7 +72,7 @@ fn a_node_that_was_off_for_longer_than_its_certificate_lives_comes_back_without_
     std::thread::sleep(Duration::from_secs(75));
     away.up(&[]);
     wait_until("it is back", RENEWED, || a.sees_ready(&away.name, true).and_then(|()| away.sees_ready("a", true)));
-    assert!(away.log().contains("the cluster knew its key"), "{}", away.log());
+    assert!(away.whole_log().contains("the cluster knew its key"), "{}", away.log());
 }
 
 fn read(node: &Machine, file: &str) -> String {

@@ -46,7 +46,7 @@ fn a_damaged_voter_begins_anew_under_load_and_nothing_acknowledged_is_lost() {
             let now = raft_id(&machines[1], &machines[victim].name)?;
             if now == number { Err(format!("still {now}")) } else { Ok(()) }
         });
-        let (name, said) = (&machines[victim].name, machines[victim].log());
+        let (name, said) = (&machines[victim].name, machines[victim].whole_log());
         let file = damaged.file_name().and_then(|name| name.to_str()).expect("a plain name");
         assert!(said.contains("the store cannot be used") && said.contains(file), "{said}");
         assert!(said.contains("the store was put aside"), "{said}");

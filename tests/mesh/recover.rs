@@ -51,7 +51,7 @@ fn the_last_of_three_voters_answers_refuses_and_is_recovered_and_the_others_come
     }
     for back in [&a, &b] {
         wait_until("it follows again", PATIENCE * 2, || back.try_kubectl(&["get", "configmap", "after"]).map(drop));
-        assert!(back.log().contains("begins anew"), "it says what it does");
+        assert!(back.whole_log().contains("begins anew"), "it says what it does");
     }
     wait_until("three vote again", PATIENCE * 2, || three_vote(&c));
     c.kubectl(&["create", "configmap", "last"]);

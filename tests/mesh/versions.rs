@@ -43,7 +43,11 @@ fn a_newer_release_works_with_the_others_and_one_that_nobody_understands_is_refu
     c.speak("3");
     c.up(&[]);
     wait_until("it says why it is alone", PATIENCE, || {
-        if c.log().contains("speaks no version of the mesh that this node does (3)") { Ok(()) } else { Err(c.log()) }
+        if c.whole_log().contains("speaks no version of the mesh that this node does (3)") {
+            Ok(())
+        } else {
+            Err(c.log())
+        }
     });
     wait_until("the others take it for dead", PATIENCE, || {
         a.sees(&[("a", "alive"), ("b", "alive"), ("c", "dead")])?;

@@ -466,7 +466,8 @@ impl Machine {
         self.place.dir.join("shoal.log")
     }
 
-    fn whole_log(&self) -> String {
+    /// What a test searches: a start alone writes half as many lines as [`Self::log`] has.
+    pub fn whole_log(&self) -> String {
         fs::read_to_string(self.log_path()).unwrap_or_default()
     }
 
