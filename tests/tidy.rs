@@ -18,7 +18,8 @@ const EDGES: &[(&str, &[&str])] = &[
     ("fault", &[]),
     ("model", &[]),
     ("world", &["model"]),
-    ("kube", &["model"]),
+    ("typed", &[]),
+    ("kube", &["typed", "model"]),
     ("plan", &["kube", "model"]),
     ("store", &["fault", "world", "model"]),
     ("mesh", &["fault", "plan", "world", "model"]),
@@ -34,7 +35,7 @@ const EDGES: &[(&str, &[&str])] = &[
 ];
 
 /// Names that a layer must not contain, because it is pure.
-const PURE: &[&str] = &["model", "kube", "plan"];
+const PURE: &[&str] = &["model", "typed", "kube", "plan"];
 const IMPURE_NAMES: &[&str] = &[
     "tokio",
     "ractor",

@@ -2,7 +2,7 @@
 //!
 //! A request passes, in order: authentication, authorization, decoding, admission, strategy, store. `service` is that
 //! path; `listen` brings connections to it; `verbs`, `log`, `exec`, `review`, `cluster`, `documents` and `health` are
-//! what it leads to. `registry` is the part below HTTP, which controllers and agents use as well; `language` is its seam to `kube`.
+//! what it leads to. `registry` is the part below HTTP, which controllers and agents use as well.
 
 pub mod admission;
 mod answer;
@@ -22,7 +22,6 @@ pub mod gateway;
 pub mod health;
 pub mod identity;
 mod impersonation;
-mod language;
 pub mod listen;
 mod log;
 pub mod metrics;

@@ -35,8 +35,8 @@ pub use watch::{EventKind, Events, WatchEvent};
 
 use super::admission::{AdmissionChain, Attempt, Operation};
 use super::identity::Identity;
-use super::language;
 use shoal_kube::catalog::{Catalog, SharedCatalog};
+use shoal_kube::default;
 use shoal_kube::resource::Resource;
 use shoal_kube::status::{Reason, Status};
 use shoal_kube::strategy::Stamp;
@@ -226,7 +226,7 @@ pub fn face(resource: &Resource, record: &Record) -> Result<Bytes, Status> {
     if !resource.is_converted_at(record.modified) {
         return Ok(record.value.clone());
     }
-    let value = language::from_storage(resource, read_stored(resource, record)?);
+    let value = resource.to_shown(read_stored(resource, record)?);
     serde_json::to_vec(&value).map(Bytes::from).map_err(|error| Status::internal(error.to_string()))
 }
 
@@ -234,7 +234,7 @@ pub fn face(resource: &Resource, record: &Record) -> Result<Bytes, Status> {
 fn read_stored(resource: &Resource, record: &Record) -> Result<Value, Status> {
     let mut object = parse(&record.value)?;
     if resource.custom().is_some_and(|custom| custom.changed > Some(record.modified)) {
-        language::apply_defaults(language::stored_row(resource), &mut object);
+        default::apply(resource.stored_row(), &mut object);
     }
     Ok(object)
 }

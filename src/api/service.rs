@@ -268,7 +268,7 @@ impl Service {
                 let serving: BoxFuture<'_, _> = Box::pin(cluster_admin::serve(self, &path, incoming));
                 serving.await
             }
-            Route::Other if path.starts_with("/logs") => node_proxy::own_logs(self, &path, incoming).await,
+            Route::Other if path.starts_with("/logs") => Box::pin(node_proxy::own_logs(self, &path, incoming)).await,
             Route::Other => match documents::serve(self, &catalog, &path, &incoming) {
                 Err(status) if status.reason == Reason::NotFound => Ok(answer::no_page()),
                 served => served,

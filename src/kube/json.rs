@@ -23,7 +23,9 @@ pub fn field<'v>(object: &'v Value, name: &str) -> Option<&'v Value> {
     if fields.len() > FEW {
         return fields.get(name);
     }
-    fields.iter().find_map(|(key, value)| (key == name).then_some(value))
+    let first = name.as_bytes().first();
+    let is_it = |key: &str| key.len() == name.len() && key.as_bytes().first() == first && key == name;
+    fields.iter().find_map(|(key, value)| is_it(key).then_some(value))
 }
 
 /// A text.

@@ -3,7 +3,7 @@
 //! Rooms: `resource` what everything is driven by, `kinds` the built-in ones with their rules, `catalog` all that are served; `object` an object with typed views decoded on demand; `status`
 //! the failure object; `decode` bodies in, `protobuf` those in that form; `schema` shapes and facts of types; `default`,
 //! `strategy`, `validate` the write path; `no_effect` what is accepted and not obeyed yet; `address` where services may
-//! lead; `patch` the patch languages; `print` tables; `fields` field selectors; `events` the two faces of an event;
+//! lead; `patch` the patch languages; `print` tables; `fields` field selectors; `events` the two faces of an event, `conversion` between faces;
 //! `discovery` and `openapi` documents; `json` reads untyped objects; `fuzz` what must hold of any bytes.
 
 /// The version of Kubernetes that is spoken here, as the server, its nodes and its documents name it.
@@ -11,6 +11,7 @@ pub const VERSION: &str = "v1.36.2+shoal";
 
 pub mod address;
 pub mod catalog;
+mod conversion;
 pub mod cron;
 pub mod decode;
 pub mod default;
@@ -35,3 +36,5 @@ pub mod status;
 pub mod strategy;
 pub mod structural;
 pub mod validate;
+
+pub use shoal_typed::Typed;

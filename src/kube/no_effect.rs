@@ -185,7 +185,7 @@ fn walk(value: &Value, node: &Node, path: &mut String, found: &mut Vec<(String, 
         }
     }
     for (name, inner) in &node.inner {
-        let Some(value) = value.get(name) else { continue };
+        let Some(value) = json::field(value, name) else { continue };
         let plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric());
         let (before, after) = if plain { (if path.is_empty() { "" } else { "." }, "") } else { ("[", "]") };
         [before, name, after].iter().for_each(|part| path.push_str(part));

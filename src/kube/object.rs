@@ -19,6 +19,7 @@ use serde::de::DeserializeOwned;
 
 use shoal_model::{ObjectKey, Revision};
 
+use crate::Typed;
 use head::Head;
 pub use head::check;
 pub use metadata::Metadata;
@@ -118,14 +119,14 @@ impl Object {
     ///
     /// # Errors
     /// Where the bytes are not a `T`.
-    pub fn view<T: DeserializeOwned + Send + Sync + 'static>(&self) -> Result<Arc<T>, DecodeError> {
+    pub fn view<T: Typed>(&self) -> Result<Arc<T>, DecodeError> {
         if let Some(fault) = self.fault() {
             return Err(fault);
         }
         if let Some(view) = self.view.get() {
             return Ok(view);
         }
-        let view: Arc<T> = Arc::new(self.decode()?);
+        let view: Arc<T> = Arc::new(self.typed()?);
         self.view.put(Arc::clone(&view) as Arc<dyn Any + Send + Sync>);
         Ok(view)
     }
@@ -150,8 +151,20 @@ impl Object {
     ///
     /// # Errors
     /// Where the bytes are not a `T`.
+    pub fn typed<T: Typed>(&self) -> Result<T, DecodeError> {
+        self.read_with(T::from_json)
+    }
+
+    /// Like [`Object::typed`], for a small type of the caller's own that has some of the fields.
+    ///
+    /// # Errors
+    /// Where the bytes are not a `T`.
     pub fn decode<T: DeserializeOwned>(&self) -> Result<T, DecodeError> {
-        serde_json::from_slice(&managed_span::strip(&self.bytes))
+        self.read_with(|json| serde_json::from_slice(json))
+    }
+
+    fn read_with<T>(&self, read: fn(&[u8]) -> serde_json::Result<T>) -> Result<T, DecodeError> {
+        read(&managed_span::strip(&self.bytes))
             .map_err(|error| DecodeError { key: self.key.clone(), reason: error.to_string() })
     }
 

@@ -82,6 +82,10 @@ pub fn prepare_update(
     new: &mut Value,
     stamp: &Stamp,
 ) -> Result<(), Status> {
+    // A binding is made from `old` itself, so there is nothing to carry over.
+    if subresource == Some("binding") {
+        return Ok(());
+    }
     identify(res, new);
     if subresource.is_none() {
         refuse_deletion(res, old, new)?;
@@ -101,10 +105,10 @@ pub fn prepare_update(
     Ok(())
 }
 
-/// Takes out owners that are named twice; gives their uids.
-pub fn merge_owners(value: &mut Value) -> Vec<String> {
-    let owners = value.pointer_mut("/metadata/ownerReferences").and_then(Value::as_array_mut);
-    let Some(owners) = owners.filter(|owners| owners.len() > 1) else { return Vec::new() };
+/// Takes out owners that are named twice; gives the warning about that.
+pub fn merge_owners(value: &mut Value) -> Option<String> {
+    let owners = value.get_mut("metadata")?.get_mut("ownerReferences")?.as_array_mut();
+    let owners = owners.filter(|owners| owners.len() > 1)?;
     let (mut seen, mut twice) = (Vec::new(), Vec::new());
     owners.retain(|owner| {
         let is_new = !seen.contains(owner);
@@ -115,7 +119,8 @@ pub fn merge_owners(value: &mut Value) -> Vec<String> {
         }
         is_new
     });
-    twice
+    let said = ".metadata.ownerReferences contains duplicate entries, which are merged; duplicate UID(s) observed";
+    (!twice.is_empty()).then(|| format!("{said}: {}", twice.join(", ")))
 }
 
 /// Only a DELETE marks an object as deleted.

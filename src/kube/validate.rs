@@ -41,7 +41,7 @@ use self::causes::Causes;
 use self::field::Field;
 pub use self::warnings::{on_create as warnings_on_create, on_update as warnings_on_update};
 use super::resource::Resource;
-use super::status::Cause;
+use super::status::{Cause, Status};
 
 /// What is wrong with a new object, after defaulting and `strategy::prepare_create`. Empty where nothing is.
 pub fn create(res: &Resource, value: &Value) -> Vec<Cause> {
@@ -53,11 +53,15 @@ pub fn create(res: &Resource, value: &Value) -> Vec<Cause> {
     found.into_vec()
 }
 
-/// What is wrong with an object as clients of `res` write it, where it is stored in another form. `old` is the last version.
-pub fn as_written(res: &Resource, old: Option<&Value>, new: &Value) -> Vec<Cause> {
+/// Checks an object as clients of `res` write it, where it is stored in another form. `old` is the last version.
+///
+/// # Errors
+/// 422 with what is wrong.
+pub fn as_written(res: &Resource, old: Option<&Value>, new: &Value) -> Result<(), Status> {
     let mut found = Causes::default();
     res.rules.validate_as_written(old.map(Field::root).as_ref(), &Field::root(new), &mut found);
-    found.into_vec()
+    let name = crate::json::text(new, "/metadata/name");
+    if found.is_empty() { Ok(()) } else { Err(Status::invalid(res.id.group, res.kind, name, found.into_vec())) }
 }
 
 /// What is wrong with the next version of an object, after defaulting and `strategy::prepare_update`.

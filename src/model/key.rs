@@ -1,5 +1,6 @@
 //! Where an object lives: resource, namespace, name. The only module that joins or splits key strings.
 
+use std::cmp::Ordering;
 use std::fmt;
 use std::sync::Arc;
 
@@ -25,7 +26,7 @@ impl ResourceId {
 
 /// The place of one object. Ordered by resource, then namespace, then name: a list is a range.
 ///
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ObjectKey {
     /// Any, whether it is served or not.
     pub resource: ResourceName,
@@ -35,6 +36,24 @@ pub struct ObjectKey {
     pub name: Arc<str>,
 }
 
+/// Keys of the store share their namespaces, which then compare by their address.
+impl Ord for ObjectKey {
+    #[inline]
+    fn cmp(&self, other: &Self) -> Ordering {
+        let order =
+            |one: &Arc<str>, other: &Arc<str>| if Arc::ptr_eq(one, other) { Ordering::Equal } else { one.cmp(other) };
+        let resource = self.resource.cmp(&other.resource);
+        resource.then_with(|| order(&self.namespace, &other.namespace)).then_with(|| order(&self.name, &other.name))
+    }
+}
+
+impl PartialOrd for ObjectKey {
+    #[inline]
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
 impl ObjectKey {
     /// Builds a key; `namespace` is empty for cluster-scoped objects.
     pub fn new(resource: ResourceId, namespace: &str, name: &str) -> Self {
@@ -42,6 +61,7 @@ impl ObjectKey {
     }
 
     /// Whether the key belongs to `resource`.
+    #[inline]
     pub fn is(&self, resource: ResourceId) -> bool {
         match self.resource.strip_prefix(resource.plural) {
             Some("") => resource.group.is_empty(),

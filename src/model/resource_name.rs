@@ -54,6 +54,7 @@ impl From<&str> for ResourceName {
 impl Deref for ResourceName {
     type Target = str;
 
+    #[inline]
     fn deref(&self) -> &str {
         match &self.0 {
             Text::Interned(text) => text,
@@ -69,6 +70,7 @@ impl Borrow<str> for ResourceName {
 }
 
 impl PartialEq for ResourceName {
+    #[inline]
     fn eq(&self, other: &Self) -> bool {
         std::ptr::eq::<str>(&raw const **self, &raw const **other) || **self == **other
     }
@@ -77,16 +79,19 @@ impl PartialEq for ResourceName {
 impl Eq for ResourceName {}
 
 impl Ord for ResourceName {
+    #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
         if std::ptr::eq::<str>(&raw const **self, &raw const **other) {
             Ordering::Equal
         } else {
-            (**self).cmp(&**other)
+            // Most differ in their first letter, which needs no call.
+            self.as_bytes().first().cmp(&other.as_bytes().first()).then_with(|| (**self).cmp(&**other))
         }
     }
 }
 
 impl PartialOrd for ResourceName {
+    #[inline]
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }

@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+pub use shoal_kube::strategy::Propagation;
 use shoal_model::{ObjectKey, ResourceId, Revision};
 
 /// One write, carried out through the same request path (admission, strategy, store) that clients use.
@@ -86,17 +87,6 @@ impl Command {
             Self::Event { .. } => "event",
         }
     }
-}
-
-/// What happens to the objects that an object owns.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Propagation {
-    /// The object goes at once, its dependents after it.
-    Background,
-    /// Dependents with `blockOwnerDeletion` go first.
-    Foreground,
-    /// Dependents stay and lose the reference.
-    Orphan,
 }
 
 /// The object that an event is about.

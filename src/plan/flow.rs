@@ -154,7 +154,7 @@ fn covers(rule: &PolicyRulesWithSubjects, access: Access<'_>) -> bool {
 }
 
 fn schema(object: &Object) -> Option<((i32, Arc<str>), Schema)> {
-    let spec = object.decode::<FlowSchema>().ok()?.spec?;
+    let spec = object.typed::<FlowSchema>().ok()?.spec?;
     let method = spec.distinguisher_method.map(|method| match method.type_.as_str() {
         "ByNamespace" => Method::ByNamespace,
         _ => Method::ByUser,
@@ -166,7 +166,7 @@ fn schema(object: &Object) -> Option<((i32, Arc<str>), Schema)> {
 }
 
 fn level(object: &Object) -> Option<Level> {
-    let spec = object.decode::<PriorityLevelConfiguration>().ok()?.spec?;
+    let spec = object.typed::<PriorityLevelConfiguration>().ok()?.spec?;
     let number = |value: Option<i32>| value.and_then(|value| u32::try_from(value).ok());
     let level = Level { name: Arc::clone(&object.key.name), uid: object.uid().into(), ..Level::default() };
     let Some(limited) = spec.limited else { return Some(Level { is_exempt: spec.type_ == "Exempt", ..level }) };
@@ -186,22 +186,22 @@ impl Projection for Flows {
     fn put(&mut self, object: &Arc<Object>) {
         if object.key.is(id::FLOW_SCHEMAS) {
             if let Some((place, schema)) = schema(object) {
-                self.schemas.insert_cow(place, Arc::new(schema));
+                self.schemas.insert(place, Arc::new(schema));
             }
         } else if object.key.is(id::PRIORITY_LEVELS)
             && let Some(level) = level(object)
         {
-            self.levels.insert_cow(Arc::clone(&level.name), Arc::new(level));
+            self.levels.insert(Arc::clone(&level.name), Arc::new(level));
         }
     }
 
     fn remove(&mut self, object: &Arc<Object>) {
         if object.key.is(id::FLOW_SCHEMAS) {
             if let Some((place, _)) = schema(object) {
-                self.schemas.remove_cow(&place);
+                self.schemas.remove(&place);
             }
         } else if object.key.is(id::PRIORITY_LEVELS) {
-            self.levels.remove_cow(&object.key.name);
+            self.levels.remove(&object.key.name);
         }
     }
 }

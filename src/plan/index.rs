@@ -5,13 +5,10 @@ use std::sync::Arc;
 
 use shoal_model::ObjectKey;
 
-/// Entries that are kept together, and copied together when one of them changes while somebody reads a copy.
-const CHUNK: usize = 64;
-
-/// An ordered map.
-pub(crate) type Map<K, V> = immutable_chunkmap::map::Map<K, V, CHUNK>;
+/// An ordered map. A range must find its beginning without walking there: planners ask for thousands, of 150,000 pods.
+pub(crate) type Map<K, V> = imbl::OrdMap<K, V>;
 /// An ordered set.
-pub(crate) type KeySet<K> = immutable_chunkmap::set::Set<K, CHUNK>;
+pub(crate) type KeySet<K> = imbl::OrdSet<K>;
 
 /// Keys by something that their objects have in common, in key order.
 #[derive(Default, Clone)]
@@ -20,12 +17,12 @@ pub(crate) struct Index(KeySet<(Arc<str>, ObjectKey)>);
 impl Index {
     /// Adds a key.
     pub fn insert(&mut self, group: Arc<str>, key: &ObjectKey) {
-        self.0.insert_cow((group, key.clone()));
+        self.0.insert((group, key.clone()));
     }
 
     /// Takes a key out.
     pub fn remove(&mut self, group: Arc<str>, key: &ObjectKey) {
-        self.0.remove_cow(&(group, key.clone()));
+        self.0.remove(&(group, key.clone()));
     }
 
     /// The keys of a group.
@@ -41,6 +38,28 @@ impl Index {
 mod tests {
     use super::*;
     use shoal_kube::resource::id;
+
+    #[test]
+    fn a_range_begins_after_few_comparisons() {
+        thread_local!(static COMPARED: std::cell::Cell<usize> = const { std::cell::Cell::new(0) });
+        #[derive(Clone, PartialEq, Eq)]
+        struct Counted(u32);
+        impl Ord for Counted {
+            fn cmp(&self, other: &Self) -> std::cmp::Ordering {
+                COMPARED.set(COMPARED.get() + 1);
+                self.0.cmp(&other.0)
+            }
+        }
+        impl PartialOrd for Counted {
+            fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
+                Some(self.cmp(other))
+            }
+        }
+        let set: KeySet<Counted> = (0..100_000).map(Counted).collect();
+        COMPARED.set(0);
+        assert_eq!(set.range(Counted(90_000)..).next().map(|first| first.0), Some(90_000));
+        assert!(COMPARED.get() < 100, "{}", COMPARED.get());
+    }
 
     #[test]
     fn a_copy_stays_as_it_was() {

@@ -88,9 +88,9 @@ impl Rights {
     /// Whom a binding is about, and its role.
     fn bound(object: &Object) -> Option<(Vec<Arc<str>>, ObjectKey)> {
         let (subjects, role): (Option<Vec<Subject>>, RoleRef) = if object.key.is(id::ROLE_BINDINGS) {
-            object.decode::<RoleBinding>().map(|binding| (binding.subjects, binding.role_ref)).ok()?
+            object.typed::<RoleBinding>().map(|binding| (binding.subjects, binding.role_ref)).ok()?
         } else if object.key.is(id::CLUSTER_ROLE_BINDINGS) {
-            object.decode::<ClusterRoleBinding>().map(|binding| (binding.subjects, binding.role_ref)).ok()?
+            object.typed::<ClusterRoleBinding>().map(|binding| (binding.subjects, binding.role_ref)).ok()?
         } else {
             return None;
         };
@@ -103,31 +103,31 @@ impl Rights {
 impl Projection for Rights {
     fn put(&mut self, object: &Arc<Object>) {
         let rules = if object.key.is(id::ROLES) {
-            object.decode::<Role>().ok().and_then(|role| role.rules)
+            object.typed::<Role>().ok().and_then(|role| role.rules)
         } else if object.key.is(id::CLUSTER_ROLES) {
-            object.decode::<ClusterRole>().ok().and_then(|role| role.rules)
+            object.typed::<ClusterRole>().ok().and_then(|role| role.rules)
         } else {
             if let Some((subjects, role)) = Self::bound(object) {
                 for subject in subjects {
                     let mut bindings = self.given.get(&subject).cloned().unwrap_or_default();
-                    bindings.insert_cow(Arc::clone(&object.key.name), role.clone());
-                    self.given.insert_cow(subject, bindings);
+                    bindings.insert(Arc::clone(&object.key.name), role.clone());
+                    self.given.insert(subject, bindings);
                 }
             }
             return;
         };
-        self.roles.insert_cow(object.key.clone(), rules.unwrap_or_default().into());
+        self.roles.insert(object.key.clone(), rules.unwrap_or_default().into());
     }
 
     fn remove(&mut self, object: &Arc<Object>) {
         if object.key.is(id::ROLES) || object.key.is(id::CLUSTER_ROLES) {
-            self.roles.remove_cow(&object.key);
+            self.roles.remove(&object.key);
         } else if let Some((subjects, _)) = Self::bound(object) {
             for subject in subjects {
-                let Some(mut bindings) = self.given.remove_cow(&subject) else { continue };
-                bindings.remove_cow(&object.key.name);
+                let Some(mut bindings) = self.given.remove(&subject) else { continue };
+                bindings.remove(&object.key.name);
                 if bindings.len() > 0 {
-                    self.given.insert_cow(subject, bindings);
+                    self.given.insert(subject, bindings);
                 }
             }
         }

@@ -68,7 +68,7 @@ impl Snapshot {
         let before = std::mem::replace(&mut self.doubted, Arc::new(nodes));
         let changed: Vec<String> = before.symmetric_difference(&self.doubted).cloned().collect();
         for node in &changed {
-            self.offered.insert_cow(node.as_str().into(), self.revision);
+            self.offered.insert(node.as_str().into(), self.revision);
         }
         changed
     }
@@ -113,12 +113,12 @@ impl Snapshot {
 
     /// Puts in an object's newest version.
     pub fn put(&mut self, object: Arc<Object>) {
-        let before = self.objects.insert_cow(object.key.clone(), Arc::clone(&object));
+        let before = self.objects.insert(object.key.clone(), Arc::clone(&object));
         self.advance(object.revision);
         if object.key.is(id::NODES) {
             let same = before.as_ref().is_some_and(|before| offers_same(before, &object));
             let since = self.offered(&object.key.name).filter(|_| same).unwrap_or(object.revision);
-            self.offered.insert_cow(Arc::clone(&object.key.name), since);
+            self.offered.insert(Arc::clone(&object.key.name), since);
         }
         if object.key.is(id::CUSTOM_RESOURCE_DEFINITIONS) {
             self.catalog.define(&object);
@@ -137,13 +137,13 @@ impl Snapshot {
 
     fn index(&mut self, key: &ObjectKey, entry: Entry<'_>, present: bool) {
         let set = |set: &mut KeySet<ObjectKey>| {
-            let _ = if present { set.insert_cow(key.clone()) } else { set.remove_cow(key) };
+            let _ = if present { set.insert(key.clone()) } else { set.remove(key) };
         };
         let group =
             |index: &mut Index, group| if present { index.insert(group, key) } else { index.remove(group, key) };
         match entry {
-            Entry::Uid(uid) if present => drop(self.by_uid.insert_cow(uid.into(), key.clone())),
-            Entry::Uid(uid) => drop(self.by_uid.remove_cow(&Arc::<str>::from(uid))),
+            Entry::Uid(uid) if present => drop(self.by_uid.insert(uid.into(), key.clone())),
+            Entry::Uid(uid) => drop(self.by_uid.remove(&Arc::<str>::from(uid))),
             Entry::Owner(uid) => group(&mut self.by_owner, uid.into()),
             Entry::Node(node) => group(&mut self.pods_by_node, node.into()),
             Entry::Unbound => set(&mut self.unbound_pods),
@@ -173,10 +173,10 @@ impl Snapshot {
     }
 
     fn take(&mut self, key: &ObjectKey) -> Option<Arc<Object>> {
-        let gone = self.objects.remove_cow(key)?;
+        let gone = self.objects.remove(key)?;
         self.reindex(key, Some(&gone), None);
         if key.is(id::NODES) {
-            self.offered.remove_cow(&key.name);
+            self.offered.remove(&key.name);
         }
         Some(gone)
     }

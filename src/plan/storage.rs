@@ -127,7 +127,7 @@ impl<'s> ClaimRef<'s> {
 impl ClaimFacts {
     pub fn of(claim: &Object) -> Result<Arc<Self>, DecodeError> {
         claim.derive(|claim| {
-            let PersistentVolumeClaim { spec, status, .. } = claim.decode()?;
+            let PersistentVolumeClaim { spec, status, .. } = claim.typed()?;
             let mut spec = spec.unwrap_or_default();
             spec.storage_class_name = beta_class(claim).or(spec.storage_class_name);
             spec.volume_attributes_class_name.take_if(|name| name.is_empty());
@@ -199,7 +199,7 @@ impl<'s> VolumeRef<'s> {
 impl VolumeFacts {
     pub fn of(volume: &Object) -> Result<Arc<Self>, DecodeError> {
         volume.derive(|volume| {
-            let PersistentVolume { spec, status, .. } = volume.decode()?;
+            let PersistentVolume { spec, status, .. } = volume.typed()?;
             let spec = spec.unwrap_or_default();
             Ok(Self {
                 home: local::home(&spec).map(str::to_owned),

@@ -12,11 +12,11 @@ use std::time::Duration;
 use async_trait::async_trait;
 use k8s_openapi::api::core::v1::{CSIPersistentVolumeSource, PersistentVolume, Pod, Secret, SecretReference};
 use k8s_openapi::api::storage::v1::{CSIDriver, CSIDriverSpec};
-use serde::de::DeserializeOwned;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use super::parts::AgentServices;
+use shoal_kube::Typed;
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, ResourceId};
@@ -185,6 +185,6 @@ fn get(parts: &AgentServices, resource: ResourceId, namespace: &str, name: &str)
     parts.objects.get(&key).map(|record| record.object()).ok_or_else(|| Error::NotFound(key.to_string()))
 }
 
-fn typed<T: DeserializeOwned>(object: &Object) -> Result<T, Error> {
-    object.decode().map_err(|error| Error::Config(error.to_string()))
+fn typed<T: Typed>(object: &Object) -> Result<T, Error> {
+    object.typed().map_err(|error| Error::Config(error.to_string()))
 }

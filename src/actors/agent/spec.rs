@@ -15,6 +15,7 @@ use k8s_openapi::api::node::v1::RuntimeClass;
 use super::pod::perform::PodContext;
 use super::tokens::TokenTerms;
 pub use mounts::{shared_memory, termination_file};
+use shoal_kube::Typed;
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, Quantity};
 use shoal_plan::cluster::registration::RUNTIME_HANDLERS;
@@ -56,8 +57,8 @@ fn has_runtime(site: &PodContext) -> Result<(), Error> {
     let Some(class) = site.pod.spec.as_ref().and_then(|spec| spec.runtime_class_name.as_deref()) else { return Ok(()) };
     let known = site.parts.objects.get(&ObjectKey::new(id::RUNTIME_CLASSES, "", class));
     let known = known.ok_or_else(|| Error::Config(format!("RuntimeClass {class:?} not found")))?;
-    let RuntimeClass { handler, .. } = serde_json::from_slice(&known.value)
-        .map_err(|error| Error::Config(format!("RuntimeClass {class:?}: {error}")))?;
+    let RuntimeClass { handler, .. } =
+        Typed::from_json(&known.value).map_err(|error| Error::Config(format!("RuntimeClass {class:?}: {error}")))?;
     if RUNTIME_HANDLERS.contains(&handler.as_str()) {
         return Ok(());
     }

@@ -164,7 +164,7 @@ impl IngressNode {
             if known.get(key).is_some_and(|(read, _)| *read == revision) {
                 continue;
             }
-            let data = secret.and_then(|secret| secret.decode::<Secret>().ok()).and_then(|secret| secret.data);
+            let data = secret.and_then(|secret| secret.typed::<Secret>().ok()).and_then(|secret| secret.data);
             let part = |name: &str| data.as_ref().and_then(|data| data.get(name)).map_or(&[][..], |part| &part.0);
             let read = certified(part("tls.crt"), part("tls.key"));
             if let Err(error) = &read {

@@ -6,6 +6,7 @@ use serde_json::Value;
 
 use super::{Admission, Attempt, Matcher, Operation};
 use crate::authz::node::NODE_LEASES;
+use shoal_kube::Typed;
 use shoal_kube::json::text;
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
@@ -102,7 +103,7 @@ fn check(node: &str, attempt: &Attempt<'_>, object: &Value) -> Result<(), String
             labels(old, object)
         }
         (id::PERSISTENT_VOLUMES, None, Operation::Update, Some(old)) => {
-            let spec = old.get("spec").and_then(|spec| serde::Deserialize::deserialize(spec).ok());
+            let spec = old.get("spec").and_then(|spec| Typed::from_value(spec).ok());
             demand(spec.as_ref().and_then(local::home) == Some(node), || "the volume is not on this node".into())?;
             unchanged(
                 old,
@@ -161,8 +162,7 @@ fn mirror_pod(node: &str, attempt: &Attempt<'_>, pod: &Value) -> Result<(), Stri
             && text(owner, "/uid") == uid && owner.get("controller") == Some(&Value::Bool(true))
             && owner.get("blockOwnerDeletion") != Some(&Value::Bool(true)));
     demand(owned, || "a mirror pod has its own Node as only owner".into())?;
-    let spec = pod.get("spec").cloned().unwrap_or_default();
-    let spec = serde_json::from_value(spec).map_err(|error| error.to_string())?;
+    let spec = Typed::from_value(pod.get("spec").unwrap_or(&Value::Null)).map_err(|error| error.to_string())?;
     let names_nothing = References::of(&spec) == References::default();
     demand(names_nothing, || "a mirror pod may not name Secrets, ConfigMaps, claims or a service account".into())
 }

@@ -6,7 +6,6 @@ use serde_json::{Value, json};
 use super::update::{Modification, check_name};
 use super::{Caller, Registry, ResourceRef, Written};
 use crate::body_type::check_object;
-use crate::language;
 use crate::options::WriteOptions;
 use shoal_kube::managed::{self, Writer};
 use shoal_kube::schema::Fault;
@@ -24,7 +23,7 @@ impl Registry {
         declared(place, &config)?;
         let mut warnings = check_object(place.resource, &config, options.field_validation, &options.duplicates)?;
         identify(place, &mut config)?;
-        let config = language::to_storage(place.resource, config);
+        let config = place.resource.to_storage(config);
         let mut written = match self.change(caller, place, &Modification::Apply(&config), options).await {
             Err(status) if status.reason == Reason::NotFound && place.subresource.is_none() => {
                 self.create_applied(caller, place, &config, options).await?
@@ -42,11 +41,11 @@ impl Registry {
         config: &Value,
         options: &WriteOptions,
     ) -> Result<Written, Status> {
-        let row = language::stored_row(place.resource);
+        let row = place.resource.stored_row();
         let api_version = place.resource.api_version();
         let writer = self.writer(caller, place.subresource, &api_version, options);
         let body = managed::apply(row, None, config, &writer, options.force)?;
-        let body = language::from_storage(place.resource, body);
+        let body = place.resource.to_shown(body);
         let options = WriteOptions { applied: true, duplicates: Vec::new(), ..options.clone() };
         let created = self.create(caller, place.resource, place.namespace, body, &options).await;
         // Somebody else was quicker: it is there now.

@@ -1,19 +1,20 @@
 //! Create: a new object, under a name that nobody has.
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use serde_json::Value;
 
 use super::encode::{Encoded, encode};
 use super::{Caller, MAX_ATTEMPTS, Registry, ResourceRef, Written, parse, store_failure};
 use crate::admission::Operation;
 use crate::body_type::check_object;
-use crate::language;
 use crate::options::WriteOptions;
 use shoal_kube::json::text;
 use shoal_kube::managed::{self, Writer};
 use shoal_kube::resource::{Resource, id};
 use shoal_kube::status::Status;
-use shoal_model::{ObjectKey, Revision};
+use shoal_kube::{default, no_effect, strategy, validate};
+use shoal_model::{ObjectKey, ResourceName, Revision};
 use shoal_store::{self as store, Expect, Op, OpAction};
 
 struct Prepared {
@@ -25,7 +26,18 @@ struct Prepared {
 
 impl Registry {
     /// Creates an object. A generated name that is taken is drawn again.
-    pub async fn create(
+    pub fn create<'a>(
+        &'a self,
+        caller: &'a Caller,
+        resource: &'a Resource,
+        namespace: &'a str,
+        body: Value,
+        options: &'a WriteOptions,
+    ) -> BoxFuture<'a, Result<Written, Status>> {
+        Box::pin(self.create_here(caller, resource, namespace, body, options))
+    }
+
+    async fn create_here(
         &self,
         caller: &Caller,
         resource: &Resource,
@@ -35,12 +47,12 @@ impl Registry {
     ) -> Result<Written, Status> {
         let mut warnings = check_object(resource, &body, options.field_validation, &options.duplicates)?;
         if resource.conversion.is_some() {
-            language::check_as_written(resource, None, &body)?;
+            validate::as_written(resource, None, &body)?;
         }
-        let row = language::stored_row(resource);
-        let mut body = language::to_storage(resource, body);
-        warnings.extend(language::merge_owners(&mut body));
-        language::apply_defaults(row, &mut body);
+        let row = resource.stored_row();
+        let mut body = resource.to_storage(body);
+        warnings.extend(strategy::merge_owners(&mut body));
+        default::apply(row, &mut body);
         self.look_for_namespace(resource, namespace).await?;
         let generated = text(&body, "/metadata/name").is_empty() && !text(&body, "/metadata/generateName").is_empty();
         let version = resource.api_version();
@@ -100,7 +112,7 @@ impl Registry {
         mut body: Value,
         writer: Option<&Writer<'_>>,
     ) -> Result<Prepared, Status> {
-        language::prepare_create(resource, namespace, &mut body, &self.stamp(caller, &self.name_suffix()))?;
+        strategy::prepare_create(resource, namespace, &mut body, &self.stamp(caller, &self.name_suffix()))?;
         // What admission adds is nobody's.
         if let Some(writer) = writer {
             managed::note_update(resource, None, &mut body, writer);
@@ -109,14 +121,15 @@ impl Registry {
         let place = ResourceRef::object(resource, namespace, &name);
         let attempt = self.admission_attempt(caller, Operation::Create, &place, None);
         self.admission.admit(&attempt, &mut body).await?;
-        let causes = language::validate_create(resource, &body);
+        let causes = validate::create(resource, &body);
         if !causes.is_empty() {
             return Err(Status::invalid(resource.id.group, resource.kind, &name, causes));
         }
         let ops = self.admission.validate(&attempt, &body).await?;
-        let encoded =
-            encode(&place.key().resource, &body).map_err(|error| super::update::unencodable(&place, &error))?;
-        Ok(Prepared { name, encoded, ops, warnings: language::warnings_on_create(resource, &body) })
+        let encoded = encode(&ResourceName::from(resource.storage()), &body)
+            .map_err(|error| super::update::unencodable(&place, &error))?;
+        let warnings = [validate::warnings_on_create(resource, &body), no_effect::of(resource, &body)].concat();
+        Ok(Prepared { name, encoded, ops, warnings })
     }
 
     async fn commit_new(

@@ -1,17 +1,18 @@
 //! Delete: now, or marked and waiting for grace and finalizers.
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use serde_json::{Value, json};
 
 use super::encode::{at_revision, encode};
 use super::unreadable::stand_in;
 use super::update::{shown, unencodable};
 use super::{Caller, MAX_ATTEMPTS, MODIFIED, Registry, ResourceRef, face, parse, store_failure};
-use crate::language::{self, Deletion};
 use crate::options::{DeleteOptions, ListOptions, Preconditions};
 use shoal_kube::json::text;
 use shoal_kube::resource::Resource;
 use shoal_kube::status::{About, Status};
+use shoal_kube::strategy::{self, Deletion};
 use shoal_model::Revision;
 use shoal_store::{self as store, Expect, Op, OpAction, Record};
 use shoal_view::Stored as _;
@@ -36,13 +37,13 @@ enum Step {
 
 impl Registry {
     /// Deletes an object, or marks it for deletion.
-    pub async fn delete(
-        &self,
-        caller: &Caller,
-        place: &ResourceRef<'_>,
-        options: &DeleteOptions,
-    ) -> Result<Deleted, Status> {
-        self.unless_behind(|| self.delete_here(caller, place, options)).await
+    pub fn delete<'a>(
+        &'a self,
+        caller: &'a Caller,
+        place: &'a ResourceRef<'a>,
+        options: &'a DeleteOptions,
+    ) -> BoxFuture<'a, Result<Deleted, Status>> {
+        Box::pin(self.unless_behind(move || self.delete_here(caller, place, options)))
     }
 
     async fn delete_here(
@@ -102,15 +103,16 @@ impl Registry {
         check_preconditions(place, &object, &preconditions)?;
         let mut more = self.admit_removal(caller, place, &mut object).await?;
         let (gone, action, value) =
-            match language::deletion(place.resource, &object, options.grace_seconds, options.propagation, now) {
-                Deletion::Waiting => {
+            match strategy::deletion(place.resource, &object, options.grace_seconds, options.propagation) {
+                Deletion::Pending => {
                     let value = face(place.resource, record)?;
                     return Ok(Step::Done(deleted(place, &object, value, record.modified, false)));
                 }
                 Deletion::Now => (true, OpAction::Delete, None),
-                Deletion::Marked(marked) => {
+                Deletion::Mark(mark) => {
+                    strategy::mark(place.resource, &mut object, &mark, now);
                     more.clear();
-                    let encoded = encode(&record.key.resource, &marked).map_err(|error| unencodable(place, &error))?;
+                    let encoded = encode(&record.key.resource, &object).map_err(|error| unencodable(place, &error))?;
                     let action = OpAction::Put { value: encoded.value.clone(), splice: encoded.splice };
                     (false, action, Some(encoded))
                 }

@@ -14,6 +14,7 @@ use super::{Caller, MAX_ATTEMPTS, Registry, ResourceRef, parse};
 use crate::admission::readable;
 use crate::options::{DeleteOptions, WriteOptions};
 use crate::query::Query;
+use shoal_kube::Typed as _;
 use shoal_kube::json::{self, at, list, number, text};
 use shoal_kube::resource::id;
 use shoal_kube::status::{Cause, Reason, Status};
@@ -81,7 +82,7 @@ impl Registry {
         let mut budgets = readable(&self.store, id::POD_DISRUPTION_BUDGETS, Some(text(pod, "/metadata/namespace")))?;
         budgets.retain(|(_, budget)| {
             let selector =
-                PodDisruptionBudget::deserialize(budget).ok().and_then(|budget| disruption_budget::selector(&budget));
+                PodDisruptionBudget::from_value(budget).ok().and_then(|budget| disruption_budget::selector(&budget));
             selector.is_some_and(|selector| selector.matches_with(|key| at(pod, "/metadata/labels").get(key)?.as_str()))
         });
         if budgets.len() > 1 {
@@ -95,7 +96,7 @@ impl Registry {
     async fn charge(&self, caller: &Caller, pod: &ResourceRef<'_>, budget: &str, dry_run: bool) -> Result<(), Status> {
         let change = |old: &Value| {
             check_allowed(old)?;
-            let status = PodDisruptionBudgetStatus::deserialize(at(old, "/status"));
+            let status = PodDisruptionBudgetStatus::from_value(at(old, "/status"));
             let mut status = status.map_err(|error| Status::internal(error.to_string()))?;
             disruption_budget::spend(&mut status, pod.name, self.world.clock.now());
             let mut new = old.clone();

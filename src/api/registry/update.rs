@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use serde_json::{Map, Value};
 
 use super::encode::{self, Encoded, encode};
@@ -10,14 +11,13 @@ use super::unreadable::stand_in;
 use super::{Caller, MAX_ATTEMPTS, MODIFIED, Registry, ResourceRef, Written, face, parse, store_failure};
 use crate::admission::Operation;
 use crate::body_type::check_object;
-use crate::language;
 use crate::negotiate;
 use crate::options::{PatchKind, WriteOptions};
 use shoal_kube::json::text;
 use shoal_kube::managed::{self, Writer};
 use shoal_kube::resource::Resource;
 use shoal_kube::status::{Cause, Reason, Status};
-use shoal_kube::{patch, strategy};
+use shoal_kube::{default, no_effect, patch, strategy, validate};
 use shoal_model::Revision;
 use shoal_store::{self as store, Expect, Op, OpAction, Record};
 use shoal_view::Stored as _;
@@ -61,7 +61,7 @@ impl Registry {
                 return created;
             }
         }
-        let body = language::to_storage(place.resource, body);
+        let body = place.resource.to_storage(body);
         let mut written = self.change(caller, place, &Modification::Replace(&body), options).await?;
         written.warnings.append(&mut warnings);
         Ok(written)
@@ -79,14 +79,14 @@ impl Registry {
         self.change(caller, place, &Modification::Patch(kind, patch), options).await
     }
 
-    pub(super) async fn change(
-        &self,
-        caller: &Caller,
-        place: &ResourceRef<'_>,
-        change: &Modification<'_>,
-        options: &WriteOptions,
-    ) -> Result<Written, Status> {
-        self.unless_behind(|| self.change_here(caller, place, change, options)).await
+    pub(super) fn change<'a>(
+        &'a self,
+        caller: &'a Caller,
+        place: &'a ResourceRef<'a>,
+        change: &'a Modification<'a>,
+        options: &'a WriteOptions,
+    ) -> BoxFuture<'a, Result<Written, Status>> {
+        Box::pin(self.unless_behind(move || self.change_here(caller, place, change, options)))
     }
 
     async fn change_here(
@@ -125,21 +125,21 @@ impl Registry {
         if let Some(stored) = self.leases.version(record, text(&new, "/metadata/resourceVersion")) {
             new.pointer_mut("/metadata/resourceVersion").into_iter().for_each(|said| *said = stored.to_string().into());
         }
-        warnings.extend(language::merge_owners(&mut new));
+        warnings.extend(strategy::merge_owners(&mut new));
         let pinned = check_identity(place, record, (&old, &new), change)? && matches!(change, Modification::Replace(_));
-        let row = language::stored_row(place.resource);
-        language::apply_defaults(row, &mut new);
-        language::prepare_update(row, place.subresource, &old, &mut new, &self.stamp(caller, ""))?;
+        let row = place.resource.stored_row();
+        default::apply(row, &mut new);
+        strategy::prepare_update(row, place.subresource, &old, &mut new, &self.stamp(caller, ""))?;
         if !matches!(change, Modification::Apply(_)) {
             managed::note_update(row, Some(&old), &mut new, &writer);
         }
         let admitted = self.admission_attempt(caller, Operation::Update, place, Some(&old));
         self.admission.admit(&admitted, &mut new).await?;
         if place.resource.conversion.is_some() {
-            let shown = |object: &Value| language::from_storage(place.resource, object.clone());
-            language::check_as_written(place.resource, Some(&shown(&old)), &shown(&new))?;
+            let shown = |object: &Value| place.resource.to_shown(object.clone());
+            validate::as_written(place.resource, Some(&shown(&old)), &shown(&new))?;
         }
-        let causes = language::validate_update(row, place.subresource, &old, &new);
+        let causes = validate::update(row, place.subresource, &old, &new);
         if !causes.is_empty() {
             return Err(Status::invalid(place.resource.id.group, place.resource.kind, place.name, causes));
         }
@@ -149,7 +149,9 @@ impl Registry {
             return Ok(Step::Done(Written { value, revision: record.modified, created: false, warnings }));
         }
         if place.subresource.is_none() {
-            warnings.extend(language::warnings_on_update(row, &old, &new));
+            warnings.extend(
+                [validate::warnings_on_update(row, &old, &new), no_effect::of_change(row, &old, &new)].concat(),
+            );
         }
         let encoded = encode(&record.key.resource, &new).map_err(|error| unencodable(place, &error))?;
         if options.dry_run {
@@ -201,7 +203,7 @@ fn apply(
 ) -> Result<(Value, Vec<String>), Status> {
     match change {
         Modification::Apply(config) => {
-            let row = language::stored_row(place.resource);
+            let row = place.resource.stored_row();
             Ok((managed::apply(row, Some(old), config, writer, options.force)?, Vec::new()))
         }
         Modification::Replace(body) => Ok(((*body).clone(), Vec::new())),
@@ -210,12 +212,12 @@ fn apply(
             if place.resource.custom().is_some() && *kind == PatchKind::Strategic {
                 return Err(negotiate::not_strategic());
             }
-            let current = language::from_storage(place.resource, old.clone());
+            let current = place.resource.to_shown(old.clone());
             let new = patch::apply(*kind, place.resource.type_name, &current, body)?;
             let warnings = check_object(place.resource, &new, options.field_validation, &options.duplicates)
                 .map_err(|status| misfit(body, &status))?;
             check_name(place, &new)?;
-            Ok((language::to_storage(place.resource, new), warnings))
+            Ok((place.resource.to_storage(new), warnings))
         }
     }
 }
@@ -315,7 +317,7 @@ pub(super) fn shown(resource: &Resource, encoded: &Encoded, at: Revision) -> Res
     if !resource.is_converted() && !unwritten {
         return Ok(value);
     }
-    let mut other = language::from_storage(resource, parse(&value)?);
+    let mut other = resource.to_shown(parse(&value)?);
     if let Some(metadata) = other.get_mut("metadata").and_then(Value::as_object_mut).filter(|_| unwritten) {
         // What a dry run would have created has no version.
         metadata.remove("resourceVersion");

@@ -9,14 +9,14 @@ use crate::resource::Resource;
 use shoal_model::Timestamp;
 
 /// What becomes of the objects that it owns.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum Propagation {
-    /// They stay and lose their owner.
-    Orphan,
     /// They are deleted after it is gone.
     Background,
     /// They are deleted before it goes.
     Foreground,
+    /// They stay and lose their owner.
+    Orphan,
 }
 
 /// What a DELETE does.

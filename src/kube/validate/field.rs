@@ -45,7 +45,7 @@ impl<'v> Field<'v, '_> {
 
     /// The entry of a map.
     pub fn entry<'c>(&'c self, key: &'c str) -> Field<'v, 'c> {
-        self.child(self.value.get(key).unwrap_or(NULL), Step::Key(key))
+        self.child(json::field(self.value, key).unwrap_or(NULL), Step::Key(key))
     }
 
     /// The items of a list.

@@ -9,6 +9,7 @@ use super::registration::ADDRESSES;
 use crate::net::ingress::NODE_LABEL;
 use crate::references::References;
 use crate::storage::{claim_name, local};
+use shoal_kube::Typed as _;
 use shoal_kube::json::{at, is_true, list, text};
 use shoal_kube::object::managed_span;
 use shoal_kube::resource::id;
@@ -56,7 +57,7 @@ pub fn audience(key: &ObjectKey, stored: &[u8]) -> Audience {
         _ if key.is(id::VOLUME_ATTACHMENTS) => (None, bound(&read(stored))),
         _ if key.is(id::INGRESSES) => (None, Some(INGRESS_NODES.to_owned())),
         _ if key.is(id::PERSISTENT_VOLUMES) => {
-            let spec = PersistentVolumeSpec::deserialize(at(&read(stored), "/spec")).ok();
+            let spec = PersistentVolumeSpec::from_value(at(&read(stored), "/spec")).ok();
             (None, spec.as_ref().and_then(local::home).map(str::to_owned))
         }
         _ => (None, None),
@@ -106,7 +107,7 @@ pub fn named(key: &ObjectKey, stored: &[u8]) -> Vec<ObjectKey> {
 }
 
 fn named_by_pod(key: &ObjectKey, stored: &[u8]) -> Vec<ObjectKey> {
-    let pod = serde_json::from_slice::<Pod>(&managed_span::strip(stored)).ok();
+    let pod = Pod::from_json(&managed_span::strip(stored)).ok();
     let spec = pod.and_then(|pod| pod.spec).unwrap_or_default();
     let References { secrets, config_maps, service_accounts, .. } = References::of(&spec);
     let claims = spec.volumes.iter().flatten().filter_map(|volume| claim_name(&key.name, volume)).collect();

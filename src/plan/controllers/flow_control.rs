@@ -184,7 +184,7 @@ impl Controller for FlowSchemas {
         let Some(object) = snapshot.get(key).filter(|object| !object.is_terminating()) else {
             return Ok(Plan::default());
         };
-        let schema: FlowSchema = object.decode()?;
+        let schema: FlowSchema = object.typed()?;
         let level = schema.spec.map(|spec| spec.priority_level_configuration.name).unwrap_or_default();
         let is_there = snapshot.get(&ObjectKey::new(id::PRIORITY_LEVELS, "", &level)).is_some();
         let says: Condition = if is_there {

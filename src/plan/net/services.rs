@@ -114,30 +114,30 @@ impl Projection for Services {
         if object.key.is(id::SERVICES) {
             let Some(facts) = ServiceFacts::read(object) else { return };
             for address in &facts.addresses {
-                self.addresses.insert_cow(*address, key.clone());
+                self.addresses.insert(*address, key.clone());
             }
-            self.services.insert_cow(key, Arc::new(facts));
+            self.services.insert(key, Arc::new(facts));
         } else if let Some(facts) = SliceFacts::read(object) {
             for (address, name) in hostnames(&facts) {
-                self.named.insert_cow((address, key.clone()), Arc::clone(name));
+                self.named.insert((address, key.clone()), Arc::clone(name));
             }
-            self.slices.insert_cow((key, Arc::clone(&object.key.name)), Arc::new(facts));
+            self.slices.insert((key, Arc::clone(&object.key.name)), Arc::new(facts));
         }
     }
 
     fn remove(&mut self, object: &Arc<Object>) {
         let Some(key) = Self::key_of(object) else { return };
         if !object.key.is(id::SERVICES) {
-            let gone = self.slices.remove_cow(&(key.clone(), Arc::clone(&object.key.name)));
+            let gone = self.slices.remove(&(key.clone(), Arc::clone(&object.key.name)));
             for (address, _) in gone.iter().flat_map(|facts| hostnames(facts)) {
-                self.named.remove_cow(&(address, key.clone()));
+                self.named.remove(&(address, key.clone()));
             }
             return;
         }
-        let Some(gone) = self.services.remove_cow(&key) else { return };
+        let Some(gone) = self.services.remove(&key) else { return };
         for address in &gone.addresses {
             if self.addresses.get(address) == Some(&key) {
-                self.addresses.remove_cow(address);
+                self.addresses.remove(address);
             }
         }
     }

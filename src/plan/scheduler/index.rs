@@ -89,7 +89,7 @@ impl SchedulerIndex {
     }
 
     fn pods_changed(&mut self, node: &str) {
-        if let Some(cell) = self.nodes.get_mut_cow(node) {
+        if let Some(cell) = self.nodes.get_mut(node) {
             *cell = Arc::new(NodeCell {
                 object: Arc::clone(&cell.object),
                 info: Arc::clone(&cell.info),
@@ -105,22 +105,22 @@ impl SchedulerIndex {
             let id = format!("{} {}", pod.revision, pod.key).into();
             let group =
                 Arc::new(Group { id, signature: Arc::clone(&signature), first: Arc::clone(pod), demand: Cell::new() });
-            self.groups.insert_cow(signature, Arc::clone(&group));
+            self.groups.insert(signature, Arc::clone(&group));
             group
         });
         self.members.insert(Arc::clone(&group.id), &pod.key);
-        self.waiting.insert_cow(pod.key.clone(), group);
+        self.waiting.insert(pod.key.clone(), group);
         if let Some(node) = summary.and_then(|summary| summary.nominated) {
-            self.nominated.insert_cow(pod.key.clone(), node.into());
+            self.nominated.insert(pod.key.clone(), node.into());
         }
     }
 
     fn leave(&mut self, pod: &ObjectKey) {
-        let Some(group) = self.waiting.remove_cow(pod) else { return };
-        self.nominated.remove_cow(pod);
+        let Some(group) = self.waiting.remove(pod) else { return };
+        self.nominated.remove(pod);
         self.members.remove(Arc::clone(&group.id), pod);
         if self.members.group(&group.id).next().is_none() {
-            self.groups.remove_cow(&group.signature);
+            self.groups.remove(&group.signature);
         }
     }
 }
@@ -133,11 +133,11 @@ impl Projection for SchedulerIndex {
             self.join(object);
         } else if object.key.is(id::NODES) && !object.is_terminating() {
             let cell = NodeCell { object: Arc::clone(object), info: Arc::default(), state: Cell::new() };
-            self.nodes.insert_cow(Arc::clone(&object.key.name), Arc::new(cell));
+            self.nodes.insert(Arc::clone(&object.key.name), Arc::new(cell));
         } else if object.key.is(id::SERVICES)
             && let Some(selector) = spec::selector(object)
         {
-            self.services.insert_cow(object.key.clone(), Arc::new(selector));
+            self.services.insert(object.key.clone(), Arc::new(selector));
         }
     }
 
@@ -147,9 +147,9 @@ impl Projection for SchedulerIndex {
         } else if is_waiting(object) {
             self.leave(&object.key);
         } else if object.key.is(id::NODES) {
-            self.nodes.remove_cow(&object.key.name);
+            self.nodes.remove(&object.key.name);
         } else if object.key.is(id::SERVICES) {
-            self.services.remove_cow(&object.key);
+            self.services.remove(&object.key);
         }
     }
 }

@@ -50,7 +50,7 @@ pub(super) struct PlacedPod {
 
 impl NodeInfo {
     pub fn read(object: &Arc<Object>) -> Result<Self, DecodeError> {
-        let Node { spec, status, .. } = object.decode()?;
+        let Node { spec, status, .. } = object.typed()?;
         let (spec, status) = (spec.unwrap_or_default(), status.unwrap_or_default());
         let list = status.allocatable.or(status.capacity).unwrap_or_default();
         let offered = |name: &str| amount(Some(&list), name).unwrap_or(0);

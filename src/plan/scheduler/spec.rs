@@ -5,6 +5,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
+use shoal_kube::Typed as _;
 use shoal_kube::object::{DecodeError, Object};
 
 type Raw = Option<Box<RawValue>>;
@@ -57,16 +58,17 @@ impl PodSummary {
 
 /// A pod's spec, with only the fields that decide where it may go.
 pub(super) fn typed(pod: &Object) -> Result<PodSpec, DecodeError> {
-    serde_json::from_str(&PodSummary::read(pod)?.spec).map_err(|error| fault(pod, error))
+    PodSpec::from_json(PodSummary::read(pod)?.spec.as_bytes()).map_err(|error| fault(pod, error))
 }
 
 /// A pod's status, without decoding its spec.
 pub(super) fn status(pod: &Object) -> Result<PodStatus, DecodeError> {
     #[derive(Deserialize)]
     struct Head {
-        status: Option<PodStatus>,
+        status: Raw,
     }
-    Ok(pod.decode::<Head>()?.status.unwrap_or_default())
+    let status = pod.decode::<Head>()?.status.map(|status| PodStatus::from_json(status.get().as_bytes()));
+    Ok(status.transpose().map_err(|error| fault(pod, error))?.unwrap_or_default())
 }
 
 /// The `spec.selector` of a service or a workload.

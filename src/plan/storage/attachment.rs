@@ -61,7 +61,7 @@ impl<'a> CsiVolumeId<'a> {
     ) -> Result<BTreeMap<String, String>, String> {
         let key = self.attachment(node);
         let attachment = get(&key).filter(|one| !one.is_terminating());
-        let status = attachment.and_then(|one| one.decode::<VolumeAttachment>().ok()?.status).unwrap_or_default();
+        let status = attachment.and_then(|one| one.typed::<VolumeAttachment>().ok()?.status).unwrap_or_default();
         let node = get(&ObjectKey::new(id::NODES, "", node)).and_then(|node| node.view::<Node>().ok());
         if status.attached && node.is_some_and(|node| self.is_used_by(&node) && self.is_attached_to(&node)) {
             return Ok(status.attachment_metadata.unwrap_or_default());

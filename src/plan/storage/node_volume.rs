@@ -44,7 +44,7 @@ impl NodeVolume {
     /// That of a PersistentVolume, or why no node can mount it.
     pub fn of_persistent(stored: &Object) -> Result<Self, String> {
         let facts = VolumeFacts::of(stored).map_err(|error| error.to_string())?;
-        let spec = stored.decode::<PersistentVolume>().map_err(|error| error.to_string())?.spec.unwrap_or_default();
+        let spec = stored.typed::<PersistentVolume>().map_err(|error| error.to_string())?.spec.unwrap_or_default();
         let name = stored.key.name.to_string();
         let mut volume = Self {
             // Another object of the same name may have another source.

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{ConfigMap, Secret, Service};
-use serde::de::DeserializeOwned;
 
 use crate::agent::parts::AgentServices;
 use crate::agent::tokens::TokenTerms;
+use shoal_kube::Typed;
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, ResourceId, Scope};
 use shoal_plan::pod::fields::Sources;
@@ -20,10 +20,10 @@ pub struct ObjectSources<'a> {
 }
 
 impl ObjectSources<'_> {
-    fn one<T: DeserializeOwned>(&self, what: ResourceId, namespace: &str, name: &str) -> Result<Option<T>, String> {
+    fn one<T: Typed>(&self, what: ResourceId, namespace: &str, name: &str) -> Result<Option<T>, String> {
         let key = ObjectKey::new(what, namespace, name);
         let Some(record) = self.parts.objects.get(&key) else { return Ok(None) };
-        serde_json::from_slice(&record.value).map(Some).map_err(|error| format!("{key} cannot be read: {error}"))
+        T::from_json(&record.value).map(Some).map_err(|error| format!("{key} cannot be read: {error}"))
     }
 }
 
@@ -45,7 +45,7 @@ impl Sources for ObjectSources<'_> {
         let scope = Scope::resource(id::SERVICES, Some(namespace));
         let (records, _) = self.parts.objects.list(&scope).map_err(|error| error.to_string())?;
         let read = |record: &std::sync::Arc<shoal_store::Record>| {
-            serde_json::from_slice(&record.value).map_err(|error| format!("{} cannot be read: {error}", record.key))
+            Service::from_json(&record.value).map_err(|error| format!("{} cannot be read: {error}", record.key))
         };
         records.iter().map(read).collect()
     }

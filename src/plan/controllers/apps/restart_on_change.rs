@@ -10,6 +10,7 @@ use serde_json::json;
 use crate::controllers::select;
 use crate::references::References;
 use crate::{Controller, Follows, Plan, Snapshot, write};
+use shoal_kube::Typed;
 use shoal_kube::json::at;
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
@@ -61,7 +62,7 @@ impl Controller for RestartOnChange {
         let mut body = object.value()?;
         let known: Digests =
             select::annotation(object, DIGEST).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
-        let spec = serde_json::from_value(at(&body, "/spec/template/spec").clone());
+        let spec = Typed::from_value(at(&body, "/spec/template/spec"));
         let spec = spec.map_err(|error| DecodeError { key: key.clone(), reason: error.to_string() })?;
         let current = digests(spec, &key.namespace, &known, snapshot);
         let changed = current.iter().find(|(name, digest)| known.get(*name).is_some_and(|was| was != *digest));

@@ -107,7 +107,7 @@ impl ServiceFacts {
 
     /// `None` where the object cannot be decoded.
     pub fn read(object: &Object) -> Option<Self> {
-        let service: Service = object.decode().ok()?;
+        let service: Service = object.typed().ok()?;
         let spec = service.spec.unwrap_or_default();
         let kind = spec.type_.as_deref().unwrap_or("ClusterIP");
         let created = object.meta.creation_timestamp.as_ref().map_or(0, |time| time.0.as_second());
@@ -178,7 +178,7 @@ fn number(port: i32) -> Option<u16> {
 impl SliceFacts {
     /// `None` where the object cannot be decoded, or holds names instead of addresses.
     pub fn read(object: &Object) -> Option<Self> {
-        let slice: EndpointSlice = object.decode().ok()?;
+        let slice: EndpointSlice = object.typed().ok()?;
         if slice.address_type == "FQDN" {
             return None;
         }

@@ -2,14 +2,13 @@
 
 use std::sync::Arc;
 
-use immutable_chunkmap::map::MapS;
-use immutable_chunkmap::set::SetS;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::storage::v1::VolumeAttachment;
 
 use super::super::claims_of;
 use super::{VOLUME, volume_key};
 use crate::controllers::select;
+use crate::index::{KeySet, Map};
 use crate::projection::Projection;
 use crate::storage::VolumeFacts;
 use shoal_kube::object::Object;
@@ -18,7 +17,7 @@ use shoal_model::ObjectKey;
 
 /// The reverse of [`named_by`].
 #[derive(Clone, Default)]
-pub(in super::super) struct AttachIndex(MapS<ObjectKey, SetS<ObjectKey>>);
+pub(in super::super) struct AttachIndex(Map<ObjectKey, KeySet<ObjectKey>>);
 
 impl AttachIndex {
     /// The objects that name `key`.
@@ -30,17 +29,15 @@ impl AttachIndex {
 impl Projection for AttachIndex {
     fn put(&mut self, object: &Arc<Object>) {
         for key in named_by(object) {
-            let all = self.0.get(&key).cloned().unwrap_or_default().insert(object.key.clone()).0;
-            self.0.insert_cow(key, all);
+            self.0.entry(key).or_default().insert(object.key.clone());
         }
     }
 
     fn remove(&mut self, object: &Arc<Object>) {
         for key in named_by(object) {
-            match self.0.get(&key).map(|all| all.remove(&object.key).0).filter(|rest| rest.len() > 0) {
-                Some(rest) => self.0.insert_cow(key, rest),
-                None => self.0.remove_cow(&key),
-            };
+            if self.0.get_mut(&key).is_some_and(|all| all.remove(&object.key).is_some() && all.is_empty()) {
+                self.0.remove(&key);
+            }
         }
     }
 }
