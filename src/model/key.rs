@@ -69,11 +69,15 @@ impl ObjectKey {
         out
     }
 
-    /// Reads what [`ObjectKey::encode`] wrote; `None` where the bytes are not a key.
-    pub fn decode(bytes: &[u8]) -> Option<Self> {
-        let mut parts = std::str::from_utf8(bytes).ok()?.split('\0');
-        let key = Self { resource: parts.next()?.into(), namespace: parts.next()?.into(), name: parts.next()?.into() };
-        parts.next().is_none().then_some(key)
+    /// Reads what [`ObjectKey::encode`] wrote; `None` where the bytes are not a key. Shares with `other` the resource and the
+    /// namespace, where they are the same.
+    pub fn decode(bytes: &[u8], other: Option<&Self>) -> Option<Self> {
+        let mut parts = std::str::from_utf8(bytes).ok()?.splitn(3, '\0');
+        let (resource, namespace, name) = (parts.next()?, parts.next()?, parts.next()?.into());
+        Some(match other.filter(|other| *other.resource == *resource && *other.namespace == *namespace) {
+            Some(other) => Self { resource: other.resource.clone(), namespace: other.namespace.clone(), name },
+            None => Self { resource: resource.into(), namespace: namespace.into(), name },
+        })
     }
 }
 

@@ -190,7 +190,9 @@ impl Store {
             // A snapshot that cannot be written would end the store.
             return PeerAnswer::Failed;
         }
-        match self.inner.receiver.take(from, chunk, now) {
+        let (machine, store, sender) = (self.inner.consensus.machine(), self.clone(), from.to_owned());
+        let home = machine.home().clone();
+        match machine.blocking(move || store.inner.receiver.take(&home, &sender, chunk, now)).await {
             Ok(Taken::More(taken)) => PeerAnswer::Chunk { taken, vote: None },
             Ok(Taken::Whole(taken, image, end)) => {
                 let snapshot = Snapshot { meta: end.meta, snapshot: image };
@@ -203,7 +205,7 @@ impl Store {
                 }
             }
             Err(error) => {
-                tracing::warn!(?error, from, "a snapshot does not decode");
+                tracing::warn!(?error, from, "a snapshot was not taken");
                 PeerAnswer::Failed
             }
         }

@@ -10,12 +10,15 @@ use super::mvcc::{self, Refusal};
 use super::raft::peers::{PeerAnswer, PeerRequest, never_arrived};
 use super::raft::{ApplyResult, LogCommand, Types};
 use super::writer::Space;
-use super::{Committed, Error, OpAction, Store, Txn};
+use super::{Committed, Error, Op, OpAction, Store, Txn};
 use shoal_fault::fault;
 use shoal_model::Revision;
 
 /// Bytes that one operation is counted with beside its value.
 const OP_OVERHEAD: usize = 256;
+
+/// Bound on each part of a new key, in bytes. Kubernetes has none for the names of roles and events.
+const KEY_PART_BYTES: usize = super::table::MAX_KEY_BYTES / 4;
 
 /// What came of one attempt.
 enum Attempt {
@@ -43,7 +46,7 @@ impl Store {
             self.check_alive()?;
             self.check_quorum().await?;
             let size = weigh(&txn);
-            if !mvcc::is_valid(&txn) || size > TXN_BYTES {
+            if !can_be_stored(&txn) || size > TXN_BYTES {
                 return Err(Error::Invalid);
             }
             let bytes = u32::try_from(size).map_err(|_| Error::Invalid)?;
@@ -87,7 +90,7 @@ impl Store {
         let answer = |result| PeerAnswer::Commit { result, applied: self.revision() };
         let size = weigh(&txn);
         let bytes = match u32::try_from(size) {
-            Ok(bytes) if mvcc::is_valid(&txn) && size <= TXN_BYTES => bytes,
+            Ok(bytes) if can_be_stored(&txn) && size <= TXN_BYTES => bytes,
             _ => return answer(Err(Error::Invalid)),
         };
         let Ok(_one) = self.inner.commits.try_acquire() else { return answer(Err(Error::Busy)) };
@@ -173,6 +176,13 @@ impl Store {
         self.inner.log.settle().await;
         *self.inner.shared.space.lock()
     }
+}
+
+/// Whether the state machine can apply it, and the table has keys for it.
+fn can_be_stored(txn: &Txn) -> bool {
+    let fits = |part: &str| part.len() <= KEY_PART_BYTES && !part.contains('\0');
+    let has_key = |op: &Op| [&*op.key.resource, &op.key.namespace, &op.key.name].into_iter().all(fits);
+    mvcc::is_valid(txn) && txn.ops.iter().all(|op| !matches!(op.action, OpAction::Put { .. }) || has_key(op))
 }
 
 fn weigh_entry(entry: &Entry<Types>) -> usize {

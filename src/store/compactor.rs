@@ -35,8 +35,6 @@ struct Compactor {
     marks: VecDeque<(Instant, Revision)>,
     /// Log size that the last snapshot left behind.
     kept_bytes: u64,
-    /// Size of the last persisted state.
-    state_bytes: u64,
     /// Where that failed of late: when it is tried again, and the wait before.
     again: Option<(Instant, Duration)>,
 }
@@ -51,7 +49,6 @@ pub(super) fn start(inner: &Inner, options: &StoreOptions) {
         options: options.clone(),
         marks: VecDeque::new(),
         kept_bytes: 0,
-        state_bytes: 0,
         again: None,
     };
     let applied = inner.applied.subscribe();
@@ -59,6 +56,7 @@ pub(super) fn start(inner: &Inner, options: &StoreOptions) {
     let (told, wakes) = (inner.applied.clone(), inner.wakes.clone());
     let mut stop = failed.subscribe();
     let mut durable = inner.shared.durable.subscribe();
+    let mut unreadable = consensus.machine().home().failed.subscribe();
     tokio::spawn(async move {
         // Consensus is told of writes that it has asked for; the log also writes by itself.
         let broken = async { drop(durable.wait_for(|durable| durable.failed.is_some()).await) };
@@ -67,13 +65,15 @@ pub(super) fn start(inner: &Inner, options: &StoreOptions) {
                 biased;
                 () = consensus.ended() => {}
                 () = broken => {}
+                _ = unreadable.wait_for(Option::is_some) => {}
             }
         };
         tokio::select! {
             biased;
             () = compactor.run(applied), if consensus.id() != super::WORKER => {}
             () = ended => {
-                let cause = shared.durable.borrow().failed.clone().unwrap_or(Error::Unavailable);
+                let cause = shared.durable.borrow().failed.clone();
+                let cause = cause.or_else(|| consensus.machine().unreadable()).unwrap_or(Error::Unavailable);
                 super::watch::fail(&failed, (&told, &wakes), cause);
             }
             _ = stop.wait_for(Option::is_some) => {}
@@ -105,8 +105,7 @@ impl Compactor {
             let _ = self.consensus.propose(LogCommand::Compact(revision)).await;
         }
         let bytes = self.shared.space.lock().bytes;
-        // Not before the log holds as much as the state: so persisting writes at most as much again as the log.
-        let due = self.options.snapshot_bytes.max(self.state_bytes);
+        let due = self.options.snapshot_bytes;
         let full = self.shared.space.lock().full && bytes > self.kept_bytes + self.options.segment_bytes;
         let waits = self.again.is_some_and(|(at, _)| now < at);
         if (bytes > self.kept_bytes + due || full) && !waits {
@@ -117,7 +116,7 @@ impl Compactor {
 
     async fn persist(&mut self, log_bytes: u64) {
         match self.consensus.snapshot(self.options.segment_bytes).await {
-            Ok(state) => (self.kept_bytes, self.state_bytes, self.again) = (log_bytes, state, None),
+            Ok(()) => (self.kept_bytes, self.again) = (log_bytes, None),
             Err(error) => {
                 let wait = self.again.map_or(AGAIN_AFTER.0, |(_, wait)| (wait * 2).min(AGAIN_AFTER.1));
                 self.again = Some((Instant::now() + wait, wait));

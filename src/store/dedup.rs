@@ -59,7 +59,7 @@ impl Tickets {
 }
 
 /// What became of one ticket.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Done {
     /// The entry that did it.
     pub revision: Revision,

@@ -21,9 +21,12 @@ const STEP_WITHIN: Duration = Duration::from_secs(30);
 /// How often it looks whether the log is dropped.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
+/// The resource that is encrypted on the disk.
+pub const SECRETS: &str = "secrets";
+
 /// Whether objects of a resource are encrypted on the disk.
 pub fn covers(resource: &str) -> bool {
-    resource == "secrets"
+    resource == SECRETS
 }
 
 impl Store {
@@ -41,25 +44,26 @@ impl Store {
     pub async fn rotate_key(&self) -> Result<(), Error> {
         let Some(keys) = &self.inner.shared.keys else { return Ok(()) };
         keys.begin_rotation()?;
-        let written = if self.is_worker() { self.persist_copy().await? } else { self.rewrite().await? };
-        // A leader's newer state was there first, which may have been written with an old key.
-        if written == 0 {
-            return Err(Error::Unavailable);
+        if self.is_worker() {
+            self.persist_copy().await.map(drop)?
+        } else {
+            self.rewrite().await?
         }
         keys.end_rotation()
     }
 
-    /// Persists the state and drops every entry that the log has now.
-    async fn rewrite(&self) -> Result<u64, Error> {
+    /// Drops every entry that the log has now, and writes the table's Secrets again.
+    async fn rewrite(&self) -> Result<(), Error> {
         let end = self.log_end();
         tokio::time::timeout(STEP_WITHIN, self.applied(Revision(end))).await.map_err(|_| Error::Unavailable)??;
-        let written = self.inner.consensus.snapshot(0).await?;
+        self.inner.consensus.snapshot(0).await?;
         let dropped = async {
             while !self.inner.log.has_purged(end) {
                 tokio::time::sleep(LOOK_EVERY).await;
             }
         };
         tokio::time::timeout(STEP_WITHIN, dropped).await.map_err(|_| Error::Unavailable)?;
-        Ok(written)
+        self.inner.receiver.expire(tokio::time::Instant::now());
+        self.inner.consensus.machine().encrypt_again().await
     }
 }

@@ -95,7 +95,8 @@ impl Store {
     }
 
     pub(super) fn failure(&self) -> Option<Error> {
-        self.inner.shared.durable.borrow().failed.clone().or_else(|| self.inner.failed.borrow().clone())
+        let failed = self.inner.shared.durable.borrow().failed.clone().or_else(|| self.inner.failed.borrow().clone());
+        failed.or_else(|| self.inner.consensus.machine().unreadable())
     }
 
     pub(super) fn check_alive(&self) -> Result<(), Error> {
@@ -217,7 +218,7 @@ impl Store {
     /// `limit` (all where 0). Who has had the first page here gets the others whatever is compacted meanwhile, for some minutes.
     ///
     /// # Errors
-    /// [`Error::Compacted`], [`Error::Future`].
+    /// [`Error::Compacted`], [`Error::Future`]; those of the table.
     pub fn list(
         &self,
         scope: &Scope,
@@ -226,16 +227,29 @@ impl Store {
         limit: usize,
     ) -> Result<Page, Error> {
         let (state, now) = (self.inner.state.read(), Instant::now());
-        if let (Some(at), Some(after)) = (at, after)
-            && let Some(page) = self.inner.pins.go_on(&state, scope, at, after, limit, now)
-        {
-            return Ok(page);
-        }
-        let page = state.list(scope, at, after, limit)?;
+        let pinned = at.zip(after).and_then(|(at, after)| self.inner.pins.go_on(&state, scope, at, after, limit, now));
+        let page = pinned.map_or_else(|| state.select(scope, at, after, limit), Ok)?;
         if after.is_none() {
             self.inner.pins.begin(scope, &page, now);
         }
-        Ok(page)
+        drop(state);
+        page.read()
+    }
+
+    /// Shows `visit` every object of `scope` at one revision, which is given back, without all of them being in memory.
+    ///
+    /// # Errors
+    /// As [`Store::list`].
+    pub fn scan(
+        &self,
+        scope: &Scope,
+        at: Option<Revision>,
+        mut visit: impl FnMut(Arc<Record>),
+    ) -> Result<Revision, Error> {
+        let all = self.inner.state.read().select(scope, at, None, 0)?;
+        let revision = all.revision;
+        all.records().try_for_each(|record| record.map(&mut visit))?;
+        Ok(revision)
     }
 
     /// Every change of `scope` after `from`, exactly once, in order.
@@ -299,7 +313,7 @@ impl Store {
     /// See [`Error`].
     pub async fn snapshot(&self) -> Result<(), Error> {
         self.check_alive()?;
-        self.inner.consensus.snapshot(self.inner.kept_for_others).await.map(drop)
+        self.inner.consensus.snapshot(self.inner.kept_for_others).await
     }
 
     /// What a node remembers of this store outside of it: see [`super::StoreOptions::known`].
@@ -366,6 +380,7 @@ impl Store {
         self.step_aside().await;
         self.inner.fail(Error::Unavailable);
         self.inner.consensus.stop().await;
+        self.inner.consensus.machine().close().await;
         self.inner.log.finish().await;
         self.inner.writer.clone().wait().await;
     }

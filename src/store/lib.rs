@@ -2,7 +2,8 @@
 //! handle.
 //!
 //! Rooms: `txn` what can be asked, `record` what is kept, `watch` ordered changes, `log` the raft log in segments,
-//! `writer` the one that writes it, `table` the state machine's disk, `mvcc` its memory, `raft` the openraft glue,
+//! `writer` the one that writes it, `mvcc` the state machine's memory, `persisted` its directory, `table` its rows, `image` all of it
+//! as bytes, `checked_file` small files, `raft` the openraft glue,
 //! `compactor` compaction and snapshots, `open` starts it all, `handle` the public face, `mutant` planted faults,
 //! `commit` the way of a write, `dedup` what keeps a repeated one from being done twice.
 //!
@@ -19,6 +20,7 @@
 pub mod alarms;
 mod answer;
 pub mod backup;
+mod checked_file;
 mod cluster;
 mod commit;
 mod compactor;
@@ -32,12 +34,14 @@ mod forward;
 mod hand_over;
 pub mod handle;
 mod history;
+pub mod image;
 pub mod level;
 pub mod lineage;
 pub mod log;
 pub mod mutant;
 pub mod mvcc;
 mod open;
+pub mod persisted;
 mod pins;
 mod quorum_contact;
 pub mod raft;
@@ -101,7 +105,7 @@ pub enum Error {
     /// The write queue is full; nothing was written. Ask again later.
     #[error("the store is busy")]
     Busy,
-    /// The transaction cannot be: too many or too large operations, a key twice, a splice outside its value. Nothing was
+    /// The transaction cannot be: too many or too large operations, a key twice or too long, a splice outside its value. Nothing was
     /// written.
     #[error("the transaction is not valid")]
     Invalid,
@@ -157,6 +161,11 @@ pub enum Error {
 /// What damage asks of an operator. Never to put a copy back: it would vote with what it has forgotten.
 const NO_COPIES: &str = "A node that knows others gets a new copy from them by itself; the only voter needs a backup: \
                          docs/CLUSTER.md, Damage";
+
+/// Damage to the state at `path`.
+fn damaged(path: &std::path::Path, what: &str) -> Error {
+    Error::Damaged(format!("{}: {what}. Nothing was changed. {NO_COPIES}", path.display()))
+}
 
 /// What an error of the disk means for the store.
 fn disk_error(error: &std::io::Error) -> Error {

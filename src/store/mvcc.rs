@@ -1,7 +1,11 @@
-//! The multi-version map: every object's retained versions and the ordered history of changes. Pure and in memory.
+//! The multi-version map: every object's retained versions and the ordered history of changes.
+//!
+//! Keys, history and the values of resident resources are in memory; other values leave it for the table with each checkpoint.
 
+mod checkpoint;
 mod copy;
 mod history;
+mod index;
 mod list;
 mod reserve;
 mod splice;
@@ -11,18 +15,25 @@ mod tests;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use self::checkpoint::Unwritten;
+pub use self::checkpoint::{Checkpoint, Restoring, StateHead};
 use self::history::Forgotten;
-use self::list::Counts;
+use self::index::{KeyIndex, Place, Version};
+pub use self::list::{Selected, SelectedPage};
 pub use self::splice::is_valid;
 use self::splice::spliced;
-use super::dedup::{DedupTable, Done, TxnId};
+use super::dedup::{DedupTable, TxnId};
+use super::persisted::StateTable;
 use super::record::Decoded;
 use super::{Change, ChangeKind, Error, Expect, Op, OpAction, Record, Txn};
 use shoal_fault::fault;
-use shoal_model::{Epoch, ObjectKey, Revision};
+use shoal_model::{Epoch, ObjectKey, Revision, Scope};
 
 /// Bytes that one change is counted with beside its value, for the bound on history.
 const CHANGE_OVERHEAD: u64 = 256;
+
+/// Whatever is applied.
+const NEWEST: Revision = Revision(u64::MAX);
 
 /// Why a transaction changed nothing.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -54,35 +65,13 @@ impl Refusal {
     }
 }
 
-/// A version of one key; `record` is `None` where it was deleted.
-#[derive(Debug, Clone)]
-struct Version {
-    revision: Revision,
-    record: Option<Arc<Record>>,
-}
-
-/// The versions of one key, oldest first; `latest` apart so that most keys need no list.
-#[derive(Debug, Clone)]
-struct Versions {
-    older: Vec<Version>,
-    latest: Version,
-}
-
-impl Versions {
-    fn at(&self, revision: Revision) -> Option<&Arc<Record>> {
-        let found = if self.latest.revision <= revision {
-            Some(&self.latest)
-        } else {
-            self.older.iter().rev().find(|version| version.revision <= revision)
-        };
-        found?.record.as_ref()
-    }
-}
-
 /// The state machine's memory.
 #[derive(Debug, Default)]
 pub struct Mvcc {
-    keys: BTreeMap<ObjectKey, Versions>,
+    keys: KeyIndex,
+    /// Has the values that are not here.
+    table: Option<Arc<StateTable>>,
+    unwritten: Unwritten,
     history: VecDeque<Arc<Change>>,
     history_bytes: u64,
     fences: BTreeMap<String, Epoch>,
@@ -90,26 +79,6 @@ pub struct Mvcc {
     applied: Revision,
     compacted: Revision,
     forgotten: Forgotten,
-    counts: Counts,
-}
-
-/// Everything that a replica needs to start from, sharing the values.
-#[derive(Debug, Clone, Default)]
-pub struct Image {
-    /// Applied up to here.
-    pub applied: Revision,
-    /// Compacted up to here: `base` is the state then, `history` what came after.
-    pub compacted: Revision,
-    /// Objects at `compacted`, in key order.
-    pub base: Vec<Arc<Record>>,
-    /// Changes after `compacted`, in order.
-    pub history: Vec<Arc<Change>>,
-    /// Highest epoch that each control actor wrote with.
-    pub fences: BTreeMap<String, Epoch>,
-    /// What became of the last tickets, in order.
-    pub done: Vec<Done>,
-    /// The consensus layer's own state at `applied`; opaque here.
-    pub consensus: Vec<u8>,
 }
 
 impl Mvcc {
@@ -154,25 +123,28 @@ impl Mvcc {
             return Err(Refusal::Fenced);
         }
         for op in &txn.ops {
-            let record = self.get(&op.key);
+            let actual = self.keys.get(&op.key).and_then(|all| all.at(NEWEST)).map(|version| version.revision);
             let holds = match op.expect {
                 Expect::Any => true,
-                Expect::Absent => record.is_none(),
-                Expect::Revision(revision) => record.as_ref().is_some_and(|record| record.modified == revision),
-                Expect::NotTerminating => record.as_ref().is_some_and(|record| !record.is_terminating()),
+                Expect::Absent => actual.is_none(),
+                Expect::Revision(revision) => actual == Some(revision),
+                Expect::NotTerminating => self.get(&op.key).is_some_and(|record| !record.is_terminating()),
             };
-            let fits = match (&op.action, &record) {
-                (OpAction::Reserve(amounts), Some(record)) => reserve::fits(record, amounts),
+            let fits = match &op.action {
+                OpAction::Reserve(amounts) => self.get(&op.key).is_none_or(|record| reserve::fits(&record, amounts)),
                 _ => true,
             };
             if !(fits && holds) {
-                return Err(Refusal::Conflict { key: op.key.clone(), actual: record.map(|record| record.modified) });
+                return Err(Refusal::Conflict { key: op.key.clone(), actual });
             }
         }
         Ok(())
     }
 
     fn perform(&mut self, op: &Op, revision: Revision, cause: u64) {
+        if op.action == OpAction::Check {
+            return;
+        }
         let previous = self.get(&op.key);
         let (kind, record) = match (&op.action, &previous) {
             (OpAction::Check, _) | (OpAction::Delete | OpAction::Reserve(_), None) => return,
@@ -184,7 +156,7 @@ impl Mvcc {
                 let kind = if last.is_some() { ChangeKind::Updated } else { ChangeKind::Created };
                 let created = last.as_ref().map_or(revision, |last| last.created);
                 let value = spliced(value, *splice as usize, 0, revision);
-                let key = self.keys.get_key_value(&op.key).map_or(&op.key, |(key, _)| key).clone();
+                let key = self.keys.shared(&op.key);
                 (kind, Record { key, created, modified: revision, value, splice: *splice, decoded: Decoded::default() })
             }
         };
@@ -193,29 +165,25 @@ impl Mvcc {
 
     /// Takes in a change that is known to follow.
     fn push(&mut self, change: Change) {
-        let record = (change.kind != ChangeKind::Deleted).then(|| change.record.clone());
-        match (change.kind, &change.previous) {
-            (ChangeKind::Deleted, _) => self.counts.less(&change.record.key),
-            (_, None) => self.counts.more(&change.record.key),
-            _ => {}
-        }
-        let version = Version { revision: change.revision(), record };
-        match self.keys.get_mut(&change.record.key) {
-            Some(versions) => {
-                let before = std::mem::replace(&mut versions.latest, version);
-                versions.older.push(before);
-            }
-            None => {
-                self.keys.insert(change.record.key.clone(), Versions { older: Vec::new(), latest: version });
-            }
-        }
+        let value =
+            if change.kind == ChangeKind::Deleted { Place::Deleted } else { Place::Memory(change.record.clone()) };
+        self.keys.push(&change.record.key, Version { revision: change.revision(), value });
         self.history_bytes += weight(&change);
         self.history.push_back(Arc::new(change));
     }
 
     /// The object now.
     pub fn get(&self, key: &ObjectKey) -> Option<Arc<Record>> {
-        self.keys.get(key)?.latest.record.clone()
+        self.read(key, NEWEST)
+    }
+
+    fn read(&self, key: &ObjectKey, at: Revision) -> Option<Arc<Record>> {
+        let version = self.keys.get(key)?.at(at)?;
+        match &version.value {
+            Place::Deleted => None,
+            Place::Memory(record) => Some(record.clone()),
+            Place::Table(_) => self.table.as_ref().map(|table| table.record(key, version.revision)),
+        }
     }
 
     /// Whether reads and watches may start from `revision`.
@@ -250,25 +218,27 @@ impl Mvcc {
             let Some(change) = self.history.pop_front() else { break };
             self.history_bytes = self.history_bytes.saturating_sub(weight(&change));
             self.forgotten.note(&change);
+            self.unwritten.note(&change);
             self.prune(&change.record.key, revision);
         }
     }
 
-    #[fault("compact-live-version", versions.latest.record.is_none() => true)]
+    #[fault("compact-live-version", versions.latest.exists() => false)]
     fn prune(&mut self, key: &ObjectKey, revision: Revision) {
         let Some(versions) = self.keys.get_mut(key) else { return };
         if versions.latest.revision <= revision {
-            versions.older = Vec::new();
-            if versions.latest.record.is_none() {
+            versions.older = None;
+            if !versions.latest.exists() {
                 self.keys.remove(key);
             }
             return;
         }
+        let Some(older) = &mut versions.older else { return };
         // The newest version at or before the revision stays: it is what a read there sees.
-        let base = versions.older.iter().rposition(|version| version.revision <= revision).unwrap_or(0);
-        versions.older.drain(..base);
-        if versions.older.first().is_some_and(|version| version.revision <= revision && version.record.is_none()) {
-            versions.older.remove(0);
+        let base = older.partition_point(|version| version.revision <= revision).saturating_sub(1);
+        older.drain(..base);
+        if older.first().is_some_and(|version| version.revision <= revision && !version.exists()) {
+            older.remove(0);
         }
     }
 
@@ -282,56 +252,6 @@ impl Mvcc {
             }
         }
         None
-    }
-
-    /// Everything, shared.
-    pub fn image(&self) -> Image {
-        let base = self.keys.values().filter_map(|versions| versions.at(self.compacted)).cloned().collect();
-        Image {
-            applied: self.applied,
-            compacted: self.compacted,
-            base,
-            history: self.history.iter().cloned().collect(),
-            fences: self.fences.clone(),
-            done: self.memory.image(),
-            consensus: Vec::new(),
-        }
-    }
-
-    /// The state that an image holds.
-    #[fault("lose-tombstone-on-restart", before state.push => if change.kind == ChangeKind::Deleted { continue })]
-    pub fn from_image(image: &Image) -> Self {
-        let (fences, memory) = (image.fences.clone(), DedupTable::from_image(&image.done));
-        let versions = |record: &Arc<Record>| {
-            let latest = Version { revision: record.modified, record: Some(record.clone()) };
-            (record.key.clone(), Versions { older: Vec::new(), latest })
-        };
-        // All at once, in order: a million of them are built three times as fast as by inserting each.
-        let keys = image.base.iter().map(versions).collect();
-        let (compacted, mut counts) = (image.compacted, Counts::default());
-        image.base.iter().for_each(|record| counts.more(&record.key));
-        let mut state =
-            Self { keys, fences, memory, compacted, forgotten: Forgotten::all(compacted), counts, ..Self::default() };
-        for change in &image.history {
-            state.push(Change::clone(change));
-        }
-        state.applied = image.applied;
-        state
-    }
-
-    /// Takes these equal versions in place of its own: their values lie elsewhere. Gives how many it had.
-    pub fn adopt(&mut self, records: &[Arc<Record>]) -> usize {
-        let mut adopted = 0;
-        for record in records {
-            let Some(versions) = self.keys.get_mut(&record.key) else { continue };
-            let held = versions.older.iter_mut().chain([&mut versions.latest]);
-            let own = held.filter_map(|version| version.record.as_mut()).find(|own| own.modified == record.modified);
-            let Some(own) = own else { continue };
-            // One copy of the names is enough.
-            *own = Arc::new(Record { key: own.key.clone(), value: record.value.clone(), ..Record::clone(record) });
-            adopted += 1;
-        }
-        adopted
     }
 
     /// The highest epoch that a control actor has written with.
@@ -351,7 +271,7 @@ impl Mvcc {
 
     /// Objects that exist now.
     pub fn objects(&self) -> usize {
-        self.counts.all()
+        self.keys.count(&Scope::ALL).unwrap_or_default()
     }
 
     /// Changes retained, and about how many bytes they hold.

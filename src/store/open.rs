@@ -16,6 +16,7 @@ use super::forward::Forward;
 use super::handle::{COMMIT_BYTES, COMMITS, Inner};
 use super::log::owner::{self, Known};
 use super::log::{Log, LogSize};
+use super::persisted::{StateFiles, StateHome};
 use super::quorum_contact::Contact;
 use super::raft::link::Wire;
 use super::raft::log_store::LogStore;
@@ -24,7 +25,6 @@ use super::raft::peers::{Alone, Peers};
 use super::raft::transfer::Receiver;
 use super::raft::{Consensus, FIRST_VOTER};
 use super::rounds::Rounds;
-use super::table::ImageTable;
 use super::witness::Witnessed;
 use super::writer::{self, WriterState};
 use super::{Error, Store, WORKER, compactor, disk_error, election_timer, level};
@@ -73,8 +73,12 @@ pub struct StoreOptions {
     pub segment_bytes: u64,
     /// Segments that are held back for a disk that others have filled; fewer on a small disk.
     pub reserve_segments: usize,
-    /// Bytes of log after which the state is persisted and the log dropped.
+    /// Bytes of log after which what it changed is written to the table, and the log dropped.
     pub snapshot_bytes: u64,
+    /// Whether the objects of a resource stay in memory once the table has them.
+    pub is_resident: fn(&str) -> bool,
+    /// Bytes of the others that are kept in memory.
+    pub cache_bytes: u64,
     /// History for watches and old reads is kept up to this many bytes.
     pub history_bytes: u64,
     /// History for watches and old reads is kept about this long.
@@ -103,6 +107,8 @@ impl StoreOptions {
             segment_bytes: 16 * 1024 * 1024,
             reserve_segments: 8,
             snapshot_bytes: 64 * 1024 * 1024,
+            is_resident,
+            cache_bytes: 64 * 1024 * 1024,
             history_bytes: 64 * 1024 * 1024,
             history_age: Duration::from_mins(5),
             level: level::able(),
@@ -111,6 +117,13 @@ impl StoreOptions {
             witness: Witnessed::default(),
         }
     }
+}
+
+/// What the cluster itself works with is resident. What it mostly holds for others is not: custom resources, and these.
+fn is_resident(resource: &str) -> bool {
+    let group = resource.split_once('.').map_or("", |(_, group)| group);
+    let is_built_in = !group.contains('.') || group.ends_with(".k8s.io");
+    is_built_in && !matches!(resource, "configmaps" | "secrets" | "events" | "controllerrevisions.apps")
 }
 
 impl Store {
@@ -135,7 +148,7 @@ impl Store {
         let lock = lock(&world, &options.dir)?;
         let (log, identity) = open_log(&options, &world)?;
         let dir = options.dir.join("log");
-        let (table, keys) = open_table(&options, &log, &world)?;
+        let files = open_state(&options, &log, &world)?;
         let shared = Arc::new(WriterState {
             index: log.index(),
             durable: watch::Sender::default(),
@@ -145,19 +158,19 @@ impl Store {
             space: parking_lot::Mutex::default(),
             disk,
             dir,
-            keys,
+            keys: files.home().keys.clone(),
         });
         let (jobs, ended) = writer::start(log, shared.clone(), lock, options.driver)?;
         let log = LogStore::new(shared.clone(), jobs, options.raft_id)
             .map_err(|_| Error::Damaged(format!("{}: the log does not decode", options.dir.display())))?;
-        let machine =
-            StateMachine::load(Box::new(table), shared.clone(), log.clone(), options.driver, options.raft_id)?;
+        let machine = StateMachine::load(files, shared.clone(), log.clone(), options.driver, options.raft_id)?;
         let machine = machine.witnessed_by(options.witness.clone()).able_to(options.level)?;
         let failed = Arc::new(watch::Sender::default());
         let wire = Wire::new(peers, log.clone(), failed.clone());
         let (id, found) = ((options.raft_id, options.node.as_str()), options.role == Role::Found);
-        let consensus = Consensus::start(id, found, log.clone(), machine, wire).await;
-        let consensus = consensus.map_err(|error| shared.durable.borrow().failed.clone().unwrap_or(error))?;
+        let consensus = Consensus::start(id, found, log.clone(), machine.clone(), wire).await;
+        let cause = || shared.durable.borrow().failed.clone().or_else(|| machine.unreadable());
+        let consensus = consensus.map_err(|error| cause().unwrap_or(error))?;
         let tickets = Tickets::new(&mut world.entropy.fork());
         let inner = assemble(consensus, (log, tickets), shared, failed, (ended, identity), &options);
         compactor::start(&inner, &options);
@@ -241,16 +254,21 @@ pub(super) fn open_log(options: &StoreOptions, world: &World) -> Result<(Log, u6
 }
 
 /// Opens the state beside `log`, and the keys of both.
-pub(super) fn open_table(
-    options: &StoreOptions,
-    log: &Log,
-    world: &World,
-) -> Result<(ImageTable, Option<Arc<Keyring>>), Error> {
+pub(super) fn open_state(options: &StoreOptions, log: &Log, world: &World) -> Result<StateFiles, Error> {
     let used = log.index().lock().vote.is_some();
     let keys = options.key_file.as_ref().map(|path| Keyring::open(path, used, world).map(Arc::new)).transpose()?;
-    let mut table = ImageTable::open(world.disk.clone(), &options.dir.join("state"), keys.clone())?;
-    table.settle(log.index().lock().purged())?;
-    Ok((table, keys))
+    let home = Arc::new(StateHome {
+        disk: world.disk.clone(),
+        dir: options.dir.join("state"),
+        keys,
+        cache_bytes: options.cache_bytes,
+        is_resident: options.is_resident,
+        failed: watch::Sender::default(),
+        newest: Default::default(),
+        filling: Arc::default(),
+    });
+    let purged = log.index().lock().purged();
+    if options.raft_id == WORKER { StateFiles::of_worker(home) } else { StateFiles::open(home, purged) }
 }
 
 pub(super) fn lock(world: &World, dir: &Path) -> Result<Box<dyn Send + Sync>, Error> {

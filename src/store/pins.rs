@@ -1,18 +1,15 @@
 //! Lists that are read page by page. Whoever has had the first page gets the others as of its revision, however much is written
 //! and compacted meanwhile: a backup of a busy cluster, or `kubectl get pods -A` of a large one.
 //!
-//! Pages come from the state for as long as it retains their revision. What is still to be read is kept, as pointers, when it
-//! would be forgotten.
+//! Pages come from the state for as long as it retains their revision. What is still to be read is kept, as pointers and a view
+//! of the table, when it would be forgotten.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::Record;
-use super::handle::Page;
-use super::mvcc::Mvcc;
+use super::mvcc::{Mvcc, SelectedPage};
 use shoal_model::{ObjectKey, Revision, Scope};
 
 /// Lists that are kept at a time; the one that nobody has asked for longest makes room.
@@ -33,15 +30,15 @@ struct Pin {
     /// may have been lost, and where it ended.
     marks: [(ObjectKey, usize); 2],
     /// What follows the first of them, once the state no longer has it.
-    kept: Option<Vec<Arc<Record>>>,
+    kept: Option<SelectedPage>,
     used: Instant,
 }
 
 impl Pins {
     /// Lets whoever has had the first page of a list go on.
-    pub fn begin(&self, scope: &Scope, page: &Page, now: Instant) {
-        let Some(last) = page.records.last().filter(|_| page.remaining > 0) else { return };
-        let mark = (last.key.clone(), page.remaining);
+    pub fn begin(&self, scope: &Scope, page: &SelectedPage, now: Instant) {
+        let Some(last) = page.versions.last().filter(|_| page.remaining > 0) else { return };
+        let mark = (last.key().clone(), page.remaining);
         let mut pins = self.0.lock();
         pins.retain(|pin| now < pin.used + LEASE && (pin.scope != *scope || pin.revision != page.revision));
         make_room(&mut pins, MAX_LISTS - 1);
@@ -59,27 +56,28 @@ impl Pins {
         after: &ObjectKey,
         limit: usize,
         now: Instant,
-    ) -> Option<Page> {
+    ) -> Option<SelectedPage> {
         let mut pins = self.0.lock();
         let at = pins.iter().position(|pin| pin.scope == *scope && pin.revision == revision)?;
         let pin = pins.get_mut(at).filter(|pin| now < pin.used + LEASE)?;
         let follow = pin.marks.iter().find(|(key, _)| key == after).map(|(_, follow)| *follow)?;
         pin.used = now;
         let limit = if limit == 0 { usize::MAX } else { limit };
-        let records: Vec<Arc<Record>> = match &pin.kept {
+        let page = match &pin.kept {
             Some(kept) => {
-                let start = kept.partition_point(|record| record.key <= *after);
-                kept.iter().skip(start).take(limit).cloned().collect()
+                let start = kept.versions.partition_point(|version| version.key() <= after);
+                let versions = kept.versions.iter().skip(start).take(limit).cloned().collect();
+                SelectedPage { versions, view: kept.view.clone(), ..*kept }
             }
-            None => state.records(scope, revision, Some(after)).take(limit).cloned().collect(),
+            None => state.select_retained(scope, revision, Some(after), limit),
         };
-        let remaining = follow.saturating_sub(records.len());
-        match records.last().filter(|_| remaining > 0) {
-            Some(last) => pin.marks = [(after.clone(), follow), (last.key.clone(), remaining)],
+        let remaining = follow.saturating_sub(page.versions.len());
+        match page.versions.last().filter(|_| remaining > 0) {
+            Some(last) => pin.marks = [(after.clone(), follow), (last.key().clone(), remaining)],
             // Whoever asks for the last page again, because its answer was lost, has to begin anew.
             None => drop(pins.remove(at)),
         }
-        Some(Page { records, revision, remaining })
+        Some(SelectedPage { remaining, ..page })
     }
 
     /// Keeps what `state` is about to forget of what is older than `revision`.
@@ -87,7 +85,7 @@ impl Pins {
         let mut pins = self.0.lock();
         for pin in pins.iter_mut().filter(|pin| pin.kept.is_none() && pin.revision < revision) {
             let [(from, _), _] = &pin.marks;
-            pin.kept = Some(state.records(&pin.scope, pin.revision, Some(from)).cloned().collect());
+            pin.kept = Some(state.select_retained(&pin.scope, pin.revision, Some(from), 0));
         }
         make_room(&mut pins, MAX_LISTS);
     }
@@ -100,7 +98,8 @@ impl Pins {
 
 /// Drops lists that nobody has asked for longest, until there are at most so many and their records are few enough.
 fn make_room(pins: &mut Vec<Pin>, lists: usize) {
-    let held = |pins: &[Pin]| pins.iter().filter_map(|pin| pin.kept.as_ref()).map(Vec::len).sum::<usize>();
+    let held =
+        |pins: &[Pin]| pins.iter().filter_map(|pin| pin.kept.as_ref()).map(|kept| kept.versions.len()).sum::<usize>();
     while pins.len() > lists || (pins.len() > 1 && held(pins) > MAX_RECORDS) {
         let oldest = pins.iter().enumerate().min_by_key(|(_, pin)| pin.used).map_or(0, |(at, _)| at);
         pins.remove(oldest);

@@ -84,7 +84,7 @@ openraft::declare_raft_types!(
         NodeId = u64,
         Node = Peer,
         Entry = openraft::Entry<Types>,
-        SnapshotData = super::mvcc::Image,
+        SnapshotData = transfer::SnapshotState,
         AsyncRuntime = openraft::TokioRuntime,
         Responder = openraft::impls::OneshotResponder<Types>,
 );
@@ -232,21 +232,20 @@ impl Consensus {
     }
 
     /// Persists the state machine, then lets raft drop the log that it covers, but for `keep` bytes where there are others
-    /// who may want them. Gives the size of the state in bytes.
+    /// who may want them.
     ///
     /// # Errors
     /// [`Error::DiskFull`] and [`Error::Disk`], which leave everything as it was.
-    pub async fn snapshot(&self, keep: u64) -> Result<u64, Error> {
-        let (last, bytes) = self.machine.prepare().await?;
+    pub async fn snapshot(&self, keep: u64) -> Result<(), Error> {
+        let last = self.machine.prepare().await?;
         self.raft.trigger().snapshot().await.map_err(|_| Error::Unavailable)?;
-        let Some(last) = last else { return Ok(bytes) };
+        let Some(last) = last else { return Ok(()) };
         let wait = self.raft.wait(Some(NOTE_WITHIN));
         let noted = wait.metrics(|metrics| metrics.snapshot >= Some(last), "noted").await;
         noted.map_err(|_| Error::Unavailable)?;
         let keep = if self.members().len() > 1 { keep } else { 0 };
         let upto = self.wire.log.droppable(last.index, keep);
-        self.raft.trigger().purge_log(upto).await.map_err(|_| Error::Unavailable)?;
-        Ok(bytes)
+        self.raft.trigger().purge_log(upto).await.map_err(|_| Error::Unavailable)
     }
 
     /// Index up to which the log has been dropped.

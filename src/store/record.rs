@@ -137,6 +137,13 @@ pub enum ChangeKind {
     Deleted,
 }
 
+impl ChangeKind {
+    /// The kind that is written as this number.
+    pub(crate) fn of(number: u8) -> Option<Self> {
+        [Self::Created, Self::Updated, Self::Deleted].into_iter().find(|kind| *kind as u8 == number)
+    }
+}
+
 /// One committed change, as watches deliver it, in revision order (and in transaction order within a revision).
 #[derive(Debug, Clone)]
 pub struct Change {
@@ -153,6 +160,11 @@ pub struct Change {
 }
 
 impl Change {
+    /// An object that was there before all history.
+    pub(crate) fn existing(record: Arc<Record>) -> Self {
+        Self { kind: ChangeKind::Created, record, previous: None, cause: 0, at: Revision(0) }
+    }
+
     /// The revision that made the change.
     pub fn revision(&self) -> Revision {
         self.at

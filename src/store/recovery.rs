@@ -8,7 +8,7 @@
 //!
 //! Revisions that the old cluster made and this replica never saw may be known to clients. So the log goes on [`JUMP`] entries
 //! further, and nothing before can be read or watched: whoever knows an older revision has to list again, and every other
-//! replica gets the whole state. That state is written beside the old one first, and is taken in once the log says so.
+//! replica gets the whole state. What the table lacks of it is written beside that first, and is taken in once the log says so.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,11 +20,10 @@ use super::lineage::Lineage;
 use super::log::frame::{EntryId, LogRecord, RecordKind};
 use super::log::owner::Known;
 use super::log::{self, Log};
-use super::open::{lock, open_log, open_table};
+use super::open::{lock, open_log, open_state};
 use super::raft::log_store::{decode, encode, place};
 use super::raft::machine::Replay;
 use super::raft::{LogId, Peer, Types};
-use super::table::Table;
 use super::{Error, StoreOptions, disk_error};
 use shoal_model::Revision;
 use shoal_world::World;
@@ -83,8 +82,8 @@ fn remake(
 ) -> Result<Revision, Error> {
     let _lock = lock(world, &options.dir)?;
     let (mut log, _) = open_log(options, world)?;
-    let (mut table, keys) = open_table(options, &log, world)?;
-    let mut replay = Replay::new(&table.load()?.unwrap_or_default())?;
+    let mut files = open_state(options, &log, world)?;
+    let (mut replay, keys) = (Replay::new(&files)?, files.home().keys.clone());
     let behind = replay_log(&log, keys.as_deref(), &mut replay, world, options)?;
     let Some(last) = replay.last() else { return Err(Error::Invalid) };
     let newest = behind.term.max(last.leader_id.term);
@@ -95,10 +94,10 @@ fn remake(
     // Terms may have gone by since the replicas were asked.
     let term = rebuild.term.max(newest + 1);
     let jumped = LogId::new(LeaderId::new(term, options.raft_id), last.index + JUMP);
-    table.stage(&replay.jump(jumped)?)?;
+    files.stage(&replay.jump(jumped)?)?;
     let unit = unit(&rebuild, options, jumped).map_err(|error| disk_error(&error))?;
     log.append(&unit, behind.committed).map_err(|error| disk_error(&error))?;
-    table.settle(Some(jumped.index))?;
+    files.settle(Some(jumped.index))?;
     // What is left of the old log goes with the next one that is purged.
     let _ = log.trim();
     Ok(Revision(last.index))

@@ -7,7 +7,7 @@ use parking_lot::RwLock;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use serde::{Deserialize, Serialize};
 
-use crate::{Error, disk_error};
+use crate::{Error, checked_file, disk_error};
 use shoal_model::{ObjectKey, Timestamp};
 use shoal_world::World;
 
@@ -120,17 +120,8 @@ impl Keyring {
 
     /// Uses `keys` once they are durable.
     fn keep(&self, keys: Vec<Key>) -> Result<(), Error> {
-        let (disk, draft) = (&self.world.disk, self.path.with_extension("draft"));
-        let write = || {
-            let body = rmp_serde::to_vec(&keys).map_err(io::Error::other)?;
-            let mut file = disk.open(&draft, true)?;
-            file.set_len(0)?;
-            file.write_at(0, &[&crc32fast::hash(&body).to_le_bytes(), &body[..]].concat())?;
-            file.sync()?;
-            disk.rename(&draft, &self.path)?;
-            disk.sync_dir(self.directory())
-        };
-        write().map_err(|error| disk_error(&io::Error::new(error.kind(), format!("{}: {error}", draft.display()))))?;
+        let named = |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", self.path.display()));
+        checked_file::write(&*self.world.disk, &self.path, &keys).map_err(|error| disk_error(&named(error)))?;
         *self.keys.write() = keys;
         Ok(())
     }

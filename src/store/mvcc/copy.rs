@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Image, Mvcc};
+use super::{Mvcc, Restoring, Selected, StateHead};
 use crate::worker::CopyUpdate;
 use crate::{Change, ChangeKind, Error, Record};
 use shoal_model::{ObjectKey, Revision};
@@ -17,18 +17,21 @@ impl Mvcc {
     /// [`Error::Compacted`], [`Error::Future`].
     pub fn get_at(&self, key: &ObjectKey, at: Revision) -> Result<Option<Arc<Record>>, Error> {
         self.check_retained(at)?;
-        Ok(self.keys.get(key).and_then(|versions| versions.at(at)).cloned())
+        Ok(self.read(key, at))
     }
 
     /// Takes in `update`. After a whole one there is no history: watchers list again.
     pub fn update(&mut self, update: CopyUpdate) {
         let at = update.revision;
         if update.whole {
-            let base = update.objects.into_values().flatten().collect();
-            *self = Self::from_image(&Image { applied: at, compacted: at, base, ..Image::default() });
+            let mut state = Restoring::default();
+            update.objects.into_values().flatten().for_each(|record| state.add(Selected::Memory(record)));
+            *self = state.finish(&StateHead { applied: at, compacted: at, ..StateHead::default() }, Vec::new(), None);
             return;
         }
         self.compact(self.excess(HISTORY_BYTES).unwrap_or_default());
+        // A copy has no table.
+        self.unwritten = Default::default();
         for (key, now) in update.objects {
             let previous = self.get(&key);
             let (kind, record) = match (now, &previous) {

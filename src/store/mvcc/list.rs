@@ -1,123 +1,120 @@
-//! Objects in key order, at any retained revision, and how many there are now.
+//! Objects in key order, at any retained revision. They are chosen while the state is locked, and read from the table after.
 
-use std::collections::BTreeMap;
-use std::ops::Bound;
 use std::sync::Arc;
 
+use super::index::Place;
 use super::{Mvcc, Record};
 use crate::Error;
 use crate::handle::Page;
-use shoal_model::{ObjectKey, ResourceName, Revision, Scope};
+use crate::persisted::StateView;
+use shoal_model::{ObjectKey, Revision, Scope};
 
-/// How many objects exist now, by resource and namespace: no list walks to its end to say how much remains.
-#[derive(Debug, Default)]
-pub(super) struct Counts {
-    all: usize,
-    of: BTreeMap<(ResourceName, Arc<str>), usize>,
+/// A version that was chosen.
+#[derive(Debug, Clone)]
+pub enum Selected {
+    /// It is at hand.
+    Memory(Arc<Record>),
+    /// It is in the table; and whether it can be decoded, where that is known.
+    Table(Box<(ObjectKey, Revision, Option<bool>)>),
 }
 
-impl Counts {
-    /// How many there are together.
-    pub fn all(&self) -> usize {
-        self.all
-    }
+/// A page whose values may still have to be read.
+#[derive(Clone)]
+pub struct SelectedPage {
+    /// In key order.
+    pub versions: Vec<Selected>,
+    /// See [`Page::revision`].
+    pub revision: Revision,
+    /// See [`Page::remaining`].
+    pub remaining: usize,
+    /// Has those that are not at hand, whatever is compacted meanwhile.
+    pub view: Option<Arc<StateView>>,
+}
 
-    /// One more.
-    pub fn more(&mut self, key: &ObjectKey) {
-        self.all += 1;
-        *self.of.entry((key.resource.clone(), Arc::clone(&key.namespace))).or_default() += 1;
-    }
-
-    /// One less.
-    pub fn less(&mut self, key: &ObjectKey) {
-        self.all = self.all.saturating_sub(1);
-        let place = (key.resource.clone(), Arc::clone(&key.namespace));
-        if let Some(count) = self.of.get_mut(&place) {
-            *count = count.saturating_sub(1);
-            if *count == 0 {
-                self.of.remove(&place);
-            }
+impl Selected {
+    /// Whose it is.
+    pub fn key(&self) -> &ObjectKey {
+        match self {
+            Self::Memory(record) => &record.key,
+            Self::Table(version) => &version.0,
         }
     }
+}
 
-    /// How many a scope covers; `None` where that must be counted.
-    fn covered(&self, scope: &Scope) -> Option<usize> {
-        match (&scope.resource, &scope.namespace, &scope.name) {
-            (None, None, None) => Some(self.all),
-            (Some(resource), None, None) => {
-                let from = (resource.clone(), Arc::from(""));
-                Some(self.of.range(from..).take_while(|((of, _), _)| of == resource).map(|(_, count)| *count).sum())
+impl SelectedPage {
+    /// Reads what is not at hand.
+    ///
+    /// # Errors
+    /// Those of the table.
+    pub fn read(self) -> Result<Page, Error> {
+        let (revision, remaining) = (self.revision, self.remaining);
+        Ok(Page { records: self.records().collect::<Result<_, _>>()?, revision, remaining })
+    }
+
+    /// Reads one after the other.
+    pub fn records(self) -> impl Iterator<Item = Result<Arc<Record>, Error>> {
+        self.versions.into_iter().map(move |version| match version {
+            Selected::Memory(record) => Ok(record),
+            Selected::Table(version) => {
+                let (key, at, readable) = *version;
+                let record = self.view.as_ref().ok_or(Error::Unavailable)?.record(&key, at)?;
+                readable.into_iter().for_each(|readable| record.decoded.set(readable));
+                Ok(record)
             }
-            (Some(resource), Some(namespace), None) => {
-                Some(self.of.get(&(resource.clone(), Arc::clone(namespace))).copied().unwrap_or_default())
-            }
-            _ => None,
-        }
+        })
     }
 }
 
 impl Mvcc {
     /// See [`crate::Store::count`].
     pub fn count(&self, scope: &Scope) -> Option<usize> {
-        self.counts.covered(scope)
+        self.keys.count(scope)
     }
 
     /// Objects of `scope` at a retained revision; see [`crate::Store::list`].
     ///
     /// # Errors
     /// [`Error::Compacted`], [`Error::Future`].
-    pub fn list(
+    pub fn select(
         &self,
         scope: &Scope,
         at: Option<Revision>,
         after: Option<&ObjectKey>,
         limit: usize,
-    ) -> Result<Page, Error> {
+    ) -> Result<SelectedPage, Error> {
         let revision = at.unwrap_or(self.applied);
         self.check_retained(revision)?;
-        let limit = if limit == 0 { usize::MAX } else { limit };
-        let mut all = self.records(scope, revision, after);
-        let records: Vec<Arc<Record>> = all.by_ref().take(limit).cloned().collect();
-        let known = self.counts.covered(scope).filter(|_| revision == self.applied && after.is_none());
-        let remaining = known.map_or_else(|| all.count(), |whole| whole.saturating_sub(records.len()));
-        Ok(Page { records, revision, remaining })
-    }
-
-    /// Objects of `scope` after a key, as they were at a revision that is retained.
-    pub fn records<'a>(
-        &'a self,
-        scope: &'a Scope,
-        at: Revision,
-        after: Option<&ObjectKey>,
-    ) -> impl Iterator<Item = &'a Arc<Record>> + 'a {
-        let within = |key: &ObjectKey| {
-            let Some(resource) = &scope.resource else { return true };
-            let up_to_name = || scope.name.as_ref().is_none_or(|name| key.name <= *name);
-            let up_to = |namespace: &Arc<str>| key.namespace <= *namespace && up_to_name();
-            key.resource == *resource && scope.namespace.as_ref().is_none_or(up_to)
+        let page = self.select_retained(scope, revision, after, limit);
+        let Some(last) = page.versions.last().filter(|_| page.versions.len() == limit) else { return Ok(page) };
+        let remaining = match self.keys.count(scope).filter(|_| revision == self.applied && after.is_none()) {
+            Some(whole) => whole.saturating_sub(limit),
+            None => self.keys.range(scope, Some(last.key())).filter(|(_, all)| all.at(revision).is_some()).count(),
         };
-        let all = self.keys.range((start_of(scope, after), Bound::Unbounded));
-        let covered = all.take_while(move |(key, _)| within(key)).filter(|(key, _)| scope.covers(key));
-        covered.filter_map(move |(_, versions)| versions.at(at))
+        Ok(SelectedPage { remaining, ..page })
     }
-}
 
-/// Where a range that covers `scope` starts.
-fn start_of(scope: &Scope, after: Option<&ObjectKey>) -> Bound<ObjectKey> {
-    let empty = || Arc::<str>::from("");
-    let start = match &scope.resource {
-        None => ObjectKey { resource: "".into(), namespace: empty(), name: empty() },
-        Some(resource) => ObjectKey {
-            resource: resource.clone(),
-            namespace: scope.namespace.clone().unwrap_or_else(empty),
-            name: match scope.namespace {
-                Some(_) => scope.name.clone().unwrap_or_else(empty),
-                None => empty(),
-            },
-        },
-    };
-    match after {
-        Some(after) if *after >= start => Bound::Excluded(after.clone()),
-        _ => Bound::Included(start),
+    /// Like [`Self::select`], for who knows that `revision` is retained, and how much remains.
+    pub fn select_retained(
+        &self,
+        scope: &Scope,
+        revision: Revision,
+        after: Option<&ObjectKey>,
+        limit: usize,
+    ) -> SelectedPage {
+        let found = self.keys.range(scope, after).filter_map(|((resource, namespace, name), versions)| {
+            let version = versions.at(revision)?;
+            Some(match &version.value {
+                Place::Deleted => return None,
+                Place::Memory(record) => Selected::Memory(record.clone()),
+                Place::Table(readable) => {
+                    let key =
+                        ObjectKey { resource: resource.clone(), namespace: namespace.clone(), name: name.clone() };
+                    Selected::Table(Box::new((key, version.revision, *readable)))
+                }
+            })
+        });
+        let versions: Vec<Selected> = found.take(if limit == 0 { usize::MAX } else { limit }).collect();
+        let table = self.table.as_ref().filter(|_| versions.iter().any(|one| matches!(one, Selected::Table(_))));
+        SelectedPage { versions, revision, remaining: 0, view: table.map(|table| Arc::new(table.view())) }
     }
 }

@@ -5,17 +5,18 @@ use std::io;
 use std::sync::Arc;
 
 use openraft::storage::RaftStateMachine;
-use openraft::{EntryPayload, RaftSnapshotBuilder, Snapshot, SnapshotMeta, StorageIOError, StoredMembership};
+use openraft::{EntryPayload, Snapshot, SnapshotMeta, StorageIOError, StoredMembership};
 use parking_lot::{Mutex, RwLock};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use super::log_store::LogStore;
+use super::transfer::SnapshotState;
 use super::{ApplyResult, LogCommand, LogId, Peer, StorageError, Types, revision_of};
 use crate::level;
-use crate::mvcc::{Image, Mvcc};
+use crate::mvcc::Mvcc;
+use crate::persisted::{StateFiles, StateHome};
 use crate::pins::Pins;
-use crate::table::Table;
 use crate::wakes::Wakes;
 use crate::witness::{self, Witnessed};
 use crate::writer::{Persisted, WriterState};
@@ -26,6 +27,7 @@ use shoal_model::Revision;
 mod entry;
 mod loaded;
 mod replay;
+mod snapshots;
 mod worker;
 
 use self::entry::{apply_one, content};
@@ -35,10 +37,7 @@ pub use self::replay::Replay;
 type Entry = openraft::Entry<Types>;
 type Membership = StoredMembership<u64, Peer>;
 
-/// Versions that are replaced by those of an image at a time, while nobody else reads or writes the state.
-const ADOPTED: usize = 256;
-
-/// The consensus layer's part of an image.
+/// The consensus layer's part of a state.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 struct Applied {
     last: Option<LogId>,
@@ -53,12 +52,6 @@ struct Applied {
     replicas: Vec<super::Replica>,
 }
 
-/// The table, and the revision that it holds.
-struct Kept {
-    table: Box<dyn Table>,
-    revision: Revision,
-}
-
 /// The state machine. Clones share it; only openraft's copy applies.
 #[derive(Clone)]
 pub struct StateMachine {
@@ -68,12 +61,14 @@ pub struct StateMachine {
     wakes: Arc<Wakes>,
     /// Lists that are read page by page: told before anything is forgotten.
     pins: Arc<Pins>,
-    disk: Arc<Mutex<Kept>>,
+    /// Locked before the state is.
+    files: Arc<Mutex<StateFiles>>,
+    home: Arc<StateHome>,
     shared: Arc<WriterState>,
     log: LogStore,
     driver: Driver,
     /// Persisted, and not yet taken over by raft.
-    prepared: Arc<Mutex<Option<Snapshot<Types>>>>,
+    prepared: Arc<Mutex<Option<Applied>>>,
     witness: Witnessed,
     /// The feature level that this replica can take part in.
     able: u32,
@@ -85,19 +80,18 @@ impl StateMachine {
     /// # Errors
     /// [`Error::Damaged`] where it does not decode or the log is behind it; [`Error::Disk`].
     pub fn load(
-        mut table: Box<dyn Table>,
+        files: StateFiles,
         shared: Arc<WriterState>,
         log: LogStore,
         driver: Driver,
         own: u64,
     ) -> Result<Self, Error> {
-        let image = table.load()?.unwrap_or_default();
-        let applied = applied_of(&image)?;
+        let (state, consensus) = files.load()?;
+        let applied = applied_of(&consensus)?;
         check_log_reaches(&applied, &shared, own)?;
         shared.persisted.send_replace(Persisted { upto: applied.last.map_or(0, |last| last.index), failed: false });
         log.saw(applied.membership.membership());
         note_digest(&log, &applied);
-        let state = Mvcc::from_image(&image);
         let revision = state.applied();
         Ok(Self {
             state: Arc::new(RwLock::new(state)),
@@ -105,7 +99,8 @@ impl StateMachine {
             revision: Arc::new(watch::Sender::new(revision)),
             wakes: Arc::default(),
             pins: Arc::default(),
-            disk: Arc::new(Mutex::new(Kept { table, revision })),
+            home: files.home().clone(),
+            files: Arc::new(Mutex::new(files)),
             shared,
             log,
             driver,
@@ -203,62 +198,6 @@ impl StateMachine {
         }
         reply
     }
-
-    #[fault("lose-fences-in-snapshot", before image.consensus => image.fences.clear())]
-    #[fault("lose-tickets-in-snapshot", before image.consensus => image.done.clear())]
-    #[fault("lose-history-in-snapshot", before image.consensus => image.history.clear())]
-    #[fault("lose-members-in-snapshot",
-        self.applied.lock().clone() => Applied { membership: Membership::default(), ..self.applied.lock().clone() })]
-    fn image(&self) -> Result<(Image, Applied), Error> {
-        let state = self.state.read();
-        let applied = self.applied.lock().clone();
-        let mut image = state.image();
-        image.consensus = rmp_serde::to_vec(&applied).map_err(|_| Error::Unavailable)?;
-        Ok((image, applied))
-    }
-
-    /// Persists the state, so that the snapshot that raft asks for next needs no disk: a full disk must not end raft.
-    /// Gives the last entry in it and its size in bytes.
-    ///
-    /// # Errors
-    /// [`Error::DiskFull`], [`Error::Disk`]; the last persisted state is still there.
-    pub async fn prepare(&self) -> Result<(Option<LogId>, u64), Error> {
-        let (image, applied) = self.image()?;
-        let last = applied.last;
-        let (image, bytes) = self.persist(image).await?;
-        *self.prepared.lock() = Some(snapshot(image, applied));
-        Ok((last, bytes))
-    }
-
-    /// Makes `image` durable, unless a newer one is already: a leader may have sent one meanwhile, and what its log covers
-    /// is dropped.
-    async fn persist(&self, image: Image) -> Result<(Image, u64), Error> {
-        let (disk, state, shared) = (self.disk.clone(), self.state.clone(), self.shared.clone());
-        let write = move || {
-            let mut kept = disk.lock();
-            if image.applied < kept.revision {
-                return Ok((image, 0));
-            }
-            let bytes = kept.table.persist(&image)?;
-            kept.revision = image.applied;
-            shared.persisted.send_modify(|state| state.upto = state.upto.max(image.applied.0));
-            let Some(lean) = kept.table.lean()? else { return Ok((image, bytes)) };
-            drop(image);
-            // Readers and writers get their turns in between.
-            for records in lean.base.chunks(ADOPTED) {
-                state.write().adopt(records);
-            }
-            Ok((lean, bytes))
-        };
-        match self.driver {
-            Driver::Thread => tokio::task::spawn_blocking(write).await.map_err(|_| Error::Unavailable)?,
-            Driver::Task => {
-                let written = write();
-                tokio::time::sleep(self.shared.disk.take_delay()).await;
-                written
-            }
-        }
-    }
 }
 
 /// Lets the digest be compared with others'.
@@ -299,6 +238,9 @@ impl RaftStateMachine<Types> for StateMachine {
             let mut applied = self.applied.lock();
             entries.iter().map(|entry| self.apply_one(&mut state, &mut applied, entry)).collect()
         };
+        if let Some(error) = self.unreadable() {
+            return Err(StorageIOError::apply(last, &error).into());
+        }
         let now = revision_of(&last);
         let before = self.revision.send_replace(now);
         self.wakes.tell(&self.state, before, now);
@@ -309,65 +251,22 @@ impl RaftStateMachine<Types> for StateMachine {
         self.clone()
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> Result<Box<Image>, StorageError> {
+    async fn begin_receiving_snapshot(&mut self) -> Result<Box<SnapshotState>, StorageError> {
         Ok(Box::default())
     }
 
-    async fn install_snapshot(&mut self, _: &SnapshotMeta<u64, Peer>, image: Box<Image>) -> Result<(), StorageError> {
-        let applied: Applied =
-            rmp_serde::from_slice(&image.consensus).map_err(|error| StorageIOError::read_snapshot(None, &error))?;
-        self.check_level(applied.level).map_err(|error| StorageIOError::read_snapshot(None, &error))?;
-        self.log.saw(applied.membership.membership());
-        let written = self.persist(*image).await.inspect_err(|_| {
+    async fn install_snapshot(
+        &mut self,
+        _: &SnapshotMeta<u64, Peer>,
+        state: Box<SnapshotState>,
+    ) -> Result<(), StorageError> {
+        let installed = self.install(*state).await.inspect_err(|_| {
             self.shared.persisted.send_modify(|state| state.failed = true);
         });
-        let (image, _) = written.map_err(|error| StorageIOError::write_snapshot(None, &error))?;
-        let new = Mvcc::from_image(&image);
-        let revision = new.applied();
-        let old = {
-            // Together, as whoever makes an image reads them.
-            let mut state = self.state.write();
-            self.pins.keep(&state, revision);
-            self.log.digests.restart();
-            note_digest(&self.log, &applied);
-            *self.applied.lock() = applied;
-            Some(std::mem::replace(&mut *state, new))
-        };
-        // Millions of records: not while others wait for the state, nor on a thread that others need.
-        match self.driver {
-            Driver::Thread => drop(tokio::task::spawn_blocking(move || drop(old))),
-            Driver::Task => drop(old),
-        }
-        if let Some(witness) = &self.witness.0 {
-            witness.installed(revision.0);
-        }
-        self.revision.send_replace(revision);
-        self.wakes.tell_all(revision);
-        Ok(())
+        Ok(installed.map_err(|error| StorageIOError::write_snapshot(None, &error))?)
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<Types>>, StorageError> {
-        let (image, applied) = self.image().map_err(|error| StorageIOError::read_state_machine(&error))?;
-        Ok(applied.last.map(|_| snapshot(image, applied)))
+        Ok(self.last_checkpoint().map_err(|error| StorageIOError::read_snapshot(None, &error))?)
     }
-}
-
-impl RaftSnapshotBuilder<Types> for StateMachine {
-    async fn build_snapshot(&mut self) -> Result<Snapshot<Types>, StorageError> {
-        if let Some(prepared) = self.prepared.lock().take() {
-            return Ok(prepared);
-        }
-        let (image, applied) = self.image().map_err(|error| StorageIOError::read_state_machine(&error))?;
-        let (image, _) = self.persist(image).await.map_err(|error| StorageIOError::write_snapshot(None, &error))?;
-        Ok(snapshot(image, applied))
-    }
-}
-
-fn snapshot(image: Image, applied: Applied) -> Snapshot<Types> {
-    let meta = SnapshotMeta {
-        last_log_id: applied.last,
-        last_membership: applied.membership,
-        snapshot_id: format!("at-{}", image.applied),
-    };
-    Snapshot { meta, snapshot: Box::new(image) }
 }

@@ -1,6 +1,7 @@
-//! A snapshot on its way to another replica, in chunks. Sender and receiver hold a few chunks beside the state itself.
+//! A snapshot on its way to another replica, in chunks. It goes from a view of one table into a new table: neither side holds it in memory.
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,9 +12,10 @@ use tokio::time::{Instant, timeout};
 
 use super::peers::{PeerAnswer, PeerRequest, Peers};
 use super::{Peer, Types};
+use crate::Error;
+use crate::image::{Decoder, Encoder};
 use crate::lineage::Lineage;
-use crate::mvcc::Image;
-use crate::table::image::{Decoder, Encoder, ReadError};
+use crate::persisted::{IncomingState, StateHome, StateReader};
 
 /// Bytes of a chunk, at most.
 pub const CHUNK_BYTES: usize = 1024 * 1024;
@@ -28,6 +30,18 @@ const FORGET_AFTER: Duration = Duration::from_mins(1);
 
 /// Names a transfer: the sender's term and a count within it, never used twice in a cluster.
 pub type TransferId = (u64, u64);
+
+/// What raft is given as a snapshot's data.
+#[derive(Default)]
+pub enum SnapshotState {
+    /// Of one that raft only takes note of.
+    #[default]
+    Absent,
+    /// The last checkpoint, to be sent.
+    Kept(StateReader),
+    /// What a leader has sent, to be installed.
+    Received(IncomingState),
+}
 
 /// A piece of a snapshot.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -62,7 +76,10 @@ pub async fn send(
     vote: Vote<u64>,
     snapshot: Snapshot<Types>,
 ) -> io::Result<Vote<u64>> {
-    let mut encoder = Encoder::new(*snapshot.snapshot);
+    let SnapshotState::Kept(state) = *snapshot.snapshot else {
+        return Err(io::Error::other("there is no state to send"));
+    };
+    let mut encoder = Encoder::new(&state.head.clone(), state.versions(), None);
     let mut pending = Bytes::new();
     let mut offset = 0;
     let mut more = true;
@@ -115,6 +132,7 @@ struct Incoming {
     transfer: TransferId,
     taken: u64,
     decoder: Decoder,
+    state: IncomingState,
     touched: Instant,
 }
 
@@ -123,20 +141,22 @@ pub enum Taken {
     /// So many bytes are here without a gap; more must come, from there.
     More(u64),
     /// That was all.
-    Whole(u64, Box<Image>, SnapshotHead),
+    Whole(u64, Box<SnapshotState>, SnapshotHead),
 }
 
 impl Receiver {
-    /// Takes in a chunk that `from` sent.
+    /// Takes in a chunk that `from` sent. Blocks.
     ///
     /// # Errors
-    /// Where the bytes are no image; the transfer is forgotten then.
-    pub fn take(&self, from: &str, chunk: Chunk, now: Instant) -> Result<Taken, ReadError> {
+    /// [`Error::Damaged`] where the bytes are no image, and those of the disk; the transfer is forgotten then.
+    pub fn take(&self, home: &Arc<StateHome>, from: &str, chunk: Chunk, now: Instant) -> Result<Taken, Error> {
+        let unreadable = |what: &str| Error::Damaged(what.to_owned());
         let mut slot = self.0.lock();
         let known = slot.as_ref().is_some_and(|incoming| incoming.from == from && incoming.transfer == chunk.transfer);
         if !known && chunk.offset == 0 {
-            let (from, transfer) = (from.to_owned(), chunk.transfer);
-            *slot = Some(Incoming { from, transfer, taken: 0, decoder: Decoder::default(), touched: now });
+            *slot = None;
+            let (from, transfer, state) = (from.to_owned(), chunk.transfer, IncomingState::new(home)?);
+            *slot = Some(Incoming { from, transfer, taken: 0, decoder: Decoder::default(), state, touched: now });
         }
         let Some(incoming) = slot.as_mut().filter(|_| known || chunk.offset == 0) else { return Ok(Taken::More(0)) };
         incoming.touched = now;
@@ -144,20 +164,24 @@ impl Receiver {
             // One that came before, whose answer was lost, or one that is ahead.
             return Ok(Taken::More(incoming.taken));
         }
-        if let Err(error) = incoming.decoder.push(&chunk.bytes) {
+        if let Err(error) =
+            incoming.decoder.push(&chunk.bytes).map_err(unreadable).and_then(|new| incoming.state.add(new))
+        {
             *slot = None;
             return Err(error);
         }
         incoming.taken += chunk.bytes.len() as u64;
         let taken = incoming.taken;
         let Some(end) = chunk.end else { return Ok(Taken::More(taken)) };
-        let Some(incoming) = slot.take() else { return Ok(Taken::More(taken)) };
-        Ok(Taken::Whole(taken, Box::new(incoming.decoder.finish()?), end))
+        let Some(Incoming { decoder, mut state, .. }) = slot.take() else { return Ok(Taken::More(taken)) };
+        state.finish(&decoder.finish().map_err(unreadable)?)?;
+        Ok(Taken::Whole(taken, Box::new(SnapshotState::Received(state)), end))
     }
 
     /// Forgets a transfer that its sender has given up.
     pub fn expire(&self, now: Instant) {
         let stale = |incoming: &mut Incoming| now.duration_since(incoming.touched) >= FORGET_AFTER;
-        self.0.lock().take_if(stale);
+        // One that is being written to is not given up.
+        self.0.try_lock().and_then(|mut slot| slot.take_if(stale));
     }
 }

@@ -1,17 +1,16 @@
 //! What was persisted, and whether it fits to the log beside it.
 
 use super::Applied;
-use crate::mvcc::Image;
 use crate::writer::WriterState;
 use crate::{Error, NO_COPIES};
 
-/// The consensus layer's part of `image`.
-pub(super) fn applied_of(image: &Image) -> Result<Applied, Error> {
-    if image.consensus.is_empty() {
+/// The consensus layer's part of a state.
+pub(super) fn applied_of(consensus: &[u8]) -> Result<Applied, Error> {
+    if consensus.is_empty() {
         return Ok(Applied::default());
     }
     let damaged = |_| Error::Damaged("the state's consensus part is not readable".into());
-    rmp_serde::from_slice(&image.consensus).map_err(damaged)
+    rmp_serde::from_slice(consensus).map_err(damaged)
 }
 
 /// A single voter persists only what its log held: a log that ends before is not the one that belongs to the state. Another

@@ -1,25 +1,28 @@
 //! The state of a store that is not open, for [`crate::recovery`].
 
+use super::snapshots::checkpoint;
 use super::{Applied, Entry, applied_of, apply_one};
 use crate::Error;
 use crate::lineage::Lineage;
-use crate::mvcc::{Image, Mvcc};
+use crate::mvcc::{Checkpoint, Mvcc};
+use crate::persisted::StateFiles;
 use crate::raft::log_store::lineage_of;
 use crate::raft::{LogId, Peer, revision_of};
 
-/// The state of a store that is not open: what its image has, and the entries behind it.
+/// The state of a store that is not open: what its table has, and the entries behind it.
 pub struct Replay {
     state: Mvcc,
     applied: Applied,
 }
 
 impl Replay {
-    /// Starts with an image.
+    /// Starts with the last checkpoint.
     ///
     /// # Errors
-    /// [`Error::Damaged`] where its consensus part does not decode.
-    pub fn new(image: &Image) -> Result<Self, Error> {
-        Ok(Self { state: Mvcc::from_image(image), applied: applied_of(image)? })
+    /// [`Error::Damaged`] where that cannot be read.
+    pub fn new(files: &StateFiles) -> Result<Self, Error> {
+        let (state, consensus) = files.load()?;
+        Ok(Self { state, applied: applied_of(&consensus)? })
     }
 
     /// The last entry so far.
@@ -46,10 +49,9 @@ impl Replay {
     ///
     /// # Errors
     /// [`Error::Unavailable`] where it cannot be encoded.
-    pub fn jump(mut self, at: LogId) -> Result<Image, Error> {
+    pub fn jump(mut self, at: LogId) -> Result<Checkpoint, Error> {
         self.state.jump(revision_of(&at));
         self.applied.last = Some(at);
-        let consensus = rmp_serde::to_vec(&self.applied).map_err(|_| Error::Unavailable)?;
-        Ok(Image { consensus, ..self.state.image() })
+        checkpoint(&mut self.state, &self.applied)
     }
 }
