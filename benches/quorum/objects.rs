@@ -14,7 +14,7 @@ const MEGABYTE: f64 = 1024.0 * 1024.0;
 
 pub async fn run(plan: &Plan) -> Result<(), Failure> {
     let objects = plan.objects;
-    println!("\n{objects} objects of 3 KB, {} MB (reach for 1,000,000: start in 10 s)", objects * 3 / 1024);
+    println!("\n{objects} objects of 3 KB, {} MB (reach for 1,000,000: start in 2 s, 300 MB)", objects * 3 / 1024);
     println!("{:<34} {:>9} {:>9} {:>9} {:>12}", "who", "fill s", "start s", "CPU s", "resident MB");
     let authority = Authority::new();
     let dir = plan.dir.join("objects");

@@ -216,8 +216,10 @@ impl ControlSettings {
 pub struct StoreSettings {
     /// How long old revisions stay readable.
     pub history: Duration,
-    /// Bytes of log after which the state is written as a whole and the log cut.
+    /// Bytes of log after which what it changed is written to the table and the log cut.
     pub snapshot_bytes: u64,
+    /// Bytes of objects that are kept in memory of those that need not be.
+    pub cache: u64,
     /// The keys that Secrets are encrypted with; absolute, or within the data directory.
     pub key_file: PathBuf,
     /// After which they are replaced.

@@ -17,8 +17,8 @@ use shoal_cli::actors::QUORUM;
 use shoal_cli::client::resources::{items, text};
 use shoal_cli::failure::Failure;
 
-/// Below the data directory: the folders whose files are damaged, and how those are called.
-const FOLDERS: [(&str, &str); 2] = [("store/log", "log"), ("store/state", "image")];
+/// Below the data directory: the log, and the state with its tables.
+const FOLDERS: [&str; 2] = ["store/log", "store/state"];
 /// How often the cluster is asked.
 const POLL: Duration = Duration::from_millis(100);
 /// The event by which a node says that its replica began anew, and where it is.
@@ -31,11 +31,10 @@ const EVENTS: &str = "/api/v1/events?fieldSelector=reason%3DReplicaRebuilt";
 /// Where there is nothing to damage, or the file system refuses.
 pub fn damage(data: &Path) -> Result<String, Failure> {
     let mut told = Vec::new();
-    for (folder, extension) in FOLDERS {
-        for path in files(&data.join(folder), extension)? {
+    for folder in FOLDERS {
+        for path in files(&data.join(folder))? {
             if let Some(at) = flip(&path)? {
-                let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-                told.push(format!("{folder}/{name} at byte {at}"));
+                told.push(format!("{} at byte {at}", path.strip_prefix(data).unwrap_or(&path).display()));
             }
         }
     }
@@ -97,11 +96,15 @@ fn copy(from: &Path, to: &Path) -> io::Result<()> {
     Ok(())
 }
 
-fn files(dir: &Path, extension: &str) -> io::Result<Vec<PathBuf>> {
+/// Segments of the log, images, and the files of a table that hold its rows.
+fn files(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     for entry in fs::read_dir(dir)? {
         let path = entry?.path();
-        if path.extension().is_some_and(|is| is == extension) {
+        let holds_rows = dir.ends_with("tables") || dir.ends_with("blobs");
+        if path.is_dir() {
+            found.extend(files(&path)?);
+        } else if holds_rows || path.extension().is_some_and(|is| is == "log" || is == "image") {
             found.push(path);
         }
     }
@@ -187,7 +190,7 @@ mod tests {
     #[test]
     fn one_byte_in_the_middle_of_what_is_written_changes_and_empty_files_stay() {
         let data = tempfile::tempdir().unwrap();
-        for (folder, _) in FOLDERS {
+        for folder in FOLDERS {
             fs::create_dir_all(data.path().join(folder)).unwrap();
         }
         assert!(damage(data.path()).is_err(), "there is nothing yet");

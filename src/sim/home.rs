@@ -44,6 +44,7 @@ const ORIGIN: Timestamp = Timestamp(1_767_225_600_000_000);
 /// Small, so that a run meets segment ends, snapshots and compaction often.
 const SEGMENT_BYTES: u64 = 256 * 1024;
 const SNAPSHOT_BYTES: u64 = 1024 * 1024;
+const CACHE_BYTES: u64 = 16 * 1024;
 const HISTORY_BYTES: u64 = 512 * 1024;
 const HISTORY_AGE: Duration = Duration::from_mins(2);
 
@@ -121,6 +122,7 @@ impl Home {
             segment_bytes: SEGMENT_BYTES,
             reserve_segments: 1,
             snapshot_bytes: SNAPSHOT_BYTES,
+            cache_bytes: CACHE_BYTES,
             history_bytes: HISTORY_BYTES,
             history_age: HISTORY_AGE,
             ..StoreOptions::new(PathBuf::from("/data/store"), "sim")

@@ -1,13 +1,14 @@
 //! Faults that can be planted in the store, between replicas and in whole nodes.
 
 /// Every fault that can be planted in a node of its own, with what it breaks.
-pub const MUTANTS: [(&str, &str); 10] = [
+pub const MUTANTS: [(&str, &str); 11] = [
     ("skip-fsync", "a commit is written but never made durable"),
     ("answer-before-durable", "a commit is answered before its entry is durable"),
     ("drop-event-at-compaction", "a watch that starts at the compacted revision misses the first change"),
     ("reuse-revision-after-restart", "revisions restart below those handed out before"),
     ("accept-torn-tail", "a torn unit is taken as data"),
     ("lose-tombstone-on-restart", "an object deleted in retained history is back after a restart"),
+    ("keep-removed-versions", "the table keeps versions that were compacted away"),
     ("compact-live-version", "compaction drops the version that is still current"),
     ("ignore-compare", "a compare-and-swap never fails"),
     ("ignore-fence", "a stale epoch is not refused"),

@@ -10,6 +10,7 @@ mod once;
 mod pages;
 mod recovery;
 mod succession;
+pub mod table;
 mod takeover;
 mod voters;
 mod wakes;
@@ -285,9 +286,15 @@ async fn a_snapshot_installs_into_an_empty_store_with_its_history() {
         store.commit(put(&(n % 7).to_string(), Expect::Any)).await.unwrap();
     }
     store.compact(Revision(9)).await.unwrap();
+    store.snapshot().await.unwrap();
     let sent = store.machine().get_current_snapshot().await.unwrap().unwrap();
     let target = Store::open(small(Driver::Task), simulated(&empty, 2)).await.unwrap();
-    target.machine().install_snapshot(&sent.meta, sent.snapshot).await.unwrap();
+    let raft::transfer::SnapshotState::Kept(state) = *sent.snapshot else { panic!("nothing to send") };
+    let (mut incoming, head) = (persisted::IncomingState::new(target.machine().home()).unwrap(), state.head.clone());
+    incoming.add(state.versions().map(Result::unwrap).collect()).unwrap();
+    incoming.finish(&head).unwrap();
+    let received = Box::new(raft::transfer::SnapshotState::Received(incoming));
+    target.machine().install_snapshot(&sent.meta, received).await.unwrap();
     let all = |store: &Store| store.list(&Scope::ALL, Some(Revision(12)), None, 0).unwrap().records;
     assert_eq!(all(&store), all(&target));
     assert_eq!(store.stats().history_changes, target.stats().history_changes);
@@ -295,9 +302,9 @@ async fn a_snapshot_installs_into_an_empty_store_with_its_history() {
         target.watch(Scope::ALL, Revision(9)).unwrap().next().await.unwrap().changes[0].revision(),
         Revision(10)
     );
-    let mut table = table::ImageTable::open(empty.boot(), Path::new("/data/state"), None).unwrap();
-    let kept = table::Table::load(&mut table).unwrap().unwrap();
-    assert_eq!(kept.applied, store.revision(), "what was installed is durable");
+    empty.crash(&mut Rng::seed_from_u64(1));
+    let (kept, _) = persisted::StateFiles::open(table::home(empty.boot(), 0), None).unwrap().load().unwrap();
+    assert_eq!(kept.applied(), store.revision(), "what was installed is durable");
 }
 
 #[tokio::test]
@@ -306,9 +313,8 @@ async fn a_damaged_state_and_a_foreign_file_are_refused_by_name() {
     let store = Store::open(small(Driver::Task), simulated(&disk, 1)).await.unwrap();
     store.commit(put("a", Expect::Any)).await.unwrap();
     store.snapshot().await.unwrap();
-    let at = store.revision();
     store.close().await;
-    let image = format!("/data/state/{:020}.image", at.0);
+    let image = "/data/state/1.table".to_owned();
     let refused = async |path: &str| match Store::open(small(Driver::Task), simulated(&disk, 1)).await {
         Err(Error::Damaged(text)) => assert!(text.contains(path), "{text}"),
         other => panic!("{path}: {:?}", other.err()),

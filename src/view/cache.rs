@@ -201,11 +201,13 @@ impl ObjectCache {
     pub fn relist(&self, store: &Store) -> Result<Revision, Error> {
         let mut held = self.held.write();
         *held = self.followed();
-        let page = store.list(&Scope::ALL, None, None, 0)?;
-        let kept = page.records.iter().filter(|record| held.covers(&record.key) || !record.is_readable());
-        let present: BTreeSet<ObjectKey> = kept.clone().map(|record| record.key.clone()).collect();
+        let mut kept = Vec::new();
+        let revision = store.scan(&Scope::ALL, None, |record| {
+            kept.extend((held.covers(&record.key) || !record.is_readable()).then_some(record));
+        })?;
+        let present: BTreeSet<ObjectKey> = kept.iter().map(|record| record.key.clone()).collect();
         self.change(|snapshot| {
-            for record in kept {
+            for record in &kept {
                 if snapshot.get(&record.key).is_none_or(|object| object.revision != record.modified) {
                     snapshot.put(read(record));
                 }
@@ -213,12 +215,12 @@ impl ObjectCache {
             for key in snapshot.keys_outside(&present) {
                 snapshot.remove(&key);
             }
-            snapshot.advance(page.revision);
+            snapshot.advance(revision);
         });
-        self.reached.send_replace(page.revision.max(Revision(1)));
+        self.reached.send_replace(revision.max(Revision(1)));
         self.subscribers.tell(|changes, _| changes.overflow());
         self.subscribers.begin(&held);
-        Ok(page.revision)
+        Ok(revision)
     }
 
     /// Takes in changes that the store made, up to `revision`.

@@ -70,10 +70,10 @@ impl Feed {
     /// # Errors
     /// [`Error::Compacted`] where the store was compacted meanwhile.
     pub fn open(store: Store) -> Result<(Self, Watch), Error> {
-        let page = store.list(&Scope::ALL, Some(Revision(store.stats().compacted)), None, 0)?;
-        let mut watch = store.watch(Scope::ALL, page.revision)?;
+        let index = FeedIndex::read(&store, Revision(store.stats().compacted))?;
+        let mut watch = store.watch(Scope::ALL, index.revision)?;
         let (followers, readers, waiting) = Default::default();
-        let mut this = Self { store, index: FeedIndex::new(&page), followers, readers, waiting };
+        let mut this = Self { store, index, followers, readers, waiting };
         let until = this.store.revision();
         while this.revision() < until
             && let Some(batch) = watch.poll()?

@@ -31,12 +31,12 @@ fn a_damaged_voter_begins_anew_under_load_and_nothing_acknowledged_is_lost() {
     wait_until("three vote", PATIENCE, || same(machines[2].voters()?, all.clone().into()));
     let clients = Clients::start(&machines.each_ref());
     // The founder leads.
-    for (victim, folder, ending) in [(0, "log", "log"), (2, "state", "image")] {
+    for (victim, folder) in [(0, "log"), (2, "state")] {
         let number = raft_id(&machines[1], &machines[victim].name).expect("it is a member");
         let dir = machines[victim].data.join("store").join(folder);
-        wait_until("there is a file to damage", PATIENCE, || newest(&dir, ending).map(drop));
+        wait_until("there is a file to damage", PATIENCE, || newest(&dir).map(drop));
         machines[victim].kill_9();
-        let damaged = newest(&dir, ending).expect("a file");
+        let damaged = newest(&dir).expect("a file");
         flip(&damaged);
         clients.wait_progress();
         machines[victim].up(&[]);
@@ -47,7 +47,7 @@ fn a_damaged_voter_begins_anew_under_load_and_nothing_acknowledged_is_lost() {
             if now == number { Err(format!("still {now}")) } else { Ok(()) }
         });
         let (name, said) = (&machines[victim].name, machines[victim].whole_log());
-        let file = damaged.file_name().and_then(|name| name.to_str()).expect("a plain name");
+        let file = named(&damaged).file_name().and_then(|name| name.to_str()).expect("a plain name");
         assert!(said.contains("the store cannot be used") && said.contains(file), "{said}");
         assert!(said.contains("the store was put aside"), "{said}");
         wait_until("its Node tells", PATIENCE, || {
@@ -70,16 +70,16 @@ fn the_only_voter_refuses_damage_and_changes_nothing() {
     let store = alone.data.join("store");
     let pad = format!("--from-literal=k={}", "x".repeat(100_000));
     alone.kubectl(&["create", "configmap", "big", &pad]);
-    wait_until("a state is written", PATIENCE, || newest(&store.join("state"), "image").map(drop));
+    wait_until("a state is written", PATIENCE, || newest(&store.join("state")).map(drop));
     // What is damaged must not be the last write, which may have been cut off.
     alone.kubectl(&["create", "configmap", "last"]);
     alone.kill_9();
-    for (folder, ending) in [("log", "log"), ("state", "image")] {
-        let file = newest(&store.join(folder), ending).expect("a file");
+    for folder in ["log", "state"] {
+        let file = newest(&store.join(folder)).expect("a file");
         flip(&file);
         let before = contents(&store);
         let said = alone.refused(&[], ENDS);
-        assert!(said.contains("damaged") && said.contains(file.to_str().expect("a plain path")), "{said}");
+        assert!(said.contains("damaged") && said.contains(named(&file).to_str().expect("a plain path")), "{said}");
         assert!(contents(&store) == before, "nothing is overwritten");
         flip(&file);
     }
@@ -94,12 +94,20 @@ fn raft_id(api: &Machine, node: &str) -> Result<u64, String> {
     one.and_then(|one| one["raftId"].as_u64()).ok_or(format!("{node} is no replica: {quorum}"))
 }
 
-/// The newest file of a folder, by its name.
-fn newest(dir: &Path, ending: &str) -> Result<PathBuf, String> {
-    let entries = fs::read_dir(dir).map_err(|error| error.to_string())?;
-    let paths = entries.filter_map(|entry| Some(entry.ok()?.path()));
-    let newest = paths.filter(|path| path.extension().is_some_and(|found| found == ending)).max();
+/// The newest segment of a log, or the newest file with keys of a state's table.
+fn newest(dir: &Path) -> Result<PathBuf, String> {
+    let entries = |dir: &Path| fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
+    let is = |path: &Path, ending: &str| path.extension().is_some_and(|found| found == ending);
+    let tables = entries(dir).filter(|path| is(path, "table") && dir.join("current").exists());
+    let keys = tables.flat_map(|table| entries(&table.join("keyspaces/1/tables")));
+    let number = |path: &PathBuf| path.file_stem()?.to_str()?.parse::<u64>().ok();
+    let newest = entries(dir).filter(|path| is(path, "log")).chain(keys).max_by_key(number);
     newest.ok_or(format!("nothing in {}", dir.display()))
+}
+
+/// What an error names of a damaged file: the table that it is part of, or itself.
+fn named(file: &Path) -> &Path {
+    file.ancestors().find(|path| path.extension().is_some_and(|found| found == "table")).unwrap_or(file)
 }
 
 /// Flips a bit in the middle of what is written in a file; again, and it is as before.
@@ -110,14 +118,14 @@ fn flip(path: &Path) {
     file.write_all_at(&[bytes[written / 2] ^ 0x10], (written / 2) as u64).expect("it can be changed");
 }
 
-/// Every file of a store, but for those that hold nothing.
+/// Every file of a store, but for fjall's journal, which holds nothing.
 fn contents(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut found = BTreeMap::new();
     for entry in fs::read_dir(dir).expect("a directory") {
         let path = entry.expect("an entry").path();
         if path.is_dir() {
             found.extend(contents(&path));
-        } else {
+        } else if path.extension().is_none_or(|found| found != "jnl") {
             let bytes = fs::read(&path).expect("a file");
             found.insert(path, bytes);
         }

@@ -272,6 +272,7 @@ fn url_for_others(settings: &NodeSettings) -> String {
 fn store_options(settings: &NodeSettings, remembered: &Remembered) -> StoreOptions {
     StoreOptions {
         snapshot_bytes: settings.store.snapshot_bytes,
+        cache_bytes: settings.store.cache,
         history_age: settings.store.history,
         raft_id: remembered.raft_id,
         role: if remembered.founder { Role::Found } else { Role::Join },

@@ -157,7 +157,7 @@ async fn ask(remembered: &Remembered, mesh: &Mesh) -> Result<u64, Error> {
 
 /// Whether a store's directory has nothing that was ever acknowledged.
 fn is_empty(dir: &Path) -> io::Result<bool> {
-    for (folder, extension) in [("log", "log"), ("state", "image")] {
+    for (folder, extension) in [("log", "log"), ("state", "table"), ("state", "image")] {
         match std::fs::read_dir(dir.join(folder)) {
             Ok(mut entries) => {
                 let kept = |entry: &io::Result<std::fs::DirEntry>| match entry {

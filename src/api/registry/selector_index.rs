@@ -49,8 +49,9 @@ struct Table {
 }
 
 struct Row {
-    /// Weak, so that a table that nobody uses keeps no replaced version in memory.
+    /// Weak, so that it keeps no version in memory that was replaced, or that the store has left to its disk.
     record: Weak<Record>,
+    modified: Revision,
     readable: bool,
     cells: [u32; COLUMNS],
 }
@@ -85,7 +86,7 @@ impl SelectorIndex {
         let mut table = table.lock();
         let whole = Scope::resource(resource.storage(), None);
         let revision = table.catch_up().or_else(|| table.relist(store, whole))?;
-        let matches = table.select(resource, scope, options);
+        let matches = table.select((store, revision), resource, scope, options);
         if matches.is_none() || table.is_mostly_garbage() {
             *table = Table::default();
         }
@@ -118,19 +119,24 @@ impl Table {
 
     /// Starts from a list. Versions that the table has already keep their cells.
     fn relist(&mut self, store: &Store, whole: Scope) -> Option<Revision> {
-        let page = store.list(&whole, None, None, 0).ok()?;
-        self.changes = Some(store.watch(whole, page.revision).ok()?);
-        let mut before = std::mem::take(&mut self.rows);
-        let row = |record: &Arc<Record>| {
-            let same = before.remove(&record.key).filter(|row| row.record.as_ptr() == Arc::as_ptr(record));
-            (record.key.clone(), same.unwrap_or_else(|| Row::of(record)))
-        };
-        self.rows = page.records.iter().map(row).collect();
-        Some(page.revision)
+        let (mut before, mut rows) = (std::mem::take(&mut self.rows), Vec::new());
+        let revision = store.scan(&whole, None, |record| {
+            let same = before.remove(&record.key).filter(|row| row.modified == record.modified);
+            rows.push((record.key.clone(), same.unwrap_or_else(|| Row::of(&record))));
+        });
+        self.rows = rows.into_iter().collect();
+        self.changes = Some(store.watch(whole, revision.clone().ok()?).ok()?);
+        revision.ok()
     }
 
     /// `None` where a version was compacted meanwhile.
-    fn select(&mut self, resource: &Resource, scope: &Scope, options: &ListOptions) -> Option<Matches> {
+    fn select(
+        &mut self,
+        (store, at): (&Store, Revision),
+        resource: &Resource,
+        scope: &Scope,
+        options: &ListOptions,
+    ) -> Option<Matches> {
         let selection = &options.selection;
         let labels = (!selection.labels.is_empty()).then_some(None);
         let parts: Vec<_> = labels.into_iter().chain(selection.fields.terms.iter().map(Some)).collect();
@@ -144,16 +150,17 @@ impl Table {
                 found.unreadable.push(key.clone());
                 continue;
             }
+            let record = || row.record.upgrade().or_else(|| store.get_at(key, at).ok()?);
             for predicate in &mut predicates {
                 let (column, cell) = (self.columns.get_mut(predicate.column)?, row.cells.get_mut(predicate.column)?);
                 if *cell == UNREAD {
-                    *cell = column.read(resource, &*row.record.upgrade()?)?;
+                    *cell = column.read(resource, &*record()?)?;
                 }
                 if !predicate.holds(column, *cell as usize, options)? {
                     continue 'rows;
                 }
             }
-            let record = row.record.upgrade()?;
+            let record = record()?;
             if is_complete || selected(resource, selection, &record).ok()? {
                 if options.limit > 0 && found.records.len() == options.limit {
                     return Some(Matches { more: true, ..found });
@@ -187,7 +194,12 @@ impl Table {
 
 impl Row {
     fn of(record: &Arc<Record>) -> Self {
-        Self { record: Arc::downgrade(record), readable: record.is_readable(), cells: [UNREAD; COLUMNS] }
+        Self {
+            record: Arc::downgrade(record),
+            modified: record.modified,
+            readable: record.is_readable(),
+            cells: [UNREAD; COLUMNS],
+        }
     }
 }
 

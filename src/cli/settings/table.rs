@@ -181,8 +181,14 @@ const SETTINGS: &[Setting] = &[
     one(
         "store.snapshot_bytes",
         "size",
-        "Size of the log after which the state is written as a whole and the log cut.",
+        "Size of the log after which what it changed is written to the table and the log cut.",
         |s, v| parse::size(v).map(|bytes| s.node.store.snapshot_bytes = bytes),
+    ),
+    one(
+        "store.cache",
+        "size",
+        "Memory in which the store keeps ConfigMaps, Secrets and custom resources; the others of these are read from its table.",
+        |s, v| parse::size(v).map(|bytes| s.node.store.cache = bytes),
     ),
     one(
         "store.key_file",

@@ -32,6 +32,7 @@ const ACTORS_BESIDE_NODES: usize = 1;
 /// Small, so that a run meets segment ends, snapshots and compaction often.
 const SEGMENT_BYTES: u64 = 64 * 1024;
 const SNAPSHOT_BYTES: u64 = 128 * 1024;
+const CACHE_BYTES: u64 = 16 * 1024;
 const HISTORY_BYTES: u64 = 96 * 1024;
 const HISTORY_AGE: Duration = Duration::from_secs(20);
 
@@ -79,6 +80,7 @@ pub async fn live(lease: Seat) {
         segment_bytes: SEGMENT_BYTES,
         reserve_segments: 1,
         snapshot_bytes: SNAPSHOT_BYTES,
+        cache_bytes: CACHE_BYTES,
         history_bytes: HISTORY_BYTES,
         history_age: HISTORY_AGE,
         known: lease.known,

@@ -5,8 +5,11 @@ use rand::{Rng as _, SeedableRng};
 
 use super::*;
 use crate::handle::Page;
+use crate::persisted::StateFiles;
+use crate::tests::table::home;
 use crate::{Fence, Reservation};
 use shoal_model::{ResourceId, Scope};
+use shoal_world::disk::sim::{Faults, SimDisk};
 use shoal_world::entropy::Rng;
 
 fn key(name: &str) -> ObjectKey {
@@ -120,7 +123,7 @@ impl Model {
         let all = Scope::ALL;
         for (at, expect) in (0u64..).zip(&self.states) {
             let at = Revision(at);
-            let listed = state.list(&all, Some(at), None, 0);
+            let listed = state.select(&all, Some(at), None, 0).and_then(SelectedPage::read);
             if at < state.compacted() {
                 assert_eq!(listed.unwrap_err(), Error::Compacted { oldest: state.compacted() });
                 assert_eq!(state.changes(&all, at, 9).unwrap_err(), Error::Compacted { oldest: state.compacted() });
@@ -155,6 +158,9 @@ fn reads_and_watches_from_every_retained_revision_are_exact_through_compaction_a
     for seed in 0..60 {
         let mut rng = Rng::seed_from_u64(seed);
         let (mut state, mut model) = (Mvcc::default(), Model::default());
+        let disk = SimDisk::new(seed);
+        let open = || StateFiles::open(home(disk.boot(), seed % 3 * 500), None).unwrap();
+        let mut files = open();
         model.step(&state);
         for at in 1..80 {
             let at = Revision(at);
@@ -168,26 +174,26 @@ fn reads_and_watches_from_every_retained_revision_are_exact_through_compaction_a
             if rng.random_bool(0.1) {
                 state.compact(Revision(rng.random_range(state.compacted().0..=at.0)));
             }
-            if rng.random_bool(0.1) {
-                let mut bytes = Vec::new();
-                crate::table::image::encode(&state.image(), None, &mut |chunk| {
-                    bytes.extend_from_slice(chunk);
-                    Ok(())
-                })
-                .unwrap();
-                let lent = rng.random_bool(0.5).then(|| Bytes::from(bytes.clone()));
-                let mut source = |at, out: &mut [u8]| {
-                    let rest = bytes.get(usize::try_from(at).unwrap()..).unwrap_or_default();
-                    let n = rest.len().min(out.len());
-                    out[..n].copy_from_slice(&rest[..n]);
-                    Ok(n)
-                };
-                let image = crate::table::image::decode(&mut source, lent, None).unwrap();
-                assert_eq!(state.adopt(&image.base), image.base.len());
+            if rng.random_bool(0.2) {
+                let checkpoint = state.checkpoint();
+                // Some fail, and the table may have them all the same.
+                disk.set_faults(Faults {
+                    sync_fails: if rng.random_bool(0.3) { 0.3 } else { 0.0 },
+                    ..Faults::default()
+                });
+                let written = files.write(&checkpoint);
+                disk.set_faults(Faults::default());
+                let Ok(table) = written else { continue };
+                state.wrote(&checkpoint, table);
+                state.release(&checkpoint.written);
                 model.agrees(&state);
-                let history_size = state.history_size();
-                state = Mvcc::from_image(&image);
-                assert_eq!(state.history_size(), history_size);
+                if rng.random_bool(0.5) {
+                    disk.crash(&mut rng);
+                    files = open();
+                    let history_size = state.history_size();
+                    state = files.load().unwrap().0;
+                    assert_eq!(state.history_size(), history_size);
+                }
             }
             model.agrees(&state);
         }
@@ -208,14 +214,17 @@ fn a_list_is_cut_at_its_limit_and_goes_on_after_the_last_key() {
         (names.join(" "), page.remaining)
     };
     let list = |namespace, after: Option<&ObjectKey>, limit| {
-        names(state.list(&Scope::resource(pods, namespace), None, after, limit).unwrap())
+        names(state.select(&Scope::resource(pods, namespace), None, after, limit).unwrap().read().unwrap())
     };
     let after = ObjectKey::new(pods, "b", "x");
     assert_eq!(list(None, None, 0), ("a/x b/x b/y b/z c/x".into(), 0));
     assert_eq!(list(Some("b"), None, 2), ("b/x b/y".into(), 1));
     assert_eq!(list(Some("b"), Some(&after), 1), ("b/y".into(), 1));
     assert_eq!(list(None, Some(&after), 2), ("b/y b/z".into(), 1));
-    assert_eq!(names(state.list(&Scope::resource(ResourceId::new("apps", "pods"), None), None, None, 0).unwrap()).1, 0);
+    assert_eq!(
+        state.select(&Scope::resource(ResourceId::new("apps", "pods"), None), None, None, 0).unwrap().versions.len(),
+        0
+    );
 }
 
 #[test]

@@ -24,8 +24,15 @@ fn options(dir: &Path) -> StoreOptions {
 }
 
 fn is_plain(dir: &Path, part: &str) -> bool {
-    let mut files = fs::read_dir(dir.join("store").join(part)).unwrap();
-    files.any(|file| fs::read(file.unwrap().path()).unwrap().windows(PASSWORD.len()).any(|bytes| bytes == PASSWORD))
+    fn has(path: &Path) -> bool {
+        match fs::read_dir(path) {
+            Ok(mut files) => files.any(|file| has(&file.unwrap().path())),
+            // fjall's journal is large, and stays empty.
+            Err(_) if path.extension().is_some_and(|is| is == "jnl") => false,
+            Err(_) => fs::read(path).unwrap_or_default().windows(PASSWORD.len()).any(|bytes| bytes == PASSWORD),
+        }
+    }
+    has(&dir.join("store").join(part))
 }
 
 /// One Secret in the state's base, one in its history, one in the log.
@@ -74,11 +81,25 @@ async fn a_log_without_its_keys_is_damaged() {
     assert!(matches!(&refused, Some(Error::Damaged(why)) if why.contains("store.key_file")), "{refused:?}");
 }
 
+/// Leaves the state as an older release would have.
+fn keep_as_image(dir: &Path) {
+    let home =
+        persisted::StateHome { dir: dir.to_owned(), ..Arc::into_inner(table::home(Arc::new(RealDisk), 0)).unwrap() };
+    let files = persisted::StateFiles::open(Arc::new(home), None).unwrap();
+    let state = persisted::StateReader::new(files.load().unwrap().0.table().unwrap().view()).unwrap();
+    files.write_copy(&state.head.clone(), state.versions().map(Result::unwrap)).unwrap();
+    drop(files);
+    fs::remove_file(dir.join("current")).unwrap();
+    fs::remove_dir_all(dir.join("1.table")).unwrap();
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn the_plain_state_of_an_older_release_is_due_to_be_encrypted() {
     let dir = tempfile::tempdir().unwrap();
     fill(StoreOptions { key_file: None, ..options(dir.path()) }).await;
     assert!(is_plain(dir.path(), "log") && is_plain(dir.path(), "state"));
+    keep_as_image(&dir.path().join("store/state"));
+    assert!(is_plain(dir.path(), "state"));
     let store = Store::open(options(dir.path()), world()).await.unwrap();
     assert_eq!(store.key_made().unwrap().0, 0);
     store.rotate_key().await.unwrap();

@@ -13,7 +13,7 @@ fn options(dir: &Path) -> StoreOptions {
     StoreOptions { segment_bytes: 4096, key_file: Some(dir.join("keys")), ..StoreOptions::new(dir, "n1") }
 }
 
-fn copy(from: &Path, to: &Path) {
+pub fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).unwrap().flatten() {
         let target = to.join(entry.file_name());
@@ -42,10 +42,12 @@ async fn write(dir: &Path) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn stores_of_every_format_open_with_all_that_was_in_them() {
-    let now = format!("log-{}-state-{}", crate::log::frame::VERSION, crate::table::image::VERSION);
+    let now = format!("log-{}-state-{}", crate::log::frame::VERSION, crate::persisted::VERSION);
     let own = Path::new(KEPT).join(&now);
     if std::env::var_os("SHOAL_TEST_BLESS").is_some() && !own.exists() {
         write(&own).await;
+        // Opened again, fjall gives back the room of its empty journal.
+        Store::open(options(&own), world()).await.unwrap().close().await;
     }
     let mut kept: Vec<PathBuf> = fs::read_dir(KEPT).unwrap().flatten().map(|entry| entry.path()).collect();
     kept.sort();
@@ -62,6 +64,9 @@ async fn stores_of_every_format_open_with_all_that_was_in_them() {
             encryption::assert_has(&store, &["logged", "persisted"]);
         }
         store.commit(put("e", Expect::Any)).await.unwrap();
+        store.snapshot().await.unwrap();
         store.close().await;
+        let again = Store::open(options(dir.path()), world()).await.unwrap();
+        assert_eq!(again.count(&Scope::resource(PODS, None)), Some(4), "{}", format.display());
     }
 }

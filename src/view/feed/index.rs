@@ -4,11 +4,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use shoal_kube::resource::id;
-use shoal_model::{ObjectKey, ResourceId, Revision};
+use shoal_model::{ObjectKey, ResourceId, Revision, Scope};
 use shoal_plan::cluster::worker_scope::{Audience, audience};
-use shoal_store::handle::Page;
 use shoal_store::watch::Batch;
-use shoal_store::{ChangeKind, Record};
+use shoal_store::{ChangeKind, Error, Record, Store};
 
 /// Changes of shared objects that are remembered; a follower that is further behind gets all objects again.
 const MAX_CHANGES: usize = if cfg!(test) { 32 } else { 65_536 };
@@ -27,14 +26,14 @@ pub(super) struct FeedIndex {
 }
 
 impl FeedIndex {
-    pub fn new(page: &Page) -> Self {
+    pub fn read(store: &Store, at: Revision) -> Result<Self, Error> {
         let mut this = Self::default();
-        for record in &page.records {
+        store.scan(&Scope::ALL, Some(at), |record| {
             let Audience { shared, node } = audience(&record.key, &record.value);
-            this.share(record, shared);
+            this.share(&record, shared);
             this.place(&record.key, node);
-        }
-        Self { revision: page.revision, oldest: page.revision, changes: VecDeque::new(), ..this }
+        })?;
+        Ok(Self { revision: at, oldest: at, changes: VecDeque::new(), ..this })
     }
 
     /// Gives whether something has changed for all, and the nodes that have got or lost an object.
