@@ -26,7 +26,7 @@ pub async fn run(plan: &Plan) -> Result<(), Failure> {
     etcd.kill(0);
     let before = Instant::now();
     etcd.restart(0).await?;
-    line("etcd, one member", filled, before.elapsed(), etcd.pid(0))
+    line("etcd, one member, after kill -9", filled, before.elapsed(), etcd.pid(0))
 }
 
 fn shoal(plan: &Plan, authority: &Authority, dir: std::path::PathBuf) -> Result<(), Failure> {
@@ -38,12 +38,15 @@ fn shoal(plan: &Plan, authority: &Authority, dir: std::path::PathBuf) -> Result<
     let mut member = Member::start(settings.clone())?;
     member.ask(&Command::Fill { objects: plan.objects, bytes: BYTES })?;
     let filled = before.elapsed();
-    member.ask(&Command::Close)?;
-    drop(member);
-    let before = Instant::now();
-    let mut member = Member::start(settings)?;
-    member.ask(&Command::CatchUp)?;
-    line("shoal, one member", filled, before.elapsed(), member.pid())
+    for who in ["shoal, one member, after kill -9", "shoal, one member, after a stop"] {
+        drop(member);
+        let before = Instant::now();
+        member = Member::start(settings.clone())?;
+        member.ask(&Command::CatchUp)?;
+        line(who, filled, before.elapsed(), member.pid())?;
+        member.ask(&Command::Close)?;
+    }
+    Ok(())
 }
 
 fn line(who: &str, filled: Duration, start: Duration, pid: u32) -> Result<(), Failure> {

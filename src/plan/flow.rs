@@ -90,7 +90,7 @@ impl Flow {
 impl Flows {
     /// Where a request belongs; `None` where there are no levels yet.
     pub fn of(&self, request: &FlowRequest<'_>) -> Option<Flow> {
-        let ((_, name), schema) = (&self.schemas).into_iter().find(|(_, schema)| schema.is_about(request))?;
+        let ((_, name), schema) = self.schemas.iter().find(|(_, schema)| schema.is_about(request))?;
         let level = self.levels.get(&schema.level).or_else(|| self.levels.get(CATCH_ALL))?;
         let namespace = if let Access::Object { namespace, .. } = request.access { namespace } else { "" };
         let who = match schema.method {
@@ -103,7 +103,7 @@ impl Flows {
 
     /// Every level.
     pub fn levels(&self) -> impl Iterator<Item = &Arc<Level>> {
-        (&self.levels).into_iter().map(|(_, level)| level)
+        self.levels.values()
     }
 }
 

@@ -195,7 +195,7 @@ impl Snapshot {
 
     /// Objects that cannot be decoded, in key order.
     pub fn unreadable(&self) -> impl Iterator<Item = &Arc<Object>> {
-        self.existing(self.unreadable.into_iter())
+        self.existing(self.unreadable.iter())
     }
 
     fn existing<'a>(&'a self, keys: impl Iterator<Item = &'a ObjectKey>) -> impl Iterator<Item = &'a Arc<Object>> {
@@ -269,17 +269,17 @@ impl Snapshot {
 
     /// Keys that are in the snapshot and not in `keep`.
     pub fn keys_outside(&self, keep: &BTreeSet<ObjectKey>) -> Vec<ObjectKey> {
-        self.objects.into_iter().map(|(key, _)| key).filter(|key| !keep.contains(key)).cloned().collect()
+        self.objects.keys().filter(|key| !keep.contains(key)).cloned().collect()
     }
 
     /// Pods that no node has been chosen for.
     pub fn unbound_pods(&self) -> impl Iterator<Item = &Arc<Object>> {
-        self.existing(self.unbound_pods.into_iter())
+        self.existing(self.unbound_pods.iter())
     }
 
     /// Every object, readable or not, in key order.
     pub fn all(&self) -> impl Iterator<Item = &Arc<Object>> {
-        self.objects.into_iter().map(|(_, object)| object)
+        self.objects.values()
     }
 
     /// Objects that name `uid` among their owners, readable or not.

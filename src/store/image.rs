@@ -259,8 +259,8 @@ mod tests {
 
     #[test]
     fn tickets_come_back_from_an_image_in_few_bytes() {
-        let refusal =
-            Refusal::Conflict { key: ObjectKey::new(shoal_model::ResourceId::new("", "pods"), "a", "b"), actual: None };
+        let key = shoal_model::ObjectKey::new(shoal_model::ResourceId::new("", "pods"), "a", "b");
+        let refusal = Refusal::Conflict { key, actual: None };
         let done = |n: u64| Done {
             revision: Revision(1_000_000 + n),
             session: u64::MAX - n % 3,

@@ -3,7 +3,6 @@
 //! The budget is charged by compare-and-swap before the pod is deleted, so evictions at the same time cannot overdraw it.
 
 use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetStatus};
-use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::delete::check_preconditions;

@@ -2,7 +2,6 @@
 //! *own* ones it gets whole: those that say that they are on it, and whatever these name, and so on.
 
 use k8s_openapi::api::core::v1::{PersistentVolumeSpec, Pod};
-use serde::Deserialize as _;
 use serde_json::{Value, json};
 
 use super::registration::ADDRESSES;

@@ -49,7 +49,7 @@ impl Services {
 
     /// Every service, in key order.
     pub fn all(&self) -> impl Iterator<Item = (&ObjectKey, &Arc<ServiceFacts>)> {
-        self.services.into_iter()
+        self.services.iter()
     }
 
     /// Whether a service of a namespace leads to one of these addresses; `None` where none has an endpoint there.

@@ -55,7 +55,7 @@ pub(super) fn is_waiting(object: &Object) -> bool {
 impl SchedulerIndex {
     /// Every node that is not being deleted, in name order. `snapshot` is the one that keeps this index.
     pub fn nodes<'s>(&'s self, snapshot: &'s Snapshot) -> impl Iterator<Item = Result<&'s NodeState, DecodeError>> {
-        self.nodes.into_iter().map(|(_, cell)| {
+        self.nodes.values().map(|cell| {
             let state = cell.state.get_or_init(|| NodeState::read(Arc::clone(cell.info()?), snapshot));
             state.as_ref().map_err(Clone::clone)
         })
@@ -73,8 +73,8 @@ impl SchedulerIndex {
 
     /// The waiting pods whose demand is `wanted`.
     pub fn waiting(&self, wanted: impl Fn(&Demand) -> bool) -> Vec<ObjectKey> {
-        let groups = self.groups.into_iter().filter(|(_, group)| group.demand().is_ok_and(&wanted));
-        groups.flat_map(|(_, group)| self.members.group(&group.id)).cloned().collect()
+        let groups = self.groups.values().filter(|group| group.demand().is_ok_and(&wanted));
+        groups.flat_map(|group| self.members.group(&group.id)).cloned().collect()
     }
 
     pub fn nominated(&self) -> &Map<ObjectKey, Arc<str>> {

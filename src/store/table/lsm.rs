@@ -4,7 +4,7 @@
 //! write every byte once more, refuse to open where a loss of power has torn a batch, and cut itself off where it is damaged.
 
 use std::collections::BTreeMap;
-use std::io;
+use std::io::{self, Read as _};
 use std::ops::Bound;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
@@ -187,7 +187,10 @@ impl Open {
         let mut ingestion = self.keyspace.start_ingestion()?;
         for RowChange { key, value } in batch {
             match value {
-                Some([header, body]) => ingestion.write(&key[..], Slice::fused(header, body))?,
+                Some([header, body]) => {
+                    let value = Slice::from_reader(&mut header.chain(&body[..]), header.len() + body.len())?;
+                    ingestion.write(&key[..], value)?;
+                }
                 None => ingestion.write_tombstone(&key[..])?,
             }
         }
