@@ -100,7 +100,9 @@ async fn a_damaged_value_ends_the_store_and_is_never_taken_for_absent() {
 async fn a_table_that_is_newer_unnamed_or_gone_is_refused_and_nothing_is_removed() {
     let dir = tempfile::tempdir().unwrap();
     let store = Store::open(options(dir.path()), world()).await.unwrap();
-    fill(&store, 0..3, 0).await;
+    // Several segments of log, which go: the table is all that is left of them.
+    fill(&store, 0..100, 0).await;
+    fill(&store, 0..100, 1).await;
     store.close().await;
     let (current, table) = (dir.path().join("state/current"), dir.path().join("state/1.table"));
     let (named, refusal) =
