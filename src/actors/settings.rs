@@ -222,6 +222,10 @@ pub struct StoreSettings {
     pub key_file: PathBuf,
     /// After which they are replaced.
     pub key_lifetime: Duration,
+    /// How long an event is kept after it was last written.
+    pub events_keep: Duration,
+    /// Bytes of all events; beyond them the oldest go.
+    pub events_max_bytes: u64,
 }
 
 /// Backups on a schedule. Those of the node that leads count.

@@ -19,6 +19,7 @@ use shoal_kube::catalog::Catalog;
 use shoal_kube::status::{Reason, Status};
 use shoal_kube::{VERSION, discovery, openapi};
 use shoal_model::Scope;
+use shoal_store::side::SideStats;
 
 const JSON: &str = "application/json";
 const PROTOBUF_V2: &str = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf";
@@ -251,7 +252,22 @@ fn metrics(service: &Service) -> String {
             f64::from(u8::from(stats.changing_voters)),
         ),
     ];
-    service.metrics.text(&gauges) + &service.flow_metrics() + &without_effect(service)
+    service.metrics.text(&gauges) + &service.flow_metrics() + &without_effect(service) + &side_stores(service)
+}
+
+/// What this replica has of each resource that is kept off the log, and who orders it.
+fn side_stores(service: &Service) -> String {
+    let (all, mut text) = (service.registry.store().side_stats(), String::new());
+    let mut gauge = |name: &str, help: &str, sample: fn(&SideStats) -> Option<(String, u64)>| {
+        let _ = writeln!(text, "# HELP shoal_side_store_{name} {help}.\n# TYPE shoal_side_store_{name} gauge");
+        for (stats, (labels, value)) in all.iter().filter_map(|stats| Some((stats, sample(stats)?))) {
+            let _ = writeln!(text, "shoal_side_store_{name}{{resource=\"{}\"{labels}}} {value}", stats.resource);
+        }
+    };
+    gauge("objects", "Objects that are kept off the log", |stats| Some((String::new(), stats.objects as u64)));
+    gauge("bytes", "Bytes of their values", |stats| Some((String::new(), stats.bytes)));
+    gauge("orderer", "The node that orders them", |stats| Some((format!(",node=\"{}\"", stats.orderer.as_ref()?), 1)));
+    text
 }
 
 /// How many objects there are of each kind that is stored and not obeyed yet.

@@ -42,7 +42,7 @@ use shoal_kube::status::{Reason, Status};
 use shoal_kube::strategy::Stamp;
 use shoal_model::id::name_suffix;
 use shoal_model::{ObjectKey, Revision, Uid};
-use shoal_store::{self as store, Fence, Op, Record, Store, Txn};
+use shoal_store::{self as store, Fence, Op, Record, ResourceStore, Store, Txn};
 use shoal_world::World;
 
 /// How often a write that lost a race is made again before the caller hears of it.
@@ -112,6 +112,16 @@ impl Registry {
         &self.store
     }
 
+    /// Where the objects of a resource are: events have a store of their own, with its own revisions.
+    pub fn store_of(&self, resource: &Resource) -> ResourceStore<'_> {
+        self.store.of(resource.storage())
+    }
+
+    /// The object at `place`, as this replica has it.
+    fn stored(&self, place: &ResourceRef<'_>) -> Option<Arc<Record>> {
+        self.store_of(place.resource).get(&place.key())
+    }
+
     /// What is served now.
     pub fn catalog(&self) -> Arc<Catalog> {
         self.catalog.current()
@@ -165,16 +175,16 @@ impl Registry {
 
     /// Makes a write again that was refused for what this replica has, where that turns out to be old: a client may have
     /// seen something newer on another node. A leader asks too: it may have been replaced and not know it yet.
-    async fn unless_behind<T, F>(&self, write: impl Fn() -> F) -> Result<T, Status>
+    async fn unless_behind<T, F>(&self, resource: &Resource, write: impl Fn() -> F) -> Result<T, Status>
     where
         F: Future<Output = Result<T, Status>>,
     {
-        let known = self.store.revision();
+        let known = self.store_of(resource).revision();
         let refused = match write().await {
             Err(status) if matches!(status.code, 404 | 409) => status,
             settled => return settled,
         };
-        match self.store.barrier().await {
+        match self.store_of(resource).barrier().await {
             Ok(newest) if newest > known => write().await,
             Ok(_) => Err(refused),
             // Nobody here knows whether the reason still holds.
@@ -182,9 +192,9 @@ impl Registry {
         }
     }
 
-    async fn commit(&self, caller: &Caller, ops: Vec<Op>) -> Result<Revision, store::Error> {
+    async fn commit(&self, caller: &Caller, resource: &Resource, ops: Vec<Op>) -> Result<Revision, store::Error> {
         let txn = Txn { ops, fence: caller.fence.clone(), cause: caller.cause };
-        self.store.commit(txn).await.map(|outcome| outcome.revision)
+        self.store_of(resource).commit(txn).await.map(|outcome| outcome.revision)
     }
 }
 

@@ -295,7 +295,7 @@ impl Request<'_> {
         let (resource, namespace) = (&self.target.resource, self.target.namespace.as_str());
         let registry = &self.service.registry;
         let items = registry.delete_collection(&self.incoming.caller, resource, namespace, &list, &options).await?;
-        Ok(ApiResponse::ok(Payload::Plain(collection(resource, &items, registry.store().revision().0))))
+        Ok(ApiResponse::ok(Payload::Plain(collection(resource, &items, registry.store_of(resource).revision().0))))
     }
 
     async fn get_scale(self) -> Result<ApiResponse, Status> {

@@ -63,6 +63,9 @@ fn print(told: &Value) -> bool {
     for line in text(told, "/metrics").lines().filter(|line| of_interest(line)) {
         println!("          {line}");
     }
+    if let Some(events) = events(&text(told, "/metrics")) {
+        println!("Events    {events}");
+    }
     if let Some(kinds) = without_effect(&text(told, "/metrics")) {
         println!("No effect {kinds}: stored, and not obeyed yet");
     }
@@ -113,6 +116,17 @@ fn without_effect(metrics: &str) -> Option<String> {
         .map(|(resource, count)| format!("{count} {resource}"))
         .collect();
     if kinds.is_empty() { None } else { Some(kinds.join(", ")) }
+}
+
+/// `120, 96 KiB, ordered by a`; `None` where the node has no store of events.
+fn events(metrics: &str) -> Option<String> {
+    let sample = |name: &str| {
+        let prefix = format!("shoal_side_store_{name}{{resource=\"events\"");
+        metrics.lines().find_map(|line| line.strip_prefix(&prefix))
+    };
+    let number = |name: &str| sample(name)?.strip_prefix("} ")?.parse::<u64>().ok();
+    let orderer = sample("orderer").and_then(|labels| labels.split('"').nth(1)).unwrap_or("nobody");
+    Some(format!("{}, {} KiB, ordered by {orderer}", number("objects")?, number("bytes")?.div_ceil(1024)))
 }
 
 fn of_interest(line: &str) -> bool {

@@ -25,6 +25,10 @@ pub fn reads_content(resource: &str) -> bool {
 
 /// What an object of `resource` (as keys spell it) takes, by the names that a quota may limit.
 pub fn usage(resource: &str, object: &Value) -> Quantities {
+    // As in Kubernetes, no quota counts events.
+    if resource == "events" {
+        return Quantities::new();
+    }
     let one = Quantity::from_units(1);
     let mut used = Quantities::from([(format!("count/{resource}"), one)]);
     if COUNTED.contains(&resource) {

@@ -2,11 +2,12 @@
 //! actors, and pods that are only pretended.
 //!
 //! Rooms: `body` what of a machine pods need; `boot` a node's tree on it; `users` who deploy; `census` what runs on all
-//! machines, and how things stand at the end; `workers` the copies of nodes without a replica.
+//! machines, and how things stand at the end; `workers` the copies of nodes without a replica; `events` those of a replica.
 //! Machines, faults, time and network are the cluster's.
 
 pub mod boot;
 pub mod census;
+pub mod events;
 pub mod pod_host;
 pub mod users;
 pub mod workers;

@@ -11,8 +11,9 @@ use super::raft::{LEASE, LogId, ReplicaRole, Types};
 use super::{Error, Store};
 use crate::alarms::Alarm;
 use crate::lineage::{Kin, Lineage};
+use crate::side::SideRequest;
 use shoal_fault::fault;
-use shoal_model::Revision;
+use shoal_model::{ResourceName, Revision};
 
 impl Store {
     /// Answers `request`, which node `from` sent; whoever carries it has made sure of that name. Bounded in time by the local
@@ -52,6 +53,7 @@ impl Store {
                 let sync_p99_micros = u64::try_from(micros).unwrap_or(u64::MAX);
                 PeerAnswer::Health { sync_p99_micros, full: self.room().await.full }
             }
+            PeerRequest::Side { resource, request } => self.answer_side(from, &resource, request).await,
             // The request was counted where it came in; a leader that is asked does not pass it on.
             _ if !self.inner.forward.serves() => {
                 PeerAnswer::NotLeader(self.leader().filter(|leader| *leader != self.inner.forward.node))
@@ -108,6 +110,15 @@ impl Store {
                 Some(PeerAnswer::Stranger { raft_id: self.inner.raft_id })
             }
             _ => None,
+        }
+    }
+
+    /// Only replicas are answered: a worker gets nothing of a side store.
+    async fn answer_side(&self, from: &str, resource: &ResourceName, request: SideRequest) -> PeerAnswer {
+        let side = self.inner.sides.iter().find(|side| ResourceName::from(side.retention.resource) == *resource);
+        match side.filter(|_| self.members().iter().any(|replica| replica.node == from)) {
+            Some(side) => Box::pin(side.answer(request)).await,
+            None => PeerAnswer::Failed,
         }
     }
 

@@ -179,7 +179,7 @@ impl Store {
 }
 
 /// Whether the state machine can apply it, and the table has keys for it.
-fn can_be_stored(txn: &Txn) -> bool {
+pub(super) fn can_be_stored(txn: &Txn) -> bool {
     let fits = |part: &str| part.len() <= KEY_PART_BYTES && !part.contains('\0');
     let has_key = |op: &Op| [&*op.key.resource, &op.key.namespace, &op.key.name].into_iter().all(fits);
     mvcc::is_valid(txn) && txn.ops.iter().all(|op| !matches!(op.action, OpAction::Put { .. }) || has_key(op))
@@ -203,7 +203,7 @@ fn said(now: Revision, reply: ApplyResult) -> Attempt {
     })
 }
 
-fn weigh(txn: &Txn) -> usize {
+pub(super) fn weigh(txn: &Txn) -> usize {
     txn.ops.iter().map(|op| op.action.bytes() + OP_OVERHEAD).sum()
 }
 

@@ -21,6 +21,7 @@ use super::raft::peers::{PeerAnswer, PeerRequest};
 use super::raft::transfer::Receiver;
 use super::raft::{Consensus, LogCommand};
 use super::rounds::Rounds;
+use super::side::SideStore;
 use super::stats::Stats;
 use super::wakes::Wakes;
 use super::watch::News;
@@ -76,6 +77,8 @@ pub(super) struct Inner {
     pub awaited: watch::Sender<Revision>,
     pub contact: Arc<Contact>,
     pub tickets: Tickets,
+    /// None on a worker.
+    pub sides: Vec<Arc<SideStore>>,
 }
 
 /// A part of a list, at one revision.
@@ -226,13 +229,7 @@ impl Store {
         after: Option<&ObjectKey>,
         limit: usize,
     ) -> Result<Page, Error> {
-        let (state, now) = (self.inner.state.read(), Instant::now());
-        let pinned = at.zip(after).and_then(|(at, after)| self.inner.pins.go_on(&state, scope, at, after, limit, now));
-        let page = pinned.map_or_else(|| state.select(scope, at, after, limit), Ok)?;
-        if after.is_none() {
-            self.inner.pins.begin(scope, &page, now);
-        }
-        drop(state);
+        let page = self.inner.pins.page(&self.inner.state.read(), scope, at, after, limit, Instant::now())?;
         page.read()
     }
 
@@ -379,6 +376,9 @@ impl Store {
     pub async fn close(&self) {
         self.step_aside().await;
         self.inner.fail(Error::Unavailable);
+        for side in &self.inner.sides {
+            side.close().await;
+        }
         self.inner.consensus.stop().await;
         self.inner.consensus.machine().close().await;
         self.inner.log.finish().await;

@@ -8,7 +8,7 @@ use super::raft::LogCommand;
 use super::{Error, Store};
 
 /// The level of this release; 1 is the first that has one.
-pub const OWN: u32 = WORKERS;
+pub const OWN: u32 = SIDE_STORES;
 /// From here on the state has a running digest; see [`super::digest`].
 pub const DIGEST: u32 = 2;
 /// From here on transactions may expect [`Expect::NotTerminating`](super::Expect::NotTerminating).
@@ -17,6 +17,8 @@ pub const NOT_TERMINATING: u32 = 3;
 pub const RESERVE: u32 = 4;
 /// From here on nodes may be workers; see [`super::worker`].
 pub const WORKERS: u32 = 5;
+/// From here on events are kept off the log; see [`super::side`].
+pub const SIDE_STORES: u32 = 6;
 
 /// What this process can do. Builds for tests may be told of less: an older release then meets a newer cluster.
 pub fn able() -> u32 {

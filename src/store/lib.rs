@@ -9,6 +9,7 @@
 //!
 //! `backup` all of it as a file. `level` what all replicas can do. `digest` what they made of the log, compared;
 //! `alarms` what nobody may miss. `encryption` Secrets on the disk. `worker` the copy of a node that has no replica.
+//! `side` resources that are kept off the log, `resource_store` one resource wherever it is.
 //!
 //! With other nodes: `quorum_contact` whether a quorum answers, `survey` where everybody's log ends, `recovery` a new
 //! beginning with one of them, `cluster` who is in it, `answer` what they ask of this replica, `forward` what this one
@@ -47,7 +48,9 @@ mod quorum_contact;
 pub mod raft;
 pub mod record;
 pub mod recovery;
+mod resource_store;
 mod rounds;
+pub mod side;
 pub mod stats;
 mod survey;
 pub mod table;
@@ -68,6 +71,7 @@ pub use quorum_contact::{Freshness, LOST_AFTER, Lost, Silence};
 pub use raft::peers::{Alone, PeerAnswer, PeerRequest, Peers};
 pub use raft::{FIRST_VOTER, Peer, Replica, ReplicaRole};
 pub use record::{Change, ChangeKind, Record};
+pub use resource_store::ResourceStore;
 pub use stats::Stats;
 pub use survey::{Answered, ReplicaSurvey};
 pub use txn::{Committed, Expect, Fence, Op, OpAction, Reservation, Txn};

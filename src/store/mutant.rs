@@ -50,6 +50,7 @@ pub const NODE_MUTANTS: &[(&str, &str)] = &[
         "a node that is cut off takes the quorum for near, and its pods that must not run twice run on",
     ),
     ("stop-too-late", "a node that is cut off stops such pods only when others may already run"),
+    ("reuse-event-revisions", "a new leader goes on with the revisions of events where its own copy ends"),
     ("move-within-an-epoch", "a control actor is moved to another node without a new epoch"),
     ("leave-volumes", "the volumes of a pod that has ended stay on its node"),
 ];

@@ -114,7 +114,7 @@ impl Mvcc {
 
     #[fault("ignore-fence", *epoch > fence.epoch => false)]
     #[fault("ignore-compare", fits && holds => fits)]
-    fn check(&self, txn: &Txn) -> Result<(), Refusal> {
+    pub(crate) fn check(&self, txn: &Txn) -> Result<(), Refusal> {
         if !is_valid(txn) {
             return Err(Refusal::Invalid);
         }

@@ -25,6 +25,7 @@ use super::raft::peers::{Alone, Peers};
 use super::raft::transfer::Receiver;
 use super::raft::{Consensus, FIRST_VOTER};
 use super::rounds::Rounds;
+use super::side::{Retention, SideStore};
 use super::witness::Witnessed;
 use super::writer::{self, WriterState};
 use super::{Error, Store, WORKER, compactor, disk_error, election_timer, level};
@@ -83,6 +84,8 @@ pub struct StoreOptions {
     pub history_bytes: u64,
     /// History for watches and old reads is kept about this long.
     pub history_age: Duration,
+    /// The resources that are kept off the log, and within which bounds.
+    pub sides: Vec<Retention>,
     /// The feature level that this replica can take part in: this release's, but in tests of several.
     pub level: u32,
     /// The store that must be there; `None` where there may be none yet.
@@ -111,6 +114,7 @@ impl StoreOptions {
             cache_bytes: 64 * 1024 * 1024,
             history_bytes: 64 * 1024 * 1024,
             history_age: Duration::from_mins(5),
+            sides: vec![Retention::EVENTS],
             level: level::able(),
             known: None,
             key_file: None,
@@ -172,7 +176,9 @@ impl Store {
         let cause = || shared.durable.borrow().failed.clone().or_else(|| machine.unreadable());
         let consensus = consensus.map_err(|error| cause().unwrap_or(error))?;
         let tickets = Tickets::new(&mut world.entropy.fork());
-        let inner = assemble(consensus, (log, tickets), shared, failed, (ended, identity), &options);
+        let mut inner = assemble(consensus, (log, tickets), shared, failed, (ended, identity), &options);
+        let sides = options.sides.iter().filter(|_| options.raft_id != WORKER);
+        inner.sides = sides.map(|retention| SideStore::start(&inner, *retention, &options, &world)).collect();
         compactor::start(&inner, &options);
         election_timer::start(&inner, world.entropy.fork());
         Ok(Self::new(inner))
@@ -220,6 +226,7 @@ fn assemble(
         awaited: watch::Sender::default(),
         contact: Arc::new(Contact::new(Instant::now())),
         tickets,
+        sides: Vec::new(),
     }
 }
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::Error;
 use super::mvcc::{Mvcc, SelectedPage};
 use shoal_model::{ObjectKey, Revision, Scope};
 
@@ -35,6 +36,24 @@ struct Pin {
 }
 
 impl Pins {
+    /// A page of `state`, or of a list that was begun here; see [`crate::Store::list`].
+    pub fn page(
+        &self,
+        state: &Mvcc,
+        scope: &Scope,
+        at: Option<Revision>,
+        after: Option<&ObjectKey>,
+        limit: usize,
+        now: Instant,
+    ) -> Result<SelectedPage, Error> {
+        let pinned = at.zip(after).and_then(|(at, after)| self.go_on(state, scope, at, after, limit, now));
+        let page = pinned.map_or_else(|| state.select(scope, at, after, limit), Ok)?;
+        if after.is_none() {
+            self.begin(scope, &page, now);
+        }
+        Ok(page)
+    }
+
     /// Lets whoever has had the first page of a list go on.
     pub fn begin(&self, scope: &Scope, page: &SelectedPage, now: Instant) {
         let Some(last) = page.versions.last().filter(|_| page.remaining > 0) else { return };

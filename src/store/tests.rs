@@ -9,6 +9,7 @@ mod net;
 mod once;
 mod pages;
 mod recovery;
+mod side;
 mod succession;
 mod takeover;
 mod voters;

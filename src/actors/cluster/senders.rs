@@ -9,6 +9,7 @@ use shoal_model::NodeId;
 use shoal_store::Store;
 use shoal_store::raft::ReplicaRole;
 use shoal_store::raft::peers::PeerRequest;
+use shoal_store::side::SideRequest;
 
 /// Who may give this node the authority's key.
 pub const KEYS: Senders = Senders::Leader;
@@ -39,6 +40,9 @@ pub fn of_replica(request: &PeerRequest) -> Senders {
         PeerRequest::Canvass { .. } | PeerRequest::Health => Senders::Voters,
         // Whoever writes transactions passes by authorization and admission: others send commands.
         PeerRequest::Commit(_) | PeerRequest::Once { .. } | PeerRequest::Compact(_) => Senders::Voters,
+        PeerRequest::Side { request: SideRequest::Commit(_), .. } => Senders::Voters,
+        // Standbys copy too. The store answers only those that have a replica.
+        PeerRequest::Side { .. } => Senders::Members,
         PeerRequest::ReadIndex { .. } | PeerRequest::Survey(_) => Senders::Members,
     }
 }

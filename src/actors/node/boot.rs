@@ -38,6 +38,7 @@ use shoal_runtime::images::toolbox;
 use shoal_runtime::machine::{self, MachineNames};
 use shoal_runtime::{self as runtime};
 use shoal_store::recovery::Rebuild;
+use shoal_store::side::Retention;
 use shoal_store::{Role, Store, StoreOptions, WORKER, recovery};
 use shoal_world::World;
 use shoal_world::clock::SystemClock;
@@ -270,7 +271,9 @@ fn url_for_others(settings: &NodeSettings) -> String {
 }
 
 fn store_options(settings: &NodeSettings, remembered: &Remembered) -> StoreOptions {
+    let (keep, max_bytes) = (settings.store.events_keep, settings.store.events_max_bytes);
     StoreOptions {
+        sides: vec![Retention { keep, max_bytes, ..Retention::EVENTS }],
         snapshot_bytes: settings.store.snapshot_bytes,
         history_age: settings.store.history,
         raft_id: remembered.raft_id,

@@ -77,7 +77,7 @@ impl Registry {
 
     fn taken(&self, place: &ResourceRef<'_>) -> Status {
         let mut status = Status::already_exists(place.resource.id.group, place.resource.id.plural, place.name);
-        if self.store.get(&place.key()).is_some_and(|record| record.is_terminating()) {
+        if self.stored(place).is_some_and(|record| record.is_terminating()) {
             status.message = format!("object is being deleted: {}", status.message);
         }
         status
@@ -128,13 +128,13 @@ impl Registry {
     ) -> Result<Revision, store::Error> {
         let key = place.key();
         if dry_run {
-            let taken = self.store.get(&key).map(|record| record.modified);
+            let taken = self.stored(place).map(|record| record.modified);
             return taken.map_or(Ok(Revision(0)), |at| Err(store::Error::Conflict { key, actual: Some(at) }));
         }
         let action = OpAction::Put { value: Bytes::clone(&prepared.encoded.value), splice: prepared.encoded.splice };
         let mut ops = vec![Op { key, expect: Expect::Absent, action }];
         ops.extend(prepared.ops.iter().cloned());
-        self.commit(caller, ops).await
+        self.commit(caller, place.resource, ops).await
     }
 }
 

@@ -42,7 +42,7 @@ impl Registry {
         place: &ResourceRef<'_>,
         options: &DeleteOptions,
     ) -> Result<Deleted, Status> {
-        self.unless_behind(|| self.delete_here(caller, place, options)).await
+        self.unless_behind(place.resource, || self.delete_here(caller, place, options)).await
     }
 
     async fn delete_here(
@@ -52,7 +52,7 @@ impl Registry {
         options: &DeleteOptions,
     ) -> Result<Deleted, Status> {
         for _ in 0..MAX_ATTEMPTS {
-            let record = self.store.get(&place.key()).ok_or_else(|| place.not_found())?;
+            let record = self.stored(place).ok_or_else(|| place.not_found())?;
             if let Step::Done(deleted) = self.delete_version(caller, place, &record, options).await? {
                 return Ok(deleted);
             }
@@ -117,7 +117,8 @@ impl Registry {
             };
         let mut ops = vec![Op { key: record.key.clone(), expect: Expect::Revision(record.modified), action }];
         ops.append(&mut more);
-        let committed = if options.dry_run { Ok(record.modified) } else { self.commit(caller, ops).await };
+        let committed =
+            if options.dry_run { Ok(record.modified) } else { self.commit(caller, place.resource, ops).await };
         let revision = match committed {
             Ok(revision) => revision,
             Err(store::Error::Conflict { .. }) => return Ok(Step::LostRace),

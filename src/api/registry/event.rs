@@ -115,7 +115,7 @@ impl Registry {
         };
         if let Some(name) = self.told.name(digest) {
             let place = ResourceRef::object(row, namespace, &name);
-            if let Some(record) = self.store.get(&place.key()) {
+            if let Some(record) = self.stored(&place) {
                 let count = super::parse(&record.value)?.get("count").and_then(Value::as_i64).unwrap_or(0);
                 let patch = json!({ "count": count + 1, "message": message, "lastTimestamp": now.rfc3339() });
                 let written = self.patch(caller, &place, PatchKind::Merge, &patch, &options).await;

@@ -6,13 +6,14 @@ use serde_json::{Value, json};
 use super::{Caller, Registry, ResourceRef, event};
 use crate::options::{DeleteOptions, FieldValidation, PatchKind, Preconditions, WriteOptions};
 use shoal_kube::catalog::Catalog;
-use shoal_kube::resource::Resource;
+use shoal_kube::resource::{Resource, id};
 use shoal_kube::status::{Reason, Status};
 use shoal_model::{ObjectKey, ResourceId, Revision};
 use shoal_plan::Command;
 
 impl Registry {
-    /// Carries out one command; the revision that it made, `None` where there was nothing to do.
+    /// Carries out one command; the revision that it made, `None` where there was nothing to do, and where it is none of the
+    /// log: nobody may wait for that of an event.
     pub fn execute<'a>(
         &'a self,
         caller: &'a Caller,
@@ -21,7 +22,8 @@ impl Registry {
         Box::pin(async move {
             let options = WriteOptions { field_validation: FieldValidation::Ignore, ..WriteOptions::default() };
             let catalog = self.catalog();
-            match command {
+            let is_event = writes_event(&command);
+            let made = match command {
                 Command::Create { resource, namespace, body } => {
                     let created = self.create(caller, row(resource)?, &namespace, body, &options).await;
                     unless(Reason::AlreadyExists, created.map(|written| written.revision))
@@ -59,7 +61,8 @@ impl Registry {
                 Command::Event { regarding, warning, reason, message } => {
                     self.record(caller, &regarding, warning, &reason, &message).await
                 }
-            }
+            }?;
+            Ok(made.filter(|_| !(is_event && self.store.of(id::EVENTS).is_off_the_log())))
         })
     }
 
@@ -75,6 +78,17 @@ impl Registry {
             _ => self.update(caller, place, body, options).await?,
         };
         Ok(written.revision)
+    }
+}
+
+fn writes_event(command: &Command) -> bool {
+    match command {
+        Command::Event { .. } => true,
+        Command::Create { resource, .. } => matches!(*resource, id::EVENTS | id::EVENTS_V1),
+        Command::Update { key, .. }
+        | Command::Patch { key, .. }
+        | Command::Bind { key, .. }
+        | Command::Delete { key, .. } => key.is(id::EVENTS) || key.is(id::EVENTS_V1),
     }
 }
 

@@ -74,12 +74,12 @@ impl Registry {
         place: &ResourceRef<'_>,
         at_least: Option<u64>,
     ) -> Result<(Arc<Record>, Option<Stale>), Status> {
-        let stale = self.wait_for(at_least).await?;
+        let stale = self.wait_for(place.resource, at_least).await?;
         // That it is not here may be as stale as what is.
         let missing = || Status { warning: stale.map(|stale| stale.to_string()), ..place.not_found() };
         // Taken first: nothing that is written later may seem to have been read.
         let at = self.store.revision();
-        let record = self.store.get(&place.key()).ok_or_else(missing)?;
+        let record = self.stored(place).ok_or_else(missing)?;
         Ok((self.leases.read(&record, at), stale))
     }
 
@@ -90,10 +90,10 @@ impl Registry {
         if let Some(token) = &options.continue_token {
             let token = decode_token(token)?;
             // The page before may have come from a replica that is ahead of this one.
-            self.wait_for(Some(token.rv)).await?;
+            self.wait_for(resource, Some(token.rv)).await?;
             return self.next_page(resource, &scope, &token, options);
         }
-        let stale = self.wait_for(options.resource_version).await?;
+        let stale = self.wait_for(resource, options.resource_version).await?;
         if options.is_exact() {
             let at = options.resource_version.map(Revision);
             return self.page(resource, &scope, at, None, options).map_err(PageError::into_status);
@@ -126,17 +126,18 @@ impl Registry {
         options: &ListOptions,
     ) -> Result<Listing, PageError> {
         if options.selection.is_empty() {
-            let page = self.store.list(scope, at, after.as_ref(), options.limit)?;
+            let page = self.store_of(resource).list(scope, at, after.as_ref(), options.limit)?;
             let (records, remaining) = (self.answered(resource, page.records, page.revision), page.remaining);
             return Ok(listing(records, page.revision, remaining > 0, Some(remaining)));
         }
         if at.is_none()
             && after.is_none()
-            && let Some((found, revision)) = self.selector_index.select(&self.store, resource, scope, options)
+            && let Some((found, revision)) =
+                self.selector_index.select(self.store_of(resource), resource, scope, options)
         {
             if found.more {
                 // A first page of the store keeps this revision readable for the next ones.
-                self.store.list(scope, Some(revision), None, 1)?;
+                self.store_of(resource).list(scope, Some(revision), None, 1)?;
             }
             let records = self.answered(resource, found.records, revision);
             return Ok(Listing { unreadable: found.unreadable, ..listing(records, revision, found.more, None) });
@@ -144,7 +145,7 @@ impl Registry {
         let chunk = if options.limit == 0 { 0 } else { SCAN };
         let (mut at, mut records, mut unreadable) = (at, Vec::new(), Vec::new());
         loop {
-            let page = self.store.list(scope, at, after.as_ref(), chunk)?;
+            let page = self.store_of(resource).list(scope, at, after.as_ref(), chunk)?;
             at = Some(page.revision);
             for record in page.records {
                 if options.limit > 0 && records.len() == options.limit {
@@ -176,15 +177,15 @@ impl Registry {
     /// Waits until reads are as recent as asked: the most recent (`None`), or not older than a revision (0: any). A revision
     /// that this replica has not applied yet is waited for, at most [`FRESH_WITHIN`]. Where the quorum is lost the most
     /// recent is what there is here, and the answer says so.
-    pub async fn wait_for(&self, at_least: Option<u64>) -> Result<Option<Stale>, Status> {
+    pub async fn wait_for(&self, resource: &Resource, at_least: Option<u64>) -> Result<Option<Stale>, Status> {
         let Some(wanted) = at_least else {
-            let freshness = self.store.refresh().await.map_err(|error| store_failure(&error))?;
+            let freshness = self.store_of(resource).refresh().await.map_err(|error| store_failure(&error))?;
             return Ok(match freshness {
                 Freshness::Newest(_) => None,
                 Freshness::Stale(silence) => Some(Stale(silence)),
             });
         };
-        match self.store.reach(Revision(wanted), FRESH_WITHIN).await {
+        match self.store_of(resource).reach(Revision(wanted), FRESH_WITHIN).await {
             Err(store::Error::Future { newest }) => Err(too_large(&format!("{wanted}, current: {newest}"))),
             Err(error) => Err(store_failure(&error)),
             Ok(()) => Ok(None),

@@ -14,7 +14,7 @@ use crate::options::ListOptions;
 use shoal_kube::resource::Resource;
 use shoal_model::selector::FieldTerm;
 use shoal_model::{ObjectKey, Revision, Scope};
-use shoal_store::{ChangeKind, Record, Store, Watch};
+use shoal_store::{ChangeKind, Record, ResourceStore, Watch};
 use shoal_view::Stored as _;
 
 /// Fewer objects are scanned.
@@ -75,7 +75,7 @@ impl SelectorIndex {
     /// The first page of a list at the newest revision. `None` where the caller has to scan, as for a small scope.
     pub fn select(
         &self,
-        store: &Store,
+        store: ResourceStore<'_>,
         resource: &Resource,
         scope: &Scope,
         options: &ListOptions,
@@ -117,7 +117,7 @@ impl Table {
     }
 
     /// Starts from a list. Versions that the table has already keep their cells.
-    fn relist(&mut self, store: &Store, whole: Scope) -> Option<Revision> {
+    fn relist(&mut self, store: ResourceStore<'_>, whole: Scope) -> Option<Revision> {
         let page = store.list(&whole, None, None, 0).ok()?;
         self.changes = Some(store.watch(whole, page.revision).ok()?);
         let mut before = std::mem::take(&mut self.rows);

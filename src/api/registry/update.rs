@@ -54,7 +54,7 @@ impl Registry {
         let mut warnings = check_object(place.resource, &body, options.field_validation, &options.duplicates)?;
         check_name(place, &body)?;
         let creates = place.resource.strategy.create_on_update && place.subresource.is_none();
-        if creates && self.store.get(&place.key()).is_none() {
+        if creates && self.stored(place).is_none() {
             let created = self.create(caller, place.resource, place.namespace, unborn(place, &body)?, options).await;
             // It may exist without this replica knowing it yet.
             if !created.as_ref().is_err_and(|status| status.reason == Reason::AlreadyExists) {
@@ -86,7 +86,7 @@ impl Registry {
         change: &Modification<'_>,
         options: &WriteOptions,
     ) -> Result<Written, Status> {
-        self.unless_behind(|| self.change_here(caller, place, change, options)).await
+        self.unless_behind(place.resource, || self.change_here(caller, place, change, options)).await
     }
 
     async fn change_here(
@@ -97,7 +97,7 @@ impl Registry {
         options: &WriteOptions,
     ) -> Result<Written, Status> {
         for _ in 0..MAX_ATTEMPTS {
-            let record = self.store.get(&place.key()).ok_or_else(|| place.not_found())?;
+            let record = self.stored(place).ok_or_else(|| place.not_found())?;
             if let Step::Done(written) = self.attempt(caller, place, &record, change, options).await? {
                 return Ok(written);
             }
@@ -156,7 +156,7 @@ impl Registry {
             return done(place.resource, &encoded, record.modified, warnings);
         }
         let ops = self.with_write(caller, place, record, (&old, &new), &encoded, ops).await?;
-        match self.commit(caller, ops).await {
+        match self.commit(caller, place.resource, ops).await {
             Ok(revision) => done(place.resource, &encoded, revision, warnings),
             Err(store::Error::Conflict { key, .. }) if pinned && key == record.key => Err(place.conflict(MODIFIED)),
             Err(store::Error::Conflict { .. }) => Ok(Step::LostRace),

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::future::{BoxFuture, OptionFuture};
 
 use super::encode::at_revision;
 use super::read::{Stale, scope};
@@ -14,7 +15,7 @@ use crate::options::{Selection, WatchOptions, check_fields};
 use shoal_kube::resource::Resource;
 use shoal_kube::status::{Reason, Status};
 use shoal_model::{Revision, Scope};
-use shoal_store::{self as store, Change, ChangeKind, Record, Watch};
+use shoal_store::{self as store, Change, ChangeKind, Record, ResourceStore, Watch};
 use shoal_view::Stored as _;
 
 /// What kind of event a client hears of.
@@ -51,6 +52,8 @@ pub struct Events {
     watch: Watch,
     /// Where objects are answered rather than stored.
     renewals: Option<Renewals>,
+    /// Where the resource will leave the log, which ends this watch.
+    leaves: Option<BoxFuture<'static, ()>>,
     reached: Revision,
     /// What the client has already; this replica may still have to come to it.
     known: Revision,
@@ -79,33 +82,41 @@ impl Registry {
         check_fields(resource, &options.selection.fields)?;
         let scope = scope(resource, namespace, name.or(options.selection.name()));
         let from_now = options.resource_version.is_none_or(|version| version == 0);
+        let store = self.store_of(resource);
+        let leaves = store.leaves_the_log();
         // Whoever resumes at a revision that it had from another replica is kept until this one has come to it.
-        let (stale, known) = match self.wait_for(options.resource_version).await {
-            // Nothing is told that the client may know.
-            Err(status) if status.reason == Reason::Timeout => (None, Revision(options.resource_version.unwrap_or(0))),
+        let (stale, known) = match self.wait_for(resource, options.resource_version).await {
+            // Nothing is told that the client may know. A revision of a side store may have been lost instead.
+            Err(status) if status.reason == Reason::Timeout && !store.is_off_the_log() => {
+                (None, Revision(options.resource_version.unwrap_or(0)))
+            }
             waited => (waited?, Revision(0)),
         };
         let initial = options.initial_events.unwrap_or(from_now);
         let (mut pending, mut from) = if initial {
-            self.existing(&scope, options.initial_events == Some(true) && options.bookmarks)?
+            existing(store, &scope, options.initial_events == Some(true) && options.bookmarks)?
         } else if from_now || known > Revision(0) {
-            (VecDeque::new(), self.store.revision())
+            (VecDeque::new(), store.revision())
         } else {
             (VecDeque::new(), Revision(options.resource_version.unwrap_or(0)))
         };
         let renewals = Renewals::of(&self.leases, resource, &scope);
         // Before anything is looked at: what changes from now on is told.
-        let news = self.field_wakes.subscribe(&self.store, resource, &options.selection);
+        let news = if store.is_off_the_log() {
+            Ok(None)
+        } else {
+            self.field_wakes.subscribe(&self.store, resource, &options.selection)
+        };
         let begun = news.and_then(|news| match news {
             Some(news) => self.store.watch_when(scope.clone(), from, news),
-            None => self.store.watch(scope.clone(), from),
+            None => store.watch(scope.clone(), from),
         });
         let watch = match begun {
             // Clients expect a watch that says so and ends.
             Err(error @ store::Error::Compacted { .. }) => {
                 pending.push_back(Pending::Failure(watch_failure(&error, from)));
-                from = self.store.revision();
-                self.store.watch(scope, from)
+                from = store.revision();
+                store.watch(scope, from)
             }
             begun => begun,
         };
@@ -116,20 +127,21 @@ impl Registry {
             pending,
             watch,
             renewals,
+            leaves,
             reached: from,
             known,
             stale,
         })
     }
+}
 
-    fn existing(&self, scope: &Scope, mark_end: bool) -> Result<(VecDeque<Pending>, Revision), Status> {
-        let page = self.store.list(scope, None, None, 0).map_err(|error| store_failure(&error))?;
-        let mut pending: VecDeque<Pending> = page.records.into_iter().map(Pending::Existing).collect();
-        if mark_end {
-            pending.push_back(Pending::InitialEnd);
-        }
-        Ok((pending, page.revision))
+fn existing(store: ResourceStore<'_>, scope: &Scope, mark_end: bool) -> Result<(VecDeque<Pending>, Revision), Status> {
+    let page = store.list(scope, None, None, 0).map_err(|error| store_failure(&error))?;
+    let mut pending: VecDeque<Pending> = page.records.into_iter().map(Pending::Existing).collect();
+    if mark_end {
+        pending.push_back(Pending::InitialEnd);
     }
+    Ok((pending, page.revision))
 }
 
 impl Events {
@@ -141,6 +153,10 @@ impl Events {
             }
             let batch = tokio::select! {
                 biased;
+                Some(()) = OptionFuture::from(self.leaves.as_mut()) => {
+                    self.leaves = Some(Box::pin(async {}));
+                    return Err(Status::expired(format!("too old resource version: {}", self.reached)));
+                }
                 batch = self.watch.next() => batch.map_err(|error| watch_failure(&error, self.reached))?,
                 () = renewal(&mut self.renewals) => {
                     self.reached = self.watch.revision();

@@ -6,6 +6,7 @@ mod cluster;
 mod definitions;
 mod documents;
 mod edge_cases;
+mod events;
 mod evictions;
 mod guards;
 mod lists;

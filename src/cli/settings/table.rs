@@ -193,6 +193,18 @@ const SETTINGS: &[Setting] = &[
     one("store.key_lifetime", "duration", "After which a running node replaces that key, 1m to 365d.", |s, v| {
         parse::lifetime(v).map(|lifetime| s.node.store.key_lifetime = lifetime)
     }),
+    one("events.keep", "duration", "How long an event is kept after it was last written, 1m to 365d.", |s, v| {
+        parse::lifetime(v).map(|keep| s.node.store.events_keep = keep)
+    }),
+    one(
+        "events.max_bytes",
+        "size",
+        "Size of all events on a replica, at least 1Mi; beyond it the oldest go. The same on every node.",
+        |s, v| {
+            s.node.store.events_max_bytes = parse::size(v)?;
+            if s.node.store.events_max_bytes < 1 << 20 { Err("at least 1Mi".into()) } else { Ok(()) }
+        },
+    ),
     many(
         "backup.recipients",
         "list of keys",

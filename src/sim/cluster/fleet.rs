@@ -292,6 +292,7 @@ impl Fleet {
         let members = store.members();
         Some(FinalReplica {
             objects: records.iter().map(object).collect(),
+            events: crate::nodes::events::listed(&store, None).ok()?,
             members: members.iter().map(|member| (member.raft_id, member.standing != ReplicaRole::Learner)).collect(),
             leader: store.leader(),
         })

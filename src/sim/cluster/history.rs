@@ -1,10 +1,13 @@
 //! What happened in a run of the cluster, as plain data that the invariants judge.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use crate::mesh::net::Slot;
 use crate::mesh::time::SimTime;
 use crate::reached::{self, Reached};
+use shoal_model::{ObjectKey, Revision};
+use shoal_store::Record;
 
 /// Everything that the invariants may look at.
 #[derive(Debug, Default)]
@@ -31,6 +34,10 @@ pub struct History {
     pub doubles: Vec<String>,
     /// What was answered to those who had no right to ask.
     pub believed: Vec<String>,
+    /// What each revision of events was, as the first replica told it.
+    pub event_revisions: BTreeMap<Revision, Arc<Record>>,
+    /// Where another said otherwise, or a watch of events differed from a list.
+    pub wrong_events: Vec<String>,
     /// What the run met.
     pub reached: Reached,
     /// How things stood at the end.
@@ -174,6 +181,8 @@ pub struct End {
 pub struct FinalReplica {
     /// Every object: revision and value.
     pub objects: BTreeMap<String, (u64, Option<u64>)>,
+    /// Every event, with its revision.
+    pub events: BTreeMap<ObjectKey, Revision>,
     /// Numbers of all members, and whether each votes.
     pub members: BTreeMap<u64, bool>,
     /// Who leads, as it knows.

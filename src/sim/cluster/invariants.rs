@@ -1,6 +1,7 @@
 //! What must hold of every run of the cluster. One file each, with an id and its meaning; compiled into `shoal sim`.
 
 mod acknowledged_writes_survive;
+mod events_have_one_history;
 mod everything_converges;
 mod leaders_are_elected_once;
 mod leaders_hold_what_is_committed;
@@ -45,6 +46,7 @@ pub const ALWAYS: &[Invariant] = &[
     one_writer_per_epoch::INVARIANT,
     watches_are_exact::INVARIANT,
     operations_are_linearizable::INVARIANT,
+    events_have_one_history::INVARIANT,
     pods_run_once::INVARIANT,
     no_replica_ends_by_itself::INVARIANT,
     lies_are_refused::INVARIANT,

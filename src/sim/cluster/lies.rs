@@ -12,6 +12,7 @@ use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, Revision};
 use shoal_store::dedup::TxnId;
 use shoal_store::lineage::Lineage;
+use shoal_store::side::SideRequest;
 use shoal_store::{Expect, FIRST_VOTER, Op, OpAction, Peer, PeerRequest, Peers as _, Txn};
 
 /// A term that no cluster comes to by itself.
@@ -46,6 +47,10 @@ pub fn to_replica() -> Vec<(&'static str, PeerRequest)> {
         ("vote", PeerRequest::Vote { to: FIRST_VOTER, request: vote, recovery: Lineage::from_bits(9) }),
         ("pre_vote", PeerRequest::Canvass { last: None, asker: None, to: None }),
         ("stand", PeerRequest::Stand { to: FIRST_VOTER }),
+        (
+            "write an event",
+            PeerRequest::Side { resource: id::EVENTS.into(), request: SideRequest::Commit(Txn::default()) },
+        ),
         ("health", PeerRequest::Health),
     ]
 }

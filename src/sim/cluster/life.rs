@@ -16,7 +16,7 @@ use super::workload::{ClusterUser, Shared, echoes, registers};
 use crate::mesh::net::Slot;
 use crate::mesh::time::NodeClock;
 use crate::nodes::pod_host::PodHost;
-use crate::nodes::{boot, users, workers};
+use crate::nodes::{boot, events, users, workers};
 use crate::{home, storage};
 use shoal_actors::cluster::feed::follower::Follower;
 use shoal_actors::cluster::replicas::{self, MeshPeers};
@@ -172,7 +172,9 @@ fn employ(lease: &Seat, store: &Store) {
     for _ in 0..load.clients {
         tokio::spawn(registers::operate_for_ever(user.clone(), load, fork()));
     }
-    if !whole {
+    if whole {
+        tokio::spawn(events::follow_for_ever(store.clone(), lease.slot, lease.shared.clone()));
+    } else {
         tokio::spawn(echoes::tell_for_ever(user.clone(), fork()));
         tokio::spawn(echoes::listen_for_ever(user.clone()));
     }

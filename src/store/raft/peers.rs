@@ -12,8 +12,9 @@ use super::transfer::Chunk;
 use super::{LogId, Peer, Types};
 use crate::dedup::TxnId;
 use crate::lineage::{Kin, Lineage};
+use crate::side::{SideAnswer, SideRequest};
 use crate::{Committed, Error, Txn};
-use shoal_model::Revision;
+use shoal_model::{ResourceName, Revision};
 
 /// Carries requests to the stores of other nodes, where [`crate::Store::answer`] answers them.
 #[async_trait]
@@ -115,6 +116,13 @@ pub enum PeerRequest {
     },
     /// How the node is, asked by a leader that wants to hand over.
     Health,
+    /// For a side store; only from feature level [`crate::level::SIDE_STORES`] on.
+    Side {
+        /// Whose it is.
+        resource: ResourceName,
+        /// What is asked.
+        request: SideRequest,
+    },
 }
 
 /// How a replica introduces itself.
@@ -183,6 +191,7 @@ impl PeerRequest {
         match self {
             Self::Chunk { .. } => true,
             Self::Commit(txn) | Self::Once { txn, .. } => txn.bytes() > LARGE_WRITE,
+            Self::Side { request, .. } => request.is_bulk(LARGE_WRITE),
             _ => false,
         }
     }
@@ -255,6 +264,8 @@ pub enum PeerAnswer {
         #[serde(default)]
         full: bool,
     },
+    /// To `Side`.
+    Side(SideAnswer),
 }
 
 /// [`AppendEntriesResponse`], which neither copies nor leaves this crate as it is.

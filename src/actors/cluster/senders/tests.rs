@@ -92,6 +92,8 @@ fn requests_to_a_replica() {
         (PeerRequest::Compact(Revision(1)), "leader voter"),
         (PeerRequest::ReadIndex { remind: false, follows: None, dated: true }, all),
         (PeerRequest::Survey(None), all),
+        (PeerRequest::Side { resource: "events".into(), request: SideRequest::Commit(Txn::default()) }, "leader voter"),
+        (PeerRequest::Side { resource: "events".into(), request: SideRequest::Revision }, all),
     ] {
         check(&format!("{request:?}"), &of_replica(&request), expect);
     }

@@ -1,4 +1,4 @@
-//! Events are kept for an hour.
+//! Events that are in the log, while a replica is too old for their own store, are kept for an hour.
 
 use std::time::Duration;
 

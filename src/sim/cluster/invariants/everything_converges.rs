@@ -41,7 +41,11 @@ fn check(history: &History) -> Result<(), String> {
     } else {
         let ends = history.end.replicas.iter().map(|(slot, replica)| {
             let newest = replica.objects.values().map(|(revision, _)| *revision).max();
-            format!("n{slot}: newest {newest:?}, led by {:?}, members {:?}", replica.leader, replica.members)
+            let event = replica.events.values().max();
+            format!(
+                "n{slot}: newest {newest:?} and event {event:?}, led by {:?}, members {:?}",
+                replica.leader, replica.members
+            )
         });
         Err(format!("not within {CONVERGES_WITHIN:?}: {}", ends.collect::<Vec<_>>().join("; ")))
     }

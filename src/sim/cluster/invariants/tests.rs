@@ -92,6 +92,7 @@ fn every_breach_is_found_by_its_invariant() {
     breaks("INV-C8", |history| history.followers.iter_mut().for_each(|one| one.refused.push((2, 5))));
     breaks("INV-C13", |history| history.doubles.push("twice".into()));
     breaks("INV-C14", |history| history.end.unsettled.push("lacks a pod".into()));
+    breaks("INV-C18", |history| history.wrong_events.push("twice".into()));
     breaks("INV-C17", |history| history.end.leftovers.push("volumes".into()));
     breaks("INV-C15", |history| history.alarms.push("differs".into()));
     breaks("INV-C10", |history| history.end.agreed = None);
