@@ -14,7 +14,7 @@ const MEGABYTE: f64 = 1024.0 * 1024.0;
 
 pub async fn run(plan: &Plan) -> Result<(), Failure> {
     let objects = plan.objects;
-    println!("\n{objects} objects of 3 KB, {} MB (reach for 1,000,000: start in 10 s)", objects * 3 / 1024);
+    println!("\n{objects} objects of 3 KB, {} MB (reach for 1,000,000: start in 2 s, 300 MB)", objects * 3 / 1024);
     println!("{:<34} {:>9} {:>9} {:>9} {:>12}", "who", "fill s", "start s", "CPU s", "resident MB");
     let authority = Authority::new();
     let dir = plan.dir.join("objects");
@@ -26,7 +26,7 @@ pub async fn run(plan: &Plan) -> Result<(), Failure> {
     etcd.kill(0);
     let before = Instant::now();
     etcd.restart(0).await?;
-    line("etcd, one member", filled, before.elapsed(), etcd.pid(0))
+    line("etcd, one member, after kill -9", filled, before.elapsed(), etcd.pid(0))
 }
 
 fn shoal(plan: &Plan, authority: &Authority, dir: std::path::PathBuf) -> Result<(), Failure> {
@@ -38,12 +38,15 @@ fn shoal(plan: &Plan, authority: &Authority, dir: std::path::PathBuf) -> Result<
     let mut member = Member::start(settings.clone())?;
     member.ask(&Command::Fill { objects: plan.objects, bytes: BYTES })?;
     let filled = before.elapsed();
-    member.ask(&Command::Close)?;
-    drop(member);
-    let before = Instant::now();
-    let mut member = Member::start(settings)?;
-    member.ask(&Command::CatchUp)?;
-    line("shoal, one member", filled, before.elapsed(), member.pid())
+    for who in ["shoal, one member, after kill -9", "shoal, one member, after a stop"] {
+        drop(member);
+        let before = Instant::now();
+        member = Member::start(settings.clone())?;
+        member.ask(&Command::CatchUp)?;
+        line(who, filled, before.elapsed(), member.pid())?;
+        member.ask(&Command::Close)?;
+    }
+    Ok(())
 }
 
 fn line(who: &str, filled: Duration, start: Duration, pid: u32) -> Result<(), Failure> {

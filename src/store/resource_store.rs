@@ -87,6 +87,29 @@ impl<'a> ResourceStore<'a> {
         page.read()
     }
 
+    /// See [`Store::scan`]; at the newest revision.
+    ///
+    /// # Errors
+    /// As there.
+    pub fn scan(self, scope: &Scope, mut visit: impl FnMut(Arc<Record>)) -> Result<Revision, Error> {
+        let Some(side) = self.side() else { return self.store.scan(scope, None, visit) };
+        let all = side.copy.lock().state.read().select(scope, None, None, 0)?;
+        let revision = all.revision;
+        all.records().try_for_each(|record| record.map(&mut visit))?;
+        Ok(revision)
+    }
+
+    /// See [`Store::get_at`].
+    ///
+    /// # Errors
+    /// As there.
+    pub fn get_at(self, key: &ObjectKey, at: Revision) -> Result<Option<Arc<Record>>, Error> {
+        let Some(side) = self.side() else { return self.store.get_at(key, at) };
+        let copy = side.copy.lock();
+        copy.check_not_lost(at)?;
+        copy.state.read().get_at(key, at)
+    }
+
     /// See [`Store::watch`]. A revision that was lost counts as compacted.
     ///
     /// # Errors

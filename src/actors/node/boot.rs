@@ -275,6 +275,7 @@ fn store_options(settings: &NodeSettings, remembered: &Remembered) -> StoreOptio
     StoreOptions {
         sides: vec![Retention { keep, max_bytes, ..Retention::EVENTS }],
         snapshot_bytes: settings.store.snapshot_bytes,
+        cache_bytes: settings.store.cache,
         history_age: settings.store.history,
         raft_id: remembered.raft_id,
         role: if remembered.founder { Role::Found } else { Role::Join },

@@ -55,7 +55,7 @@ pub(super) fn is_waiting(object: &Object) -> bool {
 impl SchedulerIndex {
     /// Every node that is not being deleted, in name order. `snapshot` is the one that keeps this index.
     pub fn nodes<'s>(&'s self, snapshot: &'s Snapshot) -> impl Iterator<Item = Result<&'s NodeState, DecodeError>> {
-        self.nodes.into_iter().map(|(_, cell)| {
+        self.nodes.values().map(|cell| {
             let state = cell.state.get_or_init(|| NodeState::read(Arc::clone(cell.info()?), snapshot));
             state.as_ref().map_err(Clone::clone)
         })
@@ -73,8 +73,8 @@ impl SchedulerIndex {
 
     /// The waiting pods whose demand is `wanted`.
     pub fn waiting(&self, wanted: impl Fn(&Demand) -> bool) -> Vec<ObjectKey> {
-        let groups = self.groups.into_iter().filter(|(_, group)| group.demand().is_ok_and(&wanted));
-        groups.flat_map(|(_, group)| self.members.group(&group.id)).cloned().collect()
+        let groups = self.groups.values().filter(|group| group.demand().is_ok_and(&wanted));
+        groups.flat_map(|group| self.members.group(&group.id)).cloned().collect()
     }
 
     pub fn nominated(&self) -> &Map<ObjectKey, Arc<str>> {
@@ -89,7 +89,7 @@ impl SchedulerIndex {
     }
 
     fn pods_changed(&mut self, node: &str) {
-        if let Some(cell) = self.nodes.get_mut_cow(node) {
+        if let Some(cell) = self.nodes.get_mut(node) {
             *cell = Arc::new(NodeCell {
                 object: Arc::clone(&cell.object),
                 info: Arc::clone(&cell.info),
@@ -105,22 +105,22 @@ impl SchedulerIndex {
             let id = format!("{} {}", pod.revision, pod.key).into();
             let group =
                 Arc::new(Group { id, signature: Arc::clone(&signature), first: Arc::clone(pod), demand: Cell::new() });
-            self.groups.insert_cow(signature, Arc::clone(&group));
+            self.groups.insert(signature, Arc::clone(&group));
             group
         });
         self.members.insert(Arc::clone(&group.id), &pod.key);
-        self.waiting.insert_cow(pod.key.clone(), group);
+        self.waiting.insert(pod.key.clone(), group);
         if let Some(node) = summary.and_then(|summary| summary.nominated) {
-            self.nominated.insert_cow(pod.key.clone(), node.into());
+            self.nominated.insert(pod.key.clone(), node.into());
         }
     }
 
     fn leave(&mut self, pod: &ObjectKey) {
-        let Some(group) = self.waiting.remove_cow(pod) else { return };
-        self.nominated.remove_cow(pod);
+        let Some(group) = self.waiting.remove(pod) else { return };
+        self.nominated.remove(pod);
         self.members.remove(Arc::clone(&group.id), pod);
         if self.members.group(&group.id).next().is_none() {
-            self.groups.remove_cow(&group.signature);
+            self.groups.remove(&group.signature);
         }
     }
 }
@@ -133,11 +133,11 @@ impl Projection for SchedulerIndex {
             self.join(object);
         } else if object.key.is(id::NODES) && !object.is_terminating() {
             let cell = NodeCell { object: Arc::clone(object), info: Arc::default(), state: Cell::new() };
-            self.nodes.insert_cow(Arc::clone(&object.key.name), Arc::new(cell));
+            self.nodes.insert(Arc::clone(&object.key.name), Arc::new(cell));
         } else if object.key.is(id::SERVICES)
             && let Some(selector) = spec::selector(object)
         {
-            self.services.insert_cow(object.key.clone(), Arc::new(selector));
+            self.services.insert(object.key.clone(), Arc::new(selector));
         }
     }
 
@@ -147,9 +147,9 @@ impl Projection for SchedulerIndex {
         } else if is_waiting(object) {
             self.leave(&object.key);
         } else if object.key.is(id::NODES) {
-            self.nodes.remove_cow(&object.key.name);
+            self.nodes.remove(&object.key.name);
         } else if object.key.is(id::SERVICES) {
-            self.services.remove_cow(&object.key);
+            self.services.remove(&object.key);
         }
     }
 }
