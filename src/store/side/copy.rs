@@ -45,7 +45,7 @@ pub struct SideCopy {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct SideHead {
     gaps: Vec<Gap>,
-    pub marks: Vec<Mark>,
+    pub marks: Vec<AgeMark>,
     /// Of the values that exist now.
     bytes: u64,
 }
@@ -59,7 +59,7 @@ struct Gap {
 
 /// What was written from a revision on, up to the next mark, was written within one step after a time.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub struct Mark {
+pub struct AgeMark {
     from: Revision,
     at: Timestamp,
 }
@@ -75,12 +75,12 @@ pub struct Entry {
 
 /// What brings a copy from one revision to another.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Changes {
+pub struct ChangeBatch {
     pub after: Revision,
     pub upto: Revision,
     pub entries: Vec<Entry>,
     gaps: Vec<Gap>,
-    marks: Vec<Mark>,
+    marks: Vec<AgeMark>,
     /// Whether the sender has more.
     pub more: bool,
 }
@@ -112,10 +112,10 @@ impl SideCopy {
     }
 
     /// This empty one with the objects of another at `revision`, and no history.
-    pub fn filled(mut self, revision: Revision, mut objects: Vec<Entry>, marks: Vec<Mark>) -> Result<Self, Error> {
+    pub fn filled(mut self, revision: Revision, mut objects: Vec<Entry>, marks: Vec<AgeMark>) -> Result<Self, Error> {
         objects.sort_unstable_by_key(|entry| entry.revision);
         let (after, gaps) = (Revision(0), Vec::new());
-        self.take(Changes { after, upto: revision, entries: objects, gaps, marks, more: false })?;
+        self.take(ChangeBatch { after, upto: revision, entries: objects, gaps, marks, more: false })?;
         self.state.write().jump(revision);
         Ok(Self { unwritten: 0, ..self })
     }
@@ -176,14 +176,14 @@ impl SideCopy {
         let (revision, puts) = (Revision(self.revision().0 + 1), op.action != OpAction::Delete);
         self.apply(&Txn::one(op, cause), revision)?;
         if puts && self.head.marks.last().is_none_or(|mark| now >= mark.at + keep / MARKS) {
-            self.head.marks.push(Mark { from: revision, at: now });
+            self.head.marks.push(AgeMark { from: revision, at: now });
         }
         self.reach(revision);
         Ok(revision)
     }
 
     /// The next changes after a revision; `None` where that is not in this copy's history.
-    pub fn changes(&self, after: Revision) -> Option<Changes> {
+    pub fn changes(&self, after: Revision) -> Option<ChangeBatch> {
         self.check_retained(after).ok()?;
         let (all, reached) = self.state.read().changes(&Scope::ALL, after, BATCH).ok()?;
         let entries = batch(all.iter().map(|change| {
@@ -194,15 +194,15 @@ impl SideCopy {
         let upto = entries.last().filter(|_| entries.len() < all.len()).map_or(reached, |last| last.revision);
         let gaps = self.head.gaps.iter().filter(|gap| after <= gap.last && gap.first <= upto).copied().collect();
         let marks = self.head.marks.iter().filter(|mark| after < mark.from && mark.from <= upto).copied().collect();
-        Some(Changes { after, upto, entries, gaps, marks, more: upto < self.revision() })
+        Some(ChangeBatch { after, upto, entries, gaps, marks, more: upto < self.revision() })
     }
 
     /// Takes in changes that follow this copy's revision.
     ///
     /// # Errors
     /// [`Error::Invalid`] where they do not; nothing was changed.
-    pub fn take(&mut self, changes: Changes) -> Result<(), Error> {
-        let Changes { after, upto, entries, gaps, marks, .. } = changes;
+    pub fn take(&mut self, changes: ChangeBatch) -> Result<(), Error> {
+        let ChangeBatch { after, upto, entries, gaps, marks, .. } = changes;
         let revisions = [after].into_iter().chain(entries.iter().map(|entry| entry.revision));
         let ends_in_time = entries.last().map_or(after, |last| last.revision) <= upto;
         if after != self.revision() || !ends_in_time || !revisions.is_sorted_by(|one, next| one < next) {
@@ -250,7 +250,7 @@ impl SideCopy {
         let (beyond, marks) = (Revision(self.revision().0 + 1), &mut self.head.marks);
         // A clock that was ahead must not keep objects for longer.
         marks.iter_mut().for_each(|mark| mark.at = mark.at.min(now));
-        let left = |mark: &Mark| (mark.at + keep / MARKS + keep).since(now);
+        let left = |mark: &AgeMark| (mark.at + keep / MARKS + keep).since(now);
         let old = marks.iter().take_while(|mark| left(mark).is_zero()).count();
         let next = marks.get(old);
         ((old > 0).then(|| next.map_or(beyond, |mark| mark.from)), next.map(left))

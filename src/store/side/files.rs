@@ -1,7 +1,7 @@
 //! A side store's directory: a table with the last checkpoint, and a journal of the changes since. No writer waits for either.
 //!
 //! A checkpoint merges files of the table, which is too much for every second. The journal is frames of length, checksum and
-//! [`Changes`]; whatever is torn or damaged in it ends it.
+//! [`ChangeBatch`]; whatever is torn or damaged in it ends it.
 
 use std::io;
 use std::path::PathBuf;
@@ -10,7 +10,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::copy::{Changes, SideCopy};
+use super::copy::{ChangeBatch, SideCopy};
 use crate::persisted::{StateFiles, StateHome};
 use crate::{Error, StoreOptions, damaged, disk_error};
 use shoal_model::{ResourceId, Revision};
@@ -136,7 +136,7 @@ impl SideFiles {
         Ok((bytes.len() - rest.len()) as u64)
     }
 
-    fn append(&mut self, changes: &Changes, end: u64) -> Result<(), Error> {
+    fn append(&mut self, changes: &ChangeBatch, end: u64) -> Result<(), Error> {
         let body = rmp_serde::to_vec(changes).map_err(|_| Error::Invalid)?;
         let length = u32::try_from(body.len()).map_err(|_| Error::Invalid)?;
         let frame = [&length.to_le_bytes()[..], &crc32fast::hash(&body).to_le_bytes(), &body].concat();
@@ -203,7 +203,7 @@ impl SideFiles {
 }
 
 /// The frame that `bytes` begin with, and what follows it.
-fn frame(bytes: &[u8]) -> Option<(Changes, &[u8])> {
+fn frame(bytes: &[u8]) -> Option<(ChangeBatch, &[u8])> {
     let (length, rest) = bytes.split_first_chunk()?;
     let (checksum, rest) = rest.split_first_chunk()?;
     let (body, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::copy::{Entry, Mark};
+use super::copy::{AgeMark, Entry};
 use super::requests::{LONGEST_WAIT, SideAnswer, SideRequest};
 use super::{RETRY, SideStore};
 use crate::Error;
@@ -77,7 +77,7 @@ impl SideStore {
         }
     }
 
-    async fn pull_whole(&self, node: &str, at: Revision, marks: Vec<Mark>) -> Result<(), Error> {
+    async fn pull_whole(&self, node: &str, at: Revision, marks: Vec<AgeMark>) -> Result<(), Error> {
         let resource = self.retention.resource;
         let (mut objects, mut bytes) = (Vec::<Entry>::new(), 0);
         loop {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::copy::{Changes, Entry, Mark};
+use super::copy::{AgeMark, ChangeBatch, Entry};
 use super::{PATIENCE, SideStore};
 use crate::forward::ForwardTarget;
 use crate::raft::Peer;
@@ -56,13 +56,13 @@ pub enum SideAnswer {
     /// To `Revision` and `Wait`.
     Revision(Revision),
     /// To `Changes`.
-    Changes(Changes),
+    Changes(ChangeBatch),
     /// To `Changes`, where the revision is not in the history here: a whole copy is needed.
     Whole {
         /// As of this revision.
         at: Revision,
         /// How old its objects are.
-        marks: Vec<Mark>,
+        marks: Vec<AgeMark>,
     },
     /// To `Page`; empty behind the last object.
     Page(Vec<Entry>),

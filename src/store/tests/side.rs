@@ -189,7 +189,6 @@ async fn orderers_die_and_no_revision_is_used_twice_watches_are_exact_or_end_and
             eventually("another leads", || leader_of(&others).is_some()).await;
             work(&others, &mut informers, &said, &mut rng, 20).await;
             if dies {
-                stores[at].close().await;
                 stores[at] = start(&net, at, &disks).await;
             }
             net.heal();
@@ -283,6 +282,7 @@ async fn the_oldest_go_by_size_and_by_age_also_after_a_restart() {
         tell(&store, &name.to_string()).await;
         sleep(SECOND / 10).await;
     }
+    sleep(SECOND).await;
     let (kept, stats) = (read(&store).await, store.side_stats().remove(0));
     assert!((8_000..=10_000).contains(&stats.bytes), "{stats:?}");
     assert_eq!(kept.iter().map(|(.., value)| value.len() as u64).sum::<u64>(), stats.bytes);
