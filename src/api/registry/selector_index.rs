@@ -14,7 +14,7 @@ use crate::options::ListOptions;
 use shoal_kube::resource::Resource;
 use shoal_model::selector::FieldTerm;
 use shoal_model::{ObjectKey, Revision, Scope};
-use shoal_store::{ChangeKind, Record, Store, Watch};
+use shoal_store::{ChangeKind, Record, ResourceStore, Watch};
 use shoal_view::Stored as _;
 
 /// Fewer objects are scanned.
@@ -26,9 +26,12 @@ const COLUMNS: usize = 5;
 /// A cell that was not read yet.
 const UNREAD: u32 = u32::MAX;
 
-/// The tables, by stored resource.
+/// A stored resource, and whether it has left the log: a table follows one store.
+type Source = (String, bool);
+
+/// The tables.
 #[derive(Default)]
-pub struct SelectorIndex(Mutex<BTreeMap<String, Arc<Mutex<Table>>>>);
+pub struct SelectorIndex(Mutex<BTreeMap<Source, Arc<Mutex<Table>>>>);
 
 /// What a selector matches.
 #[derive(Default)]
@@ -76,13 +79,13 @@ impl SelectorIndex {
     /// The first page of a list at the newest revision. `None` where the caller has to scan, as for a small scope.
     pub fn select(
         &self,
-        store: &Store,
+        store: ResourceStore<'_>,
         resource: &Resource,
         scope: &Scope,
         options: &ListOptions,
     ) -> Option<(Matches, Revision)> {
         store.count(scope).filter(|count| *count >= MIN_OBJECTS)?;
-        let table = self.table(resource.storage().to_string());
+        let table = self.table((resource.storage().to_string(), store.is_off_the_log()));
         let mut table = table.lock();
         let whole = Scope::resource(resource.storage(), None);
         let revision = table.catch_up().or_else(|| table.relist(store, whole))?;
@@ -93,7 +96,7 @@ impl SelectorIndex {
         Some((matches?, revision))
     }
 
-    fn table(&self, resource: String) -> Arc<Mutex<Table>> {
+    fn table(&self, resource: Source) -> Arc<Mutex<Table>> {
         let mut tables = self.0.lock();
         if tables.len() >= MAX_TABLES && !tables.contains_key(&resource) {
             tables.pop_first();
@@ -118,9 +121,9 @@ impl Table {
     }
 
     /// Starts from a list. Versions that the table has already keep their cells.
-    fn relist(&mut self, store: &Store, whole: Scope) -> Option<Revision> {
+    fn relist(&mut self, store: ResourceStore<'_>, whole: Scope) -> Option<Revision> {
         let (mut before, mut rows) = (std::mem::take(&mut self.rows), Vec::new());
-        let revision = store.scan(&whole, None, |record| {
+        let revision = store.scan(&whole, |record| {
             let same = before.remove(&record.key).filter(|row| row.modified == record.modified);
             rows.push((record.key.clone(), same.unwrap_or_else(|| Row::of(&record))));
         });
@@ -132,7 +135,7 @@ impl Table {
     /// `None` where a version was compacted meanwhile.
     fn select(
         &mut self,
-        (store, at): (&Store, Revision),
+        (store, at): (ResourceStore<'_>, Revision),
         resource: &Resource,
         scope: &Scope,
         options: &ListOptions,
