@@ -28,8 +28,8 @@ pub struct Services {
     slices: Map<(ObjectKey, Arc<str>), Arc<SliceFacts>>,
     /// Cluster addresses, and whose they are.
     addresses: Map<IpAddr, ObjectKey>,
-    /// Endpoints with names of their own, by address and service.
-    named: Map<(IpAddr, ObjectKey), Arc<str>>,
+    /// Endpoints with names of their own, by address, service and slice: one that moves is in two slices for a while.
+    named: Map<(IpAddr, ObjectKey, Arc<str>), Arc<str>>,
 }
 
 /// An endpoint at a port of its service.
@@ -77,9 +77,11 @@ impl Services {
 
     /// Services that name an endpoint at this address, and the name.
     pub fn named(&self, address: IpAddr) -> impl Iterator<Item = (&ObjectKey, &Arc<str>)> {
-        let from = (address, ObjectKey::new(id::SERVICES, "", ""));
+        let from = (address, ObjectKey::new(id::SERVICES, "", ""), Arc::<str>::from(""));
         let all = self.named.range((Bound::Included(from), Bound::Unbounded));
-        all.take_while(move |((of, _), _)| *of == address).map(|((_, key), name)| (key, name))
+        let own = all.take_while(move |((of, ..), _)| *of == address).map(|((_, key, _), name)| (key, name));
+        let mut last = None;
+        own.filter(move |(key, _)| last.replace(*key) != Some(*key))
     }
 
     /// The slices of a service, in the order of their names.
@@ -119,7 +121,7 @@ impl Projection for Services {
             self.services.insert_cow(key, Arc::new(facts));
         } else if let Some(facts) = SliceFacts::read(object) {
             for (address, name) in hostnames(&facts) {
-                self.named.insert_cow((address, key.clone()), Arc::clone(name));
+                self.named.insert_cow((address, key.clone(), Arc::clone(&object.key.name)), Arc::clone(name));
             }
             self.slices.insert_cow((key, Arc::clone(&object.key.name)), Arc::new(facts));
         }
@@ -130,7 +132,7 @@ impl Projection for Services {
         if !object.key.is(id::SERVICES) {
             let gone = self.slices.remove_cow(&(key.clone(), Arc::clone(&object.key.name)));
             for (address, _) in gone.iter().flat_map(|facts| hostnames(facts)) {
-                self.named.remove_cow(&(address, key.clone()));
+                self.named.remove_cow(&(address, key.clone(), Arc::clone(&object.key.name)));
             }
             return;
         }

@@ -215,6 +215,15 @@ mod tests {
     }
 
     #[test]
+    fn a_hostname_that_is_overridden_is_not_below_the_subdomain() {
+        let spec = json!({ "containers": [], "hostname": "own", "subdomain": "grp", "hostnameOverride": "x.example" });
+        assert_eq!(named("a", spec.clone()).unwrap(), "x.example");
+        let pod = serde_json::from_value(json!({ "metadata": { "name": "a" }, "spec": spec })).unwrap();
+        let hosts = hosts(&pod, &["10.0.0.1".parse().unwrap()], "cluster.local");
+        assert!(hosts.ends_with("\n10.0.0.1\tx.example\n"), "{hosts}");
+    }
+
+    #[test]
     fn a_resolver_gets_no_more_than_it_looks_at_and_the_owner_hears_of_the_rest() {
         let conf = |servers: &[&str], searches: usize| {
             let searches: Vec<String> = (0..searches).map(|n| format!("s{n}.example")).collect();

@@ -36,6 +36,7 @@ pub(super) const PLUGINS: &[PluginRow] = &[
     row("VolumeZone", 0, volumes::zone),
     PluginRow { requeue: topology_spread::requeue, ..row("PodTopologySpread", 2, topology_spread::prepare) },
     PluginRow { requeue: pod_affinity::requeue, ..row("InterPodAffinity", 2, pod_affinity::prepare) },
+    row("DynamicResources", 0, node_rules::devices),
     PluginRow { filters: false, ..row("NodeResourcesBalancedAllocation", 1, resources::balance) },
     PluginRow { filters: false, ..row("ImageLocality", 1, image_locality::prepare) },
     row("NodeDeclaredFeatures", 0, node_rules::features),

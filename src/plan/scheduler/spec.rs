@@ -23,7 +23,7 @@ macro_rules! kept {
 
 kept!(Spec {
     active_deadline_seconds, affinity, host_network, host_users, node_selector, os, overhead, preemption_policy, priority,
-    resources, scheduler_name, scheduling_gates, tolerations, topology_spread_constraints;
+    resource_claims, resources, scheduler_name, scheduling_gates, tolerations, topology_spread_constraints;
     containers: Vec<Container>, init_containers: Vec<Container>, volumes: Vec<Volume>
 });
 kept!(Container { image, ports, resources, restart_policy, restart_policy_rules; });

@@ -7,13 +7,41 @@ use rand::{Rng as _, SeedableRng};
 
 use super::*;
 use crate::Projection;
+use crate::flow::{FlowRequest, Flows};
+use crate::net::services::Services;
+use crate::rights::{Access, Rights};
 
 /// Changes in a history.
 const CHANGES: u64 = 1500;
 const NODES: [&str; 3] = ["n0", "n1", "n2"];
 
-/// The contract of a projection. `look` shows all that is in it.
+/// The contract of a projection of pods. `look` shows all that is in it.
 pub(crate) fn holds<P: Projection, T: PartialEq + Debug>(look: impl Fn(&P, &Snapshot) -> T) {
+    holds_through(change, look);
+}
+
+/// The same for objects that `draw` makes, with their resource: each is stored, removed, or made unreadable.
+fn holds_of<P: Projection>(draw: fn(&mut ChaCha12Rng) -> (ResourceId, Value), look: impl Fn(&P) -> Vec<String>) {
+    let change = |snapshot: &mut Snapshot, at: u64, rng: &mut ChaCha12Rng| {
+        let (resource, mut body) = draw(rng);
+        body["metadata"]["uid"] = format!("uid-{at}").into();
+        let text = |pointer: &str| shoal_kube::json::text(&body, pointer);
+        let key = ObjectKey::new(resource, text("/metadata/namespace"), text("/metadata/name"));
+        store(snapshot, key, at, &body, rng);
+    };
+    let most = std::cell::Cell::new(0);
+    holds_through(change, |projection: &P, _| {
+        let seen = look(projection);
+        most.set(most.get().max(seen.len()));
+        seen
+    });
+    assert!(most.get() > 3, "the history fills it");
+}
+
+fn holds_through<P: Projection, T: PartialEq + Debug>(
+    change: impl Fn(&mut Snapshot, u64, &mut ChaCha12Rng),
+    look: impl Fn(&P, &Snapshot) -> T,
+) {
     let look = |snapshot: &Snapshot| look(&snapshot.projection(), snapshot);
     let mut rng = ChaCha12Rng::seed_from_u64(10);
     let mut kept = Snapshot::default();
@@ -53,6 +81,10 @@ fn change(snapshot: &mut Snapshot, at: u64, rng: &mut ChaCha12Rng) {
     if rng.random_bool(0.8) {
         body["spec"]["nodeName"] = NODES[rng.random_range(0..3)].into();
     }
+    store(snapshot, key, at, &body, rng);
+}
+
+fn store(snapshot: &mut Snapshot, key: ObjectKey, at: u64, body: &Value, rng: &mut ChaCha12Rng) {
     match rng.random_range(0..10) {
         0..=2 => drop(snapshot.remove(&key)),
         3 => snapshot.put(Arc::new(Object::read(key, Revision(at), "{".into()))),
@@ -92,4 +124,93 @@ fn shown(snapshot: &Snapshot) -> Vec<Vec<ObjectKey>> {
     all.extend(NODES.map(|node| keys(snapshot.pods_on(node))));
     all.extend(["o0", "o1", "o2"].map(|owner| keys(snapshot.owned_by(owner))));
     all
+}
+
+fn one_of<const N: usize, T: Copy>(all: [T; N], rng: &mut ChaCha12Rng) -> T {
+    all[rng.random_range(0..N)]
+}
+
+#[test]
+fn rights_kept_by_changes_are_those_of_all_roles_and_bindings() {
+    let draw = |rng: &mut ChaCha12Rng| {
+        let resource = one_of([id::ROLES, id::ROLE_BINDINGS, id::CLUSTER_ROLES, id::CLUSTER_ROLE_BINDINGS], rng);
+        let namespace = if resource.plural.starts_with("cluster") { "" } else { one_of(["a", "b"], rng) };
+        let mut body = json!({ "metadata": { "name": one_of(["x", "y"], rng), "namespace": namespace } });
+        if resource.plural.ends_with("roles") {
+            body["rules"] = json!([{ "verbs": [one_of(["get", "list", "watch"], rng)] }]);
+        } else {
+            let (kind, name) = (one_of(["Role", "ClusterRole"], rng), one_of(["x", "y"], rng));
+            body["roleRef"] = json!({ "apiGroup": "", "kind": kind, "name": name });
+            let subject = |_| json!({ "kind": one_of(["User", "Group"], rng), "name": one_of(["m", "n"], rng) });
+            body["subjects"] = (0..2).map(subject).collect();
+        }
+        (resource, body)
+    };
+    holds_of(draw, |rights: &Rights| {
+        let asked = ["m", "n"].into_iter().flat_map(|name| ["", "a", "b"].map(|namespace| (name, namespace)));
+        let rules = |(name, namespace): (&'static str, &'static str)| {
+            let all = rights.rules(name, [name].into_iter(), namespace);
+            all.map(move |rule| format!("{name} {namespace} {:?}", rule.verbs))
+        };
+        asked.flat_map(rules).collect()
+    });
+}
+
+#[test]
+fn flows_kept_by_changes_are_those_of_all_schemas_and_levels() {
+    const USERS: [&str; 3] = ["m", "n", "o"];
+    let draw = |rng: &mut ChaCha12Rng| {
+        let (metadata, number) = (json!({ "name": one_of(["x", "y", "z"], rng) }), rng.random_range(1..4));
+        let rule = json!({
+            "subjects": [{ "kind": "User", "user": { "name": one_of(USERS, rng) } }],
+            "nonResourceRules": [{ "verbs": ["*"], "nonResourceURLs": ["*"] }],
+        });
+        let level = json!({ "name": one_of(["x", "y"], rng) });
+        let (resource, spec) = if rng.random() {
+            (
+                id::FLOW_SCHEMAS,
+                json!({ "matchingPrecedence": number, "priorityLevelConfiguration": level, "rules": [rule] }),
+            )
+        } else {
+            (id::PRIORITY_LEVELS, json!({ "type": "Limited", "limited": { "nominalConcurrencyShares": number } }))
+        };
+        (resource, json!({ "metadata": metadata, "spec": spec }))
+    };
+    holds_of(draw, |flows: &Flows| {
+        let of = |user| flows.of(&FlowRequest { user, groups: &[], access: Access::Path { verb: "get", path: "/" } });
+        let levels = flows.levels().map(|level| format!("{level:?}"));
+        levels.chain(USERS.into_iter().filter_map(of).map(|flow| format!("{flow:?}"))).collect()
+    });
+}
+
+#[test]
+fn services_kept_by_changes_are_those_of_all_services_and_slices() {
+    const SERVICES: [(&str, &str); 2] = [("x", "10.96.0.1"), ("y", "10.96.0.2")];
+    const PODS: [&str; 2] = ["10.0.0.1", "10.0.0.2"];
+    let draw = |rng: &mut ChaCha12Rng| {
+        let (name, address) = one_of(SERVICES, rng);
+        if rng.random_bool(0.3) {
+            let address = one_of([address, "None"], rng);
+            let spec =
+                json!({ "clusterIP": address, "clusterIPs": [address], "ports": [{ "port": rng.random_range(1..9) }] });
+            return (id::SERVICES, json!({ "metadata": { "name": name, "namespace": "a" }, "spec": spec }));
+        }
+        let labels = json!({ "kubernetes.io/service-name": name });
+        let metadata = json!({ "name": one_of(["s", "t", "u"], rng), "namespace": "a", "labels": labels });
+        let endpoint = json!({ "addresses": [one_of(PODS, rng)], "hostname": one_of(["h", "i"], rng) });
+        (id::ENDPOINT_SLICES, json!({ "metadata": metadata, "addressType": "IPv4", "endpoints": [endpoint] }))
+    };
+    holds_of(draw, |services: &Services| {
+        let mut seen = Vec::new();
+        for (name, address) in SERVICES {
+            let key = ObjectKey::new(id::SERVICES, "a", name);
+            seen.extend(services.get(&key).map(|facts| format!("{facts:?}")));
+            seen.extend(services.at(address.parse().unwrap()).map(ToString::to_string));
+            seen.extend(services.slices(&key).map(|slice| format!("{name} {slice:?}")));
+        }
+        for pod in PODS {
+            seen.extend(services.named(pod.parse().unwrap()).map(|named| format!("{pod} {named:?}")));
+        }
+        seen
+    });
 }

@@ -86,7 +86,7 @@ fn namespaces_are_equipped_and_emptied_before_they_go() {
     cluster.delete(&shop, None, None);
     cluster.settle(&all);
     let conditions = cluster.value(&shop)["status"]["conditions"].clone();
-    let remaining = ["configmaps", "pods", "replicasets.apps", "serviceaccounts"]
+    let remaining = ["configmaps.", "pods.", "replicasets.apps", "serviceaccounts."]
         .map(|kind| format!("{kind} has 1 resource instances"));
     assert_eq!(
         conditions[3]["message"],
@@ -97,6 +97,19 @@ fn namespaces_are_equipped_and_emptied_before_they_go() {
     cluster.settle(&all);
     assert!(cluster.names(id::NAMESPACES).iter().all(|name| name != "shop"));
     assert_eq!(cluster.snapshot.in_namespace("shop").count(), 0);
+}
+
+#[test]
+fn a_namespace_that_only_a_finalizer_holds_says_that_its_content_is_gone() {
+    let mut cluster = TestCluster::new();
+    let shop = cluster.put(json!({
+        "apiVersion": "v1", "kind": "Namespace", "metadata": { "name": "shop", "finalizers": ["a/b"] },
+        "spec": { "finalizers": ["kubernetes"] },
+    }));
+    cluster.delete(&shop, None, None);
+    cluster.settle(&[&Namespaces]);
+    assert_eq!(cluster.value(&shop)["status"]["conditions"].as_array().map(Vec::len), Some(5));
+    assert_eq!(cluster.condition(&shop, "NamespaceContentRemaining"), "False/ContentRemoved");
 }
 
 pub(super) fn service(name: &str, spec: Value) -> Value {
@@ -181,6 +194,32 @@ fn a_slice_holds_a_hundred_and_one_pod_changes_one_slice() {
     cluster.edit(&key(id::PODS, "p007"), |pod| pod["status"]["podIP"] = "10.0.1.7".into());
     cluster.settle(&[&EndpointSlices]);
     assert_eq!(cluster.writes.len(), 1, "{:?}", cluster.writes);
+}
+
+#[test]
+fn endpoints_hold_a_thousand_addresses_ready_ones_first_and_say_where_there_are_more() {
+    let mut cluster = TestCluster::new();
+    cluster.put(service("web", json!({ "selector": { "app": "web" }, "ports": [{ "port": 80 }] })));
+    for index in 0..1001 {
+        cluster.put(backend(&format!("p{index}"), &format!("10.0.{}.{}", index / 250, index % 250 + 1), index >= 5));
+    }
+    for (gone, says) in [("none", json!("truncated")), ("p4", Value::Null)] {
+        cluster.remove(&key(id::PODS, gone));
+        cluster.settle(&[&EndpointsOfServices]);
+        let endpoints = cluster.value(&key(id::ENDPOINTS, "web"));
+        let count = |list: &str| endpoints["subsets"][0][list].as_array().unwrap().len();
+        assert_eq!((count("addresses"), count("notReadyAddresses")), (996, 4));
+        assert_eq!(endpoints["metadata"]["annotations"]["endpoints.kubernetes.io/over-capacity"], says);
+    }
+}
+
+#[test]
+fn a_name_elsewhere_has_no_endpoints_whatever_it_selects() {
+    let mut cluster = TestCluster::new();
+    cluster.put(service("web", json!({ "type": "ExternalName", "externalName": "a.b", "selector": { "app": "web" } })));
+    cluster.put(backend("a", "10.0.0.2", true));
+    cluster.settle(&[&EndpointsOfServices, &EndpointSlices]);
+    assert_eq!(cluster.writes, Vec::<String>::new());
 }
 
 #[test]

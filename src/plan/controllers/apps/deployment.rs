@@ -105,6 +105,7 @@ impl Controller for Deployments {
 /// One step forward: whatever changes replica sets ends the step, and the next begins with that change seen.
 fn step(rollout: &mut Rollout, snapshot: &Snapshot) -> Result<(), DecodeError> {
     if rollout.object.is_terminating() {
+        rollout.match_new_set();
         rollout.sync_status_only();
         return Ok(());
     }

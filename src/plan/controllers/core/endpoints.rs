@@ -17,6 +17,12 @@ const MANAGED_BY: &str = "endpoints.kubernetes.io/managed-by";
 const MANAGER: &str = "endpoint-controller";
 /// The label of endpoints whose service has no address of its own.
 pub(crate) const HEADLESS: &str = "service.kubernetes.io/headless";
+/// Most addresses in one object, as Kubernetes sets it, and the annotation that says that there are more. Slices have them all.
+const ADDRESSES_MAX: usize = 1000;
+const OVER_CAPACITY: &str = "endpoints.kubernetes.io/over-capacity";
+
+/// Ready and unready addresses, by the ports that they offer.
+type Groups = BTreeMap<Vec<BackendPort>, (Vec<Value>, Vec<Value>)>;
 
 /// Keeps Endpoints. Its keys are services.
 #[derive(Debug, Default)]
@@ -59,10 +65,12 @@ impl Controller for EndpointsOfServices {
         }
         let backends = backend::of_service(key, &service, snapshot)?;
         let labels = labels(&service);
-        let subsets = subsets(&key.name, &service, &backends);
+        let mut groups = groups(&key.name, &service, &backends);
+        let is_truncated = truncate(&mut groups);
+        let subsets = groups.into_iter().map(|(ports, (ready, unready))| subset(&ports, ready, unready)).collect();
         let command = match current {
-            None => Some(create(key, &labels, &subsets)),
-            Some(current) => change(current, &labels, &subsets)?,
+            None => Some(create(key, &labels, &subsets, is_truncated)),
+            Some(current) => change(current, &labels, &subsets, is_truncated)?,
         };
         Ok(Plan { commands: command.into_iter().collect(), again_after: None })
     }
@@ -79,13 +87,13 @@ fn labels(service: &Service) -> BTreeMap<String, String> {
     labels
 }
 
-/// Ready and unready addresses by ports. A pod that is going is left out unless the service publishes everything.
-fn subsets(name: &str, service: &Service, backends: &[Backend]) -> Value {
+/// A pod that is going is left out unless the service publishes everything.
+fn groups(name: &str, service: &Service, backends: &[Backend]) -> Groups {
     let publish = backend::publishes_not_ready(service);
     let family = backend::families(service).first().copied();
     let has_ports =
         service.spec.as_ref().is_some_and(|spec| spec.ports.as_ref().is_some_and(|ports| !ports.is_empty()));
-    let mut groups: BTreeMap<Vec<BackendPort>, (Vec<Value>, Vec<Value>)> = BTreeMap::new();
+    let mut groups = Groups::new();
     for backend in backends.iter().filter(|backend| publish || !backend.terminating) {
         if has_ports && backend.ports.is_empty() {
             continue;
@@ -105,7 +113,34 @@ fn subsets(name: &str, service: &Service, backends: &[Backend]) -> Value {
         let group = groups.entry(ports).or_default();
         if backend.serving || publish { group.0.push(entry) } else { group.1.push(entry) }
     }
-    groups.into_iter().map(|(ports, (ready, unready))| subset(&ports, ready, unready)).collect()
+    groups
+}
+
+/// Keeps [`ADDRESSES_MAX`] addresses, ready ones first; gives whether there were more.
+fn truncate(groups: &mut Groups) -> bool {
+    let (ready, unready): (Vec<_>, Vec<_>) = groups.values_mut().map(|(ready, unready)| (ready, unready)).unzip();
+    let (mut room, mut is_truncated) = (ADDRESSES_MAX, false);
+    for lists in [ready, unready] {
+        let mut left: usize = lists.iter().map(|list| list.len()).sum();
+        is_truncated |= left > room;
+        // Each list gets its share of the room.
+        for list in lists.into_iter().filter(|list| !list.is_empty()) {
+            let share = (room * list.len()).div_ceil(left);
+            left -= list.len();
+            list.truncate(share);
+            room -= list.len();
+        }
+    }
+    groups.retain(|_, (ready, unready)| !ready.is_empty() || !unready.is_empty());
+    is_truncated
+}
+
+fn annotate(body: &mut Value, is_truncated: bool) {
+    if is_truncated {
+        write::set_at(body, &["metadata", "annotations", OVER_CAPACITY], "truncated");
+    } else if let Some(annotations) = body.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut) {
+        annotations.remove(OVER_CAPACITY);
+    }
 }
 
 fn subset(ports: &[BackendPort], mut ready: Vec<Value>, mut unready: Vec<Value>) -> Value {
@@ -136,7 +171,7 @@ fn render_port(port: &BackendPort) -> Value {
     out
 }
 
-fn create(key: &ObjectKey, labels: &BTreeMap<String, String>, subsets: &Value) -> Command {
+fn create(key: &ObjectKey, labels: &BTreeMap<String, String>, subsets: &Value, is_truncated: bool) -> Command {
     let mut body = json!({
         "apiVersion": "v1", "kind": "Endpoints",
         "metadata": { "name": &*key.name, "namespace": &*key.namespace, "labels": labels },
@@ -144,6 +179,7 @@ fn create(key: &ObjectKey, labels: &BTreeMap<String, String>, subsets: &Value) -
     if subsets.as_array().is_some_and(|subsets| !subsets.is_empty()) {
         write::set(&mut body, "subsets", subsets.clone());
     }
+    annotate(&mut body, is_truncated);
     Command::Create { resource: id::ENDPOINTS, namespace: key.namespace.to_string(), body }
 }
 
@@ -151,13 +187,16 @@ fn change(
     current: &Object,
     labels: &BTreeMap<String, String>,
     subsets: &Value,
+    is_truncated: bool,
 ) -> Result<Option<Command>, DecodeError> {
     let mut body = current.value()?;
     let none = json!([]);
     let same = body.get("subsets").filter(|have| !have.is_null()).unwrap_or(&none) == subsets;
-    if same && current.meta.labels.as_ref() == Some(labels) {
+    let was_truncated = select::annotation(current, OVER_CAPACITY).is_some();
+    if same && current.meta.labels.as_ref() == Some(labels) && was_truncated == is_truncated {
         return Ok(None);
     }
+    annotate(&mut body, is_truncated);
     write::set(&mut body, "subsets", subsets.clone());
     if let Some(meta) = body.get_mut("metadata") {
         write::set(meta, "labels", json!(labels));

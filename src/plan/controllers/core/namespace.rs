@@ -97,7 +97,9 @@ fn empty(namespace: &Object, snapshot: &Snapshot, now: Timestamp) -> Result<Vec<
     let view = namespace.view::<Namespace>()?;
     let held = view.spec.as_ref().and_then(|spec| spec.finalizers.as_ref());
     if !held.is_some_and(|finalizers| finalizers.iter().any(|one| one == FINALIZER)) {
-        return Ok(Vec::new());
+        // Others hold it: whoever asks why it stays sees that its content is not the reason.
+        let contents = snapshot.in_namespace(&namespace.key.name).map(|object| &**object);
+        return Ok(report(namespace, &conditions(contents), now)?.into_iter().collect());
     }
     let contents: Vec<_> = snapshot.in_namespace(&namespace.key.name).collect();
     if contents.is_empty() {
@@ -129,11 +131,18 @@ fn conditions<'a>(contents: impl Iterator<Item = &'a Object>) -> Vec<Condition> 
             *finalizers.entry(finalizer).or_default() += 1;
         }
     }
+    // Kubernetes writes the dot before the group also where that is empty.
+    let dot = |kind: &str| if kind.contains('.') { "" } else { "." };
     let left: Vec<String> =
-        kinds.iter().map(|(kind, count)| format!("{kind} has {count} resource instances")).collect();
+        kinds.iter().map(|(kind, count)| format!("{kind}{} has {count} resource instances", dot(kind))).collect();
     let held: Vec<String> =
         finalizers.iter().map(|(name, count)| format!("{name} in {count} resource instances")).collect();
-    let remaining = format!("Some resources are remaining: {}", left.join(", "));
+    let remaining = if left.is_empty() {
+        ("NamespaceContentRemaining", false, "ContentRemoved", "All content successfully removed".into())
+    } else {
+        let message = format!("Some resources are remaining: {}", left.join(", "));
+        ("NamespaceContentRemaining", true, "SomeResourcesRemain", message)
+    };
     let deleted = "All content successfully deleted, may be waiting on finalization";
     let finalizing = if held.is_empty() {
         (
@@ -160,7 +169,7 @@ fn conditions<'a>(contents: impl Iterator<Item = &'a Object>) -> Vec<Condition> 
             "All legacy kube types successfully parsed".into(),
         ),
         ("NamespaceDeletionContentFailure", false, "ContentDeleted", deleted.into()),
-        ("NamespaceContentRemaining", true, "SomeResourcesRemain", remaining),
+        remaining,
         finalizing,
     ]
 }

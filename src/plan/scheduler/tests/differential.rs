@@ -217,8 +217,8 @@ fn the_engine_decides_as_the_reference_does() {
     let decisions: u64 = std::env::var("SCHEDULER_DECISIONS").map_or(2_000, |count| count.parse().unwrap());
     let mut met = BTreeSet::new();
     (0..decisions / ROUND).for_each(|seed| compare(seed, &mut met));
-    // The volume plugins are tested with the volume controller.
-    for row in PLUGINS.iter().filter(|row| !row.name.contains("Volume")) {
+    // The volume plugins are tested with the volume controller; `DynamicResources` refuses every node.
+    for row in PLUGINS.iter().filter(|row| !row.name.contains("Volume") && row.name != "DynamicResources") {
         assert_eq!(
             ["filter", "score"].map(|part| met.contains(&(row.name, part))),
             [row.filters, row.weight > 0],

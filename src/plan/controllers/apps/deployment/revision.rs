@@ -39,9 +39,7 @@ impl Rollout<'_> {
     /// Finds the set with the deployment's template, or makes it where `create` says so. An old set that has it
     /// becomes the newest again (that is a rollback).
     pub(super) fn find_new_set(&mut self, create: bool, snapshot: &Snapshot) -> Result<(), DecodeError> {
-        self.new = [template::same, template::equivalent]
-            .iter()
-            .find_map(|same| self.sets.iter().position(|set| same(&set.template, &self.spec.template)));
+        self.match_new_set();
         let highest = self.old().filter_map(|index| self.sets.get(index)).map(Set::revision).max().unwrap_or(0);
         match self.new {
             Some(index) => self.renew(index, highest + 1),
@@ -50,6 +48,13 @@ impl Rollout<'_> {
         }
         self.follow_revision();
         Ok(())
+    }
+
+    /// Finds the set with the deployment's template, and changes nothing.
+    pub(super) fn match_new_set(&mut self) {
+        self.new = [template::same, template::equivalent]
+            .iter()
+            .find_map(|same| self.sets.iter().position(|set| same(&set.template, &self.spec.template)));
     }
 
     fn renew(&mut self, index: usize, revision: i64) {

@@ -98,7 +98,8 @@ impl Rollout<'_> {
             return -set.replicas;
         }
         let most = i64::from(self.desired() + self.max_surge());
-        let before = set.remembered_most().filter(|most| *most > 0).or(self.status.replicas).unwrap_or(0).max(1);
+        let mut known = set.remembered_most().into_iter().chain(self.status.replicas);
+        let Some(before) = known.find(|most| *most > 0) else { return 0 };
         let size = i64::from(set.replicas) * most;
         let rounded = (2 * size + i64::from(before)).div_euclid(2 * i64::from(before));
         i32::try_from(rounded).unwrap_or(i32::MAX) - set.replicas

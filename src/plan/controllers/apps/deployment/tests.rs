@@ -3,6 +3,8 @@
 use serde_json::{Value, json};
 
 use super::Deployments;
+use crate::Controller as _;
+use crate::command::Propagation;
 use crate::controllers::apps::replicaset::REPLICA_SETS;
 use crate::tests::TestCluster;
 use shoal_kube::resource::id;
@@ -173,6 +175,8 @@ fn a_rolling_update_goes_step_by_step() {
     let mut trace = Trace::start(3, rolling(json!(1), json!(0)), (4, 3));
     trace.set_image("v2");
     trace.finish();
+    let mut own = trace.cluster.writes.iter().filter(|write| write.contains("deployments"));
+    assert!(own.all(|write| write.ends_with("/status")), "the controller makes no new generation");
     let expect = [
         "up replica set #0 from 0 to 1",
         "down replica set #1 from 3 to 2",
@@ -323,4 +327,37 @@ fn a_refused_pod_shows_in_the_deployment_until_pods_can_be_made() {
     let body = trace.cluster.value(&trace.key);
     assert!(body["status"]["conditions"].as_array().unwrap().iter().all(|one| one["type"] != "ReplicaFailure"));
     assert_eq!(trace.images(), ["v2"]);
+}
+
+#[test]
+fn sets_whose_former_total_nobody_knows_are_not_scaled_in_proportion() {
+    let mut trace = Trace::start(10, rolling(json!(3), json!(2)), (13, 0));
+    trace.set_image("v2");
+    trace.settle();
+    let mut cluster = trace.cluster;
+    for mut set in cluster.list(id::REPLICA_SETS) {
+        set["metadata"]["annotations"]["deployment.kubernetes.io/max-replicas"] = "0".into();
+        cluster.put(set);
+    }
+    cluster.edit(&trace.key, |body| {
+        body["status"] = json!({});
+        body["spec"]["replicas"] = 5.into();
+    });
+    let plan = Deployments.reconcile(&trace.key, &cluster.snapshot, cluster.now, &mut cluster.rng).unwrap();
+    plan.commands.into_iter().for_each(|command| assert!(cluster.apply(command)));
+    let mut sizes: Vec<_> = cluster.list(id::REPLICA_SETS).iter().map(|set| set["spec"]["replicas"].as_i64()).collect();
+    sizes.sort_unstable();
+    assert_eq!(sizes, [Some(3), Some(5)], "the largest takes the whole change");
+}
+
+#[test]
+fn a_deployment_that_is_being_deleted_counts_its_pods_and_those_that_end() {
+    let mut trace = Trace::start(2, rolling(json!(1), json!(0)), (3, 0));
+    let pod = ObjectKey::new(id::PODS, "default", &trace.cluster.names(id::PODS)[0]);
+    trace.cluster.edit(&pod, |pod| pod["spec"]["nodeName"] = "n1".into());
+    trace.cluster.delete(&pod, None, None);
+    trace.cluster.delete(&trace.key, Some(Propagation::Foreground), None);
+    trace.settle();
+    assert_eq!(trace.cluster.list(id::REPLICA_SETS)[0]["status"]["terminatingReplicas"], 1);
+    trace.cluster.check_status(&trace.key, json!({ "updatedReplicas": 2, "terminatingReplicas": 1 }));
 }
