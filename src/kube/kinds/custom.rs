@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use json_patch::jsonptr::PointerBuf;
 use serde_json::{Map, Value, json};
 
 use super::{Fields, Rules};
@@ -144,10 +145,7 @@ impl ScalePaths {
     fn of(scale: &Value) -> Option<Self> {
         let pointer = |name: &str| {
             let path = JsonPath::parse(text(scale, name)).ok()?;
-            let names = path.fields()?;
-            Some(
-                names.iter().map(|name| format!("/{}", name.replace('~', "~0").replace('/', "~1"))).collect::<String>(),
-            )
+            Some(PointerBuf::from_tokens(path.fields()?).to_string())
         };
         let selector = pointer("labelSelectorPath").filter(|path| !path.is_empty());
         Some(Self { replicas: pointer("specReplicasPath")?, observed: pointer("statusReplicasPath")?, selector })

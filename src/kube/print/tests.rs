@@ -172,6 +172,8 @@ fn the_other_kinds_show_what_kubectl_shows() {
             "addresses": [{ "type": "InternalIP", "address": "10.1.1.1" }] } });
     let shown = "x NotReady,SchedulingDisabled edge,worker 0s v1 10.1.1.1 <none> <unknown> <unknown> <unknown>";
     check("", "nodes", node, shown);
+    let info = json!({ "status": { "nodeInfo": { "kernelVersion": "6.18", "architecture": "amd64" } } });
+    assert_eq!(show("", "nodes", &info)[8], "6.18 (amd64)");
     check("", "namespaces", json!({ "status": { "phase": "Active" } }), "x Active 60s");
     check("", "configmaps", json!({ "data": { "a": "" }, "binaryData": { "b": "" } }), "x 2 60s");
     check("", "secrets", json!({ "type": "Opaque", "data": { "a": "" } }), "x Opaque 1 60s");

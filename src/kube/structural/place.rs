@@ -2,6 +2,8 @@
 
 use std::fmt::Write as _;
 
+use json_patch::jsonptr::Token;
+
 /// A place and the ones above it.
 #[derive(Debug, Clone, Copy)]
 pub enum Place<'a> {
@@ -33,7 +35,7 @@ impl Place<'_> {
         match self {
             Self::Root(_) => String::new(),
             Self::Field(parent, name) | Self::Key(parent, name) => {
-                format!("{}/{}", parent.pointer(), name.replace('~', "~0").replace('/', "~1"))
+                format!("{}/{}", parent.pointer(), Token::new(*name).encoded())
             }
             Self::Item(parent, at) => format!("{}/{at}", parent.pointer()),
         }
