@@ -14,7 +14,7 @@ use super::identity::{Identity, MASTERS};
 use shoal_kube::resource::{Resource, id};
 use shoal_kube::status::{Reason, Status};
 use shoal_model::selector::FieldSelector;
-use shoal_plan::rights::{Access, Rights};
+use shoal_plan::rights::{Access, PolicyRule, Rights};
 use shoal_view::ObjectCache;
 
 pub use command::action_of;
@@ -121,6 +121,11 @@ pub trait Authorizer: Send + Sync + 'static {
     fn allows(&self, action: &RequestAttributes<'_>) -> bool {
         self.decide(action) == Decision::Allow
     }
+
+    /// What it allows somebody in a namespace, as far as rules can say that.
+    fn rules(&self, _identity: &Identity, _namespace: &str) -> Vec<PolicyRule> {
+        Vec::new()
+    }
 }
 
 /// Several, in the order in which they are asked.
@@ -137,6 +142,10 @@ impl Authorizer for Chain {
             }
         }
         Decision::NoOpinion(reasons.join(", "))
+    }
+
+    fn rules(&self, identity: &Identity, namespace: &str) -> Vec<PolicyRule> {
+        self.0.iter().flat_map(|authorizer| authorizer.rules(identity, namespace)).collect()
     }
 }
 

@@ -2,13 +2,13 @@
 
 use serde_json::{Value, json};
 
-use super::authz::{ALL_FIELDS, Authorizer, Decision, Named, RequestAttributes, is_about_oneself};
+use super::authz::{ALL_FIELDS, Authorizer, Decision, Named, RequestAttributes, is_about_oneself, is_administrator};
 use super::identity::Identity;
 use super::oidc::OidcUsers;
 use super::tokens::ServiceAccountTokens;
 use shoal_kube::catalog::Catalog;
 use shoal_kube::json::{list, text};
-use shoal_kube::resource::{Resource, Verb, id};
+use shoal_kube::resource::{Resource, id};
 use shoal_kube::status::{Cause, Status};
 use shoal_kube::strategy::Requester as _;
 
@@ -47,7 +47,7 @@ impl Reviewer<'_> {
                 json!({ "userInfo": identity.user_info() })
             }
             id::SELF_SUBJECT_ACCESS_REVIEWS => self.access(resource, &body, identity)?,
-            id::SELF_SUBJECT_RULES_REVIEWS => rules(self.catalog, &body, identity, self.authorizer),
+            id::SELF_SUBJECT_RULES_REVIEWS => rules(&body, identity, self.authorizer),
             id::TOKEN_REVIEWS => self.tokens.review(&body, self.others).await,
             _ => self.access(resource, &body, &subject(resource, namespace, &body)?)?,
         };
@@ -107,32 +107,16 @@ fn subject(question: &Resource, namespace: &str, body: &Value) -> Result<Identit
     Ok(Identity::new(user, &groups))
 }
 
-/// What somebody may do in a namespace: all, or what his roles say, and what everybody may.
-fn rules(catalog: &Catalog, body: &Value, identity: &Identity, authorizer: &dyn Authorizer) -> Value {
-    let namespace = text(body, "/spec/namespace");
-    let may = |resource: &Resource, verb: Verb| {
-        let object = Named::of(resource, "", if resource.namespaced { namespace } else { "" }, "");
-        authorizer.allows(&RequestAttributes { identity, verb: verb.as_str(), path: "", object: Some(object) })
-    };
-    let each: Vec<(&Resource, Vec<&str>)> = catalog
-        .resources()
-        .iter()
-        .map(|row| &**row)
-        .map(|row| (row, row.verbs.iter().filter(|verb| may(row, **verb)).map(|verb| verb.as_str()).collect()))
-        .collect();
-    let everything = each.iter().all(|(row, verbs)| verbs.len() == row.verbs.len());
-    let resources: Vec<Value> = if everything {
-        vec![json!({ "apiGroups": ["*"], "resources": ["*"], "verbs": ["*"] })]
-    } else {
-        let some = each.iter().filter(|(_, verbs)| !verbs.is_empty());
-        some.map(|(row, verbs)| json!({ "apiGroups": [row.id.group], "resources": [row.id.plural], "verbs": verbs }))
-            .collect()
-    };
-    let urls: &[&str] =
-        if everything { &["*"] } else { &["/api", "/apis", "/healthz", "/livez", "/openapi", "/readyz", "/version"] };
-    let verbs: &[&str] = if everything { &["*"] } else { &["get"] };
-    json!({
-        "resourceRules": resources, "nonResourceRules": [{ "nonResourceURLs": urls, "verbs": verbs }],
-        "incomplete": false,
-    })
+/// What somebody may do in a namespace: everything, or what his roles say. What a node may depends on its pods, and is no rule.
+fn rules(body: &Value, identity: &Identity, authorizer: &dyn Authorizer) -> Value {
+    if is_administrator(identity) {
+        let objects = json!({ "apiGroups": ["*"], "resources": ["*"], "verbs": ["*"] });
+        let paths = json!({ "nonResourceURLs": ["*"], "verbs": ["*"] });
+        return json!({ "resourceRules": [objects], "nonResourceRules": [paths], "incomplete": false });
+    }
+    let (of_paths, of_objects): (Vec<_>, Vec<_>) = authorizer
+        .rules(identity, text(body, "/spec/namespace"))
+        .into_iter()
+        .partition(|rule| rule.non_resource_urls.as_ref().is_some_and(|paths| !paths.is_empty()));
+    json!({ "resourceRules": of_objects, "nonResourceRules": of_paths, "incomplete": identity.node_name().is_some() })
 }

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use super::{Authorizer, Decision, RequestAttributes};
-use shoal_plan::rights::Rights;
+use crate::identity::Identity;
+use shoal_plan::rights::{PolicyRule, Rights};
 use shoal_view::ObjectCache;
 
 /// Decides for everybody to whom a role was given.
@@ -18,5 +19,10 @@ impl Authorizer for RoleAuthorizer {
         let identity = action.identity;
         let allowed = rights.allow(&identity.user, identity.each_group(), action.access());
         if allowed { Decision::Allow } else { Decision::no_opinion() }
+    }
+
+    fn rules(&self, identity: &Identity, namespace: &str) -> Vec<PolicyRule> {
+        let rights = self.objects.snapshot().projection::<Rights>();
+        rights.rules(&identity.user, identity.each_group(), namespace).cloned().collect()
     }
 }

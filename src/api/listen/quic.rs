@@ -66,6 +66,9 @@ async fn connection(
     service: Arc<Service>,
     until: CancellationToken,
 ) {
+    // A watch that has nothing to send would not notice that its client is gone.
+    let until = until.child_token();
+    let _ends_streams = until.clone().drop_guard();
     let client = ConnectionOrigin { address: quic.remote_address(), via: None };
     let certified = shown.first().and_then(|certificate| identity_of(certificate));
     let peer = Arc::new(Peer { certified, client: Some(client), until: Some(until.clone()) });
@@ -78,7 +81,8 @@ async fn connection(
             () = until.cancelled() => break,
             accepted = connection.accept() => match accepted {
                 Ok(Some(resolver)) => resolver,
-                Ok(None) | Err(_) => break,
+                Ok(None) => break,
+                Err(_) => return,
             },
         };
         let (service, peer) = (Arc::clone(&service), Arc::clone(&peer));
@@ -109,7 +113,11 @@ async fn exchange(
     let (parts, mut body) = service.call(request, peer).await.into_parts();
     send.send_response(http::Response::from_parts(parts, ())).await?;
     while let Some(frame) = body.frame().await {
-        let Ok(frame) = frame else { break };
+        let Ok(frame) = frame else {
+            // An answer that breaks off must not look whole.
+            send.stop_stream(h3::error::Code::H3_INTERNAL_ERROR);
+            return Ok(());
+        };
         if let Ok(data) = frame.into_data() {
             send.send_data(data).await?;
         }

@@ -159,24 +159,71 @@ impl Running {
         (code, version, alternative)
     }
 
-    async fn get_h3(&self, as_admin: bool, path: &str) -> (u16, String) {
+    async fn http3(&self, as_admin: bool) -> Http3 {
         let crypto = quinn::crypto::rustls::QuicClientConfig::try_from(self.client(as_admin, b"h3")).unwrap();
         let mut endpoint = quinn::Endpoint::client(([127, 0, 0, 1], 0).into()).unwrap();
         endpoint.set_default_client_config(quinn::ClientConfig::new(Arc::new(crypto)));
         let connection = endpoint.connect(self.address, "localhost").unwrap().await.unwrap();
-        let (mut driver, mut send) = h3::client::new(h3_quinn::Connection::new(connection)).await.unwrap();
-        let drive = tokio::spawn(async move { std::future::poll_fn(|cx| driver.poll_close(cx)).await });
-        let request = Request::get(format!("https://localhost{path}")).body(()).unwrap();
-        let mut stream = send.send_request(request).await.unwrap();
+        let (mut driver, send) = h3::client::new(h3_quinn::Connection::new(connection.clone())).await.unwrap();
+        tokio::spawn(async move { std::future::poll_fn(|cx| driver.poll_close(cx)).await });
+        Http3 { connection, send }
+    }
+
+    async fn get_h3(&self, as_admin: bool, path: &str) -> (u16, String) {
+        self.http3(as_admin).await.ask("GET", path, "").await
+    }
+}
+
+struct Http3 {
+    connection: quinn::Connection,
+    send: h3::client::SendRequest<h3_quinn::OpenStreams, bytes::Bytes>,
+}
+
+type Http3Stream = h3::client::RequestStream<h3_quinn::BidiStream<bytes::Bytes>, bytes::Bytes>;
+
+impl Http3 {
+    async fn open(&mut self, method: &str, path: &str, body: &str) -> (u16, Http3Stream) {
+        let request = Request::builder().method(method).uri(format!("https://localhost{path}"));
+        let request = request.header("content-type", "application/json").body(()).unwrap();
+        let mut stream = self.send.send_request(request).await.unwrap();
+        if !body.is_empty() {
+            stream.send_data(body.to_owned().into()).await.unwrap();
+        }
         stream.finish().await.unwrap();
-        let code = stream.recv_response().await.unwrap().status().as_u16();
+        (stream.recv_response().await.unwrap().status().as_u16(), stream)
+    }
+
+    async fn ask(&mut self, method: &str, path: &str, body: &str) -> (u16, String) {
+        let (code, mut stream) = self.open(method, path, body).await;
         let mut text = Vec::new();
         while let Some(mut data) = stream.recv_data().await.unwrap() {
             text.extend_from_slice(&data.copy_to_bytes(data.remaining()));
         }
-        drive.abort();
         (code, String::from_utf8(text).unwrap())
     }
+}
+
+#[tokio::test]
+async fn http3_carries_writes_and_watches_and_a_watch_ends_with_its_connection() {
+    let running = start().await;
+    let (mut client, maps) = (running.http3(true).await, "/api/v1/namespaces/default/configmaps");
+    let (_, mut watch) = client.open("GET", &format!("{maps}?watch=1"), "").await;
+    assert_eq!(client.ask("POST", maps, r#"{"metadata":{"name":"a"}}"#).await.0, 201);
+    assert!(watch.recv_data().await.unwrap().unwrap().chunk().starts_with(br#"{"type":"ADDED""#));
+    assert_eq!(client.ask("POST", maps, &" ".repeat(4 << 20)).await.0, 413);
+
+    let streams = async |count: u8| {
+        let metrics = running.api.send("GET", "/metrics", serde_json::Value::Null).await.text;
+        metrics.contains(&format!("apiserver_longrunning_requests {count}\n"))
+    };
+    assert!(streams(1).await);
+    client.connection.close(0u8.into(), b"");
+    let ended = async {
+        while !streams(0).await {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_mins(2), ended).await.expect("the watch gives its place back");
 }
 
 #[tokio::test]
@@ -222,14 +269,16 @@ async fn exec_carries_bytes_both_ways_and_ends_with_the_exit_code() {
     let mut pod = crate::service::tests::pod("p");
     pod["spec"]["nodeName"] = "n1".into();
     running.api.ok("POST", "/api/v1/namespaces/default/pods", pod).await;
-    let query = "command=sh&stdin=true&stdout=true&stderr=true";
-    let mut request =
-        format!("wss://localhost/api/v1/namespaces/default/pods/p/exec?{query}").into_client_request().unwrap();
-    let protocols = "v5.channel.k8s.io, v4.channel.k8s.io".parse().unwrap();
-    request.headers_mut().insert("sec-websocket-protocol", protocols);
-    let stream = running.connect(true, b"http/1.1").await;
-    let (mut socket, response) = tokio_tungstenite::client_async(request, stream).await.unwrap();
-    assert_eq!(response.headers()["sec-websocket-protocol"], "v5.channel.k8s.io");
+    let open = async |protocols: &str, query: &str| {
+        let url = format!("wss://localhost/api/v1/namespaces/default/pods/p/exec?command=sh&stdout=true&{query}");
+        let mut request = url.into_client_request().unwrap();
+        request.headers_mut().insert("sec-websocket-protocol", protocols.parse().unwrap());
+        let stream = running.connect(true, b"http/1.1").await;
+        let (socket, response) = tokio_tungstenite::client_async(request, stream).await.unwrap();
+        assert_eq!(response.headers()["sec-websocket-protocol"].to_str().ok(), protocols.split(',').next());
+        socket
+    };
+    let mut socket = open("v5.channel.k8s.io, v4.channel.k8s.io", "stdin=true&stderr=true").await;
     for message in [&b"\0hello"[..], &b"\xff\0"[..]] {
         socket.send(Message::Binary(message.to_vec().into())).await.unwrap();
     }
@@ -244,6 +293,19 @@ async fn exec_carries_bytes_both_ways_and_ends_with_the_exit_code() {
     }
     assert_eq!(said, b"hello");
     assert_eq!(end["details"]["causes"][0], serde_json::json!({ "reason": "ExitCode", "message": "3" }));
+
+    let (binary, text) = (|data: &'static [u8]| Message::Binary(data.into()), |data: &str| Message::Text(data.into()));
+    for (protocol, sent, greeting, echo) in [
+        ("v4.channel.k8s.io", binary(b"\0hi"), binary(b"\x01"), binary(b"\x01hi")),
+        ("channel.k8s.io", binary(b"\0hi"), binary(b"\x01"), binary(b"\x01hi")),
+        ("v4.base64.channel.k8s.io", text("0aGk="), text("1"), text("1aGk=")),
+        ("base64.channel.k8s.io", text("0aGk="), text("1"), text("1aGk=")),
+    ] {
+        let mut socket = open(protocol, "stdin=true").await;
+        socket.send(sent).await.unwrap();
+        let heard: Vec<Message> = socket.take(2).map(Result::unwrap).collect().await;
+        assert_eq!(heard, [greeting, echo], "{protocol}");
+    }
 }
 
 #[tokio::test]
@@ -265,6 +327,8 @@ async fn logs_and_watches_come_as_messages_where_a_client_asks_for_a_websocket()
     let line = base64::Engine::decode(&base64::engine::general_purpose::STANDARD, text.as_bytes()).unwrap();
     assert!(line.ends_with(b" on n1: Some(5)\n"), "{line:?}");
     assert!(matches!(log.next().await, Some(Ok(Message::Close(_)))));
+    let (mut log, _) = connect("/p/log?tailLines=5", "binary.k8s.io").await.unwrap();
+    assert_eq!(log.next().await.unwrap().unwrap(), Message::Binary(line.into()));
 
     let (mut watch, _) = connect("?watch=true", "").await.unwrap();
     let mut event = async || match watch.next().await {
@@ -383,4 +447,37 @@ async fn a_request_with_ambiguous_framing_smuggles_no_second_one() {
         assert!(answer.starts_with(b"HTTP/1.1 400"), "{framing}: {}", String::from_utf8_lossy(&answer));
         running.api.get(account).await;
     }
+}
+
+#[tokio::test]
+async fn a_body_whose_sender_stops_before_its_end_is_not_acted_on() {
+    let running = start().await;
+    let sent = r#"{"metadata":{"name":"half"}}"#;
+    for framing in [
+        format!("content-length: {}\r\n\r\n{sent}", sent.len() + 1),
+        format!("transfer-encoding: chunked\r\n\r\n{:x}\r\n{sent}\r\n", sent.len()),
+    ] {
+        let mut stream = running.connect(true, b"http/1.1").await;
+        let request =
+            format!("POST /api/v1/namespaces HTTP/1.1\r\nhost: a\r\ncontent-type: application/json\r\n{framing}");
+        stream.write_all(request.as_bytes()).await.unwrap();
+        stream.shutdown().await.unwrap();
+        let mut answer = Vec::new();
+        let _ = stream.read_to_end(&mut answer).await;
+        assert!(answer.is_empty() || answer.starts_with(b"HTTP/1.1 400"), "{}", answer.escape_ascii());
+        assert_eq!(running.get(true, true, "/api/v1/namespaces/half").await.0, 404, "{framing}");
+    }
+}
+
+#[tokio::test]
+async fn a_process_that_stops_ends_its_watches_in_order() {
+    let running = start().await;
+    let io = TokioIo::new(running.connect(true, b"http/1.1").await);
+    let (mut send, connection) = hyper::client::conn::http1::handshake(io).await.unwrap();
+    tokio::spawn(connection);
+    let watch = Request::get("/api/v1/pods?watch=1").body(Full::<bytes::Bytes>::default()).unwrap();
+    let watch = send.send_request(watch).await.unwrap();
+    running.stop.cancel();
+    running.task.await.unwrap();
+    watch.into_body().collect().await.expect("the last chunk came");
 }

@@ -34,11 +34,12 @@ use crate::admission::{DefaultToleration, ServiceAddresses, standard};
 use crate::authz;
 use crate::body;
 use crate::gateway::{ContainerRef, LogOptions, PodConnection};
+use shoal_model::Timestamp;
 use shoal_runtime::{ExecSession, ExecSpec};
 use shoal_store::{Store, StoreOptions};
 use shoal_view::ObjectCache;
 use shoal_world::World;
-use shoal_world::clock::SystemClock;
+use shoal_world::clock::{Clock, SystemClock};
 use shoal_world::disk::real::RealDisk;
 use shoal_world::entropy::SeededEntropy;
 
@@ -47,7 +48,18 @@ pub struct TestApi {
     pub service: Arc<Service>,
     /// What authorizers know, see [`Api::look`].
     objects: Arc<ObjectCache>,
+    clock: Arc<SetClock>,
     _dir: tempfile::TempDir,
+}
+
+/// The machine's time, until a test sets another.
+#[derive(Default)]
+struct SetClock(parking_lot::Mutex<Option<Timestamp>>);
+
+impl Clock for SetClock {
+    fn now(&self) -> Timestamp {
+        self.0.lock().unwrap_or_else(|| SystemClock.now())
+    }
 }
 
 /// An answer, read.
@@ -117,6 +129,9 @@ impl TestApi {
         let objects = Arc::<ObjectCache>::default();
         let toleration = DefaultToleration { wait: Duration::from_secs(5) };
         let rules = standard(ServiceAddresses::default(), toleration, objects.clone());
+        // Only requests draw from this entropy: the same ones draw the same.
+        let clock = Arc::<SetClock>::default();
+        let world = World { clock: clock.clone(), entropy: Arc::new(SeededEntropy::new(7)), ..world };
         let registry = Registry::new(store, world, rules, Arc::default());
         let service = Service::new(
             registry,
@@ -125,11 +140,16 @@ impl TestApi {
             objects.clone(),
             &RequestLimits::default(),
         );
-        let api = Self { service, objects, _dir: dir };
+        let api = Self { service, objects, clock, _dir: dir };
         api.ok("POST", "/api/v1/namespaces", json!({ "metadata": { "name": "default" } })).await;
         api.ok("POST", "/api/v1/namespaces/default/serviceaccounts", json!({ "metadata": { "name": "default" } }))
             .await;
         api
+    }
+
+    /// Stops the API's clock at so many seconds after an origin.
+    pub fn set_time(&self, seconds: u64) {
+        *self.clock.0.lock() = Some(Timestamp::parse("2027-01-01T00:00:00Z").unwrap() + Duration::from_secs(seconds));
     }
 
     /// Shows authorizers what is there now.

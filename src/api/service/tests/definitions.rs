@@ -175,6 +175,25 @@ async fn custom_resources_are_in_the_documents() {
 }
 
 #[tokio::test]
+async fn version_2_of_openapi_names_no_properties_where_others_are_allowed() {
+    let api = with_widgets().await;
+    let path = format!("{DEFINITIONS}/widgets.shop.example.com");
+    let mut changed = api.get(&path).await;
+    let schema = "/spec/versions/0/schema/openAPIV3Schema";
+    changed.pointer_mut(schema).unwrap()["x-kubernetes-preserve-unknown-fields"] = true.into();
+    let free = "/spec/versions/1/schema/openAPIV3Schema/properties/spec/properties/free";
+    changed.pointer_mut(free).unwrap()["properties"] = json!({ "known": { "type": "string" } });
+    api.ok("PUT", &path, changed).await;
+    api.get(WIDGETS).await;
+    let types = api.get("/openapi/v2").await["definitions"].take();
+    let open = &types["com.example.shop.v1beta1.Widget"];
+    assert_eq!((&open["type"], open.get("properties")), (&json!("object"), None));
+    let fields = &types["com.example.shop.v1.Widget"]["properties"]["spec"]["properties"];
+    assert_eq!(fields["free"], json!({ "x-kubernetes-preserve-unknown-fields": true }));
+    assert_eq!(fields["color"], json!({ "type": "string", "enum": ["red", "blue"] }));
+}
+
+#[tokio::test]
 async fn a_new_default_shows_in_older_objects_and_is_no_change_of_theirs() {
     let api = with_widgets().await;
     api.ok("POST", WIDGETS, widget(json!({ "size": 1 }))).await;

@@ -101,3 +101,36 @@ async fn a_group_without_a_stable_version_has_none_and_is_not_listed() {
     assert_eq!(api.ok("GET", "/apis/storagemigration.k8s.io", Value::Null).await["versions"], json!([]));
     assert!(!api.ok("GET", "/apis", Value::Null).await.to_string().contains("storagemigration"));
 }
+
+#[tokio::test]
+async fn openapi_2_comes_in_protobuf_under_both_of_its_names() {
+    let api = TestApi::start().await;
+    for version in ["v2@v1.0", "v2.v1.0"] {
+        let media = format!("application/com.github.proto-openapi.spec.{version}+protobuf");
+        let request = Request::get("/openapi/v2").header(ACCEPT, media).body(body::empty()).unwrap();
+        let answer = api.raw(request, Some(Identity::admin())).await;
+        assert!(answer.headers().contains_key("etag"));
+        assert!(answer.into_body().collect().await.unwrap().to_bytes().starts_with(b"\x0a\x032.0"), "{version}");
+    }
+}
+
+#[tokio::test]
+async fn an_answer_names_the_flow_and_the_level_that_let_it_in() {
+    let api = TestApi::start().await;
+    let group = "/apis/flowcontrol.apiserver.k8s.io/v1";
+    let spec = json!({ "type": "Limited", "limited": { "limitResponse": { "type": "Reject" } } });
+    let level = json!({ "metadata": { "name": "low" }, "spec": spec });
+    let level = api.ok("POST", &format!("{group}/prioritylevelconfigurations"), level).await;
+    let rule = json!({
+        "subjects": [{ "kind": "Group", "group": { "name": "*" } }],
+        "nonResourceRules": [{ "verbs": ["get"], "nonResourceURLs": ["/version"] }],
+    });
+    let spec = json!({ "priorityLevelConfiguration": { "name": "low" }, "rules": [rule] });
+    let flow =
+        api.ok("POST", &format!("{group}/flowschemas"), json!({ "metadata": { "name": "f" }, "spec": spec })).await;
+    api.look();
+    let headers = api.send("GET", "/version", Value::Null).await.headers;
+    for (name, object) in [("x-kubernetes-pf-flowschema-uid", flow), ("x-kubernetes-pf-prioritylevel-uid", level)] {
+        assert_eq!(headers[name].to_str().ok(), object["metadata"]["uid"].as_str());
+    }
+}

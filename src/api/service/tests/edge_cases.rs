@@ -74,3 +74,53 @@ async fn a_body_without_a_length_that_is_too_large_is_read_to_its_end_so_that_th
     let (answer, ()) = tokio::join!(api.raw(request, Some(Identity::admin())), send);
     assert_eq!(answer.status(), 413);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_body_that_trickles_ends_with_the_timeout_of_bodies() {
+    let drops = futures::stream::unfold((), |()| async {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        Some((Ok(Bytes::from_static(b" ")), ()))
+    });
+    assert_eq!(body::read(body::stream(drops)).await.unwrap_err().code, 408);
+}
+
+#[tokio::test]
+async fn bytes_that_are_no_text_and_numbers_beyond_range_are_refused_or_replaced() {
+    let api = TestApi::start().await;
+    let rows: [(&str, &[u8], u16, &str); 9] = [
+        ("yaml", b"metadata:\n  name: a\ndata:\n  b: c\n", 201, r#""data":{"b":"c"}"#),
+        ("yaml", b"metadata: {name: a}\ndata: {b: \"c\0\"}\n", 400, "BadRequest"),
+        ("json", b"{\"metadata\":{\"name\":\"a\0\"}}", 400, "BadRequest"),
+        ("json", br#"{"metadata":{"name":"a\u0000"}}"#, 422, "metadata.name"),
+        ("json", br#"{"metadata":{"name":"../a"}}"#, 422, "metadata.name"),
+        ("json", br#"{"metadata":{"name":"a"},"data":{"../b":"c"}}"#, 422, "data[../b]"),
+        ("json", b"{\"metadata\":{\"name\":\"a\"},\"data\":{\"b\":\"\xff\"}}", 201, "\u{fffd}"),
+        ("json", br#"{"metadata":{"name":"a","generation":9223372036854775808}}"#, 400, "int64"),
+        ("json", br#"{"metadata":{"name":"a","generation":1e999}}"#, 400, "BadRequest"),
+    ];
+    for (format, sent, code, says) in rows {
+        let kind = format!("application/{format}");
+        let path = "/api/v1/namespaces/default/configmaps?dryRun=All";
+        let answer = api.with("POST", path, &[("content-type", &kind)], sent).await;
+        assert!(answer.code == code && answer.text.contains(says), "{}: {}", sent.escape_ascii(), answer.text);
+    }
+}
+
+#[tokio::test]
+async fn lists_and_texts_over_their_bounds_are_refused() {
+    let api = TestApi::start().await;
+    let addresses: Vec<String> = (0..101).map(|nth| format!("10.0.0.{nth}")).collect();
+    let slice = format!("addressType: IPv4, endpoints: [{{addresses: {addresses:?}}}]");
+    let event = format!(
+        "eventTime: \"2026-12-01T00:00:00.000000Z\", regarding: {{namespace: default}}, type: Normal, reason: A, action: B, \
+         reportingController: c, reportingInstance: d, note: {}",
+        "x".repeat(1025)
+    );
+    for (path, fields, says) in [
+        ("discovery.k8s.io:endpointslices", slice, "at most 100 items"),
+        ("events.k8s.io:events", event, "at most 1024"),
+    ] {
+        let answer = ask(&api, &format!("POST {path} | {{metadata: {{name: x}}, {fields}}}")).await;
+        assert!(answer.code == 422 && answer.text.contains(says), "{}", answer.text);
+    }
+}

@@ -1,6 +1,7 @@
 //! Long lists: the selector index against a scan, and shapes that are rendered while they are sent.
 
 use super::*;
+use crate::authn::ConnectionOrigin;
 use crate::registry::encode::encode;
 use shoal_kube::resource::id;
 use shoal_model::ObjectKey;
@@ -64,5 +65,28 @@ async fn long_tables_and_lists_of_metadata_come_in_parts_and_are_whole() {
         assert_eq!(http_body::Body::size_hint(answer.body()).exact(), None);
         let list = read(answer).await.body;
         assert_eq!((&list["kind"], list[items].as_array().unwrap().len()), (&json!(shape), PODS));
+    }
+}
+
+#[tokio::test]
+async fn large_answers_are_compressed_for_clients_elsewhere_that_ask_for_it() {
+    let api = TestApi::start().await;
+    let large = json!({ "metadata": { "name": "a" }, "data": { "k": "x".repeat(200_000) } });
+    api.ok("POST", "/api/v1/namespaces/default/configmaps", large).await;
+    for (path, address, offer, is_compressed) in [
+        ("/api/v1/configmaps", [192, 0, 2, 1], "deflate, gzip", true),
+        ("/api/v1/configmaps", [192, 0, 2, 1], "br", false),
+        ("/api/v1/configmaps", [127, 0, 0, 1], "gzip", false),
+        ("/api/v1/namespaces", [192, 0, 2, 1], "gzip", false),
+    ] {
+        let client = Some(ConnectionOrigin { address: (address, 1).into(), via: None });
+        let request = Request::get(path).header("accept-encoding", offer).body(body::empty()).unwrap();
+        let answer = api.service.call(request, &Peer { client, ..Peer::local(Identity::admin()) }).await;
+        assert_eq!(answer.headers().contains_key("content-encoding"), is_compressed, "{path} {address:?} {offer}");
+        if is_compressed {
+            let bytes = answer.into_body().collect().await.unwrap().to_bytes();
+            let list: Value = serde_json::from_reader(flate2::read::GzDecoder::new(&*bytes)).unwrap();
+            assert!(list == api.get(path).await);
+        }
     }
 }

@@ -169,6 +169,19 @@ async fn generated_names_uids_and_accounts_are_filled_in() {
 }
 
 #[tokio::test]
+async fn a_generated_name_that_is_taken_is_drawn_again() {
+    let beside = async |taken: &str| {
+        let api = TestApi::start().await;
+        api.ok("POST", MAPS, config_map(taken, "1")).await;
+        let made = api.ok("POST", MAPS, json!({ "metadata": { "generateName": "a-" } })).await;
+        made["metadata"]["name"].as_str().unwrap().to_owned()
+    };
+    let first = beside("one").await;
+    assert_eq!(beside("other").await, first, "each of these APIs draws that name first");
+    assert_ne!(beside(&first).await, first);
+}
+
+#[tokio::test]
 async fn a_pod_is_bound_once_and_its_status_is_its_own_door() {
     let api = TestApi::start().await;
     api.ok("POST", PODS, pod("p")).await;

@@ -168,6 +168,69 @@ async fn a_token_is_good_for_its_account_while_that_and_its_pod_exist() {
 }
 
 #[tokio::test]
+async fn a_token_is_good_from_a_little_before_it_was_made_until_it_expires() {
+    let api = readers().await;
+    api.set_time(100);
+    let token = api.token(json!({ "expirationSeconds": 600 })).await;
+    for (seconds, code) in [(89, 401), (90, 200), (699, 200), (700, 401)] {
+        api.set_time(seconds);
+        assert_eq!(api.by_token(&token, PODS).await, code, "at {seconds} s");
+    }
+    let brief = json!({ "spec": { "expirationSeconds": 599 } });
+    assert_eq!(api.send("POST", &format!("{BOT}/token"), brief).await.code, 422);
+}
+
+#[tokio::test]
+async fn a_key_signs_for_a_month_and_is_kept_while_its_tokens_may_live() {
+    const DAY: u64 = 86_400;
+    let api = readers().await;
+    let made_on = async |day: u64| {
+        api.set_time(day * DAY);
+        let token = api.token(json!({ "expirationSeconds": 365 * DAY })).await;
+        let keys = api.get("/openid/v1/jwks").await;
+        (token, keys["keys"].as_array().unwrap().iter().map(|key| key["kid"].clone()).collect::<Vec<_>>())
+    };
+    let (first, one) = made_on(0).await;
+    assert_eq!((one.len(), &made_on(29).await.1), (1, &one));
+    let (second, two) = made_on(30).await;
+    assert_eq!(two[1..], one);
+    assert_ne!(first.split('.').next(), second.split('.').next(), "its header names another key");
+    assert_eq!((api.by_token(&first, PODS).await, api.by_token(&second, PODS).await), (200, 200));
+    assert_eq!(made_on(395).await.1[1..], two[..1]);
+}
+
+#[tokio::test]
+async fn a_review_of_rules_tells_all_that_roles_give_and_a_local_one_is_about_its_namespace() {
+    let api = readers().await;
+    let rules = json!([
+        { "verbs": ["get"], "apiGroups": [""], "resources": ["pods/log"] },
+        { "verbs": ["update"], "apiGroups": ["not.served"], "resources": ["things"], "resourceNames": ["one"] },
+        { "verbs": ["get"], "nonResourceURLs": ["/metrics"] },
+    ]);
+    api.ok("POST", &format!("{RBAC}/clusterroles"), json!({ "metadata": { "name": "more" }, "rules": rules })).await;
+    let binding = json!({
+        "metadata": { "name": "more" }, "subjects": [{ "kind": "User", "name": "jane" }],
+        "roleRef": { "kind": "ClusterRole", "name": "more" },
+    });
+    api.ok("POST", &format!("{RBAC}/clusterrolebindings"), binding).await;
+    api.look();
+    let reviews = "/apis/authorization.k8s.io/v1";
+    let told = async |namespace: &str| {
+        let question = json!({ "spec": { "namespace": namespace } });
+        api.jane("POST", &format!("{reviews}/selfsubjectrulesreviews"), &question).await.body["status"].take()
+    };
+    let everywhere =
+        json!({ "resourceRules": [rules[0], rules[1]], "nonResourceRules": [rules[2]], "incomplete": false });
+    assert_eq!(told("other").await, everywhere);
+    assert_eq!(told("default").await["resourceRules"][2]["resources"], json!(["pods"]));
+
+    let local = format!("{reviews}/namespaces/default/localsubjectaccessreviews");
+    let about = |namespace: &str| json!({ "spec": { "user": "jane", "resourceAttributes": { "verb": "list", "resource": "pods", "namespace": namespace } } });
+    assert_eq!(api.ok("POST", &local, about("default")).await["status"]["allowed"], true);
+    assert_eq!(api.send("POST", &local, about("other")).await.code, 422);
+}
+
+#[tokio::test]
 async fn others_find_the_keys_of_the_tokens_without_any_credentials() {
     let api = readers().await;
     api.token(json!({})).await;

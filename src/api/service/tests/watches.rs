@@ -141,3 +141,16 @@ async fn a_watch_whose_beginning_is_forgotten_says_so_and_ends() {
         (1, Some("ERROR"), Some(410))
     );
 }
+
+#[tokio::test]
+async fn a_watcher_that_falls_behind_the_history_is_told_so_and_ends() {
+    let api = TestApi::start().await;
+    let mut slow = api.watch(&format!("{MAPS}?watch=1")).await;
+    api.ok("POST", MAPS, config_map("a", "1")).await;
+    assert_eq!(story(&slow.take(1).await), ["ADDED a"]);
+    change(&api).await;
+    let store = api.service.registry.store();
+    store.compact(store.revision()).await.unwrap();
+    let told = slow.take(2).await;
+    assert_eq!((story(&told), &told[0]["object"]["reason"]), (vec!["ERROR -".to_owned()], &json!("Expired")));
+}
