@@ -3,7 +3,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
-use super::node::{Node, text};
+use super::node::{Node, SHOAL, text};
 
 #[test]
 fn a_user_has_a_certificate_of_her_own_and_the_rights_that_her_group_is_given() {
@@ -20,7 +20,15 @@ fn a_user_has_a_certificate_of_her_own_and_the_rights_that_her_group_is_given() 
     node.kubectl(&["create", "rolebinding", "staff", "--clusterrole=view", "--group=staff"]);
     node.eventually(&[&jane[..], &["auth", "can-i", "list", "pods"]].concat(), |said| said.trim() == "yes");
     ask(&["get", "pods"]).expect("she may read");
+    let rules = ask(&["auth", "can-i", "--list"]).expect("she may ask");
+    assert!(rules.contains("pods/log") && rules.contains("/version") && !rules.contains("secrets"), "{rules}");
     ask(&["create", "configmap", "one"]).expect_err("she may do no more than that");
+    for names in [["system:jane", "staff"], ["jane", "system:masters"]] {
+        let made =
+            node.command(SHOAL, &["user", "create", names[0], "--group", names[1]]).output().expect("shoal runs");
+        let said = String::from_utf8_lossy(&made.stderr);
+        assert!(!made.status.success() && said.contains("begin with `system:`"), "{names:?}: {said}");
+    }
     certificates_of_nodes_are_not_to_be_had(&node);
 }
 

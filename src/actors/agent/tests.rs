@@ -426,6 +426,19 @@ async fn a_changed_config_map_reaches_its_volume() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_pod_whose_class_names_a_runtime_that_is_not_here_waits_and_says_so() {
+    let mut bench = Bench::start().await;
+    let class = json!({ "metadata": { "name": "safe" }, "handler": "gvisor" });
+    bench.api.put(ObjectKey::new(id::RUNTIME_CLASSES, "", "safe"), class);
+    bench.api.put(key("web"), pod("web", json!({}), json!({ "runtimeClassName": "safe" })));
+    bench.pass(5).await;
+    assert_eq!((&bench.pod("web").unwrap()["status"]["phase"], bench.running()), (&json!("Pending"), 0));
+    let events = bench.api.events();
+    assert!(events.iter().any(|event| event.contains("no runtime for")), "{events:?}");
+    bench.halt().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_token_is_replaced_long_before_it_ends() {
     let mut bench = Bench::start().await;
     let source = json!({ "serviceAccountToken": { "path": "token", "expirationSeconds": 3600 } });

@@ -80,6 +80,10 @@ fn requests_are_passed_on_to_pods_and_to_what_is_behind_services() {
     ] {
         node.eventually(&["get", "--raw", &format!("{core}/{path}")], |answer| answer.contains("passed on"));
     }
+    let path = format!("{core}/services/door/proxy/");
+    for verb in [&["create", "-f", "/dev/null"][..], &["replace", "-f", "/dev/null"], &["delete"]] {
+        assert!(node.kubectl(&[verb, &["--raw", &path]].concat()).contains("passed on"), "{verb:?}");
+    }
     let refused =
         node.try_kubectl(&["get", "--raw", &format!("{core}/pods/server:9/proxy/")]).expect_err("nobody listens");
     assert!(refused.contains("error trying to reach service"), "{refused}");
