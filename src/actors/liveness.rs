@@ -176,7 +176,7 @@ impl Liveness {
     /// Whoever is marked dead and needs no declaration any more is declared already, or removed.
     fn clear_declared(&self, commands: &[Command], memory: &mut Memory) {
         let open =
-            |name: &String| commands.iter().any(|one| matches!(one, Command::Patch { key, .. } if *key.name == **name));
+            |name: &String| commands.iter().any(|one| matches!(one, Command::Apply { key, .. } if *key.name == **name));
         let (open, done) = std::mem::take(&mut memory.marked_dead).into_iter().partition(open);
         memory.marked_dead = open;
         done.iter().for_each(|name| self.store.contacts().clear_dead(name));
@@ -185,7 +185,7 @@ impl Liveness {
     /// Writes a declaration down. From the decision to its end the node gets no answer from the leader: so whichever it
     /// gets comes before the one and was counted, or after the other and shows it.
     async fn declare(&self, command: Command, memory: &mut Memory) -> Result<(), Status> {
-        let Command::Patch { key, .. } = &command else { return Ok(()) };
+        let Command::Apply { key, .. } = &command else { return Ok(()) };
         let name = key.name.to_string();
         let patience = {
             let snapshot = self.cache.snapshot();

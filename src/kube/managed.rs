@@ -1,7 +1,7 @@
 //! Field management: server-side apply, and who manages which fields of an object.
 //!
 //! Rooms: `place` how values of a type are merged, `field_set` sets of fields, `compare` which fields a value has or two differ
-//! in, `merge` a configuration into an object, `entries` the managers as objects have them.
+//! in, `merge` a configuration into an object, `entries` the managers as objects have them, `own` applies of the cluster's own writers.
 //!
 //! Managers are kept of objects that a client has created or anybody has applied. What an object without managers has at its first
 //! apply belongs to `before-first-apply`.
@@ -10,6 +10,7 @@ mod compare;
 mod entries;
 mod field_set;
 mod merge;
+mod own;
 mod place;
 #[cfg(test)]
 mod tests;
@@ -21,6 +22,7 @@ use serde_json::{Map, Value};
 use self::compare::{Difference, fields};
 use self::entries::{Entry, Manager, Operation};
 use self::field_set::FieldSet;
+pub use self::own::{merge_conditions, merge_own, note_own};
 use self::place::{Merge, Place};
 use crate::json::at;
 use crate::resource::Resource;
@@ -121,9 +123,12 @@ pub fn apply(
     let applied = managed_part(resource, by, fields(&config, place));
     let mut object = live.map_or_else(|| config.clone(), |live| merge::merged(live, &config, place));
     let mut entries = entries::read(take_managers(&mut object).unwrap_or_default());
-    if let Some(live) = live.filter(|_| entries.is_empty()) {
+    // Those who have written a part of it, such as its status, tell nothing about the rest.
+    let is_beside = |entry: &Entry| by.subresource.is_none() && !entry.manager.subresource.is_empty();
+    if let Some(live) = live.filter(|_| entries.iter().all(is_beside)) {
         let first = Manager { name: BEFORE.into(), subresource: String::new(), ..by.manager(Operation::Update) };
         let all = managed_part(resource, by, from_nothing(live, place).set);
+        let all = entries.iter().fold(all, |all, entry| all.without(&entry.fields));
         entries.push(Entry { manager: first, time: by.now.rfc3339(), fields: all });
     }
     let mut own = take(&mut entries, &by.manager(Operation::Apply));

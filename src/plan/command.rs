@@ -39,6 +39,20 @@ pub enum Command {
         /// The merge patch.
         body: Value,
     },
+    /// Applies a status or annotations by force, under the writer's own manager name. It never creates an object.
+    Apply {
+        /// Which.
+        key: ObjectKey,
+        /// `status`, or `None` for annotations alone.
+        subresource: Option<&'static str>,
+        /// Only this incarnation, where given.
+        uid: Option<String>,
+        /// Only this version, where given; a conflict means: plan again.
+        revision: Option<Revision>,
+        /// `status` and `metadata.annotations`, as [`shoal_kube::managed::merge_own`] merges them: what it does not name stays, and
+        /// what is null goes.
+        body: Value,
+    },
     /// Binds a pod to a node.
     Bind {
         /// The pod.
@@ -81,6 +95,7 @@ impl Command {
             Self::Create { .. } => "create",
             Self::Update { .. } => "update",
             Self::Patch { .. } => "patch",
+            Self::Apply { .. } => "apply",
             Self::Bind { .. } => "bind",
             Self::Delete { .. } => "delete",
             Self::Event { .. } => "event",

@@ -30,7 +30,7 @@ pub mod snapshot;
 pub mod storage;
 #[cfg(test)]
 mod tests;
-mod write;
+pub mod write;
 
 use std::net::IpAddr;
 

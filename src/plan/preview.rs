@@ -80,6 +80,11 @@ impl Preview {
             }
             Command::Update { key, body, .. } => self.edit(key, |_| body),
             Command::Patch { key, body, .. } => self.edit(key, |old| merged(old, &body)),
+            Command::Apply { key, body, .. } => self.edit(key, |old| {
+                let mut new = old.clone();
+                shoal_kube::managed::merge_own(&mut new, &body);
+                new
+            }),
             Command::Bind { key, node, .. } => {
                 let since = Timestamp(self.now.0 - READY_FOR.as_micros() as i64).rfc3339();
                 let status = json!({ "phase": "Running", "conditions": [{ "type": "Ready", "status": "True", "lastTransitionTime": since }] });

@@ -190,7 +190,6 @@ impl<'s> VolumeRef<'s> {
         let annotations = json!({ BOUND_BY_CONTROLLER: self.claim.is_none().then_some("yes") });
         patch(
             self.object,
-            None,
             json!({ "metadata": { "annotations": annotations }, "spec": { "claimRef": claim.reference() } }),
         )
     }

@@ -5,6 +5,7 @@ mod dying;
 mod flows;
 pub(crate) mod history;
 mod keeping;
+mod shared_status;
 mod unreadable;
 pub(crate) mod workloads;
 
@@ -223,7 +224,10 @@ impl TestCluster {
                 said.into_iter().for_each(|command| assert!(self.apply(command)));
                 return;
             }
-            let changes = if let Command::Update { key, .. } = &command { Some(key.clone()) } else { None };
+            let changes = match &command {
+                Command::Update { key, .. } | Command::Apply { key, subresource: Some(_), .. } => Some(key.clone()),
+                _ => None,
+            };
             if !self.apply(command) {
                 let newest = changes.and_then(|key| self.snapshot.get(&key)).map(|object| object.revision);
                 assert!(newest.is_none_or(|newest| newest <= begun), "a plan for {key} outdates its own commands");
@@ -252,6 +256,15 @@ impl TestCluster {
                 }
                 let mut whole = self.value(&key);
                 json_patch::merge(&mut whole, &body);
+                self.update(&key, subresource, whole);
+            }
+            Command::Apply { key, subresource, uid, revision, body } => {
+                let Some(known) = self.snapshot.get(&key) else { return false };
+                if revision.is_some_and(|asked| asked != known.revision) || uid.is_some_and(|uid| uid != known.uid()) {
+                    return false;
+                }
+                let mut whole = self.value(&key);
+                shoal_kube::managed::merge_own(&mut whole, &body);
                 self.update(&key, subresource, whole);
             }
             Command::Bind { key, node, .. } => {

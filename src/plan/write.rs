@@ -1,18 +1,19 @@
-//! Commands that many planners give: events, status writes, conditional updates.
+//! Commands that many planners give: events, applies of statuses and annotations, conditional updates.
 
 use std::borrow::Cow;
 use std::sync::Arc;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use serde::Serialize;
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
 
 use super::command::{Propagation, Regarding};
 use super::{Command, Snapshot};
 use shoal_kube::catalog::Catalog;
+use shoal_kube::json::text;
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
-use shoal_model::{ObjectKey, ResourceId, Timestamp};
+use shoal_model::{ObjectKey, ResourceId, Revision, Timestamp};
 
 /// Records an event about `object`.
 pub fn event(
@@ -32,14 +33,56 @@ pub fn event(
     Command::Event { regarding: Box::new(regarding), warning, reason: reason.into(), message: message.into() }
 }
 
-/// Replaces `status`, only from the version that was read.
+/// Applies a whole status to the version that was read: fields that it lacks go. Of the conditions, only the types in `own` are
+/// the writer's.
 ///
 /// # Errors
 /// Where the object is not JSON.
-pub fn status(object: &Object, status: &impl Serialize) -> Result<Command, DecodeError> {
-    let mut body = object.value()?;
-    set(&mut body, "status", to_value(object, status)?);
-    Ok(replace(object, Some("status"), body))
+pub fn status(object: &Object, status: &impl Serialize, own: &[&str]) -> Result<Command, DecodeError> {
+    #[derive(Deserialize)]
+    struct Seen {
+        #[serde(default)]
+        status: Value,
+    }
+    let (mut seen, mut wanted) = (object.decode::<Seen>()?.status, to_value(object, status)?);
+    let [before, after] = [&mut seen, &mut wanted].map(|status| {
+        let Some(Value::Array(mut all)) = status.as_object_mut()?.remove("conditions") else { return None };
+        all.retain(|one| own.contains(&text(one, "/type")));
+        Some(all)
+    });
+    let mut said = after.unwrap_or_default();
+    let is_dropped = |name: &&str| !said.iter().any(|one| text(one, "/type") == *name);
+    let dropped: Vec<_> = before.iter().flatten().map(|one| text(one, "/type")).filter(is_dropped).collect();
+    said.extend(dropped.into_iter().map(no_condition));
+    forget_others(&seen, &mut wanted);
+    if !said.is_empty() {
+        set(&mut wanted, "conditions", said.into());
+    }
+    Ok(status_fields(object, wanted))
+}
+
+/// Applies some fields and conditions of a status to the version that was read. A field that is null goes.
+pub fn status_fields(object: &Object, fields: Value) -> Command {
+    status_at(object.key.clone(), Some(object.revision), fields)
+}
+
+/// The same for the version `revision`, or for whichever there is.
+pub fn status_at(key: ObjectKey, revision: Option<Revision>, fields: Value) -> Command {
+    let body = Map::from_iter([("status".to_owned(), fields)]).into();
+    Command::Apply { key, subresource: Some("status"), uid: None, revision, body }
+}
+
+/// What takes a condition out of a status.
+pub fn no_condition(name: &str) -> Value {
+    json!({ "type": name, "status": null })
+}
+
+/// Names as null, at any depth, the fields of `seen` that `wanted` lacks.
+pub fn forget_others(seen: &Value, wanted: &mut Value) {
+    let (Some(seen), Some(wanted)) = (seen.as_object(), wanted.as_object_mut()) else { return };
+    for (name, before) in seen {
+        forget_others(before, wanted.entry(name).or_insert(Value::Null));
+    }
 }
 
 /// Replaces the object with `body`, only from the version that was read.
@@ -133,17 +176,6 @@ pub fn set_at(body: &mut Value, path: &[&str], value: impl Into<Value>) {
     }
 }
 
-/// Puts a condition into an object's status, in place of the one of its type.
-pub fn set_condition(body: &mut Value, said: &Condition, now: Timestamp) {
-    let mut all = shoal_kube::json::list(body, "/status/conditions").to_vec();
-    let next = condition(said, &all, now);
-    match all.iter_mut().find(|one| one.get("type") == next.get("type")) {
-        Some(one) => *one = next,
-        None => all.push(next),
-    }
-    set_at(body, &["status", "conditions"], all);
-}
-
 /// Creates an object in the namespace of `owner`.
 pub fn create(owner: &Object, resource: ResourceId, body: Value) -> Command {
     Command::Create { resource, namespace: owner.key.namespace.to_string(), body }
@@ -176,12 +208,18 @@ pub fn refused(key: &ObjectKey, command: &Command, message: &str, snapshot: &Sna
 }
 
 /// A merge patch that holds only for the version that was read.
-pub fn patch(object: &Object, subresource: Option<&'static str>, mut body: Value) -> Command {
+pub fn patch(object: &Object, mut body: Value) -> Command {
     set_at(&mut body, &["metadata", "resourceVersion"], object.revision.to_string());
-    Command::Patch { key: object.key.clone(), subresource, body }
+    Command::Patch { key: object.key.clone(), subresource: None, body }
 }
 
 /// Sets an annotation, or removes it, in the version that was read.
 pub fn annotate(object: &Object, name: &str, value: Option<&str>) -> Command {
-    patch(object, None, json!({ "metadata": { "annotations": { name: value } } }))
+    annotations_at(object.key.clone(), Some(object.revision), json!({ name: value }))
+}
+
+/// Sets annotations, and removes those that are null, in the version `revision` or in whichever there is.
+pub fn annotations_at(key: ObjectKey, revision: Option<Revision>, annotations: Value) -> Command {
+    let body = json!({ "metadata": { "annotations": annotations } });
+    Command::Apply { key, subresource: None, uid: None, revision, body }
 }

@@ -140,7 +140,7 @@ impl Liar {
     }
 
     async fn command(&self, command: Command) -> String {
-        let command = Sent::new(command).expect("a command that travels");
+        let command = Sent::new(command, |_| None).expect("a command that travels");
         match self.call::<CommandCalls>(Request { cause: 0, command }).await {
             Ok(Err(no)) if no.code == 403 => format!("refused: {}", no.message),
             other => format!("{other:?}"),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 use tokio::time::timeout;
 
 use super::parts::AgentServices;
@@ -13,6 +13,7 @@ use shoal_model::{ObjectKey, Timestamp};
 use shoal_plan::Command;
 use shoal_plan::cluster::pressure::Scarcity;
 use shoal_plan::cluster::registration as node;
+use shoal_plan::write::status_at;
 use shoal_runtime::{Error, Image};
 
 /// Namespace of nodes' leases.
@@ -76,8 +77,7 @@ pub async fn sync(parts: &AgentServices, scarce: Scarcity, health: &RuntimeHealt
         let body = node::object(&facts, now);
         let status = body.get("status").cloned().unwrap_or_default();
         write(parts, Command::Create { resource: id::NODES, namespace: String::new(), body }).await?;
-        return write(parts, Command::Patch { key, subresource: Some("status"), body: json!({ "status": status }) })
-            .await;
+        return write(parts, status_at(key, None, status)).await;
     };
     let Ok(known) = known else {
         // Not even JSON: nothing is lost. What another release wrote, and this one cannot read, is left alone.
@@ -88,8 +88,8 @@ pub async fn sync(parts: &AgentServices, scarce: Scarcity, health: &RuntimeHealt
     if let Some(patch) = node::metadata_patch(&known, &facts) {
         write(parts, Command::Patch { key: key.clone(), subresource: None, body: patch }).await?;
     }
-    if let Some(patch) = node::status_patch(&known, &facts, now) {
-        write(parts, Command::Patch { key, subresource: Some("status"), body: patch }).await?;
+    if let Some(status) = node::status_to_apply(&known, &facts, now) {
+        write(parts, status_at(key, None, status)).await?;
     }
     lease(parts, &known).await
 }

@@ -102,7 +102,8 @@ impl Executor for AgentExecutor {
         if self.store.role() != ReplicaRole::Learner {
             return self.here.execute(identity, cause, command).await;
         }
-        let request = Request { cause, command: Sent::new(command)? };
+        let command = Sent::new(command, |key| self.store.get(key).map(|record| record.value.clone()))?;
+        let request = Request { cause, command };
         let written = ask_voter::<CommandCalls>(&self.store, &self.mesh, request).await??;
         if let Some(revision) = written {
             // Whoever asked looks at this node's copy next; one that is late only makes it ask again.

@@ -24,7 +24,6 @@ use shoal_kube::resource::id;
 use shoal_kube::status::Status;
 use shoal_mesh::identity::{Bundle, Identity, LiveIdentity, NodeRequest, OwnAuthority, Revocations, Signer};
 use shoal_model::{ObjectKey, Scope};
-use shoal_plan::Command;
 use shoal_plan::cluster::authority::Holding;
 use shoal_store::Store;
 use shoal_view::ObjectCache;
@@ -160,8 +159,7 @@ impl TrustSync {
         if known.as_ref() == Some(&text) {
             return Ok(());
         }
-        let body = json!({ "metadata": { "annotations": { CERTIFICATE: text } } });
-        let command = Command::Patch { key, subresource: None, body };
+        let command = shoal_plan::write::annotations_at(key, None, json!({ CERTIFICATE: text }));
         self.agent.execute(&format!("system:node:{}", self.node), 0, command).await.map(drop)
     }
 }

@@ -123,21 +123,21 @@ fn waves(commands: Vec<Command>) -> Vec<Vec<Unit>> {
 /// Whether the command deletes the pod that the last one writes.
 fn follows(wave: &[Unit], command: &Command) -> bool {
     let Some(last) = wave.last().and_then(|unit| unit.last()).filter(|last| is_pod_write(last)) else { return false };
-    let (Command::Update { key: written, .. } | Command::Patch { key: written, .. }) = last else { return false };
+    let (Command::Apply { key: written, .. } | Command::Patch { key: written, .. }) = last else { return false };
     matches!(command, Command::Delete { key, .. } if key == written)
 }
 
-/// Whether it writes a pod's status or patches a pod.
+/// Whether it applies to a pod or patches one.
 fn is_pod_write(command: &Command) -> bool {
-    matches!(command, Command::Update { key, subresource: Some("status"), .. } | Command::Patch { key, .. } if key.is(id::PODS))
+    matches!(command, Command::Apply { key, .. } | Command::Patch { key, .. } if key.is(id::PODS))
 }
 
 fn is_independent(command: &Command) -> bool {
     match command {
-        Command::Update { .. } | Command::Patch { .. } if is_pod_write(command) => true,
+        Command::Apply { .. } | Command::Patch { .. } => is_pod_write(command),
         Command::Create { resource, .. } => *resource == id::PODS,
         Command::Delete { .. } | Command::Bind { .. } => true,
-        Command::Update { .. } | Command::Patch { .. } | Command::Event { .. } => false,
+        Command::Update { .. } | Command::Event { .. } => false,
     }
 }
 
@@ -155,7 +155,7 @@ mod tests {
             'c' => Command::Create { resource: id::PODS, namespace: "default".into(), body: json!({}) },
             'd' => Command::Delete { key, uid: None, revision: None, propagation: None, grace_seconds: None },
             'b' => Command::Bind { key, uid: String::new(), node: String::new() },
-            's' => Command::Patch { key, subresource: Some("status"), body: json!({}) },
+            's' => shoal_plan::write::status_at(key, None, json!({})),
             'u' => Command::Update { key, subresource: None, revision: Revision(1), body: json!({}) },
             _ => Command::Event {
                 regarding: Box::new(Regarding {

@@ -23,6 +23,7 @@ use shoal_plan::net::ingress::{self, RouteTable, ServicePort};
 use shoal_plan::net::services::Services;
 use shoal_plan::net::services::table::NodeLocation;
 use shoal_plan::net::services::topology::choose;
+use shoal_plan::write::annotations_at;
 use shoal_plan::{Command, Follows, Snapshot};
 use shoal_store::Store;
 use shoal_store::raft::ReplicaRole;
@@ -184,8 +185,7 @@ impl IngressNode {
         if node.is_none() || said == ports {
             return;
         }
-        let body = json!({ "metadata": { "annotations": { LISTENS: ports } } });
-        self.write(Command::Patch { key: ObjectKey::new(id::NODES, "", &self.node), subresource: None, body }).await;
+        self.write(annotations_at(ObjectKey::new(id::NODES, "", &self.node), None, json!({ LISTENS: ports }))).await;
     }
 
     async fn complain(&self, message: &str) {

@@ -22,7 +22,9 @@ pub fn action_of<'a>(identity: &'a Identity, command: &'a Command) -> Result<Req
             Ok(action(identity, "create", Named::of(row(*resource)?, "", namespace, "")))
         }
         Command::Update { key, subresource, .. } => of_key("update", key, subresource.unwrap_or_default()),
-        Command::Patch { key, subresource, .. } => of_key("patch", key, subresource.unwrap_or_default()),
+        Command::Patch { key, subresource, .. } | Command::Apply { key, subresource, .. } => {
+            of_key("patch", key, subresource.unwrap_or_default())
+        }
         Command::Bind { key, .. } => of_key("create", key, "binding"),
         Command::Delete { key, .. } => of_key("delete", key, ""),
         Command::Event { regarding, .. } => {

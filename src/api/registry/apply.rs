@@ -11,6 +11,8 @@ use crate::options::WriteOptions;
 use shoal_kube::managed::{self, Writer};
 use shoal_kube::schema::Fault;
 use shoal_kube::status::{Reason, Status};
+use shoal_model::Revision;
+use shoal_plan::write;
 
 impl Registry {
     /// Applies a configuration; creates the object where there is none.
@@ -33,6 +35,23 @@ impl Registry {
         };
         written.warnings.append(&mut warnings);
         Ok(written)
+    }
+
+    /// Applies a status or annotations for one of the cluster's own writers, to an object that exists.
+    pub(super) async fn apply_own(
+        &self,
+        caller: &Caller,
+        place: &ResourceRef<'_>,
+        mut config: Value,
+        (uid, revision): (Option<String>, Option<Revision>),
+        options: &WriteOptions,
+    ) -> Result<Revision, Status> {
+        check_own(place, &config)?;
+        check_object(place.resource, &config, options.field_validation, &[])?;
+        for (name, said) in [("uid", uid), ("resourceVersion", revision.map(|revision| revision.to_string()))] {
+            said.into_iter().for_each(|said| write::set_at(&mut config, &["metadata", name], said));
+        }
+        self.change(caller, place, &Modification::ApplyOwn(&config), options).await.map(|written| written.revision)
     }
 
     async fn create_applied(
@@ -70,6 +89,20 @@ impl Registry {
         let subresource = subresource.or(options.part);
         Writer { manager, is_named, api_version, subresource, now: self.world.clock.now() }
     }
+}
+
+/// The cluster's own writers apply annotations, and the status through its subresource.
+fn check_own(place: &ResourceRef<'_>, config: &Value) -> Result<(), Status> {
+    let is_status = place.subresource == Some("status");
+    let is_served = |(name, part): (&String, &Value)| match (name.as_str(), part.as_object()) {
+        ("status", Some(_)) => is_status,
+        ("metadata", Some(metadata)) => metadata.iter().all(|(name, all)| name == "annotations" && all.is_object()),
+        _ => false,
+    };
+    if (is_status || place.subresource.is_none()) && config.as_object().is_some_and(|all| all.iter().all(is_served)) {
+        return Ok(());
+    }
+    Err(Status::bad_request("a command applies a status or annotations, and nothing else"))
 }
 
 /// Nobody can manage a field that the type does not have, whatever else is let pass.

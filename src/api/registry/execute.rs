@@ -38,6 +38,10 @@ impl Registry {
                     };
                     Ok(Some(written.revision))
                 }
+                Command::Apply { key, subresource, uid, revision, body } => {
+                    let place = place(&catalog, &key, subresource)?;
+                    self.apply_own(caller, &place, body, (uid, revision), &options).await.map(Some)
+                }
                 Command::Bind { key, uid, node } => {
                     let metadata = json!({ "name": &*key.name, "uid": uid });
                     let body = json!({ "metadata": metadata, "target": { "kind": "Node", "name": node } });

@@ -33,6 +33,8 @@ pub(super) enum Modification<'a> {
     Patch(PatchKind, &'a Value),
     /// A configuration that is applied.
     Apply(&'a Value),
+    /// A status or annotations that one of the cluster's own writers applies.
+    ApplyOwn(&'a Value),
     /// What a function makes of it, with warnings; for subresources.
     With(Make<'a>),
 }
@@ -130,9 +132,7 @@ impl Registry {
         let row = language::stored_row(place.resource);
         language::apply_defaults(row, &mut new);
         language::prepare_update(row, place.subresource, &old, &mut new, &self.stamp(caller, ""))?;
-        if !matches!(change, Modification::Apply(_)) {
-            managed::note_update(row, Some(&old), &mut new, &writer);
-        }
+        note_managers(row, &old, &mut new, change, &writer);
         let admitted = self.admission_attempt(caller, Operation::Update, place, Some(&old));
         self.admission.admit(&admitted, &mut new).await?;
         if place.resource.conversion.is_some() {
@@ -187,6 +187,14 @@ impl Registry {
     }
 }
 
+fn note_managers(row: &Resource, old: &Value, new: &mut Value, change: &Modification<'_>, writer: &Writer<'_>) {
+    match change {
+        Modification::Apply(_) => {}
+        Modification::ApplyOwn(config) => managed::note_own(row, old, new, config, writer),
+        _ => managed::note_update(row, Some(old), new, writer),
+    }
+}
+
 fn done(resource: &Resource, encoded: &Encoded, at: Revision, warnings: Vec<String>) -> Result<Step, Status> {
     let value = shown(resource, encoded, at)?;
     Ok(Step::Done(Written { value, revision: at, created: false, warnings }))
@@ -203,6 +211,14 @@ fn apply(
         Modification::Apply(config) => {
             let row = language::stored_row(place.resource);
             Ok((managed::apply(row, Some(old), config, writer, options.force)?, Vec::new()))
+        }
+        Modification::ApplyOwn(config) => {
+            // The strategy gives a status its old spec back: until then nothing needs to walk it.
+            let is_needed = |(name, _): &(&String, &Value)| place.subresource.is_none() || *name != "spec";
+            let parts = old.as_object().into_iter().flatten().filter(is_needed);
+            let mut new = parts.map(|(name, part)| (name.clone(), part.clone())).collect();
+            managed::merge_own(&mut new, config);
+            Ok((new, Vec::new()))
         }
         Modification::Replace(body) => Ok(((*body).clone(), Vec::new())),
         Modification::With(make) => make(old),

@@ -11,6 +11,7 @@ mod guards;
 mod lists;
 mod nodes;
 mod objects;
+mod own_writers;
 mod protobuf;
 mod quota;
 mod rights;

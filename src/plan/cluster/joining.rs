@@ -56,8 +56,7 @@ pub fn note_join(name: &str, key: Fingerprint, now: Timestamp) -> Command {
 }
 
 fn annotate(name: &str, annotations: Value) -> Command {
-    let body = json!({ "metadata": { "annotations": annotations } });
-    Command::Patch { key: ObjectKey::new(id::NODES, "", name), subresource: None, body }
+    crate::write::annotations_at(ObjectKey::new(id::NODES, "", name), None, annotations)
 }
 
 /// When the machine joined that `node` stands for, where it was bound to `pod` before: the pod ran on another machine of that
@@ -122,8 +121,7 @@ pub fn register(name: &str, known: Option<&Registered>, replica: u64, pod_cidr: 
     let annotations = json!({ REPLICA: replica.to_string() });
     let key = ObjectKey::new(id::NODES, "", name);
     if known.is_some_and(|known| known.unreadable.is_none()) {
-        let body = json!({ "metadata": { "annotations": annotations } });
-        return Command::Patch { key, subresource: None, body };
+        return annotate(name, annotations);
     }
     let body = json!({
         "apiVersion": "v1", "kind": "Node",
@@ -173,7 +171,7 @@ mod tests {
         let known = registered(&snapshot, "b").unwrap();
         assert_eq!(known, Registered { replica: Some(77), pod_cidr: "10.244.1.0/24".into(), ..Registered::default() });
         assert_eq!(taken(&snapshot), BTreeSet::from(["10.244.1.0/24".to_owned()]));
-        let Command::Patch { body, .. } = register("b", Some(&known), 78, &known.pod_cidr, CloudProvider::BuiltIn)
+        let Command::Apply { body, .. } = register("b", Some(&known), 78, &known.pod_cidr, CloudProvider::BuiltIn)
         else {
             panic!("not known")
         };
@@ -184,7 +182,7 @@ mod tests {
     fn a_pod_that_was_bound_before_its_node_joined_ran_on_another_machine() {
         let (mut snapshot, key) = (Snapshot::default(), Fingerprint([7; 32]));
         let joined = Timestamp::parse("2026-01-02T03:04:05.900000Z").unwrap();
-        let Command::Patch { body, .. } = note_join("b", key, joined) else { panic!("not a note") };
+        let Command::Apply { body, .. } = note_join("b", key, joined) else { panic!("not a note") };
         put(&mut snapshot, &json!({ "metadata": { "name": "b", "annotations": body["metadata"]["annotations"] } }));
         assert_eq!(registered(&snapshot, "b").unwrap().key, Some((key, joined)));
         let node = snapshot.get(&ObjectKey::new(id::NODES, "", "b")).unwrap().clone();

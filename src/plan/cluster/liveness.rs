@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::Node;
 use serde_json::{Value, json};
 
 use super::registration;
-use crate::{Command, Snapshot};
+use crate::{Command, Snapshot, write};
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
 use shoal_model::Timestamp;
@@ -92,8 +92,6 @@ fn unknown(object: &Object, now: Timestamp) -> Result<Option<Command>, DecodeErr
     }
     let body = object.value()?;
     let known = body.pointer("/status/conditions").and_then(Value::as_array).cloned().unwrap_or_default();
-    let is_own = |one: &Value| one.get("type").and_then(Value::as_str).is_some_and(|kind| OWN.contains(&kind));
-    let theirs = known.iter().filter(|one| !is_own(one)).cloned();
     let own = OWN.iter().map(|kind| {
         json!({
             "type": kind, "status": "Unknown", "reason": "NodeStatusUnknown",
@@ -103,9 +101,7 @@ fn unknown(object: &Object, now: Timestamp) -> Result<Option<Command>, DecodeErr
             "lastTransitionTime": now.rfc3339(),
         })
     });
-    let all: Vec<Value> = own.chain(theirs).collect();
-    let body = json!({ "status": { "conditions": all } });
-    Ok(Some(Command::Patch { key: object.key.clone(), subresource: Some("status"), body }))
+    Ok(Some(write::status_at(object.key.clone(), None, json!({ "conditions": own.collect::<Value>() }))))
 }
 
 #[cfg(test)]
@@ -139,8 +135,10 @@ mod tests {
     #[test]
     fn a_silent_node_is_declared_once_and_conditions_of_others_stay() {
         let commands = declared(&[("a", "True"), ("b", "Unknown")], GossipState::Silent(Duration::from_secs(3)));
-        let [Command::Patch { key, body, .. }] = &commands[..] else { panic!("{commands:?}") };
+        let [Command::Apply { key, body: config, .. }] = &commands[..] else { panic!("{commands:?}") };
         assert_eq!(&*key.name, "a");
+        let mut body = nodes(&[("a", "True")]).get(key).unwrap().value().unwrap();
+        shoal_kube::managed::merge_own(&mut body, config);
         let conditions = body.pointer("/status/conditions").unwrap().as_array().unwrap();
         let of = |kind: &str| conditions.iter().find(|one| one["type"] == kind).unwrap();
         assert_eq!(of("Ready")["status"], "Unknown");

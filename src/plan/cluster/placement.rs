@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::coordination::v1::Lease;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::{Command, Snapshot};
 use shoal_kube::object::Object;
@@ -194,12 +194,7 @@ pub fn key(actor: &str) -> ObjectKey {
 
 /// Notes on a placement that its actor keeps failing, or what an administrator wants.
 pub fn note(actor: &str, annotation: &str, value: Option<String>) -> Command {
-    let value = value.map_or(Value::Null, Value::String);
-    Command::Patch {
-        key: key(actor),
-        subresource: None,
-        body: json!({ "metadata": { "annotations": { annotation: value } } }),
-    }
+    crate::write::annotations_at(key(actor), None, json!({ annotation: value }))
 }
 
 #[cfg(test)]

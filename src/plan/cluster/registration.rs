@@ -133,9 +133,9 @@ pub fn metadata_patch(known: &Map<String, Value>, facts: &NodeFacts) -> Option<V
 /// What a RuntimeClass can call the runtime of a node: nothing, and what the runtimes of others are called that do the same.
 pub const RUNTIME_HANDLERS: [&str; 2] = ["", "runc"];
 
-/// What the known status lacks, as a merge patch; `None` where nothing has changed. Heartbeats alone are no change: they are
+/// The status to apply; `None` where nothing has changed. Heartbeats alone are no change: they are
 /// gossip. Resources that others have declared in the node's capacity are offered to pods as well.
-pub fn status_patch(known: &Map<String, Value>, facts: &NodeFacts, now: Timestamp) -> Option<Value> {
+pub fn status_to_apply(known: &Map<String, Value>, facts: &NodeFacts, now: Timestamp) -> Option<Value> {
     let known = known.get("status");
     let field = |name: &str| known.and_then(|known| known.get(name));
     let mut wanted = status(facts);
@@ -157,23 +157,15 @@ pub fn status_patch(known: &Map<String, Value>, facts: &NodeFacts, now: Timestam
     }
     for whole in ["allocatable", "nodeInfo"] {
         if let (Some(have), Some(wanted)) = (field(whole), wanted.get_mut(whole)) {
-            forget_others(have, wanted);
+            crate::write::forget_others(have, wanted);
         }
     }
-    Some(json!({ "status": with_times(wanted, known, now) }))
+    Some(with_times(wanted, known, now))
 }
 
 /// Whether all fields of `wanted` are so in `known`, which may have more.
 fn holds(known: Option<&Value>, wanted: &Value) -> bool {
     wanted.as_object().into_iter().flatten().all(|(name, value)| known.and_then(|known| known.get(name)) == Some(value))
-}
-
-/// Has a merge patch take away the fields of `known` that `wanted` does not name.
-fn forget_others(known: &Value, wanted: &mut Value) {
-    let Some(wanted) = wanted.as_object_mut() else { return };
-    for name in known.as_object().into_iter().flatten().map(|(name, _)| name) {
-        wanted.entry(name.as_str()).or_insert(Value::Null);
-    }
 }
 
 /// The node's lease.
@@ -365,11 +357,6 @@ fn with_times(mut status: Map<String, Value>, known: Option<&Value>, now: Timest
             one.insert("lastTransitionTime".into(), since.unwrap_or_else(|| json!(now.rfc3339())));
         }
     }
-    // Conditions of others (cloud, problem detectors) stay.
-    let theirs = known.and_then(Value::as_array).into_iter().flatten();
-    let theirs: Vec<Value> =
-        theirs.filter(|one| !all.iter().any(|own| own.get("type") == one.get("type"))).cloned().collect();
-    all.extend(theirs);
     status.insert("conditions".into(), Value::Array(all));
     Value::Object(status)
 }
@@ -385,10 +372,10 @@ mod tests {
         let mut node = object(&facts, Timestamp(0));
         for patch in patches {
             json_patch::merge(&mut node, &json!({ "status": patch }));
-            if let Some(patch) = status_patch(node.as_object().unwrap(), &facts, Timestamp(0)) {
-                json_patch::merge(&mut node, &patch);
+            if let Some(status) = status_to_apply(node.as_object().unwrap(), &facts, Timestamp(0)) {
+                shoal_kube::managed::merge_own(&mut node["status"], &status);
             }
-            let again = status_patch(node.as_object().unwrap(), &facts, Timestamp(9_000_000));
+            let again = status_to_apply(node.as_object().unwrap(), &facts, Timestamp(9_000_000));
             assert_eq!(again, None, "a node that has written its status comes to rest");
         }
         node["status"].take()

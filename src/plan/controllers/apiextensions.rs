@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use crate::write::Condition;
 use crate::{Command, Controller, Follows, Plan, Snapshot, write};
 use shoal_kube::catalog::Catalog;
+use shoal_kube::json::{at, list};
 use shoal_kube::kinds::{CLEANUP, is_established};
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
@@ -126,27 +127,20 @@ fn texts(names: &Value, field: &str) -> Vec<String> {
 
 /// The status write, where it would say something new.
 fn report(definition: &Object, says: &Judgement, now: Timestamp) -> Result<Option<Command>, DecodeError> {
-    let mut body = definition.value()?;
-    let before = body.get("status").cloned().unwrap_or_default();
-    let mut status = before.clone();
-    if !status.is_object() {
-        status = json!({});
-    }
-    if let Some(accepted) = &says.accepted {
-        write::set(&mut status, "acceptedNames", accepted.clone());
-    }
-    let mut conditions = status.get("conditions").and_then(Value::as_array).cloned().unwrap_or_default();
-    for said in &says.conditions {
-        let next = write::condition(said, &conditions, now);
-        conditions.retain(|one| one.get("type") != next.get("type"));
-        conditions.push(next);
-    }
-    write::set(&mut status, "conditions", conditions.into());
-    if status == before {
+    let seen = definition.value()?;
+    let (names, known) = (at(&seen, "/status/acceptedNames"), list(&seen, "/status/conditions"));
+    let conditions: Vec<Value> = says.conditions.iter().map(|said| write::condition(said, known, now)).collect();
+    if says.accepted.as_ref().is_none_or(|accepted| accepted == names)
+        && conditions.iter().all(|one| known.contains(one))
+    {
         return Ok(None);
     }
-    write::set(&mut body, "status", status);
-    Ok(Some(write::replace(definition, Some("status"), body)))
+    let mut status = json!({ "conditions": conditions });
+    if let Some(mut accepted) = says.accepted.clone() {
+        write::forget_others(names, &mut accepted);
+        write::set(&mut status, "acceptedNames", accepted);
+    }
+    Ok(Some(write::status_fields(definition, status)))
 }
 
 /// Deletes what is left of a definition's objects; where nothing is, lets the definition go.

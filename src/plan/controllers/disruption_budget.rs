@@ -83,7 +83,7 @@ impl Controller for DisruptionBudgets {
             now,
         );
         if status != seen {
-            plan.commands.push(write::status(budget, &status)?);
+            plan.commands.push(write::status(budget, &status, &[CONDITION])?);
             plan.commands.extend(match counts {
                 Err(why) => Some(write::event(budget, true, "CalculateExpectedPodCountFailed", why)),
                 Ok(_) if pods.is_empty() => Some(write::event(budget, false, "NoPods", "No matching pods found")),
@@ -121,15 +121,19 @@ fn allow(status: &mut PodDisruptionBudgetStatus, allowed: i32, failure: Option<&
     let all = status.conditions.get_or_insert_default();
     let since =
         all.iter().find(|one| one.type_ == CONDITION && one.status == so).map(|one| one.last_transition_time.clone());
+    let place = all.iter().position(|one| one.type_ == CONDITION).unwrap_or(all.len());
     all.retain(|one| one.type_ != CONDITION);
-    all.push(Condition {
-        type_: CONDITION.into(),
-        status: so.into(),
-        reason: reason.into(),
-        message: failure.unwrap_or_default().into(),
-        observed_generation: status.observed_generation,
-        last_transition_time: since.unwrap_or(write::time(now)),
-    });
+    all.insert(
+        place,
+        Condition {
+            type_: CONDITION.into(),
+            status: so.into(),
+            reason: reason.into(),
+            message: failure.unwrap_or_default().into(),
+            observed_generation: status.observed_generation,
+            last_transition_time: since.unwrap_or(write::time(now)),
+        },
+    );
 }
 
 /// Pods that are ready and not about to be evicted. Keeps in `disruptedPods` those whose deletion is still expected.

@@ -204,9 +204,10 @@ impl Controller for FlowSchemas {
         if known.contains(&condition) {
             return Ok(Plan::default());
         }
-        let others = known.iter().filter(|one| one.get("type").is_none_or(|kind| kind != says.0)).cloned();
-        let status = json!({ "conditions": others.chain([condition]).collect::<Value>() });
-        Ok(Plan { commands: vec![write::status(object, &status)?], again_after: None })
+        Ok(Plan {
+            commands: vec![write::status_fields(object, json!({ "conditions": [condition] }))],
+            again_after: None,
+        })
     }
 }
 

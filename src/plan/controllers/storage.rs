@@ -157,5 +157,5 @@ fn protect(object: &Object, finalizer: &str, in_use: impl FnOnce() -> bool) -> O
         (true, true) if !in_use() => all.retain(|one| one != finalizer),
         _ => return None,
     }
-    Some(patch(object, None, json!({ "metadata": { "finalizers": all } })))
+    Some(patch(object, json!({ "metadata": { "finalizers": all } })))
 }

@@ -10,6 +10,7 @@ use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::{HostIP, Pod, PodIP, PodStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use serde_json::{Map, Value};
 
 use super::disk::EVICTED;
 use super::ending;
@@ -21,6 +22,37 @@ use shoal_model::Timestamp;
 const DEADLINE_REASON: &str = "DeadlineExceeded";
 /// Its message.
 const DEADLINE_MESSAGE: &str = "Pod was active on the node longer than the specified deadline";
+
+/// The fields of a pod's status that its node says, besides conditions.
+const FIELDS: [&str; 12] = [
+    "containerStatuses",
+    "hostIP",
+    "hostIPs",
+    "initContainerStatuses",
+    "message",
+    "observedGeneration",
+    "phase",
+    "podIP",
+    "podIPs",
+    "qosClass",
+    "reason",
+    "startTime",
+];
+
+/// What the node applies of a status: its own fields, null where it has nothing to say, and its own conditions.
+///
+/// # Errors
+/// Where the status has no JSON form.
+pub fn configuration(status: &PodStatus) -> Result<Value, serde_json::Error> {
+    let mut all = serde_json::to_value(status)?;
+    let mut take = |name: &str| all.get_mut(name).map(Value::take).unwrap_or_default();
+    let mut said: Map<String, Value> = FIELDS.into_iter().map(|name| (name.to_owned(), take(name))).collect();
+    if let Value::Array(mut own) = take("conditions") {
+        own.retain(conditions::is_own);
+        said.insert("conditions".into(), own.into());
+    }
+    Ok(said.into())
+}
 
 /// `name_namespace(uid)`, as messages name a pod.
 pub fn printed_name(pod: &Pod) -> String {

@@ -24,7 +24,8 @@ pub(super) fn unschedulable(
     if same_node && conditions.iter().any(|one| one.type_ == "PodScheduled" && one.message.as_ref() == Some(&message)) {
         return Ok(Vec::new());
     }
-    let mut status = json!({ "conditions": conditions });
+    let own: Vec<_> = conditions.iter().filter(|one| one.type_ == "PodScheduled").collect();
+    let mut status = json!({ "conditions": own });
     if !same_node {
         json::set(&mut status, NOMINATED, nominated.map_or(Value::Null, Value::from));
     }
@@ -34,18 +35,18 @@ pub(super) fn unschedulable(
         "observedGeneration": pod.meta.generation,
     });
     strategy::set_condition(&mut body, condition, &now.rfc3339());
-    let patch = write::patch(pod, Some("status"), body);
-    Ok(vec![write::event(pod, true, "FailedScheduling", message), patch])
+    let status = write::status_fields(pod, body.get_mut("status").map(Value::take).unwrap_or_default());
+    Ok(vec![write::event(pod, true, "FailedScheduling", message), status])
 }
 
 /// Holds room on a node for a pod that waits for its volumes.
 pub(super) fn nominate(pod: &Object, node: &str) -> Command {
-    write::patch(pod, Some("status"), json!({ "status": { NOMINATED: node } }))
+    write::status_fields(pod, json!({ NOMINATED: node }))
 }
 
 /// Whether a command writes the condition and nothing else.
 pub(super) fn only_tells(command: &Command) -> bool {
-    matches!(command, Command::Patch { subresource: Some("status"), body, .. } if json::at(body, "/status").get(NOMINATED).is_none())
+    matches!(command, Command::Apply { subresource: Some("status"), body, .. } if json::at(body, "/status").get(NOMINATED).is_none())
 }
 
 /// `0/3 nodes are available: 1 Insufficient cpu, 2 node(s) were unschedulable. preemption: ...`

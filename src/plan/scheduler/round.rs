@@ -166,7 +166,7 @@ impl<'s> Round<'s> {
         let why =
             format!("{}: preempting to accommodate a higher priority pod", evaluation.inputs.demand.scheduler_name());
         for victim in found.victims.iter().map(|victim| &victim.object).filter(|victim| !victim.is_terminating()) {
-            commands.push(disruption::target(victim, "PreemptionByScheduler", &why, now)?);
+            commands.push(disruption::target(victim, "PreemptionByScheduler", &why, now));
             commands.push(write::delete(victim));
             commands.push(write::event(
                 victim,

@@ -42,7 +42,7 @@ pub fn announce(
         return Err(format!("the driver's topology has {key}={value}, but the node has another value for that label"));
     }
     if !lacking.is_empty() {
-        return Ok(Some(write::patch(node, None, json!({ "metadata": { "labels": driver.topology } }))));
+        return Ok(Some(write::patch(node, json!({ "metadata": { "labels": driver.topology } }))));
     }
     let wanted = entry(name, driver);
     let (own, mut all): (Vec<_>, Vec<_>) =
@@ -88,7 +88,7 @@ fn store(node: &Object, known: Option<&Object>, drivers: Vec<Value>) -> Command 
         "spec": { "drivers": drivers },
     });
     match known {
-        Some(known) => write::patch(known, None, body),
+        Some(known) => write::patch(known, body),
         None => Command::Create { resource: id::CSI_NODES, namespace: String::new(), body },
     }
 }

@@ -53,7 +53,7 @@ impl NodeExpansion {
                 let status =
                     json!({ "capacity": self.capacity, "allocatedResourceStatuses": null, "conditions": conditions });
                 let event = write::event(&self.claim, false, "FileSystemResizeSuccessful", said("succeeded"));
-                return vec![patch_status(&self.claim, status), event];
+                return vec![write::status_fields(&self.claim, status), event];
             }
             Ok(Growth::Offline(why)) => (
                 PENDING,
@@ -78,7 +78,7 @@ pub(crate) fn request(claim: &Object, body: &Value, capacity: &Value, now: Times
     let message = "the node grows the volume as soon as a pod has it".to_owned();
     let conditions = conditions(body, &CONDITIONS, Some(&(PENDING, true, "FileSystemResizeRequired", message)), now);
     let statuses = json!({ "storage": "NodeResizePending" });
-    patch_status(
+    write::status_fields(
         claim,
         json!({ "allocatedResources": capacity, "allocatedResourceStatuses": statuses, "conditions": conditions }),
     )
@@ -91,26 +91,22 @@ pub(crate) fn announce(claim: &Object, body: &Value, condition: &Condition, now:
         return Vec::new();
     }
     let status = json!({ "conditions": conditions(body, &[name], Some(condition), now) });
-    vec![patch_status(claim, status), write::event(claim, true, *reason, message)]
+    vec![write::status_fields(claim, status), write::event(claim, true, *reason, message)]
 }
 
 /// Takes a condition from a claim that has it.
 pub(crate) fn retract(claim: &Object, body: &Value, name: &str, now: Timestamp) -> Option<Command> {
     has_condition(body, name)
-        .then(|| patch_status(claim, json!({ "conditions": conditions(body, &[name], None, now) })))
+        .then(|| write::status_fields(claim, json!({ "conditions": conditions(body, &[name], None, now) })))
 }
 
 fn has_condition(claim: &Value, name: &str) -> bool {
     list(claim, "/status/conditions").iter().any(|one| text(one, "/type") == name)
 }
 
-fn conditions(claim: &Value, without: &[&str], with: Option<&Condition>, now: Timestamp) -> Option<Vec<Value>> {
-    let current = list(claim, "/status/conditions");
-    let kept = current.iter().filter(|one| !without.contains(&text(one, "/type"))).cloned();
-    let all: Vec<_> = kept.chain(with.map(|new| write::condition(new, current, now))).collect();
-    (!all.is_empty()).then_some(all)
-}
-
-fn patch_status(claim: &Object, status: Value) -> Command {
-    write::patch(claim, Some("status"), json!({ "status": status }))
+/// Says the condition `with`, and takes out the others of `without`.
+fn conditions(claim: &Value, without: &[&str], with: Option<&Condition>, now: Timestamp) -> Vec<Value> {
+    let gone =
+        without.iter().filter(|name| with.is_none_or(|new| new.0 != **name)).map(|name| write::no_condition(name));
+    gone.chain(with.map(|new| write::condition(new, list(claim, "/status/conditions"), now))).collect()
 }

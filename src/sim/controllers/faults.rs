@@ -26,7 +26,13 @@ pub const ALL: &[PlantedFault] = &[
     PlantedFault {
         name: "forget-uncounted-pods",
         controller: "job-controller",
-        spoil: |commands, _| overwrite(commands, "/status/uncountedTerminatedPods", &serde_json::json!({})),
+        spoil: |commands, _| {
+            overwrite(
+                commands,
+                "/status/uncountedTerminatedPods",
+                &serde_json::json!({ "succeeded": null, "failed": null }),
+            )
+        },
     },
     PlantedFault { name: "free-identity-at-once", controller: "statefulset", spoil: delete_without_grace },
     PlantedFault {
@@ -104,7 +110,7 @@ impl Controller for Spoilt {
 
 fn overwrite(commands: &mut [Command], pointer: &str, value: &Value) {
     for command in commands {
-        if let Command::Update { body, .. } = command
+        if let Command::Apply { body, .. } = command
             && let Some(field) = body.pointer_mut(pointer)
         {
             field.clone_from(value);

@@ -7,7 +7,7 @@ use tokio::time::timeout;
 use super::{AGAIN_AFTER, AgentServices, CALL_DEADLINE, volumes, write};
 use shoal_kube::resource::id;
 use shoal_model::ObjectKey;
-use shoal_plan::Command;
+use shoal_plan::write::status_at;
 use shoal_runtime::Error;
 
 #[derive(Default)]
@@ -43,6 +43,6 @@ async fn report(parts: &AgentServices, always: bool) -> Result<(), Error> {
     if !always && node.is_none_or(|node| shoal_kube::json::list(&node, "/status/volumesInUse") == wanted) {
         return Ok(());
     }
-    let body = json!({ "status": { "volumesInUse": (!wanted.is_empty()).then_some(wanted) } });
-    write(parts, vec![Command::Patch { key, subresource: Some("status"), body }]).await
+    let status = json!({ "volumesInUse": (!wanted.is_empty()).then_some(wanted) });
+    write(parts, vec![status_at(key, None, status)]).await
 }

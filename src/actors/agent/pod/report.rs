@@ -12,7 +12,9 @@ use shoal_kube::status::Status;
 use shoal_model::Revision;
 use shoal_plan::Command;
 use shoal_plan::command::Regarding;
+use shoal_plan::pod::status::configuration;
 use shoal_plan::pod::{ActionFailure, ActionOutcome, PodEvent};
+use shoal_plan::write::status_at;
 use shoal_view::Stored as _;
 
 /// How long a change that nobody waits for may wait for others to come with it.
@@ -137,13 +139,8 @@ fn condition<'a>(status: &'a PodStatus, name: &str) -> Option<&'a PodCondition> 
 
 /// Writes a status.
 pub async fn write(site: &PodContext, status: &PodStatus) -> Result<Option<Revision>, WriteFailure> {
-    let mut body = site.object.value().map_err(|error| WriteFailure::Other(error.to_string()))?;
-    let status = serde_json::to_value(status).map_err(|error| WriteFailure::Other(error.to_string()))?;
-    if let Some(object) = body.as_object_mut() {
-        object.insert("status".to_owned(), status);
-    }
-    let revision = site.revision;
-    let command = Command::Update { key: site.object.key.clone(), subresource: Some("status"), revision, body };
+    let status = configuration(status).map_err(|error| WriteFailure::Other(error.to_string()))?;
+    let command = status_at(site.object.key.clone(), Some(site.revision), status);
     site.parts.executor.execute(&site.identity(), site.cause, command).await.map_err(failure)
 }
 

@@ -98,14 +98,14 @@ impl FakeApi {
         self.changed.notify_waiters();
     }
 
-    fn update(&self, key: ObjectKey, revision: Revision, body: &Value) -> Result<Option<Revision>, Status> {
+    fn apply(&self, key: ObjectKey, revision: Option<Revision>, body: &Value) -> Result<Option<Revision>, Status> {
         let known = self.state.lock().objects.get(&key).cloned();
         let Some(known) = known else { return Err(Status::not_found("", "pods", &key.name)) };
-        if known.modified != revision {
+        if revision.is_some_and(|revision| revision != known.modified) {
             return Err(Status::conflict("", "pods", &key.name, "the object has been modified"));
         }
         let mut value: Value = serde_json::from_slice(&known.value).unwrap();
-        value["status"] = body["status"].clone();
+        shoal_kube::managed::merge_own(&mut value, body);
         *self.state.lock().status_writes.entry(key.name.to_string()).or_default() += 1;
         Ok(Some(self.put(key, value)))
     }
@@ -161,7 +161,8 @@ impl Executor for FakeApi {
                 body["metadata"]["uid"] = json!(format!("uid-of-{name}"));
                 Ok(Some(self.put(ObjectKey::new(resource, &namespace, &name), body)))
             }
-            Command::Update { key, revision, body, .. } => self.update(key, revision, &body),
+            Command::Update { .. } => Err(Status::bad_request("no test has a Node that cannot be read")),
+            Command::Apply { key, revision, body, .. } => self.apply(key, revision, &body),
             Command::Patch { key, body, .. } => {
                 let Some(mut value) = self.value(&key) else { return Err(Status::not_found("", "", &key.name)) };
                 json_patch::merge(&mut value, &body);

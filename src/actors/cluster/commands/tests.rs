@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 use super::sent::Sent;
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, Revision};
-use shoal_plan::Command;
 use shoal_plan::command::{Propagation, Regarding};
+use shoal_plan::{Command, write};
 
 fn pod() -> ObjectKey {
     ObjectKey::new(id::PODS, "default", "web")
@@ -33,6 +33,7 @@ fn what_a_node_plans_arrives_as_it_was() {
         Command::Create { resource: id::LEASES, namespace: "kube-node-lease".into(), body: body() },
         Command::Update { key: pod(), subresource: Some("status"), revision: Revision(7), body: body() },
         Command::Patch { key: ObjectKey::new(id::NODES, "", "a"), subresource: None, body: body() },
+        write::annotations_at(ObjectKey::new(id::NODES, "", "a"), None, json!({ "a": "b", "gone": null })),
         Command::Delete {
             key: pod(),
             uid: Some("u".into()),
@@ -42,22 +43,35 @@ fn what_a_node_plans_arrives_as_it_was() {
         },
         Command::Event { regarding: Box::new(regarding), warning: true, reason, message: "said".into() },
     ] {
-        assert_eq!(carried(&Sent::new(command.clone()).unwrap()).read(), Ok(command));
+        assert_eq!(carried(&Sent::new(command.clone(), |_| None).unwrap()).read(), Ok(command));
     }
     let bind = Command::Bind { key: pod(), uid: "u".into(), node: "a".into() };
-    assert!(Sent::new(bind).is_err(), "nodes choose no nodes");
+    assert!(Sent::new(bind, |_| None).is_err(), "nodes choose no nodes");
 }
 
 #[test]
-fn a_status_travels_without_the_spec_that_it_cannot_change() {
-    let body = json!({ "metadata": { "name": "web" }, "spec": { "large": true }, "status": {} });
-    let update = |subresource| Command::Update { key: pod(), subresource, revision: Revision(7), body: body.clone() };
-    let sent = |subresource| match Sent::new(update(subresource)).unwrap().read().unwrap() {
-        Command::Update { body, .. } => body,
-        other => panic!("{other:?}"),
-    };
-    assert_eq!(sent(Some("status")).get("spec"), None);
-    assert_eq!(sent(None), body);
+fn an_apply_is_a_patch_of_the_same_effect_for_a_voter_that_knows_no_applies() {
+    /// As the release before has it.
+    #[derive(serde::Deserialize)]
+    enum Older {
+        Patch { key: ObjectKey, subresource: Option<String>, body: Bytes },
+    }
+    let condition = |name: &str, status: &str| json!({ "type": name, "status": status });
+    let conditions = [condition("Ready", "False"), condition("Theirs", "True"), condition("Gone", "True")];
+    let known =
+        json!({ "metadata": { "resourceVersion": "7" }, "status": { "reason": "r", "conditions": conditions } });
+    let said = json!({ "reason": null, "conditions": [condition("Ready", "True"), write::no_condition("Gone")] });
+    let command = write::status_at(pod(), Some(Revision(7)), said);
+    let sent = Sent::new(command.clone(), |_| Some(known.to_string().into())).unwrap();
+    assert_eq!(carried(&sent).read(), Ok(command));
+
+    let Older::Patch { key, subresource, body } =
+        rmp_serde::from_slice(&rmp_serde::to_vec_named(&sent).unwrap()).unwrap();
+    assert_eq!((key, subresource.as_deref()), (pod(), Some("status")));
+    let (patch, mut patched) = (serde_json::from_slice::<Value>(&body).unwrap(), known);
+    assert_eq!(patch["metadata"], json!({ "resourceVersion": "7" }));
+    json_patch::merge(&mut patched, &patch);
+    assert_eq!(patched["status"], json!({ "conditions": [condition("Ready", "True"), condition("Theirs", "True")] }));
 }
 
 #[test]
@@ -68,7 +82,12 @@ fn what_names_nothing_or_cannot_be_read_is_refused() {
         namespace: String::new(),
         body: Bytes::from(body.to_owned()),
     };
-    let patch = |key: ObjectKey, part: &str| Sent::Patch { key, subresource: Some(part.into()), body: "{}".into() };
+    let patch = |key: ObjectKey, part: &str| Sent::Patch {
+        key,
+        subresource: Some(part.into()),
+        body: "{}".into(),
+        applied: None,
+    };
     let nowhere = ObjectKey { resource: "nothings".into(), ..pod() };
     let deep = format!("{}{}", "[".repeat(5_000), "]".repeat(5_000));
     for sent in [

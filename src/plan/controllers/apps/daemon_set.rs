@@ -69,7 +69,7 @@ impl Controller for DaemonSets {
         let seen = view.status.clone().unwrap_or_default();
         let status = DaemonSetStatus { observed_generation: set.meta.generation, ..count(&slots, &seen) };
         if status != seen {
-            plan.commands.push(write::status(set, &status)?);
+            plan.commands.push(write::status(set, &status, &[])?);
         }
         let changes = Changes::of(&slots, strategy(spec, status.desired_number_scheduled));
         for daemon in changes.delete.into_iter().take(write::BURST) {

@@ -17,7 +17,6 @@ mod tests;
 
 use k8s_openapi::api::apps::v1::Deployment;
 use rand::RngCore;
-use serde_json::json;
 
 use self::read::Rollout;
 use crate::controllers::{owner, select};
@@ -134,7 +133,8 @@ fn selecting_everything(object: &Object, view: &Deployment) -> Result<Plan, Deco
     }
     status.observed_generation = object.meta.generation;
     let why = "This deployment is selecting all pods. A non-empty selector is required.";
-    let commands = vec![write::event(object, true, "SelectingAll", why), write::status(object, &status)?];
+    let commands =
+        vec![write::event(object, true, "SelectingAll", why), write::status(object, &status, &status::CONDITIONS)?];
     Ok(Plan { commands, again_after: None })
 }
 
@@ -153,14 +153,11 @@ fn deployment_of(object: &Object, snapshot: &Snapshot) -> Option<ObjectKey> {
 impl Rollout<'_> {
     /// The status, with the revision that it is about: no change of what is wanted, which would make a new generation.
     fn write_status(&self) -> Result<Command, DecodeError> {
-        let mut body = self.object.value()?;
-        write::set(&mut body, "status", write::to_value(self.object, &self.status)?);
-        if let (Some(revision), Some(metadata)) = (&self.new_revision, body.get_mut("metadata")) {
-            let mut annotations = metadata.get("annotations").cloned().unwrap_or_else(|| json!({}));
-            write::set(&mut annotations, revision::REVISION, revision.as_str().into());
-            write::set(metadata, "annotations", annotations);
+        let mut command = write::status(self.object, &self.status, &status::CONDITIONS)?;
+        if let (Some(revision), Command::Apply { body, .. }) = (&self.new_revision, &mut command) {
+            write::set_at(body, &["metadata", "annotations", revision::REVISION], revision.as_str());
         }
-        Ok(write::replace(self.object, Some("status"), body))
+        Ok(command)
     }
 
     /// Writes what changed, one update per object.

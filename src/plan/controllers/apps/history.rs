@@ -111,14 +111,13 @@ fn read(set: &Object, object: Arc<Object>) -> Result<TemplateRevision, DecodeErr
 
 /// Creates the revision, or counts a collision where its name is taken.
 fn create(set: &Object, mut template: Value, revision: i64, snapshot: &Snapshot) -> Result<Command, DecodeError> {
-    let mut stored = set.value()?;
+    let stored = set.value()?;
     let collisions = i32::try_from(number(&stored, "/status/collisionCount")).unwrap_or(0);
     let hash = workload::hash(template.to_string().as_bytes(), collisions);
     let stem: String = set.key.name.chars().take(STEM_BYTES).collect();
     let name = format!("{}-{hash}", stem.trim_end_matches('.'));
     if snapshot.get(&ObjectKey::new(id::CONTROLLER_REVISIONS, &set.key.namespace, &name)).is_some() {
-        write::set_at(&mut stored, &["status", "collisionCount"], collisions.saturating_add(1));
-        return Ok(write::replace(set, Some("status"), stored));
+        return Ok(write::status_fields(set, json!({ "collisionCount": collisions.saturating_add(1) })));
     }
     let mut labels = at(&template, "/metadata/labels").clone();
     let label = if set.key.is(id::DAEMON_SETS) { REVISION_LABEL } else { "controller.kubernetes.io/hash" };

@@ -91,7 +91,7 @@ fn reconcile(key: &ObjectKey, snapshot: &Snapshot, now: Timestamp, rng: &mut dyn
         counted.status.terminating_replicas = Some(workload::terminating(&claim.owned));
     }
     if counted.status != set.status && !correcting {
-        commands.push(write::status(object, &counted.status)?);
+        commands.push(write::status(object, &counted.status, &[status::FAILURE])?);
     }
     let again_after = [counted.again_after, held.again_after].into_iter().flatten().min();
     Ok(Plan { commands, again_after })
@@ -170,7 +170,7 @@ fn refused(
     status::set_failure(&mut status, reason, message, now);
     let mut commands = vec![write::event(object, true, event, format!("Error {verb}: {message}"))];
     if status != set.status {
-        commands.push(write::status(object, &status)?);
+        commands.push(write::status(object, &status, &[status::FAILURE])?);
     }
     Ok(commands)
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use rand::RngCore;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::controllers::{select, workload};
 use crate::{Controller, Follows, Plan, Snapshot, write};
@@ -51,12 +51,12 @@ impl Controller for StartOrder {
         let Some(object) = snapshot.get(key).filter(|object| holds(object)) else { return Ok(plan) };
         let (waits, reason, message) = judge(object, snapshot, now, &mut plan);
         let seen = object.value()?;
-        let mut body = seen.clone();
-        write::set_condition(&mut body, &(CONDITION, waits, reason, message.clone()), now);
-        if body != seen {
+        let known = list(&seen, "/status/conditions");
+        let condition = write::condition(&(CONDITION, waits, reason, message.clone()), known, now);
+        if !known.contains(&condition) {
             let warning = matches!(reason, "DependencyCycle" | "DependencyNotFound");
-            plan.commands =
-                vec![write::replace(object, Some("status"), body), write::event(object, warning, reason, message)];
+            let status = write::status_fields(object, json!({ "conditions": [condition] }));
+            plan.commands = vec![status, write::event(object, warning, reason, message)];
         }
         Ok(plan)
     }

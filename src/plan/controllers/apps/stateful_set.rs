@@ -87,7 +87,7 @@ impl Controller for StatefulSets {
         let members = Members { set, spec, snapshot, now, pods, claims, current, newest: &revisions.newest };
         let status = members.status(&seen, &mut plan);
         if status != seen {
-            plan.commands.push(write::status(set, &status)?);
+            plan.commands.push(write::status(set, &status, &[])?);
         }
         members.mend(&mut plan)?;
         if members.grow(&mut plan)? && members.shrink(&mut plan) {

@@ -67,7 +67,7 @@ impl Controller for CronJobs {
             }
         }
         if tick.status != seen {
-            tick.plan.commands.insert(0, write::status(cron, &tick.status)?);
+            tick.plan.commands.insert(0, write::status(cron, &tick.status, &[])?);
         }
         tick.trim("Complete", spec.successful_jobs_history_limit);
         tick.trim("Failed", spec.failed_jobs_history_limit);
@@ -203,7 +203,8 @@ impl Tick<'_> {
         self.plan.commands.push(write::create(self.cron, id::JOBS, body));
         // The job may be gone before the next plan sees it.
         let body = serde_json::json!({ "status": { "lastScheduleTime": due.rfc3339() } });
-        self.plan.commands.push(Command::Patch { key: self.cron.key.clone(), subresource: Some("status"), body });
+        let (key, uid) = (self.cron.key.clone(), Some(self.cron.uid().to_owned()));
+        self.plan.commands.push(Command::Apply { key, subresource: Some("status"), uid, revision: None, body });
         self.say(false, "SuccessfulCreate", format!("Created job {name}"));
         Ok(())
     }

@@ -26,6 +26,8 @@ use shoal_model::{ObjectKey, Timestamp};
 const FAILING: &str = "FailureTarget";
 const SUCCEEDING: &str = "SuccessCriteriaMet";
 const SUSPENDED: &str = "Suspended";
+/// The conditions that this controller says.
+const CONDITIONS: [&str; 5] = [FAILING, SUCCEEDING, SUSPENDED, "Complete", "Failed"];
 
 /// Runs Jobs, and deletes them after their time to live. Its keys are jobs, and pods that no job will count.
 #[derive(Debug, Default)]
@@ -90,7 +92,7 @@ impl Controller for Jobs {
         };
         run.step(rng)?;
         if run.status != seen {
-            run.plan.commands.insert(0, write::status(job, &run.status)?);
+            run.plan.commands.insert(0, write::status(job, &run.status, &CONDITIONS)?);
         }
         Ok(run.plan)
     }

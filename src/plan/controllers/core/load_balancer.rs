@@ -81,7 +81,7 @@ impl Controller for LoadBalancers {
         }
         let has = addresses(&service);
         if !is_balanced(object) {
-            let commands = if has.is_empty() { Vec::new() } else { vec![say(object, &[])?] };
+            let commands = if has.is_empty() { Vec::new() } else { vec![say(object, &[])] };
             return Ok(Plan { commands, again_after: None });
         }
 
@@ -92,10 +92,10 @@ impl Controller for LoadBalancers {
         };
         let commands = match offer {
             Offer::Addresses(wanted) if wanted == has => Vec::new(),
-            Offer::Addresses(wanted) => vec![say(object, &wanted)?],
+            Offer::Addresses(wanted) => vec![say(object, &wanted)],
             Offer::Nothing(reason, message) => {
                 let mut commands = vec![write::event(object, true, reason, message)];
-                commands.extend((!has.is_empty()).then(|| say(object, &[])).transpose()?);
+                commands.extend((!has.is_empty()).then(|| say(object, &[])));
                 commands
             }
         };
@@ -191,14 +191,9 @@ fn addresses(service: &Service) -> Vec<IpAddr> {
     ingress.iter().filter_map(|one| one.ip.as_deref()?.parse().ok()).collect()
 }
 
-fn say(object: &Object, addresses: &[IpAddr]) -> Result<Command, DecodeError> {
+fn say(object: &Object, addresses: &[IpAddr]) -> Command {
     let ingress: Vec<Value> = addresses.iter().map(|ip| json!({ "ip": ip.to_string(), "ipMode": "VIP" })).collect();
-    let balancer = if ingress.is_empty() { json!({}) } else { json!({ "ingress": ingress }) };
-    let mut body = object.value()?;
-    let mut status = body.get("status").cloned().unwrap_or_else(|| json!({}));
-    write::set(&mut status, "loadBalancer", balancer);
-    write::set(&mut body, "status", status);
-    Ok(write::replace(object, Some("status"), body))
+    write::status_fields(object, json!({ "loadBalancer": { "ingress": (!ingress.is_empty()).then_some(ingress) } }))
 }
 
 #[cfg(test)]

@@ -167,12 +167,11 @@ fn conditions<'a>(contents: impl Iterator<Item = &'a Object>) -> Vec<Condition> 
 
 /// The status write, where a condition would say something new.
 fn report(namespace: &Object, conditions: &[Condition], now: Timestamp) -> Result<Option<Command>, DecodeError> {
-    let mut body = namespace.value()?;
-    let current = body.pointer("/status/conditions").and_then(Value::as_array).cloned().unwrap_or_default();
-    let next: Vec<Value> = conditions.iter().map(|condition| write::condition(condition, &current, now)).collect();
-    if next == current {
+    let body = namespace.value()?;
+    let current = shoal_kube::json::list(&body, "/status/conditions");
+    let next: Vec<Value> = conditions.iter().map(|condition| write::condition(condition, current, now)).collect();
+    if next.iter().all(|one| current.contains(one)) {
         return Ok(None);
     }
-    write::set(&mut body, "status", json!({ "phase": "Terminating", "conditions": next }));
-    Ok(Some(write::replace(namespace, Some("status"), body)))
+    Ok(Some(write::status_fields(namespace, json!({ "phase": "Terminating", "conditions": next }))))
 }

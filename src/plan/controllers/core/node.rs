@@ -6,6 +6,7 @@ use rand::RngCore;
 use serde_json::{Value, json};
 
 use crate::{Command, Controller, Follows, Plan, Snapshot, readiness, write};
+use shoal_kube::json::{list, text};
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, Timestamp};
@@ -159,12 +160,11 @@ fn unready(object: &Object, now: Timestamp) -> Result<Option<Command>, DecodeErr
     if !readiness::is_ready(&*object.view::<Pod>()?) {
         return Ok(None);
     }
-    let mut body = object.value()?;
-    let conditions = body.pointer_mut("/status/conditions").and_then(Value::as_array_mut);
-    let ready = conditions.into_iter().flatten().find(|one| one.get("type").and_then(Value::as_str) == Some("Ready"));
-    if let Some(ready) = ready {
-        write::set(ready, "status", "False".into());
-        write::set(ready, "lastTransitionTime", now.rfc3339().into());
-    }
-    Ok(Some(write::replace(object, Some("status"), body)))
+    let body = object.value()?;
+    let ready = list(&body, "/status/conditions").iter().find(|one| text(one, "/type") == "Ready");
+    Ok(ready.cloned().map(|mut ready| {
+        write::set(&mut ready, "status", "False".into());
+        write::set(&mut ready, "lastTransitionTime", now.rfc3339().into());
+        write::status_fields(object, json!({ "conditions": [ready] }))
+    }))
 }

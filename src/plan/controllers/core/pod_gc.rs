@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Node, Pod};
 use rand::RngCore;
+use serde_json::json;
 
 use crate::cluster::{fencing, joining};
 use crate::controllers::disruption;
@@ -65,9 +66,9 @@ impl Controller for PodGc {
         }
         let Some(object) = snapshot.get(key) else { return Ok(Plan::default()) };
         match object.pod_node() {
-            None if object.is_terminating() => remove(object),
+            None if object.is_terminating() => Ok(remove(object)),
             Some(node) if node_is_gone(node, snapshot) => quarantine(object, now),
-            Some(node) if is_out_of_service(object, node, snapshot) || never_started(object) => remove(object),
+            Some(node) if is_out_of_service(object, node, snapshot) || never_started(object) => Ok(remove(object)),
             Some(node) => of_former_machine(object, node, snapshot, now),
             None => Ok(Plan::default()),
         }
@@ -81,7 +82,7 @@ fn of_former_machine(object: &Object, node: &str, snapshot: &Snapshot, now: Time
     let Some(joined) = node.and_then(|node| joining::joined_after(object, node)) else { return Ok(Plan::default()) };
     let left = fencing::tolerated(object)?.unwrap_or_default().saturating_sub(now.since(joined));
     if left.is_zero() {
-        return remove(object);
+        return Ok(remove(object));
     }
     Ok(Plan { commands: Vec::new(), again_after: Some(left) })
 }
@@ -100,11 +101,9 @@ fn node_is_gone(node: &str, snapshot: &Snapshot) -> bool {
 }
 
 /// Deletes without grace: there is no node to give it, or to say that the pod has ended. Jobs wait for that phase.
-fn remove(object: &Object) -> Result<Plan, DecodeError> {
-    let mut body = object.value()?;
-    write::set_at(&mut body, &["status", "phase"], "Failed");
-    let fail = (!object.is_ended_pod()).then(|| write::replace(object, Some("status"), body));
-    Ok(Plan::of(fail.into_iter().chain([write::force_delete(object)]).collect()))
+fn remove(object: &Object) -> Plan {
+    let fail = (!object.is_ended_pod()).then(|| write::status_fields(object, json!({ "phase": "Failed" })));
+    Plan::of(fail.into_iter().chain([write::force_delete(object)]).collect())
 }
 
 /// Whether only finalizers keep a pod that was deleted before it ran: its node has no end to report.
@@ -125,14 +124,14 @@ fn quarantine(object: &Object, now: Timestamp) -> Result<Plan, DecodeError> {
     let pod = object.view::<Pod>()?;
     let condition = readiness::condition(&pod, "DisruptionTarget");
     let Some(said) = condition.filter(|one| one.reason.as_deref() == Some(REASON)) else {
-        let command = disruption::target(object, REASON, "PodGC: node no longer exists", now)?;
+        let command = disruption::target(object, REASON, "PodGC: node no longer exists", now);
         return Ok(Plan { commands: vec![command], again_after: Some(QUARANTINE) });
     };
     let since = said.last_transition_time.as_ref().map(|time| Timestamp::from(time.0)).unwrap_or_default();
     let wait = QUARANTINE + fencing::tolerated(object)?.unwrap_or_default();
     let left = wait.saturating_sub(now.since(since));
     if left.is_zero() {
-        return remove(object);
+        return Ok(remove(object));
     }
     Ok(Plan { commands: Vec::new(), again_after: Some(left) })
 }

@@ -98,7 +98,7 @@ impl<'s> Count<'s> {
     }
 
     /// The status, where it is another one. Whoever has written meanwhile has changed the quota, and all is counted again.
-    fn into_commands(mut self) -> Vec<Command> {
+    fn into_commands(self) -> Vec<Command> {
         let hard = at(&self.quota, "/spec/hard").clone();
         let family = |name: &str| {
             let limit = hard.get(name).and_then(Value::as_str).and_then(Quantity::parse_with_family);
@@ -106,11 +106,11 @@ impl<'s> Count<'s> {
         };
         let used: Map<String, Value> =
             self.used.iter().map(|(name, used)| (name.clone(), used.format(family(name)).into())).collect();
-        let status = json!({ "hard": if hard.is_null() { json!({}) } else { hard }, "used": used });
+        let mut status = json!({ "hard": if hard.is_null() { json!({}) } else { hard }, "used": used });
         if *at(&self.quota, "/status") == status {
             return Vec::new();
         }
-        write::set(&mut self.quota, "status", status);
+        write::forget_others(at(&self.quota, "/status"), &mut status);
         let limits = quantities(self.quota.pointer("/spec/hard"));
         let over: Vec<&str> = limits
             .iter()
@@ -119,6 +119,6 @@ impl<'s> Count<'s> {
             .collect();
         let why = format!("More is used than the quota allows, and nothing more is admitted: {}", over.join(", "));
         let warning = (!over.is_empty()).then(|| write::event(self.object, true, "QuotaBelowUsage", why));
-        [write::replace(self.object, Some("status"), self.quota)].into_iter().chain(warning).collect()
+        [write::status_fields(self.object, status)].into_iter().chain(warning).collect()
     }
 }

@@ -83,7 +83,7 @@ fn left(
 
 fn evict(object: &Object, now: Timestamp, plan: &mut Plan) -> Result<(), DecodeError> {
     let why = "Taint manager: deleting due to NoExecute taint";
-    plan.commands.push(disruption::target(object, REASON, why, now)?);
+    plan.commands.push(disruption::target(object, REASON, why, now));
     plan.commands.push(write::delete(object));
     let message = format!("Marking for deletion Pod {}/{}", object.key.namespace, object.key.name);
     plan.commands.push(write::event(object, false, "TaintManagerEviction", message));

@@ -57,7 +57,7 @@ impl Controller for IngressStatus {
         }
         let ingress: Vec<Value> = wanted.iter().map(|ip| json!({ "ip": ip.to_string() })).collect();
         let balancer = if ingress.is_empty() { json!({}) } else { json!({ "ingress": ingress }) };
-        let command = write::status(object, &json!({ "loadBalancer": balancer }))?;
+        let command = write::status(object, &json!({ "loadBalancer": balancer }), &[])?;
         Ok(Plan { commands: vec![command], again_after: None })
     }
 }

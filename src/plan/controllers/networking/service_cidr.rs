@@ -129,7 +129,7 @@ fn range(object: &Object, snapshot: &Snapshot) -> Result<Vec<Command>, DecodeErr
     let ready = ("Ready", true, "Ready", "Kubernetes Service CIDR is ready".to_owned());
     let since = object.meta.creation_timestamp.as_ref().map_or(0, |time| time.0.as_microsecond());
     let status = json!({ "conditions": [write::condition(&ready, &conditions, Timestamp(since))] });
-    Ok(vec![write::status(object, &status)?])
+    Ok(vec![write::status_fields(object, status)])
 }
 
 fn ranges_of(object: &Object) -> Result<Vec<Cidr>, DecodeError> {

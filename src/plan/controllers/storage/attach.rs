@@ -217,7 +217,7 @@ impl<'s> Attachable<'s> {
         all.retain(|one| one.name != name);
         all.extend(is_attached.then(|| AttachedVolume { name, device_path: String::new() }));
         let all = Some(all).filter(|all| !all.is_empty());
-        Ok(Some(write::patch(node, Some("status"), json!({ "status": { "volumesAttached": all } }))))
+        Ok(Some(write::status_fields(node, json!({ "volumesAttached": all }))))
     }
 
     /// An exclusive volume is published to no pod that is not fenced, so that such a pod adds nothing.

@@ -63,7 +63,7 @@ fn find_volume(claim: &ClaimRef<'_>, snapshot: &Snapshot) -> Result<Vec<Command>
         return bind(claim, volume);
     }
     if let Some(class) = default_class(snapshot).filter(|_| claim.spec.storage_class_name.is_none()) {
-        return Ok(vec![patch(claim.object, None, json!({ "spec": { "storageClassName": class.key.name } }))]);
+        return Ok(vec![patch(claim.object, json!({ "spec": { "storageClassName": class.key.name } }))]);
     }
     Ok(provision(claim, snapshot))
 }
@@ -100,7 +100,7 @@ fn provision(claim: &ClaimRef<'_>, snapshot: &Snapshot) -> Vec<Command> {
         ),
         Some(class) => {
             let annotations = json!({ PROVISIONER: class.provisioner, BETA_PROVISIONER: class.provisioner });
-            patch(claim.object, None, json!({ "metadata": { "annotations": annotations } }))
+            write::annotations_at(claim.object.key.clone(), Some(claim.object.revision), annotations)
         }
     }]
 }
@@ -117,7 +117,7 @@ fn bind(claim: &ClaimRef<'_>, volume: &VolumeRef<'_>) -> Result<Vec<Command>, De
         let annotations = json!({ BIND_COMPLETED: "yes", crate::storage::BOUND_BY_CONTROLLER: chosen });
         let body =
             json!({ "metadata": { "annotations": annotations }, "spec": { "volumeName": volume.object.key.name } });
-        return Ok(vec![patch(claim.object, None, body)]);
+        return Ok(vec![patch(claim.object, body)]);
     }
     if claim.phase == "Bound" {
         return Ok(Vec::new());
@@ -130,7 +130,7 @@ fn bind(claim: &ClaimRef<'_>, volume: &VolumeRef<'_>) -> Result<Vec<Command>, De
         "capacity": capacity,
         "currentVolumeAttributesClassName": at(&given, "/spec/volumeAttributesClassName"),
     });
-    Ok(vec![patch(claim.object, Some("status"), json!({ "status": status }))])
+    Ok(vec![write::status_fields(claim.object, status)])
 }
 
 /// Says where the node of a bound local claim is away, and is its resizer: other volumes have their own.
@@ -162,7 +162,7 @@ fn tend_local(
         && Quantity::parse(text(&asked, "/status/capacity/storage")) < Some(claim.size);
     if claim.size > volume.size || is_lowered {
         let size = text(&asked, "/spec/resources/requests/storage");
-        return Ok(vec![patch(volume.object, None, json!({ "spec": { "capacity": { "storage": size } } }))]);
+        return Ok(vec![patch(volume.object, json!({ "spec": { "capacity": { "storage": size } } }))]);
     }
     let known =
         text(&asked, if is_pending { "/status/allocatedResources/storage" } else { "/status/capacity/storage" });
@@ -177,6 +177,6 @@ fn lose(claim: &ClaimRef<'_>, reason: &'static str, message: &str) -> Vec<Comman
     if claim.phase == "Lost" {
         return Vec::new();
     }
-    let status = json!({ "status": { "phase": "Lost", "accessModes": null, "capacity": null } });
-    vec![patch(claim.object, Some("status"), status), write::event(claim.object, true, reason, message)]
+    let status = json!({ "phase": "Lost", "accessModes": null, "capacity": null });
+    vec![write::status_fields(claim.object, status), write::event(claim.object, true, reason, message)]
 }

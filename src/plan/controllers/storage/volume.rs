@@ -25,7 +25,7 @@ pub(super) fn step(volume: &VolumeRef<'_>, snapshot: &Snapshot, now: Timestamp) 
     if is_surplus && select::annotation(object, BOUND_BY_CONTROLLER).is_some() {
         let body =
             json!({ "metadata": { "annotations": { BOUND_BY_CONTROLLER: null } }, "spec": { "claimRef": null } });
-        return Ok(vec![patch(object, None, body)]);
+        return Ok(vec![patch(object, body)]);
     }
     let (phase, message) = match (taken, claim) {
         (None, _) => ("Available", None),
@@ -44,9 +44,9 @@ pub(super) fn step(volume: &VolumeRef<'_>, snapshot: &Snapshot, now: Timestamp) 
     if volume.phase == phase {
         return Ok(Vec::new());
     }
-    let status = json!({ "status": { "phase": phase, "message": message, "lastPhaseTransitionTime": now.rfc3339() } });
+    let status = json!({ "phase": phase, "message": message, "lastPhaseTransitionTime": now.rfc3339() });
     let warning = message.map(|why| write::event(object, true, "VolumeFailedDelete", why));
-    Ok([patch(object, Some("status"), status)].into_iter().chain(warning).collect())
+    Ok([write::status_fields(object, status)].into_iter().chain(warning).collect())
 }
 
 /// Whether a node is gone or was declared dead.

@@ -1,11 +1,13 @@
 //! The conditions that the node reports; those of others are kept.
 
 use k8s_openapi::api::core::v1::{Pod, PodCondition, PodStatus};
+use serde_json::Value;
 
 use super::super::containers::{self, Role};
 use super::super::observed::{Observed, Part};
 use super::super::shutdown::{TERMINATED, TERMINATED_MESSAGE};
 use super::time;
+use shoal_kube::json::text;
 use shoal_model::Timestamp;
 
 /// Conditions that the node owns, in the order that Kubernetes prints them.
@@ -13,6 +15,14 @@ const OWN: [&str; 5] = ["PodReadyToStartContainers", "Initialized", "Ready", "Co
 
 /// Condition of a pod that was ended for the sake of others.
 const DISRUPTED: &str = "DisruptionTarget";
+/// Its reason where the node has ended the pod.
+const BY_NODE: &str = "TerminationByKubelet";
+
+/// Whether the node says this condition.
+pub fn is_own(condition: &Value) -> bool {
+    let name = text(condition, "/type");
+    OWN.contains(&name) || (name == DISRUPTED && text(condition, "/reason") == BY_NODE)
+}
 
 struct Verdict {
     holds: bool,
@@ -40,7 +50,7 @@ pub fn fill(status: &mut PodStatus, pod: &Pod, observed: &Observed, now: Timesta
     let terminated = (status.reason.as_deref() == Some(TERMINATED)).then_some(TERMINATED_MESSAGE);
     let evicted = observed.evicted.as_deref().or(terminated).map(|why| {
         let known = before.iter().chain(&theirs).find(|condition| condition.type_ == DISRUPTED);
-        let verdict = Verdict { holds: true, reason: "TerminationByKubelet", message: why.to_owned() };
+        let verdict = Verdict { holds: true, reason: BY_NODE, message: why.to_owned() };
         verdict.condition(DISRUPTED, known, pod.metadata.generation, now)
     });
     let is_own = |name: &str| OWN.contains(&name) || (name == DISRUPTED && evicted.is_some());

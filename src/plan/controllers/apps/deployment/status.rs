@@ -11,6 +11,8 @@ use shoal_model::Timestamp;
 pub(super) const PROGRESSING: &str = "Progressing";
 const AVAILABLE: &str = "Available";
 const FAILURE: &str = "ReplicaFailure";
+/// The conditions that this controller says.
+pub(super) const CONDITIONS: [&str; 4] = [PROGRESSING, AVAILABLE, FAILURE, super::rollback::CONDITION];
 const DONE: &str = "NewReplicaSetAvailable";
 pub(super) const TIMED_OUT: &str = "ProgressDeadlineExceeded";
 const PAUSED: &str = "DeploymentPaused";

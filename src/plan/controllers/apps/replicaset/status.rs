@@ -10,7 +10,7 @@ use super::set::Set;
 use crate::{readiness, write};
 use shoal_model::Timestamp;
 
-const FAILURE: &str = "ReplicaFailure";
+pub(super) const FAILURE: &str = "ReplicaFailure";
 
 /// A status, and when a pod that is ready will have been so for long enough.
 pub(super) struct Counted {
