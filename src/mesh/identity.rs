@@ -3,7 +3,8 @@
 //! `keep` holds an identity in its directory (founded, adopted, loaded) over `stored` and `files`; `issue` signs,
 //! `inspect` reads certificates back, `bundle` is the trusted authorities, `lifetime` when a certificate is renewed and
 //! `renewal` doing so; `live` is the identity at run time, replaceable, whose handshakes `verify` decides; `revocation`
-//! who is refused; `token` and `pinned` let a stranger join; `kubeconfig` writes access for clients.
+//! who is refused; `token` and `pinned` let a stranger join; `kubeconfig` writes access for clients; `kubelet` signs
+//! what Kubernetes' signers for kubelets are asked for.
 
 mod bundle;
 mod files;
@@ -11,6 +12,7 @@ mod inspect;
 mod issue;
 mod keep;
 mod kubeconfig;
+mod kubelet;
 mod lifetime;
 mod live;
 mod pinned;
@@ -36,6 +38,7 @@ pub use inspect::{Certificate, certificate_of, first_certificate};
 pub use issue::{SignError, SigningAuthority, is_node_name};
 pub use keep::{Adoption, HeldKeys, Identity, Keys};
 pub use kubeconfig::{CONTEXT, SERVER_NAME, forget_given};
+pub use kubelet::{KubeletRequest, ServingAuthority};
 pub use lifetime::{Lifetimes, renewal_due};
 pub use live::{LiveIdentity, PeerName, PeerRejection, provider};
 pub use pinned::{PinError, pinned_client_config};

@@ -1,4 +1,4 @@
-//! Certificates of users, signed for requests that somebody has approved.
+//! The built-in signers: certificates of users and of kubelets, for requests that somebody has approved.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,21 +10,28 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use super::authority_work::AuthorityWork;
+use super::cluster_config::{BUNDLE, ClusterConfig, Entries};
 use shoal_api::identity::Identity as Caller;
 use shoal_api::registry::{Caller as Writer, Registry};
-use shoal_kube::json::{at, list, set, text};
+use shoal_kube::json::{at, list, text};
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
-use shoal_mesh::identity::Identity;
+use shoal_mesh::identity::{Credential, Identity, KubeletRequest, ServingAuthority, SignError};
 use shoal_model::ResourceId;
-use shoal_plan::Command;
+use shoal_plan::write;
 use shoal_store::Record;
 use shoal_world::World;
 
 /// The signer that requests name.
 pub const SIGNER: &str = "kubernetes.io/kube-apiserver-client";
-/// Signers of nodes' certificates in Kubernetes. They sign nothing here.
-const OF_NODES: [&str; 2] = ["kubernetes.io/kube-apiserver-client-kubelet", "kubernetes.io/kubelet-serving"];
+/// The signer of certificates by which the API knows a node.
+const KUBELET_CLIENT: &str = "kubernetes.io/kube-apiserver-client-kubelet";
+/// The signer of certificates that servers on a node show.
+const KUBELET_SERVING: &str = "kubernetes.io/kubelet-serving";
+/// The Secret with the authority of [`KUBELET_SERVING`], and the ConfigMap with its certificate; both in `kube-system`.
+const SERVING_AUTHORITY: &str = "shoal-kubelet-serving-ca";
+/// Entry of the key in that Secret.
+const KEY: &str = "ca.key";
 /// How long a certificate is good for at most, and where the request says nothing.
 const LIFETIME_MAX: Duration = Duration::from_hours(365 * 24);
 
@@ -51,42 +58,68 @@ impl AuthorityWork for ClientCertificates {
 impl ClientCertificates {
     /// Signs a request that was approved, or says on it why not.
     async fn judge(&self, record: &Record) -> Result<(), Status> {
-        let Ok(mut request) = serde_json::from_slice::<Value>(&record.value) else { return Ok(()) };
+        let Ok(request) = serde_json::from_slice::<Value>(&record.value) else { return Ok(()) };
         let has = |kind: &str| list(&request, "/status/conditions").iter().any(|one| text(one, "/type") == kind);
-        let signer = text(&request, "/spec/signerName").to_owned();
-        let is_ours = signer == SIGNER || OF_NODES.contains(&signer.as_str());
-        let is_open = has("Approved") && !has("Failed") && text(&request, "/status/certificate").is_empty();
-        if !is_ours || !is_open {
+        if !has("Approved") || has("Failed") || !text(&request, "/status/certificate").is_empty() {
             return Ok(());
         }
-        let mut status = at(&request, "/status").clone();
-        let signed = if signer == SIGNER {
-            self.sign(&request)
-        } else {
-            Err(format!("{signer} signs nothing here: nodes get their certificates when they join"))
-        };
-        match signed {
-            Ok(certificate) => set(&mut status, "certificate", STANDARD.encode(certificate)),
-            Err(why) => {
-                let failed = json!({ "type": "Failed", "status": "True", "reason": "SigningError", "message": why });
-                let conditions = list(&status, "/conditions").iter().cloned().chain([failed]).collect::<Value>();
-                set(&mut status, "conditions", conditions);
+        let status = match self.sign(&request).await? {
+            None => return Ok(()),
+            Some(Ok(certificate)) => json!({ "certificate": STANDARD.encode(certificate) }),
+            Some(Err(error)) => {
+                let reason =
+                    if matches!(error, SignError::Rule(_)) { "SignerValidationFailure" } else { "SigningError" };
+                let failed =
+                    json!({ "type": "Failed", "status": "True", "reason": reason, "message": error.to_string() });
+                json!({ "conditions": [failed] })
             }
-        }
-        set(&mut request, "status", status);
-        let (key, revision) = (record.key.clone(), record.modified);
-        let command = Command::Update { key, subresource: Some("status"), revision, body: request };
+        };
+        let command = write::status_at(record.key.clone(), Some(record.modified), status);
         let writer = Writer::new(Caller::controller("client-certificates"), 0);
         self.registry.execute(&writer, command).await.map(drop)
     }
 
-    fn sign(&self, request: &Value) -> Result<String, String> {
-        let pem = STANDARD.decode(text(request, "/spec/request")).map_err(|error| error.to_string())?;
-        let pem = String::from_utf8(pem).map_err(|error| error.to_string())?;
+    /// What the request's signer makes of it; `None` where that is another's.
+    async fn sign(&self, request: &Value) -> Result<Option<Result<String, SignError>>, Status> {
+        let pem = STANDARD.decode(text(request, "/spec/request")).unwrap_or_default();
+        let csr_pem = &*String::from_utf8_lossy(&pem);
         let asked = at(request, "/spec/expirationSeconds").as_u64().map(Duration::from_secs);
-        let (identity, now) = (self.identity.lock(), self.world.clock.now());
-        let authority = identity.authority().ok_or("the authority's key is not here")?;
         let lifetime = asked.unwrap_or(LIFETIME_MAX).min(LIFETIME_MAX);
-        authority.sign_client(&pem, lifetime, identity.signing_time(now)).map_err(|error| error.to_string())
+        let usages = list(request, "/spec/usages").iter().filter_map(Value::as_str).collect();
+        let (of_kubelet, now) = (KubeletRequest { csr_pem, usages, lifetime }, self.world.clock.now());
+        let own = || {
+            let identity = self.identity.lock();
+            let authority = identity.authority().ok_or_else(|| Status::internal("the authority's key is not here"))?;
+            Ok::<_, Status>((authority.clone(), identity.signing_time(now)))
+        };
+        Ok(Some(match text(request, "/spec/signerName") {
+            SIGNER => own().map(|(authority, now)| authority.sign_client(csr_pem, lifetime, now))?,
+            // Never dated ahead: the removal of a node refuses what was made before it.
+            KUBELET_CLIENT => own()?.0.sign_kubelet_client(&of_kubelet, now),
+            KUBELET_SERVING => self.serving_authority().await?.sign(&of_kubelet, now),
+            _ => return Ok(None),
+        }))
+    }
+
+    /// The authority of serving certificates: made where there is none that can sign, and published before it signs.
+    async fn serving_authority(&self) -> Result<ServingAuthority, Status> {
+        let (config, now) = (ClusterConfig::new(self.registry.clone()), self.world.clock.now());
+        let read = |entries: &Entries| {
+            let credential =
+                Credential { certificate_pem: entries.get(BUNDLE)?.clone(), key_pem: entries.get(KEY)?.clone() };
+            ServingAuthority::kept(credential, now).ok()
+        };
+        let mut kept = None;
+        let keep = |known: Option<&Entries>| -> Result<Entries, Status> {
+            let authority = known.and_then(read).map_or_else(|| ServingAuthority::generate(now), Ok);
+            let authority = authority.map_err(|error| Status::internal(error.to_string()))?;
+            let Credential { certificate_pem, key_pem } = kept.insert(authority).credential().clone();
+            Ok([(BUNDLE.to_owned(), certificate_pem), (KEY.to_owned(), key_pem)].into())
+        };
+        config.change(id::SECRETS, SERVING_AUTHORITY, keep).await?;
+        let authority = kept.ok_or_else(|| Status::internal("no authority was kept"))?;
+        let public = Entries::from([(BUNDLE.to_owned(), authority.credential().certificate_pem.clone())]);
+        config.change(id::CONFIG_MAPS, SERVING_AUTHORITY, |_| Ok::<_, Status>(public.clone())).await?;
+        Ok(authority)
     }
 }

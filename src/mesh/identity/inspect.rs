@@ -9,7 +9,7 @@ use rustls_pki_types::pem::PemObject;
 use x509_parser::certification_request::X509CertificationRequest;
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
-use super::issue::{Leaf, VOTER_UNIT, issue_time};
+use super::issue::{API_ONLY, Leaf, VOTER_UNIT, issue_time};
 use super::{ADMIN, CLOCK_SKEW, Credential, Fingerprint, NODE_PREFIX, NODES_GROUP};
 use shoal_model::{NodeId, Timestamp};
 
@@ -31,8 +31,13 @@ pub struct Certificate {
 }
 
 impl Certificate {
-    /// The node it names; `None` where it is not a node's.
+    /// The member of the mesh that it names; `None` where it is not a member's.
     pub fn node(&self) -> Option<NodeId> {
+        self.node_at_api().filter(|_| !self.leaf.api_only)
+    }
+
+    /// The node that its holder is at the API.
+    pub fn node_at_api(&self) -> Option<NodeId> {
         if self.leaf.organization != NODES_GROUP {
             return None;
         }
@@ -154,6 +159,7 @@ fn read(certificate: &X509Certificate<'_>) -> Result<Leaf, String> {
         match name {
             GeneralName::DNSName(name) => drop(leaf.names.insert((*name).to_string())),
             GeneralName::IPAddress(octets) => drop(leaf.addresses.insert(address(octets)?)),
+            GeneralName::URI(uri) if *uri == API_ONLY => leaf.api_only = true,
             _ => return Err("it has a name of an unknown kind".into()),
         }
     }

@@ -35,6 +35,9 @@ const SERIAL_BYTES: usize = 17;
 /// Organizational unit in the certificates of nodes that vote. Only those nodes have the authority's key, and each signs
 /// this for itself alone: whoever shows it has, or had, that key.
 pub const VOTER_UNIT: &str = "voters";
+/// URI in a certificate that names a node and does not admit to the mesh. Releases that do not know it refuse the certificate
+/// everywhere, since they read no certificate with a URI.
+pub const API_ONLY: &str = "urn:shoal:api-only";
 
 /// Why nothing was signed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -57,6 +60,9 @@ pub enum SignError {
     /// The user's name is one that only the cluster's own parts have.
     #[error("{0:?} is not a user's name")]
     User(String),
+    /// It breaks a rule of its signer.
+    #[error("{0}")]
+    Rule(String),
     /// The signature could not be made.
     #[error("the certificate could not be signed: {0}")]
     Failed(String),
@@ -77,9 +83,11 @@ pub struct Leaf {
     pub organization: String,
     /// `OU` is [`VOTER_UNIT`]: its node votes.
     pub votes: bool,
-    /// DNS names; only the API has any.
+    /// It has the URI [`API_ONLY`].
+    pub api_only: bool,
+    /// DNS names; only servers have any.
     pub names: BTreeSet<String>,
-    /// Addresses; only the API has any.
+    /// Addresses; only servers have any.
     pub addresses: BTreeSet<IpAddr>,
 }
 
@@ -106,13 +114,14 @@ impl Leaf {
             common_name: user.into(),
             organization: group.into(),
             votes: false,
+            api_only: false,
             names: BTreeSet::new(),
             addresses: BTreeSet::new(),
         }
     }
 
     fn is_server(&self) -> bool {
-        !self.names.is_empty()
+        !self.names.is_empty() || !self.addresses.is_empty()
     }
 }
 
@@ -261,12 +270,23 @@ impl SigningAuthority {
         lifetime: Duration,
         now: Timestamp,
     ) -> Result<String, SignError> {
+        self.sign_for(leaf, key, vec![KeyUsagePurpose::DigitalSignature], lifetime, now)
+    }
+
+    pub(super) fn sign_for(
+        &self,
+        leaf: &Leaf,
+        key: &impl PublicKeyData,
+        usages: Vec<KeyUsagePurpose>,
+        lifetime: Duration,
+        now: Timestamp,
+    ) -> Result<String, SignError> {
         let signer = KeyPair::from_pem(&self.credential.key_pem)?;
         let issuer = Issuer::from_ca_cert_pem(&self.credential.certificate_pem, signer)?;
         let mut params = template(lifetime, now);
         params.distinguished_name = distinguished(leaf);
         params.serial_number = Some(serial(key, now));
-        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        params.key_usages = usages;
         params.use_authority_key_identifier_extension = true;
         let purpose =
             if leaf.is_server() { ExtendedKeyUsagePurpose::ServerAuth } else { ExtendedKeyUsagePurpose::ClientAuth };
@@ -332,7 +352,8 @@ fn client_leaf(user: &str, group: &str) -> Result<Leaf, SignError> {
 
 fn alternatives(leaf: &Leaf) -> Result<Vec<SanType>, rcgen::Error> {
     let names = leaf.names.iter().map(|name| Ok(SanType::DnsName(name.as_str().try_into()?)));
-    names.chain(leaf.addresses.iter().map(|address| Ok(SanType::IpAddress(*address)))).collect()
+    let mark = leaf.api_only.then(|| API_ONLY.try_into().map(SanType::URI));
+    names.chain(leaf.addresses.iter().map(|address| Ok(SanType::IpAddress(*address)))).chain(mark).collect()
 }
 
 pub(super) fn distinguished(leaf: &Leaf) -> DistinguishedName {

@@ -43,7 +43,7 @@ pub enum PeerRejection {
     /// Its certificate cannot be read.
     #[error("its certificate cannot be read: {0}")]
     Unreadable(String),
-    /// It is a client, but no node.
+    /// It is a client, but no member of the mesh.
     #[error("its certificate is not a node's")]
     NotANode,
     /// It has been removed from the cluster.
@@ -263,13 +263,13 @@ impl IdentityState {
         if certificate.came_with_a_join() {
             return Err(PeerRejection::Withdrawn);
         }
-        let node = certificate.node().ok_or(PeerRejection::NotANode)?;
+        let node = certificate.node_at_api().ok_or(PeerRejection::NotANode)?;
         let (issued, ends) = (certificate.issued, certificate.not_after);
         let peer = PeerName { node, votes: certificate.votes(), issued, ends };
         if self.revocations.refuse_peer(&peer) {
             return Err(PeerRejection::Revoked(peer.node));
         }
-        Ok(peer)
+        certificate.node().map(|_| peer).ok_or(PeerRejection::NotANode)
     }
 }
 

@@ -1,5 +1,7 @@
 //! Handshakes in memory: who is believed, by the certificates and the time of each side.
 
+mod kubelet;
+
 use std::sync::Arc;
 
 use parking_lot::Mutex;
