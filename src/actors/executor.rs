@@ -35,7 +35,7 @@ async fn newest(registry: &Registry) -> Result<Revision, Status> {
     registry.store().barrier().await.map_err(|error| Status::new(Reason::ServiceUnavailable, error.to_string()))
 }
 
-/// The registry as the door: every identity that actors use is one that the API knows.
+/// The registry as the door: every identity that actors use is one that the API knows. It holds control actors to their roles.
 #[async_trait]
 impl Executor for Registry {
     async fn execute(&self, identity: &str, cause: u64, command: Command) -> Result<Option<Revision>, Status> {
@@ -79,7 +79,7 @@ pub struct Authorized {
 impl Executor for Authorized {
     async fn execute(&self, identity: &str, cause: u64, command: Command) -> Result<Option<Revision>, Status> {
         let caller = Caller::new(identity_of(identity), cause);
-        authz::check(&*self.authorizer, &authz::action_of(&caller.identity, &command)?)?;
+        authz::check(&*self.authorizer, &authz::action_of(&caller.identity, &command))?;
         self.registry.execute(&caller, command).await
     }
 }

@@ -14,6 +14,7 @@ use super::identity::{Identity, MASTERS};
 use shoal_kube::resource::{Resource, id};
 use shoal_kube::status::{Reason, Status};
 use shoal_model::selector::FieldSelector;
+use shoal_plan::controllers::rbac::controllers;
 use shoal_plan::rights::{Access, Rights};
 use shoal_view::ObjectCache;
 
@@ -148,15 +149,18 @@ pub fn standard(objects: Arc<ObjectCache>) -> Arc<dyn Authorizer> {
     Arc::new(Chain(vec![Box::new(BuiltIn), Box::new(nodes), Box::new(roles::RoleAuthorizer { objects })]))
 }
 
-/// The rules that need no objects: administrators and the cluster's own controllers may do everything, everybody known may
-/// read the API's documents and ask about himself.
+/// The rules that need no objects: administrators may do everything, control actors what their compiled-in roles say and nothing
+/// else, everybody known may read the API's documents and ask about himself.
 pub struct BuiltIn;
 
 impl Authorizer for BuiltIn {
     fn decide(&self, action: &RequestAttributes<'_>) -> Decision {
         let identity = action.identity;
+        if identity.is_controller() {
+            let may = controllers::allows(identity.manager_name(), action.access());
+            return if may { Decision::Allow } else { Decision::Deny(String::new()) };
+        }
         let may = is_administrator(identity)
-            || identity.is_controller()
             || match &action.object {
                 None => is_public(action.path) || (!identity.is_anonymous() && is_document(action.path)),
                 Some(named) => named.resource.is_some_and(is_about_oneself) && !identity.is_anonymous(),

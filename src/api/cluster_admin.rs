@@ -134,7 +134,7 @@ pub fn is_cluster_path(path: &str) -> bool {
 
 /// Serves a path of the cluster's own.
 pub async fn serve(service: &Service, path: &str, incoming: Incoming) -> Result<Response<Body>, Status> {
-    // Controllers pass the authorizer, but nothing here is theirs to do.
+    // A role may let others pass the authorizer, but nothing here is theirs to do.
     if !is_administrator(&incoming.caller.identity) {
         return Err(Status::new(Reason::Forbidden, "forbidden: only administrators may see and change the cluster"));
     }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 
 use shoal_kube::strategy::Requester;
+pub use shoal_plan::controllers::rbac::controllers::CONTROLLER_PREFIX;
 use shoal_plan::rights::ACCOUNT_PREFIX;
 
 /// The group that may do everything.
@@ -16,8 +17,6 @@ pub const MASTERS: &str = "system:masters";
 pub const NODES: &str = "system:nodes";
 /// What the names of nodes start with.
 pub const NODE_PREFIX: &str = "system:node:";
-/// What the names of control actors start with.
-pub const CONTROLLER_PREFIX: &str = "system:controller:";
 const ANONYMOUS: &str = "system:anonymous";
 const AUTHENTICATED: &str = "system:authenticated";
 
@@ -95,7 +94,7 @@ impl Identity {
         Self::new(&format!("{NODE_PREFIX}{name}"), &[NODES])
     }
 
-    /// Whether it is a control actor, which has the cluster's own rights. A user of such a name is none.
+    /// Whether it is a control actor, which has the rights of its compiled-in role. A user of such a name is none.
     pub fn is_controller(&self) -> bool {
         self.controls
     }

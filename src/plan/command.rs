@@ -5,6 +5,8 @@ use std::borrow::Cow;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::rights::Access;
+use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, ResourceId, Revision};
 
 /// One write, carried out through the same request path (admission, strategy, store) that clients use.
@@ -89,6 +91,24 @@ pub enum Command {
 }
 
 impl Command {
+    /// What it asks to do, as roles are about it.
+    pub fn access(&self) -> Access<'_> {
+        let create = |resource: ResourceId, namespace| {
+            let (group, resource) = (resource.group, resource.plural);
+            Access::Object { verb: "create", group, resource, subresource: "", namespace, name: "" }
+        };
+        let (verb, key, subresource) = match self {
+            Self::Create { resource, namespace, .. } => return create(*resource, namespace.as_str()),
+            Self::Event { regarding, .. } => return create(id::EVENTS, &*regarding.key.namespace),
+            Self::Update { key, subresource, .. } => ("update", key, *subresource),
+            Self::Patch { key, subresource, .. } | Self::Apply { key, subresource, .. } => ("patch", key, *subresource),
+            Self::Bind { key, .. } => ("create", key, Some("binding")),
+            Self::Delete { key, .. } => ("delete", key, None),
+        };
+        let ((group, resource), subresource) = (key.group_plural(), subresource.unwrap_or_default());
+        Access::Object { verb, group, resource, subresource, namespace: &key.namespace, name: &key.name }
+    }
+
     /// What it does, in a word, for logs.
     pub fn name(&self) -> &'static str {
         match self {

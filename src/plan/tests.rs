@@ -22,6 +22,7 @@ use super::queue::Queue;
 use super::{Command, Controller, Plan, Snapshot};
 use crate::cluster::fencing;
 use crate::cluster::liveness::doubts::{Doubts, GossipReport};
+use crate::controllers::rbac::controllers::allows;
 use k8s_openapi::api::core::v1::Node;
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
@@ -218,10 +219,19 @@ impl TestCluster {
 
     fn carry(&mut self, controller: &dyn Controller, key: &ObjectKey, commands: Vec<Command>) {
         let begun = Revision(self.revision);
+        let check = |command: &Command| {
+            assert!(
+                allows(controller.name(), command.access()),
+                "{} may not {:?}",
+                controller.name(),
+                command.access()
+            );
+        };
+        commands.iter().for_each(check);
         for command in commands {
             if self.refuse_pods && matches!(&command, Command::Create { resource, .. } if *resource == id::PODS) {
                 let said = controller.refused(key, &command, "exceeded quota", &self.snapshot, self.now).unwrap();
-                said.into_iter().for_each(|command| assert!(self.apply(command)));
+                said.into_iter().inspect(check).for_each(|command| assert!(self.apply(command)));
                 return;
             }
             let changes = match &command {

@@ -4,6 +4,7 @@ use futures::future::BoxFuture;
 use serde_json::{Value, json};
 
 use super::{Caller, Registry, ResourceRef, event};
+use crate::authz;
 use crate::options::{DeleteOptions, FieldValidation, PatchKind, Preconditions, WriteOptions};
 use shoal_kube::catalog::Catalog;
 use shoal_kube::resource::Resource;
@@ -12,13 +13,17 @@ use shoal_model::{ObjectKey, ResourceId, Revision};
 use shoal_plan::Command;
 
 impl Registry {
-    /// Carries out one command; the revision that it made, `None` where there was nothing to do.
+    /// Carries out one command; the revision that it made, `None` where there was nothing to do. Control actors are held
+    /// to their roles here, so that none has a way around them.
     pub fn execute<'a>(
         &'a self,
         caller: &'a Caller,
         command: Command,
     ) -> BoxFuture<'a, Result<Option<Revision>, Status>> {
         Box::pin(async move {
+            if caller.identity.is_controller() {
+                authz::check(&authz::BuiltIn, &authz::action_of(&caller.identity, &command))?;
+            }
             let options = WriteOptions { field_validation: FieldValidation::Ignore, ..WriteOptions::default() };
             let catalog = self.catalog();
             match command {

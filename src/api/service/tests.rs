@@ -3,6 +3,7 @@
 mod answers;
 mod apply;
 mod cluster;
+mod controllers;
 mod definitions;
 mod documents;
 mod edge_cases;

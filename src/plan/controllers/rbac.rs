@@ -1,4 +1,5 @@
 //! Controllers of the group `rbac.authorization.k8s.io`.
 
 pub mod aggregation;
+pub mod controllers;
 pub mod defaults;

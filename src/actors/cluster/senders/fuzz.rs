@@ -69,7 +69,7 @@ fn keys(body: &[u8]) -> Option<bool> {
 fn commands(body: &[u8]) -> Option<bool> {
     let command = read::<Request>(body)?.command.read().ok()?;
     let identity = Identity::node("learner");
-    let action = action_of(&identity, &command).ok()?;
+    let action = action_of(&identity, &command);
     Some(node::decide("learner", action.verb, action.object.as_ref()?, &Snapshot::default()).is_ok())
 }
 

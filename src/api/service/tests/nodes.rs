@@ -202,14 +202,16 @@ async fn a_node_tells_of_and_ends_the_pods_that_are_bound_to_it_and_makes_none()
 async fn a_name_alone_makes_nobody_a_part_of_the_cluster() {
     let api = two_nodes().await;
     for (identity, code) in [
-        (Identity::controller("scheduler"), 200),
-        (Identity::new("system:controller:scheduler", &["system:controllers"]), 403),
+        (Identity::controller("node-lifecycle"), 200),
+        (Identity::new("system:controller:node-lifecycle", &["system:controllers"]), 403),
         (Identity::new("system:node:n1", &[]), 403),
         (Identity::new("n1", &["system:nodes"]), 403),
         (Identity::new("system:node:", &["system:nodes"]), 403),
         (Identity::node("n1"), 200),
     ] {
-        let request = Request::builder().uri("/api/v1/nodes/n1").body(body::empty()).unwrap();
+        let request = Request::builder().method("PATCH").uri("/api/v1/nodes/n1/status");
+        let request =
+            request.header(CONTENT_TYPE, "application/merge-patch+json").body(body::full(Bytes::from("{}"))).unwrap();
         assert_eq!(api.raw(request, Some(identity.clone())).await.status(), code, "{identity:?}");
     }
 }

@@ -169,7 +169,7 @@ async fn an_apply_needs_its_object_and_changes_neither_spec_nor_other_metadata()
         (set_key(), Some("status"), None, None, &json!({ "status": { "replicas": "one" } }), 400),
     ] {
         let command = Command::Apply { key, subresource, uid, revision, body: body.clone() };
-        let refused = api.command(Identity::controller(WRITER), command.clone()).await.expect_err("it is refused");
+        let refused = api.command(Identity::admin(), command.clone()).await.expect_err("it is refused");
         assert_eq!(refused.code, code, "{command:?}");
     }
 }

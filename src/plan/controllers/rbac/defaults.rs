@@ -26,9 +26,13 @@ const KINDS: [(&str, ResourceId); 4] = [
     ("RoleBinding", id::ROLE_BINDINGS),
 ];
 
-static DEFAULTS: LazyLock<BTreeMap<ObjectKey, Value>> = LazyLock::new(|| {
+static DEFAULTS: LazyLock<BTreeMap<ObjectKey, Value>> =
+    LazyLock::new(|| read(TABLE).into_iter().chain(super::controllers::objects()).collect());
+
+/// The objects of a table.
+pub(super) fn read(table: &str) -> Vec<(ObjectKey, Value)> {
     let mut made: Vec<(ObjectKey, Value)> = Vec::new();
-    for line in TABLE.lines().filter(|line| !line.starts_with('#')) {
+    for line in table.lines().filter(|line| !line.starts_with('#')) {
         match (line.strip_prefix("  "), made.last_mut()) {
             (Some(rule), Some((_, role))) => {
                 let all = list(role, "/rules").iter().cloned().chain(rules(rule)).collect::<Value>();
@@ -37,11 +41,11 @@ static DEFAULTS: LazyLock<BTreeMap<ObjectKey, Value>> = LazyLock::new(|| {
             _ => made.extend(head(line)),
         }
     }
-    made.into_iter().collect()
-});
+    made
+}
 
 /// A role without its rules, or a whole binding.
-fn head(line: &str) -> Option<(ObjectKey, Value)> {
+pub(super) fn head(line: &str) -> Option<(ObjectKey, Value)> {
     let mut words = line.split(' ');
     let (kind, place) = (words.next()?, words.next()?);
     let (_, resource) = KINDS.iter().find(|(known, _)| *known == kind)?;
@@ -74,7 +78,7 @@ fn head(line: &str) -> Option<(ObjectKey, Value)> {
 }
 
 /// `get,list apps:deployments :pods = one`, `get /metrics`: a rule for each group.
-fn rules(line: &str) -> Vec<Value> {
+pub(super) fn rules(line: &str) -> Vec<Value> {
     let (line, names) = line.split_once(" = ").unwrap_or((line, ""));
     let (verbs, about) = line.split_once(' ').unwrap_or((line, ""));
     let each = |text: &str| text.split(',').map(Value::from).collect::<Value>();
@@ -125,7 +129,8 @@ mod tests {
     #[test]
     fn every_line_of_the_table_makes_a_part_of_an_object_that_is_valid() {
         let lines = TABLE.lines().filter(|line| !line.starts_with('#'));
-        assert_eq!(DEFAULTS.len(), lines.filter(|line| !line.starts_with(' ')).count());
+        let of_controllers = include_str!("controllers.txt").lines().filter(|line| !line.starts_with(['#', ' ']));
+        assert_eq!(DEFAULTS.len(), lines.filter(|line| !line.starts_with(' ')).count() + 2 * of_controllers.count());
         for (key, object) in DEFAULTS.iter() {
             let row = Catalog::built_in().of_key(key).unwrap();
             let mut body = object.clone();
