@@ -5,6 +5,8 @@ use std::borrow::Cow;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::rights::Access;
+use shoal_kube::resource::id;
 pub use shoal_kube::strategy::Propagation;
 use shoal_model::{ObjectKey, ResourceId, Revision};
 
@@ -38,6 +40,20 @@ pub enum Command {
         /// `None` for the object itself.
         subresource: Option<&'static str>,
         /// The merge patch.
+        body: Value,
+    },
+    /// Applies a status or annotations by force, under the writer's own manager name. It never creates an object.
+    Apply {
+        /// Which.
+        key: ObjectKey,
+        /// `status`, or `None` for annotations alone.
+        subresource: Option<&'static str>,
+        /// Only this incarnation, where given.
+        uid: Option<String>,
+        /// Only this version, where given; a conflict means: plan again.
+        revision: Option<Revision>,
+        /// `status` and `metadata.annotations`, as [`shoal_kube::managed::merge_own`] merges them: what it does not name stays, and
+        /// what is null goes.
         body: Value,
     },
     /// Binds a pod to a node.
@@ -76,12 +92,31 @@ pub enum Command {
 }
 
 impl Command {
+    /// What it asks to do, as roles are about it.
+    pub fn access(&self) -> Access<'_> {
+        let create = |resource: ResourceId, namespace| {
+            let (group, resource) = (resource.group, resource.plural);
+            Access::Object { verb: "create", group, resource, subresource: "", namespace, name: "" }
+        };
+        let (verb, key, subresource) = match self {
+            Self::Create { resource, namespace, .. } => return create(*resource, namespace.as_str()),
+            Self::Event { regarding, .. } => return create(id::EVENTS, &*regarding.key.namespace),
+            Self::Update { key, subresource, .. } => ("update", key, *subresource),
+            Self::Patch { key, subresource, .. } | Self::Apply { key, subresource, .. } => ("patch", key, *subresource),
+            Self::Bind { key, .. } => ("create", key, Some("binding")),
+            Self::Delete { key, .. } => ("delete", key, None),
+        };
+        let ((group, resource), subresource) = (key.group_plural(), subresource.unwrap_or_default());
+        Access::Object { verb, group, resource, subresource, namespace: &key.namespace, name: &key.name }
+    }
+
     /// What it does, in a word, for logs.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Create { .. } => "create",
             Self::Update { .. } => "update",
             Self::Patch { .. } => "patch",
+            Self::Apply { .. } => "apply",
             Self::Bind { .. } => "bind",
             Self::Delete { .. } => "delete",
             Self::Event { .. } => "event",

@@ -5,6 +5,7 @@ mod dying;
 mod flows;
 pub(crate) mod history;
 mod keeping;
+mod shared_status;
 mod unreadable;
 pub(crate) mod workloads;
 
@@ -21,6 +22,7 @@ use super::queue::Queue;
 use super::{Command, Controller, Plan, Snapshot};
 use crate::cluster::fencing;
 use crate::cluster::liveness::doubts::{Doubts, GossipReport};
+use crate::controllers::rbac::controllers::allows;
 use k8s_openapi::api::core::v1::Node;
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
@@ -217,13 +219,25 @@ impl TestCluster {
 
     fn carry(&mut self, controller: &dyn Controller, key: &ObjectKey, commands: Vec<Command>) {
         let begun = Revision(self.revision);
+        let check = |command: &Command| {
+            assert!(
+                allows(controller.name(), command.access()),
+                "{} may not {:?}",
+                controller.name(),
+                command.access()
+            );
+        };
+        commands.iter().for_each(check);
         for command in commands {
             if self.refuse_pods && matches!(&command, Command::Create { resource, .. } if *resource == id::PODS) {
                 let said = controller.refused(key, &command, "exceeded quota", &self.snapshot, self.now).unwrap();
-                said.into_iter().for_each(|command| assert!(self.apply(command)));
+                said.into_iter().inspect(check).for_each(|command| assert!(self.apply(command)));
                 return;
             }
-            let changes = if let Command::Update { key, .. } = &command { Some(key.clone()) } else { None };
+            let changes = match &command {
+                Command::Update { key, .. } | Command::Apply { key, subresource: Some(_), .. } => Some(key.clone()),
+                _ => None,
+            };
             if !self.apply(command) {
                 let newest = changes.and_then(|key| self.snapshot.get(&key)).map(|object| object.revision);
                 assert!(newest.is_none_or(|newest| newest <= begun), "a plan for {key} outdates its own commands");
@@ -252,6 +266,15 @@ impl TestCluster {
                 }
                 let mut whole = self.value(&key);
                 json_patch::merge(&mut whole, &body);
+                self.update(&key, subresource, whole);
+            }
+            Command::Apply { key, subresource, uid, revision, body } => {
+                let Some(known) = self.snapshot.get(&key) else { return false };
+                if revision.is_some_and(|asked| asked != known.revision) || uid.is_some_and(|uid| uid != known.uid()) {
+                    return false;
+                }
+                let mut whole = self.value(&key);
+                shoal_kube::managed::merge_own(&mut whole, &body);
                 self.update(&key, subresource, whole);
             }
             Command::Bind { key, node, .. } => {

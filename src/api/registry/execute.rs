@@ -4,6 +4,7 @@ use futures::future::BoxFuture;
 use serde_json::{Value, json};
 
 use super::{Caller, Registry, ResourceRef, event};
+use crate::authz;
 use crate::options::{DeleteOptions, FieldValidation, PatchKind, Preconditions, WriteOptions};
 use shoal_kube::catalog::Catalog;
 use shoal_kube::resource::{Resource, id};
@@ -13,13 +14,16 @@ use shoal_plan::Command;
 
 impl Registry {
     /// Carries out one command; the revision that it made, `None` where there was nothing to do, and where it is none of the
-    /// log: nobody may wait for that of an event.
+    /// log: nobody may wait for that of an event. Control actors are held to their roles here, so that none has a way around them.
     pub fn execute<'a>(
         &'a self,
         caller: &'a Caller,
         command: Command,
     ) -> BoxFuture<'a, Result<Option<Revision>, Status>> {
         Box::pin(async move {
+            if caller.identity.is_controller() {
+                authz::check(&authz::BuiltIn, &authz::action_of(&caller.identity, &command))?;
+            }
             let options = WriteOptions { field_validation: FieldValidation::Ignore, ..WriteOptions::default() };
             let catalog = self.catalog();
             let is_event = writes_event(&command);
@@ -39,6 +43,10 @@ impl Registry {
                         _ => self.patch(caller, &place, PatchKind::Merge, &body, &options).await?,
                     };
                     Ok(Some(written.revision))
+                }
+                Command::Apply { key, subresource, uid, revision, body } => {
+                    let place = place(&catalog, &key, subresource)?;
+                    self.apply_own(caller, &place, body, (uid, revision), &options).await.map(Some)
                 }
                 Command::Bind { key, uid, node } => {
                     let metadata = json!({ "name": &*key.name, "uid": uid });

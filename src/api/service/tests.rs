@@ -3,6 +3,7 @@
 mod answers;
 mod apply;
 mod cluster;
+mod controllers;
 mod definitions;
 mod documents;
 mod edge_cases;
@@ -12,6 +13,7 @@ mod guards;
 mod lists;
 mod nodes;
 mod objects;
+mod own_writers;
 mod protobuf;
 mod quota;
 mod rights;
