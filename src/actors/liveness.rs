@@ -2,10 +2,9 @@
 //! silent for long enough.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::Node;
 use ractor::ActorProcessingErr;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
@@ -18,13 +17,14 @@ use shoal_kube::status::Status;
 use shoal_mesh::member::{Life, SharedView, View};
 use shoal_model::NodeId;
 use shoal_plan::Command;
-use shoal_plan::cluster::fencing;
 use shoal_plan::cluster::liveness::doubts::{Doubts, GossipReport};
 use shoal_plan::cluster::liveness::{self, GossipState};
 use shoal_store::Store;
 use shoal_view::ObjectCache;
 use shoal_world::World;
 
+/// What the log says of each declaration.
+pub const DECLARING: &str = "declaring a node dead";
 /// Name that the writes are made under.
 const IDENTITY: &str = "system:controller:node-lifecycle";
 /// How often is looked, beside every change of the members.
@@ -56,6 +56,8 @@ pub struct Liveness {
 /// What is remembered between looks.
 struct Memory {
     began: Instant,
+    /// The others that gossip does not hold for alive.
+    silent: Vec<NodeId>,
     doubts: Doubts,
     told: BTreeSet<String>,
     /// Since when this node leads: what others answered before is not known here.
@@ -76,16 +78,22 @@ impl Liveness {
     async fn run(mut self) -> Result<(), ActorProcessingErr> {
         let mut memory = Memory {
             began: Instant::now(),
+            silent: Vec::new(),
             doubts: Doubts::default(),
             told: BTreeSet::new(),
             leads_since: None,
             // Where this child was started anew, the declaration of one may still be under way.
             marked_dead: self.store.contacts().marked_dead(),
         };
+        let mut seen = Weak::new();
         loop {
             let view = self.view.borrow_and_update().clone();
+            if !std::ptr::eq(std::mem::replace(&mut seen, Arc::downgrade(&view)).as_ptr(), &*view) {
+                let silent = view.members.values().filter(|one| one.node != view.me && one.life != Life::Alive);
+                memory.silent = silent.map(|one| one.node.clone()).collect();
+            }
             if self.cache.is_filled() {
-                self.look(&view, &mut memory);
+                self.look(&mut memory);
                 if let Err(status) = self.judge(&view, &mut memory).await {
                     tracing::warn!(error = status.message, "a dead node could not be declared; trying again");
                 }
@@ -99,20 +107,16 @@ impl Liveness {
     }
 
     /// Takes in what gossip says, and tells planners what of it they should know.
-    fn look(&self, view: &View, memory: &mut Memory) {
-        let mut reports = BTreeMap::new();
-        for object in self.cache.snapshot().list(id::NODES, None) {
-            let name = object.key.name.to_string();
-            let life = view.members.get(&NodeId((&*name).into())).map(|member| member.life);
-            let doubted = *view.me.0 != *name && matches!(life, Some(Life::Suspect | Life::Dead | Life::Left));
-            // Each word of gossip comes by every node: few are worth decoding.
-            let says = |word: &str| memchr::memmem::find(&object.bytes, word.as_bytes()).is_some();
-            let declared = (says("Unknown") || says(fencing::UNREACHABLE))
-                && object.view::<Node>().is_ok_and(|node| fencing::is_declared(&node));
-            reports.insert(name, GossipReport { doubted, declared });
+    fn look(&self, memory: &mut Memory) {
+        let nodes = Arc::clone(self.cache.snapshot().nodes());
+        let silent = memory.silent.iter().map(|node| &node.0).filter(|name| nodes.get(name).is_some());
+        let mut reports: BTreeMap<String, GossipReport> =
+            silent.map(|name| (name.to_string(), GossipReport { doubted: true, declared: false })).collect();
+        for name in nodes.declared() {
+            reports.entry(name.to_string()).or_insert(GossipReport { doubted: false, declared: true }).declared = true;
         }
         let now = memory.began.elapsed();
-        memory.doubts.look(&reports, now);
+        memory.doubts.look_among(nodes.count(), &reports, now);
         self.cache.declared_for(memory.doubts.declared_for(now));
         let shown = memory.doubts.shown();
         if shown != memory.told {
@@ -195,7 +199,7 @@ impl Liveness {
             return Ok(());
         }
         memory.marked_dead.insert(name.clone());
-        tracing::warn!(node = name, "declaring a node dead");
+        tracing::warn!(node = name, "{DECLARING}");
         let written = timeout(DECLARE_WITHIN, self.executor.execute(IDENTITY, 0, command)).await;
         match written {
             Ok(Ok(_)) => {}

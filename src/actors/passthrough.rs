@@ -47,6 +47,8 @@ const ATTEMPT: Duration = Duration::from_millis(1500);
 const STAGGER: Duration = Duration::from_millis(150);
 /// How often is looked whether this node still votes, and whether connections to others still lead somewhere.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// The same on a worker, for which only changes of the members matter.
+const WORKER_LOOKS_EVERY: Duration = Duration::from_secs(10);
 /// The client of a connection that is only tried.
 const NOBODY: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
 
@@ -94,8 +96,9 @@ impl PassThrough {
 
     async fn follow(&self) -> Result<(), ActorProcessingErr> {
         let mut view = self.mesh.view();
+        let every = if self.store.is_worker() { WORKER_LOOKS_EVERY } else { LOOK_EVERY };
         loop {
-            if let Ok(Err(_)) = timeout(LOOK_EVERY, view.changed()).await {
+            if let Ok(Err(_)) = timeout(every, view.changed()).await {
                 return Err("the mesh has ended".into());
             }
             if !self.votes() {
@@ -116,7 +119,7 @@ impl PassThrough {
     fn drop_dead(&self) {
         let view = self.mesh.view().borrow().clone();
         self.carried.lock().retain(|node, token| {
-            let lives = view.reachable().any(|member| member.node == *node);
+            let lives = view.reaches(node);
             if !lives {
                 token.cancel();
             }

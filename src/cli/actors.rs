@@ -38,7 +38,7 @@ pub fn print(quorum: &Value, now: Timestamp) {
             Some(replica) => println!("Role      worker, follows {replica}"),
             None => println!("Role      worker, REACHES NO REPLICA: its pods go on as they are"),
         }
-        return;
+        return alarms(quorum);
     }
     let leader = Some(text(quorum, "/leader")).filter(|leader| !leader.is_empty());
     let leader = leader.unwrap_or_else(|| "nobody: writes are refused until a majority of the voters is back".into());
@@ -64,10 +64,14 @@ pub fn print(quorum: &Value, now: Timestamp) {
     let full = quorum.pointer("/disk/full").and_then(Value::as_bool).unwrap_or_default();
     let full = if full { "; FULL: only reads and deletes are taken" } else { "" };
     println!("Disk      99 of 100 syncs within {} µs{full}", quorum["disk"]["syncP99Micros"]);
-    items(quorum, "alarms").iter().filter_map(Value::as_str).for_each(|alarm| println!("ALARM     {alarm}"));
+    alarms(quorum);
     unreadable(quorum).iter().for_each(|line| println!("{line}"));
     println!();
     print!("{}", table(quorum, now).render(false));
+}
+
+fn alarms(quorum: &Value) {
+    items(quorum, "alarms").iter().filter_map(Value::as_str).for_each(|alarm| println!("ALARM     {alarm}"));
 }
 
 /// The feature level of the cluster, and why it is not that of the release.

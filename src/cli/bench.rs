@@ -1,8 +1,9 @@
 //! `shoal bench scale`: what a cluster of hollow workers costs, a figure a line.
 //!
-//! Rooms: `cluster` its nodes, `usage` what the kernel has counted of them.
+//! Rooms: `cluster` its nodes, `usage` what the kernel has counted of them, `figures` what is printed and recorded.
 
 mod cluster;
+mod figures;
 mod usage;
 
 use std::process::ExitCode;
@@ -11,9 +12,12 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use http::Method;
 use serde_json::{Value, json};
+use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep, timeout};
 
 use self::cluster::{REPLICAS, ScaleCluster};
+pub use self::figures::report;
+use self::figures::{Figure, Figures};
 use self::usage::KernelCounts;
 use super::arguments::bench::ScaleFlags;
 use super::client::{JSON, Session};
@@ -23,13 +27,19 @@ use shoal_kube::resource::id;
 use shoal_model::Scope;
 
 /// Bound on a whole run.
-const RUN_WITHIN: Duration = Duration::from_mins(15);
-/// How long the cluster is left alone before its rest is measured, and for how long it is measured.
+const RUN_WITHIN: Duration = Duration::from_mins(30);
+/// For how long rest is measured.
 const REST: Duration = Duration::from_secs(10);
 /// Time between two reads while pods start.
 const READ_EVERY: Duration = Duration::from_millis(20);
+/// Pods of a ReplicaSet; so many sets are not ready at a time, and so many make a line of progress.
+const PODS_A_SET: u32 = 250;
+const SETS_AT_ONCE: usize = 4;
+const SETS_A_LINE: usize = 10;
 /// Services that are made, one after the other.
 const SERVICES: usize = 10;
+/// Time between two, for the workers to make their rules.
+const SERVICE_PAUSE: Duration = Duration::from_millis(300);
 /// The default of `agent.max_pods`.
 const MAX_PODS: u32 = 250;
 
@@ -38,65 +48,89 @@ pub fn scale(flags: &ScaleFlags) -> Result<ExitCode, Failure> {
     if flags.pods > MAX_PODS * u32::from(flags.nodes) {
         return Err(Failure::usage(format!("a worker runs at most {MAX_PODS} pods")));
     }
-    let mut cluster = ScaleCluster::new()?;
+    let (mut cluster, mut figures) = (ScaleCluster::new(flags.node_prefix)?, Figures::new(flags.nodes, flags.pods));
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let outcome = runtime.block_on(async {
+        let mut terminate = signal(SignalKind::terminate())?;
         tokio::select! {
-            measured = timeout(RUN_WITHIN, measure(&mut cluster, flags)) => measured?,
+            measured = timeout(RUN_WITHIN, measure(&mut cluster, flags, &mut figures)) => measured?,
             _ = tokio::signal::ctrl_c() => Err(Failure::new("interrupted")),
+            _ = terminate.recv() => Err(Failure::new("interrupted")),
         }
     });
+    let recorded = flags.record.as_ref().map_or(Ok(()), |file| figures.append_to(file));
     runtime.shutdown_timeout(Duration::from_secs(1));
-    outcome.map(|()| ExitCode::SUCCESS)
+    outcome.and(recorded).map(|()| ExitCode::SUCCESS)
 }
 
-async fn measure(cluster: &mut ScaleCluster, flags: &ScaleFlags) -> Result<(), Failure> {
+async fn measure(cluster: &mut ScaleCluster, flags: &ScaleFlags, figures: &mut Figures) -> Result<(), Failure> {
     let build = if cfg!(debug_assertions) { "a build for tests" } else { "a release build" };
     let load = std::fs::read_to_string("/proc/loadavg")?;
-    println!(
-        "{} workers, {} pods; {build}, load {}",
-        flags.nodes,
-        flags.pods,
-        load.split(' ').next().unwrap_or_default()
-    );
+    let load = load.split(' ').next().unwrap_or_default();
+    println!("{} workers, {} pods; {build}, load {load}", flags.nodes, flags.pods);
     let api = cluster.start_replicas().await?;
-    let began = Instant::now();
-    let workers = cluster.start_workers(flags.nodes).await?;
-    println!("all workers Ready             {:.1?}", began.elapsed());
-    let began = Instant::now();
+    let counts = || KernelCounts::of(&cluster.processes());
+    let before = counts()?;
+    let workers = cluster.start_workers(0..flags.nodes, flags.at_once).await?;
+    let joined = counts()?;
+    figures.note(Figure::WorkersReady, &[joined.seconds_since(&before)]);
+    figures.note(Figure::JoinCost, &joined.processor_seconds_since(&before));
     let reads = deploy(&api, flags.pods).await?;
-    println!("all pods ready                {:.1?}", began.elapsed());
-    println!("reads meanwhile               {}", quantiles(reads));
+    let deployed = counts()?;
+    figures.note(Figure::PodsReady, &[deployed.seconds_since(&joined)]);
+    figures.note(Figure::PodsCost, &deployed.processor_seconds_since(&joined));
+    figures.note(Figure::Reads, &quantiles(reads));
+    let settle = Duration::from_secs(flags.settle.into());
+    sleep(settle.saturating_sub(joined.at.elapsed()).max(settle.min(REST))).await;
+    let before = counts()?;
     sleep(REST).await;
-    let before = KernelCounts::of(&cluster.processes())?;
-    sleep(REST).await;
-    KernelCounts::of(&cluster.processes())?.print(&before, flags.nodes, REPLICAS);
-    println!("a new Service at a worker     {}", quantiles(spread(&api, &workers).await?));
+    counts()?.note_rest(&before, flags.nodes, REPLICAS, figures);
+    figures.note(Figure::Service, &quantiles(spread(&api, &workers).await?));
+    let began = Instant::now();
+    cluster.start_workers(flags.nodes..flags.nodes + 1, 1).await?;
+    figures.note(Figure::OneMore, &[began.elapsed().as_secs_f64()]);
+    figures.note(Figure::Declared, &[cluster.declarations()?.into()]);
     Ok(())
 }
 
-/// Waits until a new set of pods is ready; gives how long reads took meanwhile.
+/// Makes sets of pods and waits until all are ready; gives how long reads took meanwhile.
 async fn deploy(api: &Session, pods: u32) -> Result<Vec<Duration>, Failure> {
     const SETS: &str = "/apis/apps/v1/namespaces/default/replicasets";
-    let labels = json!({ "app": "scale" });
+    let sets: Vec<(String, u32)> = (0..pods.div_ceil(PODS_A_SET))
+        .map(|nth| (format!("s{nth}"), (pods - nth * PODS_A_SET).min(PODS_A_SET)))
+        .collect();
+    let (mut reads, mut made) = (Vec::new(), 0);
+    for (nth, (name, size)) in sets.iter().enumerate() {
+        for (name, size) in sets.iter().take(nth + SETS_AT_ONCE).skip(made) {
+            api.write(Method::POST, SETS, JSON, &replica_set(name, *size)).await?;
+            made += 1;
+        }
+        loop {
+            let asked = Instant::now();
+            let set = api.get(&format!("{SETS}/{name}"), JSON).await?;
+            reads.push(asked.elapsed());
+            if set.pointer("/status/readyReplicas").and_then(Value::as_u64).unwrap_or(0) >= u64::from(*size) {
+                break;
+            }
+            sleep(READ_EVERY).await;
+        }
+        if (nth + 1) % SETS_A_LINE == 0 {
+            eprintln!("  {} sets of {} are ready", nth + 1, sets.len());
+        }
+    }
+    Ok(reads)
+}
+
+fn replica_set(name: &str, replicas: u32) -> Value {
+    let labels = json!({ "app": name });
     let pod = json!({
         "nodeSelector": { "shoal.dev/control": "false" },
         "containers": [{ "name": "main", "image": "shoal.local/toolbox:v1" }],
     });
     let spec = json!({
-        "replicas": pods, "selector": { "matchLabels": labels }, "template": { "metadata": { "labels": labels }, "spec": pod },
+        "replicas": replicas, "selector": { "matchLabels": labels }, "template": { "metadata": { "labels": labels }, "spec": pod },
     });
-    api.write(Method::POST, SETS, JSON, &json!({ "metadata": { "name": "scale" }, "spec": spec })).await?;
-    let mut reads = Vec::new();
-    loop {
-        let asked = Instant::now();
-        let set = api.get(&format!("{SETS}/scale"), JSON).await?;
-        reads.push(asked.elapsed());
-        if set.pointer("/status/readyReplicas").and_then(Value::as_u64).unwrap_or(0) >= u64::from(pods) {
-            return Ok(reads);
-        }
-        sleep(READ_EVERY).await;
-    }
+    json!({ "metadata": { "name": name }, "spec": spec })
 }
 
 /// How long it takes from the request for a Service to its place in each worker's copy.
@@ -115,12 +149,13 @@ async fn spread(api: &Session, workers: &[Node]) -> Result<Vec<Duration>, Failur
         }));
         let made = api.write(Method::POST, "/api/v1/namespaces/default/services", JSON, &service);
         times.extend(futures::try_join!(arrivals, made)?.0);
+        sleep(SERVICE_PAUSE).await;
     }
     Ok(times)
 }
 
-fn quantiles(mut times: Vec<Duration>) -> String {
+/// The median and the 99th percentile, in milliseconds.
+fn quantiles(mut times: Vec<Duration>) -> [f64; 2] {
     times.sort();
-    let [median, tail] = [0.5, 0.99].map(|part| shoal_sim::gossip::measure::quantile(&times, part));
-    format!("p50 {median:.1?}, p99 {tail:.1?}")
+    [0.5, 0.99].map(|part| shoal_sim::gossip::measure::quantile(&times, part).as_secs_f64() * 1000.0)
 }

@@ -106,6 +106,7 @@ fn dispatch(arguments: Arguments, chaos: RunChaos) -> Result<ExitCode, Failure> 
         Command::Sim(flags) => sim::run(&flags),
         Command::Chaos(flags) => chaos(&flags),
         Command::Bench(BenchCommand::Scale(flags)) => bench::scale(&flags),
+        Command::Bench(BenchCommand::Report(flags)) => bench::report(&flags),
         Command::Status(flags) => status::run(&flags),
         Command::Kubeconfig(flags) => kubeconfig::run(&flags),
         Command::Token(flags) => token::run(&flags),

@@ -3,7 +3,6 @@
 mod local;
 mod watching;
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +15,7 @@ use tokio::time::timeout;
 use super::address::{Address, CallError, Class, Rejection};
 use super::fabric::{Duplex, Fabric};
 use super::links::datagrams::Datagrams;
-use super::links::{LinkSettings, Links, LinksParts};
+use super::links::{Directory, LinkSettings, Links, LinksParts};
 use super::member::{Life, Member, Meta, SharedView, View};
 use super::router::{ActorRouter, Protocol};
 use shoal_model::{NodeId, Timestamp};
@@ -62,7 +61,7 @@ struct Inner {
 }
 
 /// Addresses that are certain.
-type Located = Arc<RwLock<BTreeMap<NodeId, Vec<SocketAddr>>>>;
+type Located = Arc<RwLock<Option<Directory>>>;
 
 /// The work of the mesh; runs until dropped. Dropping it ends every connection and task of the mesh.
 pub struct MeshTask {
@@ -235,8 +234,8 @@ impl Mesh {
     }
 
     /// Where nodes are for certain: they are dialled there first, whatever gossip tells of them.
-    pub fn locate(&self, nodes: BTreeMap<NodeId, Vec<SocketAddr>>) {
-        *self.0.located.write() = nodes;
+    pub fn locate(&self, addresses: impl Fn(&NodeId) -> Vec<SocketAddr> + Send + Sync + 'static) {
+        *self.0.located.write() = Some(Box::new(addresses));
     }
 
     /// Ends connections to nodes that `refused` names, and takes none from them until it no longer does.
@@ -302,7 +301,7 @@ fn directory(
     peers: Vec<(Option<NodeId>, SocketAddr)>,
 ) -> impl Fn(&NodeId) -> Vec<SocketAddr> + Send + Sync {
     move |node| {
-        let mut addresses = located.read().get(node).cloned().unwrap_or_default();
+        let mut addresses = located.read().as_ref().map(|addresses| addresses(node)).unwrap_or_default();
         let told = view.borrow().members.get(node).map(|member| member.meta.addresses.clone());
         let known = peers.iter().filter(|(name, _)| name.as_ref() == Some(node)).map(|(_, at)| *at);
         for at in told.into_iter().flatten().chain(known) {
@@ -321,7 +320,7 @@ fn alone(parts: &MeshParts, since: Timestamp) -> Member {
         incarnation: 0,
         life: Life::Alive,
         since,
-        meta: parts.meta.clone(),
+        meta: Arc::new(parts.meta.clone()),
         round_trip: None,
     }
 }

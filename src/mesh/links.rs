@@ -47,8 +47,8 @@ use shoal_world::entropy::Rng;
 pub const IDLE: Duration = Duration::from_mins(1);
 /// A dial that takes longer, over all addresses of a peer, has failed.
 pub const DIAL_WITHIN: Duration = Duration::from_secs(3);
-/// Most connections; the one longest out of use makes room for a new one.
-pub const MAX_LINKS: usize = 1024;
+/// Most connections; the one longest out of use makes room for a new one. Every worker may have one to the leader.
+pub const MAX_LINKS: usize = super::membership::MAX_MEMBERS;
 /// Longest deadline of a call; a longer one is cut to it.
 pub const MAX_DEADLINE: Duration = Duration::from_hours(24);
 /// How often refused peers and forgotten ones are looked for.

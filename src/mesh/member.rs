@@ -27,6 +27,22 @@ pub enum Life {
     Left,
 }
 
+/// What a node says that it is. Anybody can say anything: rights follow from certificates and the log.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum GossipRole {
+    /// It votes.
+    Voter,
+    /// A standby.
+    Learner,
+    /// It has no replica.
+    Worker,
+    /// It has not said, or said what this release does not know.
+    #[default]
+    #[serde(rename = "", other)]
+    Unknown,
+}
+
 /// What a node tells about itself. A higher `version` replaces a lower one of the same generation.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Meta {
@@ -42,14 +58,14 @@ pub struct Meta {
     pub capacity_millicores: u64,
     /// Memory.
     pub capacity_bytes: u64,
-    /// Load of the last minute in thousandths of a core.
+    /// Load of the last minute in thousandths of a core. Not kept up to date in a large cluster.
     pub load_millicores: u64,
     /// Newest mesh protocol that the node speaks.
     pub protocol: u16,
     /// Release of the program, e.g. `0.1.0`.
     pub release: String,
-    /// `voter` or `learner`.
-    pub role: String,
+    /// Its role.
+    pub role: GossipRole,
 }
 
 /// A member as this node sees it.
@@ -66,7 +82,7 @@ pub struct Member {
     /// Since when by this node's clock.
     pub since: Timestamp,
     /// What it tells.
-    pub meta: Meta,
+    pub meta: Arc<Meta>,
     /// Round trip, where this node has a connection to it.
     pub round_trip: Option<Duration>,
 }
@@ -86,6 +102,11 @@ impl View {
     /// A view of nobody but this node.
     pub fn alone(me: Member) -> Self {
         Self { me: me.node.clone(), members: BTreeMap::from([(me.node.clone(), me)]), local_health: 0 }
+    }
+
+    /// Whether `node` may be talked to.
+    pub fn reaches(&self, node: &NodeId) -> bool {
+        self.members.get(node).is_some_and(|member| matches!(member.life, Life::Alive | Life::Suspect))
     }
 
     /// Those that may be talked to.

@@ -11,7 +11,7 @@
 //! - a member is a number to foca (`roster`), because it compares members all the time.
 //!
 //! `core` takes inputs and gives effects (`effect`), `frames` is its reading half, `telling` what this node says of itself, `wire`
-//! the bytes, `driver` the task, `rings` whom a node of a large cluster talks to.
+//! the bytes, `driver` the task, `rings` whom a node of a large cluster talks to, `journal` how it hears of many that join.
 //! What a node is sure to remember: a tombstone's number never comes back to life, since
 //! only a larger number replaces it, and only the node itself takes a larger number.
 //!
@@ -26,6 +26,7 @@ mod driver;
 mod effect;
 mod frames;
 pub mod generation;
+mod journal;
 mod rings;
 mod roster;
 mod settings;

@@ -1,10 +1,11 @@
 //! Decisions about the cluster itself: `joining` and `registration` of nodes, `liveness` which nodes are dead, `fencing` what
 //! a node stops by itself, `pressure` whose pod leaves a full machine, `quorum` who votes, `placement` where control actors run, `authority` rotation of the certificate
 //! authority, `recovery` after the loss of a quorum, `restore` from a backup, `roles` which nodes hold replicas,
-//! `worker_scope` what the others get to see.
+//! `worker_scope` what the others get to see, `directory` what all know of each node.
 
 pub mod authority;
 pub mod cloud;
+pub mod directory;
 pub mod fencing;
 pub mod joining;
 pub mod liveness;

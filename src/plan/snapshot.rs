@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
 
+use crate::cluster::directory::{NodeDirectory, NodeEntry};
 use crate::index::{Index, KeySet, Map};
 use crate::projection::{self, Projection, Projections};
 use shoal_kube::catalog::SharedCatalog;
@@ -34,6 +35,10 @@ pub struct Snapshot {
     declared_for: Arc<BTreeMap<String, Duration>>,
     /// By node: when it last changed what it offers to pods.
     offered: Map<Arc<str>, Revision>,
+    /// What the Node objects say.
+    nodes: Arc<NodeDirectory>,
+    /// What a worker was sent in their place.
+    sent_nodes: Option<Arc<NodeDirectory>>,
     revision: Revision,
 }
 
@@ -41,6 +46,16 @@ impl Snapshot {
     /// The revision that the snapshot is at.
     pub fn revision(&self) -> Revision {
         self.revision
+    }
+
+    /// All nodes of the cluster, also on a worker, which has no Node object but its own.
+    pub fn nodes(&self) -> &Arc<NodeDirectory> {
+        self.sent_nodes.as_ref().unwrap_or(&self.nodes)
+    }
+
+    /// Has [`Self::nodes`] say this, and not what the objects say.
+    pub fn set_sent_nodes(&mut self, nodes: Option<Arc<NodeDirectory>>) {
+        self.sent_nodes = nodes;
     }
 
     /// What is served, as the definitions in the snapshot have it.
@@ -119,6 +134,7 @@ impl Snapshot {
             let same = before.as_ref().is_some_and(|before| offers_same(before, &object));
             let since = self.offered(&object.key.name).filter(|_| same).unwrap_or(object.revision);
             self.offered.insert(Arc::clone(&object.key.name), since);
+            self.nodes.set(&object.key.name, Some(Arc::new(NodeEntry::of(&object))));
         }
         if object.key.is(id::CUSTOM_RESOURCE_DEFINITIONS) {
             self.catalog.define(&object);
@@ -177,6 +193,7 @@ impl Snapshot {
         self.reindex(key, Some(&gone), None);
         if key.is(id::NODES) {
             self.offered.remove(&key.name);
+            self.nodes.set(&key.name, None);
         }
         Some(gone)
     }

@@ -13,6 +13,7 @@ use tokio::sync::{Notify, watch};
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, Revision, Scope};
+use shoal_plan::cluster::directory::NodeDirectory;
 use shoal_plan::{Controller, Follows, Projection, Snapshot};
 use shoal_store::{self as store, Change, ChangeKind, Record, Store};
 
@@ -260,10 +261,19 @@ impl ObjectCache {
     pub fn doubt(&self, nodes: BTreeSet<String>) {
         let noted: Vec<ChangedObject> = self.change(|snapshot| {
             let changed = snapshot.doubt(nodes);
-            let node = |name: String| snapshot.get(&ObjectKey::new(id::NODES, "", &name)).cloned();
+            let node = |name: String| node_object(snapshot, &name);
             changed.into_iter().filter_map(node).map(|object| ChangedObject { object, cause: 0 }).collect()
         });
         self.tell(&noted);
+    }
+
+    /// Tells a worker's readers of all nodes; its own Node counts as changed. `None` where it is sent their objects.
+    pub fn set_sent_nodes(&self, nodes: Option<Arc<NodeDirectory>>) {
+        let own = self.change(|snapshot| {
+            snapshot.set_sent_nodes(nodes);
+            snapshot.list(id::NODES, None).next().cloned()
+        });
+        self.tell(own.map(|object| ChangedObject { object, cause: 0 }).as_slice());
     }
 
     /// Tells planners for how long nodes have been known to be declared dead. Who waits for one asks again by itself.
@@ -278,6 +288,12 @@ impl ObjectCache {
             self.subscribers.tell(|changes, follows| changes.note(noted, follows));
         }
     }
+}
+
+/// A worker has the object of no other node: its own stands for those that it knows.
+fn node_object(snapshot: &Snapshot, name: &str) -> Option<Arc<Object>> {
+    let own = || snapshot.nodes().get(name).and_then(|_| snapshot.list(id::NODES, None).next());
+    snapshot.get(&ObjectKey::new(id::NODES, "", name)).or_else(own).cloned()
 }
 
 fn read(record: &Record) -> Arc<Object> {

@@ -16,11 +16,15 @@ use std::sync::Arc;
 use tokio::sync::Notify;
 
 use self::follower::FollowerState;
-use self::index::FeedIndex;
+use self::index::{FeedIndex, SharedChange};
 use shoal_model::{ObjectKey, Revision, Scope};
+use shoal_plan::cluster::directory::DirectoryChanges;
 use shoal_plan::cluster::worker_scope::INGRESS_NODES;
 use shoal_store::watch::Batch;
 use shoal_store::{CopyUpdate, Error, Store, Watch};
+
+/// With more followers than this, changes of Nodes wait for [`Feed::wake_for_nodes`]: each of many nodes has news for all.
+const FEW_FOLLOWERS: usize = 16;
 
 /// The followers of one replica; at most one a node.
 pub struct Feed {
@@ -31,6 +35,8 @@ pub struct Feed {
     readers: BTreeSet<(ObjectKey, Arc<str>)>,
     /// Nodes that wait for a revision.
     waiting: BTreeMap<Arc<str>, Revision>,
+    /// Whether Nodes have changed and followers were not woken.
+    nodes_changed: bool,
 }
 
 /// A follower's place in a [`Feed`].
@@ -47,6 +53,8 @@ pub struct FeedUpdate {
     pub copy: CopyUpdate,
     /// Those of its objects that are the worker's own. The first update of a cursor has all that are.
     pub own: BTreeSet<ObjectKey>,
+    /// For the worker's directory, where it takes one; whole where the copy is.
+    pub nodes: DirectoryChanges,
 }
 
 impl FeedUpdate {
@@ -73,7 +81,7 @@ impl Feed {
         let index = FeedIndex::read(&store, Revision(store.stats().compacted))?;
         let mut watch = store.watch(Scope::ALL, index.revision)?;
         let (followers, readers, waiting) = Default::default();
-        let mut this = Self { store, index, followers, readers, waiting };
+        let mut this = Self { store, index, followers, readers, waiting, nodes_changed: false };
         let until = this.store.revision();
         while this.revision() < until
             && let Some(batch) = watch.poll()?
@@ -88,9 +96,9 @@ impl Feed {
         self.index.revision
     }
 
-    /// How many follow.
-    pub fn followers(&self) -> usize {
-        self.followers.len()
+    /// Who follows.
+    pub fn followers(&self) -> impl ExactSizeIterator<Item = &Arc<str>> {
+        self.followers.keys()
     }
 
     /// Takes in changes of the store.
@@ -108,9 +116,25 @@ impl Feed {
         }
         self.waiting.keys().filter_map(|node| self.followers.get(node)).for_each(|one| one.wake.notify_one());
         self.waiting.retain(|_, revision| *revision > batch.revision);
-        if shared {
-            self.followers.values().for_each(|one| one.wake.notify_one());
+        match shared {
+            SharedChange::Nothing => {}
+            SharedChange::OnlyNodes if self.followers.len() > FEW_FOLLOWERS => self.nodes_changed = true,
+            SharedChange::OnlyNodes | SharedChange::Objects => self.wake_all(),
         }
+    }
+
+    /// Wakes the followers where changes of Nodes wait for that; gives whether any did.
+    pub fn wake_for_nodes(&mut self) -> bool {
+        let waited = self.nodes_changed;
+        if waited {
+            self.wake_all();
+        }
+        waited
+    }
+
+    fn wake_all(&mut self) {
+        self.nodes_changed = false;
+        self.followers.values().for_each(|one| one.wake.notify_one());
     }
 
     /// Lets `node` follow, in place of its former cursor. `after`: the revision of its copy, at most [`Self::revision`]; `None`
@@ -119,6 +143,13 @@ impl Feed {
         let cursor = FeedCursor { node: node.into(), wake: Arc::default() };
         self.forget(&cursor.node);
         self.followers.insert(cursor.node.clone(), FollowerState::new(after, cursor.wake.clone()));
+        cursor
+    }
+
+    /// Like [`Self::join`], for a worker that takes the directory of nodes in place of their objects.
+    pub fn join_with_directory(&mut self, node: &str, after: Option<Revision>) -> FeedCursor {
+        let cursor = self.join(node, after);
+        self.followers.get_mut(node).into_iter().for_each(|one| one.takes_directory = true);
         cursor
     }
 

@@ -3,6 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
+
 use super::harness::clients::Clients;
 use super::harness::process::bounded;
 use super::harness::{Machine, PATIENCE, Segment, holds, same, wait_until};
@@ -137,6 +140,60 @@ fn workers_that_may_vote_at_last_do_so_and_another_follows_through_a_recovery() 
     w.serve("after");
 }
 
+/// Whether `machine` takes a connection for HTTP/3 from a client on `from`: it begins with a stream of its settings.
+fn serves_http3(machine: &Machine, from: &Machine) -> bool {
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_file(from.data.join("pki/ca.crt")).expect("the authority")).expect("a root");
+    let tls = rustls::ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
+    let tls = tls.with_safe_default_protocol_versions().expect("TLS");
+    let mut tls = tls.with_root_certificates(roots).with_no_client_auth();
+    tls.alpn_protocols = vec![b"h3".to_vec()];
+    let tls = quinn::crypto::rustls::QuicClientConfig::try_from(tls).expect("QUIC");
+    let (config, at) = (quinn::ClientConfig::new(std::sync::Arc::new(tls)), machine.at().parse().expect("an address"));
+    let ask = async move {
+        let endpoint = quinn::Endpoint::client(([0, 0, 0, 0], 0).into()).expect("a socket");
+        let connecting = endpoint.connect_with(config, at, "kubernetes").expect("a name");
+        match async { connecting.await?.accept_uni().await }.await {
+            Err(quinn::ConnectionError::TimedOut) => panic!("{at} neither takes nor refuses it"),
+            outcome => outcome.is_ok(),
+        }
+    };
+    from.inside(|| tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime").block_on(ask))
+}
+
+#[test]
+fn http3_is_served_by_a_voter_and_refused_by_a_worker() {
+    let segment = Segment::new();
+    let a = Machine::found(&segment, "a", "hollow");
+    let w = Machine::worker(&segment, "w", "hollow", &a);
+    assert_eq!((serves_http3(&a, &a), serves_http3(&w, &a)), (true, false));
+    w.kubectl(&["get", "nodes"]);
+}
+
+#[test]
+fn a_worker_whose_clock_is_a_year_off_says_so_and_is_back_once_it_is_set() {
+    let segment = Segment::new();
+    let a = Machine::found(&segment, "a", "hollow");
+    let mut w = Machine::worker(&segment, "w", "hollow", &a);
+    wait_until("its copy is on its disk", PATIENCE, || same(w.has_on_disk("kubeletVersion"), true));
+    let blames_clock =
+        |w: &Machine| w.local(&["status"]).unwrap_or_else(|said| said).contains("this node's clock says");
+    for days in ["365", "-365"] {
+        w.kill_9();
+        w.set("SHOAL_TEST_CLOCK_DAYS", days);
+        w.up(&[]);
+        wait_until("it says so", PATIENCE, || same(blames_clock(&w), true));
+        wait_until("it is taken for dead", PATIENCE, || a.sees_ready("w", false));
+        a.kubectl(&["create", "configmap", &format!("meanwhile{days}")]);
+        w.kill_9();
+        w.set("SHOAL_TEST_CLOCK_DAYS", "0");
+        w.up(&[]);
+        wait_until("it is back", PATIENCE, || a.sees_ready("w", true).and(a.sees(&[("a", "alive"), ("w", "alive")])));
+        wait_until("it follows", PATIENCE, || same(follows(&w)?, Some("a".into())));
+        assert!(!blames_clock(&w));
+    }
+}
+
 #[test]
 fn a_worker_stays_barred_when_its_node_is_deleted() {
     let segment = Segment::new();
@@ -221,7 +278,7 @@ fn fifty_workers_follow_on() {
 #[ignore = "half a minute of rest: scripts/soak.d/workers"]
 fn the_bench_of_scale_comes_to_its_figures() {
     let mut bench = std::process::Command::new(env!("CARGO_BIN_EXE_shoal"));
-    let said =
-        bounded(bench.args(["bench", "scale", "--nodes", "2", "--pods", "4"]), 3 * PATIENCE).expect("it ends well");
+    let said = bounded(bench.args(["bench", "scale", "--nodes", "2", "--pods", "4", "--settle", "1"]), 3 * PATIENCE)
+        .expect("it ends well");
     assert!(said.contains("at rest, a worker") && said.contains("a new Service at a worker     p50"), "{said}");
 }

@@ -82,6 +82,8 @@ pub struct JoinPolicy {
     pub lifetimes: Lifetimes,
     /// How many nodes hold replicas.
     pub control: crate::settings::ControlSettings,
+    /// `mesh.peers`.
+    pub peers: usize,
 }
 
 /// What the authority needs besides its keys.

@@ -4,8 +4,9 @@
 //! so it is the heartbeat too. The replica sends [`FeedFrame`]s. What is sent is decided by the name in the worker's certificate
 //! alone.
 //!
-//! Rooms: `server` the replica's side, `follower` the worker's.
+//! Rooms: `server` the replica's side, `follower` the worker's, `directory` what the worker keeps of other nodes.
 
+pub mod directory;
 pub mod follower;
 pub mod server;
 
@@ -23,6 +24,7 @@ use shoal_mesh::address::{Address, Class};
 use shoal_mesh::fabric::{Duplex, ReceiveStream, SendStream};
 use shoal_mesh::handle::Mesh;
 use shoal_model::{NodeId, ObjectKey, Revision};
+use shoal_plan::cluster::directory::DirectoryChanges;
 use shoal_store::Replica;
 
 const ACTOR: &str = "feed";
@@ -43,6 +45,9 @@ pub struct FeedRequest {
     pub revision: Revision,
     /// Whether changes since then will do.
     pub resumes: bool,
+    /// Whether it takes [`FeedFrame::Nodes`] in place of the objects of other nodes.
+    #[serde(default)]
+    pub directory: bool,
 }
 
 /// What a replica sends.
@@ -66,6 +71,8 @@ pub enum FeedFrame {
     },
     /// At the beginning, and when it changes.
     Source(FeedSource),
+    /// A part of an update: entries of the directory of nodes.
+    Nodes(DirectoryChanges),
 }
 
 /// What a replica says of the cluster.
@@ -75,6 +82,9 @@ pub struct FeedSource {
     pub replicas: Vec<Replica>,
     /// Whether it reaches no quorum: another may know more.
     pub stale: bool,
+    /// Whether it sends the directory; an older release sends Node objects, whatever it is asked.
+    #[serde(default)]
+    pub directory: bool,
 }
 
 /// One end of the stream.

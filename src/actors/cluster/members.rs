@@ -19,7 +19,7 @@ use shoal_mesh::handle::Mesh;
 use shoal_mesh::identity::token::SECRET_NAME_PREFIX;
 use shoal_mesh::identity::{self, Identity, JoinToken, LiveIdentity, TokenRecord};
 use shoal_mesh::member::Life;
-use shoal_model::{NodeId, ObjectKey};
+use shoal_model::NodeId;
 use shoal_plan::cluster::placement;
 use shoal_view::ObjectCache;
 use shoal_world::World;
@@ -89,7 +89,7 @@ impl ClusterAdmin for Members {
         // Gossip remembers the dead; who was removed is nobody's member.
         if self.cache.is_filled() {
             let snapshot = self.cache.snapshot();
-            let registered = |node: &NodeId| snapshot.get(&ObjectKey::new(id::NODES, "", &node.0)).is_some();
+            let registered = |node: &NodeId| snapshot.nodes().get(&node.0).is_some();
             view.members.retain(|node, member| member.life != Life::Dead || registered(node));
         }
         for (node, member) in &mut view.members {

@@ -1,31 +1,31 @@
 //! Ways to other nodes and their pods. Who is there comes from gossip, where they are from their Node objects: what only a
 //! node itself can write. Of others gossip may tell anything, and whoever is believed there gets their packets.
 
-use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use ractor::ActorProcessingErr;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::service::Service as Task;
 use crate::supervisor::Child;
 use shoal_kube::resource::id;
 use shoal_mesh::handle::Mesh;
-use shoal_mesh::member::{Life, Member, View};
-use shoal_model::{IpFamily, IpRanges, NodeId, Revision};
-use shoal_plan::Snapshot;
-use shoal_plan::cluster::joining::pod_cidr;
-use shoal_plan::cluster::registration::{addresses, internal_addresses};
+use shoal_mesh::member::{Life, View};
+use shoal_model::{IpFamily, NodeId};
+use shoal_plan::Follows;
+use shoal_plan::cluster::directory::NodeDirectory;
 use shoal_runtime::network::routes::{PeerRoute, PodRoutes};
 use shoal_view::ObjectCache;
 
-/// How often routes are compared with the kernel's, beside every change of the members.
+/// How often routes are compared with the kernel's, beside every change; in a large cluster so much for each node.
 const COMPARE_EVERY: Duration = Duration::from_secs(10);
-/// How often is looked while a member's Node object is not here yet.
-const SOON: Duration = Duration::from_millis(200);
-/// Pause after a look, for each node up to a thousand: a look reads all of them, and more of them have more news.
+const COMPARE_EACH: Duration = Duration::from_millis(100);
+/// Pause after routes were set, for each node up to a thousand: that reads all of them, and more of them have more news.
 const PAUSE: Duration = Duration::from_millis(2);
+/// While news keep coming the pause doubles, up to so many times as long.
+const PAUSE_GROWS_TO: u32 = 8;
 
 /// What keeping routes takes.
 #[derive(Clone)]
@@ -50,69 +50,82 @@ impl Neighbours {
     }
 
     async fn run(self) -> Result<(), ActorProcessingErr> {
-        let (mut members, mut known) = (self.mesh.view(), BTreeMap::new());
+        let cache = self.cache.clone();
+        self.mesh.locate(move |node| {
+            cache.snapshot().nodes().get(&node.0).map(|entry| entry.addresses.to_vec()).unwrap_or_default()
+        });
+        let changed = Arc::new(Notify::new());
+        let wake = Arc::clone(&changed);
+        let inbox = self.cache.subscribe(Follows::Resources(&[id::NODES]), move || wake.notify_one());
+        let (mut members, mut set, mut compare_at, mut stretch) = (self.mesh.view(), None, Instant::now(), 0);
         loop {
-            let view = members.borrow_and_update().clone();
-            known = registered(&self.cache.snapshot(), known);
-            let addresses = known.iter().map(|(node, one)| (NodeId(node.as_str().into()), one.addresses.clone()));
-            self.mesh.locate(addresses.collect());
-            let mut missing =
-                view.reachable().any(|one| known.get(&*one.node.0).is_none_or(|one| one.addresses.is_empty()));
-            // Until the objects are here, nothing says that a route is no longer wanted.
-            for (family, routes) in self.routes.iter().filter(|_| self.cache.is_filled()) {
-                let peers = peers(&self.me, *family, &view, &known);
-                missing |= view.reachable().count() > peers.len() + 1;
-                for refused in &routes.sync(&peers).await?.refused {
-                    tracing::warn!(?refused, "a node's pods are not reachable from here");
-                }
+            inbox.take();
+            let known = RoutesInput::of(&members.borrow_and_update(), &self.cache);
+            let is_news = set.as_ref().is_none_or(|set| !known.is_same(set));
+            if is_news || compare_at <= Instant::now() {
+                let count = u32::try_from(known.nodes.count()).unwrap_or(u32::MAX);
+                self.set_routes(&known).await?;
+                (set, compare_at) = (Some(known), Instant::now() + COMPARE_EVERY.max(COMPARE_EACH * count));
+                stretch = (stretch * 2).clamp(1, PAUSE_GROWS_TO);
+                sleep(PAUSE * count.min(1000) * stretch).await;
+                continue;
             }
-            tokio::time::sleep(PAUSE * u32::try_from(known.len()).unwrap_or(u32::MAX).min(1000)).await;
-            let wait = if missing { SOON } else { COMPARE_EVERY };
-            if let Ok(Err(_)) = tokio::time::timeout(wait, members.changed()).await {
-                return Err("the mesh has ended".into());
+            let calm_since = Instant::now();
+            tokio::select! {
+                biased;
+                ended = members.changed() => ended.map_err(|_| "the mesh has ended")?,
+                () = changed.notified() => {}
+                () = sleep_until(compare_at) => {}
+            }
+            if calm_since.elapsed() > PAUSE * u32::try_from(known.nodes.count().min(1000)).unwrap_or(0) {
+                stretch = 0;
             }
         }
     }
-}
 
-/// What the Node object of a node says of where it is.
-struct Registered {
-    revision: Revision,
-    addresses: Vec<SocketAddr>,
-    pod_cidr: Option<IpRanges>,
-    internal: Vec<IpAddr>,
-}
-
-/// Decodes those that are not `known` in their version.
-fn registered(snapshot: &Snapshot, mut known: BTreeMap<String, Registered>) -> BTreeMap<String, Registered> {
-    let unreadable = snapshot.unreadable().filter(|object| object.key.is(id::NODES));
-    let nodes = snapshot.list(id::NODES, None).chain(unreadable);
-    let places = nodes.map(|node| {
-        if let Some(same) = known.remove_entry(&*node.key.name).filter(|(_, one)| one.revision == node.revision) {
-            return same;
+    async fn set_routes(&self, known: &RoutesInput) -> Result<(), ActorProcessingErr> {
+        // Until the objects are here, nothing says that a route is no longer wanted.
+        for (family, routes) in self.routes.iter().filter(|_| known.is_filled) {
+            let view = self.mesh.view().borrow().clone();
+            for refused in &routes.sync(&peers(&self.me, *family, &view, &known.nodes)).await?.refused {
+                tracing::warn!(?refused, "a node's pods are not reachable from here");
+            }
         }
-        let pod_cidr = pod_cidr(node).and_then(|text| text.parse().ok());
-        (
-            node.key.name.to_string(),
-            Registered {
-                revision: node.revision,
-                addresses: addresses(node),
-                pod_cidr,
-                internal: internal_addresses(node),
-            },
-        )
-    });
-    places.collect()
+        Ok(())
+    }
+}
+
+/// What routes follow from, as far as it is needed to see a change.
+struct RoutesInput {
+    is_filled: bool,
+    nodes: Arc<NodeDirectory>,
+    members: usize,
+    left: Vec<NodeId>,
+}
+
+impl RoutesInput {
+    fn of(view: &View, cache: &ObjectCache) -> Self {
+        let left = view.members.values().filter(|one| one.life == Life::Left).map(|one| one.node.clone());
+        Self {
+            is_filled: cache.is_filled(),
+            nodes: Arc::clone(cache.snapshot().nodes()),
+            members: view.members.len(),
+            left: left.collect(),
+        }
+    }
+
+    fn is_same(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.nodes, &other.nodes)
+            && (self.is_filled, self.members, &self.left) == (other.is_filled, other.members, &other.left)
+    }
 }
 
 /// Who has pods, where. A dead node keeps its route: it may come back, and nothing else has its addresses.
-fn peers(me: &str, family: IpFamily, view: &View, known: &BTreeMap<String, Registered>) -> Vec<PeerRoute> {
-    let route = |(node, member): (&NodeId, &Member)| {
-        let Registered { addresses, pod_cidr, internal, .. } = known.get(&*node.0)?;
-        let address =
-            addresses.iter().map(SocketAddr::ip).chain(internal.iter().copied()).find(|ip| family.has(*ip))?;
-        let pod_cidr = (*pod_cidr)?.of(family)?;
-        (&*node.0 != me && member.life != Life::Left).then(|| PeerRoute { node: node.to_string(), address, pod_cidr })
-    };
-    view.members.iter().filter_map(route).collect()
+fn peers(me: &str, family: IpFamily, view: &View, nodes: &NodeDirectory) -> Vec<PeerRoute> {
+    let others = view.members.values().filter(|member| &*member.node.0 != me && member.life != Life::Left);
+    let routes = others.filter_map(|member| {
+        let (address, pod_cidr) = nodes.get(&member.node.0)?.route(family)?;
+        Some(PeerRoute { node: member.node.to_string(), address, pod_cidr })
+    });
+    routes.collect()
 }

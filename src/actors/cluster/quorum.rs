@@ -11,6 +11,7 @@ use crate::control::report::{Reports, Row};
 use shoal_kube::object::Object;
 use shoal_mesh::address::Address;
 use shoal_mesh::handle::Mesh;
+use shoal_mesh::identity::LiveIdentity;
 use shoal_mesh::router::Protocol as _;
 use shoal_model::NodeId;
 use shoal_plan::cluster::placement::{self, Placed};
@@ -18,6 +19,7 @@ use shoal_plan::cluster::roles;
 use shoal_store::raft::{Replica, ReplicaRole};
 use shoal_store::{Store, level};
 use shoal_view::ObjectCache;
+use shoal_world::World;
 
 /// How long a node is waited for.
 const ASK_WITHIN: Duration = Duration::from_secs(1);
@@ -34,6 +36,10 @@ pub struct Quorum {
     pub cache: Arc<ObjectCache>,
     /// On a worker: whom it follows.
     pub follower: Option<Arc<Follower>>,
+    /// This node's certificate.
+    pub live: LiveIdentity,
+    /// Clock.
+    pub world: World,
     /// For `shoal backup`.
     pub backup_recipients: Vec<String>,
 }
@@ -68,7 +74,19 @@ impl Quorum {
             },
             "actors": actors,
             "unreadable": self.unreadable(),
-            "alarms": self.store.alarms(),
+            "alarms": self.store.alarms().into_iter().chain(self.clock_alarm()).collect::<Vec<_>>(),
+        })
+    }
+
+    /// A node that cannot talk to others does not know their time, but its certificate says when it last could.
+    fn clock_alarm(&self) -> Option<String> {
+        let (own, now) = (self.live.certificate(), self.world.clock.now());
+        (now < own.not_before || now > own.not_after).then(|| {
+            let [now, from, until] = [now, own.not_before, own.not_after].map(|time| time.rfc3339());
+            format!(
+                "this node's clock says {now}, and its certificate is good from {from} until {until}: \
+                 where the clock is wrong, set it and start the node again"
+            )
         })
     }
 

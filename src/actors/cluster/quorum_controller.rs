@@ -25,7 +25,7 @@ use shoal_kube::resource::id;
 use shoal_kube::status::Status;
 use shoal_mesh::handle::Mesh;
 use shoal_mesh::identity::HeldKeys;
-use shoal_mesh::member::{Life, View};
+use shoal_mesh::member::{GossipRole, Life, View};
 use shoal_model::{Epoch, NodeId, ObjectKey, Revision, Timestamp};
 use shoal_plan::Command;
 use shoal_plan::cluster::placement::{self, ControlNode, Move, Placed};
@@ -173,14 +173,14 @@ impl QuorumController {
     /// Gossip says who votes.
     fn tell(&self, role: ReplicaRole) {
         let told = match role {
-            _ if self.store.is_worker() => "worker",
-            ReplicaRole::Learner => "learner",
-            _ => "voter",
+            _ if self.store.is_worker() => GossipRole::Worker,
+            ReplicaRole::Learner => GossipRole::Learner,
+            _ => GossipRole::Voter,
         };
         let view = self.mesh.view();
         let known = view.borrow().members.get(self.mesh.me()).is_some_and(|me| me.meta.role == told);
         if !known {
-            self.mesh.tell(|meta| meta.role = told.into());
+            self.mesh.tell(|meta| meta.role = told);
         }
     }
 

@@ -19,7 +19,7 @@ use crate::service::Service as Task;
 use crate::supervisor::Child;
 use shoal_kube::resource::id;
 use shoal_kube::status::{Reason, Status};
-use shoal_mesh::member::SharedView;
+use shoal_mesh::member::{GossipRole, SharedView};
 use shoal_model::ObjectKey;
 use shoal_plan::Command;
 use shoal_plan::cluster::recovery::{self, Keep, LogEnd, Member, RecoveryInput, Said};
@@ -163,7 +163,7 @@ impl Recovery {
             }
             let members: BTreeSet<String> = self.store.members().into_iter().map(|one| one.node).collect();
             let view = self.view.borrow().clone();
-            let replicas = view.reachable().filter(|member| member.meta.role != "worker");
+            let replicas = view.reachable().filter(|member| member.meta.role != GossipRole::Worker);
             for stranger in replicas.filter(|member| !members.contains(&*member.node.0)).take(MET) {
                 let _ = timeout(MEET_WITHIN, self.store.meet(&stranger.node.0)).await;
             }

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use crate::node::remembered::Remembered;
 use crate::service::Service as Task;
 use crate::supervisor::Child;
+use shoal_mesh::join::MAX_PEERS;
 use shoal_mesh::member::SharedView;
 use shoal_store::Store;
 
@@ -49,10 +50,12 @@ impl Remember {
         let mut noted = Instant::now();
         loop {
             let view = self.view.borrow_and_update().clone();
+            // One of them may be this node.
+            let others = view.reachable().filter(|member| !member.meta.addresses.is_empty()).take(MAX_PEERS + 1);
             let others: Vec<_> =
-                view.reachable().map(|member| (member.node.to_string(), member.meta.addresses.clone())).collect();
+                others.map(|member| (member.node.to_string(), member.meta.addresses.clone())).collect();
             // Alone, what was known of others is all there is to find them by.
-            let moved = others.len() > 1 && self.remembered.meet(others);
+            let moved = view.reachable().nth(1).is_some() && self.remembered.meet(others);
             let before = self.remembered.store;
             let urgent = self.remembered.note(&self.store);
             let due = noted.elapsed() >= NOTE_EVERY && before != self.remembered.store;
@@ -62,6 +65,7 @@ impl Remember {
             } else {
                 self.remembered.store = before;
             }
+            drop(view);
             if self.remembered.peers.len() >= FEW {
                 tokio::time::sleep(PAUSE).await;
             }

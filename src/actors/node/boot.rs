@@ -41,7 +41,7 @@ use shoal_store::recovery::Rebuild;
 use shoal_store::side::Retention;
 use shoal_store::{Role, Store, StoreOptions, WORKER, recovery};
 use shoal_world::World;
-use shoal_world::clock::SystemClock;
+use shoal_world::clock::{Clock, SystemClock};
 use shoal_world::disk::real::RealDisk;
 use shoal_world::entropy::SystemEntropy;
 
@@ -157,7 +157,7 @@ pub async fn start(settings: &NodeSettings, restarts: &Restarts) -> Result<Node,
     let store = store::open(settings, &mut place, &body.mesh, &world);
     let (store, ground) = futures::try_join!(store, platform::ground(settings, network, &world))?;
     membership::remove_replica_credentials(settings, &mut place)?;
-    body.connect(&store, &world);
+    body.connect(&store, &settings.data, &world);
     let tasks = body.take_tasks();
     catch_up(&store, &place, settings).await?;
     let guards = Arc::new(OnceLock::new());
@@ -254,7 +254,17 @@ async fn catch_up(store: &Store, place: &NodeMembership, settings: &NodeSettings
 }
 
 fn world() -> World {
-    World { clock: Arc::new(SystemClock), entropy: Arc::new(SystemEntropy::new()), disk: Arc::new(RealDisk) }
+    World { clock: clock(), entropy: Arc::new(SystemEntropy::new()), disk: Arc::new(RealDisk) }
+}
+
+/// Builds for tests may be told to be some days off.
+fn clock() -> Arc<dyn Clock> {
+    #[cfg(debug_assertions)]
+    if let Some(days) = std::env::var("SHOAL_TEST_CLOCK_DAYS").ok().and_then(|days| days.parse::<i64>().ok()) {
+        let origin = shoal_model::Timestamp(SystemClock.now().0 + days * 86_400_000_000);
+        return Arc::new(shoal_world::clock::VirtualClock::starting_at(origin));
+    }
+    Arc::new(SystemClock)
 }
 
 /// Where the API is reached on this machine.

@@ -6,6 +6,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
+use rand::Rng as _;
+use tokio::time::Instant;
 
 use super::remembered::{self, ClusterFacts, Remembered};
 use crate::settings::NodeSettings;
@@ -30,6 +32,10 @@ const ONE_SEED: Duration = Duration::from_secs(8);
 const ROUNDS: usize = 3;
 /// Pause between rounds.
 const PAUSE: Duration = Duration::from_millis(500);
+
+/// A cluster that says that many are joining is asked again for so long, with pauses that grow up to [`BUSY_PAUSE`].
+const BUSY_FOR: Duration = Duration::from_mins(2);
+const BUSY_PAUSE: Duration = Duration::from_secs(4);
 
 /// Why the node did not join. Its data directory is as it was, unless the variant says otherwise.
 #[derive(Debug, thiserror::Error)]
@@ -68,6 +74,16 @@ pub enum Error {
     Remember(#[from] remembered::Error),
 }
 
+impl Error {
+    fn is_busy(&self) -> bool {
+        match self {
+            Self::Later(JoinRefusal::Busy) => true,
+            Self::Seeds(error) => error.is_busy(),
+            _ => false,
+        }
+    }
+}
+
 /// Keys that never leave this node, and what is asked for them.
 struct Asked {
     request: JoinRequest,
@@ -85,7 +101,15 @@ pub async fn join(settings: &NodeSettings, world: &World) -> Result<(Identity, R
         seeds.extend(resolve(seed).await?);
     }
     let asked = ask_for(settings, &token)?;
-    let admission = knock(&seeds, &asked.request, token.fingerprint, world).await?;
+    let (until, mut pause) = (Instant::now() + BUSY_FOR, PAUSE);
+    let admission = loop {
+        match knock(&seeds, &asked.request, token.fingerprint, world).await {
+            Err(error) if error.is_busy() && Instant::now() < until => tracing::info!(%error, "asking again"),
+            answered => break answered?,
+        }
+        tokio::time::sleep(pause.mul_f64(world.entropy.fork().random_range(0.5..1.5))).await;
+        pause = (pause * 2).min(BUSY_PAUSE);
+    };
     keep(&settings.data, settings, asked, admission)
 }
 

@@ -16,7 +16,7 @@ use crate::cluster::authority_client::{AuthorityCalls, AuthorityRequest, Authori
 use shoal_mesh::address::{Address, CallError};
 use shoal_mesh::handle::Mesh;
 use shoal_mesh::identity::write_private;
-use shoal_mesh::member::Life;
+use shoal_mesh::member::{GossipRole, Life};
 use shoal_mesh::router::Protocol as _;
 use shoal_model::{NodeId, Timestamp};
 use shoal_store as store;
@@ -137,9 +137,9 @@ async fn ask(remembered: &Remembered, mesh: &Mesh) -> Result<u64, Error> {
         let view = mesh.view().borrow().clone();
         let found = view.reachable().map(|member| member.node.clone()).filter(|node| *node != view.me);
         let known = remembered.peers.keys().map(|node| NodeId(node.as_str().into()));
-        let role = |node: &NodeId| view.members.get(node).map(|member| (&*member.meta.role, member.life));
-        let others = known.chain(found).filter(|node| !matches!(role(node), Some(("worker", _))));
-        let voters_first = others.map(|node| (role(&node) != Some(("voter", Life::Alive)), node));
+        let role = |node: &NodeId| view.members.get(node).map(|member| (member.meta.role, member.life));
+        let others = known.chain(found).filter(|node| !matches!(role(node), Some((GossipRole::Worker, _))));
+        let voters_first = others.map(|node| (role(&node) != Some((GossipRole::Voter, Life::Alive)), node));
         for (_, node) in voters_first.collect::<BTreeSet<_>>() {
             let to = Address::new(&node, AuthorityCalls::ACTOR);
             match mesh.call::<AuthorityCalls>(&to, AuthorityRequest::Renumber, CALL).await {

@@ -2,6 +2,7 @@
 //! workers in this one. All join with a token, as any node does.
 
 use std::net::Ipv4Addr;
+use std::ops::Range;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
@@ -21,29 +22,33 @@ use crate::client::resources::{items, text};
 use crate::client::{JSON, Session};
 use crate::failure::Failure;
 use crate::settings::{Settings, Sources, TOKEN_VARIABLE};
+use shoal_actors::liveness::DECLARING;
 use shoal_actors::node::restart::Restarts;
 use shoal_actors::node::{Node, boot};
 use shoal_actors::settings::Secret;
 
 /// Three voters and two standbys.
 pub const REPLICAS: u16 = 5;
-/// Most workers that join at the same time; one a core, since all their handshakes are made on this machine.
-const AT_ONCE: usize = 16;
+/// So many workers make a line of progress.
+const WORKERS_A_LINE: usize = 100;
+/// Where workers keep their data: they would each have a disk, and here would share that of the replicas.
+const MEMORY: &str = "/dev/shm";
 /// Bound on the start of the replicas.
 const STARTS_WITHIN: Duration = Duration::from_mins(1);
-/// What all nodes are told.
-const SETTINGS: &str = "runtime = 'hollow'\n[control]\nvoters_max = 3\n[network]\nnode_prefix = 27\n";
+/// What all nodes are told, but for the last value.
+const SETTINGS: &str = "runtime = 'hollow'\n[control]\nvoters_max = 3\n[network]\nnode_prefix = ";
 
 /// Its processes and its directory go with it.
 pub struct ScaleCluster {
     dir: PathBuf,
+    workers_dir: PathBuf,
     replicas: Vec<Child>,
     token: String,
 }
 
 impl ScaleCluster {
     /// Moves the calling thread, and those that it starts, into the new network.
-    pub fn new() -> Result<Self, Failure> {
+    pub fn new(node_prefix: u8) -> Result<Self, Failure> {
         unshare(CloneFlags::CLONE_NEWNET)
             .map_err(|error| Failure::from(error).context("a network of its own needs root"))?;
         for words in ["link set lo up mtu 1500", "address add 10.213.0.1/16 dev lo"] {
@@ -53,9 +58,12 @@ impl ScaleCluster {
         }
         shoal_runtime::machine::raise_open_files();
         let dir = std::env::temp_dir().join(format!("shoal-scale-{}", std::process::id()));
-        std::fs::DirBuilder::new().mode(0o700).create(&dir)?;
-        std::fs::write(dir.join("all.toml"), SETTINGS)?;
-        Ok(Self { dir, replicas: Vec::new(), token: String::new() })
+        let workers_dir = PathBuf::from(format!("{MEMORY}/shoal-scale-workers-{}", std::process::id()));
+        for dir in [&dir, &workers_dir] {
+            std::fs::DirBuilder::new().mode(0o700).create(dir)?;
+        }
+        std::fs::write(dir.join("all.toml"), format!("{SETTINGS}{node_prefix}\n"))?;
+        Ok(Self { dir, workers_dir, replicas: Vec::new(), token: String::new() })
     }
 
     /// Those of the replicas.
@@ -87,25 +95,45 @@ impl ScaleCluster {
         Ok(api)
     }
 
-    /// Gives them once all are Ready.
-    pub async fn start_workers(&self, count: u16) -> Result<Vec<Node>, Failure> {
+    /// Starts the workers of these numbers, and gives them once all are Ready.
+    pub async fn start_workers(&self, numbers: Range<u16>, at_once: u16) -> Result<Vec<Node>, Failure> {
         let start = async |nth| {
-            let mut flags = self.flags(nth);
+            let mut flags = self.flags(REPLICAS + nth);
             flags.push(("control.eligible".into(), "false".into()));
             let sources = Sources { file: Some(self.dir.join("all.toml")), flags, ..Sources::default() };
             let mut settings = Settings::load(&sources)?.node;
             settings.mesh.token = Some(Secret::new(self.token.clone()));
-            let node = boot::start(&settings, &Restarts::default()).await?;
-            node.ready(&settings.name).await;
-            Ok(node)
+            let started = tokio::spawn(async move {
+                let node = boot::start(&settings, &Restarts::default()).await?;
+                node.ready(&settings.name).await;
+                Ok::<_, boot::Error>(node)
+            });
+            Ok::<_, Failure>(started.await??)
         };
-        let at_once = std::thread::available_parallelism()?.get().min(AT_ONCE);
-        futures::stream::iter(REPLICAS..REPLICAS + count).map(start).buffered(at_once).try_collect().await
+        let mut starting = futures::stream::iter(numbers).map(start).buffer_unordered(at_once.into());
+        let (mut workers, began) = (Vec::new(), Instant::now());
+        while let Some(worker) = starting.try_next().await? {
+            workers.push(worker);
+            if workers.len() % WORKERS_A_LINE == 0 {
+                eprintln!("  {} workers are Ready after {:.1?}", workers.len(), began.elapsed());
+            }
+        }
+        Ok(workers)
+    }
+
+    /// How often the replicas have declared a node dead, by their logs.
+    pub fn declarations(&self) -> Result<u32, Failure> {
+        let mut count = 0;
+        for nth in 0..REPLICAS {
+            count += std::fs::read_to_string(self.dir.join(format!("n{nth}.log")))?.matches(DECLARING).count();
+        }
+        Ok(u32::try_from(count)?)
     }
 
     /// A seed lets few join from one address, so each has a few of the later ones.
     fn flags(&self, nth: u16) -> Vec<(String, String)> {
-        let data = self.dir.join(format!("n{nth}")).display().to_string();
+        let dir = if nth < REPLICAS { &self.dir } else { &self.workers_dir };
+        let data = dir.join(format!("n{nth}")).display().to_string();
         let own = [
             ("name", format!("n{nth}")),
             ("address", address(nth).to_string()),
@@ -135,7 +163,7 @@ impl Drop for ScaleCluster {
         for replica in &mut self.replicas {
             let _ = replica.kill().and_then(|()| replica.wait());
         }
-        let _ = std::fs::remove_dir_all(&self.dir);
+        let _ = [&self.dir, &self.workers_dir].map(std::fs::remove_dir_all);
     }
 }
 

@@ -4,6 +4,8 @@ use std::io;
 
 use tokio::time::Instant;
 
+use super::figures::{Figure, Figures};
+
 /// Of some processes together.
 #[derive(Default)]
 struct Processes {
@@ -14,7 +16,7 @@ struct Processes {
 
 /// At one moment.
 pub struct KernelCounts {
-    at: Instant,
+    pub at: Instant,
     workers: Processes,
     replicas: Processes,
     bytes: f64,
@@ -29,18 +31,25 @@ impl KernelCounts {
         Ok(Self { at: Instant::now(), workers, replicas, bytes: sent(0)?, packets: sent(1)? })
     }
 
-    /// What was used since `before`.
-    pub fn print(&self, before: &Self, workers: u16, replicas: u16) {
-        let seconds = (self.at - before.at).as_secs_f64();
-        let line = |who: &str, now: &Processes, before: &Processes, count: f64| {
-            let (memory, busy) = (now.resident_kb / 1024.0 / count, (now.ticks - before.ticks) / seconds / count);
-            println!("{who:<29} {memory:.1} MB, {busy:.2} % of a core");
-        };
-        line("at rest, a worker", &self.workers, &before.workers, workers.into());
-        line("at rest, all replicas", &self.replicas, &before.replicas, 1.0);
+    /// The time between both.
+    pub fn seconds_since(&self, before: &Self) -> f64 {
+        (self.at - before.at).as_secs_f64()
+    }
+
+    /// Time on a processor since `before`: of all workers, and of all replicas.
+    pub fn processor_seconds_since(&self, before: &Self) -> [f64; 2] {
+        [self.workers.ticks - before.workers.ticks, self.replicas.ticks - before.replicas.ticks]
+            .map(|ticks| ticks / 100.0)
+    }
+
+    /// Notes what was used since `before`, as that of a cluster at rest.
+    pub fn note_rest(&self, before: &Self, workers: u16, replicas: u16, figures: &mut Figures) {
+        let (seconds, count) = (self.seconds_since(before), f64::from(workers));
+        let [of_workers, of_replicas] = self.processor_seconds_since(before).map(|busy| busy * 100.0 / seconds);
+        figures.note(Figure::Worker, &[self.workers.resident_kb / 1024.0 / count, of_workers / count]);
+        figures.note(Figure::Replicas, &[self.replicas.resident_kb / 1024.0, of_replicas]);
         let each = seconds * f64::from(workers + replicas);
-        let (bytes, packets) = ((self.bytes - before.bytes) / each, (self.packets - before.packets) / each);
-        println!("at rest, a node sends         {bytes:.0} bytes/s in {packets:.0} packets/s");
+        figures.note(Figure::Traffic, &[(self.bytes - before.bytes) / each, (self.packets - before.packets) / each]);
     }
 }
 

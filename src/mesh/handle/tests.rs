@@ -290,7 +290,7 @@ async fn a_node_is_dialled_where_it_is_for_certain_whatever_else_is_told_of_it()
         Err(CallError::Unreachable(id("c"))),
         "it is not where it was said"
     );
-    a.mesh.locate(BTreeMap::from([(id("c"), vec![moved])]));
+    a.mesh.locate(move |node| if *node == id("c") { vec![moved] } else { Vec::new() });
     assert_eq!(a.ask("c", Ask::Echo(1), SECOND).await, Ok(1));
 }
 

@@ -21,6 +21,9 @@ const GOODBYE: Duration = Duration::from_millis(100);
 /// QUIC's codes for TLS alerts begin here; the low byte is the alert (RFC 9001, 4.8).
 const CRYPTO_ERROR: u64 = 0x100;
 
+/// What a seed that has no room for a request is taken to say.
+const BUSY: &str = "too many nodes ask to join; try again";
+
 /// Decides who joins.
 #[async_trait]
 pub trait JoinDoor: Send + Sync + 'static {
@@ -132,6 +135,13 @@ pub enum Error {
     },
 }
 
+impl Error {
+    /// Whether the seed only has too many requests now.
+    pub fn is_busy(&self) -> bool {
+        matches!(self, Self::Refused { reason, .. } if reason == BUSY)
+    }
+}
+
 /// Asks the seed at `seed`, within `deadline`; gives the answer's bytes. `tls` decides whom to believe: it has the ALPN
 /// [`crate::quic::ALPN_JOIN`], and a verifier that checks the cluster's authority by its fingerprint and the name
 /// [`ANY_NODE`], or no name. Uses a socket of its own, which is closed when this returns.
@@ -178,7 +188,7 @@ async fn exchange(at: SocketAddr, connection: &Connection, request: &Bytes) -> R
         Ok(answer) => Ok(answer.into()),
         Err(reason) => Err(match connection.close_reason() {
             Some(ConnectionError::ApplicationClosed(close)) if close.error_code == code::BUSY => {
-                Error::Refused { at, reason: "too many nodes ask to join; try again".into() }
+                Error::Refused { at, reason: BUSY.into() }
             }
             // In TLS 1.3 the other side may refuse the handshake after this side's has ended.
             Some(ConnectionError::ConnectionClosed(close)) => Error::Refused { at, reason: close.to_string() },

@@ -171,6 +171,9 @@ impl Links {
         if *peer == self.0.context.me || self.is_refused(peer) {
             return Way::Nowhere;
         }
+        if let Some(link) = self.present(peer) {
+            return Way::Here(link);
+        }
         let addresses = (self.0.directory)(peer);
         let mut peers = self.0.peers.lock();
         // Asked under the lock: `stop` tells everybody who waits by taking what is behind it.
@@ -324,7 +327,7 @@ impl Links {
     fn has_room(&self, peer: &NodeId) -> bool {
         let limit = self.0.context.settings.max_links;
         let peers = self.0.peers.lock();
-        if peers.usable(peer).is_some() {
+        if peers.0.len() < limit || peers.usable(peer).is_some() {
             return true;
         }
         let idle = peers.make_room(limit);

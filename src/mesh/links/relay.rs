@@ -108,7 +108,7 @@ impl Links {
     }
 
     fn is_member(&self, node: &NodeId) -> bool {
-        self.0.view.borrow().reachable().any(|member| member.node == *node)
+        self.0.view.borrow().reaches(node)
     }
 
     /// Connects to `peer` through the first relay that can.
@@ -210,7 +210,7 @@ impl Links {
     /// Waits until `node` is no longer a member that may be talked to.
     async fn ends(&self, node: &NodeId) {
         let mut view = self.0.view.clone();
-        if view.wait_for(|view| !view.reachable().any(|member| member.node == *node)).await.is_err() {
+        if view.wait_for(|view| !view.reaches(node)).await.is_err() {
             std::future::pending::<()>().await;
         }
     }

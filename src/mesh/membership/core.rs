@@ -7,7 +7,7 @@ use bytes::Bytes;
 use foca::{Foca, Member as Update, State, Timer};
 use parking_lot::Mutex;
 
-use super::detector::{Act, Detector};
+use super::detector::{Act, Detector, RingPace};
 use super::effect::{Acquaintance, Effect, MembershipCounts, Recipient, Seed, TooLarge};
 use super::generation::MAX_GENERATION;
 use super::roster::{ME, MemberInfo, MemberState, Roster, number_of};
@@ -38,6 +38,9 @@ pub struct Membership {
     forget: BTreeMap<(Timestamp, u64), Id>,
     forgets: u64,
     pub(super) sync: super::sync::SyncState,
+    pub(super) journal: super::journal::JournalState,
+    /// The roster's count of alarms at the end of the last input.
+    alarms: u64,
     pub(super) telling: super::telling::AnnounceState,
     /// This node's number at the end of the last input.
     number: u64,
@@ -60,8 +63,8 @@ impl Membership {
     ) -> Result<Self, TooLarge> {
         let generation = generation.min(MAX_GENERATION);
         let number = number_of(generation);
-        let bytes = encode_meta(&meta).ok_or(TooLarge)?;
-        let told = MemberInfo { generation, version: meta.version, left: false, meta, bytes };
+        encode_meta(&meta).ok_or(TooLarge)?;
+        let told = MemberInfo { generation, version: meta.version, left: false, meta: meta.into() };
         let roster = Roster::new(me.clone(), number, told, settings.peers, now);
         let shared = SwimState { roster, now, changed: true, claimed: 0, gone: Vec::new(), sender: ME, refuted: 0 };
         let shared = Arc::new(Mutex::new(shared));
@@ -73,6 +76,8 @@ impl Membership {
             me: me.clone(),
             detector: Detector::new(settings.clone(), now),
             sync: super::sync::SyncState::new(&settings, now, &mut dice),
+            journal: super::journal::JournalState::new(now),
+            alarms: 0,
             telling: super::telling::AnnounceState::new(now),
             settings,
             shared,
@@ -123,7 +128,7 @@ impl Membership {
         }
         let gossip = self.gossip.as_ref().filter(|_| self.gossips).map(|(_, due)| *due);
         let forget = self.forget.first_key_value().map(|((due, _), _)| *due);
-        let others = [gossip, forget, self.telling.due, self.sync.seeds_due];
+        let others = [gossip, forget, self.telling.due, self.sync.seeds_due, self.journal.due];
         let first = others.into_iter().flatten().fold(self.detector.next_due(), Timestamp::min);
         let first = first.min(self.sync.due).min(self.sync.reach_due);
         Some(Timestamp(first.0.saturating_add(self.lost)))
@@ -132,9 +137,16 @@ impl Membership {
     /// Does what is due. Calling it early does no harm.
     pub fn due(&mut self, now: Timestamp) {
         let Some(now) = self.enter(now) else { return };
+        self.journal_due(now);
+        let catches_up = self.catches_up(now);
         let acts = {
             let shared = self.shared.lock();
-            self.detector.due(now, &shared.roster, &mut self.dice)
+            let pace = match shared.roster.is_crowded(ME, shared.now) {
+                _ if catches_up => RingPace::Nobody,
+                true => RingPace::Successor,
+                false => RingPace::All,
+            };
+            self.detector.due(now, pace, &shared.roster, &mut self.dice)
         };
         for act in acts {
             self.carry_out(act);
@@ -181,6 +193,7 @@ impl Membership {
                 self.update(now, Id { slot, number: other.number }, 0, State::Alive, false);
             }
         }
+        self.shared.lock().roster.forget_arrivals();
         self.sync.settle();
         self.follow_size();
         self.settle(now);
@@ -242,8 +255,8 @@ impl Membership {
         }
     }
 
-    /// Applies news of a member, which are told on where `spread`.
-    pub(super) fn update(&mut self, now: Timestamp, id: Id, incarnation: u16, state: State, spread: bool) {
+    /// Applies news of a member, which are told on where `spread`, unless it is one of many that arrive.
+    pub(super) fn update(&mut self, now: Timestamp, id: Id, incarnation: u16, state: State, mut spread: bool) {
         let update = Update::new(id, incarnation, state);
         if id.slot != ME {
             let standing = match state {
@@ -256,6 +269,8 @@ impl Membership {
                 return;
             }
             let at = shared.now;
+            let is_new = shared.roster.get(id.slot).is_some_and(|record| record.standing == MemberState::Unheard);
+            spread &= !(is_new && state == State::Alive && shared.roster.is_crowded(id.slot, at));
             shared.changed |= shared.roster.note(id.slot, id.number, incarnation, standing, at);
         }
         self.with_foca(now, |foca, out| foca.apply_many(std::iter::once(update), spread, out));
@@ -336,8 +351,10 @@ impl Membership {
         }
         self.detector.health.worse(refuted.min(1));
         self.renew_above(now, claimed);
+        self.follow_arrivals(now);
+        self.follow_alarms(now);
         let number = self.foca.identity().number;
-        let news = self.foca.updates_backlog() + self.foca.custom_broadcast_backlog() > 0;
+        let news = self.foca.updates_backlog() + self.foca.custom_broadcast_backlog() > 0 && !self.catches_up(now);
         if let Some((_, due)) = self.gossip.as_mut().filter(|_| news && !self.gossips) {
             *due = (*due).max(now + super::sync::FIRST_GOSSIP);
         }
@@ -352,6 +369,18 @@ impl Membership {
         }
         if std::mem::take(&mut shared.changed) && self.effects.last() != Some(&Effect::Changed) {
             self.effects.push(Effect::Changed);
+        }
+    }
+
+    /// Who has fallen silent may not be the only one: a large cluster leaves its slow pace for a while.
+    fn follow_alarms(&mut self, now: Timestamp) {
+        let (alarms, is_large) = {
+            let shared = self.shared.lock();
+            (shared.roster.alarms(), shared.roster.is_large())
+        };
+        if std::mem::replace(&mut self.alarms, alarms) != alarms && is_large {
+            self.detector.sweep(now);
+            self.sync.hurry(now, &self.settings);
         }
     }
 

@@ -1,6 +1,10 @@
 //! Who answers: asks one member after the other, again and through others where one is silent, and decides when silence
 //! is suspicion and when it is death. Lifeguard's local health slows this node's own judgement down.
 //!
+//! In a large cluster each node watches its successor on one ring, so that one question in half a second finds a death as surely as
+//! more at random would. It asks its other neighbours rarely, and all in turn when anybody falls silent: the one that watched a
+//! member may have died with it.
+//!
 //! Pure: gives what is to be done as data.
 
 use std::collections::VecDeque;
@@ -20,6 +24,21 @@ const SIGHT: usize = 8;
 const DRAWS: u32 = 64;
 /// From this question on others are asked to ask.
 const RELAY_FROM: u32 = 3;
+/// With one of so many questions to the successor another neighbour is asked.
+const OTHERS_EVERY: u32 = 4;
+/// Time for a connection to a member of a large cluster that has never spoken to this node; it does not count as silence.
+const FIRST_CONTACT: Duration = Duration::from_secs(1);
+
+/// Whom a node of a large cluster asks while nobody is silent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum RingPace {
+    /// It does not know yet who its neighbours are.
+    Nobody,
+    /// They change, and each would cost a connection.
+    Successor,
+    /// The successor often, the others rarely.
+    All,
+}
 
 /// What is to be done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -100,6 +119,10 @@ pub(super) struct Detector {
     settings: MembershipSettings,
     checks: Vec<Check>,
     next_probe: Timestamp,
+    /// In a large cluster: when the successor is asked, how often it was, and how many neighbours a sweep still has to ask.
+    next_successor: Timestamp,
+    turns: u32,
+    sweep: usize,
     walk: Walk,
     serial: u32,
     /// Of the last asked: who, and whether it was heard.
@@ -111,7 +134,14 @@ impl Detector {
     pub(super) fn new(settings: MembershipSettings, now: Timestamp) -> Self {
         let next_probe = now + settings.probe_period;
         let (checks, sight) = (Vec::new(), VecDeque::with_capacity(SIGHT));
-        Self { settings, checks, next_probe, walk: Walk::default(), serial: 0, sight, health: LocalHealth::default() }
+        let (walk, health) = (Walk::default(), LocalHealth::default());
+        Self { settings, checks, next_probe, next_successor: now, turns: 0, sweep: 0, walk, serial: 0, sight, health }
+    }
+
+    /// Asks all neighbours of a large cluster, one after the other.
+    pub(super) fn sweep(&mut self, now: Timestamp) {
+        self.sweep = self.settings.peers;
+        self.next_probe = self.next_probe.min(now + self.settings.probe_period);
     }
 
     /// When [`Detector::due`] is to be called.
@@ -124,18 +154,45 @@ impl Detector {
     }
 
     /// Does what is due.
-    pub(super) fn due(&mut self, now: Timestamp, roster: &Roster, dice: &mut Dice) -> Vec<Act> {
+    pub(super) fn due(&mut self, now: Timestamp, pace: RingPace, roster: &Roster, dice: &mut Dice) -> Vec<Act> {
         let mut acts = Vec::new();
         for mut check in std::mem::take(&mut self.checks) {
             if check.next > now || self.go_on(&mut check, now, roster, dice, &mut acts) {
                 self.checks.push(check);
             }
         }
-        if self.next_probe <= now {
+        if self.next_probe <= now && roster.is_large() {
+            self.probe_rings(now, pace, roster, dice, &mut acts);
+        } else if self.next_probe <= now {
             self.next_probe = now + dice.about(self.stretched(self.settings.probe_period));
             self.probe(now, roster, dice, &mut acts);
         }
         acts
+    }
+
+    fn probe_rings(&mut self, now: Timestamp, pace: RingPace, roster: &Roster, dice: &mut Dice, acts: &mut Vec<Act>) {
+        let mut others = self.sweep > 0;
+        self.sweep = self.sweep.saturating_sub(1);
+        if self.next_successor <= now {
+            // Nobody else watches it as closely, so ill health only halves the pace.
+            self.next_successor = now + dice.about(self.settings.successor_period * (1 + self.health.score().min(1)));
+            self.turns = self.turns.wrapping_add(1);
+            others |= pace == RingPace::All && self.turns.is_multiple_of(OTHERS_EVERY);
+            if let Some(slot) = roster.successor().filter(|slot| pace != RingPace::Nobody && !self.asks(*slot)) {
+                self.begin(slot, now, roster, dice, acts);
+            }
+        }
+        if others {
+            self.probe(now, roster, dice, acts);
+        }
+        self.next_probe = self.next_successor;
+        if self.sweep > 0 {
+            self.next_probe = self.next_probe.min(now + dice.about(self.stretched(self.settings.probe_period)));
+        }
+    }
+
+    fn asks(&self, slot: u32) -> bool {
+        self.checks.iter().any(|check| check.id.slot == slot)
     }
 
     /// Starts to ask the next member.
@@ -145,10 +202,16 @@ impl Detector {
         }
         let next = (0..DRAWS).find_map(|_| {
             let slot = roster.choice(self.walk.next(roster.choices(), dice));
-            let record = roster.get(slot).filter(|record| slot != ME && record.standing.is_active())?;
-            (!self.checks.iter().any(|check| check.id.slot == slot)).then_some((slot, record))
+            roster.get(slot).filter(|record| slot != ME && record.standing.is_active())?;
+            (!self.asks(slot)).then_some(slot)
         });
-        let Some((slot, record)) = next else { return };
+        if let Some(slot) = next {
+            self.begin(slot, now, roster, dice, acts);
+        }
+    }
+
+    fn begin(&mut self, slot: u32, now: Timestamp, roster: &Roster, dice: &mut Dice, acts: &mut Vec<Act>) {
+        let Some(record) = roster.get(slot) else { return };
         self.serial = self.serial.wrapping_add(1);
         let mut check = Check {
             serial: self.serial,
@@ -161,9 +224,13 @@ impl Detector {
             receipts: 0,
             counted: false,
         };
-        if self.go_on(&mut check, now, roster, dice, acts) {
-            self.checks.push(check);
+        if !self.go_on(&mut check, now, roster, dice, acts) {
+            return;
         }
+        if roster.is_large() && record.heard == Timestamp(0) {
+            (check.silent, check.next) = (now + FIRST_CONTACT, now + FIRST_CONTACT);
+        }
+        self.checks.push(check);
     }
 
     /// The next step of a check; false at its end.
@@ -197,6 +264,10 @@ impl Detector {
         }
         if check.rounds == RELAY_FROM + 2 && !check.counted {
             self.count(check);
+            // Whether this node hears anybody must be known before it declares a death.
+            if roster.is_large() {
+                self.sweep(now);
+            }
         }
         let again = if suspected { self.settings.suspect_again } else { self.settings.probe_again };
         check.next = now + self.stretched(again);

@@ -15,8 +15,8 @@ use shoal_model::{NodeId, Timestamp};
 
 /// Most commands that wait; whoever sends more waits for room.
 pub const MAX_COMMANDS: usize = 64;
-/// How often the view is published at most, for every thousand members.
-const PUBLISH_PERIOD: Duration = Duration::from_millis(10);
+/// How often the view is published at most, for every hundred members: it is made anew, and its readers look at all of it.
+const PUBLISH_PERIOD: Duration = Duration::from_millis(5);
 
 /// Carries datagrams between members. They may be lost, doubled and reordered, never changed.
 #[async_trait]
@@ -122,7 +122,7 @@ impl Driver {
                 Effect::Send { to, bytes } => self.carrier.send(&to, bytes).await,
                 Effect::Changed => {
                     let members = self.view.borrow().members.len();
-                    let wait = PUBLISH_PERIOD * u32::try_from(members / 1_000).unwrap_or(u32::MAX);
+                    let wait = PUBLISH_PERIOD * u32::try_from(members / 100).unwrap_or(u32::MAX);
                     self.publish_at.get_or_insert(now + wait);
                 }
             }

@@ -47,7 +47,17 @@ impl Membership {
 
     fn take_gossip(&mut self, now: Timestamp, from: &NodeId, bytes: &[u8]) -> Result<(), MalformedDatagram> {
         let sender = self.slot_of(from, 0)?;
-        self.shared.lock().sender = sender;
+        let arrival = {
+            let mut shared = self.shared.lock();
+            shared.sender = sender;
+            let is_new = shared.roster.get(sender).is_some_and(|record| record.standing == MemberState::Unheard);
+            let is_journalled = is_new && shared.roster.is_crowded(sender, shared.now);
+            is_journalled.then(|| shared.author(bytes)).flatten().filter(|(id, _)| id.slot == sender)
+        };
+        // Before foca hears of it, which would tell everybody.
+        if let Some((id, incarnation)) = arrival {
+            self.update(now, id, incarnation, State::Alive, false);
+        }
         self.with_foca(now, |foca, out| foca.handle_data(bytes, out));
         Ok(())
     }
@@ -126,6 +136,10 @@ impl Membership {
             }
             DatagramBody::Ask { cursor, end, digests } => self.answer_ask(from.slot, cursor, end, digests),
             DatagramBody::Items { .. } => {}
+            DatagramBody::Follow { after, own } => self.answer_follow(now, from.slot, after, &own),
+            DatagramBody::Journal { after, until, more, items } => {
+                self.take_journal(now, from, (after, until), more, &items);
+            }
         }
     }
 
@@ -181,18 +195,13 @@ impl Membership {
 
     fn learn(&mut self, slot: u32, item: &Item<'_>, spread: bool) -> bool {
         let Some(told) = &item.told else { return false };
-        let told = super::roster::MemberInfo {
-            generation: told.generation,
-            version: told.version,
-            left: told.left,
-            meta: told.meta.clone(),
-            bytes: told.bytes.clone(),
-        };
-        let learned = {
+        let (learned, spread) = {
             let mut shared = self.shared.lock();
-            let learned = shared.roster.learn(slot, told.into());
+            let arrives = !told.left && shared.roster.get(slot).is_some_and(|record| record.told.is_none());
+            let is_journalled = arrives && shared.roster.is_crowded(slot, shared.now);
+            let learned = shared.roster.learn(slot, told.clone().into());
             shared.changed |= learned;
-            learned
+            (learned, spread && !is_journalled)
         };
         if learned && spread {
             self.pass_on(slot);

@@ -2,12 +2,15 @@
 //!
 //! A member has a slot, so that foca and the detector compare numbers instead of names.
 
+mod changes;
 mod neighbours;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub(super) use self::changes::CROWDED_FOR;
+use self::changes::Changes;
 use super::rings::Rings;
 use super::settings::{MAX_MEMBERS, MAX_NAME};
 use crate::member::{Life, Member, Meta, View};
@@ -48,16 +51,15 @@ impl MemberState {
     }
 }
 
-/// What a member tells about itself, as it travels and as it is read.
-#[derive(Debug, PartialEq, Eq)]
+/// What a member tells about itself.
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct MemberInfo {
     pub generation: u64,
     pub version: u64,
     /// It said goodbye.
     pub left: bool,
-    pub meta: Meta,
-    /// `meta`, encoded.
-    pub bytes: Box<[u8]>,
+    /// Fits [`crate::member::MAX_META_BYTES`] when it is encoded.
+    pub meta: Arc<Meta>,
 }
 
 impl MemberInfo {
@@ -79,6 +81,8 @@ pub(super) struct MemberRecord {
     pub heard: Timestamp,
     /// This node alone holds it for dead, and could be the one that is cut off: told to nobody but to the member.
     pub doubted: bool,
+    /// The place of its last change in this node's journal.
+    pub position: u32,
 }
 
 /// A member that has spoken to this node within this is not believed to be dead because another says so: one that is
@@ -120,6 +124,7 @@ impl MemberRecord {
             standing: MemberState::Unheard,
             heard: Timestamp(0),
             doubted: false,
+            position: 0,
         }
     }
 
@@ -157,6 +162,7 @@ pub(super) struct Roster {
     /// Slots by the address of the name that they were last found by: most names come from the same few connections.
     recent: Vec<u32>,
     rings: Rings,
+    changes: Changes,
 }
 
 /// Names that are found without a search.
@@ -172,7 +178,10 @@ impl Roster {
             standing: MemberState::Alive,
             ..MemberRecord::unheard(me)
         };
-        Self { records: vec![me], sorted: vec![ME], free: Vec::new(), active: 0, down: 0, recent, rings }
+        let (records, sorted, changes) = (vec![me], vec![ME], Changes::default());
+        let mut this = Self { records, sorted, free: Vec::new(), active: 0, down: 0, recent, rings, changes };
+        this.journal(ME);
+        this
     }
 
     /// Others that are alive or suspect.
@@ -300,6 +309,7 @@ impl Roster {
         let down = |standing| usize::from(standing == MemberState::Down);
         self.down = (self.down + down(standing)).saturating_sub(down(was));
         self.place_on_rings(slot);
+        self.count_change(slot, was, now);
         true
     }
 
@@ -325,6 +335,7 @@ impl Roster {
             return false;
         }
         record.told = Some(told);
+        self.journal(slot);
         true
     }
 

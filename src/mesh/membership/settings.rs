@@ -27,6 +27,8 @@ pub const LATE: Duration = Duration::from_millis(100);
 pub struct MembershipSettings {
     /// How often this node asks some member whether it lives.
     pub probe_period: Duration,
+    /// The same in a cluster of more than [`Settings::peers`] while nobody is silent: then it is always the same member.
+    pub successor_period: Duration,
     /// How long an answer is waited for before the question is repeated; the third time through others as well.
     pub probe_again: Duration,
     /// Most members that this node probes and gossips with.
@@ -69,6 +71,7 @@ impl Default for MembershipSettings {
     fn default() -> Self {
         Self {
             probe_period: Duration::from_millis(150),
+            successor_period: Duration::from_millis(500),
             probe_again: Duration::from_millis(60),
             peers: 16,
             relays: 3,

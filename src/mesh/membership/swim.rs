@@ -181,6 +181,13 @@ impl SwimState {
         get_id(self, &mut datagram).ok().map(|id| id.slot)
     }
 
+    /// Who says that it has sent a datagram of foca, and its incarnation.
+    pub(super) fn author(&mut self, mut datagram: &[u8]) -> Option<(Id, u16)> {
+        let author = get_id(self, &mut datagram).ok()?;
+        get_id(self, &mut datagram).ok()?;
+        Some((author, datagram.try_get_u16().ok()?))
+    }
+
     /// News about this node itself.
     #[fault("forget-refute", before self.refuted => return Member::new(id, incarnation, State::Alive))]
     fn about_me(&mut self, id: Id, incarnation: u16, state: State) -> Member<Id> {
@@ -250,6 +257,9 @@ impl BroadcastHandler<Id> for Rumours {
         }
         let Some(told) = item.told else { return Ok(None) };
         let left = told.left;
+        // What a member tells of itself on its arrival is in the journals; what others pass on has begun as a rumour.
+        let arrives = slot == shared.sender && !left && shared.roster.get(slot).is_some_and(|one| one.told.is_none());
+        let is_journalled = arrives && shared.roster.is_crowded(slot, shared.now);
         if !shared.roster.learn(slot, told.into()) {
             return Ok(None);
         }
@@ -257,7 +267,7 @@ impl BroadcastHandler<Id> for Rumours {
             shared.gone.push(Id { slot, number: item.number });
         }
         shared.changed = true;
-        Ok(Some(About(slot)))
+        Ok((!is_journalled).then_some(About(slot)))
     }
 }
 

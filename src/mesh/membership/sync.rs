@@ -26,6 +26,13 @@ const HASTE: Duration = Duration::from_millis(100);
 pub(super) const FIRST_GOSSIP: Duration = Duration::from_millis(5);
 /// Shortest time between two new numbers because of a claim.
 pub(super) const RENEW_PERIOD: Duration = Duration::from_millis(500);
+/// In a large cluster: so many times as long between comparisons, unless something has been amiss within [`HURRY_FOR`].
+const SLOW_SYNC: u32 = 5;
+const HURRY_FOR: Duration = Duration::from_secs(30);
+/// In a large cluster: most times as long between questions to the dead, and so many times as long between those to seeds. Each
+/// needs a connection beside those to neighbours.
+const SLOW_REACH: usize = 10;
+const SLOW_SEEDS: u32 = 20;
 /// How often a slot is drawn to find a member of some kind.
 const DRAWS: u32 = 64;
 
@@ -41,8 +48,9 @@ pub(super) struct SyncState {
     cursor: String,
     /// Whether a whole round found nothing new: until then this node is a newcomer, who asks often and whose news are
     /// none to others.
-    settled: bool,
+    pub settled: bool,
     news: bool,
+    hurries_until: Timestamp,
 }
 
 impl SyncState {
@@ -57,7 +65,14 @@ impl SyncState {
             cursor: String::new(),
             settled: false,
             news: false,
+            hurries_until: now,
         }
+    }
+
+    /// Something was amiss in a large cluster.
+    pub(super) fn hurry(&mut self, now: Timestamp, settings: &MembershipSettings) {
+        self.hurries_until = now + HURRY_FOR;
+        self.due = self.due.min(now + settings.sync_period);
     }
 
     /// This node is no newcomer.
@@ -69,16 +84,10 @@ impl SyncState {
 impl Membership {
     pub(super) fn sync_due(&mut self, now: Timestamp) {
         if self.sync.due <= now {
-            let period = if self.sync.settled { self.settings.sync_period } else { HASTE };
-            self.sync.due = now + self.dice.about(period);
-            self.follow_size();
-            if let Some(peer) = self.draw(|record| record.standing.is_active()) {
-                let peer = self.shared.lock().roster.recipient(Id { slot: peer, number: 0 }).slot;
-                self.ask(peer);
-            }
+            self.compare(now);
         }
         if self.sync.reach_due <= now {
-            self.sync.reach_due = now + self.dice.about(self.settings.reach_period);
+            self.sync.reach_due = now + self.dice.about(self.reach_period());
             let some_down = self.shared.lock().roster.down() > 0;
             if let Some(peer) = some_down
                 .then(|| self.draw(|record| record.standing == MemberState::Down && !record.has_left()))
@@ -90,6 +99,34 @@ impl Membership {
         if self.sync.seeds_due.is_some_and(|due| due <= now) {
             self.ask_seeds(now);
         }
+    }
+
+    fn compare(&mut self, now: Timestamp) {
+        let (is_large, successor) = {
+            let shared = self.shared.lock();
+            let roster = &shared.roster;
+            (roster.is_large(), roster.successor().filter(|_| roster.is_crowded(ME, shared.now)))
+        };
+        let slow = if is_large && now >= self.sync.hurries_until { SLOW_SYNC } else { 1 };
+        let period = if self.sync.settled { self.settings.sync_period * slow } else { HASTE };
+        self.sync.due = now + self.dice.about(period);
+        self.follow_size();
+        if self.catches_up(now) {
+            return;
+        }
+        if let Some(peer) = self.draw(|record| record.standing.is_active()) {
+            let peer =
+                successor.unwrap_or_else(|| self.shared.lock().roster.recipient(Id { slot: peer, number: 0 }).slot);
+            self.ask(peer);
+        }
+    }
+
+    /// So that a dead member is asked by about as many as it had neighbours.
+    fn reach_period(&self) -> Duration {
+        let shared = self.shared.lock();
+        let slow =
+            shared.roster.active() / (self.settings.peers * shared.roster.down()).max(self.settings.peers).max(1);
+        self.settings.reach_period * u32::try_from(slow.clamp(1, SLOW_REACH)).unwrap_or(1)
     }
 
     /// foca's settings for the present number of members.
@@ -112,7 +149,8 @@ impl Membership {
 
     fn ask_seeds(&mut self, now: Timestamp) {
         let joined = self.foca.num_members() > 0;
-        let wait = if joined { self.settings.seed_period } else { self.sync.seed_wait };
+        let slow = if self.shared.lock().roster.is_large() { SLOW_SEEDS } else { 1 };
+        let wait = if joined { self.settings.seed_period * slow } else { self.sync.seed_wait };
         self.sync.seeds_due = Some(now + self.dice.about(wait));
         if joined {
             self.sync.seed_wait = self.settings.seed_wait;
@@ -163,6 +201,9 @@ impl Membership {
     }
 
     pub(super) fn answer_ask(&mut self, peer: u32, cursor: &str, end: &str, digests: Vec<u64>) {
+        if cursor.is_empty() && digests.len() <= 1 {
+            self.introduce_voters(peer);
+        }
         let (number, incarnation) = self.stamp();
         let answers = {
             let shared = self.shared.lock();
@@ -176,11 +217,21 @@ impl Membership {
     pub(super) fn take_items(&mut self, now: Timestamp, from: &NodeId, next: &str, items: &[Item<'_>]) {
         let before = self.stamp().0;
         let spread = self.sync.settled;
+        let mut news = false;
         for item in items {
-            self.sync.news |= self.adopt(now, item, spread);
+            news |= self.adopt(now, item, spread);
         }
+        self.sync.news |= news;
+        let (is_large, is_crowded) = {
+            let shared = self.shared.lock();
+            (shared.roster.is_large(), shared.roster.is_crowded(ME, shared.now))
+        };
+        if news && is_large && !is_crowded {
+            self.sync.hurry(now, &self.settings);
+        }
+        self.follow_arrivals(now);
         let renewed = self.foca.identity().number != before;
-        if next.is_empty() && !renewed {
+        if (next.is_empty() || self.catches_up(now)) && !renewed {
             return;
         }
         if !next.is_empty() {

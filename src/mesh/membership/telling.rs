@@ -25,7 +25,8 @@ impl AnnounceState {
 
 impl Membership {
     /// Changes what this node tells about itself; the version is counted up here. A change of nothing but the load is
-    /// told only where it is by more than a tenth, and not before [`super::Settings::load_period`] is over.
+    /// told only where it is by more than a tenth, and not before [`super::Settings::load_period`] is over; in a large
+    /// cluster never.
     ///
     /// # Errors
     /// Where it is too large: then nothing has changed.
@@ -46,10 +47,10 @@ impl Membership {
         self.telling.due = None;
         let Some(mut meta) = self.telling.pending.take() else { return };
         let Some(told) = self.told() else { return };
-        let present = &told.meta;
+        let present = &*told.meta;
         let only_load = Meta { version: present.version, load_millicores: present.load_millicores, ..meta.clone() };
         if only_load == *present {
-            if !matters(present.load_millicores, meta.load_millicores) {
+            if !matters(present.load_millicores, meta.load_millicores) || self.shared.lock().roster.is_large() {
                 return;
             }
             let from = self.telling.told_at + self.settings.load_period(self.foca.num_members() + 1);
@@ -61,9 +62,9 @@ impl Membership {
         }
         meta.version = meta.version.max(present.version.saturating_add(1));
         let version = meta.version;
-        if let Some(bytes) = encode_meta(&meta) {
+        if encode_meta(&meta).is_some() {
             self.telling.told_at = now;
-            self.set_told(MemberInfo { generation: told.generation, version, left: false, meta, bytes });
+            self.set_told(MemberInfo { generation: told.generation, version, left: false, meta: meta.into() });
             self.pass_on_meta();
         }
     }
@@ -101,8 +102,8 @@ impl Membership {
         let Some(told) = self.told() else { return };
         let (number, incarnation) = self.stamp();
         let version = told.version.saturating_add(1);
-        let (meta, bytes) = (told.meta.clone(), told.bytes.clone());
-        self.set_told(MemberInfo { generation: generation_of(number), version, left: true, meta, bytes });
+        let meta = told.meta.clone();
+        self.set_told(MemberInfo { generation: generation_of(number), version, left: true, meta });
         self.pass_on_meta();
         let mut writer = ItemsWriter::new(number, incarnation);
         let recipients: Vec<u32> = {
@@ -111,10 +112,10 @@ impl Membership {
                 me.standing = MemberState::Down;
                 writer.add(me);
             }
-            let slots = shared.roster.slots();
+            let slots = shared.roster.choices();
             let start = self.dice.below(slots);
             (0..slots)
-                .map(|step| (start + step) % slots)
+                .map(|step| shared.roster.choice((start + step) % slots))
                 .filter(|slot| *slot != ME && shared.roster.get(*slot).is_some_and(|it| it.standing.is_active()))
                 .take(FAREWELLS)
                 .collect()

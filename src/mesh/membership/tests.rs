@@ -11,7 +11,7 @@ use super::roster::number_of;
 use super::swim::Dice;
 use super::wire::{DatagramBody, Frame};
 use super::*;
-use crate::member::{Life, MAX_META_BYTES, SharedView, View};
+use crate::member::{GossipRole, Life, MAX_META_BYTES, SharedView, View};
 
 const START: Timestamp = Timestamp(1_800_000_000_000_000);
 
@@ -121,7 +121,17 @@ fn what_is_too_large_is_not_told() {
     let mut core = node("a", 1);
     let meta = Meta { zone: "z".repeat(MAX_META_BYTES), ..Meta::default() };
     assert_eq!(core.tell(START, meta), Err(TooLarge));
-    assert_eq!(core.view().members[&id("a")].meta, Meta::default());
+    assert_eq!(core.view().members[&id("a")].meta, Meta::default().into());
+}
+
+#[test]
+fn a_role_travels_as_the_text_that_older_releases_read_and_write() {
+    use GossipRole::{Learner, Unknown, Voter, Worker};
+    for (role, text) in [(Voter, "voter"), (Learner, "learner"), (Worker, "worker"), (Unknown, "")] {
+        assert_eq!(rmp_serde::to_vec(&role).unwrap(), rmp_serde::to_vec(text).unwrap());
+        assert_eq!(rmp_serde::from_slice::<GossipRole>(&rmp_serde::to_vec(text).unwrap()).unwrap(), role);
+    }
+    assert_eq!(rmp_serde::from_slice::<GossipRole>(&rmp_serde::to_vec("witness").unwrap()).unwrap(), Unknown);
 }
 
 #[test]

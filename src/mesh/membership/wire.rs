@@ -12,6 +12,8 @@ use crate::member::{MAX_ADDRESSES, MAX_META_BYTES, Meta};
 
 /// First byte of a datagram that is foca's.
 pub(super) const FOCA: u8 = 0;
+/// Bytes behind the items of [`DatagramBody::Journal`].
+const JOURNAL_END: usize = 9;
 
 /// A datagram of our own.
 #[derive(Debug, PartialEq, Eq)]
@@ -39,6 +41,10 @@ pub(super) enum DatagramBody<'a> {
     Ask { cursor: &'a str, end: &'a str, digests: Vec<u64> },
     /// That. There is more after `next` unless that is empty.
     Items { next: &'a str, items: Vec<Item<'a>> },
+    /// What has your journal after this position? `own` is the asker. Older releases do not know this and the next.
+    Follow { after: u32, own: Item<'a> },
+    /// That, up to position `until`. `more`: it is the last datagram of an answer that is not the journal's end.
+    Journal { after: u32, until: u32, more: bool, items: Vec<Item<'a>> },
 }
 
 /// What is known of a member.
@@ -70,7 +76,10 @@ fn decode_meta(bytes: &[u8]) -> Result<Meta, MalformedDatagram> {
         return Err(MalformedDatagram);
     }
     let meta: Meta = rmp_serde::from_slice(bytes).map_err(|_| MalformedDatagram)?;
-    if meta.addresses.len() > MAX_ADDRESSES { Err(MalformedDatagram) } else { Ok(meta) }
+    // It is encoded anew to be passed on, and may have come in a shorter form.
+    let fits =
+        meta.addresses.len() <= MAX_ADDRESSES && (bytes.len() <= MAX_META_BYTES / 4 || encode_meta(&meta).is_some());
+    if fits { Ok(meta) } else { Err(MalformedDatagram) }
 }
 
 fn put_text(out: &mut Vec<u8>, text: &str) {
@@ -90,8 +99,9 @@ pub(super) fn put_item(out: &mut Vec<u8>, record: &MemberRecord) {
         Some(told) => {
             out.put_u8(1 + u8::from(told.left));
             out.put_u64(told.version);
-            out.put_u16(u16::try_from(told.bytes.len()).unwrap_or(0));
-            out.put_slice(&told.bytes);
+            let bytes = encode_meta(&told.meta).unwrap_or_default();
+            out.put_u16(u16::try_from(bytes.len()).unwrap_or(0));
+            out.put_slice(&bytes);
         }
     }
 }
@@ -105,7 +115,7 @@ fn start(kind: u8, number: u64, incarnation: u16) -> Vec<u8> {
 }
 
 impl Frame<'_> {
-    /// The datagram. [`Body::Items`] has a writer of its own, [`ItemsWriter`].
+    /// The datagram. Those with items have writers of their own: [`ItemsWriter`], [`follow`].
     pub(super) fn encode(&self) -> Bytes {
         let begin = |kind| start(kind, self.number, self.incarnation);
         let out = match &self.body {
@@ -154,6 +164,8 @@ impl Frame<'_> {
                 out
             }
             DatagramBody::Items { .. } => begin(7),
+            DatagramBody::Follow { .. } => begin(8),
+            DatagramBody::Journal { .. } => begin(9),
         };
         out.into()
     }
@@ -185,6 +197,19 @@ impl ItemsWriter {
         Self { out: start(7, number, incarnation), room: MAX_DATAGRAM - MAX_NAME - 1, count: 0 }
     }
 
+    /// For [`DatagramBody::Journal`].
+    pub(super) fn journal(number: u64, incarnation: u16) -> Self {
+        Self { out: start(9, number, incarnation), room: MAX_DATAGRAM - JOURNAL_END, count: 0 }
+    }
+
+    /// The datagram of [`ItemsWriter::journal`].
+    pub(super) fn finish_journal(mut self, after: u32, until: u32, more: bool) -> Bytes {
+        self.out.put_u32(after);
+        self.out.put_u32(until);
+        self.out.put_u8(u8::from(more));
+        self.out.into()
+    }
+
     /// Adds an item; false where there is no room.
     pub(super) fn add(&mut self, record: &MemberRecord) -> bool {
         let before = self.out.len();
@@ -205,6 +230,14 @@ impl ItemsWriter {
         self.out.put_u8(u8::try_from(next.len()).unwrap_or(0));
         self.out.into()
     }
+}
+
+/// The datagram [`DatagramBody::Follow`].
+pub(super) fn follow((number, incarnation): (u64, u16), after: u32, own: &MemberRecord) -> Bytes {
+    let mut out = start(8, number, incarnation);
+    out.put_u32(after);
+    put_item(&mut out, own);
+    out.into()
 }
 
 /// Reads one item that is the whole of `bytes`.
@@ -297,6 +330,8 @@ impl<'a> Reader<'a> {
             },
             6 => DatagramBody::Ask { cursor: self.text()?, end: self.text()?, digests: self.digests()? },
             7 => self.items()?,
+            8 => DatagramBody::Follow { after: self.u32()?, own: self.item()? },
+            9 => self.journal()?,
             _ => return Err(MalformedDatagram),
         })
     }
@@ -318,11 +353,21 @@ impl<'a> Reader<'a> {
             return Err(MalformedDatagram);
         }
         self.0 = items;
+        Ok(DatagramBody::Items { next, items: self.all_items()? })
+    }
+
+    fn journal(&mut self) -> Result<DatagramBody<'a>, MalformedDatagram> {
+        let length = self.0.len().checked_sub(JOURNAL_END).ok_or(MalformedDatagram)?;
+        let items = Reader(self.take(length)?).all_items()?;
+        Ok(DatagramBody::Journal { after: self.u32()?, until: self.u32()?, more: self.flag()?, items })
+    }
+
+    fn all_items(&mut self) -> Result<Vec<Item<'a>>, MalformedDatagram> {
         let mut items = Vec::new();
         while !self.0.is_empty() {
             items.push(self.item()?);
         }
-        Ok(DatagramBody::Items { next, items })
+        Ok(items)
     }
 
     fn item(&mut self) -> Result<Item<'a>, MalformedDatagram> {
@@ -342,13 +387,7 @@ impl<'a> Reader<'a> {
                 let length = self.u16()?;
                 let bytes = self.take(length.into())?;
                 let generation = generation_of(number);
-                Some(MemberInfo {
-                    generation,
-                    version,
-                    left: flag == 2,
-                    meta: decode_meta(bytes)?,
-                    bytes: bytes.into(),
-                })
+                Some(MemberInfo { generation, version, left: flag == 2, meta: decode_meta(bytes)?.into() })
             }
             _ => return Err(MalformedDatagram),
         };

@@ -12,7 +12,7 @@ use super::registration::first_spec;
 use crate::{Command, Snapshot, readiness};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
-use shoal_model::{ObjectKey, Revision, Timestamp};
+use shoal_model::{Cidr, ObjectKey, Revision, Timestamp};
 
 /// Annotation of a Node: its number in the replicated log; 0 of a worker.
 pub const REPLICA: &str = "shoal.dev/replica";
@@ -106,14 +106,13 @@ pub fn pod_cidr(node: &Object) -> Option<String> {
 
 /// Addresses of pods that nodes of the register have. Where a Node object is not even JSON, gossip knows them while the
 /// node lives.
-pub fn taken(snapshot: &Snapshot) -> BTreeSet<String> {
-    let unreadable = snapshot.unreadable().filter(|object| object.key.is(id::NODES));
-    snapshot.list(id::NODES, None).chain(unreadable).filter_map(|node| pod_cidr(node)).collect()
+pub fn taken(snapshot: &Snapshot) -> BTreeSet<Cidr> {
+    snapshot.nodes().all().flat_map(|(_, node)| node.pod_cidrs).flatten().collect()
 }
 
 /// How many nodes the register has.
 pub fn count(snapshot: &Snapshot) -> usize {
-    snapshot.list(id::NODES, None).count()
+    snapshot.nodes().count()
 }
 
 /// Writes a node into the register: its object is made, or told its new number. The node fills in the rest.
@@ -132,6 +131,24 @@ pub fn register(name: &str, known: Option<&Registered>, replica: u64, pod_cidr: 
         Some(revision) => Command::Update { key, subresource: None, revision, body },
         None => Command::Create { resource: id::NODES, namespace: String::new(), body },
     }
+}
+
+/// `command` and the `notes` that follow it, which set labels and annotations of the same Node, as one write.
+pub fn with_notes(mut command: Command, notes: &[Command]) -> Command {
+    let (Command::Create { body, .. } | Command::Update { body, .. } | Command::Patch { body, .. }) = &mut command
+    else {
+        return command;
+    };
+    for note in notes {
+        let Command::Patch { body: note, .. } = note else { continue };
+        for part in ["labels", "annotations"] {
+            let entries = note.get("metadata").and_then(|metadata| metadata.get(part)?.as_object());
+            for (name, value) in entries.into_iter().flatten() {
+                crate::write::set_at(body, &["metadata", part, name], value.clone());
+            }
+        }
+    }
+    command
 }
 
 #[cfg(test)]
@@ -170,7 +187,7 @@ mod tests {
         put(&mut snapshot, &body);
         let known = registered(&snapshot, "b").unwrap();
         assert_eq!(known, Registered { replica: Some(77), pod_cidr: "10.244.1.0/24".into(), ..Registered::default() });
-        assert_eq!(taken(&snapshot), BTreeSet::from(["10.244.1.0/24".to_owned()]));
+        assert_eq!(taken(&snapshot), BTreeSet::from(["10.244.1.0/24".parse().unwrap()]));
         let Command::Apply { body, .. } = register("b", Some(&known), 78, &known.pod_cidr, CloudProvider::BuiltIn)
         else {
             panic!("not known")
@@ -201,6 +218,18 @@ mod tests {
     }
 
     #[test]
+    fn a_join_is_one_write_that_has_all_its_notes() {
+        let (mut snapshot, key, now) = (Snapshot::default(), Fingerprint([7; 32]), Timestamp(1_000_000));
+        let notes = [crate::cluster::roles::note_join("b", "z", false), note_join("b", key, now)];
+        let made = with_notes(register("b", None, 0, "10.244.1.0/24", CloudProvider::BuiltIn), &notes);
+        let Command::Create { body, .. } = made else { panic!("not a new node") };
+        put(&mut snapshot, &body);
+        let known = registered(&snapshot, "b").unwrap();
+        assert_eq!((known.replica, known.key), (Some(0), Some((key, now))));
+        assert_eq!(body["metadata"]["labels"], json!({ "kubernetes.io/hostname": "b", "shoal.dev/control": "false" }));
+    }
+
+    #[test]
     fn a_number_that_is_none_is_no_number() {
         let mut snapshot = Snapshot::default();
         put(&mut snapshot, &json!({ "metadata": { "name": "b", "annotations": { REPLICA: "seven" } } }));
@@ -218,7 +247,7 @@ mod tests {
             snapshot.put(Arc::new(Object::read(key.clone(), Revision(9), bytes.into())));
             let known = registered(&snapshot, "b").unwrap();
             assert_eq!((known.pod_cidr.as_str(), known.unreadable), (pod_cidr, Some(Revision(9))));
-            assert_eq!(taken(&snapshot).contains("10.244.1.0/24"), !pod_cidr.is_empty());
+            assert_eq!(taken(&snapshot).contains(&"10.244.1.0/24".parse().unwrap()), !pod_cidr.is_empty());
             let anew = register("b", Some(&known), 78, "10.244.2.0/24", CloudProvider::BuiltIn);
             assert!(matches!(anew, Command::Update { revision: Revision(9), .. }), "{anew:?}");
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use rand::Rng;
 
 use super::world::{Weather, World, micros, name};
-use shoal_mesh::member::{Life, Meta};
+use shoal_mesh::member::{GossipRole, Life, Meta};
 use shoal_mesh::membership::{Acquaintance, Membership, MembershipSettings};
 use shoal_model::{NodeId, Timestamp};
 
@@ -39,7 +39,7 @@ pub fn spread(world: &mut World, part: f64) -> Option<Duration> {
     let (who, since) = (world.rng.random_range(0..world.places.len()), world.now);
     let about = name(who);
     let version = seen(world, who, &about)?.1;
-    let meta = Meta { role: "voter".into(), release: format!("0.{version}.0"), ..Meta::default() };
+    let meta = Meta { role: GossipRole::Voter, release: format!("0.{version}.0"), ..Meta::default() };
     world.with(who, |core, now| assert!(core.tell(now, meta).is_ok(), "it is small"));
     let nodes = world.places.len();
     let mut lacking: Vec<usize> = (0..nodes).filter(|node| *node != who).collect();

@@ -197,3 +197,100 @@ fn a_node_of_a_large_cluster_talks_to_its_neighbours_only_and_sees_every_death()
         assert_eq!((count(Life::Alive), count(Life::Dead)), (80, 40));
     }
 }
+
+/// Three voters, and others that join through them, one in 10 ms.
+fn crowd(nodes: usize, weather: Weather) -> World {
+    let mut world = World::new(7, MembershipSettings::default(), weather);
+    world.voters = 3;
+    for node in 0..nodes {
+        world.place();
+        world.start(node, &[], &[0, 1, 2][..node.min(3)]);
+        world.run_for(Duration::from_millis(10));
+    }
+    world
+}
+
+fn knows_all(world: &World, by: usize) -> bool {
+    let view = world.view(by).expect("it runs");
+    view.reachable().filter(|member| member.meta.version == 1).count() == world.places.len()
+}
+
+#[test]
+fn many_that_join_at_once_know_each_other_soon_at_a_small_cost() {
+    const NODES: usize = 300;
+    let mut world = crowd(NODES, Weather::default());
+    world.run_for(Duration::from_secs(3));
+    assert!((0..NODES).all(|by| knows_all(&world, by)));
+    let later = &world.places[NODES / 3..];
+    let datagrams = later.iter().map(|place| place.datagrams).sum::<u64>() / later.len() as u64;
+    let recipients = later.iter().map(|place| place.recipients.len()).sum::<usize>() / later.len();
+    assert!(datagrams < 100 && recipients < 30, "{datagrams} datagrams to {recipients}");
+}
+
+#[test]
+fn many_that_join_know_each_other_though_datagrams_are_lost_and_a_voter_starts_anew() {
+    let mut world = crowd(100, Weather { loss: 0.1, doubled: 0.05, ..Weather::default() });
+    world.start(1, &[], &[0]);
+    world.run_for(Duration::from_secs(12));
+    assert!((0..100).all(|by| knows_all(&world, by)));
+}
+
+#[test]
+fn one_that_joins_after_a_crowd_is_known_to_all_however_long_after() {
+    let mut world = crowd(100, Weather::default());
+    for pause in [2, 5, 7, 8, 11, 14, 30] {
+        world.run_for(Duration::from_secs(pause));
+        let newcomer = world.place();
+        world.start(newcomer, &[], &[0, 1, 2]);
+        world.run_for(Duration::from_secs(2));
+        assert!((0..=newcomer).all(|by| knows_all(&world, by)), "after {pause} s");
+    }
+}
+
+#[test]
+fn a_large_cluster_at_rest_says_little_and_sees_deaths_in_seconds_also_while_many_join() {
+    let mut world = crowd(100, Weather::default());
+    for rest in [2, 60] {
+        world.run_for(Duration::from_secs(rest));
+        let mut times = measure::detection(&mut world);
+        times.sort();
+        assert!(measure::quantile(&times, 1.0) < Duration::from_millis(2_500), "{times:?}");
+    }
+    world.run_for(Duration::from_mins(1));
+    let sent = |world: &World| world.places.iter().map(|place| place.datagrams).sum::<u64>();
+    let before = sent(&world);
+    world.run_for(Duration::from_secs(10));
+    assert!(sent(&world) - before < 6 * 100 * 10, "{}", sent(&world) - before);
+    (50..100).for_each(|node| world.kill(node));
+    world.run_for(Duration::from_secs(5));
+    assert_eq!(lives(&world, 0)[..50], [Life::Alive; 50]);
+    assert_eq!(lives(&world, 0)[50..], [Life::Dead; 50]);
+}
+
+#[test]
+fn one_of_a_large_cluster_that_was_cut_off_has_nobody_declared_dead_when_it_is_back() {
+    for seconds in [1, 2, 3, 5, 20] {
+        let mut world = crowd(40, Weather::default());
+        world.run_for(Duration::from_mins(1));
+        world.cuts.extend((0..39).flat_map(|other| [(39, other), (other, 39)]));
+        world.run_for(Duration::from_secs(seconds));
+        world.cuts.clear();
+        for _ in 0..200 {
+            world.run_for(Duration::from_millis(100));
+            assert!(!lives(&world, 0)[..39].contains(&Life::Dead), "after {seconds} s");
+        }
+        assert!((0..40).all(|by| lives(&world, by) == [Life::Alive; 40]), "after {seconds} s");
+    }
+}
+
+#[test]
+fn halves_of_a_large_cluster_merge_once_the_cut_heals() {
+    let mut world = crowd(60, Weather::default());
+    world.run_for(Duration::from_mins(1));
+    world.cuts.extend((0..25).flat_map(|a| (25..60).flat_map(move |b| [(a, b), (b, a)])));
+    world.run_for(Duration::from_mins(1));
+    assert_eq!(lives(&world, 59)[..25], [Life::Dead; 25]);
+    world.cuts.clear();
+    world.run_for(Duration::from_secs(20));
+    assert!((0..60).all(|by| lives(&world, by) == [Life::Alive; 60]));
+}

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use shoal_mesh::member::{Meta, View};
+use shoal_mesh::member::{GossipRole, Meta, View};
 use shoal_mesh::membership::{Acquaintance, Effect, Membership, MembershipSettings, Recipient, Seed, generation};
 use shoal_model::{NodeId, Timestamp};
 
@@ -82,6 +82,8 @@ pub struct World {
     pub touched: Vec<u32>,
     /// Choices of whoever drives the world.
     pub rng: ChaCha8Rng,
+    /// The first so many places say that they vote.
+    pub voters: usize,
     settings: MembershipSettings,
     queue: BinaryHeap<Reverse<(i64, u64, u32)>>,
     events: Vec<Option<Event>>,
@@ -114,6 +116,7 @@ impl World {
             now: 0,
             touched: Vec::new(),
             rng: ChaCha8Rng::seed_from_u64(seed),
+            voters: 0,
             settings,
             queue: BinaryHeap::new(),
             events: Vec::new(),
@@ -156,7 +159,7 @@ impl World {
             load_millicores: 1_000,
             protocol: 1,
             release: "0.1.0".into(),
-            role: "learner".into(),
+            role: if node < self.voters { GossipRole::Voter } else { GossipRole::Learner },
         };
         let core = Membership::new(&name_of(index(node)), place.generation, meta, self.settings.clone(), choices, now);
         let Ok(mut core) = core else { return };

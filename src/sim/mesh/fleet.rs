@@ -287,7 +287,7 @@ fn parts(site: &Site, net: &SimNet, seed: u64) -> MeshParts {
             addresses: vec![site.at],
             protocol: 1,
             release: "0.1.0".into(),
-            role: "learner".into(),
+            role: shoal_mesh::member::GossipRole::Learner,
             ..Meta::default()
         },
         peers,

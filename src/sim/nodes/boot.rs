@@ -43,7 +43,7 @@ pub async fn start(
     }
     let parts = body.parts(name, store.clone(), keys.mesh.clone(), world.clone());
     let feed = (has_workers && !store.is_worker())
-        .then(|| FeedServer::child(store.clone(), Driver::Task, keys.mesh.exports()));
+        .then(|| FeedServer::new(store.clone(), Driver::Task, keys.mesh.exports()).child());
     let share = |core: &Core| share(core, keys, world).into_iter().chain(feed).collect();
     let planted = body.storage.and_then(|storage| storage.planted);
     Node::assemble_with(parts, |controller| plant(planted, controller), share).await.map_err(|error| error.to_string())

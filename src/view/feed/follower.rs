@@ -15,6 +15,8 @@ use shoal_store::{CopyUpdate, Error, Record, Store};
 pub(super) struct FollowerState {
     pub wake: Arc<Notify>,
     pub serves_ingress: bool,
+    /// Whether it takes the directory in place of other nodes' objects.
+    pub takes_directory: bool,
     /// Of its copy, where it has one.
     revision: Option<Revision>,
     own: BTreeMap<ObjectKey, OwnObject>,
@@ -31,7 +33,7 @@ struct OwnObject {
 
 impl FollowerState {
     pub fn new(revision: Option<Revision>, wake: Arc<Notify>) -> Self {
-        Self { wake, serves_ingress: false, revision, own: BTreeMap::new(), touched: true }
+        Self { wake, serves_ingress: false, takes_directory: false, revision, own: BTreeMap::new(), touched: true }
     }
 
     pub fn touch(&mut self) {
@@ -86,10 +88,15 @@ impl FollowerState {
             Some(shared) => changed.extend(shared.cloned()),
             None => changed.extend(index.all().chain(self.own.keys()).cloned()),
         }
+        let is_listed = |key: &ObjectKey| self.takes_directory && key.is(id::NODES);
+        let listed = changed.iter().filter(|key| is_listed(key));
+        let nodes = listed.map(|key| (Arc::clone(&key.name), index.entry(&key.name).cloned())).collect();
+        changed.retain(|key| !is_listed(key) || self.owns(key));
         let own = |key: &ObjectKey| self.own.get(key).and_then(|object| object.record.as_ref());
         let objects = changed.iter().map(|key| (key.clone(), own(key).or_else(|| index.shown(key)).cloned())).collect();
         // What is shown to all anyway stays when it is no longer named.
         changed.retain(|key| own(key).is_some() && (key.is(id::PODS) || index.shown(key).is_none()));
-        FeedUpdate { copy: CopyUpdate { revision: index.revision, whole, objects }, own: changed.into_iter().collect() }
+        let copy = CopyUpdate { revision: index.revision, whole, objects };
+        FeedUpdate { copy, own: changed.into_iter().collect(), nodes }
     }
 }

@@ -3,8 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, ResourceId, Revision, Scope};
+use shoal_plan::cluster::directory::NodeEntry;
 use shoal_plan::cluster::worker_scope::{Audience, audience};
 use shoal_store::watch::Batch;
 use shoal_store::{ChangeKind, Error, Record, Store};
@@ -12,10 +14,20 @@ use shoal_store::{ChangeKind, Error, Record, Store};
 /// Changes of shared objects that are remembered; a follower that is further behind gets all objects again.
 const MAX_CHANGES: usize = if cfg!(test) { 32 } else { 65_536 };
 
+/// What a batch has changed for all workers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum SharedChange {
+    Nothing,
+    OnlyNodes,
+    Objects,
+}
+
 #[derive(Default)]
 pub(super) struct FeedIndex {
     pub revision: Revision,
     shared: BTreeMap<ObjectKey, Arc<Record>>,
+    /// What the Nodes among them say.
+    entries: BTreeMap<Arc<str>, Arc<NodeEntry>>,
     /// Whether there is a network policy: without one no worker needs the pods of others.
     has_policies: bool,
     /// All changes of what is shown after `oldest`.
@@ -36,8 +48,8 @@ impl FeedIndex {
         Ok(Self { revision: at, oldest: at, changes: VecDeque::new(), ..this })
     }
 
-    /// Gives whether something has changed for all, and the nodes that have got or lost an object.
-    pub fn apply(&mut self, batch: &Batch) -> (bool, BTreeSet<Arc<str>>) {
+    /// Gives what has changed for all, and the nodes that have got or lost an object.
+    pub fn apply(&mut self, batch: &Batch) -> (SharedChange, BTreeSet<Arc<str>>) {
         let (before, mut nodes) = (self.changes.len(), BTreeSet::new());
         for change in &batch.changes {
             let record = &change.record;
@@ -48,7 +60,8 @@ impl FeedIndex {
             self.share(record, shared);
             nodes.extend(self.place(&record.key, node));
         }
-        let changed = self.changes.len() > before;
+        let of = |key: &ObjectKey| if key.is(id::NODES) { SharedChange::OnlyNodes } else { SharedChange::Objects };
+        let changed = self.changes.range(before..).map(|(_, key)| of(key)).max().unwrap_or(SharedChange::Nothing);
         let forgotten = self.changes.drain(..self.changes.len().saturating_sub(MAX_CHANGES)).next_back();
         self.oldest = forgotten.map_or(self.oldest, |(revision, _)| revision);
         self.revision = batch.revision;
@@ -64,6 +77,13 @@ impl FeedIndex {
             Some(value) => self.shared.insert(key.clone(), Record::copied(key.clone(), *modified, value.into())),
             None => self.shared.remove(key),
         };
+        if key.is(id::NODES) {
+            let node = self.shared.get(key).map(|node| Object::read(key.clone(), *modified, node.value.clone()));
+            match node {
+                Some(node) => self.entries.insert(Arc::clone(&key.name), Arc::new(NodeEntry::of(&node))),
+                None => self.entries.remove(&key.name),
+            };
+        }
         if was_shown || self.shown(key).is_some() {
             self.changes.push_back((*modified, key.clone()));
         }
@@ -102,6 +122,11 @@ impl FeedIndex {
     /// What every worker sees of an object.
     pub fn shown(&self, key: &ObjectKey) -> Option<&Arc<Record>> {
         self.shared.get(key).filter(|record| self.has_policies || !key.is(id::PODS) || record.value.is_empty())
+    }
+
+    /// What the directory has of a node.
+    pub fn entry(&self, node: &str) -> Option<&Arc<NodeEntry>> {
+        self.entries.get(node)
     }
 
     /// All that is shown.

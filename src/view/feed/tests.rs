@@ -9,6 +9,8 @@ use super::*;
 use crate::Stored as _;
 use shoal_kube::resource::id;
 use shoal_model::ResourceId;
+use shoal_plan::cluster::directory::NodeDirectory;
+use shoal_plan::cluster::registration::ADDRESSES;
 use shoal_store::{ChangeKind, Driver, Expect, Op, OpAction, Role, StoreOptions, Txn, WORKER};
 use shoal_world::World;
 use shoal_world::clock::SystemClock;
@@ -193,4 +195,56 @@ async fn a_copy_is_exact_while_its_worker_stalls_restarts_and_moves_between_repl
         NAMES.iter().for_each(|name| feed.forget(&Arc::from(*name)));
         assert!(feed.readers.is_empty());
     }
+}
+
+fn node(nth: u8, ready: &str) -> Value {
+    json!({ "metadata": { "uid": nth.to_string(), "annotations": { ADDRESSES: format!("10.0.0.{nth}:6443") } },
+            "spec": { "podCIDR": format!("10.244.{nth}.0/24") },
+            "status": { "conditions": [{ "type": "Ready", "status": ready }] } })
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_workers_directory_is_that_of_the_replica_and_it_gets_no_node_but_its_own() {
+    let (store, mut rng) = (open(&SimDisk::new(1), 1).await, Rng::seed_from_u64(1));
+    let ((mut feed, mut watch), cache) = (Feed::open(store.clone()).unwrap(), crate::ObjectCache::default());
+    let (mut directory, mut cursor) = (Arc::<NodeDirectory>::default(), feed.join_with_directory("n0", None));
+    let (mut wholes, mut declared) = (0, 0);
+    for step in 0..600 {
+        let (nth, ready) = (rng.random_range(0..6), ["True", "False", "Unknown"][rng.random_range(0..3)]);
+        let body = if rng.random_bool(0.3) { Value::Null } else { node(nth, ready) };
+        write(&store, id::NODES, &format!("n{nth}"), body).await;
+        feed.apply(&watch.poll().unwrap().unwrap());
+        if step % 200 > 100 || rng.random_bool(0.5) {
+            continue;
+        }
+        let update = feed.next(&cursor, Revision(0)).unwrap();
+        assert!(update.copy.objects.keys().all(|key| !key.is(id::NODES) || &*key.name == "n0"));
+        wholes += usize::from(update.copy.whole);
+        directory.apply(update.nodes, update.copy.whole);
+        cache.relist(&store).unwrap();
+        let snapshot = cache.snapshot();
+        assert_eq!(directory.all().collect::<Vec<_>>(), snapshot.nodes().all().collect::<Vec<_>>(), "at {step}");
+        assert!(directory.declared().eq(directory.all().filter(|(_, one)| one.declared).map(|(name, _)| name)));
+        assert!(directory.all().all(|(_, one)| one.route(shoal_model::IpFamily::V4).is_some()));
+        declared += directory.declared().count();
+        if rng.random_bool(0.3) {
+            cursor = feed.join_with_directory("n0", Some(update.copy.revision));
+        }
+    }
+    assert!(wholes > 1 && declared > 0, "{wholes} {declared}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn many_followers_are_woken_for_a_service_at_once_and_for_nodes_when_it_is_asked() {
+    let store = open(&SimDisk::new(1), 1).await;
+    let (mut feed, mut watch) = Feed::open(store.clone()).unwrap();
+    let cursors: Vec<_> = (0..=FEW_FOLLOWERS).map(|nth| feed.join(&format!("w{nth}"), None)).collect();
+    let woken = || cursors.iter().filter(|one| std::pin::pin!(one.wake.notified()).enable()).count();
+    write(&store, id::NODES, "n", node(1, "True")).await;
+    feed.apply(&watch.poll().unwrap().unwrap());
+    assert_eq!(woken(), 0);
+    assert_eq!((feed.wake_for_nodes(), woken(), feed.wake_for_nodes()), (true, cursors.len(), false));
+    write(&store, id::SERVICES, "s", json!({})).await;
+    feed.apply(&watch.poll().unwrap().unwrap());
+    assert_eq!(woken(), cursors.len());
 }

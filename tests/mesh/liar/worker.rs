@@ -61,7 +61,7 @@ async fn steal(liar: &Liar, a: &Machine) {
     loop {
         match feed.receive().await.expect("a frame") {
             FeedFrame::Object { key, version, .. } => sent.extend(version.map(|(_, value)| (key, value))),
-            FeedFrame::Source(_) => {}
+            FeedFrame::Source(_) | FeedFrame::Nodes(_) => {}
             FeedFrame::End { .. } => break,
         }
     }

@@ -1,6 +1,5 @@
 //! One join: who asks, with which token, under which name; then a number in the log, addresses for pods, a certificate.
 
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use super::AuthorityService;
@@ -15,10 +14,11 @@ use shoal_mesh::join::{
 use shoal_mesh::member::Life;
 use shoal_mesh::version::{Versions, spoken};
 use shoal_model::{Cidr, IpRanges, NodeId, Timestamp};
+use shoal_plan::Command;
 use shoal_plan::cluster::joining::{self, Registered};
 use shoal_plan::cluster::roles;
 use shoal_plan::net::cidr::next_pod_cidr;
-use shoal_store::{WORKER, level};
+use shoal_store::{ReplicaRole, WORKER, level};
 
 impl AuthorityService {
     /// Lets a node in, or says why not. A use of the token counts once everything about the request is sound.
@@ -53,10 +53,9 @@ impl AuthorityService {
                 self.refuse_certificates(&request.name, now).await?;
             }
             let replica = !request.worker && self.has_room();
-            let raft_id = self.register(&request.name, known.as_ref(), &pod_cidr, replica).await?;
-            self.cluster_config.execute(roles::note_join(&request.name.0, &request.zone, !request.worker)).await?;
-            self.cluster_config.execute(joining::note_join(&request.name.0, key, now)).await?;
-            Ok(raft_id)
+            let name = &request.name.0;
+            let notes = [roles::note_join(name, &request.zone, !request.worker), joining::note_join(name, key, now)];
+            self.register(&request.name, known.as_ref(), &pod_cidr, replica, &notes).await
         };
         let raft_id = registered.await.map_err(|status: Status| {
             tracing::error!(error = status.message, node = %request.name, "a node could not be registered");
@@ -162,15 +161,15 @@ impl AuthorityService {
         if joining::count(&snapshot) >= joining::MAX_NODES {
             return Err(JoinRefusal::NoRoom);
         }
-        let registered = joining::taken(&snapshot);
+        let mut taken = joining::taken(&snapshot);
         let view = self.view.borrow();
         // A member may not have written its object yet. Of gossip's ranges only those count that a member could have.
-        let members: BTreeSet<String> = self.store.members().into_iter().map(|one| one.node).collect();
+        let members = self.store.members().into_iter().map(|one| NodeId(one.node.into()));
         let prefix = |range: &Cidr| self.terms.node_prefix.of(range.family());
-        let told = view.members.values().filter(|member| members.contains(&*member.node.0)).flat_map(|member| {
+        let told = members.filter_map(|node| view.members.get(&node)).flat_map(|member| {
             ranges(&member.meta.pod_cidr).filter(|range| member.node == view.me || range.prefix() >= prefix(range))
         });
-        let taken: BTreeSet<Cidr> = registered.iter().flat_map(|text| ranges(text)).chain(told).collect();
+        taken.extend(told);
         let assign = |cluster: Cidr| {
             let is_free = |wanted: &Cidr| cluster.covers(*wanted) && taken.iter().all(|other| !other.overlaps(*wanted));
             let next = || next_pod_cidr(cluster, prefix(&cluster), &taken).ok();
@@ -187,25 +186,33 @@ impl AuthorityService {
         known: Option<&Registered>,
         pod_cidr: &str,
         replica: bool,
+        notes: &[Command],
     ) -> Result<u64, Status> {
+        let write = |number| {
+            let command = joining::register(&name.0, known, number, pod_cidr, self.terms.cloud);
+            self.cluster_config.execute(joining::with_notes(command, notes))
+        };
         if !replica {
             // In this order: a standby that was removed and is not registered as a worker would never be told.
-            self.cluster_config.execute(joining::register(&name.0, known, WORKER, pod_cidr, self.terms.cloud)).await?;
+            write(WORKER).await?;
             return self.remove_replicas(name).await.map(|()| WORKER);
         }
         let raft_id = joining::replica_number(self.world.clock.now(), &mut self.world.entropy.fork());
         let failed = |error: shoal_store::Error| Status::internal(error.to_string());
         self.remove_replicas(name).await?;
-        self.cluster_config
-            .execute(joining::register(name.0.as_ref(), known, raft_id, pod_cidr, self.terms.cloud))
-            .await?;
+        write(raft_id).await?;
         self.store.add_learner(raft_id, name.0.as_ref()).await.map_err(failed)?;
         Ok(raft_id)
     }
 
+    /// Whom a newcomer asks first. In a large cluster the voters: it reads who else is there from one of them.
     fn peers(&self, except: &NodeId) -> Vec<(NodeId, Vec<SocketAddr>)> {
         let view = self.view.borrow();
         let others = view.reachable().filter(|member| member.node != *except && !member.meta.addresses.is_empty());
+        let (is_large, replicas) = (view.members.len() > self.terms.peers + 1, self.store.members());
+        let votes =
+            |node: &NodeId| replicas.iter().any(|one| *one.node == *node.0 && one.standing != ReplicaRole::Learner);
+        let others = others.filter(|member| !is_large || votes(&member.node));
         others.take(MAX_PEERS).map(|member| (member.node.clone(), member.meta.addresses.clone())).collect()
     }
 }

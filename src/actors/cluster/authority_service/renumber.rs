@@ -23,7 +23,7 @@ impl AuthorityService {
         let may =
             known.replica != Some(WORKER) && node.is_some_and(|node| Eligibility::of(&node) != Eligibility::Barred);
         let replica = had_one || (may && self.has_room());
-        let raft_id = self.register(from, Some(&known), &known.pod_cidr, replica).await.map_err(refused)?;
+        let raft_id = self.register(from, Some(&known), &known.pod_cidr, replica, &[]).await.map_err(refused)?;
         tracing::info!(node = %from, replica = raft_id, "a node begins anew");
         Ok(AuthorityResponse::Number(raft_id))
     }

@@ -18,6 +18,7 @@ use shoal_kube::resource::id;
 use shoal_kube::status::Status;
 use shoal_mesh::address::{Address, Class, Rejection};
 use shoal_mesh::handle::Mesh;
+use shoal_mesh::member::GossipRole;
 use shoal_mesh::router::{Handler, Protocol};
 use shoal_mesh::sender::Senders;
 use shoal_model::NodeId;
@@ -87,7 +88,7 @@ impl AuthorityService {
             tracing::info!(?change, "a node's role changes");
             let (name, replica) = (NodeId(node.as_str().into()), matches!(change, RoleChange::Promote(_)));
             match known(node) {
-                Some(known) => drop(self.register(&name, Some(&known), &known.pod_cidr, replica).await?),
+                Some(known) => drop(self.register(&name, Some(&known), &known.pod_cidr, replica, &[]).await?),
                 None => self.remove_replicas(&name).await?,
             }
         }
@@ -108,7 +109,8 @@ impl AuthorityService {
             |node| joining::registered(&snapshot, node).is_some_and(|known| known.replica == Some(WORKER));
         let wrong = view.reachable().filter_map(|member| {
             let worker = replicas.iter().all(|one| *one.node != *member.node.0);
-            let differs = worker != (member.meta.role == "worker") && (!worker || is_registered(&member.node.0));
+            let differs =
+                worker != (member.meta.role == GossipRole::Worker) && (!worker || is_registered(&member.node.0));
             differs.then(|| (member.node.clone(), worker))
         });
         wrong.collect()
@@ -129,8 +131,9 @@ impl AuthorityService {
     /// The replicas, and the workers: those that are registered so, and those that are after a change that was cut off.
     fn holders(&self, since: Instant) -> Vec<RoleHolder> {
         let (view, snapshot, now) = (self.view.borrow().clone(), self.cache.snapshot(), self.world.clock.now());
-        let works =
-            |name: &Arc<str>| view.members.get(&NodeId(name.clone())).is_some_and(|one| one.meta.role == "worker");
+        let works = |name: &Arc<str>| {
+            view.members.get(&NodeId(name.clone())).is_some_and(|one| one.meta.role == GossipRole::Worker)
+        };
         let working = snapshot.list(id::NODES, None).map(|node| &**node).filter(|node| works(&node.key.name));
         let workers = roles::workers(&snapshot).chain(working);
         let mut all: BTreeMap<String, NodeRole> =

@@ -8,10 +8,11 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
+use super::directory::WorkerDirectory;
 use super::{FeedFrame, FeedRequest, FeedStream, HEARTBEAT};
 use shoal_fault::fault;
 use shoal_mesh::handle::Mesh;
-use shoal_mesh::member::{Life, SharedView};
+use shoal_mesh::member::{GossipRole, Life, SharedView};
 use shoal_model::{NodeId, ObjectKey};
 use shoal_plan::net::upstreams::{self, Upstream};
 use shoal_store::{Record, Store};
@@ -34,6 +35,8 @@ pub struct Follower {
     store: Store,
     mesh: Mesh,
     world: World,
+    /// Without one the copy has the Node objects of all.
+    directory: Option<WorkerDirectory>,
     following: Mutex<Option<NodeId>>,
     /// Which objects of the copy are the worker's own; not known of one that was read from the disk.
     own: Mutex<Option<BTreeSet<ObjectKey>>>,
@@ -46,7 +49,18 @@ impl Follower {
     /// One that follows nobody yet.
     pub fn new(store: Store, mesh: Mesh, world: World) -> Self {
         let (following, own, changed, urgent) = Default::default();
-        Self { store, mesh, world, following, own, changed, urgent }
+        Self { store, mesh, world, directory: None, following, own, changed, urgent }
+    }
+
+    /// The same, which asks for the directory of nodes in place of their objects.
+    #[must_use]
+    pub fn with_directory(self, directory: WorkerDirectory) -> Self {
+        Self { directory: Some(directory), ..self }
+    }
+
+    /// What it knows of other nodes.
+    pub fn directory(&self) -> Option<&WorkerDirectory> {
+        self.directory.as_ref()
     }
 
     /// The replica that it follows now.
@@ -88,10 +102,14 @@ impl Follower {
     fn candidates(&self) -> Vec<NodeId> {
         let view = self.mesh.view().borrow().clone();
         let zone = view.members.get(&view.me).map(|me| &me.meta.zone);
-        let others = view.reachable().filter(|one| one.node != view.me && one.meta.role != "worker");
+        let others = view.reachable().filter(|one| one.node != view.me && one.meta.role != GossipRole::Worker);
         let known = others.filter_map(|one| {
             let (node, well) = (one.node.to_string(), self.is_replica(&one.node));
-            (well || one.meta.role == "voter").then(|| Upstream { node, well, near: Some(&one.meta.zone) == zone })
+            (well || one.meta.role == GossipRole::Voter).then(|| Upstream {
+                node,
+                well,
+                near: Some(&one.meta.zone) == zone,
+            })
         });
         upstreams::order(known.collect(), &mut self.world.entropy.fork())
             .into_iter()
@@ -101,7 +119,8 @@ impl Follower {
 
     /// Ends well where the replica has no quorum.
     async fn follow(&self, replica: &NodeId) -> io::Result<()> {
-        let request = FeedRequest { revision: self.store.revision(), resumes: self.own.lock().is_some() };
+        let (revision, resumes) = (self.store.revision(), self.own.lock().is_some());
+        let request = FeedRequest { revision, resumes, directory: self.directory.is_some() };
         let mut stream = FeedStream::open(&self.mesh, replica, request).await?;
         // Whoever is believed here decides what this node runs.
         if !self.is_replica(replica) && !self.mesh.links().votes(replica) {
@@ -109,6 +128,7 @@ impl Follower {
         }
         let (mut awaited, mut update) = (self.store.awaited(), FeedUpdate::default());
         let (mut ask_at, mut answer_by, mut leave_at) = (Instant::now(), None, None);
+        let mut sends_directory = false;
         loop {
             tokio::select! {
                 biased;
@@ -119,8 +139,14 @@ impl Follower {
                 }
                 frame = stream.receive() => {
                     let frame = frame?;
-                    if let FeedFrame::Source(source) = &frame {
-                        leave_at = source.stale.then(|| Instant::now() + STALE_FOR);
+                    match &frame {
+                        FeedFrame::Source(source) => {
+                            leave_at = source.stale.then(|| Instant::now() + STALE_FOR);
+                            sends_directory = source.directory;
+                            self.check_form(request, sends_directory)?;
+                        }
+                        FeedFrame::End { whole, .. } => self.take_nodes(&mut update, sends_directory, *whole),
+                        FeedFrame::Object { .. } | FeedFrame::Nodes(_) => {}
                     }
                     answer_by = None;
                     self.take(replica, frame, &mut update)?;
@@ -128,6 +154,22 @@ impl Follower {
                 () = sleep_until(answer_by.unwrap_or(ask_at)), if answer_by.is_some() => return Err(io::ErrorKind::TimedOut.into()),
                 () = sleep_until(leave_at.unwrap_or(ask_at)), if leave_at.is_some() => return Ok(()),
             }
+        }
+    }
+
+    /// A replica of another release than the last one tells of nodes in another form: its changes will not do.
+    fn check_form(&self, request: FeedRequest, sends_directory: bool) -> io::Result<()> {
+        if request.resumes && sends_directory != self.directory.as_ref().is_some_and(WorkerDirectory::is_used) {
+            *self.own.lock() = None;
+            return Err(io::Error::other("it tells of nodes in another form; everything is asked for again"));
+        }
+        Ok(())
+    }
+
+    fn take_nodes(&self, update: &mut FeedUpdate, sends_directory: bool, whole: bool) {
+        let changes = sends_directory.then(|| std::mem::take(&mut update.nodes));
+        if self.directory.as_ref().is_some_and(|directory| directory.update(changes, whole)) {
+            self.note_change(whole);
         }
     }
 
@@ -139,6 +181,7 @@ impl Follower {
                 self.store.set_replicas(source.replicas);
                 self.note_change(true);
             }
+            FeedFrame::Nodes(nodes) => update.nodes.extend(nodes),
             FeedFrame::Object { key, version, own } => {
                 update.own.extend(own.then(|| key.clone()));
                 let record = version.map(|(modified, value)| Record::copied(key.clone(), modified, value));
@@ -168,11 +211,19 @@ impl Follower {
         }
     }
 
+    /// The directory first: a copy without other nodes' objects says alone that there are none.
+    async fn write(&self) -> io::Result<u64> {
+        if let Some(directory) = &self.directory {
+            directory.persist().await?;
+        }
+        self.store.persist_copy().await.map_err(io::Error::other)
+    }
+
     async fn persist(&self) {
         loop {
             self.changed.notified().await;
             let _ = timeout(PERSIST_EVERY, self.urgent.notified()).await;
-            match self.store.persist_copy().await {
+            match self.write().await {
                 Ok(bytes) => sleep(PERSIST_PAUSE * u32::try_from(1 + (bytes >> 20)).unwrap_or(1)).await,
                 Err(error) => {
                     tracing::warn!(%error, "this worker's copy is not on its disk");

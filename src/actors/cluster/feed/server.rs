@@ -31,6 +31,10 @@ const CONFIRM_EVERY: Duration = Duration::from_secs(1);
 const REACH_WITHIN: Duration = Duration::from_millis(500);
 /// Least time between two updates of one worker: bounds what each costs, whatever is written and whatever it asks.
 const GATHER: Duration = Duration::from_millis(5);
+/// Least time between two rounds of news about Nodes, for each follower: a replica sends at most 200 such updates a second.
+const NODES_PAUSE: Duration = Duration::from_millis(5);
+/// Entries of the directory in a frame.
+const NODES_A_FRAME: usize = 256;
 /// Bytes of a worker's frame.
 const MAX_ASKED: usize = 16;
 
@@ -51,15 +55,26 @@ pub struct FeedServer {
 }
 
 impl FeedServer {
-    /// The child `feed` of a supervisor; workers may come from here on.
-    pub fn child(store: Store, driver: Driver, exports: &ActorRouter) -> Child {
+    /// Workers may come from here on.
+    pub fn new(store: Store, driver: Driver, exports: &ActorRouter) -> Arc<Self> {
         let this =
             Arc::new(Self { store, driver, wanted: watch::Sender::default(), running: watch::Sender::default() });
         exports.serve_streams(ACTOR, VERSION..=VERSION, senders::FEED, this.clone());
+        this
+    }
+
+    /// The child `feed` of a supervisor.
+    pub fn child(self: Arc<Self>) -> Child {
         Task::child("feed", move || {
-            let this = this.clone();
+            let this = self.clone();
             async move { this.run().await }
         })
+    }
+
+    /// The workers that follow this replica.
+    pub fn followers(&self) -> Vec<NodeId> {
+        let Some(running) = self.running.borrow().clone() else { return Vec::new() };
+        running.feed.lock().followers().cloned().map(NodeId).collect()
     }
 
     async fn run(&self) -> Result<(), ActorProcessingErr> {
@@ -75,12 +90,17 @@ impl FeedServer {
         self.running.send_replace(Some(running.clone()));
         let mut confirming = std::pin::pin!(self.confirm(&running));
         let mut look = tokio::time::interval(LOOK_EVERY);
+        let mut nodes_due = Instant::now();
         loop {
             tokio::select! {
                 biased;
                 () = &mut confirming => return Ok(()),
                 _ = look.tick() => {
                     tell.send_if_modified(|known| std::mem::replace(known, self.source()) != *known);
+                    let mut feed = running.feed.lock();
+                    if nodes_due <= Instant::now() && feed.wake_for_nodes() {
+                        nodes_due = Instant::now() + NODES_PAUSE * u32::try_from(feed.followers().len()).unwrap_or(0);
+                    }
                 }
                 batch = changes.next() => {
                     let batch = batch?;
@@ -94,7 +114,7 @@ impl FeedServer {
     async fn confirm(&self, running: &Running) {
         loop {
             sleep(CONFIRM_EVERY).await;
-            if running.feed.lock().followers() > 0 {
+            if running.feed.lock().followers().len() > 0 {
                 let _ = self.store.refresh().await;
             }
         }
@@ -102,7 +122,7 @@ impl FeedServer {
 
     fn source(&self) -> FeedSource {
         let replicas = self.store.members().into_iter().map(|one| Replica { matched: None, lag: None, ..one });
-        FeedSource { replicas: replicas.collect(), stale: self.store.lost().is_some() }
+        FeedSource { replicas: replicas.collect(), stale: self.store.lost().is_some(), directory: false }
     }
 }
 
@@ -131,21 +151,23 @@ impl Streams for FeedServer {
 struct Served {
     running: Arc<Running>,
     cursor: FeedCursor,
+    directory: bool,
 }
 
 impl Served {
     #[fault("feed-of-another-node", node => "n0")]
     #[fault("resume-from-now", asked.revision => *running.revision.borrow())]
     fn new(running: Arc<Running>, node: &str, asked: FeedRequest) -> Self {
-        let cursor = running.feed.lock().join(node, asked.resumes.then_some(asked.revision));
-        Self { running, cursor }
+        let join = if asked.directory { Feed::join_with_directory } else { Feed::join };
+        let cursor = join(&mut running.feed.lock(), node, asked.resumes.then_some(asked.revision));
+        Self { running, cursor, directory: asked.directory }
     }
 
     async fn run(&self, mut stream: FeedStream) -> io::Result<()> {
         let (mut sources, mut told) = (self.running.source.clone(), None);
         let (mut awaited, mut heard) = (Revision(0), Instant::now());
         loop {
-            let source = Some(sources.borrow_and_update().clone());
+            let source = Some(FeedSource { directory: self.directory, ..sources.borrow_and_update().clone() });
             let news = if source == told { None } else { source.clone().map(FeedFrame::Source) };
             told = source;
             let update = self.running.feed.lock().next(&self.cursor, awaited).map_err(io::Error::other)?;
@@ -162,13 +184,18 @@ impl Served {
     }
 }
 
-fn frames(FeedUpdate { copy, own }: FeedUpdate) -> impl Iterator<Item = FeedFrame> + Send {
+fn frames(FeedUpdate { copy, own, nodes }: FeedUpdate) -> impl Iterator<Item = FeedFrame> + Send {
     let objects = copy.objects.into_iter().map(move |(key, record)| FeedFrame::Object {
         own: own.contains(&key),
         version: record.map(|record| (record.modified, record.value.clone())),
         key,
     });
-    objects.chain([FeedFrame::End { revision: copy.revision, whole: copy.whole }])
+    let mut nodes = nodes.into_iter().peekable();
+    let nodes = std::iter::from_fn(move || {
+        nodes.peek()?;
+        Some(FeedFrame::Nodes(nodes.by_ref().take(NODES_A_FRAME).collect()))
+    });
+    objects.chain(nodes).chain([FeedFrame::End { revision: copy.revision, whole: copy.whole }])
 }
 
 #[async_trait]

@@ -31,6 +31,7 @@ use crate::cluster::remember::Remember;
 use crate::cluster::trust_sync::{DeskSigner, TrustSync};
 use crate::cluster::{load, store_key};
 use crate::liveness::Liveness;
+use crate::network::drain::RulesOfFollowers;
 use crate::network::policies::Guards;
 use crate::node::Core;
 use crate::node::restart::Restarts;
@@ -122,11 +123,28 @@ impl ClusterServices<'_> {
             kubeconfig: self.kubeconfig(),
         };
         standing.obey();
-        let mut children = vec![renewal, standing.child(), api.child(), quorum_controller.child(), recovery.child()];
-        children.extend(signed);
+        let mut children = vec![renewal, standing.child()];
+        // A worker that gets a replica starts again.
+        if body.follower.is_none() {
+            children.extend([api.child(), quorum_controller.child()]);
+            children.extend(signed);
+        }
+        children.push(recovery.child());
+        children.extend(self.feed(core, body));
         children.extend(self.onlookers(core, body));
         children.extend(self.service_network(core, &body.mesh));
         children
+    }
+
+    /// A replica's end of the feed, or what a worker's read model gets from it beside objects.
+    fn feed(&self, core: &Core, body: &MeshStack) -> Option<Child> {
+        if let Some(follower) = &body.follower {
+            return follower.directory().map(|directory| directory.child(core.cache.clone()));
+        }
+        let (store, mesh) = (core.registry.store().clone(), body.mesh.clone());
+        let feed = FeedServer::new(store.clone(), Driver::Thread, mesh.exports());
+        RulesOfFollowers::export(feed.clone(), store, mesh, self.settings.network.drain_wait);
+        Some(feed.child())
     }
 
     /// Who takes the authority's key is made a voter. A worker takes none: about to be a standby, it could not vote yet.
@@ -151,6 +169,8 @@ impl ClusterServices<'_> {
             mesh: body.mesh.clone(),
             cache: core.cache.clone(),
             follower: body.follower.clone(),
+            live: body.live.clone(),
+            world: self.world.clone(),
             backup_recipients: self.settings.backup.recipients.clone(),
         }
     }
@@ -213,7 +233,6 @@ impl ClusterServices<'_> {
             world: self.world.clone(),
         };
         let key = store_key::child(store.clone(), self.settings.store.key_lifetime, self.world.clone());
-        let feed = (!store.is_worker()).then(|| FeedServer::child(store.clone(), Driver::Thread, body.mesh.exports()));
         let liveness = Liveness {
             store,
             view: body.mesh.view(),
@@ -224,10 +243,8 @@ impl ClusterServices<'_> {
             doubted_after: membership::MembershipSettings::default().suspect_after,
         };
         let load = load::child(body.mesh.clone());
-        [neighbours.child(), remember.child(), liveness.child(), backups.child(), load, key]
-            .into_iter()
-            .chain(feed)
-            .collect()
+        let backups = body.follower.is_none().then(|| backups.child());
+        [neighbours.child(), remember.child(), liveness.child(), load, key].into_iter().chain(backups).collect()
     }
 
     /// What follows the loss of the quorum, and of this replica.
@@ -322,6 +339,7 @@ impl ClusterServices<'_> {
             node_prefix: self.settings.network.node_prefix,
             cloud: self.settings.network.cloud,
             control: self.settings.control,
+            peers: self.settings.mesh.peers,
             lifetimes: lifetimes(self.settings),
         }
     }

@@ -7,7 +7,7 @@ use crate::node::joining;
 use crate::node::remembered::{ClusterFacts, Remembered};
 use crate::settings::NodeSettings;
 use shoal_mesh::identity::{ApiNames, Identity, Lifetimes, forget_given};
-use shoal_mesh::membership::generation;
+use shoal_mesh::membership::{MAX_AHEAD, generation};
 use shoal_model::{IpFamily, IpRanges, NodeId};
 use shoal_store::{FIRST_VOTER, WORKER};
 use shoal_world::World;
@@ -62,7 +62,9 @@ pub async fn take(settings: &NodeSettings, world: &World) -> Result<NodeMembersh
             (identity, remembered, true)
         }
     };
-    let previous = Some(remembered.generation).filter(|generation| *generation > 0);
+    // Nobody believes the generation of a start at which the clock was far ahead, nor any above it.
+    let credible = 1..generation::next(None, world.clock.now() + MAX_AHEAD);
+    let previous = Some(remembered.generation).filter(|generation| credible.contains(generation));
     remembered.generation = generation::next(previous, world.clock.now());
     remembered.save(&settings.data)?;
     let service_cidr = parse(&remembered.cluster.service_cidr)?;

@@ -1,5 +1,6 @@
 //! The node's part in the mesh: the port, its links, and the tasks that run them.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -8,6 +9,7 @@ use tokio::task::JoinSet;
 
 use super::Error;
 use super::membership::NodeMembership;
+use crate::cluster::feed::directory::WorkerDirectory;
 use crate::cluster::feed::follower::Follower;
 use crate::cluster::join_endpoint::JoinEndpoint;
 use crate::cluster::replicas;
@@ -18,7 +20,7 @@ use shoal_api::listen::{self, ListenConfig, Listeners};
 use shoal_mesh::gossip;
 use shoal_mesh::handle::{Mesh, MeshParts, MeshTask};
 use shoal_mesh::identity::{LiveIdentity, Revocations};
-use shoal_mesh::member::Meta;
+use shoal_mesh::member::{GossipRole, Meta};
 use shoal_mesh::membership::MembershipSettings;
 use shoal_mesh::quic::{Endpoint, PortLimits, QuicFabric};
 use shoal_mesh::router::ActorRouter;
@@ -105,10 +107,16 @@ pub fn child(tasks: JoinSet<String>) -> Child {
 
 impl MeshStack {
     /// Lets objects come to `store`: from the leader, or on a worker from any replica.
-    pub fn connect(&mut self, store: &Store, world: &World) {
+    pub fn connect(&mut self, store: &Store, data: &Path, world: &World) {
         replicas::export(self.mesh.exports(), store);
         if store.is_worker() {
-            let follower = Arc::new(Follower::new(store.clone(), self.mesh.clone(), world.clone()));
+            // It may have been a replica when the mesh started.
+            if self.mesh.view().borrow().members.get(self.mesh.me()).is_none_or(|me| me.meta.role != GossipRole::Worker)
+            {
+                self.mesh.tell(|meta| meta.role = GossipRole::Worker);
+            }
+            let follower = Follower::new(store.clone(), self.mesh.clone(), world.clone());
+            let follower = Arc::new(follower.with_directory(WorkerDirectory::open(data)));
             self.follower = Some(follower.clone());
             self.tasks.spawn(async move {
                 follower.run().await;
@@ -136,11 +144,10 @@ fn meta(settings: &NodeSettings, place: &NodeMembership) -> Meta {
         protocol: spoken().newest,
         release: env!("CARGO_PKG_VERSION").into(),
         role: match &place.remembered {
-            known if known.founder => "voter",
-            known if known.raft_id == WORKER => "worker",
-            _ => "learner",
-        }
-        .into(),
+            known if known.founder => GossipRole::Voter,
+            known if known.raft_id == WORKER => GossipRole::Worker,
+            _ => GossipRole::Learner,
+        },
     }
 }
 

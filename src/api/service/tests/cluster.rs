@@ -179,7 +179,7 @@ fn members_are_listed_by_name_with_what_they_tell() {
         incarnation: 2,
         life,
         since: Timestamp(0),
-        meta: Meta { zone: "z".into(), addresses: vec!["10.0.0.1:6443".parse().unwrap()], ..Meta::default() },
+        meta: Meta { zone: "z".into(), addresses: vec!["10.0.0.1:6443".parse().unwrap()], ..Meta::default() }.into(),
         round_trip: (name == "b").then(|| Duration::from_micros(250)),
     };
     let all = [member("b", Life::Suspect), member("a", Life::Alive)];

@@ -146,7 +146,7 @@ fn member(node: &Node) -> Member {
         incarnation: 0,
         life: Life::Alive,
         since: Timestamp::default(),
-        meta: Meta { addresses: vec![node.fabric.local()], ..Meta::default() },
+        meta: Meta { addresses: vec![node.fabric.local()], ..Meta::default() }.into(),
         round_trip: None,
     }
 }

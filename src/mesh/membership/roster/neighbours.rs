@@ -19,6 +19,11 @@ impl Roster {
         if self.is_large() { self.rings.get(nth as usize).unwrap_or(ME) } else { nth }
     }
 
+    /// The next member on the first ring. Every active member is that of one other, which watches it.
+    pub fn successor(&self) -> Option<u32> {
+        self.rings.get(0)
+    }
+
     /// Who gets the news that foca means for `drawn`: it draws from all members.
     pub fn recipient(&mut self, drawn: Id) -> Id {
         let neighbour = self.is_large().then(|| self.rings.in_turn()).flatten();

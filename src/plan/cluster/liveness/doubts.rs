@@ -46,7 +46,12 @@ struct Doubt {
 impl Doubts {
     /// Takes in what gossip says of every node at `now`.
     pub fn look(&mut self, reports: &BTreeMap<String, GossipReport>, now: Duration) {
-        let trusted = !is_deaf(reports);
+        self.look_among(reports.len(), reports, now);
+    }
+
+    /// The same, where of `nodes` only those need a report that are doubted or declared.
+    pub fn look_among(&mut self, nodes: usize, reports: &BTreeMap<String, GossipReport>, now: Duration) {
+        let trusted = !is_deaf(nodes, reports);
         for (name, report) in reports.iter().filter(|(_, report)| report.doubted) {
             let doubt = self.nodes.entry(name.clone()).or_default();
             doubt.since = doubt.since.or(Some(now));
@@ -109,10 +114,10 @@ impl Doubt {
 
 /// Whether this node hears so few that it may be the one that is cut off: more than half of all that are not declared
 /// dead.
-fn is_deaf(reports: &BTreeMap<String, GossipReport>) -> bool {
-    let known = reports.values().filter(|report| !report.declared);
-    let (all, doubted) = known.fold((0, 0), |(all, doubted), report| (all + 1, doubted + usize::from(report.doubted)));
-    doubted * 2 > all
+fn is_deaf(nodes: usize, reports: &BTreeMap<String, GossipReport>) -> bool {
+    let declared = reports.values().filter(|report| report.declared).count();
+    let doubted = reports.values().filter(|report| report.doubted && !report.declared).count();
+    doubted * 2 > nodes.saturating_sub(declared)
 }
 
 #[cfg(test)]

@@ -3,12 +3,8 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use k8s_openapi::api::core::v1::Node;
-
 use super::Services;
 use crate::Snapshot;
-use crate::readiness::is_node_ready;
-use shoal_kube::resource::id;
 use shoal_model::Cidr;
 
 /// Addresses of services that `node` has to answer for. Only those of the pools count, whatever a service says.
@@ -16,13 +12,8 @@ pub fn announced(snapshot: &Snapshot, services: &Services, pools: &[Cidr], node:
     if pools.is_empty() {
         return BTreeSet::new();
     }
-    let live: Vec<&str> = snapshot
-        .list(id::NODES, None)
-        .filter(|object| {
-            !snapshot.doubted(&object.key.name) && object.view::<Node>().is_ok_and(|node| is_node_ready(&node))
-        })
-        .map(|object| &*object.key.name)
-        .collect();
+    let live = snapshot.nodes().all().filter(|(name, node)| node.ready && !snapshot.doubted(name));
+    let live: Vec<&str> = live.map(|(name, _)| &**name).collect();
     let mut mine = BTreeSet::new();
     for (key, facts) in services.all().filter(|(_, facts)| !facts.balancer.is_empty()) {
         let serving: BTreeSet<&str> = services

@@ -8,7 +8,6 @@ use super::facts::{PortFacts, ServiceFacts};
 use super::topology::{self, Choice};
 use super::{Reached, Services};
 use crate::Snapshot;
-use crate::cluster::registration;
 use crate::controllers::discovery::endpointslice::ZONE;
 use crate::controllers::select;
 use crate::net::Protocol;
@@ -45,7 +44,7 @@ impl NodeLocation {
 
 /// Where all nodes say that they are reached.
 pub fn reserved(snapshot: &Snapshot) -> Arc<BTreeSet<SocketAddr>> {
-    Arc::new(snapshot.list(id::NODES, None).flat_map(|node| registration::addresses(node)).collect())
+    Arc::new(snapshot.nodes().all().flat_map(|(_, node)| node.addresses.iter().copied()).collect())
 }
 
 /// Whose packets an entry is about.

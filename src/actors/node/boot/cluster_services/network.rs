@@ -68,7 +68,13 @@ impl ClusterServices<'_> {
         });
         let policies = self.policies.clone().map(|rules| {
             let policies = PolicyNetwork::new(&self.settings.name, known, core.cache.clone(), rules);
-            let exit = ServiceExit { cache: core.cache.clone(), mesh: mesh.clone(), within: network.drain_wait };
+            let exit = ServiceExit {
+                cache: core.cache.clone(),
+                store: core.registry.store().clone(),
+                mesh: mesh.clone(),
+                peers: self.settings.mesh.peers,
+                within: network.drain_wait,
+            };
             let _ = self.guards.set(Guards { policies: policies.clone(), exit });
             policies.child()
         });
