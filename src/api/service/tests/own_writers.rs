@@ -57,7 +57,8 @@ impl TestApi {
     }
 
     async fn apply_as(&self, manager: &str, path: &str, config: Value) -> TestResponse {
-        self.patch(&format!("{path}?fieldManager={manager}"), "apply-patch", config).await
+        let kind = [("content-type", "application/apply-patch+yaml")];
+        self.with("PATCH", &format!("{path}?fieldManager={manager}"), &kind, config.to_string()).await
     }
 }
 
