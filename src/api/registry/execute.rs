@@ -95,6 +95,7 @@ fn writes_event(command: &Command) -> bool {
         Command::Create { resource, .. } => matches!(*resource, id::EVENTS | id::EVENTS_V1),
         Command::Update { key, .. }
         | Command::Patch { key, .. }
+        | Command::Apply { key, .. }
         | Command::Bind { key, .. }
         | Command::Delete { key, .. } => key.is(id::EVENTS) || key.is(id::EVENTS_V1),
     }
