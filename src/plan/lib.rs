@@ -100,6 +100,7 @@ pub fn controllers(cluster: &Cluster) -> Vec<Box<dyn Controller>> {
         Box::new(taint_eviction::TaintEviction),
         Box::new(pod_gc::PodGc),
         Box::new(event_ttl::EventTtl),
+        Box::new(controllers::core::unreadable::UnreadableObjects),
         Box::new(resource_quota::ResourceQuotas),
         Box::new(PRIORITY_CLASSES),
         Box::new(DEFAULT_ROLES),

@@ -134,13 +134,18 @@ pub fn register(name: &str, known: Option<&Registered>, replica: u64, pod_cidr: 
 }
 
 /// `command` and the `notes` that follow it, which set labels and annotations of the same Node, as one write.
-pub fn with_notes(mut command: Command, notes: &[Command]) -> Command {
+pub fn with_notes(command: Command, notes: &[Command]) -> Command {
+    let mut command = match command {
+        // An apply sets no labels.
+        Command::Apply { key, subresource, body, .. } if !notes.is_empty() => Command::Patch { key, subresource, body },
+        other => other,
+    };
     let (Command::Create { body, .. } | Command::Update { body, .. } | Command::Patch { body, .. }) = &mut command
     else {
         return command;
     };
     for note in notes {
-        let Command::Patch { body: note, .. } = note else { continue };
+        let (Command::Patch { body: note, .. } | Command::Apply { body: note, .. }) = note else { continue };
         for part in ["labels", "annotations"] {
             let entries = note.get("metadata").and_then(|metadata| metadata.get(part)?.as_object());
             for (name, value) in entries.into_iter().flatten() {

@@ -12,3 +12,4 @@ pub mod pod_gc;
 pub mod resource_quota;
 pub mod service_account;
 pub mod taint_eviction;
+pub mod unreadable;
