@@ -31,6 +31,9 @@ use shoal_actors::settings::Secret;
 pub const REPLICAS: u16 = 5;
 /// So many workers make a line of progress.
 const WORKERS_A_LINE: usize = 100;
+/// The next worker starts when so many sleeps of a millisecond, two each by the timer's steps, end within so long.
+const TURN_SLEEPS: usize = 3;
+const TURN_WITHIN: Duration = Duration::from_millis(20);
 /// Where workers keep their data: they would each have a disk, and here would share that of the replicas.
 const MEMORY: &str = "/dev/shm";
 /// Bound on the start of the replicas.
@@ -77,6 +80,11 @@ impl ScaleCluster {
         let (api, token) = until(async || {
             let kubeconfig = std::fs::read_to_string(self.dir.join("n0").join(boot::ADMIN_KUBECONFIG))?;
             let api = Session::from_text(&kubeconfig, &format!("https://{}:6443", address(0))).await?;
+            // A replica that is still starting would put the level that workers need off by half a minute.
+            let said = api.get(QUORUM, JSON).await?;
+            if said.pointer("/featureLevel/cluster") != said.pointer("/featureLevel/release") {
+                return Err(Failure::new("the feature level is not raised"));
+            }
             let made = api.write(Method::POST, "/shoal/v1/tokens", JSON, &json!({ "ttl_seconds": 3600 })).await?;
             Ok((api, text(&made, "/token")))
         })
@@ -110,7 +118,8 @@ impl ScaleCluster {
             });
             Ok::<_, Failure>(started.await??)
         };
-        let mut starting = futures::stream::iter(numbers).map(start).buffer_unordered(at_once.into());
+        let mut starting =
+            std::pin::pin!(futures::stream::iter(numbers).then(in_turn).map(start).buffer_unordered(at_once.into()));
         let (mut workers, began) = (Vec::new(), Instant::now());
         while let Some(worker) = starting.try_next().await? {
             workers.push(worker);
@@ -164,6 +173,23 @@ impl Drop for ScaleCluster {
             let _ = replica.kill().and_then(|()| replica.wait());
         }
         let _ = [&self.dir, &self.workers_dir].map(std::fs::remove_dir_all);
+    }
+}
+
+/// Gives `nth` once tasks wait little for a processor. Machines would each have their own; here a worker that starts takes them
+/// from those that run, until they take each other for dead.
+async fn in_turn(nth: u16) -> u16 {
+    loop {
+        let began = Instant::now();
+        let _ = tokio::spawn(async {
+            for _ in 0..TURN_SLEEPS {
+                sleep(Duration::from_millis(1)).await;
+            }
+        })
+        .await;
+        if began.elapsed() < TURN_WITHIN {
+            return nth;
+        }
     }
 }
 

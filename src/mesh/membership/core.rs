@@ -215,6 +215,7 @@ impl Membership {
     #[fault("no-local-health", late > LATE => false)]
     pub(super) fn enter(&mut self, now: Timestamp) -> Option<Timestamp> {
         let late = now.since(self.next_due()?);
+        self.detector.note_lag(late);
         if late > LATE {
             self.lost = self.lost.saturating_add(i64::try_from(late.as_micros()).unwrap_or(i64::MAX));
             self.counts.late += 1;

@@ -29,6 +29,12 @@ const OTHERS_EVERY: u32 = 4;
 /// Time for a connection to a member of a large cluster that has never spoken to this node; it does not count as silence.
 const FIRST_CONTACT: Duration = Duration::from_secs(1);
 
+/// A question and its answer wait for so many tasks, each as long as this node's timers are late; three round trips make a
+/// connection. In a large cluster that is no silence either: each false suspicion makes work for all, and so more of them.
+const LAGS: u32 = 12;
+/// Greatest lateness that counts so.
+const MAX_LAG: Duration = Duration::from_millis(150);
+
 /// Whom a node of a large cluster asks while nobody is silent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum RingPace {
@@ -123,6 +129,8 @@ pub(super) struct Detector {
     next_successor: Timestamp,
     turns: u32,
     sweep: usize,
+    /// How late timers have been; a quarter is forgotten with each question to the successor.
+    lag: Duration,
     walk: Walk,
     serial: u32,
     /// Of the last asked: who, and whether it was heard.
@@ -134,8 +142,25 @@ impl Detector {
     pub(super) fn new(settings: MembershipSettings, now: Timestamp) -> Self {
         let next_probe = now + settings.probe_period;
         let (checks, sight) = (Vec::new(), VecDeque::with_capacity(SIGHT));
-        let (walk, health) = (Walk::default(), LocalHealth::default());
-        Self { settings, checks, next_probe, next_successor: now, turns: 0, sweep: 0, walk, serial: 0, sight, health }
+        let (walk, health, lag) = (Walk::default(), LocalHealth::default(), Duration::ZERO);
+        Self {
+            settings,
+            checks,
+            next_probe,
+            next_successor: now,
+            turns: 0,
+            sweep: 0,
+            lag,
+            walk,
+            serial: 0,
+            sight,
+            health,
+        }
+    }
+
+    /// A timer was so late.
+    pub(super) fn note_lag(&mut self, late: Duration) {
+        self.lag = self.lag.max(late.min(MAX_LAG));
     }
 
     /// Asks all neighbours of a large cluster, one after the other.
@@ -177,6 +202,7 @@ impl Detector {
             // Nobody else watches it as closely, so ill health only halves the pace.
             self.next_successor = now + dice.about(self.settings.successor_period * (1 + self.health.score().min(1)));
             self.turns = self.turns.wrapping_add(1);
+            self.lag -= self.lag / 4;
             others |= pace == RingPace::All && self.turns.is_multiple_of(OTHERS_EVERY);
             if let Some(slot) = roster.successor().filter(|slot| pace != RingPace::Nobody && !self.asks(*slot)) {
                 self.begin(slot, now, roster, dice, acts);
@@ -227,8 +253,10 @@ impl Detector {
         if !self.go_on(&mut check, now, roster, dice, acts) {
             return;
         }
-        if roster.is_large() && record.heard == Timestamp(0) {
-            (check.silent, check.next) = (now + FIRST_CONTACT, now + FIRST_CONTACT);
+        if roster.is_large() {
+            let is_first = record.heard == Timestamp(0);
+            let wait = if is_first { FIRST_CONTACT + self.lag * 3 * LAGS } else { self.lag * LAGS };
+            (check.silent, check.next) = (now + wait, check.next + wait);
         }
         self.checks.push(check);
     }

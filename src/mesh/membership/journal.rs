@@ -48,6 +48,31 @@ struct Cursor {
     generation: u64,
     position: u32,
     unanswered: u32,
+    /// Datagrams that have overtaken others, by the position that they follow; at most [`ANSWERS`].
+    early: BTreeMap<u32, Page>,
+}
+
+/// What a datagram of an answer says of itself.
+#[derive(Clone, Copy)]
+struct Page {
+    until: u32,
+    more: bool,
+    is_end: bool,
+}
+
+impl Cursor {
+    /// Goes on as far as no datagram is missing; gives the last one that it has passed.
+    fn advance(&mut self, after: u32, page: Page) -> Option<Page> {
+        let is_sound = page.until > after || (page.is_end && page.until == after && !page.more);
+        if is_sound && after >= self.position && self.early.len() < ANSWERS {
+            self.early.insert(after, page);
+        }
+        let mut last = None;
+        while let Some(page) = self.early.remove(&self.position) {
+            (self.position, last) = (page.until, Some(page));
+        }
+        last
+    }
 }
 
 impl JournalState {
@@ -110,6 +135,7 @@ impl Membership {
         let stamp = self.stamp();
         let Some(cursor) = self.journal.cursors.get_mut(&voter) else { return };
         cursor.unanswered = cursor.unanswered.saturating_add(1);
+        cursor.early.clear();
         let question = self.shared.lock().roster.get(ME).map(|me| follow(stamp, cursor.position, me));
         if let Some(question) = question {
             self.send(voter, question);
@@ -140,19 +166,17 @@ impl Membership {
             *cursor = Cursor { generation: generation_of(from.number), ..Cursor::default() };
         }
         cursor.unanswered = 0;
-        // A datagram before this one was lost, or this one has come twice.
-        if cursor.position != after {
-            return;
-        }
-        cursor.position = until;
+        let reached = cursor.advance(after, Page { until, more, is_end: items.is_empty() });
         for item in items {
             self.adopt(now, item, false);
         }
-        if more && until > after {
-            self.ask_journal(from.slot);
-        } else if items.is_empty() && !self.sync.settled {
-            self.sync.settle();
-            self.drop_own_rumour();
+        match reached {
+            Some(Page { is_end: true, .. }) if !self.sync.settled => {
+                self.sync.settle();
+                self.drop_own_rumour();
+            }
+            Some(Page { more: true, .. }) => self.ask_journal(from.slot),
+            _ => {}
         }
     }
 

@@ -220,7 +220,7 @@ fn many_that_join_at_once_know_each_other_soon_at_a_small_cost() {
     const NODES: usize = 300;
     let mut world = crowd(NODES, Weather::default());
     world.run_for(Duration::from_secs(3));
-    assert!((0..NODES).all(|by| knows_all(&world, by)));
+    assert_eq!((0..NODES).filter(|by| !knows_all(&world, *by)).collect::<Vec<_>>(), [0; 0]);
     let later = &world.places[NODES / 3..];
     let datagrams = later.iter().map(|place| place.datagrams).sum::<u64>() / later.len() as u64;
     let recipients = later.iter().map(|place| place.recipients.len()).sum::<usize>() / later.len();

@@ -163,7 +163,10 @@ impl World {
         };
         let core = Membership::new(&name_of(index(node)), place.generation, meta, self.settings.clone(), choices, now);
         let Ok(mut core) = core else { return };
-        core.acquaint(now, others.iter().filter(|_| !others.is_empty()));
+        // Who is acquainted, also with nobody, is no newcomer, and would not wait for a voter's journal.
+        if self.voters == 0 || !others.is_empty() {
+            core.acquaint(now, others);
+        }
         core.join(now, seeds.iter().map(|seed| Seed { node: None, address: address(*seed) }));
         place.core = Some(core);
         place.still_until = 0;
