@@ -5,7 +5,7 @@
 //! `writer` the one that writes it, `mvcc` the state machine's memory, `persisted` its directory, `table` its rows, `image` all of it
 //! as bytes, `checked_file` small files, `raft` the openraft glue,
 //! `compactor` compaction and snapshots, `open` starts it all, `handle` the public face, `mutant` planted faults,
-//! `commit` the way of a write, `dedup` what keeps a repeated one from being done twice.
+//! `reads` gets and lists, `commit` the way of a write, `dedup` what keeps a repeated one from being done twice.
 //!
 //! `backup` all of it as a file. `level` what all replicas can do. `digest` what they made of the log, compared;
 //! `alarms` what nobody may miss. `encryption` Secrets on the disk. `worker` the copy of a node that has no replica.
@@ -46,6 +46,7 @@ pub mod persisted;
 mod pins;
 mod quorum_contact;
 pub mod raft;
+mod reads;
 pub mod record;
 pub mod recovery;
 mod resource_store;

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use self::checkpoint::Unwritten;
 pub use self::checkpoint::{Checkpoint, Restoring, StateHead};
 use self::history::Forgotten;
-use self::index::{KeyIndex, Place, Version};
+use self::index::{KeyIndex, ValuePlace, Version};
 pub use self::list::{Selected, SelectedPage};
 pub use self::splice::is_valid;
 use self::splice::spliced;
@@ -165,8 +165,11 @@ impl Mvcc {
 
     /// Takes in a change that is known to follow.
     fn push(&mut self, change: Change) {
-        let value =
-            if change.kind == ChangeKind::Deleted { Place::Deleted } else { Place::Memory(change.record.clone()) };
+        let value = if change.kind == ChangeKind::Deleted {
+            ValuePlace::Deleted
+        } else {
+            ValuePlace::Memory(change.record.clone())
+        };
         self.keys.push(&change.record.key, Version { revision: change.revision(), value });
         self.history_bytes += weight(&change);
         self.history.push_back(Arc::new(change));
@@ -180,9 +183,9 @@ impl Mvcc {
     fn read(&self, key: &ObjectKey, at: Revision) -> Option<Arc<Record>> {
         let version = self.keys.get(key)?.at(at)?;
         match &version.value {
-            Place::Deleted => None,
-            Place::Memory(record) => Some(record.clone()),
-            Place::Table(_) => self.table.as_ref().map(|table| table.record(key, version.revision)),
+            ValuePlace::Deleted => None,
+            ValuePlace::Memory(record) => Some(record.clone()),
+            ValuePlace::Table(_) => self.table.as_ref().map(|table| table.record(key, version.revision)),
         }
     }
 

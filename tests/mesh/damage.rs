@@ -77,10 +77,10 @@ fn the_only_voter_refuses_damage_and_changes_nothing() {
     for folder in ["log", "state"] {
         let file = newest(&store.join(folder)).expect("a file");
         flip(&file);
-        let before = contents(&store);
+        let before = (contents(&store), fs::read(&file).ok());
         let said = alone.refused(&[], ENDS);
         assert!(said.contains("damaged") && said.contains(named(&file).to_str().expect("a plain path")), "{said}");
-        assert!(contents(&store) == before, "nothing is overwritten");
+        assert!((contents(&store), fs::read(&file).ok()) == before, "nothing is overwritten");
         flip(&file);
     }
     alone.up(&[]);
@@ -118,16 +118,17 @@ fn flip(path: &Path) {
     file.write_all_at(&[bytes[written / 2] ^ 0x10], (written / 2) as u64).expect("it can be changed");
 }
 
-/// Every file of a store, but for fjall's journal, which holds nothing.
+/// Every file of a store but those of its table: fjall removes superseded ones when it opens. That the table has lost nothing shows
+/// once the damage is undone.
 fn contents(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut found = BTreeMap::new();
     for entry in fs::read_dir(dir).expect("a directory") {
         let path = entry.expect("an entry").path();
-        if path.is_dir() {
-            found.extend(contents(&path));
-        } else if path.extension().is_none_or(|found| found != "jnl") {
+        if path.is_file() {
             let bytes = fs::read(&path).expect("a file");
             found.insert(path, bytes);
+        } else if path.extension().is_none_or(|found| found != "table") {
+            found.extend(contents(&path));
         }
     }
     found

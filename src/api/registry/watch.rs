@@ -102,11 +102,8 @@ impl Registry {
         };
         let renewals = Renewals::of(&self.leases, resource, &scope);
         // Before anything is looked at: what changes from now on is told.
-        let news = if store.is_off_the_log() {
-            Ok(None)
-        } else {
-            self.field_wakes.subscribe(&self.store, resource, &options.selection)
-        };
+        let subscribe = || self.field_wakes.subscribe(&self.store, resource, &options.selection);
+        let news = if store.is_off_the_log() { Ok(None) } else { subscribe() };
         let begun = news.and_then(|news| match news {
             Some(news) => self.store.watch_when(scope.clone(), from, news),
             None => store.watch(scope.clone(), from),

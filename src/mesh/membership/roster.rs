@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub(super) use self::changes::CROWDED_FOR;
-use self::changes::Changes;
+use self::changes::RosterChanges;
 use super::rings::Rings;
 use super::settings::{MAX_MEMBERS, MAX_NAME};
 use crate::member::{Life, Member, Meta, View};
@@ -162,7 +162,7 @@ pub(super) struct Roster {
     /// Slots by the address of the name that they were last found by: most names come from the same few connections.
     recent: Vec<u32>,
     rings: Rings,
-    changes: Changes,
+    changes: RosterChanges,
 }
 
 /// Names that are found without a search.
@@ -178,7 +178,7 @@ impl Roster {
             standing: MemberState::Alive,
             ..MemberRecord::unheard(me)
         };
-        let (records, sorted, changes) = (vec![me], vec![ME], Changes::default());
+        let (records, sorted, changes) = (vec![me], vec![ME], RosterChanges::default());
         let mut this = Self { records, sorted, free: Vec::new(), active: 0, down: 0, recent, rings, changes };
         this.journal(ME);
         this

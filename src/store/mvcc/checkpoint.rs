@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::history::Forgotten;
-use super::index::{KeyIndex, Place, Version, Versions};
+use super::index::{KeyIndex, ValuePlace, Version, Versions};
 use super::{Mvcc, Selected};
 use crate::dedup::{DedupTable, Done};
 use crate::persisted::StateTable;
@@ -70,7 +70,7 @@ impl Mvcc {
     pub fn checkpoint(&mut self) -> Checkpoint {
         self.unwritten.tried = self.applied;
         let still_there = |(key, at): &(ObjectKey, Revision)| match self.keys.get(key)?.at(self.compacted)? {
-            Version { revision, value: Place::Memory(record) } if revision == at => {
+            Version { revision, value: ValuePlace::Memory(record) } if revision == at => {
                 Some(Arc::new(Change::existing(record.clone())))
             }
             _ => None,
@@ -107,7 +107,7 @@ impl Mvcc {
         {
             let version = self.keys.get_mut(&record.key).and_then(|versions| versions.made_at(record.modified));
             if let Some(version) = version.filter(|version| version.exists()) {
-                version.value = Place::Table(record.decoded.get());
+                version.value = ValuePlace::Table(record.decoded.get());
                 table.remember(record.clone());
             }
         }
@@ -133,8 +133,8 @@ impl Restoring {
         }
         let name = key.name.clone();
         let version = match object {
-            Selected::Memory(record) => Version { revision: record.modified, value: Place::Memory(record) },
-            Selected::Table(version) => Version { revision: version.1, value: Place::Table(version.2) },
+            Selected::Memory(record) => Version { revision: record.modified, value: ValuePlace::Memory(record) },
+            Selected::Table(version) => Version { revision: version.1, value: ValuePlace::Table(version.2) },
         };
         self.names.push((name, Versions::one(version)));
     }

@@ -12,12 +12,12 @@ use shoal_model::{ObjectKey, ResourceName, Revision, Scope};
 #[derive(Debug, Clone)]
 pub(super) struct Version {
     pub revision: Revision,
-    pub value: Place,
+    pub value: ValuePlace,
 }
 
 /// Where a version's value is.
 #[derive(Debug, Clone)]
-pub(super) enum Place {
+pub(super) enum ValuePlace {
     Deleted,
     Memory(Arc<Record>),
     /// With what was found out about it: see [`crate::record::Decoded::get`].
@@ -51,7 +51,7 @@ pub(super) struct KeyIndex {
 
 impl Version {
     pub fn exists(&self) -> bool {
-        !matches!(self.value, Place::Deleted)
+        !matches!(self.value, ValuePlace::Deleted)
     }
 }
 

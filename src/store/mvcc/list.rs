@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::index::Place;
+use super::index::ValuePlace;
 use super::{Mvcc, Record};
 use crate::Error;
 use crate::handle::Page;
@@ -104,9 +104,9 @@ impl Mvcc {
         let found = self.keys.range(scope, after).filter_map(|((resource, namespace, name), versions)| {
             let version = versions.at(revision)?;
             Some(match &version.value {
-                Place::Deleted => return None,
-                Place::Memory(record) => Selected::Memory(record.clone()),
-                Place::Table(readable) => {
+                ValuePlace::Deleted => return None,
+                ValuePlace::Memory(record) => Selected::Memory(record.clone()),
+                ValuePlace::Table(readable) => {
                     let key =
                         ObjectKey { resource: resource.clone(), namespace: namespace.clone(), name: name.clone() };
                     Selected::Table(Box::new((key, version.revision, *readable)))

@@ -66,7 +66,7 @@ pub struct AgeMark {
 
 /// One revision: each changes one object.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Entry {
+pub struct SideEntry {
     revision: Revision,
     pub key: ObjectKey,
     action: OpAction,
@@ -78,7 +78,7 @@ pub struct Entry {
 pub struct ChangeBatch {
     pub after: Revision,
     pub upto: Revision,
-    pub entries: Vec<Entry>,
+    pub entries: Vec<SideEntry>,
     gaps: Vec<Gap>,
     marks: Vec<AgeMark>,
     /// Whether the sender has more.
@@ -112,7 +112,12 @@ impl SideCopy {
     }
 
     /// This empty one with the objects of another at `revision`, and no history.
-    pub fn filled(mut self, revision: Revision, mut objects: Vec<Entry>, marks: Vec<AgeMark>) -> Result<Self, Error> {
+    pub fn filled(
+        mut self,
+        revision: Revision,
+        mut objects: Vec<SideEntry>,
+        marks: Vec<AgeMark>,
+    ) -> Result<Self, Error> {
         objects.sort_unstable_by_key(|entry| entry.revision);
         let (after, gaps) = (Revision(0), Vec::new());
         self.take(ChangeBatch { after, upto: revision, entries: objects, gaps, marks, more: false })?;
@@ -188,7 +193,7 @@ impl SideCopy {
         let (all, reached) = self.state.read().changes(&Scope::ALL, after, BATCH).ok()?;
         let entries = batch(all.iter().map(|change| {
             let action = if change.kind == ChangeKind::Deleted { OpAction::Delete } else { put(&change.record) };
-            Ok(Entry { revision: change.at, key: change.record.key.clone(), action, cause: change.cause })
+            Ok(SideEntry { revision: change.at, key: change.record.key.clone(), action, cause: change.cause })
         }));
         let entries = entries.ok()?;
         let upto = entries.last().filter(|_| entries.len() < all.len()).map_or(reached, |last| last.revision);
@@ -208,7 +213,7 @@ impl SideCopy {
         if after != self.revision() || !ends_in_time || !revisions.is_sorted_by(|one, next| one < next) {
             return Err(Error::Invalid);
         }
-        for Entry { revision, key, action, cause } in entries {
+        for SideEntry { revision, key, action, cause } in entries {
             // Only what no orderer has made is refused.
             let _ = self.apply(&Txn::one(Op { key, expect: Expect::Any, action }, cause), revision);
         }
@@ -223,10 +228,10 @@ impl SideCopy {
         &self,
         at: Revision,
         after: Option<&ObjectKey>,
-    ) -> Result<impl FnOnce() -> Result<Vec<Entry>, Error> + use<>, Error> {
+    ) -> Result<impl FnOnce() -> Result<Vec<SideEntry>, Error> + use<>, Error> {
         self.check_retained(at)?;
         let page = self.state.read().select_retained(&Scope::ALL, at, after, BATCH);
-        let entry = |record: Arc<Record>| Entry {
+        let entry = |record: Arc<Record>| SideEntry {
             revision: record.modified,
             key: record.key.clone(),
             action: put(&record),
@@ -292,7 +297,7 @@ impl SideCopy {
     }
 }
 
-impl Entry {
+impl SideEntry {
     /// Bytes of its value and name.
     pub fn bytes(&self) -> usize {
         self.action.bytes() + self.key.name.len()
@@ -307,7 +312,7 @@ pub fn put(record: &Record) -> OpAction {
 }
 
 /// The first of `entries`, up to [`BATCH_BYTES`] and one more.
-fn batch(entries: impl Iterator<Item = Result<Entry, Error>>) -> Result<Vec<Entry>, Error> {
+fn batch(entries: impl Iterator<Item = Result<SideEntry, Error>>) -> Result<Vec<SideEntry>, Error> {
     let (mut taken, mut bytes) = (Vec::new(), 0);
     for entry in entries {
         let entry = entry?;

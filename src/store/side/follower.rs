@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::copy::{AgeMark, Entry};
+use super::copy::{AgeMark, SideEntry};
 use super::requests::{LONGEST_WAIT, SideAnswer, SideRequest};
 use super::{RETRY, SideStore};
 use crate::Error;
@@ -79,7 +79,7 @@ impl SideStore {
 
     async fn pull_whole(&self, node: &str, at: Revision, marks: Vec<AgeMark>) -> Result<(), Error> {
         let resource = self.retention.resource;
-        let (mut objects, mut bytes) = (Vec::<Entry>::new(), 0);
+        let (mut objects, mut bytes) = (Vec::<SideEntry>::new(), 0);
         loop {
             let request = SideRequest::Page { at, after: objects.last().map(|last| last.key.clone()) };
             let SideAnswer::Page(page) = self.ask(node, request, PULL_WITHIN).await? else {
@@ -88,7 +88,7 @@ impl SideStore {
             if page.is_empty() {
                 break;
             }
-            bytes += page.iter().map(|entry| (entry.bytes() + size_of::<Entry>()) as u64).sum::<u64>();
+            bytes += page.iter().map(|entry| (entry.bytes() + size_of::<SideEntry>()) as u64).sum::<u64>();
             if bytes / WHOLE_FACTOR > self.retention.max_bytes {
                 tracing::warn!(%resource, node, "a side store is not copied: it is far larger than this node allows");
                 sleep(LONGEST_WAIT).await;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::copy::{AgeMark, ChangeBatch, Entry};
+use super::copy::{AgeMark, ChangeBatch, SideEntry};
 use super::{PATIENCE, SideStore};
 use crate::forward::ForwardTarget;
 use crate::raft::Peer;
@@ -65,7 +65,7 @@ pub enum SideAnswer {
         marks: Vec<AgeMark>,
     },
     /// To `Page`; empty behind the last object.
-    Page(Vec<Entry>),
+    Page(Vec<SideEntry>),
 }
 
 impl SideRequest {

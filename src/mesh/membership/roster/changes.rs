@@ -12,7 +12,7 @@ use shoal_model::Timestamp;
 pub(in crate::membership) const CROWDED_FOR: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
-pub(super) struct Changes {
+pub(super) struct RosterChanges {
     /// Positions and slots, in order. An entry whose record has a later position is void; at most twice as many as records.
     journal: Vec<(u32, u32)>,
     position: u32,
@@ -43,7 +43,7 @@ impl Roster {
 
     /// Whether others than the member of `slot` have just arrived, so that all who know of them follow a journal.
     pub fn is_crowded(&self, slot: u32, now: Timestamp) -> bool {
-        let Changes { arrived, arrived_before, voters, .. } = &self.changes;
+        let RosterChanges { arrived, arrived_before, voters, .. } = &self.changes;
         let other = arrived.and_then(|(last, at)| if last == slot { *arrived_before } else { Some(at) });
         let has_journal = !voters.is_empty() || self.votes(ME);
         self.is_large() && has_journal && other.is_some_and(|at| now.since(at) < CROWDED_FOR)

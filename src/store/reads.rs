@@ -1,0 +1,53 @@
+//! Reads of this replica's state: one object, a count, a page, all of a scope.
+
+use std::sync::Arc;
+
+use tokio::time::Instant;
+
+use super::handle::Page;
+use super::{Error, Record, Store};
+use shoal_model::{ObjectKey, Revision, Scope};
+
+impl Store {
+    /// One object, now.
+    pub fn get(&self, key: &ObjectKey) -> Option<Arc<Record>> {
+        self.inner.state.read().get(key)
+    }
+
+    /// How many objects a resource or one of its namespaces has now; `None` for scopes that have no counter.
+    pub fn count(&self, scope: &Scope) -> Option<usize> {
+        self.inner.state.read().count(scope)
+    }
+
+    /// Objects in key order: of `scope`, `at` a retained revision (now where `None`), after the key `after`, at most
+    /// `limit` (all where 0). Who has had the first page here gets the others whatever is compacted meanwhile, for some minutes.
+    ///
+    /// # Errors
+    /// [`Error::Compacted`], [`Error::Future`]; those of the table.
+    pub fn list(
+        &self,
+        scope: &Scope,
+        at: Option<Revision>,
+        after: Option<&ObjectKey>,
+        limit: usize,
+    ) -> Result<Page, Error> {
+        let page = self.inner.pins.page(&self.inner.state.read(), scope, at, after, limit, Instant::now())?;
+        page.read()
+    }
+
+    /// Shows `visit` every object of `scope` at one revision, which is given back, without all of them being in memory.
+    ///
+    /// # Errors
+    /// As [`Store::list`].
+    pub fn scan(
+        &self,
+        scope: &Scope,
+        at: Option<Revision>,
+        mut visit: impl FnMut(Arc<Record>),
+    ) -> Result<Revision, Error> {
+        let all = self.inner.state.read().select(scope, at, None, 0)?;
+        let revision = all.revision;
+        all.records().try_for_each(|record| record.map(&mut visit))?;
+        Ok(revision)
+    }
+}
