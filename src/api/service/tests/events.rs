@@ -53,7 +53,7 @@ async fn every_verb_works_on_events_and_none_adds_to_the_log() {
 #[tokio::test]
 async fn a_told_event_is_counted_and_gives_no_revision_to_wait_for() {
     let api = TestApi::start().await;
-    let (registry, caller) = (&api.service.registry, Caller::new(Identity::controller("c"), 0));
+    let (registry, caller) = (&api.service.registry, Caller::new(Identity::controller("default-scheduler"), 0));
     let key = ObjectKey::new(shoal_kube::resource::id::PODS, "default", "p");
     let regarding =
         Regarding { key, api_version: "v1".into(), kind: "Pod".into(), uid: "u".into(), field_path: String::new() };
