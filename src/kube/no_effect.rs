@@ -306,7 +306,8 @@ mod tests {
         let whole = POD.iter().chain(CONTAINER).filter(|rule| std::ptr::fn_addr_eq(rule.1, any as fn(&Value) -> bool));
         let names = whole.map(|rule| rule.0.rsplit('/').next().unwrap());
         let (mut checked, source) = (0, Path::new(env!("CARGO_MANIFEST_DIR")).join(".."));
-        for name in names.filter(|name| !["grpc", "resources", "claims"].contains(name)) {
+        // The scheduler reads `resourceClaims` only to keep such a pod waiting.
+        for name in names.filter(|name| !["grpc", "resources", "claims", "resourceClaims"].contains(name)) {
             let field = format!(".{}", spelt(name));
             let read = ["plan", "actors/agent", "runtime"].iter().any(|part| is_read(&source.join(part), &field));
             assert!(!read, "{name} is read somewhere now: it may leave the table");
