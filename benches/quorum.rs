@@ -7,7 +7,8 @@
 //! | --- | --- |
 //! | `BENCH_PARTS` | of: writes, reads, watches, handover, kills, objects |
 //! | `BENCH_RUNS` | leaders killed with `kill -9` (10; 50 for the record) |
-//! | `BENCH_OBJECTS` | objects of 3 KB in the part `objects` (100,000; 1,000,000 for the record) |
+//! | `BENCH_OBJECTS` | objects in the part `objects` (100,000; 1,000,000 for the record) |
+//! | `BENCH_OBJECT_BYTES` | bytes of each (3,072) |
 //! | `BENCH_DIR` | where the members keep their data: a directory on a real disk (`target/bench/quorum`) |
 //!
 //! Clients of our store are in a member's process, because that is where the API is: "at the leader" in the leader's,
@@ -54,6 +55,7 @@ pub struct Plan {
     parts: String,
     pub runs: u32,
     pub objects: u64,
+    pub object_bytes: usize,
     pub dir: PathBuf,
 }
 
@@ -75,6 +77,7 @@ fn plan() -> Result<Plan, Failure> {
         parts: named("BENCH_PARTS", "writes,reads,watches,handover,kills,objects"),
         runs: named("BENCH_RUNS", "10").parse().map_err(|_| "BENCH_RUNS is not a number")?,
         objects: named("BENCH_OBJECTS", "100000").parse().map_err(|_| "BENCH_OBJECTS is not a number")?,
+        object_bytes: named("BENCH_OBJECT_BYTES", "3072").parse().map_err(|_| "BENCH_OBJECT_BYTES is not a number")?,
         dir: PathBuf::from(named("BENCH_DIR", "target/bench/quorum")).join(std::process::id().to_string()),
     })
 }

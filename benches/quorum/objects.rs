@@ -9,19 +9,18 @@ use super::protocol::{Command, Settings};
 use crate::paper::Authority;
 use crate::{Failure, Plan};
 
-const BYTES: usize = 3 * 1024;
 const MEGABYTE: f64 = 1024.0 * 1024.0;
 
 pub async fn run(plan: &Plan) -> Result<(), Failure> {
-    let objects = plan.objects;
-    println!("\n{objects} objects of 3 KB, {} MB (reach for 1,000,000: start in 2 s, 300 MB)", objects * 3 / 1024);
+    let (objects, bytes) = (plan.objects, plan.object_bytes);
+    println!("\n{objects} objects of {bytes} bytes (reach for 1,000,000 of 3 KB: start in 2 s, 300 MB)");
     println!("{:<34} {:>9} {:>9} {:>9} {:>12}", "who", "fill s", "start s", "CPU s", "resident MB");
     let authority = Authority::new();
     let dir = plan.dir.join("objects");
     shoal(plan, &authority, dir.join("shoal"))?;
     let before = Instant::now();
     let mut etcd = Etcd::start(&dir.join("etcd"), &authority, 1).await?;
-    etcd.fill(objects, BYTES).await?;
+    etcd.fill(objects, bytes).await?;
     let filled = before.elapsed();
     etcd.kill(0);
     let before = Instant::now();
@@ -36,7 +35,7 @@ fn shoal(plan: &Plan, authority: &Authority, dir: std::path::PathBuf) -> Result<
     let settings = Settings { name: "n1".into(), raft_id: 1, dir: dir.join("n1"), papers, at, peers: Vec::new() };
     let before = Instant::now();
     let mut member = Member::start(settings.clone())?;
-    member.ask(&Command::Fill { objects: plan.objects, bytes: BYTES })?;
+    member.ask(&Command::Fill { objects: plan.objects, bytes: plan.object_bytes })?;
     let filled = before.elapsed();
     for who in ["shoal, one member, after kill -9", "shoal, one member, after a stop"] {
         drop(member);

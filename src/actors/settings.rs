@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use shoal_api::oidc::OidcSettings;
+use shoal_mesh::membership::MembershipSettings;
 use shoal_model::{Cidr, IpFamily, IpRanges};
 use shoal_plan::cluster::cloud::CloudProvider;
 use shoal_plan::cluster::quorum::QuorumPolicy;
@@ -81,8 +82,25 @@ pub struct MeshSettings {
     pub certificate_lifetime: Duration,
     /// Most nodes that this one probes and gossips with.
     pub peers: usize,
+    /// By how much the times are multiplied after which it asks a silent node again, suspects it, and takes it for dead.
+    pub patience: u32,
     /// Where others dial this node, best first; never empty.
     pub advertise: Vec<SocketAddr>,
+}
+
+impl MeshSettings {
+    /// Those of gossip. How often nodes are probed does not depend on [`Self::patience`].
+    pub fn membership(&self) -> MembershipSettings {
+        let usual = MembershipSettings::default();
+        MembershipSettings {
+            peers: self.peers,
+            probe_again: usual.probe_again * self.patience,
+            suspect_after: usual.suspect_after * self.patience,
+            suspect_again: usual.suspect_again * self.patience,
+            dead_after: usual.dead_after * self.patience,
+            ..usual
+        }
+    }
 }
 
 /// Text that no log and no `Debug` shows.

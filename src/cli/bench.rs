@@ -48,7 +48,8 @@ pub fn scale(flags: &ScaleFlags) -> Result<ExitCode, Failure> {
     if flags.pods > MAX_PODS * u32::from(flags.nodes) {
         return Err(Failure::usage(format!("a worker runs at most {MAX_PODS} pods")));
     }
-    let (mut cluster, mut figures) = (ScaleCluster::new(flags.node_prefix)?, Figures::new(flags.nodes, flags.pods));
+    let (mut cluster, mut figures) =
+        (ScaleCluster::new(flags.node_prefix, flags.patience)?, Figures::new(flags.nodes, flags.pods));
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let outcome = runtime.block_on(async {
         let mut terminate = signal(SignalKind::terminate())?;

@@ -29,6 +29,9 @@ pub struct ScaleFlags {
     /// `network.node_prefix`: 27 has room for 2,048 nodes of 29 pods, 24 for 256
     #[arg(long, value_name = "BITS", default_value_t = 27)]
     pub node_prefix: u8,
+    /// `mesh.patience`: all nodes share this machine's processors, and with 1 take each other for dead when those are busy
+    #[arg(long, value_name = "FACTOR", default_value_t = 40, value_parser = clap::value_parser!(u8).range(1..=60))]
+    pub patience: u8,
     /// Seconds from the last join until rest is measured: neighbours connect to each other for some 40
     #[arg(long, value_name = "SECONDS", default_value_t = 45)]
     pub settle: u16,

@@ -38,8 +38,8 @@ const TURN_WITHIN: Duration = Duration::from_millis(20);
 const MEMORY: &str = "/dev/shm";
 /// Bound on the start of the replicas.
 const STARTS_WITHIN: Duration = Duration::from_mins(1);
-/// What all nodes are told, but for the last value.
-const SETTINGS: &str = "runtime = 'hollow'\n[control]\nvoters_max = 3\n[network]\nnode_prefix = ";
+/// What all nodes are told, beside what the flags say.
+const SETTINGS: &str = "runtime = 'hollow'\n[control]\nvoters_max = 3\n";
 
 /// Its processes and its directory go with it.
 pub struct ScaleCluster {
@@ -51,7 +51,7 @@ pub struct ScaleCluster {
 
 impl ScaleCluster {
     /// Moves the calling thread, and those that it starts, into the new network.
-    pub fn new(node_prefix: u8) -> Result<Self, Failure> {
+    pub fn new(node_prefix: u8, patience: u8) -> Result<Self, Failure> {
         unshare(CloneFlags::CLONE_NEWNET)
             .map_err(|error| Failure::from(error).context("a network of its own needs root"))?;
         for words in ["link set lo up mtu 1500", "address add 10.213.0.1/16 dev lo"] {
@@ -65,7 +65,8 @@ impl ScaleCluster {
         for dir in [&dir, &workers_dir] {
             std::fs::DirBuilder::new().mode(0o700).create(dir)?;
         }
-        std::fs::write(dir.join("all.toml"), format!("{SETTINGS}{node_prefix}\n"))?;
+        let settings = format!("{SETTINGS}[network]\nnode_prefix = {node_prefix}\n[mesh]\npatience = {patience}\n");
+        std::fs::write(dir.join("all.toml"), settings)?;
         Ok(Self { dir, workers_dir, replicas: Vec::new(), token: String::new() })
     }
 

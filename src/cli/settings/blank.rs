@@ -35,6 +35,7 @@ impl Settings {
                 zone: String::new(),
                 certificate_lifetime: Duration::ZERO,
                 peers: 0,
+                patience: 0,
                 advertise: Vec::new(),
             },
             control: ControlSettings::default(),

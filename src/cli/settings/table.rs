@@ -131,6 +131,12 @@ const SETTINGS: &[Setting] = &[
         |s, v| parse::number(v, 8..=64).map(|peers| s.node.mesh.peers = peers),
     ),
     one(
+        "mesh.patience",
+        "number",
+        "Multiplies the silence after which a node is suspected and taken for dead, 1 to 60; for machines that stall.",
+        |s, v| parse::number(v, 1..=60).map(|factor| s.node.mesh.patience = factor),
+    ),
+    one(
         "control.voters_max",
         "1, 3 or 5",
         "Most nodes that vote on writes. One votes in clusters of one or two nodes, three from three nodes on, five from seven on.",

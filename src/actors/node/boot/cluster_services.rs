@@ -240,6 +240,7 @@ impl ClusterServices<'_> {
             executor: core.registry.clone(),
             world: self.world.clone(),
             decide_after: decide_after(self.settings.control.declare_after),
+            // The least that any node waits, whatever its `mesh.patience`.
             doubted_after: membership::MembershipSettings::default().suspect_after,
         };
         let load = load::child(body.mesh.clone());

@@ -76,7 +76,7 @@ pub async fn start(settings: &NodeSettings, place: &NodeMembership, world: &Worl
         world: world.clone(),
     });
     let door = Arc::new(JoinEndpoint::default());
-    let gossip = MembershipSettings { peers: settings.mesh.peers, ..MembershipSettings::default() };
+    let gossip = settings.mesh.membership();
     let tasks = spawn(endpoint.clone(), task, door.clone(), gossip);
     Ok(MeshStack { mesh, live, endpoint, fabric, door, listeners, follower: None, tasks })
 }
