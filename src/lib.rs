@@ -13,6 +13,7 @@
 //! | [`runtime`], [`mesh`], [`store`] | drivers: containers, network and images; who is who; the replicated log |
 //! | [`plan`] | every decision, pure: scheduler, controllers, pod lifecycle |
 //! | [`kube`] | the Kubernetes language, pure: resources, schema, patch, printing |
+//! | `typed` | decoders of Kubernetes' types, compiled once for all layers above |
 //! | [`world`] | clock, randomness and disk as traits, with the one real implementation of each |
 //! | [`model`] | ids, keys, revisions, selectors, quantities, time values |
 

@@ -115,7 +115,12 @@ pub enum RoleChange {
 
 /// The Nodes that are registered as workers.
 pub fn workers(snapshot: &Snapshot) -> impl Iterator<Item = &Object> {
-    snapshot.list(id::NODES, None).map(|node| &**node).filter(|node| select::annotation(node, REPLICA) == Some("0"))
+    snapshot.list(id::NODES, None).map(|node| &**node).filter(|node| is_worker(node))
+}
+
+/// Whether a Node is registered as a worker.
+pub fn is_worker(node: &Object) -> bool {
+    select::annotation(node, REPLICA) == Some("0")
 }
 
 /// Notes what a node has said at its join, and cannot take back.

@@ -1,4 +1,4 @@
-//! The `kubernetes` service in `default`: how pods find the API. Behind it is the API of every node that lives.
+//! The `kubernetes` service in `default`: how pods find the API. Behind it is the API of some nodes that live.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -8,6 +8,7 @@ use rand::RngCore;
 use serde_json::{Value, json};
 
 use crate::cluster::registration::API_PORT;
+use crate::cluster::roles;
 use crate::controllers::discovery::endpointslice::SERVICE_NAME;
 use crate::controllers::select;
 use crate::{Command, Controller, Follows, Plan, Snapshot, readiness, write};
@@ -19,6 +20,9 @@ const NAMESPACE: &str = "default";
 const NAME: &str = "kubernetes";
 /// The port that pods ask for.
 const PORT: u16 = 443;
+/// Most nodes behind the service. Every node is sent each change of the list: were all in it, each join would cost the square of
+/// their number.
+const MAX_NODES: usize = 16;
 
 /// Keeps the service and the endpoints behind it.
 #[derive(Debug)]
@@ -59,14 +63,16 @@ impl KubernetesService {
         body
     }
 
-    /// Where the API answers: on every node that is Ready and that nobody suspects. `None` where that is nobody and
-    /// something is known already, which then is the best guess.
+    /// Where the API answers: on nodes that are Ready and that nobody suspects; on the replicas first, then on the oldest workers.
+    /// `None` where that is nobody and something is known already, which then is the best guess.
     fn live(&self, snapshot: &Snapshot) -> Result<Option<Groups>, DecodeError> {
+        let mut nodes = Vec::from_iter(snapshot.list(id::NODES, None).filter(|node| !snapshot.doubted(&node.key.name)));
+        nodes.sort_by_cached_key(|node| (roles::is_worker(node), node.meta.creation_timestamp.as_ref().map(|at| at.0)));
         let mut groups = Groups::new();
-        for object in snapshot.list(id::NODES, None).filter(|object| !snapshot.doubted(&object.key.name)) {
-            if let Some((address, port)) = api_of(&*object.view::<Node>()?) {
-                groups.entry((address.is_ipv6(), port)).or_default().push(address);
-            }
+        let apis = nodes.iter().filter_map(|node| node.view::<Node>().map(|node| api_of(&node)).transpose());
+        for api in apis.take(MAX_NODES) {
+            let (address, port) = api?;
+            groups.entry((address.is_ipv6(), port)).or_default().push(address);
         }
         groups.values_mut().for_each(|group| group.sort_unstable());
         if !groups.is_empty() {

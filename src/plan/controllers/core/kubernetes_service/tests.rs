@@ -93,3 +93,16 @@ fn the_api_of_a_suspected_node_is_not_offered_until_the_suspicion_is_refuted() {
     let of_nodes = bench.cluster.writes.iter().filter(|write| write.contains(" nodes")).count();
     assert_eq!(of_nodes, 0, "{:?}", bench.cluster.writes);
 }
+
+#[test]
+fn of_many_nodes_the_replicas_and_some_workers_are_behind_it() {
+    let mut bench = Bench::new();
+    for nth in 1..40 {
+        let mut worker = of_node(&format!("a{nth:02}"), &format!("10.0.0.{nth}"), 6443, nth != 1);
+        worker["metadata"]["annotations"][crate::cluster::joining::REPLICA] = "0".into();
+        bench.cluster.put(worker);
+    }
+    bench.cluster.put(of_node("replica", "10.0.0.99", 6443, true));
+    let addresses: Vec<String> = (2..=16).chain([99]).map(|nth| format!("10.0.0.{nth}")).collect();
+    bench.check(&format!("6443: {}", addresses.join(" ")));
+}
