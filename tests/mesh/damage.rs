@@ -37,7 +37,7 @@ fn a_damaged_voter_begins_anew_under_load_and_nothing_acknowledged_is_lost() {
         wait_until("there is a file to damage", PATIENCE, || newest(&dir).map(drop));
         machines[victim].kill_9();
         let damaged = newest(&dir).expect("a file");
-        flip(&damaged);
+        damage(&damaged);
         clients.wait_progress();
         machines[victim].up(&[]);
         machines[victim].wait_ready();
@@ -47,7 +47,7 @@ fn a_damaged_voter_begins_anew_under_load_and_nothing_acknowledged_is_lost() {
             if now == number { Err(format!("still {now}")) } else { Ok(()) }
         });
         let (name, said) = (&machines[victim].name, machines[victim].whole_log());
-        let file = named(&damaged).file_name().and_then(|name| name.to_str()).expect("a plain name");
+        let file = damaged.file_name().and_then(|name| name.to_str()).expect("a plain name");
         assert!(said.contains("the store cannot be used") && said.contains(file), "{said}");
         assert!(said.contains("the store was put aside"), "{said}");
         wait_until("its Node tells", PATIENCE, || {
@@ -76,12 +76,12 @@ fn the_only_voter_refuses_damage_and_changes_nothing() {
     alone.kill_9();
     for folder in ["log", "state"] {
         let file = newest(&store.join(folder)).expect("a file");
-        flip(&file);
-        let before = (contents(&store), fs::read(&file).ok());
+        damage(&file);
+        let before = contents(&store);
         let said = alone.refused(&[], ENDS);
-        assert!(said.contains("damaged") && said.contains(named(&file).to_str().expect("a plain path")), "{said}");
-        assert!((contents(&store), fs::read(&file).ok()) == before, "nothing is overwritten");
-        flip(&file);
+        assert!(said.contains("damaged") && said.contains(file.to_str().expect("a plain path")), "{said}");
+        assert!(contents(&store) == before, "nothing is overwritten");
+        damage(&file);
     }
     alone.up(&[]);
     alone.wait_ready();
@@ -94,20 +94,24 @@ fn raft_id(api: &Machine, node: &str) -> Result<u64, String> {
     one.and_then(|one| one["raftId"].as_u64()).ok_or(format!("{node} is no replica: {quorum}"))
 }
 
-/// The newest segment of a log, or the newest file with keys of a state's table.
+/// The newest segment of a log, or the table of a state.
 fn newest(dir: &Path) -> Result<PathBuf, String> {
-    let entries = |dir: &Path| fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
     let is = |path: &Path, ending: &str| path.extension().is_some_and(|found| found == ending);
-    let tables = entries(dir).filter(|path| is(path, "table") && dir.join("current").exists());
-    let keys = tables.flat_map(|table| entries(&table.join("keyspaces/1/tables")));
-    let number = |path: &PathBuf| path.file_stem()?.to_str()?.parse::<u64>().ok();
-    let newest = entries(dir).filter(|path| is(path, "log")).chain(keys).max_by_key(number);
-    newest.ok_or(format!("nothing in {}", dir.display()))
+    let found = entries(dir).filter(|path| is(path, "log") || (is(path, "table") && dir.join("current").exists()));
+    found.max().ok_or(format!("nothing in {}", dir.display()))
 }
 
-/// What an error names of a damaged file: the table that it is part of, or itself.
-fn named(file: &Path) -> &Path {
-    file.ancestors().find(|path| path.extension().is_some_and(|found| found == "table")).unwrap_or(file)
+fn entries(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path())
+}
+
+/// Damages a segment, or every file with keys of a table: after a kill any one of them may be unfinished or superseded.
+fn damage(path: &Path) {
+    if path.is_file() {
+        return flip(path);
+    }
+    let has_bytes = |file: &PathBuf| file.metadata().is_ok_and(|file| file.len() > 0);
+    entries(&path.join("keyspaces/1/tables")).filter(has_bytes).for_each(|file| flip(&file));
 }
 
 /// Flips a bit in the middle of what is written in a file; again, and it is as before.
