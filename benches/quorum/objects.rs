@@ -9,6 +9,8 @@ use super::protocol::{Command, Settings};
 use crate::paper::Authority;
 use crate::{Failure, Plan};
 
+/// Time for the checkpoint that follows a start with a long log.
+const CHECKPOINT: Duration = Duration::from_secs(10);
 const MEGABYTE: f64 = 1024.0 * 1024.0;
 
 pub async fn run(plan: &Plan) -> Result<(), Failure> {
@@ -37,12 +39,14 @@ fn shoal(plan: &Plan, authority: &Authority, dir: std::path::PathBuf) -> Result<
     let mut member = Member::start(settings.clone())?;
     member.ask(&Command::Fill { objects: plan.objects, bytes: plan.object_bytes })?;
     let filled = before.elapsed();
-    for who in ["shoal, one member, after kill -9", "shoal, one member, after a stop"] {
+    for (who, rest) in [("shoal, one member, after kill -9", CHECKPOINT), ("shoal, after a checkpoint", Duration::ZERO)]
+    {
         drop(member);
         let before = Instant::now();
         member = Member::start(settings.clone())?;
         member.ask(&Command::CatchUp)?;
         line(who, filled, before.elapsed(), member.pid())?;
+        std::thread::sleep(rest);
         member.ask(&Command::Close)?;
     }
     Ok(())
