@@ -113,6 +113,12 @@ impl Storm {
             self.undo(fleet, later)?;
         }
         self.watch_snare(fleet);
+        // A store outlives failures of checkpoints, of a snapshot that comes in and of its events; no process outlives its power.
+        for slot in 0..self.nodes {
+            if self.over && fleet.sites.get(slot).is_some_and(|site| site.is_up() && site.disk.is_dead()) {
+                self.ended(fleet, slot, &Error::Disk);
+            }
+        }
         if self.marked.is_some_and(|slot| self.is_sound(fleet, slot)) {
             self.marked = None;
         }
