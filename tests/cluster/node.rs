@@ -100,6 +100,8 @@ impl Node {
         let log = fs::File::options().create(true).append(true).open(self.log_path()).expect("a log file");
         Command::new(SHOAL)
             .args(["up", "--name", "node-a", "--runtime", runtime])
+            // How full the machine's disk is, is no part of a test; those about a full one are not configured.
+            .args((!self.bridge.is_empty()).then_some("--set=agent.least_free_disk=0"))
             .args(["--listen", &format!("127.0.0.1:{}", self.port)])
             .arg("--data")
             .arg(self.data.path().join("node"))

@@ -164,7 +164,8 @@ impl Machine {
         let mut command = within(&self.place.namespace, SHOAL);
         command.args(["up", "--name", &self.name]).arg("--data").arg(&self.data);
         command.arg("--config").arg(self.place.dir.join("test.toml")).args(args);
-        command.envs(&self.release);
+        // How full the machine's disk is, is no part of a test.
+        command.arg("--set=agent.least_free_disk=0").envs(&self.release);
         command.stdout(log.try_clone().expect("a log file")).stderr(log);
         self.process = Some(command.spawn().expect("shoal starts"));
     }
