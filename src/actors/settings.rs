@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use shoal_api::oidc::OidcSettings;
+use shoal_mesh::links::LinkSettings;
 use shoal_mesh::membership::MembershipSettings;
 use shoal_model::{Cidr, IpFamily, IpRanges};
 use shoal_plan::cluster::cloud::CloudProvider;
@@ -69,6 +70,9 @@ pub enum RuntimeKind {
     Hollow,
 }
 
+/// Most that `mesh.patience` delays news of many that join: routes to their pods wait for them.
+const MAX_JOURNAL_PATIENCE: u32 = 8;
+
 /// The node as a member of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MeshSettings {
@@ -82,18 +86,28 @@ pub struct MeshSettings {
     pub certificate_lifetime: Duration,
     /// Most nodes that this one probes and gossips with.
     pub peers: usize,
-    /// By how much the times are multiplied after which it asks a silent node again, suspects it, and takes it for dead.
+    /// By how much the times are multiplied after which it asks a node, looks for a relay, suspects it, and takes it for dead.
     pub patience: u32,
     /// Where others dial this node, best first; never empty.
     pub advertise: Vec<SocketAddr>,
 }
 
 impl MeshSettings {
-    /// Those of gossip. How often nodes are probed does not depend on [`Self::patience`].
+    /// Those of connections.
+    pub fn links(&self) -> LinkSettings {
+        let usual = LinkSettings::default();
+        LinkSettings { dial_within: usual.dial_within * self.patience, patience: self.patience, ..usual }
+    }
+
+    /// Those of gossip.
     pub fn membership(&self) -> MembershipSettings {
         let usual = MembershipSettings::default();
         MembershipSettings {
             peers: self.peers,
+            probe_period: usual.probe_period * self.patience,
+            successor_period: usual.successor_period * self.patience,
+            sync_period: usual.sync_period * self.patience,
+            journal_each: usual.journal_each * self.patience.min(MAX_JOURNAL_PATIENCE),
             probe_again: usual.probe_again * self.patience,
             suspect_after: usual.suspect_after * self.patience,
             suspect_again: usual.suspect_again * self.patience,

@@ -53,6 +53,12 @@ pub const MAX_LINKS: usize = super::membership::MAX_MEMBERS;
 pub const MAX_DEADLINE: Duration = Duration::from_hours(24);
 /// How often refused peers and forgotten ones are looked for.
 pub const SWEEP_EVERY: Duration = Duration::from_secs(1);
+/// A peer's answer waits for so many tasks, each as long as this node's timers are late.
+const LAGS: u32 = 12;
+/// That counts with more members than this: a few cannot keep each other busy with handshakes.
+const FEW_MEMBERS: usize = 16;
+/// Greatest lateness that counts so.
+const MAX_LAG: Duration = Duration::from_millis(250);
 /// Links that a call is offered to before it counts as unreachable: one may end just when it is chosen.
 const ATTEMPTS: usize = 3;
 
@@ -65,11 +71,13 @@ pub struct LinkSettings {
     pub dial_within: Duration,
     /// See [`MAX_LINKS`].
     pub max_links: usize,
+    /// Multiplies the time for which a direct way may be silent before a relay is asked.
+    pub patience: u32,
 }
 
 impl Default for LinkSettings {
     fn default() -> Self {
-        Self { idle: IDLE, dial_within: DIAL_WITHIN, max_links: MAX_LINKS }
+        Self { idle: IDLE, dial_within: DIAL_WITHIN, max_links: MAX_LINKS, patience: 1 }
     }
 }
 
@@ -113,6 +121,8 @@ struct Inner {
     rng: Mutex<Rng>,
     peers: Mutex<Peers>,
     refused: RwLock<Refused>,
+    /// How late timers have been; a quarter is forgotten with each sweep.
+    lag: Mutex<Duration>,
     stopped: AtomicBool,
     tasks: Tasks,
 }
@@ -139,6 +149,7 @@ impl Links {
             rng: Mutex::new(parts.rng),
             peers: Mutex::default(),
             refused: RwLock::new(Arc::new(|_| false)),
+            lag: Mutex::default(),
             stopped: AtomicBool::new(false),
             tasks: Tasks::new(),
         };
@@ -270,7 +281,9 @@ impl Links {
         };
         let keep_house = async {
             loop {
-                tokio::time::sleep(SWEEP_EVERY).await;
+                let due = Instant::now() + SWEEP_EVERY;
+                tokio::time::sleep_until(due).await;
+                self.note_lag(due.elapsed());
                 self.sweep();
             }
         };
@@ -280,11 +293,23 @@ impl Links {
         }
     }
 
+    fn note_lag(&self, late: Duration) {
+        let mut lag = self.0.lag.lock();
+        *lag = (*lag - *lag / 4).max(late.min(MAX_LAG));
+    }
+
+    /// How long a peer may be silent here, where that is `usual` on an idle machine. A peer that is slow must not be taken for
+    /// one that is cut off: each relayed dial costs up to four nodes a handshake, and so makes more of them slow.
+    pub fn allowing_for_load(&self, usual: Duration) -> Duration {
+        let lags = if self.0.view.borrow().members.len() > FEW_MEMBERS { LAGS } else { 0 };
+        usual * self.0.context.settings.patience + *self.0.lag.lock() * lags
+    }
+
     /// Ends connections to refused peers, forgets peers that nothing is known of any more, looks for silent ones.
     fn sweep(&self) {
         let now = Instant::now();
         let ended = self.0.peers.lock().sweep(now, |peer| self.is_refused(peer));
-        let silent = self.0.peers.lock().silent(now);
+        let silent = self.0.peers.lock().silent(self.allowing_for_load(silence::SILENT_FOR), now);
         for peer in silent.into_iter().filter(|peer| self.may_relay(peer)) {
             self.0.tasks.spawn(self.clone().reroute(peer));
         }

@@ -30,6 +30,8 @@ use shoal_view::ObjectCache;
 
 /// How often is looked at what time alone changes.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
+/// The same on a worker that has told what it holds: it has neither an authority nor a kubeconfig to look after.
+const LOOK_RARELY: Duration = Duration::from_mins(1);
 /// The same before the first objects are here.
 const SOON: Duration = Duration::from_millis(100);
 
@@ -76,8 +78,12 @@ impl TrustSync {
                 tracing::debug!(error = error.message, "what this node believes could not be told");
                 LOOK_EVERY
             });
+            let changed = async {
+                while changes.next().await?.changes.is_empty() {}
+                Ok::<_, shoal_store::Error>(())
+            };
             tokio::select! {
-                changed = changes.next() => drop(changed?),
+                changed = changed => changed?,
                 _ = own.changed() => {}
                 () = tokio::time::sleep(wait) => {}
             }
@@ -141,26 +147,27 @@ impl TrustSync {
             wait = self.authority_service.keep().await?.unwrap_or(wait);
         }
         (self.kubeconfig)(&self.identity.lock());
-        self.tell().await?;
-        Ok(wait)
+        let is_told = self.tell().await?;
+        Ok(if is_told && self.store.is_worker() { LOOK_RARELY } else { wait })
     }
 
-    async fn tell(&self) -> Result<(), Status> {
+    /// Says whether the Node has this node's report.
+    async fn tell(&self) -> Result<bool, Status> {
         let key = ObjectKey::new(id::NODES, "", &self.node);
         let known = {
             let snapshot = self.cache.snapshot();
-            let Some(node) = snapshot.get(&key) else { return Ok(()) };
+            let Some(node) = snapshot.get(&key) else { return Ok(false) };
             node.meta.annotations.as_ref().and_then(|all| all.get(CERTIFICATE)).cloned()
         };
-        let Some(issuer) = self.live.issuer() else { return Ok(()) };
+        let Some(issuer) = self.live.issuer() else { return Ok(false) };
         let trusts: BTreeSet<_> =
             self.live.bundle().authorities().iter().map(shoal_mesh::identity::Trusted::key).collect();
         let text = report(&Holding { issuer, ends: self.live.certificate().not_after, trusts });
         if known.as_ref() == Some(&text) {
-            return Ok(());
+            return Ok(true);
         }
         let command = shoal_plan::write::annotations_at(key, None, json!({ CERTIFICATE: text }));
-        self.agent.execute(&format!("system:node:{}", self.node), 0, command).await.map(drop)
+        self.agent.execute(&format!("system:node:{}", self.node), 0, command).await.map(|_| true)
     }
 }
 

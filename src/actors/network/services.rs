@@ -20,12 +20,12 @@ use shoal_plan::net::Protocol;
 use shoal_plan::net::services::Services;
 use shoal_plan::net::services::announce::announced;
 use shoal_plan::net::services::facts::PortFacts;
-use shoal_plan::net::services::table::{Backends, Changed, Clients, Frontend, NodeLocation, ServiceTable, reserved};
+use shoal_plan::net::services::table::{Backends, Changed, Clients, Frontend, NodeLocation, ServiceTable};
 use shoal_plan::net::services::topology::choose;
 use shoal_runtime::Error;
 use shoal_runtime::network::balancer::BalancerAddresses;
 use shoal_runtime::network::services::ServiceRules;
-use shoal_view::{ChangedObject, Changes, ObjectCache};
+use shoal_view::{Changes, ObjectCache};
 
 /// How often it is looked whether somebody else has changed the rules.
 const REPAIR_EVERY: Duration = Duration::from_secs(2);
@@ -137,10 +137,7 @@ impl Programmed {
     fn update(&mut self, network: &ServiceNetwork, changes: &Changes) -> Changed {
         let (node, snapshot) = (&network.node, &*network.cache.snapshot());
         let services = snapshot.projection::<Services>();
-        let is_node = |change: &ChangedObject| change.object.key.is(id::NODES);
-        let known = self.location.as_ref().filter(|_| !changes.everything && !changes.objects.iter().any(is_node));
-        let reserved = known.map_or_else(|| reserved(snapshot), |known| Arc::clone(&known.reserved));
-        let location = NodeLocation { reserved, ..NodeLocation::of(node, snapshot) };
+        let location = NodeLocation::of(node, snapshot);
         let all = changes.everything || self.location.as_ref() != Some(&location);
         let keys: BTreeSet<ObjectKey> = if all {
             services.all().map(|(key, _)| key).chain(self.table.services()).cloned().collect()

@@ -185,3 +185,17 @@ fn issuers_have_an_item_of_each_list_or_share_one() {
     }
     assert!(load("authn.oidc.issuers = [\"http://a\"]", &[], &[]).unwrap_err().contains("https"));
 }
+
+#[test]
+fn patience_stretches_gossip_and_links_alike() {
+    let mesh = |patience| load("", &[], &[("mesh.patience", patience)]).map(|settings| settings.node.mesh);
+    let (usual, patient) = (mesh("1").unwrap(), mesh("40").unwrap());
+    assert_eq!((usual.membership(), usual.links()), Default::default());
+    let gossip = patient.membership();
+    assert_eq!(
+        [gossip.successor_period, gossip.suspect_after, gossip.dead_after].map(|time| time.as_secs()),
+        [20, 20, 48]
+    );
+    assert_eq!((patient.links().patience, patient.links().dial_within), (40, Duration::from_mins(2)));
+    assert!(mesh("0").is_err() && mesh("61").is_err());
+}

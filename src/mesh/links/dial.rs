@@ -95,10 +95,10 @@ impl Peers {
         self.0.iter().filter(|(_, peer)| direct(peer)).map(|(name, _)| name.clone()).collect()
     }
 
-    /// Those whose direct connection has gone silent.
-    pub fn silent(&self, now: Instant) -> Vec<NodeId> {
+    /// Those whose direct connection has been silent for `long`.
+    pub fn silent(&self, long: Duration, now: Instant) -> Vec<NodeId> {
         let direct = self.0.values().filter_map(Peer::usable).filter(|link| !link.is_relayed());
-        direct.filter(|link| link.turns_silent(now)).map(|link| link.peer.clone()).collect()
+        direct.filter(|link| link.turns_silent(long, now)).map(|link| link.peer.clone()).collect()
     }
 
     pub fn take_all(&mut self) -> Vec<Arc<Link>> {
@@ -246,7 +246,11 @@ impl Links {
     /// How long a direct dial is left alone.
     fn head_start(&self, peer: &NodeId) -> Duration {
         let until = self.0.peers.lock().0.get(peer).and_then(|peer| peer.relayed_until);
-        if until.is_some_and(|until| until > Instant::now()) { Duration::ZERO } else { RELAY_AFTER }
+        if until.is_some_and(|until| until > Instant::now()) {
+            Duration::ZERO
+        } else {
+            self.allowing_for_load(RELAY_AFTER)
+        }
     }
 
     /// Dials one address after the other.

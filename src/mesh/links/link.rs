@@ -181,9 +181,9 @@ impl Link {
         self.channel.is_relayed()
     }
 
-    /// Whether the peer answers no more and that was not told of late. To be asked regularly.
-    pub fn turns_silent(&self, now: Instant) -> bool {
-        self.silence.lock().look(self.channel.packets(), now)
+    /// Whether the peer has not answered for `long` and that was not told of late. To be asked regularly.
+    pub fn turns_silent(&self, long: Duration, now: Instant) -> bool {
+        self.silence.lock().look(self.channel.packets(), long, now)
     }
 
     /// Ends the connection: every call on it is lost, every handler dropped.

@@ -31,7 +31,7 @@ use super::link::Link;
 use super::{Links, open};
 use crate::address::{CallError, Class, Rejection};
 use crate::fabric::{Channel, Close, Duplex};
-use crate::member::Life;
+use crate::member::{Life, Member};
 use crate::router::ActorRouter;
 use crate::sender::Senders;
 use crate::wire::Frame;
@@ -133,11 +133,15 @@ impl Links {
             return Vec::new();
         }
         let view = self.0.view.borrow().clone();
-        let others = view.reachable().filter(|member| member.node != *peer && member.node != self.0.context.me);
-        let mut candidates: Vec<_> = others.filter(|member| !self.is_refused(&member.node)).collect();
-        candidates.shuffle(&mut *self.0.rng.lock());
         let direct = self.0.peers.lock().direct();
-        candidates.sort_by_key(|member| (!direct.contains(&member.node), member.life == Life::Suspect));
+        let fits = |one: &&Member| one.node != *peer && one.node != self.0.context.me && !self.is_refused(&one.node);
+        let connected = direct.iter().filter(|node| view.reaches(node)).filter_map(|node| view.members.get(node));
+        let mut candidates: Vec<_> = connected.filter(fits).collect();
+        if candidates.len() < MAX_ASKED {
+            candidates = view.reachable().filter(fits).collect();
+        }
+        candidates.shuffle(&mut *self.0.rng.lock());
+        candidates.sort_by_cached_key(|member| (!direct.contains(&member.node), member.life == Life::Suspect));
         candidates.into_iter().take(MAX_ASKED).map(|member| member.node.clone()).collect()
     }
 

@@ -20,9 +20,9 @@ pub struct LinkSilence {
 }
 
 impl LinkSilence {
-    /// Looks at the packets sent and received until now; whether the connection is silent and that was not told of
+    /// Looks at the packets sent and received until now; whether the connection has been silent for `long` and that was not told of
     /// late.
-    pub fn look(&mut self, (sent, received): (u64, u64), now: Instant) -> bool {
+    pub fn look(&mut self, (sent, received): (u64, u64), long: Duration, now: Instant) -> bool {
         if received != self.received {
             (self.sent, self.received, self.since) = (sent, received, None);
         }
@@ -31,7 +31,7 @@ impl LinkSilence {
         }
         let since = *self.since.get_or_insert(now);
         let told = self.told.is_some_and(|told| now.saturating_duration_since(told) < TOLD_AGAIN);
-        if told || now.saturating_duration_since(since) < SILENT_FOR {
+        if told || now.saturating_duration_since(since) < long {
             return false;
         }
         self.told = Some(now);
@@ -48,7 +48,7 @@ mod tests {
     #[test]
     fn only_unanswered_packets_make_silence() {
         let (mut silence, start) = (LinkSilence::default(), Instant::now());
-        let mut look = |second: u32, packets| silence.look(packets, start + SECOND * second);
+        let mut look = |second: u32, packets| silence.look(packets, SILENT_FOR, start + SECOND * second);
         assert!(!look(0, (10, 10)));
         assert!(!look(60, (10, 10)), "an idle connection is not silent");
         assert!(!look(61, (11, 10)), "the answer may be under way");

@@ -19,8 +19,7 @@ use shoal_model::Timestamp;
 
 /// A journal is followed for so much longer than arrivals are not gossiped.
 const FOLLOWED_LONGER: Duration = Duration::from_secs(5);
-/// Time between two questions: so much for each member, so that the voters get some 500 a second, and at least [`LEAST_PERIOD`].
-const PERIOD_EACH: Duration = Duration::from_millis(2);
+/// Least time between two questions; see [`MembershipSettings::journal_each`].
 const LEAST_PERIOD: Duration = Duration::from_millis(250);
 /// Most datagrams in an answer.
 const ANSWERS: usize = 16;
@@ -95,8 +94,8 @@ impl Membership {
             return;
         }
         self.journal.arrivals = roster.arrivals();
-        self.journal.until = now + CROWDED_FOR + FOLLOWED_LONGER + period(roster);
-        let wait = if self.sync.settled { self.dice.about(period(roster)) } else { Duration::ZERO };
+        self.journal.until = now + CROWDED_FOR + FOLLOWED_LONGER + period(&self.settings, roster);
+        let wait = if self.sync.settled { self.dice.about(period(&self.settings, roster)) } else { Duration::ZERO };
         self.journal.due.get_or_insert(now + wait);
     }
 
@@ -107,7 +106,7 @@ impl Membership {
         let wait = {
             let shared = self.shared.lock();
             let is_prompt = !self.sync.settled || shared.roster.votes(ME);
-            if is_prompt { LEAST_PERIOD } else { period(&shared.roster) }
+            if is_prompt { LEAST_PERIOD } else { period(&self.settings, &shared.roster) }
         };
         self.journal.due = (now < self.journal.until).then(|| now + self.dice.about(wait));
         self.choose_voters();
@@ -203,8 +202,8 @@ impl Membership {
     }
 }
 
-fn period(roster: &Roster) -> Duration {
-    LEAST_PERIOD.max(PERIOD_EACH * u32::try_from(roster.active()).unwrap_or(0))
+fn period(settings: &MembershipSettings, roster: &Roster) -> Duration {
+    LEAST_PERIOD.max(settings.journal_each * u32::try_from(roster.active()).unwrap_or(0))
 }
 
 /// The journal after a position, as datagrams; its end is one without items.

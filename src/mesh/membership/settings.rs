@@ -52,6 +52,8 @@ pub struct MembershipSettings {
     pub gossip_fanout: usize,
     /// How often what this node knows is compared with what some other member knows.
     pub sync_period: Duration,
+    /// Time between two questions to a journal, for each member: the voters get some 500 a second while many join.
+    pub journal_each: Duration,
     /// How often a dead member is asked whether it is back, so that the halves of a healed cut find each other.
     pub reach_period: Duration,
     /// Waits between tries of seeds before any has answered: the first; each is half as long again, up to
@@ -83,6 +85,7 @@ impl Default for MembershipSettings {
             gossip_period: Duration::from_millis(50),
             gossip_fanout: 4,
             sync_period: Duration::from_secs(1),
+            journal_each: Duration::from_millis(2),
             reach_period: Duration::from_secs(1),
             seed_wait: Duration::from_millis(100),
             seed_wait_max: Duration::from_secs(2),

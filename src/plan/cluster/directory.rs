@@ -40,6 +40,31 @@ pub struct NodeEntry {
 pub struct NodeDirectory {
     entries: Map<Arc<str>, Arc<NodeEntry>>,
     declared: KeySet<Arc<str>>,
+    addresses: NodeAddresses,
+}
+
+/// Where nodes are dialled, each with how many say so. A copy costs nothing.
+#[derive(Debug, Default, Clone, PartialEq, Eq)]
+pub struct NodeAddresses(Arc<Map<SocketAddr, usize>>);
+
+impl NodeAddresses {
+    /// Whether a node is dialled there.
+    pub fn contains(&self, address: &SocketAddr) -> bool {
+        self.0.contains_key(address)
+    }
+
+    /// One node is dialled at `after`, and no longer at `before`.
+    pub fn replace(&mut self, before: &[SocketAddr], after: &[SocketAddr]) {
+        if before == after {
+            return;
+        }
+        let counts = Arc::make_mut(&mut self.0);
+        after.iter().for_each(|address| *counts.entry(*address).or_default() += 1);
+        for address in before {
+            let left = counts.remove(address).filter(|count| *count > 1);
+            counts.extend(left.map(|count| (*address, count - 1)));
+        }
+    }
 }
 
 impl NodeEntry {
@@ -85,6 +110,11 @@ impl NodeDirectory {
         self.entries.len()
     }
 
+    /// Where all are dialled.
+    pub fn addresses(&self) -> &NodeAddresses {
+        &self.addresses
+    }
+
     /// Those that were declared dead.
     pub fn declared(&self) -> impl Iterator<Item = &Arc<str>> {
         self.declared.iter()
@@ -96,6 +126,9 @@ impl NodeDirectory {
             return;
         }
         let this = Arc::make_mut(self);
+        let [before, after] =
+            [this.entries.get(name), entry.as_ref()].map(|one| one.map_or(&[][..], |one| &one.addresses));
+        this.addresses.replace(before, after);
         if entry.as_ref().is_some_and(|entry| entry.declared) {
             this.declared.insert(Arc::clone(name));
         } else {

@@ -7,7 +7,7 @@ use super::Protocol;
 use super::names::{self, Known, NameRecord, RecordKind};
 use super::policies::{PolicyScope, PolicyTable, addresses_of, table};
 use super::services::Services;
-use super::services::table::{Backends, Clients, Frontend, NodeLocation, ServiceTable, reserved};
+use super::services::table::{Backends, Clients, Frontend, NodeLocation, ServiceTable};
 use crate::Snapshot;
 use crate::controllers::core::dns_service;
 use shoal_kube::object::Object;
@@ -33,7 +33,7 @@ pub struct TracedPacket<'a> {
 /// What a node answers for, from the objects alone.
 pub fn service_table(snapshot: &Snapshot, node: &str) -> ServiceTable {
     let services = snapshot.projection::<Services>();
-    let location = NodeLocation { reserved: reserved(snapshot), ..NodeLocation::of(&node.into(), snapshot) };
+    let location = NodeLocation::of(&node.into(), snapshot);
     let mut table = ServiceTable::default();
     for (key, _) in services.all() {
         table.update(key, &services, &location);

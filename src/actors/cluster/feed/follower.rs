@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::directory::WorkerDirectory;
-use super::{FeedFrame, FeedRequest, FeedStream, HEARTBEAT};
+use super::{FeedFrame, FeedRequest, FeedStream, HEARTBEAT, STALLED_AFTER};
 use shoal_fault::fault;
 use shoal_mesh::handle::Mesh;
 use shoal_mesh::member::{GossipRole, Life, SharedView};
@@ -19,7 +19,7 @@ use shoal_store::{Record, Store};
 use shoal_view::feed::FeedUpdate;
 use shoal_world::World;
 
-/// A replica that was asked and is silent for so long is left.
+/// A replica that was asked and is silent for so long is left; later where this machine is slow itself.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 /// Wait between two rounds through the replicas.
 const AGAIN_AFTER: Duration = Duration::from_millis(100);
@@ -135,7 +135,8 @@ impl Follower {
                 _ = tokio::time::timeout_at(ask_at, awaited.changed()), if answer_by.is_none() => {
                     let revision = *awaited.borrow_and_update();
                     stream.send([revision]).await?;
-                    (ask_at, answer_by) = (Instant::now() + HEARTBEAT, Some(Instant::now() + ANSWER_WITHIN));
+                    let within = self.mesh.links().allowing_for_load(ANSWER_WITHIN).min(STALLED_AFTER);
+                    (ask_at, answer_by) = (Instant::now() + HEARTBEAT, Some(Instant::now() + within));
                 }
                 frame = stream.receive() => {
                     let frame = frame?;

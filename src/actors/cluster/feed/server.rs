@@ -31,8 +31,8 @@ const CONFIRM_EVERY: Duration = Duration::from_secs(1);
 const REACH_WITHIN: Duration = Duration::from_millis(500);
 /// Least time between two updates of one worker: bounds what each costs, whatever is written and whatever it asks.
 const GATHER: Duration = Duration::from_millis(5);
-/// Least time between two rounds of news about Nodes, for each follower: a replica sends at most 200 such updates a second.
-const NODES_PAUSE: Duration = Duration::from_millis(5);
+/// Least time between two rounds of news about Nodes, for each follower: a replica sends at most 50 such updates a second.
+const NODES_PAUSE: Duration = Duration::from_millis(20);
 /// Entries of the directory in a frame.
 const NODES_A_FRAME: usize = 256;
 /// Bytes of a worker's frame.

@@ -66,7 +66,7 @@ pub async fn start(settings: &NodeSettings, place: &NodeMembership, world: &Worl
         None => listeners,
     };
     let fabric = endpoint.fabric();
-    let (mesh, task) = Mesh::new(MeshParts {
+    let parts = MeshParts {
         me: NodeId(settings.name.as_str().into()),
         generation: place.remembered.generation,
         fabric: fabric.clone(),
@@ -74,7 +74,8 @@ pub async fn start(settings: &NodeSettings, place: &NodeMembership, world: &Worl
         meta: meta(settings, place),
         peers: peers(place),
         world: world.clone(),
-    });
+    };
+    let (mesh, task) = Mesh::with_settings(parts, settings.mesh.links());
     let door = Arc::new(JoinEndpoint::default());
     let gossip = settings.mesh.membership();
     let tasks = spawn(endpoint.clone(), task, door.clone(), gossip);

@@ -254,6 +254,20 @@ async fn until(what: &str, bound: Duration, mut true_now: impl FnMut() -> bool) 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_slow_node_of_a_large_cluster_gives_the_direct_way_longer() {
+    let (a, b, c) = three().await;
+    let mut view = View::clone(&a.view.borrow());
+    let others = (0..20).map(|nth| Member { node: id(&format!("x{nth}")), life: Life::Dead, ..member(&c) });
+    view.members.extend(others.map(|member| (member.node.clone(), member)));
+    a.view.send_replace(Arc::new(view));
+    a.cut(&b);
+    a.mesh.links().note_lag(SECOND);
+    let started = Instant::now();
+    assert_eq!(a.ask(&b, 1, PATIENCE).await, Ok((1, id("a"))));
+    assert!(started.elapsed() > 3 * RELAY_AFTER, "{:?}", started.elapsed());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn calls_casts_streams_and_watches_go_through_a_relay() {
     let (a, b, c) = three().await;
     a.cut(&b);

@@ -8,6 +8,7 @@ use super::facts::{PortFacts, ServiceFacts};
 use super::topology::{self, Choice};
 use super::{Reached, Services};
 use crate::Snapshot;
+use crate::cluster::directory::NodeAddresses;
 use crate::controllers::discovery::endpointslice::ZONE;
 use crate::controllers::select;
 use crate::net::Protocol;
@@ -29,22 +30,17 @@ pub struct NodeLocation {
     /// Nodes that gossip suspects: nobody is led there while there are others.
     pub doubted: Arc<BTreeSet<String>>,
     /// Where the cluster's nodes themselves are reached: no service has that.
-    pub reserved: Arc<BTreeSet<SocketAddr>>,
+    pub reserved: NodeAddresses,
 }
 
 impl NodeLocation {
-    /// That of a node, which says nothing yet of where the others are reached.
+    /// That of a node.
     pub fn of(node: &Arc<str>, snapshot: &Snapshot) -> Self {
         let own = snapshot.get(&ObjectKey::new(id::NODES, "", node));
         let zone = own.and_then(|own| select::label(own, ZONE)).map(Into::into);
         let doubted = Arc::clone(snapshot.doubted_nodes());
-        Self { node: Arc::clone(node), zone, doubted, reserved: Arc::default() }
+        Self { node: Arc::clone(node), zone, doubted, reserved: snapshot.nodes().addresses().clone() }
     }
-}
-
-/// Where all nodes say that they are reached.
-pub fn reserved(snapshot: &Snapshot) -> Arc<BTreeSet<SocketAddr>> {
-    Arc::new(snapshot.nodes().all().flat_map(|(_, node)| node.addresses.iter().copied()).collect())
 }
 
 /// Whose packets an entry is about.

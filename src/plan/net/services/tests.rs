@@ -43,12 +43,15 @@ fn slice(name: &str, endpoints: &str, hints: Value) -> Arc<Object> {
 
 fn place(doubted: &[&str]) -> NodeLocation {
     let doubted = Arc::new(doubted.iter().map(|node| (*node).to_owned()).collect());
-    NodeLocation {
-        node: "a".into(),
-        zone: Some("west".into()),
-        doubted,
-        reserved: Arc::new(["192.0.2.1:6443".parse().unwrap()].into()),
-    }
+    let (mut reserved, [own, other]) = (
+        crate::cluster::directory::NodeAddresses::default(),
+        ["192.0.2.1:6443", "192.0.2.9:1"].map(|at| [at.parse().unwrap()]),
+    );
+    // Two nodes have named one address, and one of them has moved.
+    [(&[][..], &own), (&[], &own), (&own, &other)]
+        .into_iter()
+        .for_each(|(before, after)| reserved.replace(before, after));
+    NodeLocation { node: "a".into(), zone: Some("west".into()), doubted, reserved }
 }
 
 fn shown(lead: &Backends) -> String {
