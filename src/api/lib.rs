@@ -36,6 +36,7 @@ mod pretty;
 mod protobuf;
 mod proxy;
 pub mod query;
+mod refusals;
 pub mod registry;
 mod review;
 pub mod route;

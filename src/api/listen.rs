@@ -214,6 +214,7 @@ impl Face {
         let certified = certificate.and_then(|certificate| identity_of(certificate));
         let refused = refused(Arc::clone(&self.routes), certificate);
         let peer = Arc::new(Peer { certified, client: Some(client), until: Some(until.clone()) });
+        let api = Arc::clone(&self.service);
         let service = service_fn(move |request: Request<Incoming>| {
             let (face, peer) = (self.clone(), Arc::clone(&peer));
             async move {
@@ -236,6 +237,9 @@ impl Face {
         tokio::select! {
             ended = ended => if let Err(error) = ended {
                 tracing::debug!(%address, error, "connection ended");
+                if let Some(fault) = error.downcast_ref().and_then(fault_of) {
+                    api.refusals.refused(Some(address.ip()), fault, api.registry.world().clock.now());
+                }
             },
             () = refused => tracing::info!(%address, "a node that was removed lost its connection"),
         }
@@ -247,6 +251,15 @@ impl Face {
             response.headers_mut().insert(ALT_SVC, alt_svc.clone());
         }
         response
+    }
+}
+
+/// What the client has done wrong, where a connection has ended for that before a request was whole.
+fn fault_of(error: &hyper::Error) -> Option<&'static str> {
+    match () {
+        () if error.is_parse() => Some("Malformed HTTP"),
+        () if error.is_incomplete_message() => Some("Incomplete Message"),
+        () => None,
     }
 }
 

@@ -1,7 +1,7 @@
 //! The part of the API below HTTP: verbs on resources, for handlers, controllers and agents alike.
 //!
 //! A write goes: decode checks, defaults, strategy, admission, validation, encoding, one transaction. Rooms: `create`,
-//! `update` (and patch), `apply` (and who manages which fields), `delete`, `read`, `select`, `selector_index`, `watch`, `field_wakes` (who is woken for which), `renewal` (of nodes'
+//! `update` (and patch), `apply` (and who manages which fields), `delete`, `read`, `select`, `selector_index`, `watch`, `hub` (who is woken for which), `renewal` (of nodes'
 //! leases), `subresource`, `eviction`, `execute` (planned commands), `event`, `encode`, `unreadable` (those that cannot be decoded).
 
 mod apply;
@@ -12,7 +12,7 @@ pub mod encode;
 mod event;
 mod eviction;
 mod execute;
-mod field_wakes;
+mod hub;
 mod read;
 mod renewal;
 mod select;
@@ -87,7 +87,7 @@ pub struct Registry {
     told: event::EventCorrelator,
     leases: Arc<renewal::NodeLeases>,
     catalog: Arc<SharedCatalog>,
-    field_wakes: Arc<field_wakes::FieldWakes>,
+    hub: Arc<hub::WatchHub>,
     selector_index: selector_index::SelectorIndex,
 }
 
@@ -102,7 +102,7 @@ impl Registry {
             told: event::EventCorrelator::default(),
             leases,
             catalog,
-            field_wakes: Arc::default(),
+            hub: Arc::default(),
             selector_index: selector_index::SelectorIndex::default(),
         })
     }

@@ -18,10 +18,10 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::Instrument;
 
-use self::verb::verb;
+use self::verb::{action, verb};
 use super::answer;
 use super::authn::{self, Authenticators, Peer};
-use super::authz::{self, Authorizer, Named, RequestAttributes};
+use super::authz::{self, Authorizer};
 use super::body::{self, Body};
 use super::cluster_admin::{self, ClusterAdmin};
 use super::fairness::ConcurrencyLimit;
@@ -33,10 +33,12 @@ use super::negotiate::{self, Encoding};
 use super::oidc::OidcUsers;
 use super::protobuf::ProtobufCache;
 use super::query::Query;
+use super::refusals::RefusalLog;
 use super::registry::{Caller, Registry};
 use super::route::{self, RequestTarget, Route};
 use super::shapes::TableOptions;
 use super::shares::{Share, Shares};
+use super::stream::FrameCache;
 use super::streaming::messages::Messages;
 use super::tokens::ServiceAccountTokens;
 use super::{compress, documents, health, node_proxy, pretty, review, verbs};
@@ -99,6 +101,8 @@ pub struct Service {
     pub(super) authorizer: Arc<dyn Authorizer>,
     pub(super) documents: documents::Documents,
     pub(super) messages: Arc<ProtobufCache>,
+    pub(super) frames: Arc<FrameCache>,
+    pub(super) refusals: RefusalLog,
     concurrency: Arc<ConcurrencyLimit>,
     objects: Arc<ObjectCache>,
     /// Requests being served or waiting, by user, as the two below.
@@ -163,6 +167,8 @@ impl Service {
             authorizer,
             documents: documents::Documents::default(),
             messages: Arc::new(ProtobufCache::new(limits.protobuf_cache)),
+            frames: Arc::default(),
+            refusals: RefusalLog::default(),
             concurrency: ConcurrencyLimit::new(limits.in_flight),
             objects,
             in_flight: Shares::new(limits.in_flight * WAITING),
@@ -204,6 +210,7 @@ impl Service {
         let mut labels = Labels { verb: "other", group: "", resource: "", subresource: "", code: 0 };
         let response = self.answered(request, peer, cause, &mut labels).await;
         labels.code = response.status().as_u16();
+        self.refusals.answered(peer.client.as_ref().map(|client| client.address.ip()), response.status(), started);
         self.metrics.answered(&labels, self.registry.world().clock.now().since(started));
         response
     }
@@ -363,26 +370,6 @@ fn too_many() -> Status {
 /// A header's text; empty where it is missing or not text.
 pub(super) fn header<'a>(headers: &'a HeaderMap, name: &HeaderName) -> &'a str {
     headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
-}
-
-fn action<'a>(
-    identity: &'a Identity,
-    verb: &'static str,
-    path: &'a str,
-    route: &'a Route,
-    fields: &'a FieldSelector,
-) -> RequestAttributes<'a> {
-    let object = match route {
-        Route::Resource(target) => {
-            let (subresource, name) = (target.subresource.map_or("", |sub| sub.name), target.name.as_deref());
-            let named = Named::of(&target.resource, subresource, &target.namespace, name.unwrap_or_default());
-            // A role for one name allows the list and the watch of that name.
-            let selected = fields.required("metadata.name").filter(|_| matches!(verb, "list" | "watch"));
-            Some(Named { fields, name: name.or(selected).unwrap_or_default(), ..named })
-        }
-        Route::Other | Route::Unknown => None,
-    };
-    RequestAttributes { identity, verb, path, object }
 }
 
 fn count_as(labels: &mut Labels, verb: &'static str, target: &RequestTarget) {

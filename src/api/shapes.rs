@@ -27,7 +27,7 @@ const ITEMS_AT_ONCE: usize = 256;
 const END: Bytes = Bytes::from_static(b"]}\n");
 
 /// How a table, or metadata alone, is wanted.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TableOptions {
     /// What each row carries of its object.
     pub include: IncludeObject,

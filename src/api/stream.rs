@@ -1,14 +1,18 @@
 //! A watch as a stream of JSON lines, or of protobuf messages with their lengths, with bookmarks and an end.
 
+mod frames;
+
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use futures::Stream;
 use tokio::time::{Sleep, sleep};
 use tokio_util::sync::CancellationToken;
 
+pub use self::frames::FrameCache;
+use self::frames::FrameSource;
 use super::metrics::GaugeGuard;
 use super::negotiate::{Accepted, Encoding, Shape};
 use super::protobuf::{self, ProtobufCache};
@@ -31,6 +35,8 @@ pub struct Style {
     pub accepted: Accepted,
     /// Where objects in protobuf come from.
     pub messages: Arc<ProtobufCache>,
+    /// What other watches have made of the same changes.
+    pub frames: Arc<FrameCache>,
     /// How tables are wanted.
     pub table: TableOptions,
     /// Whether bookmarks are wanted.
@@ -78,27 +84,26 @@ impl State {
         if self.ended {
             return None;
         }
-        let mut out = BytesMut::new();
+        let (mut frames, mut bytes) = (Vec::new(), 0);
         let mut next = Some(self.next().await);
-        while let Some(found) = next {
-            self.put(&mut out, found);
-            let more = !self.ended && out.len() < CHUNK_BYTES;
+        while let Some(frame) = next.and_then(|found| self.framed(found)) {
+            bytes += frame.len();
+            frames.push(frame);
+            let more = !self.ended && bytes < CHUNK_BYTES;
             next =
                 more.then(|| self.events.ready()).flatten().map(|event| event.map_or_else(Next::Failed, Next::Event));
         }
-        (!out.is_empty()).then(|| out.freeze())
+        if frames.len() > 1 { Some(frames.concat().into()) } else { frames.pop() }
     }
 
-    fn put(&mut self, out: &mut BytesMut, found: Next) {
-        match found {
-            Next::End => self.ended = true,
-            Next::Failed(status) => self.fail(out, &status),
-            Next::Event(event) => {
-                if let Err(status) = self.line(out, &event) {
-                    self.fail(out, &status);
-                }
-            }
-        }
+    fn framed(&mut self, found: Next) -> Option<Bytes> {
+        let frame = match found {
+            Next::End => None,
+            Next::Failed(status) => Some(Err(status)),
+            Next::Event(event) => Some(self.frame(&event)),
+        };
+        self.ended = !matches!(frame, Some(Ok(_)));
+        frame.map(|frame| frame.unwrap_or_else(|status| self.style.failure(&status)))
     }
 
     async fn next(&mut self) -> Next {
@@ -120,42 +125,53 @@ impl State {
         }
     }
 
-    fn line(&mut self, out: &mut BytesMut, event: &WatchEvent) -> Result<(), Status> {
-        if self.style.accepted.encoding == Encoding::Protobuf {
-            let object = match self.style.accepted.shape {
-                Shape::Metadata => protobuf::partial(self.style.table.api_version, &event.object)?,
-                _ => protobuf::object(&self.style.messages, &self.style.resource, &event.object)?,
-            };
-            out.put_slice(&protobuf::event(event.kind.as_str(), &object));
-            return Ok(());
-        }
-        let object = match (self.style.accepted.shape, event.kind) {
-            (Shape::Object, _) => event.object.clone(),
-            (Shape::Metadata, _) => metadata_only(&event.object, self.style.table)?,
-            (Shape::Table, EventKind::Bookmark) => bookmark_table(event, self.style.table.api_version),
-            (Shape::Table, _) => {
-                let no_headers = std::mem::replace(&mut self.headers_sent, true);
-                let with = TableOptions { no_headers, ..self.style.table };
-                table_of(&self.style.resource, &event.object, self.style.world.clock.now(), with)?
-            }
+    fn frame(&mut self, event: &WatchEvent) -> Result<Bytes, Status> {
+        let style = &self.style;
+        let is_row = style.accepted.shape == Shape::Table && event.kind != EventKind::Bookmark;
+        let no_headers = is_row && std::mem::replace(&mut self.headers_sent, true);
+        let table = TableOptions { no_headers, ..style.table };
+        let Some(record) = event.shared() else { return style.frame(event, table) };
+        let source = FrameSource {
+            record: Arc::clone(record),
+            resource: Arc::clone(&style.resource),
+            form: (event.kind, style.accepted, table),
+            second: if is_row { style.world.clock.now().0 / 1_000_000 } else { 0 },
         };
-        put(out, event.kind.as_str(), &object);
-        Ok(())
-    }
-
-    fn fail(&mut self, out: &mut BytesMut, status: &Status) {
-        let status = status.to_value().to_string();
-        let message = protobuf::plain(status.as_bytes()).ok().flatten();
-        match message.filter(|_| self.style.accepted.encoding == Encoding::Protobuf) {
-            Some(message) => out.put_slice(&protobuf::event("ERROR", &message)),
-            None => put(out, "ERROR", status.as_bytes()),
-        }
-        self.ended = true;
+        style.frames.get(source, || style.frame(event, table))
     }
 }
 
-fn bookmark_table(event: &WatchEvent, api_version: &str) -> Bytes {
-    let text = String::from_utf8_lossy(&event.object);
+impl Style {
+    fn frame(&self, event: &WatchEvent, table: TableOptions) -> Result<Bytes, Status> {
+        let object = event.object(&self.resource)?;
+        if self.accepted.encoding == Encoding::Protobuf {
+            let object = match self.accepted.shape {
+                Shape::Metadata => protobuf::partial(table.api_version, &object)?,
+                _ => protobuf::object(&self.messages, &self.resource, &object)?,
+            };
+            return Ok(protobuf::event(event.kind.as_str(), &object).into());
+        }
+        let object = match (self.accepted.shape, event.kind) {
+            (Shape::Object, _) => object,
+            (Shape::Metadata, _) => metadata_only(&object, table)?,
+            (Shape::Table, EventKind::Bookmark) => bookmark_table(event, &object, table.api_version),
+            (Shape::Table, _) => table_of(&self.resource, &object, self.world.clock.now(), table)?,
+        };
+        Ok(line(event.kind.as_str(), &object))
+    }
+
+    fn failure(&self, status: &Status) -> Bytes {
+        let status = status.to_value().to_string();
+        let message = protobuf::plain(status.as_bytes()).ok().flatten();
+        match message.filter(|_| self.accepted.encoding == Encoding::Protobuf) {
+            Some(message) => protobuf::event("ERROR", &message).into(),
+            None => line("ERROR", status.as_bytes()),
+        }
+    }
+}
+
+fn bookmark_table(event: &WatchEvent, object: &[u8], api_version: &str) -> Bytes {
+    let text = String::from_utf8_lossy(object);
     let table = format!(
         r#"{{"kind":"Table","apiVersion":"{api_version}","metadata":{{"resourceVersion":"{}"}},"columnDefinitions":[],"rows":[{{"cells":[],"object":{text}}}]}}"#,
         event.revision
@@ -163,11 +179,6 @@ fn bookmark_table(event: &WatchEvent, api_version: &str) -> Bytes {
     table.into()
 }
 
-fn put(out: &mut BytesMut, kind: &str, object: &[u8]) {
-    out.reserve(object.len() + 40);
-    out.put_slice(br#"{"type":""#);
-    out.put_slice(kind.as_bytes());
-    out.put_slice(br#"","object":"#);
-    out.put_slice(object);
-    out.put_slice(b"}\n");
+fn line(kind: &str, object: &[u8]) -> Bytes {
+    [br#"{"type":""#, kind.as_bytes(), br#"","object":"#, object, b"}\n"].concat().into()
 }

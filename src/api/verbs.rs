@@ -352,6 +352,7 @@ impl Request<'_> {
             resource: Arc::clone(resource),
             accepted,
             messages: Arc::clone(&self.service.messages),
+            frames: Arc::clone(&self.service.frames),
             table,
             bookmarks: options.bookmarks,
             timeout,

@@ -12,6 +12,7 @@ mod tests;
 mod views;
 
 use std::any::Any;
+use std::borrow::Cow;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
@@ -38,14 +39,28 @@ pub struct DecodeError {
     pub reason: String,
 }
 
+/// The annotation in which kubectl keeps a copy of the whole object.
+const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
+
+/// Has the JSON of objects that do not hold it.
+pub trait JsonSource: Send + Sync {
+    /// That of a version, or of a later one where it is forgotten; `None` where the object is gone.
+    fn json(&self, key: &ObjectKey, revision: Revision) -> Option<Bytes>;
+}
+
+#[derive(Clone)]
+enum StoredJson {
+    Held(Bytes),
+    In(Arc<dyn JsonSource>),
+}
+
 /// One version of an object.
 pub struct Object {
     /// Where it lives.
     pub key: ObjectKey,
     /// Its version.
     pub revision: Revision,
-    /// Its JSON, as stored.
-    pub bytes: Bytes,
+    json: StoredJson,
     /// Its metadata; of an unreadable object, what could be read of it.
     pub meta: Metadata,
     node: Option<String>,
@@ -67,7 +82,7 @@ impl Object {
         Self {
             key,
             revision,
-            bytes,
+            json: StoredJson::Held(bytes),
             meta: head.metadata,
             node,
             ended,
@@ -86,15 +101,34 @@ impl Object {
         if let Some(fault) = object.fault() { Err(fault) } else { Ok(object) }
     }
 
+    /// The same version with its metadata alone; the rest is read from `source` when somebody asks.
+    #[must_use]
+    pub fn left_in(mut self, source: Arc<dyn JsonSource>) -> Self {
+        self.meta.annotations.iter_mut().for_each(|all| drop(all.remove(LAST_APPLIED)));
+        Self { json: StoredJson::In(source), ..self }
+    }
+
+    fn bytes(&self) -> Option<Cow<'_, Bytes>> {
+        match &self.json {
+            StoredJson::Held(bytes) => Some(Cow::Borrowed(bytes)),
+            StoredJson::In(source) => source.json(&self.key, self.revision).map(Cow::Owned),
+        }
+    }
+
+    /// Whether its JSON has this text anywhere: cheaper than decoding what mostly is not there.
+    pub fn mentions(&self, text: &str) -> bool {
+        self.bytes().is_some_and(|bytes| memchr::memmem::find(&bytes, text.as_bytes()).is_some())
+    }
+
     /// The same version, which turned out to be unreadable.
     #[must_use]
     pub fn unreadable(&self, reason: &str) -> Self {
-        let (key, bytes, meta) = (self.key.clone(), self.bytes.clone(), self.meta.clone());
+        let (key, json, meta) = (self.key.clone(), self.json.clone(), self.meta.clone());
         let fault = Some(reason.chars().take(MAX_REASON).collect());
         Self {
             key,
             revision: self.revision,
-            bytes,
+            json,
             meta,
             node: None,
             ended: false,
@@ -164,8 +198,9 @@ impl Object {
     }
 
     fn read_with<T>(&self, read: fn(&[u8]) -> serde_json::Result<T>) -> Result<T, DecodeError> {
-        read(&managed_span::strip(&self.bytes))
-            .map_err(|error| DecodeError { key: self.key.clone(), reason: error.to_string() })
+        let fault = |reason| DecodeError { key: self.key.clone(), reason };
+        let bytes = self.bytes().ok_or_else(|| fault("it was deleted meanwhile".to_owned()))?;
+        read(&managed_span::strip(&bytes)).map_err(|error| fault(error.to_string()))
     }
 
     /// The untyped view, for changing and writing back.

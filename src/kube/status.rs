@@ -1,7 +1,5 @@
 //! The `Status` object: every failure that a client sees.
 
-#![allow(clippy::indexing_slicing, reason = "a field of a JSON object that is made here")]
-
 use std::fmt;
 
 use serde_json::{Value, json};
@@ -224,11 +222,11 @@ impl Status {
             "message": self.message, "reason": self.reason.to_string(), "code": self.code,
         });
         if let Some(token) = &self.continue_token {
-            body["metadata"] = json!({ "continue": token });
+            crate::json::set(&mut body, "metadata", json!({ "continue": token }));
         }
         let details = self.details();
         if self.about.is_some() || details.as_object().is_some_and(|details| !details.is_empty()) {
-            body["details"] = details;
+            crate::json::set(&mut body, "details", details);
         }
         body
     }

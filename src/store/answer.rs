@@ -152,6 +152,9 @@ impl Store {
     #[fault("acknowledge-before-durable", (&answer, last) => (&answer, None))]
     async fn append(&self, from: &str, mut request: AppendEntriesRequest<Types>) -> PeerAnswer {
         let leader = request.vote.leader_id.node_id;
+        if !request.entries.is_empty() {
+            self.inner.shared.backlog.room(super::backlog::APPEND_WAITS).await;
+        }
         let lacks_room = self.lacks_room(&request.entries).await;
         if lacks_room {
             // The rest is a heartbeat. Its leader sends the entries again: there may be room then.

@@ -3,6 +3,7 @@
 use futures::future::BoxFuture;
 use openraft::{Entry, EntryPayload};
 
+use super::backlog::COMMIT_WAITS;
 use super::dedup::TxnId;
 use super::forward::{ForwardTarget, Search};
 use super::handle::{COMMIT_BYTES, DELETE_ROOM, TXN_BYTES};
@@ -148,8 +149,12 @@ impl Store {
         }
     }
 
-    /// With a full disk only transactions that add nothing pass, into the room that was allocated ahead.
+    /// With a full disk only transactions that add nothing pass, into the room that was allocated ahead. All wait where the
+    /// checkpoints are behind.
     async fn check_room(&self, txn: &Txn, size: usize) -> Result<(), Error> {
+        if !self.inner.shared.backlog.room(COMMIT_WAITS).await {
+            return Err(Error::Busy);
+        }
         let space = self.room().await;
         if !space.full {
             return Ok(());

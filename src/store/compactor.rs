@@ -17,7 +17,7 @@ use super::raft::{Consensus, LogCommand};
 use super::writer::WriterState;
 use shoal_model::Revision;
 
-/// Least time between two looks, however much is written.
+/// Least time between two looks, unless writers are about to wait for a checkpoint.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// First and longest wait before the state is persisted again where that failed; it doubles. Each try may write as much as
 /// the disk has left.
@@ -33,8 +33,6 @@ struct Compactor {
     options: StoreOptions,
     /// When each revision was the newest, oldest first.
     marks: VecDeque<(Instant, Revision)>,
-    /// Log size that the last snapshot left behind.
-    kept_bytes: u64,
     /// Where that failed of late: when it is tried again, and the wait before.
     again: Option<(Instant, Duration)>,
 }
@@ -48,7 +46,6 @@ pub(super) fn start(inner: &Inner, options: &StoreOptions) {
         pins: inner.pins.clone(),
         options: options.clone(),
         marks: VecDeque::new(),
-        kept_bytes: 0,
         again: None,
     };
     let applied = inner.applied.subscribe();
@@ -85,7 +82,11 @@ impl Compactor {
     async fn run(mut self, mut applied: watch::Receiver<Revision>) {
         loop {
             self.look().await;
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::select! {
+                biased;
+                () = self.shared.backlog.urgent() => continue,
+                () = tokio::time::sleep(LOOK_EVERY) => {}
+            }
             let due = self.marks.front().map(|(at, _)| *at + self.options.history_age);
             tokio::select! {
                 biased;
@@ -104,19 +105,17 @@ impl Compactor {
         {
             let _ = self.consensus.propose(LogCommand::Compact(revision)).await;
         }
-        let bytes = self.shared.space.lock().bytes;
-        let due = self.options.snapshot_bytes;
-        let full = self.shared.space.lock().full && bytes > self.kept_bytes + self.options.segment_bytes;
+        let is_full = self.shared.space.lock().full;
+        let due = if is_full { self.options.segment_bytes } else { u64::MAX }.min(self.options.snapshot_bytes);
         let waits = self.again.is_some_and(|(at, _)| now < at);
-        if (bytes > self.kept_bytes + due || full) && !waits {
-            self.persist(bytes).await;
+        if self.shared.backlog.bytes() > due && !waits {
+            self.persist().await;
         }
-        self.kept_bytes = self.kept_bytes.min(self.shared.space.lock().bytes);
     }
 
-    async fn persist(&mut self, log_bytes: u64) {
-        match self.consensus.snapshot(self.options.segment_bytes).await {
-            Ok(()) => (self.kept_bytes, self.again) = (log_bytes, None),
+    async fn persist(&mut self) {
+        match self.shared.backlog.shorten(self.consensus.snapshot(self.options.segment_bytes)).await {
+            Ok(()) => self.again = None,
             Err(error) => {
                 let wait = self.again.map_or(AGAIN_AFTER.0, |(_, wait)| (wait * 2).min(AGAIN_AFTER.1));
                 self.again = Some((Instant::now() + wait, wait));

@@ -24,7 +24,6 @@ use super::rounds::Rounds;
 use super::side::SideStore;
 use super::stats::Stats;
 use super::wakes::Wakes;
-use super::watch::News;
 use super::writer::{WriterEnded, WriterState};
 use super::{Error, Record, Watch};
 use shoal_fault::fault;
@@ -211,29 +210,20 @@ impl Store {
     ///
     /// # Errors
     /// [`Error::Compacted`], [`Error::Future`].
+    #[fault("watch-skips-on-resume",
+        before Ok => return Ok(self.watch_retained(scope, Revision(from.0 + 1).min(self.revision()), news)))]
     pub fn watch(&self, scope: Scope, from: Revision) -> Result<Watch, Error> {
         // Before anything is looked at: what changes from now on is told.
-        let told = match &scope.resource {
+        let news = match &scope.resource {
             Some(resource) => self.inner.wakes.subscribe(resource),
             None => self.inner.applied.subscribe(),
         };
-        self.watch_when(scope, from, News { told, looked: None })
-    }
-
-    /// Like [`Store::watch`], for who knows better when there is something to see. `news` must tell every some hundred
-    /// revisions how far all is, and end with the store.
-    ///
-    /// # Errors
-    /// As [`Store::watch`].
-    #[fault("watch-skips-on-resume",
-        before Ok => return Ok(self.watch_retained(scope, Revision(from.0 + 1).min(self.revision()), news)))]
-    pub fn watch_when(&self, scope: Scope, from: Revision, news: News) -> Result<Watch, Error> {
         self.inner.state.read().check_retained(from)?;
         Ok(self.watch_retained(scope, from, news))
     }
 
     #[fault("watch-repeats-on-resume", from => Revision(from.0.saturating_sub(1)))]
-    fn watch_retained(&self, scope: Scope, from: Revision, news: News) -> Watch {
+    fn watch_retained(&self, scope: Scope, from: Revision, news: watch::Receiver<Revision>) -> Watch {
         Watch::new(scope, from, self.inner.state.clone(), news, self.inner.failed.subscribe())
     }
 

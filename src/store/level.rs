@@ -19,6 +19,8 @@ pub const RESERVE: u32 = 4;
 pub const WORKERS: u32 = 5;
 /// From here on events are kept off the log; see [`super::side`].
 pub const SIDE_STORES: u32 = 6;
+/// From here on transactions may charge a budget; see [`OpAction::Disrupt`](super::OpAction::Disrupt).
+pub const DISRUPT: u32 = 6;
 
 /// What this process can do. Builds for tests may be told of less: an older release then meets a newer cluster.
 pub fn able() -> u32 {

@@ -4,7 +4,7 @@
 //! Rooms: `txn` what can be asked, `record` what is kept, `watch` ordered changes, `log` the raft log in segments,
 //! `writer` the one that writes it, `mvcc` the state machine's memory, `persisted` its directory, `table` its rows, `image` all of it
 //! as bytes, `checked_file` small files, `raft` the openraft glue,
-//! `compactor` compaction and snapshots, `open` starts it all, `handle` the public face, `mutant` planted faults,
+//! `compactor` compaction and snapshots, `backlog` the log beyond them, `open` starts it all, `handle` the public face, `mutant` planted faults,
 //! `reads` gets and lists, `commit` the way of a write, `dedup` what keeps a repeated one from being done twice.
 //!
 //! `backup` all of it as a file. `level` what all replicas can do. `digest` what they made of the log, compared;
@@ -20,6 +20,7 @@
 
 pub mod alarms;
 mod answer;
+mod backlog;
 pub mod backup;
 mod checked_file;
 mod cluster;
@@ -71,11 +72,12 @@ pub use open::{Driver, Role, StoreOptions};
 pub use quorum_contact::{Freshness, LOST_AFTER, Lost, Silence};
 pub use raft::peers::{Alone, PeerAnswer, PeerRequest, Peers};
 pub use raft::{FIRST_VOTER, Peer, Replica, ReplicaRole};
+pub use reads::VersionReader;
 pub use record::{Change, ChangeKind, Record};
 pub use resource_store::ResourceStore;
 pub use stats::Stats;
 pub use survey::{Answered, ReplicaSurvey};
-pub use txn::{Committed, Expect, Fence, Op, OpAction, Reservation, Txn};
+pub use txn::{Committed, Disruption, Expect, Fence, Op, OpAction, Reservation, Txn};
 pub use watch::Watch;
 pub use worker::{CopyUpdate, WORKER};
 

@@ -132,6 +132,7 @@ impl Mvcc {
             };
             let fits = match &op.action {
                 OpAction::Reserve(amounts) => self.get(&op.key).is_none_or(|record| reserve::fits(&record, amounts)),
+                OpAction::Disrupt(_) => self.get(&op.key).is_some_and(|record| reserve::allows_disruption(&record)),
                 _ => true,
             };
             if !(fits && holds) {
@@ -147,7 +148,8 @@ impl Mvcc {
         }
         let previous = self.get(&op.key);
         let (kind, record) = match (&op.action, &previous) {
-            (OpAction::Check, _) | (OpAction::Delete | OpAction::Reserve(_), None) => return,
+            (OpAction::Check, _) | (OpAction::Delete | OpAction::Reserve(_) | OpAction::Disrupt(_), None) => return,
+            (OpAction::Disrupt(one), Some(last)) => (ChangeKind::Updated, reserve::disrupted(last, one, revision)),
             (OpAction::Reserve(amounts), Some(last)) => {
                 (ChangeKind::Updated, reserve::counted(last, amounts, revision))
             }
@@ -180,7 +182,8 @@ impl Mvcc {
         self.read(key, NEWEST)
     }
 
-    fn read(&self, key: &ObjectKey, at: Revision) -> Option<Arc<Record>> {
+    /// What a read at `at` sees of the versions that are left.
+    pub(crate) fn read(&self, key: &ObjectKey, at: Revision) -> Option<Arc<Record>> {
         let version = self.keys.get(key)?.at(at)?;
         match &version.value {
             ValuePlace::Deleted => None,

@@ -9,6 +9,7 @@ use rand::RngCore as _;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 
+use super::backlog::Backlog;
 use super::contacts::Contacts;
 use super::dedup::Tickets;
 use super::encryption::Keyring;
@@ -76,6 +77,8 @@ pub struct StoreOptions {
     pub reserve_segments: usize,
     /// Bytes of log after which what it changed is written to the table, and the log dropped.
     pub snapshot_bytes: u64,
+    /// Bytes of log beyond the last checkpoint at which writers wait for the next; at least twice [`Self::snapshot_bytes`] counts.
+    pub backlog_bytes: u64,
     /// Whether the objects of a resource stay in memory once the table has them.
     pub is_resident: fn(&str) -> bool,
     /// Bytes of the others that are kept in memory.
@@ -109,7 +112,8 @@ impl StoreOptions {
             driver: Driver::Thread,
             segment_bytes: 16 * 1024 * 1024,
             reserve_segments: 8,
-            snapshot_bytes: 64 * 1024 * 1024,
+            snapshot_bytes: 32 * 1024 * 1024,
+            backlog_bytes: 64 * 1024 * 1024,
             is_resident,
             cache_bytes: 64 * 1024 * 1024,
             history_bytes: 64 * 1024 * 1024,
@@ -160,6 +164,7 @@ impl Store {
             latency: parking_lot::Mutex::default(),
             recent: parking_lot::Mutex::default(),
             space: parking_lot::Mutex::default(),
+            backlog: Backlog::new(log.bytes(), options.backlog_bytes.max(options.snapshot_bytes.saturating_mul(2))),
             disk,
             dir,
             keys: files.home().keys.clone(),

@@ -1,14 +1,42 @@
 //! Reads of this replica's state: one object, a count, a page, all of a scope.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
+use parking_lot::RwLock;
 use tokio::time::Instant;
 
 use super::handle::Page;
-use super::{Error, Record, Store};
+use super::mvcc::Mvcc;
+use super::{Error, Record, Store, WORKER};
 use shoal_model::{ObjectKey, Revision, Scope};
 
+/// Reads versions for whoever keeps their keys and not their values. It does not keep the store open.
+pub struct VersionReader {
+    state: Weak<RwLock<Mvcc>>,
+    is_resident: fn(&str) -> bool,
+}
+
+impl VersionReader {
+    /// Whether the store keeps the objects of a resource in memory anyway.
+    pub fn is_resident(&self, resource: &str) -> bool {
+        (self.is_resident)(resource)
+    }
+
+    /// The version that `revision` made. Where that was replaced and is compacted away, the newest one; `None` where the object is gone.
+    pub fn get(&self, key: &ObjectKey, revision: Revision) -> Option<Arc<Record>> {
+        let state = self.state.upgrade()?;
+        let state = state.read();
+        state.read(key, revision).or_else(|| state.get(key))
+    }
+}
+
 impl Store {
+    /// `None` on a worker, whose copy is in memory.
+    pub fn versions(&self) -> Option<VersionReader> {
+        let is_resident = self.inner.consensus.machine().home().is_resident;
+        (self.inner.raft_id != WORKER).then(|| VersionReader { state: Arc::downgrade(&self.inner.state), is_resident })
+    }
+
     /// One object, now.
     pub fn get(&self, key: &ObjectKey) -> Option<Arc<Record>> {
         self.inner.state.read().get(key)

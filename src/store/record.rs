@@ -1,6 +1,7 @@
 //! What the store keeps for a key, and one committed change of it.
 
 use std::borrow::Cow;
+use std::ops::Range;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -87,6 +88,8 @@ pub struct Decoded {
     terminating: Known,
     /// Path and text of the field that was asked for first. Thousands may select on it.
     field: OnceLock<Box<(Box<str>, Box<str>)>>,
+    /// Where its labels are in the value.
+    labels: OnceLock<Range<u32>>,
 }
 
 impl Decoded {
@@ -98,6 +101,24 @@ impl Decoded {
     /// Remembers what was found out.
     pub fn set(&self, readable: bool) {
         self.readable.set(readable);
+    }
+
+    /// Where the labels are in the value, by `find` where that is not remembered.
+    ///
+    /// # Errors
+    /// Those of `find`.
+    pub fn labels<E>(&self, find: impl FnOnce() -> Result<Range<u32>, E>) -> Result<Range<u32>, E> {
+        if let Some(known) = self.labels.get() {
+            return Ok(known.clone());
+        }
+        let found = find()?;
+        Ok(self.labels.get_or_init(|| found).clone())
+    }
+
+    /// The same of a value whose bytes have moved.
+    #[must_use]
+    pub fn moved(&self) -> Self {
+        Self { labels: OnceLock::new(), ..self.clone() }
     }
 
     /// The text of the field at `path`, by `read` where it is not remembered.

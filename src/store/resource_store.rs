@@ -8,7 +8,6 @@ use tokio::time::Instant;
 
 use super::handle::Page;
 use super::side::{SideStats, SideStore};
-use super::watch::News;
 use super::{Committed, Error, Freshness, Record, Store, Txn, Watch};
 use shoal_model::{ObjectKey, ResourceId, Revision, Scope};
 
@@ -118,8 +117,7 @@ impl<'a> ResourceStore<'a> {
         let Some(side) = self.side() else { return self.store.watch(scope, from) };
         let copy = side.copy.lock();
         copy.check_retained(from)?;
-        let news = News { told: copy.subscribe(), looked: None };
-        Ok(Watch::new(scope, from, copy.state.clone(), news, self.store.inner.failed.subscribe()))
+        Ok(Watch::new(scope, from, copy.state.clone(), copy.subscribe(), self.store.inner.failed.subscribe()))
     }
 
     /// See [`Store::commit`]. In a side store it changes one object, and is not durable when it is answered.

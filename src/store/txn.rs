@@ -76,6 +76,10 @@ pub enum OpAction {
     /// that, the transaction fails like a compare; who gives back always may. Any number of transactions can do so at once: none
     /// has to know what the others left. An absent key stays so. Only from feature level [`super::level::RESERVE`] on.
     Reserve(Vec<Reservation>),
+    /// The same for a disruption budget: takes one of `status.disruptionsAllowed` and notes the pod in `status.disruptedPods`. Fails
+    /// like a compare where none is left, the status is of an older generation, or the budget is absent. Only from feature level
+    /// [`super::level::DISRUPT`] on.
+    Disrupt(Disruption),
 }
 
 impl OpAction {
@@ -85,6 +89,7 @@ impl OpAction {
             Self::Put { value, .. } => value.len(),
             Self::Delete | Self::Check => 0,
             Self::Reserve(amounts) => amounts.iter().map(|one| one.name.len() + one.amount.len()).sum(),
+            Self::Disrupt(one) => one.pod.len() + one.time.len(),
         }
     }
 }
@@ -96,6 +101,15 @@ pub struct Reservation {
     pub name: String,
     /// A quantity, below zero where it is given back.
     pub amount: String,
+}
+
+/// An eviction that a budget is charged with.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Disruption {
+    /// The pod's name.
+    pub pod: String,
+    /// When it was granted, as RFC 3339 has it.
+    pub time: String,
 }
 
 /// The right to write as a control actor.

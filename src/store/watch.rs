@@ -1,7 +1,6 @@
 //! Ordered changes to subscribers.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::RwLock;
 use tokio::sync::watch;
@@ -39,27 +38,11 @@ pub struct Watch {
     reached: Revision,
     told: Revision,
     state: Arc<RwLock<Mvcc>>,
-    news: News,
+    /// The newest revision that concerns its resource.
+    news: watch::Receiver<Revision>,
     /// Whether it was told nothing yet of what is there.
     fresh: bool,
     failed: watch::Receiver<Option<Error>>,
-}
-
-/// How a watch hears that there may be something for it.
-pub struct News {
-    /// The newest revision that concerns it, as far as somebody has looked.
-    pub told: watch::Receiver<Revision>,
-    /// Up to which revision somebody has looked, where that is known: of what is not told up to there, nothing concerns it.
-    pub looked: Option<Arc<AtomicU64>>,
-}
-
-impl News {
-    /// The newest revision that concerns it, and how far it needs not look where that is nothing new.
-    fn read(&mut self) -> (Revision, Revision) {
-        // In this order: whatever is told is told before it counts as looked at.
-        let looked = self.looked.as_ref().map_or(0, |looked| looked.load(Ordering::Acquire));
-        (*self.told.borrow_and_update(), Revision(looked))
-    }
 }
 
 /// What a watch yields: the changes after the last batch, and the revision they reach to (a bookmark: nothing of the
@@ -77,7 +60,7 @@ impl Watch {
         scope: Scope,
         from: Revision,
         state: Arc<RwLock<Mvcc>>,
-        news: News,
+        news: watch::Receiver<Revision>,
         failed: watch::Receiver<Option<Error>>,
     ) -> Self {
         Self { scope, reached: from, told: from, state, news, fresh: true, failed }
@@ -94,27 +77,30 @@ impl Watch {
         self.reached
     }
 
+    /// Goes on after `revision`, for who knows that nothing up to there is of interest.
+    pub fn skip_to(&mut self, revision: Revision) {
+        self.reached = self.reached.max(revision);
+    }
+
     /// Waits for the next changes. Cancel-safe. A batch without changes comes about every [`BOOKMARK_EVERY`] revisions.
     ///
     /// # Errors
     /// [`Error::Compacted`] where the subscriber fell too far behind, [`Error::Unavailable`] where the store stopped.
     pub async fn next(&mut self) -> Result<Batch, Error> {
         loop {
-            let (told, looked) = self.news.read();
+            let told = *self.news.borrow_and_update();
             // After each batch there is mostly nothing more: thousands of watchers need not ask the state for that.
             if self.fresh || told > self.reached {
                 if let Some(batch) = self.poll()? {
                     return Ok(batch);
                 }
                 self.fresh = false;
-            } else {
-                self.reached = self.reached.max(looked);
             }
             // One thing to wait for, not two: thousands of watchers do so at every change. See [`fail`].
             if self.failed.borrow().is_some() {
                 return Err(Error::Unavailable);
             }
-            self.news.told.changed().await.map_err(|_| Error::Unavailable)?;
+            self.news.changed().await.map_err(|_| Error::Unavailable)?;
         }
     }
 

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
+use super::backlog::Backlog;
 use super::encryption::Keyring;
 use super::log::Log;
 use super::log::frame::{LogRecord, RecordKind};
@@ -80,6 +81,8 @@ pub struct WriterState {
     pub recent: Mutex<Recent>,
     /// Figures of the log's files.
     pub space: Mutex<Space>,
+    /// What of them no checkpoint has.
+    pub backlog: Backlog,
     /// Files, to read from.
     pub disk: Arc<dyn Disk>,
     /// Where the segments are.
@@ -193,7 +196,9 @@ impl Writer {
         if records.is_empty() {
             return self.log.note(committed);
         }
+        let before = self.log.bytes();
         self.log.append(&records, committed)?;
+        self.shared.backlog.add(self.log.bytes().saturating_sub(before));
         if records.iter().any(|record| record.kind == RecordKind::Purge) {
             self.log.trim()?;
             self.look_after = None;

@@ -18,7 +18,7 @@ use shoal_plan::{Controller, Follows, Projection, Snapshot};
 use shoal_store::{self as store, Change, ChangeKind, Record, Store};
 
 use crate::held::Held;
-use crate::stored::Stored as _;
+use crate::stored::{StoreSource, Stored as _};
 use crate::subscription::{ChangedObject, Subscribers, Subscription};
 
 /// Why the cache stopped following. What it holds stays readable, but old.
@@ -43,6 +43,8 @@ pub struct ObjectCache {
     /// Told when somebody begins or ceases to follow something.
     follows: Arc<Notify>,
     subscribers: Subscribers,
+    /// Of objects that the store does not keep in memory, the copy has the metadata alone.
+    source: RwLock<Option<Arc<StoreSource>>>,
     /// How many objects cannot be decoded.
     unreadable: Gauge<i64, AtomicI64>,
 }
@@ -68,6 +70,7 @@ impl ObjectCache {
             held: RwLock::default(),
             follows: Arc::default(),
             subscribers: Subscribers::default(),
+            source: RwLock::default(),
             unreadable: Gauge::default(),
         }
     }
@@ -179,8 +182,8 @@ impl ObjectCache {
         let mut held = self.held.write();
         let (wanted, at) = (self.followed(), self.snapshot().revision());
         for scope in wanted.beyond(&held) {
-            let page = store.list(&scope, Some(at), None, 0)?;
-            let objects: Vec<Arc<Object>> = page.records.iter().map(|record| read(record)).collect();
+            let mut objects = Vec::new();
+            store.scan(&scope, Some(at), |record| objects.push(self.read(&record)))?;
             self.change(|snapshot| objects.into_iter().for_each(|object| snapshot.put(object)));
         }
         if !held.beyond(&wanted).is_empty() {
@@ -202,17 +205,18 @@ impl ObjectCache {
     pub fn relist(&self, store: &Store) -> Result<Revision, Error> {
         let mut held = self.held.write();
         *held = self.followed();
-        let mut kept = Vec::new();
+        *self.source.write() = store.versions().map(|versions| Arc::new(StoreSource(versions)));
+        let (known, mut present, mut changed) = (self.snapshot(), BTreeSet::new(), Vec::new());
         let revision = store.scan(&Scope::ALL, None, |record| {
-            kept.extend((held.covers(&record.key) || !record.is_readable()).then_some(record));
-        })?;
-        let present: BTreeSet<ObjectKey> = kept.iter().map(|record| record.key.clone()).collect();
-        self.change(|snapshot| {
-            for record in &kept {
-                if snapshot.get(&record.key).is_none_or(|object| object.revision != record.modified) {
-                    snapshot.put(read(record));
-                }
+            if held.covers(&record.key) || !record.is_readable() {
+                present.insert(record.key.clone());
+                let is_known = known.get(&record.key).is_some_and(|object| object.revision == record.modified);
+                changed.extend((!is_known).then(|| self.read(&record)));
             }
+        })?;
+        drop(known);
+        self.change(|snapshot| {
+            changed.into_iter().for_each(|object| snapshot.put(object));
             for key in snapshot.keys_outside(&present) {
                 snapshot.remove(&key);
             }
@@ -227,7 +231,7 @@ impl ObjectCache {
     /// Takes in changes that the store made, up to `revision`.
     pub fn apply(&self, changes: &[Arc<Change>], revision: Revision) {
         // Before the copy is locked: readers wait for it.
-        let objects: Vec<Arc<Object>> = changes.iter().map(|change| read(&change.record)).collect();
+        let objects: Vec<Arc<Object>> = changes.iter().map(|change| self.read(&change.record)).collect();
         self.compile(changes, &objects);
         let mut noted = Vec::with_capacity(changes.len());
         let held = self.held.read().clone();
@@ -283,6 +287,17 @@ impl ObjectCache {
         }
     }
 
+    fn read(&self, record: &Record) -> Arc<Object> {
+        let object = record.object();
+        if let Some(fault) = object.fault() {
+            tell_of(&fault);
+        }
+        Arc::new(match &*self.source.read() {
+            Some(source) => source.lighten(object),
+            None => object,
+        })
+    }
+
     fn tell(&self, noted: &[ChangedObject]) {
         if !noted.is_empty() {
             self.subscribers.tell(|changes, follows| changes.note(noted, follows));
@@ -294,14 +309,6 @@ impl ObjectCache {
 fn node_object(snapshot: &Snapshot, name: &str) -> Option<Arc<Object>> {
     let own = || snapshot.nodes().get(name).and_then(|_| snapshot.list(id::NODES, None).next());
     snapshot.get(&ObjectKey::new(id::NODES, "", name)).or_else(own).cloned()
-}
-
-fn read(record: &Record) -> Arc<Object> {
-    let object = Arc::new(record.object());
-    if let Some(fault) = object.fault() {
-        tell_of(&fault);
-    }
-    object
 }
 
 /// Once a version: whatever is wrong with it stays so.

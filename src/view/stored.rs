@@ -1,7 +1,11 @@
 //! Stored records as objects.
 
-use shoal_kube::object::Object;
-use shoal_store::Record;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use shoal_kube::object::{JsonSource, Object};
+use shoal_model::{ObjectKey, Revision};
+use shoal_store::{Record, VersionReader};
 
 /// A record as the object that it holds.
 pub trait Stored {
@@ -21,5 +25,22 @@ impl Stored for Record {
 
     fn is_readable(&self) -> bool {
         self.decoded.get().unwrap_or_else(|| self.object().is_readable())
+    }
+}
+
+/// The store, as where the JSON of objects stays that it keeps on the disk.
+pub(crate) struct StoreSource(pub VersionReader);
+
+impl StoreSource {
+    /// `object` as the read model keeps it.
+    pub fn lighten(self: &Arc<Self>, object: Object) -> Object {
+        let is_held = self.0.is_resident(&object.key.resource) || !object.is_readable();
+        if is_held { object } else { object.left_in(self.clone()) }
+    }
+}
+
+impl JsonSource for StoreSource {
+    fn json(&self, key: &ObjectKey, revision: Revision) -> Option<Bytes> {
+        self.0.get(key, revision).map(|record| record.value.clone())
     }
 }

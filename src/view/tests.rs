@@ -120,3 +120,30 @@ async fn a_subscriber_begins_when_everything_that_it_follows_is_there() {
     assert_eq!((early.objects.len(), early.everything, late.objects.len(), late.everything), (0, false, 1, false));
     store.close().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn of_what_the_store_keeps_on_the_disk_the_cache_has_the_metadata_and_reads_the_rest_there() {
+    let dir = tempfile::tempdir().unwrap();
+    let (store, cache) = (open(dir.path()).await, ObjectCache::default());
+    for kind in [KINDS[1], KINDS[3]] {
+        store.commit(write(kind, "a", true)).await.unwrap();
+    }
+    cache.relist(&store).unwrap();
+    let snapshot = cache.snapshot();
+    let version = |resource| {
+        let value = snapshot.get(&ObjectKey::new(resource, "default", "a")).unwrap().value().ok()?;
+        Some(Revision(value["metadata"]["resourceVersion"].as_str()?.parse().unwrap()))
+    };
+    let first = store.revision();
+    let second = store.commit(write(KINDS[3], "a", true)).await.unwrap().revision;
+    assert_eq!(version(id::CONFIG_MAPS), Some(first));
+    store.compact(second).await.unwrap();
+    store.snapshot().await.unwrap();
+    assert_eq!(version(id::CONFIG_MAPS), Some(second), "the first is forgotten, and the cache had no copy");
+    for kind in [KINDS[1], KINDS[3]] {
+        store.commit(remove(kind, "a")).await.unwrap();
+    }
+    store.compact(store.revision()).await.unwrap();
+    assert!(version(id::CONFIG_MAPS).is_none() && version(id::PODS).is_some());
+    store.close().await;
+}

@@ -246,7 +246,7 @@ impl Controller for Choosy {
         now: Timestamp,
         rng: &mut dyn RngCore,
     ) -> Result<Plan, DecodeError> {
-        let is_bad = |object: &&Arc<Object>| object.bytes.windows(3).any(|part| part == b"bad");
+        let is_bad = |object: &&Arc<Object>| object.mentions("bad");
         if let Some(object) = snapshot.list(id::CONFIG_MAPS, None).find(is_bad) {
             return Err(DecodeError { key: object.key.clone(), reason: "it is bad".into() });
         }

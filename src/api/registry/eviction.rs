@@ -1,6 +1,6 @@
 //! The eviction API: deletes a pod where its disruption budget allows.
 //!
-//! The budget is charged by compare-and-swap before the pod is deleted, so evictions at the same time cannot overdraw it.
+//! The store charges the budget before the pod is deleted: evictions at the same time cannot overdraw it, and do not conflict.
 
 use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetStatus};
 use serde_json::{Value, json};
@@ -9,7 +9,7 @@ use super::delete::check_preconditions;
 use super::execute::row;
 use super::subresource::check_body;
 use super::update::Modification;
-use super::{Caller, MAX_ATTEMPTS, Registry, ResourceRef, parse};
+use super::{Caller, MAX_ATTEMPTS, Registry, ResourceRef, parse, store_failure};
 use crate::admission::readable;
 use crate::options::{DeleteOptions, WriteOptions};
 use crate::query::Query;
@@ -19,6 +19,7 @@ use shoal_kube::resource::id;
 use shoal_kube::status::{Cause, Reason, Status};
 use shoal_kube::strategy;
 use shoal_plan::controllers::disruption_budget;
+use shoal_store::{self as store, Disruption, Expect, Op, OpAction, level};
 
 /// Most evictions of one budget that its controller has not confirmed.
 const MAX_DISRUPTED: usize = 2000;
@@ -61,7 +62,7 @@ impl Registry {
         check_preconditions(place, &pod, &deletion.preconditions)?;
         deletion.preconditions.uid = Some(text(&pod, "/metadata/uid").to_owned());
         match self.budget_of(&pod)?.filter(|budget| !is_free(&pod, budget)) {
-            Some(budget) => self.charge(caller, place, text(&budget, "/metadata/name"), deletion.dry_run).await?,
+            Some(budget) => self.charge(caller, place, &budget, deletion.dry_run).await?,
             // A later version of the pod may be one that a budget protects.
             None => deletion.preconditions.resource_version = Some(record.modified.to_string()),
         }
@@ -92,7 +93,36 @@ impl Registry {
         Ok(budgets.pop().map(|(_, budget)| budget))
     }
 
-    async fn charge(&self, caller: &Caller, pod: &ResourceRef<'_>, budget: &str, dry_run: bool) -> Result<(), Status> {
+    async fn charge(
+        &self,
+        caller: &Caller,
+        pod: &ResourceRef<'_>,
+        budget: &Value,
+        dry_run: bool,
+    ) -> Result<(), Status> {
+        let (resource, name) = (row(id::POD_DISRUPTION_BUDGETS)?, text(budget, "/metadata/name"));
+        let place = ResourceRef { resource, subresource: Some("status"), namespace: pod.namespace, name };
+        if dry_run || self.store.level() < level::DISRUPT {
+            return self.charge_by_update(caller, pod, &place, dry_run).await;
+        }
+        check_allowed(budget)?;
+        let action = OpAction::Disrupt(Disruption { pod: pod.name.to_owned(), time: self.world.clock.now().rfc3339() });
+        match self.commit(caller, resource, vec![Op { key: place.key(), expect: Expect::Any, action }]).await {
+            Ok(_) => Ok(()),
+            // The next attempt reads why.
+            Err(store::Error::Conflict { .. }) => Err(place.conflict("the budget has changed")),
+            Err(error) => Err(store_failure(&error)),
+        }
+    }
+
+    /// By compare-and-swap, which older replicas know too.
+    async fn charge_by_update(
+        &self,
+        caller: &Caller,
+        pod: &ResourceRef<'_>,
+        place: &ResourceRef<'_>,
+        dry_run: bool,
+    ) -> Result<(), Status> {
         let change = |old: &Value| {
             check_allowed(old)?;
             let status = PodDisruptionBudgetStatus::from_value(at(old, "/status"));
@@ -102,10 +132,8 @@ impl Registry {
             json::set(&mut new, "status", json!(status));
             Ok((new, Vec::new()))
         };
-        let resource = row(id::POD_DISRUPTION_BUDGETS)?;
-        let place = ResourceRef { resource, subresource: Some("status"), namespace: pod.namespace, name: budget };
         match self
-            .change(caller, &place, &Modification::With(&change), &WriteOptions { dry_run, ..WriteOptions::default() })
+            .change(caller, place, &Modification::With(&change), &WriteOptions { dry_run, ..WriteOptions::default() })
             .await
         {
             // Clients would take "not found" to be about the pod.

@@ -141,7 +141,7 @@ fn with(record: &Arc<Record>, renewed: Timestamp, at: Revision) -> Option<Arc<Re
     lease.get_mut("spec")?.as_object_mut()?.insert("renewTime".into(), renewed.rfc3339_micro().into());
     let encoded = encode(&record.key.resource, &lease).ok()?;
     let (value, splice) = (encoded.at(at), encoded.splice);
-    Some(Arc::new(Record { value, splice, modified: at, ..Record::clone(record) }))
+    Some(Arc::new(Record { value, splice, modified: at, decoded: record.decoded.moved(), ..Record::clone(record) }))
 }
 
 /// The renewals that a watch hears of.

@@ -30,6 +30,21 @@ struct Metadata<'a> {
 #[derive(Deserialize, PartialEq, Eq, PartialOrd, Ord)]
 struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
 
+/// The labels of an object.
+pub struct Labels<'a>(BTreeMap<Text<'a>, Text<'a>>);
+
+impl<'a> Labels<'a> {
+    /// From their JSON.
+    pub fn read(json: &'a str) -> Result<Self, Status> {
+        serde_json::from_str(json).map(Self).map_err(|error| unreadable(&error))
+    }
+
+    /// The value of one.
+    pub fn get(&self, key: &str) -> Option<&Cow<'a, str>> {
+        self.0.iter().find(|(own, _)| own.0 == key).map(|(_, value)| &value.0)
+    }
+}
+
 /// The text that a selector on `path` compares with.
 ///
 /// # Errors
@@ -65,16 +80,22 @@ fn key_field<'a>(record: &'a Record, path: &str) -> Option<&'a str> {
     }
 }
 
-/// A record's labels as JSON.
+/// A record's labels as JSON. They are looked for once.
 pub fn labels_text(record: &Record) -> Result<&str, Status> {
-    let head: Head<'_> = serde_json::from_slice(&record.value).map_err(|error| unreadable(&error))?;
-    Ok(head.metadata.labels.map_or("{}", RawValue::get))
+    let span = record.decoded.labels(|| {
+        let head: Head<'_> = serde_json::from_slice(&record.value).map_err(|error| unreadable(&error))?;
+        let offset = |at: *const u8| u32::try_from(at.addr() - record.value.as_ptr().addr()).unwrap_or(0);
+        let span = head.metadata.labels.map(|labels| labels.get().as_bytes().as_ptr_range());
+        Ok::<_, Status>(span.map_or(0..0, |span| offset(span.start)..offset(span.end)))
+    })?;
+    let text = record.value.get(span.start as usize..span.end as usize).filter(|text| !text.is_empty());
+    Ok(text.and_then(|text| str::from_utf8(text).ok()).unwrap_or("{}"))
 }
 
 /// Whether labels, as JSON, are selected.
 pub fn labels_match(selection: &Selection, labels: &str) -> Result<bool, Status> {
-    let labels: BTreeMap<Text<'_>, Text<'_>> = serde_json::from_str(labels).map_err(|error| unreadable(&error))?;
-    Ok(selection.labels.matches_with(|key| labels.iter().find(|(own, _)| own.0 == key).map(|(_, value)| &*value.0)))
+    let labels = Labels::read(labels)?;
+    Ok(selection.labels.matches_with(|key| labels.get(key).map(|value| &**value)))
 }
 
 fn unreadable(error: &serde_json::Error) -> Status {

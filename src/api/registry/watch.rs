@@ -7,6 +7,7 @@ use bytes::Bytes;
 use futures::future::{BoxFuture, OptionFuture};
 
 use super::encode::at_revision;
+use super::hub::HubEntry;
 use super::read::{Stale, scope};
 use super::renewal::Renewals;
 use super::select::selected;
@@ -15,6 +16,7 @@ use crate::options::{Selection, WatchOptions, check_fields};
 use shoal_kube::resource::Resource;
 use shoal_kube::status::{Reason, Status};
 use shoal_model::{Revision, Scope};
+use shoal_store::watch::Batch;
 use shoal_store::{self as store, Change, ChangeKind, Record, ResourceStore, Watch};
 use shoal_view::Stored as _;
 
@@ -36,12 +38,40 @@ pub enum EventKind {
 pub struct WatchEvent {
     /// What happened.
     pub kind: EventKind,
-    /// The object's JSON; for a bookmark its revision is all there is.
-    pub object: Bytes,
+    /// What it is about.
+    object: EventObject,
     /// The revision that it reaches to.
     pub revision: Revision,
     /// Whether this bookmark ends what existed at the start.
     pub initial_end: bool,
+}
+
+#[derive(Debug, Clone)]
+enum EventObject {
+    /// JSON that is made for this watch; of a bookmark its revision is all there is.
+    Json(Bytes),
+    /// A version that was there when the watch began.
+    Existing(Arc<Record>),
+    /// One that a change has made, of which many watches tell alike.
+    Changed(Arc<Record>),
+}
+
+impl WatchEvent {
+    /// The object's JSON, as `resource` shows it.
+    ///
+    /// # Errors
+    /// Where the record cannot be converted.
+    pub fn object(&self, resource: &Resource) -> Result<Bytes, Status> {
+        match &self.object {
+            EventObject::Json(json) => Ok(json.clone()),
+            EventObject::Existing(record) | EventObject::Changed(record) => face(resource, record),
+        }
+    }
+
+    /// The version, where other watches have the same event.
+    pub fn shared(&self) -> Option<&Arc<Record>> {
+        if let EventObject::Changed(record) = &self.object { Some(record) } else { None }
+    }
 }
 
 /// A stream of events.
@@ -50,6 +80,8 @@ pub struct Events {
     selection: Selection,
     pending: VecDeque<Pending>,
     watch: Watch,
+    /// Where the hub knows which changes concern it.
+    entry: Option<HubEntry>,
     /// Where objects are answered rather than stored.
     renewals: Option<Renewals>,
     /// Where the resource will leave the log, which ends this watch.
@@ -102,13 +134,10 @@ impl Registry {
         };
         let renewals = Renewals::of(&self.leases, resource, &scope);
         // Before anything is looked at: what changes from now on is told.
-        let subscribe = || self.field_wakes.subscribe(&self.store, resource, &options.selection);
-        let news = if store.is_off_the_log() { Ok(None) } else { subscribe() };
-        let begun = news.and_then(|news| match news {
-            Some(news) => self.store.watch_when(scope.clone(), from, news),
-            None => store.watch(scope.clone(), from),
-        });
-        let watch = match begun {
+        let entry =
+            (!store.is_off_the_log()).then(|| self.hub.enter(&self.store, resource, &scope, &options.selection));
+        let entry = entry.transpose().map_err(|error| store_failure(&error))?.flatten();
+        let watch = match store.watch(scope.clone(), from) {
             // Clients expect a watch that says so and ends.
             Err(error @ store::Error::Compacted { .. }) => {
                 pending.push_back(Pending::Failure(watch_failure(&error, from)));
@@ -123,6 +152,7 @@ impl Registry {
             selection: options.selection.clone(),
             pending,
             watch,
+            entry,
             renewals,
             leaves,
             reached: from,
@@ -154,9 +184,9 @@ impl Events {
                     self.leaves = Some(Box::pin(async {}));
                     return Err(Status::expired(format!("too old resource version: {}", self.reached)));
                 }
-                batch = self.watch.next() => batch.map_err(|error| watch_failure(&error, self.reached))?,
+                batch = changes(&mut self.watch, &mut self.entry) => batch.map_err(|error| watch_failure(&error, self.reached))?,
                 () = renewal(&mut self.renewals) => {
-                    self.reached = self.watch.revision();
+                    self.reached = self.delivered();
                     let renewed = self.renewals.iter().flat_map(|renewals| renewals.renewed(self.reached));
                     self.pending.extend(renewed.map(Pending::Renewed));
                     continue;
@@ -179,11 +209,17 @@ impl Events {
 
     /// A bookmark of what has been delivered; `None` while there is more to deliver first.
     pub fn bookmark(&mut self) -> Option<WatchEvent> {
-        if !self.pending.is_empty() || self.watch.revision() < self.known {
+        if !self.pending.is_empty() || self.delivered() < self.known {
             return None;
         }
-        self.reached = self.watch.revision();
+        self.reached = self.delivered();
         Some(self.bookmark_event(false))
+    }
+
+    /// The newest revision up to which the store has nothing more for this watch.
+    fn delivered(&mut self) -> Revision {
+        self.entry.iter_mut().for_each(|entry| entry.skip(&mut self.watch));
+        self.watch.revision()
     }
 
     fn bookmark_event(&self, initial_end: bool) -> WatchEvent {
@@ -194,14 +230,23 @@ impl Events {
             self.resource.api_version(),
             self.reached
         );
-        WatchEvent { kind: EventKind::Bookmark, object: text.into(), revision: self.reached, initial_end }
+        WatchEvent {
+            kind: EventKind::Bookmark,
+            object: EventObject::Json(text.into()),
+            revision: self.reached,
+            initial_end,
+        }
     }
 
     fn event(&self, pending: &Pending) -> Result<Option<WatchEvent>, Status> {
         match pending {
             Pending::InitialEnd => Ok(Some(self.bookmark_event(true))),
-            Pending::Existing(record) if self.selects(record)? => self.about(EventKind::Added, record).map(Some),
-            Pending::Renewed(record) if self.selects(record)? => self.about(EventKind::Modified, record).map(Some),
+            Pending::Existing(record) if self.selects(record)? => {
+                Ok(Some(self.about(EventKind::Added, record, EventObject::Existing)))
+            }
+            Pending::Renewed(record) if self.selects(record)? => {
+                Ok(Some(self.about(EventKind::Modified, record, EventObject::Existing)))
+            }
             Pending::Existing(_) | Pending::Renewed(_) => Ok(None),
             Pending::Change(change) if change.revision() <= self.known => Ok(None),
             Pending::Change(change) => self.changed(change),
@@ -215,24 +260,23 @@ impl Events {
             _ => false,
         };
         let after = change.kind != ChangeKind::Deleted && self.selects(&change.record)?;
-        match (before, after) {
-            (false, false) => Ok(None),
-            (false, true) => self.about(EventKind::Added, &change.record).map(Some),
-            (true, true) => self.about(EventKind::Modified, &change.record).map(Some),
-            (true, false) if change.kind == ChangeKind::Deleted => {
-                self.about(EventKind::Deleted, &change.record).map(Some)
-            }
-            (true, false) => self.left(change).map(Some),
-        }
+        let kind = match (before, after) {
+            (false, false) => return Ok(None),
+            (false, true) => EventKind::Added,
+            (true, true) => EventKind::Modified,
+            (true, false) if change.kind == ChangeKind::Deleted => EventKind::Deleted,
+            (true, false) => return Ok(Some(self.left(change))),
+        };
+        Ok(Some(self.about(kind, &change.record, EventObject::Changed)))
     }
 
     /// What a client hears of an object that left its selection: the last version it knew, at the newer revision.
-    fn left(&self, change: &Change) -> Result<WatchEvent, Status> {
+    fn left(&self, change: &Change) -> WatchEvent {
         let known = change.previous.as_ref().unwrap_or(&change.record);
         let revision = change.revision();
         let value = at_revision(known, revision);
-        let record = Record { value, modified: revision, ..Record::clone(known) };
-        self.about(EventKind::Deleted, &record)
+        let record = Record { value, modified: revision, decoded: known.decoded.moved(), ..Record::clone(known) };
+        self.about(EventKind::Deleted, &Arc::new(record), EventObject::Existing)
     }
 
     /// A version that cannot be decoded is in nobody's selection.
@@ -246,12 +290,19 @@ impl Events {
         }
     }
 
-    fn about(&self, kind: EventKind, record: &Record) -> Result<WatchEvent, Status> {
+    fn about(&self, kind: EventKind, record: &Arc<Record>, stored: fn(Arc<Record>) -> EventObject) -> WatchEvent {
         let object = match &self.renewals {
-            Some(renewals) if kind != EventKind::Deleted => renewals.read(record).value.clone(),
-            _ => face(&self.resource, record)?,
+            Some(renewals) if kind != EventKind::Deleted => EventObject::Json(renewals.read(record).value.clone()),
+            _ => stored(Arc::clone(record)),
         };
-        Ok(WatchEvent { kind, object, revision: record.modified, initial_end: false })
+        WatchEvent { kind, object, revision: record.modified, initial_end: false }
+    }
+}
+
+async fn changes(watch: &mut Watch, entry: &mut Option<HubEntry>) -> Result<Batch, store::Error> {
+    match entry {
+        Some(entry) => entry.next(watch).await,
+        None => watch.next().await,
     }
 }
 

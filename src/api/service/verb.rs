@@ -2,8 +2,11 @@
 
 use http::Method;
 
+use crate::authz::{Named, RequestAttributes};
+use crate::identity::Identity;
 use crate::query::Query;
 use crate::route::Route;
+use shoal_model::selector::FieldSelector;
 
 /// The verb that authorization and metrics know a request by.
 pub(super) fn verb(method: &Method, route: &Route, query: &Query) -> &'static str {
@@ -40,4 +43,25 @@ fn plain_verb(method: &Method) -> &'static str {
         "DELETE" => "delete",
         _ => "other",
     }
+}
+
+/// What a request asks to be allowed.
+pub fn action<'a>(
+    identity: &'a Identity,
+    verb: &'static str,
+    path: &'a str,
+    route: &'a Route,
+    fields: &'a FieldSelector,
+) -> RequestAttributes<'a> {
+    let object = match route {
+        Route::Resource(target) => {
+            let (subresource, name) = (target.subresource.map_or("", |sub| sub.name), target.name.as_deref());
+            let named = Named::of(&target.resource, subresource, &target.namespace, name.unwrap_or_default());
+            // A role for one name allows the list and the watch of that name.
+            let selected = fields.required("metadata.name").filter(|_| matches!(verb, "list" | "watch"));
+            Some(Named { fields, name: name.or(selected).unwrap_or_default(), ..named })
+        }
+        Route::Other | Route::Unknown => None,
+    };
+    RequestAttributes { identity, verb, path, object }
 }

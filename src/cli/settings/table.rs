@@ -133,7 +133,7 @@ const SETTINGS: &[Setting] = &[
     one(
         "mesh.patience",
         "number",
-        "Multiplies the silence after which a node is suspected and taken for dead, 1 to 60; for machines that stall.",
+        "Multiplies the time between probes, and the silence after which a node is reached through others, suspected and taken for dead, 1 to 60; for machines that stall.",
         |s, v| parse::number(v, 1..=60).map(|factor| s.node.mesh.patience = factor),
     ),
     one(
@@ -187,7 +187,7 @@ const SETTINGS: &[Setting] = &[
     one(
         "store.snapshot_bytes",
         "size",
-        "Size of the log after which what it changed is written to the table and the log cut.",
+        "Size of the log after which what it changed is written to the table and the log cut. At twice as much, and at least 64Mi, writers wait for that.",
         |s, v| parse::size(v).map(|bytes| s.node.store.snapshot_bytes = bytes),
     ),
     one(

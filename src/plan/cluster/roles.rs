@@ -49,7 +49,7 @@ pub enum Eligibility {
 impl Eligibility {
     /// What a Node's label and taints say.
     pub fn of(node: &Object) -> Self {
-        if memchr::memmem::find(&node.bytes, CONTROL.as_bytes()).is_none() {
+        if !node.mentions(CONTROL) {
             return Self::Eligible;
         }
         let typed = node.view::<Node>().ok();

@@ -130,7 +130,7 @@ fn default_class(snapshot: &Snapshot) -> Option<&Arc<Object>> {
 
 /// A pod's claims, each with its volume. Most pods have none, which their bytes tell.
 fn claims_of(pod: &Object) -> Vec<(ObjectKey, Volume)> {
-    let typed = memchr::memmem::find(&pod.bytes, b"olumeClaim").and_then(|_| pod.view::<Pod>().ok());
+    let typed = pod.mentions("olumeClaim").then(|| pod.view::<Pod>().ok()).flatten();
     let volumes = typed.iter().flat_map(|typed| &typed.spec).flat_map(|spec| spec.volumes.iter().flatten());
     let keyed = |volume: &Volume| {
         Some((ObjectKey::new(CLAIMS, &pod.key.namespace, &claim_name(&pod.key.name, volume)?), volume.clone()))

@@ -35,7 +35,7 @@ pub struct NodeExpansion {
 impl NodeExpansion {
     /// What is due for a claim.
     pub fn of(claim: Object, get: &dyn Fn(&ObjectKey) -> Option<Object>) -> Option<Self> {
-        memchr::memmem::find(&claim.bytes, b"Resize")?;
+        claim.mentions("Resize").then_some(())?;
         let body = claim.value().ok().filter(is_pending)?;
         let stored = get(&ClaimFacts::of(&claim).ok()?.volume()?)?;
         VolumeFacts::of(&stored).ok().filter(|facts| facts.is_bound_to(&claim))?;

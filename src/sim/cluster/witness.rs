@@ -67,7 +67,7 @@ fn writes(txn: &Txn) -> Content {
         let value = match &op.action {
             OpAction::Put { value, .. } => Some(value_in(&op.key, value)),
             OpAction::Delete => None,
-            OpAction::Check | OpAction::Reserve(_) => return None,
+            OpAction::Check | OpAction::Reserve(_) | OpAction::Disrupt(_) => return None,
         };
         Some(Put { key: name_of(&op.key), value: value.flatten() })
     };

@@ -1,5 +1,5 @@
-//! What an object counts: `status.used`, each name up to what `status.hard` says. The state machine adds to it, so that
-//! transactions which do so need not know of each other.
+//! What an object counts: `status.used`, each name up to what `status.hard` says, or the disruptions that a budget allows. The
+//! state machine counts, so that transactions which do so need not know of each other.
 
 use bytes::{Bytes, BytesMut};
 use serde::Deserialize;
@@ -8,13 +8,49 @@ use serde_json::{Map, Value};
 
 use super::splice::{decimal_len, spliced};
 use crate::record::Decoded;
-use crate::{Record, Reservation};
+use crate::{Disruption, Record, Reservation};
 use shoal_model::{Quantity, Revision};
 
 #[derive(Deserialize)]
 struct Head<'a> {
     #[serde(borrow, default)]
     status: Option<&'a RawValue>,
+}
+
+#[derive(Deserialize)]
+struct Budget {
+    metadata: BudgetMetadata,
+    status: BudgetStatus,
+}
+
+#[derive(Deserialize)]
+struct BudgetMetadata {
+    #[serde(default)]
+    generation: i64,
+}
+
+#[derive(Deserialize, Default)]
+#[serde(default, rename_all = "camelCase")]
+struct BudgetStatus {
+    observed_generation: i64,
+    disruptions_allowed: i64,
+}
+
+/// Whether a budget has a disruption left, by a status that is about its present spec.
+pub fn allows_disruption(record: &Record) -> bool {
+    serde_json::from_slice(&record.value).is_ok_and(|Budget { metadata, status }| {
+        status.disruptions_allowed > 0 && status.observed_generation >= metadata.generation
+    })
+}
+
+/// The next version of a budget that allows a disruption.
+pub fn disrupted(last: &Record, disruption: &Disruption, revision: Revision) -> Record {
+    next(last, revision, |status| {
+        let allowed = status.get("disruptionsAllowed")?.as_i64()?;
+        status.insert("disruptionsAllowed".into(), (allowed - 1).into());
+        fields(status, "disruptedPods")?.insert(disruption.pod.clone(), disruption.time.as_str().into());
+        Some(())
+    })
 }
 
 /// Whether `record` has room for `amounts`. One that limits nothing, or cannot be read, has.
@@ -27,7 +63,27 @@ pub fn fits(record: &Record, amounts: &[Reservation]) -> bool {
 /// The next version of `last`, with `amounts` added. There is one also where nothing is: whoever counts anew from the last one
 /// learns that something has changed since.
 pub fn counted(last: &Record, amounts: &[Reservation], revision: Revision) -> Record {
-    let (value, splice) = added(last, amounts).unwrap_or_else(|| (last.value.clone(), last.splice));
+    next(last, revision, |status| {
+        for one in amounts {
+            let Some((sum, _, family)) = sum(status, one) else { continue };
+            fields(status, "used")?.insert(one.name.clone(), sum.max(Quantity::ZERO).format(family).into());
+        }
+        Some(())
+    })
+}
+
+/// The fields of the status' field `name`, which is made where there is none.
+fn fields<'s>(status: &'s mut Map<String, Value>, name: &str) -> Option<&'s mut Map<String, Value>> {
+    let field = status.entry(name).or_insert(Value::Null);
+    if field.is_null() {
+        *field = Map::new().into();
+    }
+    field.as_object_mut()
+}
+
+/// The next version of `last`, with the status as `change` leaves it.
+fn next(last: &Record, revision: Revision, change: impl FnOnce(&mut Map<String, Value>) -> Option<()>) -> Record {
+    let (value, splice) = changed(last, change).unwrap_or_else(|| (last.value.clone(), last.splice));
     let value = spliced(&value, splice as usize, decimal_len(last.modified), revision);
     Record { key: last.key.clone(), modified: revision, value, splice, decoded: Decoded::default(), ..*last }
 }
@@ -47,13 +103,9 @@ fn sum(status: &Map<String, Value>, one: &Reservation) -> Option<(Quantity, Quan
 }
 
 /// The value with another status, still with the old revision in it, and where that is.
-fn added(last: &Record, amounts: &[Reservation]) -> Option<(Bytes, u32)> {
+fn changed(last: &Record, change: impl FnOnce(&mut Map<String, Value>) -> Option<()>) -> Option<(Bytes, u32)> {
     let (text, mut status) = status(&last.value)?;
-    for one in amounts {
-        let Some((sum, _, family)) = sum(&status, one) else { continue };
-        let used = status.entry("used").or_insert_with(|| Map::new().into()).as_object_mut()?;
-        used.insert(one.name.clone(), sum.max(Quantity::ZERO).format(family).into());
-    }
+    change(&mut status)?;
     let new = serde_json::to_string(&status).ok()?;
     let start = text.as_ptr().addr().checked_sub(last.value.as_ptr().addr())?;
     let mut value = BytesMut::with_capacity(last.value.len() + new.len());

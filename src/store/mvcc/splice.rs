@@ -12,7 +12,7 @@ pub fn is_valid(txn: &Txn) -> bool {
     let unique = keys.iter().zip(keys.iter().skip(1)).all(|(a, b)| a != b);
     let spliced = txn.ops.iter().all(|op| match &op.action {
         OpAction::Put { value, splice } => *splice as usize <= value.len(),
-        OpAction::Delete | OpAction::Check | OpAction::Reserve(_) => true,
+        OpAction::Delete | OpAction::Check | OpAction::Reserve(_) | OpAction::Disrupt(_) => true,
     });
     txn.ops.len() <= Txn::MAX_OPS && unique && spliced
 }
@@ -22,7 +22,7 @@ impl Record {
     pub(super) fn deleted_at(&self, revision: Revision) -> Self {
         let digits = decimal_len(self.modified);
         let value = spliced(&self.value, self.splice as usize, digits, revision);
-        Self { modified: revision, value, ..self.clone() }
+        Self { modified: revision, value, decoded: self.decoded.moved(), ..self.clone() }
     }
 }
 

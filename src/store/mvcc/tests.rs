@@ -256,3 +256,25 @@ fn any_number_may_add_to_what_an_object_counts_up_to_its_limit() {
     assert_eq!(state.apply(&txn(vec![absent]), Revision(99)), Ok(()));
     assert_eq!(state.objects(), 1);
 }
+
+#[test]
+fn a_budget_is_charged_while_its_status_is_current_and_allows_it() {
+    let charged = |generation: u8, pods: &[&str]| {
+        let status = r#""status":{"disruptionsAllowed":2,"observedGeneration":1}"#;
+        let text = format!(r#"{{"metadata":{{"generation":{generation},"resourceVersion":""}},{status}}}"#);
+        let splice = u32::try_from(text.find(r#""},"status"#).unwrap()).unwrap();
+        let one = |action| txn(vec![Op { key: key("budget"), expect: Expect::Any, action }]);
+        let disrupt = |pod: &str| one(OpAction::Disrupt(crate::Disruption { pod: pod.into(), time: "t".into() }));
+        let mut state = Mvcc::default();
+        assert!(state.apply(&disrupt("none"), Revision(8)).is_err());
+        state.apply(&one(OpAction::Put { value: text.into(), splice }), Revision(9)).unwrap();
+        let granted =
+            pods.iter().zip(10..).filter(|(pod, at)| state.apply(&disrupt(pod), Revision(*at)).is_ok()).count();
+        (granted, serde_json::from_slice::<serde_json::Value>(&state.get(&key("budget")).unwrap().value).unwrap())
+    };
+    let (granted, budget) = charged(1, &["a", "b", "c"]);
+    assert_eq!((granted, &budget["metadata"]["resourceVersion"]), (2, &"11".into()));
+    let status = serde_json::json!({ "disruptionsAllowed": 0, "observedGeneration": 1, "disruptedPods": { "a": "t", "b": "t" } });
+    assert_eq!(budget["status"], status);
+    assert_eq!(charged(2, &["a"]).0, 0);
+}

@@ -19,7 +19,6 @@ use crate::commit::{can_be_stored, weigh};
 use crate::handle::TXN_BYTES;
 use crate::mvcc::Refusal;
 use crate::raft::{LogCommand, ReplicaRole};
-use crate::watch::News;
 use crate::{ChangeKind, Committed, Error, Expect, Op, OpAction, Txn, Watch};
 use shoal_fault::fault;
 use shoal_model::{ObjectKey, ResourceId, Revision, Scope};
@@ -244,7 +243,7 @@ impl SideStore {
 
     /// The changes of a resource in the log, from now on.
     fn watch_logged(&self, resource: ResourceId) -> Watch {
-        let news = News { told: self.machine().wakes().subscribe(&resource.into()), looked: None };
+        let news = self.machine().wakes().subscribe(&resource.into());
         let from = self.logged.read().applied();
         Watch::new(Scope::resource(resource, None), from, self.logged.clone(), news, self.failed.subscribe())
     }

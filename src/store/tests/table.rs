@@ -126,3 +126,21 @@ async fn a_key_that_the_table_cannot_have_is_refused_before_it_is_logged() {
     store.commit(put(&"a".repeat(16_000), Expect::Any)).await.unwrap();
     store.snapshot().await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn writers_that_outrun_the_checkpoints_are_held_back() {
+    const LIMIT: u64 = 256 << 10;
+    let dir = tempfile::tempdir().unwrap();
+    let options = StoreOptions { snapshot_bytes: LIMIT / 2, backlog_bytes: LIMIT, ..options(dir.path()) };
+    let store = Store::open(options, world()).await.unwrap();
+    for nth in 0..200 {
+        let action = OpAction::Put { value: vec![b'x'; 30_000].into(), splice: 0 };
+        match store.commit(Txn::one(Op { key: map(nth), expect: Expect::Any, action }, 0)).await {
+            Ok(_) | Err(Error::Busy) => {}
+            Err(error) => panic!("{error}"),
+        }
+        // One more write, and the end of a segment that it did not fit into.
+        assert!(store.inner.shared.backlog.bytes() <= LIMIT + 70_000, "{nth}");
+    }
+    assert!(store.inner.consensus.purged().is_some_and(|purged| purged > 100));
+}

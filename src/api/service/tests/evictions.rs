@@ -48,6 +48,19 @@ async fn evictions_at_the_same_time_get_exactly_what_the_budget_allows() {
     assert_eq!(evict(&api, left[0]["metadata"]["name"].as_str().unwrap(), "").await.code, 500);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_hundred_evictions_under_one_budget_do_not_conflict() {
+    let (api, names) = (TestApi::start().await, (0..100).map(|nth| format!("p{nth}")).collect::<Vec<_>>());
+    join_all(names.iter().map(|name| start(&api, name, "Running", "True"))).await;
+    budget(&api, "one", "IfHealthyBudget", (1, 102)).await;
+    let before = api.service.registry.store().revision();
+    assert!(join_all(names.iter().map(|name| evict(&api, name, ""))).await.iter().all(|reply| reply.code == 201));
+    // The charge, the pod's condition and its deletion; a refused transaction would have a revision too.
+    assert!(api.service.registry.store().revision().0 - before.0 <= 300);
+    let status = api.get(&format!("{BUDGETS}/one")).await["status"].clone();
+    assert_eq!((&status["disruptionsAllowed"], status["disruptedPods"].as_object().unwrap().len()), (&json!(0), 100));
+}
+
 #[tokio::test]
 async fn pods_that_are_not_ready_are_evicted_as_the_policy_says() {
     for row @ (phase, ready, policy, status, code) in [

@@ -154,3 +154,61 @@ async fn a_watcher_that_falls_behind_the_history_is_told_so_and_ends() {
     let told = slow.take(2).await;
     assert_eq!((story(&told), &told[0]["object"]["reason"]), (vec!["ERROR -".to_owned()], &json!("Expired")));
 }
+
+/// The hub finds a watch by a name, a label or a namespace; one that it does not know hears the same.
+#[tokio::test(flavor = "multi_thread")]
+async fn watches_in_the_hub_hear_what_others_hear_whatever_is_compacted_meanwhile() {
+    let api = TestApi::start().await;
+    let all = "/api/v1/configmaps?watch=1&labelSelector=";
+    let mut by_label = api.watch(&format!("{all}app%3Dweb")).await;
+    let mut outside = api.watch(&format!("{all}app+in+(web,none)")).await;
+    let mut by_name = api.watch(&format!("{MAPS}?watch=1&fieldSelector=metadata.name%3Da")).await;
+    api.ok("POST", MAPS, config_map("a", "1")).await;
+    assert_eq!(story(&by_name.take(1).await), ["ADDED a"]);
+    let label = async |app: &str| {
+        let patch = json!({ "metadata": { "labels": { "app": app } } });
+        assert_eq!(api.patch(&format!("{MAPS}/a"), "merge-patch", patch).await.code, 200);
+    };
+    for app in ["web", "db", "web"] {
+        label(app).await;
+    }
+    let heard = by_label.take(3).await;
+    assert_eq!(story(&heard), ["ADDED a", "DELETED a", "ADDED a"]);
+    assert_eq!(heard, outside.take(3).await);
+    assert_eq!(story(&by_name.take(3).await), ["MODIFIED a"; 3]);
+    // They wait for more; then nobody reads them, and what does not concern them is forgotten.
+    for watch in [&mut by_label, &mut by_name] {
+        assert!(tokio::time::timeout(Duration::from_millis(50), watch.take(1)).await.is_err());
+    }
+    let mut by_namespace = api.watch(&format!("{MAPS}?watch=1")).await;
+    api.ok("POST", MAPS, config_map("b", "1")).await;
+    assert_eq!(story(&by_namespace.take(2).await), ["ADDED a", "ADDED b"]);
+    assert!(tokio::time::timeout(Duration::from_millis(50), by_namespace.take(1)).await.is_err());
+    // It is woken by the hub, which has seen all before then.
+    api.ok("POST", MAPS, config_map("c", "1")).await;
+    assert_eq!(story(&by_namespace.take(1).await), ["ADDED c"]);
+    let store = api.service.registry.store();
+    store.compact(store.revision()).await.unwrap();
+    api.ok("DELETE", &format!("{MAPS}/a"), Value::Null).await;
+    for watch in [&mut by_label, &mut by_name, &mut by_namespace] {
+        assert_eq!(story(&watch.take(1).await), ["DELETED a"]);
+    }
+}
+
+#[tokio::test]
+async fn a_change_is_framed_once_for_all_who_want_it_alike() {
+    use http_body_util::BodyExt as _;
+    let api = TestApi::start().await;
+    let mut bodies = Vec::new();
+    for accept in ["application/json", "application/json", "application/vnd.kubernetes.protobuf"] {
+        let request = Request::get(format!("{MAPS}?watch=1")).header("accept", accept).body(body::empty()).unwrap();
+        bodies.push(api.raw(request, Some(Identity::admin())).await.into_body());
+    }
+    api.ok("POST", MAPS, config_map("a", "1")).await;
+    let mut frames = Vec::new();
+    for body in &mut bodies {
+        frames.push(body.frame().await.unwrap().unwrap().into_data().unwrap());
+    }
+    assert_eq!(frames[0].as_ptr(), frames[1].as_ptr());
+    assert_ne!(frames[0], frames[2]);
+}

@@ -1,7 +1,5 @@
 //! HorizontalPodAutoscaler as `v1` shows it: with one metric, and the others in annotations.
 
-#![allow(clippy::indexing_slicing, reason = "a field of a JSON object that is made here")]
-
 use std::sync::Arc;
 
 use k8s_openapi::api::autoscaling::v1::HorizontalPodAutoscaler;
@@ -79,14 +77,18 @@ fn to_v1(mut object: Value) -> Value {
     let percent = |metric: &Value, word: &str| at(metric, &format!("/resource/{word}/averageUtilization")).clone();
     let is_cpu =
         |metric: &&Value, word: &str| text(metric, "/resource/name") == "cpu" && !percent(metric, word).is_null();
-    if let Some(metric) = list(&metrics, "").iter().find(|metric| is_cpu(metric, "target")) {
-        set(&mut object["spec"], "targetCPUUtilizationPercentage", percent(metric, "target"));
+    if let Some(metric) = list(&metrics, "").iter().find(|metric| is_cpu(metric, "target"))
+        && let Some(spec) = object.get_mut("spec")
+    {
+        set(spec, "targetCPUUtilizationPercentage", percent(metric, "target"));
     }
     if let Some(status) = object.get_mut("status").and_then(Value::as_object_mut) {
         crate::default::put(status, "currentReplicas", 0);
     }
-    if let Some(metric) = list(&measured, "").iter().find(|metric| is_cpu(metric, "current")) {
-        set(&mut object["status"], "currentCPUUtilizationPercentage", percent(metric, "current"));
+    if let Some(metric) = list(&measured, "").iter().find(|metric| is_cpu(metric, "current"))
+        && let Some(status) = object.get_mut("status")
+    {
+        set(status, "currentCPUUtilizationPercentage", percent(metric, "current"));
     }
     let others = list(&metrics, "").iter().filter(|metric| !is_cpu(metric, "target"));
     let others: Vec<Value> = others.map(|metric| renamed(metric, "target", false)).collect();

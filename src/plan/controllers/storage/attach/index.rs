@@ -54,7 +54,7 @@ pub(super) fn named_by(object: &Object) -> Vec<ObjectKey> {
         Some(vec![volume_key(select::annotation(object, VOLUME)?), node])
     };
     let of_node = || {
-        let node = memchr::memmem::find(&object.bytes, b"volumesAttached").and_then(|_| object.view::<Node>().ok())?;
+        let node = object.mentions("volumesAttached").then(|| object.view::<Node>().ok())??;
         Some(node.status.as_ref()?.volumes_attached.iter().flatten().map(|one| volume_key(&one.name)).collect())
     };
     let named = match &object.key {

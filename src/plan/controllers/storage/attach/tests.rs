@@ -65,7 +65,10 @@ fn a_volume_leaves_a_live_node_after_the_unmount_and_the_attachers_word() {
     let (mut cluster, node, pod) = contended();
     let may_stage = |cluster: &TestCluster| {
         ID.publish_context("a", &|key| {
-            cluster.snapshot.get(key).map(|one| Object::read(key.clone(), one.revision, one.bytes.clone()))
+            cluster
+                .snapshot
+                .get(key)
+                .map(|one| Object::read(key.clone(), one.revision, one.value().unwrap().to_string().into()))
         })
         .is_ok()
     };

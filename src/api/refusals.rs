@@ -1,0 +1,65 @@
+//! What the log says of clients that send what cannot be served: one line for each address and kind of fault, then nothing for a
+//! while, so that nobody fills the log. Bodies and messages stay out of it: they may hold secrets.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use http::StatusCode;
+use parking_lot::Mutex;
+
+use shoal_model::Timestamp;
+
+/// For how long the same is not said again.
+const QUIET_FOR: Duration = Duration::from_mins(10);
+/// Most lines within that time.
+const MAX_LINES: usize = 256;
+
+/// When each was said last.
+#[derive(Default)]
+pub struct RefusalLog(Mutex<BTreeMap<(Option<IpAddr>, &'static str), Timestamp>>);
+
+impl RefusalLog {
+    /// Notes an answer, which counts where it says that the request itself is at fault.
+    pub fn answered(&self, client: Option<IpAddr>, code: StatusCode, now: Timestamp) {
+        if matches!(code.as_u16(), 400 | 408 | 413 | 414 | 415 | 422 | 431) {
+            self.refused(client, code.canonical_reason().unwrap_or_default(), now);
+        }
+    }
+
+    /// Notes a refusal; `None` is a client inside the process.
+    pub fn refused(&self, client: Option<IpAddr>, fault: &'static str, now: Timestamp) {
+        if self.is_news(client, fault, now) {
+            tracing::info!(
+                ?client,
+                fault,
+                "a request was refused; more of this kind from there are not logged for {QUIET_FOR:?}"
+            );
+        }
+    }
+
+    fn is_news(&self, client: Option<IpAddr>, fault: &'static str, now: Timestamp) -> bool {
+        let is_recent = |at: &Timestamp| *at <= now && now.since(*at) < QUIET_FOR;
+        let mut said = self.0.lock();
+        if said.get(&(client, fault)).is_some_and(is_recent) {
+            return false;
+        }
+        said.retain(|_, at| is_recent(at));
+        said.len() < MAX_LINES && said.insert((client, fault), now).is_none()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_fault_is_told_once_for_each_client_and_many_clients_are_bounded() {
+        let (log, start) = (RefusalLog::default(), Timestamp(0));
+        let client = |nth: u32| Some(IpAddr::from(nth.to_be_bytes()));
+        assert!(log.is_news(client(0), "a", start) && log.is_news(client(0), "b", start));
+        assert!(!log.is_news(client(0), "a", start + QUIET_FOR / 2));
+        assert_eq!((1..1000).filter(|nth| log.is_news(client(*nth), "a", start)).count(), MAX_LINES - 2);
+        assert!(log.is_news(client(0), "a", start + QUIET_FOR));
+    }
+}
