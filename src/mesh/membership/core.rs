@@ -65,7 +65,7 @@ impl Membership {
         let number = number_of(generation);
         encode_meta(&meta).ok_or(TooLarge)?;
         let told = MemberInfo { generation, version: meta.version, left: false, meta: meta.into() };
-        let roster = Roster::new(me.clone(), number, told, settings.peers, now);
+        let roster = Roster::new(me.clone(), number, told, &settings, now);
         let shared = SwimState { roster, now, changed: true, claimed: 0, gone: Vec::new(), sender: ME, refuted: 0 };
         let shared = Arc::new(Mutex::new(shared));
         let mut dice = Dice(seed);

@@ -1,7 +1,7 @@
 //! How members of a large cluster hear of many that arrive: each follows the journal of a voter, and so reads of each newcomer once,
 //! where gossip would bring it some twenty times, over connections to neighbours that are none a moment later.
 //!
-//! An arrival is gossiped only where none has been for [`CROWDED_FOR`]; whoever hears of one follows a journal for longer than that.
+//! An arrival is gossiped only where none has been for [`Roster::crowded_for`]; whoever hears of one follows a journal for longer than that.
 //! Voters follow each other, and a newcomer reads a whole journal before it turns to neighbours. Nothing else depends on this:
 //! suspicions, deaths and restarts are gossiped, and `sync` finds what a journal has left out.
 
@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::core::Membership;
-use super::roster::{CROWDED_FOR, ME, MemberRecord, MemberState, Roster, generation_of};
+use super::roster::{LEAST_PERIOD, ME, MemberRecord, MemberState, Roster, generation_of};
 use super::settings::{MAX_MEMBERS, MembershipSettings};
 use super::swim::{Id, Outbox};
 use super::wire::{Item, ItemsWriter, follow};
@@ -19,8 +19,6 @@ use shoal_model::Timestamp;
 
 /// A journal is followed for so much longer than arrivals are not gossiped.
 const FOLLOWED_LONGER: Duration = Duration::from_secs(5);
-/// Least time between two questions; see [`MembershipSettings::journal_each`].
-const LEAST_PERIOD: Duration = Duration::from_millis(250);
 /// Most datagrams in an answer.
 const ANSWERS: usize = 16;
 /// Most voters that a voter follows, and that a newcomer is told of first.
@@ -94,8 +92,8 @@ impl Membership {
             return;
         }
         self.journal.arrivals = roster.arrivals();
-        self.journal.until = now + CROWDED_FOR + FOLLOWED_LONGER + period(&self.settings, roster);
-        let wait = if self.sync.settled { self.dice.about(period(&self.settings, roster)) } else { Duration::ZERO };
+        self.journal.until = now + roster.crowded_for() + FOLLOWED_LONGER + roster.journal_period() * 3 / 2;
+        let wait = if self.sync.settled { self.dice.about(roster.journal_period()) } else { Duration::ZERO };
         self.journal.due.get_or_insert(now + wait);
     }
 
@@ -106,7 +104,7 @@ impl Membership {
         let wait = {
             let shared = self.shared.lock();
             let is_prompt = !self.sync.settled || shared.roster.votes(ME);
-            if is_prompt { LEAST_PERIOD } else { period(&self.settings, &shared.roster) }
+            if is_prompt { LEAST_PERIOD } else { shared.roster.journal_period() }
         };
         self.journal.due = (now < self.journal.until).then(|| now + self.dice.about(wait));
         self.choose_voters();
@@ -200,10 +198,6 @@ impl Membership {
             self.send_record(newcomer, voter);
         }
     }
-}
-
-fn period(settings: &MembershipSettings, roster: &Roster) -> Duration {
-    LEAST_PERIOD.max(settings.journal_each * u32::try_from(roster.active()).unwrap_or(0))
 }
 
 /// The journal after a position, as datagrams; its end is one without items.

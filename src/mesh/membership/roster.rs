@@ -9,10 +9,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub(super) use self::changes::CROWDED_FOR;
+pub(super) use self::changes::LEAST_PERIOD;
 use self::changes::RosterChanges;
 use super::rings::Rings;
-use super::settings::{MAX_MEMBERS, MAX_NAME};
+use super::settings::{MAX_MEMBERS, MAX_NAME, MembershipSettings};
 use crate::member::{Life, Member, Meta, View};
 use shoal_model::{NodeId, Timestamp};
 
@@ -169,8 +169,14 @@ pub(super) struct Roster {
 const RECENT: usize = 128;
 
 impl Roster {
-    pub(super) fn new(me: NodeId, number: u64, told: MemberInfo, peers: usize, now: Timestamp) -> Self {
-        let (rings, recent) = (Rings::new(&me.0, peers), vec![ME; RECENT]);
+    pub(super) fn new(
+        me: NodeId,
+        number: u64,
+        told: MemberInfo,
+        settings: &MembershipSettings,
+        now: Timestamp,
+    ) -> Self {
+        let (rings, recent) = (Rings::new(&me.0, settings.peers), vec![ME; RECENT]);
         let me = MemberRecord {
             number,
             told: Some(told.into()),
@@ -178,7 +184,7 @@ impl Roster {
             standing: MemberState::Alive,
             ..MemberRecord::unheard(me)
         };
-        let (records, sorted, changes) = (vec![me], vec![ME], RosterChanges::default());
+        let (records, sorted, changes) = (vec![me], vec![ME], RosterChanges::new(settings.journal_each));
         let mut this = Self { records, sorted, free: Vec::new(), active: 0, down: 0, recent, rings, changes };
         this.journal(ME);
         this

@@ -247,6 +247,29 @@ fn one_that_joins_after_a_crowd_is_known_to_all_however_long_after() {
     }
 }
 
+/// As among thousands, or with much patience.
+#[test]
+fn journals_that_are_read_rarely_bring_all_arrivals_and_none_is_gossiped() {
+    let rarely = Duration::from_mins(10);
+    let slow =
+        MembershipSettings { journal_each: Duration::from_millis(600), successor_period: rarely, ..Default::default() };
+    let mut world = World::new(7, MembershipSettings { sync_period: rarely, ..slow }, Weather::default());
+    world.voters = 3;
+    let join = |world: &mut World, nodes: std::ops::Range<usize>| {
+        for node in nodes {
+            world.place();
+            world.start(node, &[], &[0, 1, 2][..node.min(3)]);
+            world.run_for(Duration::from_secs(2));
+        }
+        world.places.iter().take(30).skip(3).map(|place| place.datagrams).sum::<u64>()
+    };
+    let before = join(&mut world, 0..50);
+    let sent = join(&mut world, 50..100) - before;
+    assert!(sent < 27 * 50, "{sent} datagrams of 27 members, for 50 arrivals");
+    world.run_for(Duration::from_mins(2));
+    assert!((0..100).all(|by| knows_all(&world, by)));
+}
+
 #[test]
 fn a_large_cluster_at_rest_says_little_and_sees_deaths_in_seconds_also_while_many_join() {
     let mut world = crowd(100, Weather::default());

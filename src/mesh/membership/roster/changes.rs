@@ -9,7 +9,9 @@ use crate::member::GossipRole;
 use shoal_model::Timestamp;
 
 /// An arrival within this of another one is not gossiped in a large cluster.
-pub(in crate::membership) const CROWDED_FOR: Duration = Duration::from_secs(10);
+const CROWDED_FOR: Duration = Duration::from_secs(10);
+/// Least time between two questions to a journal.
+pub(in crate::membership) const LEAST_PERIOD: Duration = Duration::from_millis(250);
 
 #[derive(Default)]
 pub(super) struct RosterChanges {
@@ -23,9 +25,27 @@ pub(super) struct RosterChanges {
     arrived_before: Option<Timestamp>,
     arrivals: u64,
     alarms: u64,
+    journal_each: Duration,
+}
+
+impl RosterChanges {
+    pub(super) fn new(journal_each: Duration) -> Self {
+        Self { journal_each, ..Self::default() }
+    }
 }
 
 impl Roster {
+    /// Time between two questions to a journal.
+    pub fn journal_period(&self) -> Duration {
+        LEAST_PERIOD.max(self.changes.journal_each * u32::try_from(self.active()).unwrap_or(0))
+    }
+
+    /// For how long after it has heard of an arrival this node gossips no other. It hears of most only with each question to a
+    /// journal, and must not take the time between two for calm.
+    pub fn crowded_for(&self) -> Duration {
+        CROWDED_FOR + self.journal_period() * 3 / 2
+    }
+
     /// How many members have come that were not known.
     pub fn arrivals(&self) -> u64 {
         self.changes.arrivals
@@ -46,7 +66,7 @@ impl Roster {
         let RosterChanges { arrived, arrived_before, voters, .. } = &self.changes;
         let other = arrived.and_then(|(last, at)| if last == slot { *arrived_before } else { Some(at) });
         let has_journal = !voters.is_empty() || self.votes(ME);
-        self.is_large() && has_journal && other.is_some_and(|at| now.since(at) < CROWDED_FOR)
+        self.is_large() && has_journal && other.is_some_and(|at| now.since(at) < self.crowded_for())
     }
 
     /// Whether a member says that it votes.
