@@ -39,7 +39,8 @@ impl RefusalLog {
     }
 
     fn is_news(&self, client: Option<IpAddr>, fault: &'static str, now: Timestamp) -> bool {
-        let is_recent = |at: &Timestamp| *at <= now && now.since(*at) < QUIET_FOR;
+        // `now` may be before a line: requests end in another order than they begin, and clocks are set back.
+        let is_recent = |at: &Timestamp| now.since(*at).max(at.since(now)) < QUIET_FOR;
         let mut said = self.0.lock();
         if said.get(&(client, fault)).is_some_and(is_recent) {
             return false;
@@ -61,5 +62,6 @@ mod tests {
         assert!(!log.is_news(client(0), "a", start + QUIET_FOR / 2));
         assert_eq!((1..1000).filter(|nth| log.is_news(client(*nth), "a", start)).count(), MAX_LINES - 2);
         assert!(log.is_news(client(0), "a", start + QUIET_FOR));
+        assert!(!log.is_news(client(0), "a", start + QUIET_FOR / 2), "a slow request began before the last line");
     }
 }

@@ -25,7 +25,14 @@ const NOTHING: u64 = u64::MAX;
 
 /// One task follows each resource that somebody selects from.
 #[derive(Default)]
-pub struct WatchHub(Mutex<BTreeMap<ResourceId, Arc<Followed>>>);
+pub struct WatchHub(Mutex<BTreeMap<HubKey, Arc<Followed>>>);
+
+/// A resource and the fields that it offers to selectors: those of a custom one differ by version, and change with its definition.
+type HubKey = (ResourceId, Vec<&'static str>);
+
+fn key_of(resource: &Resource) -> HubKey {
+    (resource.id, resource.selectable.to_vec())
+}
 
 /// What a watch is found by.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -79,11 +86,11 @@ impl WatchHub {
     ) -> Result<Option<HubEntry>, Error> {
         let Some((term, value)) = narrowest(scope, selection) else { return Ok(None) };
         let mut all = self.0.lock();
-        let followed = match all.get(&resource.id) {
+        let followed = match all.get(&key_of(resource)) {
             Some(followed) => Arc::clone(followed),
             None => {
                 let changes = store.watch(Scope::resource(resource.storage(), None), store.revision())?;
-                let followed = Arc::<Followed>::clone(all.entry(resource.id).or_default());
+                let followed = Arc::<Followed>::clone(all.entry(key_of(resource)).or_default());
                 tokio::spawn(Arc::clone(self).follow(Arc::clone(resource), Arc::clone(&followed), changes));
                 followed
             }
@@ -107,7 +114,7 @@ impl WatchHub {
             let mut all = self.0.lock();
             let index = followed.index.lock();
             if batch.is_err() || index.is_empty() {
-                all.remove(&resource.id);
+                all.remove(&key_of(&resource));
                 followed.ended.store(true, SeqCst);
                 index.values().flat_map(BTreeMap::values).flatten().for_each(|(_, inbox)| inbox.wake.notify_one());
                 return;

@@ -217,3 +217,16 @@ async fn metadata_of_an_embedded_object_has_only_the_known_fields() {
     assert_eq!(api.send("POST", &format!("{WIDGETS}?fieldValidation=Strict"), body.clone()).await.code, 400);
     assert_eq!(api.ok("POST", WIDGETS, body).await["spec"]["inner"]["metadata"], json!({ "name": "p" }));
 }
+
+#[tokio::test]
+async fn a_watch_selects_on_a_field_that_the_version_of_an_earlier_watch_does_not_offer() {
+    let api = with_widgets().await;
+    let without = json!([{ "op": "remove", "path": "/spec/versions/0/selectableFields" }]);
+    assert_eq!(api.patch(&format!("{DEFINITIONS}/widgets.shop.example.com"), "json-patch", without).await.code, 200);
+    let _earlier = api.watch("/apis/shop.example.com/v1beta1/namespaces/default/widgets?watch=1").await;
+    let mut red = api.watch(&format!("{WIDGETS}?watch=1&fieldSelector=spec.color%3Dred")).await;
+    // It has read the history, and waits for the hub.
+    assert!(tokio::time::timeout(Duration::from_millis(50), red.take(1)).await.is_err());
+    api.ok("POST", WIDGETS, widget(json!({ "size": 1 }))).await;
+    assert_eq!(red.take(1).await[0]["type"], "ADDED");
+}
