@@ -197,16 +197,13 @@ impl ContainerRuntime for Containerd {
     async fn stop(&self, id: &ContainerId) -> Result<(), Error> {
         let container = self.container(id).await?;
         let spec = serde_json::from_slice(&container.oci).unwrap_or_default();
-        containers::signal(&self.api, &container.id, oci::signal::of_spec(&spec)).await
+        containers::signal(&self.api, &container.id, &self.cgroup_of(&container.spec), oci::signal::of_spec(&spec))
+            .await
     }
 
     async fn signal(&self, id: &ContainerId, signal: i32) -> Result<(), Error> {
         let container = self.container(id).await?;
-        containers::signal(&self.api, &container.id, signal).await?;
-        if signal == nix::libc::SIGKILL {
-            cgroup::thaw(&self.cgroup_of(&container.spec));
-        }
-        Ok(())
+        containers::signal(&self.api, &container.id, &self.cgroup_of(&container.spec), signal).await
     }
 
     async fn wait(&self, id: &ContainerId) -> Result<Exit, Error> {

@@ -51,6 +51,17 @@ pub async fn end_and_are_removed(bed: &Bed) {
     }
 }
 
+/// A start returns before the program's `execve` does. Frozen in the middle of that, a group never gets to "frozen"; about one
+/// round in forty meets that moment.
+pub async fn just_started_are_removed(bed: &Bed) {
+    for round in 0..30 {
+        let spec = shell(bed, &format!("freezing-{round}"), "exec sleep 1000");
+        started(bed, &spec).await;
+        freeze(&group(bed, &spec));
+        timeout(PATIENCE, bed.runtime.remove_sandbox(&spec.id.pod_uid)).await.unwrap().unwrap();
+    }
+}
+
 /// runc refuses a frozen group at once; the embedded runtime's start hangs in it.
 pub async fn a_start_that_hangs_ends_with_its_pod(bed: &Bed) {
     if bed.runtime.name() != "embedded" {

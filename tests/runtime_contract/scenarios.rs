@@ -25,6 +25,7 @@ pub async fn all(mut bed: Bed) {
     what_is_held_ends_in_time_unless_that_is_put_off(&bed).await;
     if bed.real {
         frozen::end_and_are_removed(&bed).await;
+        frozen::just_started_are_removed(&bed).await;
         frozen::a_start_that_hangs_ends_with_its_pod(&bed).await;
         output_is_logged(&bed).await;
         the_process_is_as_the_spec_says(&bed).await;

@@ -226,7 +226,7 @@ pub(super) async fn start(
     let result = started.await;
     if result.is_err() {
         // Where only the answer was lost, it would run beside its successor.
-        let _ = signal(api, &container.id, SIGKILL.cast_signed()).await;
+        let _ = signal(api, &container.id, &pumped.cgroup, SIGKILL.cast_signed()).await;
         let _ = remove_task(api, &container.id, &pumped.cgroup).await;
         set_label(api, &container.id, LABEL_STARTED, String::new()).await?;
     }
@@ -267,7 +267,9 @@ async fn set_label(api: &Api, id: &str, label: &str, value: String) -> Result<()
     found(updated, "note the state of a container").map(drop)
 }
 
-pub(super) async fn signal(api: &Api, id: &str, signal: i32) -> Result<(), Error> {
+/// Thaws the group first: one that was frozen during an `execve` stays "freezing", and runc waits for that to end.
+pub(super) async fn signal(api: &Api, id: &str, cgroup: &Path, signal: i32) -> Result<(), Error> {
+    cgroup::thaw(cgroup);
     let signal = u32::try_from(signal).map_err(|_| Error::Config(format!("no signal has the number {signal}")))?;
     let kill = KillRequest { container_id: id.to_owned(), exec_id: String::new(), signal, all: false };
     match api.tasks().kill(request(kill)).await {
@@ -324,6 +326,8 @@ async fn without_task(api: &Api, container: &Found, cgroup: &Path, world: &World
 /// Kills what runs and removes the task.
 pub(super) async fn end(api: &Api, id: &str, cgroup: &Path) -> Result<(), Error> {
     let kill = KillRequest { container_id: id.to_owned(), exec_id: String::new(), signal: SIGKILL, all: true };
+    // As for any signal; and again afterwards, since the log pump may have frozen it meanwhile.
+    cgroup::thaw(cgroup);
     // It may have no task, or one that has ended.
     let _ = api.tasks().kill(request(kill)).await;
     cgroup::thaw(cgroup);
