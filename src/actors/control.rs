@@ -226,7 +226,7 @@ impl State {
         let mut noted = changes.objects;
         if changes.everything {
             let follows = self.control.controller.follows();
-            let followed = snapshot.all().filter(|object| follows.covers(&object.key));
+            let followed = snapshot.all().filter(|object| follows.covers(object));
             noted = followed.map(|object| ChangedObject { object: Arc::clone(object), cause: 0 }).collect();
             for key in self.control.controller.initial() {
                 self.queue.mark(key, 0, now);

@@ -107,19 +107,21 @@ pub struct Core {
 
 /// What every node looks at, whatever is placed on it: who is a member, where control actors are, who may do what, and which
 /// resources there are.
-const FOLLOWED: Follows = Follows::Resources(&[
-    id::NODES,
-    id::PODS,
-    id::LEASES,
-    id::NAMESPACES,
-    id::CUSTOM_RESOURCE_DEFINITIONS,
-    id::FLOW_SCHEMAS,
-    id::PRIORITY_LEVELS,
-    id::ROLES,
-    id::CLUSTER_ROLES,
-    id::ROLE_BINDINGS,
-    id::CLUSTER_ROLE_BINDINGS,
-]);
+const FOLLOWED: Follows = Follows::Selected(
+    &[
+        id::NODES,
+        id::PODS,
+        id::NAMESPACES,
+        id::CUSTOM_RESOURCE_DEFINITIONS,
+        id::FLOW_SCHEMAS,
+        id::PRIORITY_LEVELS,
+        id::ROLES,
+        id::CLUSTER_ROLES,
+        id::ROLE_BINDINGS,
+        id::CLUSTER_ROLE_BINDINGS,
+    ],
+    &[placement::LEASES],
+);
 
 /// A node that runs.
 pub struct Node {

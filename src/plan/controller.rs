@@ -4,28 +4,9 @@ use std::time::Duration;
 
 use rand::RngCore;
 
-use super::{Command, Snapshot};
+use super::{Command, Follows, Snapshot};
 use shoal_kube::object::{DecodeError, Object};
-use shoal_model::{ObjectKey, ResourceId, Timestamp};
-
-/// What of the cluster's objects somebody looks at: what is not in it need not be there.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Follows {
-    /// Objects of every resource.
-    Everything,
-    /// Those of these resources.
-    Resources(&'static [ResourceId]),
-}
-
-impl Follows {
-    /// Whether an object is part of it.
-    pub fn covers(self, key: &ObjectKey) -> bool {
-        match self {
-            Self::Everything => true,
-            Self::Resources(resources) => resources.iter().any(|resource| key.is(*resource)),
-        }
-    }
-}
+use shoal_model::{ObjectKey, Timestamp};
 
 /// A controller: pure, stateless between calls.
 pub trait Controller: Send + Sync + 'static {

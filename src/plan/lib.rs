@@ -1,8 +1,8 @@
 //! Every decision, pure: controllers, scheduler, pod lifecycle. A plan is made from a snapshot, a time and a random
 //! source, all arguments; actors carry it out.
 //!
-//! Rooms: `snapshot` what planners see, `command` what they ask for, `controller` their shape, `queue` when which key is
-//! due, `pace` what can wait its turn, `fight` what is slowed; `controllers` by API group, `scheduler`, `preview` what they
+//! Rooms: `snapshot` what planners see, `command` what they ask for, `controller` their shape, `follows` what of it
+//! they read, `queue` when which key is due, `pace` what can wait its turn, `fight` what is slowed; `controllers` by API group, `scheduler`, `preview` what they
 //! would do, `pod` the life of a pod on its node,
 //! `cluster` nodes, quorum and authority, `net` addresses, routes and services, `storage` claims and volumes, `quota` what objects take of quotas, `rights` who may
 //! do what, `flow` which requests wait for which; `readiness`, `references`, `write` what they share.
@@ -13,6 +13,7 @@ pub mod controller;
 pub mod controllers;
 pub mod fight;
 pub mod flow;
+mod follows;
 mod index;
 pub mod net;
 mod node_match;
@@ -54,7 +55,8 @@ use controllers::{
 };
 
 pub use command::Command;
-pub use controller::{Controller, Follows, Plan};
+pub use controller::{Controller, Plan};
+pub use follows::{Follows, Selection};
 pub use projection::Projection;
 use shoal_model::{Cidr, IpRanges};
 pub use snapshot::Snapshot;

@@ -65,7 +65,7 @@ impl Preview {
 
     fn turn(&mut self, controller: &dyn Controller, changed: &[Arc<Object>], rng: &mut dyn RngCore) {
         let followed: Vec<&Object> =
-            changed.iter().map(|one| &**one).filter(|one| controller.follows().covers(&one.key)).collect();
+            changed.iter().map(|one| &**one).filter(|one| controller.follows().covers(one)).collect();
         let marked = followed.iter().flat_map(|object| controller.marks(object, &self.snapshot));
         let keys = Vec::from_iter(marked.chain(controller.wakes(&followed, &self.snapshot)).collect::<BTreeSet<_>>());
         for plan in controller.reconcile_batch(&keys, &self.snapshot, self.now, rng).into_iter().flatten() {

@@ -202,8 +202,7 @@ impl Snapshot {
     #[cfg(test)]
     pub fn narrowed(&self, follows: crate::Follows) -> Self {
         let mut narrow = self.clone();
-        let others: Vec<_> =
-            self.all().filter(|object| !follows.covers(&object.key)).map(|one| one.key.clone()).collect();
+        let others: Vec<_> = self.all().filter(|object| !follows.covers(object)).map(|one| one.key.clone()).collect();
         for key in others {
             narrow.take(&key);
         }

@@ -168,7 +168,7 @@ impl TestCluster {
             for controller in controllers {
                 let queue = self.queues.entry(controller.name()).or_default();
                 let (follows, snapshot) = (controller.follows(), self.snapshot.narrowed(controller.follows()));
-                let followed = Vec::from_iter(changed.iter().map(|one| &**one).filter(|one| follows.covers(&one.key)));
+                let followed = Vec::from_iter(changed.iter().map(|one| &**one).filter(|one| follows.covers(one)));
                 let marked = followed.iter().flat_map(|object| controller.marks(object, &snapshot));
                 for key in marked.chain(controller.wakes(&followed, &snapshot)) {
                     queue.mark(key, 0, self.now);

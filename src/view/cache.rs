@@ -183,7 +183,8 @@ impl ObjectCache {
         let (wanted, at) = (self.followed(), self.snapshot().revision());
         for scope in wanted.beyond(&held) {
             let mut objects = Vec::new();
-            store.scan(&scope, Some(at), |record| objects.push(self.read(&record)))?;
+            let new = |object: &Arc<Object>| wanted.keeps(object) && !held.keeps(object);
+            store.scan(&scope, Some(at), |record| objects.extend(Some(self.read(&record)).filter(new)))?;
             self.change(|snapshot| objects.into_iter().for_each(|object| snapshot.put(object)));
         }
         if !held.beyond(&wanted).is_empty() {
@@ -208,10 +209,14 @@ impl ObjectCache {
         *self.source.write() = store.versions().map(|versions| Arc::new(StoreSource(versions)));
         let (known, mut present, mut changed) = (self.snapshot(), BTreeSet::new(), Vec::new());
         let revision = store.scan(&Scope::ALL, None, |record| {
-            if held.covers(&record.key) || !record.is_readable() {
+            if !held.may_keep(&record.key) && record.is_readable() {
+                return;
+            }
+            let same = known.get(&record.key).filter(|object| object.revision == record.modified);
+            let object = same.cloned().unwrap_or_else(|| self.read(&record));
+            if held.keeps(&object) {
                 present.insert(record.key.clone());
-                let is_known = known.get(&record.key).is_some_and(|object| object.revision == record.modified);
-                changed.extend((!is_known).then(|| self.read(&record)));
+                changed.extend(same.is_none().then_some(object));
             }
         })?;
         drop(known);
@@ -240,7 +245,9 @@ impl ObjectCache {
                 if held.keeps(&object) {
                     apply_one(snapshot, change, object, &mut noted);
                 } else {
-                    snapshot.remove(&object.key);
+                    // It may have left a selection.
+                    let before = snapshot.remove(&object.key);
+                    noted.extend(before.map(|object| ChangedObject { object, cause: change.cause }));
                 }
             }
             snapshot.advance(revision);

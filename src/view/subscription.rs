@@ -129,7 +129,7 @@ impl Changes {
         if self.everything {
             return;
         }
-        self.objects.extend(noted.iter().filter(|change| follows.covers(&change.object.key)).cloned());
+        self.objects.extend(noted.iter().filter(|change| follows.covers(&change.object)).cloned());
         if self.objects.len() > INBOX_CHANGES {
             self.overflow();
         }

@@ -5,9 +5,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use rand::{Rng as _, SeedableRng as _};
+use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, ResourceId, Revision};
-use shoal_plan::Follows;
+use shoal_plan::{Follows, Selection};
 use shoal_store::{Expect, Op, OpAction, Store, StoreOptions, Txn};
 use shoal_world::World;
 use shoal_world::clock::SystemClock;
@@ -17,6 +18,8 @@ use shoal_world::entropy::{Rng, SystemEntropy};
 use crate::{ObjectCache, Subscription};
 
 const NODES: Follows = Follows::Resources(&[id::NODES]);
+const RED: Selection = Selection::of(id::PODS).labelled("colour", "red");
+const RED_LABEL: &str = r#""labels":{"colour":"red"},"#;
 const KINDS: [(ResourceId, &str); 4] =
     [(id::NODES, "Node"), (id::PODS, "Pod"), (id::SECRETS, "Secret"), (id::CONFIG_MAPS, "ConfigMap")];
 
@@ -26,8 +29,11 @@ async fn open(dir: &Path) -> Store {
     Store::open(StoreOptions::new(dir, "n1"), world).await.unwrap()
 }
 
-fn write((resource, kind): (ResourceId, &str), name: &str, readable: bool) -> Txn {
-    let labels = if readable { "" } else { r#""labels":[],"# };
+fn write(kind: (ResourceId, &str), name: &str, readable: bool) -> Txn {
+    write_with(kind, name, if readable { "" } else { r#""labels":[],"# })
+}
+
+fn write_with((resource, kind): (ResourceId, &str), name: &str, labels: &str) -> Txn {
     let value =
         format!(r#"{{"apiVersion":"v1","kind":"{kind}","metadata":{{{labels}"name":"{name}","resourceVersion":""}}}}"#);
     let splice = u32::try_from(value.len() - 3).unwrap();
@@ -67,19 +73,23 @@ async fn the_cache_holds_what_somebody_follows_and_whatever_cannot_be_read() {
         Follows::Resources(&[id::PODS, id::SECRETS]),
         Follows::Resources(&[id::CONFIG_MAPS]),
         Follows::Everything,
+        Follows::Selected(&[], &[RED]),
+        Follows::Selected(&[id::SECRETS], const { &[Selection::of(id::PODS).named("1"), RED.within("other")] }),
+        Follows::Selected(&[], const { &[Selection::of(id::CONFIG_MAPS).within("default").named("2")] }),
     ];
     let mut rng = Rng::seed_from_u64(1);
     let mut followers: Vec<(Follows, Arc<Subscription>)> = Vec::new();
-    for _ in 0..400 {
+    for _ in 0..1000 {
         let (kind, name) = (KINDS[rng.random_range(0..4)], format!("{}", rng.random_range(0..6)));
         match rng.random_range(0..10) {
             0 => {
-                let follows = choices[rng.random_range(0..4)];
+                let follows = choices[rng.random_range(0..choices.len())];
                 followers.push((follows, cache.subscribe(follows, || {})));
             }
             1 | 2 if !followers.is_empty() => drop(followers.swap_remove(rng.random_range(0..followers.len()))),
             3 => drop(store.commit(remove(kind, &name)).await.unwrap()),
             4 => drop(store.commit(write(kind, &name, false)).await.unwrap()),
+            6 | 7 => drop(store.commit(write_with(kind, &name, RED_LABEL)).await.unwrap()),
             _ => drop(store.commit(write(kind, &name, true)).await.unwrap()),
         }
         if rng.random_range(0..4) > 0 {
@@ -87,13 +97,31 @@ async fn the_cache_holds_what_somebody_follows_and_whatever_cannot_be_read() {
         }
         settle(&cache, &store).await;
         whole.reached(store.revision()).await;
-        let follows = |key: &ObjectKey| NODES.covers(key) || followers.iter().any(|(follows, _)| follows.covers(key));
-        let unreadable = |key: &ObjectKey| !whole.snapshot().get(key).unwrap().is_readable();
-        let mut expect = content(&whole);
-        expect.retain(|key, _| follows(key) || unreadable(key));
+        let follows = |one: &Object| NODES.covers(one) || followers.iter().any(|(follows, _)| follows.covers(one));
+        let (all, mut expect) = (whole.snapshot(), content(&whole));
+        expect.retain(|key, _| all.get(key).is_some_and(|one| follows(one) || !one.is_readable()));
         assert_eq!(content(&cache), expect);
     }
     store.close().await;
+}
+
+#[tokio::test]
+async fn a_subscriber_hears_of_an_object_that_enters_and_leaves_its_selection_and_of_no_other() {
+    for always in [NODES, Follows::Everything] {
+        let dir = tempfile::tempdir().unwrap();
+        let (store, cache) = (open(dir.path()).await, Arc::new(ObjectCache::new(always)));
+        let inbox = cache.subscribe(Follows::Selected(&[], &[RED]), || {});
+        let follower = (Arc::clone(&cache), store.clone());
+        tokio::spawn(async move { follower.0.follow(&follower.1).await });
+        settle(&cache, &store).await;
+        assert!(inbox.take().everything);
+        for (labels, heard) in [("", 0), (RED_LABEL, 1), (RED_LABEL, 1), ("", 1), ("", 0)] {
+            store.commit(write_with(KINDS[1], "a", labels)).await.unwrap();
+            settle(&cache, &store).await;
+            assert_eq!(inbox.take().objects.len(), heard, "{always:?} {labels}");
+        }
+        store.close().await;
+    }
 }
 
 #[tokio::test]

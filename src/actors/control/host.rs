@@ -20,7 +20,6 @@ use crate::executor::{Executor, Fenced};
 use crate::supervisor::Child;
 use crate::tree::{FailureCount, RestartDecision, policy};
 use shoal_api::registry::Registry;
-use shoal_kube::resource::id;
 use shoal_model::Epoch;
 use shoal_plan::cluster::placement;
 use shoal_plan::{Controller, Follows};
@@ -99,7 +98,7 @@ impl Actor for Host {
         myself: ActorRef<HostMessage>,
         parts: Arc<HostServices>,
     ) -> Result<HostState, ActorProcessingErr> {
-        let inbox = parts.cache.subscribe(Follows::Resources(&[id::LEASES]), move || {
+        let inbox = parts.cache.subscribe(Follows::Selected(&[], &[placement::LEASES]), move || {
             let _ = myself.cast(HostMessage::Changed);
         });
         Ok(HostState { parts, inbox, actors: BTreeMap::new() })

@@ -7,13 +7,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use k8s_openapi::api::coordination::v1::Lease;
 use serde_json::json;
 
-use crate::{Command, Snapshot};
+use crate::{Command, Selection, Snapshot};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_model::{Epoch, ObjectKey, Revision, Timestamp};
 
 /// Where the Leases are.
 pub const NAMESPACE: &str = "kube-system";
+/// The leases among which the placements are; those of nodes and of users' programs are not.
+pub const LEASES: Selection = Selection::of(id::LEASES).within(NAMESPACE);
 /// Label of the Leases that are placements.
 pub const LABEL: &str = "shoal.dev/control-actor";
 /// Annotation: the node that an administrator wants the actor on.

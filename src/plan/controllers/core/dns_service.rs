@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use rand::RngCore;
 use serde_json::json;
 
-use crate::{Command, Controller, Follows, Plan, Snapshot};
+use crate::{Command, Controller, Follows, Plan, Selection, Snapshot};
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, Timestamp};
@@ -29,7 +29,11 @@ impl Controller for DnsService {
     }
 
     fn follows(&self) -> Follows {
-        Follows::Resources(&[id::NAMESPACES, id::SERVICES])
+        const SELECTED: &[Selection] = &[
+            Selection::of(id::NAMESPACES).named(NAMESPACE),
+            Selection::of(id::SERVICES).within(NAMESPACE).named(NAME),
+        ];
+        Follows::Selected(&[], SELECTED)
     }
 
     fn initial(&self) -> Vec<ObjectKey> {

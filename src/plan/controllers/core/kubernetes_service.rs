@@ -11,7 +11,7 @@ use crate::cluster::registration::API_PORT;
 use crate::cluster::roles;
 use crate::controllers::discovery::endpointslice::SERVICE_NAME;
 use crate::controllers::select;
-use crate::{Command, Controller, Follows, Plan, Snapshot, readiness, write};
+use crate::{Command, Controller, Follows, Plan, Selection, Snapshot, readiness, write};
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, ResourceId, Timestamp};
@@ -141,7 +141,13 @@ impl Controller for KubernetesService {
     }
 
     fn follows(&self) -> Follows {
-        Follows::Resources(&[id::NAMESPACES, id::SERVICES, id::ENDPOINTS, id::ENDPOINT_SLICES, id::NODES])
+        const SELECTED: &[Selection] = &[
+            Selection::of(id::NAMESPACES).named(NAMESPACE),
+            Selection::of(id::SERVICES).within(NAMESPACE).named(NAME),
+            Selection::of(id::ENDPOINTS).within(NAMESPACE).named(NAME),
+            Selection::of(id::ENDPOINT_SLICES).within(NAMESPACE),
+        ];
+        Follows::Selected(&[id::NODES], SELECTED)
     }
 
     fn initial(&self) -> Vec<ObjectKey> {

@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1::ConfigMap;
 use rand::RngCore;
 use serde_json::json;
 
-use crate::{Command, Controller, Follows, Plan, Snapshot, write};
+use crate::{Command, Controller, Follows, Plan, Selection, Snapshot, write};
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, Timestamp};
@@ -87,7 +87,12 @@ impl Controller for ServiceAccounts {
     }
 
     fn follows(&self) -> Follows {
-        Follows::Resources(&[id::NAMESPACES, id::SERVICE_ACCOUNTS, id::CONFIG_MAPS])
+        const SELECTED: &[Selection] = &[
+            Selection::of(id::SERVICE_ACCOUNTS).named(ACCOUNT),
+            Selection::of(id::CONFIG_MAPS).named(ROOT_CA.0),
+            Selection::of(id::CONFIG_MAPS).within(SYSTEM),
+        ];
+        Follows::Selected(&[id::NAMESPACES], SELECTED)
     }
 
     fn marks(&self, object: &Object, snapshot: &Snapshot) -> Vec<ObjectKey> {

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::endpointslice::{MANAGED_BY, SERVICE_NAME};
 use crate::controllers::{owner, select};
-use crate::{Command, Controller, Follows, Plan, Snapshot, write};
+use crate::{Command, Controller, Follows, Plan, Selection, Snapshot, write};
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
 use shoal_model::id::name_suffix;
@@ -41,7 +41,8 @@ impl Controller for Mirroring {
     }
 
     fn follows(&self) -> Follows {
-        Follows::Resources(&[id::SERVICES, id::ENDPOINTS, id::ENDPOINT_SLICES])
+        const SELECTED: &[Selection] = &[Selection::of(id::ENDPOINT_SLICES).labelled(MANAGED_BY, MANAGER)];
+        Follows::Selected(&[id::SERVICES, id::ENDPOINTS], SELECTED)
     }
 
     fn marks(&self, object: &Object, _snapshot: &Snapshot) -> Vec<ObjectKey> {
