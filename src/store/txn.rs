@@ -112,6 +112,11 @@ pub struct Disruption {
     pub time: String,
 }
 
+impl Disruption {
+    /// A budget with more evictions that its controller has not confirmed grants no further one, as in Kubernetes.
+    pub const MAX_UNCONFIRMED: usize = 2000;
+}
+
 /// The right to write as a control actor.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fence {

@@ -21,9 +21,6 @@ use shoal_kube::strategy;
 use shoal_plan::controllers::disruption_budget;
 use shoal_store::{self as store, Disruption, Expect, Op, OpAction, level};
 
-/// Most evictions of one budget that its controller has not confirmed.
-const MAX_DISRUPTED: usize = 2000;
-
 impl Registry {
     /// Marks a pod as disrupted and deletes it, as an `Eviction` asks; the warnings about that.
     pub async fn evict(
@@ -179,7 +176,7 @@ fn is_free(pod: &Value, budget: &Value) -> bool {
 
 fn check_allowed(budget: &Value) -> Result<(), Status> {
     let name = text(budget, "/metadata/name");
-    if at(budget, "/status/disruptedPods").as_object().is_some_and(|pods| pods.len() > MAX_DISRUPTED) {
+    if at(budget, "/status/disruptedPods").as_object().is_some_and(|pods| pods.len() > Disruption::MAX_UNCONFIRMED) {
         let why = "DisruptedPods map too big - too many evictions not confirmed by PDB controller";
         return Err(Status::forbidden("policy", "poddisruptionbudget", name, why));
     }

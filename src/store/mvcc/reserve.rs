@@ -1,8 +1,11 @@
 //! What an object counts: `status.used`, each name up to what `status.hard` says, or the disruptions that a budget allows. The
 //! state machine counts, so that transactions which do so need not know of each other.
 
+use std::collections::BTreeMap;
+
 use bytes::{Bytes, BytesMut};
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
@@ -34,12 +37,14 @@ struct BudgetMetadata {
 struct BudgetStatus {
     observed_generation: i64,
     disruptions_allowed: i64,
+    disrupted_pods: Option<BTreeMap<String, IgnoredAny>>,
 }
 
 /// Whether a budget has a disruption left, by a status that is about its present spec.
 pub fn allows_disruption(record: &Record) -> bool {
     serde_json::from_slice(&record.value).is_ok_and(|Budget { metadata, status }| {
-        status.disruptions_allowed > 0 && status.observed_generation >= metadata.generation
+        let has_room = status.disrupted_pods.is_none_or(|pods| pods.len() <= Disruption::MAX_UNCONFIRMED);
+        has_room && status.disruptions_allowed > 0 && status.observed_generation >= metadata.generation
     })
 }
 
@@ -49,8 +54,21 @@ pub fn disrupted(last: &Record, disruption: &Disruption, revision: Revision) -> 
         let allowed = status.get("disruptionsAllowed")?.as_i64()?;
         status.insert("disruptionsAllowed".into(), (allowed - 1).into());
         fields(status, "disruptedPods")?.insert(disruption.pod.clone(), disruption.time.as_str().into());
+        if allowed == 1 {
+            say_exhausted(status, &disruption.time);
+        }
         Some(())
     })
+}
+
+/// Turns the condition `DisruptionAllowed`, where the status has one.
+fn say_exhausted(status: &mut Map<String, Value>, time: &str) {
+    let conditions = status.get_mut("conditions").and_then(Value::as_array_mut).into_iter().flatten();
+    let is_it = |one: &&mut Map<String, Value>| one.get("type").is_some_and(|name| name == "DisruptionAllowed");
+    if let Some(condition) = conditions.filter_map(Value::as_object_mut).find(is_it) {
+        let said = [("status", "False"), ("reason", "InsufficientPods"), ("lastTransitionTime", time)];
+        condition.extend(said.map(|(field, value)| (field.to_owned(), value.into())));
+    }
 }
 
 /// Whether `record` has room for `amounts`. One that limits nothing, or cannot be read, has.

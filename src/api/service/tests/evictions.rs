@@ -18,6 +18,10 @@ async fn budget(api: &TestApi, name: &str, policy: &str, (observed, healthy): (i
     let status = json!({
         "observedGeneration": observed, "desiredHealthy": 2, "currentHealthy": healthy,
         "disruptionsAllowed": (healthy - 2).max(0),
+        "conditions": [{
+            "type": "DisruptionAllowed", "status": "True", "reason": "SufficientPods", "message": "",
+            "lastTransitionTime": "2026-01-01T00:00:00Z",
+        }],
     });
     with_status(api, BUDGETS, json!({ "metadata": { "name": name }, "spec": spec }), status).await;
 }
@@ -59,6 +63,23 @@ async fn a_hundred_evictions_under_one_budget_do_not_conflict() {
     assert!(api.service.registry.store().revision().0 - before.0 <= 300);
     let status = api.get(&format!("{BUDGETS}/one")).await["status"].clone();
     assert_eq!((&status["disruptionsAllowed"], status["disruptedPods"].as_object().unwrap().len()), (&json!(0), 100));
+    let condition = &status["conditions"][0];
+    assert_eq!((&condition["status"], &condition["reason"]), (&json!("False"), &json!("InsufficientPods")));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn evictions_at_the_same_time_keep_to_the_bound_of_unconfirmed_ones() {
+    let (api, names) = (TestApi::start().await, ["a", "b", "c", "d", "e"]);
+    join_all(names.map(|name| start(&api, name, "Running", "True"))).await;
+    budget(&api, "one", "IfHealthyBudget", (1, 100)).await;
+    let mut budget = api.get(&format!("{BUDGETS}/one")).await;
+    let unconfirmed = (0..2000).map(|nth| (format!("p{nth}"), json!("2026-01-01T00:00:00Z")));
+    budget["status"]["disruptedPods"] = Value::Object(unconfirmed.collect());
+    api.ok("PUT", &format!("{BUDGETS}/one/status"), budget).await;
+    let mut codes: Vec<_> =
+        join_all(names.map(|name| evict(&api, name, ""))).await.iter().map(|one| one.code).collect();
+    codes.sort_unstable();
+    assert_eq!(codes, [201, 403, 403, 403, 403]);
 }
 
 #[tokio::test]
