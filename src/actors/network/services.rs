@@ -138,11 +138,13 @@ impl Programmed {
         let (node, snapshot) = (&network.node, &*network.cache.snapshot());
         let services = snapshot.projection::<Services>();
         let location = NodeLocation::of(node, snapshot);
-        let all = changes.everything || self.location.as_ref() != Some(&location);
-        let keys: BTreeSet<ObjectKey> = if all {
-            services.all().map(|(key, _)| key).chain(self.table.services()).cloned().collect()
-        } else {
-            changes.objects.iter().filter_map(|change| Services::key_of(&change.object)).collect()
+        let before = self.location.as_ref().filter(|_| !changes.everything);
+        let keys: BTreeSet<ObjectKey> = match before.and_then(|before| location.changes(before, &services)) {
+            None => services.all().map(|(key, _)| key).chain(self.table.services()).cloned().collect(),
+            Some(moved) => {
+                let changed = changes.objects.iter().filter_map(|change| Services::key_of(&change.object));
+                changed.chain(moved.into_iter().cloned()).collect()
+            }
         };
         let is_first = self.location.replace(location.clone()).is_none();
         let changed = keys.iter().flat_map(|key| self.table.update(key, &services, &location)).collect();

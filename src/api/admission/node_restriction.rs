@@ -1,22 +1,27 @@
 //! What a node may write: its own Node, Lease and pods' status. The rules are those of Kubernetes' admission plugin of that
 //! name, checked against the version that the write replaces, so that nobody can step in between.
 
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+
 use async_trait::async_trait;
 use serde_json::Value;
 
 use super::{Admission, Attempt, Matcher, Operation};
 use crate::authz::node::NODE_LEASES;
 use shoal_kube::Typed;
-use shoal_kube::json::text;
+use shoal_kube::json::{list, number, text};
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
-use shoal_model::{IpRanges, ObjectKey, Scope};
+use shoal_model::{IpRanges, ObjectKey, ResourceId, Scope};
 use shoal_plan::cluster::roles::CONTROL;
 use shoal_plan::references::References;
 use shoal_plan::storage::local;
 
 /// Annotation of a pod that only shows what a node runs by itself.
 const MIRROR: &str = "/metadata/annotations/kubernetes.io~1config.mirror";
+/// Annotation of a Node: where its mesh is dialled.
+const MESH: &str = "/metadata/annotations/shoal.dev~1addresses";
 /// Labels with `kubernetes.io` or `k8s.io` in their prefix that a node may set on itself.
 const OWN_LABELS: &[&str] = &[
     "beta.kubernetes.io/arch",
@@ -69,7 +74,9 @@ impl Admission for NodeRestriction {
     async fn admit(&self, attempt: &Attempt<'_>, object: &mut Value) -> Result<(), Status> {
         let Some(node) = attempt.identity.node_name() else { return Ok(()) };
         let checked = check(node, attempt, object).and_then(|()| match (attempt.resource.id, attempt.operation) {
-            (id::NODES, Operation::Create | Operation::Update) => pod_range(attempt, object),
+            (id::NODES, Operation::Create | Operation::Update) => {
+                pod_range(attempt, object).and_then(|()| mesh_ports(attempt, object))
+            }
             _ => Ok(()),
         });
         let (group, plural) = (attempt.resource.id.group, attempt.resource.id.plural);
@@ -190,7 +197,7 @@ fn may_label(key: &str) -> bool {
 /// Packets to a node's pods go where its range says: it may take one where it has none, and none of another's.
 fn pod_range(attempt: &Attempt<'_>, object: &Value) -> Result<(), String> {
     let of = |object: &Value| {
-        let others = shoal_kube::json::list(object, "/spec/podCIDRs").iter().skip(1).filter_map(Value::as_str);
+        let others = list(object, "/spec/podCIDRs").iter().skip(1).filter_map(Value::as_str);
         [text(object, "/spec/podCIDR")].into_iter().chain(others).collect::<Vec<_>>().join(",")
     };
     let (before, wanted) = (attempt.old.map(of).unwrap_or_default(), of(object));
@@ -199,12 +206,40 @@ fn pod_range(attempt: &Attempt<'_>, object: &Value) -> Result<(), String> {
     }
     demand(before.is_empty(), || "a node may not change the range of its pods".into())?;
     let wanted: IpRanges = wanted.parse().map_err(|_| format!("{wanted:?} is no range of addresses"))?;
-    let others =
-        attempt.store.list(&Scope::resource(id::NODES, None), None, None, 0).map_err(|error| error.to_string())?;
-    let taken = others.records.iter().filter(|record| *record.key.name != *text(object, "/metadata/name"));
-    let mut taken = taken.filter_map(|record| serde_json::from_slice::<Value>(&record.value).ok());
+    let mut taken = other_nodes(attempt, object)?;
     let overlaps = taken.any(|other| {
         of(&other).parse::<IpRanges>().is_ok_and(|other| wanted.iter().any(|range| other.overlaps(range)))
     });
     demand(!overlaps, || format!("{wanted} has addresses of another node's pods"))
+}
+
+/// No node leads a service from where a node is dialled, so a node that names a service's address would end it everywhere. It
+/// may take a port that nodes have already, or at which no service is reached from outside.
+fn mesh_ports(attempt: &Attempt<'_>, object: &Value) -> Result<(), String> {
+    let ports = |node: &Value| -> BTreeSet<i64> {
+        let addresses = text(node, MESH).split(',').filter_map(|at| at.parse::<SocketAddr>().ok());
+        addresses.map(|at| at.port().into()).collect()
+    };
+    for port in ports(object).difference(&attempt.old.map(ports).unwrap_or_default()) {
+        let serves = |service: &Value| {
+            let is_outside =
+                text(service, "/spec/type") == "LoadBalancer" || !list(service, "/spec/externalIPs").is_empty();
+            is_outside && list(service, "/spec/ports").iter().any(|one| number(one, "/port") == *port)
+        };
+        let is_usual = other_nodes(attempt, object)?.any(|other| ports(&other).contains(port));
+        let is_free = is_usual || !stored(attempt, id::SERVICES)?.any(|service| serves(&service));
+        demand(is_free, || format!("a service is reached from outside at port {port}: the node needs another one"))?;
+    }
+    Ok(())
+}
+
+fn other_nodes<'a>(attempt: &Attempt<'_>, node: &'a Value) -> Result<impl Iterator<Item = Value> + use<'a>, String> {
+    Ok(stored(attempt, id::NODES)?.filter(|other| text(other, "/metadata/name") != text(node, "/metadata/name")))
+}
+
+/// Each is parsed when it is asked for.
+fn stored(attempt: &Attempt<'_>, resource: ResourceId) -> Result<impl Iterator<Item = Value> + use<>, String> {
+    let page =
+        attempt.store.list(&Scope::resource(resource, None), None, None, 0).map_err(|error| error.to_string())?;
+    Ok(page.records.into_iter().filter_map(|record| serde_json::from_slice(&record.value).ok()))
 }

@@ -100,6 +100,31 @@ async fn a_node_reads_what_its_own_pods_need_and_nothing_else() {
 }
 
 #[tokio::test]
+async fn a_node_cannot_say_that_it_is_dialled_where_a_service_is_reached() {
+    let api = two_nodes().await;
+    let at = |addresses: &str| json!({ "metadata": { "annotations": { "shoal.dev/addresses": addresses } } });
+    let ports = json!([{ "name": "web", "port": 443 }, { "name": "usual", "port": 6443 }]);
+    let service = json!({ "metadata": { "name": "shop" }, "spec": { "externalIPs": ["192.0.2.80"], "ports": ports } });
+    api.ok("POST", "/api/v1/namespaces/default/services", service).await;
+    let mut other = api.get("/api/v1/nodes/n2").await;
+    other["metadata"]["annotations"] = at("192.0.2.2:6443")["metadata"]["annotations"].clone();
+    api.ok("PUT", "/api/v1/nodes/n2", other).await;
+    for (may, addresses) in [
+        (false, "192.0.2.80:443"),
+        // Or it would take the port first, and the address next.
+        (false, "192.0.2.1:443"),
+        (true, "192.0.2.1:7443"),
+        (false, "192.0.2.1:7443,192.0.2.80:443"),
+        // No service keeps nodes from joining as the others did.
+        (true, "192.0.2.1:6443"),
+    ] {
+        for path in ["/api/v1/nodes/n1", "/api/v1/nodes/n1/status"] {
+            api.check(may, "PATCH", path, at(addresses)).await;
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_node_changes_its_own_node_and_lease_but_not_what_decides_which_pods_come() {
     let api = two_nodes().await;
     let labels = |key: &str| json!({ "metadata": { "labels": { key: "x" } } });

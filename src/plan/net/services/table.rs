@@ -41,6 +41,20 @@ impl NodeLocation {
         let doubted = Arc::clone(snapshot.doubted_nodes());
         Self { node: Arc::clone(node), zone, doubted, reserved: snapshot.nodes().addresses().clone() }
     }
+
+    /// Services that may be led otherwise from here than from `before`; `None` where that is all of them.
+    pub fn changes<'s>(&self, before: &Self, services: &'s Services) -> Option<Vec<&'s ObjectKey>> {
+        if (&self.node, &self.zone, &self.doubted) != (&before.node, &before.zone, &before.doubted) {
+            return None;
+        }
+        let has_moved = self.reserved != before.reserved;
+        let all = services.all().take_while(|_| has_moved);
+        Some(
+            all.filter(|(_, facts)| !facts.external.is_empty() || !facts.balancer.is_empty())
+                .map(|(key, _)| key)
+                .collect(),
+        )
+    }
 }
 
 /// Whose packets an entry is about.
@@ -180,7 +194,10 @@ fn fronts(
         // Clients in the cluster have no reason to care by which node they come.
         let outside = outside(facts, port);
         // Whoever may make a service could else have what others send to a node's API.
-        let is_free = |one: &&(IpAddr, u16, &[Cidr])| !place.reserved.contains(&SocketAddr::new(one.0, one.1));
+        // No node is dialled at the unspecified address, whatever it says.
+        let is_free = |(address, port, _): &&(IpAddr, u16, &[Cidr])| {
+            address.is_unspecified() || !place.reserved.contains(&SocketAddr::new(*address, *port))
+        };
         for (address, number, sources) in outside.iter().filter(is_free) {
             add(Clients::Any, *address, *number, facts.outside_local, sources);
             if facts.outside_local {

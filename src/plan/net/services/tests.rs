@@ -54,6 +54,26 @@ fn place(doubted: &[&str]) -> NodeLocation {
     NodeLocation { node: "a".into(), zone: Some("west".into()), doubted, reserved }
 }
 
+#[test]
+fn the_address_of_a_new_node_changes_only_services_with_addresses_outside_and_no_port_of_nodes() {
+    let key = ObjectKey::new(id::SERVICES, "shop", "db");
+    let (before, mut after) = (place(&[]), place(&[]));
+    after.reserved.replace(&[], &["0.0.0.0:30080", "192.0.2.7:80"].map(|at| at.parse().unwrap()));
+    for (external, fronts) in [(json!([]), [2, 2]), (json!(["192.0.2.7"]), [3, 2])] {
+        let (mut services, mut table) = (Services::default(), ServiceTable::default());
+        let ports = json!([{ "name": "web", "port": 80, "nodePort": 30080 }]);
+        services.put(&service(json!({ "type": "NodePort", "externalIPs": external, "ports": ports })));
+        let counts = [&before, &after].map(|place| {
+            table.update(&key, &services, place);
+            table.all().count()
+        });
+        assert_eq!(counts, fronts);
+        assert_eq!(after.changes(&before, &services).unwrap().len(), fronts[0] - fronts[1]);
+        assert_eq!(before.changes(&before, &services), Some(Vec::new()));
+        assert_eq!(place(&["b"]).changes(&before, &services), None);
+    }
+}
+
 fn shown(lead: &Backends) -> String {
     let targets: Vec<String> =
         lead.targets.iter().map(|(address, _)| address.to_string().replace("10.0.0.", "")).collect();
