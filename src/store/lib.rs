@@ -22,7 +22,7 @@ pub mod alarms;
 mod answer;
 mod backlog;
 pub mod backup;
-mod checked_file;
+pub mod checked_file;
 mod cluster;
 mod commit;
 mod compactor;

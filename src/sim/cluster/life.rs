@@ -1,6 +1,6 @@
 //! What runs in a process of the cluster: its replica, its part in keeping the voters, and its users.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +18,7 @@ use crate::mesh::time::NodeClock;
 use crate::nodes::pod_host::PodHost;
 use crate::nodes::{boot, events, users, workers};
 use crate::{home, storage};
+use shoal_actors::cluster::feed::directory::WorkerDirectory;
 use shoal_actors::cluster::feed::follower::Follower;
 use shoal_actors::cluster::replicas::{self, MeshPeers};
 use shoal_mesh::handle::Mesh;
@@ -97,7 +98,13 @@ pub async fn live(lease: Seat) {
     lease.keys.export(lease.mesh.exports());
     lease.view.open(store.clone());
     if store.is_worker() {
-        let follower = Follower::new(store.clone(), lease.mesh.clone(), lease.world.clone());
+        let mut follower = Follower::new(store.clone(), lease.mesh.clone(), lease.world.clone());
+        if workers::takes_directory(lease.slot) {
+            follower =
+                follower.with_directory(WorkerDirectory::open(lease.world.disk.clone(), Path::new("/data/store")));
+        }
+        let follower = Arc::new(follower);
+        lease.view.follow(follower.clone());
         tokio::spawn(async move { follower.run().await });
         let _ = store.applied(Revision(1)).await;
     } else {
@@ -117,7 +124,7 @@ pub async fn live(lease: Seat) {
 
 /// Lives as a whole node, with users of its API, until that or the store ends.
 async fn be_a_node(lease: &Seat, body: &PodHost, store: &Store) -> Error {
-    let node = match boot::start(body, &lease.name.0, store, &lease.keys, &lease.world, lease.has_workers).await {
+    let node = match boot::start(lease, body, store).await {
         Ok(node) => node,
         Err(why) => {
             lease.shared.trace.note(format!("n{} does not start: {why}", lease.slot));

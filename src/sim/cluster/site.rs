@@ -13,6 +13,7 @@ use crate::mesh::machine::Machine;
 use crate::mesh::net::Slot;
 use crate::mesh::time::{NodeClock, SimTime};
 use crate::nodes::pod_host::PodHost;
+use shoal_actors::cluster::feed::follower::Follower;
 use shoal_mesh::router::ActorRouter;
 use shoal_model::NodeId;
 use shoal_store::{Error, Known, Store};
@@ -82,6 +83,7 @@ pub struct ProcessView(Arc<Mutex<Shown>>);
 #[derive(Default)]
 struct Shown {
     store: Option<Store>,
+    follower: Option<Arc<Follower>>,
     ended: Option<Error>,
 }
 
@@ -89,6 +91,16 @@ impl ProcessView {
     /// The store is open.
     pub fn open(&self, store: Store) {
         self.0.lock().store = Some(store);
+    }
+
+    /// The process is a worker's.
+    pub fn follow(&self, follower: Arc<Follower>) {
+        self.0.lock().follower = Some(follower);
+    }
+
+    /// What keeps a worker's copy.
+    pub fn follower(&self) -> Option<Arc<Follower>> {
+        self.0.lock().follower.clone()
     }
 
     /// The process can do nothing more.
@@ -107,7 +119,8 @@ impl ProcessView {
     }
 
     fn clear(&self) {
-        self.0.lock().store = None;
+        let mut shown = self.0.lock();
+        (shown.store, shown.follower) = (None, None);
     }
 }
 

@@ -9,6 +9,7 @@ use tokio::time::timeout;
 
 use super::pod_host::{DECLARE_AFTER, PodHost};
 use crate::cluster::keys::KeyHolder;
+use crate::cluster::life::Seat;
 use crate::cluster::quorum_driver::TERMS;
 use crate::controllers::faults::plant;
 use shoal_actors::cluster::cluster_config::ClusterConfig;
@@ -29,22 +30,17 @@ const CATCH_UP: Duration = Duration::from_secs(3);
 ///
 /// # Errors
 /// Where its tree does not start.
-pub async fn start(
-    body: &PodHost,
-    name: &str,
-    store: &Store,
-    keys: &KeyHolder,
-    world: &World,
-    has_workers: bool,
-) -> Result<Node, String> {
+pub async fn start(seat: &Seat, body: &PodHost, store: &Store) -> Result<Node, String> {
+    let Seat { name, keys, world, has_workers, view, .. } = seat;
     if !store.leads() {
         // Nobody may be there yet.
         let _ = timeout(CATCH_UP, store.caught_up()).await;
     }
-    let parts = body.parts(name, store.clone(), keys.mesh.clone(), world.clone());
-    let feed = (has_workers && !store.is_worker())
+    let parts = body.parts(&name.0, store.clone(), keys.mesh.clone(), world.clone());
+    let feed = (*has_workers && !store.is_worker())
         .then(|| FeedServer::new(store.clone(), Driver::Task, keys.mesh.exports()).child());
-    let share = |core: &Core| share(core, keys, world).into_iter().chain(feed).collect();
+    let directory = |core: &Core| Some(view.follower()?.directory()?.child(core.cache.clone()));
+    let share = |core: &Core| share(core, keys, world).into_iter().chain(feed).chain(directory(core)).collect();
     let planted = body.storage.and_then(|storage| storage.planted);
     Node::assemble_with(parts, |controller| plant(planted, controller), share).await.map_err(|error| error.to_string())
 }

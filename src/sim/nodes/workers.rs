@@ -1,6 +1,7 @@
 //! Workers: a user who keeps changing what they must see, and the comparison of their copies with the leader's store.
 //!
-//! INV-F1 copies-are-exact: at its revision a copy has exactly what is in its worker's scope, computed here from all objects.
+//! INV-F1 copies-are-exact: at its revision a copy has exactly what is in its worker's scope, computed here from all objects;
+//! and once all is quiet its directory says of every node what that node's object does.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,17 +15,25 @@ use crate::client::Client;
 use crate::cluster::fleet::Fleet;
 use crate::cluster::site::Site;
 use crate::cluster::workload::Shared;
+use crate::mesh::net::Slot;
 use crate::reached;
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, Scope};
+use shoal_plan::cluster::directory::NodeEntry;
 use shoal_plan::cluster::worker_scope::{audience, named, namesakes};
 use shoal_store::Record;
+use shoal_view::Stored as _;
 use shoal_world::entropy::Rng;
 
 /// Time between two comparisons, each of one worker.
 const COMPARE_EVERY_MS: u128 = 250;
 
 type Objects = BTreeMap<ObjectKey, Vec<u8>>;
+
+/// Every other worker takes Node objects, as one of the previous release does.
+pub fn takes_directory(slot: Slot) -> bool {
+    slot % 2 == 1
+}
 
 /// Makes and deletes Secrets, Services and a policy, and lets pods name other Secrets, until there is quiet.
 pub async fn work(client: Client, shared: Shared, mut rng: Rng) {
@@ -68,13 +77,28 @@ pub fn compare(fleet: &Fleet) -> Result<(), String> {
 
 /// What workers lack of the newest revision.
 pub fn unsettled(fleet: &Fleet) -> Vec<String> {
-    fleet.workers.iter().filter_map(|slot| difference(fleet, fleet.sites.get(*slot)?, true)).collect()
+    let sites = fleet.workers.iter().filter_map(|slot| fleet.sites.get(*slot));
+    sites.filter_map(|site| difference(fleet, site, true).or_else(|| wrong_entry(fleet, site))).collect()
+}
+
+fn wrong_entry(fleet: &Fleet, site: &Site) -> Option<String> {
+    let has = site.process.as_ref()?.view.follower()?.directory()?.nodes().unwrap_or_default();
+    let nodes = fleet.leader()?.list(&Scope::resource(id::NODES, None), None, None, 0).ok()?.records;
+    let needs: BTreeMap<_, _> = nodes.iter().map(|node| (&node.key.name, NodeEntry::of(&node.object()))).collect();
+    let mut names = has.all().map(|(name, _)| name).chain(needs.keys().copied());
+    let name = names.find(|name| has.get(name).map(|entry| &**entry) != needs.get(name))?;
+    Some(format!(
+        "INV-F1 copies-are-exact: {} has node {name} as {:?}, not {:?}",
+        site.name,
+        has.get(name),
+        needs.get(name)
+    ))
 }
 
 fn difference(fleet: &Fleet, site: &Site, newest: bool) -> Option<String> {
     let copy = site.store()?.list(&Scope::ALL, None, None, 0).ok()?;
     let all = fleet.leader()?.list(&Scope::ALL, (!newest).then_some(copy.revision), None, 0).ok()?;
-    let (has, needs) = (objects(&copy.records), scope(&objects(&all.records), &site.name.0));
+    let (has, needs) = (objects(&copy.records), scope(&objects(&all.records), site));
     if has.keys().any(|key| key.is(id::SECRETS)) {
         fleet.shared.met(reached::COPIES, site.slot);
     }
@@ -87,13 +111,14 @@ fn objects(records: &[Arc<Record>]) -> Objects {
     records.iter().map(|record| (record.key.clone(), record.value.to_vec())).collect()
 }
 
-fn scope(all: &Objects, node: &str) -> Objects {
+fn scope(all: &Objects, site: &Site) -> Objects {
+    let (node, is_listed) = (&*site.name.0, |key: &ObjectKey| takes_directory(site.slot) && key.is(id::NODES));
     let has_policies = all.keys().any(|key| key.is(id::NETWORK_POLICIES));
     let (mut shared, mut own, mut open) = (Objects::new(), Objects::new(), namesakes(node).to_vec());
     for (key, value) in all {
         let audience = audience(key, value);
         let shown = audience.shared.filter(|shown| has_policies || !key.is(id::PODS) || shown.is_empty());
-        shared.extend(shown.map(|shown| (key.clone(), shown)));
+        shared.extend(shown.filter(|_| !is_listed(key)).map(|shown| (key.clone(), shown)));
         open.extend(audience.node.filter(|on| on == node).map(|_| key.clone()));
     }
     while let Some(key) = open.pop() {

@@ -9,9 +9,10 @@ use tokio::sync::watch;
 
 use crate::service::Service as Task;
 use crate::supervisor::Child;
-use shoal_mesh::identity::write_private;
 use shoal_plan::cluster::directory::{DirectoryChanges, NodeDirectory};
+use shoal_store::checked_file;
 use shoal_view::ObjectCache;
+use shoal_world::disk::Disk;
 
 /// In the data directory.
 const FILE: &str = "nodes";
@@ -21,6 +22,7 @@ type Sent = Option<Arc<NodeDirectory>>;
 
 /// The directory of one worker.
 pub struct WorkerDirectory {
+    disk: Arc<dyn Disk>,
     path: PathBuf,
     nodes: watch::Sender<Sent>,
     /// Whether the file lacks something.
@@ -29,15 +31,20 @@ pub struct WorkerDirectory {
 
 impl WorkerDirectory {
     /// The one that was kept in `data`. What cannot be read comes again from the first replica.
-    pub fn open(data: &Path) -> Self {
+    pub fn open(disk: Arc<dyn Disk>, data: &Path) -> Self {
         let path = data.join(FILE);
-        let read = std::fs::read(&path).ok().and_then(|bytes| rmp_serde::from_slice(&bytes).ok());
+        let read = checked_file::read(&*disk, &path).ok().flatten();
         let nodes = read.map(|entries: DirectoryChanges| {
             let mut nodes = Arc::<NodeDirectory>::default();
             nodes.apply(entries, true);
             nodes
         });
-        Self { path, nodes: watch::Sender::new(nodes), unwritten: Mutex::new(false) }
+        Self { disk, path, nodes: watch::Sender::new(nodes), unwritten: Mutex::new(false) }
+    }
+
+    /// What it has now; `None` while the worker is sent Node objects.
+    pub fn nodes(&self) -> Option<Arc<NodeDirectory>> {
+        self.nodes.borrow().clone()
     }
 
     /// Whether it stands in for Node objects.
@@ -64,8 +71,10 @@ impl WorkerDirectory {
         if !std::mem::take(&mut *self.unwritten.lock()) {
             return Ok(());
         }
-        let (path, nodes) = (self.path.clone(), self.nodes.borrow().clone());
-        let written = tokio::task::spawn_blocking(move || write(&path, nodes.as_deref())).await?;
+        let (disk, path, nodes) = (Arc::clone(&self.disk), self.path.clone(), self.nodes());
+        let work = move || write(&*disk, &path, nodes.as_deref());
+        // The simulator has one thread.
+        let written = if self.disk.is_system() { tokio::task::spawn_blocking(work).await? } else { work() };
         *self.unwritten.lock() |= written.is_err();
         written
     }
@@ -87,18 +96,21 @@ impl WorkerDirectory {
     }
 }
 
-fn write(path: &Path, nodes: Option<&NodeDirectory>) -> io::Result<()> {
+fn write(disk: &dyn Disk, path: &Path, nodes: Option<&NodeDirectory>) -> io::Result<()> {
     let Some(nodes) = nodes else {
-        return if path.exists() { std::fs::remove_file(path) } else { Ok(()) };
+        return disk
+            .remove(path)
+            .or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) });
     };
     let entries: DirectoryChanges = nodes.all().map(|(name, entry)| (name.clone(), Some(entry.clone()))).collect();
-    write_private(path, &rmp_serde::to_vec(&entries).map_err(io::Error::other)?).map_err(io::Error::other)
+    checked_file::write(disk, path, &entries)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use shoal_plan::cluster::directory::NodeEntry;
+    use shoal_world::disk::real::RealDisk;
 
     #[tokio::test]
     async fn the_directory_outlives_a_restart_until_a_replica_sends_objects_again() {
@@ -107,15 +119,16 @@ mod tests {
         let entry =
             NodeEntry { addresses: ["10.0.0.1:6443".parse().unwrap()].into(), pod_cidrs, ..NodeEntry::default() };
         let changes = DirectoryChanges::from([("b".into(), Some(Arc::new(entry.clone())))]);
-        let directory = WorkerDirectory::open(data.path());
+        let directory = WorkerDirectory::open(Arc::new(RealDisk), data.path());
         assert!(directory.update(Some(changes.clone()), true) && !directory.update(Some(changes), true));
         directory.persist().await.unwrap();
 
-        let (directory, cache) = (WorkerDirectory::open(data.path()), Arc::new(ObjectCache::default()));
+        let (directory, cache) =
+            (WorkerDirectory::open(Arc::new(RealDisk), data.path()), Arc::new(ObjectCache::default()));
         directory.child(cache.clone());
         assert_eq!(cache.snapshot().nodes().get("b"), Some(&Arc::new(entry)));
         assert!(directory.update(None, true));
         directory.persist().await.unwrap();
-        assert!(!WorkerDirectory::open(data.path()).is_used());
+        assert!(!WorkerDirectory::open(Arc::new(RealDisk), data.path()).is_used());
     }
 }

@@ -167,6 +167,8 @@ impl Follower {
         Ok(())
     }
 
+    #[fault("directory-never-changes", sends_directory.then(|| std::mem::take(&mut update.nodes))
+        => sends_directory.then(|| std::mem::take(&mut update.nodes).into_iter().filter(|_| whole).collect()))]
     fn take_nodes(&self, update: &mut FeedUpdate, sends_directory: bool, whole: bool) {
         let changes = sends_directory.then(|| std::mem::take(&mut update.nodes));
         if self.directory.as_ref().is_some_and(|directory| directory.update(changes, whole)) {

@@ -117,7 +117,7 @@ impl MeshStack {
                 self.mesh.tell(|meta| meta.role = GossipRole::Worker);
             }
             let follower = Follower::new(store.clone(), self.mesh.clone(), world.clone());
-            let follower = Arc::new(follower.with_directory(WorkerDirectory::open(data)));
+            let follower = Arc::new(follower.with_directory(WorkerDirectory::open(world.disk.clone(), data)));
             self.follower = Some(follower.clone());
             self.tasks.spawn(async move {
                 follower.run().await;
