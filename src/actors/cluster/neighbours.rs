@@ -1,6 +1,7 @@
 //! Ways to other nodes and their pods. Who is there comes from gossip, where they are from their Node objects: what only a
 //! node itself can write. Of others gossip may tell anything, and whoever is believed there gets their packets.
 
+use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -58,14 +59,23 @@ impl Neighbours {
         let wake = Arc::clone(&changed);
         let inbox = self.cache.subscribe(Follows::Resources(&[id::NODES]), move || wake.notify_one());
         let (mut members, mut set, mut compare_at, mut stretch) = (self.mesh.view(), None, Instant::now(), 0);
+        let (hasher, mut digest) = (RandomState::new(), None);
         loop {
             inbox.take();
             let known = RoutesInput::of(&members.borrow_and_update(), &self.cache);
             let is_news = set.as_ref().is_none_or(|set| !known.is_same(set));
-            if is_news || compare_at <= Instant::now() {
+            let is_due = compare_at <= Instant::now();
+            if is_news || is_due {
                 let count = u32::try_from(known.nodes.count()).unwrap_or(u32::MAX);
-                self.set_routes(&known).await?;
-                (set, compare_at) = (Some(known), Instant::now() + COMPARE_EVERY.max(COMPARE_EACH * count));
+                let peers = self.peers(&known);
+                // Most news of nodes change no route, and the kernel is not read for them.
+                let now = Some(hasher.hash_one(&peers));
+                if std::mem::replace(&mut digest, now) != now || is_due {
+                    self.set_routes(&peers).await?;
+                    compare_at = Instant::now() + COMPARE_EVERY.max(COMPARE_EACH * count);
+                }
+                drop(peers);
+                set = Some(known);
                 stretch = (stretch * 2).clamp(1, PAUSE_GROWS_TO);
                 sleep(PAUSE * count.min(1000) * stretch).await;
                 continue;
@@ -83,11 +93,16 @@ impl Neighbours {
         }
     }
 
-    async fn set_routes(&self, known: &RoutesInput) -> Result<(), ActorProcessingErr> {
-        // Until the objects are here, nothing says that a route is no longer wanted.
-        for (family, routes) in self.routes.iter().filter(|_| known.is_filled) {
-            let view = self.mesh.view().borrow().clone();
-            for refused in &routes.sync(&peers(&self.me, *family, &view, &known.nodes)).await?.refused {
+    /// For each family. Until the objects are here, nothing says that a route is no longer wanted.
+    fn peers(&self, known: &RoutesInput) -> Vec<Vec<PeerRoute>> {
+        let view = self.mesh.view().borrow().clone();
+        let families = self.routes.iter().filter(|_| known.is_filled);
+        families.map(|(family, _)| peers(&self.me, *family, &view, &known.nodes)).collect()
+    }
+
+    async fn set_routes(&self, peers: &[Vec<PeerRoute>]) -> Result<(), ActorProcessingErr> {
+        for ((_, routes), peers) in self.routes.iter().zip(peers) {
+            for refused in &routes.sync(peers).await?.refused {
                 tracing::warn!(?refused, "a node's pods are not reachable from here");
             }
         }

@@ -24,7 +24,7 @@ const MIN_MTU_V6: u32 = 1280;
 pub type Mac = [u8; 6];
 
 /// A peer's pods and where they are to be found, as gossip tells it: not to be believed blindly.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PeerRoute {
     /// The peer's name.
     pub node: String,
@@ -203,11 +203,12 @@ pub enum RouteChange {
 pub fn admit(ground: &OverlaySettings, found: &RouteTable, peers: &[PeerRoute]) -> (Vec<Admitted>, Vec<RefusedRoute>) {
     let held = found.held();
     let newcomer = |peer: &PeerRoute| !held.contains(&(peer.pod_cidr, peer.address));
-    let mut told: Vec<_> = peers.iter().collect::<BTreeSet<_>>().into_iter().collect();
-    told.sort_by_key(|peer| newcomer(peer));
+    let mut told: Vec<_> = peers.iter().map(|peer| (newcomer(peer), peer)).collect();
+    told.sort();
+    told.dedup();
     let (mut admitted, mut refused) = (Vec::new(), Vec::new());
     let mut ranges: BTreeMap<Cidr, &str> = BTreeMap::new();
-    for peer in told {
+    for (_, peer) in told {
         let sound = if admitted.len() < MAX_PEERS { sound(ground, peer) } else { Err(Reason::TooMany) };
         let alone = sound.and_then(|sound| match overlapping(&ranges, peer.pod_cidr) {
             Some(other) => Err(Reason::OverlapsPeer(other.to_string())),
