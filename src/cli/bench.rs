@@ -36,9 +36,10 @@ const READ_EVERY: Duration = Duration::from_millis(20);
 const PODS_A_SET: u32 = 250;
 const SETS_AT_ONCE: usize = 4;
 const SETS_A_LINE: usize = 10;
-/// Services that are made, one after the other.
-const SERVICES: usize = 10;
-/// Time between two, for the workers to make their rules.
+/// Services that are made, one after the other, and those of them whose way to the workers is timed.
+const SERVICES: usize = 100;
+const TIMED_SERVICES: usize = 10;
+/// Time between two of these, for the workers to make their rules.
 const SERVICE_PAUSE: Duration = Duration::from_millis(300);
 /// The default of `agent.max_pods`.
 const MAX_PODS: u32 = 250;
@@ -72,7 +73,7 @@ async fn measure(cluster: &mut ScaleCluster, flags: &ScaleFlags, figures: &mut F
     let api = cluster.start_replicas().await?;
     let counts = || KernelCounts::of(&cluster.processes());
     let before = counts()?;
-    let workers = cluster.start_workers(0..flags.nodes, flags.at_once).await?;
+    let workers = cluster.start_workers(flags.nodes, flags.at_once).await?;
     let joined = counts()?;
     figures.note(Figure::WorkersReady, &[joined.seconds_since(&before)]);
     figures.note(Figure::JoinCost, &joined.processor_seconds_since(&before));
@@ -87,9 +88,14 @@ async fn measure(cluster: &mut ScaleCluster, flags: &ScaleFlags, figures: &mut F
     sleep(REST).await;
     counts()?.note_rest(&before, flags.nodes, REPLICAS, figures);
     figures.note(Figure::Service, &quantiles(spread(&api, &workers).await?));
-    let began = Instant::now();
-    cluster.start_workers(flags.nodes..flags.nodes + 1, 1).await?;
-    figures.note(Figure::OneMore, &[began.elapsed().as_secs_f64()]);
+    for nth in TIMED_SERVICES..SERVICES {
+        make_service(&api, nth).await?;
+    }
+    sleep(settle.min(REST)).await;
+    let (process, took) = cluster.start_process(flags.nodes).await?;
+    figures.note(Figure::OneMore, &[took.as_secs_f64()]);
+    sleep(settle).await;
+    figures.note(Figure::OwnProcess, &usage::of_process(process, REST).await?);
     figures.note(Figure::Declared, &[cluster.declarations()?.into()]);
     Ok(())
 }
@@ -137,8 +143,7 @@ fn replica_set(name: &str, replicas: u32) -> Value {
 /// How long it takes from the request for a Service to its place in each worker's copy.
 async fn spread(api: &Session, workers: &[Node]) -> Result<Vec<Duration>, Failure> {
     let mut times = Vec::new();
-    for nth in 0..SERVICES {
-        let service = json!({ "metadata": { "name": format!("s{nth}") }, "spec": { "ports": [{ "port": 80 }] } });
+    for nth in 0..TIMED_SERVICES {
         let asked = Instant::now();
         let arrivals = try_join_all(workers.iter().map(|worker| {
             let watch = worker.store.watch(Scope::resource(id::SERVICES, None), worker.store.revision());
@@ -148,11 +153,15 @@ async fn spread(api: &Session, workers: &[Node]) -> Result<Vec<Duration>, Failur
                 Ok(asked.elapsed())
             }
         }));
-        let made = api.write(Method::POST, "/api/v1/namespaces/default/services", JSON, &service);
-        times.extend(futures::try_join!(arrivals, made)?.0);
+        times.extend(futures::try_join!(arrivals, make_service(api, nth))?.0);
         sleep(SERVICE_PAUSE).await;
     }
     Ok(times)
+}
+
+async fn make_service(api: &Session, nth: usize) -> Result<Value, Failure> {
+    let service = json!({ "metadata": { "name": format!("s{nth}") }, "spec": { "ports": [{ "port": 80 }] } });
+    api.write(Method::POST, "/api/v1/namespaces/default/services", JSON, &service).await
 }
 
 /// The median and the 99th percentile, in milliseconds.

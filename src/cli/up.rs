@@ -114,8 +114,11 @@ async fn serve(settings: NodeSettings, run: &Path) -> Result<Option<Restart>, Fa
     Ok(None)
 }
 
+/// Between a node's name and its address, once it is Ready.
+pub const IS_READY: &str = "is Ready at";
+
 fn announce(name: &str, url: &str, kubeconfig: &Path) {
-    eprintln!("node {name} is Ready at {url}");
+    eprintln!("node {name} {IS_READY} {url}");
     if kubeconfig.exists() {
         eprintln!("  shoal get nodes");
         eprintln!("  kubectl --kubeconfig {} get nodes", kubeconfig.display());

@@ -282,3 +282,12 @@ fn the_bench_of_scale_comes_to_its_figures() {
         .expect("it ends well");
     assert!(said.contains("at rest, a worker") && said.contains("a new Service at a worker     p50"), "{said}");
 }
+
+#[test]
+#[ignore = "256 nodes: scripts/soak.d/workers"]
+fn the_257th_node_is_refused_with_the_name_of_the_setting() {
+    let mut bench = std::process::Command::new(env!("CARGO_BIN_EXE_shoal"));
+    bench.args(["bench", "scale", "--nodes", "251", "--pods", "0", "--node-prefix", "24", "--settle", "1"]);
+    let said = bounded(&mut bench, Duration::from_mins(10)).expect_err("there are ranges for 256");
+    assert!(said.contains("one more worker is not Ready") && said.contains("network.node_prefix"), "{said}");
+}

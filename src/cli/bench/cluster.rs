@@ -1,8 +1,7 @@
-//! The nodes of the bench, each with an address of its own on the loopback of a new network namespace: replicas as processes,
-//! workers in this one. All join with a token, as any node does.
+//! The nodes of the bench, each with an address of its own on the loopback of a new network namespace: replicas and the last
+//! worker as processes, other workers in this one. All join with a token, as any node does.
 
 use std::net::Ipv4Addr;
-use std::ops::Range;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
@@ -22,6 +21,7 @@ use crate::client::resources::{items, text};
 use crate::client::{JSON, Session};
 use crate::failure::Failure;
 use crate::settings::{Settings, Sources, TOKEN_VARIABLE};
+use crate::up::IS_READY;
 use shoal_actors::liveness::DECLARING;
 use shoal_actors::node::restart::Restarts;
 use shoal_actors::node::{Node, boot};
@@ -36,7 +36,7 @@ const TURN_SLEEPS: usize = 3;
 const TURN_WITHIN: Duration = Duration::from_millis(20);
 /// Where workers keep their data: they would each have a disk, and here would share that of the replicas.
 const MEMORY: &str = "/dev/shm";
-/// Bound on the start of the replicas.
+/// Bound on the start of the replicas, and of the last worker.
 const STARTS_WITHIN: Duration = Duration::from_mins(1);
 /// What all nodes are told, beside what the flags say.
 const SETTINGS: &str = "runtime = 'hollow'\n[control]\nvoters_max = 3\n";
@@ -45,7 +45,8 @@ const SETTINGS: &str = "runtime = 'hollow'\n[control]\nvoters_max = 3\n";
 pub struct ScaleCluster {
     dir: PathBuf,
     workers_dir: PathBuf,
-    replicas: Vec<Child>,
+    /// The replicas, then the last worker.
+    children: Vec<Child>,
     token: String,
 }
 
@@ -67,12 +68,12 @@ impl ScaleCluster {
         }
         let settings = format!("{SETTINGS}[network]\nnode_prefix = {node_prefix}\n[mesh]\npatience = {patience}\n");
         std::fs::write(dir.join("all.toml"), settings)?;
-        Ok(Self { dir, workers_dir, replicas: Vec::new(), token: String::new() })
+        Ok(Self { dir, workers_dir, children: Vec::new(), token: String::new() })
     }
 
     /// Those of the replicas.
     pub fn processes(&self) -> Vec<u32> {
-        self.replicas.iter().map(Child::id).collect()
+        self.children.iter().take(REPLICAS.into()).map(Child::id).collect()
     }
 
     /// Gives the founder's API once three vote.
@@ -91,7 +92,7 @@ impl ScaleCluster {
         })
         .await?;
         self.token = token;
-        (1..REPLICAS).try_for_each(|nth| self.spawn(nth))?;
+        (1..REPLICAS).try_for_each(|nth| self.spawn(nth).map(drop))?;
         until(async || {
             let said = api.get(QUORUM, JSON).await?;
             let all = items(&said, "replicas");
@@ -104,11 +105,10 @@ impl ScaleCluster {
         Ok(api)
     }
 
-    /// Starts the workers of these numbers, and gives them once all are Ready.
-    pub async fn start_workers(&self, numbers: Range<u16>, at_once: u16) -> Result<Vec<Node>, Failure> {
+    /// Starts so many workers, and gives them once all are Ready.
+    pub async fn start_workers(&self, count: u16, at_once: u16) -> Result<Vec<Node>, Failure> {
         let start = async |nth| {
-            let mut flags = self.flags(REPLICAS + nth);
-            flags.push(("control.eligible".into(), "false".into()));
+            let flags = self.flags(REPLICAS + nth);
             let sources = Sources { file: Some(self.dir.join("all.toml")), flags, ..Sources::default() };
             let mut settings = Settings::load(&sources)?.node;
             settings.mesh.token = Some(Secret::new(self.token.clone()));
@@ -120,7 +120,7 @@ impl ScaleCluster {
             Ok::<_, Failure>(started.await??)
         };
         let mut starting =
-            std::pin::pin!(futures::stream::iter(numbers).then(in_turn).map(start).buffer_unordered(at_once.into()));
+            std::pin::pin!(futures::stream::iter(0..count).then(in_turn).map(start).buffer_unordered(at_once.into()));
         let (mut workers, began) = (Vec::new(), Instant::now());
         while let Some(worker) = starting.try_next().await? {
             workers.push(worker);
@@ -131,11 +131,33 @@ impl ScaleCluster {
         Ok(workers)
     }
 
+    /// Starts the worker of this number as a process. Gives its id, and how long it took to say that it is Ready.
+    pub async fn start_process(&mut self, nth: u16) -> Result<(u32, Duration), Failure> {
+        let (began, log) = (std::time::Instant::now(), self.log(REPLICAS + nth));
+        let id = self.spawn(REPLICAS + nth)?;
+        // On a thread of its own: the workers of this process are busy with the news.
+        let ready = move || loop {
+            let said = std::fs::read_to_string(&log)?;
+            if said.contains(IS_READY) {
+                return Ok((id, began.elapsed()));
+            }
+            if began.elapsed() > STARTS_WITHIN || has_ended(id) {
+                return Err(Failure::new(format!("one more worker is not Ready: {}", std::fs::read_to_string(&log)?)));
+            }
+            std::thread::sleep(Duration::from_millis(10));
+        };
+        tokio::task::spawn_blocking(ready).await?
+    }
+
+    fn log(&self, nth: u16) -> PathBuf {
+        self.dir.join(format!("n{nth}.log"))
+    }
+
     /// How often the replicas have declared a node dead, by their logs.
     pub fn declarations(&self) -> Result<u32, Failure> {
         let mut count = 0;
         for nth in 0..REPLICAS {
-            count += std::fs::read_to_string(self.dir.join(format!("n{nth}.log")))?.matches(DECLARING).count();
+            count += std::fs::read_to_string(self.log(nth))?.matches(DECLARING).count();
         }
         Ok(u32::try_from(count)?)
     }
@@ -152,26 +174,29 @@ impl ScaleCluster {
             ("data", data),
         ];
         let seed = (nth > 0).then(|| ("join", format!("{}:6443", address(nth / 24))));
-        own.into_iter().chain(seed).map(|(key, value)| (key.to_owned(), value)).collect()
+        let barred = (nth >= REPLICAS).then(|| ("control.eligible", "false".to_owned()));
+        own.into_iter().chain(seed).chain(barred).map(|(key, value)| (key.to_owned(), value)).collect()
     }
 
-    fn spawn(&mut self, nth: u16) -> Result<(), Failure> {
+    fn spawn(&mut self, nth: u16) -> Result<u32, Failure> {
         let mut up = Command::new(std::env::current_exe()?);
         up.args(["up", "--config"]).arg(self.dir.join("all.toml"));
         up.args(self.flags(nth).iter().map(|(key, value)| format!("--set={key}={value}")));
         up.envs((nth > 0).then_some((TOKEN_VARIABLE, &self.token)));
-        up.stdin(Stdio::null()).stderr(std::fs::File::create(self.dir.join(format!("n{nth}.log")))?);
+        up.stdin(Stdio::null()).stderr(std::fs::File::create(self.log(nth))?);
         // SAFETY: between fork and exec only one system call is made.
         unsafe { up.pre_exec(|| Ok(set_pdeathsig(Signal::SIGKILL)?)) };
-        self.replicas.push(up.spawn()?);
-        Ok(())
+        let child = up.spawn()?;
+        let id = child.id();
+        self.children.push(child);
+        Ok(id)
     }
 }
 
 impl Drop for ScaleCluster {
     fn drop(&mut self) {
-        for replica in &mut self.replicas {
-            let _ = replica.kill().and_then(|()| replica.wait());
+        for child in &mut self.children {
+            let _ = child.kill().and_then(|()| child.wait());
         }
         let _ = [&self.dir, &self.workers_dir].map(std::fs::remove_dir_all);
     }
@@ -192,6 +217,11 @@ async fn in_turn(nth: u16) -> u16 {
             return nth;
         }
     }
+}
+
+/// Of a child that nobody has waited for.
+fn has_ended(id: u32) -> bool {
+    std::fs::read_to_string(format!("/proc/{id}/stat")).is_ok_and(|stat| stat.contains(") Z "))
 }
 
 fn address(nth: u16) -> Ipv4Addr {

@@ -23,6 +23,7 @@ pub enum Figure {
     Traffic,
     Service,
     OneMore,
+    OwnProcess,
     Declared,
 }
 
@@ -52,6 +53,7 @@ impl Figure {
             Self::Traffic => ("at rest, a node sends", "# bytes/s in # packets/s"),
             Self::Service => ("a new Service at a worker", "p50 #, p99 # ms"),
             Self::OneMore => ("one more worker Ready", "# s"),
+            Self::OwnProcess => ("at rest, its process", "# MB, # of them no file's, # % of a core"),
             Self::Declared => ("living nodes declared dead", "#"),
         }
     }

@@ -1,6 +1,7 @@
 //! What the kernel has counted of the bench's processes and of its network (`proc_pid_stat(5)`, `proc_net(5)`).
 
 use std::io;
+use std::time::Duration;
 
 use tokio::time::Instant;
 
@@ -51,6 +52,18 @@ impl KernelCounts {
         let each = seconds * f64::from(workers + replicas);
         figures.note(Figure::Traffic, &[(self.bytes - before.bytes) / each, (self.packets - before.packets) / each]);
     }
+}
+
+/// Megabytes that a process has resident, those of them that are no file's, and the percent of a core that it takes for a while.
+pub async fn of_process(id: u32, during: Duration) -> io::Result<[f64; 3]> {
+    let (before, began) = (processes(&[id])?, Instant::now());
+    tokio::time::sleep(during).await;
+    let (after, anonymous_kb) = (processes(&[id])?, number(&format!("/proc/{id}/status"), "RssAnon:", 0)?);
+    Ok([
+        after.resident_kb / 1024.0,
+        anonymous_kb / 1024.0,
+        (after.ticks - before.ticks) / began.elapsed().as_secs_f64(),
+    ])
 }
 
 fn processes(ids: &[u32]) -> io::Result<Processes> {
