@@ -1,10 +1,17 @@
 //! What objects take of the quotas of their namespace. Each write is charged with the difference that it makes; the controller
 //! of quotas counts what one does not know yet.
+//!
+//! Rooms: `scope` which objects a quota counts, `usage` the sums of each namespace.
+
+mod scope;
+mod usage;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
+pub use self::scope::ScopeFacts;
+pub use self::usage::QuotaUsage;
 use super::pod::compute::{ComputeResources, Quantities, quantities};
 use super::pod::peak::Amount as _;
 use shoal_kube::json::{at, list, text};
@@ -19,7 +26,7 @@ const REQUIRED: [&str; 6] = ["cpu", "limits.cpu", "limits.memory", "memory", "re
 const CLAIMS: &str = "persistentvolumeclaims";
 
 /// Whether more counts of an object of `resource` than that it exists.
-pub fn reads_content(resource: &str) -> bool {
+fn reads_content(resource: &str) -> bool {
     matches!(resource, "pods" | "services" | CLAIMS | "resourceclaims.resource.k8s.io")
 }
 
@@ -104,69 +111,6 @@ fn of_service(service: &Value) -> Quantities {
     [("services.nodeports", ports), ("services.loadbalancers", balancers)]
         .map(|(name, count)| (name.to_owned(), Quantity::from_units(count)))
         .into()
-}
-
-/// Whether a quota counts an object. One with scopes counts pods or claims only, those that are in all of them.
-pub fn covers(quota: &Value, resource: &str, object: &Value) -> bool {
-    let scopes = list(quota, "/spec/scopes").iter().filter_map(Value::as_str);
-    let terms = list(quota, "/spec/scopeSelector/matchExpressions");
-    let mut wanted = scopes
-        .map(|scope| (scope, "Exists", &[][..]))
-        .chain(terms.iter().map(|term| (text(term, "/scopeName"), text(term, "/operator"), list(term, "/values"))));
-    wanted.all(|(scope, operator, values)| match (resource, scope) {
-        ("pods", _) => is_in(object, scope, operator, values),
-        (CLAIMS, "VolumeAttributesClass") => has_attributes_class(object, operator, values),
-        _ => false,
-    })
-}
-
-/// A claim is in the class that it asks for, the one that it has, and the one that it is being changed to.
-fn has_attributes_class(claim: &Value, operator: &str, values: &[Value]) -> bool {
-    let fields = [
-        "/spec/volumeAttributesClassName",
-        "/status/currentVolumeAttributesClassName",
-        "/status/modifyVolumeStatus/targetVolumeAttributesClassName",
-    ];
-    let classes = fields.map(|field| text(claim, field));
-    classes
-        .iter()
-        .filter(|class| !class.is_empty() || classes == [""; 3])
-        .any(|class| is_class(class, operator, values))
-}
-
-fn is_class(class: &str, operator: &str, values: &[Value]) -> bool {
-    let named = values.iter().any(|value| value == class);
-    match operator {
-        "Exists" => !class.is_empty(),
-        "DoesNotExist" => class.is_empty(),
-        "In" => named,
-        _ => !named,
-    }
-}
-
-fn is_in(pod: &Value, scope: &str, operator: &str, values: &[Value]) -> bool {
-    let ends = !at(pod, "/spec/activeDeadlineSeconds").is_null();
-    let best_effort = text(pod, "/status/qosClass") == "BestEffort";
-    match scope {
-        "Terminating" => ends,
-        "NotTerminating" => !ends,
-        "BestEffort" => best_effort,
-        "NotBestEffort" => !best_effort,
-        "PriorityClass" => is_class(text(pod, "/spec/priorityClassName"), operator, values),
-        "CrossNamespacePodAffinity" => looks_elsewhere(pod),
-        _ => false,
-    }
-}
-
-/// Whether a pod wants to be near pods of other namespaces, or far from them.
-fn looks_elsewhere(pod: &Value) -> bool {
-    let kinds = ["podAffinity", "podAntiAffinity"].map(|kind| at(pod, "/spec/affinity").get(kind));
-    let mut terms = kinds.into_iter().flatten().flat_map(|kind| {
-        let required = list(kind, "/requiredDuringSchedulingIgnoredDuringExecution").iter();
-        let preferred = list(kind, "/preferredDuringSchedulingIgnoredDuringExecution").iter();
-        required.chain(preferred.map(|term| at(term, "/podAffinityTerm")))
-    });
-    terms.any(|term| !list(term, "/namespaces").is_empty() || !at(term, "/namespaceSelector").is_null())
 }
 
 /// What containers of a new pod do not say though a quota limits it, in the words of Kubernetes.

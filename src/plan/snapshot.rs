@@ -12,7 +12,7 @@ use k8s_openapi::api::core::v1::Node;
 
 use crate::cluster::directory::{NodeDirectory, NodeEntry};
 use crate::index::{Index, KeySet, Map};
-use crate::projection::{self, Projection, Projections};
+use crate::projection::{self, ObjectChange, Projection, Projections};
 use shoal_kube::catalog::SharedCatalog;
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
@@ -111,19 +111,15 @@ impl Snapshot {
 
     /// What is made of all objects, as it is kept; where nobody keeps it, it is made now.
     pub fn projection<P: Projection>(&self) -> Arc<P> {
-        self.projections.get().unwrap_or_else(|| Arc::new(self.project()))
+        self.projections.get().unwrap_or_else(|| Arc::new(projection::of(self)))
     }
 
     /// Keeps a projection up to date from now on.
     pub fn keep<P: Projection>(&mut self) {
         if self.projections.get::<P>().is_none() {
-            let made: P = self.project();
+            let made: P = projection::of(self);
             self.projections.add(made);
         }
-    }
-
-    fn project<P: Projection>(&self) -> P {
-        projection::of(self.all().filter(|object| object.is_readable()))
     }
 
     /// Puts in an object's newest version.
@@ -147,8 +143,10 @@ impl Snapshot {
         let [old, new] = [before, after].map(|version| version.map_or_else(BTreeSet::new, |object| entries(object)));
         old.difference(&new).for_each(|entry| self.index(key, *entry, false));
         new.difference(&old).for_each(|entry| self.index(key, *entry, true));
-        before.filter(|one| one.is_readable()).into_iter().for_each(|one| self.projections.remove(one));
-        after.filter(|one| one.is_readable()).into_iter().for_each(|one| self.projections.put(one));
+        let [before, after] = [before, after].map(|version| version.filter(|one| one.is_readable()));
+        let mut projections = std::mem::take(&mut self.projections);
+        projections.change(&ObjectChange { key, before, after }, self);
+        self.projections = projections;
     }
 
     fn index(&mut self, key: &ObjectKey, entry: Entry<'_>, present: bool) {

@@ -95,6 +95,15 @@ impl ObjectCache {
         result
     }
 
+    /// The same for a change that may take long: it is made on a copy, while others read on.
+    fn change_aside(&self, change: impl FnOnce(&mut Snapshot)) {
+        let _alone = self.next.lock();
+        let mut snapshot = self.snapshot();
+        change(Arc::make_mut(&mut snapshot));
+        self.count(&snapshot);
+        *self.snapshot.write() = snapshot;
+    }
+
     /// Makes its count visible.
     pub fn register(&self, registry: &mut Registry) {
         let help = "Objects that cannot be decoded, and that nothing acts on";
@@ -119,10 +128,7 @@ impl ObjectCache {
 
     /// Has a controller say what the copy is to keep beside the objects. That looks at all of them, while others read on.
     pub fn prepare(&self, controller: &dyn Controller) {
-        let _alone = self.next.lock();
-        let mut snapshot = self.snapshot();
-        controller.prepare(Arc::make_mut(&mut snapshot));
-        *self.snapshot.write() = snapshot;
+        self.change_aside(|snapshot| controller.prepare(snapshot));
     }
 
     /// Subscribes to changes of what `follows` says; `wake` is called when the inbox stops being empty. The first look sees
@@ -240,7 +246,7 @@ impl ObjectCache {
         self.compile(changes, &objects);
         let mut noted = Vec::with_capacity(changes.len());
         let held = self.held.read().clone();
-        self.change(|snapshot| {
+        let take_in = |snapshot: &mut Snapshot| {
             for (change, object) in changes.iter().zip(objects) {
                 if held.keeps(&object) {
                     apply_one(snapshot, change, object, &mut noted);
@@ -251,7 +257,13 @@ impl ObjectCache {
                 }
             }
             snapshot.advance(revision);
-        });
+        };
+        // With its first quota, all that is in a namespace is counted.
+        if changes.iter().any(|one| one.kind != ChangeKind::Updated && one.record.key.is(id::RESOURCE_QUOTAS)) {
+            self.change_aside(take_in);
+        } else {
+            self.change(take_in);
+        }
         self.reached.send_replace(revision);
         self.tell(&noted);
     }

@@ -79,7 +79,7 @@ impl<'a> Write<'a> {
         let limits = |part: &str| at(quota, part).as_object().into_iter().flat_map(Map::keys).map(String::as_str);
         let limited: BTreeSet<&str> = limits("/spec/hard").chain(limits("/status/hard")).collect();
         let name = text(quota, "/metadata/name");
-        let covers = |object: &&Value| quota::covers(quota, &self.key.resource, object);
+        let covers = |object: &&Value| quota::ScopeFacts::of(&self.key.resource, object).is_counted_by(quota);
         let (before, after) = (self.before.filter(covers), self.after.filter(covers));
         if let Some(pod) = after.filter(|_| self.is_new && self.key.is(id::PODS))
             && let Some(unsaid) = quota::unsaid(&limited, pod)

@@ -9,6 +9,7 @@ use super::*;
 use crate::Projection;
 use crate::flow::{FlowRequest, Flows};
 use crate::net::services::Services;
+use crate::quota::QuotaUsage;
 use crate::rights::{Access, Rights};
 
 /// Changes in a history.
@@ -153,6 +154,26 @@ fn rights_kept_by_changes_are_those_of_all_roles_and_bindings() {
             all.map(move |rule| format!("{name} {namespace} {:?}", rule.verbs))
         };
         asked.flat_map(rules).collect()
+    });
+}
+
+#[test]
+fn usage_kept_by_changes_is_that_of_all_objects_of_namespaces_with_a_quota() {
+    let draw = |rng: &mut ChaCha12Rng| {
+        let resource = one_of([id::PODS, id::PODS, id::CONFIG_MAPS, id::RESOURCE_QUOTAS], rng);
+        let metadata = json!({ "name": one_of(["x", "y"], rng), "namespace": one_of(["a", "b"], rng) });
+        let container = json!({ "name": "c", "resources": { "requests": { "cpu": one_of(["100m", "1"], rng) } } });
+        let spec = json!({ "priorityClassName": one_of(["", "high"], rng), "containers": [container] });
+        let status = json!({ "phase": one_of(["Running", "Failed"], rng) });
+        (resource, json!({ "metadata": metadata, "spec": spec, "status": status }))
+    };
+    holds_of(draw, |usage: &QuotaUsage| {
+        let quotas = [json!({}), json!({ "spec": { "scopes": ["PriorityClass"] } })];
+        let asked = ["a", "b"].into_iter().flat_map(|namespace| quotas.iter().map(move |quota| (namespace, quota)));
+        let parts = |(namespace, quota)| {
+            usage.counted_by(namespace, quota).map(move |part| format!("{namespace} {quota} {part:?}"))
+        };
+        asked.flat_map(parts).collect()
     });
 }
 

@@ -8,7 +8,8 @@ use rand::RngCore;
 use serde_json::{Map, Value, json};
 
 use crate::pod::compute::{Quantities, quantities};
-use crate::{Command, Controller, Follows, Plan, Snapshot, quota, write};
+use crate::quota::QuotaUsage;
+use crate::{Command, Controller, Follows, Plan, Projection as _, Snapshot, write};
 use shoal_kube::json::at;
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
@@ -29,6 +30,10 @@ impl Controller for ResourceQuotas {
 
     fn follows(&self) -> Follows {
         Follows::Everything
+    }
+
+    fn prepare(&self, snapshot: &mut Snapshot) {
+        snapshot.keep::<QuotaUsage>();
     }
 
     fn marks(&self, object: &Object, snapshot: &Snapshot) -> Vec<ObjectKey> {
@@ -55,11 +60,10 @@ impl Controller for ResourceQuotas {
         if quotas.is_empty() {
             return Ok(Plan::default());
         }
-        for object in snapshot.in_namespace(&key.name) {
-            let looked_at = quota::reads_content(&object.key.resource);
-            let value = if looked_at { object.value().unwrap_or_default() } else { Value::Null };
-            quotas.iter_mut().for_each(|quota| quota.add(&object.key.resource, &value));
-        }
+        let mut usage = QuotaUsage::clone(&snapshot.projection());
+        // What cannot be read exists all the same.
+        snapshot.unreadable().filter(|object| object.key.namespace == key.name).for_each(|object| usage.put(object));
+        quotas.iter_mut().for_each(|quota| quota.count(&usage));
         let commands = quotas.into_iter().flat_map(Count::into_commands).collect();
         Ok(Plan { commands, again_after: Some(RECOUNT) })
     }
@@ -86,12 +90,9 @@ impl<'s> Count<'s> {
         Self { object, quota, used }
     }
 
-    fn add(&mut self, resource: &str, value: &Value) {
-        if !quota::covers(&self.quota, resource, value) {
-            return;
-        }
-        for (name, amount) in quota::usage(resource, value) {
-            if let Some(used) = self.used.get_mut(&name) {
+    fn count(&mut self, usage: &QuotaUsage) {
+        for (name, amount) in usage.counted_by(&self.object.key.namespace, &self.quota) {
+            if let Some(used) = self.used.get_mut(name) {
                 *used = *used + amount;
             }
         }
