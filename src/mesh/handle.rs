@@ -158,6 +158,23 @@ impl Mesh {
             .map_err(|error| Rejection::Failed(format!("the answer of {to} cannot be read: {error}")).into())
     }
 
+    /// The same, but ends as [`CallError::Lost`] when gossip tells of the node's death meanwhile: its connection outlives it by
+    /// many seconds. A node that gossip has given up already is asked as by [`Mesh::call`], since gossip may be wrong.
+    pub async fn call_while_alive<P: Protocol>(
+        &self,
+        to: &Address,
+        request: P::Request,
+        deadline: Duration,
+    ) -> Result<P::Answer, CallError> {
+        let mut view = self.0.view.clone();
+        let lives = view.borrow().reaches(&to.node);
+        tokio::select! {
+            biased;
+            answer = self.call::<P>(to, request, deadline) => answer,
+            () = watching::node_ends(&mut view, &to.node, None), if lives => Err(CallError::Lost(to.node.clone())),
+        }
+    }
+
     /// Sends without waiting for an answer: handled once, or never.
     pub async fn cast<P: Protocol>(&self, to: &Address, request: P::Request) -> Result<(), CallError> {
         if to.node == self.0.me {

@@ -100,7 +100,7 @@ impl AuthorityClient {
             let failure = match self.store.leader() {
                 Some(leader) => {
                     let to = Address::new(&NodeId(leader.into()), AuthorityCalls::ACTOR);
-                    match self.mesh.call::<AuthorityCalls>(&to, ask.clone(), CALL).await {
+                    match self.mesh.call_while_alive::<AuthorityCalls>(&to, ask.clone(), CALL).await {
                         Ok(told) => return Ok(told),
                         Err(failure) => failure,
                     }

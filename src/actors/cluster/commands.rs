@@ -22,6 +22,7 @@ use crate::refused::RefusedStatus;
 use shoal_kube::status::{Reason, Status};
 use shoal_mesh::address::{Address, CallError, Class, Rejection};
 use shoal_mesh::handle::Mesh;
+use shoal_mesh::member::Life;
 use shoal_mesh::router::{ActorRouter, Handler, Protocol};
 use shoal_mesh::sender::Senders;
 use shoal_model::{NodeId, Revision};
@@ -123,10 +124,10 @@ async fn ask_voter<P: Protocol<Request: Clone>>(
     let until = Instant::now() + SEARCH;
     let mut turn = 0;
     loop {
-        let failure = match voter(store, turn) {
+        let failure = match voter(store, mesh, turn) {
             Some(voter) => {
                 let to = Address::new(&voter, P::ACTOR);
-                match mesh.call::<P>(&to, request.clone(), CALL).await {
+                match mesh.call_while_alive::<P>(&to, request.clone(), CALL).await {
                     Ok(done) => return Ok(done),
                     Err(failure) => failure,
                 }
@@ -150,12 +151,15 @@ async fn ask_voter<P: Protocol<Request: Clone>>(
     }
 }
 
-fn voter(store: &Store, turn: usize) -> Option<NodeId> {
-    let leader = store.leader().filter(|_| turn.is_multiple_of(2));
-    let any = || {
+/// Those that gossip does not suspect come first: a command to a voter that has just died is not known to have failed.
+fn voter(store: &Store, mesh: &Mesh, turn: usize) -> Option<NodeId> {
+    let view = mesh.view().borrow().clone();
+    let is_well = |node: &NodeId| view.members.get(node).is_some_and(|one| one.life == Life::Alive);
+    let leader = store.leader().map(|node| NodeId(node.into())).filter(|node| turn.is_multiple_of(2) && is_well(node));
+    leader.or_else(|| {
         let voters = store.members().into_iter().filter(|one| one.standing != ReplicaRole::Learner);
-        let voters: Vec<String> = voters.map(|one| one.node).collect();
+        let mut voters: Vec<NodeId> = voters.map(|one| NodeId(one.node.into())).collect();
+        voters.sort_by_key(|node| !is_well(node));
         voters.get((turn / 2) % voters.len().max(1)).cloned()
-    };
-    leader.or_else(any).map(|node| NodeId(node.into()))
+    })
 }

@@ -32,7 +32,7 @@ fn generation_in(view: &watch::Receiver<SharedView>, node: &NodeId) -> Option<u6
 }
 
 /// Waits until gossip tells that the node has ended. A node that gossip forgets is left to [`follow`].
-async fn node_ends(view: &mut watch::Receiver<SharedView>, node: &NodeId, mut generation: Option<u64>) {
+pub async fn node_ends(view: &mut watch::Receiver<SharedView>, node: &NodeId, mut generation: Option<u64>) {
     loop {
         if let Some(member) = view.borrow_and_update().members.get(node) {
             let same = *generation.get_or_insert(member.generation) == member.generation;
