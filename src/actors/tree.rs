@@ -41,7 +41,7 @@ pub const TREE: &[(&str, OnFailure)] = &[
     ("dns", SOON),
     ("policies", SOON),
     ("ingress", SOON),
-    ("standing", SOON),
+    ("trust-sync", SOON),
     ("remember", SOON),
     ("rejoin", SOON),
     ("backups", SOON),

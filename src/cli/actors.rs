@@ -63,7 +63,10 @@ pub fn print(quorum: &Value, now: Timestamp) {
     println!("Features  {}", features(quorum));
     let full = quorum.pointer("/disk/full").and_then(Value::as_bool).unwrap_or_default();
     let full = if full { "; FULL: only reads and deletes are taken" } else { "" };
-    println!("Disk      99 of 100 syncs within {} µs{full}", quorum["disk"]["syncP99Micros"]);
+    match quorum.pointer("/disk/syncP99Micros").and_then(Value::as_u64).unwrap_or_default() {
+        0 => println!("Disk      no sync of late{full}"),
+        micros => println!("Disk      99 of 100 syncs within {micros} µs{full}"),
+    }
     alarms(quorum);
     unreadable(quorum).iter().for_each(|line| println!("{line}"));
     println!();

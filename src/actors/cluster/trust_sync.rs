@@ -61,17 +61,17 @@ pub struct TrustSync {
 }
 
 impl TrustSync {
-    /// The child `standing` of a supervisor.
+    /// The child `trust-sync` of a supervisor.
     pub fn child(self) -> Child {
-        Task::child("standing", move || {
+        Task::child("trust-sync", move || {
             let this = self.clone();
             async move { this.run().await }
         })
     }
 
     async fn run(self) -> Result<(), ActorProcessingErr> {
-        let mut changes = self.store.watch(Scope::resource(id::CONFIG_MAPS, Some(NAMESPACE)), self.store.revision())?;
-        let mut own = self.live.changes();
+        let watch = || self.store.watch(Scope::resource(id::CONFIG_MAPS, Some(NAMESPACE)), self.store.revision());
+        let (mut changes, mut own) = (watch()?, self.live.changes());
         loop {
             self.obey();
             let wait = self.keep().await.unwrap_or_else(|error| {
@@ -83,7 +83,11 @@ impl TrustSync {
                 Ok::<_, shoal_store::Error>(())
             };
             tokio::select! {
-                changed = changed => changed?,
+                changed = changed => match changed {
+                    // A worker was sent its whole copy, or a replica a snapshot.
+                    Err(shoal_store::Error::Compacted { .. }) => changes = watch()?,
+                    other => other?,
+                },
                 _ = own.changed() => {}
                 () = tokio::time::sleep(wait) => {}
             }
