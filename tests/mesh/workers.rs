@@ -252,20 +252,6 @@ fn workers_follow_on_while_each_voter_is_killed_in_turn() {
 }
 
 #[test]
-fn a_worker_does_not_wait_for_a_voter_that_is_silent() {
-    let segment = Segment::new();
-    let all = cluster(&segment, 3, "voters_max = 3", |machine| machine.set("SHOAL_CONTROL_REPLACE_AFTER", "10m"));
-    wait_until("three vote", PATIENCE, || same(all[1].voters()?.len(), 3));
-    let w = Machine::worker(&segment, "w", "hollow", &all[0]);
-    w.serve("before");
-    // Workers write through the first voter.
-    all[0].stop();
-    w.serve("meanwhile");
-    assert!(!w.whole_log().contains("no answer within the deadline"), "{}", w.whole_log());
-    all[0].go_on();
-}
-
-#[test]
 #[ignore = "55 processes: scripts/soak.d/workers"]
 fn fifty_workers_follow_on() {
     let segment = Segment::new();

@@ -105,7 +105,7 @@ impl Executor for AgentExecutor {
         }
         let command = Sent::new(command, |key| self.store.get(key).map(|record| record.value.clone()))?;
         let request = Request { cause, command };
-        let written = ask_voter::<CommandCalls>(&self.store, &self.mesh, request).await??;
+        let written = ask_voter::<CommandCalls>(&self.store, &self.mesh, request, Repeat::Never).await??;
         if let Some(revision) = written {
             // Whoever asked looks at this node's copy next; one that is late only makes it ask again.
             let _ = self.store.reach(revision, SHOWN_WITHIN).await;
@@ -114,12 +114,21 @@ impl Executor for AgentExecutor {
     }
 }
 
-/// Asks the leader, or any voter where none is known. Another one only where nothing can have been done: what became of
-/// a command whose answer is lost is not known, and the agent plans again from what it then sees.
+/// Whether a request is sent again where its answer is lost.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Repeat {
+    /// What became of it is not known, and the agent plans again from what it then sees.
+    Never,
+    /// It changes nothing.
+    Freely,
+}
+
+/// Asks the leader, or any voter where none is known; another one where nothing can have been done.
 async fn ask_voter<P: Protocol<Request: Clone>>(
     store: &Store,
     mesh: &Mesh,
     request: P::Request,
+    repeat: Repeat,
 ) -> Result<P::Answer, Status> {
     let until = Instant::now() + SEARCH;
     let mut turn = 0;
@@ -137,7 +146,7 @@ async fn ask_voter<P: Protocol<Request: Clone>>(
         let undone = match &failure {
             CallError::Unreachable(_) | CallError::Shed(_) => true,
             CallError::Refused(refusal) => !matches!(refusal, Rejection::Failed(_)),
-            CallError::Timeout | CallError::Lost(_) => false,
+            CallError::Timeout | CallError::Lost(_) => repeat == Repeat::Freely,
         };
         if !undone {
             return Err(Status::new(Reason::Timeout, format!("it is not known whether this was written: {failure}")));

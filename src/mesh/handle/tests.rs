@@ -1,6 +1,7 @@
 //! Calls, watches and streams between nodes of one process, on virtual time.
 
 use std::collections::BTreeMap;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use async_trait::async_trait;
@@ -127,6 +128,8 @@ struct Node {
     mesh: Mesh,
     handler: Arc<Echoer>,
     task: JoinSet<std::io::Error>,
+    /// In place of gossip, once the node runs.
+    view: Arc<OnceLock<watch::Sender<SharedView>>>,
 }
 
 struct World3 {
@@ -175,8 +178,13 @@ impl World3 {
             },
         });
         let mut tasks = JoinSet::new();
-        tasks.spawn(task.run());
-        Node { mesh, handler, task: tasks }
+        let view = Arc::<OnceLock<_>>::default();
+        let kept = Arc::clone(&view);
+        tasks.spawn(task.run_with(move |surroundings| {
+            kept.get_or_init(|| surroundings.view.clone());
+            alone_forever(surroundings)
+        }));
+        Node { mesh, handler, task: tasks, view }
     }
 
     fn pair(&self) -> (Node, Node) {
@@ -188,6 +196,13 @@ impl Node {
     async fn ask(&self, to: &str, ask: Ask, deadline: Duration) -> Result<u64, CallError> {
         let address = Address::new(&id(to), Echo::ACTOR);
         self.mesh.call::<Echo>(&address, ask, deadline).await.map(|(number, _)| number)
+    }
+
+    fn believe(&self, name: &str, life: Life) {
+        self.view.get().expect("it runs").send_modify(|view| {
+            let other = Member { node: id(name), life, ..view.members[&view.me].clone() };
+            Arc::make_mut(view).members.insert(id(name), other);
+        });
     }
 
     fn handled(&self) -> usize {
@@ -383,6 +398,25 @@ async fn a_lost_connection_ends_calls_as_lost() {
     };
     assert_eq!(tokio::join!(call, sever).0, Err(CallError::Lost(id("b"))));
     until("the handler is dropped", || b.under_way() == 0).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_may_end_with_the_death_of_its_node_but_one_that_is_held_for_dead_is_asked() {
+    let world = world();
+    let (a, b) = world.pair();
+    let to = Address::new(&id("b"), Echo::ACTOR);
+    let ask = async |ask| a.mesh.call_while_alive::<Echo>(&to, ask, 60 * SECOND).await.map(|(number, _)| number);
+    assert_eq!(ask(Ask::Echo(1)).await, Ok(1));
+    a.believe("b", Life::Alive);
+    let die = async {
+        until("the handler begins", || b.under_way() == 1).await;
+        a.believe("b", Life::Suspect);
+        sleep(SECOND).await;
+        assert_eq!(b.under_way(), 1, "a suspicion ends nothing");
+        a.believe("b", Life::Dead);
+    };
+    assert_eq!(tokio::join!(ask(Ask::Forever), die).0, Err(CallError::Lost(id("b"))));
+    assert_eq!(ask(Ask::Echo(2)).await, Ok(2));
 }
 
 #[tokio::test(start_paused = true)]

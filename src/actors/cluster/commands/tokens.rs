@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::ask_voter;
+use super::{Repeat, ask_voter};
 use crate::agent::tokens::TokenSource;
 use crate::cluster::senders;
 use crate::refused::RefusedStatus;
@@ -70,6 +70,6 @@ struct VoterTokens(Store, Mesh);
 impl TokenSource for VoterTokens {
     async fn request(&self, _: &str, (namespace, name): (&str, &str), body: Value) -> Result<Value, Status> {
         let call = TokenCall { namespace: namespace.into(), name: name.into(), body: body.to_string() };
-        Ok(ask_voter::<TokenCalls>(&self.0, &self.1, call).await??)
+        Ok(ask_voter::<TokenCalls>(&self.0, &self.1, call, Repeat::Freely).await??)
     }
 }
