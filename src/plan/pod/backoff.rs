@@ -40,6 +40,11 @@ impl Backoff {
         *self = self.raised(self.raised_at.unwrap_or(now), now);
     }
 
+    /// The same for what is cheap to try again: the delay doubles from `first` to `longest`.
+    pub fn fail_between(&mut self, (first, longest): (Duration, Duration), now: Timestamp) {
+        *self = Self { delay: (self.delay * 2).clamp(first, longest), raised_at: Some(now) };
+    }
+
     /// The counter once a try follows a failure at `failed_at`.
     #[must_use]
     pub fn raised(self, failed_at: Timestamp, now: Timestamp) -> Self {

@@ -141,7 +141,8 @@ async fn other_objects_do_not_reset_the_back_off_of_a_missing_one() {
         );
         bench.pass(1).await;
     }
-    assert_eq!(bench.api.events().iter().filter(|event| event.contains("FailedMount")).count(), 1);
+    // At once, and after 0.5, 1.5, 3.5 and 7.5 s.
+    assert_eq!(bench.api.events().iter().filter(|event| event.contains("FailedMount")).count(), 5);
     bench.halt().await;
 }
 

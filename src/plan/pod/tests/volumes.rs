@@ -26,11 +26,14 @@ fn each_volume_has_its_own_back_off() {
          EnsureImage a#0
          > change w
          SetUp w@1
-         > wait 10
+         > wait 1
+         SetUp v@0
+         FailedMount: why
+         > wait 1
          SetUp v@0
          FailedMount: why
          > heal
-         > wait 19
+         > wait 1
          > change v
          SetUp v@1
          CreateSandbox
@@ -68,7 +71,6 @@ fn a_volume_has_one_writer_and_the_newest_generation_wins() {
          SetUp v@3
          FailedMount: why
          > heal
-         > wait 9
          > wait 1
          SetUp v@3
          > wait 600",
