@@ -88,7 +88,7 @@ impl Liveness {
         let mut seen = Weak::new();
         loop {
             let view = self.view.borrow_and_update().clone();
-            if !std::ptr::eq(std::mem::replace(&mut seen, Arc::downgrade(&view)).as_ptr(), &*view) {
+            if !std::ptr::eq(std::mem::replace(&mut seen, Arc::downgrade(&view)).as_ptr(), &raw const *view) {
                 let silent = view.members.values().filter(|one| one.node != view.me && one.life != Life::Alive);
                 memory.silent = silent.map(|one| one.node.clone()).collect();
             }

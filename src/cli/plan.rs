@@ -87,9 +87,10 @@ fn pod_changes(before: &Snapshot, after: &Preview) -> Vec<Vec<String>> {
 
 /// The pod's node, or why it has none.
 fn place(pod: &Object) -> String {
-    pod.pod_node().map(str::to_owned).unwrap_or_else(|| {
-        let body = pod.value().unwrap_or_default();
-        let condition = list(&body, "/status/conditions").iter().find(|one| text(one, "/type") == "PodScheduled");
-        condition.map_or_else(|| "none".to_owned(), |one| format!("none: {}", text(one, "/message")))
-    })
+    if let Some(node) = pod.pod_node() {
+        return node.to_owned();
+    }
+    let body = pod.value().unwrap_or_default();
+    let condition = list(&body, "/status/conditions").iter().find(|one| text(one, "/type") == "PodScheduled");
+    condition.map_or_else(|| "none".to_owned(), |one| format!("none: {}", text(one, "/message")))
 }

@@ -29,8 +29,8 @@ pub const NEEDS: [Need; 7] = [
 /// Checks that the node can start here.
 pub fn check(settings: &NodeSettings) -> Result<(), Failure> {
     let pretends = settings.runtime == RuntimeKind::Hollow;
-    let needs = NEEDS.iter().filter(|(name, _)| !pretends || *name == PORT);
-    needs.map(|(_, is_met)| is_met(settings)).collect()
+    let mut needs = NEEDS.iter().filter(|(name, _)| !pretends || *name == PORT);
+    needs.try_for_each(|(_, is_met)| is_met(settings))
 }
 
 fn is_root() -> Result<(), Failure> {

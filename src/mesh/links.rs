@@ -295,7 +295,7 @@ impl Links {
 
     fn note_lag(&self, late: Duration) {
         let mut lag = self.0.lag.lock();
-        *lag = (*lag - *lag / 4).max(late.min(MAX_LAG));
+        *lag = (*lag * 3 / 4).max(late.min(MAX_LAG));
     }
 
     /// How long a peer may be silent here, where that is `usual` on an idle machine. A peer that is slow must not be taken for

@@ -98,7 +98,7 @@ fn fingerprint(write: &Command, subject: &ObjectKey, snapshot: &Snapshot) -> u64
     let mut hasher = DefaultHasher::new();
     match write {
         Command::Update { key, body, .. } | Command::Patch { key, body, .. } | Command::Apply { key, body, .. } => {
-            (key, content(body.clone())).hash(&mut hasher)
+            (key, content(body.clone())).hash(&mut hasher);
         }
         Command::Create { body, .. } => {
             content(body.clone()).hash(&mut hasher);

@@ -126,7 +126,7 @@ impl Projection for Rights {
             for subject in subjects {
                 let Some(mut bindings) = self.given.remove(&subject) else { continue };
                 bindings.remove(&object.key.name);
-                if bindings.len() > 0 {
+                if !bindings.is_empty() {
                     self.given.insert(subject, bindings);
                 }
             }

@@ -127,7 +127,7 @@ pub fn node_profile(text: &str) -> Result<Value, String> {
     let mut profile: Value =
         serde_json::from_str(text).map_err(|error| format!("the seccomp profile is not JSON: {error}"))?;
     let fields = profile.as_object_mut().ok_or("the seccomp profile is not an object")?;
-    if !fields.get("architectures").is_some_and(|named| named.as_array().is_some_and(|named| !named.is_empty())) {
+    if fields.get("architectures").is_none_or(|named| named.as_array().is_none_or(Vec::is_empty)) {
         fields.insert("architectures".to_owned(), json!(architectures(std::env::consts::ARCH)));
     }
     let known =

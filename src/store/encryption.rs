@@ -45,9 +45,9 @@ impl Store {
         let Some(keys) = &self.inner.shared.keys else { return Ok(()) };
         keys.begin_rotation()?;
         if self.is_worker() {
-            self.persist_copy().await.map(drop)?
+            self.persist_copy().await.map(drop)?;
         } else {
-            self.rewrite().await?
+            self.rewrite().await?;
         }
         keys.end_rotation()
     }

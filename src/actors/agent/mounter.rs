@@ -158,7 +158,7 @@ async fn release(parts: &AgentServices, unique_name: &str, pod_uid: &str, name: 
     match parts.volumes.save(&known.record).await {
         // A full disk must not keep pods from ending. A user too many on disk is only unpublished once more.
         Err(error) if !known.record.users.is_empty() => {
-            tracing::warn!(%error, "the record of a volume could not be written")
+            tracing::warn!(%error, "the record of a volume could not be written");
         }
         saved => saved?,
     }

@@ -67,7 +67,10 @@ pub async fn run(parts: AgentServices, agent: ActorRef<Message>) {
 
 /// Collects unused images long before the disk is under pressure, until the agent is gone.
 pub async fn collect_images(parts: AgentServices, agent: ActorRef<Message>) {
-    while parts.node.reserves.least_free_disk > 0 {
+    if parts.node.reserves.least_free_disk == 0 {
+        return;
+    }
+    loop {
         sleep(COLLECT_EVERY).await;
         if !disk_lacks(&parts, COLLECT_BELOW).await {
             continue;

@@ -66,7 +66,7 @@ impl Quorum {
             "replicas": self.store.members().iter().map(replica).collect::<Vec<_>>(),
             "workers": roles::workers(&self.cache.snapshot()).count(),
             "worker": self.follower.as_ref().map(|follower| json!({ "follows": follower.following() })),
-            "storeKeyMade": self.store.key_made().filter(|made| made.0 > 0).map(|made| made.rfc3339()),
+            "storeKeyMade": self.store.key_made().filter(|made| made.0 > 0).map(shoal_model::Timestamp::rfc3339),
             "backupRecipients": self.backup_recipients,
             "disk": {
                 "syncP99Micros": u64::try_from(stats.sync_recent_p99.as_micros()).unwrap_or(u64::MAX),
@@ -82,7 +82,7 @@ impl Quorum {
     fn clock_alarm(&self) -> Option<String> {
         let (own, now) = (self.live.certificate(), self.world.clock.now());
         (now < own.not_before || now > own.not_after).then(|| {
-            let [now, from, until] = [now, own.not_before, own.not_after].map(|time| time.rfc3339());
+            let [now, from, until] = [now, own.not_before, own.not_after].map(shoal_model::Timestamp::rfc3339);
             format!(
                 "this node's clock says {now}, and its certificate is good from {from} until {until}: \
                  where the clock is wrong, set it and start the node again"

@@ -31,7 +31,7 @@ pub struct WatchHub(Mutex<BTreeMap<HubKey, Arc<Followed>>>);
 type HubKey = (ResourceId, Vec<&'static str>);
 
 fn key_of(resource: &Resource) -> HubKey {
-    (resource.id, resource.selectable.to_vec())
+    (resource.id, resource.selectable.clone())
 }
 
 /// What a watch is found by.

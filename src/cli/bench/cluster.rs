@@ -133,7 +133,7 @@ impl ScaleCluster {
 
     /// Starts the worker of this number as a process. Gives its id, and how long it took to say that it is Ready.
     pub async fn start_process(&mut self, nth: u16) -> Result<(u32, Duration), Failure> {
-        let (began, log) = (std::time::Instant::now(), self.log(REPLICAS + nth));
+        let (began, log) = (Instant::now(), self.log(REPLICAS + nth));
         let id = self.spawn(REPLICAS + nth)?;
         // On a thread of its own: the workers of this process are busy with the news.
         let ready = move || loop {

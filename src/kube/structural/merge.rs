@@ -29,7 +29,7 @@ impl<'s> MergeSchema<'s> {
 
     /// Whether a field is among the schema's `properties`.
     pub fn declares(self, name: &str) -> bool {
-        self.0.fields.get(name).is_some()
+        self.0.fields.contains_key(name)
     }
 
     /// Whether values of any type may be here.

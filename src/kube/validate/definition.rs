@@ -82,7 +82,7 @@ fn deprecation(version: &Field, found: &mut Causes) {
         _ if !version.get("deprecated").is_true() => found.invalid(&warning, "can only be set for deprecated versions"),
         "" => found.invalid(&warning, "must not be an empty string"),
         text if text.len() > WARNING_MAX => {
-            found.invalid(&warning, &format!("must be <= {WARNING_MAX} characters long"))
+            found.invalid(&warning, &format!("must be <= {WARNING_MAX} characters long"));
         }
         text => {
             if let Some(at) = text.find(char::is_control) {
@@ -134,7 +134,7 @@ fn selectable(fields: &Field, version: &Field, found: &mut Causes) {
             _ if path.is_empty() => found.required(&path, ""),
             Err(why) => found.invalid(&path, &format!("is an invalid path: {why}")),
             Ok(_) if path.text().starts_with(".metadata.") => {
-                found.invalid(&path, "must not point to fields in metadata")
+                found.invalid(&path, "must not point to fields in metadata");
             }
             Ok("string" | "boolean" | "integer") => {}
             Ok(_) => found.invalid(&path, NOT_SCALAR),

@@ -14,6 +14,8 @@ const PARAMETERS_MAX: usize = 512;
 const PARAMETER_BYTES_MAX: usize = 256 * 1024;
 const NODE_ID_MAX: usize = 256;
 const ERROR_MAX: usize = 1024;
+/// Greatest code of such an error.
+const CODE_MAX: i64 = i32::MAX as i64;
 const ATTRIBUTES: &str = "volumeAttributesClassName";
 /// Seconds that a token lives.
 const TOKEN: std::ops::RangeInclusive<i64> = 600..=1 << 32;
@@ -222,7 +224,7 @@ pub fn attachment(attachment: &Field, found: &mut Causes) {
     for name in ["attachError", "detachError"] {
         found.limits(
             &status.get(name),
-            &[("message", Limit::Bytes(ERROR_MAX)), ("errorCode", Limit::Between(0, i32::MAX as i64))],
+            &[("message", Limit::Bytes(ERROR_MAX)), ("errorCode", Limit::Between(0, CODE_MAX))],
         );
     }
 }

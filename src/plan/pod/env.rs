@@ -48,14 +48,20 @@ pub fn refers_to(pod: &Pod, key: &ObjectKey) -> bool {
     let is_map = key.is(shoal_kube::resource::id::CONFIG_MAPS);
     containers::slots(pod).any(|slot| {
         let sources = slot.container.env_from.iter().flatten();
-        let mut whole = sources.filter_map(|source| match is_map {
-            true => source.config_map_ref.as_ref().map(|named| named.name.as_str()),
-            false => source.secret_ref.as_ref().map(|named| named.name.as_str()),
+        let mut whole = sources.filter_map(|source| {
+            if is_map {
+                source.config_map_ref.as_ref().map(|named| named.name.as_str())
+            } else {
+                source.secret_ref.as_ref().map(|named| named.name.as_str())
+            }
         });
         let sources = slot.container.env.iter().flatten().filter_map(|variable| variable.value_from.as_ref());
-        let mut single = sources.filter_map(|source| match is_map {
-            true => source.config_map_key_ref.as_ref().map(|named| named.name.as_str()),
-            false => source.secret_key_ref.as_ref().map(|named| named.name.as_str()),
+        let mut single = sources.filter_map(|source| {
+            if is_map {
+                source.config_map_key_ref.as_ref().map(|named| named.name.as_str())
+            } else {
+                source.secret_key_ref.as_ref().map(|named| named.name.as_str())
+            }
         });
         whole.any(|name| name == &*key.name) || single.any(|name| name == &*key.name)
     })

@@ -144,8 +144,7 @@ impl DisruptionAllowances {
             .or_insert_with(|| snapshot.list(id::POD_DISRUPTION_BUDGETS, Some(namespace)).filter_map(read).collect());
         let covering = all.iter().filter(|(_, selector, _)| !pod.is_terminating() && select::matches(selector, pod));
         let left = covering.map(|(key, _, budget)| {
-            let allowed =
-                budget.status.as_ref().and_then(|status| Option::from(status.disruptions_allowed)).unwrap_or(0);
+            let allowed = budget.status.as_ref().and_then(|status| status.disruptions_allowed).unwrap_or(0);
             (key.clone(), allowed - self.spent.get(key).unwrap_or(&0))
         });
         left.collect()

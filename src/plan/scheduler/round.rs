@@ -47,7 +47,7 @@ pub(super) fn plan(
                 queue.extend(ours.map(|(pod, profile)| (pod, Inputs { demand, profile, snapshot, index }, plan)));
             }
             Ok(_) if profile::is_source(key) => {
-                *plan = Ok(Plan { commands: profiles.complaints.clone(), again_after: None })
+                *plan = Ok(Plan { commands: profiles.complaints.clone(), again_after: None });
             }
             Ok(_) => {}
             Err(error) => *plan = Err(error),

@@ -73,9 +73,10 @@ impl PodGroups {
     /// Gives the class of a pod's group the weight of all that is in it. Pods without a class stand beside the classes.
     fn weigh(&self, group: &Path) -> io::Result<()> {
         let Some(class) = group.parent().filter(|class| !class.as_os_str().is_empty()) else { return Ok(()) };
-        let shares = match class == Path::new(BEST_EFFORT) {
-            true => 0,
-            false => self.shares.lock().iter().filter(|(group, _)| group.starts_with(class)).map(|(_, one)| one).sum(),
+        let shares = if class == Path::new(BEST_EFFORT) {
+            0
+        } else {
+            self.shares.lock().iter().filter(|(group, _)| group.starts_with(class)).map(|(_, one)| one).sum()
         };
         set(&self.root.join(class), &GroupValues { shares, ..GroupValues::default() })
     }

@@ -16,8 +16,8 @@ const MAX_ELEMENTS: usize = 512;
 /// Of `linux/netfilter/nfnetlink.h`, `nf_tables.h` and `linux/netlink.h`.
 const BATCH: [u16; 2] = [16, 17];
 const SUBSYSTEM: u16 = 10;
-const ADD: (u16, u16) = ((SUBSYSTEM << 8) | 12, REQUEST | 0x400);
-const DELETE: (u16, u16) = ((SUBSYSTEM << 8) | 14, REQUEST);
+const ADD: (u16, u16) = ((SUBSYSTEM << 8) | 0x0c, REQUEST | 0x400);
+const DELETE: (u16, u16) = ((SUBSYSTEM << 8) | 0x0e, REQUEST);
 const INET: u8 = 1;
 
 /// The types of the key and of the value of each plain set, as its declaration spells them.
@@ -82,7 +82,7 @@ fn data(types: &str, text: &str) -> Option<Vec<u8>> {
         match kind {
             "inet_proto" | "meta l4proto" => bytes.push(part.parse().ok()?),
             _ if kind == "inet_service" || kind.ends_with(" dport") => {
-                bytes.extend(part.parse::<u16>().ok()?.to_be_bytes())
+                bytes.extend(part.parse::<u16>().ok()?.to_be_bytes());
             }
             _ if kind.starts_with("numgen") => bytes.extend(part.parse::<u32>().ok()?.to_ne_bytes()),
             _ => match part.parse().ok()? {

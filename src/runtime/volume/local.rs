@@ -67,9 +67,12 @@ impl VolumeDriver for LocalDriver {
 
     async fn delete(&self, volume: &NodeVolume) -> Result<(), Error> {
         let root = self.root.clone();
-        let deleted = self.run(volume, move |volume, path| match is_image(volume) {
-            true => image::delete(path),
-            false => persistent::delete(&root, &volume.handle).and_then(|()| quota::release(path)),
+        let deleted = self.run(volume, move |volume, path| {
+            if is_image(volume) {
+                image::delete(path)
+            } else {
+                persistent::delete(&root, &volume.handle).and_then(|()| quota::release(path))
+            }
         });
         deleted.await
     }
@@ -105,9 +108,12 @@ impl VolumeDriver for LocalDriver {
 
     async fn grow(&self, volume: &NodeVolume, at: &MountPaths) -> Result<Growth, Error> {
         let staging = at.staging.clone();
-        let grown = self.run(volume, move |volume, path| match is_image(volume) {
-            true => image::grow(volume, path, &staging),
-            false => quota::limit(path, volume.size_bytes).map(|()| Growth::Done),
+        let grown = self.run(volume, move |volume, path| {
+            if is_image(volume) {
+                image::grow(volume, path, &staging)
+            } else {
+                quota::limit(path, volume.size_bytes).map(|()| Growth::Done)
+            }
         });
         grown.await
     }

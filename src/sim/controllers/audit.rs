@@ -72,7 +72,7 @@ impl WorkloadAudit {
                     .job_pods
                     .entry(text(pod, "/metadata/ownerReferences/0/uid").into())
                     .or_default()
-                    .insert(uid.into())
+                    .insert(uid.into());
             }
             "db" if before.is_null() => {
                 let former = self.identities.insert(name.into(), uid.into());

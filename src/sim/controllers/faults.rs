@@ -31,7 +31,7 @@ pub const ALL: &[PlantedFault] = &[
                 commands,
                 "/status/uncountedTerminatedPods",
                 &serde_json::json!({ "succeeded": null, "failed": null }),
-            )
+            );
         },
     },
     PlantedFault { name: "free-identity-at-once", controller: "statefulset", spoil: delete_without_grace },
@@ -39,7 +39,7 @@ pub const ALL: &[PlantedFault] = &[
         name: "miss-new-nodes",
         controller: "daemonset",
         spoil: |commands, _| {
-            commands.retain(|one| !matches!(one, Command::Create { body, .. } if body.to_string().contains("idle")))
+            commands.retain(|one| !matches!(one, Command::Create { body, .. } if body.to_string().contains("idle")));
         },
     },
     PlantedFault {

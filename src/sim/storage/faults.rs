@@ -26,7 +26,7 @@ pub const ALL: &[PlantedFault] = &[
         name: "reclaim-retained-volumes",
         controller: CONTROLLER,
         spoil: |commands, volume| {
-            set_spec(commands, volume, "Released", "persistentVolumeReclaimPolicy", &json!("Delete"))
+            set_spec(commands, volume, "Released", "persistentVolumeReclaimPolicy", &json!("Delete"));
         },
     },
     PlantedFault { name: "release-bound-volumes", controller: CONTROLLER, spoil: release_early },

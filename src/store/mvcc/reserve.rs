@@ -1,11 +1,8 @@
 //! What an object counts: `status.used`, each name up to what `status.hard` says, or the disruptions that a budget allows. The
 //! state machine counts, so that transactions which do so need not know of each other.
 
-use std::collections::BTreeMap;
-
 use bytes::{Bytes, BytesMut};
 use serde::Deserialize;
-use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
@@ -37,7 +34,7 @@ struct BudgetMetadata {
 struct BudgetStatus {
     observed_generation: i64,
     disruptions_allowed: i64,
-    disrupted_pods: Option<BTreeMap<String, IgnoredAny>>,
+    disrupted_pods: Option<Map<String, Value>>,
 }
 
 /// Whether a budget has a disruption left, by a status that is about its present spec.

@@ -27,8 +27,8 @@ impl IncomingState {
     /// # Errors
     /// Those of the disk; so for the others.
     pub fn new(home: &Arc<StateHome>) -> Result<Self, Error> {
-        let (_filling, table) = (home.filling.clone(), StateTable::create(home)?);
-        Ok(Self { table, batch: Vec::new(), bytes: 0, versions: 0, objects: 0, _filling })
+        let (filling, table) = (home.filling.clone(), StateTable::create(home)?);
+        Ok(Self { table, batch: Vec::new(), bytes: 0, versions: 0, objects: 0, _filling: filling })
     }
 
     /// Takes the next versions of an image.

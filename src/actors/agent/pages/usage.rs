@@ -108,22 +108,18 @@ pub(super) async fn cadvisor(parts: &AgentServices) -> Result<String, Status> {
 /// The same as JSON, for programs that are older than the metrics.
 pub(super) async fn summary(parts: &AgentServices) -> Result<String, Status> {
     let now = parts.clock.now().rfc3339();
-    let stats = |used: &Usage| {
-        json!({
-            "cpu": { "time": now, "usageCoreNanoSeconds": used.cpu_nanos },
-            "memory": { "time": now, "workingSetBytes": used.memory_bytes },
-        })
-    };
+    let cpu = |used: &Usage| json!({ "time": now, "usageCoreNanoSeconds": used.cpu_nanos });
+    let memory = |used: &Usage| json!({ "time": now, "workingSetBytes": used.memory_bytes });
     let pod = |pod: &Measured| {
         let containers: Vec<Value> = pod
             .used
             .containers
             .iter()
-            .map(|(name, used)| json!({ "name": name, "cpu": stats(used)["cpu"], "memory": stats(used)["memory"] }))
+            .map(|(name, used)| json!({ "name": name, "cpu": cpu(used), "memory": memory(used) }))
             .collect();
         json!({
             "podRef": { "name": pod.name, "namespace": pod.namespace, "uid": pod.uid },
-            "containers": containers, "cpu": stats(&pod.used.whole)["cpu"], "memory": stats(&pod.used.whole)["memory"],
+            "containers": containers, "cpu": cpu(&pod.used.whole), "memory": memory(&pod.used.whole),
             "process_stats": { "process_count": pod.used.whole.processes },
         })
     };

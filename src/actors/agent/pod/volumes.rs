@@ -14,9 +14,12 @@ use shoal_view::Stored as _;
 /// Makes the volume `name` from its sources as they are now, or brings it up to date.
 pub async fn set_up(site: &PodContext, name: &str) -> ActionOutcome {
     Box::pin(mount(site, name)).await.map_or_else(
-        |error| match volumes::is_device(&site.pod, name) {
-            true => failure("FailedMapVolume", "MapVolume.SetUp", name, &error),
-            false => failure("FailedMount", "MountVolume.SetUp", name, &error),
+        |error| {
+            if volumes::is_device(&site.pod, name) {
+                failure("FailedMapVolume", "MapVolume.SetUp", name, &error)
+            } else {
+                failure("FailedMount", "MountVolume.SetUp", name, &error)
+            }
         },
         ActionOutcome::Mounted,
     )

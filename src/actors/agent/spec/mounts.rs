@@ -131,9 +131,10 @@ async fn own_files(
     let node = &site.parts.node;
     let (resolv_conf, _) = super::resolv_conf(site);
     let ips = site.addresses.as_ref().map(|addresses| addresses.ips.as_slice()).unwrap_or_default();
-    let hosts = match super::has_node_network(&site.pod) {
-        true => etc::hosts_of_node(&site.pod, &node.names.hosts()),
-        false => etc::hosts(&site.pod, ips, &node.cluster_domain),
+    let hosts = if super::has_node_network(&site.pod) {
+        etc::hosts_of_node(&site.pod, &node.names.hosts())
+    } else {
+        etc::hosts(&site.pod, ips, &node.cluster_domain)
     };
     let termination = termination_file(&slot.container.name, attempt);
     let message_path = slot.container.termination_message_path.as_deref().unwrap_or(TERMINATION_LOG);

@@ -85,7 +85,7 @@ impl Follower {
                 };
                 match (self.following.lock().take(), ended) {
                     (Some(_), Err(error)) => {
-                        tracing::info!(%replica, %error, "this worker looks for another replica; its pods go on")
+                        tracing::info!(%replica, %error, "this worker looks for another replica; its pods go on");
                     }
                     (_, ended) => tracing::debug!(%replica, ?ended, "a replica is not followed"),
                 }

@@ -30,7 +30,7 @@ impl IpStack {
         // Endpoints of such a service are made by hand, and may be of any family.
         let is_free = new.is_headless() && at(spec, "/selector").as_object().is_none_or(serde_json::Map::is_empty);
         if new.policy.is_empty() {
-            new.policy = if is_free { REQUIRE } else { SINGLE }.to_owned();
+            new.policy.push_str(if is_free { REQUIRE } else { SINGLE });
         }
         new.follow(&old)?;
         let implied = new.addresses.iter().skip(new.families.len()).filter_map(|ip| ip.parse().ok());

@@ -56,7 +56,7 @@ fn sources(spec: &mut Fields) {
     match (spec.get("dataSource").cloned(), spec.get("dataSourceRef").cloned()) {
         (Some(source), None) => match (text(&source, "/apiGroup"), text(&source, "/kind")) {
             ("", "PersistentVolumeClaim") | ("snapshot.storage.k8s.io", "VolumeSnapshot") => {
-                put(spec, "dataSourceRef", source)
+                put(spec, "dataSourceRef", source);
             }
             _ => drop(spec.remove("dataSource")),
         },

@@ -58,7 +58,7 @@ fn extended_claim(spec: &Field, claim: &Field, found: &mut Causes) {
     }
     let mut requests: BTreeMap<&str, &Value> = BTreeMap::new();
     containers::each(spec, |one| {
-        _ = requests.insert(one.get("name").text(), json::at(one.value(), "/resources/requests"))
+        _ = requests.insert(one.get("name").text(), json::at(one.value(), "/resources/requests"));
     });
     for mapping in mappings.items() {
         let key @ [container, resource, request] =

@@ -62,7 +62,7 @@ impl Controller for CronJobs {
             match CronSchedule::parse(&spec.schedule, spec.time_zone.as_deref()) {
                 Ok(schedule) => tick.follow(&schedule, snapshot)?,
                 Err(why) => {
-                    tick.say(true, "UnparseableSchedule", format!("unparseable schedule: {:?} : {why}", spec.schedule))
+                    tick.say(true, "UnparseableSchedule", format!("unparseable schedule: {:?} : {why}", spec.schedule));
                 }
             }
         }
@@ -129,7 +129,7 @@ impl Tick<'_> {
             let name = before.name.unwrap_or_default();
             match self.jobs.iter().find(|job| job.object.meta.uid == before.uid).map(Child::end) {
                 Some(Some(end)) => {
-                    self.say(false, "SawCompletedJob", format!("Saw completed job: {name}, condition: {end}"))
+                    self.say(false, "SawCompletedJob", format!("Saw completed job: {name}, condition: {end}"));
                 }
                 Some(None) => {}
                 None => self.say(false, "MissingJob", format!("Active job went missing: {name}")),

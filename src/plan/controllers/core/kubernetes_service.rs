@@ -66,7 +66,8 @@ impl KubernetesService {
     /// Where the API answers: on nodes that are Ready and that nobody suspects; on the replicas first, then on the oldest workers.
     /// `None` where that is nobody and something is known already, which then is the best guess.
     fn live(&self, snapshot: &Snapshot) -> Result<Option<Groups>, DecodeError> {
-        let mut nodes = Vec::from_iter(snapshot.list(id::NODES, None).filter(|node| !snapshot.doubted(&node.key.name)));
+        let mut nodes: Vec<_> =
+            snapshot.list(id::NODES, None).filter(|node| !snapshot.doubted(&node.key.name)).collect();
         nodes.sort_by_cached_key(|node| (roles::is_worker(node), node.meta.creation_timestamp.as_ref().map(|at| at.0)));
         let mut groups = Groups::new();
         let apis = nodes.iter().filter_map(|node| node.view::<Node>().map(|node| api_of(&node)).transpose());

@@ -7,7 +7,7 @@ use openraft::{RaftSnapshotBuilder, Snapshot, SnapshotMeta, StorageIOError};
 use super::loaded::applied_of;
 use super::{Applied, StateMachine, note_digest};
 use crate::mvcc::{Checkpoint, Mvcc};
-use crate::persisted::{IncomingState, StateHome, StateReader};
+use crate::persisted::{IncomingState, StateHome, StateReader, StateTable};
 use crate::raft::transfer::SnapshotState;
 use crate::raft::{LogId, StorageError, Types};
 use crate::{Driver, Error, level};
@@ -82,7 +82,7 @@ impl StateMachine {
 
     /// The log goes on from there: it is dropped only up to a checkpoint.
     pub(super) fn last_checkpoint(&self) -> Result<Option<Snapshot<Types>>, Error> {
-        let Some(view) = self.state.read().table().map(|table| table.view()) else { return Ok(None) };
+        let Some(view) = self.state.read().table().map(StateTable::view) else { return Ok(None) };
         let reader = StateReader::new(view)?;
         Ok(Some(snapshot(applied_of(&reader.head.consensus)?, SnapshotState::Kept(reader))))
     }
