@@ -1,7 +1,7 @@
 //! Workers: a user who keeps changing what they must see, and the comparison of their copies with the leader's store.
 //!
 //! INV-F1 copies-are-exact: at its revision a copy has exactly what is in its worker's scope, computed here from all objects;
-//! and once all is quiet its directory says of every node what that node's object does.
+//! and its directory says of every node what that node's object does.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -77,22 +77,18 @@ pub fn compare(fleet: &Fleet) -> Result<(), String> {
 
 /// What workers lack of the newest revision.
 pub fn unsettled(fleet: &Fleet) -> Vec<String> {
-    let sites = fleet.workers.iter().filter_map(|slot| fleet.sites.get(*slot));
-    sites.filter_map(|site| difference(fleet, site, true).or_else(|| wrong_entry(fleet, site))).collect()
+    fleet.workers.iter().filter_map(|slot| difference(fleet, fleet.sites.get(*slot)?, true)).collect()
 }
 
-fn wrong_entry(fleet: &Fleet, site: &Site) -> Option<String> {
-    let has = site.process.as_ref()?.view.follower()?.directory()?.nodes().unwrap_or_default();
-    let nodes = fleet.leader()?.list(&Scope::resource(id::NODES, None), None, None, 0).ok()?.records;
-    let needs: BTreeMap<_, _> = nodes.iter().map(|node| (&node.key.name, NodeEntry::of(&node.object()))).collect();
+/// Only while it follows a replica: on the disk the directory may be ahead of the copy.
+fn wrong_entry(site: &Site, all: &[Arc<Record>]) -> Option<String> {
+    let follower = site.process.as_ref()?.view.follower().filter(|one| one.following().is_some())?;
+    let has = follower.directory()?.nodes().unwrap_or_default();
+    let nodes = all.iter().filter(|record| record.key.is(id::NODES));
+    let needs: BTreeMap<_, _> = nodes.map(|node| (&node.key.name, NodeEntry::of(&node.object()))).collect();
     let mut names = has.all().map(|(name, _)| name).chain(needs.keys().copied());
     let name = names.find(|name| has.get(name).map(|entry| &**entry) != needs.get(name))?;
-    Some(format!(
-        "INV-F1 copies-are-exact: {} has node {name} as {:?}, not {:?}",
-        site.name,
-        has.get(name),
-        needs.get(name)
-    ))
+    Some(format!("{} has node {name} as {:?}, not {:?}", site.name, has.get(name), needs.get(name)))
 }
 
 fn difference(fleet: &Fleet, site: &Site, newest: bool) -> Option<String> {
@@ -102,7 +98,9 @@ fn difference(fleet: &Fleet, site: &Site, newest: bool) -> Option<String> {
     if has.keys().any(|key| key.is(id::SECRETS)) {
         fleet.shared.met(reached::COPIES, site.slot);
     }
-    let key = has.keys().chain(needs.keys()).find(|key| has.get(key) != needs.get(key))?;
+    let Some(key) = has.keys().chain(needs.keys()).find(|key| has.get(key) != needs.get(key)) else {
+        return wrong_entry(site, &all.records);
+    };
     let [has, needs] = [&has, &needs].map(|all| all.get(key).map(|value| String::from_utf8_lossy(value)));
     Some(format!("at {} {} has {key} as {has:?}, not {needs:?}", all.revision, site.name))
 }
