@@ -70,6 +70,11 @@ pub async fn read_back(user: &User) {
     for (key, after_writes) in asked {
         let name = key.rsplit('/').next().unwrap_or_default();
         let answer = user.client.get(&path(name)).await;
+        // A store that has ended says nothing of the key; the next life reads it again.
+        if answer.code == 503 {
+            user.trace.note(format!("read {key}: 503"));
+            continue;
+        }
         let value = answer.body.pointer("/data/v").and_then(Value::as_str).filter(|_| answer.done()).map(str::to_owned);
         let revision = answer.revision().filter(|_| answer.done());
         user.trace.note(format!("read {key} = {value:?} at {revision:?}"));
