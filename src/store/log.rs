@@ -30,6 +30,9 @@ use shoal_world::disk::{Disk, DiskFile};
 
 /// Name of the next segment, which is allocated ahead, so that a full disk is noticed one segment early.
 const SPARE: &str = "spare";
+/// Zeros that are written ahead of the log's end. The first write to an allocated block makes a sync write the file's extents
+/// as well, which doubles its time; so that happens once for many units. Units of a quarter of this size or more go without.
+const ZEROS_AHEAD: u64 = 256 << 10;
 
 /// How much disk the log allocates at once and ahead.
 #[derive(Debug, Clone, Copy)]
@@ -57,6 +60,8 @@ pub struct Log {
     tail: Box<dyn DiskFile>,
     header: Header,
     offset: u64,
+    /// Blocks of the segment up to here were written in this life.
+    zeroed: u64,
     index: Arc<Mutex<Index>>,
     synced: SyncNote,
     spare: bool,
@@ -103,9 +108,19 @@ impl Log {
             self.roll(size)?;
         }
         self.write_unit(records, committed)?;
+        if size < ZEROS_AHEAD / 4 && self.offset > self.zeroed && self.disk.is_system() {
+            self.write_zeros();
+        }
         self.tail.sync()?;
         self.note_sync();
         Ok(())
+    }
+
+    /// What follows the log's end reads as zeros anyway, so a failure loses nothing.
+    fn write_zeros(&mut self) {
+        let count = ZEROS_AHEAD.min(self.room());
+        let _ = self.tail.write_at(self.offset, &vec![0; count as usize]);
+        self.zeroed = self.offset + count;
     }
 
     /// Notes that everything up to here was synced, before anybody is told so.
@@ -164,7 +179,7 @@ impl Log {
         self.disk.sync_dir(&self.dir)?;
         self.tail = file;
         self.header = header;
-        self.offset = HEADER_LEN as u64;
+        (self.offset, self.zeroed) = (HEADER_LEN as u64, 0);
         self.segments.push(Segment { sequence: header.sequence, highest: None });
         self.spare = false;
         Ok(())

@@ -194,3 +194,19 @@ fn an_entry_that_has_changed_since_it_was_written_is_not_read_back() {
     assert_eq!(error.kind(), io::ErrorKind::InvalidData);
     assert!(error.to_string().contains("entry 1 has changed"), "{error}");
 }
+
+#[test]
+fn zeros_ahead_of_the_log_cover_no_entry_and_lengthen_no_segment() {
+    let (dir, disk) = (tempfile::tempdir().unwrap(), Arc::new(shoal_world::disk::real::RealDisk));
+    let (dir, size) = (dir.path().join("log"), LogSize { segment_bytes: 400 << 10, reserve_segments: 0 });
+    for life in 0..3 {
+        let mut log = Log::open(disk.clone(), &dir, size, 42).unwrap();
+        assert_eq!(log.index().lock().last().map_or(0, |last| last.index + 1), life * 450);
+        for index in life * 450..(life + 1) * 450 {
+            log.append(&[entry(index)], index).unwrap();
+            assert!(log.zeroed >= log.offset);
+        }
+    }
+    let lengths = disk.list(&dir).unwrap().into_iter().map(|path| std::fs::metadata(path).unwrap().len());
+    assert_eq!(lengths.collect::<Vec<_>>(), [size.segment_bytes; 4]);
+}
