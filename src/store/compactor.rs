@@ -52,16 +52,14 @@ pub(super) fn start(inner: &Inner, options: &StoreOptions) {
     let (failed, shared, consensus) = (inner.failed.clone(), inner.shared.clone(), inner.consensus.clone());
     let (told, wakes) = (inner.applied.clone(), inner.wakes.clone());
     let mut stop = failed.subscribe();
-    let mut durable = inner.shared.durable.subscribe();
     let mut unreadable = consensus.machine().home().failed.subscribe();
     tokio::spawn(async move {
-        // Consensus is told of writes that it has asked for; the log also writes by itself.
-        let broken = async { drop(durable.wait_for(|durable| durable.failed.is_some()).await) };
         let ended = async {
             tokio::select! {
                 biased;
                 () = consensus.ended() => {}
-                () = broken => {}
+                // Consensus is told of writes that it has asked for; the log also writes by itself.
+                () = shared.broken.notified() => {}
                 _ = unreadable.wait_for(Option::is_some) => {}
             }
         };

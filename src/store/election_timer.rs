@@ -61,8 +61,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// Longest wait between two questions to a quorum that is lost, and bound on its answer.
 const PROBE_EVERY: Duration = Duration::from_millis(250);
 const PROBE_WITHIN: Duration = Duration::from_millis(500);
-/// Time without news after which the log notes what is committed.
-const SETTLE_AFTER: Duration = Duration::from_secs(2);
+/// The log notes what is committed after one to two times so long without news.
+const SETTLE_AFTER: Duration = Duration::from_secs(1);
 /// Wait between two surveys while it is lost.
 const SURVEY_EVERY: Duration = Duration::from_secs(2);
 
@@ -122,8 +122,11 @@ impl ElectionTimer {
     async fn settle(&self) {
         let mut applied = self.applied.subscribe();
         while applied.changed().await.is_ok() {
-            while matches!(timeout(SETTLE_AFTER, applied.changed()).await, Ok(Ok(()))) {}
-            self.forward.consensus.wire().log.settle().await;
+            // Asleep, it is not woken by each entry.
+            sleep(SETTLE_AFTER).await;
+            if !applied.has_changed().unwrap_or(true) {
+                self.forward.consensus.wire().log.settle().await;
+            }
         }
     }
 

@@ -61,6 +61,7 @@ pub const WORKER_MUTANTS: &[(&str, &str)] = &[
     ("feed-of-another-node", "a worker is sent what another node's pods name"),
     ("resume-from-now", "a worker that goes on at another replica misses what changed in between"),
     ("keep-former-objects", "such a worker keeps the pods and Secrets that it lost in between"),
+    ("pods-stay-in-directory", "a worker keeps the addresses of other nodes' pods that have gone"),
     ("directory-never-changes", "a worker takes in nothing about other nodes after its first directory"),
 ];
 

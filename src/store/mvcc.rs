@@ -79,6 +79,8 @@ pub struct Mvcc {
     applied: Revision,
     compacted: Revision,
     forgotten: Forgotten,
+    /// How often a worker's copy was replaced whole, which may leave its revision as it was.
+    replaced: u64,
 }
 
 impl Mvcc {

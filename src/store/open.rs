@@ -160,6 +160,7 @@ impl Store {
         let shared = Arc::new(WriterState {
             index: log.index(),
             durable: watch::Sender::default(),
+            broken: tokio::sync::Notify::new(),
             persisted: watch::Sender::default(),
             latency: parking_lot::Mutex::default(),
             recent: parking_lot::Mutex::default(),

@@ -260,12 +260,9 @@ impl Consensus {
 
     /// Waits until the consensus has ended, for whatever reason.
     pub async fn ended(&self) {
-        let mut metrics = self.raft.metrics();
-        while metrics.borrow_and_update().running_state.is_ok() {
-            if metrics.changed().await.is_err() {
-                return;
-            }
-        }
+        // Raft's core has the sender. These metrics change rarely; the others would wake this with every entry.
+        let mut metrics = self.raft.server_metrics();
+        while metrics.changed().await.is_ok() {}
     }
 
     /// Stops taking part.

@@ -40,8 +40,10 @@ pub struct Watch {
     state: Arc<RwLock<Mvcc>>,
     /// The newest revision that concerns its resource.
     news: watch::Receiver<Revision>,
-    /// Whether it was told nothing yet of what is there.
+    /// Whether it has not looked at the state since it began, or was woken.
     fresh: bool,
+    /// See [`Mvcc::replaced`].
+    replaced: u64,
     failed: watch::Receiver<Option<Error>>,
 }
 
@@ -63,7 +65,8 @@ impl Watch {
         news: watch::Receiver<Revision>,
         failed: watch::Receiver<Option<Error>>,
     ) -> Self {
-        Self { scope, reached: from, told: from, state, news, fresh: true, failed }
+        let replaced = state.read().replaced();
+        Self { scope, reached: from, told: from, state, news, fresh: true, replaced, failed }
     }
 
     /// Everything of the scope up to this revision has been delivered: the newest such, so that a bookmark can be made from it
@@ -88,7 +91,11 @@ impl Watch {
     /// [`Error::Compacted`] where the subscriber fell too far behind, [`Error::Unavailable`] where the store stopped.
     pub async fn next(&mut self) -> Result<Batch, Error> {
         loop {
-            let told = *self.news.borrow_and_update();
+            let told = {
+                let news = self.news.borrow_and_update();
+                self.fresh |= news.has_changed();
+                *news
+            };
             // After each batch there is mostly nothing more: thousands of watchers need not ask the state for that.
             if self.fresh || told > self.reached {
                 if let Some(batch) = self.poll()? {
@@ -101,6 +108,7 @@ impl Watch {
                 return Err(Error::Unavailable);
             }
             self.news.changed().await.map_err(|_| Error::Unavailable)?;
+            self.fresh = true;
         }
     }
 
@@ -110,7 +118,11 @@ impl Watch {
     /// [`Error::Compacted`] where the subscriber fell too far behind.
     pub fn poll(&mut self) -> Result<Option<Batch>, Error> {
         loop {
-            let (changes, revision) = self.state.read().changes(&self.scope, self.reached, BATCH)?;
+            let state = self.state.read();
+            if state.replaced() != self.replaced {
+                return Err(Error::Compacted { oldest: state.compacted() });
+            }
+            let (changes, revision) = state.changes(&self.scope, self.reached, BATCH)?;
             let moved = revision > self.reached;
             self.reached = revision;
             // Whoever follows everything waits for revisions that changed no object, too.

@@ -42,13 +42,17 @@ impl Store {
     /// # Errors
     /// [`Error::Invalid`] on a replica, and where the update is older than the copy; nothing was changed.
     pub fn update_copy(&self, update: CopyUpdate) -> Result<(), Error> {
-        let (before, now) = (self.revision(), update.revision);
+        let (before, now, whole) = (self.revision(), update.revision, update.whole);
         if !self.is_worker() || now < before {
             return Err(Error::Invalid);
         }
         self.inner.state.write().update(update);
-        if now > before {
+        if now > before || whole {
             self.inner.applied.send_replace(now);
+        }
+        if whole {
+            self.inner.wakes.tell_all(now);
+        } else if now > before {
             self.inner.wakes.tell(&self.inner.state, before, now);
         }
         self.inner.caught_up.send_replace(true);

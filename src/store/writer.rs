@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
 
 use super::backlog::Backlog;
@@ -73,6 +73,8 @@ pub struct WriterState {
     pub index: Arc<Mutex<Index>>,
     /// How far it reaches.
     pub durable: watch::Sender<Durable>,
+    /// Told when `durable` says that it has failed, for who need not wake with each sync.
+    pub broken: Notify,
     /// How far the state is: the log may be dropped that far.
     pub persisted: watch::Sender<Persisted>,
     /// How long syncs took.
@@ -89,6 +91,14 @@ pub struct WriterState {
     pub dir: PathBuf,
     /// What Secrets are encrypted with.
     pub keys: Option<Arc<Keyring>>,
+}
+
+impl WriterState {
+    /// Nothing more will be durable; the first cause stays.
+    pub fn fail(&self, cause: Error) {
+        self.durable.send_modify(|durable| _ = durable.failed.get_or_insert(cause));
+        self.broken.notify_one();
+    }
 }
 
 /// Figures of the log's files.
@@ -227,8 +237,7 @@ impl Writer {
             Err(error) => {
                 tracing::error!(%error, "the log cannot be written; the store stops");
                 // Also where the disk is full: what was written of it may be found by the next start.
-                let failed = Some(Error::Disk);
-                self.shared.durable.send_modify(|durable| durable.failed = failed);
+                self.shared.fail(Error::Disk);
             }
         }
         for ack in batch.into_iter().filter_map(|job| job.ack) {

@@ -8,7 +8,7 @@ use super::index::{KeyIndex, ValuePlace, Version, Versions};
 use super::{Mvcc, Selected};
 use crate::dedup::{DedupTable, Done};
 use crate::persisted::StateTable;
-use crate::{Change, ChangeKind};
+use crate::{Change, ChangeKind, Record};
 use shoal_fault::fault;
 use shoal_model::{Epoch, ObjectKey, Revision};
 
@@ -101,6 +101,10 @@ impl Mvcc {
 
     /// Leaves versions that were written to the table and its cache, but for resident ones.
     pub fn release(&mut self, written: &[Arc<Change>]) {
+        self.release_with(written, StateTable::remember);
+    }
+
+    fn release_with(&mut self, written: &[Arc<Change>], released: impl Fn(&StateTable, Arc<Record>)) {
         let Some(table) = &self.table else { return };
         for record in
             written.iter().map(|change| &change.record).filter(|record| !table.is_resident(&record.key.resource))
@@ -108,7 +112,7 @@ impl Mvcc {
             let version = self.keys.get_mut(&record.key).and_then(|versions| versions.made_at(record.modified));
             if let Some(version) = version.filter(|version| version.exists()) {
                 version.value = ValuePlace::Table(record.decoded.get());
-                table.remember(record.clone());
+                released(table, record.clone());
             }
         }
     }
@@ -165,7 +169,8 @@ impl Restoring {
             state.push(Change { previous, ..change });
         }
         let history: Vec<_> = state.history.iter().cloned().collect();
-        state.release(&history);
+        // In the cache they would outlive the history, which the log behind the checkpoint may replace at once.
+        state.release_with(&history, |_, _| ());
         state
     }
 }

@@ -20,13 +20,20 @@ impl Mvcc {
         Ok(self.read(key, at))
     }
 
+    /// How many whole updates it has taken in.
+    pub fn replaced(&self) -> u64 {
+        self.replaced
+    }
+
     /// Takes in `update`. After a whole one there is no history: watchers list again.
     pub fn update(&mut self, update: CopyUpdate) {
         let at = update.revision;
         if update.whole {
             let mut state = Restoring::default();
             update.objects.into_values().flatten().for_each(|record| state.add(Selected::Memory(record)));
-            *self = state.finish(&StateHead { applied: at, compacted: at, ..StateHead::default() }, Vec::new(), None);
+            let state =
+                state.finish(&StateHead { applied: at, compacted: at, ..StateHead::default() }, Vec::new(), None);
+            *self = Self { replaced: self.replaced + 1, ..state };
             return;
         }
         self.compact(self.excess(HISTORY_BYTES).unwrap_or_default());

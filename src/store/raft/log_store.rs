@@ -186,10 +186,7 @@ impl LogStore {
     /// Damage ends the store, and is why.
     fn note_damage(&self, error: &io::Error) {
         if error.kind() == io::ErrorKind::InvalidData {
-            let damaged = Error::Damaged(error.to_string());
-            self.shared.durable.send_modify(|durable| {
-                durable.failed.get_or_insert(damaged);
-            });
+            self.shared.fail(Error::Damaged(error.to_string()));
         }
     }
 }

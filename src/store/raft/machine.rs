@@ -134,9 +134,7 @@ impl StateMachine {
         level::check(level, self.able).map_err(|error| {
             tracing::error!(%error, "the store stops");
             let text = error.to_string();
-            self.shared.durable.send_modify(|durable| {
-                durable.failed.get_or_insert(error);
-            });
+            self.shared.fail(error);
             io::Error::other(text)
         })
     }

@@ -48,3 +48,18 @@ async fn a_change_that_is_forgotten_as_soon_as_it_is_applied_wakes_who_waits_for
     let heard = tokio::time::timeout(Duration::from_secs(1), waiting.next()).await.expect("it is woken");
     assert!(heard.is_err() || heard.is_ok_and(|batch| batch.changes.len() == 1));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_whole_copy_at_the_same_revision_has_watchers_list_again() {
+    let options = StoreOptions { raft_id: crate::WORKER, role: crate::Role::Join, ..small(Driver::Task) };
+    let store = Store::open(options, simulated(&SimDisk::new(3), 3)).await.unwrap();
+    let whole = || crate::CopyUpdate { revision: Revision(7), whole: true, ..Default::default() };
+    store.update_copy(whole()).unwrap();
+    for scope in [Scope::ALL, Scope::resource(PODS, None)] {
+        let mut waiting = store.watch(scope, Revision(7)).unwrap();
+        assert!(tokio::time::timeout(Duration::from_secs(1), waiting.next()).await.is_err());
+        store.update_copy(whole()).unwrap();
+        let heard = tokio::time::timeout(Duration::from_secs(1), waiting.next()).await.expect("it is woken");
+        assert!(matches!(heard, Err(Error::Compacted { .. })));
+    }
+}
