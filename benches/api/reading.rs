@@ -15,7 +15,6 @@ use shoal::store::{Expect, Op, Txn};
 
 use super::{Failure, PATH, accepting, call, drain, expect, send};
 
-const WATCHERS: usize = 1_000;
 const CHANGES: usize = 200;
 const OBJECTS: usize = 300_000;
 
@@ -47,8 +46,11 @@ pub async fn list_memory(service: &Arc<Service>) -> Result<(), Failure> {
 
 /// From the start of a durable write until a watcher has it.
 pub async fn delivery(service: &Arc<Service>) -> Result<(), Failure> {
-    for (watchers, what) in [(1, "peer: write to 1 watcher, p99"), (WATCHERS, "write to 1,000 watchers, p99 (reach 5)")]
-    {
+    for (watchers, what) in [
+        (1, "peer: write to 1 watcher, p99"),
+        (1_000, "write to 1,000 watchers, p99 (reach 5)"),
+        (10_000, "write to 10,000 watchers, p99 (reach 10)"),
+    ] {
         let path = format!("{PATH}?watch=true&resourceVersion={}", service.registry.store().revision());
         let mut tasks = Vec::new();
         for _ in 0..watchers {

@@ -143,9 +143,18 @@ pub(crate) fn readable(
     resource: ResourceId,
     namespace: Option<&str>,
 ) -> Result<Vec<(ObjectKey, Value)>, Status> {
+    Ok(each_readable(store, resource, namespace)?.collect())
+}
+
+/// The same, of which each is parsed when it is asked for.
+fn each_readable(
+    store: &Store,
+    resource: ResourceId,
+    namespace: Option<&str>,
+) -> Result<impl Iterator<Item = (ObjectKey, Value)> + use<>, Status> {
     let page = store.list(&Scope::resource(resource, namespace), None, None, 0);
     let records = page.map_err(|error| store_failure(&error))?.records;
-    Ok(records.iter().filter_map(|record| Some((record.key.clone(), parse(&record.value).ok()?))).collect())
+    Ok(records.into_iter().filter_map(|record| Some((record.key.clone(), parse(&record.value).ok()?))))
 }
 
 /// Plugins, in the order in which they are asked.

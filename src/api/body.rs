@@ -23,7 +23,7 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 const DRAINED_BYTES: usize = 64 << 20;
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// How much of a list is gathered before it is handed to the connection, in bytes.
-const LIST_CHUNK_BYTES: usize = 128 << 10;
+const LIST_CHUNK_BYTES: usize = 64 << 10;
 
 /// A body, of requests and responses alike.
 pub type Body = UnsyncBoxBody<Bytes, io::Error>;
@@ -105,13 +105,11 @@ impl Pieces {
 
     fn chunk(&mut self) -> Option<Bytes> {
         let mut out = BytesMut::with_capacity(LIST_CHUNK_BYTES.min(usize::try_from(self.left).unwrap_or(0)));
-        while let Some(piece) = self.pieces.pop_front() {
+        // One that does not fit waits for the next chunk: to grow would copy this one again.
+        while let Some(piece) = self.pieces.pop_front_if(|piece| out.len() + piece.len() <= out.capacity()) {
             out.extend_from_slice(&piece);
-            if out.len() >= LIST_CHUNK_BYTES {
-                break;
-            }
         }
-        (!out.is_empty()).then(|| out.freeze())
+        if out.is_empty() { self.pieces.pop_front() } else { Some(out.freeze()) }
     }
 }
 

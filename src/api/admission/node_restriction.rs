@@ -7,13 +7,13 @@ use std::net::SocketAddr;
 use async_trait::async_trait;
 use serde_json::Value;
 
-use super::{Admission, Attempt, Matcher, Operation};
+use super::{Admission, Attempt, Matcher, Operation, each_readable};
 use crate::authz::node::NODE_LEASES;
 use shoal_kube::Typed;
 use shoal_kube::json::{list, number, text};
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
-use shoal_model::{IpRanges, ObjectKey, ResourceId, Scope};
+use shoal_model::{IpRanges, ObjectKey, ResourceId};
 use shoal_plan::cluster::roles::CONTROL;
 use shoal_plan::references::References;
 use shoal_plan::storage::local;
@@ -237,9 +237,6 @@ fn other_nodes<'a>(attempt: &Attempt<'_>, node: &'a Value) -> Result<impl Iterat
     Ok(stored(attempt, id::NODES)?.filter(|other| text(other, "/metadata/name") != text(node, "/metadata/name")))
 }
 
-/// Each is parsed when it is asked for.
 fn stored(attempt: &Attempt<'_>, resource: ResourceId) -> Result<impl Iterator<Item = Value> + use<>, String> {
-    let page =
-        attempt.store.list(&Scope::resource(resource, None), None, None, 0).map_err(|error| error.to_string())?;
-    Ok(page.records.into_iter().filter_map(|record| serde_json::from_slice(&record.value).ok()))
+    Ok(each_readable(attempt.store, resource, None).map_err(|status| status.message)?.map(|(_, object)| object))
 }
