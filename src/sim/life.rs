@@ -155,7 +155,9 @@ async fn converge(
     // Watchers deliver what was committed before the list below.
     tokio::time::sleep(Duration::from_secs(2)).await;
     let counter = counter::read(user).await;
-    keys::read_back(user).await;
+    if !keys::read_back(user).await {
+        return Err("the store did not answer for every key at the end".to_owned());
+    }
     let mut end = super::judge::end(&user.client, cluster).await?;
     end.counter = counter;
     user.history.lock().end = end;

@@ -63,8 +63,9 @@ fn note(user: &User, key: &str, at: usize, write: Write) {
     }
 }
 
-/// Reads every key back: after a restart, before anybody writes again, and at the end.
-pub async fn read_back(user: &User) {
+/// Reads every key back: after a restart, before anybody writes again, and at the end. Gives whether the store answered for all.
+pub async fn read_back(user: &User) -> bool {
+    let mut is_whole = true;
     let asked: Vec<(String, usize)> =
         user.history.lock().writes.iter().map(|(key, writes)| (key.clone(), writes.len())).collect();
     for (key, after_writes) in asked {
@@ -73,6 +74,7 @@ pub async fn read_back(user: &User) {
         // A store that has ended says nothing of the key; the next life reads it again.
         if answer.code == 503 {
             user.trace.note(format!("read {key}: 503"));
+            is_whole = false;
             continue;
         }
         let value = answer.body.pointer("/data/v").and_then(Value::as_str).filter(|_| answer.done()).map(str::to_owned);
@@ -80,6 +82,7 @@ pub async fn read_back(user: &User) {
         user.trace.note(format!("read {key} = {value:?} at {revision:?}"));
         user.history.lock().reads.push(Read { key, after_writes, value, revision });
     }
+    is_whole
 }
 
 fn config_map(name: &str, value: &str) -> Value {
