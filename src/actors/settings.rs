@@ -96,7 +96,12 @@ impl MeshSettings {
     /// Those of connections.
     pub fn links(&self) -> LinkSettings {
         let usual = LinkSettings::default();
-        LinkSettings { dial_within: usual.dial_within * self.patience, patience: self.patience, ..usual }
+        LinkSettings {
+            dial_within: usual.dial_within * self.patience,
+            patience: self.patience,
+            peers: self.peers,
+            ..usual
+        }
     }
 
     /// Those of gossip.

@@ -91,6 +91,10 @@ impl Carrier for Wire {
         }
     }
 
+    fn is_connected(&self, node: &NodeId) -> bool {
+        self.datagrams.remote(node).is_some()
+    }
+
     async fn receive(&self) -> (NodeId, Bytes) {
         match self.datagrams.receive().await {
             Some(received) => received,

@@ -55,8 +55,6 @@ pub const MAX_DEADLINE: Duration = Duration::from_hours(24);
 pub const SWEEP_EVERY: Duration = Duration::from_secs(1);
 /// A peer's answer waits for so many tasks, each as long as this node's timers are late.
 const LAGS: u32 = 12;
-/// That counts with more members than this: a few cannot keep each other busy with handshakes.
-const FEW_MEMBERS: usize = 16;
 /// Greatest lateness that counts so.
 const MAX_LAG: Duration = Duration::from_millis(250);
 /// Links that a call is offered to before it counts as unreachable: one may end just when it is chosen.
@@ -73,11 +71,14 @@ pub struct LinkSettings {
     pub max_links: usize,
     /// Multiplies the time for which a direct way may be silent before a relay is asked.
     pub patience: u32,
+    /// In a cluster of more members a node's own lateness is allowed for: a few cannot keep each other busy with handshakes.
+    pub peers: usize,
 }
 
 impl Default for LinkSettings {
     fn default() -> Self {
-        Self { idle: IDLE, dial_within: DIAL_WITHIN, max_links: MAX_LINKS, patience: 1 }
+        let peers = super::membership::MembershipSettings::default().peers;
+        Self { idle: IDLE, dial_within: DIAL_WITHIN, max_links: MAX_LINKS, patience: 1, peers }
     }
 }
 
@@ -301,7 +302,7 @@ impl Links {
     /// How long a peer may be silent here, where that is `usual` on an idle machine. A peer that is slow must not be taken for
     /// one that is cut off: each relayed dial costs up to four nodes a handshake, and so makes more of them slow.
     pub fn allowing_for_load(&self, usual: Duration) -> Duration {
-        let lags = if self.0.view.borrow().members.len() > FEW_MEMBERS { LAGS } else { 0 };
+        let lags = if self.0.view.borrow().members.len() > self.0.context.settings.peers { LAGS } else { 0 };
         usual * self.0.context.settings.patience + *self.0.lag.lock() * lags
     }
 

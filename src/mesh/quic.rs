@@ -34,6 +34,7 @@ pub use counters::{Counters, PortEvent};
 pub use endpoint::{BindError, Endpoint, PortLimits};
 pub use fabric::QuicFabric;
 pub(super) use transport::client_of;
+pub(crate) use transport::endpoint as endpoint_config;
 pub use transport::{CLIENT_WINDOW, PEER_WINDOW, STRANGER_WINDOW};
 
 use super::identity::LiveIdentity;

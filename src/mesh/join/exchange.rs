@@ -2,11 +2,12 @@
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use quinn::{Connection, ConnectionError, ReadToEndError, TransportConfig, WriteError};
+use quinn::{Connection, ConnectionError, ReadToEndError, TokioRuntime, TransportConfig, WriteError};
 
 use crate::quic::{ANY_NODE, code};
 
@@ -153,7 +154,10 @@ pub async fn ask(
 ) -> Result<Bytes, Error> {
     let local = |source| Error::Local { at: seed, source };
     let any = if seed.is_ipv4() { IpAddr::from(Ipv4Addr::UNSPECIFIED) } else { Ipv6Addr::UNSPECIFIED.into() };
-    let endpoint = quinn::Endpoint::client((any, 0).into()).map_err(local)?;
+    // One exchange of a few packets: neither end searches for larger ones.
+    let socket = std::net::UdpSocket::bind((any, 0)).map_err(local)?;
+    let endpoint =
+        quinn::Endpoint::new(crate::quic::endpoint_config(0), None, socket, Arc::new(TokioRuntime)).map_err(local)?;
     let config = client(tls).map_err(local)?;
     let ends = tokio::time::Instant::now() + deadline;
     let connecting = endpoint.connect_with(config, seed, ANY_NODE).map_err(|_| Error::Unreachable(seed))?;
@@ -173,7 +177,7 @@ pub async fn ask(
 fn client(tls: rustls::ClientConfig) -> io::Result<quinn::ClientConfig> {
     let mut transport = TransportConfig::default();
     transport.initial_rtt(GOODBYE).max_idle_timeout(EXCHANGE_TIMEOUT.try_into().ok());
-    transport.keep_alive_interval(Some(EXCHANGE_TIMEOUT / 4));
+    transport.keep_alive_interval(Some(EXCHANGE_TIMEOUT / 4)).mtu_discovery_config(None);
     crate::quic::client_of(tls, transport).map_err(io::Error::other)
 }
 

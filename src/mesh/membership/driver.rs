@@ -17,12 +17,18 @@ use shoal_model::{NodeId, Timestamp};
 pub const MAX_COMMANDS: usize = 64;
 /// How often the view is published at most, for every hundred members: it is made anew, and its readers look at all of it.
 const PUBLISH_PERIOD: Duration = Duration::from_millis(5);
+/// The same while many members arrive and nothing else happens; at most [`ARRIVALS_WITHIN`].
+const ARRIVALS_PERIOD: Duration = Duration::from_millis(100);
+const ARRIVALS_WITHIN: Duration = Duration::from_secs(1);
 
 /// Carries datagrams between members. They may be lost, doubled and reordered, never changed.
 #[async_trait]
 pub trait Carrier: Send + Sync + 'static {
     /// Sends a datagram, or drops it; must not wait for the network for long.
     async fn send(&self, to: &Recipient, datagram: Bytes);
+
+    /// Whether `node` is reached without its addresses.
+    fn is_connected(&self, node: &NodeId) -> bool;
 
     /// Waits for a datagram and gives the sender's certain name. Cancel-safe.
     async fn receive(&self) -> (NodeId, Bytes);
@@ -48,7 +54,8 @@ pub async fn run(
     mut commands: mpsc::Receiver<DriverCommand>,
     view: watch::Sender<SharedView>,
 ) {
-    let mut driver = Driver { core, carrier, started, origin: Instant::now(), view, publish_at: None };
+    let mut driver =
+        Driver { core, carrier, started, origin: Instant::now(), view, publish_at: None, transitions: None };
     driver.carry_out().await;
     loop {
         let due = driver.next_wake();
@@ -79,6 +86,8 @@ struct Driver {
     view: watch::Sender<SharedView>,
     /// When a changed view is published.
     publish_at: Option<Instant>,
+    /// See [`Membership::transitions_while_crowded`]: as of the last view.
+    transitions: Option<u64>,
 }
 
 impl Driver {
@@ -119,17 +128,38 @@ impl Driver {
         let now = Instant::now();
         for effect in effects {
             match effect {
-                Effect::Send { to, bytes } => self.carrier.send(&to, bytes).await,
+                Effect::Send { to, bytes } => {
+                    if self.publish_at.is_some() && self.lacks_way(&to) {
+                        self.publish();
+                    }
+                    self.carrier.send(&to, bytes).await;
+                }
                 Effect::Changed => {
-                    let members = self.view.borrow().members.len();
-                    let wait = PUBLISH_PERIOD * u32::try_from(members / 100).unwrap_or(u32::MAX);
-                    self.publish_at.get_or_insert(now + wait);
+                    let at = now + self.publish_within();
+                    self.publish_at = Some(self.publish_at.map_or(at, |planned| planned.min(at)));
                 }
             }
         }
         if self.publish_at.is_some_and(|at| at <= now) {
-            self.publish_at = None;
-            self.view.send_replace(Arc::new(self.core.view()));
+            self.publish();
         }
+    }
+
+    /// Whether it is a member that must be dialled, and whose addresses the view does not have.
+    fn lacks_way(&self, to: &Recipient) -> bool {
+        let Recipient::Member(node) = to else { return false };
+        let is_shown = self.view.borrow().members.get(node).is_some_and(|one| !one.meta.addresses.is_empty());
+        !is_shown && !self.carrier.is_connected(node)
+    }
+
+    fn publish_within(&self) -> Duration {
+        let hundreds = u32::try_from(self.view.borrow().members.len() / 100).unwrap_or(u32::MAX);
+        let only_arrivals = self.transitions.is_some() && self.transitions == self.core.transitions_while_crowded();
+        if only_arrivals { ARRIVALS_WITHIN.min(ARRIVALS_PERIOD * hundreds) } else { PUBLISH_PERIOD * hundreds }
+    }
+
+    fn publish(&mut self) {
+        (self.publish_at, self.transitions) = (None, self.core.transitions_while_crowded());
+        self.view.send_replace(Arc::new(self.core.view()));
     }
 }

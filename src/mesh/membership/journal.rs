@@ -84,6 +84,12 @@ impl Membership {
         !self.sync.settled && self.journal.due.is_some() && now.since(self.journal.started) < CATCHES_UP_WITHIN
     }
 
+    /// While many arrive: how often the state of a known member has changed. Where that stays, all news are arrivals.
+    pub(super) fn transitions_while_crowded(&self) -> Option<u64> {
+        let shared = self.shared.lock();
+        shared.roster.is_crowded(ME, shared.now).then(|| shared.roster.transitions())
+    }
+
     /// Follows a journal for a while where members have arrived.
     pub(super) fn follow_arrivals(&mut self, now: Timestamp) {
         let shared = self.shared.lock();

@@ -209,6 +209,10 @@ impl Carrier for Wire {
         let _ = self.other.try_send((self.me.clone(), datagram));
     }
 
+    fn is_connected(&self, _: &NodeId) -> bool {
+        true
+    }
+
     async fn receive(&self) -> (NodeId, Bytes) {
         match self.inbox.lock().await.recv().await {
             Some(received) => received,

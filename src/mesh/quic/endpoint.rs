@@ -37,11 +37,13 @@ pub struct PortLimits {
     pub waiting_http3: usize,
     /// Join exchanges.
     pub joins: usize,
+    /// Bytes of a packet on the link beneath it, where that is known: nobody searches for larger ones.
+    pub mtu: Option<u32>,
 }
 
 impl Default for PortLimits {
     fn default() -> Self {
-        Self { handshakes: 512, peers: 16_384, waiting_peers: 256, waiting_http3: 64, joins: 32 }
+        Self { handshakes: 512, peers: 16_384, waiting_peers: 256, waiting_http3: 64, joins: 32, mtu: None }
     }
 }
 
@@ -109,7 +111,7 @@ impl Endpoint {
         let accepting = accepting(&*credentials).map_err(BindError::Credentials)?;
         let dialling = transport::client_config(&*credentials).map_err(BindError::Credentials)?;
         let socket = Socket::over(socket, counters.clone(), tunnels.clone());
-        let (config, server) = (transport::endpoint(), Some(accepting.clone()));
+        let (config, server) = (transport::endpoint(limits.mtu.unwrap_or(u32::MAX)), Some(accepting.clone()));
         let quinn = quinn::Endpoint::new_with_abstract_socket(config, server, socket, Arc::new(TokioRuntime))
             .map_err(|source| BindError::Socket { address, source })?;
         let (accepted, to_accept) = mpsc::channel(limits.waiting_peers.max(1));

@@ -40,9 +40,13 @@ const DATAGRAM_WINDOW: usize = 128 << 10;
 /// Largest UDP payload asked for: fits a jumbo frame of 9,000 bytes. Reached only where probes come through, so that a
 /// network with frames of 1,500 bytes is not hurt.
 const MAX_PAYLOAD: u16 = 8_192;
-/// The search for the largest payload ends at such a step. It finds 1,417 bytes on common networks (frames of 1,500
-/// bytes, also inside WireGuard) and 8,192 where there are jumbo frames, after six probes.
-const PAYLOAD_STEP: u16 = 200;
+/// The search for the largest payload ends at such a step. It goes up to what the other end says that its link takes: two probes
+/// where that has frames of 1,500 bytes, and some twenty where it does not know.
+const PAYLOAD_STEP: u16 = 100;
+/// What every path carries (RFC 9000, 14).
+const LEAST_PAYLOAD: u16 = 1_200;
+/// Headers of IPv6 and UDP.
+const HEADERS: u32 = 48;
 /// Most packets handed to the system at a time: together they must fit one datagram's length (65,507 bytes over IPv4).
 /// Beyond that the system refuses all of them, and QUIC takes them for lost on the way.
 pub const MAX_SEGMENTS: usize = 65_507 / MAX_PAYLOAD as usize;
@@ -54,9 +58,9 @@ const ACCEPTED_IDLE: Duration = Duration::from_mins(1);
 /// How often a quiet connection that this node accepted is asked whether it lives, so that watches over HTTP/3 stay.
 const ACCEPTED_PING: Duration = Duration::from_secs(20);
 /// How long a peer that was dialled may be silent: longer than a process that was stopped for ten seconds.
-const DIALLED_IDLE: Duration = Duration::from_secs(15);
+const DIALLED_IDLE: Duration = Duration::from_secs(20);
 /// How often the dialling side asks: often enough for the tables of address translators (30 s is common).
-const DIALLED_PING: Duration = Duration::from_secs(5);
+const DIALLED_PING: Duration = Duration::from_secs(10);
 
 /// For what comes in.
 pub fn accepting() -> TransportConfig {
@@ -109,13 +113,14 @@ pub fn allow_many_streams(connection: &quinn::Connection) {
     connection.set_max_concurrent_bi_streams(VarInt::from_u32(MAX_STREAMS));
 }
 
-/// For the whole port.
-pub fn endpoint() -> EndpointConfig {
+/// For the whole port, on a link that carries packets of `mtu` bytes.
+pub fn endpoint(mtu: u32) -> EndpointConfig {
     let mut config = EndpointConfig::default();
     // Packets without the fixed bit are then never legal, and can be dropped unread.
     config.grease_quic_bit(false);
+    let payload = mtu.saturating_sub(HEADERS).clamp(LEAST_PAYLOAD.into(), MAX_PAYLOAD.into());
     // Fails only under 1,200 bytes.
-    let _ = config.max_udp_payload_size(MAX_PAYLOAD);
+    let _ = config.max_udp_payload_size(payload as u16);
     config
 }
 

@@ -60,7 +60,9 @@ pub async fn start(settings: &NodeSettings, place: &NodeMembership, world: &Worl
     let live = LiveIdentity::new(&place.identity, Revocations::default(), world.clock.clone())?;
     let config = ListenConfig { address: settings.listen, connections: MAX_CONNECTIONS };
     let listeners = listen::bind(&config, live.api_config(listen::TCP_PROTOCOLS)?).await?;
-    let endpoint = Endpoint::bind(listeners.address(), Arc::new(live.clone()), PortLimits::default())?;
+    let links: Option<Vec<u32>> = settings.mesh.advertise.iter().map(|at| machine::mtu_at(at.ip())).collect();
+    let limits = PortLimits { mtu: links.and_then(|all| all.into_iter().max()), ..PortLimits::default() };
+    let endpoint = Endpoint::bind(listeners.address(), Arc::new(live.clone()), limits)?;
     let listeners = match endpoint.http3() {
         Some(connections) => listeners.with_http3(connections),
         None => listeners,

@@ -25,6 +25,7 @@ pub(super) struct RosterChanges {
     arrived_before: Option<Timestamp>,
     arrivals: u64,
     alarms: u64,
+    transitions: u64,
     journal_each: Duration,
 }
 
@@ -54,6 +55,11 @@ impl Roster {
     /// How often an active member has turned suspect or dead.
     pub fn alarms(&self) -> u64 {
         self.changes.alarms
+    }
+
+    /// How often the state of a known member has changed.
+    pub fn transitions(&self) -> u64 {
+        self.changes.transitions
     }
 
     /// Other active members that say that they vote.
@@ -94,6 +100,7 @@ impl Roster {
             changes.arrived_before = changes.arrived.replace((slot, now)).map(|(_, at)| at);
             changes.arrivals += 1;
         }
+        changes.transitions += u64::from(was != MemberState::Unheard);
         changes.alarms += u64::from(was.is_active() && is > was);
         self.journal(slot);
     }
