@@ -29,6 +29,8 @@ pub const DECLARING: &str = "declaring a node dead";
 const IDENTITY: &str = "system:controller:node-lifecycle";
 /// How often is looked, beside every change of the members.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// The same on a worker to which nobody is silent: it cannot come to lead.
+const LOOK_RARELY: Duration = Duration::from_secs(30);
 /// How often while somebody is silent.
 const LOOK_CLOSELY: Duration = Duration::from_millis(100);
 /// Bound on one declaration; one that has not ended by then is made again.
@@ -99,7 +101,11 @@ impl Liveness {
                 }
             }
             let calm = memory.doubts.is_calm() && memory.marked_dead.is_empty();
-            let wait = if calm { LOOK_EVERY } else { LOOK_CLOSELY };
+            let wait = match calm {
+                true if self.store.is_worker() && memory.silent.is_empty() => LOOK_RARELY,
+                true => LOOK_EVERY,
+                false => LOOK_CLOSELY,
+            };
             if let Ok(Err(_)) = timeout(wait, self.view.changed()).await {
                 return Err("the mesh has ended".into());
             }

@@ -47,8 +47,6 @@ pub const TREE: &[(&str, OnFailure)] = &[
     ("backups", SOON),
     ("load", SOON),
     ("feed", SOON),
-    // On a worker: the directory of nodes in the read model.
-    ("directory", SOON),
     ("roles", SOON),
     ("store-key", SOON),
     ("relief", SOON),

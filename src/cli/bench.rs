@@ -41,6 +41,9 @@ const SERVICES: usize = 100;
 const TIMED_SERVICES: usize = 10;
 /// Time between two of these, for the workers to make their rules.
 const SERVICE_PAUSE: Duration = Duration::from_millis(300);
+const SERVICES_PATH: &str = "/api/v1/namespaces/default/services";
+/// Pods become endpoints, and peers of a policy, where workers times pods are at most so many: each worker gets a copy of each.
+const MAX_COPIES: u32 = 500_000;
 /// The default of `agent.max_pods`.
 const MAX_PODS: u32 = 250;
 
@@ -96,8 +99,35 @@ async fn measure(cluster: &mut ScaleCluster, flags: &ScaleFlags, figures: &mut F
     figures.note(Figure::OneMore, &[took.as_secs_f64()]);
     sleep(settle).await;
     figures.note(Figure::OwnProcess, &usage::of_process(process, REST).await?);
+    if (1..=MAX_COPIES / u32::from(flags.nodes.max(1))).contains(&flags.pods) {
+        figures.note(Figure::Growth, &growth(&api, process, flags.pods, settle.min(REST)).await?);
+    }
     figures.note(Figure::Declared, &[cluster.declarations()?.into()]);
     Ok(())
+}
+
+/// Bytes that the worker `process` takes for each of the pods: as an endpoint, and then as a peer of a network policy.
+async fn growth(api: &Session, process: u32, pods: u32, settle: Duration) -> Result<[f64; 2], Failure> {
+    let without = usage::anonymous_kb(process)?;
+    for nth in 0..pods.div_ceil(PODS_A_SET) {
+        let spec = json!({ "selector": { "app": format!("s{nth}") }, "ports": [{ "port": 80 }] });
+        api.write(
+            Method::POST,
+            SERVICES_PATH,
+            JSON,
+            &json!({ "metadata": { "name": format!("pods{nth}") }, "spec": spec }),
+        )
+        .await?;
+        sleep(SERVICE_PAUSE).await;
+    }
+    sleep(settle).await;
+    let with_endpoints = usage::anonymous_kb(process)?;
+    let spec = json!({ "podSelector": {}, "ingress": [{ "from": [{ "podSelector": {} }] }] });
+    let policy = json!({ "metadata": { "name": "all" }, "spec": spec });
+    api.write(Method::POST, "/apis/networking.k8s.io/v1/namespaces/default/networkpolicies", JSON, &policy).await?;
+    sleep(settle * 2).await;
+    let grown = [with_endpoints - without, usage::anonymous_kb(process)? - with_endpoints];
+    Ok(grown.map(|kb| kb * 1024.0 / f64::from(pods)))
 }
 
 /// Makes sets of pods and waits until all are ready; gives how long reads took meanwhile.
@@ -161,7 +191,7 @@ async fn spread(api: &Session, workers: &[Node]) -> Result<Vec<Duration>, Failur
 
 async fn make_service(api: &Session, nth: usize) -> Result<Value, Failure> {
     let service = json!({ "metadata": { "name": format!("s{nth}") }, "spec": { "ports": [{ "port": 80 }] } });
-    api.write(Method::POST, "/api/v1/namespaces/default/services", JSON, &service).await
+    api.write(Method::POST, SERVICES_PATH, JSON, &service).await
 }
 
 /// The median and the 99th percentile, in milliseconds.

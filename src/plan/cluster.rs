@@ -1,7 +1,7 @@
 //! Decisions about the cluster itself: `joining` and `registration` of nodes, `liveness` which nodes are dead, `fencing` what
 //! a node stops by itself, `pressure` whose pod leaves a full machine, `quorum` who votes, `placement` where control actors run, `authority` rotation of the certificate
 //! authority, `recovery` after the loss of a quorum, `restore` from a backup, `roles` which nodes hold replicas,
-//! `worker_scope` what the others get to see, `directory` what all know of each node.
+//! `worker_scope` what the others get to see, `directory` what all know of each node, `node_order` nodes by role and age.
 
 pub mod authority;
 pub mod cloud;
@@ -9,6 +9,7 @@ pub mod directory;
 pub mod fencing;
 pub mod joining;
 pub mod liveness;
+pub mod node_order;
 pub mod placement;
 pub mod pressure;
 pub mod quorum;

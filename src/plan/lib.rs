@@ -59,7 +59,7 @@ pub use controller::{Controller, Plan};
 pub use follows::{Follows, Selection};
 pub use projection::Projection;
 use shoal_model::{Cidr, IpRanges};
-pub use snapshot::Snapshot;
+pub use snapshot::{Directories, Snapshot};
 pub use write::event;
 
 /// What controllers must be told of the cluster.

@@ -12,11 +12,21 @@ use k8s_openapi::api::core::v1::Node;
 
 use crate::cluster::directory::{NodeDirectory, NodeEntry};
 use crate::index::{Index, KeySet, Map};
+use crate::net::policies::peers::PodDirectory;
 use crate::projection::{self, ObjectChange, Projection, Projections};
 use shoal_kube::catalog::SharedCatalog;
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, ResourceId, ResourceName, Revision};
+
+/// What a worker has in place of objects that are not its own.
+#[derive(Debug, Default, Clone)]
+pub struct Directories {
+    /// `None` where it has the Node objects of all.
+    pub nodes: Option<Arc<NodeDirectory>>,
+    /// The pods of other nodes, while there is a network policy.
+    pub pods: Arc<PodDirectory>,
+}
 
 /// All objects, followed change by change. A clone costs next to nothing and stays as it is.
 #[derive(Default, Clone)]
@@ -37,8 +47,7 @@ pub struct Snapshot {
     offered: Map<Arc<str>, Revision>,
     /// What the Node objects say.
     nodes: Arc<NodeDirectory>,
-    /// What a worker was sent in their place.
-    sent_nodes: Option<Arc<NodeDirectory>>,
+    sent: Directories,
     revision: Revision,
 }
 
@@ -50,12 +59,17 @@ impl Snapshot {
 
     /// All nodes of the cluster, also on a worker, which has no Node object but its own.
     pub fn nodes(&self) -> &Arc<NodeDirectory> {
-        self.sent_nodes.as_ref().unwrap_or(&self.nodes)
+        self.sent.nodes.as_ref().unwrap_or(&self.nodes)
     }
 
-    /// Has [`Self::nodes`] say this, and not what the objects say.
-    pub fn set_sent_nodes(&mut self, nodes: Option<Arc<NodeDirectory>>) {
-        self.sent_nodes = nodes;
+    /// The pods that a worker knows of without having their objects.
+    pub fn sent_pods(&self) -> &Arc<PodDirectory> {
+        &self.sent.pods
+    }
+
+    /// Takes over a worker's directories; gives those from before.
+    pub fn set_sent(&mut self, sent: Directories) -> Directories {
+        std::mem::replace(&mut self.sent, sent)
     }
 
     /// What is served, as the definitions in the snapshot have it.

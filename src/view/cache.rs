@@ -13,10 +13,10 @@ use tokio::sync::{Notify, watch};
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, Revision, Scope};
-use shoal_plan::cluster::directory::NodeDirectory;
-use shoal_plan::{Controller, Follows, Projection, Snapshot};
+use shoal_plan::{Controller, Directories, Follows, Projection, Snapshot};
 use shoal_store::{self as store, Change, ChangeKind, Record, Store};
 
+use crate::directories::WaitingDirectories;
 use crate::held::Held;
 use crate::stored::{StoreSource, Stored as _};
 use crate::subscription::{ChangedObject, Subscribers, Subscription};
@@ -43,6 +43,7 @@ pub struct ObjectCache {
     /// Told when somebody begins or ceases to follow something.
     follows: Arc<Notify>,
     subscribers: Subscribers,
+    directories: WaitingDirectories,
     /// Of objects that the store does not keep in memory, the copy has the metadata alone.
     source: RwLock<Option<Arc<StoreSource>>>,
     /// How many objects cannot be decoded.
@@ -70,6 +71,7 @@ impl ObjectCache {
             held: RwLock::default(),
             follows: Arc::default(),
             subscribers: Subscribers::default(),
+            directories: WaitingDirectories::default(),
             source: RwLock::default(),
             unreadable: Gauge::default(),
         }
@@ -80,9 +82,9 @@ impl ObjectCache {
         Arc::clone(&self.snapshot.read())
     }
 
-    /// Keeps what is made of the objects up to date from now on.
+    /// Keeps what is made of the objects up to date from now on. That looks at all of them, while others read on.
     pub fn keep<P: Projection>(&self) {
-        self.change(Snapshot::keep::<P>);
+        self.change_aside(Snapshot::keep::<P>);
     }
 
     /// Changes the copy for whoever reads it from now on.
@@ -232,6 +234,7 @@ impl ObjectCache {
                 snapshot.remove(&key);
             }
             snapshot.advance(revision);
+            self.directories.take_into(snapshot);
         });
         self.reached.send_replace(revision.max(Revision(1)));
         self.subscribers.tell(|changes, _| changes.overflow());
@@ -257,6 +260,7 @@ impl ObjectCache {
                 }
             }
             snapshot.advance(revision);
+            noted.extend(self.directories.take_into(snapshot));
         };
         // With its first quota, all that is in a namespace is counted.
         if changes.iter().any(|one| one.kind != ChangeKind::Updated && one.record.key.is(id::RESOURCE_QUOTAS)) {
@@ -290,13 +294,12 @@ impl ObjectCache {
         self.tell(&noted);
     }
 
-    /// Tells a worker's readers of all nodes; its own Node counts as changed. `None` where it is sent their objects.
-    pub fn set_sent_nodes(&self, nodes: Option<Arc<NodeDirectory>>) {
-        let own = self.change(|snapshot| {
-            snapshot.set_sent_nodes(nodes);
-            snapshot.list(id::NODES, None).next().cloned()
-        });
-        self.tell(own.map(|object| ChangedObject { object, cause: 0 }).as_slice());
+    /// Has a worker's readers see these directories from revision `at` on; to be called before its store is there.
+    pub fn set_sent(&self, at: Revision, sent: Directories) {
+        self.directories.push(at, sent);
+        if at <= self.snapshot().revision() {
+            self.tell(&self.change(|snapshot| self.directories.take_into(snapshot)));
+        }
     }
 
     /// Tells planners for how long nodes have been known to be declared dead. Who waits for one asks again by itself.

@@ -1,10 +1,11 @@
 //! The read model: what the store says, followed in order, as planners, authorizers and agents read it.
 //!
 //! Rooms: `cache` a node's copy of the objects that somebody on it follows, `held` which ones that are, `subscription` who is told
-//! of which changes, `stored` records as objects, `feed` what a replica sends to workers.
+//! of which changes, `stored` records as objects, `feed` what a replica sends to workers, `directories` what they keep in place of objects.
 //! The copy itself is a [`shoal_plan::Snapshot`].
 
 mod cache;
+mod directories;
 pub mod feed;
 mod held;
 mod stored;

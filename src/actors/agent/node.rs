@@ -1,9 +1,12 @@
 //! The Node object and its lease: made where missing, written only where something changed.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use serde_json::{Map, Value};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::parts::AgentServices;
@@ -22,6 +25,8 @@ const LEASES: &str = "kube-node-lease";
 /// How long a runtime may take to answer, and for how long it may be away until the node is not ready (kubelet's bound).
 pub const ANSWERS_WITHIN: Duration = Duration::from_secs(10);
 const AWAY_FOR: Duration = Duration::from_secs(30);
+/// A sync that hangs, at the runtime or at a voter, holds up the next one for so long.
+const WAITS_FOR_SYNC: Duration = Duration::from_secs(1);
 
 /// What the container runtime has said last, and since when it says nothing.
 #[derive(Default)]
@@ -63,6 +68,22 @@ fn reported(images: Vec<Image>) -> Vec<node::NodeImage> {
         size_bytes: image.size_bytes,
     };
     images.into_iter().map(one).collect()
+}
+
+/// Syncs whenever `scarce` is sent. What is asked during a sync waits for it, and is done once: each write of the node asks for
+/// another, which would repeat the writes that the first has not made yet.
+pub async fn keep(parts: AgentServices, mut scarce: watch::Receiver<Scarcity>, health: Arc<RuntimeHealth>) {
+    let mut running = JoinSet::new();
+    while scarce.changed().await.is_ok() {
+        let (parts, scarce, health) = (parts.clone(), *scarce.borrow_and_update(), Arc::clone(&health));
+        while running.try_join_next().is_some() {}
+        running.spawn(async move {
+            if let Err(error) = sync(&parts, scarce, &health).await {
+                tracing::warn!(%error, "the node could not be registered; trying again");
+            }
+        });
+        let _ = timeout(WAITS_FOR_SYNC, running.join_next()).await;
+    }
 }
 
 /// Brings node object and lease up to date.

@@ -9,11 +9,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ractor::{Actor, ActorId, ActorProcessingErr, ActorRef};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::fence::NodeFence;
-use super::node::RuntimeHealth;
 use super::orphans::Inventory;
 use super::parts::AgentServices;
 use super::pod::{self, PodSupervisor};
@@ -48,8 +48,8 @@ pub struct Roster {
     swept: bool,
     tasks: JoinSet<()>,
     fence: NodeFence,
-    scarce: Scarcity,
-    health: Arc<RuntimeHealth>,
+    /// Each sending has the node object compared with the node.
+    scarce: watch::Sender<Scarcity>,
 }
 
 struct Entry {
@@ -85,8 +85,9 @@ impl Roster {
         tasks.spawn(repair(parts.clone()));
         tasks.spawn(pressure::run(parts.clone(), myself.clone()));
         tasks.spawn(pressure::collect_images(parts.clone(), myself.clone()));
-        let health = Arc::default();
-        tasks.spawn(shutdown::run(parts.clone(), myself.clone(), Arc::clone(&health)));
+        let (health, scarce) = (Arc::default(), watch::Sender::default());
+        tasks.spawn(node::keep(parts.clone(), scarce.subscribe(), Arc::clone(&health)));
+        tasks.spawn(shutdown::run(parts.clone(), myself.clone(), health));
         Ok(Self {
             myself,
             parts,
@@ -98,8 +99,7 @@ impl Roster {
             swept: false,
             tasks,
             fence,
-            scarce: Scarcity::default(),
-            health,
+            scarce,
         })
     }
 
@@ -327,19 +327,12 @@ impl Roster {
 
     /// The node runs out of something, or no more.
     pub fn scarce(&mut self, scarce: Scarcity) {
-        if std::mem::replace(&mut self.scarce, scarce) != scarce {
-            self.sync_node();
-        }
+        self.scarce.send_if_modified(|known| std::mem::replace(known, scarce) != scarce);
     }
 
     /// Compares the node object with the node.
     pub fn sync_node(&mut self) {
-        let (parts, scarce, health) = (self.parts.clone(), self.scarce, Arc::clone(&self.health));
-        self.tasks.spawn(async move {
-            if let Err(error) = node::sync(&parts, scarce, &health).await {
-                tracing::warn!(%error, "the node could not be registered; trying again");
-            }
-        });
+        self.scarce.send_modify(|_| ());
     }
 
     /// Lists what is on the node, once every pod is known.

@@ -27,6 +27,8 @@ const MAX_OF_ONE: usize = 4;
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 /// Shortest time between two looks: members come in numbers.
 const PAUSE: Duration = Duration::from_millis(200);
+/// So much more for each member: a look reads all of them.
+const PAUSE_EACH: Duration = Duration::from_millis(2);
 
 /// Where clients may find the API: this node's own addresses, and those that other members were seen at. What a member
 /// only says of itself does not count. Clones share what was seen.
@@ -114,7 +116,8 @@ impl ApiCertificate {
         let (mut view, mut own) = (self.mesh.view(), self.live.changes());
         loop {
             self.keep().await;
-            tokio::time::sleep(PAUSE).await;
+            let members = u32::try_from(view.borrow().members.len()).unwrap_or(0);
+            tokio::time::sleep(LOOK_EVERY.min(PAUSE + PAUSE_EACH * members)).await;
             tokio::select! {
                 changed = view.changed() => changed?,
                 changed = own.changed() => changed?,

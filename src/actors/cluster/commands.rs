@@ -123,6 +123,17 @@ enum Repeat {
     Freely,
 }
 
+impl Repeat {
+    /// Whether a request that has failed so is sent again.
+    fn allows(self, failure: &CallError) -> bool {
+        match failure {
+            CallError::Unreachable(_) | CallError::Shed(_) => true,
+            CallError::Refused(refusal) => !matches!(refusal, Rejection::Failed(_)),
+            CallError::Timeout | CallError::Lost(_) => self == Self::Freely,
+        }
+    }
+}
+
 /// Asks the leader, or any voter where none is known; another one where nothing can have been done.
 async fn ask_voter<P: Protocol<Request: Clone>>(
     store: &Store,
@@ -143,12 +154,7 @@ async fn ask_voter<P: Protocol<Request: Clone>>(
             }
             None => Rejection::Busy.into(),
         };
-        let undone = match &failure {
-            CallError::Unreachable(_) | CallError::Shed(_) => true,
-            CallError::Refused(refusal) => !matches!(refusal, Rejection::Failed(_)),
-            CallError::Timeout | CallError::Lost(_) => repeat == Repeat::Freely,
-        };
-        if !undone {
+        if !repeat.allows(&failure) {
             return Err(Status::new(Reason::Timeout, format!("it is not known whether this was written: {failure}")));
         }
         if Instant::now() >= until {
@@ -160,15 +166,23 @@ async fn ask_voter<P: Protocol<Request: Clone>>(
     }
 }
 
-/// Those that gossip does not suspect come first: a command to a voter that has just died is not known to have failed.
 fn voter(store: &Store, mesh: &Mesh, turn: usize) -> Option<NodeId> {
     let view = mesh.view().borrow().clone();
+    let voters = store.members().into_iter().filter(|one| one.standing != ReplicaRole::Learner);
+    let voters = voters.map(|one| NodeId(one.node.into())).collect();
     let is_well = |node: &NodeId| view.members.get(node).is_some_and(|one| one.life == Life::Alive);
-    let leader = store.leader().map(|node| NodeId(node.into())).filter(|node| turn.is_multiple_of(2) && is_well(node));
-    leader.or_else(|| {
-        let voters = store.members().into_iter().filter(|one| one.standing != ReplicaRole::Learner);
-        let mut voters: Vec<NodeId> = voters.map(|one| NodeId(one.node.into())).collect();
-        voters.sort_by_key(|node| !is_well(node));
-        voters.get((turn / 2) % voters.len().max(1)).cloned()
-    })
+    choose(store.leader().map(|node| NodeId(node.into())), voters, is_well, turn)
+}
+
+/// The leader and the voters take turns. Those that are well come first: a command to a voter that has just died is not known to
+/// have failed.
+fn choose(
+    leader: Option<NodeId>,
+    mut voters: Vec<NodeId>,
+    is_well: impl Fn(&NodeId) -> bool,
+    turn: usize,
+) -> Option<NodeId> {
+    voters.sort_by_key(|node| !is_well(node));
+    let leader = leader.filter(|node| turn.is_multiple_of(2) && is_well(node));
+    leader.or_else(|| voters.get((turn / 2) % voters.len().max(1)).cloned())
 }

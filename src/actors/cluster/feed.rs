@@ -4,7 +4,7 @@
 //! so it is the heartbeat too. The replica sends [`FeedFrame`]s. What is sent is decided by the name in the worker's certificate
 //! alone.
 //!
-//! Rooms: `server` the replica's side, `follower` the worker's, `directory` what the worker keeps of other nodes.
+//! Rooms: `server` the replica's side, `follower` the worker's, `directory` what the worker keeps of other nodes and their pods.
 
 pub mod directory;
 pub mod follower;
@@ -75,6 +75,16 @@ pub enum FeedFrame {
     Nodes(DirectoryChanges),
 }
 
+impl FeedFrame {
+    /// Each worker is sent the entry of each node, so these go without the names of their fields; readers take either form.
+    fn encode(&self) -> io::Result<Bytes> {
+        match self {
+            Self::Nodes(_) => rmp_serde::to_vec(self).map(Bytes::from).map_err(io::Error::other),
+            _ => encode(self),
+        }
+    }
+}
+
 /// What a replica says of the cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FeedSource {
@@ -112,9 +122,9 @@ impl FeedStream {
         }
     }
 
-    async fn send<T: Serialize>(&mut self, frames: impl IntoIterator<Item = T>) -> io::Result<()> {
+    async fn send(&mut self, frames: impl IntoIterator<Item = io::Result<Bytes>>) -> io::Result<()> {
         for frame in frames {
-            timeout(STALLED_AFTER, self.send.feed(encode(&frame)?)).await??;
+            timeout(STALLED_AFTER, self.send.feed(frame?)).await??;
         }
         timeout(STALLED_AFTER, futures::SinkExt::<Bytes>::flush(&mut self.send)).await?
     }

@@ -28,9 +28,10 @@ use shoal_mesh::identity::HeldKeys;
 use shoal_mesh::member::{GossipRole, Life, View};
 use shoal_model::{Epoch, NodeId, ObjectKey, Revision, Timestamp};
 use shoal_plan::Command;
+use shoal_plan::cluster::node_order::NodeOrder;
 use shoal_plan::cluster::placement::{self, ControlNode, Move, Placed};
 use shoal_plan::cluster::quorum::{self, NodeHealth, QuorumPolicy, Replica, Step};
-use shoal_plan::cluster::roles::{self, Eligibility};
+use shoal_plan::cluster::roles::Eligibility;
 use shoal_store::raft::ReplicaRole;
 use shoal_store::{Fence, Store, level};
 use shoal_view::ObjectCache;
@@ -113,6 +114,7 @@ impl QuorumController {
 
     async fn run(self) -> Result<(), ActorProcessingErr> {
         let mut view = self.mesh.view();
+        self.cache.keep::<NodeOrder>();
         self.cache.reached(Revision(1)).await;
         loop {
             match timeout(LOOK_WITHIN, self.look()).await {
@@ -149,7 +151,7 @@ impl QuorumController {
         let placed = if leaves { Ok(()) } else { self.place(&replicas).await };
         self.give(&replicas).await;
         // Whatever became of the actors: the quorum is what everything else needs.
-        let workers = roles::workers(&self.cache.snapshot()).filter(|node| !is_barred(node)).count();
+        let workers = self.cache.snapshot().projection::<NodeOrder>().eligible_workers();
         if let Some(step) = quorum::next_beside(workers, &replicas, &self.store.configurations(), &self.terms) {
             self.take(step, &replicas).await?;
         }

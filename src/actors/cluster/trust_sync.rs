@@ -1,7 +1,6 @@
 //! This node's standing: whom it believes and refuses follows the cluster's own objects, and what it holds is told, so
 //! that the authority knows when all are ready for its next step.
 
-use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,11 +8,10 @@ use std::time::Duration;
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use ractor::ActorProcessingErr;
-use serde_json::json;
 
 use super::authority_client::{AuthorityClient, AuthorityRequest, AuthorityResponse};
 use super::authority_service::AuthorityService;
-use super::authority_service::rotation::{CERTIFICATE, bundle_of, report};
+use super::authority_service::rotation::{CERTIFICATE, bundle_of, note, report};
 use super::cluster_config::{AUTHORITIES, ClusterConfig, NAMESPACE, Page, REVOKED};
 use crate::executor::Executor;
 use crate::node::joining;
@@ -24,7 +22,6 @@ use shoal_kube::resource::id;
 use shoal_kube::status::Status;
 use shoal_mesh::identity::{Bundle, Identity, LiveIdentity, NodeRequest, OwnAuthority, Revocations, Signer};
 use shoal_model::{ObjectKey, Scope};
-use shoal_plan::cluster::authority::Holding;
 use shoal_store::Store;
 use shoal_view::ObjectCache;
 
@@ -164,13 +161,11 @@ impl TrustSync {
             node.meta.annotations.as_ref().and_then(|all| all.get(CERTIFICATE)).cloned()
         };
         let Some(issuer) = self.live.issuer() else { return Ok(false) };
-        let trusts: BTreeSet<_> =
-            self.live.bundle().authorities().iter().map(shoal_mesh::identity::Trusted::key).collect();
-        let text = report(&Holding { issuer, ends: self.live.certificate().not_after, trusts });
+        let text = report(issuer, self.live.certificate().not_after, &self.live.bundle());
         if known.as_ref() == Some(&text) {
             return Ok(true);
         }
-        let command = shoal_plan::write::annotations_at(key, None, json!({ CERTIFICATE: text }));
+        let command = note(&self.node, text);
         self.agent.execute(&format!("system:node:{}", self.node), 0, command).await.map(|_| true)
     }
 }

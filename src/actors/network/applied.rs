@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::sync::{Notify, watch};
+use tokio::time::Interval;
 
 /// Shared by the task and those who wait for it.
 pub struct AppliedRules {
@@ -20,6 +21,15 @@ impl Default for AppliedRules {
 }
 
 impl AppliedRules {
+    /// Waits until the task is woken, or `ticks` ticks; gives whether it was that. A wake that comes with a tick is kept.
+    pub async fn wait_or(&self, ticks: &mut Interval) -> bool {
+        tokio::select! {
+            biased;
+            _ = ticks.tick() => true,
+            () = self.wake.notified() => false,
+        }
+    }
+
     /// The task looks at what there is now: gives what to tell [`end`](Self::end) when all of it has had its effect.
     pub fn begin(&self) -> u64 {
         self.asked.load(Ordering::SeqCst)

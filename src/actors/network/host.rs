@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::time::Duration;
 
 use ractor::ActorProcessingErr;
 
@@ -19,8 +18,6 @@ use shoal_plan::net::services::Services;
 use shoal_plan::net::services::table::outside;
 use shoal_runtime::PodNetwork;
 use shoal_view::ObjectCache;
-
-const CHECK_EVERY: Duration = Duration::from_secs(2);
 
 /// A service's port at an address that the machine may have.
 type ExposedPort = (ObjectKey, SocketAddr, Protocol);
@@ -55,8 +52,9 @@ impl HostChecks {
     }
 
     async fn repair(&self) {
+        let mut repairs = super::repairs();
         loop {
-            tokio::time::sleep(CHECK_EVERY).await;
+            repairs.tick().await;
             if let Err(error) = self.network.repair_rules().await {
                 tracing::warn!(%error, "the rules of the pod network were not checked");
             }
@@ -66,9 +64,14 @@ impl HostChecks {
     /// Each port is checked once, when it is new, and each resolver reported once an outage.
     async fn report(&self) {
         let (mut checked, mut reported) = (BTreeSet::new(), Vec::<IpAddr>::new());
+        let (mut checks, mut seen) = (super::repairs(), None);
         loop {
-            tokio::time::sleep(CHECK_EVERY).await;
-            let (ports, dead) = (self.exposed_ports(), self.dns.dead_upstreams());
+            checks.tick().await;
+            let (revision, dead) = (Some(self.cache.snapshot().revision()), self.dns.dead_upstreams());
+            if std::mem::replace(&mut seen, revision) == revision && dead == reported {
+                continue;
+            }
+            let ports = self.exposed_ports();
             for (service, address, protocol) in ports.difference(&checked) {
                 if !self.pools.iter().any(|pool| pool.contains(address.ip())) && sockets::is_taken(*address, *protocol)
                 {

@@ -10,7 +10,6 @@ use async_trait::async_trait;
 use parking_lot::Mutex;
 use ractor::ActorProcessingErr;
 use tokio::net::TcpStream;
-use tokio::time::Instant;
 
 use super::applied::AppliedRules;
 use super::drain::ServiceExit;
@@ -18,6 +17,7 @@ use crate::service::Service as Task;
 use crate::supervisor::Child;
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
+use shoal_plan::net::policies::peers::PodDirectory;
 use shoal_plan::net::policies::{self, PolicyScope, PolicyTable};
 use shoal_plan::{Follows, Snapshot};
 use shoal_runtime::network::PodAttachment;
@@ -25,8 +25,6 @@ use shoal_runtime::network::policies::PolicyRules;
 use shoal_runtime::{Error, PodAddresses, PodNetwork};
 use shoal_view::{ObjectCache, Subscription};
 
-/// How often it is looked whether somebody else has changed the rules.
-const REPAIR_EVERY: Duration = Duration::from_secs(2);
 /// How long changes are gathered: a rollout changes many pods at once.
 const GATHER: Duration = Duration::from_millis(20);
 /// How long a pod waits for its rules before its start counts as failed, and is tried again.
@@ -77,12 +75,11 @@ impl PolicyNetwork {
         };
         let policies = subscribe(POLICIES);
         let mut whole: Option<Arc<Subscription>> = None;
-        let (mut is_behind, mut looked) = (false, Instant::now());
+        let (mut is_behind, mut repairs) = (false, super::repairs());
         loop {
-            let is_quiet = tokio::time::timeout(REPAIR_EVERY, self.applied.wake.notified()).await.is_err();
-            if looked.elapsed() >= REPAIR_EVERY {
+            let is_quiet = self.applied.wait_or(&mut repairs).await;
+            if is_quiet {
                 self.repair().await;
-                looked = Instant::now();
             }
             if is_quiet && !is_behind {
                 continue;
@@ -96,6 +93,7 @@ impl PolicyNetwork {
             if !self.has_policies() {
                 whole = None;
             } else if whole.is_none() {
+                self.cache.keep::<PodDirectory>();
                 whole = Some(subscribe(ALL));
             }
             let is_here = |whole: &Arc<Subscription>| {

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::time::Duration;
 
 use prometheus_client::metrics::histogram::Histogram;
 use ractor::ActorProcessingErr;
@@ -27,8 +26,6 @@ use shoal_runtime::network::balancer::BalancerAddresses;
 use shoal_runtime::network::services::ServiceRules;
 use shoal_view::{Changes, ObjectCache};
 
-/// How often it is looked whether somebody else has changed the rules.
-const REPAIR_EVERY: Duration = Duration::from_secs(2);
 /// Upper bounds of the buckets for the time that a change of the rules takes, in seconds.
 pub const BUCKETS: [f64; 8] = [0.005, 0.01, 0.02, 0.05, 0.1, 0.5, 2.0, 10.0];
 const DNS_PORT: u16 = 53;
@@ -76,25 +73,24 @@ impl ServiceNetwork {
         let inbox = self.cache.subscribe(FOLLOWS, move || wake.notify_one());
         let table = ServiceTable::new(self.dns.map(own_dns).unwrap_or_default());
         let (mut programmed, mut is_behind) = (Programmed { table, location: None }, false);
-        let (mut health, mut looked) = (HealthPorts::default(), Instant::now());
+        let (mut health, mut repairs) = (HealthPorts::default(), super::repairs());
         loop {
-            let is_quiet = tokio::time::timeout(REPAIR_EVERY, self.applied.wake.notified()).await.is_err();
-            let turn = self.applied.begin();
-            let (changes, began) = (inbox.take(), Instant::now());
+            let is_quiet = self.applied.wait_or(&mut repairs).await;
+            let turn = (!is_quiet || is_behind).then(|| self.applied.begin());
             let mut outcome = Ok(());
-            if !is_quiet || is_behind {
+            if turn.is_some() {
+                let (changes, began) = (inbox.take(), Instant::now());
                 outcome = self.rules.change(&programmed.update(&self, &changes)).await;
                 self.took.observe(began.elapsed().as_secs_f64());
+                health.set(&self.local_endpoints());
             }
-            if looked.elapsed() >= REPAIR_EVERY {
+            if is_quiet {
                 outcome = outcome.and(self.repair().await);
-                looked = Instant::now();
             }
             outcome = outcome.and(self.balance().await);
-            health.set(&self.local_endpoints());
             is_behind = outcome.is_err();
             match outcome {
-                Ok(()) => self.applied.end(turn),
+                Ok(()) => turn.into_iter().for_each(|turn| self.applied.end(turn)),
                 Err(error) => tracing::warn!(%error, "services may lead to where nobody is"),
             }
         }

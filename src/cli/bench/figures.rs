@@ -24,6 +24,7 @@ pub enum Figure {
     Service,
     OneMore,
     OwnProcess,
+    Growth,
     Declared,
 }
 
@@ -54,6 +55,7 @@ impl Figure {
             Self::Service => ("a new Service at a worker", "p50 #, p99 # ms"),
             Self::OneMore => ("one more worker Ready", "# s"),
             Self::OwnProcess => ("at rest, its process", "# MB, # of them no file's, # % of a core"),
+            Self::Growth => ("its memory grows by", "# bytes an endpoint, # a pod under a policy"),
             Self::Declared => ("living nodes declared dead", "#"),
         }
     }

@@ -58,12 +58,17 @@ impl KernelCounts {
 pub async fn of_process(id: u32, during: Duration) -> io::Result<[f64; 3]> {
     let (before, began) = (processes(&[id])?, Instant::now());
     tokio::time::sleep(during).await;
-    let (after, anonymous_kb) = (processes(&[id])?, number(&format!("/proc/{id}/status"), "RssAnon:", 0)?);
+    let (after, anonymous_kb) = (processes(&[id])?, anonymous_kb(id)?);
     Ok([
         after.resident_kb / 1024.0,
         anonymous_kb / 1024.0,
         (after.ticks - before.ticks) / began.elapsed().as_secs_f64(),
     ])
+}
+
+/// What a process has resident that is no file's.
+pub fn anonymous_kb(id: u32) -> io::Result<f64> {
+    number(&format!("/proc/{id}/status"), "RssAnon:", 0)
 }
 
 fn processes(ids: &[u32]) -> io::Result<Processes> {

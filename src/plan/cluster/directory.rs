@@ -20,7 +20,8 @@ const MAX_ADDRESSES: usize = 16;
 /// Entries that have changed, by name; `None` for a node that is gone.
 pub type DirectoryChanges = BTreeMap<Arc<str>, Option<Arc<NodeEntry>>>;
 
-/// What a Node object says of where the node is, and whether it lives.
+/// What a Node object says of where the node is, and whether it lives. It travels as the list of its fields, whose order and number
+/// are therefore fixed: another field needs another frame.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeEntry {
     /// Where its mesh is dialled.
@@ -36,7 +37,7 @@ pub struct NodeEntry {
 }
 
 /// All nodes. Whoever holds one knows by [`Arc::ptr_eq`] whether another has the same entries.
-#[derive(Default, Clone)]
+#[derive(Debug, Default, Clone)]
 pub struct NodeDirectory {
     entries: Map<Arc<str>, Arc<NodeEntry>>,
     declared: KeySet<Arc<str>>,

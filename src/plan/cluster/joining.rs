@@ -9,7 +9,9 @@ use serde_json::{Value, json};
 use super::authority::Fingerprint;
 use super::cloud::CloudProvider;
 use super::registration::first_spec;
+use crate::controllers::core::node::first_taints;
 use crate::{Command, Snapshot, readiness};
+use shoal_kube::json::list;
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_model::{Cidr, ObjectKey, Revision, Timestamp};
@@ -115,17 +117,27 @@ pub fn count(snapshot: &Snapshot) -> usize {
     snapshot.nodes().count()
 }
 
-/// Writes a node into the register: its object is made, or told its new number. The node fills in the rest.
-pub fn register(name: &str, known: Option<&Registered>, replica: u64, pod_cidr: &str, cloud: CloudProvider) -> Command {
+/// Writes a node into the register: its object is made, tainted as not ready, or told its new number. The node fills in the rest.
+pub fn register(
+    name: &str,
+    known: Option<&Registered>,
+    replica: u64,
+    pod_cidr: &str,
+    cloud: CloudProvider,
+    now: Timestamp,
+) -> Command {
     let annotations = json!({ REPLICA: replica.to_string() });
     let key = ObjectKey::new(id::NODES, "", name);
     if known.is_some_and(|known| known.unreadable.is_none()) {
         return annotate(name, annotations);
     }
+    let mut spec = first_spec(pod_cidr, cloud);
+    let taints = list(&spec, "/taints").iter().cloned().chain(first_taints(now)).collect();
+    crate::write::set(&mut spec, "taints", taints);
     let body = json!({
         "apiVersion": "v1", "kind": "Node",
         "metadata": { "name": name, "annotations": annotations, "labels": { "kubernetes.io/hostname": name } },
-        "spec": first_spec(pod_cidr, cloud),
+        "spec": spec,
     });
     match known.and_then(|known| known.unreadable) {
         Some(revision) => Command::Update { key, subresource: None, revision, body },
@@ -163,6 +175,7 @@ mod tests {
     use rand::SeedableRng as _;
 
     use super::*;
+    use crate::Controller as _;
 
     fn put(snapshot: &mut Snapshot, body: &Value) {
         let key = ObjectKey::new(id::NODES, "", body["metadata"]["name"].as_str().unwrap());
@@ -186,14 +199,17 @@ mod tests {
     fn a_registered_node_is_found_again_with_its_number_and_addresses() {
         let mut snapshot = Snapshot::default();
         assert_eq!(registered(&snapshot, "b"), None);
-        let Command::Create { body, .. } = register("b", None, 77, "10.244.1.0/24", CloudProvider::BuiltIn) else {
+        let Command::Create { body, .. } =
+            register("b", None, 77, "10.244.1.0/24", CloudProvider::BuiltIn, Timestamp(0))
+        else {
             panic!("not a new node")
         };
         put(&mut snapshot, &body);
         let known = registered(&snapshot, "b").unwrap();
         assert_eq!(known, Registered { replica: Some(77), pod_cidr: "10.244.1.0/24".into(), ..Registered::default() });
         assert_eq!(taken(&snapshot), BTreeSet::from(["10.244.1.0/24".parse().unwrap()]));
-        let Command::Apply { body, .. } = register("b", Some(&known), 78, &known.pod_cidr, CloudProvider::BuiltIn)
+        let Command::Apply { body, .. } =
+            register("b", Some(&known), 78, &known.pod_cidr, CloudProvider::BuiltIn, Timestamp(0))
         else {
             panic!("not known")
         };
@@ -226,12 +242,15 @@ mod tests {
     fn a_join_is_one_write_that_has_all_its_notes() {
         let (mut snapshot, key, now) = (Snapshot::default(), Fingerprint([7; 32]), Timestamp(1_000_000));
         let notes = [crate::cluster::roles::note_join("b", "z", false), note_join("b", key, now)];
-        let made = with_notes(register("b", None, 0, "10.244.1.0/24", CloudProvider::BuiltIn), &notes);
+        let made = with_notes(register("b", None, 0, "10.244.1.0/24", CloudProvider::BuiltIn, Timestamp(0)), &notes);
         let Command::Create { body, .. } = made else { panic!("not a new node") };
         put(&mut snapshot, &body);
         let known = registered(&snapshot, "b").unwrap();
         assert_eq!((known.replica, known.key), (Some(0), Some((key, now))));
         assert_eq!(body["metadata"]["labels"], json!({ "kubernetes.io/hostname": "b", "shoal.dev/control": "false" }));
+        let (node, mut rng) = (ObjectKey::new(id::NODES, "", "b"), rand_chacha::ChaCha12Rng::seed_from_u64(0));
+        let plan = crate::controllers::core::node::Nodes.reconcile(&node, &snapshot, now, &mut rng).unwrap();
+        assert!(plan.commands.is_empty() && list(&body, "/spec/taints").len() == 2, "{plan:?}");
     }
 
     #[test]
@@ -253,7 +272,7 @@ mod tests {
             let known = registered(&snapshot, "b").unwrap();
             assert_eq!((known.pod_cidr.as_str(), known.unreadable), (pod_cidr, Some(Revision(9))));
             assert_eq!(taken(&snapshot).contains(&"10.244.1.0/24".parse().unwrap()), !pod_cidr.is_empty());
-            let anew = register("b", Some(&known), 78, "10.244.2.0/24", CloudProvider::BuiltIn);
+            let anew = register("b", Some(&known), 78, "10.244.2.0/24", CloudProvider::BuiltIn, Timestamp(0));
             assert!(matches!(anew, Command::Update { revision: Revision(9), .. }), "{anew:?}");
         }
     }

@@ -136,6 +136,11 @@ pub fn has_room(nodes: &[RoleHolder], policy: &QuorumPolicy, standbys: usize) ->
     nodes.iter().filter(|one| one.counts(policy)).count() < wanted(eligible + 1, policy.voters_max) + standbys
 }
 
+/// Whether there are as many `replicas` as any number of nodes gets.
+pub fn is_full(replicas: &[RoleHolder], policy: &QuorumPolicy, standbys: usize) -> bool {
+    replicas.iter().filter(|one| one.counts(policy)).count() >= wanted(usize::MAX, policy.voters_max) + standbys
+}
+
 /// The next step, where one should be taken. A replica goes only once another has come in its place, unless it is barred.
 pub fn next(nodes: &[RoleHolder], policy: &QuorumPolicy, standbys: usize) -> Option<RoleChange> {
     let places = wanted(nodes.iter().filter(|one| one.is_eligible()).count(), policy.voters_max) + standbys;

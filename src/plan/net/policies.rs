@@ -1,7 +1,8 @@
 //! Network policies as one node must obey them: who may reach its pods, and whom these may reach.
 //!
-//! Rooms: `rules` from a policy's rules to what lets a packet through.
+//! Rooms: `rules` from a policy's rules to what lets a packet through, `peers` the pods that rules may name.
 
+pub mod peers;
 mod rules;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,10 +12,11 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::networking::v1::{NetworkPolicy, NetworkPolicySpec};
 
+use self::peers::{PeerPod, PodDirectory, PodTraits};
 use self::rules::{Direction, RuleReader};
 use super::Protocol;
+use crate::Snapshot;
 use crate::controllers::{backend, select};
-use crate::{Snapshot, readiness};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_model::Cidr;
@@ -120,10 +122,11 @@ impl PolicyTable {
 /// Makes the table.
 pub fn table(snapshot: &Snapshot, scope: &PolicyScope<'_>) -> PolicyTable {
     let policies = policies(snapshot);
-    let mut reader = RuleReader::new(snapshot, scope.dns);
     if policies.is_empty() {
         return PolicyTable::default();
     }
+    let known = snapshot.projection::<PodDirectory>();
+    let mut reader = RuleReader::new(snapshot, [&known, snapshot.sent_pods()], scope.dns);
     let running = snapshot.pods_on(scope.node).filter_map(|object| Some((object, addresses(object)?)));
     let starting = scope.starting.iter().map(|(object, addresses)| (object, addresses.clone()));
     let mut pods = BTreeMap::new();
@@ -159,10 +162,7 @@ pub fn addresses_of(pod: &Object) -> Vec<IpAddr> {
 
 /// Addresses of a pod that has a network of its own and has not ended.
 fn addresses(object: &Object) -> Option<Vec<IpAddr>> {
-    let pod = object.view::<Pod>().ok()?;
-    let on_host = pod.spec.as_ref().and_then(|spec| spec.host_network) == Some(true);
-    let addresses = backend::addresses(&pod);
-    (!on_host && !readiness::is_ended(&pod) && !addresses.is_empty()).then_some(addresses)
+    Some(PeerPod::of(&*object.view::<Pod>().ok()?)?.addresses().collect())
 }
 
 /// What all policies about a pod let through together; `None` where there is none.
@@ -170,7 +170,7 @@ fn isolation(own: &[&NetworkPolicySpec], object: &Object, reader: &mut RuleReade
     if own.is_empty() {
         return None;
     }
-    let (namespace, pod) = (&*object.key.namespace, object.view::<Pod>().ok()?);
+    let (namespace, pod) = (&*object.key.namespace, PodTraits::of(&*object.view::<Pod>().ok()?));
     let mut isolation = Isolation::default();
     for spec in own {
         let types = |name: &str| spec.policy_types.iter().flatten().any(|one| one == name);

@@ -178,6 +178,36 @@ fn usage_kept_by_changes_is_that_of_all_objects_of_namespaces_with_a_quota() {
 }
 
 #[test]
+fn the_order_of_nodes_kept_by_changes_is_that_of_all_nodes() {
+    let draw = |rng: &mut ChaCha12Rng| {
+        let metadata = json!({
+            "name": one_of(["v", "w", "x", "y", "z"], rng),
+            "creationTimestamp": one_of(["2026-01-01T00:00:00Z", "2026-01-02T00:00:00Z"], rng),
+            "annotations": { "shoal.dev/replica": one_of(["0", "7"], rng) },
+            "labels": { "shoal.dev/control": one_of(["true", "false"], rng) },
+        });
+        (id::NODES, json!({ "metadata": metadata }))
+    };
+    holds_of(draw, |order: &crate::cluster::node_order::NodeOrder| {
+        let nodes = order.all().map(|node| format!("{} {}", node.key.name, node.revision));
+        nodes.chain([order.eligible_workers().to_string()]).collect()
+    });
+}
+
+#[test]
+fn the_directory_of_pods_kept_by_changes_is_that_of_all_pods() {
+    let draw = |rng: &mut ChaCha12Rng| {
+        let (name, namespace) = (one_of(["x", "y", "z"], rng), one_of(["a", "b"], rng));
+        let metadata = json!({ "name": name, "namespace": namespace, "labels": { "app": one_of(["m", "n"], rng) } });
+        let status = json!({ "phase": one_of(["Running", "Running", "Failed"], rng), "podIP": one_of(["10.0.0.2", "fd00::2"], rng) });
+        (id::PODS, json!({ "metadata": metadata, "status": status }))
+    };
+    holds_of(draw, |pods: &crate::net::policies::peers::PodDirectory| {
+        pods.all().map(|pod| format!("{pod:?}")).collect()
+    });
+}
+
+#[test]
 fn flows_kept_by_changes_are_those_of_all_schemas_and_levels() {
     const USERS: [&str; 3] = ["m", "n", "o"];
     let draw = |rng: &mut ChaCha12Rng| {

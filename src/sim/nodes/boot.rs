@@ -39,8 +39,11 @@ pub async fn start(seat: &Seat, body: &PodHost, store: &Store) -> Result<Node, S
     let parts = body.parts(&name.0, store.clone(), keys.mesh.clone(), world.clone());
     let feed = (*has_workers && !store.is_worker())
         .then(|| FeedServer::new(store.clone(), Driver::Task, keys.mesh.exports()).child());
-    let directory = |core: &Core| Some(view.follower()?.directory()?.child(core.cache.clone()));
-    let share = |core: &Core| share(core, keys, world).into_iter().chain(feed).chain(directory(core)).collect();
+    let directory = view.follower();
+    let share = |core: &Core| {
+        directory.iter().filter_map(|one| one.directory()).for_each(|one| one.show_in(core.cache.clone()));
+        share(core, keys, world).into_iter().chain(feed).collect()
+    };
     let planted = body.storage.and_then(|storage| storage.planted);
     Node::assemble_with(parts, |controller| plant(planted, controller), share).await.map_err(|error| error.to_string())
 }

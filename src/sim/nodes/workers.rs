@@ -1,7 +1,7 @@
 //! Workers: a user who keeps changing what they must see, and the comparison of their copies with the leader's store.
 //!
 //! INV-F1 copies-are-exact: at its revision a copy has exactly what is in its worker's scope, computed here from all objects;
-//! and its directory says of every node what that node's object does.
+//! and its directories say of every node and of other nodes' pods what their objects do.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,6 +21,7 @@ use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, Scope};
 use shoal_plan::cluster::directory::NodeEntry;
 use shoal_plan::cluster::worker_scope::{audience, named, namesakes};
+use shoal_plan::net::policies::peers::PeerPod;
 use shoal_store::Record;
 use shoal_view::Stored as _;
 use shoal_world::entropy::Rng;
@@ -29,8 +30,9 @@ use shoal_world::entropy::Rng;
 const COMPARE_EVERY_MS: u128 = 250;
 
 type Objects = BTreeMap<ObjectKey, Vec<u8>>;
+type PeerPods = BTreeMap<ObjectKey, PeerPod>;
 
-/// Every other worker takes Node objects, as one of the previous release does.
+/// Every other worker takes Node and Pod objects, as one of the previous release does.
 pub fn takes_directory(slot: Slot) -> bool {
     slot % 2 == 1
 }
@@ -81,9 +83,15 @@ pub fn unsettled(fleet: &Fleet) -> Vec<String> {
 }
 
 /// Only while it follows a replica: on the disk the directory may be ahead of the copy.
-fn wrong_entry(site: &Site, all: &[Arc<Record>]) -> Option<String> {
+fn wrong_entry(site: &Site, all: &[Arc<Record>], peers: &PeerPods) -> Option<String> {
     let follower = site.process.as_ref()?.view.follower().filter(|one| one.following().is_some())?;
-    let has = follower.directory()?.nodes().unwrap_or_default();
+    let sent = follower.directory()?.sent();
+    let pods = sent.pods.all().map(|(namespace, name, pod)| (ObjectKey::new(id::PODS, namespace, name), pod.clone()));
+    let pods: PeerPods = pods.collect();
+    if let Some(key) = pods.keys().chain(peers.keys()).find(|key| pods.get(key) != peers.get(key)) {
+        return Some(format!("{} lists {key} as {:?}, not {:?}", site.name, pods.get(key), peers.get(key)));
+    }
+    let has = sent.nodes.unwrap_or_default();
     let nodes = all.iter().filter(|record| record.key.is(id::NODES));
     let needs: BTreeMap<_, _> = nodes.map(|node| (&node.key.name, NodeEntry::of(&node.object()))).collect();
     let mut names = has.all().map(|(name, _)| name).chain(needs.keys().copied());
@@ -94,12 +102,12 @@ fn wrong_entry(site: &Site, all: &[Arc<Record>]) -> Option<String> {
 fn difference(fleet: &Fleet, site: &Site, newest: bool) -> Option<String> {
     let copy = site.store()?.list(&Scope::ALL, None, None, 0).ok()?;
     let all = fleet.leader()?.list(&Scope::ALL, (!newest).then_some(copy.revision), None, 0).ok()?;
-    let (has, needs) = (objects(&copy.records), scope(&objects(&all.records), site));
+    let (has, (needs, peers)) = (objects(&copy.records), scope(&objects(&all.records), site));
     if has.keys().any(|key| key.is(id::SECRETS)) {
         fleet.shared.met(reached::COPIES, site.slot);
     }
     let Some(key) = has.keys().chain(needs.keys()).find(|key| has.get(key) != needs.get(key)) else {
-        return wrong_entry(site, &all.records);
+        return wrong_entry(site, &all.records, &peers);
     };
     let [has, needs] = [&has, &needs].map(|all| all.get(key).map(|value| String::from_utf8_lossy(value)));
     Some(format!("at {} {} has {key} as {has:?}, not {needs:?}", all.revision, site.name))
@@ -109,7 +117,8 @@ fn objects(records: &[Arc<Record>]) -> Objects {
     records.iter().map(|record| (record.key.clone(), record.value.to_vec())).collect()
 }
 
-fn scope(all: &Objects, site: &Site) -> Objects {
+/// What its copy should have, and its directory of pods.
+fn scope(all: &Objects, site: &Site) -> (Objects, PeerPods) {
     let (node, is_listed) = (&*site.name.0, |key: &ObjectKey| takes_directory(site.slot) && key.is(id::NODES));
     let has_policies = all.keys().any(|key| key.is(id::NETWORK_POLICIES));
     let (mut shared, mut own, mut open) = (Objects::new(), Objects::new(), namesakes(node).to_vec());
@@ -125,5 +134,8 @@ fn scope(all: &Objects, site: &Site) -> Objects {
             own.insert(key, value.clone());
         }
     }
-    shared.into_iter().chain(own).collect()
+    let others =
+        shared.iter().filter(|(key, _)| takes_directory(site.slot) && key.is(id::PODS) && !own.contains_key(key));
+    let peers: PeerPods = others.filter_map(|(key, json)| Some((key.clone(), PeerPod::from_json(json)?))).collect();
+    (shared.into_iter().filter(|(key, _)| !peers.contains_key(key)).chain(own).collect(), peers)
 }

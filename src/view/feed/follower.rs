@@ -9,6 +9,7 @@ use super::FeedUpdate;
 use super::index::FeedIndex;
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, Revision};
+use shoal_plan::cluster::directory::DirectoryChanges;
 use shoal_plan::cluster::worker_scope::{INGRESS_NODES, named, namesakes, serves_ingress};
 use shoal_store::{CopyUpdate, Error, Record, Store};
 
@@ -84,14 +85,20 @@ impl FollowerState {
     pub fn update(&mut self, mut changed: Vec<ObjectKey>, index: &FeedIndex) -> FeedUpdate {
         let shared = self.revision.replace(index.revision).and_then(|after| index.changed_after(after));
         let whole = shared.is_none();
+        let mut nodes = DirectoryChanges::new();
+        let mut is_listed = |key: &ObjectKey| {
+            let is_listed = self.takes_directory && key.is(id::NODES);
+            nodes.extend((is_listed && !whole).then(|| (Arc::clone(&key.name), index.entry(&key.name).cloned())));
+            is_listed && !self.owns(key)
+        };
+        changed.retain(|key| !is_listed(key));
         match shared {
-            Some(shared) => changed.extend(shared.cloned()),
-            None => changed.extend(index.all().chain(self.own.keys()).cloned()),
+            Some(shared) => changed.extend(shared.filter(|key| !is_listed(key)).cloned()),
+            None => changed.extend(index.all().chain(self.own.keys()).filter(|key| !is_listed(key)).cloned()),
         }
-        let is_listed = |key: &ObjectKey| self.takes_directory && key.is(id::NODES);
-        let listed = changed.iter().filter(|key| is_listed(key));
-        let nodes = listed.map(|key| (Arc::clone(&key.name), index.entry(&key.name).cloned())).collect();
-        changed.retain(|key| !is_listed(key) || self.owns(key));
+        if whole && self.takes_directory {
+            nodes = index.entries().map(|(name, entry)| (Arc::clone(name), Some(Arc::clone(entry)))).collect();
+        }
         let own = |key: &ObjectKey| self.own.get(key).and_then(|object| object.record.as_ref());
         let objects = changed.iter().map(|key| (key.clone(), own(key).or_else(|| index.shown(key)).cloned())).collect();
         // What is shown to all anyway stays when it is no longer named.

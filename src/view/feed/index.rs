@@ -129,6 +129,11 @@ impl FeedIndex {
         self.entries.get(node)
     }
 
+    /// The whole directory.
+    pub fn entries(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<NodeEntry>)> {
+        self.entries.iter()
+    }
+
     /// All that is shown.
     pub fn all(&self) -> impl Iterator<Item = &ObjectKey> {
         self.shared.keys().filter(|key| self.shown(key).is_some())

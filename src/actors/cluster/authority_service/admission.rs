@@ -2,12 +2,12 @@
 
 use std::net::SocketAddr;
 
-use super::AuthorityService;
+use super::{AuthorityService, rotation};
 use crate::cluster::cluster_config::Entries;
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
 use shoal_mesh::identity::token::{self, TokenError, TokenRecord};
-use shoal_mesh::identity::{Fingerprint, RETURNS_WITHIN, is_node_name, requested_key};
+use shoal_mesh::identity::{Fingerprint, RETURNS_WITHIN, first_certificate, is_node_name, requested_key};
 use shoal_mesh::join::{
     Admission, ClusterNetwork, JOIN_PROTOCOL, JoinRefusal, JoinRequest, MAX_PEERS, TokenFault, decode,
 };
@@ -54,7 +54,9 @@ impl AuthorityService {
             }
             let replica = !request.worker && self.has_room();
             let name = &request.name.0;
-            let notes = [roles::note_join(name, &request.zone, !request.worker), joining::note_join(name, key, now)];
+            let mut notes =
+                vec![roles::note_join(name, &request.zone, !request.worker), joining::note_join(name, key, now)];
+            notes.extend(self.note_certificate(name, &node_chain_pem));
             self.register(&request.name, known.as_ref(), &pod_cidr, replica, &notes).await
         };
         let raft_id = registered.await.map_err(|status: Status| {
@@ -63,6 +65,12 @@ impl AuthorityService {
         })?;
         tracing::info!(node = %request.name, replica = raft_id, pod_cidr, "a node was let in");
         Ok(self.admission(&request.name, node_chain_pem, raft_id, pod_cidr))
+    }
+
+    /// What the node would say of its certificate with its first write.
+    fn note_certificate(&self, name: &str, chain_pem: &str) -> Option<Command> {
+        let (issuer, ends) = (self.authority().ok()?.fingerprint(), first_certificate(chain_pem).ok()?.not_after);
+        Some(rotation::note(name, rotation::report(issuer, ends, &self.live.bundle())))
     }
 
     fn admission(&self, name: &NodeId, node_chain_pem: String, raft_id: u64, pod_cidr: String) -> Admission {
@@ -189,7 +197,7 @@ impl AuthorityService {
         notes: &[Command],
     ) -> Result<u64, Status> {
         let write = |number| {
-            let command = joining::register(&name.0, known, number, pod_cidr, self.terms.cloud);
+            let command = joining::register(&name.0, known, number, pod_cidr, self.terms.cloud, self.world.clock.now());
             self.cluster_config.execute(joining::with_notes(command, notes))
         };
         if !replica {

@@ -28,6 +28,8 @@ use shoal_store::{ReplicaRole, Store, WORKER, level};
 
 /// How often the leader looks, and how long it waits for a node that it tells.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// So much less often for each node: a look reads all of them.
+const LOOK_EACH: Duration = Duration::from_millis(1);
 /// Bound on one change: joins wait for it.
 const CHANGE_WITHIN: Duration = Duration::from_secs(5);
 
@@ -68,7 +70,7 @@ impl AuthorityService {
     async fn keep_roles(self: Arc<Self>, mesh: Mesh) -> Result<(), ActorProcessingErr> {
         let mut since = Instant::now();
         while !self.store.is_worker() {
-            sleep(LOOK_EVERY).await;
+            sleep(LOOK_EVERY + LOOK_EACH * u32::try_from(self.cache.snapshot().nodes().count()).unwrap_or(0)).await;
             if !self.is_open() || self.store.level() < level::WORKERS {
                 since = Instant::now();
             } else if self.next_change(since).is_some() || !self.misinformed().is_empty() {
@@ -123,21 +125,25 @@ impl AuthorityService {
 
     /// Whether a node that has no replica gets one at once.
     pub(super) fn has_room(&self) -> bool {
-        let control = &self.terms.control;
-        self.store.level() < level::WORKERS
-            || roles::has_room(&self.holders(Instant::now()), &control.quorum(), usize::from(control.standbys))
+        let (policy, standbys, now) = (self.terms.control.quorum(), self.terms.control.standbys.into(), Instant::now());
+        // The workers are not looked at for each of many that join.
+        let is_full = roles::is_full(&self.with_replicas(BTreeMap::new(), now), &policy, standbys);
+        self.store.level() < level::WORKERS || (!is_full && roles::has_room(&self.holders(now), &policy, standbys))
     }
 
     /// The replicas, and the workers: those that are registered so, and those that are after a change that was cut off.
     fn holders(&self, since: Instant) -> Vec<RoleHolder> {
-        let (view, snapshot, now) = (self.view.borrow().clone(), self.cache.snapshot(), self.world.clock.now());
+        let (view, snapshot) = (self.view.borrow().clone(), self.cache.snapshot());
         let works = |name: &Arc<str>| {
             view.members.get(&NodeId(name.clone())).is_some_and(|one| one.meta.role == GossipRole::Worker)
         };
         let working = snapshot.list(id::NODES, None).map(|node| &**node).filter(|node| works(&node.key.name));
         let workers = roles::workers(&snapshot).chain(working);
-        let mut all: BTreeMap<String, NodeRole> =
-            workers.map(|node| (node.key.name.to_string(), NodeRole::Worker)).collect();
+        self.with_replicas(workers.map(|node| (node.key.name.to_string(), NodeRole::Worker)).collect(), since)
+    }
+
+    fn with_replicas(&self, mut all: BTreeMap<String, NodeRole>, since: Instant) -> Vec<RoleHolder> {
+        let (view, snapshot, now) = (self.view.borrow().clone(), self.cache.snapshot(), self.world.clock.now());
         all.extend(self.store.members().into_iter().map(|one| {
             (one.node, if one.standing == ReplicaRole::Learner { NodeRole::Standby } else { NodeRole::Voter })
         }));

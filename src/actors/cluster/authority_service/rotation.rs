@@ -1,8 +1,10 @@
 //! One authority after the other: the next step is `plan::authority`'s to choose; here it is carried out.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+
+use serde_json::json;
 
 use super::{AuthorityService, refused};
 use crate::cluster::authority_client::AuthorityResponse;
@@ -10,10 +12,10 @@ use crate::cluster::cluster_config::{AUTHORITIES, BUNDLE, Entries, LEAVING, Page
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
 use shoal_mesh::address::Rejection;
-use shoal_mesh::identity::{Bundle, PAGE};
-use shoal_model::NodeId;
-use shoal_plan::Snapshot;
+use shoal_mesh::identity::{Bundle, Fingerprint, PAGE, Trusted};
+use shoal_model::{NodeId, ObjectKey, Timestamp};
 use shoal_plan::cluster::authority::{self, Holding, RotationInput, RotationStep};
+use shoal_plan::{Command, Snapshot, write};
 use shoal_store::raft::ReplicaRole;
 
 /// Steps in one look: make, publish, sign, forget.
@@ -120,7 +122,7 @@ impl AuthorityService {
         self.live.renew(identity.node()).map_err(failed)
     }
 
-    fn forget(&self, key: shoal_mesh::identity::Fingerprint) -> Result<(), Status> {
+    fn forget(&self, key: Fingerprint) -> Result<(), Status> {
         let mut identity = self.identity.lock();
         let bundle = identity.bundle().without(key).map_err(failed)?;
         identity.trust(bundle).map_err(failed)?;
@@ -152,15 +154,21 @@ fn holdings(snapshot: &Snapshot) -> BTreeMap<NodeId, Holding> {
 }
 
 /// A node's own words: issuer, end (RFC 3339), trusted authorities, separated by spaces.
-pub fn report(holding: &Holding) -> String {
-    let trusts: Vec<String> = holding.trusts.iter().map(ToString::to_string).collect();
-    format!("{} {} {}", holding.issuer, holding.ends.rfc3339_micro(), trusts.join(" "))
+pub fn report(issuer: Fingerprint, ends: Timestamp, trusted: &Bundle) -> String {
+    let trusts: BTreeSet<Fingerprint> = trusted.authorities().iter().map(Trusted::key).collect();
+    let trusts: Vec<String> = trusts.iter().map(ToString::to_string).collect();
+    format!("{issuer} {} {}", ends.rfc3339_micro(), trusts.join(" "))
+}
+
+/// Puts a [`report`] on the Node.
+pub fn note(node: &str, report: String) -> Command {
+    write::annotations_at(ObjectKey::new(id::NODES, "", node), None, json!({ CERTIFICATE: report }))
 }
 
 fn read_report(text: &str) -> Option<Holding> {
     let mut words = text.split_whitespace();
     let issuer = words.next()?.parse().ok()?;
-    let ends = shoal_model::Timestamp::parse(words.next()?)?;
+    let ends = Timestamp::parse(words.next()?)?;
     let trusts = words.map(str::parse).collect::<Result<_, _>>().ok()?;
     Some(Holding { issuer, ends, trusts })
 }

@@ -104,3 +104,23 @@ fn what_names_nothing_or_cannot_be_read_is_refused() {
     }
     assert!(matches!(create("pods", "{}").read(), Ok(Command::Create { body: Value::Object(_), .. })));
 }
+
+#[test]
+fn a_leader_that_gossip_suspects_is_asked_last() {
+    let node = |name: &str| shoal_model::NodeId(name.into());
+    let asked = |suspect: &str| -> String {
+        let turn =
+            |turn| super::choose(Some(node("a")), ["a", "b", "c"].map(node).into(), |one| *one != node(suspect), turn);
+        (0..6).map(|nth| turn(nth).unwrap().to_string()).collect()
+    };
+    assert_eq!([asked(""), asked("a"), asked("b")], ["aaabac", "bbccaa", "aaacab"]);
+}
+
+#[test]
+fn only_what_changes_nothing_is_sent_again_where_its_answer_is_lost() {
+    use super::{CallError, Rejection, Repeat};
+    let again = |failure: CallError| [Repeat::Never, Repeat::Freely].map(|repeat| repeat.allows(&failure));
+    assert_eq!(again(CallError::Timeout), [false, true]);
+    assert_eq!(again(Rejection::Busy.into()), [true, true]);
+    assert_eq!(again(Rejection::Failed("half way".into()).into()), [false, false]);
+}

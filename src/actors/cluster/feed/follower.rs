@@ -8,12 +8,13 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::directory::WorkerDirectory;
-use super::{FeedFrame, FeedRequest, FeedStream, HEARTBEAT, STALLED_AFTER};
+use super::directory::{PodChanges, WorkerDirectory};
+use super::{FeedFrame, FeedRequest, FeedStream, HEARTBEAT, STALLED_AFTER, encode};
 use shoal_fault::fault;
 use shoal_mesh::handle::Mesh;
 use shoal_mesh::member::{GossipRole, Life, SharedView};
-use shoal_model::{NodeId, ObjectKey};
+use shoal_model::{NodeId, ObjectKey, Revision};
+use shoal_plan::cluster::directory::DirectoryChanges;
 use shoal_plan::net::upstreams::{self, Upstream};
 use shoal_store::{Record, Store};
 use shoal_view::feed::FeedUpdate;
@@ -35,7 +36,7 @@ pub struct Follower {
     store: Store,
     mesh: Mesh,
     world: World,
-    /// Without one the copy has the Node objects of all.
+    /// Without one the copy has the Node objects of all, and of pods what policies need.
     directory: Option<WorkerDirectory>,
     following: Mutex<Option<NodeId>>,
     /// Which objects of the copy are the worker's own; not known of one that was read from the disk.
@@ -52,7 +53,7 @@ impl Follower {
         Self { store, mesh, world, directory: None, following, own, changed, urgent }
     }
 
-    /// The same, which asks for the directory of nodes in place of their objects.
+    /// The same, which keeps directories in place of the objects of other nodes and of their pods.
     #[must_use]
     pub fn with_directory(self, directory: WorkerDirectory) -> Self {
         Self { directory: Some(directory), ..self }
@@ -128,25 +129,34 @@ impl Follower {
         }
         let (mut awaited, mut update) = (self.store.awaited(), FeedUpdate::default());
         let (mut ask_at, mut answer_by, mut leave_at) = (Instant::now(), None, None);
-        let mut sends_directory = false;
+        let (mut sends_directory, mut pods) = (false, PodChanges::default());
         loop {
             tokio::select! {
                 biased;
                 _ = tokio::time::timeout_at(ask_at, awaited.changed()), if answer_by.is_none() => {
                     let revision = *awaited.borrow_and_update();
-                    stream.send([revision]).await?;
+                    stream.send([encode(&revision)]).await?;
                     let within = self.mesh.links().allowing_for_load(ANSWER_WITHIN).min(STALLED_AFTER);
                     (ask_at, answer_by) = (Instant::now() + HEARTBEAT, Some(Instant::now() + within));
                 }
                 frame = stream.receive() => {
-                    let frame = frame?;
-                    match &frame {
+                    let mut frame = frame?;
+                    match &mut frame {
                         FeedFrame::Source(source) => {
                             leave_at = source.stale.then(|| Instant::now() + STALE_FOR);
                             sends_directory = source.directory;
                             self.check_form(request, sends_directory)?;
                         }
-                        FeedFrame::End { whole, .. } => self.take_nodes(&mut update, sends_directory, *whole),
+                        FeedFrame::End { revision, whole } => {
+                            let nodes = sends_directory.then(|| std::mem::take(&mut update.nodes));
+                            self.update_directories(*revision, nodes, std::mem::take(&mut pods), *whole);
+                        }
+                        FeedFrame::Object { key, version, own } if self.directory.is_some() => {
+                            let shared = version.as_ref().filter(|_| !*own).map(|(_, json)| &json[..]);
+                            if pods.take(key, shared) {
+                                *version = None;
+                            }
+                        }
                         FeedFrame::Object { .. } | FeedFrame::Nodes(_) => {}
                     }
                     answer_by = None;
@@ -167,11 +177,9 @@ impl Follower {
         Ok(())
     }
 
-    #[fault("directory-never-changes", sends_directory.then(|| std::mem::take(&mut update.nodes))
-        => sends_directory.then(|| std::mem::take(&mut update.nodes).into_iter().filter(|_| whole).collect()))]
-    fn take_nodes(&self, update: &mut FeedUpdate, sends_directory: bool, whole: bool) {
-        let changes = sends_directory.then(|| std::mem::take(&mut update.nodes));
-        if self.directory.as_ref().is_some_and(|directory| directory.update(changes, whole)) {
+    #[fault("directory-never-changes", nodes => nodes.map(|all| all.into_iter().filter(|_| whole).collect()))]
+    fn update_directories(&self, at: Revision, nodes: Option<DirectoryChanges>, pods: PodChanges, whole: bool) {
+        if self.directory.as_ref().is_some_and(|directory| directory.update(at, nodes, pods, whole)) {
             self.note_change(whole);
         }
     }
@@ -186,6 +194,10 @@ impl Follower {
             }
             FeedFrame::Nodes(nodes) => update.nodes.extend(nodes),
             FeedFrame::Object { key, version, own } => {
+                // Of many pods that the directory has, none need wait here for the end.
+                if version.is_none() && self.store.get(&key).is_none() {
+                    return Ok(());
+                }
                 update.own.extend(own.then(|| key.clone()));
                 let record = version.map(|(modified, value)| Record::copied(key.clone(), modified, value));
                 update.copy.objects.insert(key, record);
@@ -214,7 +226,7 @@ impl Follower {
         }
     }
 
-    /// The directory first: a copy without other nodes' objects says alone that there are none.
+    /// The directories first: a copy without other nodes' objects says alone that there are none.
     async fn write(&self) -> io::Result<u64> {
         if let Some(directory) = &self.directory {
             directory.persist().await?;

@@ -171,7 +171,7 @@ impl Served {
             let news = if source == told { None } else { source.clone().map(FeedFrame::Source) };
             told = source;
             let update = self.running.feed.lock().next(&self.cursor, awaited).map_err(io::Error::other)?;
-            stream.send(news.into_iter().chain(frames(update))).await?;
+            stream.send(news.into_iter().chain(frames(update)).map(|frame| frame.encode())).await?;
             sleep(GATHER).await;
             tokio::select! {
                 biased;

@@ -136,10 +136,11 @@ impl ClusterServices<'_> {
         children
     }
 
-    /// A replica's end of the feed, or what a worker's read model gets from it beside objects.
+    /// A replica's end of the feed. A worker's read model gets its directories instead.
     fn feed(&self, core: &Core, body: &MeshStack) -> Option<Child> {
         if let Some(follower) = &body.follower {
-            return follower.directory().map(|directory| directory.child(core.cache.clone()));
+            follower.directory()?.show_in(core.cache.clone());
+            return None;
         }
         let (store, mesh) = (core.registry.store().clone(), body.mesh.clone());
         let feed = FeedServer::new(store.clone(), Driver::Thread, mesh.exports());

@@ -7,8 +7,8 @@ use k8s_openapi::api::core::v1::Node;
 use rand::RngCore;
 use serde_json::{Value, json};
 
+use crate::cluster::node_order::NodeOrder;
 use crate::cluster::registration::API_PORT;
-use crate::cluster::roles;
 use crate::controllers::discovery::endpointslice::SERVICE_NAME;
 use crate::controllers::select;
 use crate::{Command, Controller, Follows, Plan, Selection, Snapshot, readiness, write};
@@ -66,11 +66,10 @@ impl KubernetesService {
     /// Where the API answers: on nodes that are Ready and that nobody suspects; on the replicas first, then on the oldest workers.
     /// `None` where that is nobody and something is known already, which then is the best guess.
     fn live(&self, snapshot: &Snapshot) -> Result<Option<Groups>, DecodeError> {
-        let mut nodes: Vec<_> =
-            snapshot.list(id::NODES, None).filter(|node| !snapshot.doubted(&node.key.name)).collect();
-        nodes.sort_by_cached_key(|node| (roles::is_worker(node), node.meta.creation_timestamp.as_ref().map(|at| at.0)));
+        let order = snapshot.projection::<NodeOrder>();
+        let nodes = order.all().filter(|node| !snapshot.doubted(&node.key.name));
         let mut groups = Groups::new();
-        let apis = nodes.iter().filter_map(|node| node.view::<Node>().map(|node| api_of(&node)).transpose());
+        let apis = nodes.filter_map(|node| node.view::<Node>().map(|node| api_of(&node)).transpose());
         for api in apis.take(MAX_NODES) {
             let (address, port) = api?;
             groups.entry((address.is_ipv6(), port)).or_default().push(address);
@@ -149,6 +148,10 @@ impl Controller for KubernetesService {
             Selection::of(id::ENDPOINT_SLICES).within(NAMESPACE),
         ];
         Follows::Selected(&[id::NODES], SELECTED)
+    }
+
+    fn prepare(&self, snapshot: &mut Snapshot) {
+        snapshot.keep::<NodeOrder>();
     }
 
     fn initial(&self) -> Vec<ObjectKey> {

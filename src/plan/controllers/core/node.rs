@@ -128,6 +128,11 @@ fn ready_status(node: &Node) -> &str {
     }
 }
 
+/// The taints of a node that has not reported yet.
+pub(crate) fn first_taints(now: Timestamp) -> impl Iterator<Item = Value> {
+    next_taints(&Node::default(), now).into_iter().flatten().filter_map(|taint| serde_json::to_value(taint).ok())
+}
+
 /// The node's taints as its conditions want them, where they differ from what they are.
 fn next_taints(node: &Node, now: Timestamp) -> Option<Vec<Taint>> {
     let holds = |(condition, status, ..): &Rule| {

@@ -3,15 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use k8s_openapi::api::core::v1::{Container, Pod};
 use k8s_openapi::api::networking::v1::{IPBlock, NetworkPolicyPeer, NetworkPolicyPort};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
-use super::{Allowed, PeerName, PolicyPeer, Ports, addresses};
+use super::peers::{PeerPod, PodDirectory, PodTraits};
+use super::{Allowed, PeerName, PolicyPeer, Ports};
 use crate::Snapshot;
 use crate::controllers::select;
 use crate::net::Protocol;
-use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_model::Cidr;
 
@@ -24,6 +23,8 @@ const DNS_PORTS: [(Protocol, &str); 2] = [(Protocol::Udp, "dns"), (Protocol::Tcp
 /// Reads rules, and gathers the pods that they name.
 pub struct RuleReader<'a> {
     snapshot: &'a Snapshot,
+    /// Those that are objects here, and those that a worker has in place of the others.
+    pods: [&'a PodDirectory; 2],
     dns: Option<IpAddr>,
     peers: BTreeMap<PeerName, BTreeSet<IpAddr>>,
     named: BTreeMap<PeerName, BTreeSet<(IpAddr, Protocol, u16)>>,
@@ -33,15 +34,15 @@ pub struct RuleReader<'a> {
 #[derive(Clone, Copy)]
 pub enum Direction<'a> {
     /// Those of this pod.
-    To(&'a Pod),
+    To(&'a PodTraits),
     /// Those of the peers.
     From,
 }
 
 impl<'a> RuleReader<'a> {
     /// Reads rules as of a snapshot.
-    pub fn new(snapshot: &'a Snapshot, dns: Option<IpAddr>) -> Self {
-        Self { snapshot, dns, peers: BTreeMap::new(), named: BTreeMap::new() }
+    pub fn new(snapshot: &'a Snapshot, pods: [&'a PodDirectory; 2], dns: Option<IpAddr>) -> Self {
+        Self { snapshot, pods, dns, peers: BTreeMap::new(), named: BTreeMap::new() }
     }
 
     /// The pods that rules have named so far.
@@ -69,7 +70,7 @@ impl<'a> RuleReader<'a> {
                 let protocol = protocol(port);
                 match (&port.port, direction) {
                     (Some(IntOrString::String(name)), Direction::To(pod)) => {
-                        let numbers = named_ports(pod, name, protocol);
+                        let numbers = pod.ports(name, protocol);
                         let ranges = numbers.map(|number| Ports::Range(protocol, number, number));
                         allowed.extend(ranges.map(|ports| Allowed { peer: side.clone(), ports }));
                     }
@@ -128,18 +129,18 @@ impl<'a> RuleReader<'a> {
         let own = if peer.namespace_selector.is_none() { namespace } else { "" };
         let name: PeerName = format!("{own} {}", serde_json::to_string(peer).ok()?).into();
         if !self.peers.contains_key(&name) {
-            let pods = self.pods(namespace, peer).filter_map(addresses).flatten().collect();
+            let pods = self.pods(namespace, peer).flat_map(PeerPod::addresses).collect();
             self.peers.insert(name.clone(), pods);
         }
         Some(PolicyPeer::Pods(name))
     }
 
-    fn pods(&self, namespace: &str, peer: &NetworkPolicyPeer) -> impl Iterator<Item = &'a Object> {
-        let selector = peer.pod_selector.as_ref().map(select::of_object);
-        let snapshot = self.snapshot;
+    fn pods(&self, namespace: &str, peer: &NetworkPolicyPeer) -> impl Iterator<Item = &'a PeerPod> {
+        let (selector, directories) = (peer.pod_selector.as_ref().map(select::of_object), self.pods);
         let namespaces = self.namespaces(namespace, peer).into_iter();
-        let all = namespaces.flat_map(move |namespace| snapshot.list(id::PODS, Some(&namespace)));
-        all.map(|pod| &**pod).filter(move |pod| selector.as_ref().is_none_or(|selector| select::matches(selector, pod)))
+        let all = namespaces.flat_map(move |namespace| directories.map(|directory| directory.within(&namespace)));
+        all.flatten()
+            .filter(move |pod| selector.as_ref().is_none_or(|one| one.matches_with(|key| pod.traits().label(key))))
     }
 
     fn namespaces(&self, own: &str, peer: &NetworkPolicyPeer) -> Vec<String> {
@@ -163,12 +164,10 @@ impl<'a> RuleReader<'a> {
             PolicyPeer::Pods(name) => self.peers.get(name).is_some_and(|pods| pods.contains(address)),
         };
         let mut found = BTreeSet::new();
-        for object in self.snapshot.list(id::PODS, None) {
-            let Some(addresses) = addresses(object).filter(|all| all.iter().any(is_meant)) else { continue };
-            let Ok(pod) = object.view::<Pod>() else { continue };
-            let numbers: Vec<u16> = named_ports(&pod, port, protocol).collect();
-            let at = |address: IpAddr| numbers.iter().map(move |number| (address, protocol, *number));
-            found.extend(addresses.into_iter().filter(is_meant).flat_map(at));
+        for (_, _, pod) in self.pods.iter().flat_map(|directory| directory.all()) {
+            let at =
+                |address: IpAddr| pod.traits().ports(port, protocol).map(move |number| (address, protocol, number));
+            found.extend(pod.addresses().filter(is_meant).flat_map(at));
         }
         self.named.insert(name.clone(), found);
         name
@@ -194,16 +193,4 @@ fn range(port: &NetworkPolicyPort) -> Option<Ports> {
         }
         _ => Some(Ports::Of(protocol)),
     }
-}
-
-fn named_ports(pod: &Pod, name: &str, protocol: Protocol) -> impl Iterator<Item = u16> {
-    let spec = pod.spec.as_ref();
-    let containers =
-        spec.into_iter().flat_map(|spec| spec.containers.iter().chain(spec.init_containers.iter().flatten()));
-    let ports = containers.flat_map(|container: &Container| container.ports.iter().flatten());
-    let fits = ports.filter(move |port| {
-        port.name.as_deref() == Some(name)
-            && port.protocol.as_deref().unwrap_or("TCP") == protocol.name().to_uppercase()
-    });
-    fits.filter_map(|port| u16::try_from(port.container_port).ok())
 }

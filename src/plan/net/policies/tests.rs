@@ -36,7 +36,14 @@ fn shop(policies: &[Value]) -> PolicyTable {
     for (nth, spec) in policies.iter().enumerate() {
         put(&mut snapshot, id::NETWORK_POLICIES, "shop", &format!("p{nth}"), json!({}), json!({ "spec": spec }));
     }
-    table(&snapshot, &PolicyScope { node: "here", dns: "10.96.0.10".parse().ok(), starting: &[] })
+    let scope = PolicyScope { node: "here", dns: "10.96.0.10".parse().ok(), starting: &[] };
+    let on_replica = table(&snapshot, &scope);
+    let far = snapshot.remove(&ObjectKey::new(id::PODS, "shop", "far")).unwrap();
+    let mut sent = crate::Directories::default();
+    crate::Projection::put(Arc::make_mut(&mut sent.pods), &far);
+    snapshot.set_sent(sent);
+    assert_eq!(table(&snapshot, &scope), on_replica, "a worker has other nodes' pods in its directory");
+    on_replica
 }
 
 fn side(table: &PolicyTable, allowed: &Allowed) -> String {
