@@ -24,8 +24,6 @@ use shoal_runtime::machine;
 
 /// Bound on what still runs when the node has ended.
 const SHUTDOWN_WITHIN: Duration = Duration::from_secs(1);
-/// So long after it is Ready a node has done what it does only once.
-const START_ENDS_AFTER: Duration = Duration::from_secs(5);
 
 /// Runs a node in the foreground.
 pub fn run(flags: UpFlags) -> Result<ExitCode, Failure> {
@@ -88,10 +86,6 @@ async fn serve(settings: NodeSettings, run: &Path) -> Result<Option<Restart>, Fa
             () = node.ready(), if !announced => {
                 announced = true;
                 install::tell_ready();
-                tokio::spawn(async {
-                    tokio::time::sleep(START_ENDS_AFTER).await;
-                    machine::release_program_pages();
-                });
                 announce(&name, &node.url(), &kubeconfig);
             }
             () = &mut control => {

@@ -82,7 +82,7 @@ pub trait Channel: Send + Sync + 'static {
         false
     }
 
-    /// Packets sent and received since it was made; both stay 0 where nobody counts.
+    /// What was sent since it was made and must be acknowledged, and the packets that were received; both stay 0 where nobody counts.
     fn packets(&self) -> (u64, u64) {
         (0, 0)
     }

@@ -2,10 +2,10 @@
 
 use std::fs;
 use std::net::IpAddr;
-use std::ops::Range;
 use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
 
+use nix::ifaddrs::{InterfaceAddress, getifaddrs};
 use nix::libc;
 use nix::sys::socket::SockaddrStorage;
 use nix::sys::statvfs::statvfs;
@@ -103,12 +103,17 @@ pub fn room() -> MachineRoom {
     }
 }
 
-/// Bytes of a packet on the link that has `address`; `None` where none of this machine has it.
+/// Bytes of a packet on the link whose network has `address`; `None` where this machine has no such link.
 pub fn mtu_at(address: IpAddr) -> Option<u32> {
     let ip_of = |at: SockaddrStorage| {
         at.as_sockaddr_in().map(|at| IpAddr::from(at.ip())).or_else(|| at.as_sockaddr_in6().map(|at| at.ip().into()))
     };
-    let link = nix::ifaddrs::getifaddrs().ok()?.find(|link| link.address.and_then(ip_of) == Some(address))?;
+    let has = |link: &InterfaceAddress| match (link.address.and_then(ip_of), link.netmask.and_then(ip_of), address) {
+        (Some(IpAddr::V4(own)), Some(IpAddr::V4(mask)), IpAddr::V4(wanted)) => own & mask == wanted & mask,
+        (Some(IpAddr::V6(own)), Some(IpAddr::V6(mask)), IpAddr::V6(wanted)) => own & mask == wanted & mask,
+        _ => false,
+    };
+    let link = getifaddrs().ok()?.find(has)?;
     // Not from sysfs, which shows the links of the namespace that has mounted it.
     let socket = std::os::unix::net::UnixDatagram::unbound().ok()?;
     // SAFETY: the structure is plain data, and the kernel reads and writes only it.
@@ -118,38 +123,6 @@ pub fn mtu_at(address: IpAddr) -> Option<u32> {
         let answered = libc::ioctl(socket.as_raw_fd(), libc::SIOCGIFMTU as _, &raw mut request) == 0;
         u32::try_from(request.ifr_ifru.ifru_mtu).ok().filter(|_| answered)
     }
-}
-
-/// Unmaps the pages of the program that have been read so far: most are those of its start. They stay in the kernel's cache for as
-/// long as that has room, and what still runs is mapped again from there.
-pub fn release_program_pages() {
-    let Ok(program) = fs::read_link("/proc/self/exe") else { return };
-    let mappings = fs::read_to_string("/proc/self/smaps").unwrap_or_default();
-    for Range { start, end } in unchanged_mappings(&mappings, &program.to_string_lossy()) {
-        // SAFETY: the range is a file's, cannot be written and has no page that was, so it reads the same afterwards.
-        unsafe { libc::madvise(start as *mut libc::c_void, end - start, libc::MADV_DONTNEED) };
-    }
-}
-
-/// The read-only mappings of `file` without pages of their own, such as relocations make (`proc_pid_smaps(5)`).
-fn unchanged_mappings(smaps: &str, file: &str) -> Vec<Range<usize>> {
-    let range = |line: &str| {
-        let ((start, end), mode) =
-            line.split_once(' ').and_then(|(range, rest)| Some((range.split_once('-')?, rest)))?;
-        let range = usize::from_str_radix(start, 16).ok()?..usize::from_str_radix(end, 16).ok()?;
-        Some((mode.starts_with("r-") && line.ends_with(file)).then_some(range))
-    };
-    let (mut found, mut mapping) = (Vec::new(), None);
-    for line in smaps.lines() {
-        if let Some(next) = range(line) {
-            mapping = next;
-        } else if ["Anonymous:", "Swap:"].iter().any(|name| line.strip_prefix(name).is_some_and(|kb| memory(kb) > 0)) {
-            mapping = None;
-        } else if line.starts_with("VmFlags:") {
-            found.extend(mapping.take());
-        }
-    }
-    found
 }
 
 /// Has the kernel end others before this process, and what it starts for itself, where memory runs out. False where it may not say so.
@@ -234,27 +207,9 @@ mod tests {
     }
 
     #[test]
-    fn only_pages_that_the_file_has_are_released() {
-        let mapping = |range: &str, mode: &str, file: &str, [own, swapped]: [u32; 2]| {
-            format!(
-                "{range} {mode} 00000000 fe:00 7   {file}\nAnonymous:  {own} kB\nSwap:  {swapped} kB\nVmFlags: rd\n"
-            )
-        };
-        let smaps = [
-            mapping("1000-2000", "r-xp", "/shoal", [0, 0]),
-            mapping("2000-3000", "r--p", "/shoal", [4, 0]),
-            mapping("3000-4000", "r--p", "/shoal", [0, 4]),
-            mapping("4000-5000", "rw-p", "/shoal", [0, 0]),
-            mapping("5000-6000", "r-xp", "/libc.so", [0, 0]),
-        ];
-        assert_eq!(unchanged_mappings(&smaps.concat(), "/shoal"), vec![0x1000..0x2000; 1]);
-        release_program_pages();
-    }
-
-    #[test]
     fn links_are_found_by_their_addresses() {
-        assert!(mtu_at([127, 0, 0, 1].into()).is_some_and(|mtu| mtu >= 1280));
-        assert_eq!(mtu_at([192, 0, 2, 77].into()), None);
+        assert!(mtu_at([127, 0, 0, 9].into()).is_some_and(|mtu| mtu >= 1280));
+        assert_eq!(mtu_at([240, 0, 0, 77].into()), None);
     }
 
     #[test]

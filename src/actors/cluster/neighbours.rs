@@ -138,9 +138,12 @@ impl RoutesInput {
 /// Who has pods, where. A dead node keeps its route: it may come back, and nothing else has its addresses.
 fn peers(me: &str, family: IpFamily, view: &View, nodes: &NodeDirectory) -> Vec<PeerRoute> {
     let others = view.members.values().filter(|member| &*member.node.0 != me && member.life != Life::Left);
+    // Both are in the order of names.
+    let mut entries = nodes.all().peekable();
     let routes = others.filter_map(|member| {
-        let (address, pod_cidr) = nodes.get(&member.node.0)?.route(family)?;
-        Some(PeerRoute { node: member.node.to_string(), address, pod_cidr })
+        while entries.next_if(|(name, _)| **name < member.node.0).is_some() {}
+        let (address, pod_cidr) = entries.next_if(|(name, _)| **name == member.node.0)?.1.route(family)?;
+        Some(PeerRoute { node: member.node.0.to_string(), address, pod_cidr })
     });
     routes.collect()
 }

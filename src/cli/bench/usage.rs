@@ -1,8 +1,10 @@
-//! What the kernel has counted of the bench's processes and of its network (`proc_pid_stat(5)`, `proc_net(5)`).
+//! What the kernel has counted of the bench's processes and of its network (`clock_getcpuclockid(3)`, `proc_pid_status(5)`, `proc_net(5)`).
 
 use std::io;
 use std::time::Duration;
 
+use nix::time::{clock_getcpuclockid, clock_gettime};
+use nix::unistd::Pid;
 use tokio::time::Instant;
 
 use super::figures::{Figure, Figures};
@@ -74,8 +76,8 @@ pub fn anonymous_kb(id: u32) -> io::Result<f64> {
 fn processes(ids: &[u32]) -> io::Result<Processes> {
     let mut sum = Processes::default();
     for id in ids {
-        let stat = format!("/proc/{id}/stat");
-        sum.ticks += number(&stat, ")", 11)? + number(&stat, ")", 12)?;
+        let busy = clock_gettime(clock_getcpuclockid(Pid::from_raw(id.cast_signed()))?)?;
+        sum.ticks += Duration::from(busy).as_secs_f64() * 100.0;
         sum.resident_kb += number(&format!("/proc/{id}/status"), "VmRSS:", 0)?;
     }
     Ok(sum)

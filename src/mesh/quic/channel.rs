@@ -167,7 +167,9 @@ impl Channel for QuicChannel {
 
     fn packets(&self) -> (u64, u64) {
         let stats = self.connection.stats();
-        (stats.udp_tx.datagrams, stats.udp_rx.datagrams)
+        // Not all packets: nobody answers one that only acknowledges.
+        let sent = stats.frame_tx;
+        (sent.stream + sent.datagram + sent.ping, stats.udp_rx.datagrams)
     }
 
     async fn open(&self) -> Result<Duplex, Lost> {

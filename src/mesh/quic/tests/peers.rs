@@ -224,3 +224,20 @@ async fn what_nobody_accepts_is_turned_away_at_the_bound() {
     assert!(matches!(a.fabric.dial_any(b.at()).await, Err(DialError::Refused { .. })), "two are open");
     assert_eq!(b.count(PortEvent::PeerShed), 2);
 }
+
+#[tokio::test]
+async fn acknowledgements_are_not_counted_as_waiting_for_an_answer_and_packets_fit_the_link() {
+    let authority = TestAuthority::new();
+    let limits = PortLimits { mtu: Some(1500), ..PortLimits::default() };
+    let [a, b] = ["a", "b"].map(|name| Port::with(&authority, name, limits, Arc::new(Shut(Bytes::new()))));
+    let (dialled, accepted) = pair(&a, &b, "b").await;
+    let before = accepted.packets();
+    for _ in 0..200 {
+        dialled.send_datagram(Bytes::from_static(b"ping")).unwrap();
+        accepted.datagram().await.unwrap();
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+    let after = accepted.packets();
+    assert!(after.0 - before.0 < 30 && after.1 - before.1 >= 200, "{before:?} {after:?}");
+    assert!((1_300..1_452).contains(&dialled.max_datagram()), "loopback carries more: {}", dialled.max_datagram());
+}
