@@ -31,7 +31,10 @@ fn a_stolen_worker_has_what_its_pods_need_and_nothing_once_it_is_removed() {
     b.inside(move || {
         let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().expect("a runtime");
         runtime.block_on(async {
-            is_its_own(&on_disk(&data).await);
+            is_its_own(&on_disk(&data).await, &["own"]);
+            let peers = std::fs::read(data.join("peer-pods")).expect("its directory of pods");
+            let peers = String::from_utf8_lossy(&peers);
+            assert!(peers.contains("victim") && !peers.contains("private"), "{peers}");
             steal(&Liar::start(&data, at, target), &a).await;
         });
     });
@@ -65,7 +68,7 @@ async fn steal(liar: &Liar, a: &Machine) {
             FeedFrame::End { .. } => break,
         }
     }
-    is_its_own(&sent);
+    is_its_own(&sent, &["own", "victim"]);
     a.shoal(&["leave", "b"]);
     let ends = async { while feed.receive::<FeedFrame>().await.is_ok() {} };
     tokio::time::timeout(ANSWER, ends).await.expect("the open stream ends");
@@ -81,8 +84,8 @@ async fn on_disk(data: &std::path::Path) -> BTreeMap<ObjectKey, bytes::Bytes> {
     all.records.iter().map(|record| (record.key.clone(), record.value.clone())).collect()
 }
 
-fn is_its_own(objects: &BTreeMap<ObjectKey, bytes::Bytes>) {
+fn is_its_own(objects: &BTreeMap<ObjectKey, bytes::Bytes>, pods: &[&str]) {
     let names = |resource| objects.keys().filter(|key| key.is(resource)).map(|key| &*key.name).collect::<Vec<_>>();
-    assert_eq!((names(id::SECRETS), names(id::PODS)), (vec!["private-of-own"], vec!["own", "victim"]));
+    assert_eq!((names(id::SECRETS), names(id::PODS)), (vec!["private-of-own"], pods.to_vec()));
     assert!(!format!("{objects:?}").contains("private-of-victim"));
 }
