@@ -191,7 +191,11 @@ async fn idle_watches(service: &Arc<Service>) -> Result<(), Failure> {
     let mut watches = Vec::new();
     for _ in 0..IDLE {
         let path = format!("/api/v1/pods?watch=true&resourceVersion={revision}");
-        watches.push(tokio::spawn(drain(call(service, "GET", &path, Bytes::new()).await)));
+        let watch = call(service, "GET", &path, Bytes::new()).await;
+        if !watch.status().is_success() {
+            return Err(format!("a watch was answered with {}", watch.status()).into());
+        }
+        watches.push(tokio::spawn(drain(watch)));
     }
     tokio::time::sleep(Duration::from_millis(200)).await;
     let grown = resident()?.saturating_sub(before) as f64 / 1e6;
@@ -346,8 +350,9 @@ async fn service(dir: &Path) -> Result<Arc<Service>, Failure> {
         standard(ServiceAddresses::default(), DefaultToleration { wait: Duration::from_secs(5) }, Arc::default()),
         Arc::default(),
     );
-    let service =
-        Service::new(registry, Arc::new(Nowhere), Arc::new(BuiltIn), Arc::default(), &RequestLimits::default());
+    // One user gets half of them, and all watches here are one user's.
+    let limits = RequestLimits { streams: 4 * IDLE, ..RequestLimits::default() };
+    let service = Service::new(registry, Arc::new(Nowhere), Arc::new(BuiltIn), Arc::default(), &limits);
     for (path, name) in [("/api/v1/namespaces", "default"), ("/api/v1/namespaces/default/serviceaccounts", "default")] {
         let body = format!(r#"{{"metadata":{{"name":"{name}"}}}}"#);
         expect(call(&service, "POST", path, body.into()).await, 201).await?;
