@@ -111,13 +111,8 @@ async fn growth(api: &Session, process: u32, pods: u32, settle: Duration) -> Res
     let without = usage::anonymous_kb(process)?;
     for nth in 0..pods.div_ceil(PODS_A_SET) {
         let spec = json!({ "selector": { "app": format!("s{nth}") }, "ports": [{ "port": 80 }] });
-        api.write(
-            Method::POST,
-            SERVICES_PATH,
-            JSON,
-            &json!({ "metadata": { "name": format!("pods{nth}") }, "spec": spec }),
-        )
-        .await?;
+        let service = json!({ "metadata": { "name": format!("pods{nth}") }, "spec": spec });
+        api.write(Method::POST, SERVICES_PATH, JSON, &service).await?;
         sleep(SERVICE_PAUSE).await;
     }
     sleep(settle).await;

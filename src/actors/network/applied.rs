@@ -3,8 +3,18 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use futures::FutureExt as _;
 use tokio::sync::{Notify, watch};
 use tokio::time::Interval;
+
+/// Why the task goes on.
+#[derive(Debug, PartialEq, Eq)]
+pub struct WakeCause {
+    /// Its time for repairs has come.
+    pub has_ticked: bool,
+    /// Something has changed, or somebody waits.
+    pub is_woken: bool,
+}
 
 /// Shared by the task and those who wait for it.
 pub struct AppliedRules {
@@ -21,12 +31,12 @@ impl Default for AppliedRules {
 }
 
 impl AppliedRules {
-    /// Waits until the task is woken, or `ticks` ticks; gives whether it was that. A wake that comes with a tick is kept.
-    pub async fn wait_or(&self, ticks: &mut Interval) -> bool {
+    /// Waits until the task is woken, or `ticks` ticks. Gives both where both are so: neither keeps the other waiting.
+    pub async fn wait_or(&self, ticks: &mut Interval) -> WakeCause {
         tokio::select! {
             biased;
-            _ = ticks.tick() => true,
-            () = self.wake.notified() => false,
+            _ = ticks.tick() => WakeCause { has_ticked: true, is_woken: self.wake.notified().now_or_never().is_some() },
+            () = self.wake.notified() => WakeCause { has_ticked: false, is_woken: true },
         }
     }
 
@@ -47,5 +57,23 @@ impl AppliedRules {
         self.wake.notify_one();
         // The sender lives in `self`, so waiting cannot fail.
         let _ = answered.wait_for(|answered| *answered >= turn).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn repairs_that_take_longer_than_their_period_keep_no_change_waiting() {
+        let (rules, mut ticks) = (AppliedRules::default(), tokio::time::interval(Duration::from_secs(2)));
+        assert_eq!(rules.wait_or(&mut ticks).await, WakeCause { has_ticked: true, is_woken: false });
+        rules.wake.notify_one();
+        tokio::time::sleep(Duration::from_secs(3)).await;
+        assert_eq!(rules.wait_or(&mut ticks).await, WakeCause { has_ticked: true, is_woken: true });
+        rules.wake.notify_one();
+        assert_eq!(rules.wait_or(&mut ticks).await, WakeCause { has_ticked: false, is_woken: true });
     }
 }

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use ractor::ActorProcessingErr;
 use tokio::net::TcpStream;
 
-use super::applied::AppliedRules;
+use super::applied::{AppliedRules, WakeCause};
 use super::drain::ServiceExit;
 use crate::service::Service as Task;
 use crate::supervisor::Child;
@@ -77,11 +77,11 @@ impl PolicyNetwork {
         let mut whole: Option<Arc<Subscription>> = None;
         let (mut is_behind, mut repairs) = (false, super::repairs());
         loop {
-            let is_quiet = self.applied.wait_or(&mut repairs).await;
-            if is_quiet {
+            let WakeCause { has_ticked, is_woken } = self.applied.wait_or(&mut repairs).await;
+            if has_ticked {
                 self.repair().await;
             }
-            if is_quiet && !is_behind {
+            if !is_woken && !is_behind {
                 continue;
             }
             tokio::time::sleep(GATHER).await;

@@ -8,7 +8,7 @@ use prometheus_client::metrics::histogram::Histogram;
 use ractor::ActorProcessingErr;
 use tokio::time::Instant;
 
-use super::applied::AppliedRules;
+use super::applied::{AppliedRules, WakeCause};
 use crate::service::Service as Task;
 use crate::supervisor::Child;
 use shoal_edge::health::{HealthPorts, LocalEndpoints};
@@ -75,8 +75,8 @@ impl ServiceNetwork {
         let (mut programmed, mut is_behind) = (Programmed { table, location: None }, false);
         let (mut health, mut repairs) = (HealthPorts::default(), super::repairs());
         loop {
-            let is_quiet = self.applied.wait_or(&mut repairs).await;
-            let turn = (!is_quiet || is_behind).then(|| self.applied.begin());
+            let WakeCause { has_ticked, is_woken } = self.applied.wait_or(&mut repairs).await;
+            let turn = (is_woken || is_behind).then(|| self.applied.begin());
             let mut outcome = Ok(());
             if turn.is_some() {
                 let (changes, began) = (inbox.take(), Instant::now());
@@ -84,7 +84,7 @@ impl ServiceNetwork {
                 self.took.observe(began.elapsed().as_secs_f64());
                 health.set(&self.local_endpoints());
             }
-            if is_quiet {
+            if has_ticked {
                 outcome = outcome.and(self.repair().await);
             }
             outcome = outcome.and(self.balance().await);
