@@ -101,7 +101,7 @@ impl Compactor {
         if self.consensus.leads()
             && let Some(revision) = self.compactable(now)
         {
-            let _ = self.consensus.propose(LogCommand::Compact(revision)).await;
+            let _ = self.consensus.while_leading(self.consensus.propose(LogCommand::Compact(revision))).await;
         }
         let is_full = self.shared.space.lock().full;
         let due = if is_full { self.options.segment_bytes } else { u64::MAX }.min(self.options.snapshot_bytes);

@@ -48,7 +48,8 @@ impl Store {
         let others = survey.others.iter().map(|one| one.end.as_ref().map_or(0, |end| end.level));
         let able = others.chain([survey.own.level]).min().unwrap_or_default();
         if able > self.level() {
-            let _ = self.inner.consensus.propose(LogCommand::Level(able)).await?;
+            let consensus = &self.inner.consensus;
+            let _ = consensus.while_leading(consensus.propose(LogCommand::Level(able))).await?;
         }
         Ok(self.level())
     }

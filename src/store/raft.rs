@@ -208,6 +208,8 @@ impl Consensus {
 
     /// Replicates `command`; gives its revision and what the state machine made of it.
     ///
+    /// It may never return where the lead is lost: see [`Self::while_leading`].
+    ///
     /// # Errors
     /// [`Error::NotLeader`] where this node does not lead, or no longer: it may have been done; [`Error::Unavailable`] where
     /// the consensus has ended.

@@ -63,6 +63,23 @@ impl Consensus {
         self.standing() == ReplicaRole::Leader
     }
 
+    /// Waits for something that was proposed for as long as this node leads in its present term. openraft answers when the entry
+    /// is applied or overwritten; where a snapshot takes its place it never does.
+    ///
+    /// # Errors
+    /// Those of `proposed`; [`Error::NotLeader`] where the lead ended first: it may have been done.
+    pub async fn while_leading<T>(&self, proposed: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+        let mut metrics = self.raft.server_metrics();
+        let vote = metrics.borrow().vote;
+        tokio::select! {
+            biased;
+            answer = proposed => answer,
+            Ok(_) = metrics.wait_for(|now| now.state != ServerState::Leader || now.vote != vote) => {
+                Err(Error::NotLeader { leader: None })
+            }
+        }
+    }
+
     /// Whether nobody else votes.
     pub fn is_only_voter(&self) -> bool {
         let metrics = self.raft.metrics();
@@ -217,7 +234,7 @@ impl Consensus {
     /// first.
     async fn change(&self, change: ChangeMembers<u64, Peer>, retain: bool) -> Result<(), Error> {
         let this = self.clone();
-        tokio::spawn(async move { this.change_to_the_end(change, retain).await })
+        tokio::spawn(async move { this.while_leading(this.change_to_the_end(change, retain)).await })
             .await
             .unwrap_or(Err(Error::Unavailable))
     }

@@ -175,3 +175,27 @@ async fn a_change_of_voters_whose_leader_died_is_known_and_can_be_ended() {
     leader.set_voters(sets[1].clone()).await.unwrap();
     assert_eq!(leader.configurations(), [[1, 2, 3].into()]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_change_of_members_ends_where_a_snapshot_takes_the_place_of_its_entry() {
+    let (net, disks) = (Net::new(1), disks(1));
+    let stores = three(&net, &disks).await;
+    ["n2", "n3"].into_iter().for_each(|other| net.cut("n1", other));
+    let (deposed, raw) = (stores[0].clone(), stores[0].inner.consensus.clone());
+    let asked = tokio::spawn(async move { deposed.add_learner(4, "n4").await });
+    let unbounded = tokio::spawn(async move { raw.propose(crate::raft::LogCommand::Compact(Revision(1))).await });
+    eventually("another leads", || leader_of(&stores[1..]).is_some()).await;
+    let leader = leader_of(&stores[1..]).unwrap();
+    for n in 0..300 {
+        leader.commit(put(&n.to_string(), Expect::Any)).await.unwrap();
+    }
+    leader.snapshot().await.unwrap();
+    eventually("the log is dropped", || leader.inner.consensus.purged() > Some(100)).await;
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    net.heal();
+    level(&leader, &stores[0]).await;
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    assert!(!unbounded.is_finished(), "openraft answers by itself now: `while_leading` can go");
+    assert!(asked.is_finished());
+    assert!(matches!(asked.await.unwrap(), Err(Error::NotLeader { .. })));
+}
