@@ -341,8 +341,12 @@ async fn send(service: &Arc<Service>, method: &str, path: &str, kind: &str, byte
 }
 
 async fn service(dir: &Path) -> Result<Arc<Service>, Failure> {
-    let world =
-        World { clock: Arc::new(SystemClock), entropy: Arc::new(SystemEntropy::new()), disk: Arc::new(RealDisk) };
+    let world = World {
+        clock: Arc::new(SystemClock),
+        entropy: Arc::new(SystemEntropy::new()),
+        disk: Arc::new(RealDisk),
+        tasks: Default::default(),
+    };
     let store = Store::open(StoreOptions::new(dir, "bench"), world.clone()).await?;
     let registry = Registry::new(
         store,

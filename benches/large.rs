@@ -145,8 +145,12 @@ async fn call(service: &Arc<Service>, method: &str, path: &str, bytes: Bytes) ->
 }
 
 async fn service(dir: &Path) -> Result<(Store, Arc<Service>), Failure> {
-    let world =
-        World { clock: Arc::new(SystemClock), entropy: Arc::new(SystemEntropy::new()), disk: Arc::new(RealDisk) };
+    let world = World {
+        clock: Arc::new(SystemClock),
+        entropy: Arc::new(SystemEntropy::new()),
+        disk: Arc::new(RealDisk),
+        tasks: Default::default(),
+    };
     let store = Store::open(StoreOptions::new(dir, "bench"), world.clone()).await?;
     let rules =
         standard(ServiceAddresses::default(), DefaultToleration { wait: Duration::from_secs(5) }, Arc::default());

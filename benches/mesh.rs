@@ -284,8 +284,12 @@ impl Handler<Echo> for Echo {
 fn mesh(endpoint: &Endpoint, name: &str, peers: Vec<(Option<NodeId>, SocketAddr)>) -> Mesh {
     let exports = ActorRouter::default();
     exports.serve::<Echo>(Echo::ACTOR, Arc::new(Echo));
-    let world =
-        World { clock: Arc::new(SystemClock), entropy: Arc::new(SystemEntropy::new()), disk: Arc::new(RealDisk) };
+    let world = World {
+        clock: Arc::new(SystemClock),
+        entropy: Arc::new(SystemEntropy::new()),
+        disk: Arc::new(RealDisk),
+        tasks: Default::default(),
+    };
     let parts = MeshParts {
         me: NodeId(name.into()),
         generation: 1,

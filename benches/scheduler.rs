@@ -65,8 +65,12 @@ fn main() -> Result<(), Failure> {
 
 impl Cluster {
     async fn open(directory: &std::path::Path) -> Result<Self, Failure> {
-        let world =
-            World { clock: Arc::new(SystemClock), entropy: Arc::new(SystemEntropy::new()), disk: Arc::new(RealDisk) };
+        let world = World {
+            clock: Arc::new(SystemClock),
+            entropy: Arc::new(SystemEntropy::new()),
+            disk: Arc::new(RealDisk),
+            tasks: Default::default(),
+        };
         let store = Store::open(StoreOptions::new(directory, "bench"), world.clone()).await?;
         let cache = Arc::new(ObjectCache::default());
         let admission = standard(

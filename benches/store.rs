@@ -112,8 +112,12 @@ fn whole(dir: &Path, writers: usize, size: usize) -> (Vec<(Duration, usize)>, Du
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().expect("a runtime");
     runtime.block_on(async {
-        let world =
-            World { clock: Arc::new(SystemClock), entropy: Arc::new(SystemEntropy::new()), disk: Arc::new(RealDisk) };
+        let world = World {
+            clock: Arc::new(SystemClock),
+            entropy: Arc::new(SystemEntropy::new()),
+            disk: Arc::new(RealDisk),
+            tasks: Default::default(),
+        };
         let store = Store::open(StoreOptions::new(dir, "bench"), world).await.expect("a store");
         let started = Instant::now();
         let tasks: Vec<_> = (0..writers).map(|n| tokio::spawn(client(store.clone(), n, size, started))).collect();

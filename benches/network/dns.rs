@@ -64,8 +64,12 @@ fn serve(at: SocketAddr) {
         let key = ObjectKey::new(id::SERVICES, "shop", &format!("s{nth}"));
         services.put(&Arc::new(Object::read(key, Revision(1), body.to_string().into())));
     }
-    let world =
-        World { clock: Arc::new(SystemClock), entropy: Arc::new(SystemEntropy::new()), disk: Arc::new(RealDisk) };
+    let world = World {
+        clock: Arc::new(SystemClock),
+        entropy: Arc::new(SystemEntropy::new()),
+        disk: Arc::new(RealDisk),
+        tasks: Default::default(),
+    };
     let options = DnsOptions {
         domain: "cluster.local".into(),
         clients: "10.9.0.0/16".parse().expect("a range"),

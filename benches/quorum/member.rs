@@ -47,8 +47,12 @@ fn say(answer: &Answer) -> Result<(), Failure> {
 }
 
 async fn start(settings: &Settings) -> Result<Store, Failure> {
-    let world =
-        World { clock: Arc::new(SystemClock), entropy: Arc::new(SystemEntropy::new()), disk: Arc::new(RealDisk) };
+    let world = World {
+        clock: Arc::new(SystemClock),
+        entropy: Arc::new(SystemEntropy::new()),
+        disk: Arc::new(RealDisk),
+        tasks: Default::default(),
+    };
     let papers = Arc::new(Paper::read(&settings.papers, &settings.name)?);
     let endpoint = Endpoint::bind(settings.at, papers, PortLimits::default())?;
     let named = |(name, at): &(String, _)| (Some(NodeId(name.as_str().into())), *at);

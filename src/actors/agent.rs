@@ -79,7 +79,7 @@ impl Agent {
             let parts = parts.clone();
             async move { Ok(Actor::spawn_linked(None, Self, parts, parent).await?.0.get_cell()) }.boxed()
         };
-        Child { name: "agent".into(), start: Box::new(start) }
+        Child::actor("agent", Box::new(start))
     }
 }
 

@@ -142,7 +142,7 @@ impl Control {
             let control = Arc::clone(&control);
             async move { Ok(Actor::spawn_linked(None, ControlActor, control, parent).await?.0.get_cell()) }.boxed()
         };
-        Child { name, start: Box::new(start) }
+        Child::actor(name, Box::new(start))
     }
 
     async fn wait_to_see(&self, revision: Revision) {

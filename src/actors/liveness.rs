@@ -53,6 +53,8 @@ pub struct Liveness {
     pub decide_after: Duration,
     /// How long a node was silent already when gossip began to doubt it.
     pub doubted_after: Duration,
+    /// Probes the edge process of a node whose node process is silent.
+    pub edge: Arc<dyn crate::edge_probe::EdgeProbe>,
 }
 
 /// What is remembered between looks.

@@ -52,6 +52,7 @@ use shoal_runtime::{ContainerRuntime, PodNetwork};
 use shoal_store::Store;
 use shoal_view::ObjectCache;
 use shoal_world::World;
+use shoal_world::task::{Tasks, spawn_bounded};
 
 /// What a node is made of.
 pub struct NodeParts {
@@ -135,6 +136,8 @@ pub struct Node {
     pub runtime: Arc<dyn ContainerRuntime>,
     /// Ends the pods when the machine shuts down.
     pub shutdown: Arc<MachineShutdown>,
+    /// The supervised tasks of the node process.
+    pub tasks: Tasks,
     root: ActorRef<supervisor::Message>,
     tree: Mutex<Option<JoinHandle<()>>>,
     ended: watch::Receiver<bool>,
@@ -187,9 +190,10 @@ impl Node {
         children.extend(control(&parts, controllers, &core));
         let shutdown = Arc::clone(&doors.shutdown);
         children.push(Agent::child(doors));
-        let (root, tree) = Actor::spawn(None, Supervisor, children).await?;
+        let tasks = parts.world.tasks.clone();
+        let (root, tree) = Actor::spawn(None, Supervisor, (tasks.clone(), children)).await?;
         let (end, ended) = watch::channel(false);
-        let tree = tokio::spawn(async move {
+        let tree = spawn_bounded(async move {
             let _ = tree.await;
             end.send_replace(true);
         });
@@ -199,6 +203,7 @@ impl Node {
             cache,
             runtime: parts.runtime,
             shutdown,
+            tasks,
             root,
             tree: Mutex::new(Some(tree)),
             ended,
@@ -231,6 +236,7 @@ impl Node {
     pub async fn stop(&self) {
         // While the way to the others is still there.
         self.store.step_aside().await;
+        self.tasks.begin_shutdown();
         self.service.stop.cancel();
         self.root.stop(None);
         let tree = self.tree.lock().take();
@@ -278,6 +284,7 @@ fn doors(parts: &NodeParts, agent: &Arc<dyn Executor>, tokens: AuthorizedTokens)
         starts: starts(),
         quorum: Arc::new(parts.store.clone()),
         shutdown: Arc::default(),
+        tasks: parts.world.tasks.clone(),
     }
 }
 
@@ -297,7 +304,7 @@ fn gateway(parts: &NodeParts, doors: &AgentServices) -> Arc<dyn NodeGateway> {
 /// The store's own tasks are its own; its failure is the node's.
 fn replica(store: &Store) -> Child {
     let store = store.clone();
-    Task::child("replica", move || {
+    Task::essential("replica", move || {
         let store = store.clone();
         async move { Err(store.failed().await.into()) }
     })

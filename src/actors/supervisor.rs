@@ -1,22 +1,43 @@
-//! Starts children, and starts them again as [`super::tree`] says.
+//! The root of a node: starts its children, tasks and actors, and restarts them by their policies.
+//!
+//! Every child is registered in the node's [`Tasks`]. The supervisor stops when any essential task
+//! of the node fails, also one that is not its child.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use ractor::{Actor, ActorCell, ActorId, ActorProcessingErr, ActorRef, SpawnErr, SupervisionEvent};
-use tokio::time::Instant;
+use shoal_world::task::{RestartPolicy, TaskError, TaskObserver, Tasks};
+use tokio::task::JoinSet;
 
-use super::tree::{FailureCount, RestartDecision, policy};
-
-/// Starts one child under the given supervisor.
+/// Starts one actor under the given supervisor.
 pub type StartChild = Box<dyn Fn(ActorCell) -> BoxFuture<'static, Result<ActorCell, SpawnErr>> + Send + Sync>;
+/// Creates the future of one task.
+pub type MakeTask = Box<dyn Fn() -> BoxFuture<'static, Result<(), TaskError>> + Send + Sync>;
 
-/// A child: its name in [`super::tree::TREE`], and how to start it.
+/// A child: its name, and how to start it.
 pub struct Child {
     /// E.g. `control/deployment`.
     pub name: String,
-    /// Called at start and at each restart.
-    pub start: StartChild,
+    kind: ChildKind,
+}
+
+enum ChildKind {
+    Task(RestartPolicy, MakeTask),
+    Actor(StartChild),
+}
+
+impl Child {
+    /// An actor that is restarted whenever it stops.
+    pub fn actor(name: impl Into<String>, start: StartChild) -> Self {
+        Self { name: name.into(), kind: ChildKind::Actor(start) }
+    }
+
+    /// A task; see [`crate::service::Service`].
+    pub fn task(name: impl Into<String>, policy: RestartPolicy, make: MakeTask) -> Self {
+        Self { name: name.into(), kind: ChildKind::Task(policy, make) }
+    }
 }
 
 /// The actor.
@@ -24,45 +45,70 @@ pub struct Supervisor;
 
 /// What a supervisor is told.
 pub enum Message {
-    /// Start (again) the child with this index.
+    /// Restart the actor with this index.
     Start(usize),
+    /// Kill the actor with this index; see [`Tasks::inject_panic`].
+    Kill(usize),
 }
 
 /// Its children.
 pub struct State {
-    children: Vec<Kept>,
-    running: BTreeMap<ActorId, usize>,
+    actors: Vec<SupervisedActor>,
+    running: BTreeMap<ActorId, (usize, ActorCell)>,
+    /// Each of these catches its own panics. Dropping the set aborts them.
+    tasks: JoinSet<()>,
 }
 
-struct Kept {
-    child: Child,
-    history: FailureCount,
-    since: Instant,
+struct SupervisedActor {
+    start: StartChild,
+    observer: Arc<TaskObserver>,
 }
 
 impl Actor for Supervisor {
     type Msg = Message;
     type State = State;
-    type Arguments = Vec<Child>;
+    type Arguments = (Tasks, Vec<Child>);
 
-    async fn pre_start(&self, myself: ActorRef<Message>, children: Vec<Child>) -> Result<State, ActorProcessingErr> {
-        let since = Instant::now();
-        let kept = children.into_iter().map(|child| Kept { child, history: FailureCount::default(), since });
-        let mut state = State { children: kept.collect(), running: BTreeMap::new() };
-        for index in 0..state.children.len() {
-            state.start(index, &myself).await?;
+    async fn pre_start(
+        &self,
+        myself: ActorRef<Message>,
+        (tasks, children): Self::Arguments,
+    ) -> Result<State, ActorProcessingErr> {
+        let mut state = State { actors: Vec::new(), running: BTreeMap::new(), tasks: JoinSet::new() };
+        for child in children {
+            match child.kind {
+                ChildKind::Task(policy, make) => drop(state.tasks.spawn(tasks.run(child.name, policy, make))),
+                ChildKind::Actor(start) => {
+                    let observer = Arc::new(tasks.observe(child.name, RestartPolicy::Always));
+                    let index = state.actors.len();
+                    state.tasks.spawn(kill_on_request(Arc::clone(&observer), index, myself.clone()));
+                    state.actors.push(SupervisedActor { start, observer });
+                    state.start(index, &myself).await?;
+                }
+            }
         }
+        state.tasks.spawn(async move { myself.stop(Some(tasks.fatal_failure().await)) });
         Ok(state)
     }
 
     async fn handle(
         &self,
         myself: ActorRef<Message>,
-        Message::Start(index): Message,
+        message: Message,
         state: &mut State,
     ) -> Result<(), ActorProcessingErr> {
-        if let Err(error) = state.start(index, &myself).await {
-            state.failed(index, &error.to_string(), &myself)?;
+        match message {
+            Message::Start(index) => {
+                if let Some(actor) = state.actors.get(index) {
+                    actor.observer.restarted();
+                }
+                if let Err(error) = state.start(index, &myself).await {
+                    state.failed(index, &error.to_string(), &myself);
+                }
+            }
+            Message::Kill(index) => {
+                state.running.values().filter(|(own, _)| *own == index).for_each(|(_, actor)| actor.kill());
+            }
         }
         Ok(())
     }
@@ -78,76 +124,123 @@ impl Actor for Supervisor {
             SupervisionEvent::ActorTerminated(actor, _, reason) => (actor, reason.unwrap_or_else(|| "ended".into())),
             SupervisionEvent::ActorStarted(_) | SupervisionEvent::ProcessGroupChanged(_) => return Ok(()),
         };
-        match state.running.remove(&actor.get_id()) {
-            Some(index) => state.failed(index, &reason, &myself),
-            None => Ok(()),
+        if let Some((index, _)) = state.running.remove(&actor.get_id()) {
+            state.failed(index, &reason, &myself);
         }
+        Ok(())
+    }
+
+    async fn post_stop(&self, _: ActorRef<Message>, state: &mut State) -> Result<(), ActorProcessingErr> {
+        state.tasks.abort_all();
+        Ok(())
     }
 }
 
 impl State {
     async fn start(&mut self, index: usize, myself: &ActorRef<Message>) -> Result<(), ActorProcessingErr> {
-        let Some(kept) = self.children.get_mut(index) else { return Ok(()) };
-        let actor = (kept.child.start)(myself.get_cell()).await?;
-        kept.since = Instant::now();
-        self.running.insert(actor.get_id(), index);
+        let Some(supervised) = self.actors.get(index) else { return Ok(()) };
+        let actor = (supervised.start)(myself.get_cell()).await?;
+        self.running.insert(actor.get_id(), (index, actor));
         Ok(())
     }
 
-    fn failed(&mut self, index: usize, reason: &str, myself: &ActorRef<Message>) -> Result<(), ActorProcessingErr> {
-        let Some(kept) = self.children.get_mut(index) else { return Ok(()) };
-        let name = kept.child.name.as_str();
-        match kept.history.failed(policy(name), kept.since.elapsed()) {
-            RestartDecision::RestartAfter(wait) => {
-                tracing::error!(child = name, reason, wait_ms = wait.as_millis(), "an actor failed; restarting it");
-                myself.send_after(wait, move || Message::Start(index));
-                Ok(())
-            }
-            RestartDecision::End => {
-                tracing::error!(child = name, reason, "an actor failed that the node cannot do without");
-                Err(format!("{name} failed: {reason}").into())
-            }
+    fn failed(&self, index: usize, reason: &str, myself: &ActorRef<Message>) {
+        if let Some(delay) = self.actors.get(index).and_then(|actor| actor.observer.failed(reason)) {
+            myself.send_after(delay, move || Message::Start(index));
+        }
+    }
+}
+
+/// A panic cannot be injected into an actor from outside; a kill reaches the supervisor the same way.
+async fn kill_on_request(observer: Arc<TaskObserver>, index: usize, supervisor: ActorRef<Message>) {
+    loop {
+        observer.panic_requested().await;
+        if supervisor.cast(Message::Kill(index)).is_err() {
+            return;
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
     use std::sync::atomic::{AtomicU32, Ordering};
+    use std::time::Duration;
+
+    use futures::FutureExt as _;
 
     use super::*;
     use crate::service::Service;
 
-    fn failing(name: &str, starts: &Arc<AtomicU32>, times: u32) -> Child {
-        let starts = Arc::clone(starts);
-        Service::child(name, move || {
-            let run = starts.fetch_add(1, Ordering::SeqCst);
-            async move {
-                if run >= times {
-                    std::future::pending::<()>().await;
-                }
-                Err("planted".into())
+    /// Counts its starts, and fails at the first `times` of them.
+    async fn fail(starts: Arc<AtomicU32>, times: u32, by_panic: bool) -> Result<(), TaskError> {
+        if starts.fetch_add(1, Ordering::SeqCst) >= times {
+            std::future::pending::<()>().await;
+        }
+        assert!(!by_panic, "planted");
+        Err("planted".into())
+    }
+
+    struct Panicking;
+
+    impl Actor for Panicking {
+        type Msg = ();
+        type State = ();
+        type Arguments = Arc<AtomicU32>;
+
+        async fn pre_start(&self, myself: ActorRef<()>, starts: Arc<AtomicU32>) -> Result<(), ActorProcessingErr> {
+            if starts.fetch_add(1, Ordering::SeqCst) == 0 {
+                myself.cast(())?;
             }
-        })
+            Ok(())
+        }
+
+        async fn handle(&self, _: ActorRef<()>, (): (), (): &mut ()) -> Result<(), ActorProcessingErr> {
+            panic!("planted")
+        }
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_failed_child_is_started_again_and_its_parent_lives() {
-        let starts = Arc::new(AtomicU32::new(0));
-        let children = vec![failing("cache", &starts, 3)];
-        let (supervisor, task) = Actor::spawn(None, Supervisor, children).await.unwrap();
-        tokio::time::sleep(std::time::Duration::from_secs(5)).await;
-        assert_eq!(starts.load(Ordering::SeqCst), 4);
-        supervisor.stop(None);
-        task.await.unwrap();
+        for by_panic in [false, true] {
+            let starts = Arc::new(AtomicU32::new(0));
+            let counted = Arc::clone(&starts);
+            let children = vec![Service::child("cache", move || fail(Arc::clone(&counted), 3, by_panic))];
+            let (supervisor, task) = Actor::spawn(None, Supervisor, (Tasks::default(), children)).await.unwrap();
+            tokio::time::sleep(Duration::from_secs(5)).await;
+            assert_eq!(starts.load(Ordering::SeqCst), 4);
+            assert!(!task.is_finished());
+            supervisor.stop(None);
+            task.await.unwrap();
+        }
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_failed_child_that_the_node_needs_ends_the_node() {
+        for by_panic in [false, true] {
+            let starts = Arc::new(AtomicU32::new(0));
+            let counted = Arc::clone(&starts);
+            let children = vec![Service::essential("replica", move || fail(Arc::clone(&counted), 1, by_panic))];
+            let (_supervisor, task) = Actor::spawn(None, Supervisor, (Tasks::default(), children)).await.unwrap();
+            task.await.unwrap();
+            assert_eq!(starts.load(Ordering::SeqCst), 1);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn actor_is_restarted_after_a_panic_and_reported() {
         let starts = Arc::new(AtomicU32::new(0));
-        let (_supervisor, task) = Actor::spawn(None, Supervisor, vec![failing("replica", &starts, 1)]).await.unwrap();
-        task.await.unwrap();
-        assert_eq!(starts.load(Ordering::SeqCst), 1);
+        let counted = Arc::clone(&starts);
+        let start = move |parent| {
+            let starts = Arc::clone(&counted);
+            async move { Ok(Actor::spawn_linked(None, Panicking, starts, parent).await?.0.get_cell()) }.boxed()
+        };
+        let tasks = Tasks::default();
+        let children = vec![Child::actor("agent", Box::new(start))];
+        let (_supervisor, _task) = Actor::spawn(None, Supervisor, (tasks.clone(), children)).await.unwrap();
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        assert_eq!(tasks.report()[0].last_failure.as_deref(), Some("planted"));
+        assert!(tasks.inject_panic("agent"));
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        assert_eq!((starts.load(Ordering::SeqCst), tasks.report()[0].restarts), (3, 2));
     }
 }

@@ -129,8 +129,7 @@ impl Registry {
 
     /// Clock and randomness.
     pub fn world(&self) -> &World {
-        &self.world
-    }
+        &self.world, tasks: Default::default() }
 
     /// What a write is stamped with; `suffix` completes a name that is to be made.
     fn stamp<'a>(&self, caller: &'a Caller, suffix: &'a str) -> Stamp<'a> {

@@ -81,8 +81,12 @@ fn mesh(
     peers: Vec<(Option<NodeId>, SocketAddr)>,
 ) -> Result<MeshPeers, Failure> {
     let told = |error: String| Failure::new(format!("the identity of {} cannot be used: {error}", me.0));
-    let world =
-        World { clock: Arc::new(SystemClock), entropy: Arc::new(SystemEntropy::new()), disk: Arc::new(RealDisk) };
+    let world = World {
+        clock: Arc::new(SystemClock),
+        entropy: Arc::new(SystemEntropy::new()),
+        disk: Arc::new(RealDisk),
+        tasks: Default::default(),
+    };
     let identity = Identity::load(&data.join("pki"), &me, &Lifetimes::default(), SystemClock.now());
     let identity = identity.map_err(|error| told(error.to_string()))?.ok_or_else(|| told("it has none".into()))?;
     let live = LiveIdentity::new(&identity, Revocations::default(), world.clock.clone());

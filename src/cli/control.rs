@@ -240,6 +240,7 @@ mod tests {
             clock: Arc::new(shoal_world::clock::SystemClock),
             entropy: Arc::new(shoal_world::entropy::SeededEntropy::new(1)),
             disk: Arc::new(shoal_world::disk::real::RealDisk),
+            tasks: Default::default(),
         };
         Node(Hollow::new(HollowMachine::new(MachineOptions::default(), world)), Mutex::new(leaving))
     }

@@ -76,8 +76,12 @@ async fn end_all(settings: &NodeSettings) -> Result<(), Failure> {
 }
 
 async fn end_sandboxes(settings: &NodeSettings) -> Result<(), Failure> {
-    let world =
-        World { clock: Arc::new(SystemClock), entropy: Arc::new(SystemEntropy::new()), disk: Arc::new(RealDisk) };
+    let world = World {
+        clock: Arc::new(SystemClock),
+        entropy: Arc::new(SystemEntropy::new()),
+        disk: Arc::new(RealDisk),
+        tasks: Default::default(),
+    };
     let runtime = platform::runtime_of_pods(settings, &world).await?;
     let sandboxes = runtime.sandboxes().await?;
     if sandboxes.is_empty() {

@@ -81,7 +81,8 @@ impl Home {
         let clock = Arc::new(SimClock::new(ORIGIN));
         let disk = SimDisk::new(seed);
         let entropy = Arc::new(SeededEntropy::new(seed));
-        let world = World { clock: clock.clone(), entropy: entropy.clone(), disk: disk.boot() };
+        let world =
+            World { clock: clock.clone(), entropy: entropy.clone(), disk: disk.boot(), tasks: Default::default() };
         let spread = |most: u64| (Duration::from_millis(1), Duration::from_millis(most));
         let options = MachineOptions {
             pull_latency: spread(500),
@@ -116,7 +117,12 @@ impl Home {
 
     /// Starts a node on what the last one left. `None` where a fault (a failed sync at start) already stopped it.
     pub async fn start(&self) -> Result<Option<Started>, String> {
-        let world = World { clock: self.clock.clone(), entropy: self.entropy.clone(), disk: self.disk.boot() };
+        let world = World {
+            clock: self.clock.clone(),
+            entropy: self.entropy.clone(),
+            disk: self.disk.boot(),
+            tasks: Default::default(),
+        };
         let options = StoreOptions {
             driver: Driver::Task,
             segment_bytes: SEGMENT_BYTES,

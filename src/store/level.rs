@@ -8,7 +8,7 @@ use super::raft::LogCommand;
 use super::{Error, Store};
 
 /// The level of this release; 1 is the first that has one.
-pub const OWN: u32 = SIDE_STORES;
+pub const OWN: u32 = FAILURE_POLICY;
 /// From here on the state has a running digest; see [`super::digest`].
 pub const DIGEST: u32 = 2;
 /// From here on transactions may expect [`Expect::NotTerminating`](super::Expect::NotTerminating).
@@ -21,6 +21,8 @@ pub const WORKERS: u32 = 5;
 pub const SIDE_STORES: u32 = 6;
 /// From here on transactions may charge a budget; see [`OpAction::Disrupt`](super::OpAction::Disrupt).
 pub const DISRUPT: u32 = 6;
+/// From here on only pods that opt in are fenced; see `docs/FAILURES.md`.
+pub const FAILURE_POLICY: u32 = 7;
 
 /// What this process can do. Builds for tests may be told of less: an older release then meets a newer cluster.
 pub fn able() -> u32 {

@@ -34,7 +34,12 @@ use shoal_world::entropy::{Rng, SeededEntropy, SystemEntropy};
 const PODS: ResourceId = ResourceId::new("", "pods");
 
 fn world() -> World {
-    World { clock: Arc::new(SystemClock), entropy: Arc::new(SystemEntropy::new()), disk: Arc::new(RealDisk) }
+    World {
+        clock: Arc::new(SystemClock),
+        entropy: Arc::new(SystemEntropy::new()),
+        disk: Arc::new(RealDisk),
+        tasks: Default::default(),
+    }
 }
 
 async fn open(dir: &Path) -> Store {
@@ -83,7 +88,12 @@ async fn a_commit_is_readable_watched_and_there_after_a_restart() {
 /// No two lives on a disk draw the same numbers.
 fn simulated(disk: &SimDisk, seed: u64) -> World {
     let seed = seed + (disk.changes() << 20);
-    World { clock: Arc::new(SystemClock), entropy: Arc::new(SeededEntropy::new(seed)), disk: disk.boot() }
+    World {
+        clock: Arc::new(SystemClock),
+        entropy: Arc::new(SeededEntropy::new(seed)),
+        disk: disk.boot(),
+        tasks: Default::default(),
+    }
 }
 
 fn small(driver: Driver) -> StoreOptions {

@@ -24,8 +24,12 @@ const KINDS: [(ResourceId, &str); 4] =
     [(id::NODES, "Node"), (id::PODS, "Pod"), (id::SECRETS, "Secret"), (id::CONFIG_MAPS, "ConfigMap")];
 
 async fn open(dir: &Path) -> Store {
-    let world =
-        World { clock: Arc::new(SystemClock), entropy: Arc::new(SystemEntropy::new()), disk: Arc::new(RealDisk) };
+    let world = World {
+        clock: Arc::new(SystemClock),
+        entropy: Arc::new(SystemEntropy::new()),
+        disk: Arc::new(RealDisk),
+        tasks: Default::default(),
+    };
     Store::open(StoreOptions::new(dir, "n1"), world).await.unwrap()
 }
 

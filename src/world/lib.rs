@@ -5,6 +5,7 @@ pub mod clock;
 pub mod disk;
 pub mod entropy;
 pub mod mutant;
+pub mod task;
 
 use std::sync::Arc;
 
@@ -17,4 +18,6 @@ pub struct World {
     pub entropy: Arc<dyn entropy::Entropy>,
     /// Files of the store.
     pub disk: Arc<dyn disk::Disk>,
+    /// The supervised tasks of this node process.
+    pub tasks: task::Tasks,
 }

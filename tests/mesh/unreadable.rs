@@ -28,8 +28,12 @@ const BROKEN: [(ResourceId, &str, &str); 7] = [
 
 /// Writes into the store of a node that does not run.
 fn plant(store: &Path) {
-    let world =
-        World { clock: Arc::new(SystemClock), entropy: Arc::new(SystemEntropy::new()), disk: Arc::new(RealDisk) };
+    let world = World {
+        clock: Arc::new(SystemClock),
+        entropy: Arc::new(SystemEntropy::new()),
+        disk: Arc::new(RealDisk),
+        tasks: Default::default(),
+    };
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     runtime.block_on(async {
         let key_file = Some(store.with_file_name("pki/store.keys"));

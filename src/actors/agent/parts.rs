@@ -137,6 +137,8 @@ pub struct AgentServices {
     pub quorum: Arc<dyn Quorum>,
     /// Whether the machine shuts down.
     pub shutdown: Arc<MachineShutdown>,
+    /// Supervises the agent's loops.
+    pub tasks: shoal_world::task::Tasks,
 }
 
 /// Whoever can say that this node has not been given up.

@@ -151,6 +151,7 @@ mod tests {
             clock: Arc::new(VirtualClock::starting_at(Timestamp(0))),
             entropy: Arc::new(SeededEntropy::new(1)),
             disk: shoal_world::disk::sim::SimDisk::new(1).boot(),
+            tasks: Default::default(),
         };
         let options = MachineOptions {
             pull_latency: (Duration::from_hours(1), Duration::from_hours(1)),

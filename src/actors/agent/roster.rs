@@ -19,7 +19,6 @@ use super::parts::AgentServices;
 use super::pod::{self, PodSupervisor};
 use super::unreadable::Unreadable;
 use super::{Message, follow, node, orphans, pressure, shutdown};
-use crate::tree::{FailureCount, RestartDecision, policy};
 use permissions::tolerated;
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
@@ -28,6 +27,7 @@ use shoal_plan::cluster::fencing::PodPermission;
 use shoal_plan::cluster::pressure::Scarcity;
 use shoal_store::watch::Batch;
 use shoal_store::{Change, ChangeKind};
+use shoal_world::task::RestartBackoff;
 
 /// How often the node object is compared with the node.
 const SYNC_EVERY: Duration = Duration::from_secs(10);
@@ -63,7 +63,7 @@ struct Entry {
     // When its end was last put off.
     held: Option<Instant>,
     actor: Option<ActorRef<pod::PodMessage>>,
-    history: FailureCount,
+    history: RestartBackoff,
     since: Instant,
     cause: u64,
 }
@@ -201,7 +201,7 @@ impl Roster {
             fenced: PodPermission::Run,
             held: None,
             actor: None,
-            history: FailureCount::default(),
+            history: RestartBackoff::default(),
             since: Instant::now(),
             cause,
         };
@@ -308,10 +308,7 @@ impl Roster {
     fn again(&mut self, uid: &str, reason: &str) {
         let Some(entry) = self.pods.get_mut(uid) else { return };
         entry.actor = None;
-        let RestartDecision::RestartAfter(wait) = entry.history.failed(policy("agent/pod"), entry.since.elapsed())
-        else {
-            return;
-        };
+        let wait = entry.history.next_delay(entry.since.elapsed());
         tracing::error!(pod = %entry.object.key, reason, wait_ms = wait.as_millis(), "a pod's supervisor failed");
         let (myself, uid) = (self.myself.clone(), uid.to_owned());
         self.tasks.spawn(async move {

@@ -53,12 +53,14 @@ impl Bench {
             clock: clock.clone(),
             entropy: Arc::new(SeededEntropy::new(1)),
             disk: shoal_world::disk::sim::SimDisk::new(1).boot(),
+            tasks: Default::default(),
         };
         let machine = HollowMachine::new(options, world);
         let runtime = Hollow::new(Arc::clone(&machine));
         let api = FakeApi::new();
         let (prober, volumes) = (HollowProber::new(), HollowVolumes::new());
         let parts = AgentServices {
+            tasks: world.tasks.clone(),
             node: Arc::new(settings()),
             clock,
             runtime: runtime.clone(),

@@ -167,6 +167,7 @@ mod tests {
             clock: Arc::new(shoal_world::clock::SystemClock),
             entropy: Arc::new(shoal_world::entropy::SeededEntropy::new(1)),
             disk: Arc::new(shoal_world::disk::real::RealDisk),
+            tasks: Default::default(),
         };
         let store = Store::open(StoreOptions::new(dir.path().join("s"), "n1"), world).await.unwrap();
         let put = |name: String| {

@@ -6,7 +6,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::FutureExt;
@@ -18,7 +17,6 @@ use super::report::Board;
 use super::{Control, ControlActor, Metrics};
 use crate::executor::{Executor, Fenced};
 use crate::supervisor::Child;
-use crate::tree::{FailureCount, RestartDecision, policy};
 use shoal_api::registry::Registry;
 use shoal_model::Epoch;
 use shoal_plan::cluster::placement;
@@ -26,6 +24,7 @@ use shoal_plan::{Controller, Follows};
 use shoal_store::Fence;
 use shoal_view::{ObjectCache, Subscription};
 use shoal_world::World;
+use shoal_world::task::RestartBackoff;
 
 /// Name in the tree, and of the writes about placements.
 pub const NAME: &str = "control";
@@ -73,7 +72,7 @@ pub struct HostState {
 struct Hosted {
     epoch: Epoch,
     cell: Option<ActorCell>,
-    history: FailureCount,
+    history: RestartBackoff,
     since: Instant,
 }
 
@@ -84,7 +83,7 @@ impl Host {
             let parts = Arc::clone(&parts);
             async move { Ok(Actor::spawn_linked(None, Self, parts, parent).await?.0.get_cell()) }.boxed()
         };
-        Child { name: NAME.into(), start: Box::new(start) }
+        Child::actor(NAME, Box::new(start))
     }
 }
 
@@ -156,7 +155,7 @@ impl HostState {
         gone.iter().for_each(|actor| self.stop(actor));
         for (actor, epoch) in here {
             if !self.actors.contains_key(&actor) {
-                let hosted = Hosted { epoch, cell: None, history: FailureCount::default(), since: Instant::now() };
+                let hosted = Hosted { epoch, cell: None, history: RestartBackoff::default(), since: Instant::now() };
                 self.actors.insert(actor.clone(), hosted);
                 self.start(&actor, epoch, myself).await;
             }
@@ -219,10 +218,7 @@ impl HostState {
     async fn again(&mut self, actor: &str, reason: &str, myself: &ActorRef<HostMessage>) {
         let Some(hosted) = self.actors.get_mut(actor) else { return };
         hosted.cell = None;
-        let wait = match hosted.history.failed(policy("control/*"), hosted.since.elapsed()) {
-            RestartDecision::RestartAfter(wait) => wait,
-            RestartDecision::End => Duration::from_secs(10),
-        };
+        let wait = hosted.history.next_delay(hosted.since.elapsed());
         let (epoch, failures) = (hosted.epoch, hosted.history.failures());
         tracing::error!(actor, reason, failures, wait_ms = wait.as_millis(), "a control actor failed; restarting it");
         let name = actor.to_owned();

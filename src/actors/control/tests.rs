@@ -144,6 +144,7 @@ async fn start_with(controller: Arc<dyn Controller>) -> (Arc<LateApi>, Metrics, 
         clock: Arc::new(VirtualClock::starting_at(Timestamp(0))),
         entropy: Arc::new(SeededEntropy::new(1)),
         disk: SimDisk::new(1).boot(),
+        tasks: Default::default(),
     };
     let metrics = Metrics::default();
     let door = Arc::new(Door(Arc::clone(&api)));

@@ -254,7 +254,12 @@ async fn catch_up(store: &Store, place: &NodeMembership, settings: &NodeSettings
 }
 
 fn world() -> World {
-    World { clock: clock(), entropy: Arc::new(SystemEntropy::new()), disk: Arc::new(RealDisk) }
+    World {
+        clock: clock(),
+        entropy: Arc::new(SystemEntropy::new()),
+        disk: Arc::new(RealDisk),
+        tasks: Default::default(),
+    }
 }
 
 /// Builds for tests may be told to be some days off.
@@ -378,7 +383,7 @@ fn relieve(store: &Store, slow_disk: Duration) -> Child {
 fn serve(listeners: Listeners, service: &Arc<Service>) -> Child {
     let listeners = Arc::new(parking_lot::Mutex::new(Some(listeners)));
     let service = service.clone();
-    Task::child("api", move || {
+    Task::essential("api", move || {
         let (listeners, service) = (listeners.lock().take(), service.clone());
         async move {
             let listeners = listeners.ok_or("the listeners have ended")?;

@@ -125,8 +125,12 @@ impl NodeGateway for Nowhere {
 impl TestApi {
     pub async fn start() -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let world =
-            World { clock: Arc::new(SystemClock), entropy: Arc::new(SeededEntropy::new(7)), disk: Arc::new(RealDisk) };
+        let world = World {
+            clock: Arc::new(SystemClock),
+            entropy: Arc::new(SeededEntropy::new(7)),
+            disk: Arc::new(RealDisk),
+            tasks: Default::default(),
+        };
         let store = Store::open(StoreOptions::new(dir.path(), "n1"), world.clone()).await.unwrap();
         store.raise_level().await.unwrap();
         let objects = Arc::<ObjectCache>::default();

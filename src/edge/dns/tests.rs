@@ -51,8 +51,12 @@ fn shop() -> Services {
 async fn start(at: SocketAddr, domain: &str, servers: &str, dir: &tempfile::TempDir) -> (SocketAddr, JoinHandle<()>) {
     let resolv_conf = dir.path().join(format!("{domain}.conf"));
     std::fs::write(&resolv_conf, servers).unwrap();
-    let world =
-        World { clock: Arc::new(SystemClock), entropy: Arc::new(SystemEntropy::new()), disk: Arc::new(RealDisk) };
+    let world = World {
+        clock: Arc::new(SystemClock),
+        entropy: Arc::new(SystemEntropy::new()),
+        disk: Arc::new(RealDisk),
+        tasks: Default::default(),
+    };
     let options =
         DnsOptions { domain: domain.into(), clients: "10.244.0.0/16".parse().unwrap(), resolv_conf, own: Vec::new() };
     let services = Arc::new(shop());

@@ -175,6 +175,7 @@ impl World3 {
                 clock: Arc::new(VirtualClock::starting_at(Timestamp::default())),
                 entropy: Arc::new(SeededEntropy::new(generation)),
                 disk: Arc::new(RealDisk),
+                tasks: Default::default(),
             },
         });
         let mut tasks = JoinSet::new();

@@ -16,6 +16,7 @@ fn machine() -> Arc<HollowMachine> {
         clock: Arc::new(VirtualClock::starting_at(Timestamp(0))),
         entropy: Arc::new(SeededEntropy::new(7)),
         disk: shoal_world::disk::sim::SimDisk::new(7).boot(),
+        tasks: Default::default(),
     };
     let start_latency = (Duration::from_millis(10), Duration::from_millis(20));
     HollowMachine::new(MachineOptions { start_latency, ..MachineOptions::default() }, world)

@@ -97,7 +97,7 @@ impl Fleet {
         let machine = Machine::start(seed, Arc::clone(&site.clock), at).map_err(|error| error.to_string())?;
         self.net.boot(slot, site.at, site.life, site.papers.clone(), Arc::clone(&site.clock));
         let entropy = Arc::new(SeededEntropy::new(seed));
-        let world = World { clock: site.clock.clone(), entropy, disk: site.disk.boot() };
+        let world = World { clock: site.clock.clone(), entropy, disk: site.disk.boot(), tasks: Default::default() };
         let (parts, view) = (parts(site, &self.net, peers, world.clone()), ProcessView::default());
         let exports = parts.exports.clone();
         let keys = machine.inside(|| {

@@ -19,7 +19,12 @@ const IMAGE: &str = "app";
 
 fn machine() -> Arc<HollowMachine> {
     let clock = Arc::new(VirtualClock::starting_at(Timestamp(0)));
-    let world = World { clock, entropy: Arc::new(SeededEntropy::new(7)), disk: SimDisk::new(7).boot() };
+    let world = World {
+        clock,
+        entropy: Arc::new(SeededEntropy::new(7)),
+        disk: SimDisk::new(7).boot(),
+        tasks: Default::default(),
+    };
     HollowMachine::new(MachineOptions::default(), world)
 }
 

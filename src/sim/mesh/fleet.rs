@@ -295,6 +295,7 @@ fn parts(site: &Site, net: &SimNet, seed: u64) -> MeshParts {
             clock: site.clock.clone(),
             entropy: Arc::new(SeededEntropy::new(seed)),
             disk: SimDisk::new(seed).boot(),
+            tasks: Default::default(),
         },
     }
 }

@@ -66,6 +66,7 @@ fn share(core: &Core, keys: &KeyHolder, world: &World) -> Vec<Child> {
         holds_key: Arc::new(AtomicBool::new(true)),
     };
     let liveness = Liveness {
+        edge: Arc::new(shoal_actors::edge_probe::NoEdge),
         store,
         view: mesh.view(),
         cache: core.cache.clone(),

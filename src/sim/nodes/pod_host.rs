@@ -62,7 +62,12 @@ impl PodHost {
         let disk = SimDisk::new(seed).boot();
         let machine = HollowMachine::new(
             options,
-            World { clock: Arc::new(SteadyClock(clock)), entropy: Arc::new(SeededEntropy::new(seed)), disk },
+            World {
+                clock: Arc::new(SteadyClock(clock)),
+                entropy: Arc::new(SeededEntropy::new(seed)),
+                disk,
+                tasks: Default::default(),
+            },
         );
         Self { storage, slot, machine, volumes: HollowVolumes::new() }
     }

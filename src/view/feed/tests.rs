@@ -18,7 +18,12 @@ use shoal_world::disk::sim::SimDisk;
 use shoal_world::entropy::{Rng, SeededEntropy};
 
 async fn open(disk: &SimDisk, raft_id: u64) -> Store {
-    let world = World { clock: Arc::new(SystemClock), entropy: Arc::new(SeededEntropy::new(1)), disk: disk.boot() };
+    let world = World {
+        clock: Arc::new(SystemClock),
+        entropy: Arc::new(SeededEntropy::new(1)),
+        disk: disk.boot(),
+        tasks: Default::default(),
+    };
     let role = if raft_id == WORKER { Role::Join } else { Role::Found };
     let options = StoreOptions::new(Path::new("/data"), "n");
     let options = StoreOptions { raft_id, role, driver: Driver::Task, segment_bytes: 1 << 16, ..options };

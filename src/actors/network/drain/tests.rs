@@ -41,7 +41,12 @@ impl Handler<ServiceRulesReached> for Rules {
 
 fn world(seed: u64) -> World {
     let clock = Arc::new(VirtualClock::starting_at(Timestamp(1_000_000)));
-    World { clock, entropy: Arc::new(SeededEntropy::new(seed)), disk: SimDisk::new(seed).boot() }
+    World {
+        clock,
+        entropy: Arc::new(SeededEntropy::new(seed)),
+        disk: SimDisk::new(seed).boot(),
+        tasks: Default::default(),
+    }
 }
 
 fn node(network: &MemoryNetwork, nth: u8) -> Mesh {

@@ -235,6 +235,7 @@ impl ClusterServices<'_> {
         };
         let key = store_key::child(store.clone(), self.settings.store.key_lifetime, self.world.clone());
         let liveness = Liveness {
+            edge: Arc::new(crate::edge_probe::NoEdge),
             store,
             view: body.mesh.view(),
             cache: core.cache.clone(),

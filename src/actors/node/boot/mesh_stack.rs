@@ -98,7 +98,7 @@ fn spawn(endpoint: Endpoint, task: MeshTask, door: Arc<JoinEndpoint>, gossip: Me
 /// The tasks as the child `mesh` of a supervisor: started before it, so that a restart can only mean the end.
 pub fn child(tasks: JoinSet<String>) -> Child {
     let tasks = Arc::new(Mutex::new(Some(tasks)));
-    Task::child("mesh", move || {
+    Task::essential("mesh", move || {
         let tasks = tasks.lock().take();
         async move {
             let mut tasks = tasks.ok_or("the mesh has ended")?;

@@ -13,6 +13,7 @@ fn world() -> World {
         clock: Arc::new(VirtualClock::starting_at(NOW)),
         entropy: Arc::new(SeededEntropy::new(1)),
         disk: Arc::new(RealDisk),
+        tasks: Default::default(),
     }
 }
 

@@ -173,6 +173,7 @@ impl Node {
                 clock: Arc::new(VirtualClock::starting_at(Timestamp::default())),
                 entropy: Arc::new(SeededEntropy::new(u64::from(name.as_bytes()[0]))),
                 disk: Arc::new(RealDisk),
+                tasks: Default::default(),
             },
         });
         let mut tasks = JoinSet::new();
