@@ -27,9 +27,9 @@ soak: tools ## What takes hours: chaos, fresh seeds and fuzzing (SOAK_SECONDS, 6
 check: ## What to run while editing
 	$(CARGO) check --locked --workspace --all-targets
 
-lint: ## Formatting and lints
-	$(CARGO) fmt --all --check
-	$(CARGO) clippy --locked --workspace --exclude shoal-fuzz -- -D warnings
+lint: ## rustfmt, clippy and shellcheck on new files; checks that the default features, benches and fuzz targets compile
+	scripts/tools lint
+	scripts/lint
 
 tools: ## System packages, where they are missing
 	scripts/tools

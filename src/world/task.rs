@@ -84,7 +84,7 @@ impl Tasks {
     where
         F: Future<Output = Result<(), TaskError>> + Send + 'static,
     {
-        TaskHandle(Some(spawn_bounded(self.run(name, policy, make))))
+        TaskHandle(Some(spawn_bounded(self.run::<String, _, _>(name.into(), policy, make))))
     }
 
     /// Spawns a task that cannot be restarted: an error or a panic ends the node process.
