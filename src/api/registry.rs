@@ -3,8 +3,10 @@
 //! A write goes: decode checks, defaults, strategy, admission, validation, encoding, one transaction. Rooms: `create`,
 //! `update` (and patch), `apply` (and who manages which fields), `delete`, `read`, `select`, `selector_index`, `watch`, `hub` (who is woken for which), `renewal` (of nodes'
 //! leases), `subresource`, `eviction`, `execute` (planned commands), `event`, `encode`, `unreadable` (those that cannot be decoded).
+//! `barrier` makes responses that no commit produced linearizable.
 
 mod apply;
+mod barrier;
 mod create;
 mod definition;
 mod delete;
@@ -37,12 +39,13 @@ use super::admission::{AdmissionChain, Attempt, Operation};
 use super::identity::Identity;
 use shoal_kube::catalog::{Catalog, SharedCatalog};
 use shoal_kube::default;
-use shoal_kube::resource::Resource;
+use shoal_kube::resource::{Resource, id};
 use shoal_kube::status::{Reason, Status};
 use shoal_kube::strategy::Stamp;
 use shoal_model::id::name_suffix;
 use shoal_model::{ObjectKey, Revision, Uid};
-use shoal_store::{self as store, Fence, Op, Record, ResourceStore, Store, Txn};
+use shoal_plan::cluster::restore;
+use shoal_store::{self as store, Expect, Fence, Op, OpAction, Record, ResourceStore, Store, Txn};
 use shoal_world::World;
 
 /// How often a write that lost a race is made again before the caller hears of it.
@@ -57,12 +60,14 @@ pub struct Caller {
     pub cause: u64,
     /// The epoch that a control actor writes under.
     pub fence: Option<Fence>,
+    /// Whether the caller's writes are rejected while a restore is in progress. Set for controllers' plans.
+    pub pauses_for_restore: bool,
 }
 
 impl Caller {
     /// A caller without a fence.
     pub fn new(identity: Identity, cause: u64) -> Self {
-        Self { identity, cause, fence: None }
+        Self { identity, cause, fence: None, pauses_for_restore: false }
     }
 }
 
@@ -95,6 +100,7 @@ impl Registry {
     /// Serves what is in `store` and `catalog`; every write passes `admission`.
     pub fn new(store: Store, world: World, admission: AdmissionChain, catalog: Arc<SharedCatalog>) -> Arc<Self> {
         let leases = renewal::NodeLeases::new(store.clone(), world.clone());
+        let hub = Arc::new(hub::WatchHub::new(world.tasks.clone()));
         Arc::new(Self {
             store,
             world,
@@ -102,7 +108,7 @@ impl Registry {
             told: event::EventCorrelator::default(),
             leases,
             catalog,
-            hub: Arc::default(),
+            hub,
             selector_index: selector_index::SelectorIndex::default(),
         })
     }
@@ -129,7 +135,8 @@ impl Registry {
 
     /// Clock and randomness.
     pub fn world(&self) -> &World {
-        &self.world, tasks: Default::default() }
+        &self.world
+    }
 
     /// What a write is stamped with; `suffix` completes a name that is to be made.
     fn stamp<'a>(&self, caller: &'a Caller, suffix: &'a str) -> Stamp<'a> {
@@ -172,26 +179,11 @@ impl Registry {
         self.admission.validate(&attempt, object).await
     }
 
-    /// Makes a write again that was refused for what this replica has, where that turns out to be old: a client may have
-    /// seen something newer on another node. A leader asks too: it may have been replaced and not know it yet.
-    async fn unless_behind<T, F>(&self, resource: &Resource, write: impl Fn() -> F) -> Result<T, Status>
-    where
-        F: Future<Output = Result<T, Status>>,
-    {
-        let known = self.store_of(resource).revision();
-        let refused = match write().await {
-            Err(status) if matches!(status.code, 404 | 409) => status,
-            settled => return settled,
-        };
-        match self.store_of(resource).barrier().await {
-            Ok(newest) if newest > known => write().await,
-            Ok(_) => Err(refused),
-            // Nobody here knows whether the reason still holds.
-            Err(error) => Err(store_failure(&error)),
+    async fn commit(&self, caller: &Caller, resource: &Resource, mut ops: Vec<Op>) -> Result<Revision, store::Error> {
+        // A plan made before a restore began must not commit during it, even through a replica that lags.
+        if caller.pauses_for_restore && resource.storage() != id::EVENTS {
+            ops.push(Op { key: restore::mark_key(), expect: Expect::Absent, action: OpAction::Check });
         }
-    }
-
-    async fn commit(&self, caller: &Caller, resource: &Resource, ops: Vec<Op>) -> Result<Revision, store::Error> {
         let txn = Txn { ops, fence: caller.fence.clone(), cause: caller.cause };
         self.store_of(resource).commit(txn).await.map(|outcome| outcome.revision)
     }
@@ -263,7 +255,7 @@ pub fn store_failure(error: &store::Error) -> Status {
             let (group, plural) = key.group_plural();
             Status::conflict(group, plural, &key.name, MODIFIED)
         }
-        store::Error::Fenced => Status::new(Reason::Conflict, error.to_string()),
+        store::Error::Fenced | store::Error::NoLiveMajority { .. } => Status::new(Reason::Conflict, error.to_string()),
         store::Error::Compacted { .. } => Status::expired("The resourceVersion for the provided list is too old."),
         store::Error::Future { .. } => too_large(&error.to_string()),
         store::Error::Busy => {

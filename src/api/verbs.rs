@@ -93,7 +93,8 @@ async fn authorize_creation(service: &Service, caller: &Caller, place: &Resource
     if place.subresource.is_some() || service.authorizer.allows(&action) {
         return Ok(());
     }
-    match service.registry.get(place, None).await {
+    service.registry.barrier(place.resource).await?;
+    match service.registry.get(place, Some(0)).await {
         Err(status) if status.reason == Reason::NotFound => authz::check(&*service.authorizer, &action),
         found => found.map(drop),
     }

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use serde_json::Value;
 
+use super::barrier::Evaluated;
 use super::encode::{Encoded, encode};
 use super::{Caller, MAX_ATTEMPTS, Registry, ResourceRef, Written, parse, store_failure};
 use crate::admission::Operation;
@@ -11,10 +12,10 @@ use crate::body_type::check_object;
 use crate::options::WriteOptions;
 use shoal_kube::json::text;
 use shoal_kube::managed::{self, Writer};
-use shoal_kube::resource::{Resource, id};
+use shoal_kube::resource::Resource;
 use shoal_kube::status::Status;
 use shoal_kube::{default, no_effect, strategy, validate};
-use shoal_model::{ObjectKey, ResourceName, Revision};
+use shoal_model::{ResourceName, Revision};
 use shoal_store::{self as store, Expect, Op, OpAction};
 
 struct Prepared {
@@ -34,7 +35,18 @@ impl Registry {
         body: Value,
         options: &'a WriteOptions,
     ) -> BoxFuture<'a, Result<Written, Status>> {
-        Box::pin(self.create_here(caller, resource, namespace, body, options))
+        Box::pin(async move {
+            let warnings = check_object(resource, &body, options.field_validation, &options.duplicates)?;
+            if resource.conversion.is_some() {
+                validate::as_written(resource, None, &body)?;
+            }
+            let create = || async {
+                self.create_here(caller, resource, namespace, body.clone(), options).await.map(Evaluated::Decided)
+            };
+            let written =
+                self.linearized(&ResourceRef::object(resource, namespace, ""), options.dry_run, create).await?;
+            Ok(Written { warnings: [warnings, written.warnings].concat(), ..written })
+        })
     }
 
     async fn create_here(
@@ -45,15 +57,10 @@ impl Registry {
         body: Value,
         options: &WriteOptions,
     ) -> Result<Written, Status> {
-        let mut warnings = check_object(resource, &body, options.field_validation, &options.duplicates)?;
-        if resource.conversion.is_some() {
-            validate::as_written(resource, None, &body)?;
-        }
         let row = resource.stored_row();
         let mut body = resource.to_storage(body);
-        warnings.extend(strategy::merge_owners(&mut body));
+        let warnings: Vec<String> = strategy::merge_owners(&mut body).into_iter().collect();
         default::apply(row, &mut body);
-        self.look_for_namespace(resource, namespace).await?;
         let generated = text(&body, "/metadata/name").is_empty() && !text(&body, "/metadata/generateName").is_empty();
         let version = resource.api_version();
         let writer = self.writer(caller, None, &version, options);
@@ -93,15 +100,6 @@ impl Registry {
             status.message = format!("object is being deleted: {}", status.message);
         }
         status
-    }
-
-    /// A namespace that this replica does not have may have been made through another one just now.
-    async fn look_for_namespace(&self, resource: &Resource, namespace: &str) -> Result<(), Status> {
-        let key = ObjectKey::new(id::NAMESPACES, "", namespace);
-        if resource.namespaced && self.store.get(&key).is_none() {
-            self.store.barrier().await.map_err(|error| store_failure(&error))?;
-        }
-        Ok(())
     }
 
     async fn prepare(

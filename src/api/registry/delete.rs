@@ -4,6 +4,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use serde_json::{Value, json};
 
+use super::barrier::Evaluated;
 use super::encode::{at_revision, encode};
 use super::unreadable::stand_in;
 use super::update::{shown, unencodable};
@@ -31,7 +32,7 @@ pub struct Deleted {
 }
 
 enum Step {
-    Done(Deleted),
+    Done(Evaluated<Deleted>),
     LostRace,
 }
 
@@ -43,7 +44,7 @@ impl Registry {
         place: &'a ResourceRef<'a>,
         options: &'a DeleteOptions,
     ) -> BoxFuture<'a, Result<Deleted, Status>> {
-        Box::pin(self.unless_behind(place.resource, move || self.delete_here(caller, place, options)))
+        Box::pin(self.linearized(place, options.dry_run, move || self.delete_here(caller, place, options)))
     }
 
     async fn delete_here(
@@ -51,7 +52,7 @@ impl Registry {
         caller: &Caller,
         place: &ResourceRef<'_>,
         options: &DeleteOptions,
-    ) -> Result<Deleted, Status> {
+    ) -> Result<Evaluated<Deleted>, Status> {
         for _ in 0..MAX_ATTEMPTS {
             let record = self.stored(place).ok_or_else(|| place.not_found())?;
             if let Step::Done(deleted) = self.delete_version(caller, place, &record, options).await? {
@@ -70,6 +71,8 @@ impl Registry {
         list: &ListOptions,
         options: &DeleteOptions,
     ) -> Result<Vec<Bytes>, Status> {
+        // A list alone may be stale: with `resourceVersion=0`, or without a quorum.
+        self.barrier(resource).await?;
         let listing = self.list(resource, namespace, list).await?;
         let mut items = Vec::with_capacity(listing.records.len());
         // Whether a selector would have chosen what cannot be read, nobody knows.
@@ -106,7 +109,8 @@ impl Registry {
             match strategy::deletion(place.resource, &object, options.grace_seconds, options.propagation) {
                 Deletion::Pending => {
                     let value = face(place.resource, record)?;
-                    return Ok(Step::Done(deleted(place, &object, value, record.modified, false)));
+                    let pending = deleted(place, &object, value, record.modified, false);
+                    return Ok(Step::Done(Evaluated::Unchanged(pending, record.modified)));
                 }
                 Deletion::Now => (true, OpAction::Delete, None),
                 Deletion::Mark(mark) => {
@@ -131,7 +135,7 @@ impl Registry {
             None if !record.is_readable() => Bytes::from(object.to_string()),
             None => last_version(place.resource, record, revision)?,
         };
-        Ok(Step::Done(deleted(place, &object, value, revision, gone)))
+        Ok(Step::Done(Evaluated::Decided(deleted(place, &object, value, revision, gone))))
     }
 }
 

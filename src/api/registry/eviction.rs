@@ -54,7 +54,8 @@ impl Registry {
         place: &ResourceRef<'_>,
         mut deletion: DeleteOptions,
     ) -> Result<(), Status> {
-        let (record, _) = self.get(place, None).await?;
+        self.barrier(place.resource).await?;
+        let record = self.stored(place).ok_or_else(|| place.not_found())?;
         let pod = parse(&record.value)?;
         check_preconditions(place, &pod, &deletion.preconditions)?;
         deletion.preconditions.uid = Some(text(&pod, "/metadata/uid").to_owned());

@@ -7,10 +7,13 @@ use super::{Caller, Registry, ResourceRef, event};
 use crate::authz;
 use crate::options::{DeleteOptions, FieldValidation, PatchKind, Preconditions, WriteOptions};
 use shoal_kube::catalog::Catalog;
+use shoal_kube::kinds::custom_storage;
 use shoal_kube::resource::{Resource, id};
 use shoal_kube::status::{Reason, Status};
 use shoal_model::{ObjectKey, ResourceId, Revision};
-use shoal_plan::Command;
+use shoal_plan::cluster::restore;
+use shoal_plan::controllers::apiextensions::Definitions;
+use shoal_plan::{Command, Controller as _};
 
 impl Registry {
     /// Carries out one command; the revision that it made, `None` where there was nothing to do, and where it is none of the
@@ -23,6 +26,10 @@ impl Registry {
         Box::pin(async move {
             if caller.identity.is_controller() {
                 authz::check(&authz::BuiltIn, &authz::action_of(&caller.identity, &command))?;
+            }
+            check_instance_deletion(caller, &command)?;
+            if caller.pauses_for_restore && self.store.get(&restore::mark_key()).is_some() {
+                return Err(Status::new(Reason::Conflict, "controllers are paused while a restore is in progress"));
             }
             let options = WriteOptions { field_validation: FieldValidation::Ignore, ..WriteOptions::default() };
             let catalog = self.catalog();
@@ -87,6 +94,16 @@ impl Registry {
         };
         Ok(written.revision)
     }
+}
+
+/// The CRD controller may delete any custom resource, which no RBAC rule can express: its role covers all resources.
+fn check_instance_deletion(caller: &Caller, command: &Command) -> Result<(), Status> {
+    let Command::Delete { key, .. } = command else { return Ok(()) };
+    if caller.identity.manager_name() != Definitions.name() || custom_storage(&key.resource).is_some() {
+        return Ok(());
+    }
+    let (group, plural) = key.group_plural();
+    Err(Status::forbidden(group, plural, &key.name, "the CRD controller may delete only custom resources"))
 }
 
 fn writes_event(command: &Command) -> bool {

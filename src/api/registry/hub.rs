@@ -19,13 +19,25 @@ use shoal_model::selector::{Operator, Requirement};
 use shoal_model::{ResourceId, Revision, Scope};
 use shoal_store::watch::Batch;
 use shoal_store::{Change, Error, Record, Store, Watch};
+use shoal_world::task::{RestartPolicy, Tasks};
 
 /// In place of a revision: nothing waits.
 const NOTHING: u64 = u64::MAX;
 
 /// One task follows each resource that somebody selects from.
-#[derive(Default)]
-pub struct WatchHub(Mutex<BTreeMap<HubKey, Arc<Followed>>>);
+pub struct WatchHub {
+    followed: Mutex<BTreeMap<HubKey, Arc<Followed>>>,
+    tasks: Tasks,
+}
+
+/// The task that matches the changes of one resource. When it is dropped, after a panic too, its watches read the store's
+/// history themselves, and the next watch starts a new matcher.
+struct Matcher {
+    hub: Arc<WatchHub>,
+    resource: Arc<Resource>,
+    followed: Arc<Followed>,
+    changes: Watch,
+}
 
 /// A resource and the fields that it offers to selectors: those of a custom one differ by version, and change with its definition.
 type HubKey = (ResourceId, Vec<&'static str>);
@@ -73,6 +85,11 @@ pub struct HubEntry {
 }
 
 impl WatchHub {
+    /// Creates a hub whose matchers run as tasks of `tasks`.
+    pub fn new(tasks: Tasks) -> Self {
+        Self { followed: Mutex::default(), tasks }
+    }
+
     /// Enters a watch; `None` where every change of the resource may concern it.
     ///
     /// # Errors
@@ -85,13 +102,15 @@ impl WatchHub {
         selection: &Selection,
     ) -> Result<Option<HubEntry>, Error> {
         let Some((term, value)) = narrowest(scope, selection) else { return Ok(None) };
-        let mut all = self.0.lock();
+        let mut matcher = None;
+        let mut all = self.followed.lock();
         let followed = match all.get(&key_of(resource)) {
             Some(followed) => Arc::clone(followed),
             None => {
                 let changes = store.watch(Scope::resource(resource.storage(), None), store.revision())?;
                 let followed = Arc::<Followed>::clone(all.entry(key_of(resource)).or_default());
-                tokio::spawn(Arc::clone(self).follow(Arc::clone(resource), Arc::clone(&followed), changes));
+                let (hub, resource) = (Arc::clone(self), Arc::clone(resource));
+                matcher = Some(Matcher { hub, resource, followed: Arc::clone(&followed), changes });
                 followed
             }
         };
@@ -100,26 +119,50 @@ impl WatchHub {
         let mut index = followed.index.lock();
         index.entry(term.clone()).or_default().entry(value.to_owned()).or_default().insert(number, Arc::clone(&inbox));
         drop(index);
+        // Dropping a matcher takes this lock, and a runtime that is shutting down drops it at once.
+        drop(all);
+        if let Some(matcher) = matcher {
+            matcher.spawn(&self.tasks);
+        }
         Ok(Some(HubEntry { followed, place: (term, value.to_owned(), number), inbox, behind: true }))
     }
+}
 
-    /// Matches changes until nobody waits, or the store gives no more.
-    async fn follow(self: Arc<Self>, resource: Arc<Resource>, followed: Arc<Followed>, mut changes: Watch) {
-        loop {
-            let batch = changes.next().await;
-            if let Ok(batch) = &batch {
-                batch.changes.iter().for_each(|change| followed.tell(&resource, change));
-                followed.matched.store(batch.revision.0, SeqCst);
+impl Matcher {
+    fn spawn(self, tasks: &Tasks) {
+        let mut matcher = Some(self);
+        let task = move || {
+            // After a failure the watches no longer depend on the matcher, so the restart has nothing to do.
+            let matcher = matcher.take();
+            async move {
+                if let Some(matcher) = matcher {
+                    matcher.run().await;
+                }
+                Ok(())
             }
-            let mut all = self.0.lock();
-            let index = followed.index.lock();
-            if batch.is_err() || index.is_empty() {
-                all.remove(&key_of(&resource));
-                followed.ended.store(true, SeqCst);
-                index.values().flat_map(BTreeMap::values).flatten().for_each(|(_, inbox)| inbox.wake.notify_one());
+        };
+        tasks.spawn("api/watch-hub", RestartPolicy::OnFailure, task).detach();
+    }
+
+    /// Matches changes until no watch is left or the store's stream ends.
+    async fn run(mut self) {
+        while let Ok(batch) = self.changes.next().await {
+            batch.changes.iter().for_each(|change| self.followed.tell(&self.resource, change));
+            self.followed.matched.store(batch.revision.0, SeqCst);
+            if self.followed.index.lock().is_empty() {
                 return;
             }
         }
+    }
+}
+
+impl Drop for Matcher {
+    fn drop(&mut self) {
+        let mut all = self.hub.followed.lock();
+        all.remove(&key_of(&self.resource));
+        self.followed.ended.store(true, SeqCst);
+        let index = self.followed.index.lock();
+        index.values().flat_map(BTreeMap::values).flatten().for_each(|(_, inbox)| inbox.wake.notify_one());
     }
 }
 

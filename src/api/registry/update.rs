@@ -6,6 +6,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use serde_json::{Map, Value};
 
+use super::barrier::Evaluated;
 use super::encode::{self, Encoded, encode};
 use super::unreadable::stand_in;
 use super::{Caller, MAX_ATTEMPTS, MODIFIED, Registry, ResourceRef, Written, face, parse, store_failure};
@@ -40,7 +41,7 @@ pub(super) enum Modification<'a> {
 }
 
 enum Step {
-    Done(Written),
+    Done(Evaluated<Written>),
     LostRace,
 }
 
@@ -56,15 +57,21 @@ impl Registry {
         let mut warnings = check_object(place.resource, &body, options.field_validation, &options.duplicates)?;
         check_name(place, &body)?;
         let creates = place.resource.strategy.create_on_update && place.subresource.is_none();
-        if creates && self.stored(place).is_none() {
-            let created = self.create(caller, place.resource, place.namespace, unborn(place, &body)?, options).await;
-            // It may exist without this replica knowing it yet.
-            if !created.as_ref().is_err_and(|status| status.reason == Reason::AlreadyExists) {
-                return created;
-            }
-        }
         let body = place.resource.to_storage(body);
-        let mut written = self.change(caller, place, &Modification::Replace(&body), options).await?;
+        let replace = Modification::Replace(&body);
+        let mut written = match self.change(caller, place, &replace, options).await {
+            Err(status) if creates && status.reason == Reason::NotFound => {
+                let new = unborn(place, &place.resource.to_shown(body.clone()))?;
+                match self.create(caller, place.resource, place.namespace, new, options).await {
+                    // Another client created it first.
+                    Err(status) if status.reason == Reason::AlreadyExists => {
+                        self.change(caller, place, &replace, options).await?
+                    }
+                    created => return created,
+                }
+            }
+            changed => changed?,
+        };
         written.warnings.append(&mut warnings);
         Ok(written)
     }
@@ -88,7 +95,7 @@ impl Registry {
         change: &'a Modification<'a>,
         options: &'a WriteOptions,
     ) -> BoxFuture<'a, Result<Written, Status>> {
-        Box::pin(self.unless_behind(place.resource, move || self.change_here(caller, place, change, options)))
+        Box::pin(self.linearized(place, options.dry_run, move || self.change_here(caller, place, change, options)))
     }
 
     async fn change_here(
@@ -97,7 +104,7 @@ impl Registry {
         place: &ResourceRef<'_>,
         change: &Modification<'_>,
         options: &WriteOptions,
-    ) -> Result<Written, Status> {
+    ) -> Result<Evaluated<Written>, Status> {
         for _ in 0..MAX_ATTEMPTS {
             let record = self.stored(place).ok_or_else(|| place.not_found())?;
             if let Step::Done(written) = self.attempt(caller, place, &record, change, options).await? {
@@ -146,7 +153,8 @@ impl Registry {
         let ops = self.admission.validate(&admitted, &new).await?;
         if same(&old, &new) && record.is_readable() {
             let value = face(place.resource, record)?;
-            return Ok(Step::Done(Written { value, revision: record.modified, created: false, warnings }));
+            let written = Written { value, revision: record.modified, created: false, warnings };
+            return Ok(Step::Done(Evaluated::Unchanged(written, record.modified)));
         }
         if place.subresource.is_none() {
             warnings.extend(
@@ -199,7 +207,7 @@ fn note_managers(row: &Resource, old: &Value, new: &mut Value, change: &Modifica
 
 fn done(resource: &Resource, encoded: &Encoded, at: Revision, warnings: Vec<String>) -> Result<Step, Status> {
     let value = shown(resource, encoded, at)?;
-    Ok(Step::Done(Written { value, revision: at, created: false, warnings }))
+    Ok(Step::Done(Evaluated::Decided(Written { value, revision: at, created: false, warnings })))
 }
 
 fn apply(

@@ -212,3 +212,19 @@ async fn a_change_is_framed_once_for_all_who_want_it_alike() {
     assert_eq!(frames[0].as_ptr(), frames[1].as_ptr());
     assert_ne!(frames[0], frames[2]);
 }
+
+#[tokio::test]
+async fn a_watch_misses_nothing_when_the_hub_task_panics() {
+    let api = TestApi::start().await;
+    let path = format!("{MAPS}?watch=1&fieldSelector=metadata.name%3Da");
+    let mut watch = api.watch(&path).await;
+    api.ok("POST", MAPS, config_map("a", "1")).await;
+    assert_eq!(story(&watch.take(1).await), ["ADDED a"]);
+    assert!(api.service.registry.world().tasks.inject_panic("api/watch-hub"));
+    api.ok("PUT", &format!("{MAPS}/a"), config_map("a", "2")).await;
+    assert_eq!(story(&watch.take(1).await), ["MODIFIED a"]);
+    let mut later = api.watch(&path).await;
+    api.ok("DELETE", &format!("{MAPS}/a"), Value::Null).await;
+    assert_eq!(story(&watch.take(1).await), ["DELETED a"]);
+    assert_eq!(story(&later.take(2).await), ["ADDED a", "DELETED a"]);
+}
