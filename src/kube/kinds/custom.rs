@@ -7,6 +7,7 @@ use json_patch::jsonptr::PointerBuf;
 use serde_json::{Map, Value, json};
 
 use super::{Fields, Rules};
+use crate::catalog::Catalog;
 use crate::jsonpath::{self, JsonPath};
 use crate::object::Object;
 use crate::print::Printer;
@@ -152,6 +153,13 @@ impl ScalePaths {
     }
 }
 
+/// The storage name of the objects of the CRD `name` (`<plural>.<group>`). `None` if a built-in resource has that name:
+/// such a CRD has no objects.
+pub fn custom_storage(name: &str) -> Option<&str> {
+    let (plural, group) = name.split_once('.')?;
+    Catalog::built_in().by_names(group, plural).is_none().then_some(name)
+}
+
 /// The resources that a CustomResourceDefinition defines, one for each version that is served, the preferred one first.
 /// None before it is established.
 pub fn kinds_of(definition: &Object) -> Vec<Arc<Resource>> {
@@ -160,6 +168,10 @@ pub fn kinds_of(definition: &Object) -> Vec<Arc<Resource>> {
         return Vec::new();
     }
     let Some(spec) = value.get("spec") else { return Vec::new() };
+    let plural = crate::json::text(spec, "/names/plural");
+    if custom_storage(&format!("{plural}.{}", text(spec, "group"))).is_none() {
+        return Vec::new();
+    }
     let versions = spec.get("versions").and_then(Value::as_array);
     let mut versions: Vec<&Value> = versions.into_iter().flatten().collect();
     versions.sort_by_key(|version| std::cmp::Reverse(priority(text(version, "name"))));

@@ -3,7 +3,7 @@
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use serde_json::{Value, json};
 
-use super::custom::{cause, lasting_names};
+use super::custom::{cause, custom_storage, lasting_names};
 use super::{Fields, Rules};
 use crate::default::{existing, items, part, put, put_over_zero};
 use crate::resource::{Resource, Strategy, Subresource};
@@ -156,6 +156,9 @@ fn names_of(object: &Field, group: &Field, names: &Field, found: &mut Causes) {
     let expected = format!("{}.{}", plural.text(), group.text());
     if name.text() != expected {
         found.invalid(&name, "must be spec.names.plural+\".\"+spec.group");
+    }
+    if group.text().contains('.') && custom_storage(&expected).is_none() {
+        found.invalid(&name, "must not be the name of a built-in resource");
     }
     if group.is_empty() {
         found.required(group, "");

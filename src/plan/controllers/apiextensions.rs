@@ -7,7 +7,7 @@ use crate::write::Condition;
 use crate::{Command, Controller, Follows, Plan, Snapshot, write};
 use shoal_kube::catalog::Catalog;
 use shoal_kube::json::{at, list};
-use shoal_kube::kinds::{CLEANUP, is_established};
+use shoal_kube::kinds::{CLEANUP, custom_storage, is_established};
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, Timestamp};
@@ -32,7 +32,7 @@ impl Controller for Definitions {
             let all = snapshot.list(id::CUSTOM_RESOURCE_DEFINITIONS, None).map(|other| &other.key);
             return all.filter(|key| group_of(&key.name) == group).cloned().collect();
         }
-        if !object.key.resource.contains('.') {
+        if custom_storage(&object.key.resource).is_none() {
             return Vec::new();
         }
         let definition = ObjectKey::new(id::CUSTOM_RESOURCE_DEFINITIONS, "", &object.key.resource);
@@ -148,7 +148,8 @@ fn empty(definition: &Object, snapshot: &Snapshot, now: Timestamp) -> Result<Vec
     if !definition.meta.finalizers.iter().flatten().any(|name| name == CLEANUP) {
         return Ok(Vec::new());
     }
-    let objects: Vec<_> = snapshot.stored_under(&definition.key.name).collect();
+    let storage = custom_storage(&definition.key.name);
+    let objects: Vec<_> = storage.into_iter().flat_map(|name| snapshot.stored_under(name)).collect();
     if objects.is_empty() {
         let mut body = definition.value()?;
         if let Some(finalizers) = body.pointer_mut("/metadata/finalizers").and_then(Value::as_array_mut) {

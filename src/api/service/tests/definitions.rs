@@ -230,3 +230,56 @@ async fn a_watch_selects_on_a_field_that_the_version_of_an_earlier_watch_does_no
     api.ok("POST", WIDGETS, widget(json!({ "size": 1 }))).await;
     assert_eq!(red.take(1).await[0]["type"], "ADDED");
 }
+
+#[tokio::test]
+async fn a_definition_named_like_a_built_in_resource_is_rejected_and_a_stored_one_serves_nothing() {
+    use shoal_kube::resource::id;
+    let api = TestApi::start().await;
+    let clashing = |plural: &str, group: &str| {
+        let mut definition = definition();
+        let annotations = json!({ "api-approved.kubernetes.io": "unapproved" });
+        definition["metadata"] = json!({ "name": format!("{plural}.{group}"), "annotations": annotations });
+        definition["spec"]["group"] = group.into();
+        definition["spec"]["names"]["plural"] = plural.into();
+        definition
+    };
+    for row in shoal_kube::catalog::Catalog::built_in().resources().iter().filter(|row| row.id.group.contains('.')) {
+        let reply = api.send("POST", DEFINITIONS, clashing(row.id.plural, row.id.group)).await;
+        assert!(reply.code == 422 && reply.text.contains("name of a built-in resource"), "{}: {reply:?}", row.id);
+    }
+
+    // An older release stored it, and a user marked it as established.
+    let name = "ingresses.networking.k8s.io";
+    let mut stored = clashing("ingresses", "networking.k8s.io");
+    stored["metadata"]["resourceVersion"] = "@".into();
+    stored["metadata"]["uid"] = "u".into();
+    stored["status"] = json!({ "conditions": [{ "type": "Established", "status": "True" }], "storedVersions": ["v1"] });
+    super::unreadable::plant(&api, id::CUSTOM_RESOURCE_DEFINITIONS, "", name, &stored.to_string()).await;
+    assert_eq!(api.send("GET", "/apis/networking.k8s.io/v1beta1/ingresses", Value::Null).await.code, 404);
+    let path = format!("{DEFINITIONS}/{name}");
+    api.ok("DELETE", &path, Value::Null).await;
+    let released = api.patch(&path, "merge-patch", json!({ "metadata": { "finalizers": null } })).await;
+    assert_eq!(released.code, 200, "{released:?}");
+    assert_eq!(api.send("GET", &path, Value::Null).await.code, 404);
+}
+
+#[tokio::test]
+async fn the_definition_controller_deletes_only_custom_resources() {
+    let api = with_widgets().await;
+    let widget = api.ok("POST", WIDGETS, widget(json!({ "size": 1 }))).await;
+    let caller = crate::registry::Caller::new(Identity::controller("customresourcedefinition-controller"), 0);
+    let delete = async |resource: &str, name: &str| {
+        let key = shoal_model::ObjectKey { resource: resource.into(), namespace: "default".into(), name: name.into() };
+        let command =
+            shoal_plan::Command::Delete { key, uid: None, revision: None, propagation: None, grace_seconds: None };
+        api.service
+            .registry
+            .execute(&caller, command)
+            .await
+            .map(|revision| revision.is_some())
+            .map_err(|status| status.code)
+    };
+    assert_eq!(delete("serviceaccounts", "default").await, Err(403));
+    assert_eq!(delete("networkpolicies.networking.k8s.io", "any").await, Err(403));
+    assert_eq!(delete("widgets.shop.example.com", widget["metadata"]["name"].as_str().unwrap()).await, Ok(true));
+}

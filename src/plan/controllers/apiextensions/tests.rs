@@ -63,3 +63,19 @@ fn a_deleted_definition_goes_after_its_objects() {
     cluster.settle(&[&Definitions]);
     assert_eq!(cluster.value(&key), Value::Null);
 }
+
+#[test]
+fn a_definition_named_like_a_built_in_resource_is_deleted_alone() {
+    let mut cluster = TestCluster::new();
+    let mut clashing = definition("networkpolicies", "Clash");
+    clashing["metadata"]["name"] = json!("networkpolicies.networking.k8s.io");
+    clashing["spec"]["group"] = json!("networking.k8s.io");
+    clashing["status"] = json!({ "conditions": [{ "type": "Established", "status": "True" }] });
+    let key = cluster.put(clashing);
+    let metadata = json!({ "name": "kept", "namespace": "default" });
+    cluster.put(json!({ "apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": metadata }));
+    cluster.delete(&key, None, None);
+    cluster.settle(&[&Definitions]);
+    assert_eq!(cluster.value(&key), Value::Null);
+    assert_eq!(cluster.names(id::NETWORK_POLICIES), ["kept"]);
+}
