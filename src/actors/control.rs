@@ -28,6 +28,7 @@ use super::executor::Executor;
 use super::supervisor::Child;
 use shoal_kube::object::DecodeError;
 use shoal_model::{ObjectKey, Revision, Timestamp};
+use shoal_plan::cluster::restore;
 use shoal_plan::fight::Fights;
 use shoal_plan::pace::KeyRateLimiter;
 use shoal_plan::queue::{Due, Queue};
@@ -42,6 +43,8 @@ pub const KEYS_AT_ONCE: usize = 32;
 pub const CACHE_PATIENCE: Duration = Duration::from_secs(10);
 /// Pause before what the cache may lack is asked for again.
 const CATCH_UP_AGAIN: Duration = Duration::from_millis(250);
+/// How often a paused controller with due keys checks whether the restore has finished.
+const RESTORE_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// From this much on, a clock that goes back was set.
 const CLOCK_STEP: Duration = Duration::from_secs(5);
@@ -249,16 +252,27 @@ impl State {
         if self.behind && self.queue.next_due().is_some_and(|at| at <= now) && !self.catch_up().await {
             return;
         }
+        if self.is_paused() {
+            return;
+        }
         let due = self.queue.take_due(self.control.world.clock.now(), self.room());
         if due.is_empty() {
             return;
         }
-        let plans = self.plan(&due);
+        let Some(plans) = self.plan(&due) else {
+            due.into_iter().for_each(|due| self.queue.mark(due.key, due.cause, now));
+            return;
+        };
         for (due, plan) in due.into_iter().zip(plans) {
             if let Some((due, plan)) = self.accept(due, plan) {
                 self.begin(due, plan, myself.clone());
             }
         }
+    }
+
+    /// Whether a restore is in progress. Keys are still marked, and are planned when it has finished.
+    fn is_paused(&self) -> bool {
+        restore::in_progress(&self.control.cache.snapshot())
     }
 
     /// How many more keys may be planned now.
@@ -300,25 +314,28 @@ impl State {
     }
 
     /// Plans from one snapshot. An object that turns out to be unreadable only now is put aside, and all is planned again
-    /// without it: one of them must not stop the others.
-    fn plan(&mut self, due: &[Due]) -> Vec<Result<Plan, DecodeError>> {
+    /// without it: one of them must not stop the others. `None` if a restore has just begun.
+    fn plan(&mut self, due: &[Due]) -> Option<Vec<Result<Plan, DecodeError>>> {
         let keys: Vec<_> = due.iter().map(|due| due.key.clone()).collect();
-        let (mut plans, mut seen) = self.plan_once(&keys);
+        let (mut plans, mut seen) = self.plan_once(&keys)?;
         for _ in 0..MAX_PUT_ASIDE {
             let faults = plans.iter().filter_map(|plan| plan.as_ref().err());
             if faults.filter(|fault| self.control.cache.quarantine(fault, seen)).count() == 0 {
                 break;
             }
-            (plans, seen) = self.plan_once(&keys);
+            (plans, seen) = self.plan_once(&keys)?;
         }
-        plans
+        Some(plans)
     }
 
-    fn plan_once(&mut self, keys: &[ObjectKey]) -> (Vec<Result<Plan, DecodeError>>, Revision) {
+    fn plan_once(&mut self, keys: &[ObjectKey]) -> Option<(Vec<Result<Plan, DecodeError>>, Revision)> {
         let now = self.control.world.clock.now();
         let snapshot = self.control.cache.snapshot();
+        if restore::in_progress(&snapshot) {
+            return None;
+        }
         let plans = self.control.controller.reconcile_batch(keys, &snapshot, now, &mut self.rng);
-        (plans, snapshot.revision())
+        Some((plans, snapshot.revision()))
     }
 
     /// Notes when to look again. A key with an unreadable object stops here, until something about it changes.
@@ -395,7 +412,8 @@ impl State {
         }
         // Without room, the end of a plan is what to wait for.
         let Some(at) = self.queue.next_due().filter(|_| self.room() > 0) else { return };
-        let wait = at.since(self.control.world.clock.now());
+        let shortest = if self.is_paused() { RESTORE_POLL_INTERVAL } else { Duration::ZERO };
+        let wait = at.since(self.control.world.clock.now()).max(shortest);
         if wait.is_zero() {
             let _ = myself.cast(Message::Tick);
         } else {

@@ -22,6 +22,14 @@ pub trait Executor: Send + Sync + 'static {
     /// As a client would see it. A conflict means: plan again from a newer snapshot.
     async fn execute(&self, identity: &str, cause: u64, command: Command) -> Result<Option<Revision>, Status>;
 
+    /// Like [`Executor::execute`], for a command of a controller's plan. It fails with a conflict during a restore.
+    ///
+    /// # Errors
+    /// As [`Executor::execute`].
+    async fn execute_planned(&self, identity: &str, cause: u64, command: Command) -> Result<Option<Revision>, Status> {
+        self.execute(identity, cause, command).await
+    }
+
     /// A revision that no acknowledged write is newer than, whoever made it. Where nobody else writes, the oldest.
     ///
     /// # Errors
@@ -42,6 +50,11 @@ impl Executor for Registry {
         Self::execute(self, &Caller::new(identity_of(identity), cause), command).await
     }
 
+    async fn execute_planned(&self, identity: &str, cause: u64, command: Command) -> Result<Option<Revision>, Status> {
+        let caller = Caller { pauses_for_restore: true, ..Caller::new(identity_of(identity), cause) };
+        Self::execute(self, &caller, command).await
+    }
+
     async fn newest(&self) -> Result<Revision, Status> {
         newest(self).await
     }
@@ -55,10 +68,20 @@ pub struct Fenced {
     pub fence: Fence,
 }
 
+impl Fenced {
+    fn caller(&self, identity: &str, cause: u64) -> Caller {
+        Caller { fence: Some(self.fence.clone()), ..Caller::new(identity_of(identity), cause) }
+    }
+}
+
 #[async_trait]
 impl Executor for Fenced {
     async fn execute(&self, identity: &str, cause: u64, command: Command) -> Result<Option<Revision>, Status> {
-        let caller = Caller { identity: identity_of(identity), cause, fence: Some(self.fence.clone()) };
+        self.registry.execute(&self.caller(identity, cause), command).await
+    }
+
+    async fn execute_planned(&self, identity: &str, cause: u64, command: Command) -> Result<Option<Revision>, Status> {
+        let caller = Caller { pauses_for_restore: true, ..self.caller(identity, cause) };
         self.registry.execute(&caller, command).await
     }
 

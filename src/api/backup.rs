@@ -1,10 +1,18 @@
 //! `/shoal/v1/backup` and `/shoal/v1/restore`: every object as a stream, and raw changes in bounded transactions.
+//!
+//! A client computes the batches of a restore with `plan`; `restore` has the server's steps.
+
+pub mod plan;
+pub mod restore;
+#[cfg(test)]
+mod tests;
 
 use bytes::Bytes;
 use http::Response;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use self::restore::RestoreId;
 use super::answer;
 use super::body::{self, Body};
 use super::registry::encode::{Encoded, encode};
@@ -17,9 +25,9 @@ use shoal_kube::{fuzz, schema};
 use shoal_model::{ObjectKey, Revision};
 use shoal_plan::cluster::restore::may_touch;
 use shoal_store::backup::{Head, chunks};
-use shoal_store::{Expect, Freshness, Op, OpAction, Txn};
+use shoal_store::{Freshness, OpAction};
 
-/// What a change is told about: at most [`Txn::MAX_OPS`] of them in one request, all made or none.
+/// What a change is told about: at most [`plan::BATCH_WRITES`] of them in one request, all made or none.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Batch(pub Vec<RestoreWrite>);
 
@@ -55,30 +63,65 @@ pub struct Restored {
     pub revision: Option<u64>,
     /// Objects that this release cannot decode, each with the reason. They were left out.
     pub left_out: Vec<String>,
+    /// Pods whose names are taken by pods that are now terminating. The client sends them again.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub waiting: Vec<ObjectKey>,
 }
 
-/// Makes the changes of one batch, past admission: what was stored once is stored again, where it can be read.
-pub async fn restore(service: &Service, incoming: Incoming) -> Result<Value, Status> {
-    let bytes = body::read(incoming.body).await?;
-    let Batch(changes) =
-        rmp_serde::from_slice(&bytes).map_err(|error| Status::bad_request(format!("this is no batch: {error}")))?;
-    if changes.len() > Txn::MAX_OPS {
-        return Err(Status::bad_request(format!("a batch has at most {} changes", Txn::MAX_OPS)));
-    }
-    let mut restored = Restored::default();
-    let mut ops = Vec::with_capacity(changes.len());
-    for RestoreWrite { key, value } in changes {
-        match action(&key, value)? {
-            Ok(action) => ops.push(Op { key, expect: Expect::Any, action }),
-            Err(why) => restored.left_out.push(format!("{key}: {why}")),
+/// A request below `/shoal/v1/restore`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RestoreStep {
+    /// `/restore`: a batch of an older client.
+    Unannounced,
+    /// `/restore/begin`.
+    Begin,
+    /// `/restore/{id}/batch`.
+    Batch(RestoreId),
+    /// `/restore/{id}/finish`.
+    Finish(RestoreId),
+    /// `/restore/abandon`.
+    Abandon,
+}
+
+impl RestoreStep {
+    /// Parses the path segments after `restore`.
+    ///
+    /// # Errors
+    /// 404 for an unknown path.
+    pub fn parse(segments: &[&str]) -> Result<Self, Status> {
+        let id = |text: &str| text.parse().map(RestoreId).map_err(|_| Status::no_such_path());
+        match segments {
+            [] => Ok(Self::Unannounced),
+            ["begin"] => Ok(Self::Begin),
+            ["abandon"] => Ok(Self::Abandon),
+            [run, "batch"] => id(run).map(Self::Batch),
+            [run, "finish"] => id(run).map(Self::Finish),
+            _ => Err(Status::no_such_path()),
         }
     }
-    if !ops.is_empty() {
-        let txn = Txn { ops, fence: None, cause: incoming.caller.cause };
-        let made = service.registry.store().commit(txn).await.map_err(|error| store_failure(&error))?;
-        restored.revision = Some(made.revision.0);
+}
+
+/// Serves one step of a restore.
+pub async fn serve_restore(service: &Service, step: RestoreStep, incoming: Incoming) -> Result<Value, Status> {
+    let (registry, caller) = (&service.registry, &incoming.caller);
+    let bytes = body::read(incoming.body).await?;
+    let batch = || {
+        rmp_serde::from_slice::<Batch>(&bytes)
+            .map_err(|error| Status::bad_request(format!("this is no batch: {error}")))
+    };
+    match step {
+        RestoreStep::Unannounced => Ok(json!(restore::apply_unannounced(registry, caller, &batch()?).await?)),
+        RestoreStep::Batch(id) => Ok(json!(restore::apply(registry, caller, id, &batch()?).await?)),
+        _ if !bytes.is_empty() => Err(Status::bad_request("this request takes no body")),
+        RestoreStep::Begin => Ok(json!(restore::begin(registry, caller).await?)),
+        RestoreStep::Finish(id) => restore::finish(registry, caller, id).await.map(|()| json!({})),
+        RestoreStep::Abandon => Ok(json!({ "abandoned": restore::abandon(registry, caller).await? })),
     }
-    Ok(json!(restored))
+}
+
+/// Serves a batch of an older client.
+pub async fn restore(service: &Service, incoming: Incoming) -> Result<Value, Status> {
+    serve_restore(service, RestoreStep::Unannounced, incoming).await
 }
 
 /// What is done to a key, or why its object is left out.

@@ -1,8 +1,8 @@
 //! `shoal backup FILE` and `shoal restore FILE`, while the cluster runs.
 //!
-//! `difference` compares a backup with what the cluster has.
+//! `restore` has the second command.
 
-mod difference;
+mod restore;
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -10,26 +10,21 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use http::{Method, Request, header};
+use http::Method;
 use tokio::io::AsyncReadExt;
 use tokio_util::compat::FuturesAsyncReadCompatExt;
 
-use self::difference::{Difference, compare};
+pub use self::restore::restore;
 use super::actors::QUORUM;
-use super::arguments::cluster::{BackupFlags, RestoreFlags};
+use super::arguments::cluster::BackupFlags;
 use super::client::resources::items;
 use super::client::{self, JSON, Session};
-use super::failure::{FAILED, Failure};
-use shoal_api::backup::{Batch, RestoreWrite, Restored};
-use shoal_plan::cluster::restore::PASSES;
-use shoal_store::Txn;
-use shoal_store::backup::encryption::{BackupBytes, BackupFile, BackupKeys};
-use shoal_store::backup::{BackupReader, Head, verify};
+use super::failure::Failure;
+use shoal_plan::cluster::restore::{MARK_NAME, MARK_NAMESPACE};
+use shoal_store::backup::encryption::{BackupFile, BackupKeys};
+use shoal_store::backup::{Head, verify};
 
 const BACKUP: &str = "/shoal/v1/backup";
-const RESTORE: &str = "/shoal/v1/restore";
-/// A batch is sent once its objects have this many bytes.
-const BATCH_BYTES: usize = 1024 * 1024;
 /// Bytes read from the server at a time.
 const CHUNK_BYTES: usize = 64 * 1024;
 
@@ -39,6 +34,10 @@ pub fn run(flags: &BackupFlags) -> Result<ExitCode, Failure> {
         let session = Session::open(&flags.client).await?;
         let (head, objects) = fetch(&session, &flags.file, &keys_to_write(&session, flags).await?).await?;
         println!("{objects} objects as of revision {} are in {}", head.revision, flags.file.display());
+        let mark = format!("/api/v1/namespaces/{MARK_NAMESPACE}/configmaps/{MARK_NAME}");
+        if session.get(&mark, JSON).await.is_ok() {
+            eprintln!("warning: a restore is in progress, so the backup may hold a partly restored cluster");
+        }
         Ok(ExitCode::SUCCESS)
     })
 }
@@ -57,9 +56,11 @@ async fn keys_to_write(session: &Session, flags: &BackupFlags) -> Result<BackupK
         recipients.extend(items(&said, "backupRecipients").iter().filter_map(|one| one.as_str().map(str::to_owned)));
     }
     if recipients.is_empty() {
-        return Err(Failure::usage(
-            "a backup holds every Secret: give --passphrase-file or --recipient, set backup.recipients, or say --plain",
-        ));
+        eprintln!(
+            "warning: the backup is not encrypted and holds every Secret; use --passphrase-file or --recipient to \
+             encrypt it, or --plain to silence this warning"
+        );
+        return Ok(BackupKeys::default());
     }
     Ok(BackupKeys::for_recipients(&recipients)?)
 }
@@ -67,39 +68,6 @@ async fn keys_to_write(session: &Session, flags: &BackupFlags) -> Result<BackupK
 /// Names the file that an error is about.
 fn about<E: Into<Failure>>(file: &Path) -> impl Fn(E) -> Failure {
     move |error| error.into().context(&file.display().to_string())
-}
-
-/// Runs `shoal restore`.
-pub fn restore(flags: &RestoreFlags) -> Result<ExitCode, Failure> {
-    let keys = match (&flags.passphrase_file, &flags.identity_file) {
-        (Some(file), _) => BackupKeys::of_passphrase(file).map_err(about(file))?,
-        (_, Some(file)) => BackupKeys::of_identities(file).map_err(about(file))?,
-        _ => BackupKeys::default(),
-    };
-    let mut file = keys.reader(&flags.file).map_err(about(&flags.file))?;
-    let (head, objects) = verify(&mut file).map_err(about(&flags.file))?;
-    println!("{objects} objects as of revision {}, made {}", head.revision, head.time);
-    client::run(async {
-        let session = Session::open(&flags.client).await?;
-        // What the cluster has now is for nobody but this process.
-        let (now, own) = (beside(&flags.file, "now"), BackupKeys::for_recipients(&[])?);
-        let (current, _) = fetch(&session, &now, &own).await?;
-        if current.cluster != head.cluster {
-            eprintln!(
-                "note: it is of another cluster; what was signed by that one's authority is not good in this one"
-            );
-        }
-        let outcome = apply(&session, file, own.reader(&now)?, flags.dry_run).await;
-        let _ = std::fs::remove_file(&now);
-        let told = outcome?;
-        println!("{}{}", if flags.dry_run { "would have: " } else { "" }, told.text());
-        if told.left_out.is_empty() {
-            return Ok(ExitCode::SUCCESS);
-        }
-        eprintln!("{} of them cannot be read by this release and were left out:", told.left_out.len());
-        told.left_out.iter().for_each(|object| eprintln!("  {object}"));
-        Ok(ExitCode::from(FAILED))
-    })
 }
 
 /// Fetches a backup, checks all of it, and only then gives it its name. Mode 0600: Secrets are in it.
@@ -150,93 +118,4 @@ fn beside(path: &Path, extension: &str) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(format!(".{extension}"));
     name.into()
-}
-
-/// What a restore did.
-#[derive(Debug, Default)]
-struct RestoreTotals {
-    created: u64,
-    updated: u64,
-    deleted: u64,
-    same: u64,
-    own: u64,
-    /// What the cluster could not read, each with the reason.
-    left_out: Vec<String>,
-}
-
-impl RestoreTotals {
-    fn count(&mut self, difference: &Difference) {
-        match difference {
-            Difference::Create(_) => self.created += 1,
-            Difference::Update(_) => self.updated += 1,
-            Difference::Delete(_) => self.deleted += 1,
-            Difference::Same => self.same += 1,
-            Difference::Own => self.own += 1,
-        }
-    }
-
-    fn text(&self) -> String {
-        format!(
-            "created {}, updated {}, deleted {}; {} were the same, {} of the cluster's own were left alone",
-            self.created, self.updated, self.deleted, self.same, self.own
-        )
-    }
-}
-
-/// Sends what differs, owners before what they own, deletions last.
-async fn apply(
-    session: &Session,
-    mut backup: Box<dyn BackupBytes>,
-    mut now: Box<dyn BackupBytes>,
-    dry_run: bool,
-) -> Result<RestoreTotals, Failure> {
-    let mut told = RestoreTotals::default();
-    for pass in 0..=PASSES {
-        let mut batch = Pending::default();
-        backup.rewind().and_then(|()| now.rewind())?;
-        let mut differences = compare(BackupReader::open(&mut backup)?, BackupReader::open(&mut now)?);
-        while let Some(difference) = differences.next_difference()? {
-            if pass == 0 {
-                told.count(&difference);
-            }
-            if let Some(change) = difference.change(pass).filter(|_| !dry_run)
-                && let Some(full) = batch.push(change)
-            {
-                told.left_out.extend(send(session, full).await?);
-            }
-        }
-        told.left_out.extend(send(session, std::mem::take(&mut batch.changes)).await?);
-    }
-    Ok(told)
-}
-
-/// Changes that wait for their batch to be full.
-#[derive(Default)]
-struct Pending {
-    changes: Vec<RestoreWrite>,
-    bytes: usize,
-}
-
-impl Pending {
-    /// Adds a change; gives those before it where it does not fit.
-    fn push(&mut self, change: RestoreWrite) -> Option<Vec<RestoreWrite>> {
-        let size = change.value.as_ref().map_or(0, bytes::Bytes::len);
-        let full = self.changes.len() >= Txn::MAX_OPS || (self.bytes + size > BATCH_BYTES && !self.changes.is_empty());
-        let before = full.then(|| std::mem::take(&mut self.changes));
-        self.bytes = if full { size } else { self.bytes + size };
-        self.changes.push(change);
-        before
-    }
-}
-
-/// Gives the objects that the cluster left out.
-async fn send(session: &Session, changes: Vec<RestoreWrite>) -> Result<Vec<String>, Failure> {
-    if changes.is_empty() {
-        return Ok(Vec::new());
-    }
-    let body = rmp_serde::to_vec_named(&Batch(changes))?;
-    let request = Request::builder().method(Method::POST).uri(RESTORE).header(header::ACCEPT, JSON);
-    let request = request.header(header::CONTENT_TYPE, "application/msgpack").body(body)?;
-    let answer = session.client.request::<Restored>(request).await.map_err(|error| session.explain(error))?;
-    Ok(answer.left_out)
 }

@@ -145,6 +145,11 @@ impl<R: Read> BackupReader<R> {
         }
     }
 
+    /// Returns the underlying stream.
+    pub fn into_source(self) -> R {
+        self.source
+    }
+
     /// What it is of.
     pub fn head(&self) -> &Head {
         &self.head

@@ -90,10 +90,11 @@ fn secrets_are_plain_on_no_disk_and_an_encrypted_backup_brings_them_into_an_empt
     let mut a = Machine::found(&segment, "a", "hollow");
     a.kubectl(&["create", "secret", "generic", "database-password", "--from-literal=k=hunter2hunter2!"]);
     assert!(a.has_on_disk("database-password") && !a.has_on_disk(STORED));
-    assert!(a.try_shoal(&["backup", &for_key]).expect_err("it is for nobody").contains("--plain"));
+    a.shoal(&["backup", &for_key]);
+    assert_eq!(fs::metadata(&for_key).expect("the file").permissions().mode() & 0o777, 0o600);
+    assert!(read(Path::new(&for_key)).1.contains_key("secrets/default/database-password"), "without a key it is plain");
     a.kill_9();
     a.set("SHOAL_BACKUP_DIRECTORY", &scheduled);
-    assert!(a.refused(&[], PATIENCE).contains("needs backup.recipients"));
     a.set("SHOAL_BACKUP_RECIPIENTS", &key.to_public().to_string());
     a.up(&[]);
     a.wait_ready();
@@ -126,7 +127,7 @@ fn secrets_are_plain_on_no_disk_and_an_encrypted_backup_brings_them_into_an_empt
 /// Three voters that back up to one directory; a leads.
 fn three(segment: &Segment, scheduled: &Path) -> [Machine; 3] {
     let settings = format!(
-        "default_toleration = \"300s\"\n[backup]\ndirectory = {:?}\nevery = \"24h\"\nkeep = 2\nplain = true",
+        "default_toleration = \"300s\"\n[backup]\ndirectory = {:?}\nevery = \"24h\"\nkeep = 2",
         scheduled.display()
     );
     let mut a = Machine::tuned(segment, "a", "hollow", &settings);
@@ -280,6 +281,7 @@ fn is_back(b: &Machine, c: &Machine, before: &Before, path: &str) {
     let (clients, mine): (Vec<(&str, &str)>, Vec<(&str, &str)>) = seen.into_iter().partition(by_clients);
     assert_eq!(mine, vec![("ADDED", "shared-0"), ("DELETED", "late"), ("MODIFIED", "kept")]);
     assert!(!clients.is_empty());
+    assert!(c.shoal(&["restore", "--abandon"]).contains("no restore is in progress"));
     let again = c.shoal(&["restore", path, "--dry-run"]);
     assert!(again.contains("would have: created 0"), "{again}");
 }

@@ -9,6 +9,7 @@ use super::mounter::{self, AGAIN_AFTER};
 use super::parts::AgentServices;
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, Scope};
+use shoal_plan::cluster::restore;
 use shoal_plan::storage::local::{self, VolumeTask};
 use shoal_runtime::volume::NodeVolume;
 use shoal_store::Error;
@@ -63,6 +64,10 @@ async fn tend(parts: &AgentServices, key: &ObjectKey) -> bool {
     let Some((task, volume)) = look() else { return true };
     // This replica may be behind: the policy may have become `Retain`, or the volume have been made and used long ago.
     if !parts.quorum.answers().await || look().is_none_or(|(_, newest)| newest.revision != volume.revision) {
+        return false;
+    }
+    // The rest of a restore may bring back the volume's claim.
+    if task == VolumeTask::Delete && parts.objects.get(&restore::mark_key()).is_some() {
         return false;
     }
     let Ok(source) = NodeVolume::of_persistent(&volume) else { return true };

@@ -13,6 +13,7 @@ use crate::settings::BackupSettings;
 use crate::supervisor::Child;
 use shoal_mesh::identity::LiveIdentity;
 use shoal_model::Timestamp;
+use shoal_plan::cluster::restore;
 use shoal_store::Store;
 use shoal_store::backup::encryption::{BackupFile, BackupKeys};
 use shoal_store::backup::{Head, chunks};
@@ -52,6 +53,13 @@ impl Backups {
         if self.settings.directory.as_os_str().is_empty() {
             return std::future::pending().await;
         }
+        if self.settings.recipients.is_empty() && !self.settings.plain {
+            tracing::warn!(
+                directory = %self.settings.directory.display(),
+                "scheduled backups are not encrypted and hold every Secret; set backup.recipients to encrypt them, or \
+                 backup.plain to silence this warning"
+            );
+        }
         loop {
             if self.store.leads()
                 && let Err(error) = self.look().await
@@ -72,10 +80,15 @@ impl Backups {
         }
         // A leader that was deposed would make an old one.
         self.store.barrier().await.map_err(io::Error::other)?;
+        let revision = self.store.revision();
+        // A backup of a partly restored cluster would displace a good one.
+        if self.store.get(&restore::mark_key()).is_some() {
+            return Ok(());
+        }
         let path = directory.join(name(now));
         let head = Head {
             cluster: self.live.bundle().signing().to_string(),
-            revision: self.store.revision().0,
+            revision: revision.0,
             time: now.rfc3339(),
             release: env!("CARGO_PKG_VERSION").into(),
         };

@@ -277,3 +277,23 @@ async fn an_object_that_only_a_planner_finds_unreadable_stops_no_other_key() {
     assert_eq!(api.asked.lock().last().unwrap(), "system:controller:one-pod-each 42 a");
     actor.stop(None);
 }
+
+#[tokio::test(start_paused = true)]
+async fn nothing_is_planned_while_a_restore_is_in_progress() {
+    let (api, _, actor) = start().await;
+    let revision = api.revision.fetch_add(1, Ordering::SeqCst) + 1;
+    api.show(&restore::mark_key(), &json!({ "metadata": { "name": restore::MARK_NAME } }), revision);
+    api.client_creates("a", json!({}));
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    assert!(api.asked.lock().is_empty());
+
+    let at = Revision(api.revision.fetch_add(1, Ordering::SeqCst) + 1);
+    let value = "{}".into();
+    let record =
+        Record { key: restore::mark_key(), created: at, modified: at, value, splice: 0, decoded: Decoded::default() };
+    let removal = Change { at, kind: ChangeKind::Deleted, record: Arc::new(record), previous: None, cause: 0 };
+    api.cache.apply(&[Arc::new(removal)], at);
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert_eq!(*api.asked.lock(), ["system:controller:one-pod-each 42 a"]);
+    actor.stop(None);
+}

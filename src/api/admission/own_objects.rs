@@ -8,7 +8,7 @@ use super::{Admission, Attempt, Matcher};
 use crate::tokens;
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
-use shoal_plan::cluster::placement;
+use shoal_plan::cluster::{placement, restore};
 
 /// See the module.
 pub struct OwnObjects;
@@ -42,6 +42,10 @@ impl Admission for OwnObjects {
             |one: &Value| one.pointer("/metadata/labels").is_some_and(|all| all.get(placement::LABEL).is_some());
         if resource == id::SECRETS && name == tokens::KEYS {
             let why = "the cluster signs tokens of service accounts with it, and changes it itself";
+            return Err(Status::forbidden(resource.group, resource.plural, name, why));
+        }
+        if resource == id::CONFIG_MAPS && name == restore::MARK_NAME {
+            let why = "it marks a restore in progress; run `shoal restore FILE` again, or `shoal restore --abandon`";
             return Err(Status::forbidden(resource.group, resource.plural, name, why));
         }
         let placement = resource == id::LEASES && (places(object) || attempt.old.is_some_and(places));

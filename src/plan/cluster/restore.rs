@@ -1,7 +1,14 @@
 //! What a restore changes: which objects a backup may bring back, and in which order.
+//!
+//! The *mark* is a ConfigMap that exists from before the first write of a restore until after the last. Controllers,
+//! volume deletion and the sweep of pods pause while it exists. `order` sorts the writes; `pods` has the rules for pods.
+
+pub mod order;
+pub mod pods;
 
 use serde_json::Value;
 
+use crate::{Selection, Snapshot};
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, ResourceId};
 
@@ -12,8 +19,27 @@ const SYSTEM: [&str; 2] = ["kube-system", "kube-node-lease"];
 /// What the names of the cluster's own objects begin with.
 const OWN: &str = "shoal-";
 
-/// Passes of a restore; see [`pass`].
-pub const PASSES: u8 = 4;
+/// Namespace of the mark.
+pub const MARK_NAMESPACE: &str = "kube-system";
+/// Name of the mark.
+pub const MARK_NAME: &str = "shoal-restore";
+/// The mark, for the cache of every node.
+pub const MARK: Selection = Selection::of(id::CONFIG_MAPS).within(MARK_NAMESPACE).named(MARK_NAME);
+
+/// The key of the mark.
+pub fn mark_key() -> ObjectKey {
+    ObjectKey::new(id::CONFIG_MAPS, MARK_NAMESPACE, MARK_NAME)
+}
+
+/// Whether `key` is the key of the mark.
+pub fn is_mark(key: &ObjectKey) -> bool {
+    key.is(id::CONFIG_MAPS) && &*key.namespace == MARK_NAMESPACE && &*key.name == MARK_NAME
+}
+
+/// Whether a restore is running or was interrupted, so that `snapshot` may hold only part of a backup.
+pub fn in_progress(snapshot: &Snapshot) -> bool {
+    snapshot.get(&mark_key()).is_some()
+}
 
 /// Whether a restore may touch an object. What the cluster is now stays as it is: its nodes and their replicas, who leads
 /// which control actor, who was refused and by which authority, which tokens let nodes in. Rolled back, a removed node
@@ -23,20 +49,6 @@ pub fn may_touch(key: &ObjectKey) -> bool {
     let own = system && key.name.starts_with(OWN) && (key.is(id::SECRETS) || key.is(id::CONFIG_MAPS));
     let lease = system && key.is(LEASES);
     !(own || lease || key.is(id::NODES) || EVENTS.iter().any(|events| key.is(*events)))
-}
-
-/// The pass that writes an object: a namespace before what is in it, an owner before what it owns, or the collector of
-/// garbage would take those away again. A volume comes after its claim, or it would be released and its data deleted.
-pub fn pass(key: &ObjectKey, object: &Value) -> u8 {
-    let owned =
-        object.pointer("/metadata/ownerReferences").and_then(Value::as_array).is_some_and(|all| !all.is_empty());
-    match () {
-        () if key.is(id::NAMESPACES) => 0,
-        () if key.is(id::PERSISTENT_VOLUMES) => 3,
-        () if !owned => 1,
-        () if key.is(id::PODS) => 3,
-        () => 2,
-    }
 }
 
 /// Whether two versions of an object say the same; their revisions do not count.
@@ -63,15 +75,6 @@ mod tests {
     }
 
     #[test]
-    fn a_volume_is_restored_after_its_claim() {
-        let owned = json!({ "metadata": { "ownerReferences": [{}] } });
-        assert!(
-            pass(&key("persistentvolumeclaims", "a", "b"), &owned)
-                < pass(&key("persistentvolumes", "", "c"), &json!({}))
-        );
-    }
-
-    #[test]
     fn what_the_cluster_is_now_is_not_rolled_back() {
         for (resource, namespace, name, expect) in [
             ("nodes", "", "n1", false),
@@ -79,6 +82,7 @@ mod tests {
             ("leases.coordination.k8s.io", "kube-system", "scheduler", false),
             ("leases.coordination.k8s.io", "kube-node-lease", "n1", false),
             ("configmaps", "kube-system", "shoal-revoked", false),
+            ("configmaps", MARK_NAMESPACE, MARK_NAME, false),
             ("secrets", "kube-system", "shoal-join-3k9x2f", false),
             ("leases.coordination.k8s.io", "default", "mine", true),
             ("secrets", "kube-system", "mine", true),
@@ -91,14 +95,9 @@ mod tests {
     }
 
     #[test]
-    fn owners_come_before_what_they_own() {
-        let owned = json!({ "metadata": { "ownerReferences": [{ "uid": "u" }] } });
-        let free = json!({ "metadata": { "ownerReferences": [] } });
-        assert_eq!(pass(&key("namespaces", "", "a"), &free), 0);
-        assert_eq!(pass(&key("deployments.apps", "a", "d"), &free), 1);
-        assert_eq!(pass(&key("pods", "a", "p"), &free), 1);
-        assert_eq!(pass(&key("replicasets.apps", "a", "d-1"), &owned), 2);
-        assert_eq!(pass(&key("pods", "a", "d-1-x"), &owned), 3);
+    fn workers_receive_the_mark() {
+        let audience = crate::cluster::worker_scope::audience(&mark_key(), b"{}");
+        assert_eq!(audience.shared.as_deref(), Some(&b"{}"[..]));
     }
 
     #[test]

@@ -42,7 +42,7 @@ pub fn audience(key: &ObjectKey, stored: &[u8]) -> Audience {
     let is_trust = key.is(id::CONFIG_MAPS)
         && &*key.namespace == "kube-system"
         && TRUST.iter().any(|name| key.name.starts_with(name));
-    if is_trust || WHOLE.iter().any(|resource| key.is(*resource)) {
+    if is_trust || super::restore::is_mark(key) || WHOLE.iter().any(|resource| key.is(*resource)) {
         return Audience { shared: Some(managed_span::strip(stored).into_owned()), node: None };
     }
     let bound = |object: &Value| Some(text(object, "/spec/nodeName").to_owned()).filter(|node| !node.is_empty());
