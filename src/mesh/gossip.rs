@@ -1,6 +1,7 @@
 //! Drives membership over the links of a mesh: what gossip sends, receives and sees.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -81,7 +82,7 @@ impl Carrier for Wire {
             Recipient::Seed(Seed { node: None, address }) => {
                 let (datagrams, at) = (self.datagrams.clone(), *address);
                 let mut dials = self.dials.lock();
-                while dials.try_join_next().is_some() {}
+                crate::joined::reap(&mut dials);
                 if dials.len() < MAX_DIALS {
                     dials.spawn(async move {
                         let _ = datagrams.send_to_address(at, datagram).await;
@@ -93,6 +94,10 @@ impl Carrier for Wire {
 
     fn is_connected(&self, node: &NodeId) -> bool {
         self.datagrams.remote(node).is_some()
+    }
+
+    fn round_trip(&self, node: &NodeId) -> Option<Duration> {
+        self.datagrams.round_trip(node)
     }
 
     async fn receive(&self) -> (NodeId, Bytes) {

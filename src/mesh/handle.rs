@@ -20,6 +20,7 @@ use super::member::{Life, Member, Meta, SharedView, View};
 use super::router::{ActorRouter, Protocol};
 use shoal_model::{NodeId, Timestamp};
 use shoal_world::World;
+use shoal_world::task::RestartPolicy;
 
 /// How long [`Mesh::leave`] lets the goodbye take.
 pub const LEAVE_WITHIN: Duration = Duration::from_secs(2);
@@ -285,10 +286,29 @@ impl MeshTask {
     ) -> std::io::Error {
         let links = self.mesh.0.links.clone();
         let Some(surroundings) = self.surroundings.take() else { return std::io::Error::other("it runs already") };
+        let tasks = surroundings.world.tasks.clone();
+        // Both futures return the cause of their end, which the caller handles. Only a panic is a task failure.
+        let cause = Mutex::new(None);
+        let serve_links = tasks.run("mesh/links", RestartPolicy::OnFailure, || async {
+            let error = links.run().await;
+            *cause.lock() = Some(error);
+            Ok(())
+        });
+        // The membership state cannot be rebuilt without a new generation, which takes a new process.
+        let observer = tasks.observe("mesh/gossip", RestartPolicy::Fatal);
+        let gossip = observer.attempt(async {
+            let error = driver(surroundings).await;
+            *cause.lock() = Some(error);
+            Ok(())
+        });
         tokio::select! {
-            error = links.run() => error,
-            error = driver(surroundings) => error,
+            () = serve_links => {}
+            outcome = gossip => if let Err(reason) = outcome {
+                observer.failed(&reason);
+            },
         }
+        let cause = cause.lock().take();
+        cause.unwrap_or_else(|| std::io::Error::other("a task of the mesh panicked"))
     }
 }
 

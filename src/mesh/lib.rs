@@ -11,6 +11,7 @@ pub mod gossip;
 pub mod handle;
 pub mod identity;
 pub mod join;
+mod joined;
 pub mod links;
 pub mod member;
 pub mod membership;

@@ -3,7 +3,7 @@
 //! Rooms: `dial` which connection is used, and how one is made; `link` a connection in use; `lane` this node's calls on
 //! it, `serve` the peer's; `queue`, `pipe`, `tasks` what both stand on; `datagrams` the membership's way out and in;
 //! `open` byte streams; `relay` peers that cannot be dialled, `silence` those that answer no more; `counters`
-//! what is counted.
+//! what is counted; `redial` replaces silent connections.
 
 mod class_stream;
 pub mod counters;
@@ -13,6 +13,7 @@ mod link;
 mod open;
 mod pipe;
 pub mod queue;
+mod redial;
 pub mod relay;
 pub mod serve;
 mod silence;
@@ -316,6 +317,10 @@ impl Links {
         }
         for link in ended {
             link.end(Close::Refused);
+        }
+        let links = self.0.peers.lock().links();
+        for link in links.into_iter().filter(|link| self.is_silent(link) && link.begin_redial()) {
+            self.0.tasks.spawn(self.clone().redial(link));
         }
     }
 

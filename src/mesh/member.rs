@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 
 use shoal_model::{NodeId, Timestamp};
 
@@ -13,6 +14,8 @@ use shoal_model::{NodeId, Timestamp};
 pub const MAX_META_BYTES: usize = 512;
 /// Most addresses that a node tells.
 pub const MAX_ADDRESSES: usize = 4;
+/// A smaller difference between the wall clock and the [`GossipClock`] is not a step.
+const MIN_CLOCK_STEP: Duration = Duration::from_secs(1);
 
 /// What gossip holds of a member's life. Gossip may suspect; only the quorum declares.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,7 +82,7 @@ pub struct Member {
     pub incarnation: u64,
     /// Its life.
     pub life: Life,
-    /// Since when by this node's clock.
+    /// When `life` last changed, on the [`GossipClock`]. Use [`View::age`]; never subtract it from the wall clock.
     pub since: Timestamp,
     /// What it tells.
     pub meta: Arc<Meta>,
@@ -96,12 +99,48 @@ pub struct View {
     pub members: BTreeMap<NodeId, Member>,
     /// How unwell this node finds itself (Lifeguard's local health): 0 is well.
     pub local_health: u32,
+    /// The clock of [`Member::since`]; `None` before gossip runs.
+    #[serde(skip)]
+    pub clock: Option<GossipClock>,
+}
+
+/// The clock of gossip: the wall clock at the start of the process, plus monotonic time. It ignores steps of the wall clock.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct GossipClock {
+    /// The wall clock at `origin`.
+    pub started: Timestamp,
+    /// When gossip started.
+    pub origin: Instant,
+}
+
+impl GossipClock {
+    /// The current time.
+    pub fn now(&self) -> Timestamp {
+        self.started + self.origin.elapsed()
+    }
 }
 
 impl View {
     /// A view of nobody but this node.
     pub fn alone(me: Member) -> Self {
-        Self { me: me.node.clone(), members: BTreeMap::from([(me.node.clone(), me)]), local_health: 0 }
+        Self { me: me.node.clone(), members: BTreeMap::from([(me.node.clone(), me)]), local_health: 0, clock: None }
+    }
+
+    /// How long `member` has been in its current state, in monotonic time.
+    pub fn age(&self, member: &Member) -> Duration {
+        self.clock.map_or(Duration::ZERO, |clock| clock.now().since(member.since))
+    }
+
+    /// Converts each [`Member::since`] to the wall clock for display, if the wall clock has stepped to `now`.
+    pub fn align_with_wall_clock(&mut self, now: Timestamp) {
+        let Some(clock) = &mut self.clock else { return };
+        let step_micros = now.0.saturating_sub(clock.now().0);
+        if Duration::from_micros(step_micros.unsigned_abs()) < MIN_CLOCK_STEP {
+            return;
+        }
+        for time in self.members.values_mut().map(|member| &mut member.since).chain([&mut clock.started]) {
+            time.0 = time.0.saturating_add(step_micros);
+        }
     }
 
     /// Whether `node` may be talked to.

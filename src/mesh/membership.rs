@@ -22,6 +22,7 @@
 
 mod core;
 mod detector;
+mod distance;
 mod driver;
 mod effect;
 mod frames;

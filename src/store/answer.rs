@@ -49,7 +49,7 @@ impl Store {
             PeerRequest::Stand { .. } => self.stand(from).await,
             PeerRequest::Chunk { chunk, .. } => self.take_chunk(from, chunk).await,
             PeerRequest::Health => {
-                let micros = self.sync_recent_p99().as_micros();
+                let micros = self.sync_recent_p99().max(self.inner.log.completed_sync(Instant::now())).as_micros();
                 let sync_p99_micros = u64::try_from(micros).unwrap_or(u64::MAX);
                 PeerAnswer::Health { sync_p99_micros, full: self.room().await.full }
             }
@@ -152,6 +152,11 @@ impl Store {
     #[fault("acknowledge-before-durable", (&answer, last) => (&answer, None))]
     async fn append(&self, from: &str, mut request: AppendEntriesRequest<Types>) -> PeerAnswer {
         let leader = request.vote.leader_id.node_id;
+        let heard = || self.inner.forward.heard.note(leader, from, Instant::now());
+        // Raft's core may be waiting for the disk. That delay is not silence of the leader.
+        if Some(request.vote) >= self.inner.log.vote() {
+            heard();
+        }
         if !request.entries.is_empty() {
             self.inner.shared.backlog.room(super::backlog::APPEND_WAITS).await;
         }
@@ -161,7 +166,6 @@ impl Store {
             request.entries.clear();
         }
         let last = request.entries.last().map(|entry| entry.log_id.index);
-        let heard = || self.inner.forward.heard.note(leader, from, Instant::now());
         let Ok(answer) = self.inner.consensus.raft().append_entries(request).await else {
             return PeerAnswer::Failed;
         };
@@ -180,12 +184,12 @@ impl Store {
         PeerAnswer::Append(answer.into())
     }
 
-    /// Whether a candidate whose log ends with `last` would get this node's vote: not while a leader is heard.
+    /// Whether a candidate whose log ends with `last` would get this node's vote: not while a leader is heard or an election is open.
     #[fault("vote-for-any-log", last >= self.inner.log.last() => true)]
     fn would_vote(&self, last: Option<LogId>) -> bool {
         let now = Instant::now();
         let quiet = self.inner.forward.heard.at().is_none_or(|at| now.duration_since(at) >= LEASE);
-        !self.leads() && quiet && last >= self.inner.log.last()
+        !self.leads() && quiet && !self.inner.consensus.is_election_open() && last >= self.inner.log.last()
     }
 
     async fn stand(&self, from: &str) -> PeerAnswer {

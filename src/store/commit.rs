@@ -4,6 +4,7 @@ use futures::future::BoxFuture;
 use openraft::{Entry, EntryPayload};
 
 use super::backlog::COMMIT_WAITS;
+use super::contacts::TERM_FENCE;
 use super::dedup::TxnId;
 use super::forward::{ForwardTarget, Search};
 use super::handle::{COMMIT_BYTES, DELETE_ROOM, TXN_BYTES};
@@ -54,6 +55,9 @@ impl Store {
             let _one = self.inner.commits.try_acquire().map_err(|_| Error::Busy)?;
             let _bytes = self.inner.bytes.acquire_many(bytes).await.map_err(|_| Error::Unavailable)?;
             let ticket = self.inner.tickets.issue(self.revision());
+            if txn.fence.as_ref().is_some_and(|fence| fence.actor == TERM_FENCE) {
+                return self.commit_in_term(ticket, txn, size).await;
+            }
             self.commit_once(ticket, txn, size).await.map_err(|error| self.explained(error))
         })
     }
@@ -83,6 +87,21 @@ impl Store {
                 Attempt::Missed(error) => why = error,
                 Attempt::Unsure => unsure = true,
             }
+        }
+    }
+
+    /// Commits a transaction with [`super::Fence::of_term`]: one local proposal, never forwarded or repeated.
+    async fn commit_in_term(&self, ticket: TxnId, mut txn: Txn, size: usize) -> Result<Committed, Error> {
+        let term = txn.fence.take().map(|fence| fence.epoch.0);
+        self.check_room(&txn, size).await?;
+        if self.leading_term() != term {
+            return Err(Error::Fenced);
+        }
+        let consensus = &self.inner.consensus;
+        let proposed = consensus.while_leading(consensus.propose(LogCommand::Once(ticket, txn))).await;
+        match proposed.map(|(now, reply)| said(now, reply)) {
+            Ok(Attempt::Said(result)) => result,
+            _ => Err(Error::Unavailable),
         }
     }
 

@@ -9,6 +9,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::Error;
+use super::background::Background;
 use super::handle::Inner;
 use super::mvcc::Mvcc;
 use super::open::StoreOptions;
@@ -25,6 +26,7 @@ const AGAIN_AFTER: (Duration, Duration) = (Duration::from_millis(500), Duration:
 /// Marks kept for compaction by age: its precision is the age divided by this.
 const MARKS: u32 = 20;
 
+#[derive(Clone)]
 struct Compactor {
     consensus: Consensus,
     state: Arc<RwLock<Mvcc>>,
@@ -38,7 +40,7 @@ struct Compactor {
 }
 
 /// Starts compaction; it ends with the store.
-pub(super) fn start(inner: &Inner, options: &StoreOptions) {
+pub(super) fn start(inner: &Inner, options: &StoreOptions, background: &Background) {
     let compactor = Compactor {
         consensus: inner.consensus.clone(),
         state: inner.state.clone(),
@@ -49,31 +51,33 @@ pub(super) fn start(inner: &Inner, options: &StoreOptions) {
         again: None,
     };
     let applied = inner.applied.subscribe();
+    if inner.consensus.id() != super::WORKER {
+        background.spawn("store/compactor", move || compactor.clone().run(applied.clone()));
+    }
     let (failed, shared, consensus) = (inner.failed.clone(), inner.shared.clone(), inner.consensus.clone());
     let (told, wakes) = (inner.applied.clone(), inner.wakes.clone());
-    let mut stop = failed.subscribe();
-    let mut unreadable = consensus.machine().home().failed.subscribe();
-    tokio::spawn(async move {
-        let ended = async {
-            tokio::select! {
-                biased;
-                () = consensus.ended() => {}
-                // Consensus is told of writes that it has asked for; the log also writes by itself.
-                () = shared.broken.notified() => {}
-                _ = unreadable.wait_for(Option::is_some) => {}
-            }
-        };
-        tokio::select! {
-            biased;
-            () = compactor.run(applied), if consensus.id() != super::WORKER => {}
-            () = ended => {
-                let cause = shared.durable.borrow().failed.clone();
-                let cause = cause.or_else(|| consensus.machine().unreadable()).unwrap_or(Error::Unavailable);
-                super::watch::fail(&failed, (&told, &wakes), cause);
-            }
-            _ = stop.wait_for(Option::is_some) => {}
+    background.spawn("store/failure-monitor", move || {
+        let (failed, shared, consensus) = (failed.clone(), shared.clone(), consensus.clone());
+        let (told, wakes) = (told.clone(), wakes.clone());
+        async move {
+            let cause = failure(&consensus, &shared).await;
+            super::watch::fail(&failed, (&told, &wakes), cause);
         }
     });
+}
+
+/// Waits until Raft, the log or the table fails, and returns the cause.
+async fn failure(consensus: &Consensus, shared: &WriterState) -> Error {
+    let mut unreadable = consensus.machine().home().failed.subscribe();
+    tokio::select! {
+        biased;
+        () = consensus.ended() => {}
+        // Consensus is told of writes that it has asked for; the log also writes by itself.
+        () = shared.broken.notified() => {}
+        _ = unreadable.wait_for(Option::is_some) => {}
+    }
+    let cause = shared.durable.borrow().failed.clone();
+    cause.or_else(|| consensus.machine().unreadable()).unwrap_or(Error::Unavailable)
 }
 
 impl Compactor {

@@ -12,18 +12,18 @@ use rand::Rng as _;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
+use super::background::Background;
 use super::forward::Forward;
 use super::handle::Inner;
+use super::heartbeat::{HEARTBEAT, Heartbeats};
 use super::history::{self, Overtaken};
-use super::quorum_contact::{Contact, LOST_AFTER};
+use super::quorum_contact::Contact;
 use super::raft::peers::{PeerAnswer, PeerRequest};
 use super::raft::{LEASE, ReplicaRole};
 use super::survey::is_majority;
 use shoal_model::Revision;
 use shoal_world::entropy::Rng;
 
-/// Time between two heartbeats of a leader that has other voters; a third of the lease.
-const HEARTBEAT: Duration = Duration::from_millis(100);
 /// Time without a word from the leader after which the voter next to it stands for election: three heartbeats may be lost.
 const ELECT_AFTER: Duration = Duration::from_millis(400);
 /// Each voter further from the leader waits so much longer, so that they do not stand at the same time.
@@ -63,6 +63,8 @@ const PROBE_EVERY: Duration = Duration::from_millis(250);
 const PROBE_WITHIN: Duration = Duration::from_millis(500);
 /// The log notes what is committed after one to two times so long without news.
 const SETTLE_AFTER: Duration = Duration::from_secs(1);
+/// Wait between two probes that have the full timeout of a read.
+const SLOW_PROBE_EVERY: Duration = Duration::from_secs(1);
 /// Wait between two surveys while it is lost.
 const SURVEY_EVERY: Duration = Duration::from_secs(2);
 
@@ -77,8 +79,8 @@ struct ElectionTimer {
 }
 
 /// Starts it; it ends with the store.
-pub(super) fn start(inner: &Inner, rng: Rng) {
-    let timer = ElectionTimer {
+pub(super) fn start(inner: &Inner, rng: Rng, background: &Background) {
+    let timer = Arc::new(ElectionTimer {
         forward: inner.forward.clone(),
         applied: inner.applied.clone(),
         caught_up: inner.caught_up.clone(),
@@ -86,17 +88,22 @@ pub(super) fn start(inner: &Inner, rng: Rng) {
         overtaken: inner.overtaken.clone(),
         began: Instant::now(),
         rng: Mutex::new(rng),
-    };
-    let mut stop = inner.failed.subscribe();
-    tokio::spawn(async move {
-        tokio::select! {
-            biased;
-            _ = stop.wait_for(Option::is_some) => {}
-            _ = async {
-                tokio::join!(timer.remind(), timer.catch_up(), timer.settle(), timer.elections(), timer.keep_contact(), timer.compare())
-            } => {}
-        }
     });
+    spawn(background, &timer, "store/commit-reminder", |timer| async move { timer.remind().await });
+    spawn(background, &timer, "store/catch-up", |timer| async move { timer.catch_up().await });
+    spawn(background, &timer, "store/commit-marker", |timer| async move { timer.settle().await });
+    spawn(background, &timer, "store/elections", |timer| async move { timer.elections().await });
+    spawn(background, &timer, "store/quorum-probe", |timer| async move { timer.keep_contact().await });
+    spawn(background, &timer, "store/quorum-survey", |timer| async move { timer.count_voters().await });
+    spawn(background, &timer, "store/rollback-check", |timer| async move { timer.compare().await });
+}
+
+fn spawn<F>(background: &Background, timer: &Arc<ElectionTimer>, name: &'static str, run: fn(Arc<ElectionTimer>) -> F)
+where
+    F: Future<Output = ()> + Send + 'static,
+{
+    let timer = timer.clone();
+    background.spawn(name, move || run(timer.clone()));
 }
 
 impl ElectionTimer {
@@ -177,8 +184,9 @@ impl ElectionTimer {
         }
         match self.forward.read_index(&mut self.forward.search(), true).await {
             Ok(Some(revision)) => {
+                let within = self.forward.consensus.delays().extend(LOOK_EVERY, 2, 4);
                 let mut applied = self.applied.subscribe();
-                timeout(LOOK_EVERY, applied.wait_for(|applied| *applied >= revision)).await.is_ok()
+                timeout(within, applied.wait_for(|applied| *applied >= revision)).await.is_ok()
             }
             Ok(None) => true,
             Err(_) => false,
@@ -193,17 +201,13 @@ impl ElectionTimer {
             changes.borrow_and_update();
             let alone = consensus.other_voters().is_empty();
             match consensus.standing() {
-                ReplicaRole::Leader if !alone => {
-                    consensus.remind().await;
-                    sleep(HEARTBEAT).await;
-                    if consensus.unconfirmed() >= LOST_AFTER {
-                        self.contact.lose(Instant::now() - LOST_AFTER, consensus.voters());
-                    }
-                }
+                ReplicaRole::Leader if !alone => Heartbeats::run(consensus, &self.contact).await,
                 ReplicaRole::Voter if !alone => self.follow().await,
                 // A higher term came from somebody who was a member once.
                 ReplicaRole::Voter => {
-                    consensus.elect().await;
+                    if !consensus.is_election_open() {
+                        consensus.elect().await;
+                    }
                     let _ = timeout(ELECT_AFTER, changes.changed()).await;
                 }
                 _ if changes.changed().await.is_err() => return,
@@ -221,9 +225,10 @@ impl ElectionTimer {
         let mut patience = ELECT_FIRST;
         while consensus.standing() == ReplicaRole::Voter && self.forward.heard.at() == silence {
             let mut again = self.rng.lock().random_range(AGAIN_AFTER.0..AGAIN_AFTER.1);
-            if self.pre_vote().await {
+            // A leader or another candidate can appear while the pre-vote is in flight.
+            let may_campaign = || !consensus.is_election_open() && self.forward.heard.at() == silence;
+            if may_campaign() && self.pre_vote().await && may_campaign() {
                 consensus.elect().await;
-                // Votes are written to disks, which may be slow.
                 again *= patience;
                 patience = (patience * 2).min(AGAIN_MOST);
             }
@@ -237,29 +242,50 @@ impl ElectionTimer {
     /// Takes the quorum for lost where it has been silent for too long.
     fn miss(&self) {
         let since = self.contact.since(self.forward.heard.at());
-        if since.elapsed() >= LOST_AFTER && !self.forward.consensus.leads() {
+        if since.elapsed() >= self.forward.consensus.lost_after() && !self.forward.consensus.leads() {
             self.contact.lose(since, self.forward.consensus.voters());
         }
     }
 
-    /// While the quorum is lost: looks for it, and counts who is left of it.
+    /// While the quorum is lost, probes it. Short probes notice a repaired network quickly. Long probes get through if the
+    /// voters' disks are slow.
     async fn keep_contact(&self) {
-        let mut changes = self.forward.consensus.raft().server_metrics();
+        let consensus = &self.forward.consensus;
+        let mut changes = consensus.raft().server_metrics();
         loop {
             self.contact.wait_lost().await;
-            let mut survey = Instant::now();
-            while self.contact.lost().is_some() {
-                if Instant::now() >= survey {
-                    self.forward.consensus.survey(&self.contact).await;
-                    survey = Instant::now() + SURVEY_EVERY;
-                }
-                if timeout(PROBE_WITHIN, self.answers()).await.unwrap_or(false) {
-                    self.contact.confirm(Instant::now());
-                } else {
+            let short = async {
+                while !self.probe(consensus.delays().extend(PROBE_WITHIN, 2, 0)).await {
                     // A new leader is asked at once.
                     let _ = timeout(PROBE_EVERY, changes.changed()).await;
                 }
+            };
+            let long = async {
+                sleep(SLOW_PROBE_EVERY).await;
+                while !self.probe(self.forward.patience).await {
+                    sleep(SLOW_PROBE_EVERY).await;
+                }
+            };
+            tokio::select! {
+                biased;
+                () = self.contact.wait_regained() => continue,
+                () = short => {}
+                () = long => {}
             }
+            self.contact.confirm(Instant::now());
+        }
+    }
+
+    async fn probe(&self, within: Duration) -> bool {
+        timeout(within, self.answers()).await.unwrap_or(false)
+    }
+
+    /// While the quorum is lost, counts the voters that are reachable.
+    async fn count_voters(&self) {
+        loop {
+            self.contact.wait_lost().await;
+            self.forward.consensus.survey(&self.contact).await;
+            let _ = timeout(SURVEY_EVERY, self.contact.wait_regained()).await;
         }
     }
 
@@ -280,7 +306,9 @@ impl ElectionTimer {
         let jitter = self.rng.lock().random_range(Duration::ZERO..JITTER);
         while self.forward.consensus.standing() == ReplicaRole::Voter {
             let last = heard.at();
-            let due = last.map_or(began, |last| last.max(began)) + ELECT_AFTER + STAGGER * self.rank() + jitter;
+            // A lost packet delays all later heartbeats until its retransmission.
+            let elect_after = self.forward.consensus.delays().extend(ELECT_AFTER, 1, 0);
+            let due = last.map_or(began, |last| last.max(began)) + elect_after + STAGGER * self.rank() + jitter;
             let now = Instant::now();
             if now >= due {
                 return Some(last);
@@ -326,7 +354,7 @@ impl ElectionTimer {
             }
         };
         let mut asked: FuturesUnordered<_> = others.iter().map(|(id, target)| ask(*id, target)).collect();
-        let mut until = Instant::now() + CANVASS_WITHIN.max(veto_within);
+        let mut until = Instant::now() + consensus.delays().extend(CANVASS_WITHIN, 2, 0).max(veto_within);
         let mut granted = BTreeSet::from([consensus.id()]);
         // While the voters are being changed, each of two sets must agree. One without the other would only raise the term, and
         // keep whoever can be elected from it.

@@ -5,9 +5,10 @@
 //! the mesh's TLS. So no node is ever the only one with a key that others need.
 //!
 //! An encrypted value: id of the store's key (8 bytes), nonce (12), wrapped data key (48), ciphertext, tag (16).
-//! `entries` the log's part, `keyring` the keys and their file.
+//! `entries` the log's part, `keyring` the keys and their file, `key_file` the check that they are not missing.
 
 pub mod entries;
+pub(super) mod key_file;
 mod keyring;
 
 use std::time::Duration;

@@ -21,7 +21,7 @@ const RETRY_FIRST: Duration = Duration::from_millis(10);
 const MAX_TURNS: usize = 64;
 /// Longest such wait.
 const RETRY_MOST: Duration = Duration::from_millis(250);
-/// An answer that takes longer is asked for again: its message may be lost.
+/// An answer that takes longer is asked for again: its message may be lost. Doubles after each timeout.
 const ATTEMPT_WITHIN: Duration = Duration::from_secs(2);
 /// Hints that are followed one after the other without a wait: two nodes may take each other for the leader.
 const HINTS: u32 = 2;
@@ -99,6 +99,7 @@ pub struct Search<'a> {
     leads: Leads,
     until: Instant,
     wait: Duration,
+    attempt_timeout: Duration,
     /// Who was asked last; nobody before the first attempt.
     asked: Option<Option<Lead>>,
     hint: Option<String>,
@@ -142,9 +143,19 @@ impl Forward {
 
     /// Begins to look for a leader.
     pub fn search(&self) -> Search<'_> {
-        let until = Instant::now() + self.patience;
-        let leads = self.consensus.leads_news();
-        Search { forward: self, leads, until, wait: RETRY_FIRST, asked: None, hint: None, hints: 0, turn: 0 }
+        // A write waits for the append before it, for its own append, and for the commit index.
+        let allowance = self.consensus.delays().extend(Duration::ZERO, 4, 5);
+        Search {
+            forward: self,
+            leads: self.consensus.leads_news(),
+            until: Instant::now() + self.patience + allowance,
+            wait: RETRY_FIRST,
+            attempt_timeout: ATTEMPT_WITHIN + allowance,
+            asked: None,
+            hint: None,
+            hints: 0,
+            turn: 0,
+        }
     }
 
     /// The revision that a linearizable read here must wait for; `None` where this node leads and must find it itself.
@@ -211,13 +222,18 @@ impl Search<'_> {
     pub async fn call(&mut self, node: &str, request: PeerRequest) -> Option<io::Result<PeerAnswer>> {
         let target = Peer::on(node);
         let call = self.forward.consensus.wire().peers.call(&target, request);
-        let within = self.until.min(Instant::now() + ATTEMPT_WITHIN);
+        let within = self.until.min(Instant::now() + self.attempt_timeout);
         let news = self.leads.other_than(self.asked.flatten());
-        tokio::select! {
+        let answer = tokio::select! {
             biased;
             answer = timeout_at(within, call) => answer.ok(),
-            () = news => None,
+            () = news => return None,
+        };
+        if answer.is_none() {
+            // The voters may have slow disks, which this replica cannot measure.
+            self.attempt_timeout *= 2;
         }
+        answer
     }
 
     /// Does `work` on this node, which leads. `None` as [`Search::call`]; the only voter waits as long as it takes.

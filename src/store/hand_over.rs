@@ -15,7 +15,7 @@ use super::raft::peers::{PeerAnswer, PeerRequest};
 use super::stats::RECENT;
 use super::{Error, Store};
 
-/// Bound on a hand-over. Writes wait meanwhile.
+/// Bound on a hand-over, which slow disks and distant voters extend. Writes wait meanwhile.
 pub const HAND_OVER_WITHIN: Duration = Duration::from_secs(1);
 /// Bound on asking the voters how they are.
 const ASK_WITHIN: Duration = Duration::from_millis(150);
@@ -34,7 +34,8 @@ impl Store {
         let voters = self.inner.consensus.other_voters();
         let (_, target) = voters.into_iter().find(|(id, _)| *id == raft_id).ok_or(Error::Invalid)?;
         let held = self.inner.forward.hold();
-        let done = timeout(HAND_OVER_WITHIN, self.pass_to(raft_id, &target)).await;
+        let done =
+            timeout(self.inner.consensus.delays().extend(HAND_OVER_WITHIN, 3, 5), self.pass_to(raft_id, &target)).await;
         drop(held);
         done.unwrap_or(Err(Error::Unavailable))
     }
@@ -47,7 +48,7 @@ impl Store {
     pub async fn relieve(&self, bound: Duration, health: DiskHealth) -> Result<u64, Error> {
         self.check_leads()?;
         // How many have room counts where it is room that is missing: then all are waited for.
-        let others_within = if health == DiskHealth::Full { ASK_WITHIN } else { OTHERS_WITHIN };
+        let others_within = if health == DiskHealth::Full { self.ask_within() } else { OTHERS_WITHIN };
         let voters = self.inner.consensus.other_voters().len() + 1;
         let next = disk_health::relief(&self.candidates(others_within).await, voters, bound, health);
         let next = next.ok_or(Error::Unavailable)?;
@@ -133,6 +134,10 @@ impl Store {
         Ok(())
     }
 
+    fn ask_within(&self) -> Duration {
+        self.inner.consensus.delays().extend(ASK_WITHIN, 2, 0)
+    }
+
     /// The other voters that answer; once one has, the others have `others_within`.
     async fn candidates(&self, others_within: Duration) -> Vec<Candidate> {
         let members = self.members();
@@ -141,7 +146,7 @@ impl Store {
         let voters = self.inner.consensus.other_voters();
         let mut answers: FuturesUnordered<_> =
             voters.iter().map(async |(id, target)| (*id, peers.call(target, PeerRequest::Health).await)).collect();
-        let mut until = Instant::now() + ASK_WITHIN;
+        let mut until = Instant::now() + self.ask_within();
         let mut candidates = Vec::new();
         while let Ok(Some((raft_id, answer))) = timeout_at(until, answers.next()).await {
             if let Ok(PeerAnswer::Health { sync_p99_micros, full }) = answer {

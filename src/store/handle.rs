@@ -268,6 +268,12 @@ impl Store {
         Known { identity: self.inner.identity, reached: self.revision().0.min(durable) }
     }
 
+    /// The store's directory.
+    pub fn directory(&self) -> &std::path::Path {
+        let log = &self.inner.shared.dir;
+        log.parent().unwrap_or(log)
+    }
+
     /// What nobody may miss: that state differs, or that history was changed.
     pub fn alarms(&self) -> Vec<String> {
         self.inner.log.alarms.texts()

@@ -17,9 +17,11 @@
 //! woken by which change, `contacts` whom the leader has answered lately, `election_timer` elections and news that got
 //! lost, `hand_over` leaders that go, `history` leaders whose log says otherwise, `lineage` which cluster that is,
 //! `disk_health` who of the voters has a healthy one. `witness` lets the simulator look on.
+//! `heartbeat` sends the leader's heartbeats. `background` supervises the long-lived tasks.
 
 pub mod alarms;
 mod answer;
+mod background;
 mod backlog;
 pub mod backup;
 pub mod checked_file;
@@ -35,6 +37,7 @@ mod encryption;
 mod forward;
 mod hand_over;
 pub mod handle;
+mod heartbeat;
 mod history;
 pub mod image;
 pub mod level;
@@ -162,6 +165,15 @@ pub enum Error {
         voters: u32,
         /// Whether the write was under way already.
         unknown: bool,
+    },
+    /// A change of voters was refused; nothing was changed.
+    #[error(
+        "the change would leave no live majority of voters (down: {}); start these nodes, or remove them first",
+        down.join(", ")
+    )]
+    NoLiveMajority {
+        /// The nodes whose replicas did not respond.
+        down: Vec<String>,
     },
 }
 

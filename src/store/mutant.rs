@@ -50,6 +50,8 @@ pub const NODE_MUTANTS: &[(&str, &str)] = &[
         "hear-the-quorum-always",
         "a node that is cut off takes the quorum for near, and its pods that must not run twice run on",
     ),
+    ("fence-every-pod", "a node that loses the leader also stops the pods that are not fenced"),
+    ("declare-in-any-term", "a leader that is cut off declares nodes dead, and forwards the writes to its successor"),
     ("stop-too-late", "a node that is cut off stops such pods only when others may already run"),
     ("reuse-event-revisions", "a new leader goes on with the revisions of events where its own copy ends"),
     ("move-within-an-epoch", "a control actor is moved to another node without a new epoch"),

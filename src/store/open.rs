@@ -9,10 +9,11 @@ use rand::RngCore as _;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 
+use super::background::Background;
 use super::backlog::Backlog;
 use super::contacts::Contacts;
 use super::dedup::Tickets;
-use super::encryption::Keyring;
+use super::encryption::key_file;
 use super::forward::Forward;
 use super::handle::{COMMIT_BYTES, COMMITS, Inner};
 use super::log::owner::{self, Known};
@@ -93,7 +94,7 @@ pub struct StoreOptions {
     pub level: u32,
     /// The store that must be there; `None` where there may be none yet.
     pub known: Option<Known>,
-    /// The file of the keys that Secrets are encrypted with, made where missing; its directory must be there. `None`: they are
+    /// The file of the keys that Secrets are encrypted with, created for a store that never had keys; its directory must be there. `None`: they are
     /// written as they are.
     pub key_file: Option<PathBuf>,
     /// Who is told of every entry that is applied: nobody but in the simulator.
@@ -170,7 +171,7 @@ impl Store {
             dir,
             keys: files.home().keys.clone(),
         });
-        let (jobs, ended) = writer::start(log, shared.clone(), lock, options.driver)?;
+        let (jobs, ended) = writer::start(log, shared.clone(), lock, options.driver, &world.tasks)?;
         let log = LogStore::new(shared.clone(), jobs, options.raft_id)
             .map_err(|_| Error::Damaged(format!("{}: the log does not decode", options.dir.display())))?;
         let machine = StateMachine::load(files, shared.clone(), log.clone(), options.driver, options.raft_id)?;
@@ -185,8 +186,9 @@ impl Store {
         let mut inner = assemble(consensus, (log, tickets), shared, failed, (ended, identity), &options);
         let sides = options.sides.iter().filter(|_| options.raft_id != WORKER);
         inner.sides = sides.map(|retention| SideStore::start(&inner, *retention, &options, &world)).collect();
-        compactor::start(&inner, &options);
-        election_timer::start(&inner, world.entropy.fork());
+        let background = Background::new(&world.tasks, &inner.failed);
+        compactor::start(&inner, &options, &background);
+        election_timer::start(&inner, world.entropy.fork(), &background);
         Ok(Self::new(inner))
     }
 }
@@ -269,7 +271,11 @@ pub(super) fn open_log(options: &StoreOptions, world: &World) -> Result<(Log, u6
 /// Opens the state beside `log`, and the keys of both.
 pub(super) fn open_state(options: &StoreOptions, log: &Log, world: &World) -> Result<StateFiles, Error> {
     let used = log.index().lock().vote.is_some();
-    let keys = options.key_file.as_ref().map(|path| Keyring::open(path, used, world).map(Arc::new)).transpose()?;
+    let keys = options
+        .key_file
+        .as_ref()
+        .map(|path| key_file::open(path, &options.dir, used, world).map(Arc::new))
+        .transpose()?;
     let home = Arc::new(StateHome {
         disk: world.disk.clone(),
         dir: options.dir.join("state"),

@@ -6,6 +6,7 @@
 
 mod image_file;
 mod incoming;
+mod read_retry;
 mod reader;
 mod rows;
 mod state_table;

@@ -9,12 +9,12 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use super::lineage::Lineage;
-use super::raft::ReplicaRole;
+use super::raft::{Consensus, ReplicaRole};
 use super::{Error, Store};
 use shoal_model::Revision;
 
 /// A quorum that has not answered for so long is taken for lost. Reads wait at most this long for it, and not at all once
-/// the loss is known. Longer than elections take.
+/// the loss is known. Longer than elections take. Slow disks and distant voters extend it.
 pub const LOST_AFTER: Duration = Duration::from_secs(2);
 
 /// A write waits so long for a quorum that is known to be lost: it may be about to come back.
@@ -85,6 +85,11 @@ impl Contact {
         let _ = self.lost.subscribe().wait_for(Option::is_some).await;
     }
 
+    /// Waits until the quorum is not lost.
+    pub async fn wait_regained(&self) {
+        let _ = self.lost.subscribe().wait_for(Option::is_none).await;
+    }
+
     /// When the quorum was last known to be there; `heard` is a leader's last message.
     pub fn since(&self, heard: Option<Instant>) -> Instant {
         let confirmed = *self.confirmed.lock();
@@ -151,6 +156,13 @@ impl Contact {
     }
 }
 
+impl Consensus {
+    /// [`LOST_AFTER`], extended by the delays of a linearizable read that waits for a commit.
+    pub(super) fn lost_after(&self) -> Duration {
+        self.delays().extend(LOST_AFTER, 3, 4)
+    }
+}
+
 impl Store {
     /// Like [`Store::barrier`], but without a quorum it says how stale reads here are: after [`LOST_AFTER`] the first time,
     /// at once while the loss is known. A replica that has nothing yet has no stale reads either.
@@ -159,7 +171,7 @@ impl Store {
     /// As [`Store::barrier`], other than for a lost quorum.
     pub async fn refresh(&self) -> Result<Freshness, Error> {
         if self.inner.contact.lost().is_none() {
-            match timeout(LOST_AFTER, self.barrier()).await {
+            match timeout(self.inner.consensus.lost_after(), self.barrier()).await {
                 Ok(Ok(revision)) => return Ok(Freshness::Newest(revision)),
                 Ok(Err(Error::Unavailable | Error::NoQuorum { .. })) | Err(_) => self.lose(),
                 Ok(Err(error)) => return Err(error),
@@ -206,7 +218,8 @@ impl Store {
             return Ok(());
         }
         let mut lost = self.inner.contact.lost.subscribe();
-        let _ = timeout(REGAINED_WITHIN, lost.wait_for(Option::is_none)).await;
+        let _ =
+            timeout(self.inner.consensus.delays().extend(REGAINED_WITHIN, 2, 0), lost.wait_for(Option::is_none)).await;
         self.refuse_lost()
     }
 

@@ -2,7 +2,8 @@
 //!
 //! `log_store` the log as openraft wants it, `machine` the state machine, `peers` the door for the mesh, `link` openraft's
 //! way through it, `match_index` what others hold already, `transfer` snapshots in chunks, `members` who is in the cluster, `leads` the news of leaders,
-//! `confirm` reads that another voter asks for.
+//! `confirm` reads that another voter asks for, `delays` measured delays that extend timeouts, `retention` entries retained
+//! for snapshot transfers, `runtime` the async runtime of openraft.
 //!
 //! openraft 0.9 waits for each append before it takes the next, which would mean one sync per commit. An append is therefore
 //! reported at once, and what openraft takes for committed is told to nobody before this node's disk holds it:
@@ -15,6 +16,7 @@
 //! `docs/STORE.md` says why that is safe.
 
 pub mod confirm;
+pub mod delays;
 mod leads;
 pub mod link;
 pub mod log_store;
@@ -22,6 +24,8 @@ pub mod machine;
 mod match_index;
 mod members;
 pub mod peers;
+mod retention;
+mod runtime;
 pub mod transfer;
 
 use std::collections::BTreeMap;
@@ -85,7 +89,7 @@ openraft::declare_raft_types!(
         Node = Peer,
         Entry = openraft::Entry<Types>,
         SnapshotData = transfer::SnapshotState,
-        AsyncRuntime = openraft::TokioRuntime,
+        AsyncRuntime = runtime::RaftRuntime,
         Responder = openraft::impls::OneshotResponder<Types>,
 );
 
@@ -113,6 +117,8 @@ pub const LEASE: Duration = Duration::from_millis(300);
 const MESSAGE_ENTRIES: u64 = 4096;
 /// Bound on openraft's taking note of a state that is already on disk.
 const NOTE_WITHIN: Duration = Duration::from_secs(10);
+/// For a snapshot transfer the leader retains at most this many times the usual log: 256 MiB by default.
+const TRANSFER_RETENTION_FACTOR: u64 = 16;
 
 /// The replicated log as the store uses it.
 #[derive(Clone)]
@@ -132,8 +138,8 @@ fn config() -> openraft::Config {
         enable_heartbeat: false,
         enable_elect: false,
         heartbeat_interval: millis(APPEND_WITHIN),
-        // Of these openraft makes the bound on a vote's way and back, and the lease.
-        election_timeout_min: millis(LEASE) - 1,
+        // openraft derives the vote timeout from the first, which `runtime` replaces, and the lease from the second.
+        election_timeout_min: millis(runtime::ELECTION_TIMEOUT_MIN),
         election_timeout_max: millis(LEASE),
         snapshot_policy: openraft::SnapshotPolicy::Never,
         // The store says what may go.
@@ -234,7 +240,7 @@ impl Consensus {
     }
 
     /// Persists the state machine, then lets raft drop the log that it covers, but for `keep` bytes where there are others
-    /// who may want them.
+    /// who may want them. More is retained for a snapshot transfer, unless `keep` is zero or the disk is full.
     ///
     /// # Errors
     /// [`Error::DiskFull`] and [`Error::Disk`], which leave everything as it was.
@@ -246,7 +252,9 @@ impl Consensus {
         let noted = wait.metrics(|metrics| metrics.snapshot >= Some(last), "noted").await;
         noted.map_err(|_| Error::Unavailable)?;
         let keep = if self.members().len() > 1 { keep } else { 0 };
-        let upto = self.wire.log.droppable(last.index, keep);
+        let most = if self.wire.log.is_full() { keep } else { keep.saturating_mul(TRANSFER_RETENTION_FACTOR) };
+        let (wanted, floor) = (self.wire.log.droppable(last.index, keep), self.wire.log.droppable(last.index, most));
+        let upto = self.wire.retention.limit(wanted, floor, tokio::time::Instant::now());
         self.raft.trigger().purge_log(upto).await.map_err(|_| Error::Unavailable)
     }
 

@@ -22,6 +22,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use self::copy::SideCopy;
 use self::files::SideFiles;
 pub use self::requests::{SideAnswer, SideRequest};
+use super::background::Background;
 use super::forward::Forward;
 use super::handle::Inner;
 use super::mvcc::Mvcc;
@@ -100,6 +101,15 @@ pub(crate) struct SideStore {
     clock: Arc<dyn Clock>,
 }
 
+/// Stops the ordering of writes when the task of a side store panics.
+struct ResignOnDrop<'a>(&'a SideStore);
+
+impl Drop for ResignOnDrop<'_> {
+    fn drop(&mut self) {
+        *self.0.leadership.lock() = None;
+    }
+}
+
 impl SideStore {
     /// Starts it beside `store`, with which it ends. It does nothing before [`level::SIDE_STORES`].
     pub fn start(store: &Inner, retention: Retention, options: &StoreOptions, world: &World) -> Arc<Self> {
@@ -120,12 +130,9 @@ impl SideStore {
             clock: world.clock.clone(),
         });
         let running = this.clone();
-        tokio::spawn(async move {
-            tokio::select! {
-                biased;
-                () = running.ended() => {}
-                () = running.run() => {}
-            }
+        Background::new(&world.tasks, &store.failed).spawn("store/side-store", move || {
+            let running = running.clone();
+            async move { running.run().await }
         });
         this
     }
@@ -205,11 +212,14 @@ impl SideStore {
 
     async fn run(self: &Arc<Self>) {
         self.comes_into_use().await;
-        let this = self.clone();
-        if let Err(error) = self.machine().blocking(move || this.files.lock().load(&this.copy)).await {
-            self.discard(&error);
+        if !*self.loaded.borrow() {
+            let this = self.clone();
+            if let Err(error) = self.machine().blocking(move || this.files.lock().load(&this.copy)).await {
+                self.discard(&error);
+            }
+            self.loaded.send_replace(true);
         }
-        self.loaded.send_replace(true);
+        let _resign = ResignOnDrop(self);
         tokio::select! {
             biased;
             () = self.take_part() => {}

@@ -81,13 +81,26 @@ impl Recent {
     /// The 99th percentile of those that ended within [`RECENT`]; more where the one that runs has taken longer by now. Zero
     /// where nothing was written.
     pub fn p99(&self, now: Instant) -> Duration {
+        let running = self.began.map(|began| now.saturating_duration_since(began));
+        self.window_p99(now).max(running).unwrap_or_default()
+    }
+
+    /// The 99th percentile of the syncs that ended within [`RECENT`], or the last sync if there were none. An idle disk is
+    /// assumed to be as slow as it was.
+    pub fn completed(&self, now: Instant) -> Duration {
+        self.window_p99(now).or_else(|| self.ended.back().map(|(_, took)| *took)).unwrap_or_default()
+    }
+
+    /// When the running sync started.
+    pub fn running_since(&self) -> Option<Instant> {
+        self.began
+    }
+
+    fn window_p99(&self, now: Instant) -> Option<Duration> {
         let recent = self.ended.iter().filter(|(at, _)| now.saturating_duration_since(*at) <= RECENT);
         let mut took: Vec<Duration> = recent.map(|(_, took)| *took).collect();
         took.sort_unstable();
-        let slowest = took.len() / 100;
-        let p99 = took.iter().rev().nth(slowest).copied().unwrap_or_default();
-        let running = self.began.map(|began| now.saturating_duration_since(began));
-        p99.max(running.unwrap_or_default())
+        took.iter().rev().nth(took.len() / 100).copied()
     }
 }
 
@@ -147,5 +160,6 @@ mod tests {
         recent.end(at(5000));
         assert_eq!(recent.p99(at(11_200)), Duration::from_secs(3), "the rest is forgotten");
         assert_eq!(recent.p99(at(15_001)), Duration::ZERO);
+        assert_eq!(recent.completed(at(15_001)), Duration::from_secs(3), "an idle disk reports its last sync");
     }
 }

@@ -44,7 +44,7 @@ pub struct ReplicaSurvey {
 }
 
 impl Store {
-    /// Asks every other replica of the last known membership, all at once; takes a second at most.
+    /// Asks every other replica of the last known membership, all at once; takes a second at most, more with slow links or disks.
     pub async fn survey(&self) -> ReplicaSurvey {
         self.inner.consensus.survey(&self.inner.contact).await
     }
@@ -74,7 +74,8 @@ impl Consensus {
         survey.votes = mine.iter().any(|replica| replica.standing != ReplicaRole::Learner);
         let asked = others.iter().map(|replica| {
             let target = Peer::on(&replica.node);
-            async move { timeout(ANSWER_WITHIN, self.wire().peers.call(&target, PeerRequest::Survey(asker))).await }
+            let within = self.delays().extend(ANSWER_WITHIN, 2, 1);
+            async move { timeout(within, self.wire().peers.call(&target, PeerRequest::Survey(asker))).await }
         });
         for (answer, replica) in join_all(asked).await.into_iter().zip(others.clone()) {
             let end = match (answer, &asker) {
@@ -103,7 +104,7 @@ impl Consensus {
             term: self.term(),
             applied,
             recovery: self.wire().log.recovery(),
-            leads: timeout(CONFIRM_WITHIN, confirmed).await.unwrap_or(false),
+            leads: timeout(self.delays().extend(CONFIRM_WITHIN, 1, 1), confirmed).await.unwrap_or(false),
             level: self.machine().able(),
             applied_id: self.machine().last(),
             voters: self.configurations().into_iter().flatten().collect(),

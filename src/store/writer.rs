@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::{Notify, mpsc, watch};
+use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use super::backlog::Backlog;
@@ -17,6 +17,7 @@ use super::log::index::Index;
 use super::stats::{Latency, Recent};
 use super::{Driver, Error, disk_error};
 use shoal_world::disk::Disk;
+use shoal_world::task::{RestartPolicy, TaskError, Tasks, spawn_bounded};
 
 /// Bound on jobs that wait for the writer; who adds one more waits.
 pub const QUEUE: usize = 4096;
@@ -126,31 +127,53 @@ pub fn start(
     shared: Arc<WriterState>,
     lock: Box<dyn Send + Sync>,
     driver: Driver,
+    tasks: &Tasks,
 ) -> Result<(mpsc::Sender<Job>, WriterEnded), Error> {
     let (jobs, queue) = mpsc::channel(QUEUE);
     let (done, ended) = watch::channel(false);
-    let mut writer = Writer { log, shared, look_after: None, _lock: lock };
+    let mut writer = Writer { log, shared: shared.clone(), look_after: None, _lock: lock };
     writer.publish();
     match driver {
         Driver::Thread => {
             let thread = std::thread::Builder::new().name("store-writer".into());
+            let (finished, has_finished) = oneshot::channel();
             thread
                 .spawn(move || {
                     writer.run_blocking(queue);
                     drop(writer);
                     done.send_replace(true);
+                    let _ = finished.send(());
                 })
                 .map_err(|error| disk_error(&error))?;
+            supervise(
+                tasks,
+                shared,
+                async move { has_finished.await.map_err(|_| "the writer thread panicked".into()) },
+            );
         }
-        Driver::Task => {
-            tokio::spawn(async move {
-                writer.run(queue).await;
-                drop(writer);
-                done.send_replace(true);
-            });
-        }
+        Driver::Task => supervise(tasks, shared, async move {
+            writer.run(queue).await;
+            drop(writer);
+            done.send_replace(true);
+            Ok(())
+        }),
     }
     Ok((jobs, WriterEnded(ended)))
+}
+
+/// After a panic the state of the last write is unknown, so the store stops and the node process exits.
+fn supervise(
+    tasks: &Tasks,
+    shared: Arc<WriterState>,
+    writer: impl Future<Output = Result<(), TaskError>> + Send + 'static,
+) {
+    let observer = tasks.observe("store/writer", RestartPolicy::Fatal);
+    spawn_bounded(async move {
+        if let Err(reason) = observer.attempt(writer).await {
+            shared.fail(Error::Disk);
+            observer.failed(&reason);
+        }
+    });
 }
 
 /// Tells when the writer has ended, which releases the lock of the directory.

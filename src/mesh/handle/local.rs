@@ -24,7 +24,7 @@ pub struct Streams {
 impl Streams {
     /// Starts a task; fails where too many go on, or the mesh has ended.
     pub fn begin(&mut self, task: impl Future<Output = ()> + Send + 'static) -> Result<(), ()> {
-        while self.tasks.try_join_next().is_some() {}
+        crate::joined::reap(&mut self.tasks);
         if self.ended || self.tasks.len() >= MAX_LOCAL {
             return Err(());
         }

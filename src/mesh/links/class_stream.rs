@@ -60,6 +60,12 @@ impl ClassStream {
         drop(replies);
     }
 
+    /// Fails the calls that wait for a reply with [`CallError::Lost`]. The stream stays open.
+    pub fn fail_pending(&self) {
+        let replies = std::mem::take(&mut self.waiting.lock().replies);
+        drop(replies);
+    }
+
     /// Sends a frame that nobody waits for, where there is room.
     pub fn cast(&self, link: &Arc<Link>, frame: &Frame) -> Result<(), Unanswered> {
         self.start(link);

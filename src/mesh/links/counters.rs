@@ -117,6 +117,8 @@ pub struct Counters {
     pub turned_away: Counter,
     /// Dials that gave no connection.
     pub dial_failures: Counter,
+    /// Dials that the peer rejected because this node's certificate is revoked.
+    pub rejected_as_revoked: Counter,
     /// Connections made through another node.
     pub relayed: Counter,
     /// Pairs of other nodes that this one has begun to carry between.
@@ -163,6 +165,7 @@ impl Counters {
             ("stalled", &self.stalled),
             ("turned_away", &self.turned_away),
             ("dial_failures", &self.dial_failures),
+            ("rejected_as_revoked", &self.rejected_as_revoked),
         ];
         let refused = reasons.into_iter().map(|(which, count)| ("refused", which, count.get()));
         classed.chain(refused).chain(plain.into_iter().map(|(name, count)| (name, "", count.get()))).collect()

@@ -19,11 +19,15 @@ use super::link::Link;
 use super::relay::{RELAY_AFTER, REMEMBERED};
 use crate::fabric::{Channel, Close, DialError};
 use shoal_model::NodeId;
+use shoal_world::task::catch_panic;
 
 /// After a failed dial the next one waits this long, twice as long after each further failure.
 pub const BACKOFF_FIRST: Duration = Duration::from_millis(100);
 /// The longest wait before the next dial.
 pub const BACKOFF_MAX: Duration = Duration::from_secs(2);
+/// The longest wait after a dial that ran into its timeout. The timeout already limits the rate of dials, and a longer wait
+/// would extend a network cut.
+const BACKOFF_AFTER_TIMEOUT: Duration = Duration::from_millis(500);
 /// Two connections to a peer whose beginnings are no further apart have been dialled at the same time by both; a later
 /// one tells that the peer has lost the earlier.
 pub const SIMULTANEOUS: Duration = Duration::from_secs(2);
@@ -72,8 +76,8 @@ impl Peer {
         self.failed_at != addresses || self.not_before.is_none_or(|not_before| not_before <= now)
     }
 
-    fn failed(&mut self, addresses: Vec<SocketAddr>, now: Instant, jitter: f64) {
-        let wait = BACKOFF_FIRST.saturating_mul(1 << self.failures.min(8)).min(BACKOFF_MAX);
+    fn failed(&mut self, addresses: Vec<SocketAddr>, now: Instant, jitter: f64, max_wait: Duration) {
+        let wait = BACKOFF_FIRST.saturating_mul(1 << self.failures.min(8)).min(max_wait);
         self.failures += 1;
         self.not_before = Some(now + wait.mul_f64(jitter));
         self.failed_at = addresses;
@@ -99,6 +103,11 @@ impl Peers {
     pub fn silent(&self, long: Duration, now: Instant) -> Vec<NodeId> {
         let direct = self.0.values().filter_map(Peer::usable).filter(|link| !link.is_relayed());
         direct.filter(|link| link.turns_silent(long, now)).map(|link| link.peer.clone()).collect()
+    }
+
+    /// The links that are in use.
+    pub fn links(&self) -> Vec<Arc<Link>> {
+        self.0.values().filter_map(Peer::usable).cloned().collect()
     }
 
     pub fn take_all(&mut self) -> Vec<Arc<Link>> {
@@ -211,14 +220,18 @@ impl Links {
     }
 
     async fn dial(self, peer: NodeId, addresses: Vec<SocketAddr>) {
-        if self.connect(&peer, &addresses).await.is_some() {
-            return;
+        let started = Instant::now();
+        match catch_panic(self.connect(&peer, &addresses)).await {
+            Ok(Some(_)) => return,
+            Ok(None) => {}
+            Err(reason) => tracing::error!(%peer, reason, "a dial failed"),
         }
+        let max_wait = if started.elapsed() >= BACKOFF_MAX { BACKOFF_AFTER_TIMEOUT } else { BACKOFF_MAX };
         self.counters().dial_failures.add_one();
         let jitter = self.0.rng.lock().random_range(0.5..1.0);
         let mut peers = self.0.peers.lock();
         if let Some(entry) = peers.0.get_mut(&peer) {
-            entry.failed(addresses, Instant::now(), jitter);
+            entry.failed(addresses, Instant::now(), jitter, max_wait);
             self.counters().datagrams_dropped.add(entry.datagrams.len() as u64);
             entry.datagrams.clear();
             let link = entry.in_place().cloned();
@@ -274,6 +287,13 @@ impl Links {
     /// A peer that will not be reached until somebody does something is told of once.
     fn tell(&self, peer: &NodeId, error: &DialError) {
         let failures = self.0.peers.lock().0.get(peer).map_or(0, |peer| peer.failures);
+        if matches!(error, DialError::Refused { reason, .. } if reason == crate::fabric::OWN_CERTIFICATE_REVOKED) {
+            let rejections = &self.counters().rejected_as_revoked;
+            if rejections.get() == 0 {
+                tracing::error!(%peer, "this node's certificate is revoked: the node was removed from the cluster");
+            }
+            rejections.add_one();
+        }
         if matches!(error, DialError::Version { .. }) && failures == 0 {
             tracing::warn!(%peer, %error, "two releases do not understand each other");
         } else {
@@ -315,7 +335,11 @@ impl Links {
         }
         let link = Link::new(&self.0.context, channel, dialled);
         self.counters().opened.add_one();
+        let previous = self.present(&peer);
         let (kept, ended) = self.place(&peer, link.clone());
+        if let Some(previous) = previous.filter(|previous| !previous.is_in_place() && self.is_silent(previous)) {
+            previous.fail_pending_calls();
+        }
         if link.is_relayed() {
             self.0.tasks.spawn(self.clone().straighten(link.clone()));
         }

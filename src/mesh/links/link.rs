@@ -67,6 +67,7 @@ pub struct Link {
     retired: CancellationToken,
     patient: AtomicBool,
     silence: Mutex<LinkSilence>,
+    is_redialling: AtomicBool,
 }
 
 impl Link {
@@ -90,7 +91,30 @@ impl Link {
             retired: CancellationToken::new(),
             patient: AtomicBool::new(false),
             silence: Mutex::default(),
+            is_redialling: AtomicBool::new(false),
         })
+    }
+
+    /// Whether the peer has not answered for `long`.
+    pub fn is_silent(&self, long: Duration, now: Instant) -> bool {
+        self.silence.lock().is_silent(self.channel.packets(), long, now)
+    }
+
+    /// Returns false if the peer is already being dialled to replace this link.
+    pub fn begin_redial(&self) -> bool {
+        !self.is_redialling.swap(true, Ordering::AcqRel)
+    }
+
+    /// See [`Link::begin_redial`].
+    pub fn finish_redial(&self) {
+        self.is_redialling.store(false, Ordering::Release);
+    }
+
+    /// Fails the calls that wait for a reply, so that their callers can retry on another link. Byte streams stay open.
+    pub fn fail_pending_calls(&self) {
+        for lane in &self.lanes {
+            lane.fail_pending();
+        }
     }
 
     /// The stream that this node's calls of `class` go through.
@@ -152,7 +176,9 @@ impl Link {
     /// goes another way or shows another role; not at all where it is to a later start of the peer's process, for an
     /// earlier one is gone and answers no more.
     pub fn retire(self: &Arc<Self>, other: &Arc<Self>) {
-        let patient = self.is_relayed() != other.is_relayed() || other.changes_role(self);
+        // A connection that was replaced during a cut or a pause can recover, and its byte streams with it.
+        let was_in_use = other.born.saturating_duration_since(self.born) > super::dial::SIMULTANEOUS;
+        let patient = was_in_use || self.is_relayed() != other.is_relayed() || other.changes_role(self);
         self.patient.store(patient, Ordering::Relaxed);
         self.retired.cancel();
         other.tasks.spawn(self.clone().outlived_by(other.clone()));
@@ -209,6 +235,7 @@ impl Link {
         };
         tokio::select! {
             () = self.ended.cancelled() => {}
+            () = self.tasks.panicked() => {}
             _ = self.channel.closed() => {}
             () = self.take_streams() => {}
             () = self.take_datagrams() => {}

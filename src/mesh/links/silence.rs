@@ -22,7 +22,17 @@ pub struct LinkSilence {
 impl LinkSilence {
     /// Looks at the packets sent and received until now; whether the connection has been silent for `long` and that was not told of
     /// late.
-    pub fn look(&mut self, (sent, received): (u64, u64), long: Duration, now: Instant) -> bool {
+    pub fn look(&mut self, packets: (u64, u64), long: Duration, now: Instant) -> bool {
+        let told = self.told.is_some_and(|told| now.saturating_duration_since(told) < TOLD_AGAIN);
+        if !self.is_silent(packets, long, now) || told {
+            return false;
+        }
+        self.told = Some(now);
+        true
+    }
+
+    /// Records the packet counts, and returns whether the connection has been silent for `long`.
+    pub fn is_silent(&mut self, (sent, received): (u64, u64), long: Duration, now: Instant) -> bool {
         if received != self.received {
             (self.sent, self.received, self.since) = (sent, received, None);
         }
@@ -30,12 +40,7 @@ impl LinkSilence {
             return false;
         }
         let since = *self.since.get_or_insert(now);
-        let told = self.told.is_some_and(|told| now.saturating_duration_since(told) < TOLD_AGAIN);
-        if told || now.saturating_duration_since(since) < long {
-            return false;
-        }
-        self.told = Some(now);
-        true
+        now.saturating_duration_since(since) >= long
     }
 }
 

@@ -2,14 +2,17 @@
 
 use parking_lot::Mutex;
 use tokio::task::{AbortHandle, JoinSet};
+use tokio_util::sync::CancellationToken;
+
+use shoal_world::task::catch_panic;
 
 /// A set of tasks. Dropping or [`Tasks::end`]ing it ends all of them.
-pub struct Tasks(Mutex<Option<JoinSet<()>>>);
+pub struct Tasks(Mutex<Option<JoinSet<()>>>, CancellationToken);
 
 impl Tasks {
     /// An empty set.
     pub fn new() -> Self {
-        Self(Mutex::new(Some(JoinSet::new())))
+        Self(Mutex::new(Some(JoinSet::new())), CancellationToken::new())
     }
 
     /// Starts a task; `None` where the set has ended, the task is then dropped.
@@ -17,7 +20,18 @@ impl Tasks {
         let mut tasks = self.0.lock();
         let set = tasks.as_mut()?;
         while set.try_join_next().is_some() {}
-        Some(set.spawn(task))
+        let panicked = self.1.clone();
+        Some(set.spawn(async move {
+            if let Err(reason) = catch_panic(task).await {
+                tracing::error!(reason, "a task of the mesh failed");
+                panicked.cancel();
+            }
+        }))
+    }
+
+    /// Waits until a task has panicked.
+    pub async fn panicked(&self) {
+        self.1.cancelled().await;
     }
 
     /// Ends all tasks and takes no more.

@@ -10,6 +10,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use super::distance::Distances;
 use super::roster::{ME, MemberRecord, MemberState, Roster};
 use super::settings::{MAX_HEALTH, MembershipSettings};
 use super::swim::{Dice, Id};
@@ -136,6 +137,7 @@ pub(super) struct Detector {
     /// Of the last asked: who, and whether it was heard.
     sight: VecDeque<(u32, bool)>,
     pub health: LocalHealth,
+    pub distances: Distances,
 }
 
 impl Detector {
@@ -155,6 +157,7 @@ impl Detector {
             serial: 0,
             sight,
             health,
+            distances: Distances::default(),
         }
     }
 
@@ -253,11 +256,12 @@ impl Detector {
         if !self.go_on(&mut check, now, roster, dice, acts) {
             return;
         }
+        let is_first = record.heard == Timestamp(0);
+        let mut wait = if is_first { self.distances.first_probe_allowance() } else { self.distances.allowance(slot) };
         if roster.is_large() {
-            let is_first = record.heard == Timestamp(0);
-            let wait = if is_first { FIRST_CONTACT + self.lag * 3 * LAGS } else { self.lag * LAGS };
-            (check.silent, check.next) = (now + wait, check.next + wait);
+            wait += if is_first { FIRST_CONTACT + self.lag * 3 * LAGS } else { self.lag * LAGS };
         }
+        (check.silent, check.next) = (now + wait, check.next + wait);
         self.checks.push(check);
     }
 
@@ -278,7 +282,8 @@ impl Detector {
             acts.push(Act::Suspect { id, incarnation });
             suspected = true;
         }
-        if suspected && self.is_over(silence, roster) {
+        // The refutation of a suspicion takes another round trip.
+        if suspected && self.is_over(silence.saturating_sub(self.distances.allowance(id.slot)), roster) {
             acts.push(Act::Dead { id, incarnation, doubted: !self.is_sure(roster) });
             return false;
         }

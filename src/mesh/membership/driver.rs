@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::core::Membership;
 use super::effect::{Effect, Recipient, Seed};
-use crate::member::{Meta, SharedView};
+use crate::member::{GossipClock, Meta, SharedView, View};
 use shoal_model::{NodeId, Timestamp};
 
 /// Most commands that wait; whoever sends more waits for room.
@@ -29,6 +29,11 @@ pub trait Carrier: Send + Sync + 'static {
 
     /// Whether `node` is reached without its addresses.
     fn is_connected(&self, node: &NodeId) -> bool;
+
+    /// The round-trip time to `node`, if it is known.
+    fn round_trip(&self, _node: &NodeId) -> Option<Duration> {
+        None
+    }
 
     /// Waits for a datagram and gives the sender's certain name. Cancel-safe.
     async fn receive(&self) -> (NodeId, Bytes);
@@ -68,6 +73,9 @@ pub async fn run(
             (from, datagram) = driver.carrier.receive() => {
                 let now = driver.now();
                 driver.core.received(now, &from, &datagram);
+                if let Some(round_trip) = driver.carrier.round_trip(&from) {
+                    driver.core.set_round_trip(&from, round_trip);
+                }
             }
             () = tokio::time::sleep_until(due) => {
                 let now = driver.now();
@@ -160,6 +168,7 @@ impl Driver {
 
     fn publish(&mut self) {
         (self.publish_at, self.transitions) = (None, self.core.transitions_while_crowded());
-        self.view.send_replace(Arc::new(self.core.view()));
+        let clock = Some(GossipClock { started: self.started, origin: self.origin });
+        self.view.send_replace(Arc::new(View { clock, ..self.core.view() }));
     }
 }

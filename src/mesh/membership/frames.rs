@@ -1,5 +1,7 @@
 //! What the core does with what it receives.
 
+use std::time::Duration;
+
 use foca::State;
 
 use super::core::Membership;
@@ -21,6 +23,14 @@ impl Membership {
             self.counts.malformed += 1;
         }
         self.settle(now);
+    }
+
+    /// Records the round-trip time to a member. A distant member gets more time to acknowledge a probe.
+    pub fn set_round_trip(&mut self, node: &NodeId, round_trip: Duration) {
+        let slot = self.shared.lock().roster.find(&node.0);
+        if let Some(slot) = slot {
+            self.detector.distances.set(slot, round_trip);
+        }
     }
 
     fn take_in(&mut self, now: Timestamp, from: &NodeId, bytes: &[u8]) -> Result<(), MalformedDatagram> {

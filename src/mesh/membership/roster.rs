@@ -367,7 +367,7 @@ impl Roster {
     pub(super) fn view(&self, local_health: u32) -> View {
         let me = self.get(ME).map_or_else(|| NodeId("".into()), |record| record.name.clone());
         let members = self.after("").filter_map(member).map(|member| (member.node.clone(), member));
-        View { me, members: members.collect::<BTreeMap<_, _>>(), local_health }
+        View { me, members: members.collect::<BTreeMap<_, _>>(), local_health, clock: None }
     }
 }
 

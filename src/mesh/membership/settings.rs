@@ -22,7 +22,7 @@ pub const MAX_AHEAD: Duration = Duration::from_hours(24);
 pub const LATE: Duration = Duration::from_millis(100);
 
 /// What can be set. The defaults are for one site (round trips up to about 30 ms) and were chosen with
-/// `benches/gossip.rs`.
+/// `benches/gossip.rs`. Longer round trips extend the timeouts for each distant member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MembershipSettings {
     /// How often this node asks some member whether it lives.

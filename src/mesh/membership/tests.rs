@@ -250,4 +250,45 @@ async fn drivers_meet_tell_and_leave() {
     let gone = at_b.wait_for(|view| view.members[&id("a")].life == Life::Left);
     tokio::time::timeout(within, gone).await.expect("in time").expect("it runs");
     task.await.expect("it ended in order");
+    tokio::time::sleep(within).await;
+    let mut view = View::clone(&at_b.borrow());
+    let age = view.age(&view.members[&id("a")]);
+    assert!(age >= within && age < 2 * within, "{age:?}");
+    let stepped = START + Duration::from_hours(1);
+    view.align_with_wall_clock(stepped);
+    assert_eq!(view.age(&view.members[&id("a")]), age, "a step of the wall clock changes no age");
+    assert_eq!(stepped.since(view.members[&id("a")].since), age);
+}
+
+/// Runs three members that are `one_way` apart for a minute, and returns how often one suspected another.
+fn suspicions(one_way: Duration) -> u64 {
+    let names = ["a", "b", "c"];
+    let mut cores = names.map(|name| node(name, 1));
+    let known = cores.each_ref().map(Membership::acquaintance);
+    for core in &mut cores {
+        core.acquaint(START, &known);
+        names.iter().for_each(|name| core.set_round_trip(&id(name), one_way * 2));
+    }
+    let (mut now, mut in_flight) = (START, std::collections::VecDeque::new());
+    while now.since(START) < Duration::from_mins(1) {
+        now = now + Duration::from_millis(5);
+        for (core, name) in cores.iter_mut().zip(names) {
+            core.due(now);
+            in_flight.extend(datagrams(core).into_iter().map(|(to, bytes)| (now + one_way, id(name), to, bytes)));
+        }
+        while in_flight.front().is_some_and(|(arrives, ..)| *arrives <= now) {
+            let (_, from, to, bytes) = in_flight.pop_front().unwrap();
+            let to = names.iter().position(|name| to == Recipient::Member(id(name))).unwrap();
+            cores[to].received(now, &from, &bytes);
+        }
+    }
+    assert!(cores.iter().all(|core| core.view().reachable().count() == 3 && core.view().local_health == 0));
+    cores.iter().map(|core| core.counts().suspected).sum()
+}
+
+#[test]
+fn distant_members_are_not_suspected() {
+    for one_way_ms in [150, 300, 500] {
+        assert_eq!(suspicions(Duration::from_millis(one_way_ms)), 0, "{one_way_ms} ms one way");
+    }
 }

@@ -29,7 +29,7 @@ pub async fn run(shared: &Arc<EndpointState>, door: Arc<dyn JoinDoor>) {
                 Some(incoming) => begin(shared, incoming, &door, &mut tasks),
                 None => break,
             },
-            Some(_) = tasks.join_next() => {}
+            Some(result) = tasks.join_next() => crate::joined::log_panic(result),
         }
     }
 }

@@ -11,12 +11,14 @@ use super::counters::PortEvent;
 use super::endpoint::Endpoint;
 use super::tunnels::QuicTunnel;
 use super::{ANY_NODE, DIAL_TIMEOUT, code};
-use crate::fabric::{Channel, Close, DialError, Fabric, Tunnel};
+use crate::fabric::{Channel, Close, DialError, Fabric, OWN_CERTIFICATE_REVOKED, Tunnel};
 use crate::version::spoken;
 use shoal_model::NodeId;
 
 /// TLS's alert `no_application_protocol` (RFC 7301, 3.2).
 const NO_VERSION: u8 = 120;
+/// TLS's alert `certificate_revoked` (RFC 8446, 6.2).
+const CERTIFICATE_REVOKED: u8 = 44;
 
 /// The fabric of an [`Endpoint`]; the endpoint must run for anything to be accepted.
 pub struct QuicFabric {
@@ -71,7 +73,7 @@ impl QuicFabric {
         if peer.is_some_and(|peer| *peer != found.node) {
             return Err(turn_away(&connection, refused(format!("{} answers there", found.node))));
         }
-        channel::welcomed(&connection).await.map_err(|error| failed(at, &error))?;
+        channel::welcomed(&connection).await.map_err(|error| not_welcomed(at, &error))?;
         shared.counters.add(PortEvent::PeerDialled);
         Ok(QuicChannel::new(shared, connection, (found, chain), voted, permit))
     }
@@ -80,6 +82,18 @@ impl QuicFabric {
 fn turn_away(connection: &Connection, error: DialError) -> DialError {
     connection.close(code::UNTRUSTED, b"not the node that was dialled");
     error
+}
+
+/// A failure after the peer was authenticated, so its TLS alert can be trusted.
+fn not_welcomed(at: SocketAddr, error: &ConnectionError) -> DialError {
+    match error {
+        ConnectionError::ConnectionClosed(close)
+            if close.error_code == TransportErrorCode::crypto(CERTIFICATE_REVOKED) =>
+        {
+            DialError::Refused { at, reason: OWN_CERTIFICATE_REVOKED.to_owned() }
+        }
+        error => failed(at, error),
+    }
 }
 
 fn failed(at: SocketAddr, error: &ConnectionError) -> DialError {

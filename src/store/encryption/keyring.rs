@@ -55,7 +55,7 @@ impl Keyring {
             None if !bytes.is_empty() => {
                 return Err(Error::Foreign(format!(
                     "{}: these are no keys of a store (store.key_file). Nothing was changed. Put the keys back; or remove the \
-                     file, and this node gets a new copy of the store from the others",
+                     file and the store's directory, and this node gets a new copy of the store from the others",
                     path.display()
                 )));
             }

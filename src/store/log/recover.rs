@@ -11,10 +11,13 @@ use super::frame::{self, BadHeader, HEADER_LEN, Header, UNIT_MAGIC};
 use super::index::{Gap, Index};
 use super::reserve::Reserve;
 use super::synced::{SyncNote, SyncPoint};
-use super::{Log, LogSize, SPARE, Segment, segment_path};
+use super::{Log, LogSize, SPARE, Segment, next_salt, segment_path};
 use crate::{Error, NO_COPIES, disk_error};
 use shoal_fault::fault;
 use shoal_world::disk::{Disk, DiskFile};
+
+/// How many segments after the last one are compared with the sync note.
+const MAX_MISSING_SEGMENTS: usize = 4096;
 
 /// A segment as found.
 struct Found {
@@ -72,6 +75,9 @@ fn replay(disk: Arc<dyn Disk>, dir: &Path, size: LogSize, found: Vec<(PathBuf, u
         tail = Some((segment, end));
     }
     let Some((segment, Extent { last, end: offset })) = tail else { return Err(Error::Disk) };
+    if let Some(noted) = noted.filter(|noted| is_later_segment(noted.segment, segment.header)) {
+        return Err(damaged(&segment_path(dir, noted.segment.sequence), "the segment was synced and is missing"));
+    }
     if !index.joins_purge() {
         return Err(damaged(&segment_path(dir, 0), "entries before the first segment are missing"));
     }
@@ -94,6 +100,13 @@ fn replay(disk: Arc<dyn Disk>, dir: &Path, size: LogSize, found: Vec<(PathBuf, u
     log.note_sync();
     log.allocate_ahead();
     Ok(log)
+}
+
+/// Whether `noted` is a later segment of the log that ends with `last`. Each salt is derived from the previous one.
+fn is_later_segment(noted: Header, last: Header) -> bool {
+    let salts = std::iter::successors(Some(last.salt), |salt| Some(next_salt(*salt)));
+    let mut later = (last.sequence..).zip(salts).skip(1).take(MAX_MISSING_SEGMENTS);
+    later.any(|(sequence, salt)| Header { sequence, salt } == noted)
 }
 
 /// Where the valid units of a segment end.

@@ -210,3 +210,16 @@ fn zeros_ahead_of_the_log_cover_no_entry_and_lengthen_no_segment() {
     let lengths = disk.list(&dir).unwrap().into_iter().map(|path| std::fs::metadata(path).unwrap().len());
     assert_eq!(lengths.collect::<Vec<_>>(), [size.segment_bytes; 4]);
 }
+
+#[test]
+fn a_missing_last_segment_is_damage() {
+    let disk = SimDisk::new(1);
+    let mut log = open(&disk).unwrap();
+    work(&mut log, &mut Known::default(), 15);
+    let last = log.header.sequence;
+    assert!(log.segments.len() > 1);
+    disk.kill();
+    disk.boot().remove(&segment_path(Path::new(DIR), last)).unwrap();
+    let Err(Error::Damaged(text)) = open(&disk) else { panic!("the missing segment was not noticed") };
+    assert!(text.contains("the segment was synced and is missing"), "{text}");
+}

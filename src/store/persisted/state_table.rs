@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use quick_cache::Weighter;
 use quick_cache::unsync::Cache;
 
+use super::read_retry::ReadRetry;
 use super::{StateHome, rows};
 use crate::encryption::SECRETS;
 use crate::mvcc::StateHead;
@@ -31,6 +32,7 @@ pub struct StateTable {
     pub(super) home: Arc<StateHome>,
     number: u64,
     table: Box<dyn Table>,
+    retry: ReadRetry,
     cache: Mutex<Cache<(ObjectKey, Revision), Arc<Record>, ByBytes>>,
     kept: AtomicBool,
     /// Whether a start is known to find it.
@@ -71,7 +73,8 @@ impl StateTable {
         let items = usize::try_from(home.cache_bytes / USUAL_BYTES).unwrap_or(usize::MAX).max(1);
         let cache = Mutex::new(Cache::with_weighter(items, home.cache_bytes, ByBytes));
         let (kept, named) = (AtomicBool::new(!create), AtomicBool::new(!create));
-        Ok(Arc::new(Self { home: home.clone(), number, table, cache, kept, named }))
+        let retry = ReadRetry::new(home.disk.clone(), path.join("version"));
+        Ok(Arc::new(Self { home: home.clone(), number, table, retry, cache, kept, named }))
     }
 
     pub(super) fn number(&self) -> u64 {
@@ -144,10 +147,10 @@ impl StateTable {
         Ok(record)
     }
 
-    /// A version that the table has. One that cannot be read ends the store, and is an object without a value until then.
+    /// A version that the table has. One that cannot be read after retries ends the store, and is an object without a value until then.
     pub fn record(&self, key: &ObjectKey, at: Revision) -> Arc<Record> {
         let missing = || self.damaged(&format!("{key} is missing"));
-        let read = self.cached(key, at, || Ok(self.newest(key, at)?.ok_or_else(missing)?.0));
+        let read = self.cached(key, at, || Ok(self.retry.run(|| self.newest(key, at))?.ok_or_else(missing)?.0));
         read.unwrap_or_else(|error| {
             self.fail(error);
             Record::copied(key.clone(), at, Bytes::new())

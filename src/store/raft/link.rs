@@ -15,12 +15,15 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Instant, timeout};
 
+use super::delays::CachedDelays;
 use super::log_store::LogStore;
 use super::match_index::{BACK, FEW, MatchIndexProbe};
 use super::peers::{Appended, PeerAnswer, PeerRequest, Peers};
+use super::retention::LogRetention;
 use super::{APPEND_WITHIN, LogId, Peer, Types, transfer};
 use crate::Error;
 use shoal_fault::fault;
+use shoal_world::task::spawn_bounded;
 
 /// First wait before a replica that could not be reached is tried again; it doubles.
 const RETRY_FIRST: Duration = Duration::from_millis(50);
@@ -48,24 +51,46 @@ pub struct Wire {
     /// The last other replica that led, and the last entry that both it and this one had on disk then.
     led: Mutex<Option<(u64, LogId)>>,
     transfers: AtomicU64,
+    /// The last append of openraft to each replica.
+    last_appends: Mutex<BTreeMap<u64, LastAppend>>,
+    pub(super) delays: CachedDelays,
+    pub(super) retention: LogRetention,
+}
+
+#[derive(Default)]
+struct LastAppend {
+    sent: Option<Instant>,
+    /// The term of the last append that got a response, if the replica rejected it.
+    rejected_in: Option<u64>,
 }
 
 impl Wire {
     /// Through `peers`, with the own `log`.
     pub fn new(peers: Arc<dyn Peers>, log: LogStore, failed: Arc<watch::Sender<Option<Error>>>) -> Arc<Self> {
         let (owed, acknowledged, led) = (Notify::new(), Mutex::default(), Mutex::default());
-        Arc::new(Self { peers, log, failed, owed, acknowledged, led, transfers: AtomicU64::new(0) })
+        let (transfers, last_appends, delays, retention) = Default::default();
+        Arc::new(Self { peers, log, failed, owed, acknowledged, led, transfers, last_appends, delays, retention })
+    }
+
+    /// Whether replica `id` was sent no append for `interval`. False if it rejects the appends of `term`: heartbeats must not
+    /// keep such a leader in place.
+    pub fn needs_heartbeat(&self, id: u64, term: u64, interval: Duration) -> bool {
+        let is_overdue = |last: &LastAppend| last.sent.is_none_or(|sent| sent.elapsed() >= interval);
+        self.last_appends.lock().get(&id).is_none_or(|last| is_overdue(last) && last.rejected_in != Some(term))
     }
 
     fn acknowledge(&self, id: u64, term: u64, last: LogId) {
         let mut acknowledged = self.acknowledged.lock();
         let known = acknowledged.entry(id).or_insert((term, last));
         *known = (*known).max((term, last));
+        self.retention.advance(id, last.index);
     }
 
     /// Forgets what replica `id` said, which is no member any more.
     pub fn forget(&self, id: u64) {
         self.acknowledged.lock().remove(&id);
+        self.last_appends.lock().remove(&id);
+        self.retention.release(id);
     }
 
     /// Replica `id` leads, and has entries up to `own` on its disk.
@@ -148,7 +173,10 @@ impl Link {
         let (held, led) = (self.wire.held(self.id, term), self.wire.led(self.id));
         let message =
             PeerRequest::Append { to: self.id, request, recovery, held, own: self.wire.log.on_disk(), led, digest };
+        self.wire.last_appends.lock().entry(self.id).or_default().sent = Some(Instant::now());
         let answer = self.call(message).await?;
+        let rejected_in = (!matches!(answer, PeerAnswer::Append(_))).then_some(term);
+        self.wire.last_appends.lock().entry(self.id).or_default().rejected_in = rejected_in;
         let PeerAnswer::Append(answer) = answer else { return Err(unexpected(&answer)) };
         match (&answer, before) {
             (Appended::Success, _) => {
@@ -220,7 +248,7 @@ impl Link {
     /// openraft has one message under way to a replica.
     fn tell(&self, request: AppendEntriesRequest<Types>, permit: OwnedSemaphorePermit) {
         let link = self.clone();
-        tokio::spawn(async move {
+        spawn_bounded(async move {
             let mut owes = Owes(Some(&link.wire.owed));
             if let Ok(Ok(_)) = timeout(APPEND_WITHIN, link.append(request)).await {
                 owes.0 = None;
@@ -249,12 +277,14 @@ impl Link {
         let number = self.wire.transfers.fetch_add(1, Ordering::Relaxed);
         let term = vote.leader_id.term;
         let last = snapshot.meta.last_log_id;
+        let retained = self.wire.retention.begin(self.id, last.map_or(0, |last| last.index));
         let mut failed = self.wire.failed.subscribe();
         let vote = tokio::select! {
             biased;
             _ = failed.wait_for(Option::is_some) => return Err(io::ErrorKind::BrokenPipe.into()),
             sent = transfer::send(&*self.wire.peers, (self.id, &self.target, recovery), (term, number), vote, snapshot) => sent?,
         };
+        retained.installed(Instant::now());
         last.into_iter().for_each(|last| self.wire.acknowledge(self.id, term, last));
         Ok(vote)
     }

@@ -6,14 +6,17 @@ use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::storage::{LogFlushed, RaftLogStorage};
 use openraft::{EntryPayload, LogState, StorageIOError, Vote};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
 
 pub use self::reader::LogReader;
+use super::delays::VoteWrite;
 use super::match_index::Next;
 use super::{LogId, Peer, StorageError, Types};
 use crate::Error;
@@ -57,6 +60,7 @@ struct Memory {
     last: Option<LogId>,
     purged: Option<LogId>,
     vote: Option<Vote<u64>>,
+    vote_write: VoteWrite,
     committed: Option<LogId>,
 }
 
@@ -95,6 +99,26 @@ impl LogStore {
     /// The vote that this replica has given; it is noted here before anybody hears of it.
     pub fn vote(&self) -> Option<Vote<u64>> {
         self.memory.lock().vote
+    }
+
+    /// The last write of the vote.
+    pub fn vote_write(&self) -> VoteWrite {
+        self.memory.lock().vote_write
+    }
+
+    /// How long recent writes took, without the one in progress.
+    pub fn completed_sync(&self, now: Instant) -> Duration {
+        self.shared.recent.lock().completed(now)
+    }
+
+    /// When the write in progress started.
+    pub fn writing_since(&self) -> Option<Instant> {
+        self.shared.recent.lock().running_since()
+    }
+
+    /// Whether the next segment could not be allocated.
+    pub fn is_full(&self) -> bool {
+        self.shared.space.lock().full
     }
 
     async fn submit(&self, records: Vec<LogRecord>, ack: Option<Ack>) -> io::Result<()> {
@@ -232,8 +256,13 @@ impl RaftLogStorage<Types> for LogStore {
             let record = LogRecord { kind: RecordKind::Vote, place: EntryId::default(), payload: encode(vote)? };
             self.submit_and_wait(record).await
         };
+        let started = Instant::now();
+        self.memory.lock().vote_write = VoteWrite::Pending;
         write.await.map_err(|error| StorageIOError::write_vote(&error))?;
-        self.memory.lock().vote = Some(*vote);
+        let cast = VoteWrite::Cast { at: Instant::now(), took: started.elapsed() };
+        let mut memory = self.memory.lock();
+        memory.vote = Some(*vote);
+        memory.vote_write = if vote.committed { VoteWrite::Settled } else { cast };
         Ok(())
     }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
@@ -25,6 +26,11 @@ pub trait Peers: Send + Sync + 'static {
     /// [`io::ErrorKind::NotConnected`] and [`io::ErrorKind::ConnectionRefused`] say that the request certainly did not
     /// arrive; after any other error it may have been carried out.
     async fn call(&self, target: &Peer, request: PeerRequest) -> io::Result<PeerAnswer>;
+
+    /// The network round-trip time to `target`, if it is known. The store extends its timeouts by it.
+    fn round_trip(&self, _target: &Peer) -> Option<Duration> {
+        None
+    }
 }
 
 /// What one replica asks of another. Opaque to who carries it; self-describing MessagePack (`rmp_serde::to_vec_named`) holds

@@ -25,6 +25,8 @@ use crate::{Error, damaged, disk_error};
 use shoal_world::disk::Disk;
 
 const KEYSPACE: &str = "state";
+/// The directory of a keyspace's blob files.
+const BLOBS: &str = "blobs";
 /// Bytes of fjall's own cache, which is for its indexes; values are cached above the table.
 const CACHE_BYTES: u64 = 8 << 20;
 /// Files that are kept open.
@@ -95,7 +97,7 @@ impl Table for FjallTable {
         if self.shared.with(|open| Ok(open.database.persist(PersistMode::Buffer).is_err()))? {
             self.reopen()?;
         }
-        self.shared.with(|open| open.ingest(&batch)).or_else(|error| self.reopen().and(Err(error)))
+        self.shared.with(|open| open.ingest(&*self.disk, &batch)).or_else(|error| self.reopen().and(Err(error)))
     }
 
     fn view(&self) -> Box<dyn TableRows> {
@@ -180,7 +182,7 @@ impl Open {
         })
     }
 
-    fn ingest(&self, batch: &[RowChange]) -> fjall::Result<()> {
+    fn ingest(&self, disk: &dyn Disk, batch: &[RowChange]) -> fjall::Result<()> {
         if self.keyspace.l0_table_count() >= UNMERGED_MAX {
             self.keyspace.major_compact()?;
         }
@@ -194,6 +196,8 @@ impl Open {
                 None => ingestion.write_tombstone(&key[..])?,
             }
         }
+        // fjall syncs the blob files but not their directory. Their names must be durable before a version refers to them.
+        disk.sync_dir(&self.keyspace.path().join(BLOBS))?;
         ingestion.finish()
     }
 

@@ -71,14 +71,25 @@ async fn secrets_are_nowhere_plain_and_only_the_keys_of_now_read_them() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_log_without_its_keys_is_damaged() {
-    let dir = tempfile::tempdir().unwrap();
-    let store = Store::open(options(dir.path()), world()).await.unwrap();
-    store.commit(secret("log")).await.unwrap();
-    store.close().await;
-    fs::remove_file(dir.path().join("keys")).unwrap();
-    let refused = Store::open(options(dir.path()), world()).await.err();
-    assert!(matches!(&refused, Some(Error::Damaged(why)) if why.contains("store.key_file")), "{refused:?}");
+async fn a_missing_key_file_is_rejected_and_not_created_again() {
+    // A store from before the marker is recognized by its table.
+    for has_marker in [true, false] {
+        let dir = tempfile::tempdir().unwrap();
+        let (keys, aside) = (dir.path().join("keys"), dir.path().join("aside"));
+        let store = Store::open(options(dir.path()), world()).await.unwrap();
+        store.commit(secret("log")).await.unwrap();
+        if !has_marker {
+            store.snapshot().await.unwrap();
+            fs::remove_file(dir.path().join("store/encrypted")).unwrap();
+        }
+        store.close().await;
+        fs::rename(&keys, &aside).unwrap();
+        let refused = Store::open(options(dir.path()), world()).await.err();
+        assert!(matches!(&refused, Some(Error::Foreign(why)) if why.contains("store.key_file")), "{refused:?}");
+        assert!(!keys.exists());
+        fs::rename(&aside, &keys).unwrap();
+        assert_has(&Store::open(options(dir.path()), world()).await.unwrap(), &["log"]);
+    }
 }
 
 /// Leaves the state as an older release would have.

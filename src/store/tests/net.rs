@@ -151,6 +151,10 @@ impl Peers for Door {
         }
         Ok(through(&answer))
     }
+
+    fn round_trip(&self, _: &Peer) -> Option<Duration> {
+        Some(*self.net.delay.lock() * 2)
+    }
 }
 
 /// Waits until `done`, for at most a minute of the tokio clock.

@@ -139,12 +139,26 @@ async fn founder_with_learners(net: &Arc<Net>, disks: &[SimDisk]) -> Vec<Store> 
     stores
 }
 
-/// Asks for three voters while the new ones cannot answer, and gives up.
+/// Asks for three voters, cuts the new ones off as soon as the joint configuration is proposed, and gives up.
 async fn interrupted(net: &Arc<Net>, founder: &Store) {
-    net.cut("n1", "n2");
-    net.cut("n1", "n3");
-    let asked = founder.set_voters([1, 2, 3].into());
+    let delay = std::mem::replace(&mut *net.delay.lock(), Duration::from_millis(20));
+    let cut = async {
+        while !founder.stats().changing_voters {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        net.cut("n1", "n2");
+        net.cut("n1", "n3");
+        std::future::pending().await
+    };
+    let asked = async {
+        tokio::select! {
+            biased;
+            answer = founder.set_voters([1, 2, 3].into()) => answer,
+            never = cut => never,
+        }
+    };
     assert!(tokio::time::timeout(Duration::from_secs(1), asked).await.is_err());
+    *net.delay.lock() = delay;
     assert!(founder.stats().changing_voters);
 }
 

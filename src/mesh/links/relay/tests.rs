@@ -234,7 +234,7 @@ fn see(nodes: &[&Node], life: impl Fn(&NodeId) -> Life) {
     for node in nodes {
         let each = nodes.iter().map(|other| (other.id.clone(), Member { life: life(&other.id), ..member(other) }));
         let members: BTreeMap<_, _> = each.collect();
-        node.view.send_replace(Arc::new(View { me: node.id.clone(), members, local_health: 0 }));
+        node.view.send_replace(Arc::new(View { me: node.id.clone(), members, local_health: 0, clock: None }));
     }
 }
 
@@ -491,4 +491,26 @@ async fn much_goes_through_a_relay_whole_and_quickly() {
             node.mesh.links().counters().relayed_bytes.get()
         );
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_silent_connection_is_dialled_again_and_its_calls_fail_over() {
+    let authority = TestAuthority::new();
+    let (a, b) = tokio::join!(Node::start(&authority, "a"), Node::start(&authority, "b"));
+    introduce(&[&a, &b]);
+    assert_eq!(a.ask(&b, 1, PATIENCE).await, Ok((1, id("a"))));
+    let first = a.mesh.links().present(&b.id).unwrap();
+    a.cut(&b);
+    // After 7 s the next probe of QUIC is seconds away.
+    let heal = async {
+        sleep(7 * SECOND).await;
+        assert!(!first.begin_redial(), "the peer is being dialled");
+        a.heal();
+        b.heal();
+    };
+    let (pending, ()) = tokio::join!(a.ask(&b, 2, PATIENCE), heal);
+    assert!(matches!(pending, Ok(_) | Err(CallError::Lost(_))), "{pending:?}");
+    assert!(pending.is_ok() || !first.is_in_place(), "a call fails only if its connection was replaced");
+    assert_eq!(a.ask(&b, 3, PATIENCE).await, Ok((3, id("a"))));
+    assert_eq!(a.relayed(&b), Some(false));
 }

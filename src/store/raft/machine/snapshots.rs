@@ -34,7 +34,12 @@ impl StateMachine {
         work: impl FnOnce() -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
         match self.driver {
-            Driver::Thread => tokio::task::spawn_blocking(work).await.map_err(|_| Error::Unavailable)?,
+            Driver::Thread => tokio::task::spawn_blocking(work).await.unwrap_or_else(|error| {
+                if error.is_panic() {
+                    tracing::error!(%error, "a disk operation of the store panicked");
+                }
+                Err(Error::Unavailable)
+            }),
             Driver::Task => {
                 let done = work();
                 tokio::time::sleep(self.shared.disk.take_delay()).await;
