@@ -1,4 +1,4 @@
-//! Ways to other nodes and their pods. Who is there comes from gossip, where they are from their Node objects: what only a
+//! Ways to other nodes and their pods. Who has left comes from gossip, where they are from their Node objects: what only a
 //! node itself can write. Of others gossip may tell anything, and whoever is believed there gets their packets.
 
 use std::hash::{BuildHasher as _, RandomState};
@@ -95,9 +95,8 @@ impl Neighbours {
 
     /// For each family. Until the objects are here, nothing says that a route is no longer wanted.
     fn peers(&self, known: &RoutesInput) -> Vec<Vec<PeerRoute>> {
-        let view = self.mesh.view().borrow().clone();
-        let families = self.routes.iter().filter(|_| known.is_filled);
-        families.map(|(family, _)| peers(&self.me, *family, &view, &known.nodes)).collect()
+        let families = self.routes.iter().filter(|_| known.is_filled && known.nodes.count() > 0);
+        families.map(|(family, _)| peers(&self.me, *family, &known.left, &known.nodes)).collect()
     }
 
     async fn set_routes(&self, peers: &[Vec<PeerRoute>]) -> Result<(), ActorProcessingErr> {
@@ -114,36 +113,48 @@ impl Neighbours {
 struct RoutesInput {
     is_filled: bool,
     nodes: Arc<NodeDirectory>,
-    members: usize,
     left: Vec<NodeId>,
 }
 
 impl RoutesInput {
     fn of(view: &View, cache: &ObjectCache) -> Self {
         let left = view.members.values().filter(|one| one.life == Life::Left).map(|one| one.node.clone());
-        Self {
-            is_filled: cache.is_filled(),
-            nodes: Arc::clone(cache.snapshot().nodes()),
-            members: view.members.len(),
-            left: left.collect(),
-        }
+        Self { is_filled: cache.is_filled(), nodes: Arc::clone(cache.snapshot().nodes()), left: left.collect() }
     }
 
     fn is_same(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.nodes, &other.nodes)
-            && (self.is_filled, self.members, &self.left) == (other.is_filled, other.members, &other.left)
+        Arc::ptr_eq(&self.nodes, &other.nodes) && (self.is_filled, &self.left) == (other.is_filled, &other.left)
     }
 }
 
-/// Who has pods, where. A dead node keeps its route: it may come back, and nothing else has its addresses.
-fn peers(me: &str, family: IpFamily, view: &View, nodes: &NodeDirectory) -> Vec<PeerRoute> {
-    let others = view.members.values().filter(|member| &*member.node.0 != me && member.life != Life::Left);
-    // Both are in the order of names.
-    let mut entries = nodes.all().peekable();
-    let routes = others.filter_map(|member| {
-        while entries.next_if(|(name, _)| **name < member.node.0).is_some() {}
-        let (address, pod_cidr) = entries.next_if(|(name, _)| **name == member.node.0)?.1.route(family)?;
-        Some(PeerRoute { node: member.node.0.to_string(), address, pod_cidr })
+/// Who has pods, where. A node keeps its route unless gossip says that it left: its pods run while its node process is away,
+/// and after a restart of this node gossip knows nobody yet.
+fn peers(me: &str, family: IpFamily, left: &[NodeId], nodes: &NodeDirectory) -> Vec<PeerRoute> {
+    let others = nodes.all().filter(|(name, _)| &***name != me && !left.iter().any(|node| node.0 == **name));
+    let routes = others.filter_map(|(name, entry)| {
+        let (address, pod_cidr) = entry.route(family)?;
+        Some(PeerRoute { node: name.to_string(), address, pod_cidr })
     });
     routes.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use shoal_plan::cluster::directory::NodeEntry;
+
+    use super::*;
+
+    #[test]
+    fn a_node_keeps_its_route_until_it_is_known_to_have_left() {
+        let mut nodes = Arc::new(NodeDirectory::default());
+        for (nth, name) in ["a", "b", "c"].into_iter().enumerate() {
+            let addresses = [format!("192.0.2.{nth}:6443").parse().unwrap()].into();
+            let pod_cidrs = [format!("10.244.{nth}.0/24").parse().ok(), None];
+            nodes.set(&name.into(), Some(Arc::new(NodeEntry { addresses, pod_cidrs, ..NodeEntry::default() })));
+        }
+        let routed =
+            |left| peers("a", IpFamily::V4, left, &nodes).into_iter().map(|route| route.node).collect::<Vec<_>>();
+        assert_eq!(routed(&[]), ["b", "c"]);
+        assert_eq!(routed(&[NodeId("b".into())]), ["c"]);
+    }
 }
