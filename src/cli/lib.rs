@@ -15,6 +15,7 @@ mod delete;
 mod describe;
 mod doctor;
 mod down;
+mod edge;
 mod exec;
 pub mod failure;
 pub mod get;
@@ -78,6 +79,7 @@ fn before_clap(typed: &[OsString]) -> Option<ExitCode> {
     let (called, rest) = typed.split_first()?;
     shoal_toolbox::by_name(called, rest).or_else(|| match rest {
         [word, rest @ ..] if word == "toolbox" => Some(shoal_toolbox::run(rest)),
+        [word, run] if word == "edge" => Some(edge::run(run.as_ref())),
         _ => shoal_runtime::hidden_command(rest),
     })
 }

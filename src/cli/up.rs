@@ -15,8 +15,9 @@ use tokio::signal::unix::{SignalKind, signal};
 use super::arguments::UpFlags;
 use super::failure::Failure;
 use super::lock::NodeLock;
-use super::settings::{Settings, Sources};
+use super::settings::{LogFormat, Settings, Sources};
 use super::{control, doctor, install, leave, logging, preflight, started};
+use shoal_actors::edge_process::{self, LogOptions};
 use shoal_actors::node::boot::ADMIN_KUBECONFIG;
 use shoal_actors::node::restart::Restart;
 use shoal_actors::settings::{NodeSettings, RuntimeKind};
@@ -35,7 +36,9 @@ pub fn run(flags: UpFlags) -> Result<ExitCode, Failure> {
     let sources = sources(flags)?;
     let mut settings = Settings::load(&sources)?;
     logging::start(&settings.log)?;
-    leave::refuse_after(&settings.node.data)?;
+    settings.node.edge_log =
+        LogOptions { filter: settings.log.filter.clone(), is_json: settings.log.format == LogFormat::Json };
+    leave::refuse_after(&settings.node.data).inspect_err(|_| install::unit::disable_own())?;
     joining::check(&mut settings, token, &sources.environment)?;
     preflight::data_directory(&settings.node.data)?;
     let mut lock = NodeLock::acquire(&settings.node.data)?;
@@ -50,6 +53,7 @@ pub fn run(flags: UpFlags) -> Result<ExitCode, Failure> {
     }
     doctor::warn(&settings.node);
     lock.sign()?;
+    install::unit::record(&settings.node.data);
     started::write(&settings.node, &sources)?;
     let control = settings.node.run.clone();
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
@@ -93,9 +97,13 @@ async fn serve(settings: NodeSettings, run: &Path) -> Result<Option<Restart>, Fa
                 if let Err(error) = leave::note(&data) {
                     eprintln!("this cannot be noted in {}: {error}", data.display());
                 }
-                break false;
+                eprintln!("stopping; containers keep running (`shoal down` ends them)");
+                node.stop().await;
+                stop_edge(run);
+                return Ok(None);
             }
             restart = node.restart() => {
+                node.prepare_restart().await;
                 node.stop().await;
                 return Ok(Some(restart));
             }
@@ -106,12 +114,24 @@ async fn serve(settings: NodeSettings, run: &Path) -> Result<Option<Restart>, Fa
         }
     };
     if machine_stops {
+        // The pods need DNS until they have ended.
         node.shut_down(grace).await;
+        stop_edge(run);
         return Ok(None);
     }
     eprintln!("stopping; containers keep running (`shoal down` ends them)");
+    if !super::down::marker::DownMarker::take(run) {
+        node.prepare_restart().await;
+    }
     node.stop().await;
     Ok(None)
+}
+
+/// Stops the edge process of a node that is not restarting, so that the cluster gives it no restart grace.
+fn stop_edge(run: &Path) {
+    if let Err(error) = edge_process::stop(run) {
+        eprintln!("cannot stop the edge process: {error}");
+    }
 }
 
 /// Between a node's name and its address, once it is Ready.

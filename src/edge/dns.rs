@@ -1,26 +1,28 @@
 //! The DNS server of a node. The cluster's names are answered from the node's own copy of the objects, all others by the servers that
 //! the node itself asks.
 //!
-//! Rooms: `answer` from a question to a message, `forward` other servers, `cache` what they said, `listen` the sockets.
+//! Rooms: `answer` from a question to a message, `forward` other servers, `cache` what they said, `listen` the sockets,
+//! `probe` the leader's liveness query.
 
 mod answer;
 mod cache;
 mod forward;
 mod listen;
+pub mod probe;
 
 use std::net::IpAddr;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, OnceLock};
 
 use hickory_proto::op::{Message, MessageType, OpCode, ResponseCode};
 use prometheus_client::metrics::counter::Counter;
-use prometheus_client::registry::Registry;
 
 use shoal_model::IpRanges;
 use shoal_plan::net::services::Services;
 use shoal_world::World;
 
+use crate::drain::Drain;
 use answer::{Answered, Reply};
 use forward::Forwarder;
 pub use listen::DnsSockets;
@@ -50,6 +52,9 @@ pub struct DnsServer {
     services: ServicesNow,
     forwarder: Forwarder,
     counts: Counts,
+    /// The node name that probes are answered with.
+    pub(crate) node: OnceLock<String>,
+    pub(crate) drain: Drain,
 }
 
 /// What it has done.
@@ -64,15 +69,20 @@ impl DnsServer {
     /// A server for the names of services.
     pub fn new(options: DnsOptions, services: ServicesNow, world: &World) -> Arc<Self> {
         let forwarder = Forwarder::new(options.resolv_conf.clone(), options.own.clone(), Arc::clone(&world.entropy));
-        Arc::new(Self { options, services, forwarder, counts: Counts::default() })
+        Arc::new(Self {
+            options,
+            services,
+            forwarder,
+            counts: Counts::default(),
+            node: OnceLock::new(),
+            drain: Drain::default(),
+        })
     }
 
-    /// Makes its counts visible.
-    pub fn register(&self, registry: &mut Registry) {
+    /// Queries so far: for cluster names, forwarded, and failed.
+    pub fn counts(&self) -> [u64; 3] {
         let Counts { cluster, forwarded, failed } = &self.counts;
-        registry.register("shoal_dns_cluster", "Questions about names of the cluster", cluster.clone());
-        registry.register("shoal_dns_forwarded", "Questions about other names", forwarded.clone());
-        registry.register("shoal_dns_failed", "Questions that no server answered", failed.clone());
+        [cluster.get(), forwarded.get(), failed.get()]
     }
 
     /// Upstream servers that have not answered many questions in a row.

@@ -2,13 +2,20 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
-use tokio::task::JoinHandle;
 use tokio::time::timeout;
+
+use crate::drain::Drain;
+use crate::sockets::{SocketName, SocketSet};
+use shoal_plan::net::services::Services;
+use shoal_plan::net::services::table::NodeLocation;
+use shoal_plan::net::services::topology::choose;
+use shoal_world::World;
+use shoal_world::task::{RestartPolicy, TaskHandle};
 
 /// How long somebody who asks may take.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -26,53 +33,79 @@ pub struct LocalEndpoints {
     pub count: usize,
 }
 
+/// The health check node ports of all Services, with their endpoints on the node at `location`.
+pub fn local_endpoints(services: &Services, location: &NodeLocation) -> BTreeMap<u16, LocalEndpoints> {
+    let checked = services.all().filter_map(|(key, facts)| {
+        let (port, first) = (facts.health_port?, facts.ports.first()?);
+        let local = choose(services, key, &first.name, location).local;
+        let count = local.iter().filter(|one| facts.is_primary(one.endpoint)).count();
+        Some((port, LocalEndpoints { namespace: key.namespace.to_string(), name: key.name.to_string(), count }))
+    });
+    checked.collect()
+}
+
 /// The ports that are listened at. Dropped, none is.
-#[derive(Default)]
-pub struct HealthPorts(BTreeMap<u16, (JoinHandle<()>, Arc<AtomicUsize>)>);
+pub struct HealthPorts {
+    ports: BTreeMap<u16, (TaskHandle, Arc<Mutex<LocalEndpoints>>)>,
+    sockets: SocketSet,
+    world: World,
+    pub(crate) drain: Drain,
+}
 
 impl HealthPorts {
+    /// No ports yet. Listeners are taken from `sockets`, or added to it.
+    pub fn new(sockets: SocketSet, world: World) -> Self {
+        Self { ports: BTreeMap::new(), sockets, world, drain: Drain::default() }
+    }
+
     /// Answers at exactly these ports from now on.
     pub fn set(&mut self, wanted: &BTreeMap<u16, LocalEndpoints>) {
-        self.0.retain(|port, (task, _)| {
-            let stays = wanted.contains_key(port);
-            if !stays {
-                task.abort();
+        for (port, _) in self.ports.extract_if(.., |port, _| !wanted.contains_key(port)) {
+            self.sockets.retain(|name| name != SocketName::Tcp(port));
+        }
+        for (&port, service) in wanted {
+            if let Some((_, current)) = self.ports.get(&port) {
+                current.lock().clone_from(service);
+                continue;
             }
-            stays
-        });
-        for (port, service) in wanted {
-            let (_, count) = self.0.entry(*port).or_insert_with(|| {
-                let count = Arc::new(AtomicUsize::new(0));
-                (tokio::spawn(listen(*port, service.clone(), Arc::clone(&count))), count)
+            let current = Arc::new(Mutex::new(service.clone()));
+            let (service, sockets, drain) = (Arc::clone(&current), self.sockets.clone(), self.drain.clone());
+            let task = self.world.tasks.spawn("edge/health-port", RestartPolicy::OnFailure, move || {
+                let listening = drain.track(listen(port, Arc::clone(&service), sockets.clone(), drain.clone()));
+                async move {
+                    listening.await;
+                    Ok(())
+                }
             });
-            count.store(service.count, Ordering::Relaxed);
+            self.ports.insert(port, (task, current));
         }
     }
-}
 
-impl Drop for HealthPorts {
-    fn drop(&mut self) {
-        self.0.values().for_each(|(task, _)| task.abort());
+    /// Whether a Service has this port.
+    pub(crate) fn has(&self, port: u16) -> bool {
+        self.ports.contains_key(&port)
     }
 }
 
-async fn listen(port: u16, service: LocalEndpoints, count: Arc<AtomicUsize>) {
-    loop {
-        if let Ok(listener) = crate::sockets::listen(port) {
+async fn listen(port: u16, service: Arc<Mutex<LocalEndpoints>>, sockets: SocketSet, drain: Drain) {
+    while !drain.has_started() {
+        if let Ok(listener) = sockets.tcp(port) {
             // One after the other: a balancer asks every few seconds.
-            while let Ok((stream, _)) = listener.accept().await {
-                let _ = timeout(PATIENCE, answer(stream, &service, count.load(Ordering::Relaxed))).await;
+            while let Some(Ok((stream, _))) = drain.unless_started(listener.accept()).await {
+                let service = service.lock().clone();
+                let _ = timeout(PATIENCE, answer(stream, &service)).await;
             }
+        } else {
+            tracing::warn!(port, "the port for health checks of a service is taken");
         }
-        tracing::warn!(port, "the port for health checks of a service is taken");
-        tokio::time::sleep(AGAIN).await;
+        drain.unless_started(tokio::time::sleep(AGAIN)).await;
     }
 }
 
-async fn answer(mut stream: TcpStream, service: &LocalEndpoints, count: usize) -> std::io::Result<()> {
+async fn answer(mut stream: TcpStream, service: &LocalEndpoints) -> std::io::Result<()> {
     let _ = stream.read(&mut [0; 4096]).await?;
-    let LocalEndpoints { namespace, name, .. } = service;
-    let status = if count > 0 { "200 OK" } else { "503 Service Unavailable" };
+    let LocalEndpoints { namespace, name, count } = service;
+    let status = if *count > 0 { "200 OK" } else { "503 Service Unavailable" };
     let body = format!(
         r#"{{"service":{{"namespace":"{namespace}","name":"{name}"}},"localEndpoints":{count},"serviceProxyHealthy":true}}"#
     );
@@ -103,7 +136,7 @@ mod tests {
     #[tokio::test]
     async fn a_balancer_learns_whether_the_node_has_endpoints() {
         let free = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().port();
-        let mut ports = HealthPorts::default();
+        let mut ports = HealthPorts::new(SocketSet::default(), crate::process::system_world());
         for (count, status) in [(2, "HTTP/1.1 200 OK"), (0, "HTTP/1.1 503 Service Unavailable")] {
             let service = LocalEndpoints { namespace: "shop".into(), name: "web".into(), count };
             ports.set(&BTreeMap::from([(free, service)]));

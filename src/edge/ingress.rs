@@ -22,9 +22,9 @@ use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use parking_lot::RwLock;
 use prometheus_client::metrics::counter::Counter;
-use prometheus_client::registry::Registry;
 use rustls::sign::CertifiedKey;
 
+use crate::drain::Drain;
 use body::ForwardedBody;
 pub use certificates::{CertificateError, certified};
 pub use listen::IngressPorts;
@@ -59,6 +59,7 @@ pub struct IngressProxy {
     /// Tells clients of HTTPS where HTTP/3 is served, while it is.
     alt_svc: RwLock<Option<http::HeaderValue>>,
     counts: Counts,
+    pub(crate) drain: Drain,
 }
 
 #[derive(Default)]
@@ -88,6 +89,7 @@ impl IngressProxy {
             max_body: if max_body == 0 { u64::MAX } else { max_body },
             alt_svc: RwLock::default(),
             counts: Counts::default(),
+            drain: Drain::default(),
         })
     }
 
@@ -96,12 +98,10 @@ impl IngressProxy {
         *self.config.write() = Arc::new(config);
     }
 
-    /// Makes its counts visible.
-    pub fn register(&self, registry: &mut Registry) {
+    /// Requests so far: all, unrouted, and failed.
+    pub fn counts(&self) -> [u64; 3] {
         let Counts { requests, unrouted, failed } = &self.counts;
-        registry.register("shoal_ingress_requests", "Requests from outside", requests.clone());
-        registry.register("shoal_ingress_unrouted", "Requests that no Ingress is about", unrouted.clone());
-        registry.register("shoal_ingress_failed", "Requests that no endpoint has answered", failed.clone());
+        [requests.get(), unrouted.get(), failed.get()]
     }
 
     fn config(&self) -> Arc<IngressConfig> {

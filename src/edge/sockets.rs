@@ -1,8 +1,13 @@
 //! Sockets at every address of the machine: of both families, or of IPv4 where the kernel has no IPv6.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
 
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use socket2::{Domain, Socket, Type};
 use tokio::net::TcpListener;
 
@@ -12,11 +17,76 @@ use shoal_plan::net::Protocol;
 /// Connections that wait to be accepted.
 const BACKLOG: i32 = 4096;
 
-/// Listens at a TCP port. IPv4 clients have mapped addresses.
-pub fn listen(port: u16) -> io::Result<TcpListener> {
-    let socket = everywhere(port, Type::STREAM)?;
-    socket.listen(BACKLOG)?;
-    TcpListener::from_std(socket.into())
+/// What a socket is for. Part of the handover between releases: variants keep their names.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum SocketName {
+    /// Cluster DNS over UDP.
+    DnsUdp,
+    /// Cluster DNS over TCP.
+    DnsTcp,
+    /// A TCP port at every address.
+    Tcp(u16),
+    /// A UDP port at every address.
+    Udp(u16),
+}
+
+/// Sockets with their names, as they are passed between processes.
+pub type NamedSockets = Vec<(SocketName, OwnedFd)>;
+
+/// The sockets that are handed to a successor. Servers use duplicates of them. Clones share one set.
+#[derive(Clone, Default)]
+pub struct SocketSet(Arc<Mutex<BTreeMap<SocketName, OwnedFd>>>);
+
+impl SocketSet {
+    /// Adds sockets, replacing those with the same names.
+    pub fn extend(&self, sockets: impl IntoIterator<Item = (SocketName, OwnedFd)>) {
+        self.0.lock().extend(sockets);
+    }
+
+    /// Closes the set's descriptors of the sockets that are not wanted.
+    pub fn retain(&self, is_wanted: impl Fn(SocketName) -> bool) {
+        self.0.lock().retain(|name, _| is_wanted(*name));
+    }
+
+    /// A duplicate of one socket.
+    pub fn duplicate(&self, name: SocketName) -> io::Result<OwnedFd> {
+        let missing = || io::Error::new(io::ErrorKind::NotFound, format!("there is no socket {name:?}"));
+        self.0.lock().get(&name).ok_or_else(missing)?.try_clone()
+    }
+
+    /// Duplicates of all sockets.
+    pub fn duplicate_all(&self) -> io::Result<NamedSockets> {
+        self.0.lock().iter().map(|(name, socket)| Ok((*name, socket.try_clone()?))).collect()
+    }
+
+    /// The listener at a TCP port, bound now if the set has none. IPv4 clients have mapped addresses.
+    pub fn tcp(&self, port: u16) -> io::Result<TcpListener> {
+        let listen = || everywhere(port, Type::STREAM).and_then(|socket| socket.listen(BACKLOG).map(|()| socket));
+        TcpListener::from_std(self.open(port, SocketName::Tcp, listen)?.into())
+    }
+
+    /// The socket at a UDP port, bound now if the set has none.
+    pub fn udp(&self, port: u16) -> io::Result<UdpSocket> {
+        self.open(port, SocketName::Udp, || everywhere(port, Type::DGRAM)).map(Into::into)
+    }
+
+    fn open(
+        &self,
+        port: u16,
+        name: fn(u16) -> SocketName,
+        bind: impl FnOnce() -> io::Result<Socket>,
+    ) -> io::Result<OwnedFd> {
+        let mut sockets = self.0.lock();
+        if let Some(socket) = sockets.get(&name(port)) {
+            return socket.try_clone();
+        }
+        let socket = OwnedFd::from(bind()?);
+        // Port 0 asks for a new port each time.
+        if port != 0 {
+            sockets.insert(name(port), socket.try_clone()?);
+        }
+        Ok(socket)
+    }
 }
 
 /// Binds a UDP port.

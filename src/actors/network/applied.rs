@@ -2,10 +2,14 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use futures::FutureExt as _;
 use tokio::sync::{Notify, watch};
-use tokio::time::Interval;
+use tokio::time::{Interval, timeout};
+
+/// Longest wait for the edge process: one that hangs must not delay the termination of pods.
+const EDGE_WITHIN: Duration = Duration::from_secs(1);
 
 /// Why the task goes on.
 #[derive(Debug, PartialEq, Eq)]
@@ -22,15 +26,22 @@ pub struct AppliedRules {
     answered: watch::Sender<u64>,
     /// Wakes the task.
     pub wake: Arc<Notify>,
+    /// The tables of the edge process, which are waited for too.
+    edge: Option<Arc<Self>>,
 }
 
 impl Default for AppliedRules {
     fn default() -> Self {
-        Self { asked: AtomicU64::new(0), answered: watch::channel(0).0, wake: Arc::default() }
+        Self { asked: AtomicU64::new(0), answered: watch::channel(0).0, wake: Arc::default(), edge: None }
     }
 }
 
 impl AppliedRules {
+    /// Rules that count as applied only when the tables of the edge process are, or after [`EDGE_WITHIN`].
+    pub fn with_edge(edge: Option<Arc<Self>>) -> Self {
+        Self { edge, ..Self::default() }
+    }
+
     /// Waits until the task is woken, or `ticks` ticks. Gives both where both are so: neither keeps the other waiting.
     pub async fn wait_or(&self, ticks: &mut Interval) -> WakeCause {
         tokio::select! {
@@ -52,6 +63,11 @@ impl AppliedRules {
 
     /// Wakes the task, and returns when what is there now has had its effect.
     pub async fn reached(&self) {
+        let edge = async { timeout(EDGE_WITHIN, self.edge.as_ref()?.answer()).await.ok() };
+        tokio::join!(self.answer(), edge);
+    }
+
+    async fn answer(&self) {
         let mut answered = self.answered.subscribe();
         let turn = self.asked.fetch_add(1, Ordering::SeqCst) + 1;
         self.wake.notify_one();
@@ -62,8 +78,6 @@ impl AppliedRules {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     #[tokio::test(start_paused = true)]

@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use ractor::ActorProcessingErr;
 
+use crate::edge_process::EdgeHandle;
 use crate::executor::Executor;
 use crate::service::Service as Task;
 use crate::supervisor::Child;
-use shoal_edge::dns::DnsServer;
 use shoal_edge::sockets;
 use shoal_kube::resource::id;
 use shoal_model::{Cidr, ObjectKey};
@@ -33,8 +33,8 @@ pub struct HostChecks {
     pub executor: Arc<dyn Executor>,
     /// The pod network.
     pub network: Arc<dyn PodNetwork>,
-    /// The node's DNS server.
-    pub dns: Arc<DnsServer>,
+    /// The edge process, which knows the dead resolvers.
+    pub edge: Arc<EdgeHandle>,
     /// Addresses of load balancers, where no program keeps a port.
     pub pools: Vec<Cidr>,
 }
@@ -67,7 +67,9 @@ impl HostChecks {
         let (mut checks, mut seen) = (super::repairs(), None);
         loop {
             checks.tick().await;
-            let (revision, dead) = (Some(self.cache.snapshot().revision()), self.dns.dead_upstreams());
+            let dead =
+                self.edge.reports().borrow().as_ref().map(|edge| edge.dead_upstreams.clone()).unwrap_or_default();
+            let revision = Some(self.cache.snapshot().revision());
             if std::mem::replace(&mut seen, revision) == revision && dead == reported {
                 continue;
             }

@@ -17,6 +17,7 @@ use crate::service::Service as Task;
 use crate::supervisor::Child;
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
+use shoal_model::Revision;
 use shoal_plan::net::policies::peers::PodDirectory;
 use shoal_plan::net::policies::{self, PolicyScope, PolicyTable};
 use shoal_plan::{Follows, Snapshot};
@@ -87,7 +88,9 @@ impl PolicyNetwork {
             tokio::time::sleep(GATHER).await;
             let turn = self.applied.begin();
             policies.take();
-            if !policies.has_begun() {
+            // An empty replica has no policies, which must not lift those of the previous node process.
+            if !policies.has_begun() || self.cache.snapshot().revision() == Revision(0) {
+                is_behind = true;
                 continue;
             }
             if !self.has_policies() {

@@ -9,22 +9,23 @@ use ractor::ActorProcessingErr;
 use tokio::time::Instant;
 
 use super::applied::{AppliedRules, WakeCause};
+use crate::edge_process::EdgeHandle;
 use crate::service::Service as Task;
 use crate::supervisor::Child;
-use shoal_edge::health::{HealthPorts, LocalEndpoints};
+use shoal_edge::health::{self, HealthPorts, LocalEndpoints};
+use shoal_edge::sockets::SocketSet;
 use shoal_kube::resource::id;
 use shoal_model::{Cidr, ObjectKey};
 use shoal_plan::Follows;
 use shoal_plan::net::Protocol;
 use shoal_plan::net::services::Services;
 use shoal_plan::net::services::announce::announced;
-use shoal_plan::net::services::facts::PortFacts;
 use shoal_plan::net::services::table::{Backends, Changed, Clients, Frontend, NodeLocation, ServiceTable};
-use shoal_plan::net::services::topology::choose;
 use shoal_runtime::Error;
 use shoal_runtime::network::balancer::BalancerAddresses;
 use shoal_runtime::network::services::ServiceRules;
 use shoal_view::{Changes, ObjectCache};
+use shoal_world::World;
 
 /// Upper bounds of the buckets for the time that a change of the rules takes, in seconds.
 pub const BUCKETS: [f64; 8] = [0.005, 0.01, 0.02, 0.05, 0.1, 0.5, 2.0, 10.0];
@@ -50,6 +51,10 @@ pub struct ServiceNetwork {
     pub took: Histogram,
     /// Tells others when the rules are there.
     pub applied: Arc<AppliedRules>,
+    /// The edge process. Without one, this task serves the health check node ports.
+    pub edge: Option<Arc<EdgeHandle>>,
+    /// Supervises those ports.
+    pub world: World,
 }
 
 /// What was made of the objects so far.
@@ -69,11 +74,16 @@ impl ServiceNetwork {
 
     async fn run(self) -> Result<(), ActorProcessingErr> {
         self.cache.keep::<Services>();
+        // The rules of the previous node process stay until the cache is at least as new as they are.
+        if let Some(edge) = &self.edge {
+            edge.wait_current().await;
+        }
         let wake = Arc::clone(&self.applied.wake);
         let inbox = self.cache.subscribe(FOLLOWS, move || wake.notify_one());
         let table = ServiceTable::new(self.dns.map(own_dns).unwrap_or_default());
         let (mut programmed, mut is_behind) = (Programmed { table, location: None }, false);
-        let (mut health, mut repairs) = (HealthPorts::default(), super::repairs());
+        let mut health = self.edge.is_none().then(|| HealthPorts::new(SocketSet::default(), self.world.clone()));
+        let mut repairs = super::repairs();
         loop {
             let WakeCause { has_ticked, is_woken } = self.applied.wait_or(&mut repairs).await;
             let turn = (is_woken || is_behind).then(|| self.applied.begin());
@@ -82,7 +92,9 @@ impl ServiceNetwork {
                 let (changes, began) = (inbox.take(), Instant::now());
                 outcome = self.rules.change(&programmed.update(&self, &changes)).await;
                 self.took.observe(began.elapsed().as_secs_f64());
-                health.set(&self.local_endpoints());
+                if let Some(health) = &mut health {
+                    health.set(&self.local_endpoints());
+                }
             }
             if has_ticked {
                 outcome = outcome.and(self.repair().await);
@@ -108,22 +120,16 @@ impl ServiceNetwork {
     /// What load balancers ask this node about.
     fn local_endpoints(&self) -> BTreeMap<u16, LocalEndpoints> {
         let snapshot = self.cache.snapshot();
-        let (services, location) = (snapshot.projection::<Services>(), NodeLocation::of(&self.node, &snapshot));
-        let asked = services.all().filter_map(|(key, facts)| Some((facts.health_port?, key, facts.ports.first()?)));
-        let count = |(port, key, first): (u16, &ObjectKey, &PortFacts)| {
-            let local = choose(&services, key, &first.name, &location).local;
-            let count = local
-                .iter()
-                .filter(|one| services.get(key).is_some_and(|facts| facts.is_primary(one.endpoint)))
-                .count();
-            (port, LocalEndpoints { namespace: key.namespace.to_string(), name: key.name.to_string(), count })
-        };
-        asked.map(count).collect()
+        health::local_endpoints(&snapshot.projection::<Services>(), &NodeLocation::of(&self.node, &snapshot))
     }
 
     /// Answers for the addresses of load balancers that fall to this node.
     async fn balance(&self) -> Result<(), Error> {
         let Some(balancer) = self.balancer.as_ref().filter(|_| !self.pools.is_empty()) else { return Ok(()) };
+        // An unfilled cache does not mean that the addresses are unused.
+        if !self.cache.is_filled() {
+            return Ok(());
+        }
         let snapshot = self.cache.snapshot();
         balancer.hold(&announced(&snapshot, &snapshot.projection::<Services>(), &self.pools, &self.node)).await
     }

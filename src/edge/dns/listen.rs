@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,8 +14,10 @@ use tokio::time::timeout;
 
 use super::DnsServer;
 use super::answer::Answered;
+use crate::sockets::{SocketName, SocketSet};
 
-const PORT: u16 = 53;
+/// Ports in order of preference. The second is fixed so that probes find a server whose host has its own at port 53.
+pub const PORTS: [u16; 2] = [53, 10_053];
 /// Bytes of an answer to who does not say what fits (RFC 1035).
 const LEAST_PAYLOAD: u16 = 512;
 /// Bytes of the largest datagram that is sent.
@@ -37,15 +40,30 @@ pub struct DnsSockets {
 }
 
 impl DnsSockets {
-    /// Listens at port 53 of an address or, where somebody else has that, at any.
+    /// Listens at the first free one of [`PORTS`], or else at any port.
     ///
     /// # Errors
     /// Where there is no such address.
     pub async fn bind(ip: IpAddr) -> io::Result<Self> {
-        match Self::at(SocketAddr::new(ip, PORT)).await {
-            Ok(sockets) => Ok(sockets),
-            Err(_) => Self::at(SocketAddr::new(ip, 0)).await,
+        for port in PORTS {
+            if let Ok(sockets) = Self::at(SocketAddr::new(ip, port)).await {
+                return Ok(sockets);
+            }
         }
+        Self::at(SocketAddr::new(ip, 0)).await
+    }
+
+    /// Duplicates the DNS sockets of a set.
+    pub fn from_set(sockets: &SocketSet) -> io::Result<Self> {
+        let datagrams = UdpSocket::from_std(sockets.duplicate(SocketName::DnsUdp)?.into())?;
+        let connections = TcpListener::from_std(sockets.duplicate(SocketName::DnsTcp)?.into())?;
+        Ok(Self { address: datagrams.local_addr()?, datagrams, connections })
+    }
+
+    /// Gives up the sockets without closing them.
+    pub fn into_parts(self) -> io::Result<[(SocketName, OwnedFd); 2]> {
+        let (udp, tcp) = (self.datagrams.into_std()?, self.connections.into_std()?);
+        Ok([(SocketName::DnsUdp, udp.into()), (SocketName::DnsTcp, tcp.into())])
     }
 
     /// Listens at a port.
@@ -60,7 +78,7 @@ impl DnsSockets {
 }
 
 impl DnsServer {
-    /// Answers at both sockets until one of them fails.
+    /// Answers at both sockets until one of them fails, or until the server has drained.
     ///
     /// # Errors
     /// The failure.
@@ -78,10 +96,22 @@ impl DnsServer {
         let mut buffer = [0; 4096];
         let mut waiting = JoinSet::new();
         loop {
-            let (length, from) = socket.recv_from(&mut buffer).await?;
+            let Some(received) = self.drain.unless_started(socket.recv_from(&mut buffer)).await else {
+                while waiting.join_next().await.is_some() {}
+                return Ok(());
+            };
+            let (length, from) = received?;
             while waiting.try_join_next().is_some() {}
             let bytes = buffer.get(..length).unwrap_or_default();
-            let Some(request) = Message::from_vec(bytes).ok().filter(|_| self.is_client(from.ip())) else { continue };
+            let Ok(request) = Message::from_vec(bytes) else { continue };
+            // With direct routes a probe comes from the leader's node address, which is not a client.
+            if let Some(answer) = self.node.get().and_then(|node| super::probe::answer(&request, node)) {
+                let _ = socket.try_send_to(&answer, from);
+                continue;
+            }
+            if !self.is_client(from.ip()) {
+                continue;
+            }
             match self.begin(&request) {
                 Answered::Whole(answer) => {
                     self.counts.cluster.inc();
@@ -114,7 +144,12 @@ impl DnsServer {
                 open.join_next().await;
             }
             while open.try_join_next().is_some() {}
-            let (stream, from) = listener.accept().await?;
+            let Some(accepted) = self.drain.unless_started(listener.accept()).await else {
+                drop(listener);
+                while open.join_next().await.is_some() {}
+                return Ok(());
+            };
+            let (stream, from) = accepted?;
             if self.is_client(from.ip()) {
                 open.spawn(Arc::clone(&self).answer_connection(stream));
             }

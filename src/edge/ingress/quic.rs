@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::UdpSocket;
+use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -26,7 +27,7 @@ use super::headers::Client;
 use super::listen::{MAX_HEAD, MAX_STREAMS, PATIENCE, STALLED};
 use super::quota::{MAX_CONNECTIONS, OpenConnections};
 use super::request::AnswerBody;
-use crate::sockets;
+use crate::{files, sockets};
 
 /// Connections beyond which a client must first prove its address: datagrams are easy to forge.
 const MAX_UNPROVEN: usize = 256;
@@ -34,6 +35,10 @@ const MAX_UNPROVEN: usize = 256;
 const RECEIVE_WINDOW: u32 = 2 << 20;
 /// How often a port that is taken is tried again.
 const BIND_AGAIN: Duration = Duration::from_secs(2);
+/// How long HTTP/3 requests may take to finish in a handover. The successor accepts no QUIC connection meanwhile.
+const DRAIN_WITHIN: Duration = Duration::from_secs(5);
+/// How long clients are given to learn that their connections are closed.
+const CLOSE_WITHIN: Duration = Duration::from_millis(200);
 
 /// QUIC with the certificates of HTTPS.
 pub fn config(mut tls: rustls::ServerConfig) -> io::Result<ServerConfig> {
@@ -48,19 +53,27 @@ pub fn config(mut tls: rustls::ServerConfig) -> io::Result<ServerConfig> {
 
 impl IngressProxy {
     /// Serves at `socket`, or at `port` as soon as that is free.
-    pub(super) async fn accept_quic(self: Arc<Self>, mut socket: Option<UdpSocket>, port: u16, config: ServerConfig) {
+    pub(super) async fn accept_quic(
+        self: Arc<Self>,
+        mut socket: Option<UdpSocket>,
+        lock: Option<PathBuf>,
+        port: u16,
+        config: ServerConfig,
+    ) {
         *self.alt_svc.write() = None;
+        let Some(_lock) = self.drain.unless_started(files::lock_exclusively(lock.as_deref())).await else { return };
         let serve =
             |socket| Endpoint::new(EndpointConfig::default(), Some(config.clone()), socket, Arc::new(TokioRuntime));
         let endpoint = loop {
             match socket.take().map_or_else(|| sockets::datagrams(port), Ok).and_then(serve) {
                 Ok(endpoint) => break endpoint,
+                Err(_) if self.drain.has_started() => return,
                 Err(_) => tokio::time::sleep(BIND_AGAIN).await,
             }
         };
         *self.alt_svc.write() = format!("h3=\":{port}\"; ma=3600").try_into().ok();
         let mut open = OpenConnections::new(MAX_CONNECTIONS);
-        while let Some(incoming) = endpoint.accept().await {
+        while let Some(Some(incoming)) = self.drain.unless_started(endpoint.accept()).await {
             if open.count() >= MAX_UNPROVEN && !incoming.remote_address_validated() {
                 let _ = incoming.retry();
                 continue;
@@ -68,6 +81,18 @@ impl IngressProxy {
             let (from, this) = (incoming.remote_address().ip(), Arc::clone(&self));
             open.serve(from, async move { drop(this.quic_connection(incoming, Client::new(from, port, true)).await) });
         }
+        // Clients retransmit an ignored handshake, and the successor answers it.
+        let ignore = async {
+            while let Some(incoming) = endpoint.accept().await {
+                incoming.ignore();
+            }
+        };
+        let drained = async {
+            let _ = timeout(DRAIN_WITHIN, open.ended()).await;
+            endpoint.close(quinn::VarInt::from_u64(Code::H3_NO_ERROR.value()).unwrap_or_default(), b"");
+            let _ = timeout(CLOSE_WITHIN, endpoint.wait_idle()).await;
+        };
+        tokio::join!(ignore, drained);
     }
 
     async fn quic_connection(self: Arc<Self>, incoming: Incoming, client: Client) -> Result<(), BodyError> {
@@ -75,7 +100,18 @@ impl IngressProxy {
         let mut builder = h3::server::builder();
         let mut connection = timeout(PATIENCE, builder.max_field_section_size(MAX_HEAD as u64).build(quic)).await??;
         let mut requests = JoinSet::new();
-        while let Some(resolver) = connection.accept().await? {
+        let mut has_sent_goaway = false;
+        loop {
+            let accepted = tokio::select! {
+                biased;
+                accepted = connection.accept() => accepted?,
+                () = self.drain.started(), if !has_sent_goaway => {
+                    has_sent_goaway = true;
+                    connection.shutdown(1).await?;
+                    continue;
+                }
+            };
+            let Some(resolver) = accepted else { break };
             // Streams that the client resets free QUIC's limit while their requests still run.
             while requests.try_join_next().is_some() {}
             if requests.len() >= MAX_STREAMS as usize {

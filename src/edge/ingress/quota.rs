@@ -36,6 +36,11 @@ impl OpenConnections {
         true
     }
 
+    /// Waits until all connections have ended.
+    pub async fn ended(mut self) {
+        while self.tasks.join_next().await.is_some() {}
+    }
+
     /// How many have not ended.
     pub fn count(&mut self) -> usize {
         while let Some(ended) = self.tasks.try_join_next_with_id() {

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::header::{ALT_SVC, CONTENT_TYPE, HeaderValue};
+use http::header::{ALT_SVC, CONNECTION, CONTENT_TYPE, HeaderValue};
 use http::request::Parts;
 use http::uri::{PathAndQuery, Scheme};
 use http::{Request, Response, StatusCode, Uri, Version};
@@ -21,6 +21,7 @@ use tokio::time::timeout;
 use super::IngressProxy;
 use super::body::{BodyError, ForwardedBody};
 use super::headers::{self, Client};
+use crate::drain::Drain;
 use crate::passing::{end_hop, joined};
 
 /// How long an endpoint may take to accept a connection.
@@ -49,7 +50,7 @@ impl IngressProxy {
         let line = tracing::enabled!(target: ACCESS_LOG, tracing::Level::DEBUG).then(|| {
             format!("{:?} {} {:?} {}", client.address, request.method(), headers::host(&request), request.uri().path())
         });
-        let is_tls = client.is_tls;
+        let (is_tls, is_http1) = (client.is_tls, request.version() < Version::HTTP_2);
         // A stream of gRPC has no size.
         let limit = if is_grpc(&request) { u64::MAX } else { self.max_body };
         let request = request.map(|body| ForwardedBody::new(body, limit));
@@ -60,6 +61,10 @@ impl IngressProxy {
         });
         if is_tls && let Some(http3) = self.alt_svc.read().clone() {
             answer.headers_mut().insert(ALT_SVC, http3);
+        }
+        // The client's next request then goes to the successor, without racing the close of an idle connection.
+        if is_http1 && self.drain.has_started() && answer.status() != StatusCode::SWITCHING_PROTOCOLS {
+            answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
         if let Some(line) = line {
             tracing::debug!(target: ACCESS_LOG, status = answer.status().as_u16(), "{line}");
@@ -85,7 +90,7 @@ impl IngressProxy {
         let (mut head, body) = request.into_parts();
         head.version = if is_h2c { Version::HTTP_2 } else { Version::HTTP_11 };
         headers::forward(&mut head.headers, host, client);
-        Ok(answered(self.ask(&endpoints, head, body).await?, upgrade))
+        Ok(answered(self.ask(&endpoints, head, body).await?, upgrade, &self.drain))
     }
 
     /// Tries endpoints in turn, for as long as repeating the request can do no harm.
@@ -151,13 +156,13 @@ fn target(uri: &Uri, endpoint: SocketAddr) -> Option<Uri> {
     Uri::builder().scheme(Scheme::HTTP).authority(endpoint.to_string()).path_and_query(path).build().ok()
 }
 
-fn answered(mut answer: Response<Incoming>, upgrade: Option<OnUpgrade>) -> Response<AnswerBody> {
+fn answered(mut answer: Response<Incoming>, upgrade: Option<OnUpgrade>, drain: &Drain) -> Response<AnswerBody> {
     if answer.status() == StatusCode::SWITCHING_PROTOCOLS
         && let Some(own) = upgrade
     {
         let other = hyper::upgrade::on(&mut answer);
         // Ends with either of the two connections.
-        tokio::spawn(joined(own, other));
+        shoal_world::task::spawn_bounded(drain.track(joined(own, other)));
         return answer.map(|_| nothing());
     }
     let (mut head, body) = answer.into_parts();

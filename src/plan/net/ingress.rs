@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use k8s_openapi::api::networking::v1::{Ingress, IngressBackend, IngressClass, IngressSpec, ServiceBackendPort};
+use serde::{Deserialize, Serialize};
 
 use super::services::Services;
 use crate::controllers::select;
@@ -25,7 +26,7 @@ const CLASS_ANNOTATION: &str = "kubernetes.io/ingress.class";
 pub const DEFAULT_CLASS: &str = "ingressclass.kubernetes.io/is-default-class";
 
 /// The table.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RouteTable {
     /// By host: `shop.example.com`, `*.example.com`, or empty for all others.
     hosts: BTreeMap<String, Vec<PathRoute>>,
@@ -36,14 +37,14 @@ pub struct RouteTable {
 }
 
 /// A path and where it leads.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PathRoute {
     path: PathMatch,
     to: ServicePort,
 }
 
 /// Which paths are meant.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 enum PathMatch {
     /// This one.
     Exact(String),
@@ -52,7 +53,7 @@ enum PathMatch {
 }
 
 /// A port of a service.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServicePort {
     /// The service.
     pub service: ObjectKey,

@@ -1,9 +1,10 @@
 //! Services and the endpoints behind them, kept up to date object by object: what the service table, DNS and ingress are made of.
 //!
 //! Rooms: `facts` what is read of the objects, `table` where a node answers for services, `topology` which endpoints it leads to,
-//! `announce` which node answers for addresses outside of the cluster.
+//! `announce` which node answers for addresses outside of the cluster, `delta` changes for the edge process.
 
 pub mod announce;
+pub mod delta;
 pub mod facts;
 pub mod table;
 pub mod topology;
@@ -12,6 +13,7 @@ use std::net::IpAddr;
 use std::ops::Bound;
 use std::sync::Arc;
 
+use self::delta::ServiceDelta;
 use self::facts::{EndpointFacts, ServiceFacts, SliceFacts};
 use crate::Projection;
 use crate::controllers::discovery::endpointslice::SERVICE_NAME;
@@ -113,35 +115,20 @@ impl Services {
 impl Projection for Services {
     fn put(&mut self, object: &Arc<Object>) {
         let Some(key) = Self::key_of(object) else { return };
-        if object.key.is(id::SERVICES) {
-            let Some(facts) = ServiceFacts::read(object) else { return };
-            for address in &facts.addresses {
-                self.addresses.insert(*address, key.clone());
-            }
-            self.services.insert(key, Arc::new(facts));
-        } else if let Some(facts) = SliceFacts::read(object) {
-            for (address, name) in hostnames(&facts) {
-                self.named.insert((address, key.clone(), Arc::clone(&object.key.name)), Arc::clone(name));
-            }
-            self.slices.insert((key, Arc::clone(&object.key.name)), Arc::new(facts));
-        }
+        self.apply(if object.key.is(id::SERVICES) {
+            ServiceDelta::Service(key, ServiceFacts::read(object).map(Arc::new))
+        } else {
+            ServiceDelta::Slice(key, Arc::clone(&object.key.name), SliceFacts::read(object).map(Arc::new))
+        });
     }
 
     fn remove(&mut self, object: &Arc<Object>) {
         let Some(key) = Self::key_of(object) else { return };
-        if !object.key.is(id::SERVICES) {
-            let gone = self.slices.remove(&(key.clone(), Arc::clone(&object.key.name)));
-            for (address, _) in gone.iter().flat_map(|facts| hostnames(facts)) {
-                self.named.remove(&(address, key.clone(), Arc::clone(&object.key.name)));
-            }
-            return;
-        }
-        let Some(gone) = self.services.remove(&key) else { return };
-        for address in &gone.addresses {
-            if self.addresses.get(address) == Some(&key) {
-                self.addresses.remove(address);
-            }
-        }
+        self.apply(if object.key.is(id::SERVICES) {
+            ServiceDelta::Service(key, None)
+        } else {
+            ServiceDelta::Slice(key, Arc::clone(&object.key.name), None)
+        });
     }
 }
 

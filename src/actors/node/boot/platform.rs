@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use super::Error;
 use super::membership::NodeMembership;
 use crate::agent::ImagePuller;
+use crate::edge_process;
 use crate::settings::{NodeSettings, RuntimeKind};
 pub use choice::{container_runtime, forget_runtime, runtime_of_pods};
 use shoal_edge::dns::DnsSockets;
@@ -86,7 +87,7 @@ pub async fn ground(settings: &NodeSettings, options: NetworkOptions, world: &Wo
         });
     }
     std::fs::create_dir_all(settings.data.join("logs"))?;
-    mounts::volatile(&settings.run)?;
+    mounts::run_directory::prepare(&settings.run, &settings.data)?;
     let mut services = options.services(options.services.unwrap_or(settings.network.service_cidr));
     let pools = settings.network.load_balancer_pools.iter().copied();
     services.pools.extend(pools.filter(|pool| !options.node_addresses.iter().any(|own| pool.contains(*own))));
@@ -94,7 +95,7 @@ pub async fn ground(settings: &NodeSettings, options: NetworkOptions, world: &Wo
     let balancer = LinkAddresses::new(options.node_addresses.clone(), settings.network.load_balancer_pools.clone())?;
     let (bridge, policies) = (options.bridge.clone(), options.policies());
     let network = BridgeNetwork::start(options).await?;
-    let dns = DnsSockets::bind(network.gateway()).await?;
+    let dns = edge_process::dns_sockets(&settings.run, network.gateway()).await?;
     Ok(Platform {
         routes,
         services,

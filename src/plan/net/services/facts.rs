@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
+use serde::{Deserialize, Serialize};
 
 use crate::net::Protocol;
 use shoal_kube::address;
@@ -15,7 +16,7 @@ use shoal_model::Cidr;
 const STICKY_SECONDS: u32 = 10_800;
 
 /// A service.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceFacts {
     /// When it was made, in seconds since 1970: where two claim the same address, the older one has it.
     pub created: i64,
@@ -44,7 +45,7 @@ pub struct ServiceFacts {
 }
 
 /// A port of a service.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PortFacts {
     /// Its name; may be empty.
     pub name: Arc<str>,
@@ -59,7 +60,7 @@ pub struct PortFacts {
 }
 
 /// Endpoints that share ports.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SliceFacts {
     /// Their ports.
     pub ports: Vec<SlicePort>,
@@ -68,7 +69,7 @@ pub struct SliceFacts {
 }
 
 /// A port of endpoints.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SlicePort {
     /// That of the service's port.
     pub name: Arc<str>,
@@ -79,7 +80,7 @@ pub struct SlicePort {
 }
 
 /// An endpoint.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EndpointFacts {
     /// Where it is. Kubernetes says that the others of a list are the same endpoint.
     pub address: IpAddr,

@@ -1,46 +1,90 @@
-//! The children of a node's service network: rules, DNS, policies and the proxy for Ingresses.
+//! The children of a node's service network: rules, policies and the edge process.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use prometheus_client::metrics::histogram::Histogram;
 
 use super::ClusterServices;
+use crate::edge_probe::{EdgeProbe, NoEdge};
+use crate::edge_process::{DnsProbe, EdgeHandle, EdgeLauncher, EdgeSupervisor, binary_identity};
 use crate::network::applied::AppliedRules;
-use crate::network::dns::NodeDns;
 use crate::network::drain::{RulesOfNode, ServiceExit, ServiceRulesReached};
 use crate::network::host::HostChecks;
-use crate::network::ingress::{self, IngressNode};
+use crate::network::ingress::IngressNode;
 use crate::network::policies::{Guards, PolicyNetwork};
 use crate::network::services::{BUCKETS, ServiceNetwork};
 use crate::node::Core;
+use crate::node::boot::platform::cgroup_root;
+use crate::settings::RuntimeKind;
 use crate::supervisor::Child;
-use shoal_edge::ingress::IngressProxy;
+use shoal_edge::dns::DnsSockets;
+use shoal_edge::protocol::EdgeOptions;
+use shoal_edge::sockets::SocketSet;
 use shoal_mesh::handle::Mesh;
 use shoal_mesh::router::Protocol as _;
 
+/// The machine's own list of name servers.
+const RESOLV_CONF: &str = "/etc/resolv.conf";
+
 impl ClusterServices<'_> {
-    /// The proxy for requests from outside.
-    fn ingress(&self, core: &Core) -> Child {
-        let node: Arc<str> = self.settings.name.as_str().into();
-        let proxy =
-            IngressProxy::new(ingress::endpoints(node.clone(), core.cache.clone()), self.settings.ingress.max_body);
-        core.service.metrics.extend(|registry| proxy.register(registry));
-        let ports = (self.settings.ingress.http_port, self.settings.ingress.https_port);
-        let store = core.registry.store().clone();
-        let executor = core.agent.clone();
-        IngressNode { node, cache: core.cache.clone(), store, executor, ports, proxy }.child()
+    /// How this node, as the leader, asks whether another node's edge process serves.
+    pub(super) fn edge_probe(&self, core: &Core) -> Arc<dyn EdgeProbe> {
+        if self.settings.runtime == RuntimeKind::Hollow {
+            return Arc::new(NoEdge);
+        }
+        let family = self.place.cluster_cidr.primary().family();
+        Arc::new(DnsProbe { cache: core.cache.clone(), family, entropy: self.world.entropy.clone() })
+    }
+
+    /// The task that runs the edge process, and those that report what it finds.
+    fn edge(&self, core: &Core, sockets: DnsSockets, edge: Arc<EdgeHandle>) -> [Child; 3] {
+        let (settings, dns) = (self.settings, SocketSet::default());
+        let known = settings.network.dns_address(self.place.service_cidr);
+        let options = EdgeOptions {
+            build: binary_identity(),
+            node: settings.name.clone(),
+            domain: self.place.remembered.cluster.cluster_domain.clone(),
+            pods: self.place.cluster_cidr.to_string(),
+            own: self.place.addresses.iter().copied().chain(known).chain([sockets.address.ip()]).collect(),
+            resolv_conf: RESOLV_CONF.into(),
+            http_port: settings.ingress.http_port,
+            https_port: settings.ingress.https_port,
+            max_body: settings.ingress.max_body,
+            log: settings.edge_log.clone(),
+        };
+        match sockets.into_parts() {
+            Ok(sockets) => dns.extend(sockets),
+            Err(error) => tracing::error!(%error, "cannot pass the DNS sockets to the edge process"),
+        }
+        core.service.metrics.extend(|registry| edge.register(registry));
+        let (ports, cgroup) = ((options.http_port, options.https_port), Path::new(&cgroup_root(settings)).join("edge"));
+        let launcher = EdgeLauncher { run: settings.run.clone(), cgroup, options, dns, world: self.world.clone() };
+        let (cache, executor, store) = (core.cache.clone(), core.agent.clone(), core.registry.store().clone());
+        let checks = HostChecks {
+            node: settings.name.clone(),
+            cache: cache.clone(),
+            executor: executor.clone(),
+            network: self.network.clone(),
+            edge: edge.clone(),
+            pools: settings.network.load_balancer_pools.clone(),
+        };
+        let supervisor = EdgeSupervisor { launcher, cache: cache.clone(), store, handle: edge.clone() };
+        let ingress = IngressNode { node: settings.name.as_str().into(), cache, executor, ports, edge };
+        [supervisor.child(), checks.child(), ingress.child()]
     }
 
     /// Where services lead from this node, and what they are called.
     pub(super) fn service_network(&self, core: &Core, mesh: &Mesh) -> Vec<Child> {
-        let applied = Arc::new(AppliedRules::default());
+        let (network, sockets) = (&self.settings.network, self.dns.lock().take());
+        let edge = sockets.is_some().then(Arc::<EdgeHandle>::default);
+        let applied = Arc::new(AppliedRules::with_edge(edge.as_ref().map(|edge| edge.applied.clone())));
         let took = Histogram::new(BUCKETS);
         let help = "Time from a change of services to the node's rules, in seconds";
         core.service.metrics.extend(|registry| registry.register("shoal_service_rules_seconds", help, took.clone()));
         let reached =
             RulesOfNode { store: core.registry.store().clone(), cache: core.cache.clone(), applied: applied.clone() };
         mesh.exports().serve::<ServiceRulesReached>(ServiceRulesReached::ACTOR, Arc::new(reached));
-        let (network, sockets) = (&self.settings.network, self.dns.lock().take());
         let known = network.dns_address(self.place.service_cidr);
         let services = ServiceNetwork {
             node: self.settings.name.as_str().into(),
@@ -51,21 +95,10 @@ impl ClusterServices<'_> {
             pools: network.load_balancer_pools.clone(),
             applied: applied.clone(),
             took: took.clone(),
+            edge: edge.clone(),
+            world: self.world.clone(),
         };
-        let dns = sockets.map(|sockets| {
-            let dns = NodeDns {
-                domain: &self.place.remembered.cluster.cluster_domain,
-                pods: self.place.cluster_cidr,
-                own: self.place.addresses.iter().copied().chain(known).collect(),
-                cache: core.cache.clone(),
-                world: &self.world,
-            };
-            let (server, child) = dns.child(sockets);
-            core.service.metrics.extend(|registry| server.register(registry));
-            let pools = network.load_balancer_pools.clone();
-            let (node, cache, network) = (self.settings.name.clone(), core.cache.clone(), self.network.clone());
-            [child, HostChecks { node, cache, executor: core.agent.clone(), network, dns: server, pools }.child()]
-        });
+        let edge = sockets.zip(edge).map(|(sockets, edge)| self.edge(core, sockets, edge));
         let policies = self.policies.clone().map(|rules| {
             let policies = PolicyNetwork::new(&self.settings.name, known, core.cache.clone(), rules);
             let exit = ServiceExit {
@@ -78,7 +111,6 @@ impl ClusterServices<'_> {
             let _ = self.guards.set(Guards { policies: policies.clone(), exit });
             policies.child()
         });
-        let ingress = self.policies.is_some().then(|| self.ingress(core));
-        [services.child()].into_iter().chain(dns.into_iter().flatten()).chain(policies).chain(ingress).collect()
+        [services.child()].into_iter().chain(edge.into_iter().flatten()).chain(policies).collect()
     }
 }

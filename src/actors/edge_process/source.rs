@@ -1,0 +1,162 @@
+//! Table updates for the edge process: everything once per connection, then only the entries that changed.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::EdgeHandle;
+use super::routes::RouteSource;
+use shoal_edge::protocol::{IngressUpdate, TableUpdate, Topology};
+use shoal_kube::resource::id;
+use shoal_plan::net::services::Services;
+use shoal_plan::net::services::delta::ServiceDelta;
+use shoal_plan::net::services::table::NodeLocation;
+use shoal_plan::{Follows, Snapshot};
+use shoal_store::Store;
+use shoal_store::raft::ReplicaRole;
+use shoal_view::{Changes, ObjectCache, Subscription};
+
+const FOLLOWS: Follows =
+    Follows::Resources(&[id::SERVICES, id::ENDPOINT_SLICES, id::NODES, id::INGRESSES, id::INGRESS_CLASSES]);
+/// How often routes are evaluated without a change of objects: the set of voters is not an object.
+const ROUTES_EVERY: Duration = Duration::from_secs(10);
+
+/// Makes updates from the cache. Each update assumes that the previous ones were applied.
+pub(super) struct TableSource {
+    node: Arc<str>,
+    cache: Arc<ObjectCache>,
+    store: Store,
+    inbox: Arc<Subscription>,
+    routes: RouteSource,
+    routes_due: Instant,
+    /// The current routes, and whether they were sent.
+    ingress: (IngressUpdate, bool),
+    /// What was sent last; `None` if the next update must be a full one.
+    topology: Option<Topology>,
+}
+
+impl TableSource {
+    /// A source that wakes `handle.applied` when there is something to send.
+    pub fn new(node: &str, cache: &Arc<ObjectCache>, store: &Store, handle: &Arc<EdgeHandle>) -> Self {
+        cache.keep::<Services>();
+        let wake = Arc::clone(&handle.applied.wake);
+        Self {
+            node: node.into(),
+            cache: Arc::clone(cache),
+            store: store.clone(),
+            inbox: cache.subscribe(FOLLOWS, move || wake.notify_one()),
+            routes: RouteSource::new(node, Arc::clone(cache), Arc::clone(handle)),
+            routes_due: Instant::now(),
+            ingress: (IngressUpdate::Keep, false),
+            topology: None,
+        }
+    }
+
+    /// Whether the cache holds Services, EndpointSlices, Nodes and Ingresses.
+    pub fn has_begun(&self) -> bool {
+        self.inbox.has_begun()
+    }
+
+    /// Evaluates the routes for a first update. False while the cache does not hold the Secrets that they need.
+    pub fn prepare(&mut self, is_serving_ingress: bool) -> bool {
+        self.routes.inherit(is_serving_ingress);
+        self.evaluate_routes(&self.cache.snapshot())
+    }
+
+    /// Whether the status of Ingresses should list this node.
+    pub fn is_advertised(&self) -> bool {
+        self.routes.is_advertised()
+    }
+
+    /// Makes the next update a full one.
+    pub fn resend(&mut self) {
+        (self.topology, self.ingress.1) = (None, false);
+    }
+
+    /// All tables.
+    pub fn full(&mut self) -> TableUpdate {
+        self.resend();
+        self.next()
+    }
+
+    /// What has changed since the last update.
+    pub fn next(&mut self) -> TableUpdate {
+        // In this order, so that the snapshot includes every change that was taken.
+        let (changes, have_secrets_changed) = (self.inbox.take(), self.routes.take_secret_changes());
+        let snapshot = self.cache.snapshot();
+        let is_full = changes.everything || self.topology.is_none();
+        let may_change_routes = changes.objects.iter().any(|change| !change.object.key.is(id::ENDPOINT_SLICES));
+        if is_full || may_change_routes || have_secrets_changed || self.routes_due <= Instant::now() {
+            self.evaluate_routes(&snapshot);
+        }
+        let services = snapshot.projection::<Services>();
+        let NodeLocation { zone, doubted, .. } = NodeLocation::of(&self.node, &snapshot);
+        let topology = Topology { zone, suspected: doubted };
+        let previous = self.topology.replace(topology.clone());
+        let was_sent = std::mem::replace(&mut self.ingress.1, true);
+        TableUpdate {
+            revision: snapshot.revision(),
+            is_full,
+            services: if is_full { services.deltas() } else { coalesced(&changes, &services) },
+            topology: Some(topology).filter(|topology| previous.as_ref() != Some(topology)),
+            ingress: if was_sent { IngressUpdate::Keep } else { self.ingress.0.clone() },
+        }
+    }
+
+    fn evaluate_routes(&mut self, snapshot: &Snapshot) -> bool {
+        let votes = |role| matches!(role, ReplicaRole::Leader | ReplicaRole::Voter);
+        let is_voter =
+            self.store.members().iter().any(|replica| *replica.node == *self.node && votes(replica.standing));
+        self.routes_due = Instant::now() + ROUTES_EVERY;
+        let Some(update) = self.routes.evaluate(snapshot, is_voter) else { return false };
+        if update != IngressUpdate::Keep && update != self.ingress.0 {
+            self.ingress = (update, false);
+        }
+        true
+    }
+}
+
+/// One delta for each entry that changed, however often it did.
+fn coalesced(changes: &Changes, services: &Services) -> Vec<ServiceDelta> {
+    let objects = changes.objects.iter().map(|change| &change.object);
+    let entries: BTreeMap<_, _> = objects.map(|object| ((&object.key, Services::key_of(object)), object)).collect();
+    entries.into_values().filter_map(|object| services.delta_of(object)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use shoal_kube::object::Object;
+    use shoal_model::{ObjectKey, Revision};
+    use shoal_plan::Projection as _;
+    use shoal_view::ChangedObject;
+
+    use super::*;
+
+    fn slice(name: &str, service: &str) -> Arc<Object> {
+        let metadata =
+            json!({ "name": name, "namespace": "shop", "labels": { "kubernetes.io/service-name": service } });
+        let endpoints = json!([{ "addresses": ["10.244.0.5"], "hostname": name }]);
+        let body = json!({ "metadata": metadata, "addressType": "IPv4", "endpoints": endpoints });
+        Arc::new(Object::read(ObjectKey::new(id::ENDPOINT_SLICES, "shop", name), Revision(1), body.to_string().into()))
+    }
+
+    #[test]
+    fn a_slice_that_moves_to_another_service_is_two_deltas_that_make_the_copy_equal() {
+        let (before, after, mut services) = (slice("x", "old"), slice("x", "new"), Services::default());
+        services.put(&slice("unchanged", "other"));
+        services.put(&before);
+        let mut copy = services.clone();
+        services.remove(&before);
+        services.put(&after);
+        let objects = [&before, &after, &after].map(|object| ChangedObject { object: Arc::clone(object), cause: 0 });
+        let deltas = coalesced(&Changes { objects: objects.into(), everything: false }, &services);
+        assert_eq!(deltas.len(), 2);
+        deltas.into_iter().for_each(|delta| copy.apply(delta));
+        assert_eq!(copy.deltas(), services.deltas());
+        let named: Vec<_> = copy.named("10.244.0.5".parse().unwrap()).map(|(key, _)| key.name.to_string()).collect();
+        assert_eq!(named, ["new", "other"]);
+    }
+}

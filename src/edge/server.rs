@@ -1,0 +1,201 @@
+//! DNS, Ingress and health check node ports, served from the tables that the node process sends.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::RwLock;
+use rustls::sign::CertifiedKey;
+
+use crate::dns::{DnsOptions, DnsServer, DnsSockets};
+use crate::health::{self, HealthPorts};
+use crate::ingress::{IngressConfig, IngressPorts, IngressProxy, certified};
+use crate::log_buffer::LogBuffer;
+use crate::protocol::{EdgeOptions, EdgeStatus, Greeting, IngressState, IngressUpdate, TableUpdate, TlsPair};
+use crate::sockets::{NamedSockets, SocketName, SocketSet};
+use crate::tables::ServiceTables;
+use shoal_model::{ObjectKey, Revision};
+use shoal_plan::net::ingress::RouteTable;
+use shoal_world::World;
+use shoal_world::task::{RestartPolicy, TaskHandle};
+
+/// How long a replaced server lets its connections finish.
+const DRAIN_WITHIN: Duration = Duration::from_secs(60);
+
+/// The running servers. Dropping this ends them and their connections.
+pub(crate) struct EdgeServer {
+    options: EdgeOptions,
+    world: World,
+    sockets: SocketSet,
+    http3_lock: PathBuf,
+    logs: LogBuffer,
+    revision: Revision,
+    tables: Arc<RwLock<Arc<ServiceTables>>>,
+    /// Parsed certificates by Secret, so that a change of routes parses none again.
+    certificates: BTreeMap<ObjectKey, (TlsPair, Arc<CertifiedKey>)>,
+    dns: Arc<DnsServer>,
+    dns_task: Option<TaskHandle>,
+    proxy: Arc<IngressProxy>,
+    proxy_task: Option<TaskHandle>,
+    ingress: IngressState,
+    health: HealthPorts,
+}
+
+impl EdgeServer {
+    /// Servers that do not listen before the first update. `inherited` must have the DNS sockets.
+    pub fn new(
+        options: EdgeOptions,
+        inherited: NamedSockets,
+        http3_lock: PathBuf,
+        logs: LogBuffer,
+        world: World,
+    ) -> io::Result<Self> {
+        let sockets = SocketSet::default();
+        sockets.extend(inherited);
+        DnsSockets::from_set(&sockets)?;
+        let tables = Arc::new(RwLock::new(Arc::new(ServiceTables::new(&options.node))));
+        let (for_dns, for_proxy) = (Arc::clone(&tables), Arc::clone(&tables));
+        let dns_options = DnsOptions {
+            domain: options.domain.clone(),
+            clients: options
+                .pods
+                .parse()
+                .map_err(|_| io::Error::other(format!("{:?} is not a pod range", options.pods)))?,
+            resolv_conf: options.resolv_conf.clone(),
+            own: options.own.clone(),
+        };
+        let dns = DnsServer::new(dns_options, Arc::new(move || Arc::clone(&for_dns.read().services)), &world);
+        dns.node.get_or_init(|| options.node.clone());
+        Ok(Self {
+            proxy: IngressProxy::new(Arc::new(move |backend| for_proxy.read().endpoints(backend)), options.max_body),
+            health: HealthPorts::new(sockets.clone(), world.clone()),
+            options,
+            world,
+            sockets,
+            http3_lock,
+            logs,
+            revision: Revision(0),
+            tables,
+            certificates: BTreeMap::new(),
+            dns,
+            dns_task: None,
+            proxy_task: None,
+            ingress: IngressState::Closed,
+        })
+    }
+
+    /// What a node process that connects is told.
+    pub fn greeting(&self) -> Greeting {
+        Greeting {
+            fingerprint: self.options.fingerprint(),
+            revision: self.revision,
+            serves_ingress: self.proxy_task.is_some(),
+            ..crate::process::greeting()
+        }
+    }
+
+    /// Duplicates of the sockets, for a successor.
+    pub fn sockets(&self) -> io::Result<NamedSockets> {
+        self.sockets.duplicate_all()
+    }
+
+    /// Serves the updated tables from the next request on, and opens or closes ports to match.
+    pub fn update(&mut self, update: TableUpdate) -> EdgeStatus {
+        let current = Arc::clone(&self.tables.read());
+        if let Some(tables) = current.updated(&update) {
+            self.health.set(&health::local_endpoints(&tables.services, &tables.location));
+            *self.tables.write() = Arc::new(tables);
+        }
+        self.revision = update.revision;
+        if self.dns_task.is_none() {
+            self.dns_task = Some(self.spawn_dns());
+        }
+        match update.ingress {
+            IngressUpdate::Keep if self.ingress == IngressState::Closed => {}
+            IngressUpdate::Keep => self.listen(),
+            IngressUpdate::Close => {
+                (self.proxy_task, self.ingress) = (None, IngressState::Closed);
+                self.configure(RouteTable::default(), Vec::new());
+            }
+            IngressUpdate::Serve(routes, certificates) => {
+                self.configure(routes, certificates);
+                self.listen();
+            }
+        }
+        self.sockets.retain(|name| self.uses(name));
+        let (log, dropped_log_lines) = self.logs.take();
+        EdgeStatus {
+            ingress: self.ingress.clone(),
+            dead_upstreams: self.dns.dead_upstreams(),
+            dns_counts: self.dns.counts(),
+            ingress_counts: self.proxy.counts(),
+            log,
+            dropped_log_lines,
+        }
+    }
+
+    /// Stops accepting, which leaves the sockets to a successor, and waits for open connections within a bound.
+    pub fn drain(&self) -> impl Future<Output = ()> + use<> {
+        let (dns, proxy, health) = (self.dns.drain.clone(), self.proxy.drain.clone(), self.health.drain.clone());
+        self.sockets.retain(|_| false);
+        async move {
+            let _ =
+                tokio::time::timeout(DRAIN_WITHIN, async { tokio::join!(dns.run(), proxy.run(), health.run()) }).await;
+        }
+    }
+
+    fn uses(&self, name: SocketName) -> bool {
+        let (EdgeOptions { http_port, https_port, .. }, listens) = (&self.options, self.proxy_task.is_some());
+        match name {
+            SocketName::DnsUdp | SocketName::DnsTcp => true,
+            SocketName::Tcp(port) => self.health.has(port) || listens && [*http_port, *https_port].contains(&port),
+            SocketName::Udp(port) => listens && port == *https_port,
+        }
+    }
+
+    fn configure(&mut self, routes: RouteTable, pairs: Vec<(ObjectKey, TlsPair)>) {
+        let mut previous = std::mem::take(&mut self.certificates);
+        for (secret, pair) in pairs {
+            let known = previous.remove(&secret).filter(|(known, _)| *known == pair).map(|(_, parsed)| parsed);
+            let parsed = known.or_else(|| certified(&pair.chain, &pair.key).ok().map(Arc::new));
+            self.certificates.extend(parsed.map(|parsed| (secret, (pair, parsed))));
+        }
+        let certificates = self.certificates.iter().map(|(secret, (_, parsed))| (secret.clone(), Arc::clone(parsed)));
+        self.proxy.configure(IngressConfig { routes, certificates: certificates.collect() });
+    }
+
+    fn spawn_dns(&self) -> TaskHandle {
+        let (dns, sockets) = (Arc::clone(&self.dns), self.sockets.clone());
+        self.world.tasks.spawn("edge/dns", RestartPolicy::OnFailure, move || {
+            let (server, sockets) = (Arc::clone(&dns), sockets.clone());
+            dns.drain.track(async move { Ok(server.serve(DnsSockets::from_set(&sockets)?).await?) })
+        })
+    }
+
+    /// Opens the Ingress ports unless they are open.
+    fn listen(&mut self) {
+        if self.proxy_task.is_some() {
+            return;
+        }
+        let (http, https) = (self.options.http_port, self.options.https_port);
+        match IngressPorts::open(&self.sockets, http, https) {
+            Ok(ports) => {
+                self.ingress = IngressState::Listening { http3_error: ports.http3.err().map(|error| error.to_string()) }
+            }
+            Err(error) => {
+                self.ingress = IngressState::Failed(error.to_string());
+                return;
+            }
+        }
+        let (proxy, sockets, lock) = (Arc::clone(&self.proxy), self.sockets.clone(), self.http3_lock.clone());
+        self.proxy_task = Some(self.world.tasks.spawn("edge/ingress", RestartPolicy::OnFailure, move || {
+            let (server, sockets, http3_lock) = (Arc::clone(&proxy), sockets.clone(), Some(lock.clone()));
+            proxy.drain.track(async move {
+                let ports = IngressPorts { http3_lock, ..IngressPorts::open(&sockets, http, https)? };
+                Ok(server.listen(ports).await?)
+            })
+        }));
+    }
+}

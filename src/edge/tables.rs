@@ -1,0 +1,56 @@
+//! The edge process's copy of Services and EndpointSlices, and the endpoints that it chooses from them.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use crate::protocol::{TableUpdate, Topology};
+use shoal_model::ObjectKey;
+use shoal_plan::net::ingress::ServicePort;
+use shoal_plan::net::services::Services;
+use shoal_plan::net::services::table::NodeLocation;
+use shoal_plan::net::services::topology::choose;
+
+/// One version of the tables. An update makes a new one, which shares all unchanged entries.
+pub(crate) struct ServiceTables {
+    pub services: Arc<Services>,
+    pub location: NodeLocation,
+    /// Endpoints chosen so far; at most one entry per Ingress backend.
+    chosen: Mutex<BTreeMap<(ObjectKey, Arc<str>), Vec<SocketAddr>>>,
+}
+
+impl ServiceTables {
+    /// Empty tables of a node.
+    pub fn new(node: &str) -> Self {
+        let location =
+            NodeLocation { node: node.into(), zone: None, doubted: Arc::default(), reserved: Default::default() };
+        Self { services: Arc::default(), location, chosen: Mutex::default() }
+    }
+
+    /// The version after `update`; `None` if it changes nothing here.
+    pub fn updated(&self, update: &TableUpdate) -> Option<Self> {
+        if !update.is_full && update.services.is_empty() && update.topology.is_none() {
+            return None;
+        }
+        let mut services = if update.is_full { Services::default() } else { Services::clone(&self.services) };
+        update.services.iter().for_each(|delta| services.apply(delta.clone()));
+        let mut location = self.location.clone();
+        if let Some(Topology { zone, suspected }) = update.topology.clone() {
+            (location.zone, location.doubted) = (zone, suspected);
+        }
+        Some(Self { services: Arc::new(services), location, chosen: Mutex::default() })
+    }
+
+    /// The endpoints of an Ingress backend, as this node leads clients to them.
+    pub fn endpoints(&self, backend: &ServicePort) -> Vec<SocketAddr> {
+        let choose = || {
+            let facts = self.services.get(&backend.service);
+            let all = choose(&self.services, &backend.service, &backend.port, &self.location).cluster;
+            let primary = all.iter().filter(|one| facts.is_none_or(|facts| facts.is_primary(one.endpoint)));
+            primary.map(|one| SocketAddr::new(one.endpoint.address, one.port)).collect()
+        };
+        self.chosen.lock().entry((backend.service.clone(), Arc::clone(&backend.port))).or_insert_with(choose).clone()
+    }
+}

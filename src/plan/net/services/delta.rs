@@ -1,0 +1,77 @@
+//! Serializable changes of [`Services`], which keep a copy in another process up to date.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::facts::{ServiceFacts, SliceFacts};
+use super::{Services, hostnames};
+use shoal_kube::object::Object;
+use shoal_kube::resource::id;
+use shoal_model::ObjectKey;
+
+/// The current state of one Service or EndpointSlice; `None` if it does not exist.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ServiceDelta {
+    /// A Service.
+    Service(ObjectKey, Option<Arc<ServiceFacts>>),
+    /// An EndpointSlice, identified by its Service and its own name.
+    Slice(ObjectKey, Arc<str>, Option<Arc<SliceFacts>>),
+}
+
+impl Services {
+    /// The deltas that turn an empty table into this one.
+    pub fn deltas(&self) -> Vec<ServiceDelta> {
+        let services = self.services.iter().map(|(key, facts)| ServiceDelta::Service(key.clone(), Some(facts.clone())));
+        let slices = self.slices.iter();
+        let slices =
+            slices.map(|((key, name), facts)| ServiceDelta::Slice(key.clone(), name.clone(), Some(facts.clone())));
+        services.chain(slices).collect()
+    }
+
+    /// The current state of the entry that any version of `object` belongs to; `None` for other kinds of objects.
+    pub fn delta_of(&self, object: &Object) -> Option<ServiceDelta> {
+        let key = Self::key_of(object)?;
+        if object.key.is(id::SERVICES) {
+            let facts = self.services.get(&key).cloned();
+            return Some(ServiceDelta::Service(key, facts));
+        }
+        let entry = (key, Arc::clone(&object.key.name));
+        let facts = self.slices.get(&entry).cloned();
+        Some(ServiceDelta::Slice(entry.0, entry.1, facts))
+    }
+
+    /// Replaces or removes one entry.
+    pub fn apply(&mut self, delta: ServiceDelta) {
+        match delta {
+            ServiceDelta::Service(key, facts) => self.set_service(key, facts),
+            ServiceDelta::Slice(key, name, facts) => self.set_slice((key, name), facts),
+        }
+    }
+
+    fn set_service(&mut self, key: ObjectKey, facts: Option<Arc<ServiceFacts>>) {
+        let previous = self.services.remove(&key);
+        for address in previous.iter().flat_map(|previous| &previous.addresses) {
+            if self.addresses.get(address) == Some(&key) {
+                self.addresses.remove(address);
+            }
+        }
+        let Some(facts) = facts else { return };
+        for address in &facts.addresses {
+            self.addresses.insert(*address, key.clone());
+        }
+        self.services.insert(key, facts);
+    }
+
+    fn set_slice(&mut self, entry: (ObjectKey, Arc<str>), facts: Option<Arc<SliceFacts>>) {
+        let previous = self.slices.remove(&entry);
+        for (address, _) in previous.iter().flat_map(|previous| hostnames(previous)) {
+            self.named.remove(&(address, entry.0.clone(), Arc::clone(&entry.1)));
+        }
+        let Some(facts) = facts else { return };
+        for (address, name) in hostnames(&facts) {
+            self.named.insert((address, entry.0.clone(), Arc::clone(&entry.1)), Arc::clone(name));
+        }
+        self.slices.insert(entry, facts);
+    }
+}
