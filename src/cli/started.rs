@@ -1,7 +1,5 @@
 //! What a node was started with, written down in its data directory: commands about the node read its settings here.
 
-use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
@@ -9,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::failure::Failure;
 use super::settings::{DEFAULT_NAMES, SYSTEM_DATA, Settings, Sources, is_setting};
 use shoal_actors::settings::NodeSettings;
+use shoal_mesh::identity::{prepare_reserve, write_private};
 
 const FILE: &str = "started.json";
 
@@ -32,20 +31,26 @@ pub fn names(data: &Path) -> Option<(String, String)> {
     Some(started.names.unwrap_or_else(|| (DEFAULT_NAMES.0.into(), DEFAULT_NAMES.1.into())))
 }
 
-/// Writes down what this process was started with.
+/// Records the settings of this process, after preparing the disk space reserved for such files.
 ///
 /// # Errors
 /// Where the file system refuses.
 pub fn write(settings: &NodeSettings, sources: &Sources) -> Result<(), Failure> {
     let data = &settings.data;
+    prepare_reserve(data);
     let file = sources.file.as_deref().map(std::path::absolute).transpose()?;
     let environment = sources.environment.iter().filter(|(name, _)| is_setting(name)).cloned().collect();
     let names = Some((settings.network.bridge.clone(), settings.network.nft_table.clone()));
     let text = serde_json::to_vec(&Started { file, flags: sources.flags.clone(), environment, names })?;
-    let draft = data.join("started.new");
-    let mut out = std::fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(&draft)?;
-    out.write_all(&text)?;
-    Ok(std::fs::rename(&draft, data.join(FILE))?)
+    let path = data.join(FILE);
+    match write_private(&path, &text) {
+        // The node must start: it is the process that evicts pods and removes images.
+        Err(error) if error.is_disk_full() && path.exists() => {
+            tracing::warn!(%error, "the disk is full; local commands use the settings of the previous start");
+            Ok(())
+        }
+        written => Ok(written?),
+    }
 }
 
 /// The settings of the node that has a data directory: as it was started with, or else as a start would read them now.

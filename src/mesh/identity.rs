@@ -19,6 +19,7 @@ mod pinned;
 mod renewal;
 mod request;
 mod revocation;
+mod space_reserve;
 mod stored;
 #[cfg(test)]
 mod tests;
@@ -46,6 +47,7 @@ pub use renewal::{OwnAuthority, Renewal, Signer};
 pub use request::{request, request_as, request_for, requested_key};
 pub use revocation::{PAGE, RevocationError, Revocations};
 pub use shoal_plan::cluster::authority::Fingerprint;
+pub use space_reserve::prepare_reserve;
 pub use token::{JoinToken, TokenRecord};
 
 const DAY: Duration = Duration::from_hours(24);
@@ -148,6 +150,13 @@ pub enum Error {
     /// The client verifier could not be built.
     #[error("cannot set up the check of client certificates")]
     Verifier(#[from] rustls::server::VerifierBuilderError),
+}
+
+impl Error {
+    /// Whether a write failed for lack of disk space or quota.
+    pub fn is_disk_full(&self) -> bool {
+        matches!(self, Self::Io { source, .. } if files::is_disk_full(source))
+    }
 }
 
 /// What the API's certificate names: where clients find the API, directly or passed on.

@@ -105,6 +105,20 @@ impl Remembered {
         Ok(write_private(&data.join(FILE), &text)?)
     }
 
+    /// Like [`Self::save`], for changes that a start can do without: a full disk is only logged if the file exists.
+    ///
+    /// # Errors
+    /// If the file system refuses for another reason.
+    pub fn save_unless_full(&self, data: &Path) -> Result<(), Error> {
+        match self.save(data) {
+            Err(Error::Write(error)) if error.is_disk_full() && data.join(FILE).exists() => {
+                tracing::warn!(%error, "the disk is full; starting without updating the file");
+                Ok(())
+            }
+            saved => saved,
+        }
+    }
+
     /// Takes in how the store is; says whether that must not wait.
     pub fn note(&mut self, store: &Store) -> bool {
         let only = store.configurations().iter().all(|voters| voters.iter().eq([&self.raft_id]));

@@ -5,10 +5,12 @@ use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
-use super::Error;
+use super::{Error, space_reserve};
 
 const DIR_MODE: u32 = 0o700;
 const FILE_MODE: u32 = 0o600;
+/// The most pieces of the reserve that one write takes.
+const MAX_RELEASES: usize = 4;
 
 /// Makes `dir` private, or checks that it is.
 pub fn private_dir(dir: &Path) -> Result<(), Error> {
@@ -27,15 +29,31 @@ pub fn read(path: &Path) -> Result<Option<String>, Error> {
     }
 }
 
-/// Replaces a private file (mode 0600) as a whole; it is durable when this returns.
+/// Replaces a private file (mode 0600) as a whole; it is durable when this returns. Unchanged content is not written.
+/// On a full disk the write takes space from the data directory's reserve.
 ///
 /// # Errors
-/// Where the file system refuses; the old content then stays.
+/// If the file system refuses; the error names the file, and the old content stays.
 pub fn write_private(path: &Path, bytes: &[u8]) -> Result<(), Error> {
+    let has_size = fs::symlink_metadata(path).is_ok_and(|found| found.is_file() && found.len() == bytes.len() as u64);
+    if has_size && check(path, FILE_MODE).is_ok() && fs::read(path).is_ok_and(|found| found == bytes) {
+        return Ok(());
+    }
     let draft = path.with_extension("new");
-    write_draft(&draft, bytes).map_err(failed("write", path))?;
-    fs::rename(&draft, path).map_err(failed("write", path))?;
+    let replace = || write_draft(&draft, bytes).and_then(|()| fs::rename(&draft, path));
+    let mut outcome = replace();
+    for _ in 0..MAX_RELEASES {
+        if !outcome.as_ref().is_err_and(is_disk_full) || !space_reserve::release_for(path) {
+            break;
+        }
+        outcome = replace();
+    }
+    outcome.inspect_err(|_| drop(fs::remove_file(&draft))).map_err(failed("write", path))?;
     sync(path.parent().unwrap_or(Path::new(".")))
+}
+
+pub fn is_disk_full(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
 /// Renames a file within `dir`; durable when this returns.
@@ -88,4 +106,21 @@ fn check(path: &Path, wanted: u32) -> Result<(), Error> {
 
 pub fn failed<'a>(action: &'static str, path: &'a Path) -> impl Fn(io::Error) -> Error + 'a {
     move |source| Error::Io { action, path: path.to_path_buf(), source }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unchanged_content_is_not_written_and_an_error_names_the_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("member.json");
+        write_private(&path, b"one").unwrap();
+        // A directory in the place of the draft makes every write fail.
+        fs::create_dir(path.with_extension("new")).unwrap();
+        write_private(&path, b"one").unwrap();
+        assert!(write_private(&path, b"two").unwrap_err().to_string().contains("member.json"));
+        assert_eq!(fs::read(&path).unwrap(), b"one");
+    }
 }

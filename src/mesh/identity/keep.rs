@@ -179,12 +179,17 @@ impl Identity {
         now.max(present.min(now + CLOCK_SKEW))
     }
 
-    /// Keeps a new certificate of the node.
+    /// Uses a new certificate of the node, even if it cannot be written: see [`Identity::save_node`].
     pub fn renew(&mut self, node: Credential) -> Result<(), Error> {
         stored::check_node(&node, &self.name, &self.bundle).map_err(Error::Credential)?;
-        stored::write_one(&self.directory, NODE, &node)?;
         self.node = node;
+        self.save_node();
         Ok(())
+    }
+
+    /// Writes the node's certificate unless the file has it already. A failure is logged; renewal repeats the call.
+    pub fn save_node(&self) {
+        stored::save_node(&self.directory, &self.node);
     }
 
     /// The API's certificate that was kept; `None` where there is none that can be read.

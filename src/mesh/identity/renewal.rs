@@ -89,6 +89,7 @@ impl Renewal {
             if due > now {
                 let nap = due.since(now).min(LOOK_AGAIN);
                 let _ = tokio::time::timeout(nap, changes.changed()).await;
+                self.identity.lock().save_node();
                 continue;
             }
             match self.renew().await {

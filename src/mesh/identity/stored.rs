@@ -109,9 +109,16 @@ pub fn load_node(
         Err(reason) => {
             tracing::info!(reason, "the node's certificate is made anew");
             let made = authority.issue_voter(name, lifetimes.node, now)?;
-            write_one(dir, NODE, &made)?;
+            save_node(dir, &made);
             Ok(made)
         }
+    }
+}
+
+/// A certificate that cannot be written is still used, or a full disk would cut the node off.
+pub fn save_node(dir: &Path, node: &Credential) {
+    if let Err(error) = write_one(dir, NODE, node) {
+        tracing::warn!(?error, "failed to save the node's certificate; using it from memory");
     }
 }
 
