@@ -3,7 +3,7 @@
 //! Rooms: `parts` what the agent is given; `pod` one pod's supervisor; `follow` the stream of objects; `roster` who
 //! supervises what; `orphans` what nobody supervises; `node` the Node object and its lease; `spec` what runtimes are
 //! asked with; `slots` what is done at once; `unreadable` pods that cannot be read; `pressure` what pods may run out of; `fence` whether the quorum still hears the node; `probing`, `puller`, `credentials`, `image_access` the work of actions;
-//! `provisioner` local volumes; `mounter` what drivers stage and publish; `csi` CSI drivers; `gateway` logs and exec for the API; `shutdown` the end of all pods with their machine.
+//! `state_guard` refuses outdated state; `provisioner` local volumes; `mounter` what drivers stage and publish; `csi` CSI drivers; `gateway` logs and exec for the API; `shutdown` the end of all pods with their machine.
 
 mod credentials;
 mod csi;
@@ -25,6 +25,7 @@ mod roster;
 pub mod shutdown;
 pub mod slots;
 mod spec;
+pub mod state_guard;
 pub mod tokens;
 mod unreadable;
 
@@ -98,7 +99,7 @@ impl Actor for Agent {
         message: Message,
         roster: &mut Roster,
     ) -> Result<(), ActorProcessingErr> {
-        roster.reap();
+        roster.reap()?;
         match message {
             Message::Listed(pods, reply) => {
                 roster.listed(pods).await?;

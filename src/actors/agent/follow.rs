@@ -7,8 +7,8 @@ use k8s_openapi::api::core::v1::Pod;
 use ractor::{ActorRef, RpcReplyPort};
 use tokio::sync::oneshot;
 
-use super::Message;
 use super::parts::AgentServices;
+use super::{Message, state_guard};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, Revision, Scope};
@@ -32,8 +32,10 @@ pub async fn run(parts: AgentServices, agent: ActorRef<Message>) {
 }
 
 async fn follow(parts: &AgentServices, agent: &ActorRef<Message>) -> Result<(), Error> {
+    state_guard::wait(parts).await;
     let (records, revision) = parts.objects.list(&Scope::resource(id::PODS, None))?;
-    let pods = records.iter().filter_map(|record| mine(parts, record)).collect();
+    let pods: Vec<_> = records.iter().filter_map(|record| mine(parts, record)).collect();
+    parts.state_guard.advance(pods.iter().map(|pod| pod.revision).max().unwrap_or_default()).await;
     if !tell(agent, |reply| Message::Listed(pods, reply)).await {
         return Ok(());
     }
@@ -43,6 +45,9 @@ async fn follow(parts: &AgentServices, agent: &ActorRef<Message>) -> Result<(), 
         let batch = changes.next().await?;
         let interesting = batch.changes.iter().any(|change| concerns(&change.record));
         seen = Revision::max(seen, batch.revision);
+        if let Some(change) = batch.changes.iter().rfind(|change| state_guard::is_acted_on(parts, change)) {
+            parts.state_guard.advance(change.at).await;
+        }
         if interesting && !tell(agent, |reply| Message::Changed(batch, reply)).await {
             return Ok(());
         }

@@ -76,13 +76,24 @@ pub async fn keep(parts: AgentServices, mut scarce: watch::Receiver<Scarcity>, h
     let mut running = JoinSet::new();
     while scarce.changed().await.is_ok() {
         let (parts, scarce, health) = (parts.clone(), *scarce.borrow_and_update(), Arc::clone(&health));
-        while running.try_join_next().is_some() {}
+        while let Some(result) = running.try_join_next() {
+            resume_panic(result);
+        }
         running.spawn(async move {
             if let Err(error) = sync(&parts, scarce, &health).await {
                 tracing::warn!(%error, "the node could not be registered; trying again");
             }
         });
-        let _ = timeout(WAITS_FOR_SYNC, running.join_next()).await;
+        if let Ok(Some(result)) = timeout(WAITS_FOR_SYNC, running.join_next()).await {
+            resume_panic(result);
+        }
+    }
+}
+
+/// Passes the panic of a sync on to the supervised task that started it.
+fn resume_panic(result: Result<(), tokio::task::JoinError>) {
+    if let Some(payload) = result.err().and_then(|error| error.try_into_panic().ok()) {
+        std::panic::resume_unwind(payload);
     }
 }
 

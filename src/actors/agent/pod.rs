@@ -79,6 +79,8 @@ pub enum PodMessage {
     Evict(String),
     /// The machine shuts down: the pod has to end within this time.
     ShutDown(Duration),
+    /// One of the supervisor's tasks panicked, with this message.
+    Panicked(String),
     /// It is time to look again.
     Wake,
     /// The status may be written now.
@@ -132,6 +134,7 @@ impl Actor for PodSupervisor {
             PodMessage::Measure(reply) => state.measure(reply),
             PodMessage::Evict(why) => state.evict(why),
             PodMessage::ShutDown(grace) => state.shut_down(grace),
+            PodMessage::Panicked(reason) => return Err(reason.into()),
             PodMessage::Wake => state.woken(),
             PodMessage::Flush => state.flush(),
             PodMessage::Written(result) => state.written(result),

@@ -2,6 +2,7 @@
 //! that must not run twice.
 
 mod admission;
+mod loops;
 mod permissions;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,21 +19,18 @@ use super::orphans::Inventory;
 use super::parts::AgentServices;
 use super::pod::{self, PodSupervisor};
 use super::unreadable::Unreadable;
-use super::{Message, follow, node, orphans, pressure, shutdown};
+use super::{Message, follow, orphans, pressure};
+use loops::Loops;
 use permissions::tolerated;
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_model::ObjectKey;
 use shoal_plan::cluster::fencing::PodPermission;
 use shoal_plan::cluster::pressure::Scarcity;
+use shoal_plan::cluster::restore;
 use shoal_store::watch::Batch;
 use shoal_store::{Change, ChangeKind};
 use shoal_world::task::RestartBackoff;
-
-/// How often the node object is compared with the node.
-const SYNC_EVERY: Duration = Duration::from_secs(10);
-/// How often what no pod accounts for is looked for.
-const SWEEP_EVERY: Duration = Duration::from_mins(5);
 
 /// The agent's memory.
 pub struct Roster {
@@ -46,7 +44,10 @@ pub struct Roster {
     unreadable: Unreadable,
     inventory: Option<Inventory>,
     swept: bool,
+    /// A restore has postponed the removal of these pod uids. It may bring the pods back.
+    spared: BTreeSet<String>,
     tasks: JoinSet<()>,
+    _loops: Loops,
     fence: NodeFence,
     /// Each sending has the node object compared with the node.
     scarce: watch::Sender<Scarcity>,
@@ -73,21 +74,8 @@ impl Roster {
     pub async fn start(myself: ActorRef<Message>, parts: AgentServices) -> Result<Self, ActorProcessingErr> {
         let inventory = Inventory::take(&parts).await?;
         let fence = NodeFence::new(parts.runtime.clone());
-        let mut tasks = JoinSet::new();
-        tasks.spawn(follow::run(parts.clone(), myself.clone()));
-        tasks.spawn(super::provisioner::run(parts.clone()));
-        tasks.spawn(super::mounter::in_use::run(parts.clone()));
-        tasks.spawn(super::mounter::expansion::run(parts.clone()));
-        if let Some(plugins) = parts.volumes.csi() {
-            tasks.spawn(super::csi::registration::run(parts.clone(), plugins));
-        }
-        tasks.spawn(tick(myself.clone()));
-        tasks.spawn(repair(parts.clone()));
-        tasks.spawn(pressure::run(parts.clone(), myself.clone()));
-        tasks.spawn(pressure::collect_images(parts.clone(), myself.clone()));
-        let (health, scarce) = (Arc::default(), watch::Sender::default());
-        tasks.spawn(node::keep(parts.clone(), scarce.subscribe(), Arc::clone(&health)));
-        tasks.spawn(shutdown::run(parts.clone(), myself.clone(), health));
+        let scarce = watch::Sender::default();
+        let loops = Loops::start(&parts, &myself, scarce.subscribe());
         Ok(Self {
             myself,
             parts,
@@ -97,15 +85,22 @@ impl Roster {
             unreadable: Unreadable::default(),
             inventory: Some(inventory),
             swept: false,
-            tasks,
+            spared: BTreeSet::new(),
+            tasks: JoinSet::new(),
+            _loops: loops,
             fence,
             scarce,
         })
     }
 
-    /// Forgets tasks that have ended.
-    pub fn reap(&mut self) {
-        while self.tasks.try_join_next().is_some() {}
+    /// Collects finished tasks. A panic among them fails the agent, which is restarted and adopts its containers.
+    pub fn reap(&mut self) -> Result<(), ActorProcessingErr> {
+        while let Some(result) = self.tasks.try_join_next() {
+            if let Some(error) = result.err().filter(tokio::task::JoinError::is_panic) {
+                return Err(error.into());
+            }
+        }
+        Ok(())
     }
 
     /// Every pod of this node: new ones are started, those that are missing are gone.
@@ -162,6 +157,9 @@ impl Roster {
                 self.sync_node();
             }
             return Ok(());
+        }
+        if restore::is_mark(key) && change.kind == ChangeKind::Deleted {
+            self.sweep();
         }
         // A batch brings whatever was committed together; pods are made from these two.
         if !key.is(id::CONFIG_MAPS) && !key.is(id::SECRETS) {
@@ -253,7 +251,7 @@ impl Roster {
         // A pod that the node has never seen has nothing here: only the first list and a revival take stock.
         let inventory = match &self.inventory {
             Some(inventory) if fresh => inventory,
-            None if fresh => &Inventory::default(),
+            None if fresh && !self.spared.contains(uid) => &Inventory::default(),
             _ => {
                 // A runtime that is away is this pod's failure only.
                 taken = match Inventory::of_pod(&self.parts, uid).await {
@@ -350,30 +348,10 @@ impl Roster {
     /// not taken for a stray.
     pub fn present(&mut self, mut here: BTreeSet<String>) {
         here.retain(|uid| !self.pods.contains_key(uid) && !self.unreadable.may_be(uid));
+        if self.parts.objects.get(&restore::mark_key()).is_some() {
+            self.spared = here;
+            return;
+        }
         self.tasks.spawn(orphans::remove(self.parts.clone(), here, self.myself.clone()));
-    }
-}
-
-/// Reminds the agent of the node object: often until it is there, then now and then.
-async fn tick(agent: ActorRef<Message>) {
-    let mut wait = Duration::from_millis(100);
-    let mut swept = Instant::now();
-    while agent.cast(Message::SyncNode).is_ok() {
-        tokio::time::sleep(wait).await;
-        wait = (wait * 2).min(SYNC_EVERY);
-        if swept.elapsed() >= SWEEP_EVERY {
-            swept = Instant::now();
-            let _ = agent.cast(Message::Sweep);
-        }
-    }
-}
-
-/// Puts right what somebody else has done to the pods' network.
-async fn repair(parts: AgentServices) {
-    loop {
-        tokio::time::sleep(SYNC_EVERY).await;
-        if let Err(error) = parts.network.repair().await {
-            tracing::warn!(%error, "the pods' network could not be looked at");
-        }
     }
 }

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use tokio::time::{Instant, sleep};
-use tokio_util::task::AbortOnDropHandle;
 
 use super::{CsiVolumes, get, spec};
 use crate::agent::parts::AgentServices;
@@ -18,6 +18,7 @@ use shoal_plan::command::Regarding;
 use shoal_plan::storage::csi_node;
 use shoal_runtime::Error;
 use shoal_runtime::csi::{CsiPlugin, CsiPlugins, Registrar, RegistrarSocket};
+use shoal_world::task::RestartPolicy;
 
 /// How often the directory is read.
 const SCAN_EVERY: Duration = Duration::from_secs(1);
@@ -47,7 +48,10 @@ pub async fn run(parts: AgentServices, plugins: Arc<CsiPlugins>) {
         for socket in sockets {
             tasks.entry(socket.clone()).or_insert_with(|| {
                 newest = Instant::now();
-                AbortOnDropHandle::new(tokio::spawn(csi.clone().serve(socket)))
+                let driver = csi.clone();
+                csi.parts.tasks.spawn("agent/csi-driver", RestartPolicy::OnFailure, move || {
+                    driver.clone().serve(socket.clone()).map(Ok)
+                })
             });
         }
         let registered = csi.plugins.all();

@@ -15,7 +15,7 @@ use super::{PodMessage, Start, WriteFailure};
 use crate::agent::parts::AgentServices;
 use shoal_kube::object::Object;
 use shoal_model::{ObjectKey, Revision, Timestamp};
-use shoal_plan::cluster::fencing::PodPermission;
+use shoal_plan::cluster::fencing::{self, PodPermission};
 use shoal_plan::cluster::pressure::Candidate;
 use shoal_plan::pod::adopt::Found;
 use shoal_plan::pod::observed::IncarnationPhase;
@@ -51,6 +51,9 @@ impl PodState {
         let now = start.parts.clock.now();
         let mut observed = pod::adopt::adopt(&pod, start.found, start.sandbox, now);
         observed.node_ips.clone_from(&start.parts.node.ips);
+        if fencing::is_fenced(&start.pod) {
+            observed.explain_adopted_exits(&pod);
+        }
         observed.fence(start.fence, now);
         let node = &start.parts.node;
         let unsafe_here =
@@ -111,6 +114,7 @@ impl PodState {
         for (container, attempt) in running {
             self.watch(container, attempt);
         }
+        self.tell_fenced();
     }
 
     /// A newer version of the pod.
@@ -136,6 +140,12 @@ impl PodState {
     pub fn fence(&mut self, verdict: PodPermission) {
         tracing::info!(pod = %self.object.key, ?verdict, "a pod that must not run twice");
         self.observed.fence(verdict, self.parts.clock.now());
+        self.tell_fenced();
+    }
+
+    fn tell_fenced(&mut self) {
+        let events = self.observed.take_fence_events();
+        self.tell(events);
     }
 
     /// A config map or secret has changed (any may have where `key` is `None`): volumes made from it are brought up to
@@ -183,9 +193,12 @@ impl PodState {
     }
 
     /// A container has ended.
-    pub fn exited(&mut self, container: &str, attempt: u32, end: Terminated) {
+    pub fn exited(&mut self, container: &str, attempt: u32, mut end: Terminated) {
+        let is_expired = self.parts.deadlines.has_expired(self.object.uid(), self.parts.runtime.uptime());
+        self.observed.explain_exit(container, &mut end, is_expired);
         let events = self.observed.exited(container, attempt, end);
         self.tell(events);
+        self.tell_fenced();
     }
 
     /// Answers how much of the node's disk the pod takes.
@@ -194,7 +207,7 @@ impl PodState {
             return;
         }
         let site = self.site();
-        self.tasks.spawn(async move {
+        self.spawn(async move {
             match perform::disk_usage(&site).await {
                 Ok(usage) => drop(reply.send(Candidate::of_disk(site.pod, usage.total()))),
                 Err(error) => tracing::warn!(pod = %site.object.key, %error, "the disk usage could not be measured"),
@@ -231,9 +244,19 @@ impl PodState {
         }
     }
 
-    /// Forgets tasks that have ended.
+    /// Collects finished tasks. [`Self::spawn`] has reported their panics already.
     pub fn reap(&mut self) {
         while self.tasks.try_join_next().is_some() {}
+    }
+
+    /// Runs `work` beside the supervisor. A panic fails the supervisor, whose successor adopts the containers.
+    fn spawn(&mut self, work: impl Future<Output = ()> + Send + 'static) -> AbortHandle {
+        let myself = self.myself.clone();
+        self.tasks.spawn(async move {
+            if let Err(reason) = shoal_world::task::catch_panic(work).await {
+                let _ = myself.cast(PodMessage::Panicked(reason));
+            }
+        })
     }
 
     /// Steps until nothing new is asked for, then reports and sleeps.
@@ -269,7 +292,7 @@ impl PodState {
         let site = self.site();
         let status = self.observed.reported.clone();
         let myself = self.myself.clone();
-        self.tasks.spawn(async move {
+        self.spawn(async move {
             let outcome = match action {
                 PodAction::DeletePod => super::report::delete(&site, status).await,
                 _ => perform::perform(&site, &action, &myself).await,
@@ -293,7 +316,7 @@ impl PodState {
     fn watch(&mut self, container: String, attempt: u32) {
         let (site, myself) = (self.site(), self.myself.clone());
         let started_at = self.observed.view(&container).running_since();
-        self.tasks.spawn(async move {
+        self.spawn(async move {
             let id = ContainerId { pod_uid: site.uid().to_owned(), container: container.clone(), attempt };
             let _ = myself.cast(match perform::wait(&site, &id, started_at).await {
                 Some(end) => PodMessage::Exited { container, attempt, end },
@@ -309,7 +332,7 @@ impl PodState {
         let site = self.site();
         let (done, told) = oneshot::channel();
         let before = std::mem::replace(&mut self.told, told);
-        self.tasks.spawn(async move {
+        self.spawn(async move {
             let _ = before.await;
             super::report::tell(&site, events).await;
             let _ = done.send(());
@@ -323,7 +346,7 @@ impl PodState {
             super::report::Want::Later(delay) => self.after(delay, PodMessage::Flush),
             super::report::Want::Write => {
                 let (site, status, myself) = (self.site(), status.clone(), self.myself.clone());
-                self.tasks.spawn(async move {
+                self.spawn(async move {
                     let result = super::report::write(&site, &status).await;
                     let _ = myself.cast(PodMessage::Written(result));
                 });
@@ -333,7 +356,7 @@ impl PodState {
 
     fn after(&mut self, delay: Duration, message: PodMessage) {
         let myself = self.myself.clone();
-        self.tasks.spawn(async move {
+        self.spawn(async move {
             tokio::time::sleep(delay).await;
             let _ = myself.cast(message);
         });
@@ -353,7 +376,7 @@ impl PodState {
         }
         let Some(at) = at else { return };
         let myself = self.myself.clone();
-        let alarm = self.tasks.spawn(async move {
+        let alarm = self.spawn(async move {
             tokio::time::sleep(at.since(now)).await;
             let _ = myself.cast(PodMessage::Wake);
         });

@@ -1,0 +1,179 @@
+//! The guard that keeps a node from acting on state older than the state it last acted on.
+//!
+//! A replica that is still being filled, or a worker's copy that was saved late, lacks pods that
+//! run here. The agent and the object cache, which feeds all network tables, therefore start only
+//! after [`wait`] returns. The revision last acted on is kept beside the store, in `mark`.
+
+mod mark;
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::node::ANSWERS_WITHIN;
+use super::parts::AgentServices;
+use super::{follow, orphans};
+use mark::{Mark, MarkFile};
+use shoal_fault::fault;
+use shoal_kube::object::Object;
+use shoal_kube::resource::id;
+use shoal_model::{ObjectKey, Revision, Scope};
+use shoal_store::{Change, ChangeKind, Record, Store};
+use shoal_world::disk::Disk;
+
+/// The name of the mark's file, beside the store's directory.
+const FILE: &str = "agent.revision";
+/// The timeout of one read barrier. It is longer than the store's own timeout for applying entries.
+const BARRIER_TIMEOUT: Duration = Duration::from_secs(6);
+/// The pause between two read barriers.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a store without a mark must stand still before its pods are compared with the node's.
+const IDLE_BEFORE_COMPARING: Duration = Duration::from_secs(3);
+
+/// The local store, as far as the guard needs it.
+#[async_trait]
+pub trait GuardedStore: Send + Sync + 'static {
+    /// Identifies the store's directory. A rejoin, a change of role and a new cluster change it.
+    fn identity(&self) -> u64;
+
+    /// The newest applied revision.
+    fn revision(&self) -> Revision;
+
+    /// Returns true once the store has applied all that the quorum had committed before the call.
+    async fn read_barrier(&self) -> bool;
+}
+
+#[async_trait]
+impl GuardedStore for Store {
+    fn identity(&self) -> u64 {
+        self.known().identity
+    }
+
+    fn revision(&self) -> Revision {
+        Store::revision(self)
+    }
+
+    async fn read_barrier(&self) -> bool {
+        self.barrier().await.is_ok()
+    }
+}
+
+/// Compares the local store with the revision that the node last acted on.
+pub struct StateGuard {
+    store: Arc<dyn GuardedStore>,
+    file: MarkFile,
+    mark: Mutex<Option<Mark>>,
+    /// Lets one waiter at a time contact the quorum or write the file.
+    turn: tokio::sync::Mutex<()>,
+}
+
+impl StateGuard {
+    /// Loads the mark from `path`.
+    pub fn load(store: Arc<dyn GuardedStore>, disk: Arc<dyn Disk>, path: PathBuf) -> Self {
+        let file = MarkFile { disk, path };
+        Self { store, mark: Mutex::new(file.read()), file, turn: tokio::sync::Mutex::default() }
+    }
+
+    /// Loads the mark that lies beside the directory of `store`.
+    pub fn beside(store: &Store, disk: Arc<dyn Disk>) -> Self {
+        Self::load(Arc::new(store.clone()), disk, store.directory().with_file_name(FILE))
+    }
+
+    /// Whether this is the store that the node last acted on, and at least as new as it was then.
+    #[fault("sweep-on-stale-state", return true)]
+    pub fn is_current(&self) -> bool {
+        let mark = *self.mark.lock();
+        mark.is_some_and(|mark| mark.store == self.store.identity() && mark.revision <= self.store.revision())
+    }
+
+    /// Records that the node is about to act on `revision`. Writes only if the mark rises.
+    pub(super) async fn advance(&self, revision: Revision) {
+        let _turn = self.turn.lock().await;
+        let mark = *self.mark.lock();
+        if mark.is_none_or(|mark| mark.revision < revision) {
+            self.set(revision).await;
+        }
+    }
+
+    async fn set(&self, revision: Revision) {
+        let mark = Mark { store: self.store.identity(), revision };
+        *self.mark.lock() = Some(mark);
+        self.file.write(mark).await;
+    }
+}
+
+/// Waits until the node may act on its store. Cancel-safe.
+///
+/// A store that passes a read barrier is current by definition, whatever the mark says. That ends
+/// the wait after a rejoin, a recovery, or the founding of a new cluster in the same directory.
+pub async fn wait(parts: &AgentServices) {
+    let guard = &parts.state_guard;
+    if guard.is_current() {
+        return;
+    }
+    let _turn = guard.turn.lock().await;
+    let (mut idle_at, mut idle_since, mut is_logged) = (guard.store.revision(), Instant::now(), false);
+    while !guard.is_current() {
+        let is_confirmed = timeout(BARRIER_TIMEOUT, guard.store.read_barrier()).await == Ok(true);
+        if idle_at != guard.store.revision() {
+            (idle_at, idle_since) = (guard.store.revision(), Instant::now());
+        }
+        let may_compare = guard.mark.lock().is_none() && idle_since.elapsed() >= IDLE_BEFORE_COMPARING;
+        if is_confirmed || (may_compare && matches_node(parts).await) {
+            return guard.set(newest_own_revision(parts)).await;
+        }
+        if !std::mem::replace(&mut is_logged, true) {
+            tracing::warn!(
+                revision = %guard.store.revision(),
+                "the local store may be older than this node's pods; pods and network rules stay unchanged until it has caught up"
+            );
+        }
+        sleep(RETRY_INTERVAL).await;
+    }
+}
+
+/// The last change of the Node or of one of its pods. The store's revision would be too high: a
+/// worker does not save its copy for revisions that do not concern it.
+fn newest_own_revision(parts: &AgentServices) -> Revision {
+    let node = parts.objects.get(&node_key(parts)).map(|record| record.modified);
+    own_pods(parts).iter().map(|pod| pod.revision).chain(node).max().unwrap_or(Revision(1))
+}
+
+/// Whether `change` makes the agent start, stop or remove something. A status update does not.
+pub(super) fn is_acted_on(parts: &AgentServices, change: &Change) -> bool {
+    // Most pods run elsewhere and are not worth decoding.
+    let names_node = |record: &Arc<Record>| memchr::memmem::find(&record.value, parts.node.name.as_bytes()).is_some();
+    if !change.record.key.is(id::PODS) || !change.previous.iter().chain([&change.record]).any(names_node) {
+        return false;
+    }
+    let intent =
+        |pod: Arc<Object>| (pod.uid().to_owned(), pod.meta.generation, pod.is_terminating(), pod.is_ended_pod());
+    let after = follow::mine(parts, &change.record).map(intent);
+    let before = change.previous.as_ref().and_then(|record| follow::mine(parts, record)).map(intent);
+    before != after || (after.is_some() && change.kind == ChangeKind::Deleted)
+}
+
+/// Whether the store has this Node and exactly the pods that are on the node. A data directory of
+/// an earlier release has no mark, and this lets it start without a quorum.
+async fn matches_node(parts: &AgentServices) -> bool {
+    let Ok(Ok(present)) = timeout(ANSWERS_WITHIN, orphans::present(parts)).await else { return false };
+    let pods = own_pods(parts);
+    let stored: BTreeSet<&str> = pods.iter().map(|pod| pod.uid()).collect();
+    parts.objects.get(&node_key(parts)).is_some()
+        && present.iter().all(|uid| stored.contains(uid.as_str()))
+        && pods.iter().all(|pod| pod.is_ended_pod() || present.contains(pod.uid()))
+}
+
+fn own_pods(parts: &AgentServices) -> Vec<Arc<Object>> {
+    let records = parts.objects.list(&Scope::resource(id::PODS, None)).map(|(records, _)| records);
+    records.iter().flatten().filter_map(|record| follow::mine(parts, record)).collect()
+}
+
+fn node_key(parts: &AgentServices) -> ObjectKey {
+    ObjectKey::new(id::NODES, "", &parts.node.name)
+}
