@@ -83,7 +83,7 @@ impl Recovery {
             tracing::warn!(revision = keep.revision, given_up = ?keep.given_up, "the quorum is rebuilt from this node's log");
             let restarts = self.restarts.clone();
             let rebuild = Rebuild { term: keep.term, recovery: self.next_lineage(), learners: keep.learners };
-            tokio::spawn(async move {
+            shoal_world::task::spawn_bounded(async move {
                 tokio::time::sleep(PARTING).await;
                 restarts.ask(Restart::Recover(rebuild));
             });
@@ -104,15 +104,15 @@ impl Recovery {
 
     /// The child `rejoin` of a supervisor: tells of a new beginning, and sees to one where it is due.
     pub fn child(self) -> Child {
+        let is_renumbered_live = rejoin::renumbers_while_running(&self.data, &self.store);
         Task::child("rejoin", move || {
             let this = self.clone();
             async move {
                 let due = async {
-                    let by = this.store.removed().await;
-                    if this.store.is_worker() {
-                        return format!("{by} has made this worker a standby");
+                    if is_renumbered_live {
+                        std::future::pending::<()>().await;
                     }
-                    format!("{by} knows a cluster that has gone on without it")
+                    format!("{} {}", this.store.removed().await, rejoin::REMOVED)
                 };
                 let telling = async {
                     if let Some(why) = &this.rejoined {

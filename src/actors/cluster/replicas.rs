@@ -111,6 +111,10 @@ impl Peers for MeshPeers {
             self.over::<Forwarded>(target, request).await
         }
     }
+
+    fn round_trip(&self, target: &Peer) -> Option<Duration> {
+        self.0.links().round_trip(&NodeId(target.node.as_str().into()))
+    }
 }
 
 /// This node's replica, for the others.
@@ -126,6 +130,11 @@ impl<P: Protocol<Request = PeerRequest, Answer = PeerAnswer>> Handler<P> for Rep
 /// Lets other nodes reach this node's replica.
 pub fn export(exports: &ActorRouter, store: &Store) {
     exports.know(Arc::new(senders::Membership(store.clone())));
+    serve(exports, store);
+}
+
+/// Routes the messages of other replicas to `store`.
+pub fn serve(exports: &ActorRouter, store: &Store) {
     exports.serve::<Urgent>(Urgent::ACTOR, Arc::new(Replica(store.clone())));
     exports.serve::<Forwarded>(Forwarded::ACTOR, Arc::new(Replica(store.clone())));
     exports.serve::<Snapshots>(Snapshots::ACTOR, Arc::new(Replica(store.clone())));

@@ -173,6 +173,8 @@ impl TrustSync {
 /// Signs this node's next certificate: here where the authority's key is, which only nodes that vote have, else the
 /// leader's authority does. So a quorum that is lost for long does not end the voters' certificates.
 pub struct DeskSigner {
+    /// The addresses given with `--join`.
+    pub seeds: Vec<std::net::SocketAddr>,
     /// The way to the leader's authority.
     pub authority_client: AuthorityClient,
     /// The key that may be here.
@@ -201,7 +203,9 @@ impl Signer for DeskSigner {
             return self.own.sign(request).await;
         }
         let remembered = Remembered::load(&self.data).map_err(|error| error.to_string())?;
-        let peers = remembered.map(|remembered| remembered.peers).unwrap_or_default();
+        let mut peers = remembered.map(|remembered| remembered.peers).unwrap_or_default();
+        // The empty name sorts first: remembered addresses may be outdated.
+        peers.insert(String::new(), self.seeds.clone());
         let back = joining::come_back(&peers, &self.live.bundle(), request, &self.own.world).await;
         let back = back.map_err(|error| error.to_string())?;
         let bundle = Bundle::from_pem(&back.authorities_pem).map_err(|error| error.to_string())?;

@@ -3,10 +3,13 @@
 //! Rooms: `place` founder, newcomer or member; `body` the port and the mesh; `ground` containers and networks; `share`
 //! what it does for its cluster; `store` its replica, which may have to begin anew.
 
+mod addresses;
+mod catch_up;
 mod cluster_services;
 mod membership;
 mod mesh_stack;
 pub mod platform;
+mod renumber;
 mod store;
 
 use std::collections::BTreeMap;
@@ -26,6 +29,7 @@ use crate::settings::{NodeSettings, RuntimeKind};
 use crate::supervisor::Child;
 use membership::NodeMembership;
 use platform::Platform;
+use renumber::Renumbering;
 use shoal_api::admission::ServiceAddresses;
 use shoal_api::listen::{self, Listeners};
 use shoal_api::oidc::Issuer;
@@ -47,10 +51,6 @@ use shoal_world::entropy::SystemEntropy;
 
 /// The administrator's kubeconfig in the data directory of the node that founded the cluster.
 pub const ADMIN_KUBECONFIG: &str = "admin.kubeconfig";
-/// How long a node that joined waits for the objects of its cluster.
-const CATCH_UP: Duration = Duration::from_secs(30);
-/// How long a node that comes back waits for what it missed; it goes on with what it has.
-const CATCH_UP_AGAIN: Duration = Duration::from_secs(3);
 
 /// Why a node did not start. Nothing that ran before was touched.
 #[derive(Debug, thiserror::Error)]
@@ -89,7 +89,7 @@ pub enum Error {
     #[error("the cluster uses IPv6, but {0}")]
     Ipv6(&'static str),
     /// The cluster's objects did not come.
-    #[error("the cluster let this node in, but nothing came from its leader within {} s: others must reach UDP port {port} of this node", CATCH_UP.as_secs())]
+    #[error("the cluster let this node in, but nothing came from its leader within {} s: others must reach UDP port {port} of this node", catch_up::STALL_TIMEOUT.as_secs())]
     NoObjects {
         /// The port.
         port: u16,
@@ -158,12 +158,13 @@ pub async fn start(settings: &NodeSettings, restarts: &Restarts) -> Result<Node,
     let (store, ground) = futures::try_join!(store, platform::ground(settings, network, &world))?;
     membership::remove_replica_credentials(settings, &mut place)?;
     body.connect(&store, &settings.data, &world);
-    let tasks = body.take_tasks();
-    catch_up(&store, &place, settings).await?;
+    let mut children = vec![body.child(), addresses::check_child(&place.addresses)];
+    catch_up::at_start(&store, &body.mesh, &place, settings, &world).await?;
+    children.extend(Renumbering::child(settings, &place, &store, &body.mesh, restarts, &world));
     let guards = Arc::new(OnceLock::new());
     let network = Arc::new(GuardedNetwork { inner: ground.network.clone(), guards: guards.clone() });
     let parts = NodeParts { network, ..parts(settings, &place, &ground, &body, store, world.clone()) };
-    let toolbox = pack(&parts.puller);
+    children.push(pack(&parts.puller));
     let share = cluster_services::ClusterServices {
         settings,
         place: &place,
@@ -179,13 +180,14 @@ pub async fn start(settings: &NodeSettings, restarts: &Restarts) -> Result<Node,
     };
     let clock = Arc::clone(&world.clock);
     let node = Node::assemble(parts, |core| {
-        let mut children = vec![mesh_stack::child(tasks), toolbox];
         children.extend(share.children(core, &body));
         let store = core.registry.store();
         let ways = PassThrough::new(store.clone(), body.mesh.clone(), body.live.clone(), world, &core.service.stop);
         children.push(ways.clone().child());
         children.push(serve(body.listeners.with_routes(ways), &core.service));
         children.push(relieve(store, settings.control.slow_disk));
+        children
+            .push(Task::essential("netlink", || async { Err(runtime::network::netlink_task::failure().await.into()) }));
         children
     })
     .await?;
@@ -214,7 +216,7 @@ fn parts(
             ranges: place.service_cidr,
             ..ServiceAddresses::default()
         },
-        default_toleration: settings.control.default_toleration,
+        failure_policy: settings.control.failure_policy(),
         authority_pem: body.live.bundle().pem(),
         endpoint: SocketAddr::new(settings.address, settings.listen.port()),
         limits: RequestLimits {
@@ -228,37 +230,12 @@ fn parts(
     }
 }
 
-/// A newcomer has nothing before the leader's first word; a member that comes back can go on without it.
-async fn catch_up(store: &Store, place: &NodeMembership, settings: &NodeSettings) -> Result<(), Error> {
-    if store.leads() {
-        return Ok(());
-    }
-    // With nothing in its copy a worker would end all its pods.
-    let is_new = place.is_new() || (store.is_worker() && store.revision() == Revision(0));
-    let patience = if is_new { CATCH_UP } else { CATCH_UP_AGAIN };
-    let caught_up = tokio::select! {
-        biased;
-        caught_up = tokio::time::timeout(patience, store.caught_up()) => caught_up,
-        // Nothing comes for a replica that was given up; what runs next begins anew.
-        _ = store.removed(), if !is_new => return Ok(()),
-    };
-    match caught_up {
-        Ok(Ok(())) => Ok(()),
-        Ok(Err(source)) => Err(Error::Store { dir: settings.data.join("store").display().to_string(), source }),
-        Err(_) if is_new => Err(Error::NoObjects { port: settings.listen.port() }),
-        Err(_) => {
-            tracing::warn!("the cluster's leader is not reached yet; going on with what this node has");
-            Ok(())
-        }
-    }
-}
-
 fn world() -> World {
     World {
         clock: clock(),
         entropy: Arc::new(SystemEntropy::new()),
         disk: Arc::new(RealDisk),
-        tasks: Default::default(),
+        tasks: shoal_world::task::Tasks::default(),
     }
 }
 
@@ -308,7 +285,18 @@ pub fn rebuild(settings: &NodeSettings, rebuild: &Rebuild) -> Result<Revision, E
     let remembered = Remembered::load(&settings.data)?.ok_or(rejoin::Error::Nobody { last: "no member".into() })?;
     let options = store_options(settings, &remembered);
     let failed = |source| Error::Store { dir: options.dir.display().to_string(), source };
-    recovery::rebuild(&options, rebuild, &world()).map_err(failed)
+    let kept = recovery::rebuild(&options, rebuild, &world()).map_err(failed)?;
+    rejoin::remove_note(&settings.data)?;
+    Ok(kept)
+}
+
+/// Records the stopped node's new Raft node ID. Its next start replaces the store.
+///
+/// # Errors
+/// If `member.json` cannot be read or written; the node keeps its old ID.
+pub fn renumber(settings: &NodeSettings, raft_id: u64) -> Result<(), Error> {
+    let mut remembered = Remembered::load(&settings.data)?.ok_or(rejoin::Error::Nobody { last: "no member".into() })?;
+    Ok(rejoin::take_id(&settings.data, &mut remembered, raft_id)?)
 }
 
 fn agent(settings: &NodeSettings, place: &NodeMembership, ground: &Platform) -> AgentSettings {

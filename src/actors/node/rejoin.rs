@@ -2,7 +2,8 @@
 //! cluster's authority gives it a number, and it follows as a learner until the quorum controller lets it vote again. A change
 //! between worker and standby goes the same way.
 //!
-//! Each step can be repeated: the reason is noted first, then the number, and the old store goes last.
+//! Each step can be repeated: the reason is noted first, then the number, and the old store goes last. A promoted worker has
+//! filled its new store beforehand, in a staging directory; see `boot::renumber`.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -31,6 +32,10 @@ const JUMP_EVERY: Duration = Duration::from_hours(1);
 const STORE: &str = "store";
 /// What a store that was put aside is called, with a time behind it; one is kept.
 const ASIDE: &str = "store.removed-";
+/// The prefix of the directory in which a promoted worker fills its replica; the Raft node ID follows.
+const STAGED: &str = "store.next-";
+/// The end of a note whose replica was removed from the cluster. Every other note reports damage.
+pub const REMOVED: &str = "knows a cluster that has gone on without it";
 /// Bound on finding somebody who gives a number.
 const ASK_WITHIN: Duration = Duration::from_secs(30);
 /// Bound on one answer.
@@ -101,35 +106,89 @@ pub fn may_jump(data: &Path, now: Timestamp) -> Result<bool, Error> {
 /// See [`Error`]; the next start tries again.
 pub async fn begin(data: &Path, remembered: &mut Remembered, mesh: &Mesh, now: Timestamp) -> Result<(), Error> {
     let number = ask(remembered, mesh).await?;
-    remembered.former.get_or_insert(remembered.raft_id);
-    remembered.raft_id = number;
-    remembered.founder = false;
-    remembered.save(data)?;
+    take_id(data, remembered, number)?;
     finish(data, remembered, now)
 }
 
-/// Puts the store of a former number aside, where that has not been done yet.
+/// Records a new Raft node ID; [`finish`] then replaces the store. No process may have the store open.
+///
+/// # Errors
+/// If `member.json` cannot be written; the node keeps its old ID.
+pub fn take_id(data: &Path, remembered: &mut Remembered, raft_id: u64) -> Result<(), Error> {
+    let former = remembered.former.or(Some(remembered.raft_id));
+    let next = Remembered { former, raft_id, founder: false, ..remembered.clone() };
+    next.save(data)?;
+    *remembered = next;
+    Ok(())
+}
+
+/// Whether the node gets its next Raft node ID while it runs: a worker does, and so does a replica whose note is
+/// still there because no leader answered at its start.
+pub fn renumbers_while_running(data: &Path, store: &store::Store) -> bool {
+    store.is_worker() || data.join(NOTE).exists()
+}
+
+/// Whether the voters other than `own` are a majority of every set of voters.
+pub fn others_are_quorum(voter_sets: &[BTreeSet<u64>], own: u64) -> bool {
+    voter_sets.iter().all(|voters| voters.iter().filter(|voter| **voter != own).count() > voters.len() / 2)
+}
+
+/// Removes the note.
+///
+/// # Errors
+/// If the file system refuses.
+pub fn remove_note(data: &Path) -> io::Result<()> {
+    match std::fs::remove_file(data.join(NOTE)) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => Ok(()),
+    }
+}
+
+/// The directory in which a promoted worker fills the replica `raft_id`.
+pub fn staged(data: &Path, raft_id: u64) -> PathBuf {
+    data.join(format!("{STAGED}{raft_id}"))
+}
+
+/// Removes replicas whose transfer was not completed.
+///
+/// # Errors
+/// If the file system refuses.
+pub fn remove_staged(data: &Path) -> io::Result<()> {
+    with_prefix(data, STAGED)?.into_iter().try_for_each(std::fs::remove_dir_all)
+}
+
+/// Puts the store of a former Raft node ID aside, and the staged replica of the present ID in its place.
 ///
 /// # Errors
 /// As the file system says.
 pub fn finish(data: &Path, remembered: &mut Remembered, now: Timestamp) -> Result<(), Error> {
-    if remembered.former.is_none() {
-        return Ok(());
+    if remembered.former.is_some() {
+        retire_store(data, remembered, now)?;
     }
+    let (staged, store) = (staged(data, remembered.raft_id), data.join(STORE));
+    if staged.try_exists()? && !store.try_exists()? {
+        std::fs::rename(staged, store)?;
+        std::fs::File::open(data)?.sync_all()?;
+    }
+    Ok(remove_staged(data)?)
+}
+
+fn retire_store(data: &Path, remembered: &mut Remembered, now: Timestamp) -> Result<(), Error> {
     put_aside(data, now)?;
     // A worker keeps nothing of a replica, and nobody needs a worker's copy.
     if remembered.raft_id == store::WORKER || remembered.former == Some(store::WORKER) {
         aside(data)?.into_iter().try_for_each(std::fs::remove_dir_all)?;
     }
+    remove_note(data)?;
     (remembered.former, remembered.store) = (None, None);
-    remembered.save(data)?;
-    match std::fs::remove_file(data.join(NOTE)) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error.into()),
-        _ => Ok(()),
-    }
+    Ok(remembered.save(data)?)
 }
 
-async fn ask(remembered: &Remembered, mesh: &Mesh) -> Result<u64, Error> {
+/// Requests a new Raft node ID from the leader, for up to 30 s.
+///
+/// # Errors
+/// [`Error::Nobody`].
+pub async fn ask(remembered: &Remembered, mesh: &Mesh) -> Result<u64, Error> {
     let until = Instant::now() + ASK_WITHIN;
     let mut last = "none was reached".to_owned();
     while Instant::now() < until {
@@ -192,10 +251,14 @@ fn put_aside(data: &Path, now: Timestamp) -> io::Result<()> {
 }
 
 fn aside(data: &Path) -> io::Result<Vec<PathBuf>> {
+    with_prefix(data, ASIDE)
+}
+
+fn with_prefix(data: &Path, prefix: &str) -> io::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(data)? {
         let entry = entry?;
-        if entry.file_name().to_string_lossy().starts_with(ASIDE) {
+        if entry.file_name().to_string_lossy().starts_with(prefix) {
             found.push(entry.path());
         }
     }
@@ -243,6 +306,36 @@ mod tests {
         assert_eq!(reason(data.path(), &founder(true)).unwrap(), None);
         note(data.path(), "damaged").unwrap();
         assert_eq!(reason(data.path(), &founder(false)).unwrap().as_deref(), Some("damaged"));
+    }
+
+    #[test]
+    fn a_staged_replica_replaces_the_store_only_once_its_id_is_recorded() {
+        let data = tempfile::tempdir().unwrap();
+        let fill = |dir: PathBuf, text: &str| {
+            std::fs::create_dir(&dir).unwrap();
+            std::fs::write(dir.join("replica"), text).unwrap();
+        };
+        let store = || std::fs::read_to_string(data.path().join("store/replica")).unwrap();
+        let mut worker = Remembered { raft_id: store::WORKER, founder: false, ..founder(true) };
+        fill(data.path().join(STORE), "copy");
+        fill(staged(data.path(), 8), "interrupted");
+        finish(data.path(), &mut worker, Timestamp(1)).unwrap();
+        assert_eq!((store().as_str(), staged(data.path(), 8).exists()), ("copy", false));
+        fill(staged(data.path(), 9), "replica");
+        take_id(data.path(), &mut worker, 9).unwrap();
+        for _ in 0..2 {
+            finish(data.path(), &mut Remembered::load(data.path()).unwrap().unwrap(), Timestamp(2)).unwrap();
+            assert_eq!(store(), "replica");
+        }
+    }
+
+    #[test]
+    fn learners_are_no_quorum() {
+        let check = |sets: &[&[u64]]| {
+            others_are_quorum(&sets.iter().map(|set| set.iter().copied().collect()).collect::<Vec<_>>(), 1)
+        };
+        assert!(check(&[&[1, 2, 3]]) && check(&[&[2]]));
+        assert!(!check(&[&[1]]) && !check(&[&[1, 2]]) && !check(&[&[1], &[1, 2, 3]]));
     }
 
     #[test]

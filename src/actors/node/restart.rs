@@ -13,6 +13,8 @@ pub enum Restart {
     Recover(Rebuild),
     /// The node takes a new number at its start.
     Rejoin,
+    /// The node has received this Raft node ID, and switches to it between the two processes.
+    Renumber(u64),
 }
 
 /// Where it is asked for. Clones are the same place; the first wish stays.

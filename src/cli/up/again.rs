@@ -22,6 +22,12 @@ pub fn run(settings: &NodeSettings, restart: &Restart) -> Result<ExitCode, Failu
             Err(error) => tracing::error!(failure = Failure::from(error).message(), "the quorum was not rebuilt"),
         },
         Restart::Rejoin => {}
+        Restart::Renumber(raft_id) => {
+            // The node then starts with its old ID and requests another.
+            if let Err(error) = boot::renumber(settings, *raft_id) {
+                tracing::error!(failure = Failure::from(error).message(), "failed to record the new Raft node ID");
+            }
+        }
     }
     eprintln!("starting again; containers keep running");
     match begin()? {}

@@ -18,8 +18,10 @@ use shoal_actors::node::{Node, boot, rejoin};
 use shoal_actors::settings::NodeSettings;
 use shoal_api::authn::Peer;
 use shoal_api::body;
-use shoal_api::cluster_admin::ClusterAdmin;
+use shoal_api::cluster_admin::{ClusterAdmin, PodScope};
 use shoal_api::identity::Identity;
+use shoal_plan::cluster::removal::{DrainProgress, DrainStep};
+use shoal_plan::cluster::status::StatusReport;
 use shoal_runtime::ContainerRuntime;
 
 /// A started node.
@@ -61,10 +63,11 @@ impl RunningNode {
         self.restarts.asked().await
     }
 
-    /// What follows a failure: damage is mended by the others, where there are others.
+    /// What follows a failure: a damaged store is replaced if the other voters are a quorum.
     pub async fn after(&self, failure: Failure) -> Result<Option<Restart>, Failure> {
-        let others = self.node.store.members().len() > 1;
-        let Some(damage) = self.node.store.damage().filter(|_| others) else { return Err(failure) };
+        let store = &self.node.store;
+        let others = store.members().len() > 1 && rejoin::others_are_quorum(&store.configurations(), store.raft_id());
+        let Some(damage) = store.damage().filter(|_| others) else { return Err(failure) };
         tracing::error!(%damage, "the store is damaged; this node begins anew with what the others have");
         rejoin::note(&self.data, &damage)?;
         self.stop().await;
@@ -78,6 +81,11 @@ impl RunningNode {
             self.node.shutdown.end_pods(grace).await;
         }
         self.stop().await;
+    }
+
+    /// Extends the deadlines of fenced pods, because the node process is expected to start again.
+    pub async fn prepare_restart(&self) {
+        self.node.prepare_restart().await;
     }
 
     /// Stops the process's part; containers go on.
@@ -122,6 +130,15 @@ impl LocalNode for RunningNode {
             "pods": self.object(&pods).await?, "metrics": self.read("/metrics").await.ok(),
             "members": self.object(members::PATH).await.ok(), "quorum": self.object(QUORUM).await.ok(),
         }))
+    }
+
+    async fn report(&self) -> Result<StatusReport, String> {
+        let report = self.cluster()?.status(PodScope::ThisNode).await.map_err(|status| status.message)?;
+        Ok(StatusReport { api: self.url.clone(), ..report })
+    }
+
+    async fn drain(&self, step: DrainStep) -> Result<Option<DrainProgress>, String> {
+        self.cluster()?.drain(&self.name, step).await.map_err(|status| status.message)
     }
 
     async fn kubeconfig(&self, lifetime: Duration) -> Result<String, String> {

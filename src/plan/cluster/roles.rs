@@ -7,6 +7,7 @@
 mod tests;
 
 use std::cmp::Reverse;
+use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
 use serde_json::json;
@@ -23,6 +24,8 @@ use shoal_model::ObjectKey;
 pub const CONTROL: &str = "shoal.dev/control";
 /// Annotation of a Node: the zone that it joined in.
 pub const ZONE: &str = "shoal.dev/joined-zone";
+/// How long a standby is absent before a worker replaces it, unless `control.replace_after` is set. Longer than a reboot.
+pub const REPLACE_STANDBY_AFTER: Duration = Duration::from_mins(10);
 
 /// What a node is for the store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -78,6 +81,8 @@ pub struct RoleHolder {
     pub zone: String,
     /// When it joined, RFC 3339; empty for the founder.
     pub joined: String,
+    /// Whether it founded the cluster, and so holds `admin.kubeconfig`.
+    pub is_founder: bool,
 }
 
 impl RoleHolder {
@@ -90,7 +95,13 @@ impl RoleHolder {
         let labelled = labelled.and_then(|object| select::label(object, "topology.kubernetes.io/zone"));
         let zone = noted(ZONE).unwrap_or_else(|| labelled.unwrap_or_default().to_owned());
         let eligibility = object.map_or(Eligibility::Eligible, |object| Eligibility::of(object));
-        Self { node: node.to_owned(), role, health, eligibility, zone, joined: noted(JOINED).unwrap_or_default() }
+        let joined = noted(JOINED).unwrap_or_default();
+        // Nodes that joined under an earlier release lack the annotation too.
+        let is_oldest = |own: &Object| {
+            snapshot.list(id::NODES, None).all(|other| own.meta.creation_timestamp <= other.meta.creation_timestamp)
+        };
+        let is_founder = joined.is_empty() && object.is_some_and(|object| is_oldest(object));
+        Self { node: node.to_owned(), role, health, eligibility, zone, joined, is_founder }
     }
 
     fn is_eligible(&self) -> bool {
@@ -142,17 +153,29 @@ pub fn is_full(replicas: &[RoleHolder], policy: &QuorumPolicy, standbys: usize) 
 }
 
 /// The next step, where one should be taken. A replica goes only once another has come in its place, unless it is barred.
-pub fn next(nodes: &[RoleHolder], policy: &QuorumPolicy, standbys: usize) -> Option<RoleChange> {
-    let places = wanted(nodes.iter().filter(|one| one.is_eligible()).count(), policy.voters_max) + standbys;
+///
+/// A worker replaces an absent replica after `replace_standby_after`, or after the policy's shorter time if voters are
+/// missing. The founder is demoted only if it is barred, because a worker deletes `admin.kubeconfig`.
+pub fn next(
+    nodes: &[RoleHolder],
+    policy: &QuorumPolicy,
+    standbys: usize,
+    replace_standby_after: Duration,
+) -> Option<RoleChange> {
+    let voters = wanted(nodes.iter().filter(|one| one.is_eligible()).count(), policy.voters_max);
+    let places = voters + standbys;
     let counted: Vec<&RoleHolder> = nodes.iter().filter(|one| one.counts(policy)).collect();
     let crowd = |one: &RoleHolder| counted.iter().filter(|other| other.zone == one.zone).count();
     let with = |role| nodes.iter().filter(move |one| one.role == role);
     let candidates = with(NodeRole::Worker).filter(|one| one.is_eligible() && one.health == NodeHealth::Well);
     let best = candidates.min_by_key(|one| (crowd(one).min(1), one.eligibility, crowd(one), &one.joined));
+    let is_kept = |one: &RoleHolder| one.is_founder && one.is_eligible();
     let worst = with(NodeRole::Standby)
+        .filter(|one| !is_kept(one))
         .max_by_key(|one| (Reverse(one.counts(policy)), crowd(one).min(2), one.eligibility, &one.joined));
     if let Some(worst) = worst {
-        let others = if worst.counts(policy) { counted.len() } else { nodes.len() - with(NodeRole::Worker).count() };
+        let replicas = nodes.iter().filter(|one| one.role != NodeRole::Worker && (one.counts(policy) || !is_kept(one)));
+        let others = if worst.counts(policy) { counted.len() } else { replicas.count() };
         if others > places {
             return Some(RoleChange::Demote(worst.node.clone()));
         }
@@ -162,5 +185,7 @@ pub fn next(nodes: &[RoleHolder], policy: &QuorumPolicy, standbys: usize) -> Opt
         return Some(RoleChange::Demote(barred.node.clone()));
     }
     let spreads = |best| counted.len() == places && crowd(best) == 0 && worst.is_some_and(|worst| crowd(worst) > 1);
-    best.filter(|best| counted.len() < places || spreads(*best)).map(|best| RoleChange::Promote(best.node.clone()))
+    let patient = QuorumPolicy { replace_after: replace_standby_after, ..*policy };
+    let is_short = counted.len() < voters || nodes.iter().filter(|one| one.counts(&patient)).count() < places;
+    best.filter(|best| is_short || spreads(*best)).map(|best| RoleChange::Promote(best.node.clone()))
 }

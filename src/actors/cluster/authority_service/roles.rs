@@ -1,5 +1,7 @@
 //! Makes workers standbys and standbys workers, as `plan::cluster::roles` says. The node is told, and begins anew in its role.
 
+mod feature_level;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,6 +16,7 @@ use crate::cluster::quorum_controller::health;
 use crate::cluster::senders;
 use crate::service::Service as Task;
 use crate::supervisor::Child;
+use feature_level::{LevelCalls, PassedOver};
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
 use shoal_mesh::address::{Address, Class, Rejection};
@@ -23,6 +26,7 @@ use shoal_mesh::router::{Handler, Protocol};
 use shoal_mesh::sender::Senders;
 use shoal_model::NodeId;
 use shoal_plan::cluster::joining;
+use shoal_plan::cluster::quorum::NodeHealth;
 use shoal_plan::cluster::roles::{self, NodeRole, RoleChange, RoleHolder};
 use shoal_store::{ReplicaRole, Store, WORKER, level};
 
@@ -64,29 +68,40 @@ impl AuthorityService {
     /// The child `roles` of a supervisor.
     pub fn roles(self: Arc<Self>, mesh: Mesh) -> Child {
         mesh.exports().serve::<RoleCalls>(RoleCalls::ACTOR, Arc::new(OwnRole(self.store.clone())));
+        mesh.exports().serve::<LevelCalls>(LevelCalls::ACTOR, Arc::new(LevelCalls));
         Task::child("roles", move || self.clone().keep_roles(mesh.clone()))
     }
 
     async fn keep_roles(self: Arc<Self>, mesh: Mesh) -> Result<(), ActorProcessingErr> {
-        let mut since = Instant::now();
+        let (mut since, mut passed_over) = (Instant::now(), PassedOver::default());
         while !self.store.is_worker() {
             sleep(LOOK_EVERY + LOOK_EACH * u32::try_from(self.cache.snapshot().nodes().count()).unwrap_or(0)).await;
             if !self.is_open() || self.store.level() < level::WORKERS {
                 since = Instant::now();
-            } else if self.next_change(since).is_some() || !self.misinformed().is_empty() {
-                let changed = timeout(CHANGE_WITHIN, self.change_roles(&mesh, since)).await;
+                continue;
+            }
+            let planned = self.next_change(since, &passed_over);
+            if let Some(RoleChange::Promote(node)) = &planned
+                && !passed_over.check(&mesh, node, self.store.level()).await
+            {
+                continue;
+            }
+            if planned.is_some() || !self.misinformed().is_empty() {
+                let still_planned =
+                    || self.next_change(since, &passed_over).filter(|now| planned.as_ref() == Some(now));
+                let changed = timeout(CHANGE_WITHIN, self.change_roles(&mesh, still_planned)).await;
                 tracing::debug!(?changed, "roles were looked after");
             }
         }
         std::future::pending().await
     }
 
-    async fn change_roles(&self, mesh: &Mesh, since: Instant) -> Result<(), Status> {
+    async fn change_roles(&self, mesh: &Mesh, plan: impl FnOnce() -> Option<RoleChange>) -> Result<(), Status> {
         let turn = self.turn.lock().await;
         // A leader that was deposed gets no further.
         self.see_everything().await?;
         let known = |node: &str| joining::registered(&self.cache.snapshot(), node);
-        if let Some(change @ (RoleChange::Promote(node) | RoleChange::Demote(node))) = &self.next_change(since) {
+        if let Some(change @ (RoleChange::Promote(node) | RoleChange::Demote(node))) = &plan() {
             tracing::info!(?change, "a node's role changes");
             let (name, replica) = (NodeId(node.as_str().into()), matches!(change, RoleChange::Promote(_)));
             match known(node) {
@@ -118,9 +133,12 @@ impl AuthorityService {
         wrong.collect()
     }
 
-    fn next_change(&self, since: Instant) -> Option<RoleChange> {
-        let control = &self.terms.control;
-        roles::next(&self.holders(since), &control.quorum(), usize::from(control.standbys))
+    fn next_change(&self, since: Instant, passed_over: &PassedOver) -> Option<RoleChange> {
+        let (control, mut holders) = (&self.terms.control, self.holders(since));
+        for worker in holders.iter_mut().filter(|one| one.role == NodeRole::Worker && passed_over.contains(&one.node)) {
+            worker.health = NodeHealth::Silent(Duration::ZERO);
+        }
+        roles::next(&holders, &control.quorum(), usize::from(control.standbys), control.replace_standby_after)
     }
 
     /// Whether a node that has no replica gets one at once.
@@ -143,12 +161,10 @@ impl AuthorityService {
     }
 
     fn with_replicas(&self, mut all: BTreeMap<String, NodeRole>, since: Instant) -> Vec<RoleHolder> {
-        let (view, snapshot, now) = (self.view.borrow().clone(), self.cache.snapshot(), self.world.clock.now());
+        let (view, snapshot) = (self.view.borrow().clone(), self.cache.snapshot());
         all.extend(self.store.members().into_iter().map(|one| {
             (one.node, if one.standing == ReplicaRole::Learner { NodeRole::Standby } else { NodeRole::Voter })
         }));
-        all.iter()
-            .map(|(node, role)| RoleHolder::new(&snapshot, node, *role, health(&view, node, since, now)))
-            .collect()
+        all.iter().map(|(node, role)| RoleHolder::new(&snapshot, node, *role, health(&view, node, since))).collect()
     }
 }

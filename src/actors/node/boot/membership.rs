@@ -66,7 +66,7 @@ pub async fn take(settings: &NodeSettings, world: &World) -> Result<NodeMembersh
     let credible = 1..generation::next(None, world.clock.now() + MAX_AHEAD);
     let previous = Some(remembered.generation).filter(|generation| credible.contains(generation));
     remembered.generation = generation::next(previous, world.clock.now());
-    remembered.save(&settings.data)?;
+    remembered.save_unless_full(&settings.data)?;
     let service_cidr = parse(&remembered.cluster.service_cidr)?;
     let pod_cidr = parse(&remembered.pod_cidr)?;
     if settings.network.cluster_cidr.iter().count() > pod_cidr.iter().count() {
@@ -87,7 +87,7 @@ pub async fn take(settings: &NodeSettings, world: &World) -> Result<NodeMembersh
     })
 }
 
-/// Writes the administrator's kubeconfig on the node that founded the cluster; takes away one that an earlier release gave
+/// Writes the administrator's kubeconfig on the node that founded the cluster, also after it has rejoined; takes away one that an earlier release gave
 /// to a node that joined, for nobody takes its certificate any more.
 ///
 /// # Errors
@@ -95,10 +95,16 @@ pub async fn take(settings: &NodeSettings, world: &World) -> Result<NodeMembersh
 pub fn admin_kubeconfig(settings: &NodeSettings, place: &NodeMembership, world: &World) -> Result<(), Error> {
     let path = settings.data.join(ADMIN_KUBECONFIG);
     if !place.remembered.founder {
-        return Ok(forget_given(&path)?);
+        forget_given(&path)?;
     }
-    if place.identity.authority().is_some() {
-        place.identity.keep_admin_kubeconfig(&path, &url(settings), &lifetimes(settings), world.clock.now())?;
+    if place.identity.authority().is_none() || !(place.remembered.founder || path.exists()) {
+        return Ok(());
+    }
+    match place.identity.keep_admin_kubeconfig(&path, &url(settings), &lifetimes(settings), world.clock.now()) {
+        Err(error) if error.is_disk_full() => {
+            tracing::warn!(%error, "the disk is full; starting without renewing the file")
+        }
+        written => written?,
     }
     Ok(())
 }

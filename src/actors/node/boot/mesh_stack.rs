@@ -1,14 +1,13 @@
 //! The node's part in the mesh: the port, its links, and the tasks that run them.
 
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use ractor::ActorProcessingErr;
-use tokio::task::JoinSet;
 
-use super::Error;
 use super::membership::NodeMembership;
+use super::{Error, addresses};
 use crate::cluster::feed::directory::WorkerDirectory;
 use crate::cluster::feed::follower::Follower;
 use crate::cluster::join_endpoint::JoinEndpoint;
@@ -29,6 +28,7 @@ use shoal_model::NodeId;
 use shoal_runtime::machine;
 use shoal_store::{Store, WORKER};
 use shoal_world::World;
+use shoal_world::task::{RestartPolicy, TaskHandle, Tasks};
 
 /// Connections to the API at a time.
 const MAX_CONNECTIONS: usize = 4_096;
@@ -49,7 +49,9 @@ pub struct MeshStack {
     pub listeners: Listeners,
     /// What feeds the store of a worker.
     pub follower: Option<Arc<Follower>>,
-    tasks: JoinSet<String>,
+    /// The addresses given with `--join` to a node that was a member already.
+    pub seeds: Vec<SocketAddr>,
+    tasks: Vec<TaskHandle>,
 }
 
 /// Opens the port and joins the gossip; everything runs from here on.
@@ -68,44 +70,40 @@ pub async fn start(settings: &NodeSettings, place: &NodeMembership, world: &Worl
         None => listeners,
     };
     let fabric = endpoint.fabric();
+    let mut seeds = if place.joined_now { Vec::new() } else { addresses::resolve(&settings.mesh.join).await };
+    seeds.retain(|seed| !settings.mesh.advertise.contains(seed));
     let parts = MeshParts {
         me: NodeId(settings.name.as_str().into()),
         generation: place.remembered.generation,
         fabric: fabric.clone(),
         exports: ActorRouter::default(),
         meta: meta(settings, place),
-        peers: peers(place),
+        peers: peers(place, &seeds),
         world: world.clone(),
     };
     let (mesh, task) = Mesh::with_settings(parts, settings.mesh.links());
     let door = Arc::new(JoinEndpoint::default());
     let gossip = settings.mesh.membership();
-    let tasks = spawn(endpoint.clone(), task, door.clone(), gossip);
-    Ok(MeshStack { mesh, live, endpoint, fabric, door, listeners, follower: None, tasks })
+    let tasks = spawn(&world.tasks, endpoint.clone(), task, door.clone(), gossip);
+    Ok(MeshStack { mesh, live, endpoint, fabric, door, listeners, follower: None, seeds, tasks })
 }
 
-/// Both run as one: where either ends, the node cannot go on.
-fn spawn(endpoint: Endpoint, task: MeshTask, door: Arc<JoinEndpoint>, gossip: MembershipSettings) -> JoinSet<String> {
-    let mut tasks = JoinSet::new();
-    tasks.spawn(async move {
+/// Neither task can be restarted, so the end of either ends the node process.
+fn spawn(
+    tasks: &Tasks,
+    endpoint: Endpoint,
+    task: MeshTask,
+    door: Arc<JoinEndpoint>,
+    gossip: MembershipSettings,
+) -> Vec<TaskHandle> {
+    let port = tasks.spawn_essential("mesh/port", async move {
         endpoint.run(door).await;
-        "the port was closed".to_owned()
+        Err("the port was closed".into())
     });
-    tasks.spawn(async move { task.run_with(|mesh| gossip::drive_with(gossip, mesh)).await.to_string() });
-    tasks
-}
-
-/// The tasks as the child `mesh` of a supervisor: started before it, so that a restart can only mean the end.
-pub fn child(tasks: JoinSet<String>) -> Child {
-    let tasks = Arc::new(Mutex::new(Some(tasks)));
-    Task::essential("mesh", move || {
-        let tasks = tasks.lock().take();
-        async move {
-            let mut tasks = tasks.ok_or("the mesh has ended")?;
-            let ended = tasks.join_next().await;
-            Err(ActorProcessingErr::from(format!("the mesh has ended: {ended:?}")))
-        }
-    })
+    let links = tasks.spawn_essential("mesh/links", async move {
+        Err(task.run_with(|mesh| gossip::drive_with(gossip, mesh)).await.into())
+    });
+    vec![port, links]
 }
 
 impl MeshStack {
@@ -121,16 +119,26 @@ impl MeshStack {
             let follower = Follower::new(store.clone(), self.mesh.clone(), world.clone());
             let follower = Arc::new(follower.with_directory(WorkerDirectory::open(world.disk.clone(), data)));
             self.follower = Some(follower.clone());
-            self.tasks.spawn(async move {
-                follower.run().await;
-                "the worker follows no more".to_owned()
-            });
+            self.tasks.push(world.tasks.spawn("mesh/feed-follower", RestartPolicy::Always, move || {
+                let follower = Arc::clone(&follower);
+                async move {
+                    follower.run().await;
+                    Ok(())
+                }
+            }));
         }
     }
 
-    /// The tasks, for [`child`].
-    pub fn take_tasks(&mut self) -> JoinSet<String> {
-        std::mem::take(&mut self.tasks)
+    /// The child `mesh`. The tasks started before the supervisor; the child aborts them when the node stops.
+    pub fn child(&mut self) -> Child {
+        let tasks = Mutex::new(std::mem::take(&mut self.tasks));
+        Task::essential("mesh", move || {
+            let tasks = std::mem::take(&mut *tasks.lock());
+            async move {
+                let _tasks = tasks;
+                std::future::pending().await
+            }
+        })
     }
 }
 
@@ -154,7 +162,9 @@ fn meta(settings: &NodeSettings, place: &NodeMembership) -> Meta {
     }
 }
 
-fn peers(place: &NodeMembership) -> Vec<(Option<NodeId>, std::net::SocketAddr)> {
+/// Seeds come first, because gossip tries a bounded number of addresses. A peer's certificate gives its name.
+fn peers(place: &NodeMembership, seeds: &[SocketAddr]) -> Vec<(Option<NodeId>, SocketAddr)> {
     let known = place.remembered.peers.iter();
-    known.flat_map(|(name, at)| at.iter().map(|at| (Some(NodeId(name.as_str().into())), *at))).collect()
+    let known = known.flat_map(|(name, at)| at.iter().map(|at| (Some(NodeId(name.as_str().into())), *at)));
+    seeds.iter().map(|seed| (None, *seed)).chain(known).collect()
 }

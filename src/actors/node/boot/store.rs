@@ -27,7 +27,7 @@ pub async fn open(
     let store = opening.open().await?;
     let remembered = &mut opening.place.remembered;
     remembered.note(&store);
-    remembered.save(&settings.data)?;
+    remembered.save_unless_full(&settings.data)?;
     Ok(store)
 }
 
@@ -41,15 +41,53 @@ struct Opening<'a> {
 impl Opening<'_> {
     async fn open(&mut self) -> Result<Store, Error> {
         let (data, now) = (&self.settings.data, self.world.clock.now());
+        let noted = rejoin::reason(data, &self.place.remembered)?;
+        if self.place.remembered.former.is_some() {
+            self.place.rejoined = Some(noted.unwrap_or_else(|| "the leader has changed its role".to_owned()));
+        }
         rejoin::finish(data, &mut self.place.remembered, now)?;
-        if let Some(reason) = rejoin::reason(data, &self.place.remembered)? {
-            tracing::warn!(reason, "this node begins anew; asking the cluster for a number");
-            self.begin_anew(reason).await?;
+        if let Some(reason) = rejoin::reason(data, &self.place.remembered)?
+            && let Some(store) = self.follow_note(reason).await?
+        {
+            return Ok(store);
         }
         match self.attempt().await {
             Err(error) if rejoin::mends(&error) => self.mend(error).await,
             opened => opened.map_err(|error| self.failed(error)),
         }
+    }
+
+    /// Rejoins as the note says. If no leader assigns a Raft node ID, returns the old store if that opens: the damage may
+    /// have been repaired, or may have hit all voters.
+    async fn follow_note(&mut self, reason: String) -> Result<Option<Store>, Error> {
+        let (data, remembered) = (&self.settings.data, &self.place.remembered);
+        let was_removed = reason.ends_with(rejoin::REMOVED) && remembered.raft_id != store::WORKER;
+        // Earlier releases wrote the note on the only voter, too.
+        if remembered.only_voter && remembered.store.is_some() && !was_removed {
+            rejoin::remove_note(data)?;
+            return Ok(None);
+        }
+        tracing::warn!(reason, "this node begins anew; asking the cluster for a number");
+        let refusal = match self.begin_anew(reason).await {
+            Err(refusal @ rejoin::Error::Nobody { .. }) => refusal,
+            outcome => return Ok(outcome.map(|()| None)?),
+        };
+        // Without a recorded identity an empty directory would open, and a founder would found a second cluster.
+        if self.place.remembered.store.is_none() {
+            return Err(refusal.into());
+        }
+        tracing::warn!(%refusal, "failed to rejoin as a new replica; trying the local store again");
+        let store = self.attempt().await.map_err(|error| self.without_help(error, Some(&refusal)))?;
+        if !was_removed {
+            rejoin::remove_note(data)?;
+        } else if store.leads() {
+            store.close().await;
+            return Err(refusal.into());
+        } else {
+            // It serves the agent, but neither votes nor leads until a leader replaces it.
+            store.give_up(&self.settings.name);
+        }
+        Ok(Some(store))
     }
 
     async fn attempt(&self) -> Result<Store, store::Error> {
@@ -66,28 +104,30 @@ impl Opening<'_> {
 
     /// What follows where the store cannot be used as it is.
     async fn mend(&mut self, error: store::Error) -> Result<Store, Error> {
-        let mut others = String::new();
+        let mut refusal = None;
         if !self.place.remembered.peers.is_empty() {
             tracing::error!(%error, "the store cannot be used; asking the cluster for a number to begin anew with");
             match self.begin_anew(error.to_string()).await {
                 Ok(()) => return self.attempt().await.map_err(|error| self.failed(error)),
-                Err(refusal) => {
-                    tracing::error!(%refusal, "nobody can help: the store stays as it is");
-                    others = format!(
-                        ", and {refusal}. Where another node has the data, `shoal recover` lets it lead, and this one begins \
-                         anew by itself"
-                    );
+                Err(failure) => {
+                    tracing::error!(refusal = %failure, "failed to rejoin as a new replica; the local store is unchanged");
+                    refusal = Some(failure);
                 }
             }
         }
         match error {
             store::Error::Older(what) if self.place.remembered.only_voter => self.resume(&what).await,
-            store::Error::Missing(what) => {
-                let member = self.settings.data.join(remembered::FILE).display().to_string();
-                Err(Error::NoStore { what, others, member })
-            }
-            error => Err(self.failed(error)),
+            error => Err(self.without_help(error, refusal.as_ref())),
         }
+    }
+
+    /// The error for a store that cannot be opened and was not replaced.
+    fn without_help(&self, error: store::Error, refusal: Option<&rejoin::Error>) -> Error {
+        let store::Error::Missing(what) = error else { return self.failed(error) };
+        let advice =
+            "Where another node has the data, `shoal recover` lets it lead, and this one begins anew by itself";
+        let others = refusal.map(|refusal| format!(", and {refusal}. {advice}")).unwrap_or_default();
+        Error::NoStore { what, others, member: self.settings.data.join(remembered::FILE).display().to_string() }
     }
 
     async fn resume(&self, what: &str) -> Result<Store, Error> {

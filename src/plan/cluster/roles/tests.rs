@@ -8,7 +8,7 @@ use super::*;
 
 const POLICY: QuorumPolicy = QuorumPolicy { voters_max: 3, replace_after: Duration::from_secs(30) };
 
-/// A word a node: `v`, `s` or `w`, then `+` preferred, `-` barred, `?` silent, `!` lost, `z` in another zone.
+/// A word a node: `v`, `s` or `w`, then `+` preferred, `-` barred, `?` silent, `!` lost, `z` in another zone, `f` founder.
 fn nodes(words: &str) -> Vec<RoleHolder> {
     let one = |(nth, word): (usize, &str)| {
         let mark = |marks: &str| marks.chars().position(|mark| word.contains(mark));
@@ -20,6 +20,7 @@ fn nodes(words: &str) -> Vec<RoleHolder> {
                 .map_or(Eligibility::Eligible, |at| [Eligibility::Preferred, Eligibility::Barred][at]),
             zone: word.matches('z').collect(),
             joined: format!("{nth:02}"),
+            is_founder: word.contains('f'),
         }
     };
     words.split_whitespace().enumerate().map(one).collect()
@@ -28,7 +29,7 @@ fn nodes(words: &str) -> Vec<RoleHolder> {
 /// Takes steps until there is none; gives them.
 fn settle(nodes: &mut [RoleHolder]) -> String {
     let mut steps = Vec::new();
-    while let Some(step) = next(nodes, &POLICY, 2) {
+    while let Some(step) = next(nodes, &POLICY, 2, POLICY.replace_after) {
         let (sign, node, role) = match step {
             RoleChange::Promote(node) => ('+', node, NodeRole::Standby),
             RoleChange::Demote(node) => ('-', node, NodeRole::Worker),
@@ -54,10 +55,27 @@ fn replicas_are_replaced_by_the_oldest_worker_that_may() {
         ("v- s-", ""),
         ("v- w", "+1"),
         ("v v v s s w wz", "+6 -4"),
+        ("sf! v v v s w", "+5"),
+        ("v v v s s sf", "-4"),
+        ("sf- v v v s w", "-0 +5"),
     ] {
         assert_eq!(settle(&mut nodes(before)), steps, "{before}");
     }
     assert!(has_room(&nodes("v v v s"), &POLICY, 2) && !has_room(&nodes("v v v s s"), &POLICY, 2));
+}
+
+#[test]
+fn an_absent_standby_is_replaced_late_unless_voters_are_missing() {
+    let step = |nodes: &[RoleHolder], standbys| next(nodes, &POLICY, standbys, REPLACE_STANDBY_AFTER);
+    let promote = |node: &str| Some(RoleChange::Promote(node.to_owned()));
+    let mut all = nodes("v v v s! s w");
+    assert_eq!(step(&all, 2), None);
+    all[3].health = NodeHealth::Silent(REPLACE_STANDBY_AFTER);
+    assert_eq!(step(&all, 2), promote("5"));
+    assert_eq!(step(&nodes("v v v! s s w"), 2), None, "a standby takes the vote");
+    assert_eq!(step(&nodes("v v v! w"), 0), promote("3"));
+    assert_eq!(step(&nodes("v v v! s w"), 0), None, "the new standby stays until it votes");
+    assert_eq!(step(&nodes("v v v! s! s! w"), 2), promote("5"));
 }
 
 #[test]

@@ -1,0 +1,59 @@
+//! Addresses that change: the peers a member dials at its start, and a check of its own addresses.
+
+use std::collections::BTreeSet;
+use std::io::ErrorKind;
+use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::time::Duration;
+
+use futures::future::join_all;
+use tokio::time::{sleep, timeout};
+
+use crate::service::Service;
+use crate::supervisor::Child;
+
+/// How long the lookup of a `--join` name may delay a member's start.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
+/// The interval at which the node's own addresses are checked.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Resolves the `--join` list of a member. A name that does not resolve is logged and skipped.
+pub async fn resolve(join: &[String]) -> Vec<SocketAddr> {
+    let lookups = join.iter().map(|name| async move {
+        let found = timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host(name)).await;
+        found.unwrap_or_else(|elapsed| Err(elapsed.into())).map(Iterator::collect).unwrap_or_else(|error| {
+            tracing::warn!(name, %error, "failed to resolve an address given with --join");
+            Vec::new()
+        })
+    });
+    join_all(lookups).await.concat()
+}
+
+/// The task `address-check`: logs a warning when one of `addresses` disappears from the machine.
+pub fn check_child(addresses: &[IpAddr]) -> Child {
+    // An address behind NAT was never the machine's own.
+    let own: BTreeSet<IpAddr> = addresses.iter().copied().filter(|address| is_local(*address)).collect();
+    Service::child("address-check", move || {
+        let own = own.clone();
+        async move {
+            let mut missing = BTreeSet::new();
+            loop {
+                sleep(CHECK_INTERVAL).await;
+                for &address in &own {
+                    if is_local(address) {
+                        missing.remove(&address);
+                    } else if missing.insert(address) {
+                        tracing::warn!(
+                            %address,
+                            "this machine no longer has the node's address; restart the node to use the new one, \
+                             with --join HOST:PORT if the other nodes have moved too"
+                        );
+                    }
+                }
+            }
+        }
+    })
+}
+
+fn is_local(address: IpAddr) -> bool {
+    !UdpSocket::bind((address, 0)).is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable)
+}
