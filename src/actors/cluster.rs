@@ -8,7 +8,8 @@
 //! `quorum_controller` the quorum and where control actors run, `quorum` both as they are told, `keys` the authority's
 //! key among voters, `key_tenure` until when a node keeps it; `recovery` what follows the loss of the quorum; `remember` where others are, `load` how busy this
 //! node is, `authority_work` what is done where the authority is, `client_certificates` and `account_tokens` what that is, `counts` its metrics, `backups` on a schedule;
-//! `feed` objects on their way to workers; `store_key` the rotation of the key of Secrets.
+//! `feed` objects on their way to workers; `store_key` the rotation of the key of Secrets;
+//! `status` the node's status response.
 
 pub mod account_tokens;
 pub mod api_certificate;
@@ -33,5 +34,6 @@ pub mod recovery;
 pub mod remember;
 pub mod replicas;
 pub mod senders;
+mod status;
 pub mod store_key;
 pub mod trust_sync;

@@ -2,6 +2,7 @@
 //!
 //! Answers are plain JSON; failures are `Status`, as everywhere.
 
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,11 +16,14 @@ use super::answer;
 use super::authz::is_administrator;
 use super::backup;
 use super::body::{self, Body};
+pub use super::documents::objects_without_effect;
 use super::query::percent_decode;
 use super::service::{Incoming, Service};
 use shoal_kube::decode::{self, Format, Limits};
 use shoal_kube::status::{Reason, Status};
 use shoal_mesh::member::{Life, Member, View};
+use shoal_plan::cluster::removal::{DrainProgress, DrainStep};
+use shoal_plan::cluster::status::StatusReport;
 
 /// Lifetime of a token where the request names none.
 pub const DEFAULT_TOKEN_TTL: Duration = Duration::from_hours(24);
@@ -36,6 +40,13 @@ const MAX_NAME_BYTES: usize = 253;
 /// Bound on a body: two numbers.
 const BODY: Limits = Limits { max_bytes: 4096, max_depth: 4, max_nodes: 32 };
 
+/// The pods that a status response counts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PodScope {
+    Cluster,
+    ThisNode,
+}
+
 /// What the node knows and does about the cluster. Every call may take until the quorum answers.
 #[async_trait]
 pub trait ClusterAdmin: Send + Sync + 'static {
@@ -47,6 +58,13 @@ pub trait ClusterAdmin: Send + Sync + 'static {
     /// "queue", "lastAction": {"at", "what"}}], "unreadable": {"count", "objects": [{"object", "revision", "why"}]}, "alarms": [text]}`; `matched`
     /// and `lag` are null but on the leader, `objects` are the first of those that this node cannot decode.
     async fn quorum(&self) -> Result<Value, Status>;
+
+    /// Probes the quorum and reports the cluster's health. Responds without a quorum too.
+    async fn status(&self, scope: PodScope) -> Result<StatusReport, Status>;
+
+    /// Takes one step of a node's drain. `None` if the leader runs a release without drains. 409 if the
+    /// quorum would not survive the node's removal.
+    async fn drain(&self, name: &str, step: DrainStep) -> Result<Option<DrainProgress>, Status>;
 
     /// The fingerprint of the cluster's authority: which cluster this is.
     fn fingerprint(&self) -> String;
@@ -64,7 +82,8 @@ pub trait ClusterAdmin: Send + Sync + 'static {
     /// actor, 409 where the node does not vote.
     async fn move_actor(&self, actor: &str, node: Option<&str>) -> Result<Value, Status>;
 
-    /// Removes a member for good: nobody talks to it from now on. 404 where there is none, 409 for the only voter.
+    /// Removes a member for good: nobody talks to it from now on. 404 where there is none, 409 for the only voter
+    /// and if the remaining voters have no live majority.
     async fn leave(&self, name: &str) -> Result<Value, Status>;
 
     /// Makes a token that lets nodes in: `{"token", "id", "expires"}`. `uses` is `None` for any number.
@@ -90,10 +109,12 @@ pub trait ClusterAdmin: Send + Sync + 'static {
 enum Ask {
     Members,
     Quorum,
+    Status,
+    Drain(String),
     Recovery,
     Recover,
     Backup,
-    Restore,
+    Restore(backup::RestoreStep),
     MoveActor(String),
     Leave(String),
     CreateToken,
@@ -149,7 +170,7 @@ pub async fn serve(service: &Service, path: &str, incoming: Incoming) -> Result<
     }
     let perform = async {
         match ask {
-            Ask::Restore => backup::restore(service, incoming).await,
+            Ask::Restore(step) => backup::serve_restore(service, step, incoming).await,
             ask => perform(cluster, ask, incoming.body).await,
         }
     };
@@ -162,8 +183,10 @@ async fn perform(cluster: Arc<dyn ClusterAdmin>, ask: Ask, body: Body) -> Result
     match ask {
         Ask::Members => cluster.members().await,
         Ask::Quorum => cluster.quorum().await,
+        Ask::Status => Ok(json!(cluster.status(PodScope::Cluster).await?)),
+        Ask::Drain(name) => Ok(json!(cluster.drain(&name, read(body).await?).await?)),
         // Served before: they need the store.
-        Ask::Backup | Ask::Restore => Err(Status::no_such_path()),
+        Ask::Backup | Ask::Restore(_) => Err(Status::no_such_path()),
         Ask::Recovery => cluster.recovery().await,
         Ask::Recover => {
             let wanted: RecoverRequest = read(body).await?;
@@ -207,10 +230,12 @@ fn parse(method: &str, path: &str) -> Result<Ask, Status> {
     match (method, rest) {
         ("GET" | "HEAD", ["members"]) => Ok(Ask::Members),
         ("GET" | "HEAD", ["quorum"]) => Ok(Ask::Quorum),
+        ("GET" | "HEAD", ["status"]) => Ok(Ask::Status),
+        ("POST", ["members", node, "drain"]) => Ok(Ask::Drain(name(node)?)),
         ("GET" | "HEAD", ["recover"]) => Ok(Ask::Recovery),
         ("POST", ["recover"]) => Ok(Ask::Recover),
         ("GET", ["backup"]) => Ok(Ask::Backup),
-        ("POST", ["restore"]) => Ok(Ask::Restore),
+        ("POST", ["restore", step @ ..]) => backup::RestoreStep::parse(step).map(Ask::Restore),
         ("POST", ["actors", actor, "move"]) => Ok(Ask::MoveActor(name(actor)?)),
         ("POST", ["members", node, "leave"]) => Ok(Ask::Leave(name(node)?)),
         ("GET" | "HEAD", ["tokens"]) => Ok(Ask::Tokens),
@@ -219,8 +244,8 @@ fn parse(method: &str, path: &str) -> Result<Ask, Status> {
         ("POST", ["authority", "rotate"]) => Ok(Ask::RotateAuthority),
         (
             _,
-            ["members" | "tokens" | "quorum" | "recover" | "backup" | "restore"]
-            | ["members", _, "leave"]
+            ["members" | "tokens" | "quorum" | "status" | "recover" | "backup" | "restore"]
+            | ["members", _, "leave" | "drain"]
             | ["actors", _, "move"]
             | ["tokens", _]
             | ["authority", "rotate"],
@@ -273,6 +298,15 @@ async fn token_request(body: Body) -> Result<(Duration, Option<u32>), Status> {
 pub fn members(view: &View) -> Value {
     let items: Vec<Value> = view.members.values().map(member).collect();
     json!({ "me": &*view.me.0, "localHealth": view.local_health, "items": items })
+}
+
+/// Counts the members by state.
+pub fn count_members(view: &View) -> BTreeMap<String, usize> {
+    let mut counts = BTreeMap::new();
+    for member in view.members.values() {
+        *counts.entry(state(member.life).to_owned()).or_default() += 1;
+    }
+    counts
 }
 
 fn member(member: &Member) -> Value {

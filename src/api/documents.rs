@@ -252,7 +252,8 @@ fn metrics(service: &Service) -> String {
             f64::from(u8::from(stats.changing_voters)),
         ),
     ];
-    service.metrics.text(&gauges) + &service.flow_metrics() + &without_effect(service) + &side_stores(service)
+    let tasks = health::tasks::metrics(health::tasks::summaries(&service.registry.world().tasks));
+    service.metrics.text(&gauges) + &service.flow_metrics() + &without_effect(service) + &side_stores(service) + &tasks
 }
 
 /// What this replica has of each resource that is kept off the log, and who orders it.
@@ -274,12 +275,19 @@ fn side_stores(service: &Service) -> String {
 fn without_effect(service: &Service) -> String {
     const NAME: &str = "shoal_objects_without_effect";
     let mut text = format!("# HELP {NAME} Objects of kinds that are stored and not obeyed yet.\n# TYPE {NAME} gauge\n");
-    for row in Catalog::built_in().resources().iter().filter(|row| row.no_effect.is_some() && row.stored_as.is_none()) {
-        let page = service.registry.store().list(&Scope::resource(row.id, None), None, None, 1);
-        let count = page.map_or(0, |page| page.records.len() + page.remaining);
-        if count > 0 {
-            let _ = writeln!(text, "{NAME}{{resource=\"{}\"}} {count}", row.id);
-        }
+    for (resource, count) in objects_without_effect(service.registry.store()) {
+        let _ = writeln!(text, "{NAME}{{resource=\"{resource}\"}} {count}");
     }
     text
+}
+
+/// Counts the stored objects of resources that have no effect yet, by resource.
+pub fn objects_without_effect(store: &shoal_store::Store) -> BTreeMap<String, usize> {
+    let catalog = Catalog::built_in();
+    let rows = catalog.resources().iter().filter(|row| row.no_effect.is_some() && row.stored_as.is_none());
+    let counts = rows.map(|row| {
+        let page = store.list(&Scope::resource(row.id, None), None, None, 1);
+        (row.id.to_string(), page.map_or(0, |page| page.records.len() + page.remaining))
+    });
+    counts.filter(|(_, count)| *count > 0).collect()
 }

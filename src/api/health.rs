@@ -1,5 +1,7 @@
 //! `/healthz`, `/livez`, `/readyz`: named checks, one by one or all together.
 
+pub mod tasks;
+
 use std::collections::BTreeMap;
 
 use http::{Response, StatusCode};
@@ -12,6 +14,8 @@ use super::registry::Registry;
 use shoal_kube::status::{Reason, Status};
 
 const PLAIN: &str = "text/plain; charset=utf-8";
+/// The readiness check that fails while a supervised task is down or fails repeatedly.
+const TASKS: &str = "tasks";
 
 /// What the node must have done before it takes requests; set by the parts that do it.
 #[derive(Default)]
@@ -39,8 +43,12 @@ pub fn serve(path: &str, query: &Query, registry: &Registry, readiness: &Readine
     let (endpoint, single) = (parts.next().unwrap_or_default(), parts.next());
     let excluded: Vec<&str> = query.all("exclude").collect();
     let mut checks = vec![("ping".to_owned(), true), ("store".to_owned(), !registry.store().stats().disk_full)];
+    let mut failing_tasks = Vec::new();
     if endpoint == "readyz" {
         checks.extend(readiness.parts());
+        let all = tasks::summaries(&registry.world().tasks).into_iter();
+        failing_tasks.extend(all.filter(|task| task.failing).map(|task| task.name));
+        checks.push((TASKS.to_owned(), failing_tasks.is_empty()));
     }
     let unknown = excluded.iter().filter(|name| checks.iter().all(|(known, _)| known != **name));
     let unknown: Vec<String> = unknown.map(|name| format!("{name:?}")).collect();
@@ -50,19 +58,28 @@ pub fn serve(path: &str, query: &Query, registry: &Registry, readiness: &Readine
     }
     let passed = checks.iter().all(|(_, passed)| *passed);
     let verbose = query.has("verbose");
-    let mut response = answer::response(PLAIN, text(endpoint, &checks, &unknown, passed, verbose));
+    let mut response = answer::response(PLAIN, text(endpoint, &checks, &unknown, &failing_tasks, verbose));
     if !passed {
         *response.status_mut() = StatusCode::INTERNAL_SERVER_ERROR;
     }
     Ok(response)
 }
 
-fn text(endpoint: &str, checks: &[(String, bool)], unknown: &[String], passed: bool, verbose: bool) -> String {
+fn text(
+    endpoint: &str,
+    checks: &[(String, bool)],
+    unknown: &[String],
+    failing_tasks: &[String],
+    verbose: bool,
+) -> String {
+    let passed = checks.iter().all(|(_, passed)| *passed);
     if passed && !verbose {
         return "ok".to_owned();
     }
     let line = |(name, passed): &(String, bool)| {
-        if *passed { format!("[+]{name} ok\n") } else { format!("[-]{name} failed: reason withheld\n") }
+        // Anonymous clients can read this, so it has the names of tasks but not their errors.
+        let reason = if name == TASKS { failing_tasks.join(", ") } else { "reason withheld".to_owned() };
+        if *passed { format!("[+]{name} ok\n") } else { format!("[-]{name} failed: {reason}\n") }
     };
     let mut lines: String = checks.iter().map(line).collect();
     if !unknown.is_empty() {

@@ -15,6 +15,8 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{UnixListener, UnixStream};
 
 use super::failure::Failure;
+use shoal_plan::cluster::removal::{DrainProgress, DrainStep};
+use shoal_plan::cluster::status::StatusReport;
 use shoal_runtime::{self, ContainerRuntime, Image};
 
 /// Bytes of a request.
@@ -30,8 +32,14 @@ pub trait LocalNode: Sync {
     /// Its containers and images.
     fn runtime(&self) -> &dyn ContainerRuntime;
 
-    /// How it is, see [`super::status`].
+    /// The untyped status, for the `shoal status` of older releases.
     async fn status(&self) -> Result<Value, String>;
+
+    /// The status response.
+    async fn report(&self) -> Result<StatusReport, String>;
+
+    /// Takes one step of this node's drain. `None` if the leader runs a release without drains.
+    async fn drain(&self, step: DrainStep) -> Result<Option<DrainProgress>, String>;
 
     /// A kubeconfig of an administrator that is good for so long. Only voters can make one.
     async fn kubeconfig(&self, lifetime: Duration) -> Result<String, String>;
@@ -73,6 +81,10 @@ pub enum LocalRequest {
     },
     /// Leaves the cluster, for good, and ends the process.
     Leave,
+    /// The status response.
+    Report,
+    /// One step of the node's drain.
+    Drain(DrainStep),
 }
 
 /// An image, as it is listed.
@@ -167,6 +179,8 @@ async fn perform(request: &LocalRequest, node: &dyn LocalNode) -> Answer {
         }
         LocalRequest::Recovery => node.recovery().await,
         LocalRequest::Recover { dry_run, given_up } => node.recover(*dry_run, given_up).await,
+        LocalRequest::Report => node.report().await.map(|report| json!(report)),
+        LocalRequest::Drain(step) => node.drain(*step).await.map(|progress| json!(progress)),
         LocalRequest::Leave => node.leave().await.map(|()| Value::Null),
     }
 }
@@ -195,6 +209,15 @@ pub async fn ask<T: DeserializeOwned>(run: &Path, request: &LocalRequest) -> Res
     Ok(serde_json::from_value(answer)?)
 }
 
+/// Like [`ask`]; `None` if the node runs an older release that does not know the request.
+pub async fn ask_if_supported<T: DeserializeOwned>(run: &Path, request: &LocalRequest) -> Result<Option<T>, Failure> {
+    match ask(run, request).await {
+        // Older releases return serde's message as it is.
+        Err(failure) if failure.message().starts_with("unknown variant") => Ok(None),
+        response => response.map(Some),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
@@ -216,6 +239,14 @@ mod tests {
         /// Takes for ever: others are answered meanwhile.
         async fn status(&self) -> Result<Value, String> {
             std::future::pending().await
+        }
+
+        async fn report(&self) -> Result<StatusReport, String> {
+            Ok(StatusReport::default())
+        }
+
+        async fn drain(&self, _: DrainStep) -> Result<Option<DrainProgress>, String> {
+            Ok(None)
         }
 
         async fn kubeconfig(&self, lifetime: Duration) -> Result<String, String> {
@@ -264,7 +295,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let listener = bind(dir.path()).unwrap();
         let node = node(Vec::new());
-        tokio::spawn(async move { serve(&listener, &node).await });
+        shoal_world::task::spawn_bounded(async move { serve(&listener, &node).await });
         let mut long = UnixStream::connect(path(dir.path())).await.unwrap();
         long.write_all(b"\"Status\"\n").await.unwrap();
         let images: Vec<Listed> = ask(dir.path(), &LocalRequest::Images).await.unwrap();

@@ -1,17 +1,18 @@
-//! `shoal leave`: takes a node out of its cluster for good. This machine's node is asked through its local socket
-//! and ends; another one is removed through the API, whether it still runs or not.
+//! `shoal leave`: checks the quorum, drains a node and removes it from its cluster. The local node is reached through its
+//! socket and then exits; another node is removed through the API, whether it still runs or not.
+
+mod drain;
 
 use std::path::Path;
 use std::process::ExitCode;
 
-use http::Method;
-use serde_json::json;
-
 use super::arguments::cluster::LeaveFlags;
-use super::client::{self, JSON, Session, escape};
-use super::control::{self, LocalRequest};
+use super::client::{self, Session};
 use super::failure::Failure;
 use super::started;
+use super::status::endpoint::NodeEndpoint;
+use shoal_plan::cluster::removal::{self, DrainProgress, DrainStep, RemovalRefusal, ReplicaLiveness};
+use shoal_plan::cluster::status::Standing;
 
 /// Written into the data directory of a node that left.
 const MARK: &str = "left";
@@ -26,9 +27,7 @@ pub fn run(flags: &LeaveFlags) -> Result<ExitCode, Failure> {
 }
 
 async fn remove(flags: &LeaveFlags, name: &str) -> Result<(), Failure> {
-    let session = Session::open(&flags.client).await?;
-    let path = format!("/shoal/v1/members/{}/leave", escape(name));
-    session.write(Method::POST, &path, JSON, &json!({})).await?;
+    drain_and_remove(&NodeEndpoint::Api(Session::open(&flags.client).await?), name, flags).await?;
     println!("node {name} was removed; nobody of the cluster talks to it any more");
     Ok(())
 }
@@ -36,14 +35,62 @@ async fn remove(flags: &LeaveFlags, name: &str) -> Result<(), Failure> {
 fn leave(flags: &LeaveFlags) -> Result<(), Failure> {
     let data = flags.client.data.as_deref().map(|data| data.display().to_string());
     let settings = started::settings(flags.config.as_deref(), data.as_deref())?;
-    client::run(control::ask::<()>(&settings.run, &LocalRequest::Leave))?;
+    client::run(drain_and_remove(&NodeEndpoint::Socket(settings.run.clone()), &settings.name, flags))?;
     println!(
-        "node {} has left the cluster; its containers still run: `shoal down --data {} --purge` ends them and removes \
+        "node {} has left the cluster; containers that were not drained still run: `shoal down --data {} --purge` ends them and removes \
          its data",
         settings.name,
         settings.data.display()
     );
     Ok(())
+}
+
+async fn drain_and_remove(endpoint: &NodeEndpoint, node: &str, flags: &LeaveFlags) -> Result<(), Failure> {
+    let Some(before) = check(endpoint, node).await? else {
+        endpoint.remove(node).await?;
+        eprintln!("warning: node {node} was not drained, because a node of an older release handled the request");
+        return Ok(());
+    };
+    for volume in &before.local_volumes {
+        eprintln!(
+            "warning: the only copy of volume {volume} is on node {node}; it stays on that disk, pods cannot use it \
+             any more, and `shoal down --purge` deletes it"
+        );
+    }
+    if flags.force || !before.is_live {
+        return endpoint.remove(node).await;
+    }
+    let drained = drain::run(endpoint, node, flags.timeout).await;
+    let removed = if drained.is_ok() { endpoint.remove(node).await } else { drained };
+    // Evicted pods that need this node, such as those with a local volume, must be able to return.
+    if removed.is_err() && !before.was_cordoned && endpoint.drain(node, DrainStep::Uncordon).await.is_err() {
+        eprintln!("warning: node {node} may still be cordoned; `kubectl uncordon {node}` undoes that");
+    }
+    removed
+}
+
+/// Checks that the quorum survives the removal. `None` if the cluster cannot drain nodes yet.
+async fn check(endpoint: &NodeEndpoint, node: &str) -> Result<Option<DrainProgress>, Failure> {
+    let checked = endpoint.drain(node, DrainStep::Check).await;
+    if matches!(checked, Ok(Some(_))) {
+        return checked;
+    }
+    // An older leader does not check, and without a quorum there may be no leader to name the nodes that are down.
+    let report = endpoint.status().await.map(|report| report.quorum.replicas).unwrap_or_default();
+    let replicas = report.into_iter().map(|replica| ReplicaLiveness {
+        votes: replica.standing != Standing::Learner,
+        is_live: replica.reachable != Some(false),
+        node: replica.node,
+    });
+    let replicas: Vec<_> = replicas.collect();
+    match removal::check(node, &replicas) {
+        Err(refusal)
+            if !replicas.is_empty() && (checked.is_ok() || matches!(refusal, RemovalRefusal::NoQuorum { .. })) =>
+        {
+            Err(refusal.into())
+        }
+        _ => checked,
+    }
 }
 
 /// Notes that the node with this data directory has left.

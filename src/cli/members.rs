@@ -45,15 +45,6 @@ pub fn run(flags: &MembersFlags) -> Result<ExitCode, Failure> {
     })
 }
 
-/// A line of counts by state, such as `2 alive, 1 suspect`.
-pub fn summary(members: &Value) -> String {
-    let count = |state| items(members, "items").iter().filter(|member| text(member, "/state") == state).count();
-    let counts = ["alive", "suspect", "dead", "left"].map(|state| (count(state), state));
-    let told: Vec<String> =
-        counts.iter().filter(|(count, _)| *count > 0).map(|(count, state)| format!("{count} {state}")).collect();
-    told.join(", ")
-}
-
 fn table(members: &Value, wide: bool, now: Timestamp) -> ObjectTable {
     let shown = if wide { COLUMNS.len() } else { NARROW };
     let rows = items(members, "items").iter().map(|member| {

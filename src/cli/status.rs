@@ -1,134 +1,142 @@
-//! `shoal status`: how this machine's node is, by its local socket; or the cluster, by the API.
+//! `shoal status`: a verdict on the cluster's health, then the details of the local node or of the cluster.
 
-#![allow(clippy::indexing_slicing, reason = "JSON that lacks a field reads as null")]
+pub mod endpoint;
+mod legacy;
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 
-use serde_json::{Value, json};
-
+use self::endpoint::NodeEndpoint;
 use super::arguments::StatusFlags;
-use super::client::resources::{items, text};
-use super::client::{self, JSON, Session};
-use super::control::{self, LocalRequest};
+use super::client::{self, Session};
 use super::failure::{FAILED, Failure};
-use super::{actors, logging, members};
+use super::{actors, logging};
+use shoal_plan::cluster::status::{ClusterHealth, HealthVerdict, NodeSummary, StatusReport, TaskSummary};
 use shoal_world::clock::{Clock as _, SystemClock};
 
-/// Prints the state; fails where a node that is shown is not Ready.
+/// The exit code of `--check` without a quorum; 2 stands for a usage error.
+const NO_QUORUM: u8 = 3;
+const GREEN: u8 = 32;
+const RED: u8 = 31;
+
+/// Prints the status. With `--check` the exit code follows the verdict; without it, the command
+/// fails if a node in the text output is not Ready.
 pub fn run(flags: &StatusFlags) -> Result<ExitCode, Failure> {
     client::run(async {
-        let whole = flags.output.is_none();
-        let told = match client::own_node_first(&flags.client)? {
-            Some(node) => control::ask(&node.run, &LocalRequest::Status).await?,
-            None => ask(&Session::open(&flags.client).await?, whole).await?,
+        let endpoint = match client::own_node_first(&flags.client)? {
+            Some(node) => NodeEndpoint::Socket(node.run),
+            None => NodeEndpoint::Api(Session::open(&flags.client).await?),
         };
-        if !whole {
-            println!("{}", serde_json::to_string_pretty(&told["quorum"])?);
-            return Ok(ExitCode::SUCCESS);
+        let report = endpoint.status().await?;
+        let is_local = matches!(endpoint, NodeEndpoint::Socket(_));
+        let shown: Vec<_> = report.nodes.iter().filter(|node| !is_local || node.name == report.quorum.me).collect();
+        match flags.output {
+            Some(_) => println!("{}", serde_json::to_string_pretty(&report)?),
+            None => print(&report, &shown),
         }
-        Ok(if print(&told) { ExitCode::SUCCESS } else { ExitCode::from(FAILED) })
+        let all_ready = !shown.is_empty() && shown.iter().all(|node| node.ready);
+        Ok(ExitCode::from(match (flags.check, report.verdict.health) {
+            (true, ClusterHealth::Healthy) => 0,
+            (true, ClusterHealth::NoQuorum) => NO_QUORUM,
+            (false, _) if all_ready || flags.output.is_some() => 0,
+            _ => FAILED,
+        }))
     })
 }
 
-/// The state as the API tells it: `{"api", "version", "nodes", "pods", "metrics", "members", "quorum"}`, each as its path
-/// answers, the last three null where they are not told. The local socket answers the same of its node alone.
-async fn ask(session: &Session, whole: bool) -> Result<Value, Failure> {
-    if !whole {
-        return Ok(json!({ "quorum": session.get(actors::QUORUM, JSON).await? }));
-    }
-    let (version, nodes, pods, metrics, members, quorum) = tokio::join!(
-        session.get("/version", JSON),
-        session.get("/api/v1/nodes", JSON),
-        session.get("/api/v1/pods", JSON),
-        session.text("/metrics"),
-        session.find(members::PATH),
-        session.find(actors::QUORUM),
-    );
-    Ok(json!({
-        "api": session.url(), "version": version?, "nodes": nodes?, "pods": pods?, "metrics": metrics.ok(),
-        "members": members.ok(), "quorum": quorum.ok(),
-    }))
-}
-
-fn print(told: &Value) -> bool {
-    println!("API       {} (Kubernetes {})", text(told, "/api"), text(told, "/version/gitVersion"));
+fn print(report: &StatusReport, nodes: &[&NodeSummary]) {
+    print_verdict(&report.verdict);
+    println!("API       {} (Kubernetes {})", report.api, report.kubernetes_version);
     println!("Program   shoal {}", env!("CARGO_PKG_VERSION"));
-    let ready = print_nodes(&told["nodes"]);
-    if told["members"].is_object() {
-        println!("Members   {}", members::summary(&told["members"]));
+    nodes.iter().for_each(|node| print_node(node));
+    if !report.members.is_empty() {
+        let by_state = ["alive", "suspect", "dead", "left"].into_iter();
+        let counts: Vec<_> =
+            by_state.filter_map(|state| Some(format!("{} {state}", report.members.get(state)?))).collect();
+        println!("Members   {}", counts.join(", "));
     }
-    println!("Pods      {}", count(items(&told["pods"], "items")));
-    println!("Store     revision {}", text(told, "/pods/metadata/resourceVersion"));
-    for line in text(told, "/metrics").lines().filter(|line| of_interest(line)) {
-        println!("          {line}");
+    println!("Pods      {}", counts(&report.pods).unwrap_or_else(|| "none".into()));
+    println!("Store     revision {}", report.quorum.revision);
+    if let Some(events) = &report.events {
+        let orderer = events.orderer.as_deref().unwrap_or("nobody");
+        println!("Events    {}, {} KiB, ordered by {orderer}", events.objects, events.bytes.div_ceil(1024));
     }
-    if let Some(events) = events(&text(told, "/metrics")) {
-        println!("Events    {events}");
-    }
-    if let Some(kinds) = without_effect(&text(told, "/metrics")) {
+    if let Some(kinds) = counts(&report.without_effect) {
         println!("No effect {kinds}: stored, and not obeyed yet");
     }
-    if told["quorum"].is_object() {
-        actors::print(&told["quorum"], SystemClock.now());
+    task_lines(&report.tasks).iter().for_each(|line| println!("{line}"));
+    if !report.quorum.me.is_empty() {
+        actors::print(&report.quorum, SystemClock.now());
     }
-    ready
 }
 
-fn print_nodes(nodes: &Value) -> bool {
-    let mut ready = !items(nodes, "items").is_empty();
-    for node in items(nodes, "items") {
-        let status = node.get("status").unwrap_or(&Value::Null);
-        let condition = items(status, "conditions").iter().find(|condition| text(condition, "/type") == "Ready");
-        let is_ready = condition.is_some_and(|condition| text(condition, "/status") == "True");
-        ready &= is_ready;
-        let (word, colour) = if is_ready { ("Ready", 32) } else { ("NotReady", 31) };
-        let word = if logging::colours_stdout() { format!("\x1b[{colour}m{word}\x1b[0m") } else { word.into() };
-        println!(
-            "Node      {} {word}, {}, kernel {}",
-            text(node, "/metadata/name"),
-            text(status, "/nodeInfo/containerRuntimeVersion"),
-            text(status, "/nodeInfo/kernelVersion"),
-        );
-        if let Some(condition) = condition.filter(|_| !is_ready) {
-            println!("          {}: {}", text(condition, "/reason"), text(condition, "/message"));
-        }
-    }
-    ready
-}
-
-fn count(pods: &[Value]) -> String {
-    let mut phases: BTreeMap<String, usize> = BTreeMap::new();
-    for pod in pods {
-        *phases.entry(text(pod, "/status/phase")).or_default() += 1;
-    }
-    if phases.is_empty() {
-        return "none".into();
-    }
-    phases.iter().map(|(phase, count)| format!("{count} {phase}")).collect::<Vec<_>>().join(", ")
-}
-
-/// `3 ingresses.networking.k8s.io, 1 jobs.batch`: objects of kinds that nothing acts on yet.
-fn without_effect(metrics: &str) -> Option<String> {
-    let lines = metrics.lines().filter_map(|line| line.strip_prefix("shoal_objects_without_effect{resource=\""));
-    let kinds: Vec<String> = lines
-        .filter_map(|line| line.split_once("\"} "))
-        .map(|(resource, count)| format!("{count} {resource}"))
-        .collect();
-    if kinds.is_empty() { None } else { Some(kinds.join(", ")) }
-}
-
-/// `120, 96 KiB, ordered by a`; `None` where the node has no store of events.
-fn events(metrics: &str) -> Option<String> {
-    let sample = |name: &str| {
-        let prefix = format!("shoal_side_store_{name}{{resource=\"events\"");
-        metrics.lines().find_map(|line| line.strip_prefix(&prefix))
+fn print_verdict(verdict: &HealthVerdict) {
+    let mut reasons = verdict.reasons.iter();
+    let first = reasons.next().map_or("", String::as_str);
+    let headline = match verdict.health {
+        ClusterHealth::Healthy => coloured("healthy", GREEN),
+        ClusterHealth::Degraded => format!("{}: {first}", coloured("degraded", RED)),
+        ClusterHealth::NoQuorum => coloured(first, RED),
     };
-    let number = |name: &str| sample(name)?.strip_prefix("} ")?.parse::<u64>().ok();
-    let orderer = sample("orderer").and_then(|labels| labels.split('"').nth(1)).unwrap_or("nobody");
-    Some(format!("{}, {} KiB, ordered by {orderer}", number("objects")?, number("bytes")?.div_ceil(1024)))
+    println!("Status    {headline}");
+    reasons.for_each(|reason| println!("          {reason}"));
 }
 
-fn of_interest(line: &str) -> bool {
-    ["process_resident_memory_bytes", "shoal_store_size_bytes"].iter().any(|name| line.starts_with(name))
+fn print_node(node: &NodeSummary) {
+    let mut states = vec![if node.ready { coloured("Ready", GREEN) } else { coloured("NotReady", RED) }];
+    states.extend(node.pressure.iter().map(|pressure| coloured(pressure, RED)));
+    println!("Node      {} {}, {}, kernel {}", node.name, states.join(", "), node.runtime, node.kernel);
+    if let Some(why) = &node.why_not_ready {
+        println!("          {why}");
+    }
+}
+
+/// A summary, then each task that fails or was restarted.
+fn task_lines(tasks: &[TaskSummary]) -> Vec<String> {
+    if tasks.is_empty() {
+        return Vec::new();
+    }
+    let summary = format!("Tasks     {} of {} running", tasks.iter().filter(|task| task.up).count(), tasks.len());
+    let details = tasks.iter().filter(|task| task.failing || task.restarts > 0).map(|task| {
+        let state = match (task.up, task.failing) {
+            (false, _) => "DOWN",
+            (true, true) => "FAILING",
+            (true, false) => "running",
+        };
+        let failure = task.last_failure.as_deref().unwrap_or("unknown");
+        format!("          {} {state}, {} restarts, last failure: {failure}", task.name, task.restarts)
+    });
+    [summary].into_iter().chain(details).collect()
+}
+
+/// `1 Pending, 3 Running`; `None` if there is nothing to count.
+fn counts(by_name: &BTreeMap<String, usize>) -> Option<String> {
+    let counts: Vec<String> = by_name.iter().map(|(name, count)| format!("{count} {name}")).collect();
+    (!counts.is_empty()).then(|| counts.join(", "))
+}
+
+fn coloured(text: &str, colour: u8) -> String {
+    if logging::colours_stdout() { format!("\x1b[{colour}m{text}\x1b[0m") } else { text.to_owned() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_tasks_that_have_failed_are_listed() {
+        let task = |name: &str, up: bool, restarts| TaskSummary {
+            name: name.into(),
+            up,
+            failing: !up,
+            restarts,
+            last_failure: Some("broken".into()),
+        };
+        let expected = [
+            "Tasks     2 of 3 running",
+            "          b DOWN, 4 restarts, last failure: broken",
+            "          c running, 1 restarts, last failure: broken",
+        ];
+        assert_eq!(task_lines(&[task("a", true, 0), task("b", false, 4), task("c", true, 1)]), expected);
+    }
 }

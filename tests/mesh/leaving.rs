@@ -5,7 +5,8 @@ use std::path::Path;
 use std::process::{Child, Stdio};
 use std::time::Duration;
 
-use super::harness::{Machine, Segment, holds, wait_until};
+use super::harness::{Machine, PATIENCE, Segment, holds, same, wait_until};
+use super::quorum::{available, deployment};
 
 /// How long a node's process may take to leave.
 const LEAVES: Duration = Duration::from_secs(15);
@@ -40,6 +41,7 @@ fn a_node_that_left_is_gone_and_what_it_kept_opens_nothing() {
     a.shoal(&["leave", "b"]);
     wait_until("the removed one is gone", LEAVES, || is_gone("b", &a));
     holds("it stays gone, though its process may run on", TRIES, || is_gone("b", &a));
+    wait_until("it reports its removal", LEAVES, || verdict_has(&b, "degraded: node b was removed from the cluster"));
     let ghost = a.try_shoal(&["leave", "ghost"]).expect_err("there is no such node");
     assert!(ghost.contains("NotFound"), "{ghost}");
     b.kill_9_if_it_runs();
@@ -119,4 +121,80 @@ fn whoever_votes_alone_lets_another_vote_before_it_leaves_and_the_last_one_stays
     b.kubectl(&["create", "configmap", "more", "--from-literal=x=y"]);
     let refusal = b.leave().expect_err("now it is the last one");
     assert!(refusal.contains("voter"), "{refusal}");
+}
+
+/// Whether the first line of the node's own `shoal status --check` has this verdict, and the exit code follows it.
+fn verdict_has(node: &Machine, verdict: &str) -> Result<(), String> {
+    let outcome = node.local(&["status", "--check"]);
+    let (Ok(text) | Err(text)) = &outcome;
+    let is_met = text.contains(&format!("Status    {verdict}")) && outcome.is_ok() == (verdict == "healthy");
+    if is_met { Ok(()) } else { Err(text.clone()) }
+}
+
+#[test]
+fn status_follows_the_loss_of_voters_and_leave_keeps_the_quorum() {
+    let segment = Segment::new();
+    let a = Machine::found(&segment, "a", "hollow");
+    let token = a.token(&[]);
+    let b = Machine::joined(&segment, "b", "hollow", &a, &token);
+    let mut c = Machine::joined(&segment, "c", "hollow", &a, &token);
+    wait_until("three vote", PATIENCE, || same(a.voters()?.len(), 3));
+    wait_until("healthy", PATIENCE, || verdict_has(&a, "healthy"));
+    let status = a.shoal(&["status"]);
+    assert!(status.starts_with("Status    healthy\n") && status.contains("\nTasks "), "{status}");
+
+    c.kill_9();
+    wait_until("degraded", PATIENCE, || verdict_has(&a, "degraded: voters down: c; one more loss ends the quorum"));
+    for refusal in [a.try_shoal(&["leave", "b"]), a.try_shoal(&["leave", "a", "--force"]), b.leave()] {
+        let refusal = refusal.expect_err("the majority needs it");
+        assert!(refusal.contains("(down: c)") && refusal.contains("`shoal leave c`"), "{refusal}");
+    }
+    assert_eq!(a.kubectl(&["get", "nodes", "-o=jsonpath={.items[*].spec.unschedulable}"]).trim(), "");
+
+    b.stop();
+    wait_until("no quorum", PATIENCE, || verdict_has(&a, "no quorum for "));
+    let status = a.own_status().expect("it responds without a quorum");
+    assert!(status["leader"].is_null() && status["verdict"]["health"] == "noQuorum", "{status}");
+    b.go_on();
+
+    wait_until("the Node is deleted", PATIENCE, || a.try_kubectl(&["delete", "node", "c", "--ignore-not-found"]));
+    wait_until("the dead voter is removed", PATIENCE, || a.try_shoal(&["leave", "c"]));
+    let revoked = a.kubectl(&["get", "configmap", "-n", "kube-system", "shoal-revoked", "-o=jsonpath={.data.c}"]);
+    assert!(!revoked.trim().is_empty(), "its certificate is revoked");
+    wait_until("healthy again", PATIENCE, || verdict_has(&a, "healthy"));
+}
+
+const BUDGET: &str = "apiVersion: policy/v1\nkind: PodDisruptionBudget\nmetadata: { name: web }\n\
+                      spec: { minAvailable: 1, selector: { matchLabels: { app: web } } }\n";
+const BARE_POD: &str = "apiVersion: v1\nkind: Pod\nmetadata: { name: bare }\n\
+                        spec: { nodeName: w, containers: [{ name: main, image: shoal.local/toolbox:v1 }] }\n";
+
+#[test]
+fn a_worker_drains_itself_within_its_disruption_budgets_and_reports_a_lost_quorum() {
+    let segment = Segment::new();
+    let a = Machine::found(&segment, "a", "hollow");
+    let mut w = Machine::worker(&segment, "w", "hollow", &a);
+    wait_until("healthy", PATIENCE, || verdict_has(&w, "healthy"));
+    a.stop();
+    wait_until("no quorum", PATIENCE, || verdict_has(&w, "no quorum for "));
+    a.go_on();
+    wait_until("healthy again", PATIENCE, || verdict_has(&w, "healthy"));
+
+    a.kubectl(&["cordon", "a"]);
+    a.apply(&[&deployment("web", 1), BUDGET, BARE_POD].join("---\n"));
+    wait_until("the pod runs on w", PATIENCE, || available(&a, "web", 1));
+    a.kubectl(&["uncordon", "a"]);
+    let pods = || a.kubectl(&["get", "pods", "-o=jsonpath={.items[*].metadata['uid','deletionTimestamp']}"]);
+    let before = pods();
+    let refusal = w.local(&["leave", "--timeout", "1s"]).expect_err("the budget allows no eviction");
+    assert!(refusal.contains("disruption budget web") && refusal.contains("--force"), "{refusal}");
+    assert_eq!(pods(), before, "no pod is lost, not even the bare one");
+    assert_eq!(a.kubectl(&["get", "node", "w", "-o=jsonpath={.spec.unschedulable}"]).trim(), "");
+
+    a.kubectl(&["delete", "pdb", "web"]);
+    w.leave().unwrap_or_else(|error| panic!("shoal leave: {error}\n{}", w.log()));
+    let nodes = a.kubectl(&["get", "pods", "-o=jsonpath={.items[*].spec.nodeName}"]);
+    assert!(!nodes.contains('w'), "its pods ended before it left: {nodes}");
+    assert!(w.wait_end(LEAVES).success(), "{}", w.log());
+    wait_until("the pod runs on a", PATIENCE, || available(&a, "web", 1));
 }

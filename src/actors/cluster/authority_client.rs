@@ -13,6 +13,7 @@ use shoal_mesh::identity::NodeRequest;
 use shoal_mesh::router::Protocol;
 use shoal_mesh::sender::Senders;
 use shoal_model::NodeId;
+use shoal_plan::cluster::removal::{DrainProgress, DrainStep};
 use shoal_store::Store;
 
 /// How long one call may take.
@@ -52,6 +53,8 @@ pub enum AuthorityRequest {
     Renumber,
     /// Sign a certificate of the API for the asking node, a standby: its signing request, PEM.
     ServeApi(String),
+    /// Take one step of a node's drain.
+    Drain(NodeId, DrainStep),
 }
 
 /// What is answered.
@@ -75,6 +78,8 @@ pub enum AuthorityResponse {
         /// PEM.
         certificate_pem: String,
     },
+    /// The state of a drain.
+    Drained(DrainProgress),
 }
 
 /// Asks the authority.

@@ -1,11 +1,12 @@
 //! The cluster's authority as an actor: lets nodes in, renews their certificates, removes them. It answers on the node
 //! that has the authority's key; the others find it through [`super::authority_client`].
 //!
-//! Rooms: `admission` one join from its request to its answer; `leaving` the way out; `renumber` a new replica
+//! Rooms: `admission` one join from its request to its answer; `drain` and `leaving` the way out; `renumber` a new replica
 //! for a node; `roles` which nodes have one; `rotation` one authority after the
 //! other.
 
 mod admission;
+mod drain;
 mod leaving;
 mod renumber;
 pub mod roles;
@@ -175,6 +176,7 @@ impl AuthorityService {
             AuthorityRequest::Join(_) => format!("a join through {from}"),
             AuthorityRequest::Renew(_) => format!("a certificate for {from}"),
             AuthorityRequest::Remove(node) => format!("the removal of {node}"),
+            AuthorityRequest::Drain(node, _) => format!("the drain of {node}"),
             AuthorityRequest::Rotate => "a new authority".to_owned(),
             AuthorityRequest::Renumber => format!("a new replica for {from}"),
             AuthorityRequest::ServeApi(_) => format!("a certificate of the API for {from}"),
@@ -221,6 +223,7 @@ impl AuthorityService {
             }
             AuthorityRequest::Renew(request) => self.renew(from, &request).await,
             AuthorityRequest::Remove(node) => self.part(from, &node).await,
+            AuthorityRequest::Drain(node, step) => self.drain(&node, step).await.map(AuthorityResponse::Drained),
             AuthorityRequest::Rotate => self.rotate().await,
             AuthorityRequest::Renumber => self.renumber(from).await,
             AuthorityRequest::ServeApi(csr_pem) => self.serve_api(from, &csr_pem),

@@ -10,7 +10,8 @@ use serde_json::{Map, Value, json};
 
 use crate::control::leader_lease::LeaderLease;
 use shoal_api::identity::Identity;
-use shoal_api::registry::{Caller, Registry};
+use shoal_api::options::WriteOptions;
+use shoal_api::registry::{Caller, Registry, ResourceRef};
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
 use shoal_model::{ObjectKey, ResourceId, Revision, Scope};
@@ -171,6 +172,22 @@ impl ClusterConfig {
     /// As the API has it.
     pub async fn remove_key(&self, key: ObjectKey) -> Result<(), Status> {
         self.execute(Command::Delete { key, uid: None, revision: None, propagation: None, grace_seconds: None }).await
+    }
+
+    /// Evicts the pod with this key and UID through the Eviction API.
+    ///
+    /// # Errors
+    /// Those of the API; 429 if a PodDisruptionBudget forbids the eviction.
+    pub async fn evict(&self, pod: &ObjectKey, uid: &str) -> Result<(), Status> {
+        let catalog = self.registry.catalog();
+        let resource = catalog.of_key(pod).ok_or_else(Status::no_such_path)?;
+        let place = ResourceRef { resource, subresource: Some("eviction"), namespace: &pod.namespace, name: &pod.name };
+        let body = json!({
+            "apiVersion": "policy/v1", "kind": "Eviction",
+            "metadata": { "name": &*pod.name, "namespace": &*pod.namespace },
+            "deleteOptions": { "preconditions": { "uid": uid } },
+        });
+        Box::pin(self.registry.evict(&self.caller()?, &place, &body, &WriteOptions::default())).await.map(drop)
     }
 
     /// Carries out a command as the cluster itself.

@@ -11,16 +11,18 @@ use super::authority_client::{AuthorityClient, AuthorityRequest, AuthorityRespon
 use super::cluster_config::{ClusterConfig, TOKEN_TYPE};
 use super::quorum::Quorum;
 use super::recovery::Recovery;
-use shoal_api::cluster_admin::{self, ADMIN_TTL, ClusterAdmin};
+use shoal_api::cluster_admin::{self, ADMIN_TTL, ClusterAdmin, PodScope};
 use shoal_kube::resource::id;
 use shoal_kube::status::{Reason, Status};
 use shoal_mesh::address::{CallError, Rejection};
 use shoal_mesh::handle::Mesh;
 use shoal_mesh::identity::token::SECRET_NAME_PREFIX;
 use shoal_mesh::identity::{self, Identity, JoinToken, LiveIdentity, TokenRecord};
-use shoal_mesh::member::Life;
+use shoal_mesh::member::{Life, View};
 use shoal_model::NodeId;
 use shoal_plan::cluster::placement;
+use shoal_plan::cluster::removal::{DrainProgress, DrainStep};
+use shoal_plan::cluster::status::StatusReport;
 use shoal_view::ObjectCache;
 use shoal_world::World;
 
@@ -58,15 +60,21 @@ impl Members {
     }
 
     async fn done(&self, ask: AuthorityRequest) -> Result<Value, Status> {
-        match self.authority_client.ask(ask).await {
-            Ok(AuthorityResponse::Done(message)) => Ok(json!({ "message": message })),
-            Ok(_) => Err(Status::internal("the authority answered something else")),
-            Err(CallError::Refused(Rejection::Forbidden(why))) => Err(Status::new(Reason::Conflict, why)),
-            Err(CallError::Refused(Rejection::Failed(why))) if why.starts_with("there is no node") => {
-                Err(Status::new(Reason::NotFound, why))
-            }
-            Err(failure) => Err(Status::new(Reason::ServiceUnavailable, failure.to_string())),
+        match self.authority_client.ask(ask).await.map_err(as_status)? {
+            AuthorityResponse::Done(message) => Ok(json!({ "message": message })),
+            _ => Err(Status::internal("the authority answered something else")),
         }
+    }
+
+    /// The gossip members, without dead ones that were removed from the cluster.
+    pub(super) fn known_members(&self) -> View {
+        let mut view = (**self.mesh.view().borrow()).clone();
+        if self.cache.is_filled() {
+            let snapshot = self.cache.snapshot();
+            let registered = |node: &NodeId| snapshot.nodes().get(&node.0).is_some();
+            view.members.retain(|node, member| member.life != Life::Dead || registered(node));
+        }
+        view
     }
 
     /// Removes tokens that let nobody in any more.
@@ -85,13 +93,7 @@ impl Members {
 #[async_trait]
 impl ClusterAdmin for Members {
     async fn members(&self) -> Result<Value, Status> {
-        let mut view = (**self.mesh.view().borrow()).clone();
-        // Gossip remembers the dead; who was removed is nobody's member.
-        if self.cache.is_filled() {
-            let snapshot = self.cache.snapshot();
-            let registered = |node: &NodeId| snapshot.nodes().get(&node.0).is_some();
-            view.members.retain(|node, member| member.life != Life::Dead || registered(node));
-        }
+        let mut view = self.known_members();
         for (node, member) in &mut view.members {
             member.round_trip = self.mesh.links().round_trip(node);
         }
@@ -99,7 +101,20 @@ impl ClusterAdmin for Members {
     }
 
     async fn quorum(&self) -> Result<Value, Status> {
-        Ok(self.quorum.tell().await)
+        Ok(json!(self.quorum.report().await))
+    }
+
+    async fn status(&self, scope: PodScope) -> Result<StatusReport, Status> {
+        Ok(self.status_report(scope).await)
+    }
+
+    async fn drain(&self, name: &str, step: DrainStep) -> Result<Option<DrainProgress>, Status> {
+        match self.authority_client.ask(AuthorityRequest::Drain(NodeId(name.into()), step)).await {
+            Ok(AuthorityResponse::Drained(progress)) => Ok(Some(progress)),
+            Ok(_) => Err(Status::internal("unexpected response from the leader")),
+            Err(CallError::Refused(Rejection::UnknownMessage(_))) => Ok(None),
+            Err(failure) => Err(as_status(failure)),
+        }
     }
 
     fn fingerprint(&self) -> String {
@@ -193,5 +208,16 @@ impl ClusterAdmin for Members {
             }
             error => Status::internal(error.to_string()),
         })
+    }
+}
+
+/// The API's error for a failed call to the leader.
+fn as_status(failure: CallError) -> Status {
+    match failure {
+        CallError::Refused(Rejection::Forbidden(why)) => Status::new(Reason::Conflict, why),
+        CallError::Refused(Rejection::Failed(why)) if why.starts_with("there is no node") => {
+            Status::new(Reason::NotFound, why)
+        }
+        failure => Status::new(Reason::ServiceUnavailable, failure.to_string()),
     }
 }

@@ -4,8 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde_json::{Value, json};
-
 use super::feed::follower::Follower;
 use crate::control::report::{Reports, Row};
 use shoal_kube::object::Object;
@@ -16,6 +14,10 @@ use shoal_mesh::router::Protocol as _;
 use shoal_model::NodeId;
 use shoal_plan::cluster::placement::{self, Placed};
 use shoal_plan::cluster::roles;
+use shoal_plan::cluster::status::{
+    ActorSummary, DiskSummary, FeatureLevels, LastAction, QuorumReport, ReplicaSummary, Standing, UnreadableObject,
+    UnreadableObjects, WorkerSummary,
+};
 use shoal_store::raft::{Replica, ReplicaRole};
 use shoal_store::{Store, level};
 use shoal_view::ObjectCache;
@@ -50,32 +52,36 @@ impl Quorum {
         self.store.members().into_iter().filter(|one| one.standing != ReplicaRole::Learner).map(|one| one.node)
     }
 
-    /// See [`shoal_api::cluster::Cluster::quorum`].
-    pub async fn tell(&self) -> Value {
+    /// Reports what this node knows, without probing the quorum. Names no leader if the quorum is known to be lost.
+    pub async fn report(&self) -> QuorumReport {
         let placed = placement::read(&self.cache.snapshot());
         let reports = self.reports(&placed).await;
-        let actors: Vec<Value> = placed.iter().map(|(name, place)| actor(name, place, &reports)).collect();
         let stats = self.store.stats();
-        json!({
-            "me": &*self.mesh.me().0,
-            "term": stats.term,
-            "revision": stats.revision,
-            "leader": self.store.leader(),
-            "changingVoters": stats.changing_voters,
-            "featureLevel": { "cluster": stats.level, "release": level::OWN },
-            "replicas": self.store.members().iter().map(replica).collect::<Vec<_>>(),
-            "workers": roles::workers(&self.cache.snapshot()).count(),
-            "worker": self.follower.as_ref().map(|follower| json!({ "follows": follower.following() })),
-            "storeKeyMade": self.store.key_made().filter(|made| made.0 > 0).map(shoal_model::Timestamp::rfc3339),
-            "backupRecipients": self.backup_recipients,
-            "disk": {
-                "syncP99Micros": u64::try_from(stats.sync_recent_p99.as_micros()).unwrap_or(u64::MAX),
-                "full": stats.disk_full,
+        let follows = self.follower.as_ref().map(|follower| follower.following().map(|node| node.to_string()));
+        let mut report = QuorumReport {
+            me: self.mesh.me().to_string(),
+            term: stats.term,
+            revision: stats.revision,
+            leader: self.store.leader(),
+            changing_voters: stats.changing_voters,
+            feature_level: FeatureLevels { cluster: stats.level, release: level::OWN },
+            replicas: self.store.members().iter().map(replica).collect(),
+            workers: roles::workers(&self.cache.snapshot()).count(),
+            worker: follows.map(|follows| WorkerSummary { follows }),
+            store_key_made: self.store.key_made().filter(|made| made.0 > 0).map(shoal_model::Timestamp::rfc3339),
+            backup_recipients: self.backup_recipients.clone(),
+            disk: DiskSummary {
+                sync_p99_micros: u64::try_from(stats.sync_recent_p99.as_micros()).unwrap_or(u64::MAX),
+                full: stats.disk_full,
             },
-            "actors": actors,
-            "unreadable": self.unreadable(),
-            "alarms": self.store.alarms().into_iter().chain(self.clock_alarm()).collect::<Vec<_>>(),
-        })
+            actors: placed.iter().map(|(name, place)| actor(name, place, &reports)).collect(),
+            unreadable: self.unreadable(),
+            alarms: self.store.alarms().into_iter().chain(self.clock_alarm()).collect(),
+        };
+        if self.store.lost().is_some() {
+            report.forget_leader();
+        }
+        report
     }
 
     /// A node that cannot talk to others does not know their time, but its certificate says when it last could.
@@ -91,14 +97,15 @@ impl Quorum {
     }
 
     /// Objects that this node cannot decode: how many, and the first of them.
-    fn unreadable(&self) -> Value {
+    fn unreadable(&self) -> UnreadableObjects {
         let snapshot = self.cache.snapshot();
-        let object = |object: &Arc<Object>| {
-            let why = object.fault().map(|fault| fault.reason);
-            json!({ "object": object.key.to_string(), "revision": object.revision.0, "why": why })
+        let object = |object: &Arc<Object>| UnreadableObject {
+            object: object.key.to_string(),
+            revision: object.revision.0,
+            why: object.fault().map(|fault| fault.reason),
         };
-        let named: Vec<Value> = snapshot.unreadable().take(MAX_NAMED).map(object).collect();
-        json!({ "count": snapshot.unreadable().count(), "objects": named })
+        let objects = snapshot.unreadable().take(MAX_NAMED).map(object).collect();
+        UnreadableObjects { count: snapshot.unreadable().count(), objects }
     }
 
     /// What the nodes of control actors say, by actor. A node that does not answer says nothing.
@@ -113,25 +120,26 @@ impl Quorum {
     }
 }
 
-fn replica(one: &Replica) -> Value {
+fn replica(one: &Replica) -> ReplicaSummary {
     let standing = match one.standing {
-        ReplicaRole::Leader => "leader",
-        ReplicaRole::Voter => "voter",
-        ReplicaRole::Learner => "learner",
+        ReplicaRole::Leader => Standing::Leader,
+        ReplicaRole::Voter => Standing::Voter,
+        ReplicaRole::Learner => Standing::Learner,
     };
-    json!({
-        "node": one.node, "raftId": one.raft_id, "standing": standing,
-        "matched": one.matched.map(|revision| revision.0), "lag": one.lag,
-    })
+    let matched = one.matched.map(|revision| revision.0);
+    ReplicaSummary { node: one.node.clone(), raft_id: one.raft_id, standing, matched, lag: one.lag, reachable: None }
 }
 
-fn actor(name: &str, place: &Placed, reports: &BTreeMap<String, Row>) -> Value {
+fn actor(name: &str, place: &Placed, reports: &BTreeMap<String, Row>) -> ActorSummary {
     let row = reports.get(name).filter(|row| row.epoch == place.epoch);
     let last = row.and_then(|row| row.last.as_ref());
-    json!({
-        "name": name, "node": place.node, "epoch": place.epoch.0,
-        "state": if row.is_some() { "running" } else { "starting" },
-        "failures": row.map(|row| row.failures), "queue": row.map(|row| row.queue),
-        "lastAction": last.map(|last| json!({ "at": last.at.rfc3339_micro(), "what": last.what })),
-    })
+    ActorSummary {
+        name: name.to_owned(),
+        node: place.node.clone(),
+        epoch: place.epoch.0,
+        state: if row.is_some() { "running" } else { "starting" }.to_owned(),
+        failures: row.map(|row| row.failures),
+        queue: row.map(|row| row.queue),
+        last_action: last.map(|last| LastAction { at: last.at.rfc3339_micro(), what: last.what.clone() }),
+    }
 }

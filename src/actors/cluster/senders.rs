@@ -56,7 +56,7 @@ pub fn of_authority(ask: &AuthorityRequest) -> Senders {
         // Always about the sender; of the API's certificate the authority itself says who is a standby.
         AuthorityRequest::Renumber | AuthorityRequest::ServeApi(_) => Senders::Members,
         // What administrators ask, a voter's API has authorized.
-        AuthorityRequest::Remove(node) => Senders::NodeOrVoters(node.clone()),
+        AuthorityRequest::Remove(node) | AuthorityRequest::Drain(node, _) => Senders::NodeOrVoters(node.clone()),
         AuthorityRequest::Rotate => Senders::Voters,
     }
 }

@@ -18,6 +18,7 @@ mod protobuf;
 mod quota;
 mod rights;
 mod services;
+mod tasks;
 mod unreadable;
 mod watches;
 
@@ -131,7 +132,8 @@ impl TestApi {
             disk: Arc::new(RealDisk),
             tasks: Default::default(),
         };
-        let store = Store::open(StoreOptions::new(dir.path(), "n1"), world.clone()).await.unwrap();
+        let peers = Arc::new(cluster::DiesWhenPromoted);
+        let store = Store::open_with(StoreOptions::new(dir.path(), "n1"), peers, world.clone()).await.unwrap();
         store.raise_level().await.unwrap();
         let objects = Arc::<ObjectCache>::default();
         let toleration = DefaultToleration { wait: Duration::from_secs(5) };

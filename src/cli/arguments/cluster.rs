@@ -140,7 +140,7 @@ pub struct BackupFlags {
     /// Encrypt it for this public key of age; may be repeated [default: the cluster's backup.recipients]
     #[arg(long, value_name = "KEY", group = "keys")]
     pub recipient: Vec<String>,
-    /// Do not encrypt it
+    /// Do not encrypt it, and do not warn about that
     #[arg(long, group = "keys")]
     pub plain: bool,
     /// Where to; only its owner may read it, Secrets are in it
@@ -164,9 +164,12 @@ pub struct RestoreFlags {
     /// Decrypt it with a private key of this file, as age-keygen writes it
     #[arg(long, value_name = "FILE", group = "keys")]
     pub identity_file: Option<PathBuf>,
+    /// Give up an interrupted restore: controllers resume on the objects as they are
+    #[arg(long, conflicts_with_all = ["file", "dry_run", "keys"])]
+    pub abandon: bool,
     /// A backup
-    #[arg(value_name = "FILE")]
-    pub file: PathBuf,
+    #[arg(value_name = "FILE", required_unless_present = "abandon")]
+    pub file: Option<PathBuf>,
 }
 
 /// Flags of `shoal recover`.
@@ -221,7 +224,7 @@ pub struct MembersFlags {
 /// Flags of `shoal leave`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Examples:\n  sudo shoal leave          this machine's node says goodbye and stops\n  shoal leave node-c        remove another node, which may be gone already"
+    after_help = "Examples:\n  sudo shoal leave              drain and remove the local node, which then exits\n  shoal leave node-c            drain and remove another node; a dead node is not drained\n  shoal leave node-c --force    remove it without a drain"
 )]
 pub struct LeaveFlags {
     /// How to reach the API
@@ -233,6 +236,12 @@ pub struct LeaveFlags {
     /// The node to remove [default: this machine's]
     #[arg(value_name = "NODE")]
     pub name: Option<String>,
+    /// Maximum time for the drain; if pods remain after it, the command fails and the node stays a member
+    #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = drain_timeout)]
+    pub timeout: Duration,
+    /// Skip the drain and ignore PodDisruptionBudgets; the quorum is still checked
+    #[arg(long)]
+    pub force: bool,
 }
 
 /// How a node of `shoal up` gets into a cluster.
@@ -256,6 +265,12 @@ fn lifetime(text: &str) -> Result<Duration, String> {
     let bounds = Duration::from_secs(1)..=shoal_api::cluster_admin::MAX_TOKEN_TTL;
     let read = settings::duration(text).ok().filter(|ttl| bounds.contains(ttl));
     read.ok_or_else(|| "takes a duration such as 90m, 24h or 7d, of at least 1s and at most 365d".into())
+}
+
+fn drain_timeout(text: &str) -> Result<Duration, String> {
+    let bounds = Duration::from_secs(1)..=Duration::from_hours(7 * 24);
+    let read = settings::duration(text).ok().filter(|timeout| bounds.contains(timeout));
+    read.ok_or_else(|| "takes a duration such as 90s, 10m or 1h, of at least 1s and at most 7d".into())
 }
 
 fn administration(text: &str) -> Result<Duration, String> {

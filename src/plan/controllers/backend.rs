@@ -73,7 +73,8 @@ pub fn selector(service: &Service) -> Option<&std::collections::BTreeMap<String,
     spec.selector.as_ref().filter(|labels| !labels.is_empty())
 }
 
-/// Pods with an address that the service selects and that have not ended, in key order.
+/// Pods with an address that the service selects and that have not ended, in key order. As in Kubernetes, a pod
+/// whose Node does not exist is left out, unless the service sets `publishNotReadyAddresses`.
 ///
 /// # Errors
 /// Where a pod cannot be decoded.
@@ -88,9 +89,15 @@ pub fn of_service(key: &ObjectKey, service: &Service, snapshot: &Snapshot) -> Re
         if addresses.is_empty() || readiness::is_ended(&pod) {
             continue;
         }
+        let has_lost_node =
+            object.pod_node().is_some_and(|node| snapshot.get(&ObjectKey::new(id::NODES, "", node)).is_none());
+        if has_lost_node && !publishes_not_ready(service) {
+            continue;
+        }
+        let is_reachable = !has_lost_node && !object.pod_node().is_some_and(|node| snapshot.doubted(node));
         backends.push(Backend {
             ports: ports.iter().filter_map(|port| resolve(port, &pod)).collect(),
-            serving: readiness::is_ready(&pod) && !object.pod_node().is_some_and(|node| snapshot.doubted(node)),
+            serving: readiness::is_ready(&pod) && is_reachable,
             terminating: object.is_terminating(),
             object: Arc::clone(object),
             pod,

@@ -52,6 +52,34 @@ fn pods_of_a_suspected_node_are_not_offered_until_the_suspicion_is_refuted() {
     assert!(cluster.snapshot.doubted("n1") && !cluster.snapshot.doubted("n3"));
 }
 
+#[test]
+fn a_pod_whose_node_does_not_exist_is_no_endpoint() {
+    for (publishes, without_node) in [(false, vec!["n1 ready serving"]), (true, vec!["n1 ready serving", "n2 ready -"])]
+    {
+        let mut cluster = TestCluster::new();
+        let all: [&dyn Controller; 2] = [&EndpointsOfServices, &EndpointSlices];
+        cluster.put(node("n1", "1", "1Gi", 10));
+        let removed = cluster.put(node("n2", "1", "1Gi", 10));
+        let ports = json!([{ "port": 80, "protocol": "TCP" }]);
+        let spec = json!({ "selector": { "app": "web" }, "ports": ports, "publishNotReadyAddresses": publishes });
+        cluster.put(service("web", spec));
+        cluster.put(backend("a", "10.0.0.1", true));
+        let mut b = backend("b", "10.0.0.2", true);
+        b["spec"]["nodeName"] = "n2".into();
+        cluster.put(b);
+        cluster.settle(&all);
+        cluster.remove(&removed);
+        cluster.settle(&all);
+        let (endpoints, not_ready) = offered(&cluster);
+        assert_eq!((Vec::from_iter(endpoints.iter().map(String::as_str)), not_ready), (without_node, 0));
+        let addresses = &cluster.list(id::ENDPOINTS)[0]["subsets"][0]["addresses"];
+        assert_eq!(addresses.as_array().unwrap().len(), endpoints.len());
+        cluster.put(node("n2", "1", "1Gi", 10));
+        cluster.settle(&all);
+        assert_eq!(offered(&cluster).0, ["n1 ready serving", "n2 ready serving"]);
+    }
+}
+
 /// A set of one pod on a node that is declared dead, a minute later comes back, and what its pods are by then:
 /// `name-of-node phase`, terminating ones in brackets.
 fn dies(annotations: &Value) -> Vec<String> {

@@ -130,6 +130,7 @@ pub(super) fn backend(name: &str, ip: &str, ready: bool) -> Value {
 #[test]
 fn endpoints_and_slices_follow_the_pods_of_a_service() {
     let mut cluster = TestCluster::new();
+    cluster.put(node("n1", "1", "1Gi", 10));
     let all: [&dyn Controller; 2] = [&EndpointsOfServices, &EndpointSlices];
     let spec =
         json!({ "selector": { "app": "web" }, "ports": [{ "port": 80, "targetPort": "http", "protocol": "TCP" }] });
@@ -174,6 +175,7 @@ fn endpoints_and_slices_follow_the_pods_of_a_service() {
 #[test]
 fn a_slice_holds_a_hundred_and_one_pod_changes_one_slice() {
     let mut cluster = TestCluster::new();
+    cluster.put(node("n1", "1", "1Gi", 10));
     cluster.put(service("web", json!({ "selector": { "app": "web" }, "ports": [{ "port": 80 }] })));
     for index in 0..250 {
         cluster.put(backend(&format!("p{index:03}"), &format!("10.0.1.{index}"), true));
@@ -199,6 +201,7 @@ fn a_slice_holds_a_hundred_and_one_pod_changes_one_slice() {
 #[test]
 fn endpoints_hold_a_thousand_addresses_ready_ones_first_and_say_where_there_are_more() {
     let mut cluster = TestCluster::new();
+    cluster.put(node("n1", "1", "1Gi", 10));
     cluster.put(service("web", json!({ "selector": { "app": "web" }, "ports": [{ "port": 80 }] })));
     for index in 0..1001 {
         cluster.put(backend(&format!("p{index}"), &format!("10.0.{}.{}", index / 250, index % 250 + 1), index >= 5));
@@ -216,6 +219,7 @@ fn endpoints_hold_a_thousand_addresses_ready_ones_first_and_say_where_there_are_
 #[test]
 fn a_name_elsewhere_has_no_endpoints_whatever_it_selects() {
     let mut cluster = TestCluster::new();
+    cluster.put(node("n1", "1", "1Gi", 10));
     cluster.put(service("web", json!({ "type": "ExternalName", "externalName": "a.b", "selector": { "app": "web" } })));
     cluster.put(backend("a", "10.0.0.2", true));
     cluster.settle(&[&EndpointsOfServices, &EndpointSlices]);

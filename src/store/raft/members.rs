@@ -1,5 +1,7 @@
 //! Who is in the cluster: voters, learners, and how far each has come.
 
+mod live_majority;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -234,13 +236,16 @@ impl Consensus {
     /// first.
     async fn change(&self, change: ChangeMembers<u64, Peer>, retain: bool) -> Result<(), Error> {
         let this = self.clone();
-        tokio::spawn(async move { this.while_leading(this.change_to_the_end(change, retain)).await })
-            .await
-            .unwrap_or(Err(Error::Unavailable))
+        shoal_world::task::spawn_bounded(
+            async move { this.while_leading(this.change_to_the_end(change, retain)).await },
+        )
+        .await
+        .unwrap_or(Err(Error::Unavailable))
     }
 
     async fn change_to_the_end(&self, change: ChangeMembers<u64, Peer>, retain: bool) -> Result<(), Error> {
         for _ in 0..ATTEMPTS {
+            self.require_live_majority(&change).await?;
             match self.raft.change_membership(change.clone(), retain).await {
                 Ok(_) => return Ok(()),
                 Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => {

@@ -69,7 +69,7 @@ async fn steal(liar: &Liar, a: &Machine) {
         }
     }
     is_its_own(&sent, &["own", "victim"]);
-    a.shoal(&["leave", "b"]);
+    a.shoal(&["leave", "b", "--force"]);
     let ends = async { while feed.receive::<FeedFrame>().await.is_ok() {} };
     tokio::time::timeout(ANSWER, ends).await.expect("the open stream ends");
     assert!(open().await.is_err() && liar.call::<AuthorityCalls>(AuthorityRequest::Renumber).await.is_err());

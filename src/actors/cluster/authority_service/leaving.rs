@@ -1,4 +1,5 @@
-//! Nodes that go: removed by an administrator at once, or by themselves, and then only after their answer has arrived.
+//! The removal of a node, always in one order: check the quorum, mark the node as leaving, take its vote away, then revoke
+//! its certificates. A node that asks for its own removal is revoked only after it has received the response.
 
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use shoal_mesh::address::Rejection;
 use shoal_mesh::identity::{PAGE, RETURNS_WITHIN, Revocations};
 use shoal_model::{NodeId, ObjectKey, Timestamp};
 use shoal_plan::cluster::joining;
+use shoal_plan::cluster::removal::{self, ReplicaLiveness};
 use shoal_store::raft::ReplicaRole;
 
 /// How long a node that leaves is still talked to: for its answer and its goodbye.
@@ -21,34 +23,85 @@ const STEP_DOWN_WITHIN: Duration = Duration::from_secs(4);
 /// How long the next leader waits for a node that led and leaves to ask again, before it sees it off unasked; more than
 /// whoever asks waits.
 const ASKS_AGAIN_WITHIN: Duration = Duration::from_secs(10);
+/// How long the quorum controller may take to choose new voters before the leaving voter is simply demoted.
+const NEW_VOTERS_WITHIN: Duration = Duration::from_secs(2);
+/// The delay before a removal that failed is tried again.
+const RETRY_AFTER: Duration = Duration::from_secs(2);
 /// How often it looks.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 impl AuthorityService {
     /// Takes a node out of the cluster, asked for by `from`.
     pub(super) async fn part(&self, from: &NodeId, node: &NodeId) -> Result<AuthorityResponse, Rejection> {
+        if let Err(refusal) = self.check_removal(node).await {
+            // A previous leader may have accepted this request. Do not finish it after a refusal.
+            let leaving = self.cluster_config.read(id::CONFIG_MAPS, LEAVING).ok().flatten();
+            if leaving.is_some_and(|page| page.entries.contains_key(&*node.0)) {
+                self.forget_leaving(&node.0).await.map_err(refused)?;
+            }
+            return Err(refusal);
+        }
         if node == self.live.name() {
             return self.step_down(node).await;
         }
         let turn = self.turn.lock().await;
         self.see_everything().await.map_err(refused)?;
-        if joining::registered(&self.cache.snapshot(), &node.0).is_none() {
+        if !self.knows(node) {
             return Err(Rejection::Failed(format!("there is no node {node}")));
         }
+        // If this request is interrupted from here on, `see_off` finishes the removal.
+        self.note_leaving(node, ASKS_AGAIN_WITHIN).await.map_err(refused)?;
         if from == node {
-            self.note_leaving(node, ASKS_AGAIN_WITHIN).await.map_err(refused)?;
             drop(turn);
             return self.let_go(node).await;
+        }
+        self.until(NEW_VOTERS_WITHIN, || !self.votes(node)).await;
+        if let Err(error) = self.take_vote(node).await {
+            self.forget_leaving(&node.0).await.map_err(refused)?;
+            return Err(Rejection::Failed(format!("{node} was not removed: {}", error.message)));
         }
         self.remove(node).await.map_err(refused)?;
         Ok(AuthorityResponse::Done(format!("node {node} was removed")))
     }
 
+    /// Refuses the removal of a voter that the quorum needs. Changes nothing.
+    pub(super) async fn check_removal(&self, node: &NodeId) -> Result<(), Rejection> {
+        if !self.votes(node) {
+            return Ok(());
+        }
+        let survey = self.store.survey().await;
+        let own = ReplicaLiveness { node: self.live.name().to_string(), votes: survey.votes, is_live: true };
+        let others = survey.others.iter().map(|other| ReplicaLiveness {
+            node: other.replica.node.clone(),
+            votes: other.votes(),
+            is_live: other.end.is_some(),
+        });
+        let replicas: Vec<_> = others.chain([own]).collect();
+        removal::check(&node.0, &replicas).map_err(|refusal| Rejection::Forbidden(refusal.to_string()))
+    }
+
+    /// Whether the node has a Node object, a replica or a gossip entry. `kubectl delete node` removes only the first.
+    fn knows(&self, node: &NodeId) -> bool {
+        joining::registered(&self.cache.snapshot(), &node.0).is_some()
+            || self.store.members().iter().any(|replica| *replica.node == *node.0)
+            || self.view.borrow().members.contains_key(node)
+    }
+
+    fn votes(&self, node: &NodeId) -> bool {
+        self.store.members().iter().any(|one| *one.node == *node.0 && one.standing != ReplicaRole::Learner)
+    }
+
+    /// Demotes the node's replica if it votes. The store refuses if that leaves no live majority.
+    async fn take_vote(&self, node: &NodeId) -> Result<(), Status> {
+        for replica in self.store.members().iter().filter(|one| *one.node == *node.0) {
+            self.store.demote(replica.raft_id).await.map_err(|error| Status::internal(error.to_string()))?;
+        }
+        Ok(())
+    }
+
     /// Lets a node go that asks for it, once it votes no more: should it be away sooner, the rest may be no majority.
     async fn let_go(&self, node: &NodeId) -> Result<AuthorityResponse, Rejection> {
-        let votes =
-            || self.store.members().iter().any(|one| *one.node == *node.0 && one.standing != ReplicaRole::Learner);
-        if !self.until(|| !votes()).await {
+        if !self.until(STEP_DOWN_WITHIN, || !self.votes(node)).await {
             self.forget_leaving(&node.0).await.map_err(refused)?;
             return Err(Rejection::Failed(format!("{node} still votes: no other set of voters could be agreed on")));
         }
@@ -57,8 +110,8 @@ impl AuthorityService {
     }
 
     /// Waits for what a leader does soon; false where it was not done.
-    async fn until(&self, done: impl Fn() -> bool) -> bool {
-        let until = tokio::time::Instant::now() + STEP_DOWN_WITHIN;
+    async fn until(&self, within: Duration, done: impl Fn() -> bool) -> bool {
+        let until = tokio::time::Instant::now() + within;
         while !done() {
             if tokio::time::Instant::now() >= until {
                 return false;
@@ -76,7 +129,7 @@ impl AuthorityService {
             return Err(alone());
         }
         self.note_leaving(node, ASKS_AGAIN_WITHIN).await.map_err(refused)?;
-        if self.until(|| !self.store.leads()).await {
+        if self.until(STEP_DOWN_WITHIN, || !self.store.leads()).await {
             return Err(Rejection::Busy);
         }
         self.forget_leaving(&node.0).await.map_err(refused)?;
@@ -92,24 +145,28 @@ impl AuthorityService {
         for (name, said) in page.entries.iter().filter(|(name, _)| **name != *self.live.name().0) {
             let node = NodeId(name.as_str().into());
             let left = Timestamp::parse(said).map_or(Duration::ZERO, |said| GRACE.saturating_sub(now.since(said)));
-            if left.is_zero() {
-                self.remove(&node).await?;
-                self.forget_leaving(name).await?;
+            let wait = if !left.is_zero() {
+                left
+            } else if let Err(error) = self.remove(&node).await {
+                tracing::warn!(%node, error = error.message, "failed to remove a leaving node; will retry");
+                RETRY_AFTER
             } else {
-                next = Some(next.map_or(left, |next: Duration| next.min(left)));
-            }
+                continue;
+            };
+            next = Some(next.map_or(wait, |next: Duration| next.min(wait)));
         }
         Ok(next)
     }
 
-    /// Its certificates count no more, its replica and its object go: the object last, so that whoever sees it gone can
-    /// rely on the rest.
+    /// Removes a node that is marked as leaving. Revocation cuts the node off, so its vote goes first. The Node object goes
+    /// after that, so a client that sees it gone can rely on the rest.
     async fn remove(&self, node: &NodeId) -> Result<(), Status> {
+        self.take_vote(node).await?;
         self.refuse_certificates(node, self.world.clock.now()).await?;
         self.remove_replicas(node).await?;
         self.cluster_config.remove_key(ObjectKey::new(id::NODES, "", &node.0)).await?;
         tracing::info!(%node, "a node was removed from the cluster");
-        Ok(())
+        self.forget_leaving(&node.0).await
     }
 
     /// The log's membership forgets a node: the number that it had there is the membership's to know.

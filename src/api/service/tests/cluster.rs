@@ -12,6 +12,8 @@ use shoal_kube::status::Reason;
 use shoal_kube::status::Status;
 use shoal_mesh::member::{Life, Member, Meta, View};
 use shoal_model::{NodeId, Timestamp};
+use shoal_plan::cluster::removal::{DrainProgress, DrainStep};
+use shoal_plan::cluster::status::StatusReport;
 use shoal_store as store;
 
 /// Writes down what it is asked.
@@ -34,6 +36,14 @@ impl ClusterAdmin for Fake {
 
     async fn quorum(&self) -> Result<Value, Status> {
         self.done("quorum".into())
+    }
+
+    async fn status(&self, scope: cluster_admin::PodScope) -> Result<StatusReport, Status> {
+        self.done(format!("status {scope:?}")).map(|_| StatusReport::default())
+    }
+
+    async fn drain(&self, name: &str, step: DrainStep) -> Result<Option<DrainProgress>, Status> {
+        self.done(format!("drain {name} {step:?}")).map(|_| Some(DrainProgress::default()))
     }
 
     fn fingerprint(&self) -> String {
@@ -81,6 +91,29 @@ impl ClusterAdmin for Fake {
     }
 }
 
+/// Replica 2 responds to the probe before a change of voters and to nothing else, so promoting it ends the quorum.
+pub struct DiesWhenPromoted;
+
+#[async_trait]
+impl store::Peers for DiesWhenPromoted {
+    async fn call(&self, _: &store::Peer, request: store::PeerRequest) -> std::io::Result<store::PeerAnswer> {
+        if !matches!(request, store::PeerRequest::Survey(None)) {
+            return Err(std::io::ErrorKind::NotConnected.into());
+        }
+        Ok(store::PeerAnswer::Survey(store::raft::peers::ReplicaStatus {
+            raft_id: 2,
+            last: None,
+            term: 0,
+            applied: shoal_model::Revision(0),
+            recovery: Default::default(),
+            leads: false,
+            level: store::level::OWN,
+            applied_id: None,
+            voters: Default::default(),
+        }))
+    }
+}
+
 pub async fn clustered() -> (TestApi, Arc<Fake>) {
     let (api, fake) = (TestApi::start().await, Arc::new(Fake::default()));
     assert!(api.service.cluster.set(fake.clone()).is_ok());
@@ -123,6 +156,10 @@ async fn what_is_malformed_reaches_nobody() {
         ("GET", "/shoal/v1/nothing", "", 404),
         ("PUT", "/shoal/v1/members", "", 405),
         ("GET", "/shoal/v1/members/b/leave", "", 405),
+        ("GET", "/shoal/v1/members/b/drain", "", 405),
+        ("POST", "/shoal/v1/status", "", 405),
+        ("POST", "/shoal/v1/members/b/drain", r#"{"step": "delete"}"#, 400),
+        ("POST", "/shoal/v1/members/b/drain", r#"{"step": "evict", "dryRun": true}"#, 400),
         ("POST", "/shoal/v1/members/a%0ab/leave", "", 400),
         ("POST", "/shoal/v1/recover", r#"{"dry_run": true}"#, 400),
         ("POST", "/shoal/v1/recover?dryRun=true", "", 400),
@@ -184,7 +221,8 @@ fn members_are_listed_by_name_with_what_they_tell() {
     };
     let all = [member("b", Life::Suspect), member("a", Life::Alive)];
     let members = BTreeMap::from(all.map(|member| (member.node.clone(), member)));
-    let value = cluster_admin::members(&View { me: NodeId("a".into()), members, local_health: 1 });
+    let view = View { members, local_health: 1, ..View::alone(member("a", Life::Alive)) };
+    let value = cluster_admin::members(&view);
     assert_eq!((value["me"].as_str(), value["localHealth"].as_u64()), (Some("a"), Some(1)));
     assert_eq!((value["items"][0]["name"].as_str(), value["items"][1]["name"].as_str()), (Some("a"), Some("b")));
     let b = &value["items"][1];

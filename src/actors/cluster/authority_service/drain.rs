@@ -1,0 +1,102 @@
+//! The steps of a drain before a node is removed. They run on the leader, so a node without
+//! administrator credentials can drain itself. The client repeats them and enforces the timeout.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use k8s_openapi::api::core::v1::{Node, PersistentVolume};
+use serde_json::json;
+use tokio::time::sleep;
+
+use super::{AuthorityService, refused};
+use shoal_kube::object::Object;
+use shoal_kube::resource::id;
+use shoal_kube::status::{Reason, Status};
+use shoal_mesh::address::Rejection;
+use shoal_model::{NodeId, ObjectKey, Scope};
+use shoal_plan::Command;
+use shoal_plan::cluster::removal::{self, DrainProgress, DrainStep};
+
+/// Evictions that are in progress at a time.
+const MAX_CONCURRENT_EVICTIONS: usize = 16;
+/// Time for the evictions of one step; less than the caller waits. The next step does the rest.
+const EVICTION_TIME: Duration = Duration::from_secs(3);
+
+impl AuthorityService {
+    /// Takes one step of the drain of `node`.
+    pub(super) async fn drain(&self, node: &NodeId, step: DrainStep) -> Result<DrainProgress, Rejection> {
+        if step == DrainStep::Check {
+            self.check_removal(node).await?;
+        }
+        self.drain_step(node, step).await.map_err(refused)
+    }
+
+    async fn drain_step(&self, node: &NodeId, step: DrainStep) -> Result<DrainProgress, Status> {
+        self.see_everything().await?;
+        let key = ObjectKey::new(id::NODES, "", &node.0);
+        let object = self.cache.snapshot().get(&key).and_then(|object| object.view::<Node>().ok());
+        let mut progress = DrainProgress {
+            is_live: object.is_some() && self.view.borrow().reaches(node),
+            was_cordoned: object.is_some_and(|object| object.spec.as_ref().is_some_and(is_cordoned)),
+            revision: self.store.revision().0,
+            ..DrainProgress::default()
+        };
+        match step {
+            DrainStep::Check => progress.local_volumes = self.local_volumes(node)?,
+            DrainStep::Evict { since } if progress.is_live => {
+                if !progress.was_cordoned {
+                    self.set_unschedulable(key, Some(true)).await?;
+                    self.see_everything().await?;
+                    progress.revision = self.store.revision().0;
+                }
+                self.evict_pods(node, since.unwrap_or(progress.revision), &mut progress).await;
+            }
+            DrainStep::Uncordon if progress.was_cordoned => self.set_unschedulable(key, None).await?,
+            DrainStep::Evict { .. } | DrainStep::Uncordon => {}
+        }
+        Ok(progress)
+    }
+
+    async fn set_unschedulable(&self, key: ObjectKey, unschedulable: Option<bool>) -> Result<(), Status> {
+        let body = json!({ "spec": { "unschedulable": unschedulable } });
+        self.cluster_config.execute(Command::Patch { key, subresource: None, body }).await
+    }
+
+    /// Requests the evictions that are due among the pods created up to revision `since`.
+    async fn evict_pods(&self, node: &NodeId, since: u64, progress: &mut DrainProgress) {
+        let pods: Vec<_> = self.cache.snapshot().pods_on(&node.0).cloned().collect();
+        let existed = |pod: &Object| self.store.get(&pod.key).is_some_and(|record| record.created.0 <= since);
+        let pods: Vec<&Object> =
+            pods.iter().map(|pod| &**pod).filter(|pod| removal::is_drained(pod) && existed(pod)).collect();
+        progress.remaining = pods.iter().map(|pod| name(pod)).collect();
+        progress.bare = pods.iter().filter(|pod| removal::is_bare(pod)).map(|pod| name(pod)).collect();
+        let evictions: Vec<_> = removal::due_evictions(&pods).into_iter().map(|pod| self.evict(pod)).collect();
+        let refusals = futures::stream::iter(evictions).buffer_unordered(MAX_CONCURRENT_EVICTIONS);
+        let refusals: Vec<_> = refusals.take_until(sleep(EVICTION_TIME)).collect().await;
+        progress.blocked = refusals.into_iter().flatten().collect::<BTreeMap<_, _>>();
+    }
+
+    /// Returns the pod's name and the reason if the eviction is refused.
+    async fn evict(&self, pod: &Object) -> Option<(String, String)> {
+        let refusal = self.cluster_config.evict(&pod.key, pod.uid()).await.err()?;
+        let reason = refusal.causes.first().map_or(&refusal.message, |cause| &cause.message);
+        (refusal.reason != Reason::NotFound).then(|| (name(pod), reason.clone()))
+    }
+
+    fn local_volumes(&self, node: &NodeId) -> Result<Vec<String>, Status> {
+        let listed = self.store.list(&Scope::resource(id::PERSISTENT_VOLUMES, None), None, None, 0);
+        let records = listed.map_err(|error| Status::internal(error.to_string()))?.records;
+        let volumes =
+            records.iter().filter_map(|record| serde_json::from_slice::<PersistentVolume>(&record.value).ok());
+        Ok(volumes.filter_map(|volume| removal::bound_local_volume(&volume, &node.0)).collect())
+    }
+}
+
+fn is_cordoned(spec: &k8s_openapi::api::core::v1::NodeSpec) -> bool {
+    spec.unschedulable == Some(true)
+}
+
+fn name(pod: &Object) -> String {
+    format!("{}/{}", pod.key.namespace, pod.key.name)
+}

@@ -1,0 +1,132 @@
+//! Builds this node's status response. It takes a few seconds at most, with or without a quorum.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::Node;
+use serde::Deserialize;
+use tokio::time::timeout;
+
+use super::members::Members;
+use shoal_api::cluster_admin::{self, PodScope};
+use shoal_api::health::tasks;
+use shoal_kube::resource::id;
+use shoal_mesh::member::Life;
+use shoal_model::{NodeId, ObjectKey};
+use shoal_plan::Snapshot;
+use shoal_plan::cluster::restore;
+use shoal_plan::cluster::status::{
+    EventStoreSummary, NodeSummary, QuorumContact, QuorumReport, Standing, StatusReport,
+};
+use shoal_store::{LOST_AFTER, ReplicaSurvey};
+
+/// Pods that are decoded before other tasks get a turn.
+const PODS_PER_TURN: usize = 256;
+
+impl Members {
+    /// Probes the quorum and reports the state of the cluster as this node sees it.
+    pub(super) async fn status_report(&self, scope: PodScope) -> StatusReport {
+        let store = &self.quorum.store;
+        let barrier = async { matches!(timeout(LOST_AFTER, store.barrier()).await, Ok(Ok(_))) };
+        let (is_current, survey, mut quorum) = tokio::join!(barrier, store.survey(), self.quorum.report());
+        for replica in &mut quorum.replicas {
+            let responded = |id| survey.others.iter().any(|one| one.replica.raft_id == id && one.end.is_some());
+            replica.reachable = Some(replica.raft_id == store.raft_id() || responded(replica.raft_id));
+        }
+        // A slow or full disk can fail the barrier here while the cluster has its quorum.
+        let leader = confirmed_leader(&survey, &quorum.me);
+        let contact = if is_current || leader.is_some() { QuorumContact::Confirmed } else { self.loss(&quorum) };
+        // The leader may have been elected while the probes were running.
+        quorum.forget_leader();
+        quorum.leader = leader.or_else(|| store.leader());
+        for replica in quorum.replicas.iter_mut().filter(|one| quorum.leader.as_ref() == Some(&one.node)) {
+            replica.standing = Standing::Leader;
+        }
+        let snapshot = self.cache.snapshot();
+        let events = store.side_stats().into_iter().find(|side| side.resource == id::EVENTS);
+        let report = StatusReport {
+            contact,
+            removed: self.is_revoked(),
+            restoring: restore::in_progress(&snapshot),
+            api: self.server.clone(),
+            kubernetes_version: shoal_kube::VERSION.to_owned(),
+            nodes: nodes(&snapshot),
+            members: cluster_admin::count_members(&self.known_members()),
+            pods: pods(&snapshot, (scope == PodScope::ThisNode).then_some(&quorum.me)).await,
+            events: events.map(|side| EventStoreSummary {
+                objects: side.objects,
+                bytes: side.bytes,
+                orderer: side.orderer,
+            }),
+            without_effect: cluster_admin::objects_without_effect(store),
+            tasks: tasks::summaries(&self.world.tasks),
+            quorum,
+            ..StatusReport::default()
+        };
+        report.concluded()
+    }
+
+    /// The state of a quorum that has confirmed no leader.
+    fn loss(&self, quorum: &QuorumReport) -> QuorumContact {
+        let known = self.quorum.store.lost().map(|lost| lost.since.elapsed());
+        if known.is_none() && quorum.failure_tolerance().is_some() {
+            return QuorumContact::Unconfirmed;
+        }
+        let lasts = known.or_else(|| self.since_last_loss(quorum)).unwrap_or(LOST_AFTER);
+        QuorumContact::Lost { seconds: lasts.as_secs() }
+    }
+
+    /// The time since gossip last lost a voter. An idle worker has no other sign of the loss.
+    fn since_last_loss(&self, quorum: &QuorumReport) -> Option<Duration> {
+        let view = self.mesh.view().borrow().clone();
+        let down = quorum.voters_down().into_iter().filter_map(|node| view.members.get(&NodeId(node.into())));
+        down.filter(|member| member.life != Life::Alive).map(|member| view.age(member)).min()
+    }
+
+    /// Whether this node's certificate is revoked. The node is often cut off before it receives
+    /// the revocation; then only the rejected handshakes show it.
+    fn is_revoked(&self) -> bool {
+        self.live.revocations().refuse(self.mesh.me(), self.live.certificate().issued)
+            || self.mesh.links().counters().rejected_as_revoked.get() > 0
+    }
+}
+
+/// The node whose leadership a majority confirmed during the survey.
+fn confirmed_leader(survey: &ReplicaSurvey, me: &str) -> Option<String> {
+    let other = survey.others.iter().find(|one| one.end.as_ref().is_some_and(|status| status.leads));
+    other.map(|one| one.replica.node.clone()).or_else(|| survey.own.leads.then(|| me.to_owned()))
+}
+
+/// All nodes but those whose object cannot be decoded, which the report lists as unreadable.
+fn nodes(snapshot: &Snapshot) -> Vec<NodeSummary> {
+    let all =
+        snapshot.nodes().all().filter_map(|(name, entry)| match snapshot.get(&ObjectKey::new(id::NODES, "", name)) {
+            Some(object) => object.view::<Node>().ok().map(|node| NodeSummary::of(&node)),
+            None => Some(NodeSummary { name: name.to_string(), ready: entry.ready, ..NodeSummary::default() }),
+        });
+    all.collect()
+}
+
+/// Counts the pods of `node`, or of the cluster, by phase.
+async fn pods(snapshot: &Snapshot, node: Option<&String>) -> BTreeMap<String, usize> {
+    #[derive(Deserialize)]
+    struct Pod {
+        status: PodStatus,
+    }
+    #[derive(Deserialize)]
+    struct PodStatus {
+        phase: String,
+    }
+    let pods: Vec<_> = match node {
+        Some(node) => snapshot.pods_on(node).collect(),
+        None => snapshot.list(id::PODS, None).collect(),
+    };
+    let mut phases = BTreeMap::new();
+    for turn in pods.chunks(PODS_PER_TURN) {
+        for pod in turn.iter().filter_map(|pod| pod.decode::<Pod>().ok()) {
+            *phases.entry(pod.status.phase).or_default() += 1;
+        }
+        tokio::task::yield_now().await;
+    }
+    phases
+}

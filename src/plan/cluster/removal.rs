@@ -1,0 +1,256 @@
+//! Decisions about removing a node: whether the quorum survives it, and which pods to evict first.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::core::v1::PersistentVolume;
+use serde::{Deserialize, Serialize};
+
+use crate::storage::local;
+use shoal_kube::object::Object;
+
+/// The annotation of a kubelet's mirror pod, which cannot be evicted.
+const MIRROR: &str = "kubernetes.io/config.mirror";
+
+/// A replica of the store and whether it responds.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ReplicaLiveness {
+    /// The node's name.
+    pub node: String,
+    /// False for a standby.
+    pub votes: bool,
+    /// Whether the replica responds.
+    pub is_live: bool,
+}
+
+/// Why a node cannot be removed now. Nothing was changed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum RemovalRefusal {
+    /// No other node can vote.
+    #[error("{node} is the only voter, and no other node can vote in its place")]
+    OnlyVoter {
+        /// The node to remove.
+        node: String,
+    },
+    /// The remaining voters have no live majority.
+    #[error(
+        "removing {node} would leave no live majority of voters (down: {names}). Nothing was changed. \
+         Start the nodes that are down, or remove them first: `shoal leave {first}`",
+        names = down.join(", "),
+        first = down.first().map_or("NODE", String::as_str),
+    )]
+    NoLiveMajority {
+        /// The node to remove.
+        node: String,
+        /// The other replicas that do not respond, voters first.
+        down: Vec<String>,
+    },
+    /// The cluster cannot commit any change.
+    #[error(
+        "cannot remove {node}: the cluster has no quorum (down: {}). Nothing was changed. \
+         Start the voters that are down; if they are lost for good, run `shoal recover`",
+        down.join(", ")
+    )]
+    NoQuorum {
+        /// The node to remove.
+        node: String,
+        /// The voters that do not respond.
+        down: Vec<String>,
+    },
+}
+
+/// One request of a drain. The client repeats `Evict` until no pod remains.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "step", rename_all = "camelCase", deny_unknown_fields)]
+pub enum DrainStep {
+    /// Checks the quorum and changes nothing.
+    #[default]
+    Check,
+    /// Cordons the node and requests the evictions that are due.
+    Evict {
+        /// [`DrainProgress::revision`] of the first `Evict`. Pods created later are left alone:
+        /// they ignore the cordon, and their controller would replace them on this node forever.
+        #[serde(default)]
+        since: Option<u64>,
+    },
+    /// Makes the node schedulable again after a drain that failed.
+    Uncordon,
+}
+
+/// The state of a node after a [`DrainStep`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct DrainProgress {
+    /// False if the node is dead or has no Node object. Such a node is not drained.
+    pub is_live: bool,
+    /// Whether the node was unschedulable before this step.
+    pub was_cordoned: bool,
+    /// The store's revision at this step.
+    pub revision: u64,
+    /// The pods to be drained that are still on the node, as `namespace/name`.
+    pub remaining: Vec<String>,
+    /// Those of the remaining pods that no controller recreates.
+    pub bare: Vec<String>,
+    /// Why the eviction of a pod was refused, by pod.
+    pub blocked: BTreeMap<String, String>,
+    /// Bound PersistentVolumes whose only copy is on the node, with their claims.
+    pub local_volumes: Vec<String>,
+}
+
+/// Checks that the cluster has a live majority of voters before and after `node` is removed.
+/// A live standby counts in place of the removed voter.
+pub fn check(node: &str, replicas: &[ReplicaLiveness]) -> Result<(), RemovalRefusal> {
+    let (voters, standbys): (Vec<_>, Vec<_>) = replicas.iter().partition(|replica| replica.votes);
+    let node = node.to_owned();
+    if !has_live_majority(&voters) {
+        return Err(RemovalRefusal::NoQuorum { node, down: down(&voters) });
+    }
+    let mut remaining: Vec<_> = voters.iter().copied().filter(|voter| voter.node != node).collect();
+    if remaining.len() == voters.len() {
+        return Ok(());
+    }
+    remaining.extend(standbys.iter().copied().find(|standby| standby.is_live));
+    if has_live_majority(&remaining) {
+        return Ok(());
+    }
+    match [down(&remaining), down(&standbys)].concat() {
+        down if down.is_empty() || remaining.is_empty() => Err(RemovalRefusal::OnlyVoter { node }),
+        down => Err(RemovalRefusal::NoLiveMajority { node, down }),
+    }
+}
+
+/// Whether a drain evicts this pod and waits for it to end.
+pub fn is_drained(pod: &Object) -> bool {
+    let is_mirror = pod.meta.annotations.as_ref().is_some_and(|all| all.contains_key(MIRROR));
+    pod.is_readable() && !pod.is_ended_pod() && !is_mirror && controller_kind(pod) != Some("DaemonSet")
+}
+
+/// Whether no controller recreates this pod.
+pub fn is_bare(pod: &Object) -> bool {
+    controller_kind(pod).is_none()
+}
+
+/// The pods to evict now, of those that are [drained](is_drained). Bare pods come last: their
+/// eviction cannot be undone, so it waits until no other pod can make the drain fail.
+pub fn due_evictions<'a>(remaining: &[&'a Object]) -> Vec<&'a Object> {
+    let only_bare = remaining.iter().all(|pod| is_bare(pod));
+    let due = remaining.iter().filter(|pod| !pod.is_terminating() && (only_bare || !is_bare(pod)));
+    due.copied().collect()
+}
+
+/// Describes `volume` if it is bound and its data is on `node` only.
+pub fn bound_local_volume(volume: &PersistentVolume, node: &str) -> Option<String> {
+    let spec = volume.spec.as_ref()?;
+    let terms = spec.node_affinity.iter().filter_map(|affinity| affinity.required.as_ref());
+    let terms = terms.flat_map(|required| &required.node_selector_terms);
+    let requirements = terms.flat_map(|term| term.match_expressions.iter().chain(&term.match_fields).flatten());
+    let mut allowed = requirements.filter(|one| one.operator == "In").flat_map(|one| one.values.iter().flatten());
+    let is_on_a_disk = spec.local.is_some() || spec.host_path.is_some();
+    let is_here = local::home(spec) == Some(node) || (is_on_a_disk && allowed.any(|value| value == node));
+    let is_bound = volume.status.as_ref()?.phase.as_deref() == Some("Bound");
+    let claim = spec.claim_ref.as_ref().filter(|_| is_here && is_bound)?;
+    Some(format!("{} (claim {}/{})", volume.metadata.name.as_ref()?, claim.namespace.as_ref()?, claim.name.as_ref()?))
+}
+
+fn controller_kind(pod: &Object) -> Option<&str> {
+    let mut owners = pod.meta.owner_references.iter().flatten();
+    owners.find(|owner| owner.controller == Some(true)).map(|owner| owner.kind.as_str())
+}
+
+fn has_live_majority(voters: &[&ReplicaLiveness]) -> bool {
+    voters.iter().filter(|voter| voter.is_live).count() > voters.len() / 2
+}
+
+fn down(replicas: &[&ReplicaLiveness]) -> Vec<String> {
+    replicas.iter().filter(|replica| !replica.is_live).map(|replica| replica.node.clone()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use shoal_kube::resource::id;
+    use shoal_model::{ObjectKey, Revision};
+
+    /// Names are separated by spaces; `!` marks a replica that is down.
+    fn replicas(voters: &str, standbys: &str) -> Vec<ReplicaLiveness> {
+        let all = [(voters, true), (standbys, false)].into_iter().flat_map(|(names, votes)| {
+            let replica =
+                move |name: &str| ReplicaLiveness { node: name.replace('!', ""), votes, is_live: !name.contains('!') };
+            names.split_whitespace().map(replica)
+        });
+        all.collect()
+    }
+
+    #[test]
+    fn a_removal_needs_a_live_majority_before_and_after() {
+        for (voters, standbys, node, refusal) in [
+            ("a b c", "", "b", ""),
+            ("a b !c", "", "c", ""),
+            ("a b !c", "", "worker", ""),
+            ("a b !c", "d", "b", ""),
+            ("a b !c", "d", "d", ""),
+            ("a b c d !e", "", "b", ""),
+            ("a", "b", "a", ""),
+            ("a b !c", "", "b", "(down: c). Nothing was changed"),
+            ("a b !c", "!d", "a", "(down: c, d)"),
+            ("a b c !d !e", "", "b", "`shoal leave d`"),
+            ("a !b !c", "", "c", "no quorum (down: b, c)"),
+            ("a", "", "a", "only voter"),
+            ("a", "!b", "a", "only voter"),
+        ] {
+            let found = check(node, &replicas(voters, standbys)).err().map(|why| why.to_string()).unwrap_or_default();
+            let case = format!("{node} of {voters} and {standbys}: {found}");
+            assert!(found.contains(refusal) && found.is_empty() == refusal.is_empty(), "{case}");
+        }
+    }
+
+    fn pod(name: &str, controller: Option<&str>, change: impl FnOnce(&mut Value)) -> Object {
+        let owner =
+            |kind| json!({ "apiVersion": "apps/v1", "kind": kind, "name": "o", "uid": "u", "controller": true });
+        let owners: Vec<Value> = controller.map(owner).into_iter().collect();
+        let metadata = json!({ "name": name, "namespace": "default", "ownerReferences": owners });
+        let mut body = json!({ "apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": { "containers": [] } });
+        change(&mut body);
+        Object::read(ObjectKey::new(id::PODS, "default", name), Revision(1), body.to_string().into())
+    }
+
+    #[test]
+    fn daemon_set_mirror_and_ended_pods_are_not_drained() {
+        assert!(is_drained(&pod("web", Some("ReplicaSet"), |_| {})) && is_drained(&pod("bare", None, |_| {})));
+        assert!(!is_drained(&pod("daemon", Some("DaemonSet"), |_| {})));
+        assert!(!is_drained(&pod("mirror", None, |pod| pod["metadata"]["annotations"] = json!({ MIRROR: "x" }))));
+        assert!(!is_drained(&pod("done", Some("Job"), |pod| pod["status"] = json!({ "phase": "Succeeded" }))));
+    }
+
+    #[test]
+    fn bare_pods_are_evicted_after_all_others_have_ended() {
+        let (web, bare) = (pod("web", Some("ReplicaSet"), |_| {}), pod("bare", None, |_| {}));
+        let ending = pod("db", Some("StatefulSet"), |pod| {
+            pod["metadata"]["deletionTimestamp"] = "2026-11-20T00:00:00Z".into();
+        });
+        let due = |pods: &[&Object]| Vec::from_iter(due_evictions(pods).iter().map(|pod| pod.key.name.to_string()));
+        assert_eq!(due(&[&bare, &web, &ending]), ["web"]);
+        assert!(due(&[&bare, &ending]).is_empty());
+        assert_eq!(due(&[&bare]), ["bare"]);
+    }
+
+    #[test]
+    fn bound_volumes_on_the_disk_of_the_node_are_named() {
+        let on_a = json!({ "key": "kubernetes.io/hostname", "operator": "In", "values": ["a"] });
+        let affinity = json!({ "required": { "nodeSelectorTerms": [{ "matchExpressions": [on_a] }] } });
+        let csi = |driver| json!({ "driver": driver, "volumeHandle": "h", "volumeAttributes": { "node": "a" } });
+        for (mut spec, phase, node, is_named) in [
+            (json!({ "csi": csi(local::PROVISIONER) }), "Bound", "a", true),
+            (json!({ "csi": csi(local::PROVISIONER) }), "Bound", "b", false),
+            (json!({ "csi": csi(local::PROVISIONER) }), "Released", "a", false),
+            (json!({ "csi": csi("other") }), "Bound", "a", false),
+            (json!({ "local": { "path": "/d" }, "nodeAffinity": affinity }), "Bound", "a", true),
+        ] {
+            spec["claimRef"] = json!({ "namespace": "default", "name": "data" });
+            let body = json!({ "metadata": { "name": "pv" }, "spec": spec, "status": { "phase": phase } });
+            let found = bound_local_volume(&serde_json::from_value(body).unwrap(), node);
+            assert_eq!(found.as_deref(), is_named.then_some("pv (claim default/data)"), "{spec} {phase} {node}");
+        }
+    }
+}

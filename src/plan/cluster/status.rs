@@ -1,0 +1,290 @@
+//! The status response of a node, shared by the API, the local socket and `shoal status`.
+//!
+//! Every field has a default, so a client can read the response of an older or a newer release.
+//! `verdict` derives the cluster's health from it.
+
+mod verdict;
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::core::v1::Node;
+use serde::{Deserialize, Serialize};
+
+pub use verdict::{ClusterHealth, HealthVerdict, verdict};
+
+/// The response of `/shoal/v1/status`: the fields of `/shoal/v1/quorum`, and more.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct StatusReport {
+    /// The result of [`verdict`] for this report.
+    pub verdict: HealthVerdict,
+    /// The quorum and the control actors.
+    #[serde(flatten)]
+    pub quorum: QuorumReport,
+    /// Whether the quorum responded.
+    pub contact: QuorumContact,
+    /// Whether the responding node was removed from the cluster.
+    pub removed: bool,
+    /// Whether a restore has started and not finished.
+    pub restoring: bool,
+    /// The URL of the responding node's API.
+    pub api: String,
+    /// The Kubernetes version that the API serves.
+    pub kubernetes_version: String,
+    /// All nodes, by name.
+    pub nodes: Vec<NodeSummary>,
+    /// The number of gossip members by state: `alive`, `suspect`, `dead`, `left`.
+    pub members: BTreeMap<String, usize>,
+    /// The number of pods by phase. Through the local socket: only those of the responding node.
+    pub pods: BTreeMap<String, usize>,
+    /// The event store, if the responding node has one.
+    pub events: Option<EventStoreSummary>,
+    /// The number of stored objects that have no effect, by resource.
+    pub without_effect: BTreeMap<String, usize>,
+    /// The supervised tasks of the responding node.
+    pub tasks: Vec<TaskSummary>,
+}
+
+/// The response of `/shoal/v1/quorum`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct QuorumReport {
+    /// The responding node.
+    pub me: String,
+    /// The Raft term.
+    pub term: u64,
+    /// The newest revision that the responding node has applied.
+    pub revision: u64,
+    /// The leader; `None` without a quorum.
+    pub leader: Option<String>,
+    /// Whether the Raft configuration is joint.
+    pub changing_voters: bool,
+    /// The feature levels.
+    pub feature_level: FeatureLevels,
+    /// Voters and standbys.
+    pub replicas: Vec<ReplicaSummary>,
+    /// The number of workers.
+    pub workers: usize,
+    /// Set if the responding node is a worker.
+    pub worker: Option<WorkerSummary>,
+    /// When the key that encrypts Secrets on this node's disk was generated.
+    pub store_key_made: Option<String>,
+    /// The `backup.recipients` setting.
+    pub backup_recipients: Vec<String>,
+    /// The responding node's disk.
+    pub disk: DiskSummary,
+    /// The control actors.
+    pub actors: Vec<ActorSummary>,
+    /// Objects that the responding node cannot decode.
+    pub unreadable: UnreadableObjects,
+    /// Store and clock alarms.
+    pub alarms: Vec<String>,
+}
+
+/// The result of probing the quorum.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "state", rename_all = "camelCase")]
+pub enum QuorumContact {
+    /// A majority of the voters confirmed the leader.
+    Confirmed,
+    /// A majority of the voters responds, but it confirmed no leader in time.
+    #[default]
+    Unconfirmed,
+    /// The quorum is lost.
+    Lost {
+        /// For how long, as far as the responding node knows.
+        seconds: u64,
+    },
+}
+
+/// The feature level of the cluster and of the responding node's release.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct FeatureLevels {
+    pub cluster: u32,
+    pub release: u32,
+}
+
+/// A voter or a standby.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct ReplicaSummary {
+    pub node: String,
+    pub raft_id: u64,
+    pub standing: Standing,
+    /// The last log entry that the replica is known to hold. Only the leader knows it.
+    pub matched: Option<u64>,
+    /// The number of log entries that the replica lacks. Only the leader knows it.
+    pub lag: Option<u64>,
+    /// Whether the replica responded to a probe; `None` if it was not probed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reachable: Option<bool>,
+}
+
+/// A replica's role in Raft.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Standing {
+    Leader,
+    Voter,
+    #[default]
+    Learner,
+}
+
+/// The state of a worker.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct WorkerSummary {
+    /// The replica that sends the worker its objects.
+    pub follows: Option<String>,
+}
+
+/// The disk that holds the Raft log.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct DiskSummary {
+    /// The 99th percentile of recent fsync latencies; zero without a recent fsync.
+    pub sync_p99_micros: u64,
+    pub full: bool,
+}
+
+/// A control actor.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct ActorSummary {
+    pub name: String,
+    pub node: String,
+    pub epoch: u64,
+    /// `running` or `starting`.
+    pub state: String,
+    /// Consecutive failures; `None` if the actor's node did not respond.
+    pub failures: Option<u32>,
+    /// Keys in its work queue.
+    pub queue: Option<usize>,
+    pub last_action: Option<LastAction>,
+}
+
+/// The last action of a control actor.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LastAction {
+    /// RFC 3339.
+    pub at: String,
+    pub what: String,
+}
+
+/// Objects that cannot be decoded: their number and the first few.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct UnreadableObjects {
+    pub count: usize,
+    pub objects: Vec<UnreadableObject>,
+}
+
+/// An object that cannot be decoded.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct UnreadableObject {
+    pub object: String,
+    pub revision: u64,
+    pub why: Option<String>,
+}
+
+/// A node. A worker knows only the name and readiness of other nodes.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct NodeSummary {
+    pub name: String,
+    pub ready: bool,
+    /// The reason and message of the `Ready` condition, if the node is not ready.
+    pub why_not_ready: Option<String>,
+    /// The pressure conditions that are true, such as `DiskPressure`.
+    pub pressure: Vec<String>,
+    pub runtime: String,
+    pub kernel: String,
+}
+
+/// The store of Events.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct EventStoreSummary {
+    pub objects: usize,
+    pub bytes: u64,
+    /// The node that orders writes.
+    pub orderer: Option<String>,
+}
+
+/// A supervised task.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct TaskSummary {
+    pub name: String,
+    /// Whether the task is running.
+    pub up: bool,
+    /// Whether the task is down or fails repeatedly.
+    pub failing: bool,
+    pub restarts: u64,
+    pub last_failure: Option<String>,
+}
+
+impl StatusReport {
+    /// Completes a report: names no leader unless the quorum confirmed it, and sets the verdict.
+    #[must_use]
+    pub fn concluded(mut self) -> Self {
+        if self.contact != QuorumContact::Confirmed {
+            self.quorum.forget_leader();
+        }
+        self.verdict = verdict(&self);
+        self
+    }
+}
+
+impl QuorumReport {
+    /// Removes the last known leader, which Raft remembers after the quorum is lost.
+    pub fn forget_leader(&mut self) {
+        self.leader = None;
+        for replica in self.replicas.iter_mut().filter(|replica| replica.standing == Standing::Leader) {
+            replica.standing = Standing::Voter;
+        }
+    }
+
+    /// The voters, the leader included.
+    pub fn voters(&self) -> impl Iterator<Item = &ReplicaSummary> {
+        self.replicas.iter().filter(|replica| replica.standing != Standing::Learner)
+    }
+
+    /// The names of the voters that did not respond.
+    pub fn voters_down(&self) -> Vec<&str> {
+        self.voters().filter(|voter| voter.reachable == Some(false)).map(|voter| voter.node.as_str()).collect()
+    }
+
+    /// How many more voters may fail; `None` if no majority responds.
+    pub fn failure_tolerance(&self) -> Option<usize> {
+        let voters = self.voters().count();
+        (voters - self.voters_down().len()).checked_sub(voters / 2 + 1)
+    }
+}
+
+impl NodeSummary {
+    /// Summarizes a Node object.
+    pub fn of(node: &Node) -> Self {
+        let conditions = || node.status.iter().flat_map(|status| status.conditions.iter().flatten());
+        let not_ready = conditions().find(|condition| condition.type_ == "Ready" && condition.status != "True");
+        let pressure = conditions().filter(|one| one.type_.ends_with("Pressure") && one.status == "True");
+        let info = node.status.as_ref().and_then(|status| status.node_info.as_ref());
+        Self {
+            name: node.metadata.name.clone().unwrap_or_default(),
+            ready: crate::readiness::is_node_ready(node),
+            why_not_ready: not_ready.map(|condition| {
+                let [reason, message] = [&condition.reason, &condition.message].map(|text| text.as_deref());
+                format!("{}: {}", reason.unwrap_or_default(), message.unwrap_or_default())
+            }),
+            pressure: pressure.map(|condition| condition.type_.clone()).collect(),
+            runtime: info.map(|info| info.container_runtime_version.clone()).unwrap_or_default(),
+            kernel: info.map(|info| info.kernel_version.clone()).unwrap_or_default(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;
