@@ -1,40 +1,46 @@
 //! What gossip says of nodes' lives: told to planners at once, and declared where this node leads and a node has been
 //! silent for long enough.
+//!
+//! `probes` probes suspected nodes, `leader` declares them, and `standing` is the mesh protocol.
+
+mod leader;
+mod probes;
+pub mod standing;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use k8s_openapi::api::core::v1::Node;
 use ractor::ActorProcessingErr;
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep};
 
-use super::executor::Executor;
 use super::service::Service as Task;
 use super::supervisor::Child;
+use leader::Leadership;
+use probes::{ProbeReport, Probes};
+use shoal_api::registry::Registry;
 use shoal_kube::resource::id;
-use shoal_kube::status::Status;
+use shoal_mesh::handle::Mesh;
 use shoal_mesh::member::{Life, SharedView, View};
-use shoal_model::NodeId;
-use shoal_plan::Command;
+use shoal_model::{NodeId, ObjectKey};
+use shoal_plan::Snapshot;
+use shoal_plan::cluster::fencing;
 use shoal_plan::cluster::liveness::doubts::{Doubts, GossipReport};
-use shoal_plan::cluster::liveness::{self, GossipState};
+use shoal_plan::cluster::liveness::quorum_outage::QuorumOutage;
 use shoal_store::Store;
 use shoal_view::ObjectCache;
 use shoal_world::World;
 
 /// What the log says of each declaration.
 pub const DECLARING: &str = "declaring a node dead";
-/// Name that the writes are made under.
-const IDENTITY: &str = "system:controller:node-lifecycle";
 /// How often is looked, beside every change of the members.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// The same on a worker to which nobody is silent: it cannot come to lead.
 const LOOK_RARELY: Duration = Duration::from_secs(30);
 /// How often while somebody is silent.
 const LOOK_CLOSELY: Duration = Duration::from_millis(100);
-/// Bound on one declaration; one that has not ended by then is made again.
-const DECLARE_WITHIN: Duration = Duration::from_secs(1);
 
 /// What declaring takes.
 #[derive(Clone)]
@@ -46,7 +52,9 @@ pub struct Liveness {
     /// Node objects.
     pub cache: Arc<ObjectCache>,
     /// Writes.
-    pub executor: Arc<dyn Executor>,
+    pub executor: Arc<Registry>,
+    /// Probes the node process of a suspected node.
+    pub mesh: Mesh,
     /// Time.
     pub world: World,
     /// How long a node is silent before its death is decided on.
@@ -62,10 +70,14 @@ struct Memory {
     began: Instant,
     /// The others that gossip does not hold for alive.
     silent: Vec<NodeId>,
+    /// All suspected nodes, and the nodes whose `Ready` condition is `Unknown`.
+    silence: Doubts,
+    /// The suspected nodes that lose their traffic.
     doubts: Doubts,
     told: BTreeSet<String>,
-    /// Since when this node leads: what others answered before is not known here.
-    leads_since: Option<Instant>,
+    probes: Probes,
+    outage: QuorumOutage,
+    leadership: Option<Leadership>,
     /// Who was decided to be dead, and may not be written down.
     marked_dead: BTreeSet<String>,
 }
@@ -80,12 +92,16 @@ impl Liveness {
     }
 
     async fn run(mut self) -> Result<(), ActorProcessingErr> {
+        let began = Instant::now();
         let mut memory = Memory {
-            began: Instant::now(),
+            began,
             silent: Vec::new(),
+            silence: Doubts::default(),
             doubts: Doubts::default(),
             told: BTreeSet::new(),
-            leads_since: None,
+            probes: Probes::new(began),
+            outage: QuorumOutage::default(),
+            leadership: None,
             // Where this child was started anew, the declaration of one may still be under way.
             marked_dead: self.store.contacts().marked_dead(),
         };
@@ -97,127 +113,93 @@ impl Liveness {
                 memory.silent = silent.map(|one| one.node.clone()).collect();
             }
             if self.cache.is_filled() {
-                self.look(&mut memory);
-                if let Err(status) = self.judge(&view, &mut memory).await {
-                    tracing::warn!(error = status.message, "a dead node could not be declared; trying again");
-                }
+                self.step(&view, &mut memory).await;
             }
-            let calm = memory.doubts.is_calm() && memory.marked_dead.is_empty();
-            let wait = match calm {
+            let calm = memory.silence.is_calm() && memory.doubts.is_calm() && memory.probes.is_idle();
+            let wait = match calm && memory.marked_dead.is_empty() {
                 true if self.store.is_worker() && memory.silent.is_empty() => LOOK_RARELY,
                 true => LOOK_EVERY,
                 false => LOOK_CLOSELY,
             };
-            if let Ok(Err(_)) = timeout(wait, self.view.changed()).await {
-                return Err("the mesh has ended".into());
+            tokio::select! {
+                biased;
+                changed = self.view.changed() => changed.map_err(|_| "the mesh has ended")?,
+                report = memory.probes.next() => memory.record(report?),
+                () = sleep(wait) => {}
+            }
+            while let Some(report) = memory.probes.try_next() {
+                memory.record(report?);
             }
         }
     }
 
-    /// Takes in what gossip says, and tells planners what of it they should know.
-    fn look(&self, memory: &mut Memory) {
-        let nodes = Arc::clone(self.cache.snapshot().nodes());
-        let silent = memory.silent.iter().map(|node| &node.0).filter(|name| nodes.get(name).is_some());
-        let mut reports: BTreeMap<String, GossipReport> =
-            silent.map(|name| (name.to_string(), GossipReport { doubted: true, declared: false })).collect();
-        for name in nodes.declared() {
-            reports.entry(name.to_string()).or_insert(GossipReport { doubted: false, declared: true }).declared = true;
+    async fn step(&self, view: &View, memory: &mut Memory) {
+        self.cache.observe_level(self.store.level());
+        self.observe_leadership(memory);
+        let mut suspects = self.look(memory);
+        let overdue = self.overdue_nodes(view, memory);
+        // An overdue node is not among the suspects if gossip has never heard of it.
+        suspects.extend(overdue.iter().map(|node| node.key.name.to_string()));
+        memory.probes.run(self, &suspects, memory.leadership.map(|leadership| leadership.term));
+        if let Err(status) = self.declare_all(&overdue, memory).await {
+            tracing::warn!(error = status.message, "a dead node could not be declared; trying again");
         }
-        let now = memory.began.elapsed();
-        memory.doubts.look_among(nodes.count(), &reports, now);
-        self.cache.declared_for(memory.doubts.declared_for(now));
+    }
+
+    /// Publishes the state of gossip and of the probes to planners. Returns the suspected nodes that are not dead.
+    fn look(&self, memory: &mut Memory) -> BTreeSet<String> {
+        let snapshot = self.cache.snapshot();
+        let (nodes, now) = (snapshot.nodes(), memory.began.elapsed());
+        let silent = memory.silent.iter().map(|node| &node.0).filter(|name| nodes.get(name).is_some());
+        let silent: BTreeSet<String> = silent.map(ToString::to_string).collect();
+        let dead: BTreeSet<String> = nodes.declared().map(ToString::to_string).collect();
+        let unknown = dead.iter().cloned().chain(self.nodes_in_grace(&snapshot)).collect();
+        memory.silence.look_among(nodes.count(), &reports(&silent, &unknown), now);
+        self.cache.declared_for(memory.silence.declared_for(now));
+
+        let has_grace = !self.cache.failure_policy().restart_grace.is_zero();
+        let keeps_traffic = |name: &String| {
+            has_grace && !dead.contains(name) && memory.probes.edge(name, Duration::MAX).keeps_traffic()
+        };
+        let withdrawn = silent.iter().filter(|name| !keeps_traffic(name)).cloned().collect();
+        memory.doubts.look_among(nodes.count(), &reports(&withdrawn, &dead), now);
         let shown = memory.doubts.shown();
         if shown != memory.told {
             tracing::info!(suspected = ?shown, "pods of suspected nodes get no new connections");
             self.cache.doubt(shown.clone());
             memory.told = shown;
         }
+        let suspects = &silent - &dead;
+        self.cache.set_silent_nodes(silent);
+        suspects
     }
 
-    async fn judge(&self, view: &View, memory: &mut Memory) -> Result<(), Status> {
-        if !self.store.leads() {
-            memory.leads_since = None;
-            if !std::mem::take(&mut memory.marked_dead).is_empty() {
-                self.store.contacts().clear_all_dead();
-            }
-            return Ok(());
+    /// A worker has no Node objects of other nodes, and runs no controller that needs them.
+    fn nodes_in_grace(&self, snapshot: &Snapshot) -> Vec<String> {
+        if self.store.is_worker() {
+            return Vec::new();
         }
-        let mut nodes: BTreeSet<String> = self.store.members().into_iter().map(|member| member.node).collect();
-        nodes.extend(self.cache.snapshot().list(id::NODES, None).map(|node| node.key.name.to_string()));
-        // A worker may ask before its Node is in the cache.
-        nodes.extend(view.reachable().map(|member| member.node.to_string()));
-        self.store.contacts().retain(&nodes);
-        let led = memory.leads_since.get_or_insert_with(Instant::now).elapsed();
-        let seen = |name: &str| self.seen(name, view, memory, led);
-        let now = self.world.clock.now();
-        let (commands, at) = {
-            let snapshot = self.cache.snapshot();
-            (liveness::declare(&snapshot, seen, self.decide_after, now), snapshot.revision())
-        };
-        // The next look goes on without it.
-        let commands = commands.inspect_err(|fault| _ = self.cache.quarantine(fault, at));
-        let commands = commands.map_err(|fault| Status::internal(fault.to_string()))?;
-        self.clear_declared(&commands, memory);
-        for command in commands {
-            self.declare(command, memory).await?;
-        }
-        Ok(())
+        let unready = snapshot.nodes().all().filter(|(_, entry)| !entry.ready && !entry.declared);
+        let objects = unready.filter_map(|(name, _)| snapshot.get(&ObjectKey::new(id::NODES, "", name)));
+        let in_grace = objects.filter(|node| node.view::<Node>().is_ok_and(|node| fencing::is_in_restart_grace(&node)));
+        in_grace.map(|node| node.key.name.to_string()).collect()
     }
 
-    /// What this node knows of `name` after it has led for `led`. Whoever it answered lately is not silent, whatever
-    /// gossip says.
-    fn seen(&self, name: &str, view: &View, memory: &Memory, led: Duration) -> GossipState {
-        let unanswered = self.store.contacts().asked(name).map_or(Duration::MAX, |at| at.elapsed()).min(led);
-        match memory.doubts.silent_since(name) {
-            _ if memory.marked_dead.contains(name) => GossipState::MarkedDead,
-            Some(since) => {
-                let silent = memory.began.elapsed().saturating_sub(since) + self.before_doubt(name, view);
-                GossipState::Silent(silent.min(unanswered))
-            }
-            None if *view.me.0 == *name || view.members.contains_key(&NodeId(name.into())) => GossipState::Alive,
-            None => GossipState::Unknown(unanswered),
+    /// Shorter than `decide_after`, so that the probes do not delay a declaration.
+    fn probe_timeout(&self) -> Duration {
+        (self.decide_after * 2 / 3).min(probes::MAX_TIMEOUT)
+    }
+}
+
+impl Memory {
+    fn record(&mut self, report: ProbeReport) {
+        if let Some(quorum_at) = self.probes.record(report) {
+            self.outage.record_leading(quorum_at.duration_since(self.began));
         }
     }
+}
 
-    /// How long it was silent before the first doubt, where gossip does not expect an answer any more.
-    fn before_doubt(&self, name: &str, view: &View) -> Duration {
-        let life = view.members.get(&NodeId(name.into())).map(|member| member.life);
-        if life == Some(Life::Dead) { self.doubted_after } else { Duration::ZERO }
-    }
-
-    /// Whoever is marked dead and needs no declaration any more is declared already, or removed.
-    fn clear_declared(&self, commands: &[Command], memory: &mut Memory) {
-        let open =
-            |name: &String| commands.iter().any(|one| matches!(one, Command::Apply { key, .. } if *key.name == **name));
-        let (open, done) = std::mem::take(&mut memory.marked_dead).into_iter().partition(open);
-        memory.marked_dead = open;
-        done.iter().for_each(|name| self.store.contacts().clear_dead(name));
-    }
-
-    /// Writes a declaration down. From the decision to its end the node gets no answer from the leader: so whichever it
-    /// gets comes before the one and was counted, or after the other and shows it.
-    async fn declare(&self, command: Command, memory: &mut Memory) -> Result<(), Status> {
-        let Command::Apply { key, .. } = &command else { return Ok(()) };
-        let name = key.name.to_string();
-        let patience = {
-            let snapshot = self.cache.snapshot();
-            snapshot.get(key).map_or(self.decide_after, |node| liveness::patience(node, self.decide_after))
-        };
-        if !self.store.contacts().mark_dead(&name, patience, Instant::now()) {
-            return Ok(());
-        }
-        memory.marked_dead.insert(name.clone());
-        tracing::warn!(node = name, "{DECLARING}");
-        let written = timeout(DECLARE_WITHIN, self.executor.execute(IDENTITY, 0, command)).await;
-        match written {
-            Ok(Ok(_)) => {}
-            Ok(Err(status)) if status.code == 404 => {}
-            Ok(Err(status)) => return Err(status),
-            Err(_) => return Err(Status::internal("no end of the write within a second")),
-        }
-        memory.doubts.declared(&name, memory.began.elapsed());
-        memory.marked_dead.remove(&name);
-        self.store.contacts().clear_dead(&name);
-        Ok(())
-    }
+fn reports(doubted: &BTreeSet<String>, declared: &BTreeSet<String>) -> BTreeMap<String, GossipReport> {
+    let report = |name: &String| GossipReport { doubted: doubted.contains(name), declared: declared.contains(name) };
+    doubted.union(declared).map(|name| (name.clone(), report(name))).collect()
 }

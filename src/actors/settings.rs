@@ -10,6 +10,7 @@ use shoal_mesh::links::LinkSettings;
 use shoal_mesh::membership::MembershipSettings;
 use shoal_model::{Cidr, IpFamily, IpRanges};
 use shoal_plan::cluster::cloud::CloudProvider;
+use shoal_plan::cluster::failure_policy::FailurePolicy;
 use shoal_plan::cluster::quorum::QuorumPolicy;
 
 /// Everything a node must be told.
@@ -37,6 +38,8 @@ pub struct NodeSettings {
     pub network: NetworkSettings,
     /// Requests from outside.
     pub ingress: IngressSettings,
+    /// The `log` settings, for the edge process.
+    pub edge_log: crate::edge_process::LogOptions,
     /// Who else there is, and what they are told.
     pub mesh: MeshSettings,
     /// The quorum, the control actors, and what follows a node's death.
@@ -233,15 +236,29 @@ pub struct ControlSettings {
     pub eligible: bool,
     /// How long a voter is dead before another node votes instead.
     pub replace_after: Duration,
+    /// How long a standby is absent before a worker replaces it. Equals `replace_after` if that is set explicitly.
+    pub replace_standby_after: Duration,
     /// Within which a node that has died is declared dead. Must be the same on every node: see `plan::fencing`.
     pub declare_after: Duration,
-    /// How long pods that say nothing themselves stay on a node that is not ready or not reachable.
+    /// Default toleration of fenced pods and of stateless ReplicaSet and ReplicationController pods.
     pub default_toleration: Duration,
+    /// Default toleration of all other pods.
+    pub eviction_toleration: Duration,
+    /// How long a node whose edge process responds may be without its node process.
+    pub restart_grace: Duration,
+    /// Whether StatefulSet pods and pods with an attached single-node volume are fenced.
+    pub fence_stateful_pods: bool,
     /// A leader whose syncs take longer than this (99 of 100) hands over.
     pub slow_disk: Duration,
 }
 
 impl ControlSettings {
+    /// The settings of the failure policy.
+    pub fn failure_policy(&self) -> FailurePolicy {
+        let Self { default_toleration, eviction_toleration, restart_grace, fence_stateful_pods, .. } = *self;
+        FailurePolicy { default_toleration, eviction_toleration, restart_grace, fence_stateful_pods }
+    }
+
     /// What they say of the voters.
     pub fn quorum(&self) -> QuorumPolicy {
         QuorumPolicy { voters_max: usize::from(self.voters_max), replace_after: self.replace_after }

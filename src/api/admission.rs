@@ -8,6 +8,7 @@ mod allocation;
 mod approval;
 mod default_class;
 mod escalation;
+mod failure_policy;
 mod lifecycle;
 mod limit_range;
 mod node_restriction;
@@ -30,6 +31,7 @@ pub use allocation::ServiceAddresses;
 pub use approval::CertificateApproval;
 pub use default_class::DefaultClass;
 pub use escalation::Escalation;
+pub use failure_policy::ApplyFailurePolicy;
 pub use lifecycle::NamespaceLifecycle;
 pub use limit_range::LimitRanger;
 pub use node_restriction::NodeRestriction;
@@ -46,6 +48,7 @@ use super::registry::{parse, store_failure};
 use shoal_kube::resource::{Resource, id};
 use shoal_kube::status::Status;
 use shoal_model::{ObjectKey, ResourceId, Scope};
+use shoal_plan::cluster::failure_policy::FailurePolicy;
 use shoal_store::{Op, Store};
 use shoal_view::ObjectCache;
 use shoal_world::entropy::Entropy;
@@ -205,7 +208,7 @@ impl AdmissionChain {
 /// The plugins that every cluster has.
 pub fn standard(
     addresses: ServiceAddresses,
-    toleration: DefaultToleration,
+    failure_policy: impl Into<FailurePolicy>,
     objects: Arc<ObjectCache>,
 ) -> AdmissionChain {
     AdmissionChain(vec![
@@ -214,7 +217,7 @@ pub fn standard(
         Box::new(NamespaceLifecycle),
         Box::new(ServiceAccount),
         Box::new(Priority),
-        Box::new(toleration),
+        Box::new(ApplyFailurePolicy(failure_policy.into())),
         Box::new(RuntimeClass),
         Box::new(DefaultClass::INGRESS),
         Box::new(DefaultClass::STORAGE),

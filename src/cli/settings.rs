@@ -48,6 +48,8 @@ pub struct Settings {
     pub token_file: Option<PathBuf>,
     addresses: Vec<IpAddr>,
     oidc: OidcLists,
+    /// The keys that a file, a variable or a flag has set.
+    explicit: Vec<&'static str>,
 }
 
 /// How to log.
@@ -156,6 +158,9 @@ impl Settings {
     pub fn load(sources: &Sources) -> Result<Self, Error> {
         let mut settings = Self::blank();
         settings.apply_text(DEFAULTS, Path::new("config/default.toml"))?;
+        settings.explicit.clear();
+        // Only an explicit `control.replace_after` applies to standbys.
+        settings.node.control.replace_standby_after = shoal_plan::cluster::roles::REPLACE_STANDBY_AFTER;
         for path in files(sources.file.as_deref())? {
             let text = std::fs::read_to_string(&path).map_err(|source| Error::Read { path: path.clone(), source })?;
             settings.apply_text(&text, &path)?;
@@ -197,6 +202,7 @@ impl Settings {
             let suggestion = table::nearest(key, table::all().map(|setting| setting.key.to_string()));
             return Err(Error::Unknown { origin: origin.clone(), key: key.to_string(), suggestion });
         };
+        self.explicit.push(setting.key);
         let outcome = match (&setting.reader, value) {
             (SettingReader::One(read), Value::One(text)) => read(self, text),
             (SettingReader::Many(read), Value::Many(items)) => read(self, items),
@@ -253,12 +259,11 @@ impl Settings {
         if self.node.mesh.advertise.is_empty() {
             self.node.mesh.advertise = vec![SocketAddr::new(self.node.address, self.node.listen.port())];
         }
-        self.node.oidc = self.oidc.issuers()?;
-        let backup = &self.node.backup;
-        if !backup.directory.as_os_str().is_empty() && backup.recipients.is_empty() && !backup.plain {
-            let reason = "backups hold every Secret: backup.directory needs backup.recipients, or backup.plain".into();
-            return Err(Error::Syntax { origin: Origin::Derived, reason });
+        let explicit = std::mem::take(&mut self.explicit);
+        if explicit.contains(&"control.default_toleration") && !explicit.contains(&"control.eviction_toleration") {
+            self.node.control.eviction_toleration = self.node.control.default_toleration;
         }
+        self.node.oidc = self.oidc.issuers()?;
         network::check(&self.node.network)
     }
 }

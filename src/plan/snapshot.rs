@@ -11,6 +11,7 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::Node;
 
 use crate::cluster::directory::{NodeDirectory, NodeEntry};
+use crate::cluster::failure_policy::FailurePolicy;
 use crate::index::{Index, KeySet, Map};
 use crate::net::policies::peers::PodDirectory;
 use crate::projection::{self, ObjectChange, Projection, Projections};
@@ -43,6 +44,9 @@ pub struct Snapshot {
     doubted: Arc<BTreeSet<String>>,
     /// By node that was declared dead: for how long this process has known.
     declared_for: Arc<BTreeMap<String, Duration>>,
+    /// The nodes whose node process gossip suspects, including those that keep their traffic.
+    silent: Arc<BTreeSet<String>>,
+    failure_policy: Option<FailurePolicy>,
     /// By node: when it last changed what it offers to pods.
     offered: Map<Arc<str>, Revision>,
     /// What the Node objects say.
@@ -116,6 +120,26 @@ impl Snapshot {
     /// Takes over for how long nodes have been known to be declared dead.
     pub fn set_declared_for(&mut self, nodes: BTreeMap<String, Duration>) {
         self.declared_for = Arc::new(nodes);
+    }
+
+    /// The nodes whose node process gossip suspects. Unlike [`Self::doubted_nodes`], the set is not filtered or damped.
+    pub fn silent_nodes(&self) -> &BTreeSet<String> {
+        &self.silent
+    }
+
+    /// Replaces [`Self::silent_nodes`].
+    pub fn set_silent_nodes(&mut self, nodes: BTreeSet<String>) {
+        self.silent = Arc::new(nodes);
+    }
+
+    /// The settings of the failure policy; `None` while the cluster is below its feature level.
+    pub fn failure_policy(&self) -> Option<&FailurePolicy> {
+        self.failure_policy.as_ref()
+    }
+
+    /// Enables the failure policy.
+    pub fn enable_failure_policy(&mut self, policy: FailurePolicy) {
+        self.failure_policy = Some(policy);
     }
 
     /// The revision at which a node last changed what it offers to pods; `None` where there is no such node.

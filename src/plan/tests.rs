@@ -2,6 +2,7 @@
 
 mod annotations;
 mod dying;
+mod failures;
 mod flows;
 pub(crate) mod history;
 mod keeping;
@@ -201,7 +202,7 @@ impl TestCluster {
     /// What the node of the controllers would tell them.
     fn see_declared(&mut self) {
         let report = |object: &Arc<Object>| {
-            let declared = object.view::<Node>().is_ok_and(|node| fencing::is_declared(&node));
+            let declared = object.view::<Node>().is_ok_and(|node| fencing::declaration(&node).is_some());
             (object.key.name.to_string(), GossipReport { doubted: false, declared })
         };
         let now = self.now.since(START);

@@ -10,6 +10,12 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::{Fence, Store};
+use shoal_model::Epoch;
+
+/// The actor of a fence whose epoch is a Raft term. Such a fence is checked by the leader and is not stored.
+pub(super) const TERM_FENCE: &str = "raft-term";
+
 /// Most nodes that are remembered; a further one is answered, and nobody can be declared whose answers are not counted.
 const MAX_NODES: usize = 16_384;
 
@@ -25,7 +31,7 @@ struct Contact {
 
 impl Contacts {
     /// Notes that `node` asks. False where it must not be answered.
-    pub(super) fn note(&self, node: &str, now: Instant) -> bool {
+    pub fn note(&self, node: &str, now: Instant) -> bool {
         let mut contacts = self.0.lock();
         if let Some(contact) = contacts.get_mut(node) {
             if !contact.marked_dead {
@@ -78,6 +84,32 @@ impl Contacts {
     /// Everybody is answered again, for whoever decided does so no more.
     pub fn clear_all_dead(&self) {
         self.0.lock().values_mut().for_each(|contact| contact.marked_dead = false);
+    }
+}
+
+impl Store {
+    /// The current term, if this replica is its leader.
+    pub fn leading_term(&self) -> Option<u64> {
+        let term = self.inner.consensus.term();
+        (self.leads() && self.inner.consensus.term() == term).then_some(term)
+    }
+
+    /// When this replica last received a message from another replica that was the leader.
+    pub fn leader_heard_at(&self) -> Option<Instant> {
+        self.inner.forward.heard.at()
+    }
+
+    /// Whether this replica is the only voter, so that no other node can become the leader.
+    pub fn is_sole_voter(&self) -> bool {
+        !self.is_worker() && self.inner.consensus.is_only_voter()
+    }
+}
+
+impl Fence {
+    /// A fence for a transaction that only this replica may propose, as the leader of `term`. The transaction is never
+    /// forwarded to another leader.
+    pub fn of_term(term: u64) -> Self {
+        Self { actor: TERM_FENCE.to_owned(), epoch: Epoch(term) }
     }
 }
 

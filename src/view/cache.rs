@@ -13,6 +13,7 @@ use tokio::sync::{Notify, watch};
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, Revision, Scope};
+use shoal_plan::cluster::failure_policy::FailurePolicy;
 use shoal_plan::{Controller, Directories, Follows, Projection, Snapshot};
 use shoal_store::{self as store, Change, ChangeKind, Record, Store};
 
@@ -46,6 +47,8 @@ pub struct ObjectCache {
     directories: WaitingDirectories,
     /// Of objects that the store does not keep in memory, the copy has the metadata alone.
     source: RwLock<Option<Arc<StoreSource>>>,
+    /// The settings that the snapshot shows once the cluster has reached the failure policy's feature level.
+    failure_policy: FailurePolicy,
     /// How many objects cannot be decoded.
     unreadable: Gauge<i64, AtomicI64>,
 }
@@ -73,7 +76,38 @@ impl ObjectCache {
             subscribers: Subscribers::default(),
             directories: WaitingDirectories::default(),
             source: RwLock::default(),
+            failure_policy: FailurePolicy::default(),
             unreadable: Gauge::default(),
+        }
+    }
+
+    /// Replaces the default settings of the failure policy.
+    #[must_use]
+    pub fn with_failure_policy(self, failure_policy: FailurePolicy) -> Self {
+        Self { failure_policy, ..self }
+    }
+
+    /// This node's settings of the failure policy, whatever the feature level.
+    pub fn failure_policy(&self) -> FailurePolicy {
+        self.failure_policy
+    }
+
+    /// Enables the failure policy once the cluster has reached its feature level. All Nodes then count as changed.
+    pub fn observe_level(&self, level: u32) {
+        if level < store::level::FAILURE_POLICY || self.snapshot().failure_policy().is_some() {
+            return;
+        }
+        let nodes: Vec<ChangedObject> = self.change(|snapshot| {
+            snapshot.enable_failure_policy(self.failure_policy);
+            snapshot.list(id::NODES, None).map(|node| ChangedObject { object: Arc::clone(node), cause: 0 }).collect()
+        });
+        self.tell(&nodes);
+    }
+
+    /// Publishes the nodes whose node process gossip suspects. Subscribers are not notified.
+    pub fn set_silent_nodes(&self, nodes: BTreeSet<String>) {
+        if nodes != *self.snapshot().silent_nodes() {
+            self.change(|snapshot| snapshot.set_silent_nodes(nodes));
         }
     }
 
@@ -165,6 +199,7 @@ impl ObjectCache {
             let from = self.relist(store)?;
             let mut watch = store.watch(Scope::ALL, from)?;
             let failure = loop {
+                self.observe_level(store.level());
                 let next = tokio::select! {
                     biased;
                     () = self.follows.notified() => self.hold_what_is_followed(store),

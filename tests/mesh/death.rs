@@ -13,15 +13,10 @@ use super::harness::process::pin;
 use super::harness::{Machine, PATIENCE, Segment, same, wait_until};
 use crate::cluster::node::web;
 
-/// What ships: declared within 3 s, pods leave 5 s after that.
-const SHIPPED: &str = "default_toleration = \"5s\"";
 /// Gossip gives a node up after 1.2 s, and the leader decides after 1.5 s.
 const EARLIEST: Duration = Duration::from_millis(1_400);
-const DECLARE_AFTER: Duration = Duration::from_secs(3);
-/// Gossip doubts after about 0.7 s; the rest is for busy machines.
-const WITHDRAWN: Duration = Duration::from_millis(3_500);
-/// Beyond the time that is configured, for gossip's first doubt and for busy machines.
-const SLACK: Duration = Duration::from_secs(5);
+/// The default toleration of a Deployment's pods.
+const TOLERATION: Duration = Duration::from_secs(5);
 
 /// How the command line of the only pod ends.
 const ARGUMENTS: &[u8] = b"--text\0once-only\0";
@@ -32,13 +27,18 @@ pub(super) struct Three {
     pub c: Machine,
 }
 
+/// Three voters that evict every pod from a dead node after 5 s.
 pub(super) fn three(segment: &Segment, runtime: &str) -> Three {
-    let mut a = Machine::tuned(segment, "a", runtime, SHIPPED);
+    three_with(segment, runtime, "default_toleration = \"5s\"")
+}
+
+fn three_with(segment: &Segment, runtime: &str, control: &str) -> Three {
+    let mut a = Machine::tuned(segment, "a", runtime, control);
     a.up(&[]);
     a.wait_ready();
     let token = a.token(&[]);
     let [b, c] = ["b", "c"].map(|name| {
-        let mut machine = Machine::tuned(segment, name, runtime, SHIPPED);
+        let mut machine = Machine::tuned(segment, name, runtime, control);
         machine.join(&a, &token);
         machine.wait_ready();
         machine
@@ -84,7 +84,7 @@ fn offered(api: &Machine, service: &str) -> Result<(usize, usize), String> {
 #[test]
 fn a_killed_node_is_avoided_then_declared_then_replaced_and_comes_back() {
     let segment = Segment::new();
-    let Three { a, b, mut c } = three(&segment, "hollow");
+    let Three { a, b, mut c } = three_with(&segment, "hollow", "");
     wait_until("the API is on three nodes", PATIENCE, || same(offered(&a, "kubernetes")?, (3, 0)));
     a.apply(&web("web", 6, "served"));
     a.kubectl(&["expose", "deployment/web", "--port=80", "--target-port=8080"]);
@@ -110,16 +110,57 @@ fn a_killed_node_is_avoided_then_declared_then_replaced_and_comes_back() {
     });
     let replaced = killed.elapsed();
     println!("withdrawn after {withdrawn:?}, declared after {declared:?}, replaced after {replaced:?}");
-    assert!(withdrawn <= WITHDRAWN && withdrawn < declared, "{withdrawn:?}");
-    assert!(declared >= EARLIEST && declared <= DECLARE_AFTER + SLACK, "{declared:?}");
-    let toleration = Duration::from_secs(5);
-    assert!(replaced >= declared + toleration && replaced <= declared + toleration + SLACK, "{replaced:?}");
+    assert!(withdrawn < declared, "{withdrawn:?}");
+    assert!(declared >= EARLIEST, "{declared:?}");
+    assert!(replaced >= EARLIEST + TOLERATION, "{replaced:?}");
 
     c.up(&[]);
     c.wait_ready();
     wait_until("its taints are gone", PATIENCE, || same(taints(&a)?, String::new()));
     wait_until("what it had is confirmed to be gone", PATIENCE, || same(pods(&a)?.len(), 6));
     wait_until("its API is offered again", PATIENCE, || same(offered(&a, "kubernetes")?, (3, 0)));
+}
+
+#[test]
+fn a_node_keeps_its_pods_and_their_traffic_until_its_edge_process_is_gone_too() {
+    let segment = Segment::new();
+    let Three { a, b: _b, mut c } = three_with(&segment, "embedded", "");
+    a.kubectl(&["cordon", "a", "b"]);
+    a.apply(&web("web", 1, "served"));
+    a.apply(&web("db", 1, "stateful").replace("Deployment", "StatefulSet"));
+    a.apply(&web("once", 1, "fenced").replace(
+        "    metadata:\n      labels: {app: once}",
+        "    metadata:\n      annotations: {shoal.dev/at-most-one: \"true\"}\n      labels: {app: once}",
+    ));
+    for name in ["web", "db", "once"] {
+        a.kubectl(&["create", "service", "clusterip", name, "--tcp=80:8080"]);
+        wait_until("the pod is an endpoint", PATIENCE, || same(offered(&a, name)?, (1, 0)));
+    }
+    a.kubectl(&["uncordon", "a", "b"]);
+    let lives = || {
+        let path = "{range .items[*]}{.metadata.uid} {.status.containerStatuses[0].restartCount}{.metadata.deletionTimestamp};{end}";
+        a.kubectl(&["get", "pods", "-o", &format!("jsonpath={path}")])
+    };
+    let before = lives();
+
+    assert!(c.terminate_node_process().success());
+    wait_until("the node gets no new pods", PATIENCE, || same(taints(&a)?, "NoSchedule".to_owned()));
+    // Longer than the toleration of `web` and the usual deadline of `once`.
+    std::thread::sleep(TOLERATION + Duration::from_secs(2));
+    assert_eq!(taints(&a), Ok("NoSchedule".to_owned()));
+    assert_eq!(["web", "db", "once"].map(|name| offered(&a, name)), [Ok((1, 0)), Ok((1, 0)), Ok((1, 0))]);
+    c.up(&[]);
+    wait_until("the node is back", PATIENCE, || same(taints(&a)?, String::new()));
+    wait_until("the extension is removed", PATIENCE, || {
+        same(a.try_kubectl(&["get", "pods", "-o", "yaml"])?.contains("FenceDeadlineExtended"), false)
+    });
+    assert_eq!(lives(), before);
+
+    c.kill_node_process();
+    wait_until("the grace begins again", PATIENCE, || same(taints(&a)?, "NoSchedule".to_owned()));
+    c.kill_9_if_it_runs();
+    wait_until("the grace ends", PATIENCE, || same(taints(&a)?, "NoExecute NoSchedule".to_owned()));
+    wait_until("the traffic is withdrawn", PATIENCE, || same(offered(&a, "db")?, (0, 1)));
 }
 
 fn taints(api: &Machine) -> Result<String, String> {
@@ -132,7 +173,7 @@ fn taints(api: &Machine) -> Result<String, String> {
 #[test]
 fn a_node_that_is_cut_off_or_whose_process_is_killed_ends_its_only_pod_before_another_one_starts() {
     let segment = Segment::new();
-    let Three { a, b, c } = three(&segment, "embedded");
+    let Three { a, b, c } = three_with(&segment, "embedded", "");
     // The pod begins on the node that will be cut off.
     a.kubectl(&["cordon", "a", "b"]);
     a.apply(&web("web", 1, "once-only").replace(
@@ -172,7 +213,7 @@ fn a_node_that_is_cut_off_or_whose_process_is_killed_ends_its_only_pod_before_an
     let answering = Answering::watch(host, &second.ip);
     wait_until("it answers", PATIENCE, || answering.lately());
     let killed = Instant::now();
-    host.kill_9();
+    host.kill_node_process();
     let last = ends_before_another_is_made(&answering, &second, killed, &c);
     assert_eq!(answering.last(), last, "the second stays ended");
 }

@@ -47,15 +47,16 @@ pub(super) fn driver(parts: &AgentServices) -> Option<Arc<dyn VolumeDriver>> {
     Some(Arc::new(CsiVolumes { plugins: parts.volumes.csi()?, parts: parts.clone() }))
 }
 
-/// Waits until a volume is attached to this node and, where no other node may have it, until its pod is one that is fenced.
+/// Waits until a volume is attached to this node and, where no other node may have it, until it is recorded whether its pod is fenced.
 /// Answers the publish context.
 pub(super) async fn attached(parts: &AgentServices, volume: &NodeVolume, user: &Publication) -> Result<Texts, Error> {
     let (id, deadline) =
         (CsiVolumeId { driver: &volume.driver, handle: &volume.handle }, Instant::now() + ATTACHES_WITHIN);
     loop {
         let pod = pod_of(parts, user)?;
-        let found = if attachment::is_exclusive(&volume.access_modes) && !fencing::is_at_most_one(&pod) {
-            Err(format!("waiting for the pod's annotation {}", fencing::AT_MOST_ONE))
+        let is_undecided = fencing::record(&pod).is_none() && !fencing::is_at_most_one(&pod);
+        let found = if attachment::is_exclusive(&volume.access_modes) && is_undecided {
+            Err(format!("waiting for the pod's annotation {} or {}", fencing::FENCED, fencing::AT_MOST_ONE))
         } else {
             id.publish_context(&parts.node.name, &|key| Some(parts.objects.get(key)?.object()))
         };

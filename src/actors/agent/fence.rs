@@ -1,27 +1,32 @@
-//! Whether the quorum still hears this node, asked for as long as there is a pod here that must not run twice.
+//! Renews the node's lease on its fenced pods for as long as it has any. `deadlines` tracks their deadlines in the runtime.
+
+pub(super) mod deadlines;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use k8s_openapi::api::core::v1::Node;
 use parking_lot::Mutex;
 use ractor::ActorRef;
 use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::Message;
 use super::parts::AgentServices;
 use shoal_fault::fault;
 use shoal_kube::resource::id;
 use shoal_model::ObjectKey;
-use shoal_plan::cluster::fencing::{self, QuorumSilence};
+use shoal_plan::cluster::fencing::QuorumSilence;
+use shoal_plan::cluster::fencing::lease::{LeaseHistory, NodeLease, NodeStanding};
 use shoal_runtime::ContainerRuntime;
 use shoal_view::Stored as _;
 
 /// Wait between two questions; one question a node, however many pods want to know.
 const ASK_EVERY: Duration = Duration::from_millis(250);
-/// How long an answer is waited for before the question is asked anew.
-const ANSWER_WITHIN: Duration = Duration::from_millis(500);
+/// The timeout of one request. Requests overlap, so this limits them to 40 in flight.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often pods are judged meanwhile.
 const JUDGE_EVERY: Duration = Duration::from_millis(100);
 
@@ -30,15 +35,14 @@ const JUDGE_EVERY: Duration = Duration::from_millis(100);
 pub struct NodeFence {
     runtime: Arc<dyn ContainerRuntime>,
     since: Duration,
-    /// When the last question was asked that was answered.
-    heard: Arc<Mutex<Option<Duration>>>,
+    history: Arc<Mutex<LeaseHistory>>,
     asking: Option<AbortHandle>,
 }
 
 impl NodeFence {
     /// Nothing is asked yet.
     pub fn new(runtime: Arc<dyn ContainerRuntime>) -> Self {
-        Self { since: runtime.uptime(), runtime, heard: Arc::default(), asking: None }
+        Self { since: runtime.uptime(), runtime, history: Arc::default(), asking: None }
     }
 
     /// Asks from now on, or no more. What is not asked for is forgotten: the quorum has not answered since then.
@@ -46,9 +50,9 @@ impl NodeFence {
         match (&self.asking, wanted) {
             (None, true) => {
                 *self = Self::new(self.runtime.clone());
-                let (parts, heard, agent) = (parts.clone(), self.heard.clone(), agent.clone());
+                let (parts, history, agent) = (parts.clone(), self.history.clone(), agent.clone());
                 self.asking = Some(tasks.spawn(async move {
-                    tokio::join!(ask(&parts, &heard, &agent), remind(&agent));
+                    tokio::join!(renew_periodically(&parts, &history, &agent), remind(&agent));
                 }));
             }
             (Some(asking), false) => {
@@ -59,40 +63,68 @@ impl NodeFence {
         }
     }
 
+    /// The current lease.
+    pub fn lease(&self, parts: &AgentServices) -> NodeLease {
+        let history = *self.history.lock();
+        NodeLease {
+            silence: self.silence(history.renewed_at),
+            applied_silence: self.silence(history.applied_at),
+            is_confirmed: history.is_confirmed(),
+            is_exempt: parts.quorum.is_sole_voter() && !history.is_declared(),
+            decide_after: parts.node.decide_after,
+        }
+    }
+
     /// For how long the quorum has been silent.
     #[fault("hear-the-quorum-always", return QuorumSilence::For(Duration::ZERO))]
     #[fault("stop-too-late",
         before heard.map_or_else =>
         return heard.map_or(QuorumSilence::Never(Duration::ZERO), |at| QuorumSilence::For(since(at) / 2)))]
-    pub fn silence(&self) -> QuorumSilence {
-        let (heard, now) = (*self.heard.lock(), self.runtime.uptime());
+    fn silence(&self, heard: Option<Duration>) -> QuorumSilence {
+        let now = self.runtime.uptime();
         let since = |at: Duration| now.saturating_sub(at);
         heard.map_or_else(|| QuorumSilence::Never(since(self.since)), |at| QuorumSilence::For(since(at)))
     }
 }
 
-async fn ask(parts: &AgentServices, heard: &Mutex<Option<Duration>>, agent: &ActorRef<Message>) {
+/// A late response counts too, because the lease runs from the time of the request.
+async fn renew_periodically(parts: &AgentServices, history: &Mutex<LeaseHistory>, agent: &ActorRef<Message>) {
+    let mut requests = FuturesUnordered::new();
+    let mut next = Instant::now();
     loop {
-        let asked = parts.runtime.uptime();
-        if timeout(ANSWER_WITHIN, parts.quorum.answers()).await == Ok(true) {
-            // Silent since it was declared, and as long as that takes: whatever this node's clocks say, others count so.
-            let silent = match standing(parts) {
-                NodeStanding::Well => Some(Duration::ZERO),
-                NodeStanding::Declared(ago) => Some(parts.node.decide_after.saturating_add(ago)),
-                NodeStanding::Unknown => None,
-            };
-            let first = silent.is_some_and(|silent| {
-                let at = asked.saturating_sub(silent);
-                let mut heard = heard.lock();
-                // A declaration can only take back what was heard before it.
-                let at = if silent.is_zero() { at } else { heard.unwrap_or(at).min(at) };
-                heard.replace(at).is_none()
-            });
-            if first && agent.cast(Message::Judge).is_err() {
-                return;
+        tokio::select! {
+            biased;
+            Some(_) = requests.next() => {}
+            () = sleep_until(next) => {
+                next = Instant::now() + ASK_EVERY;
+                requests.push(timeout(REQUEST_TIMEOUT, renew(parts, history, agent)));
             }
         }
-        sleep(ASK_EVERY).await;
+    }
+}
+
+async fn renew(parts: &AgentServices, history: &Mutex<LeaseHistory>, agent: &ActorRef<Message>) {
+    let sent_at = parts.runtime.uptime();
+    let (standing, revision) = match parts.quorum.standing().await {
+        Some(response) => (response.standing, Some(response.revision)),
+        // The leader is unknown or runs an older release. A read barrier finds it and updates the local store.
+        None if parts.quorum.answers().await => (local_standing(parts), None),
+        None => return,
+    };
+    history.lock().record(standing, sent_at, parts.node.decide_after);
+    if let Some(revision) = revision
+        && !parts.quorum.wait_until_applied(revision).await
+    {
+        return;
+    }
+    let is_first = {
+        let mut history = history.lock();
+        let before = history.applied_at;
+        history.record_applied(sent_at);
+        before.is_none() && history.applied_at.is_some()
+    };
+    if is_first {
+        let _ = agent.cast(Message::Judge);
     }
 }
 
@@ -102,22 +134,8 @@ async fn remind(agent: &ActorRef<Message>) {
     }
 }
 
-/// What the cluster thinks of this node.
-enum NodeStanding {
-    Well,
-    /// It was declared dead this long ago: its pods may be replaced, whoever answers.
-    Declared(Duration),
-    /// It has no object, since it is not registered yet, or was removed; or one that cannot be read here and may be declared for
-    /// those who can.
-    Unknown,
-}
-
-fn standing(parts: &AgentServices) -> NodeStanding {
-    let key = ObjectKey::new(id::NODES, "", &parts.node.name);
-    let Some(record) = parts.objects.get(&key) else { return NodeStanding::Unknown };
-    let Ok(node) = record.object().view::<Node>() else { return NodeStanding::Unknown };
-    if !fencing::is_declared(&node) {
-        return NodeStanding::Well;
-    }
-    NodeStanding::Declared(fencing::declared_ago(&node, parts.clock.now()))
+fn local_standing(parts: &AgentServices) -> NodeStanding {
+    let record = parts.objects.get(&ObjectKey::new(id::NODES, "", &parts.node.name));
+    let node = record.and_then(|record| record.object().view::<Node>().ok());
+    NodeStanding::of(node.as_deref(), parts.clock.now())
 }

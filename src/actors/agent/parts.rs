@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use super::fence::deadlines::FenceDeadlines;
 use super::mounter::Mounter;
 use super::puller::ImagePuller;
 use super::shutdown::MachineShutdown;
@@ -14,7 +15,9 @@ use super::tokens::PodTokens;
 use crate::executor::Executor;
 use crate::settings::Reserves;
 use async_trait::async_trait;
+use serde::{Deserialize, Serialize};
 use shoal_model::{ObjectKey, Revision, Scope};
+use shoal_plan::cluster::fencing::lease::NodeStanding;
 use shoal_runtime::logs::LogSource;
 use shoal_runtime::machine::MachineNames;
 use shoal_runtime::probe::Prober;
@@ -135,8 +138,12 @@ pub struct AgentServices {
     pub starts: Arc<Slots>,
     /// Whether the cluster still hears this node.
     pub quorum: Arc<dyn Quorum>,
+    /// The deadlines of fenced pods in the runtime.
+    pub deadlines: Arc<FenceDeadlines>,
     /// Whether the machine shuts down.
     pub shutdown: Arc<MachineShutdown>,
+    /// Keeps the node from acting on an outdated store.
+    pub state_guard: Arc<super::state_guard::StateGuard>,
     /// Supervises the agent's loops.
     pub tasks: shoal_world::task::Tasks,
 }
@@ -147,12 +154,41 @@ pub trait Quorum: Send + Sync + 'static {
     /// Asks who leads; true once the answer is here, and with it everything that was committed before. May take seconds
     /// where nobody answers. Cancel-safe.
     async fn answers(&self) -> bool;
+
+    /// Requests this node's standing from the leader, without using the local store. `None` if the leader is unknown,
+    /// does not respond, or does not support the request. Cancel-safe.
+    async fn standing(&self) -> Option<LeaderResponse> {
+        None
+    }
+
+    /// Waits until the local store has applied the revision of a [`LeaderResponse`]; false after a timeout.
+    async fn wait_until_applied(&self, _revision: Revision) -> bool {
+        true
+    }
+
+    /// Whether this node is the only voter. No other node can declare it then.
+    fn is_sole_voter(&self) -> bool {
+        false
+    }
+}
+
+/// The leader's response to [`Quorum::standing`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeaderResponse {
+    /// The standing of the requesting node.
+    pub standing: NodeStanding,
+    /// The leader's revision at the time of the response.
+    pub revision: Revision,
 }
 
 #[async_trait]
 impl Quorum for Store {
     async fn answers(&self) -> bool {
         self.barrier().await.is_ok()
+    }
+
+    fn is_sole_voter(&self) -> bool {
+        Store::is_sole_voter(self)
     }
 }
 

@@ -6,6 +6,8 @@ mod fencing;
 mod mounter;
 mod outages;
 mod pressure;
+mod restore;
+mod stale_state;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -60,7 +62,7 @@ impl Bench {
         let api = FakeApi::new();
         let (prober, volumes) = (HollowProber::new(), HollowVolumes::new());
         let parts = AgentServices {
-            tasks: world.tasks.clone(),
+            tasks: Default::default(),
             node: Arc::new(settings()),
             clock,
             runtime: runtime.clone(),
@@ -70,11 +72,13 @@ impl Bench {
             prober: prober.clone(),
             logs: MemoryLogs::new(Arc::clone(&machine)),
             objects: api.clone(),
+            state_guard: stale_state::guard(&api),
             executor: api.clone(),
             tokens: Arc::new(PodTokens::new(api.clone())),
             puller: ImagePuller::new(runtime, 4, None, None),
             starts: parts::starts(),
             quorum: api.clone(),
+            deadlines: Arc::default(),
             shutdown: Arc::default(),
         };
         let mut bench = Self { api, machine, prober, volumes, parts, agent: None };
@@ -84,6 +88,7 @@ impl Bench {
 
     async fn boot(&mut self) {
         self.parts.mounter = Arc::default();
+        self.parts.deadlines = Arc::default();
         let (agent, task) = Actor::spawn(None, Agent, self.parts.clone()).await.unwrap();
         self.agent = Some((agent, task));
         self.pass(1).await;

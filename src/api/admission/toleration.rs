@@ -2,15 +2,9 @@
 
 use std::time::Duration;
 
-use async_trait::async_trait;
 use serde_json::{Value, json};
 
-use super::{Admission, Attempt, Matcher, Operation};
-use shoal_kube::resource::id;
-use shoal_kube::status::Status;
-
-/// Taints of such nodes.
-const KEYS: [&str; 2] = ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"];
+use shoal_plan::cluster::failure_policy::{DEFAULT_TOLERATION_KEYS as KEYS, default_toleration};
 
 /// See the module.
 #[derive(Debug, Clone, Copy)]
@@ -19,26 +13,10 @@ pub struct DefaultToleration {
     pub wait: Duration,
 }
 
-#[async_trait]
-impl Admission for DefaultToleration {
-    fn name(&self) -> &'static str {
-        "DefaultTolerationSeconds"
-    }
-
-    fn matcher(&self) -> Matcher {
-        Matcher { operations: &[Operation::Create, Operation::Update], resources: &[id::PODS] }
-    }
-
-    async fn admit(&self, attempt: &Attempt<'_>, object: &mut Value) -> Result<(), Status> {
-        self.complete(attempt.old, object);
-        Ok(())
-    }
-}
-
 impl DefaultToleration {
     /// Adds what is missing: what the pod had before, else the default of now. A pod that is there does not follow the
     /// setting.
-    fn complete(&self, old: Option<&Value>, object: &mut Value) {
+    pub(super) fn complete(&self, old: Option<&Value>, object: &mut Value) {
         let Some(spec) = object.get_mut("spec").and_then(Value::as_object_mut) else { return };
         let tolerations = spec.entry("tolerations").or_insert(Value::Null);
         if tolerations.is_null() {
@@ -51,10 +29,7 @@ impl DefaultToleration {
                 continue;
             }
             let before = had.into_iter().flatten().find(|one| covers(one, key) && text(one, "key") == key);
-            tolerations.push(before.cloned().unwrap_or_else(|| {
-                let seconds = self.wait.as_secs();
-                json!({ "effect": "NoExecute", "key": key, "operator": "Exists", "tolerationSeconds": seconds })
-            }));
+            tolerations.push(before.cloned().unwrap_or_else(|| default_toleration(key, self.wait)));
         }
     }
 }

@@ -8,6 +8,7 @@ use super::LogFormat;
 use super::parse;
 use super::row::{Setting, many, one};
 use shoal_actors::settings::RuntimeKind;
+use shoal_plan::cluster::failure_policy::MAX_RESTART_GRACE;
 use shoal_store::backup::encryption::BackupKeys;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -157,8 +158,11 @@ const SETTINGS: &[Setting] = &[
     one(
         "control.replace_after",
         "duration",
-        "How long a voter or a standby is dead before another node takes its place, 1s to 24h.",
-        |s, v| parse::within(v, SECOND, DAY).map(|wait| s.node.control.replace_after = wait),
+        "How long a voter is absent before a standby takes its vote, 1s to 24h. If set explicitly, also how long a standby is absent before a worker replaces it; otherwise that takes 10m.",
+        |s, v| {
+            parse::within(v, SECOND, DAY)
+                .map(|wait| (s.node.control.replace_after, s.node.control.replace_standby_after) = (wait, wait))
+        },
     ),
     one(
         "control.declare_after",
@@ -169,8 +173,26 @@ const SETTINGS: &[Setting] = &[
     one(
         "control.default_toleration",
         "duration",
-        "How long pods that say nothing themselves stay on a node that is not ready or not reachable, in whole seconds, 0s to 24h. Kubernetes has 300s.",
+        "Default `tolerationSeconds` for the `not-ready` and `unreachable` taints of fenced pods and of stateless ReplicaSet and ReplicationController pods, 0s to 24h. If you set it and not `control.eviction_toleration`, it applies to all pods.",
         |s, v| parse::within(v, Duration::ZERO, DAY).map(|wait| s.node.control.default_toleration = wait),
+    ),
+    one(
+        "control.eviction_toleration",
+        "duration",
+        "Default `tolerationSeconds` of all other pods, 0s to 24h.",
+        |s, v| parse::within(v, Duration::ZERO, DAY).map(|wait| s.node.control.eviction_toleration = wait),
+    ),
+    one(
+        "control.restart_grace",
+        "duration",
+        "How long a node keeps its pods and their traffic while its node process is unavailable and its edge process responds, 0s (no grace) to 1h.",
+        |s, v| parse::within(v, Duration::ZERO, MAX_RESTART_GRACE).map(|grace| s.node.control.restart_grace = grace),
+    ),
+    one(
+        "control.fence_stateful_pods",
+        "true or false",
+        "Fence new StatefulSet pods and new pods with an attached single-node CSI volume, as if they had the annotation `shoal.dev/at-most-one`.",
+        |s, v| parse::truth(v).map(|enabled| s.node.control.fence_stateful_pods = enabled),
     ),
     one(
         "control.slow_disk",
@@ -199,7 +221,7 @@ const SETTINGS: &[Setting] = &[
     one(
         "store.key_file",
         "file",
-        "The keys that this node encrypts Secrets on its disk with; made where missing. Relative to the data directory; best on another device.",
+        "The keys that this node encrypts Secrets on its disk with. Created with the store; if it is missing later, the node refuses to start. Relative to the data directory; best on another device.",
         |s, v| parse::path(v).map(|file| s.node.store.key_file = file),
     ),
     one("store.key_lifetime", "duration", "After which a running node replaces that key, 1m to 365d.", |s, v| {
@@ -226,7 +248,7 @@ const SETTINGS: &[Setting] = &[
             keep(&mut s.node.backup.recipients, v)
         },
     ),
-    one("backup.plain", "true or false", "Whether `backup.directory` may be used without recipients.", |s, v| {
+    one("backup.plain", "true or false", "Silences the warning about unencrypted scheduled backups.", |s, v| {
         parse::truth(v).map(|plain| s.node.backup.plain = plain)
     }),
     one(

@@ -199,3 +199,19 @@ fn patience_stretches_gossip_and_links_alike() {
     assert_eq!((patient.links().patience, patient.links().dial_within), (40, Duration::from_mins(2)));
     assert!(mesh("0").is_err() && mesh("61").is_err());
 }
+
+#[test]
+fn an_explicit_default_toleration_applies_to_all_pods() {
+    let seconds = |text: &str, environment: &[(&str, &str)], flags: &[(&'static str, &str)]| {
+        let control = load(text, environment, flags).unwrap().node.control;
+        (control.default_toleration.as_secs(), control.eviction_toleration.as_secs())
+    };
+    assert_eq!(seconds("", &[], &[]), (5, 300));
+    assert_eq!(seconds("[control]\ndefault_toleration = \"5s\"", &[], &[]), (5, 5));
+    assert_eq!(seconds("", &[("SHOAL_CONTROL_DEFAULT_TOLERATION", "20s")], &[]), (20, 20));
+    assert_eq!(seconds("", &[], &[("control.default_toleration", "10m")]), (600, 600));
+    assert_eq!(
+        seconds("[control]\neviction_toleration = \"1m\"", &[], &[("control.default_toleration", "8s")]),
+        (8, 60)
+    );
+}

@@ -1,14 +1,17 @@
-//! Pods of which there must be at most one: a node that has lost the quorum stops them before they can be replaced
-//! elsewhere, and nobody replaces them sooner. `docs/CLUSTER.md` has the argument.
+//! Fenced pods: a node that loses contact with the leader stops them before they can be replaced elsewhere, and no
+//! controller replaces them sooner. `docs/FAILURES.md` has the safety argument.
 //!
 //! Both sides count from the same moment or later ones: the node from when it *asked* a question that the leader
 //! answered, the leader from when it last answered one of its. The node is early by [`MARGIN`].
 
+pub mod extension;
+pub mod lease;
 pub mod toleration;
 
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::{Node, Pod, Taint};
+use k8s_openapi::api::core::v1::{Node, NodeCondition, Pod, Taint};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::Snapshot;
 use shoal_kube::object::{DecodeError, Object};
@@ -17,6 +20,10 @@ use shoal_model::{ObjectKey, Timestamp};
 
 /// Annotation of a pod that must not run twice at a time: `"true"`. Pods of stateful sets need none.
 pub const AT_MOST_ONE: &str = "shoal.dev/at-most-one";
+/// Annotation that records whether a pod is fenced: `"true"` or `"false"`. Only admission and controllers write it.
+pub const FENCED: &str = "shoal.dev/fenced";
+/// Reason of the `Ready` condition of a node that is within its restart grace.
+pub const RESTART_GRACE_REASON: &str = "NodeProcessUnavailable";
 /// The taint of a node that was declared dead.
 pub const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 
@@ -68,19 +75,41 @@ pub enum Vacancy {
     Held(Option<Duration>),
 }
 
-/// Whether the pod must not run twice at a time.
-pub fn is_at_most_one(pod: &Object) -> bool {
-    let asks = pod.meta.annotations.as_ref().and_then(|all| all.get(AT_MOST_ONE)).is_some_and(|value| value == "true");
-    let owners = pod.meta.owner_references.iter().flatten();
-    asks || owners.into_iter().any(|owner| owner.controller == Some(true) && owner.kind == "StatefulSet")
+/// The value of the pod's [`FENCED`] annotation.
+pub fn record(pod: &Object) -> Option<bool> {
+    pod.meta.annotations.as_ref()?.get(FENCED)?.parse().ok()
 }
 
-/// How long after its node was declared dead the pod may be replaced, at the earliest; `None` where it may run twice.
+/// Whether the pod's node stops it after losing contact with the leader. A pod without a record predates the failure
+/// policy's feature level, and every release fences it if it is at-most-one.
+pub fn is_fenced(pod: &Object) -> bool {
+    record(pod).unwrap_or_else(|| is_at_most_one(pod))
+}
+
+/// Whether the pod must have terminated before it is replaced.
+pub fn is_at_most_one(pod: &Object) -> bool {
+    let asks = pod.meta.annotations.as_ref().and_then(|all| all.get(AT_MOST_ONE)).is_some_and(|value| value == "true");
+    let mut owners = pod.meta.owner_references.iter().flatten();
+    let is_stateful = owners.any(|owner| owner.controller == Some(true) && owner.kind == "StatefulSet");
+    asks || is_stateful || record(pod) == Some(true)
+}
+
+/// How long after the declaration of its node the pod has certainly stopped, including an [`extension`]; `None` if the
+/// pod is not fenced.
 ///
 /// # Errors
-/// Where the pod cannot be decoded.
+/// If the pod cannot be decoded.
+pub fn stopped_after(pod: &Object) -> Result<Option<Duration>, DecodeError> {
+    let Some(tolerated) = tolerated(pod)? else { return Ok(None) };
+    Ok(Some(tolerated + extension::of(&*pod.view::<Pod>()?)))
+}
+
+/// The toleration that a fenced pod's deadline is computed from; `None` if the pod is not fenced.
+///
+/// # Errors
+/// If the pod cannot be decoded.
 pub fn tolerated(pod: &Object) -> Result<Option<Duration>, DecodeError> {
-    if !is_at_most_one(pod) {
+    if !is_fenced(pod) {
         return Ok(None);
     }
     let taint = Taint { key: UNREACHABLE.into(), effect: "NoExecute".into(), ..Taint::default() };
@@ -107,28 +136,53 @@ pub fn left(tolerated: Duration, silence: Duration, decide_after: Duration) -> D
     (whole.saturating_sub(whole / DRIFT) + GRACE).saturating_sub(silence)
 }
 
-/// Whether the Node object says that the node was declared dead, and not yet that it is back.
+/// Whether the node was declared dead and has not returned. A node within its restart grace is not dead.
 pub fn is_declared(node: &Node) -> bool {
-    let conditions = node.status.as_ref().and_then(|status| status.conditions.as_deref()).unwrap_or_default();
-    let unknown = conditions.iter().any(|one| one.type_ == "Ready" && one.status == "Unknown");
-    unknown || declared(node).is_some()
+    unreachable_taint(node).is_some() || (unknown_condition(node).is_some() && !is_in_restart_grace(node))
 }
 
-/// How long ago the node was declared dead. One whose clock shows an earlier time stood still, as a paused machine does: for ever.
+/// Whether the node process is silent while the node's edge process responds.
+pub fn is_in_restart_grace(node: &Node) -> bool {
+    unknown_condition(node).is_some_and(|ready| ready.reason.as_deref() == Some(RESTART_GRACE_REASON))
+}
+
+/// The taint that the tolerations of fenced pods count from; `None` if the leader considers the node process alive.
+///
+/// Their deadlines also expire during the restart grace and while the eviction rate delays the `NoExecute` taint. The
+/// result is then derived from the `Ready` condition.
+pub fn declaration(node: &Node) -> Option<Taint> {
+    unreachable_taint(node).cloned().or_else(|| {
+        // The condition's time is rounded down to a whole second.
+        let round_up = |time: &Time| crate::write::time(Timestamp::from(time.0) + Duration::from_secs(1));
+        let time_added = unknown_condition(node)?.last_transition_time.as_ref().map(round_up);
+        Some(Taint { key: UNREACHABLE.into(), effect: "NoExecute".into(), time_added, value: None })
+    })
+}
+
+/// The age of the node's [`declaration`]. It is unlimited if the declaration is in the future of `now`, because the
+/// local clock stood still, as on a paused virtual machine.
 pub fn declared_ago(node: &Node, now: Timestamp) -> Duration {
-    let Some(added) = declared(node).and_then(|taint| taint.time_added.as_ref()) else { return Duration::ZERO };
-    let added = Timestamp::from(added.0);
+    let tainted = unreachable_taint(node).and_then(|taint| taint.time_added.as_ref());
+    let unknown = unknown_condition(node).and_then(|ready| ready.last_transition_time.as_ref());
+    let Some(since) = tainted.into_iter().chain(unknown).map(|time| Timestamp::from(time.0)).min() else {
+        return Duration::ZERO;
+    };
     // Objects tell whole seconds, and clocks differ a little.
-    if added > now + MARGIN { Duration::MAX } else { now.since(added) }
+    if since > now + MARGIN { Duration::MAX } else { now.since(since) }
 }
 
-fn declared(node: &Node) -> Option<&Taint> {
+fn unknown_condition(node: &Node) -> Option<&NodeCondition> {
+    let conditions = node.status.as_ref()?.conditions.as_deref()?;
+    conditions.iter().find(|one| one.type_ == "Ready" && one.status == "Unknown")
+}
+
+fn unreachable_taint(node: &Node) -> Option<&Taint> {
     let taints = node.spec.as_ref().and_then(|spec| spec.taints.as_deref()).unwrap_or_default();
     taints.iter().find(|taint| taint.key == UNREACHABLE && taint.effect == "NoExecute")
 }
 
-/// Whether another pod may be made for one that is being deleted. One that must not run twice keeps its place until its
-/// node has said that it ended, or was declared dead for so long that it must have ended it.
+/// Whether a terminating pod may be replaced. An at-most-one pod is replaced when it has terminated or its object is
+/// gone, and a fenced pod also when its deadline has certainly expired.
 ///
 /// # Errors
 /// Where pod or node cannot be decoded.
@@ -136,11 +190,14 @@ pub fn place(pod: &Object, snapshot: &Snapshot, now: Timestamp) -> Result<Vacanc
     let Some(name) = pod.pod_node().filter(|_| is_at_most_one(pod) && !pod.is_ended_pod()) else {
         return Ok(Vacancy::Free);
     };
+    if !is_fenced(pod) {
+        return Ok(Vacancy::Held(None));
+    }
     let Some(node) = snapshot.get(&ObjectKey::new(id::NODES, "", name)) else { return Ok(Vacancy::Held(None)) };
     // Of one that cannot be read nobody knows whether it was declared.
     let Ok(node) = node.view::<Node>() else { return Ok(Vacancy::Held(None)) };
-    let Some(taint) = declared(&node) else { return Ok(Vacancy::Held(None)) };
-    let left = toleration::left_under(pod, &*pod.view::<Pod>()?, taint, snapshot.declared_for(name), now);
+    let Some(taint) = declaration(&node) else { return Ok(Vacancy::Held(None)) };
+    let left = toleration::left_under(pod, &*pod.view::<Pod>()?, &taint, snapshot.declared_for(name), now);
     Ok(if left == Some(Duration::ZERO) { Vacancy::Free } else { Vacancy::Held(left) })
 }
 

@@ -1,19 +1,22 @@
 //! Which nodes are declared dead: gossip suspects, and who leads the quorum writes it down once a node has been silent
 //! for long enough.
 //!
-//! Rooms: `doubts` what gossip suspects, since when, and which of it planners are told.
+//! Rooms: `doubts` what gossip suspects, since when, and which of it planners are told; `probes` the results of probing
+//! a suspected node; `quorum_outage` the leader's wait after a time without a quorum.
 
 pub mod doubts;
+pub mod probes;
+pub mod quorum_outage;
 
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
 use serde_json::{Value, json};
 
-use super::registration;
-use crate::{Command, Snapshot, write};
+use self::probes::EdgeState;
+use super::{fencing, registration};
+use crate::{Command, readiness, write};
 use shoal_kube::object::{DecodeError, Object};
-use shoal_kube::resource::id;
 use shoal_model::Timestamp;
 
 /// How long a node that gossip has never heard of is waited for: after a start, everybody is new.
@@ -49,30 +52,46 @@ pub enum GossipState {
     Unknown(Duration),
 }
 
-/// Declares every node that has been silent for `decide_after` and is not declared yet: all its conditions become
-/// `Unknown`. A node that comes back writes its own conditions.
-///
-/// # Errors
-/// Where a node cannot be decoded; nothing is declared then.
-pub fn declare(
-    snapshot: &Snapshot,
-    seen: impl Fn(&str) -> GossipState,
-    decide_after: Duration,
-    now: Timestamp,
-) -> Result<Vec<Command>, DecodeError> {
-    let mut commands = Vec::new();
-    for object in snapshot.list(id::NODES, None) {
-        let gone = match seen(&object.key.name) {
-            GossipState::Alive => false,
-            GossipState::Silent(silent) => silent >= patience(object, decide_after),
-            GossipState::MarkedDead => true,
-            GossipState::Unknown(since) => since.min(age(object, now)) >= UNHEARD_OF.max(decide_after),
-        };
-        if gone {
-            commands.extend(unknown(object, now)?);
-        }
+/// What the leader writes about a node whose node process is silent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Declaration {
+    /// The edge process responds: the node is not ready, and its pods keep their traffic and are not evicted.
+    RestartGrace,
+    /// The node is dead.
+    Dead,
+}
+
+/// Whether the node has been silent for long enough to be declared.
+pub fn is_overdue(node: &Object, seen: GossipState, decide_after: Duration, now: Timestamp) -> bool {
+    match seen {
+        GossipState::Alive => false,
+        GossipState::Silent(silent) => silent >= patience(node, decide_after),
+        GossipState::MarkedDead => true,
+        GossipState::Unknown(since) => since.min(age(node, now)) >= UNHEARD_OF.max(decide_after),
     }
-    Ok(commands)
+}
+
+/// Chooses the declaration for an overdue node; `None` if nothing is to be written yet. `grace_left` is the unused
+/// part of the node's restart grace.
+pub fn choose(node: &Node, edge: EdgeState, grace_left: Duration) -> Option<Declaration> {
+    let is_in_grace = fencing::is_in_restart_grace(node);
+    if ready_status(node) == Some("Unknown") && !is_in_grace {
+        return None;
+    }
+    // A node that reports a shutdown of its machine is not ready, and gets no grace.
+    let is_eligible = !grace_left.is_zero() && (is_in_grace || readiness::is_node_ready(node));
+    match edge {
+        _ if !is_eligible => Some(Declaration::Dead),
+        EdgeState::Gone => Some(Declaration::Dead),
+        EdgeState::Serving if !is_in_grace => Some(Declaration::RestartGrace),
+        EdgeState::Serving | EdgeState::Unprobed | EdgeState::Failing => None,
+    }
+}
+
+/// The status of the node's `Ready` condition.
+pub fn ready_status(node: &Node) -> Option<&str> {
+    let ready = node.status.as_ref()?.conditions.iter().flatten().find(|one| one.type_ == "Ready")?;
+    Some(&ready.status)
 }
 
 /// A node that joins has its object before anybody has heard of it.
@@ -83,82 +102,120 @@ fn age(object: &Object, now: Timestamp) -> Duration {
 /// The conditions that a kubelet reports (`NodeConditionType` of Kubernetes); those of others stay.
 const OWN: [&str; 4] = ["MemoryPressure", "DiskPressure", "PIDPressure", "Ready"];
 
-fn unknown(object: &Object, now: Timestamp) -> Result<Option<Command>, DecodeError> {
-    let node = object.view::<Node>()?;
-    let conditions = node.status.as_ref().and_then(|status| status.conditions.as_deref()).unwrap_or_default();
-    let declared = |kind: &str| conditions.iter().any(|one| one.type_ == kind && one.status == "Unknown");
-    if declared("Ready") {
-        return Ok(None);
-    }
+/// Sets the node's own conditions to `Unknown`. A node that returns writes its conditions itself.
+///
+/// # Errors
+/// If the node cannot be decoded.
+pub fn declare(object: &Object, declaration: Declaration, now: Timestamp) -> Result<Command, DecodeError> {
+    let (reason, message) = match declaration {
+        Declaration::Dead => ("NodeStatusUnknown", "Kubelet stopped posting node status."),
+        Declaration::RestartGrace => {
+            (fencing::RESTART_GRACE_REASON, "The node process does not respond. Pods keep running and serving.")
+        }
+    };
+    let is_in_grace = fencing::is_in_restart_grace(&*object.view::<Node>()?);
     let body = object.value()?;
-    let known = body.pointer("/status/conditions").and_then(Value::as_array).cloned().unwrap_or_default();
+    let known = shoal_kube::json::list(&body, "/status/conditions");
     let own = OWN.iter().map(|kind| {
+        let before = known.iter().find(|one| one.get("type").is_some_and(|of| of == kind));
+        let time = |field: &str, is_kept: bool| {
+            let kept = before.and_then(|one| one.get(field)).filter(|_| is_kept);
+            kept.cloned().unwrap_or_else(|| json!(now.rfc3339()))
+        };
         json!({
-            "type": kind, "status": "Unknown", "reason": "NodeStatusUnknown",
-            "message": "Kubelet stopped posting node status.",
-            "lastHeartbeatTime": known.iter().find(|one| one.get("type").is_some_and(|of| of == kind))
-                .and_then(|one| one.get("lastHeartbeatTime")).cloned().unwrap_or_else(|| json!(now.rfc3339())),
-            "lastTransitionTime": now.rfc3339(),
+            "type": kind, "status": "Unknown", "reason": reason, "message": message,
+            "lastHeartbeatTime": time("lastHeartbeatTime", true),
+            "lastTransitionTime": time("lastTransitionTime", is_in_grace),
         })
     });
-    Ok(Some(write::status_at(object.key.clone(), None, json!({ "conditions": own.collect::<Value>() }))))
+    // The end of a grace keeps the transition time, which is only right if the node has not returned meanwhile.
+    let revision = is_in_grace.then_some(object.revision);
+    Ok(write::status_at(object.key.clone(), revision, json!({ "conditions": own.collect::<Value>() })))
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use super::*;
+    use shoal_kube::resource::id;
     use shoal_model::{ObjectKey, Revision};
 
-    fn nodes(ready: &[(&str, &str)]) -> Snapshot {
-        let mut snapshot = Snapshot::default();
-        for (revision, (name, status)) in (1..).zip(ready) {
-            let body = json!({
-                "apiVersion": "v1", "kind": "Node", "metadata": { "name": name, "uid": name },
-                "status": { "conditions": [
-                    { "type": "Ready", "status": status, "lastHeartbeatTime": "2026-01-01T00:00:00Z" },
-                    { "type": "KernelDeadlock", "status": "False" },
-                ] },
-            });
-            let key = ObjectKey::new(id::NODES, "", name);
-            let bytes = serde_json::to_vec(&body).unwrap().into();
-            snapshot.put(Arc::new(Object::new(key, Revision(revision), bytes).unwrap()));
-        }
-        snapshot
+    const GRACE: &str = fencing::RESTART_GRACE_REASON;
+
+    fn node(status: &str, reason: &str) -> Object {
+        let body = json!({
+            "apiVersion": "v1", "kind": "Node",
+            "metadata": { "name": "a", "uid": "a", "creationTimestamp": "1970-01-01T00:00:00Z" },
+            "status": { "conditions": [
+                { "type": "Ready", "status": status, "reason": reason, "lastHeartbeatTime": "2026-01-01T00:00:00Z",
+                  "lastTransitionTime": "2026-01-02T00:00:00Z" },
+                { "type": "KernelDeadlock", "status": "False" },
+            ] },
+        });
+        Object::new(ObjectKey::new(id::NODES, "", "a"), Revision(1), body.to_string().into()).unwrap()
     }
 
-    fn declared(ready: &[(&str, &str)], seen: GossipState) -> Vec<Command> {
-        declare(&nodes(ready), |_| seen, Duration::from_secs(3), Timestamp::default()).unwrap()
-    }
-
-    #[test]
-    fn a_silent_node_is_declared_once_and_conditions_of_others_stay() {
-        let commands = declared(&[("a", "True"), ("b", "Unknown")], GossipState::Silent(Duration::from_secs(3)));
-        let [Command::Apply { key, body: config, .. }] = &commands[..] else { panic!("{commands:?}") };
-        assert_eq!(&*key.name, "a");
-        let mut body = nodes(&[("a", "True")]).get(key).unwrap().value().unwrap();
+    fn declared(node: &Object, declaration: Declaration) -> Value {
+        let command = declare(node, declaration, Timestamp::default()).unwrap();
+        let Command::Apply { body: config, .. } = &command else { panic!("{command:?}") };
+        let mut body = node.value().unwrap();
         shoal_kube::managed::merge_own(&mut body, config);
-        let conditions = body.pointer("/status/conditions").unwrap().as_array().unwrap();
-        let of = |kind: &str| conditions.iter().find(|one| one["type"] == kind).unwrap();
-        assert_eq!(of("Ready")["status"], "Unknown");
-        assert_eq!(of("Ready")["lastHeartbeatTime"], "2026-01-01T00:00:00Z");
-        assert_eq!(of("KernelDeadlock")["status"], "False");
+        body
+    }
+
+    fn condition<'a>(node: &'a Value, kind: &str) -> &'a Value {
+        node["status"]["conditions"].as_array().unwrap().iter().find(|one| one["type"] == kind).unwrap()
     }
 
     #[test]
-    fn a_node_that_lives_or_was_not_heard_of_for_a_moment_is_left_alone() {
-        assert_eq!(declared(&[("a", "True")], GossipState::Alive), []);
-        assert_eq!(declared(&[("a", "True")], GossipState::Silent(Duration::from_millis(2_999))), []);
-        assert_eq!(declared(&[("a", "True")], GossipState::MarkedDead).len(), 1);
-        assert_eq!(declared(&[("a", "True")], GossipState::Unknown(Duration::from_secs(9))), []);
-        assert_eq!(declared(&[("a", "True")], GossipState::Unknown(UNHEARD_OF)).len(), 1);
-        let mut young = nodes(&[]);
-        let made = json!({ "metadata": { "name": "c", "uid": "c", "creationTimestamp": "1970-01-01T00:00:00Z" } });
-        let key = ObjectKey::new(id::NODES, "", "c");
-        young.put(Arc::new(Object::new(key, Revision(9), made.to_string().into()).unwrap()));
-        let unheard =
-            |now| declare(&young, |_| GossipState::Unknown(Duration::MAX), Duration::from_secs(3), now).unwrap().len();
-        assert_eq!((unheard(Timestamp(9_000_000)), unheard(Timestamp(10_000_000))), (0, 1));
+    fn a_declaration_keeps_the_conditions_of_other_writers() {
+        let body = declared(&node("True", ""), Declaration::Dead);
+        assert_eq!(condition(&body, "Ready")["status"], "Unknown");
+        assert_eq!(condition(&body, "Ready")["lastHeartbeatTime"], "2026-01-01T00:00:00Z");
+        assert_eq!(condition(&body, "Ready")["lastTransitionTime"], "1970-01-01T00:00:00Z");
+        assert_eq!(condition(&body, "KernelDeadlock")["status"], "False");
+    }
+
+    #[test]
+    fn a_node_in_its_grace_is_not_dead_until_the_grace_ends() {
+        let typed = |body: Value| serde_json::from_value::<Node>(body).unwrap();
+        let in_grace = typed(declared(&node("True", ""), Declaration::RestartGrace));
+        assert!(fencing::is_in_restart_grace(&in_grace) && !fencing::is_declared(&in_grace));
+        let dead = declared(&node("Unknown", GRACE), Declaration::Dead);
+        assert_eq!(condition(&dead, "Ready")["lastTransitionTime"], "2026-01-02T00:00:00Z");
+        assert!(fencing::is_declared(&typed(dead)));
+    }
+
+    #[test]
+    fn only_a_ready_node_with_a_serving_edge_gets_the_grace() {
+        for (status, reason, edge, grace_left, expect) in [
+            ("True", "", EdgeState::Serving, 300, Some(Declaration::RestartGrace)),
+            ("True", "", EdgeState::Serving, 0, Some(Declaration::Dead)),
+            ("True", "", EdgeState::Gone, 300, Some(Declaration::Dead)),
+            ("True", "", EdgeState::Unprobed, 300, None),
+            ("False", "", EdgeState::Serving, 300, Some(Declaration::Dead)),
+            ("Unknown", GRACE, EdgeState::Serving, 1, None),
+            ("Unknown", GRACE, EdgeState::Failing, 1, None),
+            ("Unknown", GRACE, EdgeState::Gone, 300, Some(Declaration::Dead)),
+            ("Unknown", GRACE, EdgeState::Serving, 0, Some(Declaration::Dead)),
+            ("Unknown", "NodeStatusUnknown", EdgeState::Gone, 0, None),
+        ] {
+            let chosen = choose(&node(status, reason).view().unwrap(), edge, Duration::from_secs(grace_left));
+            assert_eq!(chosen, expect, "{status} {reason} {edge:?} {grace_left}");
+        }
+    }
+
+    #[test]
+    fn a_node_is_overdue_only_after_its_timeout() {
+        let overdue = |seen, seconds: i64| {
+            is_overdue(&node("True", ""), seen, Duration::from_secs(3), Timestamp(seconds * 1_000_000))
+        };
+        assert!(!overdue(GossipState::Alive, 60));
+        assert!(!overdue(GossipState::Silent(Duration::from_millis(2_999)), 60));
+        assert!(overdue(GossipState::Silent(Duration::from_secs(3)), 60));
+        assert!(overdue(GossipState::MarkedDead, 60));
+        assert!(!overdue(GossipState::Unknown(Duration::from_secs(9)), 60));
+        assert!(overdue(GossipState::Unknown(UNHEARD_OF), 60));
+        assert!(!overdue(GossipState::Unknown(Duration::MAX), 9), "the Node was just created");
+        assert!(overdue(GossipState::Unknown(Duration::MAX), 10));
     }
 }

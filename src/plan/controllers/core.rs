@@ -8,6 +8,7 @@ pub mod kubernetes_service;
 pub mod load_balancer;
 pub mod namespace;
 pub mod node;
+pub mod pod_failure_policy;
 pub mod pod_gc;
 pub mod resource_quota;
 pub mod service_account;

@@ -110,7 +110,7 @@ impl Controller for PersistentVolumes {
             Some(object) if key.is(VOLUMES) => volume::step(&VolumeRef::of(object)?, snapshot, now)?,
             Some(pod) if key.is(id::PODS) && !pod.is_terminating() => ephemeral_claims(pod, snapshot),
             Some(class) if key.is(id::VOLUME_ATTRIBUTES_CLASSES) => attributes_class::step(class, snapshot),
-            None if key.is(id::VOLUME_ATTACHMENTS) => return attach::plan(key, snapshot),
+            None if key.is(id::VOLUME_ATTACHMENTS) => return attach::plan(key, snapshot, now),
             None if key.is(id::STORAGE_CLASSES) => {
                 let body = local::class(default_class(snapshot).is_none());
                 vec![Command::Create { resource: id::STORAGE_CLASSES, namespace: String::new(), body }]

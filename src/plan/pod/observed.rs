@@ -59,6 +59,10 @@ pub struct Observed {
     pub deleted: bool,
     /// What the node may do with its containers.
     pub fence: ContainerFence,
+    /// The running containers that the fence is stopping.
+    pub fence_stops: BTreeSet<String>,
+    /// The fenced containers whose event waits for contact with the leader.
+    pub fence_events: BTreeSet<String>,
     /// The status of the step before; transition times and terminal phases are kept from it.
     pub reported: Option<PodStatus>,
 }
@@ -153,7 +157,7 @@ pub struct Terminated {
     pub code: i32,
     /// The signal that ended it.
     pub signal: Option<i32>,
-    /// `Completed`, `Error`, `OOMKilled`, `StartError`, `ContainerStatusUnknown`.
+    /// `Completed`, `Error`, `OOMKilled`, `StartError`, `Fenced`, `ContainerStatusUnknown`.
     pub reason: String,
     /// The termination message.
     pub message: String,

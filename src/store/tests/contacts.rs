@@ -28,3 +28,18 @@ async fn who_is_being_declared_dead_gets_no_answer_before_that_is_written_and_se
     let seen = waiting.await.unwrap().unwrap();
     assert!(seen >= written && learner.get(&key("declared")).is_some());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_write_that_is_bound_to_a_term_is_never_forwarded() {
+    let (net, disks) = (Net::new(1), (SimDisk::new(1), SimDisk::new(2)));
+    let (leader, learner) = pair(&net, (&disks.0, &disks.1)).await;
+    let term = leader.leading_term().unwrap();
+    let write = |term| Txn { fence: Some(crate::Fence::of_term(term)), ..put("declared", Expect::Absent) };
+    assert_eq!(learner.leading_term(), None);
+    assert_eq!(learner.commit(write(term)).await, Err(Error::Fenced));
+    assert_eq!(leader.commit(write(term - 1)).await, Err(Error::Fenced));
+    assert!(leader.get(&key("declared")).is_none());
+    leader.commit(write(term)).await.unwrap();
+    assert!(leader.get(&key("declared")).is_some());
+    assert_eq!(leader.epoch(crate::contacts::TERM_FENCE), None, "the fence is not stored");
+}

@@ -1,66 +1,112 @@
-//! Pods that must not run twice: what the node may do with them while the quorum does not hear it.
+//! Fenced pods: what the node may do with each of them, and their deadlines in the runtime.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::Instant;
+use k8s_openapi::api::core::v1::Pod;
+use ractor::ActorRef;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{Entry, Roster};
+use crate::agent::fence::deadlines::DeadlineUpdate;
 use crate::agent::parts::AgentServices;
-use crate::agent::pod;
+use crate::agent::{Message, pod};
+use shoal_fault::fault;
 use shoal_kube::object::Object;
-use shoal_plan::cluster::fencing::{self, PodPermission, QuorumSilence};
+use shoal_plan::cluster::fencing::lease::{FencedPod, NodeLease, RuntimeDeadline};
+use shoal_plan::cluster::fencing::{self, PodPermission, extension};
 use shoal_view::Stored as _;
 
-/// How often the end of a pod that must not run twice is put off.
+/// The interval at which a deadline is renewed, and at which a failed update is retried.
 const HOLD_EVERY: Duration = Duration::from_millis(500);
+/// The timeout of the write that removes an extension from a pod.
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Roster {
-    /// Judges the pods that must not run twice, by how long the quorum has been silent. Nobody is asked where there is
-    /// none.
+    /// Applies the node's lease to its fenced pods. The leader is not contacted if there are none.
     pub fn judge(&mut self) {
         let wanted = self.pods.values().any(|entry| entry.tolerated.is_some());
         self.fence.ask(wanted, &self.parts, &self.myself, &mut self.tasks);
-        let silence = self.fence.silence();
-        for entry in self.pods.values_mut() {
-            let verdict = fencing::judge(entry.tolerated, silence, self.parts.node.decide_after);
-            // The quorum's answer brought the store up to date, and not yet whoever follows it.
-            let replaced = verdict == PodPermission::Run && entry.fenced != verdict && !is_wanted(&self.parts, entry);
-            let verdict = if replaced { PodPermission::Hold } else { verdict };
+        self.parts.deadlines.retain(|uid| self.pods.contains_key(uid));
+        let lease = self.fence.lease(&self.parts);
+        // An earlier process may have set a deadline for a pod that is recorded as not fenced.
+        let may_have_deadline = |entry: &&mut Entry| {
+            entry.tolerated.is_some() || entry.held.is_some() || fencing::record(&entry.object).is_some()
+        };
+        for entry in self.pods.values_mut().filter(may_have_deadline) {
+            let state = self.parts.deadlines.get(entry.object.uid());
+            let (verdict, deadline) = evaluate(&self.parts, &lease, entry, state.extension);
             if std::mem::replace(&mut entry.fenced, verdict) != verdict
                 && let Some(actor) = &entry.actor
             {
                 let _ = actor.cast(pod::PodMessage::Fence(verdict));
             }
-        }
-        self.hold(silence);
-    }
-
-    /// Puts off the end of the pods that must not run twice: should this process die or stand still, the runtime ends them
-    /// in time.
-    fn hold(&mut self, silence: QuorumSilence) {
-        for (uid, entry) in &mut self.pods {
-            let due = entry.held.is_none_or(|at| at.elapsed() >= HOLD_EVERY) && entry.fenced == PodPermission::Run;
-            let within = match (entry.tolerated, silence) {
-                (Some(tolerated), QuorumSilence::For(silence)) if due => {
-                    Some(fencing::left(tolerated, silence, self.parts.node.decide_after))
+            let is_due = entry.held.is_none_or(|at| at.elapsed() >= HOLD_EVERY);
+            let until = match deadline {
+                _ if state.is_updating => continue,
+                RuntimeDeadline::Cancel if !state.is_cancelled || (is_due && is_extended(&entry.object)) => None,
+                // However late it gets there, it is the time that was meant.
+                RuntimeDeadline::Within(left) if is_due || state.is_cancelled => {
+                    Some(self.parts.runtime.uptime() + left)
                 }
-                (None, _) if entry.held.is_some() => None,
                 _ => continue,
             };
-            entry.held = within.map(|_| Instant::now());
-            let (runtime, uid) = (self.parts.runtime.clone(), uid.clone());
-            // However late it gets there, it is the time that was meant.
-            let until = within.map(|within| runtime.uptime() + within);
-            self.tasks.spawn(async move {
-                if let Err(error) = runtime.hold(&uid, until).await {
-                    tracing::warn!(pod = uid, %error, "the end of a pod that must not run twice could not be put off");
-                }
-            });
+            entry.held = Some(Instant::now());
+            let update = self.parts.deadlines.begin_update(&entry.object, state.extension);
+            let pod = Arc::clone(&entry.object);
+            self.tasks.spawn(set_deadline(self.parts.clone(), self.myself.clone(), pod, until, update));
         }
     }
 }
 
-/// A pod that cannot be read is taken for one that must not run twice.
+fn evaluate(
+    parts: &AgentServices,
+    lease: &NodeLease,
+    entry: &Entry,
+    own_extension: Duration,
+) -> (PodPermission, RuntimeDeadline) {
+    let Some(tolerated) = entry.tolerated else { return (PodPermission::Run, RuntimeDeadline::Cancel) };
+    let (verdict, deadline) = lease.evaluate(FencedPod {
+        tolerated: tolerated + own_extension,
+        has_inherited_extension: own_extension.is_zero() && is_extended(&entry.object),
+        is_running: entry.fenced == PodPermission::Run && entry.actor.is_some(),
+    });
+    // The quorum's answer brought the store up to date, and not yet whoever follows it.
+    let replaced = verdict == PodPermission::Run && entry.fenced != verdict && !is_wanted(parts, entry);
+    (if replaced { PodPermission::Hold } else { verdict }, deadline)
+}
+
+/// Sets or cancels a pod's deadline in the runtime. An inherited extension is then no longer in force, and is removed.
+async fn set_deadline(
+    parts: AgentServices,
+    agent: ActorRef<Message>,
+    pod: Arc<Object>,
+    until: Option<Duration>,
+    update: DeadlineUpdate,
+) {
+    if let Err(error) = parts.runtime.hold(pod.uid(), until).await {
+        tracing::warn!(pod = %pod.key, %error, "failed to update the deadline of a fenced pod");
+        sleep(HOLD_EVERY).await;
+        drop(update);
+        let _ = agent.cast(Message::Judge);
+        return;
+    }
+    update.complete(until, parts.runtime.uptime());
+    // The pod may have stopped being fenced during the update, and then no timer evaluates it again.
+    if until.is_some() {
+        let _ = agent.cast(Message::Judge);
+    }
+    if is_extended(&pod) && !parts.deadlines.is_restart_planned() {
+        let _ = timeout(REMOVAL_TIMEOUT, parts.write_extension(extension::remove(&pod))).await;
+    }
+}
+
+fn is_extended(pod: &Object) -> bool {
+    pod.view::<Pod>().is_ok_and(|pod| !extension::of(&pod).is_zero())
+}
+
+/// A pod that cannot be decoded is stopped only if its metadata says that it is fenced.
+#[fault("fence-every-pod", return Some(Duration::from_secs(5)))]
 pub(super) fn tolerated(pod: &Object) -> Option<Duration> {
     fencing::tolerated(pod).unwrap_or(Some(Duration::ZERO))
 }

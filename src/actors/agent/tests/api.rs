@@ -25,6 +25,10 @@ use shoal_store::{Change, ChangeKind, Error, Record};
 pub struct FakeApi {
     /// Whether nobody answers for the quorum; writes and changes pass all the same.
     pub cut_off: AtomicBool,
+    /// Whether the node is the only voter.
+    pub is_sole_voter: AtomicBool,
+    /// How long the leader takes to respond, in milliseconds.
+    pub response_delay_ms: AtomicU64,
     questions: AtomicUsize,
     /// How many were made; the first lives for an hour, the next until the second has passed.
     tokens: AtomicU64,
@@ -148,7 +152,15 @@ impl Quorum for FakeApi {
         if self.cut_off.load(Ordering::SeqCst) {
             std::future::pending::<()>().await;
         }
+        let delay = Duration::from_millis(self.response_delay_ms.load(Ordering::SeqCst));
+        if !delay.is_zero() {
+            tokio::time::sleep(delay).await;
+        }
         true
+    }
+
+    fn is_sole_voter(&self) -> bool {
+        self.is_sole_voter.load(Ordering::SeqCst)
     }
 }
 

@@ -1,13 +1,14 @@
 //! Pods that must not run twice, on a node whose quorum falls silent.
 
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
 use super::{Bench, key, pod};
 use shoal_kube::resource::id;
 use shoal_model::ObjectKey;
-use shoal_plan::cluster::fencing::{AT_MOST_ONE, UNREACHABLE};
+use shoal_plan::cluster::fencing::{AT_MOST_ONE, FENCED, UNREACHABLE, extension};
 
 /// Decided on after 1.5 s, replaced after 5 s more, and stopped 2 s before that: whole seconds of 4.5 s.
 const STOPS_AFTER: u64 = 4;
@@ -20,7 +21,24 @@ fn single(name: &str) -> Value {
     body
 }
 
+fn recorded(name: &str, is_fenced: bool) -> Value {
+    let mut body = single(name);
+    body["metadata"]["annotations"][FENCED] = is_fenced.to_string().into();
+    body
+}
+
 impl Bench {
+    fn assert_was_fenced(&self, name: &str) {
+        let pod = self.api.value(&key(name)).unwrap();
+        assert_eq!(pod["status"]["containerStatuses"][0]["lastState"]["terminated"]["reason"], "Fenced", "{pod}");
+        let events = self.api.events();
+        assert!(events.iter().any(|event| event.starts_with(&format!("{name} Fenced: "))), "{events:?}");
+    }
+
+    fn has_extension(&self, name: &str) -> bool {
+        self.api.value(&key(name)).unwrap()["status"]["conditions"].to_string().contains(extension::CONDITION)
+    }
+
     fn cut_off(&self, cut_off: bool) {
         self.api.cut_off.store(cut_off, Ordering::SeqCst);
     }
@@ -48,6 +66,7 @@ async fn such_a_pod_is_stopped_in_time_and_runs_again_when_the_quorum_is_back() 
     let events = bench.api.events();
     let stopped = "db Killing: Stopping container main: the node has lost the quorum";
     assert!(events.iter().any(|event| event == stopped), "{events:?}");
+    bench.assert_was_fenced("db");
     bench.halt().await;
 }
 
@@ -84,6 +103,7 @@ async fn where_the_nodes_process_dies_the_runtime_ends_such_a_pod_in_time() {
     bench.boot().await;
     bench.pass(5).await;
     assert_eq!(bench.line("db"), "Running ready=True restarts=1 running");
+    bench.assert_was_fenced("db");
     // One that may run twice from now on is held no more.
     let mut free = single("db");
     free["metadata"]["annotations"] = json!({});
@@ -174,4 +194,83 @@ async fn nobody_is_asked_where_no_pod_wants_to_know() {
     bench.pass(60).await;
     assert_eq!(bench.api.questions(), asked);
     bench.halt().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn late_responses_of_the_leader_keep_a_fenced_pod_running() {
+    let mut bench = Bench::start().await;
+    bench.api.put(key("db"), recorded("db", true));
+    bench.pass(5).await;
+    bench.api.response_delay_ms.store(2_000, Ordering::SeqCst);
+    bench.pass(60).await;
+    assert_eq!(bench.line("db"), "Running ready=True restarts=0 running");
+    bench.halt().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_only_voter_sets_no_deadline_until_there_are_other_voters() {
+    let mut bench = Bench::start().await;
+    bench.api.is_sole_voter.store(true, Ordering::SeqCst);
+    bench.api.put(key("db"), recorded("db", true));
+    bench.pass(5).await;
+    bench.halt().await;
+    bench.pass(600).await;
+    bench.boot().await;
+    assert_eq!(bench.line("db"), "Running ready=True restarts=0 running");
+    bench.api.is_sole_voter.store(false, Ordering::SeqCst);
+    bench.pass(1).await;
+    bench.halt().await;
+    bench.pass(STOPS_AFTER + 2).await;
+    assert_eq!(bench.running(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_process_cancels_the_deadline_of_a_pod_that_is_recorded_as_not_fenced() {
+    let mut bench = Bench::start().await;
+    bench.api.put(key("db"), single("db"));
+    bench.pass(5).await;
+    bench.halt().await;
+    let mut body = bench.api.value(&key("db")).unwrap();
+    body["metadata"]["annotations"][FENCED] = "false".into();
+    bench.api.put(key("db"), body);
+    bench.cut_off(true);
+    bench.boot().await;
+    bench.pass(600).await;
+    assert_eq!(bench.line("db"), "Running ready=True restarts=0 running");
+    bench.halt().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_planned_restart_extends_the_deadline_until_the_node_is_back() {
+    let mut bench = Bench::start().await;
+    bench.api.put(key("db"), recorded("db", true));
+    bench.pass(5).await;
+    bench.parts.extend_fence_deadlines(Duration::from_mins(5)).await;
+    assert!(bench.has_extension("db"));
+    bench.halt().await;
+    bench.pass(200).await;
+    bench.cut_off(true);
+    bench.boot().await;
+    bench.pass(60).await;
+    bench.cut_off(false);
+    bench.pass(3).await;
+    assert_eq!(bench.line("db"), "Running ready=True restarts=0 running");
+    assert!(!bench.has_extension("db"));
+    bench.halt().await;
+    bench.pass(STOPS_AFTER + 2).await;
+    assert_eq!(bench.running(), 0, "the usual deadline is in force again");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_extended_deadline_expires_and_a_pod_without_a_record_gets_no_extension() {
+    let mut bench = Bench::start().await;
+    bench.api.put(key("db"), recorded("db", true));
+    bench.api.put(key("old"), single("old"));
+    bench.pass(5).await;
+    bench.parts.extend_fence_deadlines(Duration::from_mins(5)).await;
+    bench.halt().await;
+    bench.pass(300).await;
+    assert_eq!((bench.running(), bench.has_extension("old")), (1, false));
+    bench.pass(STOPS_AFTER + 1).await;
+    assert_eq!(bench.running(), 0);
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Pod, Taint};
 
-use super::{LEAST_TOLERATION, MOST_TOLERATION, UNREACHABLE, is_at_most_one};
+use super::{LEAST_TOLERATION, MOST_TOLERATION, UNREACHABLE, extension};
 use crate::node_match::tolerates;
 use crate::readiness;
 use shoal_kube::object::Object;
@@ -30,8 +30,11 @@ pub fn left_under(
     let since = times.into_iter().flatten().map(|time| Timestamp::from(time.0)).max().unwrap_or(now);
     let patience = patience(object, pod, taint)?;
     let left = patience.saturating_sub(now.since(since));
-    let is_fenced = is_fenced(object, taint);
-    Some(if is_fenced { left.max(patience.min(MOST_TOLERATION).saturating_sub(declared_for)) } else { left })
+    if !is_fenced(object, taint) {
+        return Some(left);
+    }
+    let stopped_after = patience.min(MOST_TOLERATION) + extension::of(pod);
+    Some(left.max(stopped_after.saturating_sub(declared_for)))
 }
 
 /// How long the pod tolerates the taint in all, by the first of its tolerations that does; `None`: for ever. One that must
@@ -47,5 +50,5 @@ pub fn patience(object: &Object, pod: &Pod, taint: &Taint) -> Option<Duration> {
 }
 
 fn is_fenced(object: &Object, taint: &Taint) -> bool {
-    taint.key == UNREACHABLE && is_at_most_one(object)
+    taint.key == UNREACHABLE && super::is_fenced(object)
 }

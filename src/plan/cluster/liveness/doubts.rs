@@ -8,7 +8,11 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use crate::cluster::failure_policy::MAX_RESTART_GRACE;
 use crate::cluster::fencing::MOST_TOLERATION;
+
+/// The longest time since a declaration that any controller waits for.
+pub const MAX_DECLARED_FOR: Duration = MOST_TOLERATION.saturating_add(MAX_RESTART_GRACE);
 
 /// Refutations of one node's suspicion that are shown within [`WINDOW`]; a further one waits. So planners are told at
 /// most twice as many changes of a node in that time, and one more.
@@ -75,9 +79,9 @@ impl Doubts {
         self.nodes.get(node).and_then(|doubt| doubt.since)
     }
 
-    /// For how long each node has been known to be declared dead; [`MOST_TOLERATION`] where it is longer.
+    /// For how long each node has been known to be declared dead; at most [`MAX_DECLARED_FOR`].
     pub fn declared_for(&self, now: Duration) -> BTreeMap<String, Duration> {
-        let lasts = |since: &Duration| now.saturating_sub(*since).min(MOST_TOLERATION);
+        let lasts = |since: &Duration| now.saturating_sub(*since).min(MAX_DECLARED_FOR);
         self.declared.iter().map(|(name, since)| (name.clone(), lasts(since))).collect()
     }
 
@@ -160,7 +164,7 @@ mod tests {
         let doubts = check(&[(10, "b", "b"), (20, "B", "b"), (30, "B", "b")]);
         let at = |ms: u64| doubts.declared_for(Duration::from_millis(ms)).get("b").copied();
         assert_eq!((at(20), at(50)), (Some(Duration::ZERO), Some(Duration::from_millis(30))));
-        assert_eq!(at(10_000_000), Some(MOST_TOLERATION));
+        assert_eq!(at(10_000_000), Some(MAX_DECLARED_FOR));
         let doubts = check(&[(10, "B", "b"), (20, "", ""), (30, "B", "b")]);
         assert_eq!(doubts.declared_for(Duration::from_millis(30)).get("b"), Some(&Duration::ZERO));
     }

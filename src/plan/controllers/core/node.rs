@@ -1,10 +1,13 @@
 //! Nodes: taints that follow their conditions, and the readiness of pods that nobody can ask any more. Who has to leave
 //! a tainted node is `taint_eviction`'s to say.
 
+mod eviction_rate;
+
 use k8s_openapi::api::core::v1::{Node, Pod, Taint};
 use rand::RngCore;
 use serde_json::{Value, json};
 
+use crate::cluster::fencing;
 use crate::{Command, Controller, Follows, Plan, Snapshot, readiness, write};
 use shoal_kube::json::{list, text};
 use shoal_kube::object::{DecodeError, Object};
@@ -45,6 +48,15 @@ impl Controller for Nodes {
         marks(object, snapshot, |node| ready_status(node) == "Unknown")
     }
 
+    /// All nodes lose their `NoExecute` taints when the last healthy node fails.
+    fn wakes(&self, changed: &[&Object], snapshot: &Snapshot) -> Vec<ObjectKey> {
+        let applies = snapshot.failure_policy().is_some() && changed.iter().any(|object| object.key.is(id::NODES));
+        if !applies || !eviction_rate::is_fully_disrupted(snapshot) {
+            return Vec::new();
+        }
+        snapshot.list(id::NODES, None).map(|node| node.key.clone()).collect()
+    }
+
     fn reconcile(
         &self,
         key: &ObjectKey,
@@ -55,7 +67,10 @@ impl Controller for Nodes {
         let Some(object) = snapshot.get(key) else { return Ok(Plan::default()) };
         let node = object.view::<Node>()?;
         let mut plan = Plan::default();
-        if let Some(next) = next_taints(&node, now) {
+        let is_in_grace = fencing::is_in_restart_grace(&node);
+        let is_limited = is_down(&node) && !is_in_grace && snapshot.failure_policy().is_some();
+        let is_delayed = is_limited && plan.waits(eviction_rate::taint_delay(object, &node, snapshot, now));
+        if let Some(next) = next_taints(&node, !is_in_grace && !is_delayed, now) {
             let mut body = object.value()?;
             if body.get("spec").is_none_or(Value::is_null) {
                 write::set(&mut body, "spec", json!({}));
@@ -76,7 +91,7 @@ impl Controller for Nodes {
             }
             return Ok(plan);
         }
-        if is_down(&node) {
+        if is_down(&node) && !is_in_grace {
             for pod in snapshot.pods_on(&key.name) {
                 if let Some(command) = unready(pod, now)? {
                     plan.commands.extend([command, write::event(pod, true, "NodeNotReady", "Node is not ready")]);
@@ -130,16 +145,18 @@ fn ready_status(node: &Node) -> &str {
 
 /// The taints of a node that has not reported yet.
 pub(crate) fn first_taints(now: Timestamp) -> impl Iterator<Item = Value> {
-    next_taints(&Node::default(), now).into_iter().flatten().filter_map(|taint| serde_json::to_value(taint).ok())
+    next_taints(&Node::default(), true, now).into_iter().flatten().filter_map(|taint| serde_json::to_value(taint).ok())
 }
 
 /// The node's taints as its conditions want them, where they differ from what they are.
-fn next_taints(node: &Node, now: Timestamp) -> Option<Vec<Taint>> {
+fn next_taints(node: &Node, may_evict: bool, now: Timestamp) -> Option<Vec<Taint>> {
     let holds = |(condition, status, ..): &Rule| {
         if *condition == "Ready" { ready_status(node) == *status } else { condition_status(node, condition) == *status }
     };
     let cordoned = node.spec.as_ref().and_then(|spec| spec.unschedulable).unwrap_or(false);
-    let rules = RULES.iter().flat_map(|rule| rule.3.iter().map(move |effect| (rule.2, *effect, holds(rule))));
+    let is_wanted = |rule: &Rule, effect: &str| holds(rule) && (may_evict || effect != "NoExecute");
+    let rules =
+        RULES.iter().flat_map(|rule| rule.3.iter().map(move |effect| (rule.2, *effect, is_wanted(rule, effect))));
     let all: Vec<(&str, &str, bool)> = rules.chain([(UNSCHEDULABLE, "NoSchedule", cordoned)]).collect();
     let have = taints(node);
     let is = |taint: &Taint, key: &str, effect: &str| taint.key == key && taint.effect == effect;

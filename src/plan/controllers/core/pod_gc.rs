@@ -80,7 +80,7 @@ impl Controller for PodGc {
 fn of_former_machine(object: &Object, node: &str, snapshot: &Snapshot, now: Timestamp) -> Result<Plan, DecodeError> {
     let node = snapshot.get(&ObjectKey::new(id::NODES, "", node));
     let Some(joined) = node.and_then(|node| joining::joined_after(object, node)) else { return Ok(Plan::default()) };
-    let left = fencing::tolerated(object)?.unwrap_or_default().saturating_sub(now.since(joined));
+    let left = fencing::stopped_after(object)?.unwrap_or_default().saturating_sub(now.since(joined));
     if left.is_zero() {
         return Ok(remove(object));
     }
@@ -128,7 +128,7 @@ fn quarantine(object: &Object, now: Timestamp) -> Result<Plan, DecodeError> {
         return Ok(Plan { commands: vec![command], again_after: Some(QUARANTINE) });
     };
     let since = said.last_transition_time.as_ref().map(|time| Timestamp::from(time.0)).unwrap_or_default();
-    let wait = QUARANTINE + fencing::tolerated(object)?.unwrap_or_default();
+    let wait = QUARANTINE + fencing::stopped_after(object)?.unwrap_or_default();
     let left = wait.saturating_sub(now.since(since));
     if left.is_zero() {
         return Ok(remove(object));

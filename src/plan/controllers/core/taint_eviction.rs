@@ -5,7 +5,7 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{Node, Pod, Taint};
 use rand::RngCore;
 
-use crate::cluster::fencing::toleration::left_under;
+use crate::cluster::fencing::{self, toleration::left_under};
 use crate::controllers::disruption;
 use crate::{Controller, Follows, Plan, Snapshot, readiness, write};
 use shoal_kube::object::{DecodeError, Object};
@@ -31,7 +31,7 @@ impl Controller for TaintEviction {
     }
 
     fn marks(&self, object: &Object, snapshot: &Snapshot) -> Vec<ObjectKey> {
-        super::node::marks(object, snapshot, |node| fatal(node).next().is_some())
+        super::node::marks(object, snapshot, |node| fatal(node).next().is_some() || fencing::is_in_restart_grace(node))
     }
 
     fn reconcile(
@@ -45,11 +45,15 @@ impl Controller for TaintEviction {
         let node = object.view::<Node>()?;
         let fatal: Vec<&Taint> = fatal(&node).collect();
         let (mut plan, mut evicted) = (Plan::default(), 0);
-        if fatal.is_empty() {
+        // The restart grace does not protect fenced pods, because their deadlines expire without the node process.
+        let declaration = fencing::declaration(&node).filter(|_| fencing::is_in_restart_grace(&node));
+        let fatal_if_fenced: Vec<&Taint> = fatal.iter().copied().chain(&declaration).collect();
+        if fatal_if_fenced.is_empty() {
             return Ok(plan);
         }
         for pod in snapshot.pods_on(&key.name) {
-            match left(pod, &fatal, snapshot.declared_for(&key.name), now)? {
+            let fatal = if fencing::is_fenced(pod) { &fatal_if_fenced } else { &fatal };
+            match left(pod, fatal, snapshot.declared_for(&key.name), now)? {
                 Some(left) if left.is_zero() && evicted < BURST => {
                     evict(pod, now, &mut plan)?;
                     evicted += 1;

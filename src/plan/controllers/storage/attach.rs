@@ -24,14 +24,16 @@ use crate::{Command, Plan, Snapshot, write};
 use index::{AttachIndex, named_by};
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
-use shoal_model::ObjectKey;
+use shoal_model::{ObjectKey, Timestamp};
 
 /// On an attachment: the unique name of its volume. One without it is not this controller's.
 const VOLUME: &str = "shoal.dev/volume";
 /// On an attachment: how long after the declaration of its node's death every pod that has used it has been stopped.
 const FENCED_AFTER: &str = "shoal.dev/fenced-after-seconds";
-/// The same for pods that no node stops, which only volumes of many nodes have: Kubernetes' wait for an unmount.
+/// The same for pods that are not fenced: Kubernetes' wait for an unmount.
 const UNFENCED_WAIT: Duration = Duration::from_mins(6);
+/// On an attachment of a dead node: since when no pod needs the volume there. [`UNFENCED_WAIT`] counts from this time.
+const DETACH_REQUESTED: &str = "shoal.dev/detach-requested";
 
 /// A CSI volume and the nodes that have or want it.
 struct Attachable<'s> {
@@ -67,10 +69,12 @@ pub(super) fn marks(object: &Object, snapshot: &Snapshot) -> Vec<ObjectKey> {
     keys
 }
 
-pub(super) fn plan(key: &ObjectKey, snapshot: &Snapshot) -> Result<Plan, DecodeError> {
+pub(super) fn plan(key: &ObjectKey, snapshot: &Snapshot, now: Timestamp) -> Result<Plan, DecodeError> {
     let Some(id) = CsiVolumeId::parse(&key.name) else { return Ok(Plan::default()) };
     let volume = Attachable::read(id, key, snapshot)?;
     let pods = volume.nodes.values().flat_map(|on| &on.pods).filter(|_| volume.is_exclusive);
+    // Below the failure policy's feature level, nodes publish an exclusive volume only to at-most-one pods.
+    let pods = pods.filter(|pod| snapshot.failure_policy().is_none() && fencing::record(pod).is_none());
     let unfenced = pods.filter(|pod| !fencing::is_at_most_one(pod) && !pod.is_terminating());
     let mut plan = Plan::of(unfenced.map(|pod| write::annotate(pod, fencing::AT_MOST_ONE, Some("true"))).collect());
     if !plan.commands.is_empty() {
@@ -80,7 +84,7 @@ pub(super) fn plan(key: &ObjectKey, snapshot: &Snapshot) -> Result<Plan, DecodeE
         let node = snapshot.get(&ObjectKey::new(id::NODES, "", name));
         // Of a node that cannot be read nobody knows what it uses.
         if node.is_none_or(|node| node.is_readable()) {
-            let commands = volume.step(name, node, on, &mut plan)?;
+            let commands = volume.step(name, node, on, now, &mut plan)?;
             plan.commands.extend(commands);
         }
     }
@@ -117,6 +121,7 @@ impl<'s> Attachable<'s> {
         name: &str,
         node: Option<&Arc<Object>>,
         on: &OnNode<'_>,
+        now: Timestamp,
         plan: &mut Plan,
     ) -> Result<Vec<Command>, DecodeError> {
         let Some(attachment) = on.attachment else {
@@ -134,18 +139,40 @@ impl<'s> Attachable<'s> {
         if needed > noted {
             return Ok(vec![write::annotate(attachment, FENCED_AFTER, Some(&needed.as_secs().to_string()))]);
         }
+        let requested = select::annotation(attachment, DETACH_REQUESTED).and_then(Timestamp::parse);
+        if on.is_wanted() && requested.is_some() {
+            return Ok(vec![write::annotate(attachment, DETACH_REQUESTED, None)]);
+        }
         if on.is_wanted() {
             return self.report(node, on, status);
         }
         let typed = node.map(|node| node.view::<Node>()).transpose()?.unwrap_or_default();
         let is_used = !on.pods.is_empty() || self.id.is_used_by(&typed);
-        let left = noted.saturating_sub(self.snapshot.declared_for(name));
-        if is_used && !is_out_of_service(&typed) && (!fencing::is_declared(&typed) || plan.waits(left)) {
-            return Ok(Vec::new());
+        if is_used && !is_out_of_service(&typed) {
+            let Some(left) = self.until_forced(name, &typed, on, noted) else { return Ok(Vec::new()) };
+            let is_unfenced = noted >= UNFENCED_WAIT && self.snapshot.failure_policy().is_some();
+            if is_unfenced && requested.is_none() {
+                return Ok(vec![write::annotate(attachment, DETACH_REQUESTED, Some(&now.rfc3339()))]);
+            }
+            let unmount_wait = requested.map(|since| UNFENCED_WAIT.saturating_sub(now.since(since)));
+            if plan.waits(left.max(unmount_wait.unwrap_or_default())) {
+                return Ok(Vec::new());
+            }
         }
         let why = format!("detaching {} without an unmount: node {name} is down", self.id.handle);
         let forced = node.filter(|_| is_used).map(|node| write::event(node, true, "ForcedDetachVolume", why));
         Ok(self.list(node, false)?.into_iter().chain([write::delete(attachment)]).chain(forced).collect())
+    }
+
+    /// How much longer the node must stay declared before a forced detach; `None` if waiting does not permit one.
+    fn until_forced(&self, name: &str, node: &Node, on: &OnNode<'_>, noted: Duration) -> Option<Duration> {
+        let is_fenced = noted < UNFENCED_WAIT;
+        let is_declared = if is_fenced { fencing::declaration(node).is_some() } else { fencing::is_declared(node) };
+        // Such a pod may still be writing, and no replacement is waiting for the volume.
+        let is_held = on.pods.iter().any(|pod| fencing::is_at_most_one(pod) && !fencing::is_fenced(pod));
+        let deadlines = on.pods.iter().filter_map(|pod| fencing::stopped_after(pod).ok().flatten());
+        let wait = deadlines.fold(noted, Duration::max);
+        (is_declared && !is_held).then(|| wait.saturating_sub(self.snapshot.declared_for(name)))
     }
 
     /// Makes a node's attachment, or tells its pods who has the volume.
@@ -220,10 +247,13 @@ impl<'s> Attachable<'s> {
         Ok(Some(write::status_fields(node, json!({ "volumesAttached": all }))))
     }
 
-    /// An exclusive volume is published to no pod that is not fenced, so that such a pod adds nothing.
+    /// An unfenced pod without a fencing record adds nothing, because its node does not publish an exclusive volume to it.
     fn fenced_after(&self, on: &OnNode<'_>) -> Duration {
-        let unfenced = if self.is_exclusive { Duration::ZERO } else { UNFENCED_WAIT };
-        let of = |pod: &&Arc<Object>| fencing::tolerated(pod).map_or(UNFENCED_WAIT, |time| time.unwrap_or(unfenced));
+        let of = |pod: &&Arc<Object>| match fencing::tolerated(pod) {
+            Ok(Some(tolerated)) => tolerated,
+            Ok(None) if self.is_exclusive && fencing::record(pod).is_none() => Duration::ZERO,
+            _ => UNFENCED_WAIT,
+        };
         on.pods.iter().map(of).max().unwrap_or_default()
     }
 }

@@ -121,3 +121,36 @@ fn an_attachment_or_a_node_that_cannot_be_read_keeps_the_volume() {
         assert!(!attached(&mut cluster).contains('b'), "{key}");
     }
 }
+
+#[test]
+fn an_unfenced_pod_loses_its_volume_after_six_minutes_or_when_its_node_is_out_of_service() {
+    for (taint, is_at_most_one, expect) in [
+        (fencing::UNREACHABLE, false, "aab"),
+        (fencing::UNREACHABLE, true, "aaa"),
+        ("node.kubernetes.io/out-of-service", true, "bbb"),
+    ] {
+        let pods = ["a", "b"].map(|node| {
+            let mut pod = on(node, "x");
+            pod["metadata"]["annotations"] = json!({ fencing::FENCED: "false" });
+            pod
+        });
+        let mut cluster = cluster(&[&disk("x", "ReadWriteOnce")[..], &pods].concat());
+        cluster.snapshot.enable_failure_policy(crate::cluster::failure_policy::FailurePolicy::default());
+        assert_eq!(all(&cluster, id::PODS, "/metadata/annotations/shoal.dev~1at-most-one"), [""; 2]);
+        cluster.edit(&ObjectKey::new(id::NODES, "", "a"), |node| {
+            node["spec"]["taints"] = json!([{ "key": taint, "effect": "NoExecute" }]);
+            node["status"]["conditions"][0]["status"] = "Unknown".into();
+        });
+        settle(&mut cluster);
+        cluster.pass(300);
+        cluster.edit(&ObjectKey::new(id::PODS, "default", "a"), |pod| {
+            pod["metadata"]["deletionTimestamp"] = crate::tests::START.rfc3339().into();
+            pod["metadata"]["annotations"][fencing::AT_MOST_ONE] = is_at_most_one.to_string().into();
+        });
+        let nodes = [0, 359, 1].map(|seconds| {
+            cluster.pass(seconds);
+            attached(&mut cluster)
+        });
+        assert_eq!(nodes.concat(), expect, "{taint} {is_at_most_one}");
+    }
+}

@@ -1,0 +1,119 @@
+//! The mesh protocol of liveness: the leader's probe of a node process, and a node's request for its own standing.
+//!
+//! The leader's response says whether the node is declared. The node therefore needs no write to its own disk to
+//! renew the lease of its fenced pods.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use k8s_openapi::api::core::v1::Node;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use crate::agent::parts::{LeaderResponse, Quorum};
+use shoal_kube::resource::id;
+use shoal_mesh::address::{Address, CallError, Class, Rejection};
+use shoal_mesh::handle::Mesh;
+use shoal_mesh::router::{Handler, Protocol};
+use shoal_mesh::sender::Senders;
+use shoal_model::{NodeId, ObjectKey, Revision};
+use shoal_plan::cluster::fencing::lease::NodeStanding;
+use shoal_store::Store;
+use shoal_view::Stored as _;
+use shoal_world::clock::Clock;
+
+/// The timeout of a request for the standing, and of the wait for its revision.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+
+struct LivenessCalls;
+
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+enum LivenessRequest {
+    /// Any response shows that the node process runs.
+    Probe,
+    /// The standing of the sender. Only the leader returns one.
+    Standing,
+}
+
+struct StandingServer {
+    store: Store,
+    clock: Arc<dyn Clock>,
+}
+
+struct StandingClient {
+    store: Store,
+    mesh: Mesh,
+}
+
+/// Serves the protocol on this node, and returns the client that the agent uses.
+pub fn serve(store: &Store, mesh: &Mesh, clock: Arc<dyn Clock>) -> Arc<dyn Quorum> {
+    let server = StandingServer { store: store.clone(), clock };
+    mesh.exports().serve::<LivenessCalls>(LivenessCalls::ACTOR, Arc::new(server));
+    Arc::new(StandingClient { store: store.clone(), mesh: mesh.clone() })
+}
+
+/// Whether the node process of `node` responds. An older release responds by rejecting the request.
+pub(super) async fn probe(mesh: &Mesh, node: &str, timeout: Duration) -> bool {
+    let address = Address::new(&NodeId(node.into()), LivenessCalls::ACTOR);
+    let response = mesh.call::<LivenessCalls>(&address, LivenessRequest::Probe, timeout).await;
+    matches!(response, Ok(_) | Err(CallError::Refused(_)))
+}
+
+impl Protocol for LivenessCalls {
+    const ACTOR: &'static str = "liveness";
+    const VERSION: u16 = 1;
+    const CLASS: Class = Class::Control;
+    type Request = LivenessRequest;
+    type Answer = Option<LeaderResponse>;
+
+    fn senders(_: &LivenessRequest) -> Senders {
+        Senders::Members
+    }
+}
+
+#[async_trait]
+impl Handler<LivenessCalls> for StandingServer {
+    async fn handle(&self, from: &NodeId, request: LivenessRequest) -> Result<Option<LeaderResponse>, Rejection> {
+        Ok(match request {
+            LivenessRequest::Probe => None,
+            LivenessRequest::Standing => self.standing_of(&from.0).await,
+        })
+    }
+}
+
+impl StandingServer {
+    /// Records the contact first: a declaration is then either committed before the read or decided after the contact.
+    async fn standing_of(&self, node: &str) -> Option<LeaderResponse> {
+        let term = self.store.leading_term()?;
+        if !self.store.contacts().note(node, Instant::now()) {
+            return None;
+        }
+        self.store.barrier().await.ok()?;
+        let object = self.store.get(&ObjectKey::new(id::NODES, "", node)).map(|record| record.object());
+        let object = object.and_then(|object| object.view::<Node>().ok());
+        let standing = NodeStanding::of(object.as_deref(), self.clock.now());
+        // A barrier that another leader has served did not record the contact there.
+        (self.store.leading_term() == Some(term)).then(|| LeaderResponse { standing, revision: self.store.revision() })
+    }
+}
+
+#[async_trait]
+impl Quorum for StandingClient {
+    async fn answers(&self) -> bool {
+        self.store.answers().await
+    }
+
+    async fn standing(&self) -> Option<LeaderResponse> {
+        let leader = Address::new(&NodeId(self.store.leader()?.into()), LivenessCalls::ACTOR);
+        self.mesh.call::<LivenessCalls>(&leader, LivenessRequest::Standing, REQUEST_TIMEOUT).await.ok()?
+    }
+
+    async fn wait_until_applied(&self, revision: Revision) -> bool {
+        self.store.reach(revision, REQUEST_TIMEOUT).await.is_ok()
+    }
+
+    fn is_sole_voter(&self) -> bool {
+        self.store.is_sole_voter()
+    }
+}

@@ -1,0 +1,162 @@
+//! `DefaultTolerationSeconds` and the fencing record: applies the failure policy to a new pod, and keeps the record
+//! unchanged afterwards.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use k8s_openapi::api::core::v1::Volume;
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::{Admission, Attempt, DefaultToleration, Matcher, Operation};
+use shoal_kube::json::{at, list, text};
+use shoal_kube::object::Metadata;
+use shoal_kube::resource::id;
+use shoal_kube::status::Status;
+use shoal_model::ObjectKey;
+use shoal_plan::cluster::failure_policy::{FailurePolicy, Lookup, PodTraits};
+use shoal_plan::cluster::fencing::FENCED;
+use shoal_plan::write::set_at;
+use shoal_store::level;
+use shoal_view::Stored as _;
+
+/// The admission plugin.
+pub struct ApplyFailurePolicy(pub FailurePolicy);
+
+/// One default toleration for all pods.
+impl From<DefaultToleration> for FailurePolicy {
+    fn from(DefaultToleration { wait }: DefaultToleration) -> Self {
+        Self { default_toleration: wait, eviction_toleration: wait, ..Self::default() }
+    }
+}
+
+#[async_trait]
+impl Admission for ApplyFailurePolicy {
+    fn name(&self) -> &'static str {
+        "DefaultTolerationSeconds"
+    }
+
+    /// The `status` and `binding` subresources can change annotations too.
+    fn matcher(&self) -> Matcher {
+        Matcher { operations: &[Operation::Create, Operation::Update], resources: &[] }
+    }
+
+    async fn admit(&self, attempt: &Attempt<'_>, pod: &mut Value) -> Result<(), Status> {
+        if attempt.resource.id != id::PODS {
+            return Ok(());
+        }
+        let is_enabled = attempt.store.level() >= level::FAILURE_POLICY;
+        let short_default = DefaultToleration { wait: self.0.default_toleration };
+        let record = match attempt.old {
+            Some(old) => {
+                if attempt.subresource.is_none() {
+                    short_default.complete(Some(old), pod);
+                }
+                updated_record(old, pod, attempt.identity.is_controller(), is_enabled)
+            }
+            None if is_enabled => {
+                self.admit_new(pod, &|key: &ObjectKey| Some(Arc::new(attempt.store.get(key)?.object())))
+            }
+            None => {
+                short_default.complete(None, pod);
+                None
+            }
+        };
+        set_record(pod, record);
+        Ok(())
+    }
+}
+
+impl ApplyFailurePolicy {
+    /// Adds the default tolerations, and returns the record. Most pods need no record.
+    fn admit_new(&self, pod: &mut Value, lookup: Lookup<'_>) -> Option<bool> {
+        let traits = traits_of(pod);
+        let policy = self.0.decide(&traits, lookup);
+        DefaultToleration { wait: policy.toleration }.complete(None, pod);
+        // Without a record, the pod failure policy controller would take this toleration for an outdated default.
+        let chose_short_toleration = policy.toleration > self.0.default_toleration
+            && list(pod, "/spec/tolerations").iter().any(|one| self.0.is_short_default(one));
+        (traits.needs_record() || chose_short_toleration).then_some(policy.is_fenced)
+    }
+}
+
+/// The record after an update. Only a controller may add one or change it to `false`.
+fn updated_record(old: &Value, new: &Value, is_controller: bool, is_enabled: bool) -> Option<bool> {
+    match (record_of(old), record_of(new).filter(|_| is_controller)) {
+        (Some(before), requested) => return Some(before && requested != Some(false)),
+        (None, Some(requested)) => return Some(requested),
+        (None, None) => {}
+    }
+    let differs = |pointer: &str| at(old, pointer) != at(new, pointer);
+    let has_new_tolerations = differs("/spec/tolerations");
+    let may_be_fenced = differs("/metadata/annotations") || differs("/metadata/ownerReferences");
+    if !is_enabled || !(has_new_tolerations || may_be_fenced) || traits_of(old).needs_record() {
+        return None;
+    }
+    (has_new_tolerations || traits_of(new).is_fenced_without_record()).then_some(false)
+}
+
+/// Fields that cannot be decoded count as empty; validation rejects the pod afterwards.
+fn traits_of(pod: &Value) -> PodTraits {
+    let metadata = Metadata::deserialize(at(pod, "/metadata")).unwrap_or_default();
+    let volumes = Vec::<Volume>::deserialize(at(pod, "/spec/volumes")).unwrap_or_default();
+    PodTraits::new(text(pod, "/metadata/namespace"), text(pod, "/metadata/name"), &metadata, &volumes)
+}
+
+fn record_of(pod: &Value) -> Option<bool> {
+    at(pod, "/metadata/annotations").get(FENCED)?.as_str()?.parse().ok()
+}
+
+fn set_record(pod: &mut Value, record: Option<bool>) {
+    if let Some(is_fenced) = record {
+        set_at(pod, &["metadata", "annotations", FENCED], is_fenced.to_string());
+    } else if let Some(annotations) = pod.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut) {
+        annotations.remove(FENCED);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use shoal_plan::cluster::fencing::{AT_MOST_ONE, UNREACHABLE};
+
+    fn pod(annotations: Value) -> Value {
+        json!({ "metadata": { "name": "p", "annotations": annotations }, "spec": {} })
+    }
+
+    #[test]
+    fn a_new_pod_gets_a_record_only_if_it_needs_one() {
+        let admit = |mut pod: Value| {
+            let record = ApplyFailurePolicy(FailurePolicy::default()).admit_new(&mut pod, &|_| None);
+            (record, pod["spec"]["tolerations"][0]["tolerationSeconds"].as_u64().unwrap())
+        };
+        assert_eq!(admit(pod(json!({ FENCED: "true" }))), (None, 300));
+        assert_eq!(admit(pod(json!({ AT_MOST_ONE: "true" }))), (Some(true), 5));
+        let mut impatient = pod(json!({}));
+        impatient["spec"]["tolerations"] =
+            json!([{ "effect": "NoExecute", "key": UNREACHABLE, "operator": "Exists", "tolerationSeconds": 5 }]);
+        assert_eq!(admit(impatient), (Some(false), 5));
+    }
+
+    #[test]
+    fn an_update_does_not_change_whether_a_pod_is_fenced() {
+        let fenced = json!({ AT_MOST_ONE: "true", FENCED: "true" });
+        for (old, new, is_controller, expect) in [
+            (fenced.clone(), json!({}), false, Some(true)),
+            (fenced.clone(), json!({ FENCED: "false" }), false, Some(true)),
+            (fenced.clone(), json!({ FENCED: "false" }), true, Some(false)),
+            (json!({ FENCED: "false" }), fenced.clone(), true, Some(false)),
+            (json!({}), fenced.clone(), false, Some(false)),
+            (json!({}), json!({ FENCED: "true" }), false, None),
+            (json!({ AT_MOST_ONE: "true" }), json!({ AT_MOST_ONE: "true", FENCED: "false" }), false, None),
+            (json!({ AT_MOST_ONE: "true" }), fenced, true, Some(true)),
+        ] {
+            let record = updated_record(&pod(old.clone()), &pod(new.clone()), is_controller, true);
+            assert_eq!(record, expect, "{old} {new} {is_controller}");
+        }
+        let annotated = pod(json!({ AT_MOST_ONE: "true" }));
+        assert_eq!(updated_record(&pod(json!({})), &annotated, false, false), None, "below the feature level");
+    }
+}

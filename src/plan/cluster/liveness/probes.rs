@@ -1,0 +1,93 @@
+//! The results of probing the edge process of a suspected node.
+//!
+//! Times are durations on a monotonic clock.
+
+use std::time::Duration;
+
+/// Consecutive failures that withdraw the traffic of a node whose edge process has responded before.
+const FAILURE_THRESHOLD: u32 = 2;
+
+/// The state of a suspected node's edge process.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum EdgeState {
+    /// No probe has completed yet. The node keeps its traffic.
+    Unprobed,
+    /// The edge process responds. The node keeps its traffic.
+    Serving,
+    /// The edge process does not respond. The node's traffic is withdrawn.
+    Failing,
+    /// The edge process has not responded for long enough to declare the node dead.
+    Gone,
+}
+
+/// The probes of one node's edge process since the node was suspected.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct EdgeHistory {
+    has_responded: bool,
+    failures: u32,
+    /// The start of the first of the consecutive failed probes.
+    failing_since: Duration,
+    /// The time from then to the end of the last failed probe.
+    failing_for: Duration,
+}
+
+impl EdgeState {
+    /// Whether the node's pods keep their traffic.
+    pub fn keeps_traffic(self) -> bool {
+        matches!(self, Self::Unprobed | Self::Serving)
+    }
+}
+
+impl EdgeHistory {
+    /// Records a probe that ran from `started` to `ended`.
+    pub fn record(&mut self, has_responded: bool, started: Duration, ended: Duration) {
+        if has_responded {
+            *self = Self { has_responded, ..Self::default() };
+            return;
+        }
+        if self.failures == 0 {
+            self.failing_since = started;
+        }
+        self.failures = self.failures.saturating_add(1);
+        self.failing_for = ended.saturating_sub(self.failing_since);
+    }
+
+    /// The state, if an edge process is gone after failing for `timeout`.
+    pub fn state(&self, timeout: Duration) -> EdgeState {
+        match self.failures {
+            failures if self.has_responded && failures < FAILURE_THRESHOLD => EdgeState::Serving,
+            0 => EdgeState::Unprobed,
+            _ if self.failing_for >= timeout => EdgeState::Gone,
+            _ => EdgeState::Failing,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Runs one probe of 300 ms for each character; `+` is a response.
+    fn state_after(probes: &str) -> EdgeState {
+        let mut history = EdgeHistory::default();
+        for (index, probe) in (0..).zip(probes.chars()) {
+            history.record(probe == '+', Duration::from_millis(index * 300), Duration::from_millis(index * 300 + 300));
+        }
+        history.state(Duration::from_secs(1))
+    }
+
+    #[test]
+    fn one_lost_probe_does_not_end_the_grace() {
+        for (probes, expect) in [
+            ("", EdgeState::Unprobed),
+            ("-", EdgeState::Failing),
+            ("----", EdgeState::Gone),
+            ("+-", EdgeState::Serving),
+            ("+--", EdgeState::Failing),
+            ("+---+-", EdgeState::Serving),
+            ("+----", EdgeState::Gone),
+        ] {
+            assert_eq!(state_after(probes), expect, "{probes}");
+        }
+    }
+}
