@@ -62,6 +62,7 @@ pub struct Restored {
     /// The revision that made the changes; none where there were none to make.
     pub revision: Option<u64>,
     /// Objects that this release cannot decode, each with the reason. They were left out.
+    #[serde(default)]
     pub left_out: Vec<String>,
     /// Pods whose names are taken by pods that are now terminating. The client sends them again.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
