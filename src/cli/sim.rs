@@ -14,6 +14,7 @@ use shoal_sim::cluster::run::{self as cluster, ClusterOptions};
 use shoal_sim::controllers::{self, faults};
 use shoal_sim::gossip;
 use shoal_sim::mesh::run::{self as mesh, MeshOptions};
+use shoal_sim::outages::{self, OutageScenario};
 use shoal_sim::run::{Options, Summary, run as simulate};
 use shoal_sim::storage::{self, StorageScenario};
 use shoal_store::mutant::{CLUSTER_MUTANTS, MUTANTS, NODE_MUTANTS, WORKER_MUTANTS};
@@ -34,7 +35,9 @@ pub fn run(flags: &SimFlags) -> Result<ExitCode, Failure> {
         Scenario::Node => run_node(flags, seed),
         Scenario::Workloads => run_workloads(flags, seed),
         Scenario::Mesh => run_mesh(flags, seed),
-        Scenario::Cluster | Scenario::Nodes | Scenario::Storage | Scenario::Workers => run_cluster(flags, seed),
+        Scenario::Cluster | Scenario::Nodes | Scenario::Storage | Scenario::Workers | Scenario::Outages => {
+            run_cluster(flags, seed)
+        }
         Scenario::Gossip => run_gossip(flags, seed),
     }
 }
@@ -44,6 +47,10 @@ fn list_mutants(scenario: Scenario) {
         Scenario::Node => &MUTANTS[..],
         Scenario::Workloads => return faults::ALL.iter().for_each(|fault| println!("{}", fault.name)),
         Scenario::Storage => return storage::faults::ALL.iter().for_each(|fault| println!("{}", fault.name)),
+        Scenario::Outages => {
+            let wrapped = outages::faults::ALL.iter().map(|fault| &fault.name);
+            return wrapped.chain(outages::faults::IN_PRODUCT).for_each(|name| println!("{name}"));
+        }
         Scenario::Cluster => CLUSTER_MUTANTS,
         Scenario::Nodes => NODE_MUTANTS,
         Scenario::Workers => WORKER_MUTANTS,
@@ -106,10 +113,12 @@ fn run_cluster(flags: &SimFlags, seed: u64) -> Result<ExitCode, Failure> {
         Scenario::Storage => ("storage", true, Some(StorageScenario { planted: planted(storage::faults::ALL) })),
         Scenario::Nodes => ("nodes", true, None),
         Scenario::Workers => ("workers", true, None),
+        Scenario::Outages => ("outages", true, None),
         _ => ("cluster", false, None),
     };
     let workers = if matches!(flags.scenario, Scenario::Workers) { flags.workers.into() } else { 0 };
-    let (outcome, trace) = cluster::run(ClusterOptions { seed, nodes, workers, minutes, whole, storage });
+    let outages = (name == "outages").then(|| OutageScenario { planted: planted(outages::faults::ALL) });
+    let (outcome, trace) = cluster::run(ClusterOptions { seed, nodes, workers, minutes, whole, storage, outages });
     let took = started.elapsed();
     keep(flags.trace.as_deref(), trace)?;
     match outcome {

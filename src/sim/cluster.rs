@@ -19,5 +19,6 @@ pub mod site;
 pub mod storm;
 #[cfg(test)]
 mod tests;
+pub mod transfers;
 pub mod witness;
 pub mod workload;

@@ -152,7 +152,7 @@ impl Home {
             logs: MemoryLogs::new(self.machine.clone()),
             agent: agent(),
             services: ServiceAddresses::default(),
-            default_toleration: Duration::from_secs(5),
+            failure_policy: Default::default(),
             authority_pem: "simulated".into(),
             endpoint: SocketAddr::from(([127, 0, 0, 1], 6443)),
             limits: RequestLimits::default(),

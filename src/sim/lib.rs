@@ -2,7 +2,7 @@
 //!
 //! Rooms: `run` lives, crashes and judgement; `life` one life of the node; `home` the machine that outlives it;
 //! `holdings` what that has of pods; `clock` its time; `client`, `workload`, `watcher` the users; `history` what happened, as data; `judge` how things
-//! stand at the end; `trace` every step; `reached` what a run met; `stall` ends runs that do not go on; `mesh` a scenario of its own: many nodes' meshes on a simulated network; `cluster` another: their replicated stores; `nodes` whole nodes on these; `storage` claims and volumes on those; `controllers` every kind of workload on a node that crashes; `mutants` planted faults; `invariants` (one file each).
+//! stand at the end; `trace` every step; `reached` what a run met; `stall` ends runs that do not go on; `mesh` a scenario of its own: many nodes' meshes on a simulated network; `cluster` another: their replicated stores; `nodes` whole nodes on these; `storage` claims and volumes on those; `outages` scripted outages of those; `controllers` every kind of workload on a node that crashes; `mutants` planted faults; `invariants` (one file each).
 
 pub mod client;
 pub mod clock;
@@ -17,6 +17,7 @@ pub mod judge;
 pub mod life;
 pub mod mesh;
 pub mod nodes;
+pub mod outages;
 pub mod reached;
 pub mod run;
 pub mod stall;

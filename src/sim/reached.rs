@@ -45,6 +45,10 @@ pub const RETAINED: &str = "volumes-retained";
 pub const COPIES: &str = "copies-with-secrets";
 /// A worker took the place of a replica, whose node became a worker.
 pub const ROLES: &str = "roles-swapped";
+/// A panic was injected into a task.
+pub const PANICS: &str = "task-panics";
+/// Only the node process was killed; its edge process kept answering.
+pub const EDGE_SURVIVED: &str = "edges-without-their-node";
 
 /// What runs with workers may meet.
 pub const OF_WORKERS: &[&str] = &[DECLARED, MOVED, COPIES, ROLES];
@@ -53,7 +57,7 @@ pub const OF_STORAGE: &[&str] = &[DECLARED, REATTACHED, FORCED, RECLAIMED, RETAI
 /// What runs of stores may meet.
 pub const OF_STORES: &[&str] = &[LIED, DAMAGED, EMPTIED, PUT_BACK, STOPPED, SLEPT, VOTERS, COMPACTED];
 /// What runs of whole nodes may meet besides.
-pub const OF_NODES: &[&str] = &[DECLARED, ALONE, ENDED, MOVED, LIES, POISONED, DELETED];
+pub const OF_NODES: &[&str] = &[DECLARED, ALONE, ENDED, MOVED, LIES, POISONED, DELETED, EDGE_SURVIVED];
 
 /// What can be met, each with what distinguishes one time from another.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]

@@ -18,6 +18,7 @@ use crate::mesh::machine::Machine;
 use crate::mesh::net::{SimNet, Slot};
 use crate::mesh::time::{Hand, SimTime};
 use crate::nodes::census::Census;
+use crate::nodes::pod_audit::PodAudit;
 use crate::nodes::pod_host::PodHost;
 use crate::storage::audit::StorageAudit;
 use shoal_mesh::gossip;
@@ -53,6 +54,8 @@ pub struct Fleet {
     pub replicas: u64,
     /// Who looks at the pods of whole nodes.
     pub census: Option<Census>,
+    /// Detects harm to those pods.
+    pub pod_audit: PodAudit,
     /// Who looks at their volumes, where they have some.
     pub storage: Option<StorageAudit>,
     rng: Rng,
@@ -74,6 +77,7 @@ impl Fleet {
             authorities,
             replicas,
             census,
+            pod_audit: PodAudit::default(),
             storage: None,
             rng,
         }
@@ -99,7 +103,7 @@ impl Fleet {
         let entropy = Arc::new(SeededEntropy::new(seed));
         let world = World { clock: site.clock.clone(), entropy, disk: site.disk.boot(), tasks: Default::default() };
         let (parts, view) = (parts(site, &self.net, peers, world.clone()), ProcessView::default());
-        let exports = parts.exports.clone();
+        let (exports, tasks) = (parts.exports.clone(), world.tasks.clone());
         let keys = machine.inside(|| {
             let (mesh, task) = Mesh::new(parts);
             let (net, authorities) = (self.net.clone(), self.authorities.clone());
@@ -125,12 +129,14 @@ impl Fleet {
             machine.begin(live(lease));
             keys
         });
-        site.process = Some(Process { machine, exports, view, keys, leads: false });
+        site.process = Some(Process { machine, exports, view, keys, tasks, leads: false });
+        self.shared.edges.set_running(slot, true);
         self.shared.trace.note(format!("n{slot} starts for the {}. time as replica {raft_id}", site.life));
         Ok(())
     }
 
-    /// Ends the process on a machine without a word; its disk keeps what was written, and its containers run on.
+    /// Ends the process on a machine without a word; its disk keeps what was written, and its containers and
+    /// its edge process run on.
     pub fn kill(&mut self, slot: Slot) {
         self.net.crash(slot);
         let Some(site) = self.sites.get_mut(slot) else { return };
@@ -147,6 +153,8 @@ impl Fleet {
         if let Some(site) = self.sites.get(slot) {
             site.disk.crash(&mut self.rng);
             site.body.iter().for_each(PodHost::lose_power);
+            self.pod_audit.power_lost(slot);
+            self.shared.edges.set_running(slot, false);
             self.shared.trace.note(format!("n{slot} loses its power"));
         }
         self.kill(slot);

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::mesh::net::Slot;
 use crate::mesh::time::SimTime;
+use crate::nodes::toggles::AcknowledgedPatch;
 use crate::reached::{self, Reached};
 use shoal_model::{ObjectKey, Revision};
 use shoal_store::Record;
@@ -32,6 +33,12 @@ pub struct History {
     pub alarms: Vec<String>,
     /// What ran twice and must not, and where.
     pub doubles: Vec<String>,
+    /// Containers that stopped without cause.
+    pub stopped_containers: Vec<String>,
+    /// Declarations of live, reachable nodes, and evictions from them.
+    pub wrong_evictions: Vec<String>,
+    /// The patches that the API acknowledged, in the order in which they were recorded.
+    pub api_patches: Vec<AcknowledgedPatch>,
     /// What was answered to those who had no right to ask.
     pub believed: Vec<String>,
     /// What each revision of events was, as the first replica told it.
@@ -233,6 +240,11 @@ impl History {
             }
         }
         objects
+    }
+
+    /// Whether a pod ran twice, was stopped or was evicted without cause.
+    pub fn has_harmed_pods(&self) -> bool {
+        !(self.doubles.is_empty() && self.stopped_containers.is_empty() && self.wrong_evictions.is_empty())
     }
 
     /// Notes what the log met.

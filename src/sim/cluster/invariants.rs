@@ -1,11 +1,14 @@
 //! What must hold of every run of the cluster. One file each, with an id and its meaning; compiled into `shoal sim`.
 
 mod acknowledged_writes_survive;
+mod api_writes_are_linearizable;
+mod containers_keep_running;
 mod events_have_one_history;
 mod everything_converges;
 mod leaders_are_elected_once;
 mod leaders_hold_what_is_committed;
 mod lies_are_refused;
+mod live_nodes_keep_their_pods;
 mod logs_match;
 mod no_replica_differs;
 mod no_replica_ends_by_itself;
@@ -48,6 +51,9 @@ pub const ALWAYS: &[Invariant] = &[
     operations_are_linearizable::INVARIANT,
     events_have_one_history::INVARIANT,
     pods_run_once::INVARIANT,
+    containers_keep_running::INVARIANT,
+    live_nodes_keep_their_pods::INVARIANT,
+    api_writes_are_linearizable::INVARIANT,
     no_replica_ends_by_itself::INVARIANT,
     lies_are_refused::INVARIANT,
 ];

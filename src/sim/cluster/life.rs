@@ -8,7 +8,8 @@ use rand::{Rng as _, SeedableRng as _};
 
 use super::keys::KeyHolder;
 use super::quorum_driver::QuorumDriver;
-use super::site::ProcessView;
+use super::site::{NodeHandles, ProcessView};
+use super::transfers::ObservedPeers;
 use super::witness::Recorder;
 use super::workload::actors::{self, ACTORS};
 use super::workload::followers::{self, FOLLOWERS};
@@ -16,15 +17,16 @@ use super::workload::{ClusterUser, Shared, echoes, registers};
 use crate::mesh::net::Slot;
 use crate::mesh::time::NodeClock;
 use crate::nodes::pod_host::PodHost;
-use crate::nodes::{boot, events, users, workers};
+use crate::nodes::{boot, events, toggles, users, workers};
 use crate::{home, storage};
 use shoal_actors::cluster::feed::directory::WorkerDirectory;
 use shoal_actors::cluster::feed::follower::Follower;
 use shoal_actors::cluster::replicas::{self, MeshPeers};
+use shoal_api::service::Service;
 use shoal_mesh::handle::Mesh;
 use shoal_model::{NodeId, Revision};
 use shoal_store::witness::Witnessed;
-use shoal_store::{Driver, Error, FIRST_VOTER, Known, Role, Store, StoreOptions};
+use shoal_store::{Driver, Error, FIRST_VOTER, Known, Role, Store, StoreOptions, level};
 use shoal_world::World;
 use shoal_world::entropy::Rng;
 
@@ -36,6 +38,8 @@ const SNAPSHOT_BYTES: u64 = 128 * 1024;
 const CACHE_BYTES: u64 = 16 * 1024;
 const HISTORY_BYTES: u64 = 96 * 1024;
 const HISTORY_AGE: Duration = Duration::from_secs(20);
+/// How often a node's users check the cluster's feature level before they start.
+const LEVEL_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// What a process is given.
 pub struct Seat {
@@ -89,7 +93,7 @@ pub async fn live(lease: Seat) {
         witness: Witnessed(Some(Arc::new(recorder))),
         ..StoreOptions::new(PathBuf::from("/data/store"), &*lease.name.0)
     };
-    let peers = Arc::new(MeshPeers(lease.mesh.clone()));
+    let peers = Arc::new(ObservedPeers { peers: MeshPeers(lease.mesh.clone()), shared: lease.shared.clone() });
     let store = match Store::open_with(options, peers, lease.world.clone()).await {
         Ok(store) => store,
         Err(error) => return lease.view.end(error),
@@ -131,22 +135,36 @@ async fn be_a_node(lease: &Seat, body: &PodHost, store: &Store) -> Error {
             return Error::Unavailable;
         }
     };
-    let rng = Rng::seed_from_u64(lease.seed ^ 0x6465_706c);
-    if body.storage.is_some() {
-        let client = || home::client(node.service.clone());
-        tokio::spawn(storage::attacher::work(client(), store.clone(), Rng::seed_from_u64(lease.seed)));
-        tokio::spawn(storage::users::work(client(), lease.nodes, lease.shared.clone(), rng));
-    } else if !store.is_worker() {
-        tokio::spawn(users::work(node.service.clone(), lease.slot, lease.shared.clone(), rng));
-        if lease.has_workers {
-            let client = home::client(node.service.clone());
-            tokio::spawn(workers::work(client, lease.shared.clone(), Rng::seed_from_u64(lease.seed)));
+    lease.view.started(NodeHandles { service: node.service.clone(), cache: node.cache.clone() });
+    let users = async {
+        // Below this level every StatefulSet pod is fenced, which the invariants do not allow for.
+        while store.level() < level::FAILURE_POLICY && !store.is_worker() {
+            tokio::time::sleep(LEVEL_POLL_INTERVAL).await;
         }
-    }
+        start_api_users(lease, body, store, &node.service);
+        std::future::pending().await
+    };
     tokio::select! {
         biased;
         cause = store.failed() => cause,
         () = node.failed() => Error::Unavailable,
+        never = users => never,
+    }
+}
+
+fn start_api_users(lease: &Seat, body: &PodHost, store: &Store, service: &Arc<Service>) {
+    let rng = Rng::seed_from_u64(lease.seed ^ 0x6465_706c);
+    let (client, shared) = (|| home::client(service.clone()), || lease.shared.clone());
+    if body.storage.is_some() {
+        tokio::spawn(storage::attacher::work(client(), store.clone(), Rng::seed_from_u64(lease.seed)));
+        tokio::spawn(storage::users::work(client(), lease.nodes, shared(), rng));
+    } else if !store.is_worker() {
+        tokio::spawn(users::work(client(), lease.slot, shared(), body.outages.is_none().then_some(rng)));
+        let rng = Rng::seed_from_u64(lease.seed ^ 0x746f_6767);
+        tokio::spawn(toggles::work(client(), lease.slot, lease.clock.clone(), shared(), rng));
+        if lease.has_workers {
+            tokio::spawn(workers::work(client(), shared(), Rng::seed_from_u64(lease.seed)));
+        }
     }
 }
 
@@ -155,7 +173,6 @@ fn quorum_driver(lease: &Seat, store: &Store) -> QuorumDriver {
         store: store.clone(),
         mesh: lease.mesh.clone(),
         keys: lease.keys.clone(),
-        world: lease.world.clone(),
         shared: lease.shared.clone(),
         // A whole node keeps its voters itself.
         plans: lease.body.is_none(),

@@ -15,7 +15,6 @@ use shoal_mesh::member::Life;
 use shoal_model::NodeId;
 use shoal_plan::cluster::quorum::{self, NodeHealth, QuorumPolicy, Step as Planned};
 use shoal_store::{Error, ReplicaRole, Store, level};
-use shoal_world::World;
 
 /// Time between two looks.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
@@ -44,8 +43,6 @@ pub struct QuorumDriver {
     pub mesh: Mesh,
     /// Who has the authority's key.
     pub keys: KeyHolder,
-    /// Its clock.
-    pub world: World,
     /// What all share.
     pub shared: Shared,
     /// Whether it also says who votes.
@@ -120,11 +117,11 @@ impl QuorumDriver {
         let view = view.borrow();
         let seen = view.members.get(&NodeId(member.node.as_str().into()));
         let leads = member.raft_id == self.store.raft_id();
-        let health = match seen.map(|seen| (seen.life, seen.since)) {
+        let health = match seen.map(|seen| (seen.life, view.age(seen))) {
             _ if wanted.values().any(|one| one.raft_id == member.raft_id && one.leaving) => NodeHealth::Leaving,
             _ if leads => NodeHealth::Well,
             Some((Life::Alive, _)) => NodeHealth::Well,
-            Some((_, from)) => NodeHealth::Silent(self.world.clock.now().since(from)),
+            Some((_, age)) => NodeHealth::Silent(age),
             None => NodeHealth::Silent(since.elapsed()),
         };
         quorum::Replica {

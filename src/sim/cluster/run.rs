@@ -17,6 +17,7 @@ use crate::mesh::authority::Authorities;
 use crate::mesh::time::{Hand, NodeClock, SimTime};
 use crate::nodes::pod_host::PodHost;
 use crate::nodes::{census, workers};
+use crate::outages::{self, OutageScenario};
 use crate::reached::{self, Reached};
 use crate::run::Breach;
 use crate::stall;
@@ -27,7 +28,7 @@ use shoal_model::NodeId;
 use shoal_world::entropy::Rng;
 
 /// Machines run for this long before the network delivers what they sent to each other.
-const SLICE: Duration = Duration::from_millis(5);
+pub(crate) const SLICE: Duration = Duration::from_millis(5);
 /// The cluster has this long before anything goes wrong.
 const GROWS: Duration = Duration::from_secs(6);
 /// How long after healing users go on.
@@ -64,6 +65,8 @@ pub struct ClusterOptions {
     pub whole: bool,
     /// Whether those pods have volumes.
     pub storage: Option<StorageScenario>,
+    /// Whether scripted outages replace the random faults.
+    pub outages: Option<OutageScenario>,
 }
 
 /// What a run did.
@@ -105,10 +108,7 @@ pub fn run(options: ClusterOptions) -> (Result<ClusterSummary, Breach>, String) 
     let replicas = options.nodes.unwrap_or(drawn).clamp(*NODES.start(), *NODES.end());
     let nodes = replicas + options.workers;
     let shared = Shared::new(trace.clone());
-    let of_nodes = if options.whole { reached::OF_NODES } else { &[] };
-    let usual =
-        if options.workers > 0 { reached::OF_WORKERS.to_vec() } else { [reached::OF_STORES, of_nodes].concat() };
-    shared.history.lock().reached = Reached::of(if options.storage.is_some() { reached::OF_STORAGE } else { &usual });
+    shared.history.lock().reached = Reached::of(&statistics(&options));
     let made = Authorities::generate(1)
         .and_then(|authorities| Ok((sites(&options, nodes, &hand, &authorities, &mut rng)?, authorities)));
     let (sites, authorities) = match made {
@@ -133,6 +133,17 @@ pub fn run(options: ClusterOptions) -> (Result<ClusterSummary, Breach>, String) 
     (outcome, trace.text())
 }
 
+/// The events that a run with these options counts.
+fn statistics(options: &ClusterOptions) -> Vec<&'static str> {
+    match options {
+        ClusterOptions { outages: Some(_), .. } => outages::names(),
+        ClusterOptions { storage: Some(_), .. } => reached::OF_STORAGE.to_vec(),
+        ClusterOptions { workers: 1.., .. } => reached::OF_WORKERS.to_vec(),
+        ClusterOptions { whole: true, .. } => [reached::OF_STORES, reached::OF_NODES].concat(),
+        _ => reached::OF_STORES.to_vec(),
+    }
+}
+
 fn sites(
     options: &ClusterOptions,
     nodes: usize,
@@ -149,9 +160,8 @@ fn sites(
         let votes = slot == FOUNDER || !options.whole;
         let papers = authorities.lasting_papers(&name, votes, clock.clone())?;
         let mut site = Site::new(slot, options.seed, clock.clone(), papers);
-        site.body = options
-            .whole
-            .then(|| PodHost::new(slot, options.seed ^ (slot as u64).rotate_left(32), clock, options.storage));
+        site.body =
+            options.whole.then(|| PodHost::new(slot, options.seed ^ (slot as u64).rotate_left(32), clock, options));
         Ok(site)
     };
     (0..nodes).map(site).collect()
@@ -167,8 +177,12 @@ fn live(fleet: &mut Fleet, storm: &mut Storm, options: ClusterOptions) -> Result
     for slot in 0..nodes {
         fleet.boot(slot)?;
     }
-    let stormy = GROWS + Duration::from_secs(options.minutes * 60);
-    pass(fleet, storm, stormy)?;
+    if options.outages.is_some() {
+        outages::run(fleet, storm, &options)?;
+    } else {
+        pass(fleet, storm, GROWS + Duration::from_secs(options.minutes * 60))?;
+    }
+    let stormy = fleet.hand.at();
     storm.heal(fleet)?;
     pass(fleet, storm, stormy + USED_FOR)?;
     fleet.shared.be_quiet();
@@ -177,7 +191,7 @@ fn live(fleet: &mut Fleet, storm: &mut Storm, options: ClusterOptions) -> Result
 }
 
 /// Lets time pass until `to`.
-fn pass(fleet: &mut Fleet, storm: &mut Storm, to: SimTime) -> Result<(), String> {
+pub(crate) fn pass(fleet: &mut Fleet, storm: &mut Storm, to: SimTime) -> Result<(), String> {
     loop {
         let at = fleet.hand.at();
         if at >= to {
@@ -187,6 +201,11 @@ fn pass(fleet: &mut Fleet, storm: &mut Storm, to: SimTime) -> Result<(), String>
         fleet.drive(at, at + SLICE)?;
         let hand = fleet.hand.clone();
         fleet.net.step(at + SLICE, &hand);
+        if fleet.is_of_whole_nodes() {
+            let mut audit = std::mem::take(&mut fleet.pod_audit);
+            audit.look(fleet);
+            fleet.pod_audit = audit;
+        }
         for (slot, cause) in fleet.look() {
             storm.ended(fleet, slot, &cause);
         }
@@ -195,6 +214,10 @@ fn pass(fleet: &mut Fleet, storm: &mut Storm, to: SimTime) -> Result<(), String>
             fleet.census = Some(census);
         }
         workers::compare(fleet)?;
+        if fleet.shared.history.lock().has_harmed_pods() {
+            // The invariants name the violation; the rest of the run would only cost time.
+            return Err("a pod was harmed".into());
+        }
         if let Some(mut audit) = fleet.storage.take() {
             audit.look(fleet)?;
             fleet.storage = Some(audit);

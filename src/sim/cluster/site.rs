@@ -14,10 +14,13 @@ use crate::mesh::net::Slot;
 use crate::mesh::time::{NodeClock, SimTime};
 use crate::nodes::pod_host::PodHost;
 use shoal_actors::cluster::feed::follower::Follower;
+use shoal_api::service::Service;
 use shoal_mesh::router::ActorRouter;
 use shoal_model::NodeId;
 use shoal_store::{Error, Known, Store};
+use shoal_view::ObjectCache;
 use shoal_world::disk::sim::{Faults, SimDisk};
+use shoal_world::task::Tasks;
 
 /// How often a node writes down how far its store is: sooner than a real one, so that a run sees what that is for.
 const REMEMBERS_EVERY: Duration = Duration::from_secs(2);
@@ -46,6 +49,8 @@ pub struct Site {
     pub lied: bool,
     /// The disk may have failed a sync or been full in this life.
     pub failing: bool,
+    /// A task was made to panic, so the process may exit.
+    pub panic_injected: bool,
     /// Somebody damaged the disk, or put back an old copy of it.
     pub tampered: bool,
     /// The disk as it was a while ago, and the last revision on it.
@@ -72,6 +77,8 @@ pub struct Process {
     pub view: ProcessView,
     /// Its mesh, and whether it has the authority's key.
     pub keys: KeyHolder,
+    /// Its supervised tasks.
+    pub tasks: Tasks,
     /// Whether it led when it was last looked at.
     pub leads: bool,
 }
@@ -84,7 +91,17 @@ pub struct ProcessView(Arc<Mutex<Shown>>);
 struct Shown {
     store: Option<Store>,
     follower: Option<Arc<Follower>>,
+    node: Option<NodeHandles>,
     ended: Option<Error>,
+}
+
+/// The parts of a started node that a run inspects.
+#[derive(Clone)]
+pub struct NodeHandles {
+    /// Its API.
+    pub service: Arc<Service>,
+    /// Its object cache.
+    pub cache: Arc<ObjectCache>,
 }
 
 impl ProcessView {
@@ -101,6 +118,16 @@ impl ProcessView {
     /// What keeps a worker's copy.
     pub fn follower(&self) -> Option<Arc<Follower>> {
         self.0.lock().follower.clone()
+    }
+
+    /// Records that the node has started.
+    pub fn started(&self, node: NodeHandles) {
+        self.0.lock().node = Some(node);
+    }
+
+    /// The node, once it has started.
+    pub fn node(&self) -> Option<NodeHandles> {
+        self.0.lock().node.clone()
     }
 
     /// The process can do nothing more.
@@ -120,7 +147,7 @@ impl ProcessView {
 
     fn clear(&self) {
         let mut shown = self.0.lock();
-        (shown.store, shown.follower) = (None, None);
+        (shown.store, shown.follower, shown.node) = (None, None, None);
     }
 }
 
@@ -139,6 +166,7 @@ impl Site {
             faults: usual(),
             lied: false,
             failing: false,
+            panic_injected: false,
             tampered: false,
             copy: None,
             known: None,
@@ -179,6 +207,11 @@ impl Site {
     /// The store of its process, where it is open.
     pub fn store(&self) -> Option<Store> {
         self.process.as_ref().and_then(|process| process.view.store())
+    }
+
+    /// The node in its process, once that has started.
+    pub fn node(&self) -> Option<NodeHandles> {
+        self.process.as_ref().and_then(|process| process.view.node())
     }
 
     /// Changes what the disk does from now on.
@@ -223,12 +256,12 @@ fn usual_disk(seed: u64) -> SimDisk {
 impl Process {
     /// Ends it where it stands. Tell the network first.
     pub fn kill(self) {
-        let Self { machine, exports, view, keys, .. } = self;
+        let Self { machine, exports, view, keys, tasks, .. } = self;
         machine.inside(|| {
             // The exports hold the store, which holds the mesh, which holds the exports.
             exports.withdraw_all();
             view.clear();
-            std::mem::drop((exports, keys));
+            std::mem::drop((exports, keys, tasks));
         });
         machine.kill();
     }

@@ -88,6 +88,9 @@ impl Storm {
         let mut rng = Rng::seed_from_u64(options.seed ^ 0x7374_6f72_6d32);
         let pace = *PACES.choose(&mut rng).unwrap_or(&1);
         let later = BTreeMap::new();
+        // Scripted outages inject their own faults.
+        let scripted = options.outages.is_some();
+        let begins = if scripted { SimTime::MAX } else { begins };
         Self {
             rng,
             nodes,
@@ -96,7 +99,7 @@ impl Storm {
             sequence: 0,
             later,
             marked: None,
-            owed: true,
+            owed: !scripted,
             snare: None,
             next_snare: begins,
             strikes: 0,
@@ -143,7 +146,7 @@ impl Storm {
         fleet.shared.trace.note(format!("n{slot} ends: {cause}"));
         let site = fleet.sites.get(slot);
         let (dead, tampered) = site.map_or((false, false), |site| (site.disk.is_dead(), site.tampered || site.lied));
-        let excused = dead || tampered || site.is_none_or(|site| site.failing);
+        let excused = dead || tampered || site.is_none_or(|site| site.failing || site.panic_injected);
         if dead {
             self.lose_power(fleet, slot);
         } else {

@@ -79,8 +79,15 @@ fn a_search_has_a_bound() {
 
 #[test]
 fn a_run_holds_every_invariant_and_tells_what_happened() {
-    let (held, trace) =
-        run(ClusterOptions { seed: 1, nodes: Some(3), minutes: 1, whole: false, storage: None, workers: 0 });
+    let (held, trace) = run(ClusterOptions {
+        seed: 1,
+        nodes: Some(3),
+        minutes: 1,
+        whole: false,
+        storage: None,
+        outages: None,
+        workers: 0,
+    });
     assert!(held.is_ok(), "{held:?}");
     assert!(trace.lines().count() > 200, "{} lines", trace.lines().count());
 }

@@ -6,7 +6,7 @@ pub mod echoes;
 pub mod followers;
 pub mod registers;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -20,6 +20,7 @@ use super::history::{Answer, Ask, History, Operation};
 use super::keys::KeyHolder;
 use crate::mesh::net::Slot;
 use crate::mesh::time::{NodeClock, SimTime};
+use crate::nodes::edge::EdgeProcesses;
 use crate::trace::Trace;
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, ResourceId};
@@ -53,6 +54,10 @@ pub struct Shared {
     pub followed_on: Arc<Mutex<Vec<Slot>>>,
     /// Whose writes were told of, in order.
     pub told: Arc<Mutex<Vec<Slot>>>,
+    /// Raft node IDs of the replicas to which a snapshot chunk is in flight.
+    pub transfers: Arc<Mutex<BTreeSet<u64>>>,
+    /// The edge processes that run.
+    pub edges: EdgeProcesses,
     values: Arc<AtomicU64>,
     quiet: Arc<AtomicBool>,
 }
@@ -95,6 +100,8 @@ impl Shared {
             successor: Arc::default(),
             followed_on: Arc::default(),
             told: Arc::default(),
+            transfers: Arc::default(),
+            edges: EdgeProcesses::default(),
             values: Arc::default(),
             quiet: Arc::default(),
         }

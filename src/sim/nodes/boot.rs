@@ -7,10 +7,12 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
+use super::edge::SimEdgeProbe;
 use super::pod_host::{DECLARE_AFTER, PodHost};
 use crate::cluster::keys::KeyHolder;
 use crate::cluster::life::Seat;
 use crate::cluster::quorum_driver::TERMS;
+use crate::cluster::workload::Shared;
 use crate::controllers::faults::plant;
 use shoal_actors::cluster::cluster_config::ClusterConfig;
 use shoal_actors::cluster::feed::server::FeedServer;
@@ -42,14 +44,14 @@ pub async fn start(seat: &Seat, body: &PodHost, store: &Store) -> Result<Node, S
     let directory = view.follower();
     let share = |core: &Core| {
         directory.iter().filter_map(|one| one.directory()).for_each(|one| one.show_in(core.cache.clone()));
-        share(core, keys, world).into_iter().chain(feed).collect()
+        share(core, keys, world, &seat.shared).into_iter().chain(feed).collect()
     };
-    let planted = body.storage.and_then(|storage| storage.planted);
+    let planted = body.storage.and_then(|storage| storage.planted).or(body.outages.and_then(|outages| outages.planted));
     Node::assemble_with(parts, |controller| plant(planted, controller), share).await.map_err(|error| error.to_string())
 }
 
 /// What a node does for its cluster.
-fn share(core: &Core, keys: &KeyHolder, world: &World) -> Vec<Child> {
+fn share(core: &Core, keys: &KeyHolder, world: &World, shared: &Shared) -> Vec<Child> {
     let mesh = &keys.mesh;
     let store = core.registry.store().clone();
     let quorum_controller = QuorumController {
@@ -66,9 +68,10 @@ fn share(core: &Core, keys: &KeyHolder, world: &World) -> Vec<Child> {
         holds_key: Arc::new(AtomicBool::new(true)),
     };
     let liveness = Liveness {
-        edge: Arc::new(shoal_actors::edge_probe::NoEdge),
+        edge: Arc::new(SimEdgeProbe { from: keys.slot, net: keys.net.clone(), edges: shared.edges.clone() }),
         store,
         view: mesh.view(),
+        mesh: mesh.clone(),
         cache: core.cache.clone(),
         executor: core.registry.clone(),
         world: world.clone(),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde_json::Value;
 
 use super::pod_host::PodHost;
-use super::users::{NAMESPACE, SOLOS};
+use super::users::{NAMESPACE, SOLOS, STATEFUL_PODS};
 use crate::cluster::fleet::Fleet;
 use crate::cluster::site::Site;
 use crate::history::Replicas;
@@ -136,6 +136,9 @@ fn running(fleet: &Fleet) -> Vec<Running> {
 
 /// What a pod is that must not run twice.
 fn identity(pod: &str) -> Option<String> {
+    if STATEFUL_PODS.contains(&pod) {
+        return Some(pod.to_owned());
+    }
     let (set, _) = pod.split_once('-')?;
     SOLOS.contains(&set).then(|| set.to_owned())
 }
@@ -162,7 +165,7 @@ pub fn unsettled(fleet: &Fleet) -> Vec<String> {
     let odd =
         objects.iter().filter(|(resource, _)| resource == "pods").map(|(_, pod)| pod).filter(|pod| !is_ready(pod));
     let odd = odd.map(|pod| format!("{}: {}, {}", text(pod, "/metadata/name"), pod["metadata"], pod["status"]));
-    let missing = SOLOS.iter().filter(|name| !runs.iter().any(|one| one.pod.starts_with(**name)));
+    let missing = SOLOS.iter().chain(&STATEFUL_PODS).filter(|name| !runs.iter().any(|one| one.pod.starts_with(**name)));
     let missing = missing.map(|name| format!("nothing of {name} runs"));
     sets.chain(strays).chain(lacking).chain(missing).chain(odd).collect()
 }

@@ -6,9 +6,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::cluster::run::ClusterOptions;
 use crate::holdings::{self, Holding, LOG_ROOT};
 use crate::mesh::net::Slot;
 use crate::mesh::time::{NodeClock, SteadyClock};
+use crate::outages::OutageScenario;
 use crate::storage::StorageScenario;
 use shoal_actors::agent::ImagePuller;
 use shoal_actors::agent::parts::{MachineFacts as Facts, NodeSettings};
@@ -17,6 +19,7 @@ use shoal_actors::settings::Reserves;
 use shoal_api::admission::ServiceAddresses;
 use shoal_api::service::RequestLimits;
 use shoal_mesh::handle::Mesh;
+use shoal_plan::cluster::failure_policy::FailurePolicy;
 use shoal_plan::cluster::liveness::decide_after;
 use shoal_runtime::hollow::{Hollow, HollowMachine, HollowNetwork, MachineOptions, MemoryLogs};
 use shoal_runtime::machine::MachineNames;
@@ -41,6 +44,8 @@ const PULLS: usize = 4;
 pub struct PodHost {
     /// Whether its users have volumes.
     pub storage: Option<StorageScenario>,
+    /// Whether scripted outages run, during which users change nothing.
+    pub outages: Option<OutageScenario>,
     slot: Slot,
     machine: Arc<HollowMachine>,
     volumes: Arc<HollowVolumes>,
@@ -48,7 +53,7 @@ pub struct PodHost {
 
 impl PodHost {
     /// A machine on which nothing runs yet; `seed` decides how long things take on it.
-    pub fn new(slot: Slot, seed: u64, clock: Arc<NodeClock>, storage: Option<StorageScenario>) -> Self {
+    pub fn new(slot: Slot, seed: u64, clock: Arc<NodeClock>, run: &ClusterOptions) -> Self {
         let spread = |most: u64| (Duration::from_millis(1), Duration::from_millis(most));
         let options = MachineOptions {
             pull_latency: spread(500),
@@ -69,7 +74,7 @@ impl PodHost {
                 tasks: Default::default(),
             },
         );
-        Self { storage, slot, machine, volumes: HollowVolumes::new() }
+        Self { storage: run.storage, outages: run.outages, slot, machine, volumes: HollowVolumes::new() }
     }
 
     /// The power goes: containers end, mounts are lost.
@@ -105,7 +110,7 @@ impl PodHost {
             logs: MemoryLogs::new(self.machine.clone()),
             agent: self.agent(name),
             services: ServiceAddresses::default(),
-            default_toleration: TOLERATION,
+            failure_policy: FailurePolicy { default_toleration: TOLERATION, ..FailurePolicy::default() },
             authority_pem: "simulated".into(),
             endpoint: SocketAddr::from((self.address(), 6443)),
             limits: RequestLimits::default(),

@@ -1,7 +1,6 @@
 //! Users of the cluster on every node: sets of pods, of which some must not run twice, are made, scaled, changed and lose
 //! pods, through the API of the own node.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use rand::Rng as _;
@@ -11,10 +10,9 @@ use serde_json::{Value, json};
 use super::pod_host::IMAGE;
 use crate::client::{Answer, Client};
 use crate::cluster::workload::Shared;
-use crate::home;
 use crate::mesh::net::Slot;
 use crate::reached;
-use shoal_api::service::Service;
+use shoal_kube::json::{at, set};
 use shoal_world::entropy::Rng;
 
 /// Where they deploy.
@@ -22,7 +20,15 @@ pub const NAMESPACE: &str = "sim";
 /// Deployments of one pod that must not run twice.
 pub const SOLOS: [&str; 2] = ["solo", "lone"];
 /// A deployment like any other.
-const WEB: &str = "web";
+pub const WEB: &str = "web";
+/// Its initial replicas.
+pub const WEB_REPLICAS: usize = 3;
+/// A StatefulSet that did not opt into fencing.
+pub const UNFENCED_SET: &str = "db";
+/// A StatefulSet that opted into fencing.
+pub const FENCED_SET: &str = "fenced";
+/// The pods of both StatefulSets. At most one copy of each may run.
+pub const STATEFUL_PODS: [&str; 4] = ["db-0", "db-1", "db-2", "fenced-0"];
 /// Its most replicas.
 const MOST_REPLICAS: u32 = 5;
 /// What the cluster keeps for itself.
@@ -38,9 +44,8 @@ const PAUSE_MS: (u64, u64) = (1_000, 12_000);
 /// Wait before what should be there is asked for again.
 const AGAIN: Duration = Duration::from_millis(700);
 
-/// Works until there is quiet.
-pub async fn work(service: Arc<Service>, slot: Slot, shared: Shared, mut rng: Rng) {
-    let client = home::client(service);
+/// Creates the workload. With `changes`, it then changes the workload at random until the run is quiet.
+pub async fn work(client: Client, slot: Slot, shared: Shared, changes: Option<Rng>) {
     for (path, body) in wanted() {
         loop {
             let answer = client.post(&path, body.clone()).await;
@@ -54,6 +59,7 @@ pub async fn work(service: Arc<Service>, slot: Slot, shared: Shared, mut rng: Rn
         }
     }
     shared.trace.note(format!("n{slot} knows that everything is asked for"));
+    let Some(mut rng) = changes else { return };
     loop {
         tokio::time::sleep(Duration::from_millis(rng.random_range(PAUSE_MS.0..PAUSE_MS.1))).await;
         if shared.is_quiet() {
@@ -109,19 +115,44 @@ async fn change(client: &Client, rng: &mut Rng) -> (String, Answer) {
 }
 
 /// What there should be, and where it is made.
-fn wanted() -> [(String, Value); 4] {
+fn wanted() -> [(String, Value); 8] {
     let apps = |resource: &str| format!("/apis/apps/v1/namespaces/{NAMESPACE}/{resource}");
     let once = json!({"shoal.dev/at-most-one": "true"});
     let [solo, lone] = SOLOS.map(|name| deployment(name, 1, "Recreate", &once));
     [
         ("/api/v1/namespaces".into(), json!({"metadata": {"name": NAMESPACE}})),
-        (apps("deployments"), deployment(WEB, 3, "RollingUpdate", &json!({}))),
+        (apps("deployments"), deployment(WEB, WEB_REPLICAS, "RollingUpdate", &json!({}))),
         (apps("deployments"), solo),
         (apps("deployments"), lone),
+        (format!("/api/v1/namespaces/{NAMESPACE}/pods"), bare_pod()),
+        (format!("/apis/batch/v1/namespaces/{NAMESPACE}/jobs"), job()),
+        (apps("statefulsets"), stateful_set(UNFENCED_SET, 3, &json!({}))),
+        (apps("statefulsets"), stateful_set(FENCED_SET, 1, &once)),
     ]
 }
 
-fn deployment(name: &str, replicas: u32, strategy: &str, annotations: &Value) -> Value {
+fn stateful_set(name: &str, replicas: usize, annotations: &Value) -> Value {
+    json!({
+        "metadata": {"name": name},
+        "spec": {
+            "replicas": replicas, "podManagementPolicy": "Parallel", "selector": {"matchLabels": {"app": name}},
+            "template": template(name, annotations),
+        },
+    })
+}
+
+fn bare_pod() -> Value {
+    json!({"metadata": {"name": "bare"}, "spec": at(&template("bare", &json!({})), "/spec")})
+}
+
+/// A Job that never completes. Its container restarts after a power loss.
+fn job() -> Value {
+    let mut spec = at(&template("batch", &json!({})), "/spec").clone();
+    set(&mut spec, "restartPolicy", "OnFailure");
+    json!({"metadata": {"name": "batch"}, "spec": {"backoffLimit": 1_000, "template": {"spec": spec}}})
+}
+
+fn deployment(name: &str, replicas: usize, strategy: &str, annotations: &Value) -> Value {
     json!({
         "apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": name},
         "spec": {

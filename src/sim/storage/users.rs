@@ -92,7 +92,10 @@ async fn any(client: &Client, path: &str, rng: &mut Rng) -> String {
 fn wanted() -> Vec<(String, Value)> {
     let set = |name: &str, mut spec: Value| {
         json::set(&mut spec, "selector", json!({"matchLabels": {"app": name}}));
-        json::set(&mut spec, "template", json!({"metadata": {"labels": {"app": name}}, "spec": pod(name)}));
+        // Only `mover` opts into fencing, so only its volume leaves a dead node within seconds.
+        let annotations = if name == "mover" { json!({"shoal.dev/at-most-one": "true"}) } else { json!({}) };
+        let metadata = json!({"labels": {"app": name}, "annotations": annotations});
+        json::set(&mut spec, "template", json!({"metadata": metadata, "spec": pod(name)}));
         object(name, spec)
     };
     let kept = json!({

@@ -97,3 +97,21 @@ fn every_breach_is_found_by_its_invariant() {
     breaks("INV-C15", |history| history.alarms.push("differs".into()));
     breaks("INV-C10", |history| history.end.agreed = None);
 }
+
+#[test]
+fn a_patch_that_returns_an_overwritten_version_is_not_linearizable() {
+    let patch = |(sent, answered), value: &str, revision| crate::nodes::toggles::AcknowledgedPatch {
+        node: 0,
+        sent: Duration::from_millis(sent),
+        answered: Duration::from_millis(answered),
+        requested: value.into(),
+        returned: value.into(),
+        revision,
+    };
+    let with_third = |third| vec![patch((1, 2), "on", 7), patch((3, 6), "off", 8), third];
+    breaks("INV-C21", |history| history.api_patches = with_third(patch((7, 8), "on", 7)));
+    breaks("INV-C21", |history| history.api_patches = with_third(patch((7, 8), "on", 8)));
+    // A no-op that overlaps the second write may take effect before it.
+    let overlapping = History { api_patches: with_third(patch((4, 8), "on", 7)), ..sound() };
+    assert!(all().all(|one| (one.check)(&overlapping).is_ok()));
+}

@@ -109,6 +109,12 @@ impl Storm {
             self.lose_power(fleet, victim);
         } else {
             fleet.kill(victim);
+            // Every other kill also takes the edge process. The containers keep running either way.
+            let edge_survives = self.strikes.is_multiple_of(2);
+            fleet.shared.edges.set_running(victim, edge_survives);
+            if edge_survives && self.whole {
+                fleet.shared.met(reached::EDGE_SURVIVED, victim);
+            }
         }
         let until = fleet.hand.at() + self.some(50, 12_000);
         self.later(until, Later::Start(victim));
@@ -139,6 +145,7 @@ impl Storm {
         let Some(site) = fleet.sites.get_mut(victim).filter(|site| site.is_up() && !site.frozen) else { return };
         (site.frozen, site.asleep) = (true, asleep);
         fleet.net.freeze(victim, true);
+        fleet.shared.edges.set_running(victim, !asleep);
         fleet.shared.trace.note(format!("n{victim} {}", if asleep { "falls asleep" } else { "is stopped" }));
         fleet.shared.met(if asleep { reached::SLEPT } else { reached::STOPPED }, victim);
         let longest = if self.whole { 25_000 } else { 8_000 };

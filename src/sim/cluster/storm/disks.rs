@@ -121,7 +121,7 @@ impl Storm {
     }
 
     /// A new replica under a new number, on an empty disk.
-    pub(super) fn replace(&mut self, fleet: &mut Fleet, slot: Slot) {
+    pub(crate) fn replace(&mut self, fleet: &mut Fleet, slot: Slot) {
         fleet.kill(slot);
         let (raft_id, seed) = (fleet.next_replica(), self.rng.random());
         if let Some(site) = fleet.sites.get_mut(slot) {

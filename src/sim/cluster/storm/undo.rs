@@ -24,6 +24,7 @@ impl Storm {
                 let at = fleet.hand.at();
                 if let Some(site) = fleet.sites.get_mut(slot).filter(|site| site.frozen) {
                     site.go_on(at);
+                    fleet.shared.edges.set_running(slot, true);
                     fleet.shared.trace.note(format!("n{slot} goes on"));
                 }
             }

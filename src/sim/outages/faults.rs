@@ -1,0 +1,29 @@
+//! Faults planted in controllers for the scenario `outages`.
+
+use serde_json::json;
+
+use crate::controllers::faults::PlantedFault;
+use shoal_kube::json::{list, text};
+use shoal_kube::object::Object;
+use shoal_kube::resource::id;
+use shoal_model::ObjectKey;
+use shoal_plan::Command;
+
+/// The faults planted in the product's own code that this scenario detects.
+pub const IN_PRODUCT: &[&str] =
+    &["fence-every-pod", "sweep-on-stale-state", "declare-in-any-term", "noop-without-barrier", "ignore-task-panic"];
+
+/// The faults that wrap a controller.
+pub const ALL: &[PlantedFault] =
+    &[PlantedFault { name: "taint-the-wrong-node", controller: "node-controller", spoil: taint_another_node }];
+
+/// Adds a `NoExecute` taint to a healthy node when another one is declared dead.
+fn taint_another_node(commands: &mut Vec<Command>, node: &Object) {
+    let value = node.value().unwrap_or_default();
+    if node.key.is(id::NODES) && list(&value, "/status/conditions").iter().any(|one| text(one, "/status") == "Unknown")
+    {
+        let other = ObjectKey::new(id::NODES, "", if *node.key.name == *"n0" { "n1" } else { "n0" });
+        let taints = json!({"spec": {"taints": [{"key": "sim.local/planted", "effect": "NoExecute"}]}});
+        commands.push(Command::Patch { key: other, subresource: None, body: taints });
+    }
+}
