@@ -5,6 +5,7 @@ mod cluster {
     pub mod apply;
     pub mod bad_input;
     pub mod definitions;
+    pub mod down;
     pub mod events;
     pub mod first_start;
     pub mod informers;

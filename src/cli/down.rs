@@ -1,6 +1,9 @@
 //! `shoal down`: stops the node's process and ends everything that it left on the machine. Each step works without the
 //! ones before it, so that a second `down` finishes what a first one could not.
 
+pub mod marker;
+mod purge;
+
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -11,12 +14,14 @@ use nix::unistd::Pid;
 
 use super::arguments::DownFlags;
 use super::failure::Failure;
+use super::install::unit;
 use super::lock::{Error as LockError, NodeLock};
 use super::{client, started};
 use shoal_actors::node::boot::platform;
 use shoal_actors::settings::{NodeSettings, RuntimeKind};
+use shoal_runtime::network::balancer::LinkAddresses;
 use shoal_runtime::network::bridge::BridgeNetwork;
-use shoal_runtime::{cgroup, directory, mounts, volume};
+use shoal_runtime::{cgroup, mounts, volume};
 use shoal_world::World;
 use shoal_world::clock::SystemClock;
 use shoal_world::disk::real::RealDisk;
@@ -34,19 +39,31 @@ pub fn run(flags: &DownFlags) -> Result<ExitCode, Failure> {
         println!("nothing to do: there is no {}", settings.data.display());
         return Ok(ExitCode::SUCCESS);
     }
-    let lock = stop_process(&settings.data)?;
+    let marker = marker::DownMarker::create(&settings.run);
+    // First, or systemd restarts the process that is stopped next.
+    unit::stop(&settings.data, NodeLock::holder(&settings.data), flags.purge)?;
+    // Held to the end: a node that starts in the meantime must not see a half-removed directory.
+    let _lock = stop_process(&settings.data)?;
+    drop(marker);
     if settings.runtime != RuntimeKind::Hollow {
         if !nix::unistd::geteuid().is_root() {
             return Err(Failure::new("ending containers needs root: run `sudo shoal down`"));
         }
+        // Before the pods: while the edge process responds, other nodes keep sending them traffic.
+        let edge = shoal_actors::edge_process::stop(&settings.run);
         client::run(end_all(&settings))?;
+        edge.map_err(|error| Failure::new(format!("failed to stop the edge process: {error}")))?;
     }
     let _ = std::fs::remove_file(super::control::path(&settings.run));
-    drop(lock);
     if flags.purge {
-        directory::remove(&settings.data)
+        let kept = purge::purge(&settings.data)
             .map_err(|error| Failure::new(format!("cannot remove {}: {error}", settings.data.display())))?;
-        println!("removed {}", settings.data.display());
+        if settings.data.exists() {
+            println!("removed the node's files from {}", settings.data.display());
+        } else {
+            println!("removed {}", settings.data.display());
+        }
+        kept.iter().for_each(|kept| println!("kept {kept}"));
     } else {
         println!("the node is down; its data stays in {} (--purge removes it)", settings.data.display());
     }
@@ -54,15 +71,16 @@ pub fn run(flags: &DownFlags) -> Result<ExitCode, Failure> {
 }
 
 async fn end_all(settings: &NodeSettings) -> Result<(), Failure> {
+    // Before the Service rules go: an address without rules would swallow its traffic.
+    let addresses = release_balancer_addresses(settings).await;
     let sandboxes = end_sandboxes(settings).await;
     let network = BridgeNetwork::destroy(&platform::network_options(settings, settings.network.own_pod_cidr())).await;
-    let mounts = mounts::forget(&settings.run)
-        .and_then(|()| mounts::detach_below(&settings.data))
-        .and_then(|()| volume::detach_images(&settings.data))
+    let mounts = unmount_own(settings)
         .map_err(|error| Failure::new(format!("cannot unmount what the node has mounted: {error}")));
     let own = *network.as_ref().unwrap_or(&true);
     sandboxes?;
     platform::forget_runtime(settings)?;
+    addresses?;
     network?;
     mounts?;
     if !own {
@@ -73,6 +91,25 @@ async fn end_all(settings: &NodeSettings) -> Result<(), Failure> {
     let group = platform::cgroup_root(settings);
     cgroup::remove(Path::new(&group))
         .map_err(|error| Failure::new(format!("cannot remove the control group {group}: {error}")))
+}
+
+async fn release_balancer_addresses(settings: &NodeSettings) -> Result<(), Failure> {
+    let pools = settings.network.load_balancer_pools.clone();
+    if pools.is_empty() {
+        return Ok(());
+    }
+    let own = [settings.address].into_iter().chain(settings.other_address).collect();
+    Ok(LinkAddresses::new(own, pools)?.release().await?)
+}
+
+/// Unmounts what the node mounted. An administrator's disk anywhere else in the data directory stays.
+fn unmount_own(settings: &NodeSettings) -> std::io::Result<()> {
+    mounts::run_directory::release(&settings.run, &settings.data)?;
+    mounts::unshare(&settings.data.join("pods"))?;
+    mounts::unshare(&settings.data.join("plugins"))?;
+    mounts::detach_below(&settings.data.join("kubelet"))?;
+    volume::detach_images(&settings.data)?;
+    mounts::unbind(&settings.data.join("volumes"))
 }
 
 async fn end_sandboxes(settings: &NodeSettings) -> Result<(), Failure> {

@@ -1,5 +1,7 @@
 //! `shoal install`: a unit of systemd that runs the node, and what systemd is told when it does.
 
+pub mod unit;
+
 use std::ffi::OsStr;
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::ffi::OsStrExt as _;
@@ -49,6 +51,8 @@ fn unit(program: &Path, flags: &[String]) -> String {
 Description=Shoal, a container orchestrator
 Wants=network-online.target
 After=network-online.target containerd.service
+# A start that fails for a while, for example before an address is up, is retried without limit.
+StartLimitIntervalSec=0
 
 [Service]
 Type=notify

@@ -1,14 +1,14 @@
 //! One process per data directory: a locked file that names the process.
 
 use std::fs::{File, OpenOptions};
-use std::io::{Read, Seek, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::io::{ErrorKind, Read};
+use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use nix::fcntl::{Flock, FlockArg};
 
 /// Name of the file in the data directory.
-const FILE: &str = "node.lock";
+pub const FILE: &str = "node.lock";
 
 /// The lock; it is released when this is dropped or the process ends, however it ends.
 #[derive(Debug)]
@@ -54,11 +54,26 @@ impl NodeLock {
             .open(&path)
             .map_err(failed)?;
         match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
-            Ok(file) => Ok(Self { file }),
+            // `shoal down --purge` removed the file between the open and the lock.
+            Ok(file) if file.metadata().is_ok_and(|meta| meta.nlink() == 0) => Err(failed(ErrorKind::NotFound.into())),
+            Ok(file) => {
+                // The previous holder's pid may belong to another process by now.
+                let mut lock = Self { file };
+                lock.write_pid(0).map_err(failed)?;
+                Ok(lock)
+            }
             Err((file, nix::errno::Errno::EWOULDBLOCK)) => {
                 Err(Error::InUse { dir: dir.to_path_buf(), pid: read_pid(file) })
             }
             Err((_, error)) => Err(failed(error.into())),
+        }
+    }
+
+    /// The pid of the node process that holds the lock of `dir`, if there is one.
+    pub fn holder(dir: &Path) -> Option<i32> {
+        match Self::acquire(dir) {
+            Err(Error::InUse { pid, .. }) if pid > 0 => Some(pid),
+            _ => None,
         }
     }
 
@@ -67,9 +82,16 @@ impl NodeLock {
     /// # Errors
     /// Where the file system refuses.
     pub fn sign(&mut self) -> std::io::Result<()> {
-        self.file.set_len(0)?;
-        self.file.rewind()?;
-        write!(self.file, "{}", std::process::id())
+        self.write_pid(std::process::id())
+    }
+
+    /// Overwrites in place, which needs no free space. The lock is valid without a pid, so a full disk is no error.
+    fn write_pid(&mut self, pid: u32) -> std::io::Result<()> {
+        let text = pid.to_string();
+        match self.file.write_all_at(text.as_bytes(), 0).and_then(|()| self.file.set_len(text.len() as u64)) {
+            Err(error) if matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) => Ok(()),
+            written => written,
+        }
     }
 }
 
@@ -91,6 +113,7 @@ mod tests {
         let Error::InUse { pid, .. } = NodeLock::acquire(dir.path()).unwrap_err() else { panic!("not in use?") };
         assert_eq!(pid, std::process::id().cast_signed());
         drop(first);
-        NodeLock::acquire(dir.path()).unwrap();
+        let _unsigned = NodeLock::acquire(dir.path()).unwrap();
+        assert!(matches!(NodeLock::acquire(dir.path()), Err(Error::InUse { pid: 0, .. })), "no stale pid");
     }
 }

@@ -1,5 +1,8 @@
 //! Mount points of this process's mount namespace: which there are, and how they are taken away.
 
+pub mod run_directory;
+pub mod table;
+
 use std::fs;
 use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
@@ -8,13 +11,20 @@ use std::path::{Path, PathBuf};
 use nix::errno::Errno;
 use nix::fcntl::{AT_FDCWD, OFlag, OpenHow, ResolveFlag, openat2};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
-use nix::sys::statfs::{TMPFS_MAGIC, statfs};
 
-use super::directory::{self, Access};
+use super::directory::Access;
 
 /// Mount points below `directory` (itself not counted), in the order of their mounting.
 pub fn below(directory: &Path) -> io::Result<Vec<PathBuf>> {
-    Ok(points(&fs::read_to_string("/proc/self/mountinfo")?, directory))
+    Ok(points(&fs::read_to_string("/proc/self/mountinfo")?, &resolve(directory)?))
+}
+
+/// Resolves the symbolic links in `path`, as the mount table does. A missing path is returned unchanged.
+pub fn resolve(path: &Path) -> io::Result<PathBuf> {
+    match path.canonicalize() {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(path.to_owned()),
+        resolved => resolved,
+    }
 }
 
 /// Whether something is mounted at `path`. What is mounted is not asked: its server may hang.
@@ -48,6 +58,19 @@ pub fn share(directory: &Path) -> io::Result<()> {
     Ok(mount(none, &directory, none, MsFlags::MS_SHARED, none)?)
 }
 
+/// Undoes [`share`]: unmounts everything below `directory`, and `directory` only if it is bound onto itself.
+pub fn unshare(directory: &Path) -> io::Result<()> {
+    detach_below(directory)?;
+    unbind(directory)
+}
+
+/// Unmounts `directory` if it is bound onto itself and has no mounts below it. A disk mounted there stays.
+pub fn unbind(directory: &Path) -> io::Result<()> {
+    let directory = resolve(directory)?;
+    let is_own = table::MountTable::read()?.is_self_bind(&directory) && below(&directory)?.is_empty();
+    if is_own { detach(&directory) } else { Ok(()) }
+}
+
 /// Takes away everything that is mounted below `directory`, the innermost first.
 pub fn detach_below(directory: &Path) -> io::Result<()> {
     let points = below(directory)?;
@@ -64,24 +87,6 @@ pub fn detach(point: &Path) -> io::Result<()> {
     }
 }
 
-/// Prepares the directory of what must not outlive the machine's run: which containers there are, with the Secrets in
-/// their environment. In memory, wherever it is.
-pub fn volatile(directory: &Path) -> io::Result<()> {
-    fs::create_dir_all(directory)?;
-    // Where something is mounted, pods run from it that an earlier release has started.
-    if statfs(directory)?.filesystem_type() == TMPFS_MAGIC || !below(directory)?.is_empty() {
-        return Ok(());
-    }
-    directory::remove(directory)?;
-    memory(directory, Access { mode: 0o700, group: None }, None)
-}
-
-/// Takes away what [`volatile`] has made, where it had to mount it.
-pub fn forget(directory: &Path) -> io::Result<()> {
-    detach_below(directory)?;
-    if directory.exists() && is_file_system(directory)? { detach(directory) } else { Ok(()) }
-}
-
 /// Makes `point` a directory in memory with the rights `access` and at most `limit_bytes` (half of the machine's memory
 /// where `None`); does nothing where it is one.
 pub fn memory(point: &Path, access: Access, limit_bytes: Option<u64>) -> io::Result<()> {
@@ -92,11 +97,15 @@ pub fn memory(point: &Path, access: Access, limit_bytes: Option<u64>) -> io::Res
     let mut options = format!("mode={:o}", access.mode);
     options.extend(access.group.map(|group| format!(",gid={group}")));
     options.extend(limit_bytes.map(|bytes| format!(",size={bytes}")));
+    mount_tmpfs("tmpfs", point, &options)
+}
+
+fn mount_tmpfs(source: &str, point: &Path, options: &str) -> io::Result<()> {
     let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV;
-    let mount = |options: &str| mount(Some("tmpfs"), point, Some("tmpfs"), flags, Some(options));
+    let mount = |options: &str| mount(Some(source), point, Some("tmpfs"), flags, Some(options));
     // What is in memory stays off the disk. Kernels before 6.4 cannot promise it.
     match mount(&format!("{options},noswap")) {
-        Err(Errno::EINVAL) => Ok(mount(&options)?),
+        Err(Errno::EINVAL) => Ok(mount(options)?),
         other => Ok(other?),
     }
 }

@@ -51,6 +51,19 @@ impl LinkAddresses {
         Ok(Self { host: link::connect()?, node, pools, announced: Mutex::new(Instant::now()) })
     }
 
+    /// Removes all addresses of the pools from the node's links. The node calls this only in `shoal down`: while its
+    /// process is stopped, the kernel's Service rules still serve these addresses.
+    ///
+    /// # Errors
+    /// If the kernel refuses.
+    pub async fn release(&self) -> Result<(), Error> {
+        let present: Vec<IpAddr> = self.found().await?.iter().filter_map(local).collect();
+        for node in self.node.iter().filter(|node| present.contains(node)) {
+            self.hold_beside(*node, &BTreeSet::new(), false).await?;
+        }
+        Ok(())
+    }
+
     /// Holds the wanted addresses of the family of `node` on its link; with `repeat` those that it has are announced too.
     async fn hold_beside(&self, node: IpAddr, wanted: &BTreeSet<IpAddr>, repeat: bool) -> Result<(), Error> {
         let all = self.found().await?;

@@ -1,0 +1,119 @@
+//! `shoal down --purge`: removes the data directory without touching other file systems.
+//!
+//! An ordinary directory is removed whole. A mount point, or the target of a symbolic link, may
+//! hold other files too, so only the node's own entries are removed from it.
+
+use std::fmt;
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use shoal_runtime::{directory, mounts};
+
+use crate::lock;
+
+/// The entries that a node creates in its data directory. `NAME.*`, such as a draft or
+/// `store.removed-TIME`, counts as `NAME`.
+const OWN_ENTRIES: &[&str] = &[
+    "admin.kubeconfig",
+    "files.reserve",
+    "image-access",
+    "joining.key",
+    "kubelet",
+    "left",
+    "logs",
+    "member",
+    "nodes",
+    "overtaken",
+    "peer-pods",
+    "pki",
+    "plugins",
+    "plugins_registry",
+    "pods",
+    "rejoin",
+    "run",
+    "runtime",
+    "started",
+    "store",
+    crate::install::unit::RECORD,
+    VOLUMES,
+];
+const VOLUMES: &str = "volumes";
+
+/// An entry that was not removed.
+#[derive(Debug, PartialEq, Eq)]
+pub enum KeptEntry {
+    /// A file system that an administrator mounted.
+    Mount(PathBuf),
+    /// A file that the node did not create.
+    Foreign(PathBuf),
+}
+
+impl fmt::Display for KeptEntry {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Mount(path) => write!(out, "{} and its content: it is a separate file system", path.display()),
+            Self::Foreign(path) => write!(out, "{}: the node did not create it", path.display()),
+        }
+    }
+}
+
+/// Removes the node's files. The caller holds the lock, whose file is removed last.
+pub fn purge(data: &Path) -> io::Result<Vec<KeptEntry>> {
+    let is_link = data.components().collect::<PathBuf>().is_symlink();
+    let data = mounts::resolve(data)?;
+    let is_shared = is_link || mounts::is_point(&data)?;
+    let mount_points = mounts::below(&data)?;
+    let mut kept = Vec::new();
+    for path in entries(&data)? {
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        if name == lock::FILE {
+            continue;
+        }
+        if is_shared && !is_own(&name) {
+            kept.push(KeptEntry::Foreign(path));
+        } else if mount_points.contains(&path) && is_own(&name) && name != VOLUMES {
+            // A disk for the store or the images: keys and Secrets must not stay there.
+            entries(&path)?.iter().try_for_each(|inner| remove(inner, &mount_points, &mut kept))?;
+        } else {
+            remove(&path, &mount_points, &mut kept)?;
+        }
+    }
+    directory::remove(&data.join(lock::FILE))?;
+    if !is_shared {
+        remove_if_empty(&data)?;
+    }
+    Ok(kept)
+}
+
+/// Removes `path`, except the mounts at or below it and the directories that lead to them.
+fn remove(path: &Path, mount_points: &[PathBuf], kept: &mut Vec<KeptEntry>) -> io::Result<()> {
+    if mount_points.iter().any(|point| point == path) {
+        kept.push(KeptEntry::Mount(path.to_owned()));
+        Ok(())
+    } else if mount_points.iter().any(|point| point.starts_with(path)) {
+        entries(path)?.iter().try_for_each(|inner| remove(inner, mount_points, kept))
+    } else {
+        directory::remove(path)
+    }
+}
+
+fn remove_if_empty(path: &Path) -> io::Result<()> {
+    match fs::remove_dir(path) {
+        Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => Ok(()),
+        removed => removed,
+    }
+}
+
+/// The entries of a directory, sorted, without the `lost+found` of a file system's root.
+fn entries(directory: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut paths = fs::read_dir(directory)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
+    paths.retain(|path| !path.ends_with("lost+found"));
+    paths.sort();
+    Ok(paths)
+}
+
+fn is_own(name: &str) -> bool {
+    let rests = OWN_ENTRIES.iter().filter_map(|own| name.strip_prefix(own));
+    rests.into_iter().any(|rest| rest.is_empty() || rest.starts_with('.'))
+}
