@@ -53,6 +53,10 @@ const OWNED_NAMES: &[(&str, &str)] = &[
     ("from_os_rng", "src/world/entropy.rs"),
     ("mutant(\"", "src/fault/lib.rs"),
 ];
+/// Ways to spawn a task that no supervisor observes.
+const BARE_SPAWNS: &[&str] = &["tokio::spawn", "task::spawn(", "use tokio::task::spawn;"];
+/// The task primitive itself, and the tools that are no part of a running node.
+const UNSUPERVISED: &[&str] = &["src/world/task.rs", "src/sim/", "src/chaos/", "src/toolbox/", "src/cli/bench"];
 /// Words of our own that stood where the field has a term, and the term. They do not come back as names of types or modules.
 const OWN_WORDS: &[(&str, &str)] = &[
     ("office", "authority"),
@@ -126,6 +130,20 @@ fn clock_and_randomness_have_one_owner() {
                 if line.contains(name) && file.name != *owner {
                     faults.push(format!("{}:{number}: only {owner} may name {name}", file.name));
                 }
+            }
+        }
+    }
+    none(&faults);
+}
+
+#[test]
+fn tasks_of_a_node_are_supervised() {
+    let mut faults = Vec::new();
+    let is_exempt = |file: &Source| UNSUPERVISED.iter().any(|prefix| file.name.starts_with(prefix));
+    for file in sources().iter().filter(|file| !is_exempt(file)) {
+        for (number, line) in file.code() {
+            if BARE_SPAWNS.iter().any(|spawn| line.contains(spawn)) {
+                faults.push(format!("{}:{number}: use `Tasks::spawn`, or `spawn_bounded` for a request", file.name));
             }
         }
     }

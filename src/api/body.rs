@@ -56,14 +56,14 @@ pub fn head(mut response: Response<Body>) -> Response<Body> {
 pub async fn read(mut body: Body) -> Result<Bytes, Status> {
     let limit = Limits::REQUEST.max_bytes;
     if http_body::Body::size_hint(&body).lower() > limit as u64 {
-        tokio::spawn(drain(body));
+        shoal_world::task::spawn_bounded(drain(body));
         return Err(too_large(limit));
     }
     let collected = tokio::time::timeout(BODY_TIMEOUT, Limited::new(&mut body, limit).collect()).await;
     match collected {
         Ok(Ok(collected)) => Ok(collected.to_bytes()),
         Ok(Err(error)) if error.is::<LengthLimitError>() => {
-            tokio::spawn(drain(body));
+            shoal_world::task::spawn_bounded(drain(body));
             Err(too_large(limit))
         }
         Ok(Err(error)) => Err(Status::bad_request(format!("the body could not be read: {error}"))),

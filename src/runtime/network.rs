@@ -6,6 +6,7 @@ pub mod bridge;
 mod firewall;
 mod ipam;
 mod link;
+pub mod netlink_task;
 mod options;
 mod owner;
 pub mod policies;

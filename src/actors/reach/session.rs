@@ -111,7 +111,7 @@ pub fn remote(duplex: Duplex, spec: &ExecSpec) -> ExecSession {
         std::future::pending::<()>().await;
     };
     // Owned by the session: ends with it, because the receiver of the exit code goes with it.
-    tokio::spawn(async move {
+    shoal_world::task::spawn_bounded(async move {
         let mut ended = ended;
         let code = tokio::select! {
             code = outputs(receive, Box::new(out), Box::new(err)) => code,

@@ -85,7 +85,7 @@ pub(super) async fn attach(
     let (resize, mut sizes) = mpsc::channel(RESIZES);
     session.resize = spec.tty.then_some(resize);
     // Ends when the session is dropped.
-    tokio::spawn(async move {
+    shoal_world::task::spawn_bounded(async move {
         let resizes = async {
             while let Some((columns, rows)) = sizes.recv().await {
                 process.resize(columns, rows).await;
@@ -204,7 +204,7 @@ fn watch(
 ) -> oneshot::Receiver<i32> {
     let (mut sender, exit) = oneshot::channel();
     // Bounded by the exec itself: it ends with the process, or when the session is dropped.
-    tokio::spawn(async move {
+    shoal_world::task::spawn_bounded(async move {
         let mut open = true;
         let wait = process.wait();
         tokio::pin!(wait);

@@ -117,7 +117,7 @@ fn watch(connection: Connection, terminal: Option<(Stream, mpsc::Receiver<(u16, 
         std::future::pending::<()>().await;
     };
     // Bounded by the exec itself: it ends with the process, or when the session is dropped.
-    tokio::spawn(async move {
+    shoal_world::task::spawn_bounded(async move {
         let ended = tokio::select! {
             reply = connection.receive() => reply,
             () = sender.closed() => return,

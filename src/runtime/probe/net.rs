@@ -227,7 +227,7 @@ mod tests {
     async fn server() -> u16 {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
-        tokio::spawn(async move {
+        shoal_world::task::spawn_bounded(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 let answer = service_fn(|request: Request<hyper::body::Incoming>| async move {
                     let to = |next: &str| Response::builder().status(302).header("location", next).body(Bytes::new());
@@ -244,7 +244,7 @@ mod tests {
                     };
                     Ok::<_, std::convert::Infallible>(made.unwrap().map(|bytes| Full::new(bytes).boxed()))
                 });
-                tokio::spawn(async move {
+                shoal_world::task::spawn_bounded(async move {
                     let _ =
                         auto::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(stream), answer).await;
                 });

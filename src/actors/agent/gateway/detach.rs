@@ -26,7 +26,7 @@ pub fn at_end_of_input(mut session: ExecSession) -> ExecSession {
         Box::new(StreamReader::new(ReaderStream::new(output).take_until(detached.clone().cancelled_owned()).boxed()))
     };
     let (stdout, stderr) = (until_detached(session.stdout), session.stderr.map(until_detached));
-    tokio::spawn(async move {
+    shoal_world::task::spawn_bounded(async move {
         let delivered = async {
             let _ = tokio::io::copy(&mut typed, &mut input).await;
             tokio::time::sleep(LINGER).await;

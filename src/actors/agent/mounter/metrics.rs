@@ -81,7 +81,7 @@ fn measure(parts: &AgentServices, known: &Known) -> Option<JoinHandle<()>> {
     let mut taken_at = taken_at.filter(|at| at.is_none_or(|at| at.elapsed() >= FRESH_FOR))?;
     let (parts, volume, measurement) = (parts.clone(), known.record.volume.clone(), Arc::clone(&known.usage));
     let (driver, at) = (driver(&parts, &volume.driver).ok()?, parts.volumes.paths(&volume, uid, name));
-    Some(tokio::spawn(async move {
+    Some(shoal_world::task::spawn_bounded(async move {
         let usage = call(&parts, &volume, "volume_stats", driver.usage(&volume, &at)).await;
         *measurement.usage.lock() = usage.ok().flatten();
         *taken_at = Some(Instant::now());
