@@ -100,15 +100,26 @@ impl EdgeLauncher {
 
 /// Connects to the edge process if one runs. One that hangs or cannot hand over its sockets is killed.
 pub(super) async fn find(run: &Path) -> io::Result<Option<EdgeLink>> {
-    match EdgeLink::connect(run).await {
-        Ok(link) => Ok(Some(link)),
-        Err(error) => {
-            if !matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused) {
-                tracing::warn!(%error, "cannot use the running edge process; stopping it");
-            }
-            stop(run).await.map(|()| None)
+    use io::ErrorKind as Kind;
+    let error = match EdgeLink::connect(run).await {
+        Ok(link) => return Ok(Some(link)),
+        Err(error) => error,
+    };
+    match error.kind() {
+        // `InvalidInput`: the path is too long for a socket.
+        Kind::NotFound | Kind::ConnectionRefused | Kind::InvalidInput => {}
+        Kind::TimedOut
+        | Kind::WouldBlock
+        | Kind::Unsupported
+        | Kind::InvalidData
+        | Kind::UnexpectedEof
+        | Kind::ConnectionReset => {
+            tracing::warn!(%error, "cannot use the running edge process; stopping it");
         }
+        // A failure of this process, such as a lack of descriptors, is no reason to stop the other.
+        _ => return Err(error),
     }
+    stop(run).await.map(|()| None)
 }
 
 /// The DNS sockets at the bridge address `ip`: those of the running edge process, or else new ones.

@@ -82,3 +82,43 @@ async fn http3_carries_bodies_and_trailers_over_a_change_of_the_certificate() {
         assert_eq!((received, stream.recv_trailers().await.unwrap().is_some()), (size, behind == "HTTP/2.0"));
     }
 }
+
+#[tokio::test]
+async fn http3_requests_finish_in_a_handover_and_the_successor_takes_the_socket() {
+    let (endpoint, run, sockets) = (echo().await, tempfile::tempdir().unwrap(), crate::sockets::SocketSet::default());
+    let free = std::iter::repeat_with(|| IngressPorts::bind(0, 0).unwrap()).find(|all| all.http3.is_ok()).unwrap();
+    let at = SocketAddr::from(([127, 0, 0, 1], free.https.local_addr().unwrap().port()));
+    drop(free);
+    let start = || {
+        let proxy = IngressProxy::new(Arc::new(move |_| vec![endpoint]), MAX_BODY);
+        let http3_lock = Some(run.path().join("lock"));
+        let ports = IngressPorts { http3_lock, ..IngressPorts::open(&sockets, 0, at.port()).unwrap() };
+        tokio::spawn(proxy.drain.track(Arc::clone(&proxy).listen(ports)));
+        proxy
+    };
+    let head = || Request::post("https://shop.test/").body(()).unwrap();
+    let old = start();
+    let mut client = connect(&old, at).await;
+    let mut upload = client.send_request(head()).await.unwrap();
+    while old.counts() == [0; 3] {
+        tokio::task::yield_now().await;
+    }
+    let new = start();
+    let finish_upload = async move {
+        upload.send_data(vec![7; 100_000].into()).await.unwrap();
+        upload.finish().await.unwrap();
+        assert_eq!(upload.recv_response().await.unwrap().status(), 200);
+        let mut received = 0;
+        while let Some(data) = upload.recv_data().await.unwrap() {
+            received += data.remaining();
+        }
+        assert_eq!(received, 100_000);
+        drop(client);
+    };
+    // Only the successor has the certificate that the second client trusts.
+    let ((), (), mut client) = tokio::join!(biased; old.drain.run(), finish_upload, connect(&new, at));
+    let mut request = client.send_request(head()).await.unwrap();
+    request.finish().await.unwrap();
+    assert_eq!(request.recv_response().await.unwrap().status(), 200);
+    assert_eq!((old.counts(), new.counts()), ([1, 0, 0], [1, 0, 0]));
+}
