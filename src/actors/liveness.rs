@@ -75,6 +75,8 @@ struct Memory {
     /// The suspected nodes that lose their traffic.
     doubts: Doubts,
     told: BTreeSet<String>,
+    /// The last published nodes of `silence`; `None` at first, because an earlier task may have published others.
+    suspected: Option<BTreeSet<String>>,
     probes: Probes,
     outage: QuorumOutage,
     leadership: Option<Leadership>,
@@ -98,7 +100,8 @@ impl Liveness {
             silent: Vec::new(),
             silence: Doubts::default(),
             doubts: Doubts::default(),
-            told: BTreeSet::new(),
+            told: (**self.cache.snapshot().doubted_nodes()).clone(),
+            suspected: None,
             probes: Probes::new(began),
             outage: QuorumOutage::default(),
             leadership: None,
@@ -156,6 +159,11 @@ impl Liveness {
         let unknown = dead.iter().cloned().chain(self.nodes_in_grace(&snapshot)).collect();
         memory.silence.look_among(nodes.count(), &reports(&silent, &unknown), now);
         self.cache.declared_for(memory.silence.declared_for(now));
+        let suspected = memory.silence.shown();
+        if memory.suspected.as_ref() != Some(&suspected) {
+            self.cache.suspect(suspected.clone());
+            memory.suspected = Some(suspected);
+        }
 
         let has_grace = !self.cache.failure_policy().restart_grace.is_zero();
         let keeps_traffic = |name: &String| {

@@ -46,6 +46,8 @@ pub struct Snapshot {
     declared_for: Arc<BTreeMap<String, Duration>>,
     /// The nodes whose node process gossip suspects, including those that keep their traffic.
     silent: Arc<BTreeSet<String>>,
+    /// The same nodes after the damping that `doubted` gets.
+    suspected: Arc<BTreeSet<String>>,
     failure_policy: Option<FailurePolicy>,
     /// By node: when it last changed what it offers to pods.
     offered: Map<Arc<str>, Revision>,
@@ -130,6 +132,26 @@ impl Snapshot {
     /// Replaces [`Self::silent_nodes`].
     pub fn set_silent_nodes(&mut self, nodes: BTreeSet<String>) {
         self.silent = Arc::new(nodes);
+    }
+
+    /// The nodes that get no new pods and no API clients: the doubted ones, and suspected ones that keep their traffic.
+    pub fn unavailable_nodes(&self) -> impl Iterator<Item = &String> {
+        self.doubted.union(&self.suspected)
+    }
+
+    /// Whether the node is among [`Self::unavailable_nodes`].
+    pub fn is_unavailable(&self, node: &str) -> bool {
+        self.doubted(node) || self.suspected.contains(node)
+    }
+
+    /// Replaces the nodes whose node process is suspected. Returns the nodes for which this is a change.
+    pub fn suspect(&mut self, nodes: BTreeSet<String>) -> Vec<String> {
+        let changed: Vec<String> = self.suspected.symmetric_difference(&nodes).cloned().collect();
+        self.suspected = Arc::new(nodes);
+        for node in &changed {
+            self.offered.insert(node.as_str().into(), self.revision);
+        }
+        changed
     }
 
     /// The settings of the failure policy; `None` while the cluster is below its feature level.

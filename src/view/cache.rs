@@ -321,8 +321,18 @@ impl ObjectCache {
 
     /// Tells planners which nodes gossip suspects; the objects of those that this changes count as changed.
     pub fn doubt(&self, nodes: BTreeSet<String>) {
+        self.change_nodes(|snapshot| snapshot.doubt(nodes));
+    }
+
+    /// Publishes the nodes whose node process is suspected, whether or not their pods keep their traffic.
+    pub fn suspect(&self, nodes: BTreeSet<String>) {
+        self.change_nodes(|snapshot| snapshot.suspect(nodes));
+    }
+
+    /// Notifies subscribers of the nodes that `change` returns.
+    fn change_nodes(&self, change: impl FnOnce(&mut Snapshot) -> Vec<String>) {
         let noted: Vec<ChangedObject> = self.change(|snapshot| {
-            let changed = snapshot.doubt(nodes);
+            let changed = change(snapshot);
             let node = |name: String| node_object(snapshot, &name);
             changed.into_iter().filter_map(node).map(|object| ChangedObject { object, cause: 0 }).collect()
         });

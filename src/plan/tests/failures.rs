@@ -166,3 +166,15 @@ fn taints_are_removed_when_the_last_healthy_node_fails() {
     declare(&mut cluster, 1..2, Declaration::Dead);
     assert_eq!(tainted(&cluster, "NoExecute"), 0);
 }
+
+#[test]
+fn a_suspected_node_that_keeps_its_traffic_gets_no_new_pods() {
+    let mut cluster = cluster("aa");
+    cluster.snapshot.suspect(["n0".to_owned()].into());
+    for name in ["a", "b", "c"] {
+        cluster.put(pod(name, json!({})));
+    }
+    cluster.settle(&[&crate::scheduler::Scheduler]);
+    assert!(cluster.list(id::PODS).iter().all(|pod| pod["spec"]["nodeName"] == "n1"));
+    assert!(!cluster.snapshot.doubted("n0"));
+}

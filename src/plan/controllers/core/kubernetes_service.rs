@@ -67,7 +67,7 @@ impl KubernetesService {
     /// `None` where that is nobody and something is known already, which then is the best guess.
     fn live(&self, snapshot: &Snapshot) -> Result<Option<Groups>, DecodeError> {
         let order = snapshot.projection::<NodeOrder>();
-        let nodes = order.all().filter(|node| !snapshot.doubted(&node.key.name));
+        let nodes = order.all().filter(|node| !snapshot.is_unavailable(&node.key.name));
         let mut groups = Groups::new();
         let apis = nodes.filter_map(|node| node.view::<Node>().map(|node| api_of(&node)).transpose());
         for api in apis.take(MAX_NODES) {

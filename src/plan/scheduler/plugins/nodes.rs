@@ -42,7 +42,7 @@ impl<'s> Nodes<'s> {
         let with_terms = all.iter().enumerate().filter(|(_, node)| node.has_terms).map(|(at, _)| at).collect();
         let mut nodes = Self { all, with_terms, topologies: RefCell::default(), nominated: BTreeSet::new() };
         // A node that gossip suspects gets what it would if it were declared dead: nobody new.
-        for name in snapshot.doubted_nodes().iter() {
+        for name in snapshot.unavailable_nodes() {
             let Some(node) = nodes.position(name).and_then(|at| nodes.all.get_mut(at)) else { continue };
             let taint =
                 Taint { key: "node.kubernetes.io/unreachable".into(), effect: "NoSchedule".into(), ..Taint::default() };
