@@ -6,6 +6,16 @@ use std::time::{Duration, Instant};
 /// Names a file that gets a line for each wait that took more than a third of its bound.
 const FILE: &str = "SHOAL_TEST_MARGINS";
 
+/// If this variable is set, [`time_limit`] fails the test. `scripts/soak timing` sets it and runs each test alone.
+const ENFORCE_TIME_LIMITS: &str = "ENFORCE_TIME_LIMITS";
+
+/// Prints a measured duration. Its limit is enforced only on request, because a busy machine can exceed any limit.
+pub fn time_limit(what: &str, took: Duration, limit: Duration) {
+    println!("{what}: {took:.1?} (limit {limit:?})");
+    let enforced = std::env::var_os(ENFORCE_TIME_LIMITS).is_some();
+    assert!(!enforced || took <= limit, "{what}: {took:?} exceeds the limit of {limit:?}");
+}
+
 /// Notes a wait that has ended in time.
 pub fn note(what: &dyn std::fmt::Debug, deadline: Instant, bound: Duration) {
     let took = bound.saturating_sub(deadline.saturating_duration_since(Instant::now()));

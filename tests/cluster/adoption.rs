@@ -17,7 +17,7 @@ fn a_killed_node_keeps_its_containers_and_every_acknowledged_object() {
     let processes = container_processes(&node);
     assert!(!processes.is_empty(), "the pods have processes");
 
-    node.kill_9();
+    node.kill_node_process();
     assert_eq!(container_processes(&node), processes, "containers run on without the node");
     node.launch();
 
@@ -29,6 +29,9 @@ fn a_killed_node_keeps_its_containers_and_every_acknowledged_object() {
     node.terminate();
     node.launch();
     assert_eq!(running(&node), before, "a gentle stop leaves containers, too");
+    node.kill_9();
+    node.launch();
+    assert_eq!(running(&node), before, "the loss of the edge process restarts no container either");
     node.kubectl(&["delete", "deployment", "kept"]);
     node.eventually(&["get", "pods", "-o", "name"], str::is_empty);
     assert!(container_processes(&node).is_empty(), "no container without a pod");
@@ -40,7 +43,7 @@ fn a_container_that_ended_while_the_node_was_down_is_seen_and_restarted() {
     node.apply(&web("lost", 1, "lost"));
     node.kubectl(&["rollout", "status", "deployment/lost", "--timeout=90s"]);
     let processes = container_processes(&node);
-    node.kill_9();
+    node.kill_node_process();
     for pid in &processes {
         run(std::process::Command::new("kill").args(["-9", pid]));
     }

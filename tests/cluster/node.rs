@@ -1,5 +1,7 @@
 //! A node of the test's own: started, asked through kubectl, killed, ended with all that it made.
 
+pub mod edge;
+
 use std::fs;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
@@ -147,14 +149,25 @@ impl Node {
         self.data.path().join("node/admin.kubeconfig")
     }
 
-    /// Ends the process as a power cut would.
+    /// The PID of the edge process, if it runs.
+    pub fn edge_pid(&self) -> Option<nix::unistd::Pid> {
+        edge::pid(&self.data.path().join("node"))
+    }
+
+    /// Kills the node process and the edge process. Containers and their shims keep running.
     pub fn kill_9(&mut self) {
+        self.kill_node_process();
+        edge::kill_9(&self.data.path().join("node"));
+    }
+
+    /// Kills only the node process. The edge process keeps serving.
+    pub fn kill_node_process(&mut self) {
         let mut process = self.process.take().expect("the node runs");
         process.kill().expect("kill -9");
         process.wait().expect("the process ends");
     }
 
-    /// Asks the process to stop, as Ctrl-C does.
+    /// Sends SIGTERM to the node process and waits for its exit. The edge process keeps serving.
     pub fn terminate(&mut self) {
         self.end_by("-TERM");
     }
@@ -252,6 +265,7 @@ impl Drop for Node {
             let _ = process.kill();
             let _ = process.wait();
         }
+        edge::kill_9(&self.data.path().join("node"));
         let mut down = Command::new(SHOAL);
         down.arg("down").arg("--data").arg(self.data.path().join("node")).arg("--config").arg(self.config());
         let output = down.output().expect("shoal down runs");

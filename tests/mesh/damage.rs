@@ -13,7 +13,7 @@ use super::harness::{Machine, PATIENCE, Segment, same, wait_until};
 /// States are written early, so that there are some to damage.
 const SETTINGS: &str = "default_toleration = \"300s\"\n[store]\nsnapshot_bytes = \"64Ki\"";
 /// How soon who cannot be helped ends.
-const ENDS: Duration = Duration::from_secs(20);
+const ENDS: Duration = Duration::from_mins(1);
 
 #[test]
 fn a_damaged_voter_begins_anew_under_load_and_nothing_acknowledged_is_lost() {

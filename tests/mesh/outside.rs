@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use super::harness::{Machine, PATIENCE, Segment, wait_until};
 use crate::cluster::node::web;
+use crate::margin::time_limit;
 
 /// Until an address of a load balancer is answered for by another node: what is asked for, and as much again for busy machines.
 const MOVED: Duration = Duration::from_secs(6);
@@ -64,10 +65,14 @@ fn an_address_of_a_load_balancer_moves_when_its_node_dies() {
         PATIENCE,
         || if holds(&other) { Ok(()) } else { Err("not yet".into()) },
     );
-    let took = died.elapsed();
-    println!("the address was another node's after {took:?}");
-    assert!(took < MOVED, "{took:?}");
+    time_limit("from the kill to the failover of the address", died.elapsed(), MOVED);
     wait_until("it leads to the service again", PATIENCE, served);
+
+    let mut other = other;
+    other.terminate_node_process();
+    assert!(holds(&other), "a stopped node process leaves the address in service");
+    other.local(&["down"]).expect("the node goes down");
+    assert!(!holds(&other), "`shoal down` releases the address");
 }
 
 #[test]

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use super::harness::process::bounded;
 use super::harness::{Machine, PATIENCE, Segment, same, wait_until};
+use crate::margin::time_limit;
 
 /// How soon the next request works once the voter is dead that carried the last one. One second is meant; the rest is for
 /// debug builds on busy machines.
@@ -41,7 +42,9 @@ fn a_node_that_does_not_vote_passes_its_clients_on_and_finds_another_voter() {
     let (watch, lost) = (Watch::start(&d), wait_until("a voter carries the watch", PATIENCE, || carrier_of(&d)));
     let lost = voters.iter().find(|one| one.ip == lost).expect("it is a voter");
     d.cut_from(lost);
-    wait_until("the next request works", NEXT_WORKS, || d.try_kubectl(&["get", "namespaces"]));
+    let cut = Instant::now();
+    wait_until("the next request works", PATIENCE, || d.try_kubectl(&["get", "namespaces"]));
+    time_limit("from the cut to the next successful request", cut.elapsed(), NEXT_WORKS);
     watch.wait_end();
     d.heal();
     lost.heal();
@@ -50,8 +53,8 @@ fn a_node_that_does_not_vote_passes_its_clients_on_and_finds_another_voter() {
     let victim = voters.iter_mut().find(|one| one.ip == carrier).expect("it is a voter");
     victim.kill_9();
     let died = Instant::now();
-    wait_until("the next request works", NEXT_WORKS, || d.try_kubectl(&["get", "namespaces"]));
-    println!("{} died; the next request through d worked after {:?}", victim.name, died.elapsed());
+    wait_until("the next request works", PATIENCE, || d.try_kubectl(&["get", "namespaces"]));
+    time_limit("from the kill to the next successful request", died.elapsed(), NEXT_WORKS);
     watch.wait_end();
 
     // Its place among the voters is d's now.

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 
 use super::harness::{Machine, PATIENCE, Segment, same, wait_until};
+use crate::margin::time_limit;
 
 /// How soon after its node's death a control actor is placed elsewhere. The bound is 2 s; debug builds on a shared
 /// machine get more.
@@ -102,7 +103,9 @@ fn any_of_three_voters_may_die_and_come_back() {
         });
         println!("leader {leader} died; a write after {:?}", died.elapsed());
         written.push(name);
-        wait_until("its actors work elsewhere", AT_WORK_AGAIN, || at_work(&machines[others[1]], &alive));
+        let writable = Instant::now();
+        wait_until("its actors work elsewhere", PATIENCE, || at_work(&machines[others[1]], &alive));
+        time_limit("from the first write to running controllers", writable.elapsed(), AT_WORK_AGAIN);
         println!("control actors at work again after {:?}", died.elapsed());
         let web = format!("web-{round}");
         machines[others[0]].apply(&deployment(&web, 3));

@@ -9,6 +9,7 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use super::harness::api::ApiAccess;
 use super::harness::{Machine, PATIENCE, Segment, same, wait_until};
 use crate::cluster::node::web;
+use crate::margin::time_limit;
 
 /// Until a killed node's endpoints are in no table: what is asked for, and twice that where others use the processor.
 const FORGOTTEN: Duration = Duration::from_secs(3);
@@ -51,11 +52,11 @@ fn a_service_is_reached_from_everywhere_and_led_away_from_a_dead_node() {
             other => Err(format!("{other} endpoints")),
         });
     }
-    let took = killed.elapsed();
-    println!("endpoints of a killed node were in no table after {took:?}");
+    time_limit("from the kill to the withdrawal of its endpoints", killed.elapsed(), FORGOTTEN);
+    // Withdrawal does not wait for an eviction: the pods tolerate the dead node for longer than the wait above.
+    assert_eq!(pods_of_nodes(&a).iter().filter(|(_, node)| node == "c").count(), of_c);
     let without_its_process = get(&c, format!("{address}:80"));
     assert_eq!(without_its_process, Ok("served".into()), "a machine's rules lead on without its node's process");
-    assert!(took < FORGOTTEN, "{took:?}");
 }
 
 /// One pod of each node, or more.
@@ -92,6 +93,8 @@ fn get(from: &Machine, target: String) -> Result<String, String> {
 
 /// Restarts of the deployment while it is asked.
 const ROLLOUTS: usize = 4;
+/// Minimum number of requests of each client.
+const MIN_REQUESTS: usize = 150;
 
 #[test]
 fn a_rolling_update_under_load_loses_no_request() {
@@ -110,7 +113,10 @@ fn a_rolling_update_under_load_loses_no_request() {
     let ask = |from: &Machine| {
         let (mut asked, mut failed) = (0, Vec::new());
         let began = Instant::now();
-        while !done.load(std::sync::atomic::Ordering::Relaxed) && began.elapsed() < 3 * PATIENCE {
+        // A slow machine sends the same minimum of requests as a fast one.
+        while (asked < MIN_REQUESTS || !done.load(std::sync::atomic::Ordering::Relaxed))
+            && began.elapsed() < 3 * PATIENCE
+        {
             asked += 1;
             failed.extend(get(from, format!("{address}:80")).err());
         }

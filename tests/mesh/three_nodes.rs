@@ -7,6 +7,7 @@ use serde_json::Value;
 
 use super::harness::{Machine, PATIENCE, Segment, same, wait_until};
 use crate::cluster::node::web;
+use crate::margin::time_limit;
 
 /// Until a node that joins is an object. One second is meant; the rest is for busy machines.
 const JOINS: Duration = Duration::from_secs(5);
@@ -41,10 +42,7 @@ fn three_commands_make_a_cluster_that_outlives_the_death_of_a_node() {
         }
     });
     let containers = containers_of(&a, "c");
-    let first = dies_and_comes_back(&a, &b, &mut c, "first");
-    // Another process of the machine may have had the processor all the while: once more, then it counts.
-    let took = if first <= DIES { first } else { dies_and_comes_back(&a, &b, &mut c, "second") };
-    assert!(took <= DIES, "a killed node was shown as not Ready after {first:?} and {took:?}");
+    dies_and_comes_back(&a, &b, &mut c);
     wait_until("the containers were left alone", PATIENCE, || same(containers_of(&b, "c"), containers.clone()));
 }
 
@@ -54,9 +52,7 @@ fn joins(segment: &Segment, name: &str, seed: &Machine, token: &str) -> Machine 
     let started = Instant::now();
     machine.join(seed, token);
     wait_until("the node is an object", PATIENCE, || seed.try_kubectl(&["get", "node", name]).map(drop));
-    let took = started.elapsed();
-    println!("node {name} was an object {took:?} after its process started");
-    assert!(took <= JOINS, "{name} took {took:?} to be an object");
+    time_limit("from the start of the process to the Node object", started.elapsed(), JOINS);
     machine.wait_ready();
     machine
 }
@@ -153,18 +149,17 @@ fn logs_and_exec_work(api: &Machine, pods: &[Pod]) {
 
 /// Kills `c`, and tells how long it took until `b` showed it; the rest works meanwhile. Then it comes back, without
 /// seed and token.
-fn dies_and_comes_back(a: &Machine, b: &Machine, c: &mut Machine, turn: &str) -> Duration {
+fn dies_and_comes_back(a: &Machine, b: &Machine, c: &mut Machine) {
     let watch = b.watch_ready("c");
     watch.wait("the watch begins", |ready| ready == "True");
     let killed = Instant::now();
     c.kill_9();
     let took = watch.wait("the node is not Ready", |ready| ready != "True") - killed;
-    println!("a killed node was shown as not Ready after {took:?}");
-    a_pod_runs_on(a, b, &format!("meanwhile-{turn}"));
+    time_limit("from the kill to NotReady", took, DIES);
+    a_pod_runs_on(a, b, "meanwhile");
     c.up(&[]);
     c.wait_ready();
     wait_until("the others see it again", PATIENCE, || b.sees_ready("c", true));
-    took
 }
 
 fn a_pod_runs_on(a: &Machine, b: &Machine, name: &str) {

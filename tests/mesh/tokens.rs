@@ -3,10 +3,7 @@
 use std::thread::sleep;
 use std::time::Duration;
 
-use super::harness::{Machine, Segment};
-
-/// How long a refusal may take.
-const REFUSES: Duration = Duration::from_secs(10);
+use super::harness::{Machine, PATIENCE, Segment};
 
 #[test]
 fn only_a_valid_token_of_the_right_cluster_lets_a_node_in() {
@@ -42,7 +39,7 @@ fn only_a_valid_token_of_the_right_cluster_lets_a_node_in() {
 
 /// Tries to join, which fails in time and says why in one of `words`.
 fn refuses(machine: &mut Machine, seed: &Machine, token: &str, words: &[&str]) {
-    let said = machine.refused(&["--join", &seed.at(), "--token", token], REFUSES).to_lowercase();
+    let said = machine.refused(&["--join", &seed.at(), "--token", token], PATIENCE).to_lowercase();
     assert!(words.iter().any(|word| said.contains(word)), "none of {words:?} in:\n{said}");
     assert!(said.contains("error: "), "a message for people:\n{said}");
     let repeated = token.split('.').nth(3).is_some_and(|secret| said.contains(&secret.to_lowercase()));
@@ -52,7 +49,7 @@ fn refuses(machine: &mut Machine, seed: &Machine, token: &str, words: &[&str]) {
 fn a_name_is_not_taken_over(segment: &Segment, a: &Machine, token: &str) {
     let mut twin = Machine::new(segment, "twin", "hollow");
     twin.name = "first".into();
-    let said = twin.refused(&["--join", &a.at(), "--token", token], REFUSES);
+    let said = twin.refused(&["--join", &a.at(), "--token", token], PATIENCE);
     assert!(said.contains("first"), "the name is told: {said}");
     a.sees_ready("first", true).expect("the real one lives on");
 }

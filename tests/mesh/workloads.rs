@@ -27,7 +27,10 @@ fn every_kind_of_workload_runs_through_rollouts_a_drain_and_kills() {
     let segment = Segment::new();
     let Three { mut a, b, mut c } = three(&segment, "embedded");
     wait_until("three nodes vote", PATIENCE, || same(a.voters()?.len(), 3));
-    a.apply(include_str!("../../examples/workloads.yaml"));
+    // Only a fenced StatefulSet pod is replaced while its node is silent.
+    let labels = "      labels: {app: db}\n";
+    let fenced = format!("{labels}      annotations: {{shoal.dev/at-most-one: \"true\"}}\n");
+    a.apply(&include_str!("../../examples/workloads.yaml").replace(labels, &fenced));
     wait_until("the job has begun", PATIENCE, || has(field(&b, "job/shards", ".status")?, "startTime"));
     a.kill_9();
     a.up(&[]);

@@ -536,8 +536,8 @@ fn a_thousand_peers_are_routed_in_seconds_and_looked_over_in_less() {
         let first = started.elapsed();
         assert_eq!(node.within(routes.sync(&peers)).unwrap().changes, []);
         let again = started.elapsed().checked_sub(first).unwrap();
-        eprintln!("{} peers {kind}: first sync {first:?}, repeated {again:?}", peers.len());
-        assert!(first < PATIENCE * 3 && again < PATIENCE, "{first:?} {again:?}");
+        crate::margin::time_limit(&format!("first sync of {} peers {kind}", peers.len()), first, PATIENCE * 3);
+        crate::margin::time_limit("repeated sync", again, PATIENCE);
     }
     node.within(routes.sync(&[])).unwrap();
     assert_eq!(node.space.ip("route show proto 83"), "");

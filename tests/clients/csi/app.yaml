@@ -1,4 +1,4 @@
-# A pod with a file system, a device and an inline volume.
+# A fenced pod with a file system, a device and an inline volume.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata: {name: data}
@@ -15,7 +15,7 @@ metadata: {name: app}
 spec:
   selector: {matchLabels: {app: app}}
   template:
-    metadata: {labels: {app: app}}
+    metadata: {labels: {app: app}, annotations: {shoal.dev/at-most-one: "true"}}
     spec:
       terminationGracePeriodSeconds: 1
       nodeSelector: {app: here}

@@ -132,7 +132,11 @@ fn fault(node: &mut Node, daemon: Option<&mut Containerd>, kind: usize, random: 
         (2, Some(daemon)) => return daemon.crash(),
         (1 | 2, None) => processes(node, "/shims"),
         _ => {
-            node.kill_9();
+            if rand::Rng::random_bool(random, 0.5) {
+                node.kill_9()
+            } else {
+                node.kill_node_process()
+            }
             return node.launch();
         }
     };

@@ -25,7 +25,7 @@ fn a_stateful_set_keeps_its_data_until_its_claim_is_deleted() {
     node.apply(&set);
     ready(&node, "db-1");
     assert_eq!(inside(&node, "db-0", "main", "echo kept > /data/row; stat -c %g /data/row"), "9");
-    node.kill_9();
+    node.kill_node_process();
     node.launch();
     node.kubectl(&["delete", "pod", "db-0"]);
     ready(&node, "db-0");

@@ -133,7 +133,7 @@ fn clients_attach_to_a_first_process_of_containerd_also_after_a_restart() {
     node.apply(&pod("terminal", "", &[shell(answers, "stdin: true, tty: true")]));
     node.apply(&pod("ticks", "", &[shell("while sleep 0.1; do echo tick; done", "")]));
     ["once", "open", "terminal", "ticks"].iter().for_each(|name| ready(&node, name));
-    node.kill_9();
+    node.kill_node_process();
     node.launch();
 
     for (name, typed, answer) in

@@ -49,7 +49,7 @@ fn a_claim_on_an_image_is_bounded_grows_and_has_no_way_out() {
     metrics(&node, "kubelet_volume_stats_used_bytes{namespace=\"default\",persistentvolumeclaim=\"data\"} ");
     grow(&node);
     node.eventually(&["get", "events"], |all| all.contains("FileSystemResize"));
-    node.kill_9();
+    node.kill_node_process();
     node.launch();
     node.kubectl(&["delete", "pod", "first"]);
 
@@ -122,7 +122,7 @@ fn an_nfs_server_that_hangs_stops_only_its_own_pods() {
     node.apply(&user("late", &nfs, MOUNTED));
     metrics(&node, "kubelet_running_pods 2");
     hears(&node, "FailedMount", "mount.nfs");
-    node.kill_9();
+    node.kill_node_process();
     node.launch();
     node.apply(&user("other", "emptyDir: {}", MOUNTED));
     ready(&node, "other");

@@ -4,7 +4,7 @@ use std::fs;
 use std::process::Command;
 use std::time::Instant;
 
-use super::super::node::{Node, run, web};
+use super::super::node::{Node, edge, run, web};
 use super::{container, field, pod, ready, until};
 
 #[test]
@@ -54,8 +54,10 @@ fn thirty_replicas_come_up_and_down_takes_all_of_them() {
     assert_eq!(distinct.len(), 30, "an address each: {ips}");
     let groups = on_machine(&node).iter().filter(|mark| mark.starts_with("/sys/fs/cgroup")).count();
     assert!(groups >= 30, "each has a control group: {groups}");
-    node.kill_9();
+    node.kill_node_process();
+    let edge_pid = node.edge_pid().expect("the edge process outlives the node process");
     node.down();
+    until("whether the edge process runs", &false, || edge::is_running(edge_pid));
     assert_eq!(on_machine(&node), Vec::<String>::new(), "nothing of the node is left");
 }
 

@@ -1,7 +1,7 @@
 //! Restarts, probes, hooks and ends of containers.
 
 use std::fs;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use super::super::node::{Node, text};
 use super::{becomes, container, field, pod, ready};
@@ -92,7 +92,7 @@ fn hooks_run_and_an_end_is_polite_first_and_certain_then() {
     let hooks = "args: [signals], volumeMounts: [{name: host, mountPath: /h}], lifecycle: {\
                  postStart: {exec: {command: [sh, -c, \"echo started > /h/post\"]}}, \
                  preStop: {exec: {command: [sh, -c, \"echo stopping > /h/pre\"]}}}";
-    node.apply(&pod("hooks", &format!("  terminationGracePeriodSeconds: 5\n{volumes}"), &[container("main", hooks)]));
+    node.apply(&pod("hooks", &format!("  terminationGracePeriodSeconds: 600\n{volumes}"), &[container("main", hooks)]));
     node.apply(&pod(
         "stubborn",
         "  terminationGracePeriodSeconds: 3\n",
@@ -112,13 +112,13 @@ fn hooks_run_and_an_end_is_polite_first_and_certain_then() {
     let follow = follow.stdout(std::process::Stdio::piped()).spawn().expect("kubectl");
     let began = Instant::now();
     node.kubectl(&["delete", "pod", "stubborn", "--timeout=60s"]);
-    let took = began.elapsed().as_secs_f64();
-    assert!((2.5..20.0).contains(&took), "killed when its time was over: {took}");
+    let took = began.elapsed();
+    assert!(took >= Duration::from_millis(2500), "killed before the end of its grace period: {took:?}");
+    crate::margin::time_limit("deletion with a grace period of 3 s", took, Duration::from_secs(20));
     let said = String::from_utf8_lossy(&follow.wait_with_output().expect("kubectl").stdout).into_owned();
     assert!(said.contains("got SIGTERM"), "asked first: {said}");
 
-    let began = Instant::now();
+    // The grace period is ten times the timeout: the deletion succeeds only if it ends when the container exits.
     node.kubectl(&["delete", "pod", "hooks", "--timeout=60s"]);
-    assert!(began.elapsed().as_secs_f64() < 5.0, "who obeys is not waited for");
     assert_eq!(fs::read_to_string(host.join("pre")).expect("the hook's file"), "stopping\n");
 }

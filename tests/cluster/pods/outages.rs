@@ -47,7 +47,7 @@ fn a_restarted_node_keeps_results_and_probes_what_lacks_a_volume() {
     ready(&node, "lacks");
     becomes(&node, "done", ".status.phase", "Succeeded");
     node.kubectl(&["delete", "configmap", "map"]);
-    node.kill_9();
+    node.kill_node_process();
     node.launch();
     inside(&node, "lacks", "main", "rm /tmp/ok");
     becomes(&node, "lacks", ".status.containerStatuses[0].ready", "false");
@@ -63,7 +63,7 @@ fn a_silent_shim_neither_keeps_the_node_from_starting_nor_loses_its_pod() {
     let uid = field(&node, "silent", ".metadata.uid");
     let (shim, before) = (Pid::from_raw(shim_of(&node, &uid)), processes(&node, &uid));
     kill(shim, Signal::SIGSTOP).unwrap();
-    node.kill_9();
+    node.kill_node_process();
     node.launch();
     node.apply(&pod("other", "", &[shell("sleep 1000", "")]));
     ready(&node, "other");

@@ -16,6 +16,7 @@ use serde_json::Value;
 use super::process::{bounded, ip, nft, pin, within};
 use super::segment::{Place, Segment};
 use super::{PATIENCE, same, wait_until};
+use crate::cluster::node::edge;
 
 /// The binary under test.
 const SHOAL: &str = env!("CARGO_BIN_EXE_shoal");
@@ -237,28 +238,53 @@ impl Machine {
         Watch { process, changes }
     }
 
-    /// Ends the process as a power cut would.
+    /// Kills the node process and the edge process, so that the node is silent. Containers and their shims keep running.
     pub fn kill_9(&mut self) {
+        self.kill_node_process();
+        edge::kill_9(&self.data);
+    }
+
+    /// Kills only the node process. The edge process keeps serving, so the node gets the restart grace.
+    pub fn kill_node_process(&mut self) {
         let mut process = self.process.take().expect("the node runs");
         process.kill().expect("kill -9");
         process.wait().expect("the process ends");
     }
 
-    /// Ends the process where it has not ended by itself.
+    /// Sends SIGTERM to the node process and waits for its exit. The edge process keeps serving.
+    pub fn terminate_node_process(&mut self) -> ExitStatus {
+        self.signal(Signal::SIGTERM);
+        self.wait_end(PATIENCE)
+    }
+
+    /// The PID of the edge process, if it runs.
+    pub fn edge_pid(&self) -> Option<Pid> {
+        edge::pid(&self.data)
+    }
+
+    /// Like [`Self::kill_9`], but either process may have exited already.
     pub fn kill_9_if_it_runs(&mut self) {
         if let Some(mut process) = self.process.take() {
             let _ = process.kill();
             let _ = process.wait();
         }
+        edge::kill_9(&self.data);
     }
 
-    /// Holds the process up.
+    /// Pauses the node process and the edge process, so that the node is silent.
     pub fn stop(&self) {
+        self.stop_node_process();
+        edge::signal(&self.data, Signal::SIGSTOP);
+    }
+
+    /// Pauses only the node process. The edge process keeps serving.
+    pub fn stop_node_process(&self) {
         self.signal(Signal::SIGSTOP);
     }
 
-    /// Lets it go on.
+    /// Resumes the processes after [`Self::stop`] or [`Self::stop_node_process`].
     pub fn go_on(&self) {
+        edge::signal(&self.data, Signal::SIGCONT);
         self.signal(Signal::SIGCONT);
     }
 
