@@ -1,7 +1,7 @@
 //! Whether a history is one that a correct cluster may have: pure, and the same for every run.
 //!
 //! `model` knows what an object may be after what its one writer did, `objects` holds requests and the end against it,
-//! `revisions` their order, `watches` what watchers saw, `cluster` everything else.
+//! `revisions` their order, `watches` what watchers saw, `workloads` what applications saw, `cluster` everything else.
 
 mod cluster;
 mod model;
@@ -10,6 +10,7 @@ mod revisions;
 #[cfg(test)]
 mod tests;
 mod watches;
+pub mod workloads;
 
 use serde::Serialize;
 
@@ -74,6 +75,7 @@ pub fn all(history: &ChaosHistory, faults: bool) -> Vec<Verdict> {
     verdicts.extend(objects::verdicts(history));
     verdicts.extend(revisions::verdicts(history));
     verdicts.extend(watches::verdicts(history));
+    verdicts.extend(history.workloads.iter().flat_map(|seen| workloads::verdicts(seen, &history.faults)));
     verdicts.extend([
         cluster::leaders_follow_each_other(history),
         cluster::only_cut_off_nodes_are_stale(history),

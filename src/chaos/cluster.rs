@@ -12,6 +12,7 @@ use super::node_api::{ApiOutcome, NodeApi};
 use super::scenario::Scenario;
 use super::test_bed::TestBed;
 use shoal_cli::actors::QUORUM;
+use shoal_cli::arguments::chaos::ChaosRunFlags;
 use shoal_cli::client::JSON;
 use shoal_cli::client::resources::{items, text};
 use shoal_cli::failure::Failure;
@@ -38,12 +39,21 @@ impl Cluster {
     ///
     /// # Errors
     /// Where a node cannot be started, ends, or is not Ready in time.
-    pub async fn found(scenario: &Scenario, ground: TestBed, logs: Option<PathBuf>) -> Result<Self, Failure> {
-        let machines =
-            ground.plots().iter().map(|plot| Machine::new(plot.clone(), scenario)).collect::<Result<_, _>>()?;
-        let mut cluster = Self { machines, ground, kubeconfig: String::new(), logs };
+    pub async fn found(scenario: &Scenario, ground: TestBed, flags: &ChaosRunFlags) -> Result<Self, Failure> {
+        let program = flags.node_binary.clone().map_or_else(std::env::current_exe, std::fs::canonicalize)?;
+        let machines = ground
+            .plots()
+            .iter()
+            .map(|plot| Machine::new(plot.clone(), scenario, program.clone()))
+            .collect::<Result<_, _>>()?;
+        let mut cluster = Self { machines, ground, kubeconfig: String::new(), logs: flags.logs.clone() };
         cluster.ground.prepare_cuts().await?;
         cluster.start(scenario).await?;
+        for archive in &flags.image {
+            for machine in &cluster.machines {
+                machine.import(archive).await?;
+            }
+        }
         Ok(cluster)
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
-use tokio::task::JoinHandle;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
 use super::cluster::Cluster;
@@ -36,13 +36,20 @@ pub struct Faults<'a> {
     /// Of each planned fault that is there: its number in the history, and whom it met.
     active: Vec<Option<(usize, Vec<usize>)>>,
     /// Who deletes, where somebody does.
-    deleting: Option<JoinHandle<()>>,
+    deleting: JoinSet<()>,
 }
 
 impl<'a> Faults<'a> {
     /// Nothing is wrong yet.
     pub fn new(cluster: &'a mut Cluster, shared: &'a LoadContext, planned: &'a [Planned]) -> Self {
-        Self { cluster, shared, recorder: &shared.recorder, planned, active: vec![None; planned.len()], deleting: None }
+        Self {
+            cluster,
+            shared,
+            recorder: &shared.recorder,
+            planned,
+            active: vec![None; planned.len()],
+            deleting: JoinSet::new(),
+        }
     }
 
     /// Carries everything out, and undoes it, until `end` of the load.
@@ -74,11 +81,8 @@ impl<'a> Faults<'a> {
         if let Some(active) = self.active.get_mut(nth) {
             *active = Some((usize::MAX, met.clone()));
         }
-        let outcome = if met.is_empty() {
-            Err(Failure::new("there is no such node now"))
-        } else {
-            self.act(plan.act, &met).await
-        };
+        let outcome =
+            if met.is_empty() { Err(Failure::new("there is no such node now")) } else { self.act(plan, &met).await };
         let said = outcome.map_err(|failure| failure.message().to_owned());
         if let Err(why) = &said {
             eprintln!("            {why}");
@@ -118,8 +122,24 @@ impl<'a> Faults<'a> {
         met
     }
 
-    async fn act(&mut self, act: Act, met: &[usize]) -> Result<String, Failure> {
-        match act {
+    async fn act(&mut self, plan: &Planned, met: &[usize]) -> Result<String, Failure> {
+        match plan.act {
+            Act::KillNodeProcess => self.each(met, super::machine::Machine::kill_node_process)?,
+            Act::StopNodeProcess => self.each(met, |machine| machine.hold_node_process(true))?,
+            Act::TerminateNodeProcess => {
+                for machine in self.machines(met) {
+                    machine.terminate_node_process().await?;
+                }
+            }
+            Act::PowerOff => {
+                self.lose().await?;
+                self.each(met, super::machine::Machine::power_off)?;
+            }
+            Act::SlowDisk => {
+                for machine in self.machines(met) {
+                    machine.slow_disk(plan.delay.unwrap_or_default()).await?;
+                }
+            }
             Act::Kill => self.each(met, super::machine::Machine::kill)?,
             Act::Stop => self.each(met, |machine| machine.hold(true))?,
             Act::Freeze => self.each(met, |machine| machine.hold_all(true, false))?,
@@ -147,7 +167,7 @@ impl<'a> Faults<'a> {
                 let doors = self.cluster.doors(DELETION).await?;
                 let door = met.first().and_then(|nth| doors.into_iter().nth(*nth));
                 let door = door.ok_or_else(|| Failure::new("there is no such node"))?;
-                self.deleting = Some(tokio::spawn(deletions::run(door)));
+                self.deleting.spawn(deletions::run(door));
             }
             Act::Recover => return self.recover(met).await,
         }
@@ -159,6 +179,17 @@ impl<'a> Faults<'a> {
             Act::Freeze | Act::Suspend => self.each(met, |machine| machine.hold_all(false, act == Act::Suspend)),
             Act::Kill | Act::Damage | Act::Wipe | Act::Lie | Act::Poison => {
                 self.each(met, |machine| machine.start(None))
+            }
+            Act::KillNodeProcess | Act::TerminateNodeProcess => self.each(met, |machine| machine.start(None)),
+            Act::StopNodeProcess => self.each(met, |machine| machine.hold_node_process(false)),
+            Act::PowerOff => {
+                self.lose().await?;
+                self.each(met, |machine| machine.start(None))
+            }
+            Act::SlowDisk => {
+                let delayed: usize = self.machines(met).map(super::machine::Machine::restore_disk).sum();
+                self.recorder.note(|history| history.notes.push(format!("slow-disk delayed {delayed} syncs")));
+                if delayed == 0 { Err(Failure::new("no sync was delayed")) } else { Ok(()) }
             }
             Act::Stop => self.each(met, |machine| machine.hold(false)),
             Act::Cut | Act::CutOneWay | Act::Isolate => self.lose().await,
@@ -175,11 +206,15 @@ impl<'a> Faults<'a> {
                 Ok(())
             }
             Act::DeleteAnything => {
-                self.deleting.take().inspect(JoinHandle::abort);
+                self.deleting.shutdown().await;
                 Ok(())
             }
             Act::Recover => Ok(()),
         }
+    }
+
+    fn machines(&mut self, met: &[usize]) -> impl Iterator<Item = &mut super::machine::Machine> {
+        self.cluster.machines.iter_mut().enumerate().filter(|(nth, _)| met.contains(nth)).map(|(_, machine)| machine)
     }
 
     fn each(
@@ -273,7 +308,7 @@ fn lost(act: Act, met: &[usize], nodes: usize) -> BTreeSet<(usize, usize)> {
     match (act, met) {
         (Act::Cut, [one, other]) => [(*one, *other), (*other, *one)].into(),
         (Act::CutOneWay, [from, to]) => [(*from, *to)].into(),
-        (Act::Isolate, inside) => {
+        (Act::Isolate | Act::PowerOff, inside) => {
             let outside = || (0..nodes).filter(|nth| !inside.contains(nth));
             inside.iter().flat_map(|one| outside().flat_map(|other| [(*one, other), (other, *one)])).collect()
         }
@@ -294,6 +329,7 @@ mod tests {
         check(Act::CutOneWay, &[2, 0], &[(2, 0)]);
         check(Act::Isolate, &[1], &[(0, 1), (1, 0), (1, 2), (2, 1)]);
         check(Act::Isolate, &[0, 1], &[(0, 2), (1, 2), (2, 0), (2, 1)]);
+        check(Act::PowerOff, &[0], &[(0, 1), (0, 2), (1, 0), (2, 0)]);
         check(Act::Kill, &[0], &[]);
     }
 }

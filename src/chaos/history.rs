@@ -2,6 +2,8 @@
 //!
 //! Times are microseconds since the begin of the load.
 
+pub mod workloads;
+
 use std::collections::BTreeMap;
 
 use super::scenario::Act;
@@ -288,6 +290,8 @@ pub struct ChaosHistory {
     pub load_ended: Micros,
     /// What is there at the end.
     pub ending: FinalObservations,
+    /// What happened to the workloads, if the scenario has any.
+    pub workloads: Option<workloads::WorkloadHistory>,
     /// Whatever else a reader should know.
     pub notes: Vec<String>,
 }
@@ -295,7 +299,9 @@ pub struct ChaosHistory {
 impl ChaosHistory {
     /// Whether there is no room for more.
     pub fn is_full(&self) -> bool {
-        [self.requests.len(), self.watched.len(), self.led.len(), self.service_requests.len()]
+        let probes =
+            self.workloads.as_ref().map_or(0, |workloads| workloads.ingress.len().max(workloads.inserts.len()));
+        [self.requests.len(), self.watched.len(), self.led.len(), self.service_requests.len(), probes]
             .iter()
             .any(|len| *len >= MAX_RECORDS)
     }

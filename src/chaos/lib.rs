@@ -4,6 +4,7 @@
 //! cluster may have shown it, `figures` and `report` what a reader gets. Around it: `test_bed` the networks and directories,
 //! `machine` a node's process, `cluster` all of them, `node_api` a node's API, `load` the clients, `faults` what goes wrong,
 //! `damage` what becomes of disks, `deletions` a user who deletes what the cluster needs, `impostor` who has a node's identity, `processes` all that runs of a node, `ending` the last look, `recorder` writes the history.
+//! `workloads` runs applications and their clients, and `slow_disk` delays syncs.
 
 mod check;
 mod cluster;
@@ -22,7 +23,9 @@ mod recorder;
 mod report;
 mod scenario;
 mod schedule;
+mod slow_disk;
 mod test_bed;
+mod workloads;
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -36,12 +39,13 @@ use faults::Faults;
 use load::{Clients, LoadContext};
 use recorder::Recorder;
 use report::{Report, page, table};
-use scenario::Scenario;
+use scenario::{Act, Scenario};
 use shoal_cli::arguments::chaos::{ChaosCommand, ChaosFlags, ChaosRunFlags};
 use shoal_cli::client;
 use shoal_cli::failure::{FAILED, Failure};
 use shoal_world::clock::{Clock, SystemClock};
 use test_bed::TestBed;
+use workloads::DeployedWorkloads;
 
 /// Largest scenario file.
 const MAX_FILE_BYTES: u64 = 1 << 20;
@@ -51,9 +55,10 @@ pub fn run(flags: &ChaosFlags) -> Result<ExitCode, Failure> {
     let ChaosCommand::Run(flags) = &flags.command;
     let scenario = read(flags)?;
     preflight(flags)?;
+    check_inputs(&scenario, flags)?;
     let dir =
         flags.data.clone().unwrap_or_else(|| std::env::temp_dir().join(format!("shoal-chaos-{}", std::process::id())));
-    let (began, history) = on_the_ground(scenario.clone(), dir, flags.logs.clone())?;
+    let (began, history) = on_the_ground(scenario.clone(), dir, flags.clone())?;
     let report = Report::of(&scenario, began, &history);
     // Nobody may be reading any more; the files and the exit code are still wanted.
     let _ = std::io::stdout().write_all(table::render(&report).as_bytes());
@@ -104,11 +109,30 @@ fn preflight(flags: &ChaosRunFlags) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Checks the files and programs that this particular scenario needs.
+fn check_inputs(scenario: &Scenario, flags: &ChaosRunFlags) -> Result<(), Failure> {
+    if let Some(missing) = flags.image.iter().chain(&flags.node_binary).find(|file| !file.is_file()) {
+        return Err(Failure::new(format!("{} is not a file", missing.display())));
+    }
+    let database = scenario.workloads.as_ref().and_then(|workloads| workloads.database_image.as_ref());
+    if let Some(image) = database.filter(|_| flags.image.is_empty()) {
+        return Err(Failure::new(format!(
+            "the scenario needs the image {image}: build an archive with `scripts/postgresql-image FILE` and pass \
+             `--image FILE`"
+        )));
+    }
+    if scenario.fault.iter().any(|fault| fault.act == Act::SlowDisk) {
+        let outcome = Command::new("strace").arg("-V").stdin(Stdio::null()).stdout(Stdio::null()).status();
+        outcome.map_err(|error| Failure::new(format!("slow-disk needs `strace` ({error}): `apt install strace`")))?;
+    }
+    Ok(())
+}
+
 /// Runs everything on a thread of its own, which alone stands in the network of the clients.
 fn on_the_ground(
     scenario: Scenario,
     dir: PathBuf,
-    logs: Option<PathBuf>,
+    flags: ChaosRunFlags,
 ) -> Result<(String, history::ChaosHistory), Failure> {
     let job = move || {
         let ground = TestBed::lay(&scenario, dir)?;
@@ -117,7 +141,7 @@ fn on_the_ground(
             let mut terminate = signal(SignalKind::terminate())?;
             let mut interrupt = signal(SignalKind::interrupt())?;
             tokio::select! {
-                outcome = drive(&scenario, ground, logs) => outcome,
+                outcome = drive(&scenario, ground, &flags) => outcome,
                 _ = terminate.recv() => Err(interrupted()),
                 _ = interrupt.recv() => Err(interrupted()),
             }
@@ -134,17 +158,22 @@ fn interrupted() -> Failure {
 async fn drive(
     scenario: &Scenario,
     ground: TestBed,
-    logs: Option<PathBuf>,
+    flags: &ChaosRunFlags,
 ) -> Result<(String, history::ChaosHistory), Failure> {
     eprintln!("{}: starting {} nodes", scenario.name, scenario.nodes);
     let nodes = ground.plots().to_vec();
-    let mut cluster = Cluster::found(scenario, ground, logs).await?;
+    let mut cluster = Cluster::found(scenario, ground, flags).await?;
     let doors = cluster.doors(scenario.load.request_timeout).await?;
     load::make_namespace(&doors).await?;
-    let began = SystemClock.now().to_string();
+    let workloads = match &scenario.workloads {
+        Some(wanted) => Some(DeployedWorkloads::deploy(wanted, &doors, &nodes).await?),
+        None => None,
+    };
+    let began = SystemClock.now();
     eprintln!("the cluster stands; {:?} of load", scenario.duration);
     let shared = Arc::new(LoadContext { doors, recorder: Recorder::begin(), load: scenario.load.clone() });
     let mut clients = Clients::start(&shared, &nodes);
+    let workload_clients = workloads.as_ref().map(|workloads| workloads.start_clients(&shared));
     let planned = schedule::faults(&scenario.fault);
     Faults::new(&mut cluster, &shared, &planned).run(scenario.duration).await;
     let ended = shared.recorder.now();
@@ -153,6 +182,9 @@ async fn drive(
     eprintln!("{:>7} ms  end of load; waiting for the cluster to heal and to converge", ended / 1000);
     ending::heal(&shared, &mut cluster, scenario.settle).await;
     ending::converge(&shared, scenario.settle).await;
+    if let Some((workloads, clients)) = workloads.zip(workload_clients) {
+        workloads.finish(&shared, clients, began, scenario.settle).await;
+    }
     damage::mended(&shared, scenario.settle).await;
     let last = ending::write_last(&shared, scenario.settle).await;
     ending::list(&shared).await;
@@ -163,7 +195,7 @@ async fn drive(
             .recorder
             .note(|history| history.notes.push("the load ended early: there was no room for more records".into()));
     }
-    Ok((began, shared.recorder.finish()))
+    Ok((began.to_string(), shared.recorder.finish()))
 }
 
 fn write(path: Option<&Path>, text: impl FnOnce() -> Result<String, Failure>) -> Result<(), Failure> {

@@ -3,6 +3,7 @@
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::history::workloads::WorkloadHistory;
 use super::history::{ChaosHistory, ClientRequest, Converged, InjectedFault, Led, Micros, Sight, Watched};
 
 /// A history that is being written, and the begin of its time.
@@ -86,6 +87,13 @@ impl Recorder {
     /// Changes whatever else is to be told.
     pub fn note(&self, change: impl FnOnce(&mut ChaosHistory)) {
         change(&mut self.history.lock());
+    }
+
+    /// Changes the history of the workloads, if the scenario has any.
+    pub fn workloads(&self, change: impl FnOnce(&mut WorkloadHistory)) {
+        if let Some(workloads) = &mut self.history.lock().workloads {
+            change(workloads);
+        }
     }
 
     /// Who leads, by the highest term that a node told.

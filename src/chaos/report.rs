@@ -66,7 +66,7 @@ impl Report {
                 .and_then(|all| all.into_iter().max())
                 .map(|us| us / 1000),
             figures: Figures::of(history),
-            notes: history.notes.clone(),
+            notes: history.notes.iter().cloned().chain(check::workloads::failover_notes(history)).collect(),
         }
     }
 }

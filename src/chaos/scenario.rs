@@ -1,14 +1,19 @@
 //! What a run does: a scenario file, read strictly. A key that is not known, a value out of bounds and a fault that
 //! reaches beyond the run are refused before anything is made.
 
+mod act;
+mod workloads;
+
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use serde::{Deserialize, Deserializer};
 
+pub use act::Act;
 use shoal_cli::failure::Failure;
 use shoal_cli::settings;
+pub use workloads::Workloads;
 
 /// Most nodes of a run.
 pub const MAX_NODES: u8 = 32;
@@ -20,6 +25,9 @@ const MAX_SETTLE: Duration = Duration::from_mins(10);
 const MAX_FAULTS: usize = 200;
 /// Least and most bytes of a node's disk, where it has one of its own: a file in memory.
 const DISK_BYTES: std::ops::RangeInclusive<u64> = 64 << 20..=4 << 30;
+
+/// Shortest and longest delay of a sync on a slow disk.
+const SYNC_DELAYS: std::ops::RangeInclusive<Duration> = Duration::from_millis(1)..=Duration::from_secs(30);
 
 /// A scenario file.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
@@ -54,6 +62,9 @@ pub struct Scenario {
     /// What clients do meanwhile.
     #[serde(default)]
     pub load: Load,
+    /// Applications that must survive the faults.
+    #[serde(default)]
+    pub workloads: Option<Workloads>,
     /// What goes wrong.
     #[serde(default)]
     pub fault: Vec<Fault>,
@@ -150,73 +161,9 @@ pub struct Fault {
     /// Where it is given: one node after another, so far apart; else all at once.
     #[serde(deserialize_with = "some_duration", default)]
     pub in_turn: Option<Duration>,
-}
-
-/// What goes wrong.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, serde::Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Act {
-    /// `kill -9`, and a start afterwards.
-    Kill,
-    /// `SIGSTOP`, and `SIGCONT` afterwards.
-    Stop,
-    /// Packets between two nodes are lost.
-    Cut,
-    /// Packets from the first of two nodes to the second are lost.
-    CutOneWay,
-    /// Packets between these nodes and all others are lost.
-    Isolate,
-    /// The disk is full.
-    Fill,
-    /// `kill -9`, other bytes in the files of the log and the state, and a start afterwards.
-    Damage,
-    /// `kill -9`, nothing left of the log and the state, and a start afterwards.
-    Wipe,
-    /// The disk as it was when this began: `kill -9`, the copy put back, and a start.
-    Rollback,
-    /// `kill -9`, nothing left of the node's data; removed from the cluster, and joined again under its name.
-    JoinAgain,
-    /// `SIGSTOP` to the process and to the shims that hold its containers, which run on; `SIGCONT` afterwards.
-    Freeze,
-    /// The same to its containers, too: the machine sleeps, but that its clocks go on.
-    Suspend,
-    /// `kill -9`; with the identity of that node, which must not vote, others are sent what only voters may ask; and a start.
-    Lie,
-    /// `kill -9`; with the identity of that node, which must vote, records are written that cannot be decoded; and a start.
-    Poison,
-    /// A user deletes every object of `kube-system`, over and over, by the API of one node.
-    DeleteAnything,
-    /// `shoal recover` on one node.
-    Recover,
-}
-
-impl Act {
-    /// As scenarios say it.
-    pub fn word(self) -> &'static str {
-        match self {
-            Self::Kill => "kill",
-            Self::Stop => "stop",
-            Self::Cut => "cut",
-            Self::CutOneWay => "cut-one-way",
-            Self::Isolate => "isolate",
-            Self::Fill => "fill",
-            Self::Damage => "damage",
-            Self::Wipe => "wipe",
-            Self::Rollback => "rollback",
-            Self::JoinAgain => "join-again",
-            Self::Freeze => "freeze",
-            Self::Suspend => "suspend",
-            Self::Lie => "lie",
-            Self::Poison => "poison",
-            Self::DeleteAnything => "delete-anything",
-            Self::Recover => "recover",
-        }
-    }
-
-    /// Whether it goes on until it is undone.
-    pub fn lasts(self) -> bool {
-        self != Self::Recover
-    }
+    /// For `slow-disk`: how much longer each sync takes.
+    #[serde(deserialize_with = "some_duration", default)]
+    pub delay: Option<Duration>,
 }
 
 /// Which node.
@@ -284,6 +231,7 @@ impl Scenario {
         )?;
         demand(self.disk.is_none_or(|bytes| DISK_BYTES.contains(&bytes)), "disk is a size from 64Mi to 4Gi")?;
         self.load.check()?;
+        self.workloads.iter().try_for_each(|workloads| workloads.check(self))?;
         let serves = self.runtime == Runtime::Embedded && self.load.deployments > 0;
         demand(serves || self.load.service_clients == 0, "load.service_clients needs real containers of a deployment")?;
         demand(self.fault.len() <= MAX_FAULTS, &format!("a scenario has at most {MAX_FAULTS} faults"))?;
@@ -343,6 +291,8 @@ impl Fault {
             self.act != Act::Fill || scenario.disk.is_some(),
             "only a disk of a node's own can be filled: set `disk`",
         )?;
+        demand((self.act == Act::SlowDisk) == self.delay.is_some(), "slow-disk needs `delay`; other faults take none")?;
+        demand(self.delay.is_none_or(|delay| SYNC_DELAYS.contains(&delay)), "delay is a time from 1ms to 30s")?;
         match (self.act.lasts(), self.lasts) {
             (true, None) => Err("how long? `for` is missing".into()),
             (false, Some(_)) => Err("it happens once: it takes no `for`".into()),
@@ -411,10 +361,12 @@ mod tests {
                 "damage",
                 "delete-anything",
                 "disks",
+                "do-no-harm",
                 "drain",
                 "freeze",
                 "join-again",
                 "lie",
+                "machine-death",
                 "pauses",
                 "poison",
                 "rollback",
@@ -458,5 +410,17 @@ mod tests {
         fault("at = \"1s\"\ndo = \"cut\"\nnodes = [\"n1\", \"n1\"]\nfor = \"2s\"", "two different nodes");
         fault("at = \"1s\"\ndo = \"fill\"\nnodes = [\"n1\"]\nfor = \"2s\"", "set `disk`");
         fault("at = \"1s\"\ndo = \"recover\"\nnodes = [\"n1\"]\nfor = \"2s\"", "takes no `for`");
+        let slow = "at = \"1s\"\ndo = \"slow-disk\"\nnodes = [\"n1\"]\nfor = \"2s\"";
+        fault(slow, "slow-disk needs `delay`");
+        fault(&format!("{slow}\ndelay = \"1s\""), "accepted");
+        fault(&format!("{slow}\ndelay = \"1m\""), "delay is a time from");
+        fault(&format!("{}\ndelay = \"1s\"", slow.replace("slow-disk", "kill")), "other faults take none");
+        check("[workloads]\n", "workloads need runtime");
+        let workloads =
+            |text: &str, expect: &str| check(&format!("runtime = \"embedded\"\n[workloads]\n{text}\n"), expect);
+        workloads("", "accepted");
+        workloads("every = \"0s\"", "workloads.every is a time");
+        workloads("database_image = \"\"", "workloads.database_image is empty");
+        workloads("[[fault]]\nat = \"1s\"\ndo = \"kill\"\nnodes = [\"n1\"]\nfor = \"2s\"", "the fault kill");
     }
 }

@@ -15,6 +15,8 @@ pub struct Planned {
     pub begin: Duration,
     /// When it is undone, where it lasts.
     pub end: Option<Duration>,
+    /// How much longer each sync takes on a slow disk.
+    pub delay: Option<Duration>,
 }
 
 /// A moment at which something is done.
@@ -41,6 +43,7 @@ fn one(fault: &Fault) -> Vec<Planned> {
         targets: targets.to_vec(),
         begin,
         end: fault.lasts.map(|lasts| begin + lasts),
+        delay: fault.delay,
     };
     match fault.in_turn {
         None => vec![plan(fault.at, &fault.nodes)],
@@ -78,9 +81,16 @@ mod tests {
             nodes: nodes.clone(),
             lasts: Some(seconds(5)),
             in_turn: Some(seconds(5)),
+            delay: None,
         };
-        let recover =
-            Fault { at: seconds(3), act: Act::Recover, nodes: vec![Target::Survivor], lasts: None, in_turn: None };
+        let recover = Fault {
+            at: seconds(3),
+            act: Act::Recover,
+            nodes: vec![Target::Survivor],
+            lasts: None,
+            in_turn: None,
+            delay: None,
+        };
         let planned = faults(&[kill, recover]);
         let told: Vec<(Act, u64, usize)> =
             planned.iter().map(|plan| (plan.act, plan.begin.as_secs(), plan.targets.len())).collect();

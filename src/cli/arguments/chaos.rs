@@ -23,7 +23,7 @@ pub enum ChaosCommand {
 }
 
 /// Flags of `shoal chaos run`.
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 #[command(
     after_help = "Exit code: 0 every check holds, 1 a check is broken or the run failed, 2 mistyped.\n\nExamples:\n  sudo shoal chaos run config/chaos/rolling-kill.toml\n  sudo shoal chaos run config/chaos/cuts.toml --json run.json --html run.html\n  sudo shoal chaos run config/chaos/pauses.toml --duration 30s --logs logs\n\nScenarios and what is checked: docs/CHAOS.md"
 )]
@@ -50,4 +50,10 @@ pub struct ChaosRunFlags {
     /// How long the load goes on, e.g. 30s; faults that end later are left out [default: the scenario's]
     #[arg(long, value_name = "DURATION", value_parser = settings::duration)]
     pub duration: Option<Duration>,
+    /// Import this image archive into every node before the load starts; can be repeated
+    #[arg(long, value_name = "FILE")]
+    pub image: Vec<PathBuf>,
+    /// Run the nodes with this `shoal` binary, for example another release [default: this binary]
+    #[arg(long, value_name = "FILE")]
+    pub node_binary: Option<PathBuf>,
 }
