@@ -16,6 +16,7 @@ use crate::lock;
 /// `store.removed-TIME`, counts as `NAME`.
 const OWN_ENTRIES: &[&str] = &[
     "admin.kubeconfig",
+    "agent.revision",
     "files.reserve",
     "image-access",
     "joining.key",
@@ -114,6 +115,8 @@ fn entries(directory: &Path) -> io::Result<Vec<PathBuf>> {
 }
 
 fn is_own(name: &str) -> bool {
-    let rests = OWN_ENTRIES.iter().filter_map(|own| name.strip_prefix(own));
-    rests.into_iter().any(|rest| rest.is_empty() || rest.starts_with('.'))
+    OWN_ENTRIES.iter().any(|own| {
+        let is_draft = Path::new(own).with_extension("new") == Path::new(name);
+        is_draft || name.strip_prefix(own).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+    })
 }
