@@ -169,7 +169,8 @@ impl Channel for QuicChannel {
         let stats = self.connection.stats();
         // Not all packets: nobody answers one that only acknowledges.
         let sent = stats.frame_tx;
-        (sent.stream + sent.datagram + sent.ping, stats.udp_rx.datagrams)
+        // After a timeout quinn probes with IMMEDIATE_ACK. With a full congestion window it sends nothing else.
+        (sent.stream + sent.datagram + sent.ping + sent.immediate_ack, stats.udp_rx.datagrams)
     }
 
     async fn open(&self) -> Result<Duplex, Lost> {

@@ -501,7 +501,7 @@ async fn a_silent_connection_is_dialled_again_and_its_calls_fail_over() {
     assert_eq!(a.ask(&b, 1, PATIENCE).await, Ok((1, id("a"))));
     let first = a.mesh.links().present(&b.id).unwrap();
     a.cut(&b);
-    // After 7 s the next probe of QUIC is seconds away.
+    // Silence is detected within 4 s.
     let heal = async {
         sleep(7 * SECOND).await;
         assert!(!first.begin_redial(), "the peer is being dialled");
