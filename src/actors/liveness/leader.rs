@@ -127,8 +127,11 @@ impl Liveness {
         }
         let snapshot = self.cache.snapshot();
         let grace = snapshot.failure_policy().map_or(Duration::ZERO, |policy| policy.restart_grace);
-        let edge = memory.probes.edge(name, self.probe_timeout());
-        liveness::choose(&*node.view::<Node>().ok()?, edge, grace.saturating_sub(snapshot.declared_for(name)))
+        let node = node.view::<Node>().ok()?;
+        // During the grace, the edge process is the only sign of life, and gets the whole timeout of a node process.
+        let edge_timeout = if fencing::is_in_restart_grace(&node) { self.decide_after } else { self.probe_timeout() };
+        let edge = memory.probes.edge(name, edge_timeout);
+        liveness::choose(&node, edge, grace.saturating_sub(snapshot.declared_for(name)))
     }
 
     /// A node that contacted the leader or responded to its probe is not silent, even if gossip suspects it.
