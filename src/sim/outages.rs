@@ -58,7 +58,7 @@ const SELECTOR: u64 = 20;
 
 /// The events that this scenario counts.
 pub fn names() -> Vec<&'static str> {
-    OUTAGES.iter().map(|(name, _)| *name).chain([reached::PANICS]).collect()
+    OUTAGES.iter().map(|(name, _)| *name).chain([reached::PANICS, reached::REPLACED]).collect()
 }
 
 /// Runs one outage for each of `options.minutes`.

@@ -45,6 +45,8 @@ pub const RETAINED: &str = "volumes-retained";
 pub const COPIES: &str = "copies-with-secrets";
 /// A worker took the place of a replica, whose node became a worker.
 pub const ROLES: &str = "roles-swapped";
+/// A Deployment pod of a dead machine was replaced in time.
+pub const REPLACED: &str = "deployment-pods-replaced";
 /// A panic was injected into a task.
 pub const PANICS: &str = "task-panics";
 /// Only the node process was killed; its edge process kept answering.

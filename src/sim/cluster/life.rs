@@ -40,6 +40,8 @@ const HISTORY_BYTES: u64 = 96 * 1024;
 const HISTORY_AGE: Duration = Duration::from_secs(20);
 /// How often a node's users check the cluster's feature level before they start.
 const LEVEL_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Scripted outages need pods on every node, so their workload is created once all nodes are Ready.
+const NODES_REGISTER_WITHIN: Duration = Duration::from_secs(3);
 
 /// What a process is given.
 pub struct Seat {
@@ -140,6 +142,9 @@ async fn be_a_node(lease: &Seat, body: &PodHost, store: &Store) -> Error {
         // Below this level every StatefulSet pod is fenced, which the invariants do not allow for.
         while store.level() < level::FAILURE_POLICY && !store.is_worker() {
             tokio::time::sleep(LEVEL_POLL_INTERVAL).await;
+        }
+        if body.outages.is_some() && lease.life == 1 {
+            tokio::time::sleep(NODES_REGISTER_WITHIN).await;
         }
         start_api_users(lease, body, store, &node.service);
         std::future::pending().await

@@ -1,6 +1,7 @@
 //! A transport between replicas that records when a snapshot is sent, so that a fault can interrupt the transfer.
 
 use std::io;
+use std::time::Duration;
 
 use async_trait::async_trait;
 
@@ -24,6 +25,10 @@ impl Peers for ObservedPeers {
             _ => None,
         };
         self.peers.call(target, request).await
+    }
+
+    fn round_trip(&self, target: &Peer) -> Option<Duration> {
+        self.peers.round_trip(target)
     }
 }
 

@@ -17,8 +17,8 @@ pub struct PlantedFault {
     pub name: &'static str,
     /// A part of the controller's name.
     pub(crate) controller: &'static str,
-    /// Is given the plan's commands and the object that they are for.
-    pub(crate) spoil: fn(&mut Vec<Command>, &Object),
+    /// Is given the plan's commands, the object that they are for, and the snapshot.
+    pub(crate) spoil: fn(&mut Vec<Command>, &Object, &Snapshot),
 }
 
 /// One for each invariant.
@@ -26,7 +26,7 @@ pub const ALL: &[PlantedFault] = &[
     PlantedFault {
         name: "forget-uncounted-pods",
         controller: "job-controller",
-        spoil: |commands, _| {
+        spoil: |commands, _, _| {
             overwrite(
                 commands,
                 "/status/uncountedTerminatedPods",
@@ -38,19 +38,19 @@ pub const ALL: &[PlantedFault] = &[
     PlantedFault {
         name: "miss-new-nodes",
         controller: "daemonset",
-        spoil: |commands, _| {
+        spoil: |commands, _, _| {
             commands.retain(|one| !matches!(one, Command::Create { body, .. } if body.to_string().contains("idle")));
         },
     },
     PlantedFault {
         name: "overstate-budget",
         controller: "disruption",
-        spoil: |commands, _| overwrite(commands, "/status/disruptionsAllowed", &2.into()),
+        spoil: |commands, _, _| overwrite(commands, "/status/disruptionsAllowed", &2.into()),
     },
     PlantedFault {
         name: "overstate-quota",
         controller: "resourcequota",
-        spoil: |commands, _| overwrite(commands, "/status/hard/pods", &"3".into()),
+        spoil: |commands, _, _| overwrite(commands, "/status/hard/pods", &"3".into()),
     },
     PlantedFault { name: "bind-without-room", controller: "scheduler", spoil: bind_anyway },
 ];
@@ -102,7 +102,7 @@ impl Controller for Spoilt {
     ) -> Result<Plan, DecodeError> {
         let mut plan = self.real.reconcile(key, snapshot, now, rng)?;
         if let Some(object) = snapshot.get(key) {
-            (self.fault.spoil)(&mut plan.commands, object);
+            (self.fault.spoil)(&mut plan.commands, object, snapshot);
         }
         Ok(plan)
     }
@@ -118,7 +118,7 @@ fn overwrite(commands: &mut [Command], pointer: &str, value: &Value) {
     }
 }
 
-fn delete_without_grace(commands: &mut Vec<Command>, _: &Object) {
+fn delete_without_grace(commands: &mut Vec<Command>, _: &Object, _: &Snapshot) {
     for command in commands {
         if let Command::Delete { grace_seconds, .. } = command {
             *grace_seconds = Some(0);
@@ -126,7 +126,7 @@ fn delete_without_grace(commands: &mut Vec<Command>, _: &Object) {
     }
 }
 
-fn bind_anyway(commands: &mut Vec<Command>, pod: &Object) {
+fn bind_anyway(commands: &mut Vec<Command>, pod: &Object, _: &Snapshot) {
     if pod.key.is(id::PODS)
         && pod.pod_node().is_none()
         && !commands.iter().any(|one| matches!(one, Command::Bind { .. }))

@@ -6,8 +6,7 @@ use crate::controllers::faults::PlantedFault;
 use shoal_kube::json::{list, text};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
-use shoal_model::ObjectKey;
-use shoal_plan::Command;
+use shoal_plan::{Command, Snapshot, write};
 
 /// The faults planted in the product's own code that this scenario detects.
 pub const IN_PRODUCT: &[&str] =
@@ -18,12 +17,13 @@ pub const ALL: &[PlantedFault] =
     &[PlantedFault { name: "taint-the-wrong-node", controller: "node-controller", spoil: taint_another_node }];
 
 /// Adds a `NoExecute` taint to a healthy node when another one is declared dead.
-fn taint_another_node(commands: &mut Vec<Command>, node: &Object) {
+fn taint_another_node(commands: &mut Vec<Command>, node: &Object, snapshot: &Snapshot) {
     let value = node.value().unwrap_or_default();
-    if node.key.is(id::NODES) && list(&value, "/status/conditions").iter().any(|one| text(one, "/status") == "Unknown")
-    {
-        let other = ObjectKey::new(id::NODES, "", if *node.key.name == *"n0" { "n1" } else { "n0" });
-        let taints = json!({"spec": {"taints": [{"key": "sim.local/planted", "effect": "NoExecute"}]}});
-        commands.push(Command::Patch { key: other, subresource: None, body: taints });
+    let is_declared = list(&value, "/status/conditions").iter().any(|one| text(one, "/status") == "Unknown");
+    let other = snapshot.list(id::NODES, None).find(|other| other.key != node.key);
+    if let Some(other) = other.filter(|_| is_declared) {
+        let mut body = other.value().unwrap_or_default();
+        write::set_at(&mut body, &["spec", "taints"], json!([{"key": "sim.local/planted", "effect": "NoExecute"}]));
+        commands.push(write::replace(other, None, body));
     }
 }

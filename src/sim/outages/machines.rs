@@ -9,6 +9,7 @@ use crate::cluster::fleet::Fleet;
 use crate::cluster::site::{Site, usual};
 use crate::mesh::net::Slot;
 use crate::nodes::users::{WEB, WEB_REPLICAS};
+use crate::reached;
 use shoal_world::disk::sim::Faults;
 
 /// From the death of a machine until every other node stops routing to its pods: "about 1 s".
@@ -88,6 +89,9 @@ fn dies(driver: &mut OutageDriver<'_>, victim: Slot) -> Result<(), String> {
     driver.expect_by(died + REPLACED_WITHIN, TIMELY, "all Deployment pods run elsewhere", |fleet| {
         web_pods(fleet).len() >= WEB_REPLICAS
     })?;
+    if stranded.iter().any(|(_, _, pod)| pod.starts_with(WEB)) {
+        driver.fleet.shared.met(reached::REPLACED, victim);
+    }
     driver.wait(Duration::from_secs(20))?;
     for (_, id, name) in stranded.into_iter().filter(|(_, _, name)| !name.starts_with(WEB)) {
         if driver.fleet.pod_audit.pods.get(&id.pod_uid).is_none_or(|pod| pod.deleted) {

@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 
 use super::driver::{AVAILABLE, OutageDriver};
 use super::network::fenced_pod_isolated;
+use crate::cluster::workload::REGISTERS;
 use crate::home;
 use crate::mesh::net::Slot;
 use crate::nodes::users::{NAMESPACE, UNFENCED_SET, WEB};
@@ -94,6 +95,8 @@ async fn restore_backup(service: Arc<Service>, backup: Vec<u8>) -> Result<(), St
     let (mut backup, mut current) = (Cursor::new(backup), Cursor::new(take_backup(Arc::clone(&service)).await?));
     let mut batches = RestorePlan::new(&mut backup, &mut current).map_err(|error| error.to_string())?.batches(backup);
     while let Some(Batch(mut writes)) = batches.next_batch().map_err(|error| error.to_string())? {
+        // The simulator's registers are raw records, not API objects.
+        writes.retain(|write| !write.key.is(REGISTERS));
         while !writes.is_empty() {
             let response = restore::apply(registry, &caller, id, &Batch(writes.clone())).await.map_err(message)?;
             if !response.left_out.is_empty() {

@@ -6,7 +6,7 @@ use crate::controllers::faults::PlantedFault;
 use shoal_kube::json::{self, text};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
-use shoal_plan::Command;
+use shoal_plan::{Command, Snapshot};
 
 const CONTROLLER: &str = "persistentvolume";
 
@@ -15,17 +15,17 @@ pub const ALL: &[PlantedFault] = &[
     PlantedFault {
         name: "offer-released-volumes",
         controller: CONTROLLER,
-        spoil: |commands, volume| set_spec(commands, volume, "Released", "claimRef", &Value::Null),
+        spoil: |commands, volume, _| set_spec(commands, volume, "Released", "claimRef", &Value::Null),
     },
     PlantedFault {
         name: "attach-to-many-nodes",
         controller: CONTROLLER,
-        spoil: |commands, volume| set_spec(commands, volume, "Bound", "accessModes", &json!(["ReadWriteMany"])),
+        spoil: |commands, volume, _| set_spec(commands, volume, "Bound", "accessModes", &json!(["ReadWriteMany"])),
     },
     PlantedFault {
         name: "reclaim-retained-volumes",
         controller: CONTROLLER,
-        spoil: |commands, volume| {
+        spoil: |commands, volume, _| {
             set_spec(commands, volume, "Released", "persistentVolumeReclaimPolicy", &json!("Delete"));
         },
     },
@@ -40,7 +40,7 @@ fn set_spec(commands: &mut Vec<Command>, volume: &Object, phase: &str, field: &s
 }
 
 /// The object stays: only the node's disk shows the loss.
-fn release_early(commands: &mut Vec<Command>, volume: &Object) {
+fn release_early(commands: &mut Vec<Command>, volume: &Object, _: &Snapshot) {
     if is_in(volume, "Bound") {
         *commands = vec![patch(volume, Some("status"), json!({"status": {"phase": "Released"}}))];
     } else if is_in(volume, "Released") {
