@@ -13,7 +13,7 @@ use super::get::table::ObjectTable;
 use shoal_kube::print::age;
 use shoal_model::Timestamp;
 use shoal_plan::cluster::status::{
-    ActorSummary, FeatureLevels, QuorumReport, ReplicaSummary, Standing, UnreadableObjects,
+    ActorSummary, FeatureLevels, QuorumReport, RaftRole, ReplicaSummary, UnreadableObjects,
 };
 
 /// Where the quorum is told.
@@ -66,9 +66,9 @@ pub fn print(quorum: &QuorumReport, now: Timestamp) {
 
 fn replica(replica: &ReplicaSummary) -> String {
     let role = match replica.standing {
-        Standing::Leader => "leader",
-        Standing::Voter => "voter",
-        Standing::Learner => "standby",
+        RaftRole::Leader => "leader",
+        RaftRole::Voter => "voter",
+        RaftRole::Learner => "standby",
     };
     let lag = replica.lag.map_or_else(String::new, |lag| format!(", {lag} entries behind"));
     let down = if replica.reachable == Some(false) { ", DOWN" } else { "" };

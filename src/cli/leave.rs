@@ -12,7 +12,7 @@ use super::failure::Failure;
 use super::started;
 use super::status::endpoint::NodeEndpoint;
 use shoal_plan::cluster::removal::{self, DrainProgress, DrainStep, RemovalRefusal, ReplicaLiveness};
-use shoal_plan::cluster::status::Standing;
+use shoal_plan::cluster::status::RaftRole;
 
 /// Written into the data directory of a node that left.
 const MARK: &str = "left";
@@ -78,7 +78,7 @@ async fn check(endpoint: &NodeEndpoint, node: &str) -> Result<Option<DrainProgre
     // An older leader does not check, and without a quorum there may be no leader to name the nodes that are down.
     let report = endpoint.status().await.map(|report| report.quorum.replicas).unwrap_or_default();
     let replicas = report.into_iter().map(|replica| ReplicaLiveness {
-        votes: replica.standing != Standing::Learner,
+        votes: replica.standing != RaftRole::Learner,
         is_live: replica.reachable != Some(false),
         node: replica.node,
     });

@@ -15,7 +15,7 @@ use shoal_model::NodeId;
 use shoal_plan::cluster::placement::{self, Placed};
 use shoal_plan::cluster::roles;
 use shoal_plan::cluster::status::{
-    ActorSummary, DiskSummary, FeatureLevels, LastAction, QuorumReport, ReplicaSummary, Standing, UnreadableObject,
+    ActorSummary, DiskSummary, FeatureLevels, LastAction, QuorumReport, RaftRole, ReplicaSummary, UnreadableObject,
     UnreadableObjects, WorkerSummary,
 };
 use shoal_store::raft::{Replica, ReplicaRole};
@@ -122,9 +122,9 @@ impl Quorum {
 
 fn replica(one: &Replica) -> ReplicaSummary {
     let standing = match one.standing {
-        ReplicaRole::Leader => Standing::Leader,
-        ReplicaRole::Voter => Standing::Voter,
-        ReplicaRole::Learner => Standing::Learner,
+        ReplicaRole::Leader => RaftRole::Leader,
+        ReplicaRole::Voter => RaftRole::Voter,
+        ReplicaRole::Learner => RaftRole::Learner,
     };
     let matched = one.matched.map(|revision| revision.0);
     ReplicaSummary { node: one.node.clone(), raft_id: one.raft_id, standing, matched, lag: one.lag, reachable: None }

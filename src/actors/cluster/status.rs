@@ -16,7 +16,7 @@ use shoal_model::{NodeId, ObjectKey};
 use shoal_plan::Snapshot;
 use shoal_plan::cluster::restore;
 use shoal_plan::cluster::status::{
-    EventStoreSummary, NodeSummary, QuorumContact, QuorumReport, Standing, StatusReport,
+    EventStoreSummary, NodeSummary, QuorumContact, QuorumReport, RaftRole, StatusReport,
 };
 use shoal_store::{LOST_AFTER, ReplicaSurvey};
 
@@ -40,7 +40,7 @@ impl Members {
         quorum.forget_leader();
         quorum.leader = leader.or_else(|| store.leader());
         for replica in quorum.replicas.iter_mut().filter(|one| quorum.leader.as_ref() == Some(&one.node)) {
-            replica.standing = Standing::Leader;
+            replica.standing = RaftRole::Leader;
         }
         let snapshot = self.cache.snapshot();
         let events = store.side_stats().into_iter().find(|side| side.resource == id::EVENTS);

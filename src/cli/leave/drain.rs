@@ -56,7 +56,7 @@ fn notices(progress: &DrainProgress) -> impl Iterator<Item = String> {
 fn obstacles(progress: &DrainProgress) -> String {
     let describe = |pod: &String| match progress.blocked.get(pod) {
         Some(why) => format!("pod {pod} cannot be evicted ({why})"),
-        None => format!("pod {pod} has not ended"),
+        None => format!("pod {pod} is still on the node"),
     };
     progress.remaining.iter().map(describe).collect::<Vec<_>>().join("; ")
 }

@@ -111,7 +111,7 @@ pub struct FeatureLevels {
 pub struct ReplicaSummary {
     pub node: String,
     pub raft_id: u64,
-    pub standing: Standing,
+    pub standing: RaftRole,
     /// The last log entry that the replica is known to hold. Only the leader knows it.
     pub matched: Option<u64>,
     /// The number of log entries that the replica lacks. Only the leader knows it.
@@ -124,7 +124,7 @@ pub struct ReplicaSummary {
 /// A replica's role in Raft.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Standing {
+pub enum RaftRole {
     Leader,
     Voter,
     #[default]
@@ -243,14 +243,14 @@ impl QuorumReport {
     /// Removes the last known leader, which Raft remembers after the quorum is lost.
     pub fn forget_leader(&mut self) {
         self.leader = None;
-        for replica in self.replicas.iter_mut().filter(|replica| replica.standing == Standing::Leader) {
-            replica.standing = Standing::Voter;
+        for replica in self.replicas.iter_mut().filter(|replica| replica.standing == RaftRole::Leader) {
+            replica.standing = RaftRole::Voter;
         }
     }
 
     /// The voters, the leader included.
     pub fn voters(&self) -> impl Iterator<Item = &ReplicaSummary> {
-        self.replicas.iter().filter(|replica| replica.standing != Standing::Learner)
+        self.replicas.iter().filter(|replica| replica.standing != RaftRole::Learner)
     }
 
     /// The names of the voters that did not respond.

@@ -9,7 +9,7 @@ fn healthy(count: u64) -> StatusReport {
     let replica = |id| ReplicaSummary {
         node: format!("n{id}"),
         raft_id: id,
-        standing: if id == 1 { Standing::Leader } else { Standing::Voter },
+        standing: if id == 1 { RaftRole::Leader } else { RaftRole::Voter },
         reachable: Some(true),
         ..ReplicaSummary::default()
     };
@@ -37,7 +37,7 @@ fn each_problem_degrades_the_cluster_and_is_named() {
         (5, |r| r.quorum.replicas[2].reachable = Some(false), "voters down: n3"),
         (
             2,
-            |r| (r.quorum.replicas[1].standing, r.quorum.replicas[1].reachable) = (Standing::Learner, Some(false)),
+            |r| (r.quorum.replicas[1].standing, r.quorum.replicas[1].reachable) = (RaftRole::Learner, Some(false)),
             "standbys down: n2",
         ),
         (3, |r| r.nodes[1].ready = false, "nodes not ready: n2"),
@@ -69,7 +69,7 @@ fn without_a_quorum_no_leader_is_named_and_the_advice_is_given() {
     report.quorum.replicas[1..].iter_mut().for_each(|replica| replica.reachable = Some(false));
     let report = report.concluded();
     assert_eq!((report.verdict.health, &report.quorum.leader), (ClusterHealth::NoQuorum, &None));
-    assert!(report.quorum.replicas.iter().all(|replica| replica.standing == Standing::Voter));
+    assert!(report.quorum.replicas.iter().all(|replica| replica.standing == RaftRole::Voter));
     let reasons = &report.verdict.reasons;
     assert!(reasons[0].starts_with("no quorum for 41 s") && reasons[1].ends_with("n2, n3"), "{reasons:?}");
     assert!(reasons[2].contains("shoal recover"), "{reasons:?}");

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{QuorumContact, QuorumReport, Standing, StatusReport};
+use super::{QuorumContact, QuorumReport, RaftRole, StatusReport};
 
 /// Maximum number of names in one reason.
 const MAX_NAMES: usize = 8;
@@ -71,7 +71,7 @@ fn quorum_problems(report: &StatusReport) -> Vec<String> {
         return vec!["the state of the quorum is unknown: only administrators can read it".to_owned()];
     }
     let at_risk = if quorum.failure_tolerance() == Some(0) { "; one more loss ends the quorum" } else { "" };
-    let standbys = quorum.replicas.iter().filter(|one| one.standing == Standing::Learner);
+    let standbys = quorum.replicas.iter().filter(|one| one.standing == RaftRole::Learner);
     let standbys_down = standbys.filter(|one| one.reachable == Some(false)).map(|one| one.node.as_str());
     let problems = [
         (report.contact == QuorumContact::Unconfirmed)
