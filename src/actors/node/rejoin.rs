@@ -23,7 +23,7 @@ use shoal_model::{NodeId, Timestamp};
 use shoal_store as store;
 
 /// In the data directory: why the node must begin anew.
-const NOTE: &str = "rejoin";
+pub const NOTE: &str = "rejoin";
 /// In the data directory: when this node last went on after a member had said to know more.
 const JUMPED: &str = "overtaken";
 /// Least time between two of those.

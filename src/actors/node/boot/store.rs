@@ -82,6 +82,10 @@ impl Opening<'_> {
             rejoin::remove_note(data)?;
         } else if store.leads() {
             store.close().await;
+            tracing::error!(
+                note = %data.join(rejoin::NOTE).display(),
+                "the cluster has continued without this node; if all other nodes are lost, remove the note to use the local store"
+            );
             return Err(refusal.into());
         } else {
             // It serves the agent, but neither votes nor leads until a leader replaces it.
