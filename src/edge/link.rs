@@ -8,7 +8,7 @@ use tokio::net::UnixStream;
 use tokio::time::timeout;
 
 use crate::log_buffer::LogBuffer;
-use crate::protocol::{self, EdgeOptions, EdgeStatus, Greeting, Reply, Request, Start, TableUpdate};
+use crate::protocol::{self, EdgeOptions, EdgeReply, EdgeStart, EdgeStatus, Greeting, Request, TableUpdate};
 use crate::server::EdgeServer;
 use crate::sockets::NamedSockets;
 use crate::{files, process};
@@ -73,7 +73,7 @@ impl EdgeLink {
     ) -> io::Result<EdgeStatus> {
         (self.greeting.fingerprint, self.greeting.revision) = (options.fingerprint(), tables.revision);
         bounded(async {
-            protocol::send(&mut self.stream, &Start { options, tables }).await?;
+            protocol::send(&mut self.stream, &EdgeStart { options, tables }).await?;
             protocol::send_sockets(&mut self.stream, sockets).await?;
             self.reply().await
         })
@@ -100,7 +100,7 @@ impl EdgeLink {
     }
 
     async fn reply(&mut self) -> io::Result<EdgeStatus> {
-        protocol::receive::<Reply>(&mut self.stream).await?.map_err(io::Error::other)
+        protocol::receive::<EdgeReply>(&mut self.stream).await?.map_err(io::Error::other)
     }
 }
 

@@ -16,7 +16,7 @@ use tokio::time::sleep;
 
 use crate::files::{self, ControlSocket};
 use crate::log_buffer::LogBuffer;
-use crate::protocol::{self, EdgeStatus, Greeting, LogOptions, Reply, Request, Start};
+use crate::protocol::{self, EdgeReply, EdgeStart, EdgeStatus, Greeting, LogOptions, Request};
 use crate::server::EdgeServer;
 use shoal_world::World;
 use shoal_world::clock::SystemClock;
@@ -53,7 +53,7 @@ pub fn main(run: &Path, start_logging: StartLogging) -> io::Result<()> {
 /// Serves behind the control socket of `run`, starting with what the node process sends on `stream`.
 pub(crate) async fn serve(mut stream: UnixStream, run: &Path, start_logging: StartLogging) -> io::Result<()> {
     protocol::send(&mut stream, &greeting()).await?;
-    let start: Start = protocol::receive(&mut stream).await?;
+    let start: EdgeStart = protocol::receive(&mut stream).await?;
     let sockets = protocol::receive_sockets(&mut stream).await?;
     let logs = LogBuffer::default();
     start_logging(&start.options.log, logs.clone());
@@ -65,7 +65,7 @@ pub(crate) async fn serve(mut stream: UnixStream, run: &Path, start_logging: Sta
     });
     let (control, server, status) = match started {
         Ok(started) => started,
-        Err(error) => return protocol::send(&mut stream, &Reply::Err(error.to_string())).await.and(Err(error)),
+        Err(error) => return protocol::send(&mut stream, &EdgeReply::Err(error.to_string())).await.and(Err(error)),
     };
     // From here on a node process that stops or fails ends only its session.
     let mut session = JoinSet::new();
@@ -100,7 +100,7 @@ pub(crate) async fn serve_in_process(stream: UnixStream, server: EdgeServer) {
 }
 
 async fn first_session(mut stream: UnixStream, status: EdgeStatus, server: Arc<Mutex<EdgeServer>>) -> io::Result<()> {
-    protocol::send(&mut stream, &Reply::Ok(status)).await?;
+    protocol::send(&mut stream, &EdgeReply::Ok(status)).await?;
     answer_requests(stream, &server).await
 }
 
@@ -119,7 +119,7 @@ async fn answer_requests(mut stream: UnixStream, server: &Mutex<EdgeServer>) -> 
             }
             Request::Update(update) => {
                 let status = server.lock().update(update);
-                protocol::send(&mut stream, &Reply::Ok(status)).await?;
+                protocol::send(&mut stream, &EdgeReply::Ok(status)).await?;
             }
         }
     }

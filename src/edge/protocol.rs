@@ -46,9 +46,9 @@ pub struct Greeting {
     pub serves_ingress: bool,
 }
 
-/// The first message to a new edge process. It is followed by sockets and answered with a [`Reply`].
+/// The first message to a new edge process. It is followed by sockets and answered with an [`EdgeReply`].
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Start {
+pub(crate) struct EdgeStart {
     pub options: EdgeOptions,
     pub tables: TableUpdate,
 }
@@ -58,12 +58,12 @@ pub(crate) struct Start {
 pub(crate) enum Request {
     /// Answered with its sockets. It keeps serving.
     Sockets,
-    /// Answered with a [`Reply`]. An update without changes is the health check.
+    /// Answered with an [`EdgeReply`]. An update without changes is the health check.
     Update(TableUpdate),
 }
 
 /// The status, or why the request failed.
-pub(crate) type Reply = Result<EdgeStatus, String>;
+pub(crate) type EdgeReply = Result<EdgeStatus, String>;
 
 /// What is fixed for the life of an edge process.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
