@@ -120,11 +120,6 @@ pub async fn serve_restore(service: &Service, step: RestoreStep, incoming: Incom
     }
 }
 
-/// Serves a batch of an older client.
-pub async fn restore(service: &Service, incoming: Incoming) -> Result<Value, Status> {
-    serve_restore(service, RestoreStep::Unannounced, incoming).await
-}
-
 /// What is done to a key, or why its object is left out.
 fn action(key: &ObjectKey, value: Option<Bytes>) -> Result<Result<OpAction, String>, Status> {
     if !may_touch(key) {
