@@ -1,11 +1,11 @@
 //! What gossip says of nodes' lives: told to planners at once, and declared where this node leads and a node has been
 //! silent for long enough.
 //!
-//! `probes` probes suspected nodes, `leader` declares them, and `standing` is the mesh protocol.
+//! `probes` probes suspected nodes, `leader` declares them, and `protocol` has the mesh messages.
 
 mod leader;
 mod probes;
-pub mod standing;
+pub mod protocol;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};

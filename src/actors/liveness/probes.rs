@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
 
-use super::{Liveness, standing};
+use super::{Liveness, protocol};
 use shoal_plan::cluster::liveness::probes::{EdgeHistory, EdgeState};
 
 /// The largest number of probes in flight.
@@ -175,6 +175,6 @@ async fn probe_process(liveness: &Liveness, node: &str, term: u64) -> ProbeOutco
         return ProbeOutcome::NoQuorum;
     }
     let quorum_at = Instant::now();
-    let has_responded = standing::probe(&liveness.mesh, node, liveness.probe_timeout()).await;
+    let has_responded = protocol::probe(&liveness.mesh, node, liveness.probe_timeout()).await;
     ProbeOutcome::Process { term, quorum_at, has_responded }
 }

@@ -1,5 +1,6 @@
 //! The table of settings: one row each, from which parsing, the environment's names and the reference are derived.
 
+mod failure_policy;
 mod network;
 
 use std::time::Duration;
@@ -8,7 +9,6 @@ use super::LogFormat;
 use super::parse;
 use super::row::{Setting, many, one};
 use shoal_actors::settings::RuntimeKind;
-use shoal_plan::cluster::failure_policy::MAX_RESTART_GRACE;
 use shoal_store::backup::encryption::BackupKeys;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -17,7 +17,9 @@ const DAY: Duration = Duration::from_hours(24);
 
 /// Every setting, in the order of the reference.
 pub fn all() -> impl Iterator<Item = &'static Setting> {
-    SETTINGS.iter().chain(network::SETTINGS)
+    let control = SETTINGS.iter().take_while(|setting| setting.key != "control.slow_disk");
+    let rest = SETTINGS.iter().skip(control.clone().count());
+    control.chain(failure_policy::SETTINGS).chain(rest).chain(network::SETTINGS)
 }
 
 const SETTINGS: &[Setting] = &[
@@ -169,30 +171,6 @@ const SETTINGS: &[Setting] = &[
         "duration",
         "Within which a node that has died is declared dead; decided after half of it without a sign of life. The same on every node, 1s to 1h.",
         |s, v| parse::within(v, SECOND, HOUR).map(|wait| s.node.control.declare_after = wait),
-    ),
-    one(
-        "control.default_toleration",
-        "duration",
-        "Default `tolerationSeconds` for the `not-ready` and `unreachable` taints of fenced pods and of stateless ReplicaSet and ReplicationController pods, 0s to 24h. If you set it and not `control.eviction_toleration`, it applies to all pods.",
-        |s, v| parse::within(v, Duration::ZERO, DAY).map(|wait| s.node.control.default_toleration = wait),
-    ),
-    one(
-        "control.eviction_toleration",
-        "duration",
-        "Default `tolerationSeconds` of all other pods, 0s to 24h.",
-        |s, v| parse::within(v, Duration::ZERO, DAY).map(|wait| s.node.control.eviction_toleration = wait),
-    ),
-    one(
-        "control.restart_grace",
-        "duration",
-        "How long a node keeps its pods and their traffic while its node process is unavailable and its edge process responds, 0s (no grace) to 1h.",
-        |s, v| parse::within(v, Duration::ZERO, MAX_RESTART_GRACE).map(|grace| s.node.control.restart_grace = grace),
-    ),
-    one(
-        "control.fence_stateful_pods",
-        "true or false",
-        "Fence new StatefulSet pods and new pods with an attached single-node CSI volume, as if they had the annotation `shoal.dev/at-most-one`.",
-        |s, v| parse::truth(v).map(|enabled| s.node.control.fence_stateful_pods = enabled),
     ),
     one(
         "control.slow_disk",

@@ -114,6 +114,6 @@ impl Quorum for StandingClient {
     }
 
     fn is_sole_voter(&self) -> bool {
-        self.store.is_sole_voter()
+        self.store.stays_sole_voter()
     }
 }
