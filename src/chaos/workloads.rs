@@ -23,7 +23,7 @@ use super::node_api::{ApiOutcome, NodeApi};
 use super::scenario::Workloads;
 use super::test_bed::Plot;
 use clients::WorkloadClient;
-use manifests::{DATABASE, DNS_CLIENT, Manifest};
+use manifests::{DATABASE, DNS_CLIENT, WorkloadObject};
 use shoal_cli::client::JSON;
 use shoal_cli::failure::Failure;
 use shoal_model::time::Timestamp;
@@ -156,7 +156,7 @@ async fn ready_pods(api: &NodeApi, count: usize) -> Result<Vec<PodRecord>, Strin
     Err(format!("{ready} of {count} pods are ready; not ready: {}", waiting.join(", ")))
 }
 
-async fn create(api: &NodeApi, (path, object): &Manifest) -> Result<(), String> {
+async fn create(api: &NodeApi, (path, object): &WorkloadObject) -> Result<(), String> {
     match api.ask(Method::POST, path, Some((JSON, object))).await {
         ApiOutcome::Done { .. } | ApiOutcome::Refused(409, _) => Ok(()),
         other => Err(format!("POST {path}: {other:?}")),

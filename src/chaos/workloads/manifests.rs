@@ -21,10 +21,10 @@ const LOOKUP_FAILED: &str = "lookup failed";
 const FINISH: &str = "finish";
 
 /// An object and the path of its collection.
-pub type Manifest = (String, Value);
+pub type WorkloadObject = (String, Value);
 
 /// All objects, in the order of their creation.
-pub fn all(nodes: usize, database_image: Option<&str>) -> Vec<Manifest> {
+pub fn all(nodes: usize, database_image: Option<&str>) -> Vec<WorkloadObject> {
     let namespace = json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": { "name": NAMESPACE } });
     let bare = toolbox(BARE_POD, &["sleep", "forever"], json!({ "restartPolicy": "Never" }));
     let mut objects = vec![("/api/v1/namespaces".to_owned(), namespace)];
@@ -40,7 +40,7 @@ pub fn pod_count(nodes: usize, has_database: bool) -> usize {
 }
 
 /// The Service that lets the Job complete.
-pub fn finish_signal() -> Manifest {
+pub fn finish_signal() -> WorkloadObject {
     object("v1", "Service", "services", FINISH, json!({ "ports": [{ "port": 1 }] }))
 }
 
@@ -50,7 +50,7 @@ pub fn path(api_version: &str, plural: &str) -> String {
     format!("/{root}/{api_version}/namespaces/{NAMESPACE}/{plural}")
 }
 
-fn web(replicas: usize) -> [Manifest; 3] {
+fn web(replicas: usize) -> [WorkloadObject; 3] {
     let pod = toolbox(WEB, &["http-echo", "--port", "8080", "--text", WEB_TEXT], spread(WEB));
     let deployment = json!({ "replicas": replicas, "selector": selector(WEB), "template": template(WEB, pod) });
     let service = json!({ "selector": { "app": WEB }, "ports": [{ "port": 80, "targetPort": 8080 }] });
@@ -63,14 +63,14 @@ fn web(replicas: usize) -> [Manifest; 3] {
     ]
 }
 
-fn job(pods: usize) -> Manifest {
+fn job(pods: usize) -> WorkloadObject {
     let script = format!("until {}; do sleep 2; done", lookup(FINISH));
     let pod = toolbox(JOB, &["sh", "-c", &script], with(spread(JOB), "restartPolicy", json!("Never")));
     let spec = json!({ "completions": pods, "parallelism": pods, "template": template(JOB, pod) });
     object("batch/v1", "Job", "jobs", JOB, spec)
 }
 
-fn dns_client() -> Manifest {
+fn dns_client() -> WorkloadObject {
     let lookup = lookup(WEB);
     let script = format!(
         "until {lookup}; do sleep 0.5; done; \
@@ -83,7 +83,7 @@ fn dns_client() -> Manifest {
     object("apps/v1", "DaemonSet", "daemonsets", DNS_CLIENT, spec)
 }
 
-fn database(image: &str) -> [Manifest; 2] {
+fn database(image: &str) -> [WorkloadObject; 2] {
     let script = "[ -e $PGDATA/PG_VERSION ] || \
                   { initdb -U postgres -A trust --locale=C; echo host all all all trust >>$PGDATA/pg_hba.conf; }; \
                   rm -f $PGDATA/postmaster.pid; exec postgres -h '*' -k ''";
@@ -143,7 +143,7 @@ fn template(app: &str, spec: Value) -> Value {
     json!({ "metadata": { "labels": { "app": app } }, "spec": spec })
 }
 
-fn object(api_version: &str, kind: &str, plural: &str, name: &str, spec: Value) -> Manifest {
+fn object(api_version: &str, kind: &str, plural: &str, name: &str, spec: Value) -> WorkloadObject {
     let metadata = json!({ "name": name, "labels": { "app": name } });
     (path(api_version, plural), json!({ "apiVersion": api_version, "kind": kind, "metadata": metadata, "spec": spec }))
 }
