@@ -4,6 +4,7 @@
 //! containers do not matter run the hollow runtime, which starts faster.
 
 mod access;
+mod addresses;
 mod backups;
 mod certificates;
 mod cloud;
@@ -12,6 +13,7 @@ mod cuts;
 mod damage;
 mod death;
 mod dual_stack;
+mod edge;
 mod five_nodes;
 mod guestbook;
 mod harness;
@@ -23,6 +25,7 @@ mod network_faults;
 mod outside;
 mod passthrough;
 mod policies;
+mod promotion;
 mod quorum;
 mod recover;
 mod restarts;

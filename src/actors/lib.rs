@@ -8,6 +8,7 @@
 pub mod cluster;
 pub mod control;
 pub mod edge_probe;
+pub mod edge_process;
 pub mod executor;
 pub mod liveness;
 pub mod network;

@@ -12,7 +12,6 @@ pub mod restart;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use parking_lot::Mutex;
 use ractor::{Actor, ActorRef, SpawnErr};
@@ -21,6 +20,7 @@ use tokio::task::JoinHandle;
 
 use super::agent::parts::{AgentServices, starts};
 use super::agent::shutdown::MachineShutdown;
+use super::agent::state_guard::{self, StateGuard};
 use super::agent::tokens::{AuthorizedTokens, PodTokens};
 use super::agent::{Agent, ImagePuller, LocalGateway, parts};
 use super::cluster::commands::{self, AgentExecutor};
@@ -33,7 +33,7 @@ use super::executor::{Authorized, Executor};
 use super::reach::{self, PodStreams, Reach};
 use super::service::Service as Task;
 use super::supervisor::{self, Child, Supervisor};
-use shoal_api::admission::{self, DefaultToleration, ServiceAddresses};
+use shoal_api::admission::{self, ServiceAddresses};
 use shoal_api::authz::{self, Authorizer};
 use shoal_api::gateway::NodeGateway;
 use shoal_api::registry::Registry;
@@ -43,6 +43,7 @@ use shoal_kube::resource::id;
 use shoal_mesh::handle::Mesh;
 use shoal_mesh::router::Protocol as _;
 use shoal_model::{ObjectKey, Revision};
+use shoal_plan::cluster::failure_policy::FailurePolicy;
 use shoal_plan::cluster::placement;
 use shoal_plan::{self as plan, Follows};
 use shoal_runtime::logs::LogSource;
@@ -76,8 +77,8 @@ pub struct NodeParts {
     pub logs: Arc<dyn LogSource>,
     /// Addresses that services are given.
     pub services: ServiceAddresses,
-    /// How long pods that say nothing stay on a node that is not ready or not reachable, in whole seconds.
-    pub default_toleration: Duration,
+    /// Default tolerations, the restart grace, and which pods are fenced.
+    pub failure_policy: FailurePolicy,
     /// The certificate that clients of the API must trust, PEM.
     pub authority_pem: String,
     /// Where pods and others reach the API.
@@ -121,7 +122,7 @@ const FOLLOWED: Follows = Follows::Selected(
         id::ROLE_BINDINGS,
         id::CLUSTER_ROLE_BINDINGS,
     ],
-    &[placement::LEASES],
+    &[placement::LEASES, shoal_plan::cluster::restore::MARK],
 );
 
 /// A node that runs.
@@ -138,6 +139,7 @@ pub struct Node {
     pub shutdown: Arc<MachineShutdown>,
     /// The supervised tasks of the node process.
     pub tasks: Tasks,
+    agent: AgentServices,
     root: ActorRef<supervisor::Message>,
     tree: Mutex<Option<JoinHandle<()>>>,
     ended: watch::Receiver<bool>,
@@ -161,9 +163,8 @@ impl Node {
         wrap: impl Fn(Arc<dyn plan::Controller>) -> Arc<dyn plan::Controller> + Send,
         more: impl FnOnce(&Core) -> Vec<Child> + Send,
     ) -> Result<Self, SpawnErr> {
-        let toleration = DefaultToleration { wait: parts.default_toleration };
-        let cache = Arc::new(ObjectCache::new(FOLLOWED));
-        let rules = admission::standard(parts.services.clone(), toleration, Arc::clone(&cache));
+        let cache = Arc::new(ObjectCache::new(FOLLOWED).with_failure_policy(parts.failure_policy));
+        let rules = admission::standard(parts.services.clone(), parts.failure_policy, Arc::clone(&cache));
         let catalog = Arc::clone(cache.snapshot().catalog());
         let registry = Registry::new(parts.store.clone(), parts.world.clone(), rules, catalog);
         let authorizer = authz::standard(Arc::clone(&cache));
@@ -186,10 +187,10 @@ impl Node {
         };
         let mut children = more(&core);
         children.push(replica(&parts.store));
-        children.push(follow(&cache, &parts.store));
+        children.push(follow(&cache, &parts.store, &doors));
         children.extend(control(&parts, controllers, &core));
         let shutdown = Arc::clone(&doors.shutdown);
-        children.push(Agent::child(doors));
+        children.push(Agent::child(doors.clone()));
         let tasks = parts.world.tasks.clone();
         let (root, tree) = Actor::spawn(None, Supervisor, (tasks.clone(), children)).await?;
         let (end, ended) = watch::channel(false);
@@ -204,6 +205,7 @@ impl Node {
             runtime: parts.runtime,
             shutdown,
             tasks,
+            agent: doors,
             root,
             tree: Mutex::new(Some(tree)),
             ended,
@@ -230,6 +232,11 @@ impl Node {
     pub async fn failed(&self) {
         let mut ended = self.ended.clone();
         let _ = ended.wait_for(|ended| *ended).await;
+    }
+
+    /// Extends the deadlines of fenced pods by the restart grace. Call it before a [`Node::stop`] that a start follows.
+    pub async fn prepare_restart(&self) {
+        self.agent.extend_fence_deadlines(self.cache.failure_policy().restart_grace).await;
     }
 
     /// Hands over the lead of the store where it has it, stops every actor and closes the store. Containers go on.
@@ -277,12 +284,17 @@ fn doors(parts: &NodeParts, agent: &Arc<dyn Executor>, tokens: AuthorizedTokens)
         prober: parts.prober.clone(),
         logs: parts.logs.clone(),
         objects: Arc::new(parts.store.clone()),
+        state_guard: Arc::new(StateGuard::beside(&parts.store, parts.world.disk.clone())),
         executor: agent.clone(),
         tokens: Arc::new(PodTokens::new(tokens)),
         puller: parts.puller.clone(),
         mounter: Arc::default(),
         starts: starts(),
-        quorum: Arc::new(parts.store.clone()),
+        quorum: match &parts.mesh {
+            Some(mesh) => super::liveness::protocol::serve(&parts.store, mesh, parts.world.clock.clone()),
+            None => Arc::new(parts.store.clone()),
+        },
+        deadlines: Arc::default(),
         shutdown: Arc::default(),
         tasks: parts.world.tasks.clone(),
     }
@@ -310,11 +322,15 @@ fn replica(store: &Store) -> Child {
     })
 }
 
-fn follow(cache: &Arc<ObjectCache>, store: &Store) -> Child {
-    let (cache, store) = (cache.clone(), store.clone());
+/// The cache stays unfilled while the store is outdated, so that routes, rules and DNS keep their last state.
+fn follow(cache: &Arc<ObjectCache>, store: &Store, agent: &AgentServices) -> Child {
+    let (cache, store, agent) = (cache.clone(), store.clone(), agent.clone());
     Task::child("cache", move || {
-        let (cache, store) = (cache.clone(), store.clone());
-        async move { Ok(cache.follow(&store).await?) }
+        let (cache, store, agent) = (cache.clone(), store.clone(), agent.clone());
+        async move {
+            state_guard::wait(&agent).await;
+            Ok(cache.follow(&store).await?)
+        }
     })
 }
 

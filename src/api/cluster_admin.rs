@@ -161,7 +161,8 @@ pub async fn serve(service: &Service, path: &str, incoming: Incoming) -> Result<
     }
     let ask = parse(incoming.method.as_str(), path)?;
     // What a request wants stands in its body: `?dryRun=true` would be a wish that nobody reads.
-    if let Some(name) = incoming.query.names().next() {
+    // `kubectl --request-timeout` adds `timeout` to every request.
+    if let Some(name) = incoming.query.names().find(|name| *name != "timeout") {
         return Err(Status::bad_request(format!("this path takes no parameters, and has {name:?}")));
     }
     let cluster = service.cluster.get().cloned().ok_or_else(unavailable)?;

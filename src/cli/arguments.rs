@@ -64,7 +64,7 @@ pub enum Command {
     Exec(ExecFlags),
     /// Remove objects
     Delete(DeleteFlags),
-    /// Print how this machine's node is, or the cluster that a kubeconfig names
+    /// Show the cluster's health and the status of the local node, or of the cluster in the kubeconfig
     Status(StatusFlags),
     /// Make a kubeconfig for an administrator, on a node that votes
     Kubeconfig(KubeconfigFlags),
@@ -86,7 +86,7 @@ pub enum Command {
     Restore(RestoreFlags),
     /// Rebuild a quorum that is lost for good, from the log of the node that is asked
     Recover(RecoverFlags),
-    /// Take a node out of its cluster for good
+    /// Drain a node and remove it from its cluster permanently
     Leave(LeaveFlags),
     /// List, import and remove images of the running node
     Image(ImageFlags),
@@ -277,9 +277,12 @@ pub struct StatusFlags {
     /// How to reach the API
     #[command(flatten)]
     pub client: ClientFlags,
-    /// json prints the quorum and the control actors as JSON
+    /// json prints the whole status response as JSON
     #[arg(short, long, value_name = "FORM", value_parser = ["json"])]
     pub output: Option<String>,
+    /// Exit with 0 if the cluster is healthy, 1 if it is degraded, and 3 if it has no quorum
+    #[arg(long)]
+    pub check: bool,
 }
 
 /// What `shoal sim` can simulate.
@@ -299,6 +302,8 @@ pub enum Scenario {
     Storage,
     /// The same with workers beside the replicas, whose copies must be exact
     Workers,
+    /// Whole nodes with a fixed workload, and one scripted outage for each of `--minutes`
+    Outages,
     /// Membership alone: many small clusters' worth of faults in a second
     Gossip,
 }

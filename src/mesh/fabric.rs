@@ -149,6 +149,9 @@ pub enum Close {
 #[error("the connection is lost: {0}")]
 pub struct Lost(pub String);
 
+/// The reason in [`DialError::Refused`] if the peer rejects this node's certificate as revoked.
+pub const OWN_CERTIFICATE_REVOKED: &str = "this node's certificate is revoked";
+
 /// Why there is no connection. Nothing was sent.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DialError {

@@ -101,6 +101,7 @@ pub fn controllers(cluster: &Cluster) -> Vec<Box<dyn Controller>> {
         Box::new(node::Nodes),
         Box::new(taint_eviction::TaintEviction),
         Box::new(pod_gc::PodGc),
+        Box::new(controllers::core::pod_failure_policy::PodFailurePolicy),
         Box::new(event_ttl::EventTtl),
         Box::new(controllers::core::unreadable::UnreadableObjects),
         Box::new(resource_quota::ResourceQuotas),

@@ -19,9 +19,12 @@ pub(super) const TERM_FENCE: &str = "raft-term";
 /// Most nodes that are remembered; a further one is answered, and nobody can be declared whose answers are not counted.
 const MAX_NODES: usize = 16_384;
 
-/// When this node, as leader, was last asked by each other.
+/// How long an announcement of new voters lasts. It is longer than any attempt to change the voters.
+const ANNOUNCEMENT_TTL: Duration = Duration::from_secs(30);
+
+/// When this node, as leader, was last asked by each other, and its first and last announcement of new voters.
 #[derive(Default)]
-pub struct Contacts(Mutex<BTreeMap<String, Contact>>);
+pub struct Contacts(Mutex<BTreeMap<String, Contact>>, Mutex<Option<(Instant, Instant)>>);
 
 #[derive(Default)]
 struct Contact {
@@ -30,6 +33,18 @@ struct Contact {
 }
 
 impl Contacts {
+    /// Announces that this leader is about to add voters. Returns how long that has been announced without interruption.
+    pub fn announce_voters(&self, now: Instant) -> Duration {
+        let first = self.announced_since(now).unwrap_or(now);
+        *self.1.lock() = Some((first, now));
+        now.saturating_duration_since(first)
+    }
+
+    fn announced_since(&self, now: Instant) -> Option<Instant> {
+        let (first, last) = (*self.1.lock())?;
+        (now.saturating_duration_since(last) < ANNOUNCEMENT_TTL).then_some(first)
+    }
+
     /// Notes that `node` asks. False where it must not be answered.
     pub fn note(&self, node: &str, now: Instant) -> bool {
         let mut contacts = self.0.lock();
@@ -103,6 +118,11 @@ impl Store {
     pub fn is_sole_voter(&self) -> bool {
         !self.is_worker() && self.inner.consensus.is_only_voter()
     }
+
+    /// Whether this replica is the only voter and is not about to add others; see [`Contacts::announce_voters`].
+    pub fn stays_sole_voter(&self) -> bool {
+        self.is_sole_voter() && self.contacts().announced_since(Instant::now()).is_none()
+    }
 }
 
 impl Fence {
@@ -116,6 +136,13 @@ impl Fence {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_announcement_of_voters_ages_until_it_expires() {
+        let (contacts, start) = (Contacts::default(), Instant::now());
+        let announce = |seconds| contacts.announce_voters(start + Duration::from_secs(seconds)).as_secs();
+        assert_eq!([announce(0), announce(2), announce(31), announce(61)], [0, 2, 31, 0]);
+    }
 
     const SILENT: Duration = Duration::from_secs(3);
 

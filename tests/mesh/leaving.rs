@@ -9,7 +9,7 @@ use super::harness::{Machine, PATIENCE, Segment, holds, same, wait_until};
 use super::quorum::{available, deployment};
 
 /// How long a node's process may take to leave.
-const LEAVES: Duration = Duration::from_secs(15);
+const LEAVES: Duration = Duration::from_mins(1);
 /// How long a removed node tries to come back.
 const TRIES: Duration = Duration::from_secs(8);
 

@@ -188,7 +188,7 @@ impl Quorum for Store {
     }
 
     fn is_sole_voter(&self) -> bool {
-        Store::is_sole_voter(self)
+        self.stays_sole_voter()
     }
 }
 

@@ -26,8 +26,9 @@ use shoal_kube::status::Status;
 use shoal_mesh::handle::Mesh;
 use shoal_mesh::identity::HeldKeys;
 use shoal_mesh::member::{GossipRole, Life, View};
-use shoal_model::{Epoch, NodeId, ObjectKey, Revision, Timestamp};
+use shoal_model::{Epoch, NodeId, ObjectKey, Revision};
 use shoal_plan::Command;
+use shoal_plan::cluster::fencing;
 use shoal_plan::cluster::node_order::NodeOrder;
 use shoal_plan::cluster::placement::{self, ControlNode, Move, Placed};
 use shoal_plan::cluster::quorum::{self, NodeHealth, QuorumPolicy, Replica, Step};
@@ -43,6 +44,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(200);
 const LOOK_IDLE: Duration = Duration::from_secs(1);
 /// Bound on one look: a write may wait for a quorum that is not there.
 const LOOK_WITHIN: Duration = Duration::from_secs(10);
+/// How long the agent needs to set the deadlines of fenced pods. It evaluates them every 100 ms.
+const DEADLINES_SET_WITHIN: Duration = Duration::from_secs(1);
 /// Time between two tries to raise the feature level, while not every node can.
 const RAISE_EVERY: Duration = Duration::from_secs(30);
 /// A voter whose keys are not known to be the present ones is given them this often.
@@ -139,6 +142,10 @@ impl QuorumController {
         if !self.cache.is_filled() {
             return Ok(());
         }
+        // Before any controller is placed, so that the first pod of a new cluster is admitted at this release's level.
+        if self.store.members().len() == 1 {
+            self.raise_level().await;
+        }
         let since = {
             let mut leader_state = self.leader_state.lock();
             leader_state.tenure.votes();
@@ -216,19 +223,19 @@ impl QuorumController {
         // Where it cannot be read, the authority writes it anew; the quorum is kept meanwhile.
         let leaving = self.cluster_config.read(id::CONFIG_MAPS, LEAVING).ok().flatten();
         let leaving = leaving.map(|page| page.entries).unwrap_or_default();
-        let (snapshot, now) = (self.cache.snapshot(), self.world.clock.now());
+        let snapshot = self.cache.snapshot();
         let barred =
             |node: &str| snapshot.get(&ObjectKey::new(id::NODES, "", node)).is_some_and(|node| is_barred(node));
         // A voter that is barred goes like one that leaves, once another can vote.
         let replaceable = self.store.members().iter().any(|one| {
-            !barred(&one.node) && one.matched.is_some() && health(view, &one.node, since, now) == NodeHealth::Well
+            !barred(&one.node) && one.matched.is_some() && health(view, &one.node, since) == NodeHealth::Well
         });
         let leader_state = self.leader_state.lock();
         let held = self.key_holders.held();
         let replica = |one: shoal_store::raft::Replica| {
             let member = view.members.get(&NodeId(one.node.as_str().into()));
             let goes = leaving.contains_key(&one.node) || (replaceable && barred(&one.node));
-            let health = if goes { NodeHealth::Leaving } else { health(view, &one.node, since, now) };
+            let health = if goes { NodeHealth::Leaving } else { health(view, &one.node, since) };
             let mine = one.raft_id == self.store.raft_id();
             Replica {
                 id: one.raft_id,
@@ -252,6 +259,7 @@ impl QuorumController {
                 self.distribute_key(id, &node(id)).await;
                 Ok(())
             }
+            Step::Vote(_) if self.awaits_fence_deadlines() => Ok(()),
             Step::Vote(voters) => {
                 // Newcomers are given the keys once more, before and after: who waited for long has thrown them away, and may be
                 // the next to lead. A leader without them would be believed by no replica that begins anew.
@@ -277,6 +285,13 @@ impl QuorumController {
                 self.store.hand_over(id).await.map_err(failed)
             }
         }
+    }
+
+    /// The only voter runs fenced pods without deadlines. Its agent must set them before another node can become the leader.
+    fn awaits_fence_deadlines(&self) -> bool {
+        self.store.is_sole_voter()
+            && self.store.contacts().announce_voters(Instant::now()) < DEADLINES_SET_WITHIN
+            && self.cache.snapshot().pods_on(&self.mesh.me().0).any(|pod| fencing::is_fenced(pod))
     }
 
     fn did(&self, what: String) {
@@ -371,11 +386,11 @@ impl QuorumController {
 }
 
 /// How a node is by gossip, for one that has led `since`.
-pub(super) fn health(view: &View, node: &str, since: Instant, now: Timestamp) -> NodeHealth {
-    match view.members.get(&NodeId(node.into())).map(|member| (member.life, member.since)) {
+pub(super) fn health(view: &View, node: &str, since: Instant) -> NodeHealth {
+    match view.members.get(&NodeId(node.into())).map(|member| (member.life, view.age(member))) {
         _ if *view.me.0 == *node => NodeHealth::Well,
         Some((Life::Alive, _)) => NodeHealth::Well,
-        Some((_, from)) => NodeHealth::Silent(now.since(from)),
+        Some((_, age)) => NodeHealth::Silent(age),
         None => NodeHealth::Silent(since.elapsed()),
     }
 }

@@ -29,6 +29,7 @@ impl Settings {
             cluster_domain: String::new(),
             network: blank_network(),
             ingress: IngressSettings { http_port: 0, https_port: 0, max_body: 0 },
+            edge_log: Default::default(),
             mesh: MeshSettings {
                 join: Vec::new(),
                 token: None,
@@ -59,6 +60,7 @@ impl Settings {
             token_file: None,
             addresses: Vec::new(),
             oidc: OidcLists::default(),
+            explicit: Vec::new(),
         }
     }
 }

@@ -1,5 +1,7 @@
 //! Which connection to a peer is used, and how one is made.
 
+mod failure;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -17,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 use super::Links;
 use super::link::Link;
 use super::relay::{RELAY_AFTER, REMEMBERED};
-use crate::fabric::{Channel, Close, DialError};
+use crate::fabric::{Channel, Close};
 use shoal_model::NodeId;
 use shoal_world::task::catch_panic;
 
@@ -74,13 +76,6 @@ impl Peer {
 
     fn may_dial(&self, addresses: &[SocketAddr], now: Instant) -> bool {
         self.failed_at != addresses || self.not_before.is_none_or(|not_before| not_before <= now)
-    }
-
-    fn failed(&mut self, addresses: Vec<SocketAddr>, now: Instant, jitter: f64, max_wait: Duration) {
-        let wait = BACKOFF_FIRST.saturating_mul(1 << self.failures.min(8)).min(max_wait);
-        self.failures += 1;
-        self.not_before = Some(now + wait.mul_f64(jitter));
-        self.failed_at = addresses;
     }
 }
 
@@ -282,23 +277,6 @@ impl Links {
             }
         }
         None
-    }
-
-    /// A peer that will not be reached until somebody does something is told of once.
-    fn tell(&self, peer: &NodeId, error: &DialError) {
-        let failures = self.0.peers.lock().0.get(peer).map_or(0, |peer| peer.failures);
-        if matches!(error, DialError::Refused { reason, .. } if reason == crate::fabric::OWN_CERTIFICATE_REVOKED) {
-            let rejections = &self.counters().rejected_as_revoked;
-            if rejections.get() == 0 {
-                tracing::error!(%peer, "this node's certificate is revoked: the node was removed from the cluster");
-            }
-            rejections.add_one();
-        }
-        if matches!(error, DialError::Version { .. }) && failures == 0 {
-            tracing::warn!(%peer, %error, "two releases do not understand each other");
-        } else {
-            tracing::debug!(%peer, %error, "dial failed");
-        }
     }
 
     /// A link to `peer` without a relay, dialled where there is no link at all; for what carries others.

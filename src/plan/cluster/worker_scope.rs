@@ -155,8 +155,9 @@ fn peer_pod(key: &ObjectKey, pod: &Value) -> Option<Value> {
 
 /// Where a node and its pods are, and whether it lives.
 fn peer_node(key: &ObjectKey, node: &Value) -> Value {
+    // The reason distinguishes a node within its restart grace, whose pods keep their traffic, from a dead one.
     let ready = list(node, "/status/conditions").iter().filter(|one| text(one, "/type") == "Ready");
-    let conditions: Vec<Value> = ready.map(|one| only(one, &["type", "status"])).collect();
+    let conditions: Vec<Value> = ready.map(|one| only(one, &["type", "status", "reason"])).collect();
     let status = json!({ "addresses": list(node, "/status/addresses"), "conditions": conditions });
     let spec = only(at(node, "/spec"), &["podCIDR", "podCIDRs", "taints"]);
     labelled("Node", key, node, json!({ "spec": spec, "status": status }))

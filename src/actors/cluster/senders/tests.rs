@@ -120,6 +120,7 @@ fn requests_to_the_authority_and_to_a_node() {
         (AuthorityRequest::Renumber, all),
         (AuthorityRequest::ServeApi(String::new()), all),
         (AuthorityRequest::Remove(NodeId("learner".into())), "leader voter learner"),
+        (AuthorityRequest::Drain(NodeId("learner".into()), Default::default()), "leader voter learner"),
         (AuthorityRequest::Rotate, "leader voter"),
     ] {
         check(&format!("{ask:?}"), &of_authority(&ask), expect);

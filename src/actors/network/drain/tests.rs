@@ -75,7 +75,7 @@ async fn pods_that_end_together_wait_for_a_follower_of_the_replica_which_is_aske
         StoreOptions { driver: Driver::Task, segment_bytes: 1 << 16, ..StoreOptions::new(Path::new("/d"), "n1") };
     let store = Store::open(options, world(9)).await.unwrap();
     let feed = FeedServer::new(store.clone(), Driver::Task, replica.exports());
-    let _tree = Actor::spawn(None, Supervisor, vec![feed.clone().child()]).await.unwrap();
+    let _tree = Actor::spawn(None, Supervisor, (Default::default(), vec![feed.clone().child()])).await.unwrap();
     let _stream = FeedStream::open(&follower, replica.me(), FeedRequest::default()).await.unwrap();
     let (own, followers) = (Arc::new(Rules::default()), Arc::new(Rules::default()));
     own.made.send_replace(true);

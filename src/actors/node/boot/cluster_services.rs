@@ -235,11 +235,12 @@ impl ClusterServices<'_> {
         };
         let key = store_key::child(store.clone(), self.settings.store.key_lifetime, self.world.clone());
         let liveness = Liveness {
-            edge: Arc::new(crate::edge_probe::NoEdge),
+            edge: self.edge_probe(core),
             store,
             view: body.mesh.view(),
             cache: core.cache.clone(),
             executor: core.registry.clone(),
+            mesh: body.mesh.clone(),
             world: self.world.clone(),
             decide_after: decide_after(self.settings.control.declare_after),
             // The least that any node waits, whatever its `mesh.patience`.
@@ -318,8 +319,9 @@ impl ClusterServices<'_> {
     fn renewal(&self, body: &MeshStack, identity: &Arc<Mutex<Identity>>, authority_client: AuthorityClient) -> Child {
         let lifetimes = lifetimes(self.settings);
         let own = OwnAuthority { identity: identity.clone(), lifetimes, world: self.world.clone() };
+        let (data, seeds) = (self.settings.data.clone(), body.seeds.clone());
         let signer: Arc<dyn Signer> =
-            Arc::new(DeskSigner { authority_client, own, live: body.live.clone(), data: self.settings.data.clone() });
+            Arc::new(DeskSigner { authority_client, own, live: body.live.clone(), data, seeds });
         let (live, world) = (body.live.clone(), self.world.clone());
         let renewal = Renewal { identity: identity.clone(), live, lifetimes, signer, world };
         Task::child("identity", move || {
@@ -364,7 +366,7 @@ impl ClusterServices<'_> {
         let (founder, lifetimes) = (self.place.remembered.founder, lifetimes(self.settings));
         let clock = self.world.clock.clone();
         Arc::new(move |identity| {
-            if !founder || identity.authority().is_none() {
+            if !(founder || path.exists()) || identity.authority().is_none() {
                 return;
             }
             if let Err(error) = identity.keep_admin_kubeconfig(&path, &url, &lifetimes, clock.now()) {

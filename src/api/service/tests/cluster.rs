@@ -125,6 +125,7 @@ async fn each_path_asks_the_cluster_for_one_thing() {
     let (api, _) = clustered().await;
     for (method, path, body, expect) in [
         ("GET", "/shoal/v1/members", Value::Null, "members"),
+        ("GET", "/shoal/v1/members?timeout=10s", Value::Null, "members"),
         ("POST", "/shoal/v1/members/node-b/leave", Value::Null, "leave node-b"),
         ("GET", "/shoal/v1/quorum", Value::Null, "quorum"),
         ("GET", "/shoal/v1/recover", Value::Null, "recovery"),

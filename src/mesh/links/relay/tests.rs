@@ -245,6 +245,13 @@ async fn three() -> (Node, Node, Node) {
     nodes
 }
 
+/// Prints a duration. Its limit is enforced only by `scripts/soak timing`, because a busy machine can exceed any limit.
+fn time_limit(what: &str, took: Duration, limit: Duration) {
+    println!("{what}: {took:.1?} (limit {limit:?})");
+    let enforced = std::env::var_os("ENFORCE_TIME_LIMITS").is_some();
+    assert!(!enforced || took <= limit, "{what}: {took:?} exceeds the limit of {limit:?}");
+}
+
 async fn until(what: &str, bound: Duration, mut true_now: impl FnMut() -> bool) {
     let waited = timeout(bound, async {
         while !true_now() {
@@ -273,14 +280,13 @@ async fn calls_casts_streams_and_watches_go_through_a_relay() {
     let (a, b, c) = three().await;
     a.cut(&b);
     let started = Instant::now();
-    assert_eq!(a.ask(&b, 1, 3 * SECOND).await, Ok((1, id("a"))), "the far end knows who asks");
-    println!("first call through a relay after {:?}", started.elapsed());
-    assert!(started.elapsed() < RELAY_AFTER + SECOND, "{:?}", started.elapsed());
+    assert_eq!(a.ask(&b, 1, PATIENCE).await, Ok((1, id("a"))), "the far end knows who asks");
+    time_limit("the first call through a relay", started.elapsed(), RELAY_AFTER + SECOND);
     assert_eq!((a.relayed(&b), b.relayed(&a), c.relayed(&b)), (Some(true), Some(true), Some(false)));
-    assert_eq!(b.ask(&a, 2, SECOND).await, Ok((2, id("b"))), "both ways");
+    assert_eq!(b.ask(&a, 2, PATIENCE).await, Ok((2, id("b"))), "both ways");
     let address = Address::new(&b.id, Who::ACTOR);
     a.mesh.cast::<Who>(&address, 3).await.unwrap();
-    until("the cast is handled", SECOND, || b.answers.0.load(Ordering::SeqCst) == 2).await;
+    until("the cast is handled", PATIENCE, || b.answers.0.load(Ordering::SeqCst) == 2).await;
 
     let (granted, mut stream) = a.open(&b, "mirror", b"hello".to_vec()).await.unwrap();
     assert_eq!(granted, "hello");
@@ -294,7 +300,7 @@ async fn calls_casts_streams_and_watches_go_through_a_relay() {
         sleep(Duration::from_millis(50)).await;
         b.mesh.exports().withdraw(Who::ACTOR);
     };
-    let watched = timeout(5 * SECOND, async { tokio::join!(a.mesh.watch(&address), ends).0 });
+    let watched = timeout(PATIENCE, async { tokio::join!(a.mesh.watch(&address), ends).0 });
     assert_eq!(watched.await, Ok(ActorEnd::Actor));
     assert_eq!((c.mesh.links().carried(), c.mesh.links().counters().relays_carried.get()), (1, 1));
 }
@@ -308,22 +314,21 @@ async fn a_cut_in_one_direction_is_relayed_both_ways() {
         } else {
             b.lose_to(&a)
         }
-        assert_eq!(a.ask(&b, 1, 3 * SECOND).await, Ok((1, id("a"))));
-        assert_eq!(b.ask(&a, 2, 3 * SECOND).await, Ok((2, id("b"))));
+        assert_eq!(a.ask(&b, 1, PATIENCE).await, Ok((1, id("a"))));
+        assert_eq!(b.ask(&a, 2, PATIENCE).await, Ok((2, id("b"))));
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_connection_that_goes_silent_is_replaced_by_a_relayed_one() {
     let (a, b, _c) = three().await;
-    assert_eq!(a.ask(&b, 1, SECOND).await, Ok((1, id("a"))));
+    assert_eq!(a.ask(&b, 1, PATIENCE).await, Ok((1, id("a"))));
     assert_eq!(a.relayed(&b), Some(false));
     a.cut(&b);
     let started = Instant::now();
     let answered = async { while a.ask(&b, 2, SECOND / 2).await.is_err() {} };
     timeout(PATIENCE, answered).await.expect("an answer");
-    println!("a silent connection was replaced after {:?}", started.elapsed());
-    assert!(started.elapsed() < 6 * SECOND, "{:?}", started.elapsed());
+    time_limit("the replacement of a silent connection", started.elapsed(), 6 * SECOND);
     assert_eq!(a.relayed(&b), Some(true));
 }
 

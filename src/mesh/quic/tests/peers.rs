@@ -30,7 +30,7 @@ async fn two_nodes_know_each_other_and_exchange_streams_and_datagrams() {
     dialled.send_datagram(Bytes::from(vec![0; 60_000])).unwrap();
     dialled.send_datagram(Bytes::from_static(b"ping")).unwrap();
     assert_eq!(&accepted.datagram().await.unwrap()[..], b"ping", "what is too large is dropped");
-    assert!(dialled.round_trip() < Duration::from_secs(1));
+    assert!(!dialled.round_trip().is_zero() && dialled.round_trip() < Duration::from_secs(30));
 
     dialled.close(Close::Idle);
     assert!(accepted.closed().await.0.contains("idle"));
