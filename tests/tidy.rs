@@ -17,7 +17,7 @@ const RATCHET: &str = "tests/tidy/ratchet.txt";
 const EDGES: &[(&str, &[&str])] = &[
     ("fault", &[]),
     ("model", &[]),
-    ("world", &["model"]),
+    ("world", &["fault", "model"]),
     ("typed", &[]),
     ("kube", &["typed", "model"]),
     ("plan", &["kube", "model"]),
@@ -26,7 +26,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("runtime", &["plan", "world", "model"]),
     ("view", &["store", "plan", "kube", "world", "model"]),
     ("edge", &["plan", "kube", "world", "model"]),
-    ("api", &["edge", "view", "runtime", "mesh", "store", "plan", "kube", "world", "model"]),
+    ("api", &["fault", "edge", "view", "runtime", "mesh", "store", "plan", "kube", "world", "model"]),
     ("actors", &["fault", "edge", "api", "view", "runtime", "mesh", "store", "plan", "kube", "world", "model"]),
     ("sim", &["actors", "api", "view", "runtime", "mesh", "store", "plan", "kube", "world", "model"]),
     ("toolbox", &["runtime", "world", "model"]),

@@ -39,6 +39,10 @@ pub fn run(flags: &DownFlags) -> Result<ExitCode, Failure> {
         println!("nothing to do: there is no {}", settings.data.display());
         return Ok(ExitCode::SUCCESS);
     }
+    if purge::is_foreign(&settings.data) {
+        println!("nothing to do: {} is not the data directory of a node", settings.data.display());
+        return Ok(ExitCode::SUCCESS);
+    }
     let marker = marker::DownMarker::create(&settings.run);
     // First, or systemd restarts the process that is stopped next.
     unit::stop(&settings.data, NodeLock::holder(&settings.data), flags.purge)?;

@@ -57,6 +57,12 @@ async fn drain_and_remove(endpoint: &NodeEndpoint, node: &str, flags: &LeaveFlag
              any more, and `shoal down --purge` deletes it"
         );
     }
+    if before.is_away {
+        eprintln!(
+            "warning: node {node} is not drained, because its node process does not respond. Its containers may still \
+             be running, and its StatefulSet pods start elsewhere in 40 s: run `shoal down` on that machine now"
+        );
+    }
     if flags.force || !before.is_live {
         return endpoint.remove(node).await;
     }

@@ -1,6 +1,9 @@
 //! The outside, as traits: clock, randomness, disk. Each real implementation is the one file that may touch its source;
 //! the simulator brings its own. Waiting uses `tokio::time`, which the simulator runs on virtual time.
 
+// Planted faults name this crate by its external name.
+extern crate self as shoal_world;
+
 pub mod clock;
 pub mod disk;
 pub mod entropy;

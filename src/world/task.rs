@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use observer::Entry;
+use observer::TaskEntry;
 pub use observer::{TaskObserver, catch_panic};
 pub use restart::{RestartBackoff, RestartPolicy};
 
@@ -37,7 +37,7 @@ struct Registry {
 #[derive(Default)]
 struct Entries {
     next_id: u64,
-    by_id: BTreeMap<u64, Arc<Entry>>,
+    by_id: BTreeMap<u64, Arc<TaskEntry>>,
     is_shutting_down: bool,
 }
 
@@ -128,7 +128,7 @@ impl Tasks {
 
     /// Registers a task that the caller runs and restarts itself, such as an actor.
     pub fn observe(&self, name: impl Into<String>, policy: RestartPolicy) -> TaskObserver {
-        let entry = Arc::new(Entry::new(name.into(), policy));
+        let entry = Arc::new(TaskEntry::new(name.into(), policy));
         let mut entries = self.0.entries.lock();
         let id = entries.next_id;
         entries.next_id += 1;

@@ -66,7 +66,7 @@ fn data_behind_a_link_on_its_own_disks_is_cleaned_and_purged() {
     let volumes = disk.join("volumes");
     mount_disk(&disk);
     mount_disk(&volumes);
-    fs::write(disk.join("notes.txt"), "mine").unwrap();
+    fs::write(disk.join("store.bak"), "mine").unwrap();
     fs::write(volumes.join("rows"), "mine").unwrap();
     std::os::unix::fs::symlink(&disk, &link).unwrap();
     node.launch();
@@ -80,9 +80,13 @@ fn data_behind_a_link_on_its_own_disks_is_cleaned_and_purged() {
     assert_eq!(mounts::below(&disk).unwrap(), std::slice::from_ref(&volumes), "only the administrator's disk stays");
 
     let output = run(Command::new(SHOAL).args(["down", "--purge", "--data", text(&link)]));
-    assert_eq!(names(&disk), ["notes.txt", "volumes"], "{output}");
+    assert_eq!(names(&disk), ["store.bak", "volumes"], "{output}");
     assert_eq!(names(&volumes), ["rows"]);
     assert!(output.contains("volumes and its content: it is a separate file system"), "{output}");
+
+    // The directory is no longer a node's, so even its `volumes` is left alone.
+    let output = run(Command::new(SHOAL).args(["down", "--purge", "--data", text(&disk)]));
+    assert!(output.contains("is not the data directory of a node"), "{output}");
 
     fs::remove_file(&link).unwrap();
     mounts::detach_below(node.data.path()).unwrap();

@@ -119,7 +119,11 @@ impl Relief {
                     Err(error) => tracing::warn!(%error, "images could not be removed"),
                 }
                 let asked = pods.iter().map(|(_, pod)| async { ractor::call!(pod, PodMessage::Measure).ok() });
-                evict(pods, join_all(asked).await.into_iter().flatten().collect(), lacks);
+                let candidates: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
+                let disk = parts.volumes.disk().await.unwrap_or_default();
+                if lacks == "inodes" || pressure::can_relieve_disk(&candidates, disk) {
+                    evict(pods, candidates, lacks);
+                }
             }
         }
     }

@@ -4,10 +4,10 @@
 //! compare-and-swap. A no-op, a dry run and a rejection commit nothing, so they need a barrier instead.
 
 use super::{Registry, ResourceRef, store_failure};
+use shoal_fault::fault;
 use shoal_kube::resource::Resource;
 use shoal_kube::status::{Reason, Status};
 use shoal_model::Revision;
-use shoal_world::mutant::mutant;
 
 /// The result of evaluating a write against the local replica.
 pub(super) enum Evaluated<T> {
@@ -43,9 +43,8 @@ impl Registry {
         }
         let before = self.revisions(target.resource);
         match write().await {
-            Ok(Evaluated::Unchanged(result, revision)) if !mutant("noop-without-barrier") => {
-                self.barrier(target.resource).await?;
-                if self.stored(target).is_some_and(|record| record.modified == revision) {
+            Ok(Evaluated::Unchanged(result, revision)) => {
+                if self.is_newest(target, revision).await? {
                     return Ok(result);
                 }
             }
@@ -58,6 +57,13 @@ impl Registry {
             result => return result.map(Evaluated::into_inner),
         }
         write().await.map(Evaluated::into_inner)
+    }
+
+    /// Whether `revision` is still the newest version of `target` after a read barrier.
+    #[fault("noop-without-barrier", return Ok(true))]
+    async fn is_newest(&self, target: &ResourceRef<'_>, revision: Revision) -> Result<bool, Status> {
+        self.barrier(target.resource).await?;
+        Ok(self.stored(target).is_some_and(|record| record.modified == revision))
     }
 
     /// Waits until the local replica has every acknowledged write. Unlike a read, it fails without a quorum.

@@ -28,9 +28,7 @@ impl Registry {
                 authz::check(&authz::BuiltIn, &authz::action_of(&caller.identity, &command))?;
             }
             check_instance_deletion(caller, &command)?;
-            if caller.pauses_for_restore && self.store.get(&restore::mark_key()).is_some() {
-                return Err(Status::new(Reason::Conflict, "controllers are paused while a restore is in progress"));
-            }
+            self.check_not_paused(caller)?;
             let options = WriteOptions { field_validation: FieldValidation::Ignore, ..WriteOptions::default() };
             let catalog = self.catalog();
             let is_event = writes_event(&command);
@@ -79,6 +77,13 @@ impl Registry {
             }?;
             Ok(made.filter(|_| !(is_event && self.store.of(id::EVENTS).is_off_the_log())))
         })
+    }
+
+    fn check_not_paused(&self, caller: &Caller) -> Result<(), Status> {
+        if caller.pauses_for_restore && self.store.get(&restore::mark_key()).is_some() {
+            return Err(Status::new(Reason::Conflict, "controllers are paused while a restore is in progress"));
+        }
+        Ok(())
     }
 
     async fn replace(

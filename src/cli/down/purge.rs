@@ -12,18 +12,17 @@ use shoal_runtime::{directory, mounts};
 
 use crate::lock;
 
-/// The entries that a node creates in its data directory. `NAME.*`, such as a draft or
-/// `store.removed-TIME`, counts as `NAME`.
+/// The entries that a node creates in its data directory, besides their drafts.
 const OWN_ENTRIES: &[&str] = &[
     "admin.kubeconfig",
     "agent.revision",
     "files.reserve",
-    "image-access",
+    "image-access.json",
     "joining.key",
     "kubelet",
     "left",
     "logs",
-    "member",
+    "member.json",
     "nodes",
     "overtaken",
     "peer-pods",
@@ -34,12 +33,16 @@ const OWN_ENTRIES: &[&str] = &[
     "rejoin",
     "run",
     "runtime",
-    "started",
+    "runtime.kind",
+    "started.json",
     "store",
     crate::install::unit::RECORD,
     VOLUMES,
 ];
+const OWN_PREFIXES: &[&str] = &["store.removed-", "store.next-"];
 const VOLUMES: &str = "volumes";
+/// A directory with none of these entries was never a node's.
+const EVIDENCE: &[&str] = &[lock::FILE, "started.json", "member.json", "pki"];
 
 /// An entry that was not removed.
 #[derive(Debug, PartialEq, Eq)]
@@ -57,6 +60,11 @@ impl fmt::Display for KeptEntry {
             Self::Foreign(path) => write!(out, "{}: the node did not create it", path.display()),
         }
     }
+}
+
+/// Whether `data` holds files, but none that shows that a node has used it.
+pub fn is_foreign(data: &Path) -> bool {
+    !EVIDENCE.iter().any(|name| data.join(name).exists()) && entries(data).is_ok_and(|entries| !entries.is_empty())
 }
 
 /// Removes the node's files. The caller holds the lock, whose file is removed last.
@@ -116,7 +124,7 @@ fn entries(directory: &Path) -> io::Result<Vec<PathBuf>> {
 
 fn is_own(name: &str) -> bool {
     OWN_ENTRIES.iter().any(|own| {
-        let is_draft = Path::new(own).with_extension("new") == Path::new(name);
-        is_draft || name.strip_prefix(own).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
-    })
+        let is_draft = ["new", "draft"].iter().any(|suffix| Path::new(own).with_extension(suffix) == Path::new(name));
+        is_draft || name == *own
+    }) || OWN_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
 }

@@ -71,7 +71,9 @@ fn unit_of(pid: i32) -> Option<String> {
 
 /// The innermost service in the text of `/proc/PID/cgroup`.
 fn service_in(cgroups: &str) -> Option<&str> {
-    let paths = cgroups.lines().filter_map(|line| line.strip_prefix("0::").or(line.split_once(":name=systemd:").map(|(_, path)| path)));
+    let paths = cgroups
+        .lines()
+        .filter_map(|line| line.strip_prefix("0::").or(line.split_once(":name=systemd:").map(|(_, path)| path)));
     paths.flat_map(|path| path.rsplit('/')).find(|name| name.strip_suffix(".service").is_some())
 }
 

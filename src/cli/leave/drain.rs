@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep};
 
 use crate::failure::Failure;
@@ -12,15 +13,28 @@ use shoal_plan::cluster::removal::{DrainProgress, DrainStep};
 /// Time between two steps.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
-/// Cordons and drains `node`. Returns early if the node dies.
+/// Cordons and drains `node`. Returns early if the node is declared dead.
 ///
 /// # Errors
 /// If pods remain after `timeout`. A step that fails, for example during an election, is repeated until then.
 pub async fn run(endpoint: &NodeEndpoint, node: &str, timeout: Duration) -> Result<(), Failure> {
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
+    // An interruption is an error, so that the caller uncordons the node.
+    tokio::select! {
+        drained = evict_until_empty(endpoint, node, timeout) => return drained,
+        _ = interrupt.recv() => {}
+        _ = terminate.recv() => {}
+    }
+    Err(Failure::new(format!("the drain was interrupted; node {node} is still a member")))
+}
+
+async fn evict_until_empty(endpoint: &NodeEndpoint, node: &str, timeout: Duration) -> Result<(), Failure> {
     let deadline = Instant::now() + timeout;
     let (mut since, mut printed) = (None, BTreeSet::new());
     loop {
         let obstacles = match endpoint.drain(node, DrainStep::Evict { since }).await {
+            Ok(Some(progress)) if progress.is_away => "its node process does not respond".to_owned(),
             Ok(Some(progress)) if progress.remaining.is_empty() => return Ok(()),
             Ok(Some(progress)) => {
                 since.get_or_insert(progress.revision);

@@ -22,6 +22,8 @@ pub const MEMORY: &str = "memory";
 /// Between two evictions: what the first pod kept must be removed before it can be said whether that was enough (kubelet's
 /// `podCleanupTimeout`).
 const EVICT_EVERY: Duration = Duration::from_secs(30);
+/// The share of a disk, in thousandths, that pods must use before one is evicted to free it.
+const MIN_RELIEF_PER_MILLE: u128 = 5;
 /// Pods of this priority and above are part of the cluster and stay (`system-cluster-critical`).
 const CRITICAL: i32 = 2_000_000_000;
 
@@ -145,6 +147,13 @@ pub fn victim(candidates: &[Candidate]) -> Option<&Candidate> {
         let over = i128::from(one.used) - i128::from(one.asked);
         (over <= 0, priority(one), Reverse(over))
     })
+}
+
+/// Whether evictions can free a noticeable part of a disk that lacks bytes. If other files filled it, such as the
+/// store's, they would only stop workloads.
+pub fn can_relieve_disk(candidates: &[Candidate], disk: DiskSpace) -> bool {
+    let used: u128 = candidates.iter().map(|one| u128::from(one.used)).sum();
+    used * 1_000 >= u128::from(disk.bytes) * MIN_RELIEF_PER_MILLE
 }
 
 /// What is told about the one that goes.

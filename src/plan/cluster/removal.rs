@@ -82,6 +82,8 @@ pub enum DrainStep {
 pub struct DrainProgress {
     /// False if the node is dead or has no Node object. Such a node is not drained.
     pub is_live: bool,
+    /// Whether the node process is unreachable but the node is not declared dead, so its pods may be running.
+    pub is_away: bool,
     /// Whether the node was unschedulable before this step.
     pub was_cordoned: bool,
     /// The store's revision at this step.

@@ -48,7 +48,9 @@ pub fn may_touch(key: &ObjectKey) -> bool {
     let system = SYSTEM.contains(&&*key.namespace);
     let own = system && key.name.starts_with(OWN) && (key.is(id::SECRETS) || key.is(id::CONFIG_MAPS));
     let lease = system && key.is(LEASES);
-    !(own || lease || key.is(id::NODES) || EVENTS.iter().any(|events| key.is(*events)))
+    // These record which disks are attached now. Rolled back, a disk would never be detached from its node.
+    let attachment = key.is(id::VOLUME_ATTACHMENTS) || key.is(id::CSI_NODES);
+    !(own || lease || attachment || key.is(id::NODES) || EVENTS.iter().any(|events| key.is(*events)))
 }
 
 /// Whether two versions of an object say the same; their revisions do not count.
@@ -89,6 +91,8 @@ mod tests {
             ("configmaps", "default", "shoal-mine", true),
             ("pods", "kube-system", "shoal-pod", true),
             ("namespaces", "", "default", true),
+            ("volumeattachments.storage.k8s.io", "", "csi-1", false),
+            ("csinodes.storage.k8s.io", "", "n1", false),
         ] {
             assert_eq!(may_touch(&key(resource, namespace, name)), expect, "{resource} {namespace}/{name}");
         }

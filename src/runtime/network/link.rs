@@ -46,7 +46,7 @@ pub fn connect() -> Result<Handle, Error> {
     let (connection, handle, _) =
         rtnetlink::new_connection().map_err(|error| Error::System(format!("cannot open a netlink socket: {error}")))?;
     // Ends by itself when the last handle is dropped.
-    super::netlink_task::spawn(connection);
+    super::netlink_task::drive(connection);
     Ok(handle)
 }
 

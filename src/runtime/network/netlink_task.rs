@@ -11,7 +11,7 @@ use tokio::sync::watch;
 static FAILURE: LazyLock<watch::Sender<Option<String>>> = LazyLock::new(watch::Sender::default);
 
 /// Drives `connection`, which completes when its last handle is dropped.
-pub(super) fn spawn(connection: impl Future<Output = ()> + Send + 'static) {
+pub(super) fn drive(connection: impl Future<Output = ()> + Send + 'static) {
     spawn_bounded(async move {
         if let Err(message) = catch_panic(connection).await {
             FAILURE.send_replace(Some(message));
@@ -30,7 +30,7 @@ pub async fn failure() -> String {
 mod tests {
     #[tokio::test]
     async fn panic_of_a_connection_is_reported() {
-        super::spawn(async { panic!("planted") });
+        super::drive(async { panic!("planted") });
         assert_eq!(super::failure().await, "panicked: planted");
     }
 }

@@ -12,13 +12,13 @@ use tokio::time::Instant;
 
 use super::restart::{RestartBackoff, RestartPolicy};
 use super::{TaskError, TaskReport, TaskState, Tasks};
-use crate::mutant::mutant;
+use shoal_fault::fault;
 
 /// Maximum length of a recorded failure message, in characters.
 const MAX_REASON: usize = 500;
 
 /// A task's row in the registry.
-pub(super) struct Entry {
+pub(super) struct TaskEntry {
     pub(super) name: String,
     policy: RestartPolicy,
     history: Mutex<History>,
@@ -37,10 +37,10 @@ struct History {
 pub struct TaskObserver {
     tasks: Tasks,
     id: u64,
-    entry: Arc<Entry>,
+    entry: Arc<TaskEntry>,
 }
 
-impl Entry {
+impl TaskEntry {
     pub(super) fn new(name: String, policy: RestartPolicy) -> Self {
         let history = History {
             state: TaskState::Running,
@@ -71,11 +71,12 @@ impl Entry {
 }
 
 impl TaskObserver {
-    pub(super) fn new(tasks: Tasks, id: u64, entry: Arc<Entry>) -> Self {
+    pub(super) fn new(tasks: Tasks, id: u64, entry: Arc<TaskEntry>) -> Self {
         Self { tasks, id, entry }
     }
 
     /// Runs `future` once. Returns the message of its error or panic.
+    #[fault("ignore-task-panic", before outcome? => if outcome.is_err() { std::future::pending::<()>().await; })]
     pub async fn attempt(&self, future: impl Future<Output = Result<(), TaskError>>) -> Result<(), String> {
         let outcome = catch_panic(async {
             tokio::select! {
@@ -85,9 +86,6 @@ impl TaskObserver {
             }
         })
         .await;
-        if outcome.is_err() && mutant("ignore-task-panic") {
-            std::future::pending::<()>().await;
-        }
         outcome?.map_err(|error| describe(&*error))
     }
 

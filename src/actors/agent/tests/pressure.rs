@@ -88,6 +88,17 @@ async fn a_node_whose_disk_is_almost_full_says_so_and_evicts_who_keeps_most() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_disk_that_other_files_filled_evicts_no_pod() {
+    let mut bench = Bench::start().await;
+    bench.api.put(key("database"), writer("database", 4096, None));
+    bench.volumes.set_disk(DiskSpace { bytes: 1 << 30, free_bytes: 0, ..DiskSpace::default() });
+    bench.pass(120).await;
+    assert_eq!(bench.disk_pressure(), "True");
+    assert_eq!(bench.line("database"), "Running ready=True restarts=0 running");
+    bench.halt().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_node_without_memory_evicts_who_has_most_beyond_its_request() {
     let mut bench = Bench::start().await;
     for (name, used, asked) in [("modest", 600, "600Mi"), ("greedy", 500, "10Mi"), ("small", 5, "1Mi")] {

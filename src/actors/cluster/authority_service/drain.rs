@@ -16,6 +16,7 @@ use shoal_kube::status::{Reason, Status};
 use shoal_mesh::address::Rejection;
 use shoal_model::{NodeId, ObjectKey, Scope};
 use shoal_plan::Command;
+use shoal_plan::cluster::fencing;
 use shoal_plan::cluster::removal::{self, DrainProgress, DrainStep};
 
 /// Evictions that are in progress at a time.
@@ -36,8 +37,10 @@ impl AuthorityService {
         self.see_everything().await?;
         let key = ObjectKey::new(id::NODES, "", &node.0);
         let object = self.cache.snapshot().get(&key).and_then(|object| object.view::<Node>().ok());
+        let is_reachable = self.view.borrow().reaches(node);
         let mut progress = DrainProgress {
-            is_live: object.is_some() && self.view.borrow().reaches(node),
+            is_live: object.is_some() && is_reachable,
+            is_away: !is_reachable && object.as_ref().is_some_and(|object| !fencing::is_declared(object)),
             was_cordoned: object.is_some_and(|object| object.spec.as_ref().is_some_and(is_cordoned)),
             revision: self.store.revision().0,
             ..DrainProgress::default()

@@ -147,10 +147,13 @@ impl<'s> Attachable<'s> {
             return self.report(node, on, status);
         }
         let typed = node.map(|node| node.view::<Node>()).transpose()?.unwrap_or_default();
-        let is_used = !on.pods.is_empty() || self.id.is_used_by(&typed);
+        let is_unfenced = noted >= UNFENCED_WAIT && self.snapshot.failure_policy().is_some();
+        // A removed node cannot confirm the unmount, so its volume counts as in use, as in Kubernetes.
+        let is_abandoned = node.is_none() && is_unfenced && on.pods.is_empty();
+        let is_used = is_abandoned || !on.pods.is_empty() || self.id.is_used_by(&typed);
         if is_used && !is_out_of_service(&typed) {
-            let Some(left) = self.until_forced(name, &typed, on, noted) else { return Ok(Vec::new()) };
-            let is_unfenced = noted >= UNFENCED_WAIT && self.snapshot.failure_policy().is_some();
+            let left = if is_abandoned { Some(Duration::ZERO) } else { self.until_forced(name, &typed, on, noted) };
+            let Some(left) = left else { return Ok(Vec::new()) };
             if is_unfenced && requested.is_none() {
                 return Ok(vec![write::annotate(attachment, DETACH_REQUESTED, Some(&now.rfc3339()))]);
             }

@@ -154,3 +154,22 @@ fn an_unfenced_pod_loses_its_volume_after_six_minutes_or_when_its_node_is_out_of
         assert_eq!(nodes.concat(), expect, "{taint} {is_at_most_one}");
     }
 }
+
+#[test]
+fn an_unfenced_pod_of_a_removed_node_loses_its_volume_after_six_minutes() {
+    let pods = ["a", "b"].map(|node| {
+        let mut pod = on(node, "x");
+        pod["metadata"]["annotations"] = json!({ fencing::FENCED: "false" });
+        pod
+    });
+    let mut cluster = cluster(&[&disk("x", "ReadWriteOnce")[..], &pods].concat());
+    cluster.snapshot.enable_failure_policy(crate::cluster::failure_policy::FailurePolicy::default());
+    assert_eq!(attached(&mut cluster), "a");
+    cluster.remove(&ObjectKey::new(id::NODES, "", "a"));
+    cluster.remove(&ObjectKey::new(id::PODS, "default", "a"));
+    let nodes = [0, 359, 1].map(|seconds| {
+        cluster.pass(seconds);
+        attached(&mut cluster)
+    });
+    assert_eq!(nodes.concat(), "aab");
+}
