@@ -121,7 +121,8 @@ impl PodAudit {
         text(object, "/metadata/name").clone_into(&mut pod.name);
         text(object, "/spec/nodeName").clone_into(&mut pod.node);
         pod.fenced = at(object, "/metadata/annotations").get("shoal.dev/at-most-one").is_some_and(|on| on == "true");
-        pod.deleted |= !at(object, "/metadata/deletionTimestamp").is_null();
+        // A restore can bring back a deleted pod with its UID.
+        pod.deleted = !at(object, "/metadata/deletionTimestamp").is_null();
         let reason = text(condition(object, "DisruptionTarget"), "/reason");
         if EVICTION_REASONS.contains(&reason) && !std::mem::replace(&mut pod.evicted, true) {
             let (node, what) = (pod.node.clone(), format!("pod {} is evicted ({reason})", pod.name));
