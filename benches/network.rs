@@ -6,10 +6,16 @@
 mod cluster;
 #[path = "network/dns.rs"]
 mod dns;
+#[path = "../tests/edge_process.rs"]
+#[allow(dead_code, reason = "the tests use the rest")]
+mod edge_process;
 #[path = "network/ingress.rs"]
 mod ingress;
 #[path = "network/iptables.rs"]
 mod iptables;
+#[path = "../tests/margin.rs"]
+#[allow(dead_code, reason = "the tests use the rest")]
+mod margin;
 #[path = "../tests/mesh"]
 #[allow(dead_code, unused_imports, reason = "the tests use the rest")]
 mod mesh {

@@ -21,6 +21,7 @@ mod cluster {
     pub mod volume_drivers;
 }
 
+mod edge_process;
 mod margin;
 mod mesh;
 mod network;

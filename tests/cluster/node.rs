@@ -1,7 +1,5 @@
 //! A node of the test's own: started, asked through kubectl, killed, ended with all that it made.
 
-pub mod edge;
-
 use std::fs;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
@@ -10,6 +8,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use crate::edge_process as edge;
 use crate::runtime_contract::image;
 
 /// The binary under test.

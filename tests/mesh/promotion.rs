@@ -12,11 +12,12 @@ fn a_promoted_worker_starts_pods_during_the_transfer_and_restarts_only_after_it(
     let voter = Machine::found(&segment, "a", "hollow");
     let worker = Machine::worker(&segment, "w", "hollow", &voter);
     let padding = format!("--from-literal=k={}", "x".repeat(120_000));
-    for nth in 0..30 {
+    for nth in 0..70 {
         voter.kubectl(&["create", "configmap", &format!("large{nth}"), &padding]);
     }
     let tc = |words: &str| ip(&format!("netns exec {} tc qdisc {words}", voter.namespace()));
-    tc("add dev eth0 root tbf rate 1mbit burst 32kb latency 100ms");
+    // The transfer takes over 20 s, and each Raft message of 1 MiB still arrives within its timeout.
+    tc("add dev eth0 root tbf rate 3mbit burst 64kb latency 200ms");
     voter.kubectl(&["label", "node", "w", "shoal.dev/control-"]);
     wait_until("the transfer begins", PATIENCE, || same(worker.whole_log().contains(FILLING), true));
 

@@ -84,7 +84,7 @@ async fn pods(api: &TestApi) -> Vec<String> {
 
 #[tokio::test]
 async fn batches_are_bounded_and_put_owners_before_dependents() {
-    let (source, empty) = (TestApi::start().await, TestApi::start().await);
+    let (source, empty) = (TestApi::start().await, TestApi::start_with_seed(8).await);
     let top = source.ok("POST", CONFIG_MAPS, named("z")).await;
     let middle = source.ok("POST", CONFIG_MAPS, owned_by(&top, named("y"))).await;
     for index in 0..=BATCH_WRITES {
@@ -164,7 +164,7 @@ async fn pods_that_differ_are_deleted_gracefully_and_none_is_overwritten() {
 
 #[tokio::test]
 async fn an_empty_cluster_gets_back_only_the_controlled_pods_of_its_own_nodes() {
-    let (source, empty) = (TestApi::start().await, TestApi::start().await);
+    let (source, empty) = (TestApi::start().await, TestApi::start_with_seed(8).await);
     let set = source.ok("POST", CONFIG_MAPS, named("set")).await;
     source.ok("POST", PODS, owned_by(&set, bound_pod("here", "n1"))).await;
     source.ok("POST", PODS, owned_by(&set, bound_pod("elsewhere", "n2"))).await;

@@ -125,6 +125,11 @@ impl NodeGateway for Nowhere {
 
 impl TestApi {
     pub async fn start() -> Self {
+        Self::start_with_seed(7).await
+    }
+
+    /// Two APIs with different seeds generate different uids, as two clusters do.
+    pub async fn start_with_seed(seed: u64) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let world = World {
             clock: Arc::new(SystemClock),
@@ -140,7 +145,7 @@ impl TestApi {
         let rules = standard(ServiceAddresses::default(), toleration, objects.clone());
         // Only requests draw from this entropy: the same ones draw the same.
         let clock = Arc::<SetClock>::default();
-        let world = World { clock: clock.clone(), entropy: Arc::new(SeededEntropy::new(7)), ..world };
+        let world = World { clock: clock.clone(), entropy: Arc::new(SeededEntropy::new(seed)), ..world };
         let registry = Registry::new(store, world, rules, Arc::default());
         let service = Service::new(
             registry,

@@ -231,7 +231,7 @@ mod tests {
         let ending = pod("db", Some("StatefulSet"), |pod| {
             pod["metadata"]["deletionTimestamp"] = "2026-11-20T00:00:00Z".into();
         });
-        let due = |pods: &[&Object]| Vec::from_iter(due_evictions(pods).iter().map(|pod| pod.key.name.to_string()));
+        let due = |pods: &[&Object]| due_evictions(pods).iter().map(|pod| pod.key.name.to_string()).collect::<Vec<_>>();
         assert_eq!(due(&[&bare, &web, &ending]), ["web"]);
         assert!(due(&[&bare, &ending]).is_empty());
         assert_eq!(due(&[&bare]), ["bare"]);

@@ -73,7 +73,9 @@ fn was_run_directory(run: &Path) -> bool {
 }
 
 fn is_own_name(name: &str) -> bool {
-    DIRECTORIES.contains(&name) || ["control.sock", "down-requested", "ns.next"].contains(&name) || name.starts_with("edge.")
+    DIRECTORIES.contains(&name)
+        || ["control.sock", "down-requested", "ns.next"].contains(&name)
+        || name.starts_with("edge.")
 }
 
 fn is_empty(directory: &Path) -> io::Result<bool> {

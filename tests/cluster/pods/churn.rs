@@ -162,8 +162,11 @@ fn ctr(daemon: &Containerd, args: &[&str]) -> String {
 
 fn snapshot(node: &Node, daemon: Option<&Containerd>) -> Vec<String> {
     let mut found = marks(node);
-    // The zygote stays.
-    found.extend(processes(node, "/").iter().skip(1).map(|pid| format!("process {pid}")));
+    // The zygote and the current edge process stay.
+    let edge = node.edge_pid().map(Pid::as_raw);
+    found.extend(
+        processes(node, "/").iter().filter(|pid| Some(**pid) != edge).skip(1).map(|pid| format!("process {pid}")),
+    );
     let Some(daemon) = daemon else { return found };
     let socket = daemon.socket();
     found.extend([text(&socket), text(node.data.path())].into_iter().flat_map(helpers).map(|(_, line)| line));

@@ -4,8 +4,9 @@ use std::fs;
 use std::process::Command;
 use std::time::Instant;
 
-use super::super::node::{Node, edge, run, web};
+use super::super::node::{Node, run, web};
 use super::{container, field, pod, ready, until};
+use crate::edge_process as edge;
 
 #[test]
 fn a_deleted_pod_leaves_nothing_on_the_machine() {

@@ -16,7 +16,7 @@ use serde_json::Value;
 use super::process::{bounded, ip, nft, pin, within};
 use super::segment::{Place, Segment};
 use super::{PATIENCE, same, wait_until};
-use crate::cluster::node::edge;
+use crate::edge_process as edge;
 
 /// The binary under test.
 const SHOAL: &str = env!("CARGO_BIN_EXE_shoal");

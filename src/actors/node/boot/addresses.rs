@@ -20,10 +20,13 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 pub async fn resolve(join: &[String]) -> Vec<SocketAddr> {
     let lookups = join.iter().map(|name| async move {
         let found = timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host(name)).await;
-        found.unwrap_or_else(|elapsed| Err(elapsed.into())).map(Iterator::collect).unwrap_or_else(|error| {
-            tracing::warn!(name, %error, "failed to resolve an address given with --join");
-            Vec::new()
-        })
+        match found.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+            Ok(addresses) => addresses.collect(),
+            Err(error) => {
+                tracing::warn!(name, %error, "failed to resolve an address given with --join");
+                Vec::new()
+            }
+        }
     });
     join_all(lookups).await.concat()
 }
