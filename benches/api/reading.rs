@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use http_body_util::BodyExt as _;
 use serde_json::json;
-use shoal::api::body::Body;
-use shoal::api::registry::encode;
-use shoal::api::service::Service;
+use shoal::api::request::body::Body;
+use shoal::api::server::service::Service;
 use shoal::kube::resource::id;
 use shoal::model::ObjectKey;
+use shoal::registry::encode;
 use shoal::store::{Expect, Op, Txn};
 
 use super::{Failure, PATH, accepting, call, drain, expect, send};

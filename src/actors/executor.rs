@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 
-use shoal_api::authz::{self, Authorizer};
-use shoal_api::identity::{CONTROLLER_PREFIX, Identity, NODE_PREFIX};
-use shoal_api::registry::{Caller, Registry};
 use shoal_kube::status::{Reason, Status};
 use shoal_model::Revision;
 use shoal_plan::Command;
+use shoal_registry::authz::{self, Authorizer};
+use shoal_registry::identity::{CONTROLLER_PREFIX, Identity, NODE_PREFIX};
+use shoal_registry::{Caller, Registry};
 use shoal_store::Fence;
 
 /// Carries out commands with the admission, strategy and store that clients' requests pass.

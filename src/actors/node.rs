@@ -35,12 +35,9 @@ use super::executor::{Authorized, Executor};
 use super::reach::{self, PodStreams, Reach};
 use super::service::Service as Task;
 use super::supervisor::{self, Child, Supervisor};
-use shoal_api::admission::{self, ServiceAddresses};
-use shoal_api::authz::{self, Authorizer};
+use shoal_api::credentials::tokens::ServiceAccountTokens;
 use shoal_api::gateway::NodeGateway;
-use shoal_api::registry::Registry;
-use shoal_api::service::{RequestLimits, Service};
-use shoal_api::tokens::ServiceAccountTokens;
+use shoal_api::server::service::{RequestLimits, Service};
 use shoal_kube::resource::id;
 use shoal_mesh::handle::Mesh;
 use shoal_mesh::router::Protocol as _;
@@ -48,6 +45,9 @@ use shoal_model::{ObjectKey, Revision};
 use shoal_plan::cluster::failure_policy::FailurePolicy;
 use shoal_plan::cluster::placement;
 use shoal_plan::{self as plan, Follows};
+use shoal_registry::Registry;
+use shoal_registry::admission::{self, ServiceAddresses};
+use shoal_registry::authz::{self, Authorizer};
 use shoal_runtime::logs::LogSource;
 use shoal_runtime::probe::Prober;
 use shoal_runtime::volume::Volumes;
@@ -376,7 +376,7 @@ fn control(parts: &NodeParts, controllers: Vec<Arc<dyn plan::Controller>>, core:
 }
 
 fn control_actors(parts: &NodeParts) -> Vec<Arc<dyn plan::Controller>> {
-    let known = plan::Cluster {
+    let known = shoal_controllers::Cluster {
         ca_pem: parts.authority_pem.clone(),
         api_address: parts.endpoint.ip(),
         api_port: parts.endpoint.port(),
@@ -386,5 +386,5 @@ fn control_actors(parts: &NodeParts) -> Vec<Arc<dyn plan::Controller>> {
         service_range: parts.services.ranges,
         cloud: parts.agent.cloud,
     };
-    plan::controllers(&known).into_iter().map(Arc::from).collect()
+    shoal_controllers::controllers(&known).into_iter().map(Arc::from).collect()
 }

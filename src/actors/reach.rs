@@ -19,7 +19,7 @@ use tokio_util::io::ReaderStream;
 use self::container_request::{ContainerRequest, What};
 use super::refused::RefusedStatus;
 use shoal_api::gateway::{ContainerRef, LogOptions, NodeGateway, PodConnection};
-use shoal_api::image_upload::{UploadState, UploadStep};
+use shoal_api::handlers::image_upload::{UploadState, UploadStep};
 use shoal_kube::status::{Reason, Status};
 use shoal_mesh::address::{Address, CallError, Class, Rejection};
 use shoal_mesh::fabric::Duplex;

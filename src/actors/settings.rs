@@ -11,7 +11,7 @@ use std::time::Duration;
 
 pub use layers::{LayeredSettings, LocalLayer, LocalValue, SavedSettings, SettingsSchema};
 pub use live::{LiveSettings, LiveSlot};
-use shoal_api::oidc::OidcSettings;
+use shoal_api::credentials::oidc::OidcSettings;
 use shoal_mesh::links::LinkSettings;
 use shoal_mesh::membership::MembershipSettings;
 use shoal_model::{Cidr, IpFamily, IpRanges};

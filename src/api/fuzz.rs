@@ -6,17 +6,19 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::{Value, json};
 
-use crate::options::{DeleteOptions, ListOptions, WatchOptions, WriteOptions};
-use crate::query::Query;
-use crate::route::{self, Route};
-use crate::service::deadline;
-use crate::tokens::jwt;
-use crate::tokens::keys::TokenKey;
-use crate::{negotiate, oidc, registry};
+use crate::codec::negotiate;
+use crate::credentials::oidc;
+use crate::credentials::tokens::jwt;
+use crate::credentials::tokens::keys::TokenKey;
+use crate::request::deadline;
+use crate::request::route::{self, Route};
 use shoal_kube::catalog::Catalog;
 use shoal_kube::jsonpath::JsonPath;
 use shoal_model::Timestamp;
 use shoal_model::selector::{FieldSelector, LabelSelector};
+use shoal_registry as registry;
+use shoal_registry::options::{DeleteOptions, ListOptions, WatchOptions, WriteOptions};
+use shoal_registry::query::Query;
 
 /// Reads a text as a path, a query, an `Accept` header, a continue token, a selector and a field path.
 ///

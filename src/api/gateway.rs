@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures::stream::BoxStream;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
-use super::image_upload::{UploadState, UploadStep};
+use super::handlers::image_upload::{UploadState, UploadStep};
 use shoal_kube::status::{Reason, Status};
 use shoal_model::Timestamp;
 use shoal_runtime::{ExecSession, ExecSpec};

@@ -18,7 +18,7 @@ use super::get::table::ObjectTable;
 use super::kubeconfig::output_file::{self, OutputFile};
 use super::user;
 use shoal_actors::node::boot::ADMIN_KUBECONFIG;
-use shoal_api::cluster_admin::access::{AuthorityPhase, AuthorityStatus, RotationStarted};
+use shoal_api::handlers::cluster_admin::access::{AuthorityPhase, AuthorityStatus, RotationStarted};
 use shoal_mesh::identity::{Credential, first_certificate, request};
 use shoal_model::Timestamp;
 use shoal_world::clock::{Clock as _, SystemClock};

@@ -19,8 +19,8 @@ use super::failure::Failure;
 use super::settings::{self, Settings, Sources};
 use super::started;
 use shoal_actors::node::boot::{self, ADMIN_KUBECONFIG};
-use shoal_api::cluster_admin::ADMIN_TTL;
-use shoal_api::oidc::Issuer;
+use shoal_api::credentials::oidc::Issuer;
+use shoal_api::handlers::cluster_admin::ADMIN_TTL;
 use shoal_plan::cluster::settings::{NAME, NAMESPACE};
 
 /// The lifetime of the credentials that a voter issues for one command.

@@ -10,13 +10,13 @@ use super::arguments::net::{NetCommand, NetFlags, NetTableFlags, NetTraceFlags};
 use super::client::{self, Session, snapshot};
 use super::failure::Failure;
 use super::get::table::ObjectTable;
-use shoal_api::cluster_admin::explain::{TRACE_SOURCES as SOURCES, TraceRequest};
+use shoal_api::handlers::cluster_admin::explain::{TRACE_SOURCES as SOURCES, TraceRequest};
 use shoal_kube::dns_config;
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, Revision};
-use shoal_plan::controllers::core::dns_service;
 use shoal_plan::net::Protocol;
+use shoal_plan::net::dns_service;
 use shoal_plan::net::services::table::{Backends, Clients, Frontend};
 use shoal_plan::net::trace::{TracedPacket, service_table, trace};
 

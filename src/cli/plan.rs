@@ -15,13 +15,13 @@ use super::client::resources::{self, Resource};
 use super::client::{self, Session, manifest, snapshot};
 use super::failure::Failure;
 use super::get::table::ObjectTable;
-use shoal_api::cluster_admin::explain::PlanRequest;
+use shoal_api::handlers::cluster_admin::explain::PlanRequest;
+use shoal_controllers::preview::{self, Preview};
 use shoal_kube::catalog::Catalog;
 use shoal_kube::json::{set, text};
 use shoal_kube::resource::id;
 use shoal_model::ObjectKey;
-use shoal_plan::preview::pods::PodForecast;
-use shoal_plan::preview::{self, Preview};
+use shoal_plan::explain::PodForecast;
 use shoal_world::clock::{Clock as _, SystemClock};
 use shoal_world::entropy::{Entropy as _, SystemEntropy};
 
@@ -108,7 +108,7 @@ async fn forecast(session: &Session, mut objects: Vec<(ObjectKey, Value)>) -> Re
         return snapshot::explain_on_server(session, "plan", &request).await;
     };
     let after = Preview::of(&before, objects, SystemClock.now(), &mut SystemEntropy::new().fork());
-    Ok(PodForecast::of(&before, &after, &|_| true))
+    Ok(preview::pods::forecast(&before, &after, &|_| true))
 }
 
 fn print_forecast(forecast: PodForecast) {

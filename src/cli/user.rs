@@ -16,7 +16,7 @@ use super::client::{self, JSON, Session};
 use super::failure::Failure;
 use super::get::table::ObjectTable;
 use super::kubeconfig::output_file;
-use shoal_api::cluster_admin::access::{RESERVED_PREFIX, UserEntry, check_user_name};
+use shoal_api::handlers::cluster_admin::access::{RESERVED_PREFIX, UserEntry, check_user_name};
 use shoal_kube::json::{at, is_true, list, set, text};
 use shoal_mesh::identity::{ADMIN, Credential, request_in_groups};
 

@@ -6,10 +6,11 @@ use super::arguments::planning::WhyFlags;
 use super::client::{self, Session, snapshot};
 use super::failure::Failure;
 use super::get::table::ObjectTable;
-use shoal_api::cluster_admin::explain::{PlacementReport, WhyRequest};
+use shoal_api::handlers::cluster_admin::explain::WhyRequest;
+use shoal_controllers::scheduler::{SOURCES, explain};
 use shoal_kube::resource::id;
 use shoal_model::ObjectKey;
-use shoal_plan::scheduler::SOURCES;
+use shoal_plan::explain::PlacementReport;
 
 /// Runs the command.
 pub fn run(flags: &WhyFlags) -> Result<ExitCode, Failure> {
@@ -43,5 +44,5 @@ async fn report(session: &Session, name: &str) -> Result<PlacementReport, Failur
     };
     let missing = || Failure::new(format!("there is no pod {name:?} in namespace {:?}", session.namespace));
     let pod = snapshot.get(&ObjectKey::new(id::PODS, &session.namespace, name)).ok_or_else(missing)?;
-    PlacementReport::of(pod, &snapshot).map_err(|error| Failure::new(error.to_string()))
+    explain::report(pod, &snapshot).map_err(|error| Failure::new(error.to_string()))
 }

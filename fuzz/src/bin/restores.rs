@@ -6,4 +6,4 @@ const SEEDS: [&[u8]; 2] = [
     br#" {"metadata":{"name":"other"},"spec":{"containers":[{}]}}"#,
 ];
 
-shoal_fuzz::target!(seeds: SEEDS, |bytes| shoal_api::backup::fuzz(bytes));
+shoal_fuzz::target!(seeds: SEEDS, |bytes| shoal_registry::backup::fuzz(bytes));

@@ -6,7 +6,7 @@ const CLAIMS: &str = r#""sub":"a","aud":[],"exp":9,"iat":1,"nbf":1,"jti":"a",
 "kubernetes.io":{"namespace":"a","serviceaccount":{"name":"a","uid":"a"}}"#;
 
 fn seed(algorithm: &str) -> String {
-    let (issuer, claims) = (shoal_api::tokens::ISSUER, CLAIMS.replace('\n', ""));
+    let (issuer, claims) = (shoal_api::credentials::tokens::ISSUER, CLAIMS.replace('\n', ""));
     format!("{{\"alg\":\"{algorithm}\",\"kid\":\"KID\"}}\n{{\"iss\":\"{issuer}\",{claims}}}\n{}", "\0".repeat(64))
 }
 

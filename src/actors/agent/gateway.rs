@@ -15,7 +15,7 @@ use super::parts::AgentServices;
 use super::pod::perform::PodContext;
 use super::spec;
 use shoal_api::gateway::{ContainerRef, LogOptions, NodeGateway, PodConnection};
-use shoal_api::image_upload::{UploadState, UploadStep};
+use shoal_api::handlers::image_upload::{UploadState, UploadStep};
 use shoal_kube::resource::id;
 use shoal_kube::status::{Reason, Status};
 use shoal_model::ObjectKey;

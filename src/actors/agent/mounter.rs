@@ -18,8 +18,8 @@ use tokio::sync::{OnceCell, OwnedMutexGuard};
 use tokio::time::{Instant, timeout};
 
 use super::parts::AgentServices;
-use shoal_api::identity::NODE_PREFIX;
 use shoal_plan::Command;
+use shoal_registry::identity::NODE_PREFIX;
 use shoal_runtime::Error;
 use shoal_runtime::volume::{NamedLocks, NodeVolume, Publication, PublishedVolume, VolumeDriver, VolumeRecord};
 

@@ -10,14 +10,14 @@ use serde_json::{Value, json};
 
 use super::parts::AgentServices;
 use super::pod::perform::PodContext;
-use shoal_api::authz::{self, Authorizer, Named, RequestAttributes};
-use shoal_api::identity::Identity;
-use shoal_api::tokens::ServiceAccountTokens;
+use shoal_api::credentials::tokens::ServiceAccountTokens;
 use shoal_kube::catalog::Catalog;
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
 use shoal_model::Timestamp;
 use shoal_plan::pod::files::{TOKEN_SECONDS, projections};
+use shoal_registry::authz::{self, Authorizer, Named, RequestAttributes};
+use shoal_registry::identity::Identity;
 
 /// Of a token's life, after how many percent the next one is asked for.
 const RENEWED_AT: u32 = 80;

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use async_trait::async_trait;
 
 use super::authority_work::AuthorityWork;
-use shoal_api::registry::Registry;
-use shoal_api::tokens::ServiceAccountTokens;
+use shoal_api::credentials::tokens::ServiceAccountTokens;
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
 use shoal_model::ResourceId;
+use shoal_registry::Registry;
 use shoal_store::Record;
 
 /// Makes them.

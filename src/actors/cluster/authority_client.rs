@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::senders;
-use shoal_api::cluster_admin::access::{AdminRequest, RotationStarted};
+use shoal_api::handlers::cluster_admin::access::{AdminRequest, RotationStarted};
 use shoal_mesh::address::{Address, CallError, Class, Rejection};
 use shoal_mesh::handle::Mesh;
 use shoal_mesh::identity::NodeRequest;

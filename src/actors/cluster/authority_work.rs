@@ -10,9 +10,9 @@ use ractor::ActorProcessingErr;
 use super::authority_service::AuthorityService;
 use crate::service::Service as Task;
 use crate::supervisor::Child;
-use shoal_api::registry::Registry;
 use shoal_kube::status::Status;
 use shoal_model::{ResourceId, Scope};
+use shoal_registry::Registry;
 use shoal_store::Record;
 
 /// How often is looked whether the authority works here now.

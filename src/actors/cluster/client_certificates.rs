@@ -14,8 +14,6 @@ use serde_json::{Value, json};
 use self::user_records::UserRecords;
 use super::authority_work::AuthorityWork;
 use super::cluster_config::{BUNDLE, ClusterConfig, Entries};
-use shoal_api::identity::Identity as Caller;
-use shoal_api::registry::{Caller as Writer, Registry};
 use shoal_kube::json::{at, list, text};
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
@@ -24,6 +22,8 @@ use shoal_mesh::identity::{
 };
 use shoal_model::ResourceId;
 use shoal_plan::write;
+use shoal_registry::identity::Identity as Caller;
+use shoal_registry::{Caller as Writer, Registry};
 use shoal_store::Record;
 use shoal_world::World;
 

@@ -9,13 +9,13 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value, json};
 
 use crate::control::leader_lease::LeaderLease;
-use shoal_api::identity::Identity;
-use shoal_api::options::WriteOptions;
-use shoal_api::registry::{Caller, Registry, ResourceRef};
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
 use shoal_model::{ObjectKey, ResourceId, Revision, Scope};
 use shoal_plan::Command;
+use shoal_registry::identity::Identity;
+use shoal_registry::options::WriteOptions;
+use shoal_registry::{Caller, Registry, ResourceRef};
 use shoal_store::{Fence, Record};
 use shoal_view::Stored as _;
 

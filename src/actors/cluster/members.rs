@@ -13,8 +13,8 @@ use super::authority_client::{AuthorityClient, AuthorityRequest, AuthorityRespon
 use super::cluster_config::{ClusterConfig, Entries, TOKEN_TYPE};
 use super::quorum::Quorum;
 use super::recovery::Recovery;
-use shoal_api::cluster_admin::access::AccessAdmin;
-use shoal_api::cluster_admin::{self, ClusterAdmin, PodScope};
+use shoal_api::handlers::cluster_admin::access::AccessAdmin;
+use shoal_api::handlers::cluster_admin::{self, ClusterAdmin, PodScope};
 use shoal_kube::resource::id;
 use shoal_kube::status::{Reason, Status};
 use shoal_mesh::address::{CallError, Rejection};

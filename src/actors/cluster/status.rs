@@ -9,8 +9,8 @@ use tokio::time::timeout;
 
 use super::members::Members;
 use super::{backups, manifests};
-use shoal_api::cluster_admin::{self, PodScope};
-use shoal_api::health::tasks;
+use shoal_api::handlers::cluster_admin::{self, PodScope};
+use shoal_api::handlers::health::tasks;
 use shoal_kube::resource::id;
 use shoal_mesh::member::Life;
 use shoal_model::{NodeId, ObjectKey};

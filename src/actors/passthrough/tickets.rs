@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::cluster::senders;
-use shoal_api::authn::ConnectionOrigin;
-use shoal_api::listen::route::Ticket;
+use shoal_api::credentials::authn::ConnectionOrigin;
+use shoal_api::server::listen::route::Ticket;
 use shoal_mesh::address::Class;
 use shoal_mesh::router::Protocol;
 use shoal_mesh::sender::Senders;

@@ -5,7 +5,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use shoal_api::gateway::{ContainerRef, LogOptions};
-use shoal_api::image_upload::UploadStep;
+use shoal_api::handlers::image_upload::UploadStep;
 use shoal_kube::status::Status;
 use shoal_model::Timestamp;
 use shoal_runtime::ExecSpec;

@@ -11,7 +11,7 @@ use super::container_request::{self, ContainerRequest, What};
 use super::{PODS, VERSION, unreachable};
 use crate::refused::RefusedStatus;
 use shoal_api::gateway::{ContainerRef, NodeGateway};
-use shoal_api::image_upload::{CHUNK_BYTES, UploadState, UploadStep};
+use shoal_api::handlers::image_upload::{CHUNK_BYTES, UploadState, UploadStep};
 use shoal_kube::status::{Reason, Status};
 use shoal_mesh::address::{Address, CallError, Class, Rejection};
 use shoal_mesh::fabric::Duplex;

@@ -9,9 +9,9 @@ use super::cluster::lifetime;
 use super::{ClientFlags, JsonOutputFlag, NodeFlags};
 use crate::confirm::Confirmation;
 use crate::settings;
-use shoal_api::cluster_admin::ADMIN_TTL;
-use shoal_api::cluster_admin::access::check_user_name;
-use shoal_plan::cluster::authority::MAX_OVERLAP;
+use shoal_api::handlers::cluster_admin::ADMIN_TTL;
+use shoal_api::handlers::cluster_admin::access::check_user_name;
+use shoal_model::authority::MAX_OVERLAP;
 
 /// Flags of `shoal user`.
 #[derive(Debug, Args)]

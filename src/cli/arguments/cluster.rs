@@ -107,7 +107,7 @@ fn output_file(text: &str) -> Result<PathBuf, String> {
 }
 
 pub(super) fn lifetime(text: &str) -> Result<Duration, String> {
-    let bounds = Duration::from_secs(1)..=shoal_api::cluster_admin::MAX_TOKEN_TTL;
+    let bounds = Duration::from_secs(1)..=shoal_api::handlers::cluster_admin::MAX_TOKEN_TTL;
     let read = duration::with_units(text).ok().filter(|ttl| bounds.contains(ttl));
     read.ok_or_else(|| "expected a duration such as 90m, 24h or 7d, of at least 1s and at most 365d".into())
 }

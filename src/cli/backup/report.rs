@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 
 use crate::arguments::backup::RestoreFlags;
 use crate::failure::{FAILED, Failure};
-use shoal_api::backup::plan::{RestoreAction, RestorePlan, RestoreTotals};
 use shoal_model::ObjectKey;
+use shoal_registry::backup::plan::{RestoreAction, RestorePlan, RestoreTotals};
 use shoal_store::backup::Head;
 
 /// Maximum number of deleted objects, and of replaced objects, that the prompt lists.

@@ -16,13 +16,13 @@ use super::{about, beside, fetch};
 use crate::arguments::backup::RestoreFlags;
 use crate::client::{self, JSON, Session, escape};
 use crate::failure::Failure;
-use shoal_api::backup::plan::RestorePlan;
-use shoal_api::backup::restore::{RestoreId, RestoreStarted};
-use shoal_api::backup::{Batch, RestoreWrite, Restored};
 use shoal_kube::resource::id;
 use shoal_plan::cluster::restore::namespace::ReallocatedService;
 use shoal_plan::cluster::restore::scope::RestoreScope;
 use shoal_plan::cluster::restore::{MARK_NAME, MARK_NAMESPACE};
+use shoal_registry::backup::plan::RestorePlan;
+use shoal_registry::backup::restore::{RestoreId, RestoreStarted};
+use shoal_registry::backup::{Batch, RestoreWrite, Restored};
 use shoal_store::backup::encryption::{BackupBytes, BackupKeys};
 use shoal_store::backup::{Head, verify};
 

@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::resources::{items, text};
 use super::{JSON, Session, request};
 use crate::failure::Failure;
-use shoal_api::cluster_admin::explain;
+use shoal_api::handlers::cluster_admin::explain;
 use shoal_kube::catalog::Catalog;
 use shoal_kube::object::Object;
 use shoal_model::{ResourceId, Revision};

@@ -14,7 +14,7 @@ use super::progress::{self, ProgressLine};
 use crate::arguments::ClientFlags;
 use crate::client::{JSON, Session};
 use crate::failure::Failure;
-use shoal_api::image_upload::{CHUNK_BYTES, UploadState, UploadStep};
+use shoal_api::handlers::image_upload::{CHUNK_BYTES, UploadState, UploadStep};
 use shoal_kube::json::{list, text};
 use shoal_runtime::images::progress::TransferProgress;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{Error, Origin};
-use shoal_api::oidc::OidcSettings;
+use shoal_api::credentials::oidc::OidcSettings;
 
 /// The lists as they were read.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -17,12 +17,12 @@ use shoal_actors::agent::images::NodeImages;
 use shoal_actors::node::restart::{Restart, Restarts};
 use shoal_actors::node::{Node, boot, rejoin};
 use shoal_actors::settings::NodeSettings;
-use shoal_api::authn::Peer;
-use shoal_api::body;
-use shoal_api::cluster_admin::{ClusterAdmin, PodScope};
-use shoal_api::identity::Identity;
+use shoal_api::credentials::authn::Peer;
+use shoal_api::handlers::cluster_admin::{ClusterAdmin, PodScope};
+use shoal_api::request::body;
 use shoal_plan::cluster::removal::{DrainProgress, DrainStep};
 use shoal_plan::cluster::status::StatusReport;
+use shoal_registry::identity::Identity;
 use shoal_runtime::ContainerRuntime;
 
 /// A started node.

@@ -22,7 +22,7 @@ use crate::{home, storage};
 use shoal_actors::cluster::feed::directory::WorkerDirectory;
 use shoal_actors::cluster::feed::follower::Follower;
 use shoal_actors::cluster::replicas::{self, MeshPeers};
-use shoal_api::service::Service;
+use shoal_api::server::service::Service;
 use shoal_mesh::handle::Mesh;
 use shoal_model::{NodeId, Revision};
 use shoal_store::witness::Witnessed;

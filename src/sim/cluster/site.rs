@@ -14,7 +14,7 @@ use crate::mesh::net::Slot;
 use crate::mesh::time::{NodeClock, SimTime};
 use crate::nodes::pod_host::PodHost;
 use shoal_actors::cluster::feed::follower::Follower;
-use shoal_api::service::Service;
+use shoal_api::server::service::Service;
 use shoal_mesh::router::ActorRouter;
 use shoal_model::NodeId;
 use shoal_store::{Error, Known, Store};

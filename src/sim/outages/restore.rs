@@ -15,12 +15,12 @@ use crate::cluster::workload::REGISTERS;
 use crate::home;
 use crate::mesh::net::Slot;
 use crate::nodes::users::{NAMESPACE, UNFENCED_SET, WEB};
-use shoal_api::backup::plan::RestorePlan;
-use shoal_api::backup::{Batch, restore};
-use shoal_api::identity::Identity;
-use shoal_api::registry::Caller;
-use shoal_api::service::Service;
+use shoal_api::server::service::Service;
 use shoal_kube::status::Status;
+use shoal_registry::Caller;
+use shoal_registry::backup::plan::RestorePlan;
+use shoal_registry::backup::{Batch, restore};
+use shoal_registry::identity::Identity;
 use shoal_store::backup::{Head, chunks};
 
 /// A restore brings back the workload of the backup.

@@ -9,13 +9,13 @@ use tokio::time::{Instant, sleep};
 
 use super::{CsiVolumes, get, spec};
 use crate::agent::parts::AgentServices;
-use shoal_api::identity::NODE_PREFIX;
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
 use shoal_plan::Command;
 use shoal_plan::command::Regarding;
 use shoal_plan::storage::csi_node;
+use shoal_registry::identity::NODE_PREFIX;
 use shoal_runtime::Error;
 use shoal_runtime::csi::{CsiPlugin, CsiPlugins, Registrar, RegistrarSocket};
 use shoal_world::task::RestartPolicy;

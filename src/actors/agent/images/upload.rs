@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout};
 
 use super::{NodeImages, check_free_space, display_names};
 use crate::agent::parts::AgentServices;
-use shoal_api::image_upload::{UploadState, UploadStep};
+use shoal_api::handlers::image_upload::{UploadState, UploadStep};
 use shoal_kube::status::{Reason, Status};
 use shoal_runtime::images::progress::TransferCounter;
 use shoal_world::task::spawn_bounded;

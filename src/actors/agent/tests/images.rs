@@ -9,7 +9,7 @@ use serde_json::json;
 use super::{Bench, key, pod};
 use crate::agent::images::folder::{self, FolderLoader};
 use crate::agent::images::{NodeImages, upload};
-use shoal_api::image_upload::{UploadState, UploadStep};
+use shoal_api::handlers::image_upload::{UploadState, UploadStep};
 use shoal_runtime::volume::DiskSpace;
 
 fn open(bench: &Bench, data: &Path, archives: &[&str]) -> (NodeImages, FolderLoader) {

@@ -10,15 +10,15 @@ use super::rotation::holdings;
 use super::{AuthorityService, refused};
 use crate::cluster::client_certificates::user_records::UserRecords;
 use crate::cluster::cluster_config::{ClusterConfig, Entries, ROTATION};
-use shoal_api::cluster_admin::access::{AdminRequest, RotationStarted};
+use shoal_api::handlers::cluster_admin::access::{AdminRequest, RotationStarted};
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
 use shoal_mesh::address::Rejection;
 use shoal_mesh::identity::{Bundle, Fingerprint, requested_key};
 use shoal_mesh::member::{Life, View};
 use shoal_model::NodeId;
+use shoal_model::authority::{self, Holding, RotationInput, RotationPhase, TrustedAuthority};
 use shoal_plan::Snapshot;
-use shoal_plan::cluster::authority::{self, Holding, RotationInput, RotationPhase, TrustedAuthority};
 use shoal_store::level;
 
 const REPLACES: &str = "replaces";

@@ -4,14 +4,14 @@ use serde_json::Value;
 
 use crate::cluster::cluster_config::{ClusterConfig, Entries};
 use crate::cluster::replica_writes::{is_replica, read_entries};
-use shoal_api::identity::{Identity, MASTERS};
-use shoal_api::options::WriteOptions;
-use shoal_api::registry::{Caller, Registry, ResourceRef};
 use shoal_kube::decode::{self, Format, Limits};
 use shoal_kube::json::text;
 use shoal_kube::resource::{Verb, id};
 use shoal_kube::status::Status;
 use shoal_plan::cluster::manifests::{CONFIG_MAP, FIELD_MANAGER, ManifestReport, ManifestStatus, unknown_kind};
+use shoal_registry::identity::{Identity, MASTERS};
+use shoal_registry::options::WriteOptions;
+use shoal_registry::{Caller, Registry, ResourceRef};
 use shoal_store::Store;
 
 /// The user that admission sees.

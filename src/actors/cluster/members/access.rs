@@ -9,8 +9,8 @@ use super::{Members, as_status};
 use crate::cluster::authority_client::{AuthorityRequest, AuthorityResponse};
 use crate::cluster::authority_service::overlap::RotationState;
 use crate::cluster::client_certificates::user_records::UserRecords;
-use shoal_api::cluster_admin::ADMIN_TTL;
-use shoal_api::cluster_admin::access::{
+use shoal_api::handlers::cluster_admin::ADMIN_TTL;
+use shoal_api::handlers::cluster_admin::access::{
     AccessAdmin, AdminRequest, AuthorityEntry, AuthorityPhase, AuthorityStatus, RotationStarted, UserEntry,
     check_user_name,
 };
@@ -19,7 +19,7 @@ use shoal_kube::status::{Reason, Status};
 use shoal_mesh::address::{CallError, Rejection};
 use shoal_mesh::identity::{self, ADMIN};
 use shoal_model::Timestamp;
-use shoal_plan::cluster::authority::{self, RotationPhase, TrustedAuthority};
+use shoal_model::authority::{self, RotationPhase, TrustedAuthority};
 use shoal_store::level;
 
 /// How long `shoal kubeconfig` waits for its certificate to be recorded. It must work without a quorum.

@@ -8,13 +8,13 @@ use super::{of_authority, of_replica};
 use crate::cluster::authority_client::AuthorityRequest;
 use crate::cluster::commands::{Request, Sent};
 use crate::reach;
-use shoal_api::authz::{action_of, node};
-use shoal_api::identity::Identity;
 use shoal_kube::resource::id;
 use shoal_mesh::identity::Keys;
 use shoal_mesh::sender::{NoReplicas, Sender, Senders};
 use shoal_model::{NodeId, ObjectKey, Revision};
 use shoal_plan::Snapshot;
+use shoal_registry::authz::{action_of, node};
+use shoal_registry::identity::Identity;
 use shoal_store::PeerRequest;
 
 /// What the first byte of an input chooses.

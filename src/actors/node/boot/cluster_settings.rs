@@ -11,7 +11,7 @@ use crate::node::Core;
 use crate::settings::sync::{SettingsSync, pending_restart, stored_overrides};
 use crate::settings::{NodeSettings, SavedSettings};
 use crate::supervisor::Child;
-use shoal_api::oidc::Issuer;
+use shoal_api::credentials::oidc::Issuer;
 use shoal_mesh::handle::Mesh;
 use shoal_plan::cluster::settings::{FIXED, SettingValues};
 use shoal_runtime::network::balancer::LinkAddresses;

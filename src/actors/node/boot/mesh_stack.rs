@@ -15,7 +15,7 @@ use crate::cluster::replicas;
 use crate::service::Service as Task;
 use crate::settings::NodeSettings;
 use crate::supervisor::Child;
-use shoal_api::listen::{self, ListenConfig, Listeners};
+use shoal_api::server::listen::{self, ListenConfig, Listeners};
 use shoal_mesh::gossip;
 use shoal_mesh::handle::{Mesh, MeshParts, MeshTask};
 use shoal_mesh::identity::{LiveIdentity, Revocations};

@@ -1,0 +1,162 @@
+//! JSON answers by shape: objects, their metadata alone, tables. Long lists are rendered while they are sent.
+
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::StreamExt as _;
+use serde::Deserialize;
+use serde_json::value::RawValue;
+use serde_json::{Value, json};
+
+use super::answer::list_metadata;
+use super::negotiate::{Accepted, Shape};
+use crate::request::body::{self, Body, Pieces};
+use shoal_kube::json::{at, set};
+use shoal_kube::object::managed_span;
+use shoal_kube::print::{self, IncludeObject};
+use shoal_kube::resource::Resource;
+use shoal_kube::status::Status;
+use shoal_model::Timestamp;
+use shoal_registry::query::Query;
+use shoal_registry::{Listing, face, parse};
+use shoal_store::Record;
+
+/// Items that are rendered at a time. A list with no more is sent with its length.
+const ITEMS_AT_ONCE: usize = 256;
+const END: Bytes = Bytes::from_static(b"]}\n");
+
+/// How a table, or metadata alone, is wanted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TableOptions {
+    /// What each row carries of its object.
+    pub include: IncludeObject,
+    /// Leave the column definitions out (all but the first event of a watch).
+    pub no_headers: bool,
+    /// The `apiVersion` of the answer.
+    pub api_version: &'static str,
+}
+
+impl TableOptions {
+    /// What a request says.
+    pub fn read(query: &Query, accepted: Accepted) -> Result<Self, Status> {
+        let text = query.get("includeObject").unwrap_or_default();
+        let include = IncludeObject::parse(text)
+            .ok_or_else(|| Status::bad_request(format!("unrecognized includeObject value: {text:?}")))?;
+        let api_version = if accepted.is_beta { "meta.k8s.io/v1beta1" } else { "meta.k8s.io/v1" };
+        Ok(Self { include, no_headers: false, api_version })
+    }
+
+    /// As much of an object as its row needs.
+    fn parse(self, object: &[u8]) -> Result<Value, Status> {
+        if self.include == IncludeObject::Object { parse(object) } else { parse(&managed_span::strip(object)) }
+    }
+
+    fn versioned(self, mut table: Value) -> Bytes {
+        set(&mut table, "apiVersion", self.api_version);
+        table.to_string().into()
+    }
+}
+
+/// How the objects of a list are written.
+pub struct ListForm {
+    /// Of which resource.
+    pub resource: Arc<Resource>,
+    /// What the items are.
+    pub shape: Shape,
+    /// For ages.
+    pub now: Timestamp,
+    /// For tables and metadata.
+    pub with: TableOptions,
+}
+
+impl ListForm {
+    /// The list as JSON.
+    pub fn body(self, listing: Listing) -> Result<Body, Status> {
+        let (head, records) = (Bytes::from(self.head(&listing)), listing.records);
+        let is_as_stored = self.shape == Shape::Object && !self.resource.is_converted();
+        if is_as_stored || records.len() <= ITEMS_AT_ONCE {
+            let mut pieces = self.items(head, &records)?;
+            pieces.push(END);
+            return Ok(body::pieces(Pieces::new(pieces)));
+        }
+        let chunks = (0..records.len().div_ceil(ITEMS_AT_ONCE)).map(move |nth| {
+            let before = if nth == 0 { head.clone() } else { Bytes::from_static(b",") };
+            let pieces = self.items(before, records.chunks(ITEMS_AT_ONCE).nth(nth).unwrap_or_default());
+            pieces.map(|pieces| Bytes::from(pieces.concat())).map_err(io::Error::other)
+        });
+        Ok(body::stream(futures::stream::iter(chunks.chain([Ok(END)])).then(|chunk| async {
+            tokio::task::yield_now().await;
+            chunk
+        })))
+    }
+
+    /// All that comes before the first item.
+    fn head(&self, listing: &Listing) -> String {
+        let open = |kind: &str, version: &str, rest: &str| {
+            format!(r#"{{"kind":"{kind}","apiVersion":"{version}","metadata":{},{rest}:["#, list_metadata(listing))
+        };
+        match self.shape {
+            Shape::Object => open(&self.resource.list_kind, &self.resource.api_version(), r#""items""#),
+            Shape::Metadata => open("PartialObjectMetadataList", self.with.api_version, r#""items""#),
+            Shape::Table => {
+                let empty = print::table(&self.resource, [], self.now, self.with.include, true, Value::Null);
+                let rest = format!(r#""columnDefinitions":{},"rows""#, at(&empty, "/columnDefinitions"));
+                open("Table", self.with.api_version, &rest)
+            }
+        }
+    }
+
+    /// `before`, then the items with commas between them.
+    fn items(&self, before: Bytes, records: &[Arc<Record>]) -> Result<Vec<Bytes>, Status> {
+        let mut pieces = Vec::with_capacity(2 * records.len() + 2);
+        pieces.push(before);
+        for record in records {
+            pieces.extend([self.item(record)?, Bytes::from_static(b",")]);
+        }
+        pieces.truncate((2 * records.len()).max(1));
+        Ok(pieces)
+    }
+
+    fn item(&self, record: &Record) -> Result<Bytes, Status> {
+        match self.shape {
+            Shape::Object => face(&self.resource, record),
+            Shape::Metadata => metadata_only(&record.value, self.with),
+            Shape::Table => {
+                let object = self.with.parse(&face(&self.resource, record)?)?;
+                Ok(print::table_row(&self.resource, &object, self.now, self.with.include).to_string().into())
+            }
+        }
+    }
+}
+
+#[derive(Deserialize)]
+struct Head<'a> {
+    #[serde(borrow)]
+    metadata: &'a RawValue,
+}
+
+/// The JSON of an object's metadata, without managed fields.
+pub fn metadata_of(object: &[u8]) -> Result<String, Status> {
+    let object = managed_span::strip(object);
+    let head: Head<'_> = serde_json::from_slice(&object).map_err(|error| Status::internal(error.to_string()))?;
+    Ok(head.metadata.get().to_owned())
+}
+
+/// An object's metadata as `PartialObjectMetadata`, without managed fields.
+pub fn metadata_only(object: &[u8], with: TableOptions) -> Result<Bytes, Status> {
+    let (version, metadata) = (with.api_version, metadata_of(object)?);
+    Ok(format!(r#"{{"kind":"PartialObjectMetadata","apiVersion":"{version}","metadata":{metadata}}}"#).into())
+}
+
+/// A table of one object.
+pub fn table_of(resource: &Resource, object: &[u8], now: Timestamp, with: TableOptions) -> Result<Bytes, Status> {
+    let object = with.parse(object)?;
+    let metadata = json!({ "resourceVersion": object.pointer("/metadata/resourceVersion") });
+    Ok(with.versioned(print::table(resource, [&object], now, with.include, !with.no_headers, metadata)))
+}
+
+/// The table of a `Scale`.
+pub fn scale_table(scale: &[u8], now: Timestamp, with: TableOptions) -> Result<Bytes, Status> {
+    Ok(with.versioned(print::scale_table(&parse(scale)?, now, with.include)))
+}

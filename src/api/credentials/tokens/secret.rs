@@ -1,0 +1,110 @@
+//! Tokens in Secrets. A Secret of the type `kubernetes.io/service-account-token` that names an account is given a token of it, with the
+//! certificate that the API is known by; one whose account is gone goes too.
+//!
+//! Kubernetes' own never expire. These are good for a year and are written anew after half of it, so that keys can be replaced.
+
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::{Value, json};
+
+use super::keys::LIFETIME_MAX;
+use super::{ServiceAccountTokens, jwt};
+use shoal_kube::json::{at, set, text};
+use shoal_kube::resource::id;
+use shoal_kube::status::Status;
+use shoal_model::ObjectKey;
+use shoal_plan::Command;
+use shoal_registry::identity::Identity;
+use shoal_registry::{Caller, parse};
+use shoal_store::Record;
+
+/// The type of such a Secret.
+const TYPE: &str = "kubernetes.io/service-account-token";
+/// Annotations: whose token it is.
+const NAME: &str = "kubernetes.io/service-account.name";
+const UID: &str = "kubernetes.io/service-account.uid";
+/// Where each namespace has the certificate.
+const ROOT: &str = "kube-root-ca.crt";
+/// How long a token must still be good for, or it is made anew.
+const LEFT_MIN: Duration = Duration::from_secs(LIFETIME_MAX.as_secs() / 2);
+
+impl ServiceAccountTokens {
+    /// Gives a Secret what it asks for, where it does.
+    ///
+    /// # Errors
+    /// Where that cannot be made or written.
+    pub async fn fill(&self, record: &Record) -> Result<(), Status> {
+        if memchr::memmem::find(&record.value, TYPE.as_bytes()).is_none() {
+            return Ok(());
+        }
+        let mut secret = parse(&record.value)?;
+        let annotation = |name: &str| at(&secret, "/metadata/annotations").get(name).and_then(Value::as_str);
+        let account = annotation(NAME).unwrap_or_default().to_owned();
+        if text(&secret, "/type") != TYPE || account.is_empty() || !at(&secret, "/metadata/deletionTimestamp").is_null()
+        {
+            return Ok(());
+        }
+        let known = self.object(id::SERVICE_ACCOUNTS, &record.key.namespace, &account).await?;
+        let uid = known.as_ref().map(|account| text(account, "/metadata/uid").to_owned());
+        let Some(uid) = uid.filter(|uid| annotation(UID).is_none_or(|own| own == uid)) else {
+            let (key, uid) = (record.key.clone(), Some(text(&secret, "/metadata/uid").to_owned()));
+            let gone =
+                Command::Delete { key, uid, revision: Some(record.modified), propagation: None, grace_seconds: None };
+            return self.write(gone).await;
+        };
+        let root = self.registry.store().get(&ObjectKey::new(id::CONFIG_MAPS, &record.key.namespace, ROOT));
+        let root = root.map(|record| parse(&record.value)).transpose()?;
+        // It comes soon after the namespace; then the Secret is looked at again.
+        let Some(root) = root.as_ref().and_then(|root| root.get("data")?.get("ca.crt")?.as_str()) else {
+            return Err(Status::internal(format!("{}/{ROOT} does not exist yet", record.key.namespace)));
+        };
+        let encoded = |text: &str| Value::from(STANDARD.encode(text));
+        let data = at(&secret, "/data");
+        let is_same = |name: &str, value: &Value| data.get(name) == Some(value);
+        let (root, namespace) = (encoded(root), encoded(&record.key.namespace));
+        if is_same("ca.crt", &root) && is_same("namespace", &namespace) && self.lasts(at(data, "/token")) {
+            return Ok(());
+        }
+        let token = self.token_for(&record.key.namespace, &account, &record.key.name).await?;
+        let mut data = at(&secret, "/data").as_object().cloned().unwrap_or_default();
+        data.extend([("ca.crt".into(), root), ("namespace".into(), namespace), ("token".into(), encoded(&token))]);
+        set(&mut secret, "data", data);
+        if let Some(annotations) = secret.pointer_mut("/metadata/annotations") {
+            set(annotations, UID, uid.clone());
+        }
+        // So that it goes with the account.
+        let owner = json!([{ "apiVersion": "v1", "kind": "ServiceAccount", "name": account, "uid": uid }]);
+        secret
+            .pointer_mut("/metadata")
+            .into_iter()
+            .for_each(|metadata| set(metadata, "ownerReferences", owner.clone()));
+        let (key, revision) = (record.key.clone(), record.modified);
+        self.write(Command::Update { key, subresource: None, revision, body: secret }).await
+    }
+
+    /// Whether a token, as a Secret has it, is good for long enough.
+    fn lasts(&self, token: &Value) -> bool {
+        let token = token.as_str().and_then(|text| STANDARD.decode(text).ok());
+        let token = token.and_then(|token| String::from_utf8(token).ok()).unwrap_or_default();
+        let claims = jwt::read(&token, &self.keys.known(&self.registry));
+        claims.is_ok_and(|claims| claims.expires_at().since(self.registry.world().clock.now()) > LEFT_MIN)
+    }
+
+    async fn token_for(&self, namespace: &str, account: &str, secret: &str) -> Result<String, Status> {
+        let bound = json!({ "kind": "Secret", "apiVersion": "v1", "name": secret });
+        let body = json!({ "spec": { "expirationSeconds": LIFETIME_MAX.as_secs(), "boundObjectRef": bound } });
+        let made = self.make(&Identity::controller("account-tokens"), (namespace, account), &body).await?;
+        Ok(text(&made, "/status/token").to_owned())
+    }
+
+    /// Somebody else may have written meanwhile; then the change is looked at.
+    async fn write(&self, command: Command) -> Result<(), Status> {
+        let writer = Caller::new(Identity::controller("account-tokens"), 0);
+        match self.registry.execute(&writer, command).await {
+            Err(status) if status.code != 409 && status.code != 404 => Err(status),
+            _ => Ok(()),
+        }
+    }
+}

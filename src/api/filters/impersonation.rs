@@ -1,0 +1,78 @@
+//! Requests that are to be carried out as somebody else: with the rights of that one, where who asks may be him.
+
+use std::collections::BTreeMap;
+
+use http::HeaderMap;
+
+use shoal_kube::status::Status;
+use shoal_plan::rights::ACCOUNT_PREFIX;
+use shoal_registry::authz::{self, ALL_FIELDS, Authorizer, Named, RequestAttributes};
+use shoal_registry::identity::Identity;
+use shoal_registry::query::percent_decode;
+
+const PREFIX: &str = "impersonate-";
+const EXTRA: &str = "extra-";
+/// Group of the rights to be somebody by uid, or with something more about him.
+const GROUP: &str = "authentication.k8s.io";
+
+/// Whom the headers name.
+#[derive(Default)]
+struct Asked<'a> {
+    users: Vec<&'a str>,
+    groups: Vec<&'a str>,
+    uids: Vec<&'a str>,
+    extra: BTreeMap<String, Vec<String>>,
+}
+
+/// As whom a request is carried out.
+///
+/// # Errors
+/// 403 where its sender may not be that one, 400 where it does not say who, or says what nobody knows.
+pub fn acting(sender: Identity, headers: &HeaderMap, authorizer: &dyn Authorizer) -> Result<Identity, Status> {
+    if !headers.keys().any(|name| name.as_str().starts_with(PREFIX)) {
+        return Ok(sender);
+    }
+    let Asked { users, groups, uids, extra } = read(headers)?;
+    let ([user], ..=1) = (&users[..], uids.len()) else {
+        return Err(Status::bad_request("requested impersonation without one impersonate-user"));
+    };
+    let may = |group: &str, plural: &str, subresource: &str, namespace: &str, name: &str| {
+        let object = Named { resource: None, group, plural, subresource, namespace, name, fields: &ALL_FIELDS };
+        let action = RequestAttributes { identity: &sender, verb: "impersonate", path: "", object: Some(object) };
+        authz::check(authorizer, &action)
+    };
+    let account = user.strip_prefix(ACCOUNT_PREFIX).and_then(|account| account.split_once(':'));
+    match account {
+        Some((namespace, name)) => may("", "serviceaccounts", "", namespace, name)?,
+        None => may("", "users", "", "", user)?,
+    }
+    groups.iter().try_for_each(|group| may("", "groups", "", "", group))?;
+    uids.iter().try_for_each(|uid| may(GROUP, "uids", "", "", uid))?;
+    for (key, values) in &extra {
+        values.iter().try_for_each(|value| may(GROUP, "userextras", key, "", value))?;
+    }
+    let identity = match account {
+        Some((namespace, name)) if groups.is_empty() => Identity::account(namespace, name),
+        _ => Identity::new(user, &groups),
+    };
+    Ok(identity.known_as(uids.first().copied().unwrap_or_default(), extra).impersonated())
+}
+
+fn read(headers: &HeaderMap) -> Result<Asked<'_>, Status> {
+    let mut asked = Asked::default();
+    for (name, value) in headers {
+        let Some(what) = name.as_str().strip_prefix(PREFIX) else { continue };
+        let value = value.to_str().map_err(|_| Status::bad_request(format!("{name} is not a valid string")))?;
+        match what {
+            "user" => asked.users.push(value),
+            "group" => asked.groups.push(value),
+            "uid" => asked.uids.push(value),
+            _ => {
+                let key = what.strip_prefix(EXTRA).filter(|key| !key.is_empty());
+                let key = key.ok_or_else(|| Status::bad_request(format!("{name}: unknown impersonation header")))?;
+                asked.extra.entry(percent_decode(key, false)).or_default().push(value.to_owned());
+            }
+        }
+    }
+    Ok(asked)
+}

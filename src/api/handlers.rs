@@ -1,0 +1,17 @@
+//! The handlers of resources, streams, discovery, health and administration.
+
+pub mod backup;
+pub mod cluster_admin;
+pub(crate) mod components;
+pub(crate) mod documents;
+pub(crate) mod exec;
+pub mod health;
+pub mod image_upload;
+pub(crate) mod log;
+pub(crate) mod node_proxy;
+pub(crate) mod pod;
+pub(crate) mod portforward;
+pub(crate) mod proxy;
+pub(crate) mod review;
+pub(crate) mod streaming;
+pub(crate) mod verbs;

@@ -1,0 +1,360 @@
+//! The cluster's own paths, `/shoal/v1/...`: members, tokens, the authority. For administrators only, except `explain`.
+//!
+//! Answers are plain JSON; failures are `Status`, as everywhere.
+
+pub mod access;
+pub mod explain;
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use http::Response;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::backup;
+pub use super::documents::objects_without_effect;
+use super::image_upload::{self, UploadStep};
+use crate::codec::answer;
+use crate::request::body::{self, Body};
+use crate::server::service::{Incoming, Service};
+use shoal_kube::decode::{self, Format, Limits};
+use shoal_kube::status::{Reason, Status};
+use shoal_mesh::member::{Life, Member, View};
+use shoal_plan::cluster::removal::{DrainProgress, DrainStep};
+use shoal_plan::cluster::status::StatusReport;
+use shoal_registry::authz::is_administrator;
+use shoal_registry::query::percent_decode;
+
+/// Lifetime of a token where the request names none.
+pub const DEFAULT_TOKEN_TTL: Duration = Duration::from_hours(24);
+/// How long an administrator's kubeconfig may be good for: revocations are kept for as long.
+pub const ADMIN_TTL: RangeInclusive<Duration> = Duration::from_mins(1)..=Duration::from_hours(365 * 24);
+/// Longest lifetime of a token: it is a secret that lies around.
+pub const MAX_TOKEN_TTL: Duration = Duration::from_hours(365 * 24);
+/// Most uses of a token that may be counted.
+pub const MAX_TOKEN_USES: u32 = 100_000;
+/// How long an answer may take; the cluster has no quorum then, most likely.
+const PATIENCE: Duration = Duration::from_secs(20);
+/// Longest name of a node or id of a token, in bytes.
+const MAX_NAME_BYTES: usize = 253;
+/// Limits of a request body; the largest holds a certificate signing request.
+const BODY: Limits = Limits { max_bytes: 4096, max_depth: 4, max_nodes: 32 };
+
+/// The pods that a status response counts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PodScope {
+    Cluster,
+    ThisNode,
+}
+
+/// What the node knows and does about the cluster. Every call may take until the quorum answers.
+#[async_trait]
+pub trait ClusterAdmin: Send + Sync + 'static {
+    /// The members as this node sees them; see [`members`] for the shape.
+    async fn members(&self) -> Result<Value, Status>;
+
+    /// The quorum and the control actors: `{"me", "term", "revision", "leader", "replicas": [{"node", "raftId", "standing",
+    /// "matched", "lag"}], "disk": {"syncP99Micros", "full"}, "actors": [{"name", "node", "epoch", "state", "failures",
+    /// "queue", "lastAction": {"at", "what"}}], "unreadable": {"count", "objects": [{"object", "revision", "why"}]}, "alarms": [text]}`; `matched`
+    /// and `lag` are null but on the leader, `objects` are the first of those that this node cannot decode.
+    async fn quorum(&self) -> Result<Value, Status>;
+
+    /// Probes the quorum and reports the cluster's health. Responds without a quorum too.
+    async fn status(&self, scope: PodScope) -> Result<StatusReport, Status>;
+
+    /// Takes one step of a node's drain. `None` if the leader runs a release without drains. 409 if the
+    /// quorum would not survive the node's removal.
+    async fn drain(&self, name: &str, step: DrainStep) -> Result<Option<DrainProgress>, Status>;
+
+    /// The fingerprint of the cluster's authority: which cluster this is.
+    fn fingerprint(&self) -> String;
+
+    /// How this node's replica is: `{"recoveries", "leads", "revision"}`; `leads` is true only with a quorum.
+    async fn recovery(&self) -> Result<Value, Status>;
+
+    /// Rebuilds a lost quorum from this node's log: `{"dryRun", "node", "revision", "term", "recoveries", "replicas":
+    /// [{"node", "raftId", "voter", "reachable", "revision", "behind", "becomes"}], "givenUp"}`. The node restarts its part
+    /// soon after. 409 with the reason where it must not be, and where `given_up` are not exactly the nodes that would be given
+    /// up: only who asks can know that they will not go on by themselves.
+    async fn recover(&self, dry_run: bool, given_up: &[String]) -> Result<Value, Status>;
+
+    /// Says where a control actor should run: on that voter while it answers, or on any. 404 where there is no such
+    /// actor, 409 where the node does not vote.
+    async fn move_actor(&self, actor: &str, node: Option<&str>) -> Result<Value, Status>;
+
+    /// Removes a member for good: nobody talks to it from now on. 404 where there is none, 409 for the only voter
+    /// and if the remaining voters have no live majority.
+    async fn leave(&self, name: &str) -> Result<Value, Status>;
+
+    /// Makes a token that lets nodes in: `{"token", "id", "expires"}`. `uses` is `None` for any number.
+    async fn create_token(&self, ttl: Duration, uses: Option<u32>) -> Result<Value, Status>;
+
+    /// The tokens, without their secrets: `{"items": [{"id", "created", "expires", "usesLeft"}]}`; `usesLeft` is null
+    /// where uses are not counted.
+    async fn tokens(&self) -> Result<Value, Status>;
+
+    /// Ends a token. 404 where there is none.
+    async fn revoke_token(&self, id: &str) -> Result<Value, Status>;
+
+    /// Begins to replace the cluster's authority by a new one, with an overlap.
+    async fn rotate_authority(&self) -> Result<Value, Status>;
+
+    /// User certificates and CA rotation. `None` if this node does not manage them.
+    fn access(&self) -> Option<&dyn access::AccessAdmin> {
+        None
+    }
+
+    /// Makes a kubeconfig of an administrator. For root on this machine only: no path of the API leads here. 409 where this
+    /// node does not vote, 400 beyond [`ADMIN_TTL`].
+    async fn admin_kubeconfig(&self, lifetime: Duration) -> Result<String, Status>;
+}
+
+/// What a request asks for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Ask {
+    Members,
+    Quorum,
+    Status,
+    Drain(String),
+    Recovery,
+    Recover,
+    Backup,
+    Restore(backup::RestoreStep),
+    MoveActor(String),
+    Leave(String),
+    CreateToken,
+    Tokens,
+    RevokeToken(String),
+    Access(access::AccessRoute),
+}
+
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+struct TokenRequest {
+    ttl_seconds: Option<u64>,
+    uses: Option<u32>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+struct MoveRequest {
+    node: Option<String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields, default, rename_all = "camelCase")]
+struct RecoverRequest {
+    dry_run: bool,
+    given_up: Vec<String>,
+}
+
+/// The body of what needs to know nothing more.
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+struct NoOptions {}
+
+/// Whether a path is one of the cluster's own.
+pub fn is_cluster_path(path: &str) -> bool {
+    path.split('/').find(|part| !part.is_empty()) == Some("shoal")
+}
+
+/// Serves a path of the cluster's own.
+pub async fn serve(service: &Service, path: &str, incoming: Incoming) -> Result<Response<Body>, Status> {
+    if let Some(question) = path.strip_prefix(explain::PREFIX) {
+        return explain::serve(service, question, incoming).await;
+    }
+    // A role may let others pass the authorizer, but nothing here is theirs to do.
+    if !is_administrator(&incoming.caller.identity) {
+        return Err(Status::new(Reason::Forbidden, "forbidden: only cluster administrators can use this endpoint"));
+    }
+    if let Some((node, step)) = UploadStep::parse(path) {
+        return image_upload::serve(service, &name(node)?, step, incoming).await;
+    }
+    let ask = parse(incoming.method.as_str(), path)?;
+    // What a request wants stands in its body: `?dryRun=true` would be a wish that nobody reads.
+    // `kubectl --request-timeout` adds `timeout` to every request.
+    if let Some(name) = incoming.query.names().find(|name| *name != "timeout") {
+        return Err(Status::bad_request(format!("this path takes no query parameters, but got {name:?}")));
+    }
+    let cluster = service.cluster.get().cloned().ok_or_else(unavailable)?;
+    if ask == Ask::Backup {
+        return backup::backup(service, cluster.fingerprint()).await;
+    }
+    let perform = async {
+        match ask {
+            Ask::Restore(step) => backup::serve_restore(service, step, incoming).await,
+            Ask::Access(route) => access::serve(&*cluster, route, incoming).await,
+            ask => perform(cluster, ask, incoming.body).await,
+        }
+    };
+    let answer = tokio::time::timeout(PATIENCE, perform).await;
+    let value =
+        answer.map_err(|_| Status::new(Reason::Timeout, "timed out waiting for a response from the cluster"))??;
+    Ok(answer::response("application/json", value.to_string()))
+}
+
+async fn perform(cluster: Arc<dyn ClusterAdmin>, ask: Ask, body: Body) -> Result<Value, Status> {
+    match ask {
+        Ask::Members => cluster.members().await,
+        Ask::Quorum => cluster.quorum().await,
+        Ask::Status => Ok(json!(cluster.status(PodScope::Cluster).await?)),
+        Ask::Drain(name) => Ok(json!(cluster.drain(&name, read(body).await?).await?)),
+        // Served before: they need the store.
+        Ask::Backup | Ask::Restore(_) | Ask::Access(_) => Err(Status::no_such_path()),
+        Ask::Recovery => cluster.recovery().await,
+        Ask::Recover => {
+            let wanted: RecoverRequest = read(body).await?;
+            cluster.recover(wanted.dry_run, &wanted.given_up).await
+        }
+        Ask::MoveActor(actor) => {
+            let wanted: MoveRequest = read(body).await?;
+            cluster.move_actor(&actor, wanted.node.as_deref()).await
+        }
+        Ask::Leave(name) => {
+            let NoOptions {} = read(body).await?;
+            cluster.leave(&name).await
+        }
+        Ask::Tokens => cluster.tokens().await,
+        Ask::RevokeToken(id) => {
+            let NoOptions {} = read(body).await?;
+            cluster.revoke_token(&id).await
+        }
+        Ask::CreateToken => {
+            let (ttl, uses) = token_request(body).await?;
+            cluster.create_token(ttl, uses).await
+        }
+    }
+}
+
+fn unavailable() -> Status {
+    let mut status = Status::new(Reason::ServiceUnavailable, "this node is not a member of a cluster yet");
+    status.retry_after_seconds = Some(1);
+    status
+}
+
+fn parse(method: &str, path: &str) -> Result<Ask, Status> {
+    let parts: Vec<String> =
+        path.split('/').filter(|part| !part.is_empty()).map(|part| percent_decode(part, false)).collect();
+    let parts: Vec<&str> = parts.iter().map(String::as_str).collect();
+    let ["shoal", "v1", rest @ ..] = parts.as_slice() else { return Err(Status::no_such_path()) };
+    if let Some(route) = access::AccessRoute::parse(method, rest) {
+        return Ok(Ask::Access(route));
+    }
+    match (method, rest) {
+        ("GET" | "HEAD", ["members"]) => Ok(Ask::Members),
+        ("GET" | "HEAD", ["quorum"]) => Ok(Ask::Quorum),
+        ("GET" | "HEAD", ["status"]) => Ok(Ask::Status),
+        ("POST", ["members", node, "drain"]) => Ok(Ask::Drain(name(node)?)),
+        ("GET" | "HEAD", ["recover"]) => Ok(Ask::Recovery),
+        ("POST", ["recover"]) => Ok(Ask::Recover),
+        ("GET", ["backup"]) => Ok(Ask::Backup),
+        ("POST", ["restore", step @ ..]) => backup::RestoreStep::parse(step).map(Ask::Restore),
+        ("POST", ["actors", actor, "move"]) => Ok(Ask::MoveActor(name(actor)?)),
+        ("POST", ["members", node, "leave"]) => Ok(Ask::Leave(name(node)?)),
+        ("GET" | "HEAD", ["tokens"]) => Ok(Ask::Tokens),
+        ("POST", ["tokens"]) => Ok(Ask::CreateToken),
+        ("DELETE", ["tokens", id]) => Ok(Ask::RevokeToken(name(id)?)),
+        (
+            _,
+            ["members" | "tokens" | "quorum" | "status" | "recover" | "backup" | "restore"]
+            | ["members", _, "leave" | "drain"]
+            | ["actors", _, "move"]
+            | ["tokens", _]
+            | ["authority" | "users"]
+            | ["authority", "rotate" | "finish"]
+            | ["users", "revoke"],
+        ) => Err(Status::new(
+            Reason::MethodNotAllowed,
+            "the server does not allow this method on the requested resource",
+        )),
+        _ => Err(Status::no_such_path()),
+    }
+}
+
+/// A name that may be written into messages and logs.
+fn name(text: &str) -> Result<String, Status> {
+    let plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+    if text.len() <= MAX_NAME_BYTES && text.chars().all(plain) {
+        return Ok(text.to_owned());
+    }
+    Err(Status::bad_request("a name must consist of at most 253 letters, digits, '-', '_' and '.'"))
+}
+
+/// What a body asks for; an empty one asks for the defaults.
+async fn read<T: Default + serde::de::DeserializeOwned>(body: Body) -> Result<T, Status> {
+    let bytes = body::read(body).await?;
+    if bytes.is_empty() {
+        return Ok(T::default());
+    }
+    let value = decode::decode(&bytes, Format::Json, BODY)?.value;
+    // A list would be taken for the fields in their order.
+    if !value.is_object() {
+        return Err(Status::bad_request("the body must be an object"));
+    }
+    serde_json::from_value(value).map_err(|error| Status::bad_request(error.to_string()))
+}
+
+/// Lifetime and uses that a body asks for; an empty body asks for the defaults.
+async fn token_request(body: Body) -> Result<(Duration, Option<u32>), Status> {
+    let request: TokenRequest = read(body).await?;
+    let ttl = request.ttl_seconds.map_or(DEFAULT_TOKEN_TTL, Duration::from_secs);
+    if ttl.is_zero() || ttl > MAX_TOKEN_TTL {
+        let longest = MAX_TOKEN_TTL.as_secs();
+        return Err(Status::bad_request(format!("ttl_seconds must be between 1 and {longest}")));
+    }
+    if request.uses.is_some_and(|uses| uses == 0 || uses > MAX_TOKEN_USES) {
+        return Err(Status::bad_request(format!("uses must be between 1 and {MAX_TOKEN_USES}")));
+    }
+    Ok((ttl, request.uses))
+}
+
+/// Members as JSON: `{"me", "localHealth", "items": [...]}`, by name. Times are RFC 3339, round trips microseconds.
+pub fn members(view: &View) -> Value {
+    let items: Vec<Value> = view.members.values().map(member).collect();
+    json!({ "me": &*view.me.0, "localHealth": view.local_health, "items": items })
+}
+
+/// Counts the members by state.
+pub fn count_members(view: &View) -> BTreeMap<String, usize> {
+    let mut counts = BTreeMap::new();
+    for member in view.members.values() {
+        *counts.entry(state(member.life).to_owned()).or_default() += 1;
+    }
+    counts
+}
+
+fn member(member: &Member) -> Value {
+    let meta = &member.meta;
+    json!({
+        "name": &*member.node.0,
+        "state": state(member.life),
+        "since": member.since.rfc3339_micro(),
+        "generation": member.generation,
+        "incarnation": member.incarnation,
+        "roundTripMicros": member.round_trip.map(|time| u64::try_from(time.as_micros()).unwrap_or(u64::MAX)),
+        "version": meta.release_version(),
+        "commit": meta.commit(),
+        "protocol": meta.protocol,
+        "role": meta.role,
+        "addresses": meta.addresses,
+        "zone": meta.zone,
+        "podCIDR": meta.pod_cidr,
+        "capacityMillicores": meta.capacity_millicores,
+        "capacityBytes": meta.capacity_bytes,
+        "loadMillicores": meta.load_millicores,
+    })
+}
+
+/// A life as it is written: `alive`, `suspect`, `dead`, `left`.
+fn state(life: Life) -> &'static str {
+    match life {
+        Life::Alive => "alive",
+        Life::Suspect => "suspect",
+        Life::Dead => "dead",
+        Life::Left => "left",
+    }
+}

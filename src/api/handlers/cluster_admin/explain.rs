@@ -1,0 +1,241 @@
+//! `shoal why`, `shoal plan` and `shoal net trace` for users who cannot list the whole cluster.
+//!
+//! The server runs the planners on all objects and returns only the names that the caller may read. Every authenticated
+//! user reaches these paths, so each request authorizes the objects that it names.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::{Method, Response};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use tokio::sync::Semaphore;
+
+use crate::codec::answer;
+use crate::request::body::{self, Body};
+use crate::server::service::{Incoming, Service};
+use shoal_kube::catalog::Catalog;
+use shoal_kube::decode::{self, Format, Limits};
+use shoal_kube::json::text;
+use shoal_kube::object::{DecodeError, Object};
+use shoal_kube::resource::id;
+use shoal_kube::status::{Reason, Status};
+use shoal_model::{ObjectKey, ResourceId, Scope};
+use shoal_plan::net::Protocol;
+use shoal_plan::net::trace::{TracedPacket, trace_visible};
+use shoal_plan::preview::pods::PodForecast;
+use shoal_plan::preview::{self, Preview};
+use shoal_plan::scheduler::explain::explain;
+use shoal_plan::{Snapshot, scheduler};
+use shoal_registry::authz::{self, Authorizer, Named, RequestAttributes};
+use shoal_registry::identity::Identity;
+use shoal_store::Store;
+use shoal_world::World;
+
+/// The prefix of the paths; `why`, `trace` or `plan` follows.
+pub const PREFIX: &str = shoal_registry::authz::EXPLAIN_PREFIX;
+/// The resources that a trace reads, besides the DNS ConfigMap.
+pub const TRACE_SOURCES: [ResourceId; 6] =
+    [id::NODES, id::NAMESPACES, id::PODS, id::SERVICES, id::ENDPOINT_SLICES, id::NETWORK_POLICIES];
+/// The number of nodes whose scores are reported.
+const BEST_NODES: usize = 5;
+/// Maximum bytes of objects that one preview writes: enough for several hundred new pods.
+const PREVIEW_BUDGET: usize = 8 << 20;
+/// How long a request waits for its turn.
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Each request decodes all pods of the cluster, so only one runs at a time.
+static RUNNING: Semaphore = Semaphore::const_new(1);
+
+/// The body of a `why` request.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct WhyRequest {
+    /// The pod's namespace.
+    pub namespace: String,
+    /// The pod's name.
+    pub pod: String,
+}
+
+/// The body of a `trace` request.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct TraceRequest {
+    /// The sending pod's namespace.
+    pub namespace: String,
+    /// The sending pod's name.
+    pub pod: String,
+    /// The destination name or address.
+    pub to: String,
+    /// The destination port.
+    pub port: u16,
+    /// `TCP`, `UDP` or `SCTP`.
+    pub protocol: String,
+    /// The cluster's DNS domain.
+    pub domain: String,
+}
+
+/// The body of a `plan` request.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct PlanRequest {
+    /// The changed objects, as a dry run returned them.
+    pub objects: Vec<Value>,
+}
+
+/// The scheduler's decision for one pod.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PlacementReport {
+    /// The node that the pod is bound to.
+    pub node: Option<String>,
+    /// Why the scheduler ignores the pod.
+    pub held: Option<String>,
+    /// Each filter with the number of nodes that it rejected and its reasons.
+    pub filters: Vec<(String, usize, Vec<String>)>,
+    /// The number of nodes that fit.
+    pub feasible: usize,
+    /// The best nodes with their total scores and their scores by plugin.
+    pub scores: Vec<(String, i64, Vec<String>)>,
+}
+
+impl PlacementReport {
+    /// Runs the scheduler for `pod`.
+    ///
+    /// # Errors
+    /// If the pod or a node cannot be decoded.
+    pub fn of(pod: &Arc<Object>, snapshot: &Snapshot) -> Result<Self, DecodeError> {
+        let why = explain(pod, snapshot)?;
+        let scores = why.feasible.iter().take(BEST_NODES).map(|node| {
+            let parts = node.parts.iter().map(|(plugin, score)| format!("{plugin}={score}"));
+            (node.node.clone(), node.total, parts.collect())
+        });
+        Ok(Self {
+            node: pod.pod_node().map(str::to_owned),
+            scores: scores.collect(),
+            feasible: why.feasible.len(),
+            held: why.held,
+            filters: why.filters.into_iter().map(|one| (one.name.to_owned(), one.refused, one.reasons)).collect(),
+        })
+    }
+}
+
+/// Answers requests on behalf of one caller.
+struct Explainer {
+    store: Store,
+    world: World,
+    authorizer: Arc<dyn Authorizer>,
+    identity: Identity,
+}
+
+type Job = Box<dyn FnOnce(&Explainer) -> Result<Value, Status> + Send>;
+
+pub(super) async fn serve(service: &Service, question: &str, incoming: Incoming) -> Result<Response<Body>, Status> {
+    if incoming.method != Method::POST {
+        return Err(Status::new(Reason::MethodNotAllowed, "this path only accepts POST"));
+    }
+    let explainer = Explainer {
+        store: service.registry.store().clone(),
+        world: service.registry.world().clone(),
+        authorizer: Arc::clone(&service.authorizer),
+        identity: Identity::clone(&incoming.caller.identity),
+    };
+    let job: Job = match question {
+        "why" => {
+            let request: WhyRequest = read(incoming.body).await?;
+            let pod = ObjectKey::new(id::PODS, &request.namespace, &request.pod);
+            explainer.authorize("get", &pod)?;
+            Box::new(move |explainer| explainer.why(&pod))
+        }
+        "trace" => {
+            let request: TraceRequest = read(incoming.body).await?;
+            let pod = ObjectKey::new(id::PODS, &request.namespace, &request.pod);
+            explainer.authorize("get", &pod)?;
+            Box::new(move |explainer| explainer.trace(&pod, &request))
+        }
+        "plan" => {
+            let request: PlanRequest = read(incoming.body).await?;
+            let changes = explainer.authorize_changes(request.objects)?;
+            Box::new(move |explainer| explainer.plan(changes))
+        }
+        _ => return Err(Status::no_such_path()),
+    };
+    let turn = tokio::time::timeout(QUEUE_TIMEOUT, RUNNING.acquire()).await.ok().and_then(Result::ok);
+    let turn = turn.ok_or_else(|| Status::new(Reason::TooManyRequests, "the server is busy; try again later"))?;
+    let answered = tokio::task::spawn_blocking(move || {
+        let _turn = turn;
+        job(&explainer)
+    });
+    let value = answered.await.map_err(|error| Status::internal(error.to_string()))??;
+    Ok(answer::response("application/json", value.to_string()))
+}
+
+async fn read<T: DeserializeOwned>(body: Body) -> Result<T, Status> {
+    let value = decode::decode(&body::read(body).await?, Format::Json, Limits::REQUEST)?.value;
+    serde_json::from_value(value).map_err(|error| Status::bad_request(error.to_string()))
+}
+
+impl Explainer {
+    fn authorize(&self, verb: &str, key: &ObjectKey) -> Result<(), Status> {
+        let resource = Catalog::built_in().of_key(key).ok_or_else(Status::no_such_path)?;
+        let object = Some(Named::of(resource, "", &key.namespace, &key.name));
+        authz::check(&*self.authorizer, &RequestAttributes { identity: &self.identity, verb, path: "", object })
+    }
+
+    /// Requires the permission that applying each object would need.
+    fn authorize_changes(&self, objects: Vec<Value>) -> Result<Vec<(ObjectKey, Value)>, Status> {
+        if objects.is_empty() {
+            return Err(Status::bad_request("objects must not be empty"));
+        }
+        let authorize = |object: Value| {
+            let kind = Catalog::built_in().by_kind(text(&object, "/apiVersion"), text(&object, "/kind"));
+            let kind = kind.ok_or_else(|| Status::bad_request("only objects of built-in kinds can be previewed"))?;
+            let namespace = if kind.namespaced { text(&object, "/metadata/namespace") } else { "" };
+            let key = kind.key(namespace, text(&object, "/metadata/name"));
+            self.authorize("patch", &key).map(|()| (key, object))
+        };
+        objects.into_iter().map(authorize).collect()
+    }
+
+    fn snapshot(&self, resources: impl IntoIterator<Item = ResourceId>) -> Result<Snapshot, Status> {
+        let mut snapshot = Snapshot::default();
+        for resource in resources {
+            // The planners read only the scheduler's and the DNS ConfigMap.
+            let namespace = (resource == id::CONFIG_MAPS).then_some("kube-system");
+            let page = self.store.list(&Scope::resource(resource, namespace), None, None, 0);
+            for record in page.map_err(|error| Status::internal(error.to_string()))?.records {
+                snapshot.put(Arc::new(Object::read(record.key.clone(), record.modified, record.value.clone())));
+            }
+        }
+        Ok(snapshot)
+    }
+
+    fn why(&self, key: &ObjectKey) -> Result<Value, Status> {
+        let snapshot = self.snapshot(scheduler::SOURCES.iter().copied())?;
+        let pod = snapshot.get(key).ok_or_else(|| Status::not_found("", "pods", &key.name))?;
+        // The error would name an object that the caller may not be allowed to see.
+        let undecodable =
+            |_| Status::internal("an object cannot be decoded; an administrator can find it with `shoal status`");
+        Ok(json!(PlacementReport::of(pod, &snapshot).map_err(undecodable)?))
+    }
+
+    fn trace(&self, pod: &ObjectKey, request: &TraceRequest) -> Result<Value, Status> {
+        let protocol = Protocol::parse(&request.protocol);
+        let protocol = protocol.ok_or_else(|| Status::bad_request("protocol must be TCP, UDP or SCTP"))?;
+        let snapshot = self.snapshot(TRACE_SOURCES.into_iter().chain([id::CONFIG_MAPS]))?;
+        let packet = TracedPacket { to: &request.to, port: request.port, protocol };
+        let is_visible = |key: &ObjectKey| self.authorize("get", key).is_ok();
+        Ok(json!({ "lines": trace_visible(&snapshot, &request.domain, pod, packet, &is_visible) }))
+    }
+
+    fn plan(&self, changes: Vec<(ObjectKey, Value)>) -> Result<Value, Status> {
+        let before = self.snapshot(preview::sources())?;
+        let mut entropy = self.world.entropy.fork();
+        let after = Preview::within(PREVIEW_BUDGET, &before, changes, self.world.clock.now(), &mut entropy);
+        let pods = before.list(id::PODS, None).chain(after.snapshot.list(id::PODS, None));
+        let mut visible: BTreeSet<&str> = pods.map(|pod| &*pod.key.namespace).collect();
+        visible.retain(|namespace| self.authorize("list", &ObjectKey::new(id::PODS, namespace, "")).is_ok());
+        Ok(json!(PodForecast::of(&before, &after, &|namespace| visible.contains(namespace))))
+    }
+}

@@ -1,0 +1,89 @@
+//! `/healthz`, `/livez`, `/readyz`: named checks, one by one or all together.
+
+pub mod tasks;
+
+use std::collections::BTreeMap;
+
+use http::{Response, StatusCode};
+use parking_lot::Mutex;
+
+use crate::codec::answer;
+use crate::request::body::Body;
+use shoal_kube::status::{Reason, Status};
+use shoal_registry::Registry;
+use shoal_registry::query::Query;
+
+const PLAIN: &str = "text/plain; charset=utf-8";
+/// The readiness check that fails while a supervised task is down or fails repeatedly.
+const TASKS: &str = "tasks";
+
+/// What the node must have done before it takes requests; set by the parts that do it.
+#[derive(Default)]
+pub struct Readiness(Mutex<BTreeMap<&'static str, bool>>);
+
+impl Readiness {
+    /// Says whether a part is ready. A part that never says anything is not waited for.
+    pub fn set(&self, part: &'static str, ready: bool) {
+        self.0.lock().insert(part, ready);
+    }
+
+    /// Whether every part is ready.
+    pub fn is_ready(&self) -> bool {
+        self.0.lock().values().all(|ready| *ready)
+    }
+
+    fn parts(&self) -> Vec<(String, bool)> {
+        self.0.lock().iter().map(|(part, ready)| ((*part).to_owned(), *ready)).collect()
+    }
+}
+
+/// Answers a health path: `/<endpoint>` or `/<endpoint>/<check>`.
+pub fn serve(path: &str, query: &Query, registry: &Registry, readiness: &Readiness) -> Result<Response<Body>, Status> {
+    let mut parts = path.split('/').filter(|part| !part.is_empty());
+    let (endpoint, single) = (parts.next().unwrap_or_default(), parts.next());
+    let excluded: Vec<&str> = query.all("exclude").collect();
+    let mut checks = vec![("ping".to_owned(), true), ("store".to_owned(), !registry.store().stats().disk_full)];
+    let mut failing_tasks = Vec::new();
+    if endpoint == "readyz" {
+        checks.extend(readiness.parts());
+        let all = tasks::summaries(&registry.world().tasks).into_iter();
+        failing_tasks.extend(all.filter(|task| task.failing).map(|task| task.name));
+        checks.push((TASKS.to_owned(), failing_tasks.is_empty()));
+    }
+    let unknown = excluded.iter().filter(|name| checks.iter().all(|(known, _)| known != **name));
+    let unknown: Vec<String> = unknown.map(|name| format!("{name:?}")).collect();
+    checks.retain(|(name, _)| !excluded.contains(&name.as_str()) && single.is_none_or(|single| single == name));
+    if checks.is_empty() && single.is_some() {
+        return Err(Status::new(Reason::NotFound, "the server could not find the requested resource"));
+    }
+    let passed = checks.iter().all(|(_, passed)| *passed);
+    let verbose = query.has("verbose");
+    let mut response = answer::response(PLAIN, text(endpoint, &checks, &unknown, &failing_tasks, verbose));
+    if !passed {
+        *response.status_mut() = StatusCode::INTERNAL_SERVER_ERROR;
+    }
+    Ok(response)
+}
+
+fn text(
+    endpoint: &str,
+    checks: &[(String, bool)],
+    unknown: &[String],
+    failing_tasks: &[String],
+    verbose: bool,
+) -> String {
+    let passed = checks.iter().all(|(_, passed)| *passed);
+    if passed && !verbose {
+        return "ok".to_owned();
+    }
+    let line = |(name, passed): &(String, bool)| {
+        // Anonymous clients can read this, so it has the names of tasks but not their errors.
+        let reason = if name == TASKS { failing_tasks.join(", ") } else { "reason withheld".to_owned() };
+        if *passed { format!("[+]{name} ok\n") } else { format!("[-]{name} failed: {reason}\n") }
+    };
+    let mut lines: String = checks.iter().map(line).collect();
+    if !unknown.is_empty() {
+        lines += &format!("warn: some health checks cannot be excluded: no matches for {}\n", unknown.join(","));
+    }
+    format!("{lines}{endpoint} check {}\n", if passed { "passed" } else { "failed" })
+}

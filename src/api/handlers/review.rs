@@ -1,0 +1,124 @@
+//! Questions that are asked by creating an object, which is answered and not stored: who am I, what may I do, what may others.
+
+use serde_json::{Value, json};
+
+use crate::credentials::oidc::OidcUsers;
+use crate::credentials::tokens::ServiceAccountTokens;
+use shoal_kube::catalog::Catalog;
+use shoal_kube::json::{list, text};
+use shoal_kube::resource::{Resource, id};
+use shoal_kube::status::{Cause, Status};
+use shoal_kube::strategy::Requester as _;
+use shoal_registry::authz::{
+    ALL_FIELDS, Authorizer, Decision, Named, RequestAttributes, is_about_oneself, is_administrator,
+};
+use shoal_registry::identity::Identity;
+
+/// Whether a resource is a question.
+pub fn is_review(resource: &Resource) -> bool {
+    let about_others = [id::TOKEN_REVIEWS, id::SUBJECT_ACCESS_REVIEWS, id::LOCAL_SUBJECT_ACCESS_REVIEWS];
+    is_about_oneself(resource) || about_others.contains(&resource.id)
+}
+
+/// Who knows the answers.
+pub struct Reviewer<'a> {
+    /// What is served.
+    pub catalog: &'a Catalog,
+    /// Who may do what.
+    pub authorizer: &'a dyn Authorizer,
+    /// Whose tokens are whose.
+    pub tokens: &'a ServiceAccountTokens,
+    /// Whose tokens others make.
+    pub others: &'a OidcUsers,
+}
+
+impl Reviewer<'_> {
+    /// Answers a question that `identity` asks in `namespace`: the body with its status.
+    ///
+    /// # Errors
+    /// 422 where the question does not say what it is about.
+    pub async fn answer(
+        &self,
+        resource: &Resource,
+        namespace: &str,
+        mut body: Value,
+        identity: &Identity,
+    ) -> Result<Value, Status> {
+        let status = match resource.id {
+            id::SELF_SUBJECT_REVIEWS => {
+                json!({ "userInfo": identity.user_info() })
+            }
+            id::SELF_SUBJECT_ACCESS_REVIEWS => self.access(resource, &body, identity)?,
+            id::SELF_SUBJECT_RULES_REVIEWS => rules(&body, identity, self.authorizer),
+            id::TOKEN_REVIEWS => self.tokens.review(&body, self.others).await,
+            _ => self.access(resource, &body, &subject(resource, namespace, &body)?)?,
+        };
+        let Some(fields) = body.as_object_mut() else {
+            return Err(Status::bad_request(format!("the body of a {} must be an object", resource.kind)));
+        };
+        fields.insert("apiVersion".into(), resource.api_version().into());
+        fields.insert("kind".into(), resource.kind.into());
+        fields.entry("metadata").or_insert_with(|| json!({}));
+        fields.insert("status".into(), status);
+        Ok(body)
+    }
+
+    fn access(&self, question: &Resource, body: &Value, identity: &Identity) -> Result<Value, Status> {
+        let about_path = body.pointer("/spec/nonResourceAttributes").is_some_and(Value::is_object);
+        let about_object = body.pointer("/spec/resourceAttributes").is_some_and(Value::is_object);
+        if about_path == about_object {
+            let why = "exactly one of nonResourceAttributes or resourceAttributes must be specified";
+            let cause = Cause::invalid("spec.resourceAttributes", &Value::Null, why);
+            return Err(Status::invalid(question.id.group, question.kind, "", vec![cause]));
+        }
+        let part = if about_path { "/spec/nonResourceAttributes" } else { "/spec/resourceAttributes" };
+        let of = |name: &str| text(body, &format!("{part}/{name}"));
+        let row = self.catalog.by_names(of("group"), of("resource"));
+        let object = about_object.then(|| Named {
+            resource: row.map(|row| &**row),
+            group: of("group"),
+            plural: of("resource"),
+            subresource: of("subresource"),
+            namespace: of("namespace"),
+            name: of("name"),
+            fields: &ALL_FIELDS,
+        });
+        let action = RequestAttributes { identity, verb: of("verb"), path: of("path"), object };
+        Ok(match self.authorizer.decide(&action) {
+            Decision::Allow => json!({ "allowed": true }),
+            Decision::Deny(reason) => json!({ "allowed": false, "denied": true, "reason": reason }),
+            Decision::NoOpinion(reason) if reason.is_empty() => json!({ "allowed": false }),
+            Decision::NoOpinion(reason) => json!({ "allowed": false, "reason": reason }),
+        })
+    }
+}
+
+/// Whom a question is about.
+fn subject(question: &Resource, namespace: &str, body: &Value) -> Result<Identity, Status> {
+    let user = text(body, "/spec/user");
+    let groups: Vec<&str> = list(body, "/spec/groups").iter().filter_map(Value::as_str).collect();
+    let refused = |cause| Err(Status::invalid(question.id.group, question.kind, "", vec![cause]));
+    if user.is_empty() && groups.is_empty() {
+        return refused(Cause::invalid("spec.user", &"".into(), "at least one of user or group must be specified"));
+    }
+    let about = text(body, "/spec/resourceAttributes/namespace");
+    if !namespace.is_empty() && about != namespace {
+        let why = format!("must match metadata.namespace: {namespace}");
+        return refused(Cause::invalid("spec.resourceAttributes.namespace", &about.into(), &why));
+    }
+    Ok(Identity::new(user, &groups))
+}
+
+/// What somebody may do in a namespace: everything, or what his roles say. What a node may depends on its pods, and is no rule.
+fn rules(body: &Value, identity: &Identity, authorizer: &dyn Authorizer) -> Value {
+    if is_administrator(identity) {
+        let objects = json!({ "apiGroups": ["*"], "resources": ["*"], "verbs": ["*"] });
+        let paths = json!({ "nonResourceURLs": ["*"], "verbs": ["*"] });
+        return json!({ "resourceRules": [objects], "nonResourceRules": [paths], "incomplete": false });
+    }
+    let (of_paths, of_objects): (Vec<_>, Vec<_>) = authorizer
+        .rules(identity, text(body, "/spec/namespace"))
+        .into_iter()
+        .partition(|rule| rule.non_resource_urls.as_ref().is_some_and(|paths| !paths.is_empty()));
+    json!({ "resourceRules": of_objects, "nonResourceRules": of_paths, "incomplete": identity.node_name().is_some() })
+}

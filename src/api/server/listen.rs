@@ -1,0 +1,312 @@
+//! Listeners: connections in, requests to the service. HTTP/1.1 and HTTP/2 over TLS on TCP; HTTP/3 over connections that
+//! the mesh's port has taken, at the same number of UDP.
+//!
+//! Rooms: `route` where a connection ends, `pass` its bytes on the way to another node; `quic` HTTP/3;
+//! `share` how many connections one address may have.
+
+mod pass;
+mod quic;
+mod revocable;
+pub mod route;
+mod share;
+
+#[cfg(test)]
+mod tests;
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::header::{ALT_SVC, HeaderValue};
+use http::{Request, Response};
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::server::conn::auto::Builder;
+use rustls::pki_types::CertificateDer;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::mpsc;
+use tokio_rustls::TlsAcceptor;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use self::revocable::Revocable;
+use self::route::{Always, Route, Routes};
+use self::share::{Room, place};
+use super::service::Service;
+use crate::credentials::authn::{ConnectionOrigin, Peer, expiry_of, identity_of};
+use crate::request::body::Body;
+use shoal_registry::identity::NODES;
+
+/// Protocols over TCP, in order of preference.
+pub const TCP_PROTOCOLS: &[&[u8]] = &[b"h2", b"http/1.1"];
+/// A client that takes nothing of what is sent to it for this long loses its connection.
+const READS_WITHIN: Duration = Duration::from_mins(1);
+/// How long a client may take for the TLS handshake.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a client may take to send a request's head, and an idle connection is kept.
+const HEAD_TIMEOUT: Duration = Duration::from_secs(90);
+/// How often a quiet HTTP/2 connection is asked whether it lives, and how long it may take to say so.
+const PING_EVERY: Duration = Duration::from_secs(30);
+const PING_TIMEOUT: Duration = Duration::from_secs(15);
+/// Bound on a request's head, in bytes.
+const MAX_HEAD_BYTES: u32 = 64 << 10;
+/// Bound on requests at a time on one HTTP/2 connection; the mesh's port has its own for QUIC.
+const MAX_STREAMS: u32 = 250;
+/// How long open requests may take once the process stops.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a revoked user's connection stays open, so that the request that revoked it gets its response.
+const REVOCATION_GRACE: Duration = Duration::from_secs(1);
+/// How long to wait before accepting again when the system has no room for a connection.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
+
+/// Where to listen, and how much.
+#[derive(Debug, Clone)]
+pub struct ListenConfig {
+    /// Address and port; port 0 for any.
+    pub address: SocketAddr,
+    /// Connections at a time, over all transports.
+    pub connections: usize,
+}
+
+/// Why nothing listens.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The port is taken, or not ours to take.
+    #[error("failed to listen on {address}: {source}")]
+    Bind {
+        /// The address.
+        address: SocketAddr,
+        /// What the system says.
+        #[source]
+        source: io::Error,
+    },
+}
+
+/// Bound sockets, not yet serving: what can fail has not failed.
+pub struct Listeners {
+    tcp: TcpListener,
+    http3: Option<mpsc::Receiver<quinn::Connection>>,
+    acceptor: TlsAcceptor,
+    room: Arc<Room>,
+    address: SocketAddr,
+    routes: Option<Arc<dyn Routes>>,
+}
+
+/// Binds TCP.
+pub async fn bind(config: &ListenConfig, tls: rustls::ServerConfig) -> Result<Listeners, Error> {
+    let failed = |source| Error::Bind { address: config.address, source };
+    let acceptor = TlsAcceptor::from(Arc::new(tls));
+    let tcp = TcpListener::bind(config.address).await.map_err(failed)?;
+    let address = tcp.local_addr().map_err(failed)?;
+    let room = Room::new(config.connections);
+    Ok(Listeners { tcp, http3: None, acceptor, room, address, routes: None })
+}
+
+impl Listeners {
+    /// Where they listen.
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// Serves HTTP/3 too, on the connections that come out of `connections`: their handshakes are done, their port of UDP
+    /// has the number of [`Listeners::address`], which clients of TCP are told.
+    #[must_use]
+    pub fn with_http3(mut self, connections: mpsc::Receiver<quinn::Connection>) -> Self {
+        self.http3 = Some(connections);
+        self
+    }
+
+    /// Lets `routes` say where each connection ends; without it all end here.
+    #[must_use]
+    pub fn with_routes(mut self, routes: Arc<dyn Routes>) -> Self {
+        self.routes = Some(routes);
+        self
+    }
+
+    /// Serves until `shutdown`, then lets open requests end for a while.
+    pub async fn serve(mut self, service: Arc<Service>, shutdown: CancellationToken) {
+        let tasks = TaskTracker::new();
+        let routes = self.routes.take().unwrap_or_else(|| Arc::new(Always(service.stop.child_token())));
+        let alt_svc = self.http3.as_ref().and_then(|_| alt_svc(self.address.port()));
+        let face = Face { service: Arc::clone(&service), acceptor: self.acceptor.clone(), alt_svc, routes };
+        if let Some(incoming) = self.http3.take() {
+            tasks.spawn(quic::serve(incoming, face.clone(), Arc::clone(&self.room), tasks.clone()));
+        }
+        while let Some((stream, address)) = self.accept(&shutdown).await {
+            let Some(place) = place(&self.room, address.ip()) else { continue };
+            let face = face.clone();
+            tasks.spawn(async move {
+                face.connection(stream, address).await;
+                drop(place);
+            });
+        }
+        service.stop.cancel();
+        service.sessions.close();
+        tasks.close();
+        let _ =
+            tokio::time::timeout(DRAIN_TIMEOUT, async { tokio::join!(tasks.wait(), service.sessions.wait()) }).await;
+    }
+
+    async fn accept(&self, shutdown: &CancellationToken) -> Option<(TcpStream, SocketAddr)> {
+        loop {
+            tokio::select! {
+                () = shutdown.cancelled() => return None,
+                accepted = self.tcp.accept() => match accepted {
+                    Ok(accepted) => return Some(accepted),
+                    Err(error) => {
+                        tracing::warn!(%error, "failed to accept a connection");
+                        tokio::time::sleep(ACCEPT_BACKOFF).await;
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// Binds and serves.
+pub async fn serve(
+    config: &ListenConfig,
+    tls: rustls::ServerConfig,
+    service: Arc<Service>,
+    shutdown: CancellationToken,
+) -> Result<(), Error> {
+    bind(config, tls).await?.serve(service, shutdown).await;
+    Ok(())
+}
+
+/// What a connection meets.
+#[derive(Clone)]
+struct Face {
+    service: Arc<Service>,
+    acceptor: TlsAcceptor,
+    /// Told on connections to this node itself: HTTP/3 is not passed on.
+    alt_svc: Option<HeaderValue>,
+    routes: Arc<dyn Routes>,
+}
+
+impl Face {
+    async fn connection(self, mut stream: TcpStream, address: SocketAddr) {
+        let _ = stream.set_nodelay(true);
+        if let Err(error) = share::expect_reader(&stream, READS_WITHIN) {
+            tracing::debug!(%address, %error, "failed to set TCP_USER_TIMEOUT on a client connection");
+        }
+        let client = route::client_of(&mut stream, address, &*self.routes);
+        let client = match tokio::time::timeout(HANDSHAKE_TIMEOUT, client).await {
+            Ok(Ok(client)) => client,
+            Ok(Err(error)) => return tracing::debug!(%address, %error, "dropped a connection"),
+            Err(_) => return tracing::debug!(%address, "closed a connection that sent no data"),
+        };
+        match self.routes.route(&client).await {
+            // A connection that is passed on needs no room for TLS and HTTP.
+            Route::Here(until) => Box::pin(self.serve(stream, client, until)).await,
+            Route::There(node, until) => pass::run(stream, node, until, self.service.stop.clone()).await,
+            Route::Nowhere => tracing::debug!(client = %client.address, "no node that serves the API is reachable"),
+        }
+    }
+
+    async fn serve(self, stream: TcpStream, client: ConnectionOrigin, until: CancellationToken) {
+        let address = client.address;
+        let stream = match tokio::time::timeout(HANDSHAKE_TIMEOUT, self.acceptor.accept(stream)).await {
+            Ok(Ok(stream)) => stream,
+            Ok(Err(error)) => return tracing::debug!(%address, %error, "TLS handshake failed"),
+            Err(_) => return tracing::debug!(%address, "TLS handshake timed out"),
+        };
+        let certificate = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
+        let certificate = certificate.filter(|certificate| !self.routes.is_revoked(certificate));
+        let certified = certificate.and_then(|certificate| identity_of(certificate));
+        let expires = certificate.and_then(|certificate| expiry_of(certificate));
+        let until = until.child_token();
+        let refused = refused(Arc::clone(&self.routes), certificate, until.clone());
+        let stream = Revocable::new(stream, Box::pin(refused));
+        let peer = Arc::new(Peer { certified, expires, client: Some(client), until: Some(until.clone()) });
+        let api = Arc::clone(&self.service);
+        let service = service_fn(move |request: Request<Incoming>| {
+            let (face, peer) = (self.clone(), Arc::clone(&peer));
+            async move {
+                let request = request.map(|body| body.map_err(io::Error::other).boxed_unsync());
+                Ok::<_, std::convert::Infallible>(face.answer(request, &peer).await)
+            }
+        });
+        let builder = builder();
+        let serving = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
+        let mut serving = std::pin::pin!(serving);
+        let ended = async {
+            tokio::select! {
+                ended = serving.as_mut() => ended,
+                () = until.cancelled() => {
+                    serving.as_mut().graceful_shutdown();
+                    serving.await
+                }
+            }
+        };
+        if let Err(error) = ended.await {
+            tracing::debug!(%address, error, "connection ended");
+            if let Some(fault) = error.downcast_ref().and_then(fault_of) {
+                api.refusals.refused(Some(address.ip()), fault, api.registry.world().clock.now());
+            }
+        }
+    }
+
+    async fn answer(&self, request: Request<Body>, peer: &Peer) -> Response<Body> {
+        let mut response = self.service.call(request, peer).await;
+        if let Some(alt_svc) = self.alt_svc.as_ref().filter(|_| peer.is_direct()) {
+            response.headers_mut().insert(ALT_SVC, alt_svc.clone());
+        }
+        response
+    }
+}
+
+/// What the client has done wrong, where a connection has ended for that before a request was whole.
+fn fault_of(error: &hyper::Error) -> Option<&'static str> {
+    match () {
+        () if error.is_parse() => Some("Malformed HTTP"),
+        () if error.is_incomplete_message() => Some("Incomplete Message"),
+        () => None,
+    }
+}
+
+/// Completes when the connection must be closed because its certificate is revoked; never without a certificate.
+/// Cancels `until` first, which ends watches and stops new requests.
+fn refused(
+    routes: Arc<dyn Routes>,
+    certificate: Option<&CertificateDer<'static>>,
+    until: CancellationToken,
+) -> impl Future<Output = ()> + Send + use<> {
+    let client = certificate.and_then(|certificate| Some((identity_of(certificate)?, certificate.clone())));
+    async move {
+        let Some((identity, certificate)) = client else { return std::future::pending().await };
+        routes.refused(&certificate).await;
+        tracing::info!(user = &*identity.user, "closing a connection whose client certificate is no longer valid");
+        until.cancel();
+        if !identity.is_in(NODES) {
+            tokio::time::sleep(REVOCATION_GRACE).await;
+        }
+    }
+}
+
+fn alt_svc(port: u16) -> Option<HeaderValue> {
+    HeaderValue::from_str(&format!("h3=\":{port}\"; ma=86400")).ok()
+}
+
+fn builder() -> Builder<TokioExecutor> {
+    let mut builder = Builder::new(TokioExecutor::new());
+    builder
+        .http1()
+        .timer(TokioTimer::new())
+        .header_read_timeout(HEAD_TIMEOUT)
+        .max_buf_size(4 * MAX_HEAD_BYTES as usize);
+    builder
+        .http2()
+        .timer(TokioTimer::new())
+        .max_concurrent_streams(MAX_STREAMS)
+        .max_header_list_size(MAX_HEAD_BYTES)
+        .max_send_buf_size(1 << 20)
+        .initial_stream_window_size(1 << 20)
+        .initial_connection_window_size(4 << 20)
+        .keep_alive_interval(PING_EVERY)
+        .keep_alive_timeout(PING_TIMEOUT);
+    builder
+}

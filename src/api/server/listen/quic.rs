@@ -1,0 +1,145 @@
+//! HTTP/3: requests of QUIC connections that another part has accepted, to the same service.
+
+use std::io;
+use std::sync::Arc;
+
+use bytes::{Buf, Bytes};
+use futures::Stream;
+use h3::server::{RequestResolver, RequestStream};
+use h3_quinn::{BidiStream, Connection, RecvStream};
+use http::Request;
+use http_body_util::BodyExt;
+use quinn::VarInt;
+use rustls::pki_types::CertificateDer;
+use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use super::share::{self, Room};
+use super::{DRAIN_TIMEOUT, Face, MAX_HEAD_BYTES};
+use crate::credentials::authn::{ConnectionOrigin, Peer, expiry_of, identity_of};
+use crate::request::body::{self, Body};
+use crate::server::service::Service;
+
+/// HTTP/3's codes for an end in order, for more than can be served, and for requests that were not looked at (RFC 9114,
+/// 8.1).
+const NO_ERROR: VarInt = VarInt::from_u32(0x100);
+const EXCESSIVE_LOAD: VarInt = VarInt::from_u32(0x107);
+const REQUEST_REJECTED: VarInt = VarInt::from_u32(0x10b);
+
+/// Serves the connections that come out of `incoming` until the process stops; none where this node does not serve.
+pub async fn serve(mut incoming: mpsc::Receiver<quinn::Connection>, face: Face, room: Arc<Room>, tasks: TaskTracker) {
+    loop {
+        let quic = tokio::select! {
+            () = face.service.stop.cancelled() => break,
+            quic = incoming.recv() => match quic {
+                Some(quic) => quic,
+                None => break,
+            },
+        };
+        let Some(until) = face.routes.here() else {
+            quic.close(REQUEST_REJECTED, b"this node proxies only TCP, not QUIC");
+            continue;
+        };
+        let Some(place) = share::place(&room, quic.remote_address().ip()) else {
+            quic.close(EXCESSIVE_LOAD, b"");
+            continue;
+        };
+        let mut shown = shown(&quic);
+        if shown.first().is_some_and(|certificate| face.routes.is_revoked(certificate)) {
+            shown.clear();
+        }
+        let until = until.child_token();
+        let refused = super::refused(Arc::clone(&face.routes), shown.first(), until.clone());
+        let service = Arc::clone(&face.service);
+        tasks.spawn(async move {
+            tokio::select! {
+                () = connection(quic.clone(), &shown, service, until) => {}
+                () = refused => {}
+            }
+            quic.close(NO_ERROR, b"");
+            drop(place);
+        });
+    }
+}
+
+/// Serves one connection until `until`; its requests live no longer than it does.
+async fn connection(
+    quic: quinn::Connection,
+    shown: &[CertificateDer<'static>],
+    service: Arc<Service>,
+    until: CancellationToken,
+) {
+    // A watch that has nothing to send would not notice that its client is gone.
+    let until = until.child_token();
+    let _ends_streams = until.clone().drop_guard();
+    let client = ConnectionOrigin { address: quic.remote_address(), via: None };
+    let certified = shown.first().and_then(|certificate| identity_of(certificate));
+    let expires = shown.first().and_then(|certificate| expiry_of(certificate));
+    let peer = Arc::new(Peer { certified, expires, client: Some(client), until: Some(until.clone()) });
+    let mut builder = h3::server::builder();
+    builder.max_field_section_size(u64::from(MAX_HEAD_BYTES));
+    let Ok(mut connection) = builder.build::<_, Bytes>(Connection::new(quic)).await else { return };
+    let requests = TaskTracker::new();
+    loop {
+        let resolver = tokio::select! {
+            () = until.cancelled() => break,
+            accepted = connection.accept() => match accepted {
+                Ok(Some(resolver)) => resolver,
+                Ok(None) => break,
+                Err(_) => return,
+            },
+        };
+        let (service, peer) = (Arc::clone(&service), Arc::clone(&peer));
+        requests.spawn(async move {
+            if let Err(error) = exchange(resolver, &service, &peer).await {
+                tracing::debug!(%error, "an HTTP/3 request ended early");
+            }
+        });
+    }
+    requests.close();
+    let _ = tokio::time::timeout(DRAIN_TIMEOUT, requests.wait()).await;
+}
+
+/// The certificates that the client has shown, its own first.
+fn shown(quic: &quinn::Connection) -> Vec<CertificateDer<'static>> {
+    let chain = quic.peer_identity().and_then(|identity| identity.downcast::<Vec<CertificateDer<'static>>>().ok());
+    chain.map(|chain| *chain).unwrap_or_default()
+}
+
+async fn exchange(
+    resolver: RequestResolver<Connection, Bytes>,
+    service: &Service,
+    peer: &Peer,
+) -> Result<(), h3::error::StreamError> {
+    let (head, stream): (Request<()>, RequestStream<BidiStream<Bytes>, Bytes>) = resolver.resolve_request().await?;
+    let (mut send, receive) = stream.split();
+    let request = head.map(|()| incoming(receive));
+    let (parts, mut body) = service.call(request, peer).await.into_parts();
+    send.send_response(http::Response::from_parts(parts, ())).await?;
+    while let Some(frame) = body.frame().await {
+        let Ok(frame) = frame else {
+            // An answer that breaks off must not look whole.
+            send.stop_stream(h3::error::Code::H3_INTERNAL_ERROR);
+            return Ok(());
+        };
+        if let Ok(data) = frame.into_data() {
+            send.send_data(data).await?;
+        }
+    }
+    send.finish().await
+}
+
+fn incoming(receive: RequestStream<RecvStream, Bytes>) -> Body {
+    body::stream(chunks(receive))
+}
+
+fn chunks(receive: RequestStream<RecvStream, Bytes>) -> impl Stream<Item = io::Result<Bytes>> + Send {
+    futures::stream::try_unfold(receive, |mut receive| async move {
+        match receive.recv_data().await {
+            Ok(Some(mut data)) => Ok(Some((data.copy_to_bytes(data.remaining()), receive))),
+            Ok(None) => Ok(None),
+            Err(error) => Err(io::Error::other(error)),
+        }
+    })
+}

@@ -1,0 +1,92 @@
+//! Long lists: the selector index against a scan, and shapes that are rendered while they are sent.
+
+use super::*;
+use crate::credentials::authn::ConnectionOrigin;
+use shoal_kube::resource::id;
+use shoal_model::ObjectKey;
+use shoal_registry::encode::encode;
+use shoal_store::{Expect, Op, OpAction, Txn};
+
+const PODS: usize = 700;
+
+/// Writes every `step`th pod with values that depend on the step; later steps delete some.
+async fn write(api: &TestApi, step: usize) {
+    let store = api.service.registry.store();
+    let op = |nth: usize| {
+        let (name, value) = (format!("p{nth:04}"), nth / step + step);
+        let namespace = ["a", "z"].get(nth % 20).unwrap_or(&"default");
+        let labels = if value % 11 == 0 { json!({}) } else { json!({ "app": (value % 13).to_string() }) };
+        let pod = json!({
+            "apiVersion": "v1", "kind": "Pod", "metadata": { "name": name, "namespace": namespace, "labels": labels },
+            "spec": { "nodeName": format!("n{}", value % 7), "hostNetwork": value % 2 == 0, "containers": [] },
+        });
+        let key = ObjectKey::new(id::PODS, namespace, &name);
+        let goes = value % 9 == 0 && store.get(&key).is_some();
+        let action = if goes { OpAction::Delete } else { encode("pods", &pod).unwrap().into_action() };
+        Op { key, expect: Expect::Any, action }
+    };
+    for ops in (0..PODS).step_by(step).map(op).collect::<Vec<_>>().chunks(Txn::MAX_OPS) {
+        store.commit(Txn { ops: ops.to_vec(), fence: None, cause: 0 }).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn the_index_selects_what_a_scan_does_through_changes_and_compaction() {
+    let api = TestApi::start().await;
+    let store = api.service.registry.store();
+    for (step, compacts) in [(1, false), (3, false), (5, true), (4, false)] {
+        write(&api, step).await;
+        if compacts {
+            store.compact(store.revision()).await.unwrap();
+        }
+        for query in [
+            "pods?labelSelector=app%3D3",
+            "pods?labelSelector=!app&limit=10",
+            "namespaces/default/pods?labelSelector=app+notin+(1,2)&fieldSelector=spec.nodeName%3Dn1",
+            "pods?fieldSelector=spec.nodeName!%3Dn1,metadata.namespace%3Dz",
+            "pods?limit=9&fieldSelector=status.phase%3D,status.podIP%3D,spec.schedulerName%3D,spec.hostNetwork%3Dtrue",
+        ] {
+            let indexed = api.get(&format!("/api/v1/{query}")).await;
+            let at = indexed["metadata"]["resourceVersion"].as_str().unwrap();
+            assert_eq!(at, store.revision().to_string());
+            let scanned = api.get(&format!("/api/v1/{query}&resourceVersion={at}&resourceVersionMatch=Exact")).await;
+            assert!(indexed == scanned && indexed["items"][0].is_object(), "{query} after step {step}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn long_tables_and_lists_of_metadata_come_in_parts_and_are_whole() {
+    let api = TestApi::start().await;
+    write(&api, 1).await;
+    for (shape, items) in [("Table", "rows"), ("PartialObjectMetadataList", "items")] {
+        let request = Request::get("/api/v1/pods").header(ACCEPT, format!("application/json;as={shape}"));
+        let answer = api.raw(request.body(body::empty()).unwrap(), Some(Identity::admin())).await;
+        assert_eq!(http_body::Body::size_hint(answer.body()).exact(), None);
+        let list = read(answer).await.body;
+        assert_eq!((&list["kind"], list[items].as_array().unwrap().len()), (&json!(shape), PODS));
+    }
+}
+
+#[tokio::test]
+async fn large_answers_are_compressed_for_clients_elsewhere_that_ask_for_it() {
+    let api = TestApi::start().await;
+    let large = json!({ "metadata": { "name": "a" }, "data": { "k": "x".repeat(200_000) } });
+    api.ok("POST", "/api/v1/namespaces/default/configmaps", large).await;
+    for (path, address, offer, is_compressed) in [
+        ("/api/v1/configmaps", [192, 0, 2, 1], "deflate, gzip", true),
+        ("/api/v1/configmaps", [192, 0, 2, 1], "br", false),
+        ("/api/v1/configmaps", [127, 0, 0, 1], "gzip", false),
+        ("/api/v1/namespaces", [192, 0, 2, 1], "gzip", false),
+    ] {
+        let client = Some(ConnectionOrigin { address: (address, 1).into(), via: None });
+        let request = Request::get(path).header("accept-encoding", offer).body(body::empty()).unwrap();
+        let answer = api.service.call(request, &Peer { client, ..Peer::local(Identity::admin()) }).await;
+        assert_eq!(answer.headers().contains_key("content-encoding"), is_compressed, "{path} {address:?} {offer}");
+        if is_compressed {
+            let bytes = answer.into_body().collect().await.unwrap().to_bytes();
+            let list: Value = serde_json::from_reader(flate2::read::GzDecoder::new(&*bytes)).unwrap();
+            assert!(list == api.get(path).await);
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! What the cluster keeps about itself is written by the cluster alone: where its control actors run, whom it believes, who
+//! was refused. Deleted or edited by hand, an actor would stand still, or somebody who was removed be let in again.
+
+use async_trait::async_trait;
+use serde_json::Value;
+
+use super::{Admission, Attempt, Matcher};
+use shoal_kube::resource::id;
+use shoal_kube::status::Status;
+use shoal_plan::cluster::{placement, restore};
+
+/// The name of the Secret with the token signing keys.
+pub const TOKEN_KEYS: &str = "shoal-token-keys";
+
+/// See the module.
+pub struct OwnObjects;
+
+/// ConfigMaps of `kube-system` that say who belongs to the cluster; some have numbered pages.
+const TRUST: [&str; 6] =
+    ["shoal-authorities", "shoal-leaving", "shoal-revoked", "shoal-rotation", "shoal-users", "shoal-users-revoked"];
+
+/// Whether a ConfigMap of `kube-system` says who belongs to the cluster.
+fn is_trust(name: &str) -> bool {
+    let first = name.trim_end_matches(|letter: char| letter.is_ascii_digit()).trim_end_matches('-');
+    TRUST.contains(&name) || TRUST.contains(&first)
+}
+
+#[async_trait]
+impl Admission for OwnObjects {
+    fn name(&self) -> &'static str {
+        "OwnObjects"
+    }
+
+    fn matcher(&self) -> Matcher {
+        Matcher::ALL
+    }
+
+    async fn admit(&self, attempt: &Attempt<'_>, object: &mut Value) -> Result<(), Status> {
+        if attempt.identity.is_controller() || attempt.namespace != placement::NAMESPACE {
+            return Ok(());
+        }
+        let resource = attempt.resource.storage();
+        let name = object.pointer("/metadata/name").and_then(Value::as_str).unwrap_or_default();
+        let places =
+            |one: &Value| one.pointer("/metadata/labels").is_some_and(|all| all.get(placement::LABEL).is_some());
+        if resource == id::SECRETS && name == TOKEN_KEYS {
+            let why = "this Secret holds the ServiceAccount token signing keys and is managed by the cluster";
+            return Err(Status::forbidden(resource.group, resource.plural, name, why));
+        }
+        if resource == id::CONFIG_MAPS && name == restore::MARK_NAME {
+            let why = "it marks a restore in progress; run `shoal restore FILE` again, or `shoal restore --abandon`";
+            return Err(Status::forbidden(resource.group, resource.plural, name, why));
+        }
+        let placement = resource == id::LEASES && (places(object) || attempt.old.is_some_and(places));
+        if placement || (resource == id::CONFIG_MAPS && is_trust(name)) {
+            let why =
+                "this object is managed by the cluster; use `shoal authority`, `control`, `leave`, `token` or `user`";
+            return Err(Status::forbidden(resource.group, resource.plural, name, why));
+        }
+        Ok(())
+    }
+}

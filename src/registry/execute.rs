@@ -1,0 +1,154 @@
+//! Planned commands, carried out with the verbs that clients use.
+
+use futures::future::BoxFuture;
+use serde_json::{Value, json};
+
+use super::{Caller, Registry, ResourceRef, event};
+use crate::authz;
+use crate::backup::restore::current_scope;
+use crate::options::{DeleteOptions, FieldValidation, PatchKind, Preconditions, WriteOptions};
+use shoal_kube::catalog::Catalog;
+use shoal_kube::kinds::custom_storage;
+use shoal_kube::resource::{Resource, id};
+use shoal_kube::status::{Reason, Status};
+use shoal_model::{ObjectKey, ResourceId, Revision};
+use shoal_plan::cluster::restore::scope::RestoreScope;
+use shoal_plan::controllers::apiextensions::Definitions;
+use shoal_plan::{Command, Controller as _};
+
+impl Registry {
+    /// Carries out one command; the revision that it made, `None` where there was nothing to do, and where it is none of the
+    /// log: nobody may wait for that of an event. Control actors are held to their roles here, so that none has a way around them.
+    pub fn execute<'a>(
+        &'a self,
+        caller: &'a Caller,
+        command: Command,
+    ) -> BoxFuture<'a, Result<Option<Revision>, Status>> {
+        Box::pin(async move {
+            if caller.identity.is_controller() {
+                authz::check(&authz::BuiltIn, &authz::action_of(&caller.identity, &command))?;
+            }
+            check_instance_deletion(caller, &command)?;
+            self.check_not_paused(caller)?;
+            let options = WriteOptions { field_validation: FieldValidation::Ignore, ..WriteOptions::default() };
+            let catalog = self.catalog();
+            let is_event = writes_event(&command);
+            let made = match command {
+                Command::Create { resource, namespace, body } => {
+                    let created = self.create(caller, row(resource)?, &namespace, body, &options).await;
+                    unless(Reason::AlreadyExists, created.map(|written| written.revision))
+                }
+                Command::Update { key, subresource, revision, mut body } => {
+                    set(&mut body, "resourceVersion", revision.to_string().into());
+                    self.replace(caller, &place(&catalog, &key, subresource)?, body, &options).await.map(Some)
+                }
+                Command::Patch { key, subresource, body } => {
+                    let place = place(&catalog, &key, subresource)?;
+                    let written = match subresource {
+                        Some("scale") => self.patch_scale(caller, &place, PatchKind::Merge, &body, &options).await?,
+                        _ => self.patch(caller, &place, PatchKind::Merge, &body, &options).await?,
+                    };
+                    Ok(Some(written.revision))
+                }
+                Command::Apply { key, subresource, uid, revision, body } => {
+                    let place = place(&catalog, &key, subresource)?;
+                    self.apply_own(caller, &place, body, (uid, revision), &options).await.map(Some)
+                }
+                Command::Bind { key, uid, node } => {
+                    let metadata = json!({ "name": &*key.name, "uid": uid });
+                    let body = json!({ "metadata": metadata, "target": { "kind": "Node", "name": node } });
+                    // The node may tell of the pod before the scheduler does.
+                    self.told.begin(&uid, event::source(caller), self.world.clock.now());
+                    let bound = self.bind(caller, &place(&catalog, &key, None)?, &body, &options).await;
+                    if bound.is_err() {
+                        self.told.abandon(&uid, event::source(caller));
+                    }
+                    bound.map(|written| Some(written.revision))
+                }
+                Command::Delete { key, uid, revision, propagation, grace_seconds } => {
+                    let resource_version = revision.map(|revision| revision.to_string());
+                    let preconditions = Preconditions { uid, resource_version };
+                    let options = DeleteOptions { dry_run: false, preconditions, propagation, grace_seconds };
+                    let deleted = self.delete(caller, &place(&catalog, &key, None)?, &options).await;
+                    unless(Reason::NotFound, deleted.map(|deleted| deleted.revision))
+                }
+                Command::Event { regarding, warning, reason, message } => {
+                    self.record(caller, &regarding, warning, &reason, &message).await
+                }
+            }?;
+            Ok(made.filter(|_| !(is_event && self.store.of(id::EVENTS).is_off_the_log())))
+        })
+    }
+
+    fn check_not_paused(&self, caller: &Caller) -> Result<(), Status> {
+        if caller.pauses_for_restore && current_scope(&self.store) == Some(RestoreScope::Cluster) {
+            return Err(Status::new(Reason::Conflict, "controllers are paused while a restore is in progress"));
+        }
+        Ok(())
+    }
+
+    async fn replace(
+        &self,
+        caller: &Caller,
+        place: &ResourceRef<'_>,
+        body: Value,
+        options: &WriteOptions,
+    ) -> Result<Revision, Status> {
+        let written = match place.subresource {
+            Some("scale") => self.update_scale(caller, place, &body, options).await?,
+            _ => self.update(caller, place, body, options).await?,
+        };
+        Ok(written.revision)
+    }
+}
+
+/// The CRD controller may delete any custom resource, which no RBAC rule can express: its role covers all resources.
+fn check_instance_deletion(caller: &Caller, command: &Command) -> Result<(), Status> {
+    let Command::Delete { key, .. } = command else { return Ok(()) };
+    if caller.identity.manager_name() != Definitions.name() || custom_storage(&key.resource).is_some() {
+        return Ok(());
+    }
+    let (group, plural) = key.group_plural();
+    Err(Status::forbidden(group, plural, &key.name, "the CRD controller may delete only custom resources"))
+}
+
+fn writes_event(command: &Command) -> bool {
+    match command {
+        Command::Event { .. } => true,
+        Command::Create { resource, .. } => matches!(*resource, id::EVENTS | id::EVENTS_V1),
+        Command::Update { key, .. }
+        | Command::Patch { key, .. }
+        | Command::Apply { key, .. }
+        | Command::Bind { key, .. }
+        | Command::Delete { key, .. } => key.is(id::EVENTS) || key.is(id::EVENTS_V1),
+    }
+}
+
+pub(super) fn unless(reason: Reason, result: Result<Revision, Status>) -> Result<Option<Revision>, Status> {
+    match result {
+        Ok(revision) => Ok(Some(revision)),
+        Err(status) if status.reason == reason => Ok(None),
+        Err(status) => Err(status),
+    }
+}
+
+/// A built-in resource.
+pub fn row(resource: ResourceId) -> Result<&'static Resource, Status> {
+    let found = Catalog::built_in().by_id(resource).map(|row| &**row);
+    found.ok_or_else(|| Status::internal(format!("no such resource: {resource}")))
+}
+
+fn place<'a>(
+    catalog: &'a Catalog,
+    key: &'a ObjectKey,
+    subresource: Option<&'a str>,
+) -> Result<ResourceRef<'a>, Status> {
+    let resource = catalog.of_key(key).ok_or_else(|| Status::internal(format!("no such resource: {key}")))?;
+    Ok(ResourceRef { resource, subresource, namespace: &key.namespace, name: &key.name })
+}
+
+fn set(body: &mut Value, field: &str, value: Value) {
+    if let Some(metadata) = body.get_mut("metadata").and_then(Value::as_object_mut) {
+        metadata.insert(field.to_owned(), value);
+    }
+}
