@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 
 use rand::SeedableRng;
 use rand_chacha::ChaCha12Rng;
+use shoal::controllers::scheduler::{BATCH_PODS, Scheduler};
 use shoal::kube::object::Object;
 use shoal::kube::resource::id;
 use shoal::model::{ObjectKey, Revision, Timestamp};
-use shoal::plan::scheduler::{BATCH_PODS, Scheduler};
 use shoal::plan::{Controller as _, Snapshot};
 
 #[global_allocator]

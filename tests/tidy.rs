@@ -29,21 +29,42 @@ const EDGES: &[(&str, &[&str])] = &[
     ("typed", &[]),
     ("kube", &["typed", "model"]),
     ("plan", &["kube", "model"]),
+    ("controllers", &["plan", "kube", "model"]),
     ("store", &["fault", "world", "model"]),
-    ("mesh", &["fault", "plan", "world", "model"]),
+    ("mesh", &["fault", "world", "model"]),
     ("runtime", &["plan", "world", "model"]),
     ("view", &["store", "plan", "kube", "world", "model"]),
     ("edge", &["plan", "kube", "world", "model"]),
     ("api", &["fault", "edge", "view", "runtime", "mesh", "store", "plan", "kube", "world", "model"]),
-    ("actors", &["fault", "edge", "api", "view", "runtime", "mesh", "store", "plan", "kube", "world", "model"]),
+    (
+        "actors",
+        &["fault", "controllers", "edge", "api", "view", "runtime", "mesh", "store", "plan", "kube", "world", "model"],
+    ),
     ("sim", &["actors", "api", "view", "runtime", "mesh", "store", "plan", "kube", "world", "model"]),
     ("toolbox", &["runtime", "world", "model"]),
-    ("cli", &["toolbox", "sim", "actors", "api", "view", "runtime", "mesh", "store", "plan", "kube", "world", "model"]),
+    (
+        "cli",
+        &[
+            "toolbox",
+            "controllers",
+            "sim",
+            "actors",
+            "api",
+            "view",
+            "runtime",
+            "mesh",
+            "store",
+            "plan",
+            "kube",
+            "world",
+            "model",
+        ],
+    ),
     ("chaos", &["cli", "sim", "actors", "mesh", "store", "kube", "world", "model"]),
 ];
 
 /// Names that a layer must not contain, because it is pure.
-const PURE: &[&str] = &["model", "typed", "kube", "plan"];
+const PURE: &[&str] = &["model", "typed", "kube", "plan", "controllers"];
 const IMPURE_NAMES: &[&str] = &[
     "tokio",
     "ractor",

@@ -49,7 +49,7 @@ pub use pinned::{PinError, pinned_client_config};
 pub use renewal::{OwnAuthority, Renewal, Signer};
 pub use request::{request, request_as, request_for, request_in_groups, requested_key};
 pub use revocation::{PAGE, RevocationError, Revocations};
-pub use shoal_plan::cluster::authority::Fingerprint;
+pub use shoal_model::authority::Fingerprint;
 pub use space_reserve::prepare_reserve;
 pub use token::{JoinToken, TokenRecord};
 

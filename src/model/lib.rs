@@ -1,5 +1,7 @@
 //! Values that every layer speaks: ids, keys, revisions, selectors, quantities, time, address ranges. Pure; imports nothing above.
 
+pub mod authority;
+pub mod backoff;
 pub mod cidr;
 pub mod id;
 pub mod intern;
@@ -12,6 +14,7 @@ pub mod text;
 pub mod time;
 pub mod version;
 
+pub use backoff::Backoff;
 pub use cidr::Cidr;
 pub use id::{Epoch, NodeId, Revision, Uid};
 pub use intern::intern;

@@ -1,12 +1,11 @@
 //! Decisions about the cluster itself: `joining` and `registration` of nodes, `liveness` which nodes are dead, `fencing` what
-//! a node stops by itself, `pressure` whose pod leaves a full machine, `quorum` who votes, `placement` where control actors run, `authority` rotation of the certificate
-//! authority, `recovery` after the loss of a quorum, `restore` from a backup, `roles` which nodes hold replicas,
+//! a node stops by itself, `pressure` whose pod leaves a full machine, `quorum` who votes, `placement` where control actors run, `taints` the taints of node conditions,
+//! `recovery` after the loss of a quorum, `restore` from a backup, `roles` which nodes hold replicas,
 //! `worker_scope` what the others get to see, `directory` what all know of each node, `node_order` nodes by role and age,
 //! `removal` the quorum check and the drain before a node is removed, `status` the status response and its verdict.
 //! `failure_policy` decides whether a pod is fenced and how long it tolerates a failed node.
 //! `backups` is the record of scheduled backups; `manifests` has the rules for the manifests directory.
 
-pub mod authority;
 pub mod backups;
 pub mod cloud;
 pub mod directory;
@@ -26,4 +25,5 @@ pub mod restore;
 pub mod roles;
 pub mod settings;
 pub mod status;
+pub mod taints;
 pub mod worker_scope;

@@ -119,15 +119,21 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::tests::{START, TestCluster, pod};
+    use shoal_kube::object::Object;
+    use shoal_kube::resource::id;
+    use shoal_model::Revision;
+
+    const START: Timestamp = Timestamp(1_795_132_800_000_000);
 
     /// Offers a plan every 10 ms for a minute; how many passed, and whether the key is named then.
     fn check(body: impl Fn(u64) -> Value, expect: (usize, bool)) {
-        let (mut cluster, mut fights) = (TestCluster::new(), Fights::default());
-        let key = cluster.put(pod("a", json!({})));
+        let (mut snapshot, mut fights) = (Snapshot::default(), Fights::default());
+        let key = ObjectKey::new(id::PODS, "default", "a");
+        let pod = json!({ "metadata": { "name": "a", "uid": "a" }, "spec": { "containers": [] } });
+        snapshot.put(Object::new(key.clone(), Revision(1), pod.to_string().into()).unwrap().into());
         let passed = (0..6000).filter(|nth| {
             let mut plan = Plan::of(vec![Command::Patch { key: key.clone(), subresource: None, body: body(*nth) }]);
-            fights.wait(&key, &mut plan, &cluster.snapshot, START + Duration::from_millis(nth * 10)).is_zero()
+            fights.wait(&key, &mut plan, &snapshot, START + Duration::from_millis(nth * 10)).is_zero()
         });
         assert_eq!((passed.count(), fights.slowed(START + WINDOW * 2).is_some()), expect);
         assert_eq!(fights.slowed(START + WINDOW * 3), None);

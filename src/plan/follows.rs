@@ -1,6 +1,6 @@
 //! What a consumer of the read model follows: resources, each narrowed by namespace, name and label where it needs no more.
 
-use crate::controllers::select;
+use crate::select;
 use shoal_kube::object::Object;
 use shoal_model::{ResourceId, Scope};
 

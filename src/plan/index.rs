@@ -6,13 +6,13 @@ use std::sync::Arc;
 use shoal_model::ObjectKey;
 
 /// An ordered map. A range must find its beginning without walking there: planners ask for thousands, of 150,000 pods.
-pub(crate) type Map<K, V> = imbl::OrdMap<K, V>;
+pub type Map<K, V> = imbl::OrdMap<K, V>;
 /// An ordered set.
-pub(crate) type KeySet<K> = imbl::OrdSet<K>;
+pub type KeySet<K> = imbl::OrdSet<K>;
 
 /// Keys by something that their objects have in common, in key order.
 #[derive(Default, Clone)]
-pub(crate) struct Index(KeySet<(Arc<str>, ObjectKey)>);
+pub struct Index(KeySet<(Arc<str>, ObjectKey)>);
 
 impl Index {
     /// Adds a key.

@@ -4,7 +4,10 @@
 //! outside go, `trace` all of it for one packet.
 
 pub mod cidr;
+pub mod dns_service;
 pub mod ingress;
+pub mod ip_address;
+pub mod labels;
 pub mod names;
 pub mod policies;
 pub mod ranges;

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::{NodeSelectorRequirement, NodeSelectorTerm, PodSpec, Taint, Toleration};
 
 /// The taint that stands for `spec.unschedulable`.
-pub(crate) const UNSCHEDULABLE: &str = "node.kubernetes.io/unschedulable";
+pub const UNSCHEDULABLE: &str = "node.kubernetes.io/unschedulable";
 
 /// Whether a node satisfies `nodeSelector` and required node affinity.
-pub(crate) fn selects(spec: &PodSpec, name: &str, labels: &BTreeMap<String, String>) -> bool {
+pub fn selects(spec: &PodSpec, name: &str, labels: &BTreeMap<String, String>) -> bool {
     let simple = spec.node_selector.iter().flatten().all(|(key, value)| labels.get(key) == Some(value));
     let affinity = spec.affinity.as_ref().and_then(|affinity| affinity.node_affinity.as_ref());
     let required = affinity.and_then(|node| node.required_during_scheduling_ignored_during_execution.as_ref());
@@ -16,7 +16,7 @@ pub(crate) fn selects(spec: &PodSpec, name: &str, labels: &BTreeMap<String, Stri
 }
 
 /// Whether a node satisfies every requirement of a term. A term without requirements fits no node.
-pub(crate) fn fits(term: &NodeSelectorTerm, name: &str, labels: &BTreeMap<String, String>) -> bool {
+pub fn fits(term: &NodeSelectorTerm, name: &str, labels: &BTreeMap<String, String>) -> bool {
     let expressions = term.match_expressions.as_deref().unwrap_or_default();
     let fields = term.match_fields.as_deref().unwrap_or_default();
     if expressions.is_empty() && fields.is_empty() {
@@ -43,7 +43,7 @@ fn holds(requirement: &NodeSelectorRequirement, value: Option<&str>) -> bool {
 }
 
 /// The first taint of one of `effects` that the pod does not tolerate.
-pub(crate) fn untolerated<'a>(spec: &PodSpec, taints: &'a [Taint], effects: &[&str]) -> Option<&'a Taint> {
+pub fn untolerated<'a>(spec: &PodSpec, taints: &'a [Taint], effects: &[&str]) -> Option<&'a Taint> {
     let tolerations = spec.tolerations.as_deref().unwrap_or_default();
     taints
         .iter()
@@ -52,7 +52,7 @@ pub(crate) fn untolerated<'a>(spec: &PodSpec, taints: &'a [Taint], effects: &[&s
 }
 
 /// Whether a toleration covers a taint.
-pub(crate) fn tolerates(toleration: &Toleration, taint: &Taint) -> bool {
+pub fn tolerates(toleration: &Toleration, taint: &Taint) -> bool {
     fn given(field: Option<&str>) -> Option<&str> {
         field.filter(|text| !text.is_empty())
     }

@@ -87,7 +87,7 @@ impl Projections {
 }
 
 /// Makes one of all that is there.
-pub(crate) fn of<P: Projection>(snapshot: &Snapshot) -> P {
+pub fn of<P: Projection>(snapshot: &Snapshot) -> P {
     let is_shown = |one: &Object| {
         P::ONLY_BESIDE.is_none_or(|resource| snapshot.list(resource, Some(&one.key.namespace)).next().is_some())
     };

@@ -1,6 +1,9 @@
 //! Rights by roles (RBAC): which rules hold for whom. Kept up to date object by object, so that a decision costs a few look-ups,
 //! however many roles and bindings there are.
 
+pub mod controllers;
+pub mod table;
+
 use std::sync::Arc;
 
 pub use k8s_openapi::api::rbac::v1::PolicyRule;

@@ -220,7 +220,7 @@ impl Snapshot {
     }
 
     /// The same without what is not followed: a planner must come to the same plans from it.
-    #[cfg(test)]
+    #[must_use]
     pub fn narrowed(&self, follows: crate::Follows) -> Self {
         let mut narrow = self.clone();
         let others: Vec<_> = self.all().filter(|object| !follows.covers(object)).map(|one| one.key.clone()).collect();

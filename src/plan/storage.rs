@@ -17,7 +17,7 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::api::storage::v1::StorageClass;
 use serde_json::{Value, json};
 
-use crate::controllers::select;
+use crate::select;
 use crate::{Command, Snapshot, node_match, write::patch};
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
@@ -32,30 +32,30 @@ pub const DEFAULT_CLASS: &str = "storageclass.kubernetes.io/is-default-class";
 /// Names the class in older manifests, and goes before `storageClassName`.
 pub const BETA_CLASS: &str = "volume.beta.kubernetes.io/storage-class";
 /// On a claim: the node that the scheduler wants its volume on.
-pub(crate) const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
+pub const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
 /// On a volume: its `claimRef` is not a user's.
-pub(crate) const BOUND_BY_CONTROLLER: &str = "pv.kubernetes.io/bound-by-controller";
+pub const BOUND_BY_CONTROLLER: &str = "pv.kubernetes.io/bound-by-controller";
 /// On a volume: who made it, and deletes it.
-pub(crate) const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
+pub const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
 /// The provisioner of classes whose volumes are all made by hand.
-pub(crate) const NO_PROVISIONER: &str = "kubernetes.io/no-provisioner";
+pub const NO_PROVISIONER: &str = "kubernetes.io/no-provisioner";
 
 /// An object with what is read of it once a version.
-pub(crate) struct Read<'s, T> {
+pub struct Read<'s, T> {
     pub object: &'s Arc<Object>,
     facts: Arc<T>,
 }
 
-pub(crate) type ClaimRef<'s> = Read<'s, ClaimFacts>;
-pub(crate) type VolumeRef<'s> = Read<'s, VolumeFacts>;
+pub type ClaimRef<'s> = Read<'s, ClaimFacts>;
+pub type VolumeRef<'s> = Read<'s, VolumeFacts>;
 
-pub(crate) struct ClaimFacts {
+pub struct ClaimFacts {
     pub spec: PersistentVolumeClaimSpec,
     pub size: Quantity,
     pub phase: String,
 }
 
-pub(crate) struct VolumeFacts {
+pub struct VolumeFacts {
     pub size: Quantity,
     pub phase: String,
     pub reclaim: String,
@@ -80,12 +80,12 @@ pub fn claim_name(pod: &str, volume: &Volume) -> Option<String> {
 }
 
 /// Every readable volume.
-pub(crate) fn volumes(snapshot: &Snapshot) -> impl Iterator<Item = VolumeRef<'_>> {
+pub fn volumes(snapshot: &Snapshot) -> impl Iterator<Item = VolumeRef<'_>> {
     snapshot.list(id::PERSISTENT_VOLUMES, None).filter_map(|volume| VolumeRef::of(volume).ok())
 }
 
 /// Whether claims of a class get their volumes only once a pod has a node.
-pub(crate) fn waits_for_consumer(class: &StorageClass) -> bool {
+pub fn waits_for_consumer(class: &StorageClass) -> bool {
     class.volume_binding_mode.as_deref() == Some("WaitForFirstConsumer")
 }
 

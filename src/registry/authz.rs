@@ -13,7 +13,7 @@ use super::identity::{Identity, MASTERS};
 use shoal_kube::resource::{Resource, id};
 use shoal_kube::status::{Reason, Status};
 use shoal_model::selector::FieldSelector;
-use shoal_plan::controllers::rbac::controllers;
+use shoal_plan::rights::controllers;
 use shoal_plan::rights::{Access, PolicyRule, Rights};
 use shoal_view::ObjectCache;
 

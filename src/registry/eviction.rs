@@ -18,7 +18,7 @@ use shoal_kube::json::{self, at, list, number, text};
 use shoal_kube::resource::id;
 use shoal_kube::status::{Cause, Reason, Status};
 use shoal_kube::strategy;
-use shoal_plan::controllers::disruption_budget;
+use shoal_plan::disruption_budget;
 use shoal_store::{self as store, Disruption, Expect, Op, OpAction, level};
 
 impl Registry {

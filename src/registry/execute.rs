@@ -12,9 +12,9 @@ use shoal_kube::kinds::custom_storage;
 use shoal_kube::resource::{Resource, id};
 use shoal_kube::status::{Reason, Status};
 use shoal_model::{ObjectKey, ResourceId, Revision};
+use shoal_plan::Command;
 use shoal_plan::cluster::restore::scope::RestoreScope;
-use shoal_plan::controllers::apiextensions::Definitions;
-use shoal_plan::{Command, Controller as _};
+use shoal_plan::rights::controllers::CRD_CONTROLLER;
 
 impl Registry {
     /// Carries out one command; the revision that it made, `None` where there was nothing to do, and where it is none of the
@@ -105,7 +105,7 @@ impl Registry {
 /// The CRD controller may delete any custom resource, which no RBAC rule can express: its role covers all resources.
 fn check_instance_deletion(caller: &Caller, command: &Command) -> Result<(), Status> {
     let Command::Delete { key, .. } = command else { return Ok(()) };
-    if caller.identity.manager_name() != Definitions.name() || custom_storage(&key.resource).is_some() {
+    if caller.identity.manager_name() != CRD_CONTROLLER || custom_storage(&key.resource).is_some() {
         return Ok(());
     }
     let (group, plural) = key.group_plural();

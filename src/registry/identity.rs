@@ -8,8 +8,8 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 
 use shoal_kube::strategy::Requester;
-pub use shoal_plan::controllers::rbac::controllers::CONTROLLER_PREFIX;
 use shoal_plan::rights::ACCOUNT_PREFIX;
+pub use shoal_plan::rights::controllers::CONTROLLER_PREFIX;
 
 /// The group that may do everything.
 pub const MASTERS: &str = "system:masters";

@@ -115,7 +115,7 @@ impl Roster {
             self.gone(&uid);
         }
         self.over.retain(|uid| present.contains(uid));
-        pods.sort_by_cached_key(|pod| shoal_plan::scheduler::admission::is_new(pod));
+        pods.sort_by_cached_key(|pod| shoal_controllers::scheduler::admission::is_new(pod));
         for pod in pods {
             self.seen(pod, 0).await?;
         }

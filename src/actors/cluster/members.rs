@@ -1,6 +1,7 @@
 //! The cluster's own paths of the API, as this node serves them: members, tokens, the authority.
 
 mod access;
+mod planner;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,6 +27,7 @@ use shoal_model::{NodeId, Timestamp};
 use shoal_plan::cluster::placement;
 use shoal_plan::cluster::removal::{DrainProgress, DrainStep};
 use shoal_plan::cluster::status::StatusReport;
+use shoal_plan::explain::Planner;
 use shoal_view::ObjectCache;
 use shoal_world::World;
 
@@ -237,6 +239,10 @@ impl ClusterAdmin for Members {
 
     fn access(&self) -> Option<&dyn AccessAdmin> {
         Some(self)
+    }
+
+    fn planner(&self) -> Option<Arc<dyn Planner>> {
+        Some(Arc::new(planner::BuiltInPlanner))
     }
 
     async fn admin_kubeconfig(&self, lifetime: Duration) -> Result<String, Status> {

@@ -26,6 +26,7 @@ use shoal_kube::status::{Reason, Status};
 use shoal_mesh::member::{Life, Member, View};
 use shoal_plan::cluster::removal::{DrainProgress, DrainStep};
 use shoal_plan::cluster::status::StatusReport;
+use shoal_plan::explain::Planner;
 use shoal_registry::authz::is_administrator;
 use shoal_registry::query::percent_decode;
 
@@ -105,6 +106,11 @@ pub trait ClusterAdmin: Send + Sync + 'static {
 
     /// User certificates and CA rotation. `None` if this node does not manage them.
     fn access(&self) -> Option<&dyn access::AccessAdmin> {
+        None
+    }
+
+    /// The scheduler and the controllers, for the explain endpoints. `None` if this node has none.
+    fn planner(&self) -> Option<Arc<dyn Planner>> {
         None
     }
 

@@ -9,7 +9,7 @@ use rustls_pki_types::pem::PemObject;
 use super::Fingerprint;
 use super::inspect::{self, Certificate};
 use shoal_model::Timestamp;
-use shoal_plan::cluster::authority::{self, MAX_AUTHORITIES};
+use shoal_model::authority::{self, MAX_AUTHORITIES};
 
 /// Most bytes of a bundle's text.
 const MAX_BUNDLE_BYTES: usize = 64 << 10;

@@ -230,8 +230,8 @@ fn a_bundle_that_cannot_be_read_is_an_error_and_its_text_reads_back() {
     ));
     let broken = one.pem().replace("BEGIN CERTIFICATE-----\nM", "BEGIN CERTIFICATE-----\nA");
     assert!(Bundle::from_pem(&broken).is_err());
-    let phases = shoal_plan::cluster::authority::phase(&two.picture());
-    assert!(matches!(phases, shoal_plan::cluster::authority::RotationPhase::TrustBoth { .. }), "{phases:?}");
+    let phases = shoal_model::authority::phase(&two.picture());
+    assert!(matches!(phases, shoal_model::authority::RotationPhase::TrustBoth { .. }), "{phases:?}");
 }
 
 #[test]

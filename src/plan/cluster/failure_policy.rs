@@ -3,8 +3,6 @@
 //! Admission applies [`FailurePolicy::decide`] to new pods, and the pod failure policy controller to pods that
 //! were created below the feature level. See `docs/operate/failures.md`.
 
-#[cfg(test)]
-mod tests;
 mod volumes;
 
 use std::sync::Arc;
@@ -16,7 +14,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use serde_json::{Value, json};
 
 use super::fencing::{AT_MOST_ONE, UNREACHABLE};
-use crate::controllers::owner;
+use crate::owner;
 use crate::storage::claim_name;
 use shoal_kube::object::{Metadata, Object};
 use shoal_kube::resource::id;

@@ -6,15 +6,15 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use rand::RngCore;
 use serde_json::{Value, json};
 
-use super::authority::Fingerprint;
 use super::cloud::CloudProvider;
 use super::registration::{first_spec, initial};
 use super::roles::labels;
-use crate::controllers::core::node::first_taints;
+use super::taints::first_taints;
 use crate::{Command, Snapshot, readiness};
 use shoal_kube::json::list;
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
+use shoal_model::authority::Fingerprint;
 use shoal_model::{Cidr, ObjectKey, Revision, Timestamp};
 
 /// Annotation of a Node: its number in the replicated log; 0 of a worker.
@@ -252,9 +252,7 @@ mod tests {
         assert_eq!((known.replica, known.key), (Some(0), Some((key, now))));
         let expected = json!({ "kubernetes.io/hostname": "b", "shoal.dev/control": "false", labels::WORKER: "true" });
         assert_eq!(body["metadata"]["labels"], expected);
-        let (node, mut rng) = (ObjectKey::new(id::NODES, "", "b"), rand_chacha::ChaCha12Rng::seed_from_u64(0));
-        let plan = crate::controllers::core::node::Nodes.reconcile(&node, &snapshot, now, &mut rng).unwrap();
-        assert!(plan.commands.is_empty() && list(&body, "/spec/taints").len() == 2, "{plan:?}");
+        assert_eq!(list(&body, "/spec/taints").len(), 2);
     }
 
     #[test]

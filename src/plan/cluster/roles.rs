@@ -15,7 +15,7 @@ use serde_json::json;
 
 use super::joining::{JOINED, REPLICA};
 use super::quorum::{NodeHealth, QuorumPolicy, wanted};
-use crate::controllers::select;
+use crate::select;
 use crate::{Command, Snapshot};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use self::path::{PathMatch, RequestPath};
 use super::services::Services;
-use crate::controllers::select;
+use crate::select;
 use crate::{Command, Snapshot, write};
 use shoal_kube::ingress_annotations;
 use shoal_kube::object::Object;

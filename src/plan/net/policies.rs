@@ -16,7 +16,7 @@ use self::peers::{PeerPod, PodDirectory, PodTraits};
 use self::rules::{Direction, RuleReader};
 use super::Protocol;
 use crate::Snapshot;
-use crate::controllers::{backend, select};
+use crate::{backend, select};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_model::Cidr;

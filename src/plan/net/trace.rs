@@ -9,7 +9,7 @@ use super::policies::{PolicyScope, PolicyTable, addresses_of, table};
 use super::services::Services;
 use super::services::table::{Backends, Clients, Frontend, NodeLocation, ServiceTable};
 use crate::Snapshot;
-use crate::controllers::core::dns_service;
+use crate::net::dns_service;
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_model::ObjectKey;

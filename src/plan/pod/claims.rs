@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::core::v1::Volume;
 
-use crate::controllers::owner;
+use crate::owner;
 use crate::storage::node_volume::NodeVolume;
 use crate::storage::{ClaimFacts, VolumeFacts, claim_name, local};
 use shoal_kube::object::Object;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::local;
-use crate::controllers::select;
+use crate::select;
 use crate::{Command, write};
 use shoal_kube::json::list;
 use shoal_kube::object::Object;

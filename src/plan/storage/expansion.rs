@@ -68,13 +68,13 @@ impl NodeExpansion {
 }
 
 /// Whether a claim's status leaves the rest of its growth to a node.
-pub(crate) fn is_pending(claim: &Value) -> bool {
+pub fn is_pending(claim: &Value) -> bool {
     matches!(text(claim, "/status/allocatedResourceStatuses/storage"), "NodeResizePending" | "NodeResizeInProgress")
         || has_condition(claim, PENDING)
 }
 
 /// Leaves it to a node.
-pub(crate) fn request(claim: &Object, body: &Value, capacity: &Value, now: Timestamp) -> Command {
+pub fn request(claim: &Object, body: &Value, capacity: &Value, now: Timestamp) -> Command {
     let message = "waiting for a pod to mount the volume so that the node can expand it".to_owned();
     let conditions = conditions(body, &CONDITIONS, Some(&(PENDING, true, "FileSystemResizeRequired", message)), now);
     let statuses = json!({ "storage": "NodeResizePending" });
@@ -85,7 +85,7 @@ pub(crate) fn request(claim: &Object, body: &Value, capacity: &Value, now: Times
 }
 
 /// Gives a claim a condition, with a warning, unless it has it.
-pub(crate) fn announce(claim: &Object, body: &Value, condition: &Condition, now: Timestamp) -> Vec<Command> {
+pub fn announce(claim: &Object, body: &Value, condition: &Condition, now: Timestamp) -> Vec<Command> {
     let (name, _, reason, message) = condition;
     if list(body, "/status/conditions").iter().any(|one| text(one, "/message") == message) {
         return Vec::new();
@@ -95,7 +95,7 @@ pub(crate) fn announce(claim: &Object, body: &Value, condition: &Condition, now:
 }
 
 /// Takes a condition from a claim that has it.
-pub(crate) fn retract(claim: &Object, body: &Value, name: &str, now: Timestamp) -> Option<Command> {
+pub fn retract(claim: &Object, body: &Value, name: &str, now: Timestamp) -> Option<Command> {
     has_condition(body, name)
         .then(|| write::status_fields(claim, json!({ "conditions": conditions(body, &[name], None, now) })))
 }

@@ -8,7 +8,7 @@ use k8s_openapi::api::storage::v1::StorageClass;
 use serde_json::{Value, json};
 
 use super::{ClaimRef, DEFAULT_CLASS, PROVISIONED_BY, VolumeFacts};
-use crate::controllers::select;
+use crate::select;
 use crate::write::annotate;
 use crate::{Command, write};
 use shoal_kube::object::Object;
@@ -22,8 +22,8 @@ pub const CLASS: &str = "local";
 pub const STATE: &str = "local.shoal.dev/state";
 /// The parameter of a class, and attribute of a volume, that says how its size is enforced.
 pub const ENFORCE: &str = "enforce";
-pub(crate) const PROVISIONED: &str = "provisioned";
-pub(crate) const DELETED: &str = "deleted";
+pub const PROVISIONED: &str = "provisioned";
+pub const DELETED: &str = "deleted";
 
 /// What a node has to do about one of its volumes. The directory has the volume's name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -92,11 +92,11 @@ pub fn is_on(volume: &Object, node: &str) -> bool {
     VolumeFacts::of(volume).is_ok_and(|facts| facts.home.as_deref() == Some(node))
 }
 
-pub(crate) fn state(volume: &Object) -> Option<&str> {
+pub fn state(volume: &Object) -> Option<&str> {
     select::annotation(volume, STATE)
 }
 
-pub(crate) fn class(is_default: bool) -> Value {
+pub fn class(is_default: bool) -> Value {
     json!({
         "apiVersion": "storage.k8s.io/v1", "kind": "StorageClass",
         "metadata": { "name": CLASS, "annotations": { DEFAULT_CLASS: is_default.to_string() } },
@@ -105,7 +105,7 @@ pub(crate) fn class(is_default: bool) -> Value {
 }
 
 /// A new volume for a claim, or why there can be none.
-pub(crate) fn volume(claim: &ClaimRef<'_>, class: &StorageClass, node: Option<&str>) -> Result<Value, String> {
+pub fn volume(claim: &ClaimRef<'_>, class: &StorageClass, node: Option<&str>) -> Result<Value, String> {
     refusal(claim, class).map_or(Ok(()), Err)?;
     let node = node.ok_or("the StorageClass must have volumeBindingMode: WaitForFirstConsumer")?;
     let name = format!("pvc-{}", claim.object.uid());

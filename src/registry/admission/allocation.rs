@@ -20,7 +20,7 @@ use shoal_kube::resource::id;
 use shoal_kube::status::{Cause, Status};
 use shoal_model::id::Uid;
 use shoal_model::{Cidr, IpFamily, IpRanges, ObjectKey, Scope};
-use shoal_plan::controllers::networking::service_cidr::ip_address;
+use shoal_plan::net::ip_address::ip_address;
 use shoal_store::{Expect, Op, OpAction, Store};
 
 /// What the keys of claimed node ports begin with, and those of addresses before they were objects.

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use super::Roster;
+use shoal_controllers::scheduler::admission;
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_model::ObjectKey;
-use shoal_plan::scheduler::admission;
 use shoal_view::Stored as _;
 
 impl Roster {

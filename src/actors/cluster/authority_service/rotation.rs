@@ -11,8 +11,8 @@ use crate::cluster::cluster_config::{AUTHORITIES, BUNDLE, Entries, LEAVING, Page
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
 use shoal_mesh::identity::{Bundle, Fingerprint, PAGE, Trusted};
+use shoal_model::authority::{self, Holding, RotationStep};
 use shoal_model::{NodeId, ObjectKey, Timestamp};
-use shoal_plan::cluster::authority::{self, Holding, RotationStep};
 use shoal_plan::{Command, Snapshot, write};
 use shoal_store::raft::ReplicaRole;
 

@@ -11,7 +11,7 @@ use crate::server::service::Incoming;
 use shoal_kube::status::Status;
 use shoal_mesh::identity::ADMIN;
 use shoal_model::Timestamp;
-use shoal_plan::cluster::authority::MAX_OVERLAP;
+use shoal_model::authority::MAX_OVERLAP;
 
 /// The prefix of user names that belong to system components.
 pub const RESERVED_PREFIX: &str = "system:";

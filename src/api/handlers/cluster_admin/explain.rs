@@ -3,7 +3,8 @@
 //! The server runs the planners on all objects and returns only the names that the caller may read. Every authenticated
 //! user reaches these paths, so each request authorizes the objects that it names.
 
-use std::collections::BTreeSet;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,18 +20,14 @@ use crate::server::service::{Incoming, Service};
 use shoal_kube::catalog::Catalog;
 use shoal_kube::decode::{self, Format, Limits};
 use shoal_kube::json::text;
-use shoal_kube::object::{DecodeError, Object};
+use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_kube::status::{Reason, Status};
 use shoal_model::{ObjectKey, ResourceId, Scope};
+use shoal_plan::Snapshot;
+use shoal_plan::explain::{ForecastRequest, Planner};
 use shoal_plan::net::Protocol;
 use shoal_plan::net::trace::{TracedPacket, trace_visible};
-use shoal_plan::preview::pods::PodForecast;
-use shoal_plan::preview::{self, Preview};
-use shoal_plan::scheduler::explain::explain;
-use shoal_plan::{Snapshot, scheduler};
-use shoal_registry::authz::{self, Authorizer, Named, RequestAttributes};
-use shoal_registry::identity::Identity;
 use shoal_store::Store;
 use shoal_world::World;
 
@@ -39,8 +36,6 @@ pub const PREFIX: &str = shoal_registry::authz::EXPLAIN_PREFIX;
 /// The resources that a trace reads, besides the DNS ConfigMap.
 pub const TRACE_SOURCES: [ResourceId; 6] =
     [id::NODES, id::NAMESPACES, id::PODS, id::SERVICES, id::ENDPOINT_SLICES, id::NETWORK_POLICIES];
-/// The number of nodes whose scores are reported.
-const BEST_NODES: usize = 5;
 /// Maximum bytes of objects that one preview writes: enough for several hundred new pods.
 const PREVIEW_BUDGET: usize = 8 << 20;
 /// How long a request waits for its turn.
@@ -84,49 +79,14 @@ pub struct PlanRequest {
     pub objects: Vec<Value>,
 }
 
-/// The scheduler's decision for one pod.
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct PlacementReport {
-    /// The node that the pod is bound to.
-    pub node: Option<String>,
-    /// Why the scheduler ignores the pod.
-    pub held: Option<String>,
-    /// Each filter with the number of nodes that it rejected and its reasons.
-    pub filters: Vec<(String, usize, Vec<String>)>,
-    /// The number of nodes that fit.
-    pub feasible: usize,
-    /// The best nodes with their total scores and their scores by plugin.
-    pub scores: Vec<(String, i64, Vec<String>)>,
-}
-
-impl PlacementReport {
-    /// Runs the scheduler for `pod`.
-    ///
-    /// # Errors
-    /// If the pod or a node cannot be decoded.
-    pub fn of(pod: &Arc<Object>, snapshot: &Snapshot) -> Result<Self, DecodeError> {
-        let why = explain(pod, snapshot)?;
-        let scores = why.feasible.iter().take(BEST_NODES).map(|node| {
-            let parts = node.parts.iter().map(|(plugin, score)| format!("{plugin}={score}"));
-            (node.node.clone(), node.total, parts.collect())
-        });
-        Ok(Self {
-            node: pod.pod_node().map(str::to_owned),
-            scores: scores.collect(),
-            feasible: why.feasible.len(),
-            held: why.held,
-            filters: why.filters.into_iter().map(|one| (one.name.to_owned(), one.refused, one.reasons)).collect(),
-        })
-    }
-}
-
 /// Answers requests on behalf of one caller.
 struct Explainer {
     store: Store,
     world: World,
     authorizer: Arc<dyn Authorizer>,
     identity: Identity,
+    /// `None` until the node has started.
+    planner: Option<Arc<dyn Planner>>,
 }
 
 type Job = Box<dyn FnOnce(&Explainer) -> Result<Value, Status> + Send>;
@@ -140,6 +100,7 @@ pub(super) async fn serve(service: &Service, question: &str, incoming: Incoming)
         world: service.registry.world().clone(),
         authorizer: Arc::clone(&service.authorizer),
         identity: Identity::clone(&incoming.caller.identity),
+        planner: service.cluster.get().and_then(|cluster| cluster.planner()),
     };
     let job: Job = match question {
         "why" => {
@@ -198,6 +159,10 @@ impl Explainer {
         objects.into_iter().map(authorize).collect()
     }
 
+    fn planner(&self) -> Result<&dyn Planner, Status> {
+        self.planner.as_deref().ok_or_else(|| Status::new(Reason::ServiceUnavailable, "the node is still starting"))
+    }
+
     fn snapshot(&self, resources: impl IntoIterator<Item = ResourceId>) -> Result<Snapshot, Status> {
         let mut snapshot = Snapshot::default();
         for resource in resources {
@@ -212,12 +177,13 @@ impl Explainer {
     }
 
     fn why(&self, key: &ObjectKey) -> Result<Value, Status> {
-        let snapshot = self.snapshot(scheduler::SOURCES.iter().copied())?;
+        let planner = self.planner()?;
+        let snapshot = self.snapshot(planner.placement_sources())?;
         let pod = snapshot.get(key).ok_or_else(|| Status::not_found("", "pods", &key.name))?;
         // The error would name an object that the caller may not be allowed to see.
         let undecodable =
             |_| Status::internal("an object cannot be decoded; an administrator can find it with `shoal status`");
-        Ok(json!(PlacementReport::of(pod, &snapshot).map_err(undecodable)?))
+        Ok(json!(planner.explain_placement(pod, &snapshot).map_err(undecodable)?))
     }
 
     fn trace(&self, pod: &ObjectKey, request: &TraceRequest) -> Result<Value, Status> {
@@ -230,12 +196,16 @@ impl Explainer {
     }
 
     fn plan(&self, changes: Vec<(ObjectKey, Value)>) -> Result<Value, Status> {
-        let before = self.snapshot(preview::sources())?;
-        let mut entropy = self.world.entropy.fork();
-        let after = Preview::within(PREVIEW_BUDGET, &before, changes, self.world.clock.now(), &mut entropy);
-        let pods = before.list(id::PODS, None).chain(after.snapshot.list(id::PODS, None));
-        let mut visible: BTreeSet<&str> = pods.map(|pod| &*pod.key.namespace).collect();
-        visible.retain(|namespace| self.authorize("list", &ObjectKey::new(id::PODS, namespace, "")).is_ok());
-        Ok(json!(PodForecast::of(&before, &after, &|namespace| visible.contains(namespace))))
+        let planner = self.planner()?;
+        let snapshot = self.snapshot(planner.forecast_sources())?;
+        let verdicts = RefCell::new(BTreeMap::new());
+        let is_visible = |namespace: &str| {
+            let authorize = || self.authorize("list", &ObjectKey::new(id::PODS, namespace, "")).is_ok();
+            *verdicts.borrow_mut().entry(namespace.to_owned()).or_insert_with(authorize)
+        };
+        let now = self.world.clock.now();
+        let request =
+            ForecastRequest { snapshot: &snapshot, changes, now, budget: PREVIEW_BUDGET, is_visible: &is_visible };
+        Ok(json!(planner.forecast(request, &mut self.world.entropy.fork())))
     }
 }

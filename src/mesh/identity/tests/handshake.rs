@@ -9,7 +9,7 @@ use rustls::{CertificateError, ClientConfig, ClientConnection, ServerConfig, Ser
 use rustls_pki_types::{CertificateDer, ServerName};
 
 use super::*;
-use shoal_plan::cluster::authority::{self as plan, Holding, RotationInput, RotationPhase, RotationStep};
+use shoal_model::authority::{self as plan, Holding, RotationInput, RotationPhase, RotationStep};
 use shoal_world::clock::Clock;
 
 const ALPN: &[&[u8]] = &[b"mesh"];

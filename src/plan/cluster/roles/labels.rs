@@ -5,7 +5,7 @@
 use serde_json::{Value, json};
 
 use super::{REPLICA, is_worker};
-use crate::controllers::select;
+use crate::select;
 use crate::{Command, Snapshot, write};
 use shoal_kube::json::{list, text};
 use shoal_kube::object::Object;

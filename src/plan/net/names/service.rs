@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use super::{DnsZone, Known, NameRecord, RecordKind, address_records};
-use crate::controllers::core::dns_service;
 use crate::net::Protocol;
+use crate::net::dns_service;
 use crate::net::services::facts::{EndpointFacts, ServiceFacts, SliceFacts};
 use shoal_kube::resource::id;
 use shoal_model::ObjectKey;

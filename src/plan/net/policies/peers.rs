@@ -10,7 +10,7 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::Pod;
 use serde::{Deserialize, Serialize};
 
-use crate::controllers::backend;
+use crate::backend;
 use crate::index::Map;
 use crate::net::Protocol;
 use crate::{Projection, readiness};

@@ -9,8 +9,8 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use super::peers::{PeerPod, PodDirectory, PodTraits};
 use super::{Allowed, PeerName, PolicyPeer, Ports};
 use crate::Snapshot;
-use crate::controllers::select;
 use crate::net::Protocol;
+use crate::select;
 use shoal_kube::resource::id;
 use shoal_model::Cidr;
 

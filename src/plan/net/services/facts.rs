@@ -7,8 +7,8 @@ use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use serde::{Deserialize, Serialize};
 
-use crate::controllers::select;
 use crate::net::Protocol;
+use crate::select;
 use shoal_kube::address;
 use shoal_kube::object::Object;
 use shoal_model::Cidr;

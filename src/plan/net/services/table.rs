@@ -9,9 +9,9 @@ use super::topology::{self, Choice};
 use super::{Reached, Services};
 use crate::Snapshot;
 use crate::cluster::directory::NodeAddresses;
-use crate::controllers::discovery::endpointslice::ZONE;
-use crate::controllers::select;
 use crate::net::Protocol;
+use crate::net::labels::ZONE;
+use crate::select;
 use shoal_kube::resource::id;
 use shoal_model::{Cidr, ObjectKey};
 

@@ -1,0 +1,176 @@
+//! Replica sets and replication controllers: keep a number of pods.
+//!
+//! Rooms: `set` what both kinds have in common, `rank` which pods go first, `status` what is counted.
+
+mod rank;
+mod set;
+mod status;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::Pod;
+use rand::RngCore;
+
+use self::set::Set;
+use crate::workload::{self, SeenPod};
+use shoal_kube::object::{DecodeError, Object};
+use shoal_kube::resource::id;
+use shoal_model::{ObjectKey, ResourceId, Timestamp};
+use shoal_plan::cluster::fencing::{self, Vacancy};
+use shoal_plan::owner;
+use shoal_plan::{Command, Controller, Follows, Plan, Snapshot, readiness, write};
+
+/// Most pods that one plan creates or deletes; the rest follows in the next plan.
+pub const BURST_PODS: usize = 500;
+
+/// Keeps the pods of one kind of set.
+#[derive(Debug)]
+pub struct Replicas {
+    name: &'static str,
+    sets: ResourceId,
+}
+
+/// Of replica sets.
+pub const REPLICA_SETS: Replicas = Replicas { name: "replicaset-controller", sets: id::REPLICA_SETS };
+/// Of replication controllers.
+pub const REPLICATION_CONTROLLERS: Replicas =
+    Replicas { name: "replication-controller", sets: id::REPLICATION_CONTROLLERS };
+
+impl Controller for Replicas {
+    fn name(&self) -> &'static str {
+        self.name
+    }
+
+    fn follows(&self) -> Follows {
+        Follows::Resources(&[id::REPLICA_SETS, id::REPLICATION_CONTROLLERS, id::PODS, id::NODES])
+    }
+
+    fn marks(&self, object: &Object, snapshot: &Snapshot) -> Vec<ObjectKey> {
+        workload::marks(object, self.sets, snapshot)
+    }
+
+    fn reconcile(
+        &self,
+        key: &ObjectKey,
+        snapshot: &Snapshot,
+        now: Timestamp,
+        rng: &mut dyn RngCore,
+    ) -> Result<Plan, DecodeError> {
+        reconcile(key, snapshot, now, rng)
+    }
+
+    fn refused(
+        &self,
+        key: &ObjectKey,
+        command: &Command,
+        message: &str,
+        snapshot: &Snapshot,
+        now: Timestamp,
+    ) -> Result<Vec<Command>, DecodeError> {
+        refused(key, command, message, snapshot, now)
+    }
+}
+
+fn reconcile(key: &ObjectKey, snapshot: &Snapshot, now: Timestamp, rng: &mut dyn RngCore) -> Result<Plan, DecodeError> {
+    let Some(object) = snapshot.get(key) else { return Ok(Plan::default()) };
+    let set = Set::read(object)?;
+    let claim = owner::claim(object, &set.selector, id::PODS, snapshot)?;
+    if !claim.commands.is_empty() {
+        return Ok(Plan { commands: claim.commands, again_after: None });
+    }
+    let pods = active_pods(&claim.owned)?;
+    let held = held(&claim.owned, snapshot, now)?;
+    let mut commands =
+        if object.is_terminating() { Vec::new() } else { correct(&set, &pods, held.places, snapshot, now, rng)? };
+    let correcting = !commands.is_empty();
+    let mut counted = status::count(&set, &pods, now, correcting);
+    if key.is(id::REPLICA_SETS) {
+        counted.status.terminating_replicas = Some(workload::terminating(&claim.owned));
+    }
+    if counted.status != set.status && !correcting {
+        commands.push(write::status(object, &counted.status, &[status::FAILURE])?);
+    }
+    let again_after = [counted.again_after, held.again_after].into_iter().flatten().min();
+    Ok(Plan { commands, again_after })
+}
+
+/// Places of pods that are going and must have ended before they are replaced.
+#[derive(Debug, Default)]
+struct Held {
+    places: usize,
+    /// When the first of them is free, where that is known.
+    again_after: Option<Duration>,
+}
+
+/// A pod that cannot be read may be running: nobody takes its place.
+fn held(owned: &[Arc<Object>], snapshot: &Snapshot, now: Timestamp) -> Result<Held, DecodeError> {
+    let mut held = Held { places: owned.iter().filter(|pod| !pod.is_readable()).count(), again_after: None };
+    let owned = owned.iter().filter(|pod| pod.is_readable());
+    for pod in owned.filter(|pod| pod.is_terminating()) {
+        if let Vacancy::Held(left) = fencing::place(pod, snapshot, now)? {
+            held.places += 1;
+            held.again_after = [held.again_after, left].into_iter().flatten().min();
+        }
+    }
+    Ok(held)
+}
+
+fn active_pods(owned: &[Arc<Object>]) -> Result<Vec<SeenPod>, DecodeError> {
+    let mut pods = Vec::with_capacity(owned.len());
+    for object in owned.iter().filter(|pod| pod.is_readable()) {
+        let pod = object.view::<Pod>()?;
+        if readiness::is_active(&pod) {
+            pods.push(SeenPod { object: Arc::clone(object), pod });
+        }
+    }
+    Ok(pods)
+}
+
+/// The creations or deletions that bring the number of active pods to what is asked, each followed by its event.
+fn correct(
+    set: &Set,
+    pods: &[SeenPod],
+    held: usize,
+    snapshot: &Snapshot,
+    now: Timestamp,
+    rng: &mut dyn RngCore,
+) -> Result<Vec<Command>, DecodeError> {
+    if pods.len() < set.replicas {
+        return create(set, (set.replicas - pods.len()).saturating_sub(held).min(BURST_PODS), rng);
+    }
+    let surplus = (pods.len() - set.replicas).min(BURST_PODS);
+    let victims = rank::victims(pods, surplus, set, snapshot, now);
+    Ok(victims.into_iter().flat_map(|victim| workload::delete_pod(&set.object, &victim.object)).collect())
+}
+
+fn create(set: &Set, missing: usize, rng: &mut dyn RngCore) -> Result<Vec<Command>, DecodeError> {
+    let body = workload::pod_body(&set.object, &workload::template(&set.object)?);
+    Ok((0..missing).flat_map(|_| workload::create_pod(&set.object, body.clone(), "-", rng)).collect())
+}
+
+fn refused(
+    key: &ObjectKey,
+    command: &Command,
+    message: &str,
+    snapshot: &Snapshot,
+    now: Timestamp,
+) -> Result<Vec<Command>, DecodeError> {
+    let (reason, event, verb) = match command {
+        Command::Create { .. } => ("FailedCreate", "FailedCreate", "creating"),
+        Command::Delete { .. } => ("FailedDelete", "FailedDelete", "deleting"),
+        _ => return Ok(Vec::new()),
+    };
+    let Some(object) = snapshot.get(key) else { return Ok(Vec::new()) };
+    let set = Set::read(object)?;
+    let claim = owner::claim(object, &set.selector, id::PODS, snapshot)?;
+    let mut status = status::count(&set, &active_pods(&claim.owned)?, now, true).status;
+    status::set_failure(&mut status, reason, message, now);
+    let mut commands = vec![write::event(object, true, event, format!("Error {verb}: {message}"))];
+    if status != set.status {
+        commands.push(write::status(object, &status, &[status::FAILURE])?);
+    }
+    Ok(commands)
+}

@@ -1,0 +1,111 @@
+//! Kubernetes' eviction rate and zone rules, which decide when an unready node gets its `NoExecute` taint.
+//!
+//! The numbers are the defaults of kube-controller-manager. The limiter keeps no state: it counts from the newest
+//! taint in the zone, so it survives a move of the controller.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::{Node, Taint};
+
+use super::{condition_status, is_down, taints};
+use shoal_kube::object::Object;
+use shoal_kube::resource::id;
+use shoal_model::Timestamp;
+use shoal_plan::Snapshot;
+use shoal_plan::cluster::failure_policy::DEFAULT_TOLERATION_KEYS;
+use shoal_plan::cluster::fencing;
+use shoal_plan::select;
+
+/// The inverse of `--node-eviction-rate`.
+const NORMAL_INTERVAL: Duration = Duration::from_secs(10);
+/// The inverse of `--secondary-node-eviction-rate`.
+const REDUCED_INTERVAL: Duration = Duration::from_secs(100);
+/// `--large-cluster-size-threshold`.
+const LARGE_ZONE: usize = 50;
+/// `--unhealthy-zone-threshold`.
+const UNHEALTHY_PERCENT: usize = 55;
+/// A zone with at most this many unready nodes is never partially disrupted.
+const FEW_NODES: usize = 2;
+/// How often a waiting node checks its position and the state of its zone.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// Nodes with this label do not count towards the state of their zone.
+const EXCLUDE_DISRUPTION: &str = "node.kubernetes.io/exclude-disruption";
+
+/// A node that has reported its conditions at least once.
+struct ReportedNode<'s> {
+    object: &'s Object,
+    node: Arc<Node>,
+    /// Ready, and not suspected by gossip. A suspected node is about to be declared.
+    is_healthy: bool,
+}
+
+/// How long the unready node `object` must wait for its `NoExecute` taint; zero if it may have the taint now.
+pub fn taint_delay(object: &Object, node: &Node, snapshot: &Snapshot, now: Timestamp) -> Duration {
+    if is_fully_disrupted(snapshot) {
+        return RECHECK_INTERVAL;
+    }
+    if eviction_taint(node).is_some() {
+        return Duration::ZERO;
+    }
+    let zone: Vec<_> = reported_nodes(snapshot).filter(|other| zone_of(other.object) == zone_of(object)).collect();
+    let next = zone.iter().filter(|one| one.is_waiting()).min_by_key(|one| (one.unready_since(), one.object.revision));
+    let Some(interval) = interval(&zone).filter(|_| next.is_some_and(|next| next.object.key == object.key)) else {
+        return RECHECK_INTERVAL;
+    };
+    let added = zone.iter().filter_map(|one| Some(Timestamp::from(eviction_taint(&one.node)?.time_added.as_ref()?.0)));
+    // After a backward step of the wall clock, a taint from the far future must not block evictions.
+    let newest = added.filter(|added| *added <= now + interval).max();
+    newest.map_or(Duration::ZERO, |newest| (newest + interval).since(now).min(RECHECK_INTERVAL))
+}
+
+/// Whether no node of the cluster is healthy. The cause is then more likely the control plane than the nodes.
+pub fn is_fully_disrupted(snapshot: &Snapshot) -> bool {
+    let mut counted = reported_nodes(snapshot).filter(ReportedNode::is_counted).peekable();
+    counted.peek().is_some() && counted.all(|one| !one.is_healthy)
+}
+
+/// The time between two taints in a zone; `None` if evictions are suspended.
+fn interval(zone: &[ReportedNode<'_>]) -> Option<Duration> {
+    let size = zone.iter().filter(|one| one.is_counted()).count();
+    let unhealthy = zone.iter().filter(|one| one.is_counted() && !one.is_healthy).count();
+    let is_partially_disrupted =
+        unhealthy < size && unhealthy > FEW_NODES && unhealthy * 100 >= size * UNHEALTHY_PERCENT;
+    if is_partially_disrupted { (size > LARGE_ZONE).then_some(REDUCED_INTERVAL) } else { Some(NORMAL_INTERVAL) }
+}
+
+impl ReportedNode<'_> {
+    fn is_counted(&self) -> bool {
+        select::label(self.object, EXCLUDE_DISRUPTION).is_none()
+    }
+
+    fn is_waiting(&self) -> bool {
+        is_down(&self.node) && !fencing::is_in_restart_grace(&self.node) && eviction_taint(&self.node).is_none()
+    }
+
+    fn unready_since(&self) -> Option<Timestamp> {
+        let ready = self.node.status.as_ref()?.conditions.iter().flatten().find(|one| one.type_ == "Ready")?;
+        ready.last_transition_time.as_ref().map(|time| Timestamp::from(time.0))
+    }
+}
+
+fn reported_nodes(snapshot: &Snapshot) -> impl Iterator<Item = ReportedNode<'_>> {
+    snapshot.list(id::NODES, None).filter_map(|object| {
+        let node = object.view::<Node>().ok().filter(|node| !condition_status(node, "Ready").is_empty())?;
+        let is_healthy = !is_down(&node) && !snapshot.silent_nodes().contains(&*object.key.name);
+        Some(ReportedNode { object, node, is_healthy })
+    })
+}
+
+fn eviction_taint(node: &Node) -> Option<&Taint> {
+    taints(node).iter().find(|taint| taint.effect == "NoExecute" && DEFAULT_TOLERATION_KEYS.contains(&&*taint.key))
+}
+
+/// The region and the zone.
+fn zone_of(node: &Object) -> [Option<&str>; 2] {
+    [
+        ("failure-domain.beta.kubernetes.io/region", "topology.kubernetes.io/region"),
+        ("failure-domain.beta.kubernetes.io/zone", "topology.kubernetes.io/zone"),
+    ]
+    .map(|(beta, stable)| select::label(node, beta).or_else(|| select::label(node, stable)))
+}

@@ -1,0 +1,144 @@
+//! Events for services that are valid but cannot be served as written.
+
+use rand::RngCore;
+
+use super::ingress_warnings;
+use shoal_kube::object::{DecodeError, Object};
+use shoal_kube::resource::id;
+use shoal_model::{ObjectKey, Timestamp};
+use shoal_plan::net::services::Services;
+use shoal_plan::net::services::facts::ServiceFacts;
+use shoal_plan::net::services::table::max_targets;
+use shoal_plan::{Controller, Follows, Plan, Snapshot, write};
+
+/// `ExternalName` services that are followed in search of a loop; DNS follows no more.
+const MAX_ALIASES: usize = 8;
+
+/// Writes the events. Its keys are Services and Ingresses.
+#[derive(Debug)]
+pub struct ServiceWarnings;
+
+impl Controller for ServiceWarnings {
+    fn name(&self) -> &'static str {
+        "service-warning-controller"
+    }
+
+    fn follows(&self) -> Follows {
+        Follows::Resources(&[id::SERVICES, id::ENDPOINT_SLICES, id::INGRESSES, id::INGRESS_CLASSES])
+    }
+
+    fn prepare(&self, snapshot: &mut Snapshot) {
+        snapshot.keep::<Services>();
+    }
+
+    fn marks(&self, object: &Object, snapshot: &Snapshot) -> Vec<ObjectKey> {
+        Services::key_of(object).into_iter().chain(ingress_warnings::marks(object, snapshot)).collect()
+    }
+
+    fn reconcile(
+        &self,
+        key: &ObjectKey,
+        snapshot: &Snapshot,
+        _now: Timestamp,
+        _rng: &mut dyn RngCore,
+    ) -> Result<Plan, DecodeError> {
+        if key.is(id::INGRESSES) {
+            return ingress_warnings::plan(key, snapshot);
+        }
+        let services = snapshot.projection::<Services>();
+        let Some((object, facts)) = snapshot.get(key).zip(services.get(key)) else { return Ok(Plan::default()) };
+        let warnings = [
+            ("ExternalNameLoop", alias_loop(key, &services)),
+            ("AddressInUse", shared_address(key, facts, &services)),
+            ("TooManyEndpoints", unused_endpoints(key, facts, &services)),
+        ];
+        let events = warnings.into_iter().filter_map(|(reason, why)| Some(write::event(object, true, reason, why?)));
+        Ok(Plan { commands: events.collect(), again_after: None })
+    }
+}
+
+fn alias_loop(key: &ObjectKey, services: &Services) -> Option<String> {
+    let next = |key: &ObjectKey| {
+        let labels: Vec<&str> = services.get(key)?.external_name.as_deref()?.split('.').collect();
+        let [name, namespace, "svc", ..] = *labels else { return None };
+        Some(ObjectKey::new(id::SERVICES, namespace, name))
+    };
+    let returns = std::iter::successors(next(key), next).take(MAX_ALIASES).any(|alias| alias == *key);
+    returns.then(|| "externalName forms a loop back to this Service; DNS lookups of it fail".to_owned())
+}
+
+fn shared_address(key: &ObjectKey, facts: &ServiceFacts, services: &Services) -> Option<String> {
+    facts.external.iter().find_map(|address| {
+        services.all().filter(|(other, _)| *other != key).find_map(|(other, theirs)| {
+            [&theirs.addresses, &theirs.external, &theirs.balancer].iter().find(|all| all.contains(address))?;
+            let mut ports = facts.ports.iter().map(|own| (own.protocol, own.port));
+            let (_, port) = ports.find(|own| theirs.ports.iter().any(|one| (one.protocol, one.port) == *own))?;
+            Some(format!(
+                "Service {}/{} also uses port {port} of {address}; only one of the Services receives that traffic",
+                other.namespace, other.name
+            ))
+        })
+    })
+}
+
+fn unused_endpoints(key: &ObjectKey, facts: &ServiceFacts, services: &Services) -> Option<String> {
+    let most = max_targets(facts);
+    let all = services.slices(key).flat_map(|slice| &slice.endpoints);
+    let is_cut = !facts.headless && all.filter(|one| one.ready && facts.is_primary(one)).count() > most;
+    is_cut.then(|| {
+        format!("the Service has {} ports, so only {most} of its endpoints receive connections", facts.ports.len())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::tests::TestCluster;
+    use shoal_plan::net::trace::service_table;
+
+    fn service(name: &str, spec: Value) -> Value {
+        json!({ "apiVersion": "v1", "kind": "Service", "metadata": { "name": name, "namespace": "shop" }, "spec": spec })
+    }
+
+    fn check(objects: [Value; 2], expect: Option<&str>) -> TestCluster {
+        let mut cluster = TestCluster::new();
+        for object in objects {
+            cluster.put(object);
+        }
+        cluster.settle(&[&ServiceWarnings]);
+        assert_eq!(cluster.events.first().and_then(|event| event.split([' ', ':']).next()), expect);
+        cluster
+    }
+
+    #[test]
+    fn loops_of_names_and_shared_addresses_are_reported() {
+        let alias = |name, to: &str| {
+            service(name, json!({ "type": "ExternalName", "externalName": format!("{to}.shop.svc.cluster.local") }))
+        };
+        check([alias("a", "b"), alias("b", "c")], None);
+        check([alias("a", "b"), alias("b", "a")], Some("ExternalNameLoop"));
+        let at = |name, port: u16| service(name, json!({ "externalIPs": ["192.0.2.1"], "ports": [{ "port": port }] }));
+        check([at("a", 80), at("b", 81)], None);
+        check([at("a", 80), at("b", 80)], Some("AddressInUse"));
+    }
+
+    #[test]
+    fn a_huge_service_has_a_bounded_share_of_the_table() {
+        for (ports, endpoints, targets, event) in
+            [(1, 5000, 5000, None), (1000, 3, 3000, None), (1000, 200, 50_000, Some("TooManyEndpoints"))]
+        {
+            let ports: Vec<_> = (1..=ports).map(|port| json!({ "name": format!("p{port}"), "port": port })).collect();
+            let endpoint = |nth: u32| json!({ "addresses": [format!("10.244.{}.{}", nth / 200, nth % 200)] });
+            let meta = json!({ "name": "a", "namespace": "shop", "labels": { "kubernetes.io/service-name": "a" } });
+            let slice = json!({
+                "apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "metadata": meta, "addressType": "IPv4",
+                "ports": ports, "endpoints": (0..endpoints).map(endpoint).collect::<Vec<_>>(),
+            });
+            let cluster = check([service("a", json!({ "clusterIP": "10.96.0.9", "ports": ports })), slice], event);
+            let table = service_table(&cluster.snapshot, "n");
+            assert_eq!(table.all().map(|(_, backends)| backends.targets.len()).sum::<usize>(), targets);
+        }
+    }
+}

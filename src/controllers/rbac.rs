@@ -1,0 +1,4 @@
+//! Controllers of the group `rbac.authorization.k8s.io`.
+
+pub mod aggregation;
+pub mod defaults;

@@ -1,0 +1,111 @@
+//! The scheduler's decision for one pod, step by step: what `shoal why` prints.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use super::demand::Demand;
+use super::evaluation::{Diagnosis, Evaluation};
+use super::index::SchedulerIndex;
+use super::plugins::{Inputs, Nodes, PLUGINS};
+use super::profile::{Profile, Profiles};
+use super::round::Round;
+use shoal_kube::object::{DecodeError, Object};
+use shoal_plan::Snapshot;
+use shoal_plan::explain::PlacementReport;
+
+/// The number of nodes whose scores are reported.
+const BEST_NODES: usize = 5;
+
+/// How a pod would be placed now, if it took no room itself.
+#[derive(Debug)]
+pub struct Explanation {
+    /// Why the scheduler does not look at the pod, where it does not.
+    pub held: Option<String>,
+    /// Every filter, in order.
+    pub filters: Vec<FilterOutcome>,
+    /// Every node that fits, the best first.
+    pub feasible: Vec<NodeScore>,
+}
+
+/// What one filter did.
+#[derive(Debug)]
+pub struct FilterOutcome {
+    /// The plugin.
+    pub name: &'static str,
+    /// The nodes that it took out, of those that the filters before it left.
+    pub refused: usize,
+    /// Its reasons, each with its number of nodes.
+    pub reasons: Vec<String>,
+}
+
+/// The score of one node.
+#[derive(Debug)]
+pub struct NodeScore {
+    /// Its name.
+    pub node: String,
+    /// The sum of the parts.
+    pub total: i64,
+    /// By plugin, weights included.
+    pub parts: Vec<(&'static str, i64)>,
+}
+
+/// Decides for a pod, bound or not.
+///
+/// # Errors
+/// Where the pod or a node cannot be decoded.
+pub fn explain(pod: &Arc<Object>, snapshot: &Snapshot) -> Result<Explanation, DecodeError> {
+    let mut without = snapshot.clone();
+    without.remove(&pod.key);
+    let (snapshot, index) = (&without, &*without.projection::<SchedulerIndex>());
+    let (demand, profiles, default) = (&Demand::read(pod)?, Profiles::read(snapshot)?, Profile::default());
+    let profile = profiles.named(demand.scheduler_name());
+    let foreign = profile.is_none().then(|| format!("the pod requests the scheduler {:?}", demand.scheduler_name()));
+    let mut round = Round::new(index, snapshot)?;
+    let evaluation = round.evaluate(Inputs { demand, profile: profile.unwrap_or(&default), snapshot, index });
+    Ok(Explanation {
+        held: foreign.or_else(|| demand.is_gated().then(|| "the pod has scheduling gates".into())),
+        filters: filters(evaluation.diagnosis(&round.nodes)),
+        feasible: scores(&evaluation, &round.nodes),
+    })
+}
+
+fn filters(diagnosis: &Diagnosis) -> Vec<FilterOutcome> {
+    let outcome = |name| {
+        let refused = diagnosis.refused.iter().find(|(by, _)| *by == name).map_or(0, |(_, count)| *count);
+        let reasons = diagnosis.reasons.iter().filter(|((by, _), _)| *by == name);
+        FilterOutcome { name, refused, reasons: reasons.map(|((_, why), count)| format!("{count} {why}")).collect() }
+    };
+    PLUGINS.iter().filter(|row| row.filters).map(|row| outcome(row.name)).collect()
+}
+
+pub(super) fn scores(evaluation: &Evaluation<'_>, nodes: &Nodes<'_>) -> Vec<NodeScore> {
+    let (feasible, totals) = evaluation.totals(nodes);
+    let parts = evaluation.parts(&feasible, nodes);
+    let score = |(position, (at, total)): (usize, (&usize, &i64))| NodeScore {
+        node: nodes.name(*at).to_owned(),
+        total: *total,
+        parts: parts.iter().filter_map(|(name, scores)| Some((*name, *scores.get(position)?))).collect(),
+    };
+    let mut scores: Vec<_> = feasible.iter().zip(&*totals).enumerate().map(score).collect();
+    scores.sort_by_key(|score| Reverse(score.total));
+    scores
+}
+
+/// Runs the scheduler for `pod`.
+///
+/// # Errors
+/// If the pod or a node cannot be decoded.
+pub fn report(pod: &Arc<Object>, snapshot: &Snapshot) -> Result<PlacementReport, DecodeError> {
+    let why = explain(pod, snapshot)?;
+    let scores = why.feasible.iter().take(BEST_NODES).map(|node| {
+        let parts = node.parts.iter().map(|(plugin, score)| format!("{plugin}={score}"));
+        (node.node.clone(), node.total, parts.collect())
+    });
+    Ok(PlacementReport {
+        node: pod.pod_node().map(str::to_owned),
+        scores: scores.collect(),
+        feasible: why.feasible.len(),
+        held: why.held,
+        filters: why.filters.into_iter().map(|one| (one.name.to_owned(), one.refused, one.reasons)).collect(),
+    })
+}

@@ -1,0 +1,117 @@
+//! What a pod takes of a node, and what it asks of the pods that come after it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::{Container, PodSpec, ResourceRequirements};
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity as WireQuantity;
+
+use super::selection::AffinityTerm;
+use super::spec;
+use shoal_kube::object::{DecodeError, Object};
+use shoal_model::Quantity;
+use shoal_plan::pod::peak::{InitAmount, peak};
+use shoal_plan::storage::claim_name;
+
+/// The resources that every node has, in the order of [`Footprint::requests`].
+pub(super) const BASIC: [&str; 3] = ["cpu", "memory", "ephemeral-storage"];
+/// What a container that requests none is taken to use when nodes are scored: millicores and bytes, as in kube-scheduler.
+const ASSUMED: [(&str, u64); 2] = [("cpu", 100), ("memory", 200 << 20)];
+
+pub(super) type ResourceList = BTreeMap<String, WireQuantity>;
+
+/// A host port: protocol, address (empty or `0.0.0.0` for every one), number.
+pub(super) type HostPort = (String, String, i32);
+
+/// Kept with each version of a bound pod. CPU is in millicores, everything else in whole units.
+#[derive(Debug, PartialEq)]
+pub(super) struct Footprint {
+    /// Of each [`BASIC`] resource.
+    pub requests: [i64; 3],
+    /// CPU and memory, with [`ASSUMED`] for containers that request none.
+    pub scored: [i64; 2],
+    pub priority: i32,
+    extras: Option<Box<Extras>>,
+}
+
+/// What most pods have nothing of.
+#[derive(Debug, PartialEq)]
+pub(super) struct Extras {
+    /// Requests of extended resources and huge pages.
+    pub extended: BTreeMap<String, i64>,
+    pub ports: Vec<HostPort>,
+    pub terms: Vec<AffinityTerm>,
+    /// Names of its claims.
+    pub claims: Vec<String>,
+}
+
+static NO_EXTRAS: Extras =
+    Extras { extended: BTreeMap::new(), ports: Vec::new(), terms: Vec::new(), claims: Vec::new() };
+
+impl Footprint {
+    pub fn of(pod: &Object) -> Result<Arc<Self>, DecodeError> {
+        pod.derive(|pod| Ok(Self::read(pod, &spec::typed(pod)?)))
+    }
+
+    pub fn read(pod: &Object, spec: &PodSpec) -> Self {
+        let stated = containers(spec).filter_map(|container| container.resources.as_ref()).chain(&spec.resources);
+        let lists = stated.flat_map(|stated| [&stated.requests, &stated.limits]).chain([&spec.overhead]).flatten();
+        let names: std::collections::BTreeSet<&String> = lists.flat_map(BTreeMap::keys).collect();
+        let extended = names.into_iter().filter(|name| !BASIC.contains(&name.as_str()));
+        let extras = Extras {
+            extended: extended.map(|name| (name.clone(), request(spec, name, 0))).collect(),
+            ports: ports(spec),
+            terms: AffinityTerm::all(pod, spec),
+            claims: spec.volumes.iter().flatten().filter_map(|volume| claim_name(&pod.key.name, volume)).collect(),
+        };
+        Self {
+            requests: BASIC.map(|name| request(spec, name, 0)),
+            scored: ASSUMED.map(|(name, assumed)| request(spec, name, assumed)),
+            priority: spec.priority.unwrap_or(0),
+            extras: (extras != NO_EXTRAS).then(|| Box::new(extras)),
+        }
+    }
+
+    pub fn extras(&self) -> &Extras {
+        self.extras.as_deref().unwrap_or(&NO_EXTRAS)
+    }
+}
+
+/// Init containers and the others.
+pub(super) fn containers(spec: &PodSpec) -> impl Iterator<Item = &Container> {
+    spec.init_containers.iter().flatten().chain(&spec.containers)
+}
+
+/// One entry of a list. Every quantity of a readable object parses.
+pub(super) fn amount(list: Option<&ResourceList>, name: &str) -> Option<i64> {
+    let quantity = Quantity::parse(&list?.get(name)?.0)?;
+    Some(if name == "cpu" { quantity.millis() } else { quantity.units() }.max(0))
+}
+
+/// What the pod requests as a whole, or else its containers at their peak; and the overhead of its sandbox.
+fn request(spec: &PodSpec, name: &str, assumed: u64) -> i64 {
+    let stated = |stated: &ResourceRequirements| {
+        amount(stated.requests.as_ref(), name).or_else(|| amount(stated.limits.as_ref(), name))
+    };
+    let own = |container: &Container| container.resources.as_ref().and_then(stated).map_or(assumed, i64::unsigned_abs);
+    let init = spec.init_containers.iter().flatten().map(|init| InitAmount { own: own(init), stays: is_sidecar(init) });
+    let of_containers = i64::try_from(peak(spec.containers.iter().map(own), init)).unwrap_or(i64::MAX);
+    let of_pod = spec.resources.as_ref().and_then(|stated| amount(stated.requests.as_ref(), name));
+    of_pod.unwrap_or(of_containers).saturating_add(amount(spec.overhead.as_ref(), name).unwrap_or(0))
+}
+
+fn is_sidecar(init: &Container) -> bool {
+    init.restart_policy.as_deref() == Some("Always")
+}
+
+fn ports(spec: &PodSpec) -> Vec<HostPort> {
+    let host_network = spec.host_network == Some(true);
+    let sidecars = spec.init_containers.iter().flatten().filter(|init| is_sidecar(init));
+    let all = spec.containers.iter().chain(sidecars).flat_map(|container| container.ports.iter().flatten());
+    all.filter_map(|port| {
+        let number = port.host_port.or(host_network.then_some(port.container_port)).filter(|number| *number > 0)?;
+        let protocol = port.protocol.clone().unwrap_or_else(|| "TCP".into());
+        Some((protocol, port.host_ip.clone().unwrap_or_default(), number))
+    })
+    .collect()
+}

@@ -1,0 +1,273 @@
+//! The volume plugins: `VolumeRestrictions`, `NodeVolumeLimits`, `VolumeBinding`, `VolumeZone`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use k8s_openapi::api::storage::v1::{CSIDriver, CSINode, CSIStorageCapacity, StorageClass, VolumeAttachment};
+
+use super::node_rules::rule;
+use super::{Inputs, Nodes, Plugin, Prepared, Reservation, Unfit};
+use crate::scheduler::demand::Demand;
+use crate::scheduler::footprint::Footprint;
+use crate::scheduler::node::NodeState;
+use shoal_kube::object::Object;
+use shoal_kube::resource::id;
+use shoal_model::selector::LabelSelector;
+use shoal_model::{ObjectKey, Quantity};
+use shoal_plan::select;
+use shoal_plan::storage::{ClaimRef, NO_PROVISIONER, SELECTED_NODE, VolumeFacts, VolumeRef, waits_for_consumer};
+use shoal_plan::write::annotate;
+use shoal_plan::{Command, Snapshot};
+
+const ZONE_LABELS: [&str; 2] = ["topology.kubernetes.io/zone", "topology.kubernetes.io/region"];
+
+/// The pod's `ReadWriteOncePod` claims, and how many other pods use one of them.
+struct Exclusive<'s> {
+    claims: Vec<&'s ObjectKey>,
+    users: i64,
+}
+
+#[derive(Default)]
+struct Binding<'s> {
+    /// Why the pod can go nowhere.
+    blocked: Option<String>,
+    bound: Vec<VolumeRef<'s>>,
+    /// Claims that wait for the pod's node, the smallest first.
+    delayed: Vec<Delayed<'s>>,
+}
+
+struct Delayed<'s> {
+    claim: ClaimRef<'s>,
+    class: Arc<StorageClass>,
+    candidates: Vec<VolumeRef<'s>>,
+    /// The nodes where its driver has room for it, if the driver tells.
+    room: Option<Vec<LabelSelector>>,
+}
+
+/// What a delayed claim needs on one node.
+enum Step<'b> {
+    Reserve(&'b VolumeRef<'b>),
+    SelectNode,
+    Wait,
+}
+
+pub(super) fn restrictions<'s>(
+    Inputs { demand, snapshot, .. }: Inputs<'s>,
+    nodes: &Nodes<'s>,
+    _: &[usize],
+) -> Prepared<'s> {
+    let exclusive =
+        claims(&demand.pod, &demand.footprint, snapshot).filter(|claim| claim.modes() == ["ReadWriteOncePod"]);
+    let mut plugin = Exclusive { claims: exclusive.map(|claim| &claim.object.key).collect(), users: 0 };
+    plugin.claims.first()?;
+    nodes.each_pod(true, |placed| plugin.reserve(placed, nodes));
+    Some(Box::new(plugin))
+}
+
+pub(super) fn limits<'s>(Inputs { demand, snapshot, .. }: Inputs<'s>, _: &Nodes<'s>, _: &[usize]) -> Prepared<'s> {
+    let attachments = move |pod: &Object, footprint: &Footprint| -> BTreeSet<(String, ObjectKey)> {
+        claims(pod, footprint, snapshot)
+            .filter_map(|claim| {
+                Some((driver(&claim, snapshot)?, claim.volume().unwrap_or_else(|| claim.object.key.clone())))
+            })
+            .collect()
+    };
+    let own = Some(attachments(&demand.pod, &demand.footprint)).filter(|own| !own.is_empty())?;
+    let attached = attached(snapshot);
+    Some(Box::new(rule(Unfit::curable("node(s) exceed max volume count"), move |node| {
+        let known = snapshot.get(&ObjectKey::new(id::CSI_NODES, "", node.info.name()));
+        let Some(known) = known.and_then(|known| known.view::<CSINode>().ok()) else { return true };
+        let mut there = attached.get(node.info.name()).cloned().unwrap_or_default();
+        there.extend(node.pods.iter().flat_map(|pod| attachments(&pod.object, &pod.footprint)));
+        own.difference(&there).all(|(driver, _)| {
+            let most = known
+                .spec
+                .drivers
+                .iter()
+                .find(|one| one.name == *driver)
+                .and_then(|one| one.allocatable.as_ref()?.count);
+            most.is_none_or(|most| own.union(&there).filter(|(of, _)| of == driver).count() as i64 <= most.into())
+        })
+    })))
+}
+
+pub(super) fn binding<'s>(Inputs { demand, snapshot, .. }: Inputs<'s>, _: &Nodes<'s>, _: &[usize]) -> Prepared<'s> {
+    let names: BTreeSet<&String> = demand.footprint.extras().claims.iter().collect();
+    names.first()?;
+    let mut plugin = Binding::default();
+    plugin.blocked = names.into_iter().try_for_each(|name| plugin.add(&demand.pod, name, snapshot)).err();
+    plugin.delayed.sort_by_key(|delayed| delayed.claim.size);
+    Some(Box::new(plugin))
+}
+
+pub(super) fn zone<'s>(Inputs { demand, snapshot, .. }: Inputs<'s>, _: &Nodes<'s>, _: &[usize]) -> Prepared<'s> {
+    let volumes = claims(&demand.pod, &demand.footprint, snapshot).filter_map(|claim| snapshot.get(&claim.volume()?));
+    let needs: Vec<_> =
+        volumes.flat_map(|volume| ZONE_LABELS.map(|key| Some((key, select::label(volume, key)?)))).flatten().collect();
+    needs.first()?;
+    Some(Box::new(rule(Unfit::incurable("node(s) had no available volume zone"), move |node| {
+        let label = |key: &str| select::label(&node.info.object, key);
+        ZONE_LABELS.iter().all(|key| label(key).is_none())
+            || needs.iter().all(|(key, zones)| zones.split("__").any(|zone| label(key) == Some(zone)))
+    })))
+}
+
+/// One of its claims, a pod that leaves one, a free volume, a class, a node's limits, a driver's room, a detach.
+pub(super) fn requeue(demand: &Demand, changed: &[&Object], snapshot: &Snapshot) -> bool {
+    let names = &demand.footprint.extras().claims;
+    let is_own = |claim: &ObjectKey| {
+        claim.namespace == demand.pod.key.namespace && names.iter().any(|name| **name == *claim.name)
+    };
+    let helps = |one: &&Object| match &one.key {
+        key if key.is(id::PERSISTENT_VOLUME_CLAIMS) => is_own(key),
+        key if key.is(id::PERSISTENT_VOLUMES) => {
+            VolumeFacts::of(one).is_ok_and(|volume| volume.claim.as_ref().is_none_or(|(claim, _)| is_own(claim)))
+        }
+        key if key.is(id::PODS) => {
+            key.namespace == demand.pod.key.namespace && (one.is_ended_pod() || snapshot.get(key).is_none())
+        }
+        key if key.is(id::VOLUME_ATTACHMENTS) => snapshot.get(key).is_none(),
+        key => [id::STORAGE_CLASSES, id::CSI_NODES, id::CSI_DRIVERS, id::CSI_STORAGE_CAPACITIES]
+            .iter()
+            .any(|one| key.is(*one)),
+    };
+    !names.is_empty() && changed.iter().any(helps)
+}
+
+impl Plugin for Exclusive<'_> {
+    fn filter(&self, _: usize, _: &NodeState) -> Option<Unfit<'_>> {
+        let reason = "node(s) unavailable due to PersistentVolumeClaim with ReadWriteOncePod access mode already in-use by another pod";
+        (self.users > 0).then_some(Unfit::curable(reason))
+    }
+
+    fn spans_nodes(&self) -> bool {
+        true
+    }
+
+    fn reserve(&mut self, Reservation { pod, delta, .. }: Reservation<'_>, _: &Nodes<'_>) {
+        let is_ours = |name: &String| {
+            self.claims.iter().any(|claim| *claim.name == **name && claim.namespace == pod.object.key.namespace)
+        };
+        self.users += delta * i64::from(pod.footprint.extras().claims.iter().any(is_ours));
+    }
+}
+
+impl Plugin for Binding<'_> {
+    fn filter(&self, _: usize, node: &NodeState) -> Option<Unfit<'_>> {
+        let node = &node.info.object;
+        let elsewhere = || {
+            self.bound
+                .iter()
+                .any(|volume| !volume.reaches(node))
+                .then_some("node(s) didn't match PersistentVolume's node affinity")
+        };
+        let lacking = || self.steps(node).err();
+        self.blocked.as_deref().or_else(elsewhere).or_else(lacking).map(Unfit::incurable)
+    }
+
+    fn before_binding(&self, node: &NodeState) -> Option<Vec<Command>> {
+        let steps = self.steps(&node.info.object).ok().filter(|steps| !steps.is_empty())?;
+        let commands = steps.into_iter().zip(&self.delayed).filter_map(|(step, Delayed { claim, .. })| match step {
+            Step::Reserve(volume) => Some(volume.reserve(claim)),
+            Step::SelectNode => Some(annotate(claim.object, SELECTED_NODE, Some(node.info.name()))),
+            Step::Wait => None,
+        });
+        Some(commands.collect())
+    }
+}
+
+impl<'s> Binding<'s> {
+    fn add(&mut self, pod: &Object, name: &str, snapshot: &'s Snapshot) -> Result<(), String> {
+        let fault = |what: &str| format!("persistentvolumeclaim {name:?} {what}");
+        let claim = claim(pod, name, snapshot).ok_or_else(|| fault("not found"))?;
+        if claim.object.is_terminating() {
+            return Err(fault("is being deleted"));
+        }
+        if matches!(&*claim.phase, "Bound" | "Lost") {
+            let volume = volume(&claim, snapshot).filter(|volume| volume.is_bound_to(claim.object));
+            self.bound.push(volume.ok_or_else(|| fault("has lost its persistentvolume"))?);
+            return Ok(());
+        }
+        let candidates = claim.candidates(snapshot);
+        let is_open = claim.volume().is_none() || candidates.iter().any(|volume| volume.claim.is_some());
+        let class = claim.class(snapshot).filter(|class| is_open && waits_for_consumer(class));
+        let class = class.ok_or("pod has unbound immediate PersistentVolumeClaims")?;
+        self.delayed.push(Delayed { room: room(&claim, &class, snapshot), class, candidates, claim });
+        Ok(())
+    }
+
+    /// One for each delayed claim, or why one of them can get no volume on this node.
+    fn steps(&self, node: &Object) -> Result<Vec<Step<'_>>, &'static str> {
+        let mut steps = Vec::new();
+        for Delayed { claim, class, candidates, room } in &self.delayed {
+            let is_chosen = |volume: &VolumeRef<'_>| {
+                steps.iter().any(|step| matches!(step, Step::Reserve(other) if other.object.key == volume.object.key))
+            };
+            let step = if let Some(kept) = candidates.first().filter(|volume| volume.claim.is_some()) {
+                kept.reaches(node).then_some(Step::Wait)
+            } else if let Some(selected) = select::annotation(claim.object, SELECTED_NODE) {
+                (*selected == *node.key.name).then_some(Step::Wait)
+            } else {
+                let free = candidates.iter().find(|volume| volume.reaches(node) && !is_chosen(volume));
+                free.map(Step::Reserve).or_else(|| provisions_on(class, node).then_some(Step::SelectNode))
+            };
+            let is_full = || room.as_ref().is_some_and(|room| !room.iter().any(|nodes| select::matches(nodes, node)));
+            if matches!(step, Some(Step::SelectNode)) && is_full() {
+                return Err("node(s) did not have enough free storage");
+            }
+            steps.push(step.ok_or("node(s) didn't find available persistent volumes to bind")?);
+        }
+        Ok(steps)
+    }
+}
+
+fn room(claim: &ClaimRef<'_>, class: &StorageClass, snapshot: &Snapshot) -> Option<Vec<LabelSelector>> {
+    let driver = snapshot.get(&ObjectKey::new(id::CSI_DRIVERS, "", &class.provisioner))?.view::<CSIDriver>().ok()?;
+    let nodes = |object: &Arc<Object>| {
+        let one =
+            object.view::<CSIStorageCapacity>().ok().filter(|one| one.storage_class_name == claim.class_name())?;
+        let most = Quantity::parse(&one.maximum_volume_size.as_ref().or(one.capacity.as_ref())?.0)?;
+        one.node_topology.as_ref().filter(|_| most >= claim.size).map(select::of_object)
+    };
+    driver.spec.storage_capacity?.then(|| snapshot.list(id::CSI_STORAGE_CAPACITIES, None).filter_map(nodes).collect())
+}
+
+/// Driver and volume of each node's attachments: one takes its place also after its pod has left.
+fn attached(snapshot: &Snapshot) -> BTreeMap<String, BTreeSet<(String, ObjectKey)>> {
+    let mut nodes = BTreeMap::<_, BTreeSet<_>>::new();
+    for one in snapshot.list(id::VOLUME_ATTACHMENTS, None).filter_map(|one| one.view::<VolumeAttachment>().ok()) {
+        let volume = one.spec.source.persistent_volume_name.as_deref();
+        let entry = volume.map(|name| (one.spec.attacher.clone(), ObjectKey::new(id::PERSISTENT_VOLUMES, "", name)));
+        nodes.entry(one.spec.node_name.clone()).or_default().extend(entry);
+    }
+    nodes
+}
+
+fn provisions_on(class: &StorageClass, node: &Object) -> bool {
+    let has = |key: &str, values: &[String]| values.iter().any(|value| select::label(node, key) == Some(value));
+    let allowed = class.allowed_topologies.as_ref().is_none_or(|terms| {
+        terms.is_empty()
+            || terms
+                .iter()
+                .any(|term| term.match_label_expressions.iter().flatten().all(|one| has(&one.key, &one.values)))
+    });
+    allowed && class.provisioner != NO_PROVISIONER
+}
+
+fn claims<'s>(pod: &Object, footprint: &Footprint, snapshot: &'s Snapshot) -> impl Iterator<Item = ClaimRef<'s>> {
+    footprint.extras().claims.iter().filter_map(move |name| claim(pod, name, snapshot))
+}
+
+fn claim<'s>(pod: &Object, name: &str, snapshot: &'s Snapshot) -> Option<ClaimRef<'s>> {
+    ClaimRef::of(snapshot.get(&ObjectKey::new(id::PERSISTENT_VOLUME_CLAIMS, &pod.key.namespace, name))?).ok()
+}
+
+fn volume<'s>(claim: &ClaimRef<'_>, snapshot: &'s Snapshot) -> Option<VolumeRef<'s>> {
+    VolumeRef::of(snapshot.get(&claim.volume()?)?).ok()
+}
+
+/// The CSI driver that a claim's volume has, or will have.
+fn driver(claim: &ClaimRef<'_>, snapshot: &Snapshot) -> Option<String> {
+    volume(claim, snapshot)
+        .map_or_else(|| Some(claim.class(snapshot)?.provisioner.clone()), |volume| volume.driver.clone())
+}

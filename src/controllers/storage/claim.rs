@@ -1,0 +1,184 @@
+//! The next step for a claim: protection, default class, a volume that is there or a new one, the binding, its size.
+
+use serde_json::json;
+
+use super::{claims_of, default_class, protect};
+use shoal_kube::json::{at, text};
+use shoal_kube::object::{DecodeError, Object};
+use shoal_kube::resource::id;
+use shoal_model::{Quantity, Timestamp};
+use shoal_plan::select;
+use shoal_plan::storage::{
+    CLAIM_PROTECTION, ClaimRef, NO_PROVISIONER, SELECTED_NODE, VolumeRef, expansion, local, waits_for_consumer,
+};
+use shoal_plan::write::{annotate, patch};
+use shoal_plan::{Command, Snapshot, write};
+
+const BIND_COMPLETED: &str = "pv.kubernetes.io/bind-completed";
+/// Tells an external provisioner that the claim is for it.
+const PROVISIONER: &str = "volume.kubernetes.io/storage-provisioner";
+const BETA_PROVISIONER: &str = "volume.beta.kubernetes.io/storage-provisioner";
+/// The condition of a local claim whose node is dead or gone.
+const NODE_UNAVAILABLE: &str = "NodeUnavailable";
+
+pub(super) fn step(claim: &ClaimRef<'_>, snapshot: &Snapshot, now: Timestamp) -> Result<Vec<Command>, DecodeError> {
+    if let Some(command) = protect(claim.object, CLAIM_PROTECTION, || is_used(claim.object, snapshot)) {
+        return Ok(vec![command]);
+    }
+    if claim.object.is_terminating() {
+        return Ok(Vec::new());
+    }
+    let Some(key) = claim.volume() else { return find_volume(claim, snapshot) };
+    let was_bound = matches!(&*claim.phase, "Bound" | "Lost");
+    let warn = |reason: &'static str, message: String| Ok(vec![write::event(claim.object, true, reason, message)]);
+    match snapshot.get(&key).map(VolumeRef::of).transpose()? {
+        Some(volume) if volume.is_kept_for(claim.object) => match (bind(claim, &volume)?, &volume.home) {
+            (steps, Some(node)) if steps.is_empty() && claim.phase == "Bound" => {
+                tend_local(claim, &volume, node, snapshot, now)
+            }
+            (steps, _) => Ok(steps),
+        },
+        Some(volume) if volume.claim.is_none() => match volume.mismatch(claim) {
+            Some(why) => warn("VolumeMismatch", format!("Cannot bind to requested volume {:?}: {why}", key.name)),
+            None => bind(claim, &volume),
+        },
+        Some(_) if was_bound => Ok(lose(claim, "ClaimMisbound", "its volume is bound to another claim")),
+        Some(_) => warn("FailedBinding", format!("volume {:?} already bound to a different claim.", key.name)),
+        None if was_bound => Ok(lose(claim, "ClaimLost", "its PersistentVolume no longer exists")),
+        None => Ok(Vec::new()),
+    }
+}
+
+/// Whether a pod that has a node names it, or may: one that cannot be read counts.
+fn is_used(claim: &Object, snapshot: &Snapshot) -> bool {
+    let pods = snapshot.list(id::PODS, Some(&claim.key.namespace));
+    let mut placed = pods.filter(|pod| pod.pod_node().is_some() && !(pod.is_terminating() && pod.is_ended_pod()));
+    placed.any(|pod| claims_of(pod).iter().any(|(key, _)| *key == claim.key))
+        || snapshot.unreadable().any(|one| one.key.is(id::PODS) && one.key.namespace == claim.key.namespace)
+}
+
+fn find_volume(claim: &ClaimRef<'_>, snapshot: &Snapshot) -> Result<Vec<Command>, DecodeError> {
+    let delayed = claim.class(snapshot).is_some_and(|class| waits_for_consumer(&class));
+    if let Some(volume) = claim.candidates(snapshot).first().filter(|volume| !delayed || volume.claim.is_some()) {
+        return bind(claim, volume);
+    }
+    if let Some(class) = default_class(snapshot).filter(|_| claim.spec.storage_class_name.is_none()) {
+        return Ok(vec![patch(claim.object, json!({ "spec": { "storageClassName": class.key.name } }))]);
+    }
+    Ok(provision(claim, snapshot))
+}
+
+fn provision(claim: &ClaimRef<'_>, snapshot: &Snapshot) -> Vec<Command> {
+    let say = |reason: &'static str, message: &str| {
+        write::event(claim.object, reason == "ProvisioningFailed", reason, message)
+    };
+    let node = select::annotation(claim.object, SELECTED_NODE);
+    vec![match claim.class(snapshot) {
+        None if claim.class_name().is_empty() => {
+            say("FailedBinding", "no persistent volumes available for this claim and no storage class is set")
+        }
+        None => say("ProvisioningFailed", &format!("storageclass.storage.k8s.io {:?} not found", claim.class_name())),
+        Some(class) if waits_for_consumer(&class) && node.is_none() => {
+            say("WaitForFirstConsumer", "waiting for first consumer to be created before binding")
+        }
+        Some(class) if class.provisioner == NO_PROVISIONER => {
+            say("FailedBinding", "no persistent volumes available for this claim")
+        }
+        Some(class) if class.provisioner == local::PROVISIONER => match local::volume(claim, &class, node) {
+            // The scheduler chooses anew.
+            Ok(_) if node.is_some_and(|node| super::volume::is_away(node, snapshot)) => {
+                annotate(claim.object, SELECTED_NODE, None)
+            }
+            Ok(body) => Command::Create { resource: id::PERSISTENT_VOLUMES, namespace: String::new(), body },
+            Err(why) => {
+                say("ProvisioningFailed", &format!("{} cannot provision this claim: {why}", local::PROVISIONER))
+            }
+        },
+        Some(class) if select::annotation(claim.object, PROVISIONER) == Some(&class.provisioner) => say(
+            "ExternalProvisioning",
+            &format!("waiting for a volume from the external provisioner {:?}", class.provisioner),
+        ),
+        Some(class) => {
+            let annotations = json!({ PROVISIONER: class.provisioner, BETA_PROVISIONER: class.provisioner });
+            write::annotations_at(claim.object.key.clone(), Some(claim.object.revision), annotations)
+        }
+    }]
+}
+
+fn bind(claim: &ClaimRef<'_>, volume: &VolumeRef<'_>) -> Result<Vec<Command>, DecodeError> {
+    if !volume.is_bound_to(claim.object) {
+        return Ok(vec![volume.reserve(claim)]);
+    }
+    if volume.home.is_some() && local::state(volume.object) != Some(local::PROVISIONED) {
+        return Ok(Vec::new());
+    }
+    if claim.volume().is_none() || select::annotation(claim.object, BIND_COMPLETED).is_none() {
+        let chosen = claim.volume().is_none().then_some("yes");
+        let annotations = json!({ BIND_COMPLETED: "yes", shoal_plan::storage::BOUND_BY_CONTROLLER: chosen });
+        let body =
+            json!({ "metadata": { "annotations": annotations }, "spec": { "volumeName": volume.object.key.name } });
+        return Ok(vec![patch(claim.object, body)]);
+    }
+    if claim.phase == "Bound" {
+        return Ok(Vec::new());
+    }
+    let given = volume.object.value()?;
+    let capacity = at(&given, "/spec/capacity");
+    let status = json!({
+        "phase": "Bound",
+        "accessModes": at(&given, "/spec/accessModes"),
+        "capacity": capacity,
+        "currentVolumeAttributesClassName": at(&given, "/spec/volumeAttributesClassName"),
+    });
+    Ok(vec![write::status_fields(claim.object, status)])
+}
+
+/// Says where the node of a bound local claim is away, and is its resizer: other volumes have their own.
+fn tend_local(
+    claim: &ClaimRef<'_>,
+    volume: &VolumeRef<'_>,
+    node: &str,
+    snapshot: &Snapshot,
+    now: Timestamp,
+) -> Result<Vec<Command>, DecodeError> {
+    let (asked, given) = (claim.object.value()?, volume.object.value()?);
+    if super::volume::is_away(node, snapshot) {
+        let message = format!(
+            "the data exists only on node {node}, which is dead or removed; pods that use the claim stay \
+                 Pending until it returns"
+        );
+        return Ok(expansion::announce(
+            claim.object,
+            &asked,
+            &(NODE_UNAVAILABLE, true, NODE_UNAVAILABLE, message),
+            now,
+        ));
+    }
+    if let Some(command) = expansion::retract(claim.object, &asked, NODE_UNAVAILABLE, now) {
+        return Ok(vec![command]);
+    }
+    // A request that the node has not met can be lowered again.
+    let is_pending = expansion::is_pending(&asked);
+    let is_lowered = is_pending
+        && claim.size < volume.size
+        && Quantity::parse(text(&asked, "/status/capacity/storage")) < Some(claim.size);
+    if claim.size > volume.size || is_lowered {
+        let size = text(&asked, "/spec/resources/requests/storage");
+        return Ok(vec![patch(volume.object, json!({ "spec": { "capacity": { "storage": size } } }))]);
+    }
+    let known =
+        text(&asked, if is_pending { "/status/allocatedResources/storage" } else { "/status/capacity/storage" });
+    let is_new = Quantity::parse(known).is_none_or(|known| known.units() != volume.size.units());
+    Ok(is_new
+        .then(|| expansion::request(claim.object, &asked, at(&given, "/spec/capacity"), now))
+        .into_iter()
+        .collect())
+}
+
+fn lose(claim: &ClaimRef<'_>, reason: &'static str, message: &str) -> Vec<Command> {
+    if claim.phase == "Lost" {
+        return Vec::new();
+    }
+    let status = json!({ "phase": "Lost", "accessModes": null, "capacity": null });
+    vec![write::status_fields(claim.object, status), write::event(claim.object, true, reason, message)]
+}

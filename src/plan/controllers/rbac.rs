@@ -1,5 +1,0 @@
-//! Controllers of the group `rbac.authorization.k8s.io`.
-
-pub mod aggregation;
-pub mod controllers;
-pub mod defaults;
