@@ -57,7 +57,7 @@ pub fn run(flags: UpFlags) -> Result<ExitCode, Failure> {
     install::unit::record(&settings.node.data);
     started::write(&settings.node, &sources)?;
     let control = settings.node.run.clone();
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
+    let runtime = shoal_world::threads::NodeRuntime::new()?;
     let outcome = runtime.block_on(serve(settings.node.clone(), &control));
     // Blocking work that is still under way must not hold up the end of the process.
     runtime.shutdown_timeout(SHUTDOWN_WITHIN);

@@ -23,6 +23,7 @@ use super::raft::{LEASE, ReplicaRole};
 use super::survey::is_majority;
 use shoal_model::Revision;
 use shoal_world::entropy::Rng;
+use shoal_world::threads::Threads;
 
 /// Time without a word from the leader after which the voter next to it stands for election: three heartbeats may be lost.
 const ELECT_AFTER: Duration = Duration::from_millis(400);
@@ -103,7 +104,7 @@ where
     F: Future<Output = ()> + Send + 'static,
 {
     let timer = timer.clone();
-    background.spawn(name, move || run(timer.clone()));
+    Threads::Consensus.enter(|| background.spawn(name, move || run(timer.clone())));
 }
 
 impl ElectionTimer {

@@ -12,6 +12,7 @@ mod pages;
 mod recovery;
 mod side;
 mod slow;
+mod stalled;
 mod succession;
 mod supervision;
 pub mod table;

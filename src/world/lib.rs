@@ -8,8 +8,10 @@ pub mod clock;
 pub mod disk;
 pub mod entropy;
 pub mod mutant;
+pub mod pool;
 pub mod task;
 pub mod text_file;
+pub mod threads;
 
 use std::sync::Arc;
 

@@ -23,6 +23,7 @@ use crate::router::Calls;
 use crate::version::spoken;
 use crate::wire::{Frame, FrameError};
 use shoal_fault::fault;
+use shoal_world::threads::Threads;
 
 /// Most streams that a peer may have open, those of classes included.
 pub const MAX_STREAMS: usize = 256;
@@ -58,12 +59,11 @@ pub fn incoming(link: &Arc<Link>, duplex: Duplex) {
     let open = Open(link.clone());
     link.tasks.spawn(async move {
         let link = open.0.clone();
-        if let Err(ReadError::Frame(error)) = greet(&link, duplex).await {
+        if let Err(ReadError::Frame(error)) = greet(&link, duplex, open).await {
             link.context.counters.malformed.add_one();
             tracing::warn!(peer = %link.peer, %error, "failed to read a stream from a peer");
             link.end(Close::Refused);
         }
-        drop(open);
     });
 }
 
@@ -76,7 +76,7 @@ impl Drop for Open {
     }
 }
 
-async fn greet(link: &Arc<Link>, mut duplex: Duplex) -> Result<(), ReadError> {
+async fn greet(link: &Arc<Link>, mut duplex: Duplex, open: Open) -> Result<(), ReadError> {
     let Ok(first) = timeout(FIRST_FRAME_WITHIN, pipe::read_one(&mut *duplex.receive)).await else { return Ok(()) };
     match first? {
         Frame::Hello { class, generation, .. } => {
@@ -91,10 +91,16 @@ async fn greet(link: &Arc<Link>, mut duplex: Duplex) -> Result<(), ReadError> {
             outcome
         }
         Frame::Open { actor, class, version, deadline_ms, body } => {
-            let _busy = link.busy();
+            let busy = link.busy();
             duplex.send.set_priority(pipe::priority(class));
             let wait = Duration::from_millis(deadline_ms.into());
-            serve_bytes(link, duplex, &actor, version, body, wait).await?;
+            // A relayed connection carries Raft and gossip. Other streams carry objects, logs and images.
+            let threads = if relay::needs_direct(&actor) { Threads::Consensus } else { Threads::General };
+            link.tasks.spawn_on(threads, async move {
+                // An I/O error ends only this stream.
+                let _ = serve_bytes(&open.0, duplex, &actor, version, body, wait).await;
+                drop((busy, open));
+            });
             Ok(())
         }
         _ => Err(OUT_OF_PLACE.into()),
@@ -212,6 +218,11 @@ impl Served {
         Ok(slot)
     }
 
+    /// Only Raft's handlers run on the consensus threads. Others may compute for long, as a node's writes do.
+    fn handler_threads(&self) -> Threads {
+        if self.class == Class::Raft { Threads::Consensus } else { Threads::General }
+    }
+
     /// Starts a task that can be taken back as `id`.
     fn begin(
         self: &Arc<Self>,
@@ -223,7 +234,7 @@ impl Served {
             return Err(FrameError::Malformed("duplicate request ID"));
         }
         slot.id = Some(id);
-        let started = self.link.tasks.spawn(async move {
+        let started = self.link.tasks.spawn_on(self.handler_threads(), async move {
             task.await;
             drop(slot);
         });
@@ -264,7 +275,7 @@ impl Served {
 
     fn cast(self: &Arc<Self>, calls: Arc<dyn Calls>, body: Bytes, slot: Slot) {
         let served = self.clone();
-        self.link.tasks.spawn(async move {
+        self.link.tasks.spawn_on(self.handler_threads(), async move {
             if let Err(refusal) = calls.answer(&served.link.sender(), body).await {
                 served.drop_cast(&refusal);
             }

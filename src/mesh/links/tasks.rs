@@ -5,6 +5,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 
 use shoal_world::task::catch_panic;
+use shoal_world::threads::Threads;
 
 /// A set of tasks. Dropping or [`Tasks::end`]ing it ends all of them.
 pub struct Tasks(Mutex<Option<JoinSet<()>>>, CancellationToken);
@@ -17,16 +18,22 @@ impl Tasks {
 
     /// Starts a task; `None` where the set has ended, the task is then dropped.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> Option<AbortHandle> {
+        self.spawn_on(Threads::Consensus, task)
+    }
+
+    /// Like [`Tasks::spawn`], on the given threads. An actor's handler belongs on [`Threads::General`].
+    pub fn spawn_on(&self, threads: Threads, task: impl Future<Output = ()> + Send + 'static) -> Option<AbortHandle> {
         let mut tasks = self.0.lock();
         let set = tasks.as_mut()?;
         while set.try_join_next().is_some() {}
         let panicked = self.1.clone();
-        Some(set.spawn(async move {
+        let watched = async move {
             if let Err(reason) = catch_panic(task).await {
                 tracing::error!(reason, "a mesh task failed");
                 panicked.cancel();
             }
-        }))
+        };
+        Some(threads.enter(|| set.spawn(watched)))
     }
 
     /// Waits until a task has panicked.

@@ -17,6 +17,7 @@ use super::socket::{self, Socket};
 use super::tunnels::Tunnels;
 use super::{Credentials, CredentialsError, accept, code, transport};
 use crate::join::{JoinDoor, JoinRateLimiter};
+use shoal_world::threads::Threads;
 
 /// First packets that wait until they are looked at, and bytes that may come after them until then.
 const MAX_INCOMING: usize = 1_024;
@@ -94,8 +95,10 @@ pub(super) struct EndpointState {
 impl Endpoint {
     /// Binds UDP at `address` (port 0 for any) for both roles. Call inside the runtime.
     pub fn bind(address: SocketAddr, credentials: Arc<dyn Credentials>, limits: PortLimits) -> Result<Self, BindError> {
-        let bound = socket::bind(address).and_then(|bound| TokioRuntime.wrap_udp_socket(bound));
-        Self::over(bound.map_err(|source| BindError::Socket { address, source })?, credentials, limits)
+        Threads::Consensus.enter(|| {
+            let bound = socket::bind(address).and_then(|bound| TokioRuntime.wrap_udp_socket(bound));
+            Self::over(bound.map_err(|source| BindError::Socket { address, source })?, credentials, limits)
+        })
     }
 
     /// The same over a socket that somebody else has made.

@@ -2,6 +2,7 @@
 
 mod attack;
 mod peers;
+mod stalled;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

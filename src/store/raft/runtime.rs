@@ -1,4 +1,4 @@
-//! The async runtime that openraft runs on: Tokio, with a longer timeout for vote requests.
+//! The async runtime that openraft runs on: the consensus threads, with a longer timeout for vote requests.
 //!
 //! openraft 0.9 drops a vote response after `election_timeout_min`, which must be shorter than the leader lease
 //! (`election_timeout_max`). A short lease is needed for fast failover, but a vote takes a round trip and an fsync. This
@@ -9,6 +9,7 @@ use std::time::Duration;
 use openraft::{AsyncRuntime, OptionalSend, TokioRuntime};
 
 use super::LEASE;
+use shoal_world::threads::Threads;
 
 /// The value of `election_timeout_min`. No other timeout of openraft has this value.
 pub const ELECTION_TIMEOUT_MIN: Duration = LEASE.saturating_sub(Duration::from_millis(1));
@@ -36,7 +37,7 @@ impl AsyncRuntime for RaftRuntime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        TokioRuntime::spawn(future)
+        Threads::Consensus.enter(|| TokioRuntime::spawn(future))
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {

@@ -29,6 +29,7 @@ use shoal_runtime::machine;
 use shoal_store::{Store, WORKER};
 use shoal_world::World;
 use shoal_world::task::{RestartPolicy, TaskHandle, Tasks};
+use shoal_world::threads::Threads;
 
 /// Connections to the API at a time.
 const MAX_CONNECTIONS: usize = 4_096;
@@ -84,7 +85,7 @@ pub async fn start(settings: &NodeSettings, place: &NodeMembership, world: &Worl
     let (mesh, task) = Mesh::with_settings(parts, settings.mesh.links());
     let door = Arc::new(JoinEndpoint::default());
     let gossip = settings.mesh.membership();
-    let tasks = spawn(&world.tasks, endpoint.clone(), task, door.clone(), gossip);
+    let tasks = Threads::Consensus.enter(|| spawn(&world.tasks, endpoint.clone(), task, door.clone(), gossip));
     Ok(MeshStack { mesh, live, endpoint, fabric, door, listeners, follower: None, seeds, tasks })
 }
 

@@ -1,0 +1,112 @@
+//! The two runtimes of a node process.
+//!
+//! Raft, gossip and the QUIC connections that carry them run on threads of their own. A request or
+//! a controller that occupies every other thread therefore cannot delay a heartbeat, so it costs
+//! neither the leader its term nor the node its membership.
+//!
+//! Outside a [`NodeRuntime`], as in the simulator and in most tests, there is only one runtime and
+//! [`Threads::enter`] has no effect.
+
+use std::cell::RefCell;
+use std::future::Future;
+use std::io;
+use std::num::NonZeroUsize;
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+
+use tokio::runtime::{Builder, Handle, Runtime};
+
+/// One of the two runtimes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Threads {
+    /// The API, the controllers, the agent and everything else.
+    General,
+    /// Raft, gossip and their connections. Nothing here may compute for long.
+    Consensus,
+}
+
+struct Handles {
+    general: Handle,
+    consensus: Handle,
+}
+
+thread_local! {
+    /// The runtimes of the node that this thread belongs to.
+    static HANDLES: RefCell<Weak<OnceLock<Handles>>> = const { RefCell::new(Weak::new()) };
+}
+
+impl Threads {
+    /// Calls `start`. The tasks that it spawns and the sockets that it opens belong to these threads.
+    pub fn enter<T>(self, start: impl FnOnce() -> T) -> T {
+        let handles = HANDLES.try_with(|handles| handles.borrow().upgrade()).ok().flatten();
+        let _entered = handles.as_deref().and_then(OnceLock::get).map(|handles| match self {
+            Self::General => handles.general.enter(),
+            Self::Consensus => handles.consensus.enter(),
+        });
+        start()
+    }
+}
+
+/// Both runtimes of a node.
+pub struct NodeRuntime {
+    consensus: Runtime,
+    general: Runtime,
+    handles: Arc<OnceLock<Handles>>,
+}
+
+impl NodeRuntime {
+    /// Starts the threads.
+    ///
+    /// # Errors
+    /// If the process has too many threads or open files.
+    pub fn new() -> io::Result<Self> {
+        let handles = Arc::new(OnceLock::new());
+        let builder = || {
+            let handles = Arc::downgrade(&handles);
+            let mut builder = Builder::new_multi_thread();
+            builder.enable_all().on_thread_start(move || HANDLES.set(handles.clone()));
+            builder
+        };
+        // At least two, because the state machine can wait for a lock that a reader holds.
+        let cores = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
+        let consensus = builder().thread_name("shoal-consensus").worker_threads((cores / 2).clamp(2, 8)).build()?;
+        let general = builder().build()?;
+        handles.get_or_init(|| Handles { general: general.handle().clone(), consensus: consensus.handle().clone() });
+        Ok(Self { consensus, general, handles })
+    }
+
+    /// Runs `node` on the calling thread. What it spawns runs on [`Threads::General`].
+    pub fn block_on<F: Future>(&self, node: F) -> F::Output {
+        HANDLES.set(Arc::downgrade(&self.handles));
+        self.general.block_on(node)
+    }
+
+    /// Stops both runtimes. Each waits at most `timeout` for its blocking work.
+    pub fn shutdown_timeout(self, timeout: Duration) {
+        self.consensus.shutdown_timeout(timeout);
+        self.general.shutdown_timeout(timeout);
+    }
+}
+
+/// For tests: blocks every thread of [`Threads::General`] until it is dropped.
+pub struct Stall {
+    _releases: Vec<std::sync::mpsc::Sender<()>>,
+}
+
+impl Stall {
+    /// Returns when all threads are blocked. Call it from [`NodeRuntime::block_on`].
+    pub fn begin() -> Self {
+        let general = Threads::General.enter(Handle::current);
+        let block_one = |_| {
+            let (started, has_started) = std::sync::mpsc::channel();
+            let (release, released) = std::sync::mpsc::channel();
+            general.spawn(async move {
+                let _ = started.send(());
+                let _ = released.recv();
+            });
+            let _ = has_started.recv();
+            release
+        };
+        Self { _releases: (0..general.metrics().num_workers()).map(block_one).collect() }
+    }
+}
