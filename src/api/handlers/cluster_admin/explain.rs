@@ -28,6 +28,8 @@ use shoal_plan::Snapshot;
 use shoal_plan::explain::{ForecastRequest, Planner};
 use shoal_plan::net::Protocol;
 use shoal_plan::net::trace::{TracedPacket, trace_visible};
+use shoal_registry::authz::{self, Authorizer, Named, RequestAttributes};
+use shoal_registry::identity::Identity;
 use shoal_store::Store;
 use shoal_world::World;
 
