@@ -1,8 +1,16 @@
-//! The rules of the house, kept by a machine: layers, forbidden names, a `//!` on every file, budgets as a ratchet.
+//! The rules of the house, kept by a machine: layers, import cycles, forbidden names, a `//!` on every file, budgets as a ratchet.
 //!
 //! What is over a budget stands in `tests/tidy/ratchet.txt` and may shrink, never grow; what got under it must leave
 //! the list. `TIDY_BLESS=1 cargo test --test tidy` rewrites the list with what is true now, and the diff shows it.
 
+#[path = "tidy/cycles.rs"]
+mod cycles;
+#[path = "tidy/file_budget.rs"]
+mod file_budget;
+#[path = "tidy/imports.rs"]
+mod imports;
+#[path = "tidy/tokens.rs"]
+mod tokens;
 #[path = "tidy/wording.rs"]
 mod wording;
 
@@ -15,8 +23,6 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Lines of a file, tests not counted.
-const FILE_LINES: usize = 400;
 /// Lines of a function.
 const FUNCTION_LINES: usize = 60;
 const RATCHET: &str = "tests/tidy/ratchet.txt";
@@ -35,12 +41,27 @@ const EDGES: &[(&str, &[&str])] = &[
     ("runtime", &["plan", "world", "model"]),
     ("view", &["store", "plan", "kube", "world", "model"]),
     ("edge", &["plan", "kube", "world", "model"]),
-    ("api", &["fault", "edge", "view", "runtime", "mesh", "store", "plan", "kube", "world", "model"]),
+    ("registry", &["fault", "view", "store", "plan", "kube", "world", "model"]),
+    ("api", &["fault", "registry", "edge", "view", "runtime", "mesh", "store", "plan", "kube", "world", "model"]),
     (
         "actors",
-        &["fault", "controllers", "edge", "api", "view", "runtime", "mesh", "store", "plan", "kube", "world", "model"],
+        &[
+            "fault",
+            "controllers",
+            "edge",
+            "api",
+            "registry",
+            "view",
+            "runtime",
+            "mesh",
+            "store",
+            "plan",
+            "kube",
+            "world",
+            "model",
+        ],
     ),
-    ("sim", &["actors", "api", "view", "runtime", "mesh", "store", "plan", "kube", "world", "model"]),
+    ("sim", &["actors", "api", "registry", "view", "runtime", "mesh", "store", "plan", "kube", "world", "model"]),
     ("toolbox", &["runtime", "world", "model"]),
     (
         "cli",
@@ -50,6 +71,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "sim",
             "actors",
             "api",
+            "registry",
             "view",
             "runtime",
             "mesh",
@@ -62,6 +84,9 @@ const EDGES: &[(&str, &[&str])] = &[
     ),
     ("chaos", &["cli", "sim", "actors", "mesh", "store", "kube", "world", "model"]),
 ];
+
+/// The only layers that an edit of a controller may recompile.
+const ABOVE_CONTROLLERS: &[&str] = &["actors", "sim", "cli", "chaos"];
 
 /// Names that a layer must not contain, because it is pure.
 const PURE: &[&str] = &["model", "typed", "kube", "plan", "controllers"];
@@ -134,6 +159,14 @@ fn layers_depend_only_on_those_below() {
         );
     }
     none(&faults);
+}
+
+#[test]
+fn only_the_top_layers_may_depend_on_controllers() {
+    let is_affected = |layer: &&str| *layer == "controllers" || ABOVE_CONTROLLERS.contains(layer);
+    let dependents = EDGES.iter().filter(|(_, allowed)| allowed.iter().any(is_affected));
+    let forbidden = dependents.filter(|(layer, _)| !is_affected(layer));
+    none(&forbidden.map(|(layer, _)| format!("an edit of a controller would recompile {layer}")).collect::<Vec<_>>());
 }
 
 #[test]
@@ -329,10 +362,10 @@ fn over_budget() -> BTreeMap<String, usize> {
     let mut over = BTreeMap::new();
     for file in sources() {
         let lines = file.code().last().map_or(0, |(number, _)| number);
-        if lines > FILE_LINES {
+        let code: String = file.text.lines().take(lines).flat_map(|line| [line, "\n"]).collect();
+        if lines > file_budget::line_budget(&code) {
             over.insert(file.name.clone(), lines);
         }
-        let code: String = file.text.lines().take(lines).flat_map(|line| [line, "\n"]).collect();
         for (name, lines) in functions(&code).into_iter().filter(|(_, lines)| *lines > FUNCTION_LINES) {
             over.insert(format!("{}::{name}", file.name), lines);
         }

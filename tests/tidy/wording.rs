@@ -43,7 +43,7 @@ const TROUBLESHOOTING: &str = "docs/operate/troubleshooting.md";
 const ANNOTATIONS: &str = "docs/reference/events-and-annotations.md";
 const METRICS: &str = "docs/reference/metrics.md";
 /// The crates that register metrics.
-const METRIC_SOURCES: &[&str] = &["src/api/", "src/actors/", "src/view/"];
+const METRIC_SOURCES: &[&str] = &["src/api/", "src/registry/", "src/actors/", "src/view/"];
 
 #[test]
 fn messages_use_standard_terms() {
