@@ -32,6 +32,7 @@ use shoal_plan::cluster::liveness::doubts::{Doubts, GossipReport};
 use shoal_plan::command::Propagation;
 use shoal_plan::queue::Queue;
 use shoal_plan::rights::controllers::allows;
+use shoal_plan::snapshot::DeclaredDead;
 use shoal_plan::{Command, Controller, Plan, Snapshot};
 
 /// 2026-11-20T00:00:00Z.
@@ -211,7 +212,7 @@ impl TestCluster {
         };
         let now = self.now.since(START);
         self.doubts.look(&self.snapshot.list(id::NODES, None).map(report).collect(), now);
-        self.snapshot.set_declared_for(self.doubts.declared_for(now));
+        self.snapshot.set_input(DeclaredDead(self.doubts.declared_for(now)));
     }
 
     pub(super) fn settle(&mut self, controllers: &[&dyn Controller]) {

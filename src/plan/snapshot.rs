@@ -4,16 +4,15 @@
 //! whoever asks by key, by uid, by owner or by namespace, so that nobody takes them for deleted.
 
 mod failures;
+mod inputs;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::Bound;
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::{Arc, LazyLock};
 
 use k8s_openapi::api::core::v1::Node;
 
 use crate::cluster::directory::{NodeDirectory, NodeEntry};
-use crate::cluster::failure_policy::FailurePolicy;
 use crate::index::{Index, KeySet, Map};
 use crate::net::policies::peers::PodDirectory;
 use crate::projection::{self, ObjectChange, Projection, Projections};
@@ -21,6 +20,9 @@ use shoal_kube::catalog::SharedCatalog;
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, ResourceId, ResourceName, Revision};
+
+pub use failures::{DeclaredDead, SilentNodes};
+pub use inputs::Input;
 
 /// What a worker has in place of objects that are not its own.
 #[derive(Debug, Default, Clone)]
@@ -30,6 +32,14 @@ pub struct Directories {
     /// The pods of other nodes, while there is a network policy.
     pub pods: Arc<PodDirectory>,
 }
+
+impl Input for Directories {}
+
+/// By node: when it last changed what it offers to pods.
+#[derive(Default, Clone)]
+struct OfferChanges(Map<Arc<str>, Revision>);
+
+impl Input for OfferChanges {}
 
 /// All objects, followed change by change. A clone costs next to nothing and stays as it is.
 #[derive(Default, Clone)]
@@ -43,20 +53,9 @@ pub struct Snapshot {
     unreadable: KeySet<ObjectKey>,
     projections: Projections,
     catalog: Arc<SharedCatalog>,
-    doubted: Arc<BTreeSet<String>>,
-    /// By node that was declared dead: for how long this process has known.
-    declared_for: Arc<BTreeMap<String, Duration>>,
-    /// The nodes whose node process gossip suspects, including those that keep their traffic.
-    silent: Arc<BTreeSet<String>>,
-    /// The same nodes after the damping that `doubted` gets.
-    suspected: Arc<BTreeSet<String>>,
-    failure_policy: Option<FailurePolicy>,
-    live_values: Option<Arc<crate::cluster::settings::LiveValues>>,
-    /// By node: when it last changed what it offers to pods.
-    offered: Map<Arc<str>, Revision>,
     /// What the Node objects say.
     nodes: Arc<NodeDirectory>,
-    sent: Directories,
+    inputs: inputs::Inputs,
     revision: Revision,
 }
 
@@ -68,17 +67,39 @@ impl Snapshot {
 
     /// All nodes of the cluster, also on a worker, which has no Node object but its own.
     pub fn nodes(&self) -> &Arc<NodeDirectory> {
-        self.sent.nodes.as_ref().unwrap_or(&self.nodes)
+        self.sent().nodes.as_ref().unwrap_or(&self.nodes)
     }
 
     /// The pods that a worker knows of without having their objects.
     pub fn sent_pods(&self) -> &Arc<PodDirectory> {
-        &self.sent.pods
+        &self.sent().pods
     }
 
     /// Takes over a worker's directories; gives those from before.
     pub fn set_sent(&mut self, sent: Directories) -> Directories {
-        std::mem::replace(&mut self.sent, sent)
+        let before = self.sent().clone();
+        self.set_input(sent);
+        before
+    }
+
+    fn sent(&self) -> &Directories {
+        static EMPTY: LazyLock<Directories> = LazyLock::new(Directories::default);
+        self.input().unwrap_or(&EMPTY)
+    }
+
+    /// The input of type `T`; `None` until its source has published one.
+    pub fn input<T: Input>(&self) -> Option<&T> {
+        self.inputs.get()
+    }
+
+    /// Replaces the input of type `T`.
+    pub fn set_input<T: Input>(&mut self, input: T) {
+        self.inputs.set(input);
+    }
+
+    /// Changes the input of type `T`, which starts as its default.
+    pub fn update_input<T: Input + Clone + Default>(&mut self, change: impl FnOnce(&mut T)) {
+        self.inputs.update(change);
     }
 
     /// What is served, as the definitions in the snapshot have it.
@@ -91,45 +112,13 @@ impl Snapshot {
         self.revision = self.revision.max(revision);
     }
 
-    /// Whether gossip suspects the node: nobody should be sent there. Nothing is written of it, and it may be taken back.
-    pub fn doubted(&self, node: &str) -> bool {
-        self.doubted.contains(node)
-    }
-
-    /// The nodes that gossip suspects.
-    pub fn doubted_nodes(&self) -> &Arc<BTreeSet<String>> {
-        &self.doubted
-    }
-
-    /// Takes over which nodes gossip suspects; gives those that this changes.
-    pub fn doubt(&mut self, nodes: BTreeSet<String>) -> Vec<String> {
-        let before = std::mem::replace(&mut self.doubted, Arc::new(nodes));
-        let changed: Vec<String> = before.symmetric_difference(&self.doubted).cloned().collect();
-        for node in &changed {
-            self.offered.insert(node.as_str().into(), self.revision);
-        }
-        changed
-    }
-
-    /// For how long it has been known here, at least, that the node was declared dead: by a clock that only goes forward,
-    /// since those of control nodes may show different times. Zero where it was not, or was just now.
-    pub fn declared_for(&self, node: &str) -> Duration {
-        self.declared_for.get(node).copied().unwrap_or_default()
-    }
-
-    /// See [`declared_for`](Self::declared_for).
-    pub fn declared_nodes(&self) -> &BTreeMap<String, Duration> {
-        &self.declared_for
-    }
-
-    /// Takes over for how long nodes have been known to be declared dead.
-    pub fn set_declared_for(&mut self, nodes: BTreeMap<String, Duration>) {
-        self.declared_for = Arc::new(nodes);
-    }
-
     /// The revision at which a node last changed what it offers to pods; `None` where there is no such node.
     pub fn offered(&self, node: &str) -> Option<Revision> {
-        self.offered.get(node).copied()
+        self.input::<OfferChanges>()?.0.get(node).copied()
+    }
+
+    fn note_offer_change(&mut self, node: Arc<str>, revision: Revision) {
+        self.update_input(|changes: &mut OfferChanges| _ = changes.0.insert(node, revision));
     }
 
     /// What is made of all objects, as it is kept; where nobody keeps it, it is made now.
@@ -151,8 +140,9 @@ impl Snapshot {
         self.advance(object.revision);
         if object.key.is(id::NODES) {
             let same = before.as_ref().is_some_and(|before| offers_same(before, &object));
-            let since = self.offered(&object.key.name).filter(|_| same).unwrap_or(object.revision);
-            self.offered.insert(Arc::clone(&object.key.name), since);
+            if !same {
+                self.note_offer_change(Arc::clone(&object.key.name), object.revision);
+            }
             self.nodes.set(&object.key.name, Some(Arc::new(NodeEntry::of(&object))));
         }
         if object.key.is(id::CUSTOM_RESOURCE_DEFINITIONS) {
@@ -213,7 +203,7 @@ impl Snapshot {
         let gone = self.objects.remove(key)?;
         self.reindex(key, Some(&gone), None);
         if key.is(id::NODES) {
-            self.offered.remove(&key.name);
+            self.update_input(|changes: &mut OfferChanges| _ = changes.0.remove(&key.name));
             self.nodes.set(&key.name, None);
         }
         Some(gone)

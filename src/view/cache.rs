@@ -301,9 +301,7 @@ impl ObjectCache {
 
     /// Tells planners for how long nodes have been known to be declared dead. Who waits for one asks again by itself.
     pub fn declared_for(&self, nodes: BTreeMap<String, Duration>) {
-        if nodes != *self.snapshot().declared_nodes() {
-            self.change(|snapshot| snapshot.set_declared_for(nodes));
-        }
+        self.set_input(shoal_plan::snapshot::DeclaredDead(nodes), |_| Vec::new());
     }
 
     fn read(&self, record: &Record) -> Arc<Object> {

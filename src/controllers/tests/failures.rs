@@ -150,10 +150,10 @@ fn no_execute_taints_follow_the_eviction_rate_and_the_zone_rules() {
 #[test]
 fn suspected_nodes_count_as_unhealthy_before_they_are_declared() {
     let mut cluster = cluster("aaaaa");
-    cluster.snapshot.set_silent_nodes(["n0", "n1", "n2"].map(str::to_owned).into());
+    cluster.snapshot.set_input(shoal_plan::snapshot::SilentNodes(["n0", "n1", "n2"].map(str::to_owned).into()));
     declare(&mut cluster, 0..1, Declaration::Dead);
     assert_eq!(tainted(&cluster, "NoExecute"), 0);
-    cluster.snapshot.set_silent_nodes(["n0".to_owned()].into());
+    cluster.snapshot.set_input(shoal_plan::snapshot::SilentNodes(["n0".to_owned()].into()));
     cluster.after(2);
     assert_eq!(tainted(&cluster, "NoExecute"), 1);
 }

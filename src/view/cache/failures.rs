@@ -1,17 +1,34 @@
-//! Publishes the failure policy and the suspected nodes to the readers of the cache.
+//! Publishes inputs that are not objects, such as the failure policy and the suspected nodes, to the readers of the cache.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::{ObjectCache, node_object};
 use crate::subscription::ChangedObject;
+use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_plan::Snapshot;
 use shoal_plan::cluster::failure_policy::FailurePolicy;
 use shoal_plan::cluster::settings::LiveValues;
+use shoal_plan::snapshot::{Input, SilentNodes};
 use shoal_store as store;
 
 impl ObjectCache {
+    /// Publishes an input of the planners. If it differs from the previous one, the objects that `affected` returns
+    /// count as changed, so that their controllers run again.
+    pub fn set_input<T: Input + PartialEq>(&self, input: T, affected: impl FnOnce(&Snapshot) -> Vec<Arc<Object>>) {
+        if self.snapshot().input() == Some(&input) {
+            return;
+        }
+        let changed: Vec<ChangedObject> = self.change(|snapshot| {
+            snapshot.set_input(input);
+            affected(snapshot).into_iter().map(|object| ChangedObject { object, cause: 0 }).collect()
+        });
+        if !changed.is_empty() {
+            self.tell(&changed);
+        }
+    }
+
     /// Replaces the default settings of the failure policy.
     #[must_use]
     pub fn with_failure_policy(self, failure_policy: FailurePolicy) -> Self {
@@ -25,15 +42,9 @@ impl ObjectCache {
 
     /// Publishes the current cluster settings. If they differ, all Nodes and Services count as changed.
     pub fn set_live_values(&self, values: LiveValues) {
-        if self.snapshot().live_values() == Some(&values) {
-            return;
-        }
-        let affected: Vec<ChangedObject> = self.change(|snapshot| {
-            snapshot.set_live_values(values);
-            let objects = snapshot.list(id::NODES, None).chain(snapshot.list(id::SERVICES, None));
-            objects.map(|object| ChangedObject { object: Arc::clone(object), cause: 0 }).collect()
+        self.set_input(values, |snapshot| {
+            snapshot.list(id::NODES, None).chain(snapshot.list(id::SERVICES, None)).cloned().collect()
         });
-        self.tell(&affected);
     }
 
     /// Enables the failure policy once the cluster has reached its feature level. All Nodes then count as changed.
@@ -50,9 +61,7 @@ impl ObjectCache {
 
     /// Publishes the nodes whose node process gossip suspects. Subscribers are not notified.
     pub fn set_silent_nodes(&self, nodes: BTreeSet<String>) {
-        if nodes != *self.snapshot().silent_nodes() {
-            self.change(|snapshot| snapshot.set_silent_nodes(nodes));
-        }
+        self.set_input(SilentNodes(nodes), |_| Vec::new());
     }
 
     /// Tells planners which nodes gossip suspects; the objects of those that this changes count as changed.

@@ -140,7 +140,7 @@ fn a_place_is_held_until_the_pod_has_certainly_ended() {
     let gone = json!({ "deletionTimestamp": "2026-01-01T00:00:00Z", "annotations": { AT_MOST_ONE: "true" } });
     let cluster = |taints: Option<Value>, known: u64| {
         let mut snapshot = Snapshot::default();
-        snapshot.set_declared_for([("n".to_owned(), Duration::from_secs(known))].into());
+        snapshot.set_input(crate::snapshot::DeclaredDead([("n".to_owned(), Duration::from_secs(known))].into()));
         if let Some(taints) = taints {
             let body = json!({ "metadata": { "name": "n", "uid": "n" }, "spec": { "taints": taints } });
             let key = ObjectKey::new(id::NODES, "", "n");
