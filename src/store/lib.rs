@@ -71,6 +71,7 @@ mod writer;
 pub use handle::Store;
 pub use history::Overtaken;
 pub use log::owner::Known;
+pub use mvcc::CollectionVersion;
 pub use open::{Driver, Role, StoreOptions};
 pub use quorum_contact::{Freshness, LOST_AFTER, Lost, Silence};
 pub use raft::peers::{Alone, PeerAnswer, PeerRequest, Peers};

@@ -18,6 +18,7 @@ use std::sync::Arc;
 use self::checkpoint::Unwritten;
 pub use self::checkpoint::{Checkpoint, Restoring, StateHead};
 use self::history::Forgotten;
+pub use self::index::CollectionVersion;
 use self::index::{KeyIndex, ValuePlace, Version};
 pub use self::list::{Selected, SelectedPage};
 pub use self::splice::is_valid;

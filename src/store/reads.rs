@@ -6,7 +6,7 @@ use parking_lot::RwLock;
 use tokio::time::Instant;
 
 use super::handle::Page;
-use super::mvcc::Mvcc;
+use super::mvcc::{CollectionVersion, Mvcc};
 use super::{Error, Record, Store, WORKER};
 use shoal_model::{ObjectKey, Revision, Scope};
 
@@ -45,6 +45,12 @@ impl Store {
     /// How many objects a resource or one of its namespaces has now; `None` for scopes that have no counter.
     pub fn count(&self, scope: &Scope) -> Option<usize> {
         self.inner.state.read().count(scope)
+    }
+
+    /// The current version of the objects of `resource` (as keys spell it) in `namespace`, which is empty for a
+    /// cluster-scoped resource. Reads no object.
+    pub fn collection_version(&self, resource: &str, namespace: &str) -> CollectionVersion {
+        self.inner.state.read().collection_version(resource, namespace)
     }
 
     /// Objects in key order: of `scope`, `at` a retained revision (now where `None`), after the key `after`, at most

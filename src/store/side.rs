@@ -11,6 +11,7 @@ mod files;
 mod follower;
 mod orderer;
 mod requests;
+mod usage;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,7 +30,7 @@ use super::mvcc::Mvcc;
 use super::raft::LogId;
 use super::raft::machine::StateMachine;
 use super::{Error, StoreOptions, level};
-use shoal_model::{ResourceId, Revision};
+use shoal_model::{Backoff, ResourceId, Revision};
 use shoal_world::World;
 use shoal_world::clock::Clock;
 
@@ -42,7 +43,7 @@ const RETRY: Duration = Duration::from_millis(100);
 /// Bound on history, in bytes: a replica that is further behind gets a whole copy.
 const HISTORY_BYTES: u64 = 8 << 20;
 /// Least time between two writes to the disk, and the longest after failures, between which it doubles.
-const FLUSH_PAUSE: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(16));
+const FLUSH_PAUSE: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(16));
 /// Bound on changes that the table lacks because the disk refuses; the copy is thrown away then.
 const UNWRITTEN_MAX: u64 = 1 << 18;
 
@@ -53,7 +54,7 @@ pub struct Retention {
     pub resource: ResourceId,
     /// For so long after they were last written.
     pub keep: Duration,
-    /// Bytes of values; beyond them those go that were not written for longest.
+    /// Maximum bytes of values. Above it, the oldest objects of the namespace with the most bytes are deleted.
     pub max_bytes: u64,
 }
 
@@ -263,11 +264,11 @@ impl SideStore {
 
     /// Sleeps while nothing changes.
     async fn keep_flushed(self: &Arc<Self>) {
-        let mut pause = FLUSH_PAUSE.0;
+        let mut pause = FLUSH_PAUSE.first;
         loop {
             let known = self.revision();
             let Err(error) = self.flush().await else {
-                pause = FLUSH_PAUSE.0;
+                pause = FLUSH_PAUSE.first;
                 self.moves_from(known).await;
                 sleep(pause).await;
                 continue;
@@ -276,7 +277,7 @@ impl SideStore {
             if self.copy.lock().unwritten > UNWRITTEN_MAX {
                 self.spoiled.send_replace(Some(error));
             }
-            pause = (pause * 2).min(FLUSH_PAUSE.1);
+            pause = FLUSH_PAUSE.after(pause);
             sleep(pause).await;
         }
     }

@@ -221,7 +221,7 @@ const SETTINGS: &[Setting] = &[
     one(
         "events.max_bytes",
         "size",
-        "Maximum size of all Events on a replica, at least 1Mi. The oldest are deleted first.",
+        "Maximum size of all Events on a replica, at least 1Mi. The largest namespace loses its oldest first.",
         |s, v| {
             s.node.store.events_max_bytes = parse::size(v)?;
             if s.node.store.events_max_bytes < 1 << 20 { Err("at least 1Mi".into()) } else { Ok(()) }

@@ -38,6 +38,24 @@ struct Names {
     versions: BTreeMap<Arc<str>, Versions>,
     /// How many of them exist now: no list walks to its end to say how much remains.
     objects: usize,
+    /// Not older than any of their versions.
+    newest: Revision,
+}
+
+/// Identifies the contents of one resource in one namespace: on one replica, equal versions mean equal objects.
+///
+/// A create or an update raises `newest`, and a delete lowers `objects`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct CollectionVersion {
+    objects: usize,
+    newest: Revision,
+}
+
+impl CollectionVersion {
+    /// Whether the collection has no objects.
+    pub fn is_empty(self) -> bool {
+        self.objects == 0
+    }
 }
 
 /// The parts of a key.
@@ -97,6 +115,7 @@ impl KeyIndex {
     /// Adds the next version of a key.
     pub fn push(&mut self, key: &ObjectKey, version: Version) {
         let names = self.resources.entry(key.resource.clone()).or_default().entry(key.namespace.clone()).or_default();
+        names.newest = names.newest.max(version.revision);
         let (mut existed, exists) = (0, usize::from(version.exists()));
         match names.versions.get_mut(&key.name) {
             Some(versions) => {
@@ -112,6 +131,7 @@ impl KeyIndex {
     /// Adds objects of the resource and namespace of `key` at once, which fills the map's nodes.
     pub fn extend(&mut self, key: &ObjectKey, objects: Vec<(Arc<str>, Versions)>) {
         let names = self.resources.entry(key.resource.clone()).or_default().entry(key.namespace.clone()).or_default();
+        names.newest = objects.iter().map(|(_, all)| all.latest.revision).fold(names.newest, Revision::max);
         names.versions.append(&mut objects.into_iter().collect());
         self.objects += names.versions.len() - names.objects;
         names.objects = names.versions.len();
@@ -143,6 +163,12 @@ impl KeyIndex {
             }
             _ => None,
         }
+    }
+
+    /// See [`crate::Store::collection_version`].
+    pub fn collection_version(&self, resource: &str, namespace: &str) -> CollectionVersion {
+        let names = self.resources.get(resource).and_then(|all| all.get(namespace));
+        names.map(|names| CollectionVersion { objects: names.objects, newest: names.newest }).unwrap_or_default()
     }
 
     /// The keys of `scope` after a key, in order.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::index::ValuePlace;
+use super::index::{CollectionVersion, ValuePlace};
 use super::{Mvcc, Record};
 use crate::Error;
 use crate::handle::Page;
@@ -69,6 +69,11 @@ impl Mvcc {
     /// See [`crate::Store::count`].
     pub fn count(&self, scope: &Scope) -> Option<usize> {
         self.keys.count(scope)
+    }
+
+    /// See [`crate::Store::collection_version`].
+    pub fn collection_version(&self, resource: &str, namespace: &str) -> CollectionVersion {
+        self.keys.collection_version(resource, namespace)
     }
 
     /// Objects of `scope` at a retained revision; see [`crate::Store::list`].

@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::mvcc::{Mvcc, Refusal, Selected};
+use super::usage::NamespaceUsage;
+use crate::mvcc::{Mvcc, Refusal, Selected, SelectedPage};
 use crate::pins::Pins;
 use crate::{ChangeKind, Error, Expect, Op, OpAction, Record, Txn};
 use shoal_model::{ObjectKey, Revision, Scope, Timestamp};
@@ -31,6 +32,7 @@ pub struct SideCopy {
     pub state: Arc<RwLock<Mvcc>>,
     pub pins: Arc<Pins>,
     pub head: SideHead,
+    pub usage: NamespaceUsage,
     /// How often it was replaced.
     pub generation: u64,
     /// Changes since the last checkpoint.
@@ -91,6 +93,7 @@ impl SideCopy {
             state: Arc::default(),
             pins: Arc::default(),
             head: SideHead::default(),
+            usage: NamespaceUsage::default(),
             generation: 0,
             unwritten: 0,
             replaced: Revision(0),
@@ -108,7 +111,7 @@ impl SideCopy {
     pub fn restored(self, state: Mvcc, head: SideHead) -> Self {
         self.told.send_replace(state.applied());
         *self.state.write() = state;
-        Self { head, ..self }
+        Self { head, usage: NamespaceUsage::partial(), ..self }
     }
 
     /// This empty one with the objects of another at `revision`, and no history.
@@ -250,6 +253,15 @@ impl SideCopy {
         all.into_iter().map(version).collect()
     }
 
+    /// If [`Self::usage`] is partial, restarts it and returns the objects that must be counted to complete it.
+    pub fn begin_recount(&mut self) -> Option<SelectedPage> {
+        if !self.usage.is_partial {
+            return None;
+        }
+        self.usage = NamespaceUsage::partial();
+        Some(self.state.read().select_retained(&Scope::ALL, self.revision(), None, 0))
+    }
+
     /// What was last written before the revision that is given has been kept long enough; and how long it is until more has.
     pub fn expiry(&mut self, now: Timestamp, keep: Duration) -> (Option<Revision>, Option<Duration>) {
         let (beyond, marks) = (Revision(self.revision().0 + 1), &mut self.head.marks);
@@ -275,6 +287,7 @@ impl SideCopy {
             let before = change.previous.as_ref().map_or(0, |record| record.value.len() as u64);
             let after = if change.kind == ChangeKind::Deleted { 0 } else { change.record.value.len() as u64 };
             self.head.bytes = (self.head.bytes + after).saturating_sub(before);
+            self.usage.record_change(&change.record.key.namespace, before, after);
         }
         self.unwritten += 1;
         Ok(())

@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::copy::{SideCopy, put};
 use super::requests::{SideAnswer, SideRequest};
+use super::usage::{NamespaceUsage, eviction_order};
 use super::{PATIENCE, SideStore};
 use crate::commit::{can_be_stored, weigh};
 use crate::handle::TXN_BYTES;
@@ -189,19 +190,16 @@ impl SideStore {
 
     /// Removes what is too old or too much, and gets more revisions in time. Sleeps while nothing changes or expires.
     async fn keep_bounds(&self) -> Result<(), Error> {
-        let max_bytes = self.retention.max_bytes;
         loop {
             let known = self.revision();
             let (expired, next) = self.copy.lock().expiry(self.clock.now(), self.retention.keep);
-            let is_full = self.copy.lock().bytes() > max_bytes;
-            if expired.is_some() || is_full {
+            if let Some(before) = expired {
                 let mut oldest = self.copy.lock().versions(&Scope::ALL);
                 oldest.sort_unstable();
-                let room = if is_full { max_bytes - max_bytes / SLACK } else { u64::MAX };
-                let goes = |at: Revision| expired.is_some_and(|before| at < before) || self.copy.lock().bytes() > room;
-                self.remove(oldest, |at| goes(at).then_some(Expect::Revision(at))).await?;
-                expired.into_iter().for_each(|before| self.copy.lock().expired(before));
+                self.remove(oldest, |at| (at < before).then_some(Expect::Revision(at))).await?;
+                self.copy.lock().expired(before);
             }
+            self.evict().await?;
             if self.orders().ok_or(Error::Unavailable)?.0 < known.0.saturating_add(STRIDE / 2) {
                 // An entry that changes nothing.
                 let _ = self.forward.consensus.propose(LogCommand::Compact(Revision(0))).await?;
@@ -212,10 +210,27 @@ impl SideStore {
         }
     }
 
+    /// If the store is over its size limit, deletes the oldest objects of the largest namespaces until 1/[`SLACK`] is free.
+    async fn evict(&self) -> Result<(), Error> {
+        let max_bytes = self.retention.max_bytes;
+        if self.copy.lock().bytes() <= max_bytes {
+            return Ok(());
+        }
+        let uncounted = self.copy.lock().begin_recount();
+        if let Some(page) = uncounted {
+            let base = self.machine().blocking(move || NamespaceUsage::count(page)).await?;
+            self.copy.lock().usage.complete(base);
+        }
+        let objects = self.copy.lock().versions(&Scope::ALL);
+        let victims = eviction_order(objects, |namespace| self.copy.lock().usage.bytes(namespace));
+        let target = max_bytes - max_bytes / SLACK;
+        self.remove(victims, |at| (self.copy.lock().bytes() > target).then_some(Expect::Revision(at))).await
+    }
+
     /// Removes objects in turn, for as long as `expect` says what must be true of the next.
     async fn remove(
         &self,
-        objects: Vec<(Revision, ObjectKey)>,
+        objects: impl IntoIterator<Item = (Revision, ObjectKey)>,
         expect: impl Fn(Revision) -> Option<Expect>,
     ) -> Result<(), Error> {
         let mut freed = 0;

@@ -300,6 +300,37 @@ async fn the_oldest_go_by_size_and_by_age_also_after_a_restart() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn size_limit_evicts_from_the_largest_namespace() {
+    let disk = SimDisk::new(1);
+    let options = StoreOptions { sides: vec![Retention { max_bytes: 10_000, ..Retention::EVENTS }], ..tight(1) };
+    let open = async || Store::open(options.clone(), simulated(&disk, 1)).await.unwrap();
+    let flood = async |store: &Store, namespace: &str, count: usize| {
+        store.commit(write(ObjectKey::new(NAMESPACES, "", namespace), Expect::Absent, "")).await.unwrap();
+        for index in 0..count {
+            let key = ObjectKey::new(EVENTS, namespace, &format!("{index:03}"));
+            store.of(EVENTS).commit(write(key, Expect::Absent, "")).await.unwrap();
+            sleep(SECOND / 10).await;
+        }
+        sleep(SECOND).await;
+    };
+    let count = |store: &Store, namespace| store.of(EVENTS).count(&Scope::resource(EVENTS, Some(namespace))).unwrap();
+    let store = open().await;
+    prepare(&store).await;
+    flood(&store, "quiet", 8).await;
+    flood(&store, "noisy", 100).await;
+    assert_eq!(count(&store, "quiet"), 8);
+    assert!(store.side_stats()[0].bytes <= 10_000);
+    assert_eq!(names(&store).await.iter().filter(|name| ["000", "099"].contains(&name.as_str())).count(), 2);
+
+    // The sizes are not persisted. After a restart, the objects on disk must count too.
+    store.close().await;
+    let store = open().await;
+    flood(&store, "later", 15).await;
+    assert_eq!([count(&store, "quiet"), count(&store, "later")], [8, 15]);
+    assert!(store.side_stats()[0].bytes <= 10_000);
+}
+
+#[tokio::test(start_paused = true)]
 async fn objects_stay_in_the_log_while_a_replica_is_old_and_are_moved_then() {
     let (net, disks) = (Net::new(1), disks(1));
     let (leader, standby) = pair(&net, (&disks[0], &disks[1])).await;
