@@ -26,6 +26,7 @@ mod stored;
 #[cfg(test)]
 mod tests;
 pub mod token;
+mod user_policy;
 pub mod users;
 mod verify;
 
@@ -52,6 +53,7 @@ pub use revocation::{PAGE, RevocationError, Revocations};
 pub use shoal_model::authority::Fingerprint;
 pub use space_reserve::prepare_reserve;
 pub use token::{JoinToken, TokenRecord};
+pub use user_policy::{check_client_usages, is_cluster_identity};
 
 const DAY: Duration = Duration::from_hours(24);
 

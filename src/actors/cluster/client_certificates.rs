@@ -18,7 +18,8 @@ use shoal_kube::json::{at, list, text};
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
 use shoal_mesh::identity::{
-    Credential, Identity, KubeletRequest, ServingAuthority, SignError, SigningAuthority, first_certificate,
+    Credential, Identity, KubeletRequest, ServingAuthority, SignError, SigningAuthority, check_client_usages,
+    first_certificate,
 };
 use shoal_model::ResourceId;
 use shoal_plan::write;
@@ -97,7 +98,10 @@ impl ClientCertificates {
         let usages = list(request, "/spec/usages").iter().filter_map(Value::as_str).collect();
         let (of_kubelet, now) = (KubeletRequest { csr_pem, usages, lifetime }, self.world.clock.now());
         Ok(Some(match text(request, "/spec/signerName") {
-            SIGNER => self.sign_user(csr_pem, lifetime).await?,
+            SIGNER => match check_client_usages(&of_kubelet.usages) {
+                Ok(()) => self.sign_user(csr_pem, lifetime).await?,
+                Err(reason) => Err(SignError::Rule(reason)),
+            },
             // Never dated ahead: the removal of a node refuses what was made before it.
             KUBELET_CLIENT => self.authority()?.sign_kubelet_client(&of_kubelet, now),
             KUBELET_SERVING => self.serving_authority().await?.sign(&of_kubelet, now),

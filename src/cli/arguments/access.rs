@@ -10,7 +10,7 @@ use super::{ClientFlags, JsonOutputFlag, NodeFlags};
 use crate::confirm::Confirmation;
 use crate::settings;
 use shoal_api::handlers::cluster_admin::ADMIN_TTL;
-use shoal_api::handlers::cluster_admin::access::check_user_name;
+use shoal_api::handlers::cluster_admin::access::{check_revocable_name, check_user_name};
 use shoal_model::authority::MAX_OVERLAP;
 
 /// Flags of `shoal user`.
@@ -40,7 +40,7 @@ pub enum UserCommand {
     /// Revoke all certificates issued so far for a user and close the user's connections
     Revoke {
         /// User name
-        #[arg(value_name = "NAME", value_parser = user_name)]
+        #[arg(value_name = "NAME", value_parser = revocable_name)]
         name: String,
     },
 }
@@ -132,6 +132,10 @@ fn overlap(text: &str) -> Result<Duration, String> {
     let read = if text == "0" { Some(Duration::ZERO) } else { settings::duration(text).ok() };
     let read = read.filter(|overlap| *overlap <= MAX_OVERLAP);
     read.ok_or_else(|| "expected a duration such as 0s, 90m, 24h or 7d, of at most 90d".into())
+}
+
+fn revocable_name(text: &str) -> Result<String, String> {
+    check_revocable_name(text).map(|()| text.to_owned())
 }
 
 fn user_name(text: &str) -> Result<String, String> {

@@ -6,7 +6,8 @@
 use rcgen::{DistinguishedName, DnType, KeyPair, PublicKeyData, SignatureAlgorithm, SigningKey};
 
 use super::NODES_GROUP;
-use super::issue::{Leaf, SignError, client_leaf};
+use super::issue::{Leaf, SignError};
+use super::user_policy::is_cluster_identity;
 
 /// Maximum number of groups in a certificate. Each needs a placeholder arc below 128.
 const MAX_GROUPS: usize = 32;
@@ -24,11 +25,11 @@ impl Leaf {
         if user.chars().chain(groups.iter().flat_map(|group| group.chars())).any(char::is_control) {
             return Err(SignError::Rule("user and group names must not contain control characters".into()));
         }
-        if groups.iter().any(|group| group == NODES_GROUP) {
+        if user.is_empty() || is_cluster_identity(user) || groups.iter().any(|group| group == NODES_GROUP) {
             return Err(SignError::User(user.to_owned()));
         }
         let mut groups = groups.iter().filter(|group| !group.is_empty());
-        let leaf = client_leaf(user, groups.next().map_or("", String::as_str))?;
+        let leaf = Self::client(user, groups.next().map_or("", String::as_str));
         Ok(Self { more_groups: groups.cloned().collect(), ..leaf })
     }
 }

@@ -361,7 +361,7 @@ fn node_leaf(node: &NodeId) -> Result<Leaf, SignError> {
     if is_node_name(&node.0) { Ok(Leaf::node(node)) } else { Err(SignError::Name(node.to_string())) }
 }
 
-pub(super) fn client_leaf(user: &str, group: &str) -> Result<Leaf, SignError> {
+fn client_leaf(user: &str, group: &str) -> Result<Leaf, SignError> {
     if user.is_empty() || user.starts_with(RESERVED) || group == NODES_GROUP {
         return Err(SignError::User(user.to_owned()));
     }

@@ -235,4 +235,15 @@ mod tests {
         }
         assert!(matches!(sign(&vec!["a".into(); 33]), Err(SignError::Rule(_))));
     }
+
+    #[test]
+    fn user_certificate_may_name_a_kubernetes_component_but_no_cluster_identity() {
+        let ca = SigningAuthority::generate(NOW).unwrap();
+        let sign = |user: &str| ca.sign_client(&request_in_groups(user, &[])?.1, DAY, NOW);
+        let certificate = first_certificate(&sign("system:kube-scheduler").unwrap()).unwrap();
+        assert_eq!((certificate.user(), certificate.node_at_api()), ("system:kube-scheduler", None));
+        for name in ["node:n1", "controller:job", "serviceaccount:shop:bot", "shoal:manifests", "anonymous"] {
+            assert!(matches!(sign(&format!("system:{name}")), Err(SignError::User(_))), "{name}");
+        }
+    }
 }

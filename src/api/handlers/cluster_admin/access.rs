@@ -1,18 +1,17 @@
 //! The paths for user certificates and CA rotation: `/shoal/v1/users` and `/shoal/v1/authority`.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use super::{ADMIN_TTL, ClusterAdmin, NoOptions, read};
-use crate::server::service::Incoming;
 use shoal_kube::status::Status;
-use shoal_mesh::identity::ADMIN;
 use shoal_model::Timestamp;
-use shoal_model::authority::MAX_OVERLAP;
 
+/// How long an administrator's kubeconfig may be good for: revocations are kept for as long.
+pub const ADMIN_TTL: RangeInclusive<Duration> = Duration::from_mins(1)..=Duration::from_hours(365 * 24);
 /// The prefix of user names that belong to system components.
 pub const RESERVED_PREFIX: &str = "system:";
 
@@ -153,52 +152,16 @@ impl AccessRoute {
     }
 }
 
-#[derive(Default, Deserialize)]
-#[serde(deny_unknown_fields, default, rename_all = "camelCase")]
-struct RotateBody {
-    overlap_seconds: Option<u64>,
-    request: Option<String>,
+/// Checks that a user certificate can have `name`. A CertificateSigningRequest can name `system:kube-scheduler`, for example.
+///
+/// # Errors
+/// A message for the user.
+pub fn check_revocable_name(name: &str) -> Result<(), String> {
+    let is_component = name.starts_with(RESERVED_PREFIX) && !shoal_mesh::identity::is_cluster_identity(name);
+    if is_component { Ok(()) } else { check_user_name(name) }
 }
 
-#[derive(Default, Deserialize)]
-#[serde(deny_unknown_fields, default)]
-struct RevokeBody {
-    name: String,
-}
-
-pub(super) async fn serve(cluster: &dyn ClusterAdmin, route: AccessRoute, incoming: Incoming) -> Result<Value, Status> {
-    let access = || cluster.access().ok_or_else(Status::no_such_path);
-    match route {
-        AccessRoute::Users => Ok(json!({ "items": access()?.users().await? })),
-        AccessRoute::Authority => Ok(json!(access()?.authority().await?)),
-        AccessRoute::RevokeUser => {
-            let RevokeBody { name } = read(incoming.body).await?;
-            check_user_name(&name).map_err(Status::bad_request)?;
-            Ok(json!({ "name": name, "known": access()?.revoke_user(&name).await? }))
-        }
-        AccessRoute::Finish => {
-            let NoOptions {} = read(incoming.body).await?;
-            access()?.finish_rotation().await
-        }
-        AccessRoute::Rotate => {
-            let RotateBody { overlap_seconds, request } = read(incoming.body).await?;
-            // Clients of older releases send an empty body and cannot receive a new kubeconfig.
-            if overlap_seconds.is_none() && request.is_none() {
-                return cluster.rotate_authority().await;
-            }
-            let overlap = Duration::from_secs(overlap_seconds.unwrap_or(0));
-            if overlap > MAX_OVERLAP {
-                return Err(Status::bad_request(format!("overlapSeconds must be 0 to {}", MAX_OVERLAP.as_secs())));
-            }
-            let caller = &*incoming.caller.identity.user;
-            let name = if check_user_name(caller).is_ok() { caller } else { ADMIN }.to_owned();
-            let admin = request.map(|csr_pem| AdminRequest { name, csr_pem, expires: incoming.peer.expires });
-            Ok(json!(access()?.start_rotation(overlap, admin).await?))
-        }
-    }
-}
-
-/// Checks that a certificate can be issued and revoked under `name`.
+/// Checks that Shoal's own commands can issue a certificate under `name`.
 ///
 /// # Errors
 /// A message for the user.
