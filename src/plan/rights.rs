@@ -4,6 +4,7 @@
 pub mod controllers;
 pub mod table;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 pub use k8s_openapi::api::rbac::v1::PolicyRule;
@@ -54,7 +55,69 @@ pub enum Access<'a> {
     },
 }
 
+/// The binding that allows an access. It displays as in Kubernetes' authorization reasons.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BindingMatch {
+    /// The index key of the matching subject; see [`grantee`].
+    grantee: Arc<str>,
+    binding: Arc<str>,
+    role: Arc<str>,
+    is_cluster_role: bool,
+}
+
+impl std::fmt::Display for BindingMatch {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let (namespace, subject) = self.grantee.split_once('/').unwrap_or_default();
+        if namespace.is_empty() {
+            write!(f, "ClusterRoleBinding {:?}", self.binding)?;
+        } else {
+            write!(f, "RoleBinding {:?}", format!("{}/{namespace}", self.binding))?;
+        }
+        write!(f, " of {} {:?} to ", if self.is_cluster_role { "ClusterRole" } else { "Role" }, self.role)?;
+        let (kind, name) = subject.split_once(':').unwrap_or_default();
+        match name.strip_prefix(ACCOUNT_PREFIX).and_then(|account| account.split_once(':')) {
+            _ if kind == "g" => write!(f, "Group {name:?}"),
+            Some((namespace, name)) => write!(f, "ServiceAccount {:?}", format!("{name}/{namespace}")),
+            None => write!(f, "User {name:?}"),
+        }
+    }
+}
+
 impl Rights {
+    /// Returns the first binding that allows `access` to the user or one of its groups.
+    pub fn allowing_binding<'a>(
+        &self,
+        user: &'a str,
+        groups: impl Iterator<Item = &'a str>,
+        access: Access<'_>,
+    ) -> Option<BindingMatch> {
+        let namespace = if let Access::Object { namespace, .. } = access { namespace } else { "" };
+        // A review can name any text as its namespace.
+        let namespace = if namespace.contains('/') { "" } else { namespace };
+        let allows =
+            |role: &ObjectKey| self.roles.get(role).is_some_and(|rules| rules.iter().any(|rule| covers(rule, access)));
+        let find = |key: &str| {
+            let (grantee, bindings) = self.given.get_key_value(key)?;
+            let (binding, role) = bindings.iter().find(|(_, role)| allows(role))?;
+            Some(BindingMatch {
+                grantee: Arc::clone(grantee),
+                binding: Arc::clone(binding),
+                role: Arc::clone(&role.name),
+                is_cluster_role: role.is(id::CLUSTER_ROLES),
+            })
+        };
+        std::iter::once(("u:", user)).chain(groups.map(|group| ("g:", group))).find_map(|(kind, name)| {
+            let key = grantee(namespace, kind, name);
+            find(key.get(namespace.len()..)?).or_else(|| if namespace.is_empty() { None } else { find(&key) })
+        })
+    }
+
+    /// Whether the ClusterRoleBinding `binding` gives the ClusterRole of the same name to `group`.
+    pub fn binds_group(&self, binding: &str, group: &str) -> bool {
+        let bindings = self.given.get(grantee("", "g:", group).as_str());
+        bindings.and_then(|bindings| bindings.get(binding)).is_some_and(|role| *role.name == *binding)
+    }
+
     /// Whether a user, by itself or through its groups, may do something.
     pub fn allow<'g>(&self, user: &str, groups: impl Iterator<Item = &'g str>, access: Access<'_>) -> bool {
         let namespace = if let Access::Object { namespace, .. } = access { namespace } else { "" };
@@ -194,31 +257,123 @@ fn is_resource(pattern: &str, resource: &str, subresource: &str) -> bool {
     }
 }
 
-/// The first part of `wanted` that `own` rules do not allow; `None` where they allow all of it. Who gives rights to others needs
-/// them himself.
-pub fn missing(own: &[&PolicyRule], wanted: &[PolicyRule]) -> Option<String> {
-    let each = |list: &Option<Vec<String>>| list.clone().unwrap_or_default();
-    for rule in wanted {
-        let (groups, resources, names) = (each(&rule.api_groups), each(&rule.resources), each(&rule.resource_names));
-        for verb in &rule.verbs {
-            for path in each(&rule.non_resource_urls) {
-                if !own.iter().any(|own| covers(own, Access::Path { verb, path: &path })) {
-                    return Some(format!("{verb} {path}"));
-                }
+/// Why a user may not grant a set of rules.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Uncovered {
+    /// The user does not hold this permission.
+    Permission(String),
+    /// The check was abandoned at its work limit.
+    TooComplex,
+}
+
+/// Returns a permission of `wanted` that the `own` rules do not grant, or `None` if they grant all of them.
+pub fn missing(own: &[&PolicyRule], wanted: &[PolicyRule]) -> Option<Uncovered> {
+    let mut search = CoverageSearch { own, budget: MAX_COMPARISONS, chosen: Vec::new() };
+    let all: Vec<usize> = (0..own.len()).collect();
+    wanted.iter().find_map(|rule| {
+        let values = |field: RuleField| (field, field.values(rule).iter().map(String::as_str).collect::<BTreeSet<_>>());
+        let mut names = values(RuleField::Name);
+        if names.1.is_empty() {
+            names.1.insert("");
+        }
+        let paths = [values(RuleField::Path), values(RuleField::Verb)];
+        let objects = [values(RuleField::Group), values(RuleField::Resource), values(RuleField::Verb), names];
+        search.find(&all, &paths).or_else(|| search.find(&all, &objects))
+    })
+}
+
+/// Maximum number of string comparisons in one call of [`missing`]: about a tenth of a second.
+const MAX_COMPARISONS: usize = 32 << 20;
+/// Maximum number of rule sets that one step of [`CoverageSearch`] remembers as checked.
+const MAX_CHECKED_SETS: usize = 64;
+
+/// A list in a [`PolicyRule`].
+#[derive(Clone, Copy)]
+enum RuleField {
+    Verb,
+    Group,
+    Resource,
+    Name,
+    Path,
+}
+
+impl RuleField {
+    fn values(self, rule: &PolicyRule) -> &[String] {
+        let list = match self {
+            Self::Verb => return &rule.verbs,
+            Self::Group => &rule.api_groups,
+            Self::Resource => &rule.resources,
+            Self::Name => &rule.resource_names,
+            Self::Path => &rule.non_resource_urls,
+        };
+        list.as_deref().unwrap_or_default()
+    }
+
+    /// Whether this list of `rule` allows `value`. Must agree with [`covers`].
+    fn allows(self, rule: &PolicyRule, value: &str) -> bool {
+        let list = self.values(rule);
+        match self {
+            Self::Verb | Self::Group => list.iter().any(|one| one == ANY || one == value),
+            Self::Resource => {
+                let (resource, subresource) = value.split_once('/').unwrap_or((value, ""));
+                list.iter().any(|one| is_resource(one, resource, subresource))
             }
-            for (group, resource) in groups.iter().flat_map(|group| resources.iter().map(move |one| (group, one))) {
-                let (plural, subresource) = resource.split_once('/').unwrap_or((resource, ""));
-                let all = [String::new()];
-                for name in if names.is_empty() { &all[..] } else { &names } {
-                    let access = Access::Object { verb, group, resource: plural, subresource, namespace: "", name };
-                    if !own.iter().any(|own| covers(own, access)) {
-                        return Some(format!("{verb} {resource} of the group {group:?}"));
-                    }
-                }
-            }
+            Self::Name => list.is_empty() || (!value.is_empty() && list.iter().any(|one| one == value)),
+            Self::Path => list.iter().any(|one| one.strip_suffix('*').map_or(one == value, |to| value.starts_with(to))),
         }
     }
-    None
+}
+
+/// Searches the product of a rule's lists for a combination that no own rule covers.
+///
+/// Each list narrows the own rules to the candidates that allow its value. Values with the same candidates have the same
+/// result, so the work is usually the sum of the list lengths instead of their product.
+struct CoverageSearch<'a> {
+    own: &'a [&'a PolicyRule],
+    /// Comparisons left.
+    budget: usize,
+    /// The values of the lists that were visited so far.
+    chosen: Vec<&'a str>,
+}
+
+impl<'a> CoverageSearch<'a> {
+    /// `candidates` are indexes into `own`.
+    fn find(&mut self, candidates: &[usize], lists: &[(RuleField, BTreeSet<&'a str>)]) -> Option<Uncovered> {
+        let Some(((field, values), rest)) = lists.split_first() else {
+            return candidates.is_empty().then(|| Uncovered::Permission(self.describe()));
+        };
+        let own = self.own;
+        let rules = || candidates.iter().filter_map(|index| Some((*index, *own.get(*index)?)));
+        let cost = 1 + rules().map(|(_, rule)| field.values(rule).len().max(1)).sum::<usize>();
+        let mut checked = BTreeSet::new();
+        for value in values {
+            let Some(left) = self.budget.checked_sub(cost) else { return Some(Uncovered::TooComplex) };
+            self.budget = left;
+            let narrowed: Vec<usize> =
+                rules().filter(|(_, rule)| field.allows(rule, value)).map(|(index, _)| index).collect();
+            if checked.contains(&narrowed) {
+                continue;
+            }
+            self.chosen.push(value);
+            let found = self.find(&narrowed, rest);
+            self.chosen.pop();
+            if found.is_some() {
+                return found;
+            }
+            if checked.len() < MAX_CHECKED_SETS {
+                checked.insert(narrowed);
+            }
+        }
+        None
+    }
+
+    fn describe(&self) -> String {
+        match self.chosen.as_slice() {
+            [path, verb] => format!("{verb} {path}"),
+            [group, resource, verb, _name] => format!("{verb} {resource} of the group {group:?}"),
+            other => other.join(" "),
+        }
+    }
 }
 
 #[cfg(test)]
@@ -345,5 +500,40 @@ mod tests {
         ] {
             assert!(check(more.clone()).is_some(), "{more}");
         }
+    }
+
+    fn rule_of(verbs: &[String], groups: &[String], resources: &[String]) -> PolicyRule {
+        let (api_groups, resources) = (Some(groups.to_vec()), Some(resources.to_vec()));
+        PolicyRule { verbs: verbs.to_vec(), api_groups, resources, ..PolicyRule::default() }
+    }
+
+    #[test]
+    fn escalation_check_does_not_enumerate_the_product_of_a_rule() {
+        let repeated = vec!["a".to_owned(); 5_000];
+        let distinct: Vec<String> = (0..5_000).map(|index| index.to_string()).collect();
+        let any = [ANY.to_owned()];
+        let own = rule_of(&any, &any, &any);
+        for list in [&repeated, &distinct] {
+            assert_eq!(missing(&[&own], &[rule_of(list, list, list)]), None);
+        }
+        let found = missing(&[&rule_of(&any, &any, &distinct[..4_999])], &[rule_of(&repeated, &repeated, &distinct)]);
+        assert_eq!(found, Some(Uncovered::Permission("a 4999 of the group \"a\"".into())));
+    }
+
+    #[test]
+    fn escalation_check_stops_at_its_work_limit() {
+        let distinct: Vec<String> = (0..6_000).map(|index| index.to_string()).collect();
+        let own = rule_of(&distinct, &distinct[..1], &distinct[..1]);
+        assert_eq!(missing(&[&own], std::slice::from_ref(&own)), Some(Uncovered::TooComplex));
+    }
+
+    #[test]
+    fn escalation_check_needs_one_rule_for_each_combination() {
+        let list = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
+        let rule = |verbs: &[&str], resources: &[&str]| rule_of(&list(verbs), &list(&[""]), &list(resources));
+        let (get, watch) = (rule(&["get"], &["pods", "secrets"]), rule(&["watch"], &["pods"]));
+        assert_eq!(missing(&[&get, &watch], &[rule(&["get", "watch"], &["pods"])]), None);
+        let found = missing(&[&get, &watch], &[rule(&["get", "watch"], &["pods", "secrets"])]);
+        assert_eq!(found, Some(Uncovered::Permission("watch secrets of the group \"\"".into())));
     }
 }

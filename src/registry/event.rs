@@ -2,12 +2,14 @@
 
 mod limit;
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
 
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-use super::execute::{row, unless};
+use super::execute::unless;
+use super::target::row;
 use super::{Caller, Registry, ResourceRef};
 use crate::identity::NODES;
 use crate::options::{FieldValidation, PatchKind, WriteOptions};
@@ -18,6 +20,8 @@ use shoal_plan::command::Regarding;
 
 /// Events whose repetition is recognized; of one that is older, a new one is made. As many as client-go remembers.
 const REMEMBERED_MAX: usize = 4096;
+/// Maximum length of a message in bytes. JSON escapes can make it six times as long, which is still below the limit for an Event.
+const MAX_MESSAGE_BYTES: usize = 8 << 10;
 
 /// Names of the events that were told last, by a digest of what they say.
 #[derive(Default)]
@@ -101,6 +105,7 @@ impl Registry {
         message: &str,
     ) -> Result<Option<Revision>, Status> {
         let namespace = if regarding.key.namespace.is_empty() { "default" } else { &*regarding.key.namespace };
+        let message = &*truncate(message);
         let source = source(caller);
         let row = row(id::EVENTS)?;
         let moment = self.told.moment(&regarding.uid, source, self.world.clock.now());
@@ -127,6 +132,14 @@ impl Registry {
         let created = self.create(caller, row, namespace, body, &options).await;
         unless(Reason::AlreadyExists, created.map(|written| written.revision))
     }
+}
+
+fn truncate(message: &str) -> Cow<'_, str> {
+    if message.len() <= MAX_MESSAGE_BYTES {
+        return message.into();
+    }
+    let (kept, _) = message.split_at(message.floor_char_boundary(MAX_MESSAGE_BYTES));
+    format!("{kept} ... (truncated)").into()
 }
 
 /// Who an event comes from: a control actor's name, or that of a node.

@@ -9,12 +9,13 @@ mod range;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use serde_json::{Value, json};
 
-use super::{Admission, Attempt, Matcher, Operation, readable};
+use super::guard::{CommitGuard, PendingCommit};
+use super::projection::ConfigProjection;
+use super::request::Operation;
 use crate::encode::encode;
-use crate::{parse, store_failure};
+use crate::errors::{parse, store_failure};
 use shoal_kube::json::{at, list, text};
 use shoal_kube::resource::id;
 use shoal_kube::status::{Cause, Status};
@@ -62,52 +63,72 @@ impl ServiceAddresses {
     }
 }
 
-#[async_trait]
-impl Admission for ServiceAddresses {
-    fn name(&self) -> &'static str {
-        "ServiceAddresses"
+/// The commit guard that allocates and releases the cluster IPs and node ports of Services.
+pub struct ServiceAllocator {
+    addresses: ServiceAddresses,
+    /// The ranges of each ServiceCIDR that is not being deleted.
+    cidrs: ConfigProjection<Vec<Cidr>>,
+}
+
+impl ServiceAllocator {
+    pub fn new(addresses: ServiceAddresses) -> Self {
+        let compile = |object: Value| {
+            let ranges = list(&object, "/spec/cidrs").iter().filter_map(|range| range.as_str()?.parse().ok());
+            at(&object, "/metadata/deletionTimestamp").is_null().then(|| ranges.collect())
+        };
+        Self { addresses, cidrs: ConfigProjection::new(id::SERVICE_CIDRS, compile) }
     }
 
-    fn matcher(&self) -> Matcher {
-        Matcher { resources: &[id::SERVICES], ..Matcher::ALL }
+    /// The cluster's first ranges, and those that ServiceCIDRs add.
+    fn all_ranges(&self, store: &Store) -> Result<Vec<Cidr>, Status> {
+        let mut ranges: Vec<Cidr> = self.addresses.ranges.iter().collect();
+        for range in self.cidrs.get(store, "")?.iter().flat_map(|(_, ranges)| ranges) {
+            if !ranges.contains(range) {
+                ranges.push(*range);
+            }
+        }
+        Ok(ranges)
+    }
+}
+
+impl CommitGuard for ServiceAllocator {
+    fn matches(&self, commit: &PendingCommit<'_>) -> bool {
+        commit.resource.id == id::SERVICES
     }
 
-    fn chooses(&self) -> bool {
-        true
-    }
-
-    async fn admit(&self, attempt: &Attempt<'_>, object: &mut Value) -> Result<(), Status> {
-        if attempt.operation == Operation::Delete {
+    fn prepare(&self, commit: &PendingCommit<'_>, object: &mut Value) -> Result<(), Status> {
+        // A status update must not change the spec.
+        if commit.old.is_some_and(|old| old.get("spec") == object.get("spec")) {
             return Ok(());
         }
-        self.choose_address(attempt, object)?;
-        self.choose_ports(attempt, object)
+        self.addresses.choose_address(commit, &self.all_ranges(commit.store)?, object)?;
+        self.addresses.choose_ports(commit, object)
     }
 
-    async fn validate(&self, attempt: &Attempt<'_>, object: &Value) -> Result<Vec<Op>, Status> {
-        let owner = format!("{}/{}", attempt.namespace, text(object, "/metadata/name"));
-        if attempt.operation == Operation::Delete {
-            let known = object.get("spec").is_some();
-            let held = if known { held(object) } else { claimed_by(&owner, attempt.store)? };
-            return Ok(held.into_iter().flat_map(|key| released(attempt.store, key)).collect());
+    fn check(&self, commit: &PendingCommit<'_>, object: &Value) -> Result<Vec<Op>, Status> {
+        let owner = format!("{}/{}", commit.namespace, commit.name);
+        if commit.operation == Operation::Delete {
+            let readable = commit.old.filter(|old| old.get("spec").is_some());
+            let held = readable.map_or_else(|| claimed_by(&owner, commit.store), |old| Ok(held(old)))?;
+            return Ok(held.into_iter().flat_map(|key| released(commit.store, key)).collect());
         }
-        let before = attempt.old.map(held).unwrap_or_default();
+        let before = commit.old.map(held).unwrap_or_default();
         let after = held(object);
         let mut ops: Vec<Op> = Vec::new();
         for key in after.iter().filter(|key| !before.contains(key)) {
-            if is_taken(attempt.store, key) {
+            if is_taken(commit.store, key) {
                 return Err(taken(key, &owner));
             }
-            ops.push(claim(key, &owner, attempt, object)?);
+            ops.push(claim(key, &owner, commit, object)?);
         }
         let gone = before.into_iter().filter(|key| !after.contains(key));
-        ops.extend(gone.flat_map(|key| released(attempt.store, key)));
+        ops.extend(gone.flat_map(|key| released(commit.store, key)));
         Ok(ops)
     }
 }
 
 impl ServiceAddresses {
-    fn choose_address(&self, attempt: &Attempt<'_>, object: &mut Value) -> Result<(), Status> {
+    fn choose_address(&self, commit: &PendingCommit<'_>, ranges: &[Cidr], object: &mut Value) -> Result<(), Status> {
         let name = text(object, "/metadata/name").to_owned();
         let Some(spec) = object.get_mut("spec").filter(|spec| text(spec, "/type") != "ExternalName") else {
             return Ok(());
@@ -118,17 +139,16 @@ impl ServiceAddresses {
         if at(spec, "/ipFamilyPolicy") == "" || families::addresses(spec).iter().any(is_unreadable) {
             return Ok(());
         }
-        let old = attempt.old.map_or(&Value::Null, |old| at(old, "/spec"));
+        let old = commit.old.map_or(&Value::Null, |old| at(old, "/spec"));
         let invalid = |cause| Status::invalid("", "Service", &name, vec![cause]);
         let mut stack = families::IpStack::settle(old, spec, self.ranges).map_err(invalid)?;
         if !stack.is_headless() {
-            let ranges = self.all_ranges(attempt.store);
             let had = families::addresses(old);
             for address in stack.addresses.iter().filter(|address| !had.contains(address)) {
-                range::check(&ranges, address).map_err(invalid)?;
+                range::check(ranges, address).map_err(invalid)?;
             }
             for family in stack.families.iter().skip(stack.addresses.len()).filter_map(|name| IpFamily::parse(name)) {
-                stack.addresses.push(Self::free_address(attempt, &ranges, family)?);
+                stack.addresses.push(Self::free_address(commit, ranges, family)?);
             }
         }
         stack.write(spec);
@@ -136,33 +156,19 @@ impl ServiceAddresses {
         Ok(())
     }
 
-    /// The cluster's first range, and those that ServiceCIDRs add.
-    fn all_ranges(&self, store: &Store) -> Vec<Cidr> {
-        let mut ranges: Vec<Cidr> = self.ranges.iter().collect();
-        for (_, object) in readable(store, id::SERVICE_CIDRS, None).unwrap_or_default() {
-            let stays = object.pointer("/metadata/deletionTimestamp").is_none();
-            for range in list(&object, "/spec/cidrs").iter().filter_map(|range| range.as_str()?.parse().ok()) {
-                if stays && !ranges.contains(&range) {
-                    ranges.push(range);
-                }
-            }
-        }
-        ranges
-    }
-
-    fn free_address(attempt: &Attempt<'_>, ranges: &[Cidr], family: IpFamily) -> Result<String, Status> {
+    fn free_address(commit: &PendingCommit<'_>, ranges: &[Cidr], family: IpFamily) -> Result<String, Status> {
         let ranges = ranges.iter().filter(|range| range.family() == family);
-        let mut all = ranges.flat_map(|range| range::candidates(*range, random(attempt))).map(|ip| ip.to_string());
-        let free = all.find(|ip| !is_taken(attempt.store, &address_key(ip)));
+        let mut all = ranges.flat_map(|range| range::candidates(*range, random(commit))).map(|ip| ip.to_string());
+        let free = all.find(|ip| !is_taken(commit.store, &address_key(ip)));
         free.ok_or_else(|| Status::internal("failed to allocate a serviceIP: range is full"))
     }
 
-    fn choose_ports(&self, attempt: &Attempt<'_>, object: &mut Value) -> Result<(), Status> {
+    fn choose_ports(&self, commit: &PendingCommit<'_>, object: &mut Value) -> Result<(), Status> {
         let wants = matches!(text(object, "/spec/type"), "NodePort" | "LoadBalancer");
         let declined = object.pointer("/spec/allocateLoadBalancerNodePorts") == Some(&Value::Bool(false));
         let nothing = Value::Null;
-        let old = attempt.old.unwrap_or(&nothing);
-        self.choose_health_port(attempt, old, object)?;
+        let old = commit.old.unwrap_or(&nothing);
+        self.choose_health_port(commit, old, object)?;
         let mut mine: Vec<ObjectKey> = held(object);
         let kept = held(old);
         let name = text(object, "/metadata/name").to_owned();
@@ -184,7 +190,7 @@ impl ServiceAddresses {
                 port.remove("nodePort");
                 continue;
             }
-            let number = self.free_port(attempt, &protocol, &mine)?;
+            let number = self.free_port(commit, &protocol, &mine)?;
             mine.push(port_key(u64::from(number), &protocol));
             port.insert("nodePort".into(), number.into());
         }
@@ -192,13 +198,13 @@ impl ServiceAddresses {
     }
 
     /// A balancer that leads only to pods of the node it comes by asks that node, at a port of its own, whether it has any.
-    fn choose_health_port(&self, attempt: &Attempt<'_>, old: &Value, object: &mut Value) -> Result<(), Status> {
+    fn choose_health_port(&self, commit: &PendingCommit<'_>, old: &Value, object: &mut Value) -> Result<(), Status> {
         let needs =
             text(object, "/spec/type") == "LoadBalancer" && text(object, "/spec/externalTrafficPolicy") == "Local";
         let before = old.pointer(HEALTH_PORT).and_then(Value::as_u64).filter(|number| *number > 0);
         let asked = object.pointer(HEALTH_PORT).and_then(Value::as_u64).filter(|number| *number > 0);
         let number = match (needs, asked.or(before)) {
-            (true, None) => u64::from(self.free_port(attempt, "TCP", &held(object))?),
+            (true, None) => u64::from(self.free_port(commit, "TCP", &held(object))?),
             (true, Some(number)) if Some(number) == before => number,
             (true, Some(number)) => {
                 self.check_port(text(object, "/metadata/name"), "spec.healthCheckNodePort", number)?;
@@ -226,14 +232,14 @@ impl ServiceAddresses {
         Err(Status::invalid("", "Service", name, vec![Cause::invalid(field, &number.into(), &why)]))
     }
 
-    fn free_port(&self, attempt: &Attempt<'_>, protocol: &str, mine: &[ObjectKey]) -> Result<u16, Status> {
+    fn free_port(&self, commit: &PendingCommit<'_>, protocol: &str, mine: &[ObjectKey]) -> Result<u16, Status> {
         let count = u32::from(self.last_port.saturating_sub(self.first_port)) + 1;
-        let start = random(attempt) % count;
+        let start = random(commit) % count;
         (0..count.min(MAX_PROBES))
             .filter_map(|step| u16::try_from(u32::from(self.first_port) + (start + step) % count).ok())
             .find(|port| {
                 let key = port_key(u64::from(*port), protocol);
-                !mine.contains(&key) && attempt.store.get(&key).is_none()
+                !mine.contains(&key) && commit.store.get(&key).is_none()
             })
             .ok_or_else(|| Status::internal("failed to allocate a nodePort: range is full"))
     }
@@ -301,12 +307,12 @@ fn port_key(port: u64, protocol: &str) -> ObjectKey {
     ObjectKey { resource: PORTS.into(), namespace: "".into(), name: name.into() }
 }
 
-fn claim(key: &ObjectKey, owner: &str, attempt: &Attempt<'_>, service: &Value) -> Result<Op, Status> {
+fn claim(key: &ObjectKey, owner: &str, commit: &PendingCommit<'_>, service: &Value) -> Result<Op, Status> {
     let (namespace, name) = owner.split_once('/').unwrap_or_default();
     let body = if key.is(id::IP_ADDRESSES) {
         let mut body = ip_address(&key.name, namespace, name);
         if let Some(meta) = body.get_mut("metadata").and_then(Value::as_object_mut) {
-            meta.insert("uid".into(), Uid::random(&mut attempt.entropy.fork()).to_string().into());
+            meta.insert("uid".into(), Uid::random(&mut commit.entropy.fork()).to_string().into());
             meta.insert("creationTimestamp".into(), text(service, "/metadata/creationTimestamp").into());
         }
         body
@@ -333,8 +339,8 @@ fn taken(key: &ObjectKey, owner: &str) -> Status {
     Status::invalid("", "Service", name, vec![Cause::invalid(field, &value, &why)])
 }
 
-fn random(attempt: &Attempt<'_>) -> u32 {
+fn random(commit: &PendingCommit<'_>) -> u32 {
     let mut bytes = [0u8; 4];
-    attempt.entropy.fill(&mut bytes);
+    commit.entropy.fill(&mut bytes);
     u32::from_le_bytes(bytes)
 }

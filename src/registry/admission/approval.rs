@@ -5,7 +5,8 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use serde_json::Value;
 
-use super::{Admission, Attempt, Matcher};
+use super::plugin::Admission;
+use super::request::{AdmissionRequest, Operation};
 use crate::identity::MASTERS;
 use shoal_kube::json::text;
 use shoal_kube::resource::id;
@@ -27,18 +28,16 @@ impl Admission for CertificateApproval {
         "CertificateApproval"
     }
 
-    fn matcher(&self) -> Matcher {
-        Matcher::ALL
+    fn matches(&self, request: &AdmissionRequest<'_>) -> bool {
+        request.operation == Operation::Update
+            && request.resource.id == id::CERTIFICATE_SIGNING_REQUESTS
+            && matches!(request.subresource, Some("approval" | "status"))
     }
 
-    async fn admit(&self, attempt: &Attempt<'_>, object: &mut Value) -> Result<(), Status> {
-        let verb = match attempt.subresource {
-            _ if attempt.resource.id != id::CERTIFICATE_SIGNING_REQUESTS => return Ok(()),
-            Some("approval") => "approve",
-            Some("status") => "sign",
-            _ => return Ok(()),
-        };
-        let (identity, signer) = (attempt.identity, text(object, "/spec/signerName"));
+    async fn validate(&self, request: &AdmissionRequest<'_>, object: &Value) -> Result<(), Status> {
+        let verb = if request.subresource == Some("approval") { "approve" } else { "sign" };
+        let identity = request.identity;
+        let signer = text(request.old.unwrap_or(object), "/spec/signerName");
         if identity.is_controller() || identity.is_in(MASTERS) {
             return Ok(());
         }
@@ -53,6 +52,6 @@ impl Admission for CertificateApproval {
             return Ok(());
         }
         let why = format!("user not permitted to {verb} requests with signerName {signer:?}");
-        Err(Status::forbidden(GROUP, "certificatesigningrequests", text(object, "/metadata/name"), &why))
+        Err(request.forbidden(object, &why))
     }
 }

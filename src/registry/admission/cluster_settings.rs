@@ -5,9 +5,9 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use serde_json::Value;
 
-use super::{Admission, Attempt, Matcher};
+use super::plugin::Admission;
+use super::request::AdmissionRequest;
 use crate::authz::is_administrator;
-use shoal_kube::json::text;
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
 use shoal_plan::cluster::settings::{NAME, NAMESPACE};
@@ -26,14 +26,13 @@ impl Admission for ProtectSettings {
         "ProtectSettings"
     }
 
-    fn matcher(&self) -> Matcher {
-        Matcher { resources: &[id::CONFIG_MAPS], ..Matcher::ALL }
+    fn matches(&self, request: &AdmissionRequest<'_>) -> bool {
+        request.resource.id == id::CONFIG_MAPS && request.namespace == NAMESPACE && request.name == NAME
     }
 
-    async fn admit(&self, attempt: &Attempt<'_>, object: &mut Value) -> Result<(), Status> {
-        let identity = attempt.identity;
-        let is_settings = attempt.namespace == NAMESPACE && text(object, "/metadata/name") == NAME;
-        if !is_settings || identity.is_controller() || is_administrator(identity) {
+    async fn validate(&self, request: &AdmissionRequest<'_>, _: &Value) -> Result<(), Status> {
+        let identity = request.identity;
+        if identity.is_controller() || is_administrator(identity) {
             return Ok(());
         }
         // Only a rule like that of the ClusterRole `cluster-admin`, bound in the whole cluster, matches these wildcards.

@@ -1,48 +1,50 @@
-//! `DefaultIngressClass` and `DefaultStorageClass`: a new object that names no class gets the one that is marked as default, the newest
-//! where there are several.
+//! `DefaultIngressClass` and `DefaultStorageClass`: a new object that names no class gets the newest default class.
 
 use async_trait::async_trait;
 use serde_json::Value;
 
-use super::{Admission, Attempt, Matcher, Operation, readable};
+use super::plugin::{Admission, Reinvocation};
+use super::projection::ConfigProjection;
+use super::request::AdmissionRequest;
 use shoal_kube::json::{at, text};
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
 use shoal_model::ResourceId;
 
-/// See the module.
+/// The admission plugin.
 pub struct DefaultClass {
     name: &'static str,
-    of: &'static [ResourceId],
+    resource: ResourceId,
     /// The field of the spec that names the class.
     field: &'static str,
-    /// The annotation by which older objects name it.
-    older: &'static str,
-    classes: ResourceId,
-    /// The annotation of the default class.
-    mark: &'static str,
+    /// The deprecated annotation that names the class.
+    legacy_annotation: &'static str,
+    /// The creation times of the classes that are marked as default.
+    defaults: ConfigProjection<String>,
 }
 
 impl DefaultClass {
     /// For Ingresses.
-    pub const INGRESS: Self = Self {
-        name: "DefaultIngressClass",
-        of: &[id::INGRESSES],
-        field: "ingressClassName",
-        older: "kubernetes.io/ingress.class",
-        classes: id::INGRESS_CLASSES,
-        mark: "ingressclass.kubernetes.io/is-default-class",
-    };
+    pub fn ingress() -> Self {
+        Self {
+            name: "DefaultIngressClass",
+            resource: id::INGRESSES,
+            field: "ingressClassName",
+            legacy_annotation: "kubernetes.io/ingress.class",
+            defaults: default_classes(id::INGRESS_CLASSES, "ingressclass.kubernetes.io/is-default-class"),
+        }
+    }
 
-    /// For claims.
-    pub const STORAGE: Self = Self {
-        name: "DefaultStorageClass",
-        of: &[id::PERSISTENT_VOLUME_CLAIMS],
-        field: "storageClassName",
-        older: shoal_plan::storage::BETA_CLASS,
-        classes: id::STORAGE_CLASSES,
-        mark: shoal_plan::storage::DEFAULT_CLASS,
-    };
+    /// For PersistentVolumeClaims.
+    pub fn storage() -> Self {
+        Self {
+            name: "DefaultStorageClass",
+            resource: id::PERSISTENT_VOLUME_CLAIMS,
+            field: "storageClassName",
+            legacy_annotation: shoal_plan::storage::BETA_CLASS,
+            defaults: default_classes(id::STORAGE_CLASSES, shoal_plan::storage::DEFAULT_CLASS),
+        }
+    }
 }
 
 #[async_trait]
@@ -51,24 +53,32 @@ impl Admission for DefaultClass {
         self.name
     }
 
-    fn matcher(&self) -> Matcher {
-        Matcher { operations: &[Operation::Create], resources: self.of }
+    fn matches(&self, request: &AdmissionRequest<'_>) -> bool {
+        request.creates(self.resource)
     }
 
-    async fn admit(&self, attempt: &Attempt<'_>, object: &mut Value) -> Result<(), Status> {
-        if at(object, "/spec").get(self.field).is_some() || annotation(object, self.older).is_some() {
+    async fn mutate(
+        &self,
+        request: &AdmissionRequest<'_>,
+        object: &mut Value,
+        _: &mut Reinvocation,
+    ) -> Result<(), Status> {
+        if at(object, "/spec").get(self.field).is_some() || annotation(object, self.legacy_annotation).is_some() {
             return Ok(());
         }
-        let classes = readable(attempt.store, self.classes, None)?;
-        let defaults =
-            classes.iter().map(|(_, class)| class).filter(|class| annotation(class, self.mark) == Some("true"));
-        let newest =
-            defaults.max_by_key(|class| (text(class, "/metadata/creationTimestamp"), text(class, "/metadata/name")));
-        if let (Some(class), Some(spec)) = (newest, object.get_mut("spec").and_then(Value::as_object_mut)) {
-            spec.insert(self.field.into(), text(class, "/metadata/name").into());
+        let defaults = self.defaults.get(request.store, "")?;
+        let newest = defaults.iter().max_by_key(|(name, created)| (*created, *name));
+        if let (Some((class, _)), Some(spec)) = (newest, object.get_mut("spec").and_then(Value::as_object_mut)) {
+            spec.insert(self.field.into(), class.into());
         }
         Ok(())
     }
+}
+
+fn default_classes(classes: ResourceId, marker: &'static str) -> ConfigProjection<String> {
+    ConfigProjection::new(classes, move |class| {
+        (annotation(&class, marker) == Some("true")).then(|| text(&class, "/metadata/creationTimestamp").to_owned())
+    })
 }
 
 fn annotation<'v>(object: &'v Value, name: &str) -> Option<&'v str> {

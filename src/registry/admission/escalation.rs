@@ -1,22 +1,25 @@
-//! Nobody gives rights that he does not have himself, unless he may (`escalate`, `bind`): by a role, or by binding one.
+//! RBAC escalation prevention: a user can grant only permissions that they hold, unless they may `escalate` or `bind`.
 
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use serde_json::Value;
+use serde_json::{Map, Value};
 
-use super::{Admission, Attempt, Matcher, Operation};
+use super::plugin::Admission;
+use super::request::{AdmissionRequest, Operation};
 use crate::identity::MASTERS;
 use shoal_kube::json::{at, text};
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
-use shoal_plan::rights::{self, Access, PolicyRule, Rights};
-use shoal_store::Op;
+use shoal_plan::rights::{self, Access, PolicyRule, Rights, Uncovered};
 use shoal_view::ObjectCache;
 
-/// See the module.
+/// Metadata that grants nothing and that garbage collection or the server changes.
+const BOOKKEEPING: [&str; 5] = ["finalizers", "managedFields", "ownerReferences", "resourceVersion", "selfLink"];
+
+/// The admission plugin.
 pub struct Escalation {
-    /// The roles and bindings as they are.
+    /// The roles and bindings.
     pub objects: Arc<ObjectCache>,
 }
 
@@ -26,63 +29,79 @@ impl Admission for Escalation {
         "RBACEscalation"
     }
 
-    fn matcher(&self) -> Matcher {
-        Matcher {
-            operations: &[Operation::Create, Operation::Update],
-            resources: &[id::ROLES, id::CLUSTER_ROLES, id::ROLE_BINDINGS, id::CLUSTER_ROLE_BINDINGS],
-        }
+    fn matches(&self, request: &AdmissionRequest<'_>) -> bool {
+        matches!(request.operation, Operation::Create | Operation::Update)
+            && matches!(
+                request.resource.id,
+                id::ROLES | id::CLUSTER_ROLES | id::ROLE_BINDINGS | id::CLUSTER_ROLE_BINDINGS
+            )
+            && !request.identity.is_controller()
+            && !request.identity.is_in(MASTERS)
     }
 
-    async fn validate(&self, attempt: &Attempt<'_>, object: &Value) -> Result<Vec<Op>, Status> {
-        let identity = attempt.identity;
-        if identity.is_controller() || identity.is_in(MASTERS) {
-            return Ok(Vec::new());
+    async fn validate(&self, request: &AdmissionRequest<'_>, object: &Value) -> Result<(), Status> {
+        if request.old.is_some_and(|old| differs_only_in_bookkeeping(old, object)) {
+            return Ok(());
         }
-        let rights = self.objects.snapshot().projection::<Rights>();
-        let is_binding = attempt.resource.kind.ends_with("Binding");
-        let (verb, role) = if is_binding { ("bind", text(object, "/roleRef/name")) } else { ("escalate", "") };
-        let kind = if is_binding { text(object, "/roleRef/kind") } else { attempt.resource.kind };
-        let name = if is_binding { role } else { text(object, "/metadata/name") };
-        let resource = if kind == "Role" { "roles" } else { "clusterroles" };
-        let access = Access::Object {
-            verb,
-            group: attempt.resource.id.group,
-            resource,
-            subresource: "",
-            namespace: attempt.namespace,
-            name,
-        };
-        if rights.allow(&identity.user, identity.each_group(), access) {
-            return Ok(Vec::new());
-        }
-        let wanted: Vec<PolicyRule> = if is_binding {
-            // What a role will allow that is yet to come nobody knows.
-            let missing = || Status::not_found(attempt.resource.id.group, resource, role);
-            rights.of_role(attempt.namespace, kind, role).ok_or_else(missing)?.to_vec()
+        let AdmissionRequest { identity, namespace, .. } = *request;
+        let group = request.resource.id.group;
+        let is_binding = request.resource.kind.ends_with("Binding");
+        let (verb, kind, name) = if is_binding {
+            ("bind", text(object, "/roleRef/kind"), text(object, "/roleRef/name"))
         } else {
-            given(object)
+            ("escalate", request.resource.kind, request.name)
         };
-        let own: Vec<&PolicyRule> = rights.rules(&identity.user, identity.each_group(), attempt.namespace).collect();
-        let Some(more) = rights::missing(&own, &wanted) else { return Ok(Vec::new()) };
-        let why =
-            format!("user {:?} is attempting to grant RBAC permissions not currently held: {more}", identity.user);
-        Err(Status::forbidden(
-            attempt.resource.id.group,
-            attempt.resource.id.plural,
-            text(object, "/metadata/name"),
-            &why,
-        ))
+        let resource = if kind == "Role" { "roles" } else { "clusterroles" };
+        let rights = self.objects.snapshot().projection::<Rights>();
+        let access = Access::Object { verb, group, resource, subresource: "", namespace, name };
+        if rights.allow(&identity.user, identity.each_group(), access) {
+            return Ok(());
+        }
+
+        let own: Vec<&PolicyRule> = rights.rules(&identity.user, identity.each_group(), namespace).collect();
+        let uncovered = if is_binding {
+            // A role that does not exist yet could grant anything later.
+            let rules =
+                rights.of_role(namespace, kind, name).ok_or_else(|| Status::not_found(group, resource, name))?;
+            rights::missing(&own, rules)
+        } else {
+            let rules: Vec<PolicyRule> = serde_json::from_value(at(object, "/rules").clone()).unwrap_or_default();
+            rights::missing(&own, &rules)
+        };
+        // Removing an aggregation rule counts too: the role would keep permissions that are later taken from its sources.
+        let is_aggregated =
+            [Some(object), request.old].into_iter().flatten().any(|role| !at(role, "/aggregationRule").is_null());
+        let user = &identity.user;
+        let reason = match uncovered {
+            Some(Uncovered::Permission(permission)) => {
+                format!("user {user:?} is attempting to grant RBAC permissions not currently held: {permission}")
+            }
+            Some(Uncovered::TooComplex) => format!(
+                "the rules are too large to compare with the permissions of user {user:?}; split the role, or grant the verb {verb:?}"
+            ),
+            None if is_aggregated && rights::missing(&own, &full_authority()).is_some() => {
+                "must have cluster-admin privileges to use the aggregationRule".to_owned()
+            }
+            None => return Ok(()),
+        };
+        Err(request.forbidden(object, &reason))
     }
 }
 
-/// What a role allows; one that is made of others may come to allow anything.
-fn given(role: &Value) -> Vec<PolicyRule> {
-    let rules = serde_json::from_value(at(role, "/rules").clone()).unwrap_or_default();
-    if at(role, "/aggregationRule").is_null() {
-        return rules;
+/// Kubernetes' `IsOnlyMutatingGCFields` (`pkg/registry/rbac/helpers.go`).
+fn differs_only_in_bookkeeping(old: &Value, new: &Value) -> bool {
+    fn without<'v>(object: &'v Value, ignored: &'v [&str]) -> impl Iterator<Item = (&'v String, &'v Value)> {
+        object.as_object().into_iter().flat_map(Map::iter).filter(|(name, _)| !ignored.contains(&name.as_str()))
     }
-    let all = || Some(vec!["*".to_owned()]);
-    let anything =
-        PolicyRule { verbs: vec!["*".to_owned()], api_groups: all(), resources: all(), ..PolicyRule::default() };
-    vec![anything]
+    without(old, &["metadata"]).eq(without(new, &["metadata"]))
+        && without(at(old, "/metadata"), &BOOKKEEPING).eq(without(at(new, "/metadata"), &BOOKKEEPING))
+}
+
+/// Every verb on every resource and every non-resource URL.
+fn full_authority() -> [PolicyRule; 2] {
+    let all = || vec!["*".to_owned()];
+    [
+        PolicyRule { verbs: all(), api_groups: Some(all()), resources: Some(all()), ..PolicyRule::default() },
+        PolicyRule { verbs: all(), non_resource_urls: Some(all()), ..PolicyRule::default() },
+    ]
 }

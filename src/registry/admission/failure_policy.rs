@@ -8,7 +8,10 @@ use k8s_openapi::api::core::v1::Volume;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::{Admission, Attempt, DefaultToleration, Matcher, Operation};
+use super::guard::{CommitGuard, PendingCommit};
+use super::plugin::{Admission, Reinvocation};
+use super::request::{AdmissionRequest, Operation};
+use super::toleration::DefaultToleration;
 use shoal_kube::json::{at, list, text};
 use shoal_kube::object::Metadata;
 use shoal_kube::resource::id;
@@ -21,34 +24,15 @@ use shoal_store::level;
 use shoal_view::{ObjectCache, Stored as _};
 
 /// The admission plugin.
-pub struct ApplyFailurePolicy(pub FailurePolicy);
-
-/// [`ApplyFailurePolicy`] with the current cluster settings.
-pub struct LiveFailurePolicy {
+pub struct ApplyFailurePolicy {
     /// The policy until the cache has cluster settings.
     pub initial: FailurePolicy,
     /// The cache.
     pub objects: Arc<ObjectCache>,
 }
 
-#[async_trait]
-impl Admission for LiveFailurePolicy {
-    fn name(&self) -> &'static str {
-        ApplyFailurePolicy(self.initial).name()
-    }
-
-    fn matcher(&self) -> Matcher {
-        ApplyFailurePolicy(self.initial).matcher()
-    }
-
-    async fn admit(&self, attempt: &Attempt<'_>, pod: &mut Value) -> Result<(), Status> {
-        if attempt.resource.id != id::PODS {
-            return Ok(());
-        }
-        let policy = self.objects.snapshot().live_values().map_or(self.initial, |live| live.failure_policy);
-        ApplyFailurePolicy(policy).admit(attempt, pod).await
-    }
-}
+/// Keeps the fencing record. It is a commit guard because the `status` and `binding` subresources can change annotations too.
+pub struct KeepFencingRecord;
 
 /// One default toleration for all pods.
 impl From<DefaultToleration> for FailurePolicy {
@@ -63,48 +47,56 @@ impl Admission for ApplyFailurePolicy {
         "DefaultTolerationSeconds"
     }
 
-    /// The `status` and `binding` subresources can change annotations too.
-    fn matcher(&self) -> Matcher {
-        Matcher { operations: &[Operation::Create, Operation::Update], resources: &[] }
+    fn matches(&self, request: &AdmissionRequest<'_>) -> bool {
+        request.creates(id::PODS) || request.updates(id::PODS)
     }
 
-    async fn admit(&self, attempt: &Attempt<'_>, pod: &mut Value) -> Result<(), Status> {
-        if attempt.resource.id != id::PODS {
-            return Ok(());
+    async fn mutate(
+        &self,
+        request: &AdmissionRequest<'_>,
+        pod: &mut Value,
+        _: &mut Reinvocation,
+    ) -> Result<(), Status> {
+        let policy = self.objects.snapshot().live_values().map_or(self.initial, |live| live.failure_policy);
+        let short_default = DefaultToleration { wait: policy.default_toleration };
+        if request.old.is_some() {
+            short_default.complete(request.old, pod);
+        } else if request.store.level() >= level::FAILURE_POLICY {
+            let lookup = |key: &ObjectKey| Some(Arc::new(request.store.get(key)?.object()));
+            let record = admit_new(&policy, request.namespace, pod, &lookup);
+            set_record(pod, record);
+        } else {
+            short_default.complete(None, pod);
+            set_record(pod, None);
         }
-        let is_enabled = attempt.store.level() >= level::FAILURE_POLICY;
-        let short_default = DefaultToleration { wait: self.0.default_toleration };
-        let record = match attempt.old {
-            Some(old) => {
-                if attempt.subresource.is_none() {
-                    short_default.complete(Some(old), pod);
-                }
-                updated_record(old, pod, attempt.identity.is_controller(), is_enabled)
-            }
-            None if is_enabled => {
-                self.admit_new(pod, &|key: &ObjectKey| Some(Arc::new(attempt.store.get(key)?.object())))
-            }
-            None => {
-                short_default.complete(None, pod);
-                None
-            }
-        };
-        set_record(pod, record);
         Ok(())
     }
 }
 
-impl ApplyFailurePolicy {
-    /// Adds the default tolerations, and returns the record. Most pods need no record.
-    fn admit_new(&self, pod: &mut Value, lookup: Lookup<'_>) -> Option<bool> {
-        let traits = traits_of(pod);
-        let policy = self.0.decide(&traits, lookup);
-        DefaultToleration { wait: policy.toleration }.complete(None, pod);
-        // Without a record, the pod failure policy controller would take this toleration for an outdated default.
-        let chose_short_toleration = policy.toleration > self.0.default_toleration
-            && list(pod, "/spec/tolerations").iter().any(|one| self.0.is_short_default(one));
-        (traits.needs_record() || chose_short_toleration).then_some(policy.is_fenced)
+impl CommitGuard for KeepFencingRecord {
+    fn matches(&self, commit: &PendingCommit<'_>) -> bool {
+        commit.operation == Operation::Update && commit.resource.id == id::PODS
     }
+
+    fn prepare(&self, commit: &PendingCommit<'_>, pod: &mut Value) -> Result<(), Status> {
+        if let Some(old) = commit.old {
+            let is_enabled = commit.store.level() >= level::FAILURE_POLICY;
+            let record = updated_record(old, pod, commit.identity.is_controller(), is_enabled);
+            set_record(pod, record);
+        }
+        Ok(())
+    }
+}
+
+/// Adds the default tolerations, and returns the record. Most pods need no record.
+fn admit_new(settings: &FailurePolicy, namespace: &str, pod: &mut Value, lookup: Lookup<'_>) -> Option<bool> {
+    let traits = traits_of(namespace, pod);
+    let policy = settings.decide(&traits, lookup);
+    DefaultToleration { wait: policy.toleration }.complete(None, pod);
+    // Without a record, the pod failure policy controller would take this toleration for an outdated default.
+    let chose_short_toleration = policy.toleration > settings.default_toleration
+        && list(pod, "/spec/tolerations").iter().any(|one| settings.is_short_default(one));
+    (traits.needs_record() || chose_short_toleration).then_some(policy.is_fenced)
 }
 
 /// The record after an update. Only a controller may add one or change it to `false`.
@@ -117,17 +109,18 @@ fn updated_record(old: &Value, new: &Value, is_controller: bool, is_enabled: boo
     let differs = |pointer: &str| at(old, pointer) != at(new, pointer);
     let has_new_tolerations = differs("/spec/tolerations");
     let may_be_fenced = differs("/metadata/annotations") || differs("/metadata/ownerReferences");
-    if !is_enabled || !(has_new_tolerations || may_be_fenced) || traits_of(old).needs_record() {
+    let namespace = text(old, "/metadata/namespace");
+    if !is_enabled || !(has_new_tolerations || may_be_fenced) || traits_of(namespace, old).needs_record() {
         return None;
     }
-    (has_new_tolerations || traits_of(new).is_fenced_without_record()).then_some(false)
+    (has_new_tolerations || traits_of(namespace, new).is_fenced_without_record()).then_some(false)
 }
 
 /// Fields that cannot be decoded count as empty; validation rejects the pod afterwards.
-fn traits_of(pod: &Value) -> PodTraits {
+fn traits_of(namespace: &str, pod: &Value) -> PodTraits {
     let metadata = Metadata::deserialize(at(pod, "/metadata")).unwrap_or_default();
     let volumes = Vec::<Volume>::deserialize(at(pod, "/spec/volumes")).unwrap_or_default();
-    PodTraits::new(text(pod, "/metadata/namespace"), text(pod, "/metadata/name"), &metadata, &volumes)
+    PodTraits::new(namespace, text(pod, "/metadata/name"), &metadata, &volumes)
 }
 
 fn record_of(pod: &Value) -> Option<bool> {
@@ -156,7 +149,7 @@ mod tests {
     #[test]
     fn a_new_pod_gets_a_record_only_if_it_needs_one() {
         let admit = |mut pod: Value| {
-            let record = ApplyFailurePolicy(FailurePolicy::default()).admit_new(&mut pod, &|_| None);
+            let record = admit_new(&FailurePolicy::default(), "default", &mut pod, &|_| None);
             (record, pod["spec"]["tolerations"][0]["tolerationSeconds"].as_u64().unwrap())
         };
         assert_eq!(admit(pod(json!({ FENCED: "true" }))), (None, 300));

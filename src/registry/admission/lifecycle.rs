@@ -1,11 +1,13 @@
-//! `NamespaceLifecycle`: nothing is created in a namespace that is missing or going; what the system needs stays.
+//! `NamespaceLifecycle`: rejects creates in a missing or terminating namespace, and the deletion of the system namespaces.
 
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use serde_json::Value;
 
-use super::{Admission, Attempt, Matcher, Operation};
+use super::guard::{CommitGuard, PendingCommit};
+use super::plugin::{Admission, Reinvocation};
+use super::request::{AdmissionRequest, Operation};
 use shoal_kube::resource::id;
 use shoal_kube::status::{Cause, Status};
 use shoal_model::ObjectKey;
@@ -13,7 +15,8 @@ use shoal_store::{Expect, Op, OpAction, Record, Store, level};
 
 const IMMORTAL: [&str; 3] = ["default", "kube-system", "kube-public"];
 
-/// See the module.
+/// As a plugin, it rejects a request before other plugins report a less helpful error. As a guard, it makes the transaction
+/// verify the namespace.
 pub struct NamespaceLifecycle;
 
 #[async_trait]
@@ -22,58 +25,63 @@ impl Admission for NamespaceLifecycle {
         "NamespaceLifecycle"
     }
 
-    fn matcher(&self) -> Matcher {
-        Matcher { operations: &[Operation::Create, Operation::Delete], resources: &[] }
-    }
-
-    async fn admit(&self, attempt: &Attempt<'_>, object: &mut Value) -> Result<(), Status> {
-        match attempt.operation {
-            Operation::Delete => keep_immortal(attempt, object),
-            _ => namespace_of(attempt, object).map(drop),
+    fn matches(&self, request: &AdmissionRequest<'_>) -> bool {
+        match request.operation {
+            Operation::Delete => request.resource.id == id::NAMESPACES,
+            // Subresources, Bindings and reviews add no object to the namespace.
+            Operation::Create => {
+                let is_stored =
+                    request.subresource.is_none() && request.resource.id != id::BINDINGS && !request.is_review();
+                request.resource.namespaced && is_stored
+            }
+            Operation::Update | Operation::Connect => false,
         }
     }
 
-    async fn validate(&self, attempt: &Attempt<'_>, object: &Value) -> Result<Vec<Op>, Status> {
-        let home = if attempt.operation == Operation::Create { namespace_of(attempt, object)? } else { None };
-        Ok(home.map(|namespace| stays(attempt.store, &namespace)).into_iter().collect())
+    async fn mutate(
+        &self,
+        request: &AdmissionRequest<'_>,
+        object: &mut Value,
+        _: &mut Reinvocation,
+    ) -> Result<(), Status> {
+        if request.operation == Operation::Create {
+            return active_namespace(request.store, request.namespace, |reason| request.forbidden(object, reason))
+                .map(drop);
+        }
+        if IMMORTAL.contains(&request.name) {
+            return Err(request.forbidden(object, "this namespace may not be deleted"));
+        }
+        Ok(())
     }
 }
 
-fn keep_immortal(attempt: &Attempt<'_>, object: &Value) -> Result<(), Status> {
-    let name = object.pointer("/metadata/name").and_then(Value::as_str).unwrap_or_default();
-    if attempt.resource.id == id::NAMESPACES && IMMORTAL.contains(&name) {
-        return Err(Status::forbidden("", "namespaces", name, "this namespace may not be deleted"));
+impl CommitGuard for NamespaceLifecycle {
+    fn matches(&self, commit: &PendingCommit<'_>) -> bool {
+        commit.operation == Operation::Create && commit.resource.namespaced
     }
-    Ok(())
-}
 
-/// The namespace that a new object comes into; `None` for what is in none.
-fn namespace_of(attempt: &Attempt<'_>, object: &Value) -> Result<Option<Arc<Record>>, Status> {
-    if !attempt.resource.namespaced || attempt.subresource.is_some() {
-        return Ok(None);
+    fn check(&self, commit: &PendingCommit<'_>, _: &Value) -> Result<Vec<Op>, Status> {
+        let namespace = active_namespace(commit.store, commit.namespace, |reason| commit.forbidden(reason))?;
+        // Older replicas can only compare revisions, so any concurrent update of the namespace conflicts.
+        let is_supported = commit.store.level() >= level::NOT_TERMINATING;
+        let expect = if is_supported { Expect::NotTerminating } else { Expect::Revision(namespace.modified) };
+        Ok(vec![Op { key: namespace.key.clone(), expect, action: OpAction::Check }])
     }
-    let key = ObjectKey::new(id::NAMESPACES, "", attempt.namespace);
-    let namespace = attempt.store.get(&key).ok_or_else(|| Status::not_found("", "namespaces", attempt.namespace))?;
-    if namespace.is_terminating() { Err(terminating(attempt, object)) } else { Ok(Some(namespace)) }
 }
 
-/// Lets a write be made only while the namespace is there to stay. Others may write to it as they like, once every replica can
-/// judge that.
-fn stays(store: &Store, namespace: &Record) -> Op {
-    let judged = store.level() >= level::NOT_TERMINATING;
-    let expect = if judged { Expect::NotTerminating } else { Expect::Revision(namespace.modified) };
-    Op { key: namespace.key.clone(), expect, action: OpAction::Check }
-}
-
-fn terminating(attempt: &Attempt<'_>, object: &Value) -> Status {
-    let name = object.pointer("/metadata/name").and_then(Value::as_str).unwrap_or_default();
-    let (group, plural) = (attempt.resource.id.group, attempt.resource.id.plural);
-    let why = format!("unable to create new content in namespace {} because it is being terminated", attempt.namespace);
-    let mut status = Status::forbidden(group, plural, name, &why);
+/// Returns the namespace if it exists and is not terminating.
+fn active_namespace(store: &Store, name: &str, forbidden: impl FnOnce(&str) -> Status) -> Result<Arc<Record>, Status> {
+    let namespace = store.get(&ObjectKey::new(id::NAMESPACES, "", name));
+    let namespace = namespace.ok_or_else(|| Status::not_found("", "namespaces", name))?;
+    if !namespace.is_terminating() {
+        return Ok(namespace);
+    }
+    let mut status =
+        forbidden(&format!("unable to create new content in namespace {name} because it is being terminated"));
     status.causes.push(Cause {
         reason: "NamespaceTerminating",
-        message: format!("namespace {} is being terminated", attempt.namespace),
+        message: format!("namespace {name} is being terminated"),
         field: "metadata.namespace".into(),
     });
-    status
+    Err(status)
 }

@@ -4,14 +4,14 @@
 use async_trait::async_trait;
 use serde_json::{Map, Value, json};
 
-use super::{Admission, Attempt, Matcher, Operation, readable};
+use super::plugin::{Admission, Reinvocation};
+use super::projection::ConfigProjection;
+use super::request::AdmissionRequest;
 use shoal_kube::json::list;
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
-use shoal_kube::strategy;
 use shoal_model::Quantity;
 use shoal_plan::pod::compute::ComputeResources;
-use shoal_store::Op;
 
 /// Says on a pod what was set.
 const ANNOTATION: &str = "kubernetes.io/limit-ranger";
@@ -20,8 +20,17 @@ const MAX_FAULTS: usize = 100;
 const CLAIM_REQUESTS: &str = "/spec/resources/requests";
 const CONTAINERS: [(&str, &str); 2] = [("containers", "container"), ("initContainers", "init container")];
 
-/// See the module.
-pub struct LimitRanger;
+/// The admission plugin.
+pub struct LimitRanger {
+    /// The items of each LimitRange.
+    ranges: ConfigProjection<Vec<Value>>,
+}
+
+impl LimitRanger {
+    pub fn new() -> Self {
+        Self { ranges: ConfigProjection::new(id::LIMIT_RANGES, |range| Some(list(&range, "/spec/limits").to_vec())) }
+    }
+}
 
 #[async_trait]
 impl Admission for LimitRanger {
@@ -29,44 +38,42 @@ impl Admission for LimitRanger {
         "LimitRanger"
     }
 
-    fn matcher(&self) -> Matcher {
-        Matcher::NEW_PODS
+    fn matches(&self, request: &AdmissionRequest<'_>) -> bool {
+        request.creates(id::PODS)
+            || request.creates(id::PERSISTENT_VOLUME_CLAIMS)
+            || request.updates(id::PERSISTENT_VOLUME_CLAIMS)
     }
 
-    async fn admit(&self, attempt: &Attempt<'_>, object: &mut Value) -> Result<(), Status> {
-        set_defaults(object, &limits(attempt)?);
+    async fn mutate(
+        &self,
+        request: &AdmissionRequest<'_>,
+        object: &mut Value,
+        _: &mut Reinvocation,
+    ) -> Result<(), Status> {
+        if request.resource.id == id::PODS {
+            let ranges = self.ranges.get(request.store, request.namespace)?;
+            let limits: Vec<&Value> = ranges.iter().flat_map(|(_, items)| items).collect();
+            if !limits.is_empty() {
+                set_defaults(object, &limits);
+            }
+        }
         Ok(())
     }
 
-    async fn validate(&self, attempt: &Attempt<'_>, object: &Value) -> Result<Vec<Op>, Status> {
-        let limits = limits(attempt)?;
-        let faults: Vec<String> = limits.iter().flat_map(|limit| faults(object, limit)).take(MAX_FAULTS).collect();
-        verdict(attempt, object, &faults)
-    }
-}
-
-/// Enforces the `PersistentVolumeClaim` items of LimitRanges.
-pub struct ClaimLimitRanger;
-
-#[async_trait]
-impl Admission for ClaimLimitRanger {
-    fn name(&self) -> &'static str {
-        "PersistentVolumeClaimLimitRanger"
-    }
-
-    fn matcher(&self) -> Matcher {
-        Matcher { operations: &[Operation::Create, Operation::Update], resources: &[id::PERSISTENT_VOLUME_CLAIMS] }
-    }
-
-    async fn validate(&self, attempt: &Attempt<'_>, object: &Value) -> Result<Vec<Op>, Status> {
+    async fn validate(&self, request: &AdmissionRequest<'_>, object: &Value) -> Result<(), Status> {
         // Kubernetes checks every update. A claim that is older than its LimitRange could then never be bound.
-        if attempt.old.is_some_and(|old| old.pointer(CLAIM_REQUESTS) == object.pointer(CLAIM_REQUESTS)) {
-            return Ok(Vec::new());
+        if request.old.is_some_and(|old| old.pointer(CLAIM_REQUESTS) == object.pointer(CLAIM_REQUESTS)) {
+            return Ok(());
         }
-        let limits = limits(attempt)?;
-        let faults: Vec<String> =
-            limits.iter().flat_map(|limit| claim_faults(object, limit)).take(MAX_FAULTS).collect();
-        verdict(attempt, object, &faults)
+        let check = if request.resource.id == id::PODS { faults } else { claim_faults };
+        let ranges = self.ranges.get(request.store, request.namespace)?;
+        let limits = ranges.iter().flat_map(|(_, items)| items);
+        let violations: Vec<String> = limits.flat_map(|limit| check(object, limit)).take(MAX_FAULTS).collect();
+        match violations.as_slice() {
+            [] => Ok(()),
+            [one] => Err(request.forbidden(object, one)),
+            all => Err(request.forbidden(object, &format!("[{}]", all.join(", ")))),
+        }
     }
 }
 
@@ -91,24 +98,7 @@ fn claim_faults(claim: &Value, limit: &Value) -> Vec<String> {
     found
 }
 
-/// Rejects the object if there are any faults.
-fn verdict(attempt: &Attempt<'_>, object: &Value, faults: &[String]) -> Result<Vec<Op>, Status> {
-    let name = object.pointer("/metadata/name").and_then(Value::as_str).unwrap_or_default();
-    let plural = attempt.resource.id.plural;
-    match faults {
-        [] => Ok(Vec::new()),
-        [one] => Err(Status::forbidden("", plural, name, one)),
-        all => Err(Status::forbidden("", plural, name, &format!("[{}]", all.join(", ")))),
-    }
-}
-
-/// The items of every `LimitRange` of the namespace.
-fn limits(attempt: &Attempt<'_>) -> Result<Vec<Value>, Status> {
-    let ranges = readable(attempt.store, id::LIMIT_RANGES, Some(attempt.namespace))?;
-    Ok(ranges.iter().flat_map(|(_, range)| list(range, "/spec/limits")).cloned().collect())
-}
-
-fn set_defaults(pod: &mut Value, limits: &[Value]) {
+fn set_defaults(pod: &mut Value, limits: &[&Value]) {
     let mut set = Vec::new();
     for (list, what) in CONTAINERS {
         let containers = pod.pointer_mut(&format!("/spec/{list}")).and_then(Value::as_array_mut);
@@ -132,7 +122,6 @@ fn set_defaults(pod: &mut Value, limits: &[Value]) {
             annotations.insert(ANNOTATION.into(), format!("LimitRanger plugin set: {}", set.join("; ")).into());
         }
     }
-    strategy::set_qos_class(pod);
 }
 
 /// A field of a limit, where that is about things of this type.

@@ -7,8 +7,12 @@ use std::net::SocketAddr;
 use async_trait::async_trait;
 use serde_json::Value;
 
-use super::{Admission, Attempt, Matcher, Operation, each_readable};
+use super::guard::{CommitGuard, PendingCommit};
+use super::lookup::each_readable;
+use super::plugin::{Admission, Reinvocation};
+use super::request::{AdmissionRequest, Operation};
 use crate::authz::node::NODE_LEASES;
+use crate::errors::parse;
 use shoal_kube::Typed;
 use shoal_kube::json::{list, number, text};
 use shoal_kube::resource::id;
@@ -18,6 +22,7 @@ use shoal_plan::cluster::registration::initial::is_self_assignable;
 use shoal_plan::cluster::roles::CONTROL;
 use shoal_plan::references::References;
 use shoal_plan::storage::local;
+use shoal_store::Op;
 
 /// Annotation of a pod that only shows what a node runs by itself.
 const MIRROR: &str = "/metadata/annotations/kubernetes.io~1config.mirror";
@@ -37,7 +42,6 @@ const BESIDE_EXPANSION: &[&str] = &[
     "/metadata/finalizers",
     "/metadata/labels",
     "/metadata/ownerReferences",
-    "/spec",
     "/status/accessModes",
     "/status/currentVolumeAttributesClassName",
     "/status/modifyVolumeStatus",
@@ -53,48 +57,52 @@ impl Admission for NodeRestriction {
         "NodeRestriction"
     }
 
-    fn matcher(&self) -> Matcher {
-        Matcher::ALL
+    fn matches(&self, request: &AdmissionRequest<'_>) -> bool {
+        request.identity.node_name().is_some() && request.operation != Operation::Connect && !request.is_review()
     }
 
-    async fn admit(&self, attempt: &Attempt<'_>, object: &mut Value) -> Result<(), Status> {
-        let Some(node) = attempt.identity.node_name() else { return Ok(()) };
-        let checked = check(node, attempt, object).and_then(|()| match (attempt.resource.id, attempt.operation) {
-            (id::NODES, Operation::Create | Operation::Update) => {
-                pod_range(attempt, object).and_then(|()| mesh_ports(attempt, object))
-            }
-            _ => Ok(()),
-        });
-        let (group, plural) = (attempt.resource.id.group, attempt.resource.id.plural);
-        let refused = |why: String| Status::forbidden(group, plural, text(object, "/metadata/name"), &why);
-        checked.map_err(refused)
+    /// As in Kubernetes, this runs first in the mutation phase, so it sees only the node's own changes.
+    async fn mutate(
+        &self,
+        request: &AdmissionRequest<'_>,
+        object: &mut Value,
+        _: &mut Reinvocation,
+    ) -> Result<(), Status> {
+        let Some(node) = request.identity.node_name() else { return Ok(()) };
+        check(node, request, object).map_err(|reason| request.forbidden(object, &reason))
     }
 }
 
-/// Whether `node` may make this attempt, or why not.
-fn check(node: &str, attempt: &Attempt<'_>, object: &Value) -> Result<(), String> {
-    let of_pod = |pod: &Value| {
-        let bound = text(pod, "/spec/nodeName") == node;
-        demand(bound, || format!("node {node:?} may only modify pods that are bound to it"))
-    };
-    match (attempt.resource.id, attempt.subresource, attempt.operation, attempt.old) {
-        (id::PODS, None, Operation::Create, _) => of_pod(object).and_then(|()| mirror_pod(node, attempt, object)),
-        (id::PODS, None, Operation::Delete, _) => of_pod(object),
+/// An Eviction names a pod, which can be replaced before it is written. The guard checks the version that is written.
+impl CommitGuard for NodeRestriction {
+    fn matches(&self, commit: &PendingCommit<'_>) -> bool {
+        commit.resource.id == id::PODS && commit.identity.node_name().is_some()
+    }
+
+    fn check(&self, commit: &PendingCommit<'_>, pod: &Value) -> Result<Vec<Op>, Status> {
+        let node = commit.identity.node_name().unwrap_or_default();
+        own_pod(node, commit.old.unwrap_or(pod)).map_err(|reason| commit.forbidden(&reason))?;
+        Ok(Vec::new())
+    }
+}
+
+/// Checks a request of `node`. Ignores the parts that the strategy resets, such as the spec in a status update.
+fn check(node: &str, request: &AdmissionRequest<'_>, object: &Value) -> Result<(), String> {
+    match (request.resource.id, request.subresource, request.operation, request.old) {
+        (id::PODS, None, Operation::Create, _) => {
+            own_pod(node, object).and_then(|()| mirror_pod(node, request, object))
+        }
+        (id::PODS, None, Operation::Delete, Some(old)) => own_pod(node, old),
         (id::PODS, Some("status"), Operation::Update, Some(old)) => {
-            of_pod(old)?;
-            unchanged(old, object, &["/metadata/labels", "/metadata/ownerReferences", "/metadata/finalizers", "/spec"])
+            own_pod(node, old)?;
+            unchanged(old, object, &["/metadata/labels", "/metadata/finalizers"])
         }
-        // A pod whose last finalizer goes with its status.
-        (id::PODS, Some("status"), Operation::Delete, _) => of_pod(object),
-        (id::NODES, None | Some("status"), Operation::Create | Operation::Update, old) => {
-            itself(node, object)?;
-            if let Some(old) = old {
-                unchanged(old, object, &["/metadata/ownerReferences", "/metadata/finalizers", "/spec/taints"])?;
-                unchanged(old, object, &["/status/volumesAttached"])?;
-            }
-            unchanged(old.unwrap_or(&Value::Null), object, REGISTERED)?;
-            labels(old, object)
+        (id::PODS, Some("eviction"), Operation::Create, _) => {
+            // If the pod does not exist, the eviction fails with 404.
+            let record = request.store.get(&ObjectKey::new(id::PODS, request.namespace, request.name));
+            record.map_or(Ok(()), |record| own_pod(node, &parse(&record.value).unwrap_or_default()))
         }
+        (id::NODES, None | Some("status"), Operation::Create | Operation::Update, _) => own_node(node, request, object),
         (id::PERSISTENT_VOLUMES, None, Operation::Update, Some(old)) => {
             let spec = old.get("spec").and_then(|spec| Typed::from_value(spec).ok());
             demand(spec.as_ref().and_then(local::home) == Some(node), || "the volume is not on this node".into())?;
@@ -113,22 +121,42 @@ fn check(node: &str, attempt: &Attempt<'_>, object: &Value) -> Result<(), String
             unchanged(old, object, BESIDE_EXPANSION)
         }
         (id::LEASES, None, _, _) => {
-            let own = attempt.namespace == NODE_LEASES;
-            itself(node, object)
+            let own = request.namespace == NODE_LEASES;
+            itself(node, request.name)
                 .and_then(|()| demand(own, || "a node's Lease must be in the namespace kube-node-lease".into()))
         }
-        (id::CSI_NODES, None, Operation::Create | Operation::Update, _) => itself(node, object),
-        (id::EVENTS | id::EVENTS_V1, None, Operation::Create | Operation::Update, _) => Ok(()),
+        (id::CSI_NODES, None, Operation::Create | Operation::Update, _) => itself(node, request.name),
+        // The token issuer checks that a node's token is bound to one of its pods.
+        (id::SERVICE_ACCOUNTS, Some("token"), Operation::Create, _)
+        | (id::EVENTS | id::EVENTS_V1, None, Operation::Create | Operation::Update, _) => Ok(()),
         _ => Err(format!("node {node:?} is not allowed to modify this resource")),
     }
+}
+
+fn own_pod(node: &str, pod: &Value) -> Result<(), String> {
+    demand(text(pod, "/spec/nodeName") == node, || format!("node {node:?} may only modify pods that are bound to it"))
+}
+
+fn own_node(node: &str, request: &AdmissionRequest<'_>, object: &Value) -> Result<(), String> {
+    itself(node, request.name)?;
+    let is_status = request.subresource.is_some();
+    if let Some(old) = request.old {
+        let protected = if is_status { "/status/volumesAttached" } else { "/spec/taints" };
+        unchanged(old, object, &["/metadata/ownerReferences", "/metadata/finalizers", protected])?;
+    }
+    unchanged(request.old.unwrap_or(&Value::Null), object, REGISTERED)?;
+    labels(request.old, object)?;
+    if !is_status {
+        pod_range(request, object)?;
+    }
+    mesh_ports(request, object)
 }
 
 fn demand(holds: bool, why: impl FnOnce() -> String) -> Result<(), String> {
     if holds { Ok(()) } else { Err(why()) }
 }
 
-fn itself(node: &str, object: &Value) -> Result<(), String> {
-    let name = text(object, "/metadata/name");
+fn itself(node: &str, name: &str) -> Result<(), String> {
     demand(name == node, || format!("node {node:?} is not allowed to modify objects of node {name:?}"))
 }
 
@@ -145,10 +173,10 @@ fn there(part: Option<&Value>) -> Option<&Value> {
 }
 
 /// A node shows what it runs by itself, and nothing that would be run, or give it access to other objects.
-fn mirror_pod(node: &str, attempt: &Attempt<'_>, pod: &Value) -> Result<(), String> {
+fn mirror_pod(node: &str, request: &AdmissionRequest<'_>, pod: &Value) -> Result<(), String> {
     demand(pod.pointer(MIRROR).is_some(), || format!("node {node:?} may only create mirror pods"))?;
     let owners = pod.pointer("/metadata/ownerReferences").and_then(Value::as_array);
-    let itself = attempt.store.get(&ObjectKey::new(id::NODES, "", node));
+    let itself = request.store.get(&ObjectKey::new(id::NODES, "", node));
     let uid = itself.and_then(|record| serde_json::from_slice::<Value>(&record.value).ok());
     let uid = uid.as_ref().map(|object| text(object, "/metadata/uid")).unwrap_or_default();
     let owned = matches!(owners.map(Vec::as_slice), Some([owner])
@@ -178,18 +206,18 @@ fn labels(old: Option<&Value>, new: &Value) -> Result<(), String> {
 }
 
 /// Packets to a node's pods go where its range says: it may take one where it has none, and none of another's.
-fn pod_range(attempt: &Attempt<'_>, object: &Value) -> Result<(), String> {
+fn pod_range(request: &AdmissionRequest<'_>, object: &Value) -> Result<(), String> {
     let of = |object: &Value| {
         let others = list(object, "/spec/podCIDRs").iter().skip(1).filter_map(Value::as_str);
         [text(object, "/spec/podCIDR")].into_iter().chain(others).collect::<Vec<_>>().join(",")
     };
-    let (before, wanted) = (attempt.old.map(of).unwrap_or_default(), of(object));
+    let (before, wanted) = (request.old.map(of).unwrap_or_default(), of(object));
     if before == wanted {
         return Ok(());
     }
     demand(before.is_empty(), || "a node may not change its pod CIDR".into())?;
     let wanted: IpRanges = wanted.parse().map_err(|_| format!("{wanted:?} is not a valid CIDR"))?;
-    let mut taken = other_nodes(attempt, object)?;
+    let mut taken = other_nodes(request, object)?;
     let overlaps = taken.any(|other| {
         of(&other).parse::<IpRanges>().is_ok_and(|other| wanted.iter().any(|range| other.overlaps(range)))
     });
@@ -198,28 +226,31 @@ fn pod_range(attempt: &Attempt<'_>, object: &Value) -> Result<(), String> {
 
 /// No node leads a service from where a node is dialled, so a node that names a service's address would end it everywhere. It
 /// may take a port that nodes have already, or at which no service is reached from outside.
-fn mesh_ports(attempt: &Attempt<'_>, object: &Value) -> Result<(), String> {
+fn mesh_ports(request: &AdmissionRequest<'_>, object: &Value) -> Result<(), String> {
     let ports = |node: &Value| -> BTreeSet<i64> {
         let addresses = text(node, MESH).split(',').filter_map(|at| at.parse::<SocketAddr>().ok());
         addresses.map(|at| at.port().into()).collect()
     };
-    for port in ports(object).difference(&attempt.old.map(ports).unwrap_or_default()) {
+    for port in ports(object).difference(&request.old.map(ports).unwrap_or_default()) {
         let serves = |service: &Value| {
             let is_outside =
                 text(service, "/spec/type") == "LoadBalancer" || !list(service, "/spec/externalIPs").is_empty();
             is_outside && list(service, "/spec/ports").iter().any(|one| number(one, "/port") == *port)
         };
-        let is_usual = other_nodes(attempt, object)?.any(|other| ports(&other).contains(port));
-        let is_free = is_usual || !stored(attempt, id::SERVICES)?.any(|service| serves(&service));
+        let is_usual = other_nodes(request, object)?.any(|other| ports(&other).contains(port));
+        let is_free = is_usual || !stored(request, id::SERVICES)?.any(|service| serves(&service));
         demand(is_free, || format!("port {port} is exposed by a Service; the node must listen on another port"))?;
     }
     Ok(())
 }
 
-fn other_nodes<'a>(attempt: &Attempt<'_>, node: &'a Value) -> Result<impl Iterator<Item = Value> + use<'a>, String> {
-    Ok(stored(attempt, id::NODES)?.filter(|other| text(other, "/metadata/name") != text(node, "/metadata/name")))
+fn other_nodes<'a>(
+    request: &AdmissionRequest<'_>,
+    node: &'a Value,
+) -> Result<impl Iterator<Item = Value> + use<'a>, String> {
+    Ok(stored(request, id::NODES)?.filter(|other| text(other, "/metadata/name") != text(node, "/metadata/name")))
 }
 
-fn stored(attempt: &Attempt<'_>, resource: ResourceId) -> Result<impl Iterator<Item = Value> + use<>, String> {
-    Ok(each_readable(attempt.store, resource, None).map_err(|status| status.message)?.map(|(_, object)| object))
+fn stored(request: &AdmissionRequest<'_>, resource: ResourceId) -> Result<impl Iterator<Item = Value> + use<>, String> {
+    Ok(each_readable(request.store, resource, None).map_err(|status| status.message)?.map(|(_, object)| object))
 }

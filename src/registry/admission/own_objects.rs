@@ -4,7 +4,8 @@
 use async_trait::async_trait;
 use serde_json::Value;
 
-use super::{Admission, Attempt, Matcher};
+use super::plugin::Admission;
+use super::request::AdmissionRequest;
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
 use shoal_plan::cluster::{placement, restore};
@@ -31,16 +32,16 @@ impl Admission for OwnObjects {
         "OwnObjects"
     }
 
-    fn matcher(&self) -> Matcher {
-        Matcher::ALL
+    fn matches(&self, request: &AdmissionRequest<'_>) -> bool {
+        request.namespace == placement::NAMESPACE
+            && matches!(request.resource.id, id::SECRETS | id::CONFIG_MAPS | id::LEASES)
+            && !request.identity.is_controller()
     }
 
-    async fn admit(&self, attempt: &Attempt<'_>, object: &mut Value) -> Result<(), Status> {
-        if attempt.identity.is_controller() || attempt.namespace != placement::NAMESPACE {
-            return Ok(());
-        }
-        let resource = attempt.resource.storage();
-        let name = object.pointer("/metadata/name").and_then(Value::as_str).unwrap_or_default();
+    /// Runs in the validation phase, because a generated name can match a protected one.
+    async fn validate(&self, request: &AdmissionRequest<'_>, object: &Value) -> Result<(), Status> {
+        let resource = request.resource.id;
+        let name = request.name;
         let places =
             |one: &Value| one.pointer("/metadata/labels").is_some_and(|all| all.get(placement::LABEL).is_some());
         if resource == id::SECRETS && name == TOKEN_KEYS {
@@ -51,7 +52,7 @@ impl Admission for OwnObjects {
             let why = "it marks a restore in progress; run `shoal restore FILE` again, or `shoal restore --abandon`";
             return Err(Status::forbidden(resource.group, resource.plural, name, why));
         }
-        let placement = resource == id::LEASES && (places(object) || attempt.old.is_some_and(places));
+        let placement = resource == id::LEASES && (places(object) || request.old.is_some_and(places));
         if placement || (resource == id::CONFIG_MAPS && is_trust(name)) {
             let why =
                 "this object is managed by the cluster; use `shoal authority`, `control`, `leave`, `token` or `user`";

@@ -4,23 +4,62 @@
 use async_trait::async_trait;
 use serde_json::{Map, Value, json};
 
-use super::{Admission, Attempt, Matcher, Operation};
-use crate::{parse, store_failure};
+use super::plugin::{Admission, Reinvocation};
+use super::projection::ConfigProjection;
+use super::request::{AdmissionRequest, Operation};
 use shoal_kube::json::{is_true, number, text};
 use shoal_kube::kinds::{PREEMPTION_POLICY, SYSTEM_CLASSES};
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
-use shoal_model::{ObjectKey, Scope};
-use shoal_store::{Op, Record, Store};
+use shoal_store::Store;
 
-/// See the module.
-pub struct Priority;
+/// The admission plugin.
+pub struct Priority {
+    classes: ConfigProjection<Class>,
+}
 
-/// What a pod has of its class.
+/// A PriorityClass.
+#[derive(Clone)]
 struct Class {
     name: String,
     value: i64,
     policy: String,
+    is_default: bool,
+}
+
+impl Class {
+    fn built_in(name: &str, value: i64) -> Self {
+        Self { name: name.into(), value, policy: PREEMPTION_POLICY.into(), is_default: false }
+    }
+
+    fn read(class: &Value) -> Self {
+        let policy = Some(text(class, "/preemptionPolicy")).filter(|policy| !policy.is_empty());
+        Self {
+            name: text(class, "/metadata/name").into(),
+            value: number(class, "/value"),
+            policy: policy.unwrap_or(PREEMPTION_POLICY).into(),
+            is_default: is_true(class, "/globalDefault"),
+        }
+    }
+}
+
+impl Priority {
+    pub fn new() -> Self {
+        Self { classes: ConfigProjection::new(id::PRIORITY_CLASSES, |class| Some(Class::read(&class))) }
+    }
+
+    /// The class called `name`, or the default class if `name` is empty. The system classes exist before they are stored.
+    fn class(&self, store: &Store, name: &str) -> Result<Option<Class>, Status> {
+        if let Some((name, value, _)) = SYSTEM_CLASSES.iter().find(|(known, ..)| *known == name) {
+            return Ok(Some(Class::built_in(name, *value)));
+        }
+        let classes = self.classes.get(store, "")?;
+        if !name.is_empty() {
+            return Ok(classes.get(name).cloned());
+        }
+        let defaults = classes.iter().map(|(_, class)| class).filter(|class| class.is_default);
+        Ok(Some(defaults.min_by_key(|class| class.value).cloned().unwrap_or_else(|| Class::built_in("", 0))))
+    }
 }
 
 #[async_trait]
@@ -29,80 +68,43 @@ impl Admission for Priority {
         "Priority"
     }
 
-    fn matcher(&self) -> Matcher {
-        Matcher { operations: &[Operation::Create, Operation::Update], resources: &[id::PODS, id::PRIORITY_CLASSES] }
+    fn matches(&self, request: &AdmissionRequest<'_>) -> bool {
+        [id::PODS, id::PRIORITY_CLASSES]
+            .into_iter()
+            .any(|resource| request.creates(resource) || request.updates(resource))
     }
 
-    async fn admit(&self, attempt: &Attempt<'_>, object: &mut Value) -> Result<(), Status> {
-        if attempt.resource.id != id::PODS {
+    async fn mutate(
+        &self,
+        request: &AdmissionRequest<'_>,
+        object: &mut Value,
+        _: &mut Reinvocation,
+    ) -> Result<(), Status> {
+        if request.resource.id != id::PODS {
             return Ok(());
         }
-        let name = text(object, "/metadata/name").to_owned();
         let Some(spec) = object.get_mut("spec").and_then(Value::as_object_mut) else { return Ok(()) };
-        if attempt.operation == Operation::Update {
-            keep(attempt.old, spec);
+        if request.operation == Operation::Update {
+            keep(request.old, spec);
             return Ok(());
         }
-        let asked = spec.get("priorityClassName").and_then(Value::as_str).unwrap_or_default();
-        let class = if asked.is_empty() { default_class(attempt.store)? } else { class(attempt.store, asked)? };
-        let refuse = |why: String| Status::forbidden("", "pods", &name, &why);
-        let class = class.ok_or_else(|| refuse(format!("no PriorityClass with name {asked} was found")))?;
-        prioritize(spec, class).map_err(refuse)
+        let name = spec.get("priorityClassName").and_then(Value::as_str).unwrap_or_default();
+        let class =
+            self.class(request.store, name)?.ok_or_else(|| format!("no PriorityClass with name {name} was found"));
+        class.and_then(|class| prioritize(spec, class)).map_err(|reason| request.forbidden(object, &reason))
     }
 
-    /// Only one class is that of pods that name none. Two clients at once can still make two: then the lower one counts.
-    async fn validate(&self, attempt: &Attempt<'_>, object: &Value) -> Result<Vec<Op>, Status> {
-        let name = text(object, "/metadata/name");
-        if attempt.resource.id == id::PRIORITY_CLASSES && is_true(object, "/globalDefault") {
-            let other = defaults(attempt.store)?.into_iter().find(|class| class.name != name);
-            if let Some(Class { name: other, .. }) = other {
-                let why = format!("PriorityClass {other} is already marked as default. Only one default can exist");
-                return Err(Status::forbidden("scheduling.k8s.io", "priorityclasses", name, &why));
-            }
+    /// Allows only one default class. Concurrent requests can still create two; the lower one then applies.
+    async fn validate(&self, request: &AdmissionRequest<'_>, object: &Value) -> Result<(), Status> {
+        if request.resource.id != id::PRIORITY_CLASSES || !is_true(object, "/globalDefault") {
+            return Ok(());
         }
-        Ok(Vec::new())
-    }
-}
-
-/// A class by its name. Those of the system count before they are stored.
-fn class(store: &Store, name: &str) -> Result<Option<Class>, Status> {
-    if let Some((name, value, _)) = SYSTEM_CLASSES.iter().find(|(known, ..)| *known == name) {
-        return Ok(Some(Class { name: (*name).into(), value: *value, policy: PREEMPTION_POLICY.into() }));
-    }
-    let record = store.get(&ObjectKey::new(id::PRIORITY_CLASSES, "", name));
-    record.map(|record| Ok(read(&parse(&record.value)?))).transpose()
-}
-
-/// The class of pods that name none.
-fn default_class(store: &Store) -> Result<Option<Class>, Status> {
-    let lowest = defaults(store)?.into_iter().min_by_key(|class| class.value);
-    Ok(lowest.or_else(|| Some(Class { name: String::new(), value: 0, policy: PREEMPTION_POLICY.into() })))
-}
-
-fn defaults(store: &Store) -> Result<Vec<Class>, Status> {
-    let page = store.list(&Scope::resource(id::PRIORITY_CLASSES, None), None, None, 0);
-    let classes = page.map_err(|error| store_failure(&error))?.records;
-    Ok(classes
-        .iter()
-        .filter(|class| is_default(class))
-        .filter_map(|class| Some(read(&parse(&class.value).ok()?)))
-        .collect())
-}
-
-/// Whether pods that name no class are of this one. Found out once a version: every new pod wants to know. One that nobody can
-/// read is nobody's.
-fn is_default(class: &Record) -> bool {
-    const FIELD: &str = "globalDefault";
-    let read = || parse(&class.value).map(|class| is_true(&class, "/globalDefault").to_string());
-    class.decoded.field(FIELD, read).is_ok_and(|found| found == "true")
-}
-
-fn read(class: &Value) -> Class {
-    let policy = Some(text(class, "/preemptionPolicy")).filter(|policy| !policy.is_empty());
-    Class {
-        name: text(class, "/metadata/name").into(),
-        value: number(class, "/value"),
-        policy: policy.unwrap_or(PREEMPTION_POLICY).into(),
+        let classes = self.classes.get(request.store, "")?;
+        let Some((other, _)) = classes.iter().find(|(name, class)| class.is_default && *name != request.name) else {
+            return Ok(());
+        };
+        let reason = format!("PriorityClass {other} is already marked as default. Only one default can exist");
+        Err(request.forbidden(object, &reason))
     }
 }
 

@@ -3,10 +3,11 @@
 
 use std::collections::BTreeSet;
 
-use async_trait::async_trait;
 use serde_json::{Map, Value};
 
-use super::{Admission, Attempt, Matcher, Operation, readable};
+use super::guard::{CommitGuard, PendingCommit};
+use super::projection::ConfigProjection;
+use super::request::Operation;
 use shoal_kube::json::{at, text};
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
@@ -18,33 +19,61 @@ use shoal_store::{Expect, Op, OpAction, Reservation, level};
 /// Most quotas of a namespace: each is written by every transaction that creates something there.
 const MAX_QUOTAS: usize = 64;
 
-/// See the module.
-pub struct ResourceQuota;
+/// The commit guard.
+pub struct ResourceQuota {
+    quotas: ConfigProjection<CompiledQuota>,
+}
 
-#[async_trait]
-impl Admission for ResourceQuota {
-    fn name(&self) -> &'static str {
-        "ResourceQuota"
+struct CompiledQuota {
+    /// The quota without its managed fields.
+    object: Value,
+    /// The names of the resources that it limits.
+    limited: BTreeSet<String>,
+}
+
+impl CompiledQuota {
+    fn new(mut object: Value) -> Self {
+        if let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) {
+            metadata.remove("managedFields");
+        }
+        let limits = |part: &str| at(&object, part).as_object().into_iter().flat_map(Map::keys).cloned();
+        let limited = limits("/spec/hard").chain(limits("/status/hard")).collect();
+        Self { object, limited }
+    }
+}
+
+impl ResourceQuota {
+    pub fn new() -> Self {
+        Self { quotas: ConfigProjection::new(id::RESOURCE_QUOTAS, |quota| Some(CompiledQuota::new(quota))) }
+    }
+}
+
+impl CommitGuard for ResourceQuota {
+    fn matches(&self, commit: &PendingCommit<'_>) -> bool {
+        !commit.namespace.is_empty() && commit.resource.storage() != id::EVENTS
     }
 
-    fn matcher(&self) -> Matcher {
-        Matcher::ALL
-    }
-
-    async fn validate(&self, attempt: &Attempt<'_>, object: &Value) -> Result<Vec<Op>, Status> {
-        if attempt.namespace.is_empty() {
+    fn check(&self, commit: &PendingCommit<'_>, object: &Value) -> Result<Vec<Op>, Status> {
+        let quotas = self.quotas.get(commit.store, commit.namespace)?;
+        if quotas.iter().next().is_none() {
             return Ok(Vec::new());
         }
-        let quotas = readable(attempt.store, id::RESOURCE_QUOTAS, Some(attempt.namespace))?;
-        let write = Write::new(attempt, object);
-        if write.is_new && write.key.is(id::RESOURCE_QUOTAS) && quotas.len() >= MAX_QUOTAS {
-            return Err(write.forbidden(attempt, &format!("a namespace may have at most {MAX_QUOTAS} ResourceQuotas")));
+        let write = Write {
+            key: commit.resource.key(commit.namespace, commit.name),
+            before: commit.old,
+            after: (commit.operation != Operation::Delete).then_some(object),
+            is_new: commit.operation == Operation::Create,
+        };
+        let is_quota = write.key.is(id::RESOURCE_QUOTAS);
+        if write.is_new && is_quota && quotas.iter().count() >= MAX_QUOTAS {
+            return Err(commit.forbidden(&format!("a namespace may have at most {MAX_QUOTAS} ResourceQuotas")));
         }
         let mut ops = Vec::new();
-        // A quota does not count itself: it cannot be written twice at once.
-        for (key, quota) in quotas.into_iter().filter(|(key, _)| *key != write.key) {
-            let added = write.charge(&quota).map_err(|why| write.forbidden(attempt, &why))?;
-            if !added.is_empty() && attempt.store.level() >= level::RESERVE {
+        // A quota does not count itself: a transaction cannot write one key twice.
+        for (name, quota) in quotas.iter().filter(|(name, _)| !is_quota || *name != commit.name) {
+            let added = write.charge(quota).map_err(|reason| commit.forbidden(&reason))?;
+            if !added.is_empty() && commit.store.level() >= level::RESERVE {
+                let key = ObjectKey::new(id::RESOURCE_QUOTAS, commit.namespace, name);
                 ops.push(Op { key, expect: Expect::Any, action: OpAction::Reserve(added) });
             }
         }
@@ -60,29 +89,14 @@ struct Write<'a> {
     is_new: bool,
 }
 
-impl<'a> Write<'a> {
-    fn new(attempt: &Attempt<'a>, object: &'a Value) -> Self {
-        let key = attempt.resource.key(attempt.namespace, text(object, "/metadata/name"));
-        let is_new = attempt.operation == Operation::Create;
-        match attempt.operation {
-            Operation::Delete => Self { key, before: Some(object), after: None, is_new },
-            Operation::Create | Operation::Update => Self { key, before: attempt.old, after: Some(object), is_new },
-        }
-    }
-
-    fn forbidden(&self, attempt: &Attempt<'_>, why: &str) -> Status {
-        Status::forbidden(attempt.resource.id.group, attempt.resource.id.plural, &self.key.name, why)
-    }
-
+impl Write<'_> {
     /// What a quota has to count more or less; an error where that would be too much.
-    fn charge(&self, quota: &Value) -> Result<Vec<Reservation>, String> {
-        let limits = |part: &str| at(quota, part).as_object().into_iter().flat_map(Map::keys).map(String::as_str);
-        let limited: BTreeSet<&str> = limits("/spec/hard").chain(limits("/status/hard")).collect();
+    fn charge(&self, CompiledQuota { object: quota, limited }: &CompiledQuota) -> Result<Vec<Reservation>, String> {
         let name = text(quota, "/metadata/name");
         let covers = |object: &&Value| quota::ScopeFacts::of(&self.key.resource, object).is_counted_by(quota);
         let (before, after) = (self.before.filter(covers), self.after.filter(covers));
         if let Some(pod) = after.filter(|_| self.is_new && self.key.is(id::PODS))
-            && let Some(unsaid) = quota::unsaid(&limited, pod)
+            && let Some(unsaid) = quota::unsaid(&limited.iter().map(String::as_str).collect(), pod)
         {
             return Err(format!("failed quota: {name}: {unsaid}"));
         }

@@ -3,14 +3,33 @@
 use async_trait::async_trait;
 use serde_json::{Map, Value, json};
 
-use super::{Admission, Attempt, Matcher};
-use crate::parse;
+use super::plugin::{Admission, Reinvocation};
+use super::projection::ConfigProjection;
+use super::request::AdmissionRequest;
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
-use shoal_model::{ObjectKey, Quantity};
+use shoal_model::Quantity;
 
-/// See the module.
-pub struct RuntimeClass;
+/// The admission plugin.
+pub struct RuntimeClass {
+    classes: ConfigProjection<CompiledClass>,
+}
+
+/// The parts of a RuntimeClass that are copied to pods.
+struct CompiledClass {
+    overhead: Option<Value>,
+    scheduling: Option<Value>,
+}
+
+impl RuntimeClass {
+    pub fn new() -> Self {
+        let compile = |class: Value| {
+            let overhead = class.pointer("/overhead/podFixed").cloned();
+            Some(CompiledClass { overhead, scheduling: class.get("scheduling").cloned() })
+        };
+        Self { classes: ConfigProjection::new(id::RUNTIME_CLASSES, compile) }
+    }
+}
 
 #[async_trait]
 impl Admission for RuntimeClass {
@@ -18,23 +37,26 @@ impl Admission for RuntimeClass {
         "RuntimeClass"
     }
 
-    fn matcher(&self) -> Matcher {
-        Matcher::NEW_PODS
+    fn matches(&self, request: &AdmissionRequest<'_>) -> bool {
+        request.creates(id::PODS)
     }
 
-    async fn admit(&self, attempt: &Attempt<'_>, object: &mut Value) -> Result<(), Status> {
-        let pod = object.pointer("/metadata/name").and_then(Value::as_str).unwrap_or_default().to_owned();
-        let refuse = |why: String| Status::forbidden("", "pods", &pod, &format!("pod rejected: {why}"));
-        let Some(spec) = object.get_mut("spec").and_then(Value::as_object_mut) else { return Ok(()) };
-        let class = match spec.get("runtimeClassName").and_then(Value::as_str) {
-            Some(name) => {
-                let record = attempt.store.get(&ObjectKey::new(id::RUNTIME_CLASSES, "", name));
-                parse(&record.ok_or_else(|| refuse(format!("RuntimeClass {name:?} not found")))?.value)?
-            }
-            None => Value::Null,
+    async fn mutate(
+        &self,
+        request: &AdmissionRequest<'_>,
+        pod: &mut Value,
+        _: &mut Reinvocation,
+    ) -> Result<(), Status> {
+        let Some(spec) = pod.get_mut("spec").and_then(Value::as_object_mut) else { return Ok(()) };
+        let applied = match spec.get("runtimeClassName").and_then(Value::as_str) {
+            Some(name) => match self.classes.get(request.store, "")?.get(name) {
+                Some(class) => cost(spec, class.overhead.as_ref())
+                    .and_then(|()| class.scheduling.as_ref().map_or(Ok(()), |scheduling| place(spec, scheduling))),
+                None => Err(format!("RuntimeClass {name:?} not found")),
+            },
+            None => cost(spec, None),
         };
-        cost(spec, class.pointer("/overhead/podFixed")).map_err(refuse)?;
-        class.get("scheduling").map_or(Ok(()), |placed| place(spec, placed)).map_err(refuse)
+        applied.map_err(|reason| request.forbidden(pod, &format!("pod rejected: {reason}")))
     }
 }
 

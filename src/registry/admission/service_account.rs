@@ -4,13 +4,16 @@
 use async_trait::async_trait;
 use serde_json::{Map, Value, json};
 
-use super::{Admission, Attempt, Matcher};
-use crate::parse;
-use shoal_kube::json::text;
+use super::plugin::{Admission, Reinvocation};
+use super::request::AdmissionRequest;
+use crate::errors::parse;
+use shoal_kube::Typed;
+use shoal_kube::json::{at, list, text};
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
 use shoal_model::ObjectKey;
 use shoal_model::id::name_suffix;
+use shoal_plan::references::References;
 use shoal_store::Record;
 use shoal_world::entropy::Entropy;
 
@@ -31,25 +34,29 @@ impl Admission for ServiceAccount {
         "ServiceAccount"
     }
 
-    fn matcher(&self) -> Matcher {
-        Matcher::NEW_PODS
+    fn matches(&self, request: &AdmissionRequest<'_>) -> bool {
+        request.creates(id::PODS)
     }
 
-    async fn admit(&self, attempt: &Attempt<'_>, object: &mut Value) -> Result<(), Status> {
+    async fn mutate(
+        &self,
+        request: &AdmissionRequest<'_>,
+        object: &mut Value,
+        _: &mut Reinvocation,
+    ) -> Result<(), Status> {
         if is_mirror(object) {
-            return Ok(());
+            return check_mirror_pod(object).map_err(|reason| request.forbidden(object, reason));
         }
-        let pod = object.pointer("/metadata/name").and_then(Value::as_str).unwrap_or_default().to_owned();
         let Some(spec) = object.get_mut("spec").and_then(Value::as_object_mut) else { return Ok(()) };
         let named = spec.get("serviceAccountName").and_then(Value::as_str).filter(|name| !name.is_empty());
         let account = named.unwrap_or(DEFAULT).to_owned();
-        let key = ObjectKey::new(id::SERVICE_ACCOUNTS, attempt.namespace, &account);
-        let Some(record) = attempt.store.get(&key) else {
+        let key = ObjectKey::new(id::SERVICE_ACCOUNTS, request.namespace, &account);
+        let Some(record) = request.store.get(&key) else {
             let why = format!(
                 "error looking up service account {}/{account}: serviceaccount {account:?} not found",
-                attempt.namespace
+                request.namespace
             );
-            return Err(Status::forbidden("", "pods", &pod, &why));
+            return Err(request.forbidden(object, &why));
         };
         let given = given(&record)?;
         if spec.get("imagePullSecrets").and_then(Value::as_array).is_none_or(Vec::is_empty)
@@ -58,7 +65,7 @@ impl Admission for ServiceAccount {
             spec.insert("imagePullSecrets".into(), secrets);
         }
         if spec.get(AUTOMOUNT).and_then(Value::as_bool).unwrap_or(given.token) {
-            mount_token(spec, attempt.entropy);
+            mount_token(spec, request.entropy);
         }
         spec.insert("serviceAccountName".into(), account.clone().into());
         spec.insert("serviceAccount".into(), account.into());
@@ -90,7 +97,11 @@ fn given(account: &Record) -> Result<Given, Status> {
 
 /// Mounts the token, the certificate that the API is known by, and the namespace where every client library looks for them.
 fn mount_token(pod: &mut Map<String, Value>, entropy: &dyn Entropy) {
-    let volume = format!("{VOLUME_PREFIX}{}", name_suffix(&mut entropy.fork()));
+    // On a second pass, a container that an external plugin injected shares the volume from the first pass.
+    let volumes = pod.get("volumes").and_then(Value::as_array).into_iter().flatten();
+    let existing = volumes.map(|volume| text(volume, "/name")).find(|name| name.starts_with(VOLUME_PREFIX));
+    let is_new = existing.is_none();
+    let volume = existing.map_or_else(|| format!("{VOLUME_PREFIX}{}", name_suffix(&mut entropy.fork())), str::to_owned);
     let mut used = false;
     for list in ["initContainers", "containers"] {
         let containers = pod.get_mut(list).and_then(Value::as_array_mut).into_iter().flatten();
@@ -103,7 +114,7 @@ fn mount_token(pod: &mut Map<String, Value>, entropy: &dyn Entropy) {
             }
         }
     }
-    let volumes = pod.entry("volumes").or_insert_with(|| json!([])).as_array_mut().filter(|_| used);
+    let volumes = pod.entry("volumes").or_insert_with(|| json!([])).as_array_mut().filter(|_| used && is_new);
     volumes.into_iter().for_each(|volumes| {
         volumes.push(json!({ "name": volume, "projected": { "defaultMode": 0o644, "sources": [
             { "serviceAccountToken": { "expirationSeconds": SECONDS, "path": "token" } },
@@ -113,6 +124,26 @@ fn mount_token(pod: &mut Map<String, Value>, entropy: &dyn Entropy) {
             ] } },
         ] } }));
     });
+}
+
+/// A mirror pod skips the ServiceAccount check, so it must not reference any credentials.
+fn check_mirror_pod(pod: &Value) -> Result<(), &'static str> {
+    if !text(pod, "/spec/serviceAccountName").is_empty() {
+        return Err("a mirror pod may not reference service accounts");
+    }
+    let volumes = list(pod, "/spec/volumes");
+    // `References` covers only the volume types that Shoal mounts.
+    let mut sources = volumes.iter().filter_map(Value::as_object).flat_map(Map::values);
+    let has_secret_volume = sources.any(|source| source.get("secretRef").or(source.get("secretName")).is_some());
+    let spec = Typed::from_value(at(pod, "/spec"));
+    if has_secret_volume || spec.is_ok_and(|spec| !References::of(&spec).secrets.is_empty()) {
+        return Err("a mirror pod may not reference secrets");
+    }
+    let mut projected = volumes.iter().flat_map(|volume| list(volume, "/projected/sources"));
+    if projected.any(|source| source.get("serviceAccountToken").is_some()) {
+        return Err("a mirror pod may not use ServiceAccountToken volume projections");
+    }
+    Ok(())
 }
 
 fn is_mirror(object: &Value) -> bool {

@@ -3,19 +3,30 @@
 use async_trait::async_trait;
 use serde_json::Value;
 
-use super::{Admission, Attempt, Matcher, Operation};
-use crate::parse;
+use super::plugin::{Admission, Reinvocation};
+use super::projection::ConfigProjection;
+use super::request::AdmissionRequest;
 use shoal_kube::json::{at, is_true, list, set, text};
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
-use shoal_model::{ObjectKey, Quantity};
+use shoal_model::Quantity;
 use shoal_plan::storage::{BETA_CLASS, CLAIM_PROTECTION, VOLUME_PROTECTION};
 
 /// Adds the finalizer that the volume controller takes away.
 pub struct StorageProtection;
 
 /// Refuses a larger request where nobody would grow the volume.
-pub struct ClaimResize;
+pub struct ClaimResize {
+    /// Whether each StorageClass allows volume expansion.
+    expandable: ConfigProjection<bool>,
+}
+
+impl ClaimResize {
+    pub fn new() -> Self {
+        let compile = |class: Value| Some(is_true(&class, "/allowVolumeExpansion"));
+        Self { expandable: ConfigProjection::new(id::STORAGE_CLASSES, compile) }
+    }
+}
 
 #[async_trait]
 impl Admission for StorageProtection {
@@ -23,12 +34,17 @@ impl Admission for StorageProtection {
         "StorageObjectInUseProtection"
     }
 
-    fn matcher(&self) -> Matcher {
-        Matcher { operations: &[Operation::Create], resources: &[id::PERSISTENT_VOLUME_CLAIMS, id::PERSISTENT_VOLUMES] }
+    fn matches(&self, request: &AdmissionRequest<'_>) -> bool {
+        request.creates(id::PERSISTENT_VOLUME_CLAIMS) || request.creates(id::PERSISTENT_VOLUMES)
     }
 
-    async fn admit(&self, attempt: &Attempt<'_>, object: &mut Value) -> Result<(), Status> {
-        let own = if attempt.resource.namespaced { CLAIM_PROTECTION } else { VOLUME_PROTECTION };
+    async fn mutate(
+        &self,
+        request: &AdmissionRequest<'_>,
+        object: &mut Value,
+        _: &mut Reinvocation,
+    ) -> Result<(), Status> {
+        let own = if request.resource.namespaced { CLAIM_PROTECTION } else { VOLUME_PROTECTION };
         let others = list(object, "/metadata/finalizers").iter().filter(|one| *one != own).cloned();
         let all: Vec<Value> = others.chain([own.into()]).collect();
         if let Some(metadata) = object.get_mut("metadata") {
@@ -44,25 +60,22 @@ impl Admission for ClaimResize {
         "PersistentVolumeClaimResize"
     }
 
-    fn matcher(&self) -> Matcher {
-        Matcher { operations: &[Operation::Update], resources: &[id::PERSISTENT_VOLUME_CLAIMS] }
+    fn matches(&self, request: &AdmissionRequest<'_>) -> bool {
+        request.updates(id::PERSISTENT_VOLUME_CLAIMS)
     }
 
-    async fn validate(&self, attempt: &Attempt<'_>, claim: &Value) -> Result<Vec<shoal_store::Op>, Status> {
-        let size = |claim: &Value| Quantity::parse(text(claim, "/spec/resources/requests/storage"));
-        let class = attempt.store.get(&ObjectKey::new(id::STORAGE_CLASSES, "", class_of(claim)));
-        let allows = |class: std::sync::Arc<shoal_store::Record>| {
-            parse(&class.value).is_ok_and(|class| is_true(&class, "/allowVolumeExpansion"))
-        };
-        if attempt.old.map(class_of).is_some_and(|was| was != class_of(claim) && !was.is_empty()) {
-            let why = "the storage class of a PersistentVolumeClaim cannot be changed";
-            return Err(Status::forbidden("", attempt.resource.id.plural, text(claim, "/metadata/name"), why));
+    async fn validate(&self, request: &AdmissionRequest<'_>, claim: &Value) -> Result<(), Status> {
+        if request.old.map(class_of).is_some_and(|was| was != class_of(claim) && !was.is_empty()) {
+            return Err(request.forbidden(claim, "the storage class of a PersistentVolumeClaim cannot be changed"));
         }
-        if size(claim) <= attempt.old.and_then(size) || class.is_some_and(allows) {
-            return Ok(Vec::new());
+        let size = |claim: &Value| Quantity::parse(text(claim, "/spec/resources/requests/storage"));
+        if size(claim) <= request.old.and_then(size)
+            || self.expandable.get(request.store, "")?.get(class_of(claim)) == Some(&true)
+        {
+            return Ok(());
         }
         let why = "only dynamically provisioned pvc can be resized and the storageclass that provisions the pvc must support resize";
-        Err(Status::forbidden("", attempt.resource.id.plural, text(claim, "/metadata/name"), why))
+        Err(request.forbidden(claim, why))
     }
 }
 

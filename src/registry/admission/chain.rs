@@ -1,0 +1,118 @@
+//! Runs admission plugins and commit guards in order.
+
+use serde_json::Value;
+
+use super::guard::{CommitGuard, PendingCommit};
+use super::plugin::{Admission, Reinvocation};
+use super::request::AdmissionRequest;
+use shoal_kube::status::Status;
+use shoal_store::Op;
+
+/// Checks, prunes and defaults an object that an external plugin has changed.
+pub type Normalize<'a> = &'a (dyn Fn(&mut Value) -> Result<(), Status> + Sync);
+
+/// The admission plugins and commit guards of a registry. Every method stops at the first rejection and returns it.
+#[derive(Default)]
+pub struct AdmissionChain {
+    plugins: Vec<Box<dyn Admission>>,
+    guards: Vec<Box<dyn CommitGuard>>,
+}
+
+impl AdmissionChain {
+    /// Appends a plugin.
+    #[must_use]
+    pub fn with_plugin(mut self, plugin: impl Admission) -> Self {
+        self.plugins.push(Box::new(plugin));
+        self
+    }
+
+    /// Appends a guard.
+    #[must_use]
+    pub fn with_guard(mut self, guard: impl CommitGuard) -> Self {
+        self.guards.push(Box::new(guard));
+        self
+    }
+
+    /// Whether an external plugin matches `request`.
+    pub fn has_external(&self, request: &AdmissionRequest<'_>) -> bool {
+        self.plugins.iter().any(|plugin| plugin.is_external() && plugin.matches(request))
+    }
+
+    /// Runs the mutation phase, and returns whether an external plugin changed the object.
+    ///
+    /// As in Kubernetes (`apiserver/pkg/admission/reinvocation.go`), such a change causes exactly one more pass over all
+    /// plugins, so that an injected container gets its token mount and default limits.
+    ///
+    /// # Errors
+    /// If a plugin or `normalize` rejects the object.
+    pub async fn mutate(
+        &self,
+        request: &AdmissionRequest<'_>,
+        object: &mut Value,
+        normalize: Normalize<'_>,
+    ) -> Result<bool, Status> {
+        let mut reinvocation = Reinvocation::default();
+        let mut is_changed = false;
+        loop {
+            for plugin in self.plugins.iter().filter(|plugin| plugin.matches(request)) {
+                let before = plugin.is_external().then(|| object.clone());
+                plugin.mutate(request, object, &mut reinvocation).await?;
+                if before.is_some_and(|before| before != *object) {
+                    tracing::debug!(plugin = plugin.name(), "an external admission plugin changed the object");
+                    normalize(object)?;
+                    is_changed = true;
+                }
+            }
+            if !is_changed || reinvocation.is_second_pass() {
+                return Ok(is_changed);
+            }
+            reinvocation.begin_second_pass();
+        }
+    }
+
+    /// Runs the validation phase.
+    ///
+    /// # Errors
+    /// If a plugin rejects the object.
+    pub async fn validate(&self, request: &AdmissionRequest<'_>, object: &Value) -> Result<(), Status> {
+        for plugin in self.plugins.iter().filter(|plugin| plugin.matches(request)) {
+            plugin.validate(request, object).await?;
+        }
+        Ok(())
+    }
+
+    /// Runs both phases for a request that has no strategy. Returns the result of [`Self::mutate`].
+    ///
+    /// # Errors
+    /// If a plugin or `normalize` rejects the object.
+    pub async fn admit(
+        &self,
+        request: &AdmissionRequest<'_>,
+        object: &mut Value,
+        normalize: Normalize<'_>,
+    ) -> Result<bool, Status> {
+        let is_changed = self.mutate(request, object, normalize).await?;
+        self.validate(request, object).await?;
+        Ok(is_changed)
+    }
+
+    /// Runs [`CommitGuard::prepare`].
+    ///
+    /// # Errors
+    /// If a guard rejects the write.
+    pub fn prepare(&self, commit: &PendingCommit<'_>, object: &mut Value) -> Result<(), Status> {
+        self.guards.iter().filter(|guard| guard.matches(commit)).try_for_each(|guard| guard.prepare(commit, object))
+    }
+
+    /// Runs [`CommitGuard::check`], and returns the operations to commit with the write.
+    ///
+    /// # Errors
+    /// If a guard rejects the write.
+    pub fn guard(&self, commit: &PendingCommit<'_>, object: &Value) -> Result<Vec<Op>, Status> {
+        let mut ops = Vec::new();
+        for guard in self.guards.iter().filter(|guard| guard.matches(commit)) {
+            ops.extend(guard.check(commit, object)?);
+        }
+        Ok(ops)
+    }
+}
