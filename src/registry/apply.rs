@@ -1,20 +1,23 @@
-//! Server-side apply: a configuration becomes part of an object, and who applies it manages what it says. Also who manages what any
-//! other write changes.
+//! Server-side apply: a configuration is merged into an object, and its manager comes to own the fields that it sets.
 
 use serde_json::{Value, json};
 
-use super::update::{Modification, check_name};
-use super::{Caller, Registry, ResourceRef, Written};
+use crate::Registry;
 use crate::body_type::check_object;
+use crate::caller::Caller;
 use crate::options::WriteOptions;
-use shoal_kube::managed::{self, Writer};
+use crate::outcome::Written;
+use crate::target::ResourceRef;
+use crate::write::change::Change;
+use shoal_kube::json::text;
+use shoal_kube::managed;
 use shoal_kube::schema::Fault;
-use shoal_kube::status::{Reason, Status};
+use shoal_kube::status::Status;
 use shoal_model::Revision;
 use shoal_plan::write;
 
 impl Registry {
-    /// Applies a configuration; creates the object where there is none.
+    /// Applies a configuration, and creates the object if it does not exist.
     pub async fn apply(
         &self,
         caller: &Caller,
@@ -25,13 +28,8 @@ impl Registry {
         declared(place, &config)?;
         let mut warnings = check_object(place.resource, &config, options.field_validation, &options.duplicates)?;
         identify(place, &mut config)?;
-        let config = place.resource.to_storage(config);
-        let mut written = match self.change(caller, place, &Modification::Apply(&config), options).await {
-            Err(status) if status.reason == Reason::NotFound && place.subresource.is_none() => {
-                self.create_applied(caller, place, &config, options).await?
-            }
-            changed => changed?,
-        };
+        let config = place.to_rules_form(config);
+        let mut written = self.pipeline(caller, *place).put(Change::Apply(&config), options).await?;
         written.warnings.append(&mut warnings);
         Ok(written)
     }
@@ -50,43 +48,8 @@ impl Registry {
         for (name, said) in [("uid", uid), ("resourceVersion", revision.map(|revision| revision.to_string()))] {
             said.into_iter().for_each(|said| write::set_at(&mut config, &["metadata", name], said));
         }
-        self.change(caller, place, &Modification::ApplyOwn(&config), options).await.map(|written| written.revision)
-    }
-
-    async fn create_applied(
-        &self,
-        caller: &Caller,
-        place: &ResourceRef<'_>,
-        config: &Value,
-        options: &WriteOptions,
-    ) -> Result<Written, Status> {
-        let row = place.resource.stored_row();
-        let api_version = place.resource.api_version();
-        let writer = self.writer(caller, place.subresource, &api_version, options);
-        let body = managed::apply(row, None, config, &writer, options.force)?;
-        let body = place.resource.to_shown(body);
-        let options = WriteOptions { applied: true, duplicates: Vec::new(), ..options.clone() };
-        let created = self.create(caller, place.resource, place.namespace, body, &options).await;
-        // Somebody else was quicker: it is there now.
-        if created.as_ref().is_err_and(|status| status.reason == Reason::AlreadyExists) {
-            return self.change(caller, place, &Modification::Apply(config), &options).await;
-        }
-        created
-    }
-
-    /// Who a write is by.
-    pub(super) fn writer<'a>(
-        &self,
-        caller: &'a Caller,
-        subresource: Option<&'a str>,
-        api_version: &'a str,
-        options: &'a WriteOptions,
-    ) -> Writer<'a> {
-        let names = [options.field_manager.as_str(), options.client.as_str(), caller.identity.manager_name()];
-        let manager = names.into_iter().find(|name| !name.is_empty()).unwrap_or_default();
-        let is_named = !options.field_manager.is_empty() || !options.client.is_empty();
-        let subresource = subresource.or(options.part);
-        Writer { manager, is_named, api_version, subresource, now: self.world.clock.now() }
+        let written = self.pipeline(caller, *place).put(Change::ApplyOwn(&config), options).await?;
+        Ok(written.revision)
     }
 }
 
@@ -113,6 +76,11 @@ fn declared(place: &ResourceRef<'_>, config: &Value) -> Result<(), Status> {
 
 /// A configuration is about the object of its path, whose managers only the server writes.
 pub(super) fn identify(place: &ResourceRef<'_>, config: &mut Value) -> Result<(), Status> {
+    let (api_version, kind) = (text(config, "/apiVersion"), text(config, "/kind"));
+    if api_version.is_empty() || kind.is_empty() {
+        let group = if api_version.contains('/') { "" } else { "/" };
+        return Err(Status::bad_request(format!("invalid object type: {group}{api_version}, Kind={kind}")));
+    }
     if config.pointer("/metadata/managedFields").is_some_and(|managers| !managers.is_null()) {
         return Err(Status::bad_request("metadata.managedFields must be nil"));
     }
@@ -128,5 +96,5 @@ pub(super) fn identify(place: &ResourceRef<'_>, config: &mut Value) -> Result<()
             metadata.remove("namespace");
         }
     }
-    check_name(place, config)
+    place.check_name(config)
 }

@@ -3,14 +3,16 @@
 //! A write is evaluated against the local replica, which may lag. A commit verifies that evaluation through its
 //! compare-and-swap. A no-op, a dry run and a rejection commit nothing, so they need a barrier instead.
 
-use super::{Registry, ResourceRef, store_failure};
+use crate::errors::store_failure;
+use crate::target::ResourceRef;
 use shoal_fault::fault;
 use shoal_kube::resource::Resource;
 use shoal_kube::status::{Reason, Status};
 use shoal_model::Revision;
+use shoal_store::Store;
 
 /// The result of evaluating a write against the local replica.
-pub(super) enum Evaluated<T> {
+pub(crate) enum Evaluated<T> {
     /// A commit decided the result, or it is the result of a dry run.
     Decided(T),
     /// The object at this revision already is as requested. Nothing was committed.
@@ -25,56 +27,54 @@ impl<T> Evaluated<T> {
     }
 }
 
-impl Registry {
-    /// Runs `write` so that its result is linearizable. It runs a second time only if the first run committed nothing and
-    /// the barrier shows that it may have read stale state.
-    pub(super) async fn linearized<T, F>(
-        &self,
-        target: &ResourceRef<'_>,
-        dry_run: bool,
-        write: impl Fn() -> F,
-    ) -> Result<T, Status>
-    where
-        F: Future<Output = Result<Evaluated<T>, Status>>,
-    {
-        if dry_run {
-            self.barrier(target.resource).await?;
-            return write().await.map(Evaluated::into_inner);
-        }
-        let before = self.revisions(target.resource);
-        match write().await {
-            Ok(Evaluated::Unchanged(result, revision)) => {
-                if self.is_newest(target, revision).await? {
-                    return Ok(result);
-                }
+/// Runs `write` so that its result is linearizable. It runs a second time only if the first run committed nothing and
+/// the barrier shows that it may have read stale state.
+pub(crate) async fn linearized<T, F>(
+    store: &Store,
+    target: &ResourceRef<'_>,
+    dry_run: bool,
+    write: impl Fn() -> F,
+) -> Result<T, Status>
+where
+    F: Future<Output = Result<Evaluated<T>, Status>>,
+{
+    if dry_run {
+        wait(store, target.resource).await?;
+        return write().await.map(Evaluated::into_inner);
+    }
+    let before = revisions(store, target.resource);
+    match write().await {
+        Ok(Evaluated::Unchanged(result, revision)) => {
+            if is_newest(store, target, revision).await? {
+                return Ok(result);
             }
-            Err(status) if depends_on_state(&status) => {
-                self.barrier(target.resource).await?;
-                if self.revisions(target.resource) == before {
-                    return Err(status);
-                }
-            }
-            result => return result.map(Evaluated::into_inner),
         }
-        write().await.map(Evaluated::into_inner)
+        Err(status) if depends_on_state(&status) => {
+            wait(store, target.resource).await?;
+            if revisions(store, target.resource) == before {
+                return Err(status);
+            }
+        }
+        result => return result.map(Evaluated::into_inner),
     }
+    write().await.map(Evaluated::into_inner)
+}
 
-    /// Whether `revision` is still the newest version of `target` after a read barrier.
-    #[fault("noop-without-barrier", return Ok(true))]
-    async fn is_newest(&self, target: &ResourceRef<'_>, revision: Revision) -> Result<bool, Status> {
-        self.barrier(target.resource).await?;
-        Ok(self.stored(target).is_some_and(|record| record.modified == revision))
-    }
+/// Whether `revision` is still the newest version of `target` after a read barrier.
+#[fault("noop-without-barrier", return Ok(true))]
+async fn is_newest(store: &Store, target: &ResourceRef<'_>, revision: Revision) -> Result<bool, Status> {
+    wait(store, target.resource).await?;
+    Ok(target.stored(store).is_some_and(|record| record.modified == revision))
+}
 
-    /// Waits until the local replica has every acknowledged write. Unlike a read, it fails without a quorum.
-    pub async fn barrier(&self, resource: &Resource) -> Result<(), Status> {
-        self.store_of(resource).barrier().await.map(drop).map_err(|error| store_failure(&error))
-    }
+/// Waits until the local replica has every acknowledged write. Unlike a read, it fails without a quorum.
+pub(crate) async fn wait(store: &Store, resource: &Resource) -> Result<(), Status> {
+    store.of(resource.storage()).barrier().await.map(drop).map_err(|error| store_failure(&error))
+}
 
-    /// Admission reads the main store even if the resource has a side store.
-    fn revisions(&self, resource: &Resource) -> (Revision, Revision) {
-        (self.store.revision(), self.store_of(resource).revision())
-    }
+/// Admission reads the main store even if the resource has a side store.
+fn revisions(store: &Store, resource: &Resource) -> (Revision, Revision) {
+    (store.revision(), store.of(resource.storage()).revision())
 }
 
 /// Whether newer state could change a rejection. An error that leaves the outcome of a commit open is never retried.

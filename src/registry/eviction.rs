@@ -5,24 +5,30 @@
 use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetStatus};
 use serde_json::{Value, json};
 
-use super::delete::check_preconditions;
-use super::execute::row;
-use super::subresource::check_body;
-use super::update::Modification;
-use super::{Caller, MAX_ATTEMPTS, Registry, ResourceRef, parse, store_failure};
+use crate::Registry;
 use crate::admission::readable;
+use crate::caller::Caller;
+use crate::errors::{parse, store_failure};
 use crate::options::{DeleteOptions, WriteOptions};
 use crate::query::Query;
+use crate::subresource::check_body;
+use crate::target::{ResourceRef, row};
+use crate::write::change::Change;
+use crate::write::pipeline::Pipeline;
+use crate::write::retry::{Failure, until_decided};
 use shoal_kube::Typed as _;
 use shoal_kube::json::{self, at, list, number, text};
 use shoal_kube::resource::id;
 use shoal_kube::status::{Cause, Reason, Status};
 use shoal_kube::strategy;
 use shoal_plan::disruption_budget;
-use shoal_store::{self as store, Disruption, Expect, Op, OpAction, level};
+use shoal_store::{self as store, Disruption, Expect, Op, OpAction, Record, level};
+use shoal_world::pool;
 
 impl Registry {
-    /// Marks a pod as disrupted and deletes it, as an `Eviction` asks; the warnings about that.
+    /// Marks a pod as disrupted and deletes it, as an `Eviction` asks. Returns the warnings.
+    ///
+    /// Request admission sees the `Eviction` once per attempt, and none of the writes that follow from it.
     pub async fn evict(
         &self,
         caller: &Caller,
@@ -30,44 +36,65 @@ impl Registry {
         body: &Value,
         options: &WriteOptions,
     ) -> Result<Vec<String>, Status> {
-        let warnings = check_body(place, "eviction", body, options)?;
+        let mut warnings = check_body(place, "eviction", body, options)?;
         if text(body, "/metadata/name") != place.name {
             return Err(Status::bad_request("name in URL does not match name in Eviction object"));
         }
-        let asked = body.get("deleteOptions").unwrap_or(&Value::Null);
-        let mut deletion = DeleteOptions::read(&Query::default(), asked, &[])?;
-        deletion.dry_run |= options.dry_run;
-        let place = ResourceRef { subresource: None, ..*place };
-        let mut result = Ok(());
-        for _ in 0..MAX_ATTEMPTS {
-            result = Box::pin(self.evict_once(caller, &place, deletion.clone())).await;
-            if !result.as_ref().is_err_and(|status| status.reason == Reason::Conflict) {
-                break;
-            }
-        }
-        result.map(|()| warnings)
+        // Plugins must know of a dry run in whichever of its two places the client asked for it.
+        let dry_run = options.dry_run || delete_options(body)?.dry_run;
+        let options = WriteOptions { dry_run, ..options.clone() };
+        let attempt = || Box::pin(self.evict_once(caller, place, body.clone(), &options));
+        warnings.extend(until_decided((!dry_run).then_some(&self.queues), caller, place, attempt).await?);
+        Ok(warnings)
     }
 
     async fn evict_once(
         &self,
         caller: &Caller,
         place: &ResourceRef<'_>,
-        mut deletion: DeleteOptions,
-    ) -> Result<(), Status> {
+        mut eviction: Value,
+        options: &WriteOptions,
+    ) -> Result<Vec<String>, Failure> {
         self.barrier(place.resource).await?;
-        let record = self.stored(place).ok_or_else(|| place.not_found())?;
+        // Read first, so that the pod that is deleted is not newer than the one that admission checked.
+        let record = self.stored(place);
+        let request = self.pipeline(caller, ResourceRef { subresource: Some("eviction"), ..*place });
+        let warnings = request.admit_unstored(&mut eviction, Some(options)).await?;
+        let mut deletion = delete_options(&eviction)?;
+        deletion.dry_run |= options.dry_run;
+        let record = record.ok_or_else(|| place.not_found())?;
+        pool::run(record.value.len(), self.evict_version(caller, place, &record, deletion)).await?;
+        Ok(warnings)
+    }
+
+    async fn evict_version(
+        &self,
+        caller: &Caller,
+        place: &ResourceRef<'_>,
+        record: &Record,
+        mut deletion: DeleteOptions,
+    ) -> Result<(), Failure> {
         let pod = parse(&record.value)?;
-        check_preconditions(place, &pod, &deletion.preconditions)?;
+        place.check_preconditions(&pod, &deletion.preconditions)?;
         deletion.preconditions.uid = Some(text(&pod, "/metadata/uid").to_owned());
+        let failure = |status: Status| match status.reason {
+            Reason::Conflict if self.stored(place).is_none_or(|now| now.modified != record.modified) => {
+                Failure::LostRace
+            }
+            Reason::Conflict => Failure::Contended(status),
+            _ => Failure::Rejected(status),
+        };
         match self.budget_of(&pod)?.filter(|budget| !is_free(&pod, budget)) {
-            Some(budget) => self.charge(caller, place, &budget, deletion.dry_run).await?,
+            Some(budget) => self.charge(caller, place, &budget, deletion.dry_run).await.map_err(failure)?,
             // A later version of the pod may be one that a budget protects.
             None => deletion.preconditions.resource_version = Some(record.modified.to_string()),
         }
+        // The eviction already has the turn in the pod's queue.
+        let pipeline = self.pipeline(caller, ResourceRef { subresource: None, ..*place }).inner().unqueued();
         if !deletion.dry_run {
-            self.disrupt(caller, place, &mut deletion).await?;
+            disrupt(pipeline, &mut deletion).await.map_err(failure)?;
         }
-        self.delete(caller, place, &deletion).await.map(drop)
+        pipeline.delete(&deletion).await.map(drop).map_err(failure)
     }
 
     /// The budget that selects a pod; none for one that does not run or is being deleted.
@@ -105,7 +132,8 @@ impl Registry {
         }
         check_allowed(budget)?;
         let action = OpAction::Disrupt(Disruption { pod: pod.name.to_owned(), time: self.world.clock.now().rfc3339() });
-        match self.commit(caller, resource, vec![Op { key: place.key(), expect: Expect::Any, action }]).await {
+        let charge = Op { key: place.key(), expect: Expect::Any, action };
+        match self.pipeline(caller, place).commit(vec![charge]).await {
             Ok(_) => Ok(()),
             // The next attempt reads why.
             Err(store::Error::Conflict { .. }) => Err(place.conflict("the budget has changed")),
@@ -130,40 +158,36 @@ impl Registry {
             json::set(&mut new, "status", json!(status));
             Ok((new, Vec::new()))
         };
-        match self
-            .change(caller, place, &Modification::With(&change), &WriteOptions { dry_run, ..WriteOptions::default() })
-            .await
-        {
+        let options = WriteOptions { dry_run, ..WriteOptions::default() };
+        match self.pipeline(caller, *place).inner().put(Change::With(&change), &options).await {
             // Clients would take "not found" to be about the pod.
             Err(status) if status.reason == Reason::NotFound => Err(place.conflict("the budget was deleted")),
             written => written.map(drop),
         }
     }
+}
 
-    /// Says on a pod that it ends because of an eviction. A version that the deletion insists on is the next one then.
-    async fn disrupt(
-        &self,
-        caller: &Caller,
-        place: &ResourceRef<'_>,
-        deletion: &mut DeleteOptions,
-    ) -> Result<(), Status> {
-        let now = self.world.clock.now().rfc3339();
-        let change = |old: &Value| {
-            check_preconditions(place, old, &deletion.preconditions)?;
-            let mut pod = old.clone();
-            let (reason, message) = ("EvictionByEvictionAPI", "Eviction API: evicting");
-            let condition =
-                json!({ "type": "DisruptionTarget", "status": "True", "reason": reason, "message": message });
-            strategy::set_condition(&mut pod, condition, &now);
-            Ok((pod, Vec::new()))
-        };
-        let status = ResourceRef { subresource: Some("status"), ..*place };
-        let marked = self.change(caller, &status, &Modification::With(&change), &WriteOptions::default()).await?;
-        if let Some(version) = &mut deletion.preconditions.resource_version {
-            *version = marked.revision.to_string();
-        }
-        Ok(())
+fn delete_options(eviction: &Value) -> Result<DeleteOptions, Status> {
+    DeleteOptions::read(&Query::default(), at(eviction, "/deleteOptions"), &[])
+}
+
+/// Adds the condition `DisruptionTarget` to the pod. A `resourceVersion` that `deletion` requires moves on to the result.
+async fn disrupt(pod: Pipeline<'_>, deletion: &mut DeleteOptions) -> Result<(), Status> {
+    let now = pod.world.clock.now().rfc3339();
+    let add_condition = |old: &Value| {
+        pod.target.check_preconditions(old, &deletion.preconditions)?;
+        let mut new = old.clone();
+        let (reason, message) = ("EvictionByEvictionAPI", "Eviction API: evicting");
+        let condition = json!({ "type": "DisruptionTarget", "status": "True", "reason": reason, "message": message });
+        strategy::set_condition(&mut new, condition, &now);
+        Ok((new, Vec::new()))
+    };
+    let status = Pipeline { target: ResourceRef { subresource: Some("status"), ..pod.target }, ..pod };
+    let marked = status.put(Change::With(&add_condition), &WriteOptions::default()).await?;
+    if let Some(version) = &mut deletion.preconditions.resource_version {
+        *version = marked.revision.to_string();
     }
+    Ok(())
 }
 
 /// Whether `unhealthyPodEvictionPolicy` lets the pod go without a charge.

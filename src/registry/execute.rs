@@ -3,15 +3,15 @@
 use futures::future::BoxFuture;
 use serde_json::{Value, json};
 
-use super::{Caller, Registry, ResourceRef, event};
+use super::{Caller, Registry, ResourceRef, event, row};
 use crate::authz;
 use crate::backup::restore::current_scope;
 use crate::options::{DeleteOptions, FieldValidation, PatchKind, Preconditions, WriteOptions};
 use shoal_kube::catalog::Catalog;
 use shoal_kube::kinds::custom_storage;
-use shoal_kube::resource::{Resource, id};
+use shoal_kube::resource::id;
 use shoal_kube::status::{Reason, Status};
-use shoal_model::{ObjectKey, ResourceId, Revision};
+use shoal_model::{ObjectKey, Revision};
 use shoal_plan::Command;
 use shoal_plan::cluster::restore::scope::RestoreScope;
 use shoal_plan::rights::controllers::CRD_CONTROLLER;
@@ -130,12 +130,6 @@ pub(super) fn unless(reason: Reason, result: Result<Revision, Status>) -> Result
         Err(status) if status.reason == reason => Ok(None),
         Err(status) => Err(status),
     }
-}
-
-/// A built-in resource.
-pub fn row(resource: ResourceId) -> Result<&'static Resource, Status> {
-    let found = Catalog::built_in().by_id(resource).map(|row| &**row);
-    found.ok_or_else(|| Status::internal(format!("no such resource: {resource}")))
 }
 
 fn place<'a>(

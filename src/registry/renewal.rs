@@ -15,7 +15,7 @@ use serde_json::Value;
 use tokio::time::{Sleep, sleep};
 
 use super::encode::encode;
-use super::parse;
+use super::errors::parse;
 use shoal_kube::resource::{Resource, id};
 use shoal_model::{ObjectKey, Revision, Scope, Timestamp};
 use shoal_plan::cluster::registration::API_PORT;

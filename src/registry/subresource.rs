@@ -1,33 +1,34 @@
-//! Subresources that are more than a part of the object: scale and binding.
-
-#![allow(clippy::indexing_slicing, reason = "a field of a JSON object that is made here")]
+//! The subresources `scale` and `binding`. Request admission sees their own objects, `Scale` and `Binding`.
 
 use bytes::Bytes;
 use serde_json::{Value, json};
 
-use super::apply::identify;
-use super::delete::check_preconditions;
-use super::update::{Modification, check_name, misfit};
-use super::{Caller, Registry, ResourceRef, Written, parse};
+use crate::Registry;
+use crate::apply::identify;
+use crate::barrier::{Evaluated, linearized};
 use crate::body_type::check_subresource;
+use crate::caller::Caller;
+use crate::errors::parse;
 use crate::options::{PatchKind, Preconditions, WriteOptions};
+use crate::outcome::Written;
+use crate::target::{ResourceRef, row};
+use crate::write::change::{Change, invalid_patch};
+use crate::write::scale::{scale_of, set_preconditions, set_replicas};
 use shoal_kube::json::text;
-use shoal_kube::kinds::ScalePaths;
-use shoal_kube::resource::Resource;
+use shoal_kube::resource::id;
 use shoal_kube::status::{Cause, Status};
 use shoal_kube::{patch, strategy};
-
-/// What makes the next `Scale` of the one that is.
-type Rescale<'a> = &'a (dyn Fn(&Value) -> Result<(Value, Vec<String>), Status> + Sync);
+use shoal_world::pool;
 
 impl Registry {
     /// The `Scale` of a workload.
     pub async fn scale(&self, place: &ResourceRef<'_>) -> Result<Value, Status> {
         let (record, _) = self.get(place, None).await?;
-        Ok(scale_of(place.resource, &parse(&record.value)?))
+        let workload = pool::run(record.value.len(), self.conversions.read(place.resource, &record)).await?;
+        Ok(scale_of(place.resource, &workload))
     }
 
-    /// Replaces a workload's scale; what is written is the new one.
+    /// Replaces a workload's `Scale` and returns the new one.
     pub async fn update_scale(
         &self,
         caller: &Caller,
@@ -36,30 +37,32 @@ impl Registry {
         options: &WriteOptions,
     ) -> Result<Written, Status> {
         let warnings = check_body(place, "scale", body, options)?;
-        check_name(place, body)?;
-        self.rescale(caller, place, options, &|_| Ok((body.clone(), warnings.clone()))).await
+        place.check_name(body)?;
+        let replace = |old: &Value| Ok((scaled(place, old, body), warnings.clone()));
+        self.put_scale(caller, place, Change::With(&replace), options).await
     }
 
-    /// Patches a workload's scale; what is written is the new one.
+    /// Patches a workload's `Scale` and returns the new one.
     pub async fn patch_scale(
         &self,
         caller: &Caller,
         place: &ResourceRef<'_>,
         kind: PatchKind,
-        asked: &Value,
+        body: &Value,
         options: &WriteOptions,
     ) -> Result<Written, Status> {
-        let patched = |old: &Value| {
+        let patch = |old: &Value| {
             let current = scale_of(place.resource, old);
-            let scale = patch::apply(kind, "io.k8s.api.autoscaling.v1.Scale", &current, asked)?;
-            let warnings = check_body(place, "scale", &scale, options).map_err(|status| misfit(asked, &status))?;
-            check_name(place, &scale)?;
-            Ok((scale, warnings))
+            let scale = patch::apply(kind, "io.k8s.api.autoscaling.v1.Scale", &current, body)?;
+            let warnings =
+                check_body(place, "scale", &scale, options).map_err(|status| invalid_patch(body, &status))?;
+            place.check_name(&scale)?;
+            Ok((scaled(place, old, &scale), warnings))
         };
-        self.rescale(caller, place, options, &patched).await
+        self.put_scale(caller, place, Change::With(&patch), options).await
     }
 
-    /// Applies a `Scale`: its manager comes to manage the workload's replicas.
+    /// Applies a `Scale`: its manager comes to own the workload's replicas.
     pub async fn apply_scale(
         &self,
         caller: &Caller,
@@ -67,48 +70,27 @@ impl Registry {
         mut scale: Value,
         options: &WriteOptions,
     ) -> Result<Written, Status> {
-        let warnings = check_body(place, "scale", &scale, options)?;
+        let mut warnings = check_body(place, "scale", &scale, options)?;
         identify(place, &mut scale)?;
-        let mut config = json!({ "metadata": {} });
-        if scale.pointer("/spec/replicas").is_some_and(Value::is_number) {
-            config = scaled(place, &config, &scale)?;
-        }
-        if let Some(preconditions) = config["metadata"].as_object_mut() {
-            preconditions.retain(|_, said| *said != "");
-        }
-        let written = self.change_scale(caller, place, options, &Modification::Apply(&config)).await?;
-        Ok(Written { warnings, ..written })
+        let mut written = self.put_scale(caller, place, Change::ApplyScale(&scale), options).await?;
+        written.warnings.append(&mut warnings);
+        Ok(written)
     }
 
-    async fn rescale(
+    async fn put_scale(
         &self,
         caller: &Caller,
         place: &ResourceRef<'_>,
+        change: Change<'_>,
         options: &WriteOptions,
-        make: Rescale<'_>,
     ) -> Result<Written, Status> {
-        let change = |old: &Value| {
-            let (scale, warnings) = make(old)?;
-            Ok((scaled(place, old, &scale)?, warnings))
-        };
-        self.change_scale(caller, place, options, &Modification::With(&change)).await
+        let target = ResourceRef { subresource: Some("scale"), ..*place };
+        let written = self.pipeline(caller, target).put(change, options).await?;
+        let workload = pool::run(written.value.len(), async { parse(&written.value) }).await?;
+        Ok(Written { value: Bytes::from(scale_of(place.resource, &workload).to_string()), ..written })
     }
 
-    async fn change_scale(
-        &self,
-        caller: &Caller,
-        place: &ResourceRef<'_>,
-        options: &WriteOptions,
-        change: &Modification<'_>,
-    ) -> Result<Written, Status> {
-        let object = ResourceRef { subresource: None, ..*place };
-        let options = WriteOptions { part: Some("scale"), ..options.clone() };
-        let written = self.change(caller, &object, change, &options).await?;
-        let scale = scale_of(place.resource, &parse(&written.value)?);
-        Ok(Written { value: Bytes::from(scale.to_string()), ..written })
-    }
-
-    /// Binds a pod to the node in `body.target`.
+    /// Binds a pod to the node in `body.target`. `place` is the pod, or the resource `bindings` with the pod's name.
     pub async fn bind(
         &self,
         caller: &Caller,
@@ -116,12 +98,23 @@ impl Registry {
         body: &Value,
         options: &WriteOptions,
     ) -> Result<Written, Status> {
-        let warnings = check_body(place, "binding", body, options)?;
-        check_binding(place, body)?;
+        let pod = ResourceRef { resource: row(id::PODS)?, subresource: Some("binding"), ..*place };
+        let mut warnings = check_body(&pod, "binding", body, options)?;
+        check_binding(&pod, body)?;
+        let request = self.pipeline(caller, if place.resource.id == id::BINDINGS { *place } else { pod });
+        let admit = || async {
+            let mut binding = body.clone();
+            let warnings = request.admit_unstored(&mut binding, Some(options)).await?;
+            Ok(Evaluated::Decided((binding, warnings)))
+        };
+        let (binding, plugin_warnings) = Box::pin(linearized(&self.store, &pod, false, admit)).await?;
+        check_binding(&pod, &binding)?;
+        warnings.extend(plugin_warnings);
+
         let now = self.world.clock.now().rfc3339();
-        let change = |old: &Value| Ok((bound(place, old, body, &now)?, warnings.clone()));
-        let binding = ResourceRef { subresource: Some("binding"), ..*place };
-        self.change(caller, &binding, &Modification::With(&change), options).await
+        let assign = |old: &Value| Ok((bound(&pod, old, &binding, &now)?, Vec::new()));
+        let written = self.pipeline(caller, pod).inner().put(Change::With(&assign), options).await?;
+        Ok(Written { warnings, ..written })
     }
 }
 
@@ -136,90 +129,12 @@ pub(super) fn check_body(
     check_subresource(place.resource, row, body, options.field_validation, &options.duplicates)
 }
 
-fn scale_of(resource: &Resource, object: &Value) -> Value {
-    let metadata = object.get("metadata").cloned().unwrap_or_default();
-    let kept = ["name", "namespace", "uid", "resourceVersion", "creationTimestamp"];
-    let metadata: serde_json::Map<String, Value> =
-        kept.iter().filter_map(|name| Some(((*name).to_owned(), metadata.get(*name)?.clone()))).collect();
-    let replicas = |pointer: &str| object.pointer(pointer).and_then(Value::as_i64).unwrap_or(0);
-    let paths = scale_paths(resource);
-    let selector = match (resource.custom(), &paths.selector) {
-        (Some(_), Some(pointer)) => text(object, pointer).to_owned(),
-        (Some(_), None) => String::new(),
-        (None, _) => selector_text(resource, object),
-    };
-    let mut status = json!({ "replicas": replicas(&paths.observed) });
-    if !selector.is_empty() {
-        status["selector"] = selector.into();
-    }
-    json!({
-        "kind": "Scale", "apiVersion": "autoscaling/v1", "metadata": metadata,
-        "spec": { "replicas": replicas(&paths.replicas) }, "status": status,
-    })
-}
-
-fn selector_text(resource: &Resource, object: &Value) -> String {
-    let plain = resource.id.group.is_empty();
-    let labels = object.pointer(if plain { "/spec/selector" } else { "/spec/selector/matchLabels" });
-    let pairs = labels.and_then(Value::as_object).into_iter().flatten();
-    let mut terms: Vec<String> =
-        pairs.map(|(name, value)| format!("{name}={}", value.as_str().unwrap_or_default())).collect();
-    let expressions = object.pointer("/spec/selector/matchExpressions").and_then(Value::as_array);
-    terms.extend(expressions.into_iter().flatten().map(expression_text));
-    terms.join(",")
-}
-
-fn expression_text(expression: &Value) -> String {
-    let values: Vec<&str> =
-        expression.get("values").and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str).collect();
-    let (key, values) = (text(expression, "/key"), values.join(","));
-    match text(expression, "/operator") {
-        "In" => format!("{key} in ({values})"),
-        "NotIn" => format!("{key} notin ({values})"),
-        "DoesNotExist" => format!("!{key}"),
-        _ => key.to_owned(),
-    }
-}
-
-fn scaled(place: &ResourceRef<'_>, old: &Value, scale: &Value) -> Result<Value, Status> {
-    let replicas = scale.pointer("/spec/replicas").and_then(Value::as_i64).unwrap_or(0);
-    if replicas < 0 {
-        let cause = Cause::invalid("spec.replicas", &replicas.into(), "must be greater than or equal to 0");
-        return Err(Status::invalid("autoscaling", "Scale", place.name, vec![cause]));
-    }
+/// The next version of a workload, with the replicas and preconditions of `scale`.
+fn scaled(place: &ResourceRef<'_>, old: &Value, scale: &Value) -> Value {
     let mut new = old.clone();
-    if let Some(metadata) = new.get_mut("metadata").and_then(Value::as_object_mut) {
-        for field in ["resourceVersion", "uid"] {
-            let said = scale.pointer(&format!("/metadata/{field}")).and_then(Value::as_str).unwrap_or_default();
-            metadata.insert(field.to_owned(), said.into());
-        }
-    }
-    set(&mut new, &scale_paths(place.resource).replicas, replicas.into());
-    Ok(new)
-}
-
-/// Where a resource has the numbers of a `Scale`.
-fn scale_paths(resource: &Resource) -> ScalePaths {
-    let own = resource.custom().and_then(|custom| custom.scale.clone());
-    own.unwrap_or_else(|| ScalePaths {
-        replicas: "/spec/replicas".into(),
-        observed: "/status/replicas".into(),
-        selector: None,
-    })
-}
-
-/// Sets the field at a pointer, with the objects on the way to it.
-fn set(object: &mut Value, pointer: &str, to: Value) {
-    let mut names = pointer.split('/').skip(1).map(|name| name.replace("~1", "/").replace("~0", "~"));
-    let place = names.try_fold(object, |at, name| {
-        if at.is_null() {
-            *at = json!({});
-        }
-        at.as_object_mut().map(|fields| fields.entry(name).or_insert(Value::Null))
-    });
-    if let Some(place) = place {
-        *place = to;
-    }
+    set_preconditions(&mut new, scale);
+    set_replicas(place.resource, &mut new, scale);
+    new
 }
 
 fn check_binding(place: &ResourceRef<'_>, binding: &Value) -> Result<(), Status> {
@@ -240,7 +155,7 @@ fn check_binding(place: &ResourceRef<'_>, binding: &Value) -> Result<(), Status>
 fn bound(place: &ResourceRef<'_>, old: &Value, binding: &Value, now: &str) -> Result<Value, Status> {
     let said = |pointer: &str| Some(text(binding, pointer)).filter(|text| !text.is_empty()).map(str::to_owned);
     let (uid, resource_version) = (said("/metadata/uid"), said("/metadata/resourceVersion"));
-    check_preconditions(place, old, &Preconditions { uid, resource_version })?;
+    place.check_preconditions(old, &Preconditions { uid, resource_version })?;
     let refuse = |why: String| Err(Status::conflict("", "pods/binding", place.name, &why));
     if old.pointer("/metadata/deletionTimestamp").is_some() {
         return refuse(format!("pod {} is being deleted, cannot be assigned to a host", place.name));

@@ -7,7 +7,7 @@
 
 use serde_json::{Value, json};
 
-use super::parse;
+use crate::errors::parse;
 use shoal_kube::resource::{Resource, id};
 use shoal_kube::status::Status;
 use shoal_model::{ObjectKey, Timestamp, Uid};

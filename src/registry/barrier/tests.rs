@@ -64,7 +64,8 @@ impl Pair {
             let link = Link { sender: node.clone(), stores: Arc::clone(&stores), is_open: is_open.subscribe() };
             let store = Store::open_with(options, Arc::new(link), world.clone()).await.unwrap();
             stores.lock().insert(node, store.clone());
-            Registry::new(store, world, AdmissionChain(vec![Box::new(NamespaceLifecycle)]), Arc::default())
+            let admission = AdmissionChain::default().with_plugin(NamespaceLifecycle).with_guard(NamespaceLifecycle);
+            Registry::new(store, world, admission, Arc::default())
         };
         let (leader, follower) = (open(1, Role::Found).await, open(2, Role::Join).await);
         leader.store().add_learner(2, "n2").await.unwrap();

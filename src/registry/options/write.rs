@@ -29,10 +29,6 @@ pub struct WriteOptions {
     pub client: String,
     /// Whether an apply takes fields over from others.
     pub force: bool,
-    /// Whether the body is what came of an apply, and says who manages it.
-    pub applied: bool,
-    /// The part of an object that its writer knows, where that is written by another path than it is stored.
-    pub part: Option<&'static str>,
     /// Fields that the body had twice, as the decoder found them.
     pub duplicates: Vec<String>,
 }

@@ -1,0 +1,184 @@
+//! The first stage of a write: derives the requested object from the request body and the current version.
+
+use serde_json::Value;
+
+use super::compare::keep_number_notation;
+use super::scale;
+use crate::body_type::{check_object, not_strategic};
+use crate::errors::MODIFIED;
+use crate::options::{PatchKind, WriteOptions};
+use crate::target::ResourceRef;
+use shoal_kube::json::text;
+use shoal_kube::managed::{self, Writer};
+use shoal_kube::patch;
+use shoal_kube::status::{Cause, Status};
+use shoal_model::Revision;
+
+/// How much of a patch an error repeats, in characters.
+const SHOWN_PATCH: usize = 1000;
+
+/// Derives the next version of an object, and warnings, from the current one.
+type Derive<'a> = &'a (dyn Fn(&Value) -> Result<(Value, Vec<String>), Status> + Sync);
+
+/// What a request asks for. Every attempt starts from this, never from the result of an earlier attempt.
+#[derive(Clone, Copy)]
+pub(crate) enum Change<'a> {
+    /// A new object.
+    Create(&'a Value),
+    /// The whole object.
+    Replace(&'a Value),
+    /// A patch.
+    Patch(PatchKind, &'a Value),
+    /// A server-side apply configuration.
+    Apply(&'a Value),
+    /// A server-side apply configuration of a `Scale`.
+    ApplyScale(&'a Value),
+    /// A status or annotations that a controller or an agent applies.
+    ApplyOwn(&'a Value),
+    /// The result of a function; for subresources.
+    With(Derive<'a>),
+}
+
+impl Change<'_> {
+    /// Whether the request names the `resourceVersion` that it changes. Waiting for other writes cannot help such a request.
+    pub fn is_conditional(&self) -> bool {
+        match self {
+            Self::Replace(body)
+            | Self::Patch(_, body)
+            | Self::Apply(body)
+            | Self::ApplyScale(body)
+            | Self::ApplyOwn(body) => !is_unset(text(body, "/metadata/resourceVersion")),
+            Self::Create(_) | Self::With(_) => false,
+        }
+    }
+
+    /// Whether a missing object is created.
+    pub fn may_create(&self, target: &ResourceRef<'_>) -> bool {
+        match self {
+            Self::Create(_) => true,
+            Self::Replace(_) => target.subresource.is_none() && target.resource.strategy.create_on_update,
+            Self::Apply(_) => target.subresource.is_none(),
+            _ => false,
+        }
+    }
+
+    /// The object to create.
+    pub fn first_version(&self, target: &ResourceRef<'_>, writer: &Writer<'_>) -> Result<Value, Status> {
+        let mut object = match self {
+            Self::Create(body) => return Ok((*body).clone()),
+            Self::Replace(body) => (*body).clone(),
+            Self::Apply(config) => managed::apply(target.rules_row(), None, config, writer, false)?,
+            _ => return Err(target.not_found()),
+        };
+        // A uid names an object that is gone. A resourceVersion is ignored, as in Kubernetes.
+        let uid = text(&object, "/metadata/uid");
+        if !uid.is_empty() {
+            return Err(target.conflict(&match self {
+                Self::Apply(_) => {
+                    format!("uid mismatch: the provided object specified UID {uid}, and no existing object was found")
+                }
+                _ => format!("Precondition failed: UID in precondition: {uid}, UID in object meta: "),
+            }));
+        }
+        if let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) {
+            metadata.remove("resourceVersion");
+        }
+        Ok(object)
+    }
+
+    /// The next version of `old`, with warnings.
+    pub fn next_version(
+        &self,
+        target: &ResourceRef<'_>,
+        old: &Value,
+        options: &WriteOptions,
+        writer: &Writer<'_>,
+    ) -> Result<(Value, Vec<String>), Status> {
+        let row = target.rules_row();
+        let object = match *self {
+            Self::With(derive) => return derive(old),
+            Self::Patch(kind, body) => return patched(target, old, kind, body, options),
+            Self::Create(body) | Self::Replace(body) => body.clone(),
+            Self::Apply(config) if row.custom().is_some() => {
+                let mut config = config.clone();
+                keep_number_notation(old, &mut config);
+                managed::apply(row, Some(old), &config, writer, options.force)?
+            }
+            Self::Apply(config) => managed::apply(row, Some(old), config, writer, options.force)?,
+            Self::ApplyScale(config) => {
+                let mut workload = managed::apply_scale(row, old, config, writer, options.force)?;
+                scale::set_preconditions(&mut workload, config);
+                workload
+            }
+            Self::ApplyOwn(config) => {
+                // The strategy restores the spec of a status update, so the stages before it need not walk one.
+                let is_needed = |(name, _): &(&String, &Value)| target.subresource.is_none() || *name != "spec";
+                let parts = old.as_object().into_iter().flatten().filter(is_needed);
+                let mut object = parts.map(|(name, part)| (name.clone(), part.clone())).collect();
+                managed::merge_own(&mut object, config);
+                object
+            }
+        };
+        Ok((object, Vec::new()))
+    }
+
+    /// Checks the `uid` and `resourceVersion` of `new` against `old`, which is stored at `revision`.
+    pub fn check_preconditions(
+        &self,
+        target: &ResourceRef<'_>,
+        revision: Revision,
+        old: &Value,
+        new: &Value,
+    ) -> Result<(), Status> {
+        let (uid, stored_uid) = (text(new, "/metadata/uid"), text(old, "/metadata/uid"));
+        if !uid.is_empty() && uid != stored_uid {
+            return Err(match self {
+                Self::Patch(..) => {
+                    target.invalid(vec![Cause::invalid("metadata.uid", &uid.into(), "field is immutable")])
+                }
+                _ => target.conflict(&format!(
+                    "Precondition failed: UID in precondition: {uid}, UID in object meta: {stored_uid}"
+                )),
+            });
+        }
+        let version = text(new, "/metadata/resourceVersion");
+        if !is_unset(version) {
+            return if version.parse() == Ok(revision.0) { Ok(()) } else { Err(target.conflict(MODIFIED)) };
+        }
+        if target.resource.strategy.unconditional_update {
+            return Ok(());
+        }
+        let cause = Cause::invalid("metadata.resourceVersion", &0.into(), "must be specified for an update");
+        Err(Status::invalid(target.resource.id.group, target.resource.id.plural, target.name, vec![cause]))
+    }
+}
+
+fn patched(
+    target: &ResourceRef<'_>,
+    old: &Value,
+    kind: PatchKind,
+    body: &Value,
+    options: &WriteOptions,
+) -> Result<(Value, Vec<String>), Status> {
+    let resource = target.resource;
+    if resource.custom().is_some() && kind == PatchKind::Strategic {
+        return Err(not_strategic());
+    }
+    let converted = resource.conversion.map(|conversion| (conversion.from_storage)(old.clone()));
+    let new = patch::apply(kind, resource.type_name, converted.as_ref().unwrap_or(old), body)?;
+    let warnings = check_object(resource, &new, options.field_validation, &options.duplicates)
+        .map_err(|status| invalid_patch(body, &status))?;
+    target.check_name(&new)?;
+    Ok((target.to_rules_form(new), warnings))
+}
+
+/// A client that models the version as a number sends "0" if it never set one.
+fn is_unset(version: &str) -> bool {
+    matches!(version, "" | "0")
+}
+
+/// The error for a patch whose result does not fit the object's type.
+pub(crate) fn invalid_patch(patch: &Value, status: &Status) -> Status {
+    let shown: String = patch.to_string().chars().take(SHOWN_PATCH).collect();
+    Status::invalid("", "", "", vec![Cause::invalid("patch", &shown.into(), &status.message)])
+}

@@ -1,0 +1,582 @@
+//! The write pipeline. Each attempt runs all stages against the version of the object that the local replica has.
+//!
+//! The stages: decode, default, field managers, mutating admission, default again, strategy, validation, validating
+//! admission, conversion, commit guards, commit. A delete has no new object, so it starts at admission.
+
+use std::borrow::Cow;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use serde_json::Value;
+
+use super::change::Change;
+use super::compare::{is_unchanged, keep_number_notation};
+use super::queue::WriteQueues;
+use super::retry::{Failure, until_decided};
+use super::subject::{self, Subject};
+use crate::admission::{AdmissionChain, AdmissionRequest, Operation, PendingCommit, RequestOptions, Warnings};
+use crate::barrier::{Evaluated, linearized};
+use crate::caller::Caller;
+use crate::convert::Conversions;
+use crate::encode::{self, Encoded, at_revision, encode};
+use crate::errors::{MODIFIED, parse, store_failure};
+use crate::ingress_warnings::ingress_warnings;
+use crate::options::{DeleteOptions, WriteOptions};
+use crate::outcome::{Deleted, Written};
+use crate::renewal::NodeLeases;
+use crate::restore_pause::pause_check;
+use crate::target::ResourceRef;
+use crate::unreadable::stand_in;
+use shoal_kube::json::text;
+use shoal_kube::managed::{self, Writer};
+use shoal_kube::resource::id;
+use shoal_kube::status::{Reason, Status};
+use shoal_kube::strategy::{self, Deletion, Stamp};
+use shoal_kube::{default, no_effect, validate};
+use shoal_model::id::name_suffix;
+use shoal_model::{ObjectKey, Revision, Uid};
+use shoal_store::{self as store, Expect, Op, OpAction, Record, Store, Txn};
+use shoal_view::Stored as _;
+use shoal_world::{World, pool};
+
+/// A write of one caller to one target.
+#[derive(Clone, Copy)]
+pub(crate) struct Pipeline<'a> {
+    pub store: &'a Store,
+    pub world: &'a World,
+    pub admission: &'a AdmissionChain,
+    pub conversions: &'a Conversions,
+    pub leases: &'a NodeLeases,
+    /// `None` if the write does not wait for earlier writes to its key.
+    pub queues: Option<&'a WriteQueues>,
+    pub caller: &'a Caller,
+    pub target: ResourceRef<'a>,
+    /// Set if the write is a step of a request that was already admitted, such as an eviction. It passes only the commit guards.
+    pub is_inner: bool,
+}
+
+/// The version that an update replaces.
+#[derive(Clone, Copy)]
+struct Current<'a> {
+    record: &'a Record,
+    /// The object in the form that the stages work on.
+    object: &'a Value,
+}
+
+/// An object that has passed validation and request admission.
+struct Admitted {
+    object: Value,
+    name: String,
+    is_name_generated: bool,
+    warnings: Vec<String>,
+}
+
+impl<'a> Pipeline<'a> {
+    /// The same write as a step of a request that was already admitted.
+    pub fn inner(self) -> Self {
+        Self { is_inner: true, ..self }
+    }
+
+    /// The same write without a place in the queue of its key.
+    pub fn unqueued(self) -> Self {
+        Self { queues: None, ..self }
+    }
+
+    /// Creates or updates the target.
+    pub fn put(self, change: Change<'a>, options: &'a WriteOptions) -> BoxFuture<'a, Result<Written, Status>> {
+        Box::pin(async move {
+            let is_create = matches!(change, Change::Create(_));
+            let attempt = || async {
+                let record = if is_create { None } else { self.target.stored(self.store) };
+                if record.is_none() && !change.may_create(&self.target) {
+                    return Err(self.target.not_found().into());
+                }
+                let size = record.as_ref().map_or(0, |record| record.value.len());
+                pool::run(size, self.put_version(record.as_deref(), change, options)).await
+            };
+            let queues = self.queues.filter(|_| !(is_create || options.dry_run || change.is_conditional()));
+            let write = || until_decided(queues, self.caller, &self.target, attempt);
+            linearized(self.store, &self.target, options.dry_run, write).await
+        })
+    }
+
+    /// Removes the target, or marks it for deletion.
+    pub fn delete(self, options: &'a DeleteOptions) -> BoxFuture<'a, Result<Deleted, Status>> {
+        Box::pin(async move {
+            let attempt = || async {
+                let record = self.target.stored(self.store).ok_or_else(|| self.target.not_found())?;
+                pool::run(record.value.len(), self.delete_version(&record, options)).await
+            };
+            let queues = self.queues.filter(|_| !options.dry_run && options.preconditions.resource_version.is_none());
+            let write = || until_decided(queues, self.caller, &self.target, attempt);
+            linearized(self.store, &self.target, options.dry_run, write).await
+        })
+    }
+
+    /// Runs request admission for an object that is not stored: a create with `options`, or else a connect. Returns the warnings.
+    pub async fn admit_unstored(
+        &self,
+        object: &mut Value,
+        options: Option<&WriteOptions>,
+    ) -> Result<Vec<String>, Status> {
+        let warnings = Warnings::default();
+        let request = match options {
+            Some(options) => self.request(Operation::Create, None, RequestOptions::Write(options), &warnings),
+            None => self.request(Operation::Connect, None, RequestOptions::None, &warnings),
+        };
+        let admitted = subject::admit_unstored(self.admission, &self.target, &request, object).await;
+        with_warnings(admitted, warnings).map(|((), warnings)| warnings)
+    }
+
+    /// Updates `record`, or creates the object if there is none.
+    async fn put_version(
+        &self,
+        record: Option<&Record>,
+        change: Change<'_>,
+        options: &WriteOptions,
+    ) -> Result<Evaluated<Written>, Failure> {
+        let old = match record {
+            Some(record) => Some(self.read(record, change).await?),
+            None => None,
+        };
+        let current = record.zip(old.as_ref()).map(|(record, object)| Current { record, object });
+        let plugin_warnings = Warnings::default();
+        let admitted = self.admit(current, change, options, &plugin_warnings).await;
+        let (mut admitted, plugin_warnings) = with_warnings(admitted, plugin_warnings)?;
+        admitted.warnings.extend(plugin_warnings);
+        if let Some(Current { record, object }) = current
+            && is_unchanged(object, &admitted.object)
+            && self.is_in_storage_version(record)
+        {
+            let value = self.conversions.present(self.target.resource, record).await?;
+            let written = Written { value, revision: record.modified, created: false, warnings: admitted.warnings };
+            return Ok(Evaluated::Unchanged(written, record.modified));
+        }
+        self.persist(current, admitted, options.dry_run).await.map(Evaluated::Decided)
+    }
+
+    async fn read(&self, record: &Record, change: Change<'_>) -> Result<Value, Status> {
+        let resource = self.target.resource;
+        let object = match resource.conversion {
+            Some(_) => self.conversions.read_stored(resource, record).await,
+            None => self.conversions.read(resource, record).await,
+        };
+        match object {
+            Err(status) if status.reason == Reason::StorageReadError && matches!(change, Change::Replace(_)) => {
+                Ok(stand_in(resource, record, self.new_uid(), self.world.clock.now()))
+            }
+            object => object,
+        }
+    }
+
+    /// The stages from decoding to validating admission.
+    async fn admit(
+        &self,
+        current: Option<Current<'_>>,
+        change: Change<'_>,
+        options: &WriteOptions,
+        plugin_warnings: &Warnings,
+    ) -> Result<Admitted, Status> {
+        let (row, old) = (self.target.rules_row(), current.map(|current| current.object));
+        let api_version = self.target.resource.api_version();
+        let writer = self.writer(&api_version, options);
+        let (mut object, mut warnings) = self.decode(current, change, options, &writer)?;
+        let suffix = if old.is_none() { name_suffix(&mut self.world.entropy.fork()) } else { String::new() };
+        let uid = self.new_uid();
+        self.target.check_namespace(&object)?;
+        warnings.extend(strategy::merge_owners(&mut object));
+        self.apply_defaults(old, &mut object);
+        if !matches!(change, Change::Apply(_) | Change::ApplyScale(_) | Change::ApplyOwn(_)) {
+            managed::note_update(row, old, &mut object, &writer);
+        }
+
+        let operation = if old.is_some() { Operation::Update } else { Operation::Create };
+        let request = self.request(operation, old, RequestOptions::Write(options), plugin_warnings);
+        let subject = (!self.is_inner).then(|| Subject::new(self.admission, &self.target, request));
+        let is_mutated = match &subject {
+            Some(subject) => subject.mutate(&mut object).await?,
+            None => false,
+        };
+        if is_mutated {
+            self.keep_notation(old, &mut object);
+        }
+
+        let is_name_generated = text(&object, "/metadata/name").is_empty();
+        let stamp = Stamp { now: self.world.clock.now(), uid, suffix: &suffix, requester: &self.caller.identity };
+        self.apply_strategy(old, &mut object, &stamp)?;
+        let name = text(&object, "/metadata/name").to_owned();
+        self.admission.prepare(&self.pending(operation, &name, old), &mut object)?;
+        if let (Change::ApplyOwn(config), Some(old)) = (change, old) {
+            managed::note_own(row, old, &mut object, config, &writer);
+        }
+
+        // The body of a POST was checked against the rules of its own version before it was converted.
+        if is_mutated || !matches!(change, Change::Create(_)) {
+            self.validate_requested_version(old, &object)?;
+        }
+        self.validate(&name, old, &object)?;
+        if let Some(subject) = subject {
+            subject.validate(&name, &object).await?;
+        }
+        Ok(Admitted { object, name, is_name_generated, warnings })
+    }
+
+    fn decode(
+        &self,
+        current: Option<Current<'_>>,
+        change: Change<'_>,
+        options: &WriteOptions,
+        writer: &Writer<'_>,
+    ) -> Result<(Value, Vec<String>), Status> {
+        let Some(Current { record, object: old }) = current else {
+            return Ok((change.first_version(&self.target, writer)?, Vec::new()));
+        };
+        let (mut new, warnings) = change.next_version(&self.target, old, options, writer)?;
+        if let Some(stored) = self.leases.version(record, text(&new, "/metadata/resourceVersion"))
+            && let Some(version) = new.pointer_mut("/metadata/resourceVersion")
+        {
+            *version = stored.to_string().into();
+        }
+        change.check_preconditions(&self.target, record.modified, old, &new)?;
+        Ok((new, warnings))
+    }
+
+    fn apply_defaults(&self, old: Option<&Value>, object: &mut Value) {
+        default::apply(self.target.rules_row(), object);
+        self.keep_notation(old, object);
+    }
+
+    /// Only custom resources can hold floating-point numbers.
+    fn keep_notation(&self, old: Option<&Value>, object: &mut Value) {
+        let resource = self.target.resource;
+        if let Some(old) = old.filter(|_| resource.custom().is_some() || resource.id == id::CUSTOM_RESOURCE_DEFINITIONS)
+        {
+            keep_number_notation(old, object);
+        }
+    }
+
+    /// A strategy may rebuild the object from the old one, so the field managers stay outside while it runs.
+    fn apply_strategy(&self, old: Option<&Value>, object: &mut Value, stamp: &Stamp<'_>) -> Result<(), Status> {
+        let row = self.target.rules_row();
+        let Some(old) = old else { return strategy::prepare_create(row, self.target.namespace, object, stamp) };
+        let managers = managed::take_managers(object);
+        strategy::prepare_update(row, self.written_part(), old, object, stamp)?;
+        managed::put_managers(object, managers);
+        Ok(())
+    }
+
+    /// The subresource whose strategy and validation apply. A `Scale` changes the workload itself.
+    fn written_part(&self) -> Option<&'a str> {
+        self.target.subresource.filter(|name| *name != "scale")
+    }
+
+    fn validate_requested_version(&self, old: Option<&Value>, new: &Value) -> Result<(), Status> {
+        let Some(conversion) = self.target.resource.conversion else { return Ok(()) };
+        let requested = |object: &Value| (conversion.from_storage)(object.clone());
+        validate::as_written(self.target.resource, old.map(requested).as_ref(), &requested(new))
+    }
+
+    fn validate(&self, name: &str, old: Option<&Value>, new: &Value) -> Result<(), Status> {
+        let row = self.target.rules_row();
+        let (reported, causes) = match old {
+            Some(old) => (self.target.resource, validate::update(row, self.written_part(), old, new)),
+            None => (row, validate::create(row, new)),
+        };
+        if causes.is_empty() { Ok(()) } else { Err(Status::invalid(reported.id.group, reported.kind, name, causes)) }
+    }
+
+    /// An unchanged object is still rewritten if it is unreadable or in an earlier storage version. Storage migration relies on that.
+    fn is_in_storage_version(&self, record: &Record) -> bool {
+        let resource = self.target.resource;
+        record.is_readable() && (resource.custom().is_none() || resource.stored_row().is_version_of(&record.value))
+    }
+
+    /// The stages from conversion to the commit.
+    async fn persist(
+        &self,
+        current: Option<Current<'_>>,
+        admitted: Admitted,
+        dry_run: bool,
+    ) -> Result<Written, Failure> {
+        let Admitted { mut object, name, is_name_generated, mut warnings } = admitted;
+        let target = ResourceRef { name: &name, ..self.target };
+        let (resource, key) = (target.resource, target.key());
+        self.add_warnings(current.map(|current| current.object), &object, &mut warnings);
+        let is_removed = current.is_some() && strategy::finished(resource, &object);
+        let mut old = current.map(|current| Cow::Borrowed(current.object));
+        if resource.custom().is_some() && resource.stored_as.is_some() {
+            object = self.conversions.to_storage(resource, object).await?;
+            old = current.and_then(|current| parse(&current.record.value).ok()).map(Cow::Owned).or(old);
+        }
+
+        let operation = match current {
+            None => Operation::Create,
+            Some(_) if is_removed => Operation::Delete,
+            Some(_) => Operation::Update,
+        };
+        let guards = self.admission.guard(&self.pending(operation, &name, old.as_deref()), &object)?;
+        let encoded = encode(&key.resource, &object).map_err(|error| unencodable(&target, &error))?;
+        let action = if is_removed { OpAction::Delete } else { encoded.clone().into_action() };
+        let version = current.map(|current| current.record.modified);
+        let revision = match self.commit_object(&key, version, action, guards, dry_run).await {
+            Ok(revision) => revision,
+            Err(error) if current.is_some() => return Err(self.commit_failure(&key, &error)),
+            Err(error) => return Err(self.create_failure(&target, &object, is_name_generated, &error)),
+        };
+        let value = self.response(&encoded, revision).await?;
+        Ok(Written { value, revision, created: current.is_none(), warnings })
+    }
+
+    fn add_warnings(&self, old: Option<&Value>, new: &Value, warnings: &mut Vec<String>) {
+        let row = self.target.rules_row();
+        match old {
+            Some(_) if self.target.subresource.is_some() => return,
+            Some(old) => {
+                warnings.extend(validate::warnings_on_update(row, old, new));
+                warnings.extend(no_effect::of_change(row, old, new));
+            }
+            None => {
+                warnings.extend(validate::warnings_on_create(row, new));
+                warnings.extend(no_effect::of(row, new));
+            }
+        }
+        warnings.extend(ingress_warnings(self.store, row, new));
+    }
+
+    /// The written object in the requested version.
+    async fn response(&self, encoded: &Encoded, revision: Revision) -> Result<Bytes, Status> {
+        let (resource, value) = (self.target.resource, encoded.at(revision));
+        let is_unwritten = revision == Revision(0);
+        if resource.stored_as.is_none() && !is_unwritten {
+            return Ok(value);
+        }
+        let mut object = self.conversions.to_requested(resource, parse(&value)?).await?;
+        if is_unwritten && let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) {
+            metadata.remove("resourceVersion");
+        }
+        serde_json::to_vec(&object).map(Bytes::from).map_err(|error| Status::internal(error.to_string()))
+    }
+
+    async fn delete_version(&self, record: &Record, options: &DeleteOptions) -> Result<Evaluated<Deleted>, Failure> {
+        let (target, now) = (&self.target, self.world.clock.now());
+        let mut object = if record.is_readable() {
+            parse(&record.value)?
+        } else {
+            stand_in(target.resource, record, self.new_uid(), now)
+        };
+        let mut preconditions = options.preconditions.clone();
+        preconditions.resource_version.take_if(|version| self.leases.version(record, version).is_some());
+        target.check_preconditions(&object, &preconditions)?;
+        let warnings = self.admit_deletion(record, &object, options).await?;
+
+        let about = target.about(&object);
+        let (action, guards, marked) =
+            match strategy::deletion(target.resource, &object, options.grace_seconds, options.propagation) {
+                Deletion::Pending => {
+                    let value = self.deletion_response(record, record.value.clone()).await?;
+                    let pending = Deleted { value, revision: record.modified, gone: false, about, warnings };
+                    return Ok(Evaluated::Unchanged(pending, record.modified));
+                }
+                Deletion::Now => {
+                    let pending = self.pending(Operation::Delete, target.name, Some(&object));
+                    (OpAction::Delete, self.admission.guard(&pending, &Value::Null)?, None)
+                }
+                Deletion::Mark(mark) => {
+                    strategy::mark(target.resource, &mut object, &mark, now);
+                    let encoded = encode(&record.key.resource, &object).map_err(|error| unencodable(target, &error))?;
+                    (encoded.clone().into_action(), Vec::new(), Some(encoded))
+                }
+            };
+        let committed = self.commit_object(&record.key, Some(record.modified), action, guards, options.dry_run).await;
+        let revision = committed.map_err(|error| self.commit_failure(&record.key, &error))?;
+        let value = match &marked {
+            Some(encoded) => self.deletion_response(record, encoded.at(revision)).await?,
+            None if record.is_readable() => self.deletion_response(record, at_revision(record, revision)).await?,
+            None => Bytes::from(object.to_string()),
+        };
+        Ok(Evaluated::Decided(Deleted { value, revision, gone: marked.is_none(), about, warnings }))
+    }
+
+    async fn admit_deletion(
+        &self,
+        record: &Record,
+        old: &Value,
+        options: &DeleteOptions,
+    ) -> Result<Vec<String>, Status> {
+        if self.is_inner {
+            return Ok(Vec::new());
+        }
+        let (resource, warnings) = (self.target.resource, Warnings::default());
+        let request = self.request(Operation::Delete, Some(old), RequestOptions::Delete(options), &warnings);
+        // Built-in plugins read only the metadata of kinds with several versions, so they need no conversion.
+        let is_converted = resource.needs_conversion(&record.value, record.modified) && record.is_readable();
+        let converted = if is_converted && self.admission.has_external(&request) {
+            Some(self.conversions.read(resource, record).await?)
+        } else {
+            None
+        };
+        let request = AdmissionRequest { old: converted.as_ref().or(request.old), ..request };
+        let admitted = self.admission.admit(&request, &mut Value::Null, &|_| Ok(())).await;
+        with_warnings(admitted, warnings).map(|(_, warnings)| warnings)
+    }
+
+    /// Converts `value`, a later state of `record`. Controllers discard the response and must not depend on a converter.
+    async fn deletion_response(&self, record: &Record, value: Bytes) -> Result<Bytes, Status> {
+        if self.caller.identity.is_controller() {
+            return Ok(value);
+        }
+        self.conversions
+            .present(self.target.resource, &Record::copied(record.key.clone(), record.modified, value))
+            .await
+    }
+
+    /// Commits `action` if the object is still at `version`, or still absent. A dry run returns that version, or zero.
+    async fn commit_object(
+        &self,
+        key: &ObjectKey,
+        version: Option<Revision>,
+        action: OpAction,
+        guards: Vec<Op>,
+        dry_run: bool,
+    ) -> Result<Revision, store::Error> {
+        if dry_run {
+            let taken = || self.store.of(self.target.resource.storage()).get(key).map(|record| record.modified);
+            let conflict = |actual| Err(store::Error::Conflict { key: key.clone(), actual: Some(actual) });
+            return version.map_or_else(|| taken().map_or(Ok(Revision(0)), conflict), Ok);
+        }
+        let write = Op { key: key.clone(), expect: version.map_or(Expect::Absent, Expect::Revision), action };
+        self.commit(std::iter::once(write).chain(guards).collect()).await
+    }
+
+    /// Commits `ops` in one transaction, under the caller's fence.
+    pub async fn commit(&self, mut ops: Vec<Op>) -> Result<Revision, store::Error> {
+        let storage = self.target.resource.storage();
+        // A plan made before a restore began must not commit during it, even through a replica that lags.
+        if self.caller.pauses_for_restore && storage != id::EVENTS {
+            ops.push(pause_check(self.store, &ops));
+        }
+        let txn = Txn { ops, fence: self.caller.fence.clone(), cause: self.caller.cause };
+        self.store.of(storage).commit(txn).await.map(|outcome| outcome.revision)
+    }
+
+    fn commit_failure(&self, own_key: &ObjectKey, error: &store::Error) -> Failure {
+        match error {
+            store::Error::Conflict { key, .. } if key == own_key => Failure::LostRace,
+            store::Error::Conflict { .. } => Failure::Contended(self.target.conflict(MODIFIED)),
+            _ => Failure::Rejected(store_failure(error)),
+        }
+    }
+
+    fn create_failure(
+        &self,
+        named: &ResourceRef<'_>,
+        object: &Value,
+        is_generated: bool,
+        error: &store::Error,
+    ) -> Failure {
+        let store::Error::Conflict { key, .. } = error else { return Failure::Rejected(store_failure(error)) };
+        let (group, plural) = (named.resource.id.group, named.resource.id.plural);
+        if is_generated {
+            let prefix = text(object, "/metadata/generateName");
+            let mut status = Status::already_exists(group, plural, prefix);
+            status.message = format!(
+                "{plural} {prefix:?} already exists, the server was not able to generate a unique name for the object"
+            );
+            status.retry_after_seconds = Some(1);
+            return Failure::Contended(status);
+        }
+        if *key != named.key() {
+            return Failure::Contended(named.conflict("please try again"));
+        }
+        // An update or an apply continues with the object that now exists.
+        if !self.target.name.is_empty() {
+            return Failure::LostRace;
+        }
+        let mut status = Status::already_exists(group, plural, named.name);
+        if named.stored(self.store).is_some_and(|record| record.is_terminating()) {
+            status.message = format!("object is being deleted: {}", status.message);
+        }
+        Failure::Rejected(status)
+    }
+
+    /// The client's request, for request admission.
+    fn request<'r>(
+        &'r self,
+        operation: Operation,
+        old: Option<&'r Value>,
+        options: RequestOptions<'r>,
+        warnings: &'r Warnings,
+    ) -> AdmissionRequest<'r> {
+        AdmissionRequest {
+            identity: &self.caller.identity,
+            operation,
+            resource: self.target.resource,
+            subresource: self.target.subresource,
+            namespace: self.target.namespace,
+            name: self.target.name,
+            old,
+            dry_run: match options {
+                RequestOptions::Write(options) => options.dry_run,
+                RequestOptions::Delete(options) => options.dry_run,
+                RequestOptions::None => false,
+            },
+            options,
+            warnings,
+            store: self.store,
+            entropy: &*self.world.entropy,
+        }
+    }
+
+    fn pending<'r>(&'r self, operation: Operation, name: &'r str, old: Option<&'r Value>) -> PendingCommit<'r> {
+        PendingCommit {
+            identity: &self.caller.identity,
+            operation,
+            resource: self.target.resource.stored_row(),
+            namespace: self.target.namespace,
+            name,
+            old,
+            store: self.store,
+            entropy: &*self.world.entropy,
+        }
+    }
+
+    /// The field manager of the write.
+    fn writer<'r>(&'r self, api_version: &'r str, options: &'r WriteOptions) -> Writer<'r> {
+        let names = [options.field_manager.as_str(), options.client.as_str(), self.caller.identity.manager_name()];
+        Writer {
+            manager: names.into_iter().find(|name| !name.is_empty()).unwrap_or_default(),
+            is_named: !options.field_manager.is_empty() || !options.client.is_empty(),
+            api_version,
+            subresource: self.target.subresource,
+            now: self.world.clock.now(),
+        }
+    }
+
+    fn new_uid(&self) -> Uid {
+        Uid::random(&mut self.world.entropy.fork())
+    }
+}
+
+/// Attaches the warnings of admission plugins to `result`. A rejection carries them too, joined into one.
+fn with_warnings<T>(result: Result<T, Status>, warnings: Warnings) -> Result<(T, Vec<String>), Status> {
+    let warnings = warnings.into_vec();
+    match result {
+        Ok(value) => Ok((value, warnings)),
+        Err(status) if warnings.is_empty() => Err(status),
+        Err(status) => Err(Status { warning: Some(warnings.join("; ")), ..status }),
+    }
+}
+
+/// The error for an object that has no encoding.
+fn unencodable(target: &ResourceRef<'_>, error: &encode::Error) -> Status {
+    let (kind, version) = (target.resource.kind, target.resource.version);
+    match error {
+        encode::Error::TooLarge(_) => {
+            Status::new(Reason::RequestEntityTooLarge, format!("{kind} {:?} is too large: {error}", target.name))
+        }
+        encode::Error::Shape | encode::Error::Unbounded(_) => Status::bad_request(error.to_string()),
+        encode::Error::Unreadable(why) => {
+            Status::bad_request(format!("{kind} in version {version:?} cannot be handled as a {kind}: {why}"))
+        }
+    }
+}
