@@ -178,7 +178,6 @@ mod tests {
     use rand::SeedableRng as _;
 
     use super::*;
-    use crate::Controller as _;
 
     fn put(snapshot: &mut Snapshot, body: &Value) {
         let key = ObjectKey::new(id::NODES, "", body["metadata"]["name"].as_str().unwrap());
