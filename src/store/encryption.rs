@@ -22,12 +22,12 @@ const STEP_WITHIN: Duration = Duration::from_secs(30);
 /// How often it looks whether the log is dropped.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
-/// The resource that is encrypted on the disk.
-pub const SECRETS: &str = "secrets";
+/// The resources that are encrypted on the disk.
+pub(crate) const ENCRYPTED: [&str; 2] = ["secrets", super::record::TOKEN_KEYS];
 
 /// Whether objects of a resource are encrypted on the disk.
 pub fn covers(resource: &str) -> bool {
-    resource == SECRETS
+    ENCRYPTED.contains(&resource)
 }
 
 impl Store {

@@ -8,7 +8,7 @@ use super::raft::LogCommand;
 use super::{Error, Store};
 
 /// The level of this release; 1 is the first that has one.
-pub const OWN: u32 = FAILURE_POLICY;
+pub const OWN: u32 = TOKEN_KEYS;
 /// From here on the state has a running digest; see [`super::digest`].
 pub const DIGEST: u32 = 2;
 /// From here on transactions may expect [`Expect::NotTerminating`](super::Expect::NotTerminating).
@@ -23,6 +23,9 @@ pub const SIDE_STORES: u32 = 6;
 pub const DISRUPT: u32 = 6;
 /// From here on only pods that opt in are fenced; see `docs/operate/failures.md`.
 pub const FAILURE_POLICY: u32 = 7;
+/// From here on the ServiceAccount signing keys are stored under [`super::record::TOKEN_KEYS`], not in a Secret.
+/// Older replicas would not find them there, and would write them to disk unencrypted.
+pub const TOKEN_KEYS: u32 = 8;
 
 /// What this process can do. Builds for tests may be told of less: an older release then meets a newer cluster.
 pub fn able() -> u32 {

@@ -11,6 +11,9 @@ use serde::de::IgnoredAny;
 
 use shoal_model::{ObjectKey, Revision};
 
+/// The resource of the ServiceAccount signing keys. The API does not serve it, and no CRD has a name without a dot.
+pub const TOKEN_KEYS: &str = "token-keys";
+
 /// One version of one object. `value` is the JSON that clients read, with its own revision already in it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {

@@ -12,7 +12,7 @@ use quick_cache::unsync::Cache;
 
 use super::read_retry::ReadRetry;
 use super::{StateHome, rows};
-use crate::encryption::SECRETS;
+use crate::encryption::ENCRYPTED;
 use crate::mvcc::StateHead;
 use crate::table::{self, RowChange, Table, TableRows};
 use crate::{Change, Error, Record, damaged};
@@ -183,7 +183,11 @@ impl StateTable {
     }
 
     pub(super) fn encrypt_again(&self) -> Result<(), Error> {
-        let prefix = [SECRETS.as_bytes(), &[0]].concat();
+        ENCRYPTED.into_iter().try_for_each(|resource| self.encrypt_resource_again(resource))
+    }
+
+    fn encrypt_resource_again(&self, resource: &str) -> Result<(), Error> {
+        let prefix = [resource.as_bytes(), &[0]].concat();
         let (mut after, mut batch, mut bytes) = (Bytes::from(prefix.clone()), Vec::new(), 0);
         loop {
             let mut keys = self.table.keys(&after, SECRET_KEYS)?;

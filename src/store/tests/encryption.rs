@@ -71,6 +71,22 @@ async fn secrets_are_nowhere_plain_and_only_the_keys_of_now_read_them() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn token_keys_are_encrypted_and_survive_a_key_rotation() {
+    let dir = tempfile::tempdir().unwrap();
+    let key = ObjectKey::new(ResourceId::new("", crate::record::TOKEN_KEYS), "", "a");
+    let store = Store::open(options(dir.path()), world()).await.unwrap();
+    let action = OpAction::Put { value: PASSWORD.into(), splice: 0 };
+    store.commit(Txn::one(Op { key: key.clone(), expect: Expect::Any, action }, 7)).await.unwrap();
+    assert!(!is_plain(dir.path(), "log"));
+    store.snapshot().await.unwrap();
+    store.rotate_key().await.unwrap();
+    store.close().await;
+    assert!(!is_plain(dir.path(), "state"));
+    let store = Store::open(options(dir.path()), world()).await.unwrap();
+    assert!(store.get(&key).unwrap().value.ends_with(PASSWORD));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_missing_key_file_is_rejected_and_not_created_again() {
     // A store from before the marker is recognized by its table.
     for has_marker in [true, false] {
