@@ -1,5 +1,6 @@
 //! Credentials: client certificates, service account tokens and OpenID Connect.
 
+mod authenticator;
 pub mod authn;
 pub mod oidc;
 pub mod tokens;

@@ -35,6 +35,7 @@ impl AuthorityWork for AccountTokens {
     }
 
     async fn keep(&self) -> Result<(), Status> {
-        self.tokens.keep_keys().await
+        self.tokens.keep_keys().await?;
+        self.tokens.sweep_secrets().await
     }
 }

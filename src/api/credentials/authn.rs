@@ -1,7 +1,6 @@
 //! Authentication: from what a connection or a request shows to an identity. Authenticators are asked in turn, and the first
 //! that has an opinion decides.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -9,13 +8,14 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::HeaderMap;
 use http::header::{AUTHORIZATION, HeaderValue, SEC_WEBSOCKET_PROTOCOL};
-use tokio_util::sync::CancellationToken;
 
+pub use super::authenticator::{Authentication, Authenticator, bearer};
 use super::oidc::{OidcTokens, OidcUsers};
 use super::tokens::{AccountTokens, ServiceAccountTokens};
-use crate::handlers::streaming::{offered, websocket};
+use crate::request::headers::{is_websocket, offered};
+pub use crate::request::peer::{ConnectionOrigin, Peer};
 use shoal_kube::status::Status;
-use shoal_model::{NodeId, Timestamp};
+use shoal_model::Timestamp;
 pub use shoal_registry::authz::unauthorized;
 use shoal_registry::identity::Identity;
 
@@ -25,63 +25,6 @@ const CREDENTIAL: &str = "authentication.kubernetes.io/credential-id";
 /// What a WebSocket subprotocol begins with that carries a token.
 const TOKEN_PROTOCOL: &str = "base64url.bearer.authorization.k8s.io.";
 
-/// Where a connection comes from.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ConnectionOrigin {
-    /// The client's address. For logs and limits only: where another node passed the connection on, that node says so.
-    pub address: SocketAddr,
-    /// The node that passed it on.
-    pub via: Option<NodeId>,
-}
-
-/// What is known of the other end of a connection.
-#[derive(Debug, Clone, Default)]
-pub struct Peer {
-    /// From a client certificate that the cluster's CA signed.
-    pub certified: Option<Identity>,
-    /// When that certificate expires.
-    pub expires: Option<Timestamp>,
-    /// Where it is; `None` inside the process.
-    pub client: Option<ConnectionOrigin>,
-    /// What ends its connection; `None` where only the end of the process does.
-    pub until: Option<CancellationToken>,
-}
-
-impl Peer {
-    /// A caller inside the process.
-    pub fn local(identity: Identity) -> Self {
-        Self { certified: Some(identity), ..Self::default() }
-    }
-
-    /// Whether no other node is between it and this one.
-    pub fn is_direct(&self) -> bool {
-        self.client.as_ref().is_none_or(|client| client.via.is_none())
-    }
-
-    /// Whether what is sent to it crosses no wire.
-    pub fn is_near(&self) -> bool {
-        self.is_direct() && self.client.as_ref().is_none_or(|client| client.address.ip().is_loopback())
-    }
-}
-
-/// What an authenticator says of who sends a request.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Authentication {
-    /// It is this user.
-    Known(Identity),
-    /// It shows what only somebody else should have, or nobody any more, for this reason: for the log, not for the client.
-    Refused(String),
-    /// It shows nothing that this authenticator could judge.
-    NoOpinion,
-}
-
-/// Knows users by one kind of credentials.
-#[async_trait]
-pub trait Authenticator: Send + Sync + 'static {
-    /// Who sends a request with these headers from there.
-    async fn authenticate(&self, peer: &Peer, headers: &HeaderMap) -> Authentication;
-}
-
 /// Several, in the order in which they are asked; the first that has an opinion decides.
 pub struct Authenticators(pub Vec<Box<dyn Authenticator>>);
 
@@ -89,19 +32,19 @@ impl Authenticators {
     /// Who sends a request; anonymous where no credentials are shown. Those that nobody knows are refused, not ignored.
     ///
     /// # Errors
-    /// 401 for credentials that are not believed.
-    pub async fn authenticate(&self, peer: &Peer, headers: &HeaderMap) -> Result<Identity, Status> {
+    /// The reason to reject the credentials. It is for the log, not for the client.
+    pub async fn authenticate(&self, peer: &Peer, headers: &HeaderMap) -> Result<Identity, String> {
         for authenticator in &self.0 {
             match authenticator.authenticate(peer, headers).await {
                 Authentication::Known(identity) => return Ok(identity),
-                Authentication::Refused(reason) => {
-                    tracing::info!(reason, client = ?peer.client, "authentication failed");
-                    return Err(unauthorized());
-                }
+                Authentication::Refused(reason) => return Err(reason),
                 Authentication::NoOpinion => {}
             }
         }
-        if headers.contains_key(AUTHORIZATION) { Err(unauthorized()) } else { Ok(Identity::anonymous()) }
+        if headers.contains_key(AUTHORIZATION) {
+            return Err("the Authorization header has no bearer token".to_owned());
+        }
+        Ok(Identity::anonymous())
     }
 }
 
@@ -110,19 +53,13 @@ pub fn standard(tokens: Arc<ServiceAccountTokens>, others: Arc<OidcUsers>) -> Au
     Authenticators(vec![Box::new(ClientCertificate), Box::new(OidcTokens(others)), Box::new(AccountTokens(tokens))])
 }
 
-/// The token that a request shows.
-pub fn bearer(headers: &HeaderMap) -> Option<&str> {
-    let (scheme, token) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
-    scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
-}
-
 /// Browsers cannot set headers of a WebSocket and send their token as a subprotocol. Moves it to `Authorization`, so that it is
 /// neither echoed nor passed on to a pod.
 ///
 /// # Errors
 /// 401 for several tokens, one that is not base64, or no other subprotocol.
 pub fn take_protocol_token(headers: &mut HeaderMap) -> Result<(), Status> {
-    if !websocket::is_asked(headers) {
+    if !is_websocket(headers) {
         return Ok(());
     }
     let offers = offered(headers, &SEC_WEBSOCKET_PROTOCOL).into_iter();
@@ -159,7 +96,7 @@ pub fn identity_of(certificate_der: &[u8]) -> Option<Identity> {
     let digest = ring::digest::digest(&ring::digest::SHA256, certificate_der);
     let id: String = digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
     let extra = [(CREDENTIAL.to_owned(), vec![format!("X509SHA256={id}")])];
-    Some(Identity::new(user, &groups).known_as("", extra.into()))
+    Some(Identity::new(user, &groups).authenticated().known_as("", extra.into()))
 }
 
 /// When a certificate expires.

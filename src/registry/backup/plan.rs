@@ -10,7 +10,8 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::{Batch, RestoreWrite};
+use super::{Batch, RestoreWrite, keys};
+use crate::token_keys;
 use shoal_kube::json::text;
 use shoal_kube::object::Object as DecodedObject;
 use shoal_kube::resource::id;
@@ -110,6 +111,12 @@ impl RestorePlan {
     pub fn new(backup: &mut (impl Read + Seek), current: &mut (impl Read + Seek)) -> Result<Self, Error> {
         let context = Context::read(backup, current)?;
         let mut plan = Self::default();
+        if let Some(saved) = keys::find_missing(reopen(&mut *backup)?, reopen(&mut *current)?)? {
+            plan.notes.push("the backup's ServiceAccount signing keys are added to the cluster's keys".to_owned());
+            // No older client writes this key, so the server can take the write as a request to import.
+            let import = RestoreWrite { key: token_keys::secret_key(), value: Some(saved) };
+            plan.stages.entry(Stage::Write(0)).or_default().push_back(Planned::Write(import));
+        }
         let (mut backup, mut current) = (reopen(backup)?, reopen(current)?);
         let (mut next_saved, mut next_current) = (backup.next_object()?, current.next_object()?);
         while let Some(key) = next_saved.iter().chain(&next_current).map(|object| &object.key).min().cloned() {
@@ -166,7 +173,7 @@ impl RestorePlan {
     }
 
     fn add(&mut self, context: &Context, key: ObjectKey, saved: Option<&Object>, current: Option<&Object>) {
-        if !may_touch(&key) || (saved.is_none() && is_settings(&key)) {
+        if !may_touch(&key) || token_keys::is_record(&key) || (saved.is_none() && is_settings(&key)) {
             self.totals.own += 1;
             return;
         }
@@ -310,6 +317,11 @@ impl<R: Read + Seek> Batches<R> {
                 }
                 break;
             };
+            // The import takes two operations, so it gets a batch of its own. It is the first write of its stage.
+            if token_keys::is_secret(&write.key) {
+                writes.push(write);
+                break;
+            }
             bytes += size(&write);
             if bytes > BATCH_BYTES && !writes.is_empty() {
                 self.carried = Some(write);

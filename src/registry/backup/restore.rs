@@ -8,9 +8,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::plan::BATCH_WRITES;
-use super::{Batch, RestoreWrite, Restored, action};
+use super::{Batch, RestoreWrite, Restored, action, keys};
 use crate::encode::encode;
 use crate::options::{DeleteOptions, Preconditions};
+use crate::restore_pause::scope_of;
+use crate::token_keys;
 use crate::{Caller, MAX_ATTEMPTS, Registry, ResourceRef, parse, row, store_failure};
 use shoal_kube::json::{set, text};
 use shoal_kube::resource::id;
@@ -75,25 +77,6 @@ pub async fn begin_namespace(registry: &Registry, caller: &Caller, namespace: &s
 /// The scope of the restore in progress, as the local replica has it.
 pub fn current_scope(store: &Store) -> Option<RestoreScope> {
     store.get(&mark_key()).map(|mark| scope_of(&mark.value))
-}
-
-/// The check that makes a controller's transaction fail if a restore that covers one of its `ops` is in progress.
-pub(crate) fn pause_check(store: &Store, ops: &[Op]) -> Op {
-    let unrelated_mark = store.get(&mark_key()).filter(|mark| {
-        let scope = scope_of(&mark.value);
-        let is_covered = |op: &Op| match &op.action {
-            // These accompany a write to the object itself.
-            OpAction::Check | OpAction::Reserve(_) | OpAction::Disrupt(_) => false,
-            OpAction::Delete => scope.contains(&op.key, || stored(store, &op.key)),
-            OpAction::Put { value, .. } => {
-                scope.contains(&op.key, || stored(store, &op.key))
-                    || scope.contains(&op.key, || parse(value).unwrap_or_default())
-            }
-        };
-        scope != RestoreScope::Cluster && !ops.iter().any(is_covered)
-    });
-    let expect = unrelated_mark.map_or(Expect::Absent, |mark| Expect::Revision(mark.modified));
-    Op { key: mark_key(), expect, action: OpAction::Check }
 }
 
 /// Commits one batch, bypassing admission. Pods follow the rules of [`pods`].
@@ -224,6 +207,15 @@ impl Applier<'_> {
         let scope = mark.map(|mark| scope_of(&mark.value)).unwrap_or_default();
         for RestoreWrite { key, value } in writes {
             let expect = check_scope(store, &scope, key, value.as_deref())?;
+            // An older client takes the record for an ordinary object, and would replace or delete it.
+            if token_keys::is_record(key) {
+                continue;
+            }
+            if let Some(saved) = value.as_deref().filter(|_| token_keys::is_secret(key) && scope.namespace().is_none())
+            {
+                prepared.ops.extend(keys::import(store, self.registry.world(), saved)?);
+                continue;
+            }
             match action(key, value.clone())? {
                 Err(why) => prepared.response.left_out.push(format!("{key}: {why}")),
                 Ok(action) if key.is(id::PODS) => self.prepare_pod(key, value.as_deref(), action, &mut prepared)?,
@@ -301,14 +293,6 @@ fn check_scope(store: &Store, scope: &RestoreScope, key: &ObjectKey, value: Opti
         return Err(Status::new(Reason::Conflict, message));
     }
     Ok(Expect::Revision(record.modified))
-}
-
-fn scope_of(mark: &[u8]) -> RestoreScope {
-    RestoreScope::of_mark(&parse(mark).unwrap_or_default())
-}
-
-fn stored(store: &Store, key: &ObjectKey) -> Value {
-    store.get(key).and_then(|record| parse(&record.value).ok()).unwrap_or_default()
 }
 
 async fn set_mark(

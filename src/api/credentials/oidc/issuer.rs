@@ -10,8 +10,8 @@ use serde::Deserialize;
 use serde_json::Value;
 use tokio::sync::Mutex;
 
-use super::OidcSettings;
 use super::keys::{self, PublicKey};
+use super::settings::OidcSettings;
 use shoal_kube::json::text;
 use shoal_model::Timestamp;
 

@@ -1,5 +1,7 @@
 //! Tokens of an issuer that really answers, over TLS.
 
+use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use http::{Request, Response};
@@ -156,11 +158,30 @@ async fn users_of_an_issuer_are_known_by_their_tokens_and_by_nothing_else() {
         ("email", json!("")),
         ("email", json!("system:admin")),
         ("email_verified", json!(false)),
+        ("email_verified", json!("false")),
+        ("email_verified", json!("true")),
+        ("email_verified", json!(0)),
+        ("email_verified", Value::Null),
+        ("exp", json!("never")),
+        ("exp", json!("inf")),
+        ("nbf", json!("3900000000")),
+        ("nbf", json!("tomorrow")),
+        ("nbf", json!([1])),
+        ("aud", json!(["kubectl", 1])),
+        ("groups", json!(["staff", 1])),
+        ("groups", json!({ "staff": true })),
         ("tenant", json!("other")),
     ] {
         let mut claims = provider.claims();
         claims[claim] = value.clone();
         assert!(users.judge(&ec.token("a", &claims)).await.unwrap().is_err(), "{claim} {value}");
+    }
+    for (claim, value) in
+        [("nbf", json!(1.5)), ("nbf", json!("1")), ("groups", json!("staff")), ("groups", Value::Null)]
+    {
+        let mut claims = provider.claims();
+        claims[claim] = value.clone();
+        assert!(users.judge(&ec.token("a", &claims)).await.unwrap().is_ok(), "{claim} {value}");
     }
     let mut foreign = provider.claims();
     foreign["iss"] = "https://example.com".into();

@@ -10,6 +10,8 @@ use serde_json::{Value, json};
 use super::keys::TokenKey;
 use shoal_model::Timestamp;
 
+/// Who tokens are of, as they say it, and whom they are for where nothing else is asked.
+pub const ISSUER: &str = "https://kubernetes.default.svc.cluster.local";
 const ALGORITHM: &str = "ES256";
 /// Longest token that is looked at, in bytes; one of ours has about a thousand.
 const BYTES_MAX: usize = 8 << 10;
@@ -133,11 +135,7 @@ pub fn read(token: &str, keys: &[TokenKey]) -> Result<Claims, String> {
     }
     let claims: Claims = serde_json::from_slice(&decoded(body)?)
         .map_err(|error| format!("its claims are not those of a ServiceAccount token: {error}"))?;
-    if claims.issuer == super::ISSUER {
-        Ok(claims)
-    } else {
-        Err(format!("it has the wrong issuer: {:?}", claims.issuer))
-    }
+    if claims.issuer == ISSUER { Ok(claims) } else { Err(format!("it has the wrong issuer: {:?}", claims.issuer)) }
 }
 
 #[cfg(test)]
@@ -147,7 +145,7 @@ mod tests {
     fn claims() -> Claims {
         let one = |name: &str| Incarnation { name: name.to_owned(), uid: "1".to_owned() };
         Claims {
-            issuer: super::super::ISSUER.to_owned(),
+            issuer: ISSUER.to_owned(),
             subject: "system:serviceaccount:shop:bot".to_owned(),
             audiences: vec!["a".to_owned()],
             expires: 2_000_000_000,

@@ -1,11 +1,7 @@
-//! The keys that tokens are signed with. All nodes share them in a Secret that only the cluster itself writes; whoever may read the
-//! secrets of `kube-system` can be anybody, there as in any cluster.
-
-#![allow(clippy::indexing_slicing, reason = "a field of a JSON object that is made here")]
+//! The ES256 keys that sign tokens, and their rotation. [`shoal_registry::token_keys`] stores them.
 
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
@@ -14,21 +10,12 @@ use ring::rand::SystemRandom;
 use ring::signature::{self, EcdsaKeyPair, KeyPair as _, UnparsedPublicKey};
 use serde_json::{Value, json};
 
-use shoal_kube::resource::id;
 use shoal_kube::status::Status;
-use shoal_model::{ObjectKey, Revision, Timestamp};
-use shoal_registry::identity::Identity;
-use shoal_registry::options::WriteOptions;
-use shoal_registry::{Caller, Registry, ResourceRef, parse};
+use shoal_model::{Revision, Timestamp};
+use shoal_registry::token_keys::{KeyEntries, SIGNING_PERIOD, StoredKeys};
+use shoal_registry::{Registry, store_failure};
+use shoal_store::{self as store, Txn};
 
-/// Where they are.
-pub const NAMESPACE: &str = "kube-system";
-/// The Secret's name.
-pub const NAME: &str = shoal_registry::admission::TOKEN_KEYS;
-/// For how long a key signs.
-const SIGNS: Duration = Duration::from_hours(30 * 24);
-/// For how long a token may be valid at most; a key is kept until none that it signed is.
-pub const LIFETIME_MAX: Duration = Duration::from_hours(365 * 24);
 const ATTEMPTS: usize = 8;
 
 /// A key.
@@ -93,82 +80,70 @@ impl TokenKey {
     }
 }
 
-/// The keys as they were read last.
+/// The decoded keys, with the revision that they were read at.
 #[derive(Default)]
-pub struct TokenKeys(Mutex<(Revision, Arc<[TokenKey]>)>);
+pub struct TokenKeys(Mutex<(Option<Revision>, Arc<[TokenKey]>)>);
 
 impl TokenKeys {
     /// Every key, the newest first.
     pub fn known(&self, registry: &Registry) -> Arc<[TokenKey]> {
-        let Some(record) = registry.store().get(&ObjectKey::new(id::SECRETS, NAMESPACE, NAME)) else {
-            return Arc::default();
-        };
-        let mut kept = self.0.lock();
-        if kept.0 != record.modified {
-            *kept = (record.modified, parse(&record.value).map(|secret| read(&secret)).unwrap_or_default().into());
-        }
-        Arc::clone(&kept.1)
+        self.decoded(&StoredKeys::read(registry.store()))
     }
 
-    /// The key that signs now: made, or replaced by a new one, where it is time.
+    /// The key that signs now. Creates, rotates or migrates the stored keys first if that is due.
     ///
     /// # Errors
-    /// Where none can be made or written.
+    /// If there is no key and none can be stored.
     pub async fn signing(&self, registry: &Registry) -> Result<TokenKey, Status> {
         for _ in 0..ATTEMPTS {
-            let (known, now) = (self.known(registry), registry.world().clock.now());
-            if let Some(newest) = known.first().filter(|newest| now < newest.made + SIGNS) {
-                return Ok(newest.clone());
-            }
-            let new = TokenKey::generate(now).map_err(Status::internal)?;
-            let kept = known.iter().filter(|key| now < key.made + SIGNS + LIFETIME_MAX);
-            match write(registry, std::iter::once(&new).chain(kept)).await {
-                Ok(()) => return Ok(new),
-                // Somebody else has made one just now.
-                Err(status) if status.code == 409 => {
-                    registry.store().barrier().await.map_err(|error| shoal_registry::store_failure(&error))?;
+            let stored = StoredKeys::read(registry.store());
+            let now = registry.world().clock.now();
+            let newest = self.decoded(&stored).first().cloned();
+            let key = match &newest {
+                Some(key) if now >= key.made + SIGNING_PERIOD => TokenKey::generate(now).map_err(Status::internal)?,
+                Some(key) if stored.needs_migration() => key.clone(),
+                Some(key) => return Ok(key.clone()),
+                None => TokenKey::generate(now).map_err(Status::internal)?,
+            };
+            let mut entries = stored.entries()?;
+            entries.drop_expired(now);
+            entries.0.insert(key.made, STANDARD.encode(&key.pkcs8));
+            let ops = stored.replace(&entries, registry.world())?;
+            match registry.store().commit(Txn { ops, fence: None, cause: 0 }).await {
+                Ok(_) => {
+                    if stored.needs_migration() {
+                        tracing::info!("moved the ServiceAccount signing keys out of their Secret");
+                    }
+                    return Ok(key);
                 }
-                // Nodes that do not vote write none, and an old key signs as well.
-                Err(status) => return known.first().cloned().ok_or(status),
+                // Another node has changed the keys.
+                Err(store::Error::Conflict { .. }) => {
+                    registry.store().barrier().await.map_err(|error| store_failure(&error))?;
+                }
+                // This node may be unable to write. The previous key still signs valid tokens.
+                Err(error) => return newest.ok_or_else(|| store_failure(&error)),
             }
         }
         Err(Status::internal("too many conflicts while updating the token signing keys; try again"))
     }
+
+    fn decoded(&self, stored: &StoredKeys) -> Arc<[TokenKey]> {
+        let mut cached = self.0.lock();
+        if cached.0 != stored.revision() {
+            let entries = stored.entries().inspect_err(|status| tracing::error!("{}", status.message));
+            *cached = (stored.revision(), entries.map(|entries| decode(&entries)).unwrap_or_default());
+        }
+        Arc::clone(&cached.1)
+    }
 }
 
-/// Entries are named after the time at which the key was made, in microseconds.
-fn read(secret: &Value) -> Vec<TokenKey> {
-    let data = secret.get("data").and_then(Value::as_object).into_iter().flatten();
-    let key = |(made, text): (&String, &Value)| {
-        let made = Timestamp(made.parse().ok()?);
-        let key = STANDARD.decode(text.as_str()?).ok().and_then(|pkcs8| TokenKey::read(made, &pkcs8).ok());
+fn decode(entries: &KeyEntries) -> Arc<[TokenKey]> {
+    let key = |(made, text): (&Timestamp, &String)| {
+        let key = STANDARD.decode(text).ok().and_then(|pkcs8| TokenKey::read(*made, &pkcs8).ok());
         if key.is_none() {
             tracing::error!(made = %made.rfc3339(), "cannot decode a token signing key; tokens signed with it are rejected");
         }
         key
     };
-    let mut keys: Vec<TokenKey> = data.filter_map(key).collect();
-    keys.sort_by_key(|key| std::cmp::Reverse(key.made));
-    keys
-}
-
-async fn write(registry: &Registry, keys: impl Iterator<Item = &TokenKey>) -> Result<(), Status> {
-    let data: Value = keys.map(|key| (key.made.0.to_string(), Value::from(STANDARD.encode(&key.pkcs8)))).collect();
-    let (catalog, caller) = (registry.catalog(), Caller::new(Identity::controller("token-keys"), 0));
-    let row = catalog.by_id(id::SECRETS).ok_or_else(Status::no_such_path)?;
-    let old = registry.store().get(&ObjectKey::new(id::SECRETS, NAMESPACE, NAME));
-    let mut metadata = json!({ "name": NAME, "namespace": NAMESPACE });
-    if let Some(old) = &old {
-        metadata["resourceVersion"] = old.modified.to_string().into();
-    }
-    let body = json!({
-        "apiVersion": "v1", "kind": "Secret", "metadata": metadata, "type": "shoal.dev/token-keys", "data": data,
-    });
-    let options = WriteOptions::default();
-    if old.is_some() {
-        let place = ResourceRef::object(row, NAMESPACE, NAME);
-        registry.update(&caller, &place, body, &options).await.map(drop)
-    } else {
-        registry.create(&caller, row, NAMESPACE, body, &options).await.map(drop)
-    }
+    entries.0.iter().rev().filter_map(key).collect()
 }

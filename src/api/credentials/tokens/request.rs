@@ -4,15 +4,16 @@
 
 use serde_json::{Value, json};
 
-use super::jwt::{self, Bound, Claims, Incarnation};
-use super::keys::LIFETIME_MAX;
-use super::{ISSUER, ServiceAccountTokens};
+use super::authenticate::ServiceAccountTokens;
+use super::bound::Lifetime;
+use super::jwt::{self, Bound, Claims, ISSUER, Incarnation};
 use shoal_kube::json::{at, list, text};
 use shoal_kube::resource::id;
 use shoal_kube::status::{Cause, Status};
 use shoal_model::{ResourceId, Uid};
 use shoal_registry::identity::Identity;
 use shoal_registry::parse;
+use shoal_registry::token_keys::MAX_TOKEN_LIFETIME;
 
 /// Seconds that a token lives where nothing is said, and the fewest that may be asked for.
 const SECONDS: i64 = 3600;
@@ -27,8 +28,7 @@ impl ServiceAccountTokens {
     pub async fn make(&self, asker: &Identity, (namespace, name): (&str, &str), body: &Value) -> Result<Value, Status> {
         let seconds = at(body, "/spec/expirationSeconds").as_i64().unwrap_or(SECONDS);
         check(name, seconds)?;
-        let account = self.object(id::SERVICE_ACCOUNTS, namespace, name).await?;
-        let account = account.ok_or_else(|| Status::not_found("", "serviceaccounts", name))?;
+        let account = self.bindable(id::SERVICE_ACCOUNTS, namespace, name).await?;
         let cluster = self.bound(asker, namespace, name, &account, at(body, "/spec/boundObjectRef")).await?;
         let asked = list(body, "/spec/audiences").iter().filter_map(Value::as_str).map(str::to_owned);
         let mut audiences: Vec<String> = asked.collect();
@@ -38,7 +38,7 @@ impl ServiceAccountTokens {
         let world = self.registry.world();
         let now = world.clock.now();
         let issued = now.0 / 1_000_000;
-        let seconds = seconds.min(i64::try_from(LIFETIME_MAX.as_secs()).unwrap_or(SECONDS_MAX));
+        let seconds = seconds.min(i64::try_from(MAX_TOKEN_LIFETIME.as_secs()).unwrap_or(SECONDS_MAX));
         let claims = Claims {
             issuer: ISSUER.to_owned(),
             subject: Identity::account(namespace, name).user.to_string(),
@@ -89,8 +89,7 @@ impl ServiceAccountTokens {
             }
         };
         let place = if resource == id::NODES { "" } else { namespace };
-        let object = self.object(resource, place, target).await?;
-        let object = object.ok_or_else(|| Status::not_found("", resource.plural, target))?;
+        let object = self.bindable(resource, place, target).await?;
         let (uid, asked) = (text(&object, "/metadata/uid"), text(reference, "/uid"));
         if !asked.is_empty() && asked != uid {
             let why =
@@ -116,13 +115,18 @@ impl ServiceAccountTokens {
         Ok(bound)
     }
 
+    /// An object that a new token can be bound to. A token that would be invalid from the start is not issued.
+    async fn bindable(&self, resource: ResourceId, namespace: &str, name: &str) -> Result<Value, Status> {
+        let record = self.find(resource, namespace, name).await?;
+        let record = record.ok_or_else(|| Status::not_found("", resource.plural, name))?;
+        if Lifetime::of(&record)?.has_ended(self.registry.world().clock.now()) {
+            return Err(Status::forbidden("", resource.plural, name, "cannot issue a token for a deleted object"));
+        }
+        parse(&record.value)
+    }
+
     /// An object, read.
-    pub(super) async fn object(
-        &self,
-        resource: ResourceId,
-        namespace: &str,
-        name: &str,
-    ) -> Result<Option<Value>, Status> {
+    async fn object(&self, resource: ResourceId, namespace: &str, name: &str) -> Result<Option<Value>, Status> {
         self.find(resource, namespace, name).await?.map(|record| parse(&record.value)).transpose()
     }
 }

@@ -9,14 +9,16 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
-use super::keys::LIFETIME_MAX;
-use super::{ServiceAccountTokens, jwt};
-use shoal_kube::json::{at, set, text};
+use super::authenticate::ServiceAccountTokens;
+use super::bound::Lifetime;
+use super::jwt;
+use shoal_kube::json::{at, list, set, text};
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
 use shoal_model::ObjectKey;
 use shoal_plan::Command;
 use shoal_registry::identity::Identity;
+use shoal_registry::token_keys::MAX_TOKEN_LIFETIME;
 use shoal_registry::{Caller, parse};
 use shoal_store::Record;
 
@@ -28,7 +30,9 @@ const UID: &str = "kubernetes.io/service-account.uid";
 /// Where each namespace has the certificate.
 const ROOT: &str = "kube-root-ca.crt";
 /// How long a token must still be good for, or it is made anew.
-const LEFT_MIN: Duration = Duration::from_secs(LIFETIME_MAX.as_secs() / 2);
+const LEFT_MIN: Duration = Duration::from_secs(MAX_TOKEN_LIFETIME.as_secs() / 2);
+/// Maximum number of tracked Secrets. Any other is deleted at the next change of a Secret; its token is invalid before that.
+const MAX_TRACKED: usize = 4096;
 
 impl ServiceAccountTokens {
     /// Gives a Secret what it asks for, where it does.
@@ -46,14 +50,24 @@ impl ServiceAccountTokens {
         {
             return Ok(());
         }
-        let known = self.object(id::SERVICE_ACCOUNTS, &record.key.namespace, &account).await?;
-        let uid = known.as_ref().map(|account| text(account, "/metadata/uid").to_owned());
-        let Some(uid) = uid.filter(|uid| annotation(UID).is_none_or(|own| own == uid)) else {
+        let known = self.find(id::SERVICE_ACCOUNTS, &record.key.namespace, &account).await?;
+        let lifetime = known.as_deref().map(Lifetime::of).transpose()?;
+        let lifetime = lifetime.filter(|lifetime| annotation(UID).is_none_or(|own| own == lifetime.uid));
+        let Some((known, lifetime)) = known.as_deref().zip(lifetime) else {
             let (key, uid) = (record.key.clone(), Some(text(&secret, "/metadata/uid").to_owned()));
             let gone =
                 Command::Delete { key, uid, revision: Some(record.modified), propagation: None, grace_seconds: None };
             return self.write(gone).await;
         };
+        let uid = lifetime.uid.to_string();
+        let owners = list(&secret, "/metadata/ownerReferences");
+        let has_owners = !owners.is_empty();
+        if owners.iter().any(|owner| text(owner, "/uid") != uid) {
+            self.track(&record.key, known);
+        }
+        if lifetime.has_ended(self.registry.world().clock.now()) {
+            return Ok(());
+        }
         let root = self.registry.store().get(&ObjectKey::new(id::CONFIG_MAPS, &record.key.namespace, ROOT));
         let root = root.map(|record| parse(&record.value)).transpose()?;
         // It comes soon after the namespace; then the Secret is looked at again.
@@ -74,14 +88,49 @@ impl ServiceAccountTokens {
         if let Some(annotations) = secret.pointer_mut("/metadata/annotations") {
             set(annotations, UID, uid.clone());
         }
-        // So that it goes with the account.
-        let owner = json!([{ "apiVersion": "v1", "kind": "ServiceAccount", "name": account, "uid": uid }]);
-        secret
-            .pointer_mut("/metadata")
-            .into_iter()
-            .for_each(|metadata| set(metadata, "ownerReferences", owner.clone()));
+        // The garbage collector deletes an object only when all its owners are gone, so a second owner would keep the
+        // Secret alive after its first owner.
+        if let Some(metadata) = secret.get_mut("metadata").filter(|_| !has_owners) {
+            let owner = json!({ "apiVersion": "v1", "kind": "ServiceAccount", "name": account, "uid": uid });
+            set(metadata, "ownerReferences", json!([owner]));
+        }
         let (key, revision) = (record.key.clone(), record.modified);
         self.write(Command::Update { key, subresource: None, revision, body: secret }).await
+    }
+
+    /// Deletes the token Secrets that have other owners and whose ServiceAccount is gone.
+    ///
+    /// # Errors
+    /// If a Secret cannot be deleted. The next call tries again.
+    pub async fn sweep_secrets(&self) -> Result<(), Status> {
+        let store = self.registry.store();
+        let mut changed = Vec::new();
+        let is_full = self.tracked_secrets.lock().len() >= MAX_TRACKED;
+        self.tracked_secrets.lock().retain(|secret, (account, revision)| {
+            // Reading a Secret goes to the disk, so deleted ones are looked for only when their space is needed.
+            if is_full && store.get(secret).is_none() {
+                return false;
+            }
+            let is_unchanged = store.get(account).is_some_and(|account| account.modified == *revision);
+            changed.extend((!is_unchanged).then(|| (secret.clone(), (account.clone(), *revision))));
+            is_unchanged
+        });
+        let mut outcome = Ok(());
+        for (key, account) in changed {
+            let Some(secret) = store.get(&key) else { continue };
+            if let Err(status) = self.fill(&secret).await {
+                self.tracked_secrets.lock().insert(key, account);
+                outcome = Err(status);
+            }
+        }
+        outcome
+    }
+
+    fn track(&self, secret: &ObjectKey, account: &Record) {
+        let mut tracked = self.tracked_secrets.lock();
+        if tracked.len() < MAX_TRACKED {
+            tracked.insert(secret.clone(), (account.key.clone(), account.modified));
+        }
     }
 
     /// Whether a token, as a Secret has it, is good for long enough.
@@ -94,7 +143,7 @@ impl ServiceAccountTokens {
 
     async fn token_for(&self, namespace: &str, account: &str, secret: &str) -> Result<String, Status> {
         let bound = json!({ "kind": "Secret", "apiVersion": "v1", "name": secret });
-        let body = json!({ "spec": { "expirationSeconds": LIFETIME_MAX.as_secs(), "boundObjectRef": bound } });
+        let body = json!({ "spec": { "expirationSeconds": MAX_TOKEN_LIFETIME.as_secs(), "boundObjectRef": bound } });
         let made = self.make(&Identity::controller("account-tokens"), (namespace, account), &body).await?;
         Ok(text(&made, "/status/token").to_owned())
     }

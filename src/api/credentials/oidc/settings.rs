@@ -1,0 +1,25 @@
+//! The configuration of one issuer.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+/// An issuer that is believed, and what its tokens mean here.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct OidcSettings {
+    /// Its URL, as tokens say it; `https` only.
+    pub issuer: String,
+    /// Whom its tokens must be for.
+    pub client_id: String,
+    /// The claim that names the user.
+    pub username_claim: String,
+    /// What is put before a user's name.
+    pub username_prefix: String,
+    /// The claim with the user's groups; empty for none.
+    pub groups_claim: String,
+    /// What is put before a group's name.
+    pub groups_prefix: String,
+    /// Claims that a token must have, with these values.
+    pub required_claims: BTreeMap<String, String>,
+    /// Authorities that its certificate may be of, in PEM; `None`: those that the machine believes.
+    pub ca_file: Option<PathBuf>,
+}
