@@ -2,8 +2,10 @@
 //! the mesh's port has taken, at the same number of UDP.
 //!
 //! Rooms: `route` where a connection ends, `pass` its bytes on the way to another node; `quic` HTTP/3;
-//! `share` how many connections one address may have.
+//! `share` how many connections one address may have; `certificate` ends connections with their client certificate.
 
+mod certificate;
+mod limits;
 mod pass;
 mod quic;
 mod revocable;
@@ -25,20 +27,20 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
-use rustls::pki_types::CertificateDer;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use self::certificate::ConnectedClient;
+use self::limits::{DRAIN_TIMEOUT, MAX_HEAD_BYTES};
 use self::revocable::Revocable;
 use self::route::{Always, Route, Routes};
 use self::share::{Room, place};
 use super::service::Service;
-use crate::credentials::authn::{ConnectionOrigin, Peer, expiry_of, identity_of};
 use crate::request::body::Body;
-use shoal_registry::identity::NODES;
+use crate::request::peer::{ConnectionOrigin, Peer};
 
 /// Protocols over TCP, in order of preference.
 pub const TCP_PROTOCOLS: &[&[u8]] = &[b"h2", b"http/1.1"];
@@ -51,14 +53,8 @@ const HEAD_TIMEOUT: Duration = Duration::from_secs(90);
 /// How often a quiet HTTP/2 connection is asked whether it lives, and how long it may take to say so.
 const PING_EVERY: Duration = Duration::from_secs(30);
 const PING_TIMEOUT: Duration = Duration::from_secs(15);
-/// Bound on a request's head, in bytes.
-const MAX_HEAD_BYTES: u32 = 64 << 10;
 /// Bound on requests at a time on one HTTP/2 connection; the mesh's port has its own for QUIC.
 const MAX_STREAMS: u32 = 250;
-/// How long open requests may take once the process stops.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a revoked user's connection stays open, so that the request that revoked it gets its response.
-const REVOCATION_GRACE: Duration = Duration::from_secs(1);
 /// How long to wait before accepting again when the system has no room for a connection.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 
@@ -133,7 +129,8 @@ impl Listeners {
         let alt_svc = self.http3.as_ref().and_then(|_| alt_svc(self.address.port()));
         let face = Face { service: Arc::clone(&service), acceptor: self.acceptor.clone(), alt_svc, routes };
         if let Some(incoming) = self.http3.take() {
-            tasks.spawn(quic::serve(incoming, face.clone(), Arc::clone(&self.room), tasks.clone()));
+            let routes = Arc::clone(&face.routes);
+            tasks.spawn(quic::serve(incoming, Arc::clone(&service), routes, Arc::clone(&self.room), tasks.clone()));
         }
         while let Some((stream, address)) = self.accept(&shutdown).await {
             let Some(place) = place(&self.room, address.ip()) else { continue };
@@ -215,19 +212,16 @@ impl Face {
             Err(_) => return tracing::debug!(%address, "TLS handshake timed out"),
         };
         let certificate = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
-        let certificate = certificate.filter(|certificate| !self.routes.is_revoked(certificate));
-        let certified = certificate.and_then(|certificate| identity_of(certificate));
-        let expires = certificate.and_then(|certificate| expiry_of(certificate));
         let until = until.child_token();
-        let refused = refused(Arc::clone(&self.routes), certificate, until.clone());
-        let stream = Revocable::new(stream, Box::pin(refused));
-        let peer = Arc::new(Peer { certified, expires, client: Some(client), until: Some(until.clone()) });
+        let clock = Arc::clone(&self.service.registry.world().clock);
+        let client = ConnectedClient::new(certificate, client, until.clone(), Arc::clone(&self.routes), clock);
+        let stream = Revocable::new(stream, Box::pin(Arc::clone(&client).closed()));
         let api = Arc::clone(&self.service);
         let service = service_fn(move |request: Request<Incoming>| {
-            let (face, peer) = (self.clone(), Arc::clone(&peer));
+            let (face, client) = (self.clone(), Arc::clone(&client));
             async move {
                 let request = request.map(|body| body.map_err(io::Error::other).boxed_unsync());
-                Ok::<_, std::convert::Infallible>(face.answer(request, &peer).await)
+                Ok::<_, std::convert::Infallible>(face.answer(request, client.peer()).await)
             }
         });
         let builder = builder();
@@ -265,25 +259,6 @@ fn fault_of(error: &hyper::Error) -> Option<&'static str> {
         () if error.is_parse() => Some("Malformed HTTP"),
         () if error.is_incomplete_message() => Some("Incomplete Message"),
         () => None,
-    }
-}
-
-/// Completes when the connection must be closed because its certificate is revoked; never without a certificate.
-/// Cancels `until` first, which ends watches and stops new requests.
-fn refused(
-    routes: Arc<dyn Routes>,
-    certificate: Option<&CertificateDer<'static>>,
-    until: CancellationToken,
-) -> impl Future<Output = ()> + Send + use<> {
-    let client = certificate.and_then(|certificate| Some((identity_of(certificate)?, certificate.clone())));
-    async move {
-        let Some((identity, certificate)) = client else { return std::future::pending().await };
-        routes.refused(&certificate).await;
-        tracing::info!(user = &*identity.user, "closing a connection whose client certificate is no longer valid");
-        until.cancel();
-        if !identity.is_in(NODES) {
-            tokio::time::sleep(REVOCATION_GRACE).await;
-        }
     }
 }
 

@@ -15,10 +15,12 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use super::certificate::ConnectedClient;
+use super::limits::{DRAIN_TIMEOUT, MAX_HEAD_BYTES};
+use super::route::Routes;
 use super::share::{self, Room};
-use super::{DRAIN_TIMEOUT, Face, MAX_HEAD_BYTES};
-use crate::credentials::authn::{ConnectionOrigin, Peer, expiry_of, identity_of};
 use crate::request::body::{self, Body};
+use crate::request::peer::ConnectionOrigin;
 use crate::server::service::Service;
 
 /// HTTP/3's codes for an end in order, for more than can be served, and for requests that were not looked at (RFC 9114,
@@ -28,16 +30,22 @@ const EXCESSIVE_LOAD: VarInt = VarInt::from_u32(0x107);
 const REQUEST_REJECTED: VarInt = VarInt::from_u32(0x10b);
 
 /// Serves the connections that come out of `incoming` until the process stops; none where this node does not serve.
-pub async fn serve(mut incoming: mpsc::Receiver<quinn::Connection>, face: Face, room: Arc<Room>, tasks: TaskTracker) {
+pub async fn serve(
+    mut incoming: mpsc::Receiver<quinn::Connection>,
+    service: Arc<Service>,
+    routes: Arc<dyn Routes>,
+    room: Arc<Room>,
+    tasks: TaskTracker,
+) {
     loop {
         let quic = tokio::select! {
-            () = face.service.stop.cancelled() => break,
+            () = service.stop.cancelled() => break,
             quic = incoming.recv() => match quic {
                 Some(quic) => quic,
                 None => break,
             },
         };
-        let Some(until) = face.routes.here() else {
+        let Some(until) = routes.here() else {
             quic.close(REQUEST_REJECTED, b"this node proxies only TCP, not QUIC");
             continue;
         };
@@ -45,17 +53,17 @@ pub async fn serve(mut incoming: mpsc::Receiver<quinn::Connection>, face: Face, 
             quic.close(EXCESSIVE_LOAD, b"");
             continue;
         };
-        let mut shown = shown(&quic);
-        if shown.first().is_some_and(|certificate| face.routes.is_revoked(certificate)) {
-            shown.clear();
-        }
         let until = until.child_token();
-        let refused = super::refused(Arc::clone(&face.routes), shown.first(), until.clone());
-        let service = Arc::clone(&face.service);
+        let origin = ConnectionOrigin { address: quic.remote_address(), via: None };
+        let clock = Arc::clone(&service.registry.world().clock);
+        let client = ConnectedClient::new(shown(&quic).first(), origin, until.clone(), Arc::clone(&routes), clock);
+        let service = Arc::clone(&service);
         tasks.spawn(async move {
             tokio::select! {
-                () = connection(quic.clone(), &shown, service, until) => {}
-                () = refused => {}
+                // A certificate that has ended must be noticed before the next request is accepted.
+                biased;
+                () = Arc::clone(&client).closed() => {}
+                () = connection(quic.clone(), client, service, until) => {}
             }
             quic.close(NO_ERROR, b"");
             drop(place);
@@ -66,17 +74,12 @@ pub async fn serve(mut incoming: mpsc::Receiver<quinn::Connection>, face: Face, 
 /// Serves one connection until `until`; its requests live no longer than it does.
 async fn connection(
     quic: quinn::Connection,
-    shown: &[CertificateDer<'static>],
+    client: Arc<ConnectedClient>,
     service: Arc<Service>,
     until: CancellationToken,
 ) {
     // A watch that has nothing to send would not notice that its client is gone.
-    let until = until.child_token();
     let _ends_streams = until.clone().drop_guard();
-    let client = ConnectionOrigin { address: quic.remote_address(), via: None };
-    let certified = shown.first().and_then(|certificate| identity_of(certificate));
-    let expires = shown.first().and_then(|certificate| expiry_of(certificate));
-    let peer = Arc::new(Peer { certified, expires, client: Some(client), until: Some(until.clone()) });
     let mut builder = h3::server::builder();
     builder.max_field_section_size(u64::from(MAX_HEAD_BYTES));
     let Ok(mut connection) = builder.build::<_, Bytes>(Connection::new(quic)).await else { return };
@@ -90,9 +93,9 @@ async fn connection(
                 Err(_) => return,
             },
         };
-        let (service, peer) = (Arc::clone(&service), Arc::clone(&peer));
+        let (service, client) = (Arc::clone(&service), Arc::clone(&client));
         requests.spawn(async move {
-            if let Err(error) = exchange(resolver, &service, &peer).await {
+            if let Err(error) = exchange(resolver, &service, &client).await {
                 tracing::debug!(%error, "an HTTP/3 request ended early");
             }
         });
@@ -110,12 +113,12 @@ fn shown(quic: &quinn::Connection) -> Vec<CertificateDer<'static>> {
 async fn exchange(
     resolver: RequestResolver<Connection, Bytes>,
     service: &Service,
-    peer: &Peer,
+    client: &ConnectedClient,
 ) -> Result<(), h3::error::StreamError> {
     let (head, stream): (Request<()>, RequestStream<BidiStream<Bytes>, Bytes>) = resolver.resolve_request().await?;
     let (mut send, receive) = stream.split();
     let request = head.map(|()| incoming(receive));
-    let (parts, mut body) = service.call(request, peer).await.into_parts();
+    let (parts, mut body) = service.call(request, client.peer()).await.into_parts();
     send.send_response(http::Response::from_parts(parts, ())).await?;
     while let Some(frame) = body.frame().await {
         let Ok(frame) = frame else {

@@ -1,4 +1,4 @@
-//! A connection that fails once its client certificate is revoked.
+//! A connection that fails once its client certificate has expired or is revoked.
 //!
 //! The check is part of the stream, so it also ends exec, attach and port-forward sessions, which take the stream away
 //! from the HTTP server.
@@ -28,7 +28,7 @@ impl<S> Revocable<S> {
             return Ok(());
         }
         self.revoked = None;
-        Err(io::Error::new(io::ErrorKind::ConnectionAborted, "the client certificate was revoked"))
+        Err(io::Error::new(io::ErrorKind::ConnectionAborted, "the client certificate is no longer valid"))
     }
 }
 

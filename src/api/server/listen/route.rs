@@ -12,7 +12,7 @@ use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 
-use crate::credentials::authn::ConnectionOrigin;
+use crate::request::peer::ConnectionOrigin;
 
 /// What a connection begins with that another node passes on; neither TLS nor HTTP begins with a zero.
 pub const MARK: [u8; 8] = *b"\0shoal/1";

@@ -481,3 +481,90 @@ async fn a_process_that_stops_ends_its_watches_in_order() {
     running.task.await.unwrap();
     watch.into_body().collect().await.expect("the last chunk came");
 }
+
+/// Rejects every client certificate once the token is cancelled, as the end of a CA rotation does.
+struct Distrusting(CancellationToken);
+
+#[async_trait::async_trait]
+impl Routes for Distrusting {
+    fn here(&self) -> Option<CancellationToken> {
+        Some(CancellationToken::new())
+    }
+
+    async fn route(&self, _: &ConnectionOrigin) -> Route {
+        Route::Here(CancellationToken::new())
+    }
+
+    fn redeem(&self, ticket: &Ticket) -> Option<ConnectionOrigin> {
+        Serving(CancellationToken::new()).redeem(ticket)
+    }
+
+    async fn refused(&self, _: &CertificateDer<'static>) {
+        self.0.cancelled().await;
+    }
+}
+
+/// Seconds from the origin of the test clock to the expiry of the test certificates, which is rcgen's default.
+fn seconds_until_expiry() -> u64 {
+    let time = |text| shoal_model::Timestamp::parse(text).unwrap();
+    time("4096-01-01T00:00:00Z").since(time("2027-01-01T00:00:00Z")).as_secs()
+}
+
+#[tokio::test]
+async fn certificate_expiry_is_checked_at_each_request_on_every_transport() {
+    let running = start_with(|api| Arc::new(Serving(api.service.stop.child_token()))).await;
+    let worker = start_with(|_| Arc::new(Passing(running.address))).await;
+    let worker = Running { authority: running.authority.clone(), ..worker };
+    let io = TokioIo::new(running.connect(true, b"h2").await);
+    let (mut http2, connection) = hyper::client::conn::http2::handshake(TokioExecutor::new(), io).await.unwrap();
+    tokio::spawn(connection);
+    let io = TokioIo::new(worker.connect(true, b"http/1.1").await);
+    let (mut proxied, connection) = hyper::client::conn::http1::handshake(io).await.unwrap();
+    tokio::spawn(connection);
+    let mut http3 = running.http3(true).await;
+    let request = || Request::get("https://localhost/api/v1/pods").body(Full::<bytes::Bytes>::default()).unwrap();
+    for (early_by, code) in [(3600, 200), (0, 401)] {
+        running.api.set_time(seconds_until_expiry() - early_by);
+        assert_eq!(http2.send_request(request()).await.unwrap().status(), code);
+        proxied.ready().await.unwrap();
+        let response = proxied.send_request(request()).await.unwrap();
+        assert_eq!(response.status(), code);
+        response.into_body().collect().await.unwrap();
+        assert_eq!(http3.ask("GET", "/api/v1/pods", "").await.0, code);
+    }
+}
+
+#[tokio::test]
+async fn certificate_end_closes_watches_and_exec_sessions() {
+    let ends = async |expires: bool| {
+        let distrust = CancellationToken::new();
+        let running = start_with(|_| Arc::new(Distrusting(distrust.clone()))).await;
+        let mut pod = crate::server::service::tests::pod("p");
+        pod["spec"]["nodeName"] = "n1".into();
+        running.api.ok("POST", "/api/v1/namespaces/default/pods", pod).await;
+        running.api.set_time(seconds_until_expiry() - 1);
+        let url = "wss://localhost/api/v1/namespaces/default/pods/p/exec?command=sh&stdin=true&stdout=true";
+        let mut request = url.into_client_request().unwrap();
+        request.headers_mut().insert("sec-websocket-protocol", "v4.channel.k8s.io".parse().unwrap());
+        let stream = running.connect(true, b"http/1.1").await;
+        let (mut exec, _) = tokio_tungstenite::client_async(request, stream).await.unwrap();
+        let io = TokioIo::new(running.connect(true, b"h2").await);
+        let (mut send, connection) = hyper::client::conn::http2::handshake(TokioExecutor::new(), io).await.unwrap();
+        tokio::spawn(connection);
+        let watch = Request::get("https://localhost/api/v1/pods?watch=1").body(Full::<bytes::Bytes>::default());
+        let watch = send.send_request(watch.unwrap()).await.unwrap();
+        let mut http3 = running.http3(true).await;
+        let (code, _watch) = http3.open("GET", "/api/v1/pods?watch=1", "").await;
+        assert_eq!((watch.status().as_u16(), code), (200, 200));
+        if expires {
+            running.api.set_time(seconds_until_expiry());
+        } else {
+            distrust.cancel();
+        }
+        let _ = watch.into_body().collect().await;
+        http3.connection.closed().await;
+        while let Some(Ok(_)) = exec.next().await {}
+    };
+    let both = futures::future::join(ends(true), ends(false));
+    tokio::time::timeout(Duration::from_secs(40), both).await.expect("every stream ends");
+}
