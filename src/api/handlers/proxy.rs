@@ -6,6 +6,7 @@ mod links;
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 
 use http::header::{AUTHORIZATION, CONNECTION, HOST, HeaderMap, HeaderName, HeaderValue, LOCATION, UPGRADE};
@@ -19,33 +20,38 @@ use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
-use super::streaming::StreamHold;
+use super::streams::Streams;
+use crate::client::{Endpoint, EndpointResolver, ResolveError, ServerTrust, ServicePort, TlsSettings};
 use crate::request::body::{self, Body};
+use crate::request::incoming::Incoming;
 use crate::request::route::RequestTarget;
-use crate::server::service::{Incoming, Service};
 use shoal_edge::passing::{HOP_BY_HOP, end_hop, joined};
 use shoal_kube::address;
-use shoal_kube::json::{at, is_true, list, number, text};
+use shoal_kube::json::{list, number, text};
 use shoal_kube::resource::id;
 use shoal_kube::status::{Reason, Status};
-use shoal_registry::admission;
-use shoal_registry::{ResourceRef, parse};
-use shoal_runtime::probe::net::unverified;
+use shoal_model::ObjectKey;
+use shoal_registry::{Registry, ResourceRef, parse};
 
 /// How long the other side may take to accept a connection.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// Label of slices: the service that they belong to.
-const SERVICE_NAME: &str = "kubernetes.io/service-name";
+
 /// Passes a request on, and its answer back.
-pub async fn serve(service: &Service, target: &RequestTarget, incoming: Incoming) -> Result<Response<Body>, Status> {
+pub async fn serve(
+    registry: &Registry,
+    streams: &Streams,
+    endpoints: &EndpointResolver,
+    target: &RequestTarget,
+    incoming: Incoming,
+) -> Result<Response<Body>, Status> {
     let upgrades = incoming.headers.contains_key(UPGRADE);
     if target.below.is_none() && !upgrades && matches!(incoming.method, Method::GET | Method::HEAD) {
         return whole(&incoming);
     }
     let below = target.below.as_deref().unwrap_or_default();
-    let Backend { address, is_tls } = find(service, target).await?;
-    let hold = StreamHold::take(service, &incoming)?;
-    let upgraded = upgrades.then(|| StreamHold::take(service, &incoming)).transpose()?;
+    let Backend { address, is_tls } = find(registry, endpoints, target).await?;
+    let hold = streams.hold(&incoming)?;
+    let upgraded = upgrades.then(|| streams.hold(&incoming)).transpose()?;
     let unreachable = |why: &dyn std::fmt::Display| {
         Status::new(Reason::ServiceUnavailable, format!("error trying to reach service: {why}"))
     };
@@ -53,14 +59,14 @@ pub async fn serve(service: &Service, target: &RequestTarget, incoming: Incoming
     let stream =
         connected.map_err(|_| unreachable(&"the connection timed out"))?.map_err(|error| unreachable(&error))?;
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(|error| unreachable(&error))?;
-    hold.run(service, async move { drop(connection.with_upgrades().await) });
+    hold.run(async move { drop(connection.with_upgrades().await) });
     let prefix = incoming.path.strip_suffix(below).unwrap_or(&incoming.path).trim_end_matches('/').to_owned();
     let (request, upgrade) = passed_on(incoming, below, address).map_err(|error| unreachable(&error))?;
     let mut answer = sender.send_request(request).await.map_err(|error| unreachable(&error))?;
     if answer.status() == StatusCode::SWITCHING_PROTOCOLS {
         let other = hyper::upgrade::on(&mut answer);
         if let (Some(own), Some(hold)) = (upgrade, upgraded) {
-            hold.run(service, joined(own, other));
+            hold.run(joined(own, other));
         }
         return Ok(answer.map(|_| body::empty()));
     }
@@ -86,7 +92,9 @@ async fn connect(address: SocketAddr, is_tls: bool) -> io::Result<Box<dyn Connec
     if !is_tls {
         return Ok(Box::new(stream));
     }
-    let connector = tokio_rustls::TlsConnector::from(unverified().map_err(io::Error::other)?);
+    // As in Kubernetes, a pod's certificate is not verified.
+    let tls = TlsSettings { trust: ServerTrust::Insecure, key_pair: None }.to_config().map_err(io::Error::other)?;
+    let connector = tokio_rustls::TlsConnector::from(Arc::new(tls));
     Ok(Box::new(connector.connect(ServerName::IpAddress(address.ip().into()), stream).await?))
 }
 
@@ -143,7 +151,7 @@ fn redirected(headers: &mut HeaderMap, prefix: &str) {
 }
 
 /// Where the request goes.
-async fn find(service: &Service, target: &RequestTarget) -> Result<Backend, Status> {
+async fn find(registry: &Registry, endpoints: &EndpointResolver, target: &RequestTarget) -> Result<Backend, Status> {
     let whole = target.name.as_deref().unwrap_or_default();
     let (name, port, is_tls) = match whole.split(':').collect::<Vec<_>>().as_slice() {
         [name] => (*name, "", false),
@@ -152,18 +160,19 @@ async fn find(service: &Service, target: &RequestTarget) -> Result<Backend, Stat
         _ => return Err(Status::bad_request(format!("invalid {} request {whole:?}", target.resource.singular))),
     };
     let place = ResourceRef::object(&target.resource, &target.namespace, name);
-    let (record, _) = service.registry.get(&place, None).await?;
-    let object = parse(&record.value)?;
-    let (ip, port) = if target.resource.id == id::PODS {
-        (text(&object, "/status/podIP").to_owned(), pod_port(&object, port)?)
+    let (record, _) = registry.get(&place, None).await?;
+    let not_allowed = || Status::new(Reason::ServiceUnavailable, "address not allowed");
+    let address = if target.resource.id == id::PODS {
+        let pod = parse(&record.value)?;
+        let port = pod_port(&pod, port)?;
+        SocketAddr::new(text(&pod, "/status/podIP").parse().map_err(|_| not_allowed())?, port)
     } else {
-        endpoint(service, &object, port)?
+        pick_endpoint(registry, endpoints, &record.key, port)?
     };
-    let ip: IpAddr = ip.parse().map_err(|_| Status::new(Reason::ServiceUnavailable, "address not allowed"))?;
     // A node says what addresses its pods have: none of them leads to what this one has for itself.
-    match address::unfit(ip) {
-        None => Ok(Backend { address: SocketAddr::new(ip, port), is_tls }),
-        Some(_) => Err(Status::new(Reason::ServiceUnavailable, "address not allowed")),
+    match address::unfit(address.ip()) {
+        None => Ok(Backend { address, is_tls }),
+        Some(_) => Err(not_allowed()),
     }
 }
 
@@ -179,33 +188,39 @@ fn pod_port(pod: &Value, asked: &str) -> Result<u16, Status> {
     u16::try_from(found).ok().filter(|port| *port > 0).ok_or_else(|| Status::bad_request(format!("no port {asked:?}")))
 }
 
-/// An endpoint of a service that is ready.
-fn endpoint(service: &Service, object: &Value, asked: &str) -> Result<(String, u16), Status> {
-    let (namespace, name) = (text(object, "/metadata/namespace"), text(object, "/metadata/name"));
-    let unavailable = || {
-        let why = format!("no endpoints available for service {name:?}");
-        Status::new(Reason::ServiceUnavailable, why)
-    };
-    let ports = list(object, "/spec/ports");
-    let is_asked = |port: &&Value| text(port, "/name") == asked || number(port, "/port").to_string() == asked;
-    let port = if asked.is_empty() && ports.len() == 1 { ports.first() } else { ports.iter().find(is_asked) };
-    let port = port.ok_or_else(unavailable)?;
-    let mut found = Vec::new();
-    for (_, slice) in admission::readable(service.registry.store(), id::ENDPOINT_SLICES, Some(namespace))? {
-        if at(&slice, "/metadata/labels").get(SERVICE_NAME).is_none_or(|own| own != name) {
-            continue;
+/// A random ready endpoint of a Service, among those that are pods.
+fn pick_endpoint(
+    registry: &Registry,
+    resolver: &EndpointResolver,
+    service: &ObjectKey,
+    port: &str,
+) -> Result<SocketAddr, Status> {
+    let port = port.parse().map_or(ServicePort::Name(port), ServicePort::Number);
+    let mut endpoints = match resolver.resolve(&service.namespace, &service.name, port) {
+        Ok(endpoints) => endpoints,
+        Err(error @ (ResolveError::Decode(..) | ResolveError::Store(_))) => {
+            return Err(Status::internal(error.to_string()));
         }
-        let own = list(&slice, "/ports").iter().find(|own| text(own, "/name") == text(port, "/name"));
-        let Some(number) = own.and_then(|own| u16::try_from(number(own, "/port")).ok()) else { continue };
-        let ready = |one: &&Value| one.pointer("/conditions/ready").is_none() || is_true(one, "/conditions/ready");
-        let all = list(&slice, "/endpoints").iter().filter(ready).filter_map(|one| list(one, "/addresses").first());
-        found.extend(all.filter_map(|address| Some((address.as_str()?.to_owned(), number))));
-    }
-    let mut draw = [0u8; 8];
-    service.registry.world().entropy.fill(&mut draw);
-    let count = u64::try_from(found.len()).unwrap_or(1).max(1);
-    let at = usize::try_from(u64::from_le_bytes(draw) % count).unwrap_or_default();
-    if at < found.len() { Ok(found.swap_remove(at)) } else { Err(unavailable()) }
+        Err(_) => Vec::new(),
+    };
+    let mut random = [0; size_of::<usize>()];
+    registry.world().entropy.fill(&mut random);
+    let first = usize::from_le_bytes(random) % endpoints.len().max(1);
+    endpoints.rotate_left(first);
+    let endpoint = endpoints.iter().find(|endpoint| is_pod(registry, &service.namespace, endpoint));
+    endpoint.map(|endpoint| endpoint.address).ok_or_else(|| {
+        Status::new(Reason::ServiceUnavailable, format!("no endpoints available for service {:?}", service.name))
+    })
+}
+
+/// Whether the endpoint names a pod of `namespace` that has its address. Without this check, a hand-written endpoint would
+/// reach any address from this node's network (Kubernetes: `pkg/registry/core/service/storage/storage.go`).
+fn is_pod(registry: &Registry, namespace: &str, endpoint: &Endpoint) -> bool {
+    let record =
+        endpoint.pod.as_ref().and_then(|name| registry.store().get(&ObjectKey::new(id::PODS, namespace, name)));
+    let Some(pod) = record.and_then(|record| parse(&record.value).ok()) else { return false };
+    let listed = list(&pod, "/status/podIPs").iter().map(|entry| text(entry, "/ip"));
+    listed.chain([text(&pod, "/status/podIP")]).any(|ip| ip.parse::<IpAddr>() == Ok(endpoint.address.ip()))
 }
 
 #[cfg(test)]
@@ -213,8 +228,9 @@ mod tests {
     use serde_json::json;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-    use super::connect;
+    use super::*;
     use crate::credentials::oidc::tests::Provider;
+    use crate::server::service::tests::{TestApi, pod};
 
     #[tokio::test]
     async fn a_pod_may_have_any_certificate() {
@@ -225,5 +241,43 @@ mod tests {
         let mut answer = String::new();
         stream.read_to_string(&mut answer).await.unwrap();
         assert!(answer.contains("passed on"), "{answer}");
+    }
+
+    #[tokio::test]
+    async fn service_proxy_picks_only_pods_of_the_namespace_that_have_the_address() {
+        let api = TestApi::start().await;
+        let core = "/api/v1/namespaces/default";
+        api.ok("POST", &format!("{core}/pods"), pod("web")).await;
+        let status = json!({ "status": { "podIP": "192.0.2.1", "podIPs": [{ "ip": "192.0.2.1" }] } });
+        assert_eq!(api.patch(&format!("{core}/pods/web/status"), "merge-patch", status).await.code, 200);
+        let service = json!({ "metadata": { "name": "web" }, "spec": { "ports": [{ "name": "http", "port": 80 }] } });
+        api.ok("POST", &format!("{core}/services"), service).await;
+        let slices = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices";
+        let slice = json!({
+            "metadata": { "name": "web", "labels": { "kubernetes.io/service-name": "web" } },
+            "addressType": "IPv4", "ports": [{ "name": "http", "port": 8080 }], "endpoints": [],
+        });
+        api.ok("POST", slices, slice).await;
+        let registry = &api.service.registry;
+        let resolver = EndpointResolver::new(registry.store().clone());
+        let pick = async |endpoints: Value, port: &str| {
+            let patch = json!({ "endpoints": endpoints });
+            assert_eq!(api.patch(&format!("{slices}/web"), "merge-patch", patch).await.code, 200);
+            let picked = pick_endpoint(registry, &resolver, &ObjectKey::new(id::SERVICES, "default", "web"), port);
+            picked.map(|address| address.to_string()).map_err(|status| status.code)
+        };
+        let endpoint = |ip: &str, namespace: &str, name: &str| json!({ "addresses": [ip], "targetRef": { "kind": "Pod", "namespace": namespace, "name": name } });
+        let mut all = vec![
+            json!({ "addresses": ["192.0.2.1"] }),
+            endpoint("192.0.2.2", "default", "web"),
+            endpoint("192.0.2.1", "other", "web"),
+            endpoint("192.0.2.1", "default", "missing"),
+        ];
+        assert_eq!(pick(json!(all), "").await, Err(503));
+        all.push(endpoint("192.0.2.1", "default", "web"));
+        for port in ["", "80", "http"] {
+            assert_eq!(pick(json!(all), port).await.as_deref(), Ok("192.0.2.1:8080"), "{port}");
+        }
+        assert_eq!(pick(json!(all), "81").await, Err(503));
     }
 }

@@ -7,7 +7,7 @@ use http::{Response, StatusCode};
 use http_body_util::BodyExt as _;
 
 use crate::request::body::{self, Body};
-use crate::server::service::header;
+use crate::request::headers::header;
 
 /// Attributes whose values are addresses.
 const ATTRIBUTES: [&[u8]; 6] = [b"href", b"src", b"action", b"formaction", b"poster", b"cite"];
