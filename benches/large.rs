@@ -126,7 +126,7 @@ async fn pages(service: &Arc<Service>) -> Result<usize, Failure> {
 
 /// Writes a backup into a file and verifies it; how many objects it has.
 async fn back_up(service: &Arc<Service>, dir: &Path) -> Result<usize, Failure> {
-    let answer = backup::backup(service, "bench".into()).await.map_err(|status| status.message)?;
+    let answer = backup::backup(&service.registry, "bench".into()).await.map_err(|status| status.message)?;
     let (path, mut body) = (dir.join("backup"), answer.into_body());
     let mut file = std::fs::File::create(&path)?;
     while let Some(frame) = body.frame().await.transpose()? {

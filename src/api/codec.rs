@@ -2,6 +2,8 @@
 
 pub(crate) mod answer;
 pub(crate) mod compress;
+pub(crate) mod format;
+pub(crate) mod media;
 pub mod negotiate;
 pub(crate) mod pretty;
 pub(crate) mod protobuf;

@@ -11,7 +11,8 @@ use crate::credentials::oidc;
 use crate::credentials::tokens::jwt;
 use crate::credentials::tokens::keys::TokenKey;
 use crate::request::deadline;
-use crate::request::route::{self, Route};
+use crate::request::request_info::RequestInfo;
+use crate::request::route::RequestTarget;
 use shoal_kube::catalog::Catalog;
 use shoal_kube::jsonpath::JsonPath;
 use shoal_model::Timestamp;
@@ -26,7 +27,8 @@ use shoal_registry::query::Query;
 /// Where a refusal blames the server, a name could leave its directory, or a selector does not read back as it prints.
 pub fn head(bytes: &[u8]) {
     let text = &*String::from_utf8_lossy(bytes);
-    if let Route::Resource(target) = route::parse(Catalog::built_in(), text) {
+    let info = RequestInfo::parse(&http::Method::GET, text, &Query::default());
+    if let Some(target) = RequestTarget::resolve(Catalog::built_in(), &info) {
         for part in [target.namespace, target.name.unwrap_or_default()] {
             assert!(part != ".." && !part.contains(['/', '\0']), "{text:?}");
         }

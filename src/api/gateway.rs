@@ -1,6 +1,8 @@
 //! The door to the node that has a pod: logs, exec, attach and ports. Implemented by the agent (and, across nodes, by the
 //! mesh).
 
+pub(crate) mod image_upload;
+
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -9,7 +11,7 @@ use bytes::Bytes;
 use futures::stream::BoxStream;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
-use super::handlers::image_upload::{UploadState, UploadStep};
+use self::image_upload::{UploadState, UploadStep};
 use shoal_kube::status::{Reason, Status};
 use shoal_model::Timestamp;
 use shoal_runtime::{ExecSession, ExecSpec};

@@ -1,7 +1,9 @@
 //! The HTTP server of the Kubernetes API. It knows no actor, and leaves the verbs on resources to `shoal_registry`.
 //!
-//! Each module uses only those listed before it: `request`, `codec`, `credentials`, `filters`, `handlers`, `server`.
+//! Each module uses only those listed before it: `request`, `codec`, `credentials`, `client`, `filters`, `handlers`,
+//! `server`. `gateway` and `metrics` are leaves.
 
+pub mod client;
 pub mod codec;
 pub mod credentials;
 mod filters;

@@ -2,6 +2,9 @@
 
 pub mod body;
 pub(crate) mod deadline;
+pub mod headers;
+pub mod incoming;
 pub(crate) mod parameters;
+pub mod peer;
+pub mod request_info;
 pub mod route;
-pub(crate) mod verb;

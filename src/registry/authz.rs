@@ -1,12 +1,14 @@
 //! Authorization: whether an identity may do what a request asks. Authorizers are asked in turn, and the first that has an
 //! opinion decides.
 //!
-//! Rooms: `node` what nodes may, `roles` what roles allow, `command` planned commands as requests.
+//! Rooms: `node` what nodes may, `roles` what roles allow, `default_roles` what holds before they exist, `command` planned commands as requests.
 
 mod command;
+mod default_roles;
 pub mod node;
 mod roles;
 
+use std::fmt;
 use std::sync::Arc;
 
 use super::identity::{Identity, MASTERS};
@@ -14,7 +16,7 @@ use shoal_kube::resource::{Resource, id};
 use shoal_kube::status::{Reason, Status};
 use shoal_model::selector::FieldSelector;
 use shoal_plan::rights::controllers;
-use shoal_plan::rights::{Access, PolicyRule, Rights};
+use shoal_plan::rights::{Access, BindingMatch, PolicyRule, Rights};
 use shoal_view::ObjectCache;
 
 pub use command::action_of;
@@ -36,8 +38,6 @@ impl<'a> RequestAttributes<'a> {
     /// What is asked for, as rules are about it.
     pub fn access(&self) -> Access<'a> {
         let verb = self.verb;
-        let resource = self.object.as_ref().and_then(|named| named.resource);
-        let of_namespaces = resource.is_some_and(|row| row.id == id::NAMESPACES);
         match &self.object {
             None => Access::Path { verb, path: self.path },
             Some(named) => Access::Object {
@@ -45,8 +45,7 @@ impl<'a> RequestAttributes<'a> {
                 group: named.group,
                 resource: named.plural,
                 subresource: named.subresource,
-                // A namespace is in itself: who may read it there sees the one where his role is.
-                namespace: if of_namespaces && named.namespace.is_empty() { named.name } else { named.namespace },
+                namespace: named.namespace,
                 name: named.name,
             },
         }
@@ -56,8 +55,6 @@ impl<'a> RequestAttributes<'a> {
 /// The objects that a path names.
 #[derive(Debug, Clone)]
 pub struct Named<'a> {
-    /// Of which resource; `None` for names that only rights are about, e.g. `users`.
-    pub resource: Option<&'a Resource>,
     /// Its group; empty for core.
     pub group: &'a str,
     /// Its plural name.
@@ -79,7 +76,9 @@ impl<'a> Named<'a> {
     /// Objects of a resource: one by its name, or all in a namespace or everywhere.
     pub fn of(resource: &'a Resource, subresource: &'a str, namespace: &'a str, name: &'a str) -> Self {
         let (group, plural) = (resource.id.group, resource.id.plural);
-        Self { resource: Some(resource), group, plural, subresource, namespace, name, fields: &ALL_FIELDS }
+        // As in a request path, a Namespace is authorized within itself, so that a RoleBinding can grant it.
+        let namespace = if resource.id == id::NAMESPACES { name } else { namespace };
+        Self { group, plural, subresource, namespace, name, fields: &ALL_FIELDS }
     }
 
     /// Whether only objects are asked for whose `field` is `value`.
@@ -97,15 +96,50 @@ impl<'a> Named<'a> {
 /// What an authorizer says.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Decision {
-    /// Yes, whatever others say.
-    Allow,
+    /// Allowed, regardless of later authorizers.
+    Allow(Grant),
     /// No, whatever others say, and why.
     Deny(String),
     /// Others may know better. Where nobody does it is a no, for this reason; empty where there is none to tell.
     NoOpinion(String),
 }
 
+/// Why a request is allowed. It displays as the reason of an access review, which only RBAC has.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Grant {
+    /// A compiled-in rule: for `system:masters`, a controller, or a path that is open to all.
+    BuiltIn,
+    /// The node authorizer.
+    Node,
+    /// A RoleBinding or ClusterRoleBinding.
+    Binding(BindingMatch),
+    /// The default ClusterRole of this name, which has not been created or bound yet.
+    DefaultRole(&'static str),
+}
+
+impl fmt::Display for Grant {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::BuiltIn | Self::Node => Ok(()),
+            Self::Binding(binding) => write!(f, "RBAC: allowed by {binding}"),
+            Self::DefaultRole(name) => write!(f, "RBAC: allowed by the default ClusterRole {name:?}"),
+        }
+    }
+}
+
 impl Decision {
+    /// Turns the decision on `action` into the result of the request.
+    ///
+    /// # Errors
+    /// 403, or 401 if the client sent no credentials and the path is never public.
+    pub fn enforce(&self, action: &RequestAttributes<'_>) -> Result<(), Status> {
+        match self {
+            Self::Allow(_) => Ok(()),
+            _ if action.identity.is_unknown() && !is_public_information(action.path) => Err(unauthorized()),
+            Self::Deny(reason) | Self::NoOpinion(reason) => Err(forbidden(action, reason)),
+        }
+    }
+
     /// Nothing to say.
     pub fn no_opinion() -> Self {
         Self::NoOpinion(String::new())
@@ -119,7 +153,7 @@ pub trait Authorizer: Send + Sync + 'static {
 
     /// Whether the action is allowed.
     fn allows(&self, action: &RequestAttributes<'_>) -> bool {
-        self.decide(action) == Decision::Allow
+        matches!(self.decide(action), Decision::Allow(_))
     }
 
     /// What it allows somebody in a namespace, as far as rules can say that.
@@ -157,8 +191,8 @@ pub fn standard(objects: Arc<ObjectCache>) -> Arc<dyn Authorizer> {
     Arc::new(Chain(vec![Box::new(BuiltIn), Box::new(nodes), Box::new(roles::RoleAuthorizer { objects })]))
 }
 
-/// The rules that need no objects: administrators may do everything, control actors what their compiled-in roles say and nothing
-/// else, everybody known may read the API's documents and ask about himself.
+/// The compiled-in rules. Administrators can do everything, controllers only what their compiled-in roles allow, and
+/// every client can read the health endpoints.
 pub struct BuiltIn;
 
 impl Authorizer for BuiltIn {
@@ -166,24 +200,21 @@ impl Authorizer for BuiltIn {
         let identity = action.identity;
         if identity.is_controller() {
             let may = controllers::allows(identity.manager_name(), action.access());
-            return if may { Decision::Allow } else { Decision::Deny(String::new()) };
+            return if may { Decision::Allow(Grant::BuiltIn) } else { Decision::Deny(String::new()) };
         }
-        let may = is_administrator(identity)
-            || match &action.object {
-                None => is_public(action.path) || (!identity.is_anonymous() && is_open_to_users(action.path)),
-                Some(named) => named.resource.is_some_and(is_about_oneself) && !identity.is_anonymous(),
-            };
-        if may { Decision::Allow } else { Decision::no_opinion() }
+        // The explain endpoints authorize each object themselves.
+        let is_open = || {
+            (matches!(action.verb, "get" | "head") && is_health_path(action.path))
+                || (action.path.starts_with(EXPLAIN_PREFIX) && !identity.is_anonymous())
+        };
+        let may = is_administrator(identity) || (action.object.is_none() && is_open());
+        if may { Decision::Allow(Grant::BuiltIn) } else { Decision::no_opinion() }
     }
 }
 
-/// Refuses what the authorizer does not allow: 401 to those who showed nothing, 403 to the others.
+/// Authorizes `action`. See [`Decision::enforce`].
 pub fn check(authorizer: &dyn Authorizer, action: &RequestAttributes<'_>) -> Result<(), Status> {
-    match authorizer.decide(action) {
-        Decision::Allow => Ok(()),
-        _ if action.identity.is_unknown() => Err(unauthorized()),
-        Decision::Deny(reason) | Decision::NoOpinion(reason) => Err(forbidden(action, &reason)),
-    }
+    authorizer.decide(action).enforce(action)
 }
 
 /// Whether somebody may do everything.
@@ -191,10 +222,16 @@ pub fn is_administrator(identity: &Identity) -> bool {
     identity.is_in(MASTERS)
 }
 
-/// What anybody may read.
-fn is_public(path: &str) -> bool {
-    matches!(path.split('/').nth(1), Some("version" | "healthz" | "livez" | "readyz" | ".well-known"))
-        || path.trim_end_matches('/') == "/openid/v1/jwks"
+/// Whether `path` is `/healthz`, `/livez`, `/readyz`, or one check of these.
+pub fn is_health_path(path: &str) -> bool {
+    let mut segments = path.strip_suffix('/').unwrap_or(path).split('/');
+    matches!((segments.next(), segments.next()), (Some(""), Some("healthz" | "livez" | "readyz")))
+        && segments.nth(1).is_none()
+}
+
+/// Whether `path` is one that clusters commonly open to anonymous clients.
+fn is_public_information(path: &str) -> bool {
+    matches!(path.trim_end_matches('/'), "/version" | "/.well-known/openid-configuration" | "/openid/v1/jwks")
 }
 
 /// 401.
@@ -204,16 +241,6 @@ pub fn unauthorized() -> Status {
 
 /// The prefix of the paths that explain scheduling, plans and routes.
 pub const EXPLAIN_PREFIX: &str = "/shoal/v1/explain/";
-
-/// Whether any authenticated user may request the path. The explain endpoints authorize each object themselves.
-fn is_open_to_users(path: &str) -> bool {
-    is_document(path) || path.starts_with(EXPLAIN_PREFIX)
-}
-
-/// What any authenticated user may read.
-fn is_document(path: &str) -> bool {
-    matches!(path.split('/').nth(1), Some("api" | "apis" | "openapi"))
-}
 
 fn forbidden(action: &RequestAttributes<'_>, reason: &str) -> Status {
     let user = &action.identity.user;
@@ -225,10 +252,8 @@ fn forbidden(action: &RequestAttributes<'_>, reason: &str) -> Status {
     let (group, plural) = (named.group, named.plural);
     let sub = if named.subresource.is_empty() { String::new() } else { format!("/{}", named.subresource) };
     let place = match named.namespace {
-        namespace if !namespace.is_empty() && named.resource.is_none_or(|resource| resource.namespaced) => {
-            format!("in the namespace {namespace:?}")
-        }
-        _ => "at the cluster scope".to_owned(),
+        "" => "at the cluster scope".to_owned(),
+        namespace => format!("in the namespace {namespace:?}"),
     };
     let what = format!("{plural}{sub}");
     let why = format!("User {user:?} cannot {} resource {what:?} in API group {group:?} {place}{because}", action.verb);
@@ -237,9 +262,4 @@ fn forbidden(action: &RequestAttributes<'_>, reason: &str) -> Status {
     }
     let full = if group.is_empty() { what.clone() } else { format!("{plural}.{group}{sub}") };
     Status::new(Reason::Forbidden, format!("{full} is forbidden: {why}")).about(group, &what, "")
-}
-
-/// Whether it is one that everybody may ask.
-pub fn is_about_oneself(resource: &Resource) -> bool {
-    matches!(resource.id, id::SELF_SUBJECT_REVIEWS | id::SELF_SUBJECT_ACCESS_REVIEWS | id::SELF_SUBJECT_RULES_REVIEWS)
 }

@@ -18,7 +18,10 @@ pub const NODES: &str = "system:nodes";
 /// What the names of nodes start with.
 pub const NODE_PREFIX: &str = "system:node:";
 const ANONYMOUS: &str = "system:anonymous";
-const AUTHENTICATED: &str = "system:authenticated";
+/// The group of all authenticated users.
+pub const AUTHENTICATED: &str = "system:authenticated";
+/// The group of anonymous clients.
+pub const UNAUTHENTICATED: &str = "system:unauthenticated";
 
 /// A user and its groups.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,7 +41,7 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// A user with groups.
+    /// A user with exactly these groups. See [`Identity::authenticated`].
     pub fn new(user: &str, groups: &[&str]) -> Self {
         let groups = groups.iter().copied().map(Arc::from).collect();
         Self {
@@ -57,6 +60,17 @@ impl Identity {
         Self { uid: uid.into(), extra: extra.into(), ..self }
     }
 
+    /// Adds the group that Kubernetes gives to the result of authentication or impersonation: `system:unauthenticated`
+    /// for the anonymous user, and `system:authenticated` for a user that is in neither group.
+    #[must_use]
+    pub fn authenticated(mut self) -> Self {
+        let group = if self.is_anonymous() { UNAUTHENTICATED } else { AUTHENTICATED };
+        if !self.is_in(group) && !self.is_in(UNAUTHENTICATED) {
+            self.groups.push(group.into());
+        }
+        self
+    }
+
     /// The same, as whom somebody else acts.
     #[must_use]
     pub fn impersonated(self) -> Self {
@@ -70,28 +84,31 @@ impl Identity {
 
     /// A caller that showed no credentials.
     pub fn anonymous() -> Self {
-        Self::new(ANONYMOUS, &["system:unauthenticated"])
+        Self::new(ANONYMOUS, &[UNAUTHENTICATED])
     }
 
     /// The cluster's administrator.
     pub fn admin() -> Self {
-        Self::new("kubernetes-admin", &[MASTERS])
+        Self::new("kubernetes-admin", &[MASTERS, AUTHENTICATED])
     }
 
     /// A service account: who a pod is.
     pub fn account(namespace: &str, name: &str) -> Self {
         let own = format!("system:serviceaccounts:{namespace}");
-        Self::new(&format!("{ACCOUNT_PREFIX}{namespace}:{name}"), &["system:serviceaccounts", &own])
+        Self::new(&format!("{ACCOUNT_PREFIX}{namespace}:{name}"), &["system:serviceaccounts", &own, AUTHENTICATED])
     }
 
     /// A control actor.
     pub fn controller(name: &str) -> Self {
-        Self { controls: true, ..Self::new(&format!("{CONTROLLER_PREFIX}{name}"), &["system:controllers"]) }
+        Self {
+            controls: true,
+            ..Self::new(&format!("{CONTROLLER_PREFIX}{name}"), &["system:controllers", AUTHENTICATED])
+        }
     }
 
     /// A node's agent.
     pub fn node(name: &str) -> Self {
-        Self::new(&format!("{NODE_PREFIX}{name}"), &[NODES])
+        Self::new(&format!("{NODE_PREFIX}{name}"), &[NODES, AUTHENTICATED])
     }
 
     /// Whether it is a control actor, which has the rights of its compiled-in role. A user of such a name is none.
@@ -102,6 +119,11 @@ impl Identity {
     /// The node that it is; `None` for everybody else.
     pub fn node_name(&self) -> Option<&str> {
         self.user.strip_prefix(NODE_PREFIX).filter(|name| !name.is_empty() && self.is_in(NODES))
+    }
+
+    /// The namespace of a ServiceAccount; `None` for other users.
+    pub fn account_namespace(&self) -> Option<&str> {
+        self.user.strip_prefix(ACCOUNT_PREFIX)?.split_once(':').map(|(namespace, _)| namespace)
     }
 
     /// What it is called where fields that it writes are managed by name.
@@ -118,11 +140,9 @@ impl Identity {
         &*self.user == ANONYMOUS
     }
 
-    /// Its groups, with that of all who are known.
+    /// The user's groups.
     pub fn each_group(&self) -> impl Iterator<Item = &str> {
-        let known = (!self.is_anonymous()).then_some(AUTHENTICATED);
-        let own = self.groups.iter().map(|group| &**group);
-        own.filter(|group| *group != AUTHENTICATED).chain(known)
+        self.groups.iter().map(|group| &**group)
     }
 
     /// The same as texts.

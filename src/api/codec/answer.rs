@@ -3,16 +3,17 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue, RETRY_AFTER, WARNING, X_CONTENT_TYPE_OPTIONS};
+use http::header::{HeaderValue, RETRY_AFTER, WARNING};
 use http::{HeaderMap, Response, StatusCode};
 use http_body_util::BodyExt as _;
 use serde_json::{Value, json};
 
 use super::compress::Finite;
+pub use super::media::{response, typed};
 use super::negotiate::{Accepted, Encoding, Shape};
 use super::protobuf::{self, ProtobufCache};
 use super::shapes::{self, ListForm, TableOptions};
-use crate::request::body::{self, Body};
+use crate::request::body::Body;
 use shoal_kube::resource::Resource;
 use shoal_kube::status::Status;
 use shoal_model::{Revision, Timestamp};
@@ -124,23 +125,6 @@ fn encoded(bytes: Bytes, encoding: Encoding) -> Result<Response<Body>, Status> {
     Ok(response(kind, bytes))
 }
 
-/// A complete answer.
-pub fn response(content_type: &'static str, bytes: impl Into<Bytes>) -> Response<Body> {
-    typed(content_type, body::full(bytes))
-}
-
-/// An answer with any body.
-pub fn typed(content_type: &'static str, body: Body) -> Response<Body> {
-    let mut response = Response::new(body);
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
-    response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-cache, private"));
-    // Logs are written by pods: no browser may take them for a page of the API's origin.
-    if content_type.starts_with("text/plain") {
-        response.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-    }
-    response
-}
-
 fn yaml(json: &[u8]) -> Result<Bytes, Status> {
     let value: Value = serde_json::from_slice(json).map_err(|error| Status::internal(error.to_string()))?;
     let text = serde_saphyr::to_string(&value).map_err(|error| Status::internal(error.to_string()))?;
@@ -156,19 +140,6 @@ async fn list(form: ListForm, listing: Listing, encoding: Encoding) -> Result<Re
     }
     let whole = body.collect().await.map_err(|error| Status::internal(error.to_string()))?;
     encoded(whole.to_bytes(), encoding)
-}
-
-/// The metadata of a list.
-pub fn list_metadata(listing: &Listing) -> Value {
-    let mut metadata = serde_json::Map::new();
-    metadata.insert("resourceVersion".into(), listing.revision.to_string().into());
-    if let Some(token) = &listing.continue_token {
-        metadata.insert("continue".into(), token.as_str().into());
-    }
-    if let Some(remaining) = listing.remaining {
-        metadata.insert("remainingItemCount".into(), remaining.into());
-    }
-    Value::Object(metadata)
 }
 
 /// Writes a failure.

@@ -10,9 +10,9 @@ use http::header::{ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_LENGTH, HeaderValu
 use http::{HeaderMap, Response};
 use http_body_util::{BodyExt, BodyStream};
 
-use crate::credentials::authn::Peer;
 use crate::request::body::{self, Body};
-use crate::server::service::header;
+use crate::request::headers::header;
+use crate::request::peer::Peer;
 
 /// Smaller answers are sent as they are (Kubernetes' own threshold).
 const MIN_BYTES: u64 = 128 << 10;

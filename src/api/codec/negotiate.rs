@@ -1,6 +1,6 @@
 //! Content negotiation, pure: what a client sends and what it wants back.
 
-use super::protobuf;
+use super::media::PROTOBUF;
 use shoal_kube::decode::Format;
 use shoal_kube::status::{Reason, Status};
 use shoal_registry::body_type::not_among;
@@ -114,7 +114,7 @@ fn acceptable(alternative: &Alternative<'_>) -> Option<Accepted> {
     let encoding = match alternative.media {
         "application/json" | "application/*" | "*/*" => Encoding::Json,
         "application/yaml" => Encoding::Yaml,
-        protobuf::MEDIA => Encoding::Protobuf,
+        PROTOBUF => Encoding::Protobuf,
         _ => return None,
     };
     let shape = match alternative.parameter("as") {

@@ -6,7 +6,7 @@ use http_body_util::BodyExt as _;
 use serde_json::Value;
 
 use crate::request::body::{self, Body};
-use crate::server::service::header;
+use crate::request::headers::header;
 use shoal_registry::query::Query;
 
 /// Longer answers are left as they are, in bytes.
@@ -15,8 +15,8 @@ const BYTES_MAX: u64 = 4 << 20;
 const READERS: [&str; 3] = ["curl/", "Mozilla/", "Wget/"];
 
 /// Whether a request wants it.
-pub fn is_wanted(query: &str, headers: &HeaderMap) -> bool {
-    match Query::parse(query).get("pretty") {
+pub fn is_wanted(query: &Query, headers: &HeaderMap) -> bool {
+    match query.get("pretty") {
         Some(said) => !matches!(said, "" | "0" | "false"),
         None => READERS.iter().any(|reader| header(headers, &USER_AGENT).starts_with(reader)),
     }

@@ -1,9 +1,13 @@
 //! Requests that are to be carried out as somebody else: with the rights of that one, where who asks may be him.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
+use async_trait::async_trait;
 use http::HeaderMap;
 
+use super::chain::Filter;
+use super::context::RequestContext;
 use shoal_kube::status::Status;
 use shoal_plan::rights::ACCOUNT_PREFIX;
 use shoal_registry::authz::{self, ALL_FIELDS, Authorizer, Named, RequestAttributes};
@@ -24,21 +28,32 @@ struct Asked<'a> {
     extra: BTreeMap<String, Vec<String>>,
 }
 
-/// As whom a request is carried out.
+/// Sets `RequestContext::impersonated` from the `Impersonate-*` headers.
+pub struct ImpersonationFilter(pub Arc<dyn Authorizer>);
+
+#[async_trait]
+impl Filter for ImpersonationFilter {
+    async fn enter(&self, context: &mut RequestContext<'_>) -> Result<(), Status> {
+        let headers = &context.head.headers;
+        if headers.keys().any(|name| name.as_str().starts_with(PREFIX)) {
+            context.impersonated = Some(impersonate(context.user()?, headers, &*self.0)?);
+        }
+        Ok(())
+    }
+}
+
+/// Returns the user that the headers name.
 ///
 /// # Errors
-/// 403 where its sender may not be that one, 400 where it does not say who, or says what nobody knows.
-pub fn acting(sender: Identity, headers: &HeaderMap, authorizer: &dyn Authorizer) -> Result<Identity, Status> {
-    if !headers.keys().any(|name| name.as_str().starts_with(PREFIX)) {
-        return Ok(sender);
-    }
+/// 403 if `sender` cannot impersonate that user, and 400 for malformed headers.
+fn impersonate(sender: &Identity, headers: &HeaderMap, authorizer: &dyn Authorizer) -> Result<Identity, Status> {
     let Asked { users, groups, uids, extra } = read(headers)?;
     let ([user], ..=1) = (&users[..], uids.len()) else {
         return Err(Status::bad_request("requested impersonation without one impersonate-user"));
     };
     let may = |group: &str, plural: &str, subresource: &str, namespace: &str, name: &str| {
-        let object = Named { resource: None, group, plural, subresource, namespace, name, fields: &ALL_FIELDS };
-        let action = RequestAttributes { identity: &sender, verb: "impersonate", path: "", object: Some(object) };
+        let object = Named { group, plural, subresource, namespace, name, fields: &ALL_FIELDS };
+        let action = RequestAttributes { identity: sender, verb: "impersonate", path: "", object: Some(object) };
         authz::check(authorizer, &action)
     };
     let account = user.strip_prefix(ACCOUNT_PREFIX).and_then(|account| account.split_once(':'));
@@ -55,7 +70,7 @@ pub fn acting(sender: Identity, headers: &HeaderMap, authorizer: &dyn Authorizer
         Some((namespace, name)) if groups.is_empty() => Identity::account(namespace, name),
         _ => Identity::new(user, &groups),
     };
-    Ok(identity.known_as(uids.first().copied().unwrap_or_default(), extra).impersonated())
+    Ok(identity.known_as(uids.first().copied().unwrap_or_default(), extra).authenticated().impersonated())
 }
 
 fn read(headers: &HeaderMap) -> Result<Asked<'_>, Status> {

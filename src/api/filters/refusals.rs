@@ -14,6 +14,8 @@ use shoal_model::Timestamp;
 const QUIET_FOR: Duration = Duration::from_mins(10);
 /// Most lines within that time.
 const MAX_LINES: usize = 256;
+/// Maximum length of a logged reason, in characters. A reason can quote parts of a token.
+const MAX_REASON: usize = 256;
 
 /// When each was said last.
 #[derive(Default)]
@@ -38,7 +40,20 @@ impl RefusalLog {
         }
     }
 
-    fn is_news(&self, client: Option<IpAddr>, fault: &'static str, now: Timestamp) -> bool {
+    /// Notes credentials that were rejected for `reason`.
+    pub fn authentication_failed(&self, client: Option<IpAddr>, reason: &str, now: Timestamp) {
+        if self.is_news(client, "Unauthorized", now) {
+            let reason: String = reason.chars().take(MAX_REASON).collect();
+            tracing::info!(
+                ?client,
+                reason,
+                "authentication failed; further failures of this client are not logged for {QUIET_FOR:?}"
+            );
+        }
+    }
+
+    /// Whether a line is due for this client and fault. If so, the line counts as written.
+    pub fn is_news(&self, client: Option<IpAddr>, fault: &'static str, now: Timestamp) -> bool {
         // `now` may be before a line: requests end in another order than they begin, and clocks are set back.
         let is_recent = |at: &Timestamp| now.since(*at).max(at.since(now)) < QUIET_FOR;
         let mut said = self.0.lock();

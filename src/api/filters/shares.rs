@@ -25,6 +25,7 @@ pub struct Share<K: Ord> {
     shares: Arc<Shares<K>>,
     /// `None`: it is not counted who holds them.
     who: Option<K>,
+    group: Option<K>,
     pieces: usize,
 }
 
@@ -36,18 +37,27 @@ impl<K: Ord + Clone> Shares<K> {
 
     /// Takes pieces for `who`; for `None` as long as there are any. `None` where others would find no room.
     pub fn take(self: &Arc<Self>, who: Option<K>, pieces: usize) -> Option<Share<K>> {
+        self.take_in_group(None, who, pieces)
+    }
+
+    /// Like `take`, in two levels: `group` counts as one holder, and its members divide its part by the same rule.
+    pub fn take_in_group(self: &Arc<Self>, group: Option<K>, who: Option<K>, pieces: usize) -> Option<Share<K>> {
         let mut held = self.held.lock();
-        let free = self.most.checked_sub(held.all + pieces)?;
-        if let Some(who) = &who {
-            let own = held.by.get(who).copied().unwrap_or(0);
+        let mut free = self.most.checked_sub(held.all + pieces)?;
+        for holder in group.iter().chain(&who) {
+            let own = held.by.get(holder).copied().unwrap_or(0);
             // Whoever holds nothing gets what there is, be it the last.
             if own > 0 && own + pieces > free {
                 return None;
             }
-            held.by.insert(who.clone(), own + pieces);
+            // The group can grow by this much before it holds more than is free.
+            free = free.saturating_sub(own + pieces) / 2;
+        }
+        for holder in group.iter().chain(&who) {
+            *held.by.entry(holder.clone()).or_default() += pieces;
         }
         held.all += pieces;
-        Some(Share { shares: Arc::clone(self), who, pieces })
+        Some(Share { shares: Arc::clone(self), who, group, pieces })
     }
 }
 
@@ -55,11 +65,11 @@ impl<K: Ord> Drop for Share<K> {
     fn drop(&mut self) {
         let mut held = self.shares.held.lock();
         held.all -= self.pieces;
-        let Some(who) = &self.who else { return };
-        if let Some(own) = held.by.get_mut(who) {
+        for holder in self.group.iter().chain(&self.who) {
+            let Some(own) = held.by.get_mut(holder) else { continue };
             *own -= self.pieces;
             if *own == 0 {
-                held.by.remove(who);
+                held.by.remove(holder);
             }
         }
     }

@@ -5,27 +5,29 @@
 #[cfg(test)]
 mod tests;
 
+use std::sync::Arc;
+
 use http::Response;
 use serde_json::{Value, json};
 
 use crate::codec::answer;
 use crate::request::body::{self, Body};
-use crate::server::service::{Incoming, Service};
+use crate::request::incoming::Incoming;
 use shoal_kube::status::Status;
 use shoal_registry::backup::Batch;
 use shoal_registry::backup::restore::{self, RestoreId};
-use shoal_registry::store_failure;
+use shoal_registry::{Registry, store_failure};
 use shoal_store::Freshness;
 use shoal_store::backup::{Head, chunks};
 
 /// Streams a backup as of now. Without a quorum it is one of what this node has, and the answer warns of that.
-pub async fn backup(service: &Service, cluster: String) -> Result<Response<Body>, Status> {
-    let store = service.registry.store();
+pub async fn backup(registry: &Registry, cluster: String) -> Result<Response<Body>, Status> {
+    let store = registry.store();
     let stale = match store.refresh().await.map_err(|error| store_failure(&error))? {
         Freshness::Newest(_) => None,
         Freshness::Stale(silence) => Some(shoal_registry::Stale(silence)),
     };
-    let time = service.registry.world().clock.now().rfc3339();
+    let time = registry.world().clock.now().rfc3339();
     let release = env!("CARGO_PKG_VERSION").into();
     let head = Head { cluster, revision: store.revision().0, time, release };
     let mut response = answer::typed("application/octet-stream", body::stream(chunks(store.clone(), &head)));
@@ -70,8 +72,8 @@ impl RestoreStep {
 }
 
 /// Serves one step of a restore.
-pub async fn serve_restore(service: &Service, step: RestoreStep, incoming: Incoming) -> Result<Value, Status> {
-    let (registry, caller) = (&service.registry, &incoming.caller);
+pub async fn serve_restore(registry: &Arc<Registry>, step: RestoreStep, incoming: Incoming) -> Result<Value, Status> {
+    let caller = &incoming.caller;
     let bytes = body::read(incoming.body).await?;
     let batch = || {
         rmp_serde::from_slice::<Batch>(&bytes)

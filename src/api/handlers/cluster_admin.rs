@@ -4,9 +4,8 @@
 
 pub mod access;
 pub mod explain;
+mod member_list;
 
-use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,25 +14,29 @@ use http::Response;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+pub use self::access::ADMIN_TTL;
+use self::access::{AccessRoute, AdminRequest, check_revocable_name, check_user_name};
+pub use self::member_list::{count_members, members};
 use super::backup;
 pub use super::documents::objects_without_effect;
 use super::image_upload::{self, UploadStep};
 use crate::codec::answer;
+use crate::gateway::NodeGateway;
 use crate::request::body::{self, Body};
-use crate::server::service::{Incoming, Service};
+use crate::request::incoming::Incoming;
 use shoal_kube::decode::{self, Format, Limits};
 use shoal_kube::status::{Reason, Status};
-use shoal_mesh::member::{Life, Member, View};
+use shoal_mesh::identity::ADMIN;
+use shoal_model::authority::MAX_OVERLAP;
 use shoal_plan::cluster::removal::{DrainProgress, DrainStep};
 use shoal_plan::cluster::status::StatusReport;
 use shoal_plan::explain::Planner;
-use shoal_registry::authz::is_administrator;
+use shoal_registry::Registry;
+use shoal_registry::authz::{Authorizer, is_administrator};
 use shoal_registry::query::percent_decode;
 
 /// Lifetime of a token where the request names none.
 pub const DEFAULT_TOKEN_TTL: Duration = Duration::from_hours(24);
-/// How long an administrator's kubeconfig may be good for: revocations are kept for as long.
-pub const ADMIN_TTL: RangeInclusive<Duration> = Duration::from_mins(1)..=Duration::from_hours(365 * 24);
 /// Longest lifetime of a token: it is a secret that lies around.
 pub const MAX_TOKEN_TTL: Duration = Duration::from_hours(365 * 24);
 /// Most uses of a token that may be counted.
@@ -135,7 +138,7 @@ enum Ask {
     CreateToken,
     Tokens,
     RevokeToken(String),
-    Access(access::AccessRoute),
+    Access(AccessRoute),
 }
 
 #[derive(Default, Deserialize)]
@@ -158,6 +161,19 @@ struct RecoverRequest {
     given_up: Vec<String>,
 }
 
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields, default, rename_all = "camelCase")]
+struct RotateBody {
+    overlap_seconds: Option<u64>,
+    request: Option<String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+struct RevokeBody {
+    name: String,
+}
+
 /// The body of what needs to know nothing more.
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
@@ -168,39 +184,52 @@ pub fn is_cluster_path(path: &str) -> bool {
     path.split('/').find(|part| !part.is_empty()) == Some("shoal")
 }
 
-/// Serves a path of the cluster's own.
-pub async fn serve(service: &Service, path: &str, incoming: Incoming) -> Result<Response<Body>, Status> {
-    if let Some(question) = path.strip_prefix(explain::PREFIX) {
-        return explain::serve(service, question, incoming).await;
-    }
-    // A role may let others pass the authorizer, but nothing here is theirs to do.
-    if !is_administrator(&incoming.caller.identity) {
-        return Err(Status::new(Reason::Forbidden, "forbidden: only cluster administrators can use this endpoint"));
-    }
-    if let Some((node, step)) = UploadStep::parse(path) {
-        return image_upload::serve(service, &name(node)?, step, incoming).await;
-    }
-    let ask = parse(incoming.method.as_str(), path)?;
-    // What a request wants stands in its body: `?dryRun=true` would be a wish that nobody reads.
-    // `kubectl --request-timeout` adds `timeout` to every request.
-    if let Some(name) = incoming.query.names().find(|name| *name != "timeout") {
-        return Err(Status::bad_request(format!("this path takes no query parameters, but got {name:?}")));
-    }
-    let cluster = service.cluster.get().cloned().ok_or_else(unavailable)?;
-    if ask == Ask::Backup {
-        return backup::backup(service, cluster.fingerprint()).await;
-    }
-    let perform = async {
-        match ask {
-            Ask::Restore(step) => backup::serve_restore(service, step, incoming).await,
-            Ask::Access(route) => access::serve(&*cluster, route, incoming).await,
-            ask => perform(cluster, ask, incoming.body).await,
+/// Serves the paths below `/shoal`.
+pub(crate) struct AdminHandler<'a> {
+    pub registry: &'a Arc<Registry>,
+    pub gateway: &'a dyn NodeGateway,
+    pub authorizer: &'a Arc<dyn Authorizer>,
+    /// `None` until the node has joined a cluster.
+    pub cluster: Option<&'a Arc<dyn ClusterAdmin>>,
+}
+
+impl AdminHandler<'_> {
+    /// Serves a path of the cluster's own.
+    pub async fn serve(self, mut incoming: Incoming) -> Result<Response<Body>, Status> {
+        let path = &std::mem::take(&mut incoming.path);
+        if let Some(question) = path.strip_prefix(explain::PREFIX) {
+            let planner = self.cluster.and_then(|cluster| cluster.planner());
+            return explain::serve(self.registry, self.authorizer, planner, question, incoming).await;
         }
-    };
-    let answer = tokio::time::timeout(PATIENCE, perform).await;
-    let value =
-        answer.map_err(|_| Status::new(Reason::Timeout, "timed out waiting for a response from the cluster"))??;
-    Ok(answer::response("application/json", value.to_string()))
+        // A role may let others pass the authorizer, but nothing here is theirs to do.
+        if !is_administrator(&incoming.caller.identity) {
+            return Err(Status::new(Reason::Forbidden, "forbidden: only cluster administrators can use this endpoint"));
+        }
+        if let Some((node, step)) = UploadStep::parse(path) {
+            return image_upload::serve(self.gateway, &name(node)?, step, incoming).await;
+        }
+        let ask = parse(incoming.method.as_str(), path)?;
+        // What a request wants stands in its body: `?dryRun=true` would be a wish that nobody reads.
+        // `kubectl --request-timeout` adds `timeout` to every request.
+        if let Some(name) = incoming.query.names().find(|name| *name != "timeout") {
+            return Err(Status::bad_request(format!("this path takes no query parameters, but got {name:?}")));
+        }
+        let cluster = self.cluster.cloned().ok_or_else(unavailable)?;
+        if ask == Ask::Backup {
+            return backup::backup(self.registry, cluster.fingerprint()).await;
+        }
+        let perform = async {
+            match ask {
+                Ask::Restore(step) => backup::serve_restore(self.registry, step, incoming).await,
+                Ask::Access(route) => serve_access(&*cluster, route, incoming).await,
+                ask => perform(cluster, ask, incoming.body).await,
+            }
+        };
+        let answer = tokio::time::timeout(PATIENCE, perform).await;
+        let value =
+            answer.map_err(|_| Status::new(Reason::Timeout, "timed out waiting for a response from the cluster"))??;
+        Ok(answer::response("application/json", value.to_string()))
+    }
 }
 
 async fn perform(cluster: Arc<dyn ClusterAdmin>, ask: Ask, body: Body) -> Result<Value, Status> {
@@ -236,6 +265,38 @@ async fn perform(cluster: Arc<dyn ClusterAdmin>, ask: Ask, body: Body) -> Result
     }
 }
 
+async fn serve_access(cluster: &dyn ClusterAdmin, route: AccessRoute, incoming: Incoming) -> Result<Value, Status> {
+    let access = || cluster.access().ok_or_else(Status::no_such_path);
+    match route {
+        AccessRoute::Users => Ok(json!({ "items": access()?.users().await? })),
+        AccessRoute::Authority => Ok(json!(access()?.authority().await?)),
+        AccessRoute::RevokeUser => {
+            let RevokeBody { name } = read(incoming.body).await?;
+            check_revocable_name(&name).map_err(Status::bad_request)?;
+            Ok(json!({ "name": name, "known": access()?.revoke_user(&name).await? }))
+        }
+        AccessRoute::Finish => {
+            let NoOptions {} = read(incoming.body).await?;
+            access()?.finish_rotation().await
+        }
+        AccessRoute::Rotate => {
+            let RotateBody { overlap_seconds, request } = read(incoming.body).await?;
+            // Clients of older releases send an empty body and cannot receive a new kubeconfig.
+            if overlap_seconds.is_none() && request.is_none() {
+                return cluster.rotate_authority().await;
+            }
+            let overlap = Duration::from_secs(overlap_seconds.unwrap_or(0));
+            if overlap > MAX_OVERLAP {
+                return Err(Status::bad_request(format!("overlapSeconds must be 0 to {}", MAX_OVERLAP.as_secs())));
+            }
+            let caller = &*incoming.caller.identity.user;
+            let name = if check_user_name(caller).is_ok() { caller } else { ADMIN }.to_owned();
+            let admin = request.map(|csr_pem| AdminRequest { name, csr_pem, expires: incoming.peer.expires });
+            Ok(json!(access()?.start_rotation(overlap, admin).await?))
+        }
+    }
+}
+
 fn unavailable() -> Status {
     let mut status = Status::new(Reason::ServiceUnavailable, "this node is not a member of a cluster yet");
     status.retry_after_seconds = Some(1);
@@ -247,7 +308,7 @@ fn parse(method: &str, path: &str) -> Result<Ask, Status> {
         path.split('/').filter(|part| !part.is_empty()).map(|part| percent_decode(part, false)).collect();
     let parts: Vec<&str> = parts.iter().map(String::as_str).collect();
     let ["shoal", "v1", rest @ ..] = parts.as_slice() else { return Err(Status::no_such_path()) };
-    if let Some(route) = access::AccessRoute::parse(method, rest) {
+    if let Some(route) = AccessRoute::parse(method, rest) {
         return Ok(Ask::Access(route));
     }
     match (method, rest) {
@@ -316,51 +377,4 @@ async fn token_request(body: Body) -> Result<(Duration, Option<u32>), Status> {
         return Err(Status::bad_request(format!("uses must be between 1 and {MAX_TOKEN_USES}")));
     }
     Ok((ttl, request.uses))
-}
-
-/// Members as JSON: `{"me", "localHealth", "items": [...]}`, by name. Times are RFC 3339, round trips microseconds.
-pub fn members(view: &View) -> Value {
-    let items: Vec<Value> = view.members.values().map(member).collect();
-    json!({ "me": &*view.me.0, "localHealth": view.local_health, "items": items })
-}
-
-/// Counts the members by state.
-pub fn count_members(view: &View) -> BTreeMap<String, usize> {
-    let mut counts = BTreeMap::new();
-    for member in view.members.values() {
-        *counts.entry(state(member.life).to_owned()).or_default() += 1;
-    }
-    counts
-}
-
-fn member(member: &Member) -> Value {
-    let meta = &member.meta;
-    json!({
-        "name": &*member.node.0,
-        "state": state(member.life),
-        "since": member.since.rfc3339_micro(),
-        "generation": member.generation,
-        "incarnation": member.incarnation,
-        "roundTripMicros": member.round_trip.map(|time| u64::try_from(time.as_micros()).unwrap_or(u64::MAX)),
-        "version": meta.release_version(),
-        "commit": meta.commit(),
-        "protocol": meta.protocol,
-        "role": meta.role,
-        "addresses": meta.addresses,
-        "zone": meta.zone,
-        "podCIDR": meta.pod_cidr,
-        "capacityMillicores": meta.capacity_millicores,
-        "capacityBytes": meta.capacity_bytes,
-        "loadMillicores": meta.load_millicores,
-    })
-}
-
-/// A life as it is written: `alive`, `suspect`, `dead`, `left`.
-fn state(life: Life) -> &'static str {
-    match life {
-        Life::Alive => "alive",
-        Life::Suspect => "suspect",
-        Life::Dead => "dead",
-        Life::Left => "left",
-    }
 }

@@ -1,20 +1,24 @@
 //! `exec` and `attach`: a connection's channels to the streams of one process.
 
 mod channels;
+mod session;
 mod streams;
 
 use std::sync::Arc;
 
 use http::Response;
-use serde_json::{Value, json};
 
+use self::session::Wants;
 use super::pod::PodView;
 use super::streaming::websocket::{Coding, Subprotocol};
-use super::streaming::{StreamHold, Upgrade, upgrade};
+use super::streaming::{Upgrade, upgrade};
+use super::streams::OpenStreams;
+use crate::gateway::NodeGateway;
 use crate::request::body::Body;
+use crate::request::incoming::Incoming;
 use crate::request::route::RequestTarget;
-use crate::server::service::{Incoming, Service};
 use shoal_kube::status::{Cause, Reason, Status};
+use shoal_registry::Registry;
 use shoal_registry::query::Query;
 use shoal_runtime::ExecSpec;
 
@@ -29,20 +33,18 @@ const WEB_SOCKETS: [Subprotocol; 6] = [
 ];
 /// Protocols of SPDY.
 const SPDY: [&str; 2] = ["v4.channel.k8s.io", "v3.channel.k8s.io"];
-/// Terminal sizes are small; more is not read at once.
-const SIZE_BYTES: usize = 256;
-/// How much output is read at a time.
-const READ_BYTES: usize = 16 << 10;
 /// Bound on arguments of a command.
 const MAX_ARGUMENTS: usize = 4096;
 
 /// Starts a process in a container, or finds its first one, and hands the connection over to it.
 pub async fn serve(
-    service: &Service,
+    registry: &Registry,
+    gateway: &Arc<dyn NodeGateway>,
+    streams: &OpenStreams,
     target: &RequestTarget,
     mut incoming: Incoming,
 ) -> Result<Response<Body>, Status> {
-    let pod = PodView::read(service, target).await?;
+    let pod = PodView::read(registry, target).await?;
     let attaches = target.subresource.is_some_and(|sub| sub.name == "attach");
     let (mut spec, mut wants) = options(&incoming.query, pod.name(), attaches)?;
     let container = pod.container(incoming.query.get("container"))?;
@@ -53,29 +55,20 @@ pub async fn serve(
         wants.stderr &= !spec.tty;
     }
     let (upgrade, response) = upgrade(&mut incoming, &WEB_SOCKETS, &SPDY)?;
-    let hold = StreamHold::take(service, &incoming)?;
+    let hold = streams.hold(&incoming)?;
     // A command that cannot be started is told on the session's own channel: clients take a refused upgrade for a
     // server without WebSocket, and would ask again in another way.
-    let gateway = Arc::clone(&service.gateway);
+    let gateway = Arc::clone(gateway);
     let session = async move {
         if attaches { gateway.attach(&container, &spec).await } else { gateway.exec(&container, &spec).await }
     };
-    hold.run(service, async move {
+    hold.run(async move {
         match upgrade {
             Upgrade::WebSocket(handshake) => channels::serve(handshake, session, wants).await,
-            Upgrade::Spdy(upgrade, protocol) => streams::serve(upgrade, protocol, session, wants).await,
+            Upgrade::Spdy(upgrade, protocol) => self::streams::serve(upgrade, protocol, session, wants).await,
         }
     });
     Ok(response)
-}
-
-/// What the client wants of the streams.
-#[derive(Debug, Clone, Copy)]
-struct Wants {
-    stdin: bool,
-    stdout: bool,
-    stderr: bool,
-    tty: bool,
 }
 
 fn options(query: &Query, pod: &str, attaches: bool) -> Result<(ExecSpec, Wants), Status> {
@@ -108,44 +101,4 @@ pub(crate) fn check_running(pod: &PodView, what: &str) -> Result<(), Status> {
         return Err(Status::bad_request(format!("pod {} does not have a host assigned", pod.name())));
     }
     Ok(())
-}
-
-/// A terminal's size as clients write it.
-fn size(data: &[u8]) -> Option<(u16, u16)> {
-    let asked: Value = serde_json::from_slice(data).ok()?;
-    let side = |name: &str| asked.get(name).and_then(Value::as_u64).and_then(|side| u16::try_from(side).ok());
-    Some((side("Width")?, side("Height")?))
-}
-
-/// How a session's end is written: as a `Status` since the fourth version, as text on failure before.
-fn written(end: &Value, protocol: &str) -> Vec<u8> {
-    if protocol.starts_with("v4.") || protocol.starts_with("v5.") {
-        return end.to_string().into_bytes();
-    }
-    let failed = end.get("status").is_some_and(|status| status != "Success");
-    let message = end.get("message").and_then(Value::as_str).filter(|_| failed);
-    message.unwrap_or_default().as_bytes().to_owned()
-}
-
-/// The `Status` that ends a session.
-fn ended(code: Option<i32>) -> Value {
-    let failure = |message: String, reason: &str, cause: Value| {
-        json!({
-            "metadata": {}, "status": "Failure", "message": message, "reason": reason,
-            "details": { "causes": [cause] },
-        })
-    };
-    match code {
-        Some(0) => json!({ "metadata": {}, "status": "Success" }),
-        Some(code) => failure(
-            format!("command terminated with non-zero exit code: exit status {code}"),
-            "NonZeroExitCode",
-            json!({ "reason": "ExitCode", "message": code.to_string() }),
-        ),
-        None => failure(
-            "failed to get the exit code of the command".into(),
-            "InternalError",
-            json!({ "message": "the session was lost" }),
-        ),
-    }
 }

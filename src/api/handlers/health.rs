@@ -2,38 +2,39 @@
 
 pub mod tasks;
 
-use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use http::{Response, StatusCode};
-use parking_lot::Mutex;
 
 use crate::codec::answer;
 use crate::request::body::Body;
+use shoal_kube::resource::id;
 use shoal_kube::status::{Reason, Status};
+use shoal_model::ObjectKey;
 use shoal_registry::Registry;
 use shoal_registry::query::Query;
+use shoal_store::Store;
 
 const PLAIN: &str = "text/plain; charset=utf-8";
 /// The readiness check that fails while a supervised task is down or fails repeatedly.
 const TASKS: &str = "tasks";
+/// The namespaces that a new cluster creates. Clients expect them as soon as it is ready.
+const SYSTEM_NAMESPACES: [&str; 4] = ["default", "kube-node-lease", "kube-public", "kube-system"];
 
-/// What the node must have done before it takes requests; set by the parts that do it.
+/// The state of the readiness checks.
 #[derive(Default)]
-pub struct Readiness(Mutex<BTreeMap<&'static str, bool>>);
+pub struct Readiness {
+    has_seen_namespaces: AtomicBool,
+}
 
 impl Readiness {
-    /// Says whether a part is ready. A part that never says anything is not waited for.
-    pub fn set(&self, part: &'static str, ready: bool) {
-        self.0.lock().insert(part, ready);
-    }
-
-    /// Whether every part is ready.
-    pub fn is_ready(&self) -> bool {
-        self.0.lock().values().all(|ready| *ready)
-    }
-
-    fn parts(&self) -> Vec<(String, bool)> {
-        self.0.lock().iter().map(|(part, ready)| ((*part).to_owned(), *ready)).collect()
+    /// Whether the system namespaces have existed. The check never fails again: `kube-node-lease` can be deleted, and
+    /// that must not take every node out of its load balancer. A worker's store has only the objects of its own pods.
+    fn namespaces_created(&self, store: &Store) -> bool {
+        let exists = |name: &&str| store.get(&ObjectKey::new(id::NAMESPACES, "", name)).is_some();
+        let created = self.has_seen_namespaces.load(Ordering::Relaxed) || SYSTEM_NAMESPACES.iter().all(exists);
+        self.has_seen_namespaces.fetch_or(created, Ordering::Relaxed);
+        created || store.is_worker()
     }
 }
 
@@ -45,7 +46,7 @@ pub fn serve(path: &str, query: &Query, registry: &Registry, readiness: &Readine
     let mut checks = vec![("ping".to_owned(), true), ("store".to_owned(), !registry.store().stats().disk_full)];
     let mut failing_tasks = Vec::new();
     if endpoint == "readyz" {
-        checks.extend(readiness.parts());
+        checks.push(("namespaces".to_owned(), readiness.namespaces_created(registry.store())));
         let all = tasks::summaries(&registry.world().tasks).into_iter();
         failing_tasks.extend(all.filter(|task| task.failing).map(|task| task.name));
         checks.push((TASKS.to_owned(), failing_tasks.is_empty()));

@@ -3,41 +3,38 @@
 use http::Response;
 
 use super::pod::PodView;
+use super::streams::OpenStreams;
 use crate::codec::answer;
-use crate::gateway::LogOptions;
+use crate::gateway::{LogOptions, NodeGateway};
 use crate::request::body::{self, Body};
+use crate::request::incoming::Incoming;
 use crate::request::route::RequestTarget;
-use crate::server::service::Service;
 use shoal_kube::status::{Cause, Status};
 use shoal_model::Timestamp;
-use shoal_registry::Caller;
+use shoal_registry::Registry;
 use shoal_registry::query::Query;
 
 const PLAIN: &str = "text/plain";
 
 /// Streams a container's log.
 pub async fn serve(
-    service: &Service,
+    registry: &Registry,
+    gateway: &dyn NodeGateway,
+    streams: &OpenStreams,
     target: &RequestTarget,
-    query: &Query,
-    caller: &Caller,
+    incoming: Incoming,
 ) -> Result<Response<Body>, Status> {
-    let pod = PodView::read(service, target).await?;
-    let mut options = options(pod.name(), query, service.registry.world().clock.now())?;
+    let query = &incoming.query;
+    let pod = PodView::read(registry, target).await?;
+    let mut options = options(pod.name(), query, registry.world().clock.now())?;
     let container = pod.container(query.get("container"))?;
     if pod.node().is_empty() {
         return Ok(answer::typed(PLAIN, body::empty()));
     }
     options.attempt = pod.attempt(&container.container, options.previous)?;
-    let permit = service.hold_stream(caller)?;
-    let lines = service.gateway.logs(&container, &options).await?;
-    let (held, stop) = (service.metrics.hold_stream(), service.stop.clone());
-    let lines = futures::StreamExt::map(lines, move |line| {
-        let _while_it_lasts = (&permit, &held);
-        line
-    });
-    let lines = futures::StreamExt::take_until(lines, stop.cancelled_owned());
-    Ok(answer::typed(PLAIN, body::stream(lines)))
+    let hold = streams.hold(&incoming)?;
+    let lines = gateway.logs(&container, &options).await?;
+    Ok(answer::typed(PLAIN, body::stream(hold.attach(lines))))
 }
 
 fn options(pod: &str, query: &Query, now: Timestamp) -> Result<LogOptions, Status> {

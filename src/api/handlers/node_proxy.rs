@@ -1,85 +1,70 @@
 //! `proxy` of nodes, and `/logs`: what can be read of a node itself. Nothing is ever run there, or written.
 
-use std::sync::Arc;
-
-use futures::StreamExt as _;
 use http::{Method, Response};
-use tokio_util::sync::CancellationToken;
 
+use super::streams::{OpenStreams, StreamHold};
 use crate::codec::answer;
-use crate::filters::shares::Share;
+use crate::gateway::NodeGateway;
 use crate::request::body::{self, Body};
-use crate::request::route::{self, RequestTarget, Route};
-use crate::server::service::{Incoming, Service};
+use crate::request::incoming::Incoming;
+use crate::request::request_info::RequestInfo;
+use crate::request::route::RequestTarget;
+use shoal_kube::catalog::Catalog;
 use shoal_kube::status::{Reason, Status};
-use shoal_registry::ResourceRef;
 use shoal_registry::query::{Query, percent_decode};
+use shoal_registry::{Registry, ResourceRef};
 
 const PLAIN: &str = "text/plain; charset=utf-8";
 /// The only port that a request may name: a kubelet's.
 const PORT: &str = "10250";
 
-/// Reads a path of a node: its pods from here, the rest from the node.
-pub async fn serve(service: &Service, target: &RequestTarget, incoming: Incoming) -> Result<Response<Body>, Status> {
-    if !matches!(incoming.method, Method::GET | Method::HEAD) {
+/// Checks a proxy request, and returns the node's name and the decoded path on it.
+pub async fn resolve<'a>(
+    registry: &Registry,
+    target: &'a RequestTarget,
+    method: &Method,
+) -> Result<(&'a str, String), Status> {
+    if !matches!(*method, Method::GET | Method::HEAD) {
         let why = "the node proxy supports only read requests";
         return Err(Status::new(Reason::MethodNotAllowed, why));
     }
     let node = node_name(target.name.as_deref().unwrap_or_default())?;
-    let object = ResourceRef::object(&target.resource, "", node);
-    drop(service.registry.get(&object, None).await?);
+    drop(registry.get(&ResourceRef::object(&target.resource, "", node), None).await?);
     let path = percent_decode(target.below.as_deref().unwrap_or_default(), false);
-    match path.trim_matches('/') {
-        "pods" => pods(service, node, incoming).await,
-        path => {
-            let reader = Reader::of(service, &incoming)?;
-            drop(incoming);
-            reader.page(service, node, path).await
-        }
-    }
+    Ok((node, path.trim_matches('/').to_owned()))
 }
 
 /// `/logs/...`: those of the machine that answers.
-pub async fn own_logs(service: &Service, path: &str, incoming: Incoming) -> Result<Response<Body>, Status> {
-    if !matches!(incoming.method, Method::GET | Method::HEAD) {
+pub async fn own_logs(
+    gateway: &dyn NodeGateway,
+    streams: &OpenStreams,
+    incoming: Incoming,
+) -> Result<Response<Body>, Status> {
+    if !incoming.is_read() {
         return Err(Status::new(Reason::MethodNotAllowed, "logs support only read requests"));
     }
-    let reader = Reader::of(service, &incoming)?;
-    drop(incoming);
-    reader.page(service, "", percent_decode(path, false).trim_matches('/')).await
+    let hold = streams.hold(&incoming)?;
+    let path = percent_decode(&incoming.path, false);
+    read(gateway, hold, "", path.trim_matches('/')).await
 }
 
-/// Who reads, for as long as it takes.
-struct Reader {
-    share: Share<Arc<str>>,
-    stop: CancellationToken,
+/// Streams `path` from `node`, or from this node if `node` is empty.
+pub async fn read(
+    gateway: &dyn NodeGateway,
+    hold: StreamHold,
+    node: &str,
+    path: &str,
+) -> Result<Response<Body>, Status> {
+    let bytes = gateway.read(node, path).await?;
+    Ok(answer::typed(PLAIN, body::stream(hold.attach(bytes))))
 }
 
-impl Reader {
-    fn of(service: &Service, incoming: &Incoming) -> Result<Self, Status> {
-        Ok(Self { share: service.hold_stream(&incoming.caller)?, stop: service.stop_of(&incoming.peer) })
-    }
-
-    async fn page(self, service: &Service, node: &str, path: &str) -> Result<Response<Body>, Status> {
-        let bytes = service.gateway.read(node, path).await?;
-        let held = (self.share, service.metrics.hold_stream());
-        let bytes = bytes.map(move |bytes| {
-            let _while_it_lasts = &held;
-            bytes
-        });
-        Ok(answer::typed(PLAIN, body::stream(bytes.take_until(self.stop.cancelled_owned()))))
-    }
-}
-
-/// The pods that are bound to the node, as a list of them all reads.
-async fn pods(service: &Service, node: &str, incoming: Incoming) -> Result<Response<Body>, Status> {
-    let (path, raw_query) = ("/api/v1/pods", format!("fieldSelector=spec.nodeName%3D{node}"));
-    let Route::Resource(target) = route::parse(&service.registry.catalog_for(path), path) else {
-        return Err(Status::no_such_path());
-    };
-    let query = Query::parse(&raw_query);
-    let _share = service.hold_stream(&incoming.caller)?;
-    service.boxed_answer(target, "list", Incoming { path: path.to_owned(), raw_query, query, ..incoming }).await
+/// Returns the target and the query that list the pods bound to `node`.
+pub fn pod_list(node: &str) -> Result<(RequestTarget, Query), Status> {
+    let query = Query::parse(&format!("fieldSelector=spec.nodeName%3D{node}"));
+    let info = RequestInfo::parse(&Method::GET, "/api/v1/pods", &query);
+    let target = RequestTarget::resolve(Catalog::built_in(), &info).ok_or_else(Status::no_such_path)?;
+    Ok((target, query))
 }
 
 /// `[http:|https:]NAME[:PORT]`.

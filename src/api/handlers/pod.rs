@@ -4,10 +4,9 @@ use serde_json::Value;
 
 use crate::gateway::ContainerRef;
 use crate::request::route::RequestTarget;
-use crate::server::service::Service;
 use shoal_kube::status::Status;
 use shoal_plan::pod::log;
-use shoal_registry::{ResourceRef, parse};
+use shoal_registry::{Registry, ResourceRef, parse};
 
 /// Where a pod has its containers.
 const CONTAINERS: [&str; 3] = ["/spec/containers", "/spec/initContainers", "/spec/ephemeralContainers"];
@@ -20,10 +19,10 @@ pub struct PodView {
 
 impl PodView {
     /// Reads the pod that a path names.
-    pub async fn read(service: &Service, target: &RequestTarget) -> Result<Self, Status> {
+    pub async fn read(registry: &Registry, target: &RequestTarget) -> Result<Self, Status> {
         let name = target.name.clone().unwrap_or_default();
         let place = ResourceRef::object(&target.resource, &target.namespace, &name);
-        let (record, _) = service.registry.get(&place, None).await?;
+        let (record, _) = registry.get(&place, None).await?;
         Ok(Self { object: parse(&record.value)?, name })
     }
 

@@ -14,18 +14,22 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::sync::mpsc;
 
 use self::channels::{forwarded, ports};
+use self::pod_ports::PodPorts;
 use super::exec::check_running;
 use super::pod::PodView;
 use super::streaming::spdy::{self, Stream};
 use super::streaming::websocket::{self, Coding, Subprotocol};
-use super::streaming::{StreamHold, Upgrade, upgrade};
-use crate::gateway::{ContainerRef, NodeGateway, PodConnection};
+use super::streaming::{Upgrade, upgrade};
+use super::streams::OpenStreams;
+use crate::gateway::NodeGateway;
 use crate::request::body::Body;
+use crate::request::incoming::Incoming;
 use crate::request::route::RequestTarget;
-use crate::server::service::{Incoming, Service};
 use shoal_kube::status::Status;
+use shoal_registry::Registry;
 
 mod channels;
+mod pod_ports;
 
 /// SPDY inside of a WebSocket.
 const TUNNEL: &str = "SPDY/3.1+portforward.k8s.io";
@@ -43,17 +47,19 @@ const MAX_HALVES: usize = 64;
 
 /// Hands the connection over to the pod's ports.
 pub async fn serve(
-    service: &Service,
+    registry: &Registry,
+    gateway: &Arc<dyn NodeGateway>,
+    streams: &OpenStreams,
     target: &RequestTarget,
     mut incoming: Incoming,
 ) -> Result<Response<Body>, Status> {
-    let pod = PodView::read(service, target).await?;
+    let pod = PodView::read(registry, target).await?;
     check_running(&pod, "forward ports to")?;
     let ports = ports(&incoming.query)?;
     let (upgrade, response) = upgrade(&mut incoming, &WEB_SOCKETS, &SPDY)?;
-    let pod = PodPorts { gateway: Arc::clone(&service.gateway), pod: pod.whole() };
-    let hold = StreamHold::take(service, &incoming)?;
-    hold.run(service, async move {
+    let pod = PodPorts { gateway: Arc::clone(gateway), pod: pod.whole() };
+    let hold = streams.hold(&incoming)?;
+    hold.run(async move {
         match upgrade {
             Upgrade::Spdy(upgrade, _) => {
                 let Ok(upgraded) = upgrade.await else { return };
@@ -71,22 +77,6 @@ pub async fn serve(
         }
     });
     Ok(response)
-}
-
-/// A pod whose ports are reached.
-struct PodPorts {
-    gateway: Arc<dyn NodeGateway>,
-    pod: ContainerRef,
-}
-
-impl PodPorts {
-    /// Connects to a port; what to tell the client where that fails.
-    async fn connect(&self, port: u16) -> Result<PodConnection, String> {
-        self.gateway.connect(&self.pod, port).await.map_err(|status| {
-            let ContainerRef { pod, pod_uid, .. } = &self.pod;
-            format!("error forwarding port {port} to pod {pod}, uid {pod_uid}: {}", status.message)
-        })
-    }
 }
 
 async fn over_spdy<T>(connection: T, pod: &PodPorts)

@@ -4,26 +4,28 @@ use serde_json::{Value, json};
 
 use crate::credentials::oidc::OidcUsers;
 use crate::credentials::tokens::ServiceAccountTokens;
-use shoal_kube::catalog::Catalog;
 use shoal_kube::json::{list, text};
 use shoal_kube::resource::{Resource, id};
 use shoal_kube::status::{Cause, Status};
 use shoal_kube::strategy::Requester as _;
-use shoal_registry::authz::{
-    ALL_FIELDS, Authorizer, Decision, Named, RequestAttributes, is_about_oneself, is_administrator,
-};
+use shoal_registry::authz::{ALL_FIELDS, Authorizer, Decision, Named, RequestAttributes, is_administrator};
 use shoal_registry::identity::Identity;
 
 /// Whether a resource is a question.
 pub fn is_review(resource: &Resource) -> bool {
-    let about_others = [id::TOKEN_REVIEWS, id::SUBJECT_ACCESS_REVIEWS, id::LOCAL_SUBJECT_ACCESS_REVIEWS];
-    is_about_oneself(resource) || about_others.contains(&resource.id)
+    matches!(
+        resource.id,
+        id::SELF_SUBJECT_REVIEWS
+            | id::SELF_SUBJECT_ACCESS_REVIEWS
+            | id::SELF_SUBJECT_RULES_REVIEWS
+            | id::TOKEN_REVIEWS
+            | id::SUBJECT_ACCESS_REVIEWS
+            | id::LOCAL_SUBJECT_ACCESS_REVIEWS
+    )
 }
 
 /// Who knows the answers.
 pub struct Reviewer<'a> {
-    /// What is served.
-    pub catalog: &'a Catalog,
     /// Who may do what.
     pub authorizer: &'a dyn Authorizer,
     /// Whose tokens are whose.
@@ -73,9 +75,7 @@ impl Reviewer<'_> {
         }
         let part = if about_path { "/spec/nonResourceAttributes" } else { "/spec/resourceAttributes" };
         let of = |name: &str| text(body, &format!("{part}/{name}"));
-        let row = self.catalog.by_names(of("group"), of("resource"));
         let object = about_object.then(|| Named {
-            resource: row.map(|row| &**row),
             group: of("group"),
             plural: of("resource"),
             subresource: of("subresource"),
@@ -85,7 +85,10 @@ impl Reviewer<'_> {
         });
         let action = RequestAttributes { identity, verb: of("verb"), path: of("path"), object };
         Ok(match self.authorizer.decide(&action) {
-            Decision::Allow => json!({ "allowed": true }),
+            Decision::Allow(grant) => match grant.to_string() {
+                reason if reason.is_empty() => json!({ "allowed": true }),
+                reason => json!({ "allowed": true, "reason": reason }),
+            },
             Decision::Deny(reason) => json!({ "allowed": false, "denied": true, "reason": reason }),
             Decision::NoOpinion(reason) if reason.is_empty() => json!({ "allowed": false }),
             Decision::NoOpinion(reason) => json!({ "allowed": false, "reason": reason }),

@@ -1,24 +1,11 @@
-//! From a URL's path to a resource of the catalog, pure.
+//! Looks up the target of a resource request in the catalog.
 
 use std::sync::Arc;
 
+use super::request_info::RequestInfo;
 use shoal_kube::catalog::Catalog;
 use shoal_kube::resource::{Resource, Subresource};
-use shoal_registry::query::percent_decode;
-
-/// Bound on the length of a path, in bytes.
-pub const MAX_PATH_BYTES: usize = 4096;
-
-/// What a path names.
-#[derive(Debug, Clone)]
-pub enum Route {
-    /// Objects of a resource.
-    Resource(RequestTarget),
-    /// Anything else: health, version, discovery, documents.
-    Other,
-    /// A path below a group that names no resource.
-    Unknown,
-}
+use shoal_registry::ResourceRef;
 
 /// A collection, an object or a subresource of one.
 #[derive(Debug, Clone)]
@@ -39,99 +26,56 @@ pub struct RequestTarget {
     pub trailing_slash: bool,
 }
 
-/// Reads a path.
-pub fn parse(catalog: &Catalog, path: &str) -> Route {
-    match proxied(path) {
-        Some((own, below)) => match parse(catalog, own) {
-            Route::Resource(target) => Route::Resource(RequestTarget { below: Some(below.to_owned()), ..target }),
-            route => route,
-        },
-        None => named(catalog, path),
+impl RequestTarget {
+    /// Returns `None` if the path is malformed, is not a resource path, or names nothing that `catalog` serves.
+    pub fn resolve(catalog: &Catalog, request: &RequestInfo) -> Option<Self> {
+        let info = request.resource.as_ref().filter(|_| request.is_well_formed)?;
+        let resource = catalog.find(&info.group, &info.version, &info.plural)?;
+        let scope_matches =
+            if info.namespace.is_empty() { !resource.namespaced || info.name.is_empty() } else { resource.namespaced };
+        let subresource = match &*info.subresource {
+            "" => None,
+            name => Some(resource.subresource(name)?),
+        };
+        let below = match (&*info.subresource, &*info.rest) {
+            (_, "") => None,
+            ("proxy", rest) => Some(rest.to_owned()),
+            (_, "/") => None,
+            _ => return None,
+        };
+        let target = Self {
+            resource: Arc::clone(resource),
+            namespace: info.namespace.clone(),
+            name: (!info.name.is_empty()).then(|| info.name.clone()),
+            subresource,
+            watch: info.watch_prefix,
+            trailing_slash: below.is_none() && request.path.ends_with('/'),
+            below,
+        };
+        // Such a request was authorized as a watch, which must not open a log or a connection.
+        let watches_stream = target.watch && target.is_stream();
+        (scope_matches && !watches_stream).then_some(target)
     }
-}
 
-/// Splits the path of an object's `proxy` from what lies below it: `/api/v1/nodes/N/proxy`, `/api/v1/namespaces/N/pods/P/proxy`.
-fn proxied(path: &str) -> Option<(&str, &str)> {
-    const PROXY: &str = "/proxy";
-    let starts = [4, 6].into_iter().filter_map(|nth| path.match_indices('/').nth(nth).map(|(at, _)| at));
-    let ends = starts.filter(|at| path.get(*at..).is_some_and(|rest| rest.starts_with("/proxy/")));
-    ends.map(|at| path.split_at(at + PROXY.len())).next()
-}
+    /// The name of the subresource; empty for the object itself.
+    pub fn subresource_name(&self) -> &'static str {
+        self.subresource.map_or("", |sub| sub.name)
+    }
 
-fn named(catalog: &Catalog, path: &str) -> Route {
-    let Some(segments) = segments(path) else { return Route::Unknown };
-    let parts: Vec<&str> = segments.iter().map(String::as_str).collect();
-    match parts.as_slice() {
-        ["api", version, rest @ ..] if !rest.is_empty() => below(catalog, "", version, rest, path.ends_with('/')),
-        ["apis", group, version, rest @ ..] if !rest.is_empty() => {
-            below(catalog, group, version, rest, path.ends_with('/'))
+    /// Whether the target is a log or a connection rather than an API object.
+    pub fn is_stream(&self) -> bool {
+        self.subresource.is_some_and(|sub| sub.connects() || sub.name == "log")
+    }
+
+    /// The target as the registry names it. The name is empty for a collection.
+    pub fn object(&self) -> ResourceRef<'_> {
+        ResourceRef {
+            resource: &self.resource,
+            subresource: self.subresource.map(|sub| sub.name),
+            namespace: &self.namespace,
+            name: self.name.as_deref().unwrap_or_default(),
         }
-        _ => Route::Other,
     }
-}
-
-/// The decoded parts of a path; `None` where one of them can be no name. An empty one stands where a variable was empty:
-/// without it the path would name something else.
-fn segments(path: &str) -> Option<Vec<String>> {
-    let inner = path.strip_prefix('/').filter(|_| path.len() <= MAX_PATH_BYTES)?;
-    let inner = inner.strip_suffix('/').unwrap_or(inner);
-    if inner.is_empty() {
-        return (path == "/").then(Vec::new);
-    }
-    let segments: Vec<String> = inner.split('/').map(|part| percent_decode(part, false)).collect();
-    let names = |part: &String| !matches!(part.as_str(), "" | "." | "..") && !part.contains(['/', '%', '\0']);
-    segments.iter().all(names).then_some(segments)
-}
-
-fn below(catalog: &Catalog, group: &str, version: &str, rest: &[&str], trailing_slash: bool) -> Route {
-    let (watch, rest) = match rest {
-        ["watch", rest @ ..] if !rest.is_empty() => (true, rest),
-        rest => (false, rest),
-    };
-    let target = match rest {
-        ["namespaces", namespace, plural, rest @ ..] if !is_namespace_subresource(catalog, plural) => {
-            target(catalog, group, version, plural, Some(namespace), rest)
-        }
-        [plural, rest @ ..] => target(catalog, group, version, plural, None, rest),
-        [] => None,
-    };
-    target.map_or(Route::Unknown, |target| Route::Resource(RequestTarget { watch, trailing_slash, ..target }))
-}
-
-fn is_namespace_subresource(catalog: &Catalog, part: &str) -> bool {
-    catalog.find("", "v1", "namespaces").is_some_and(|row| row.subresource(part).is_some())
-}
-
-fn target(
-    catalog: &Catalog,
-    group: &str,
-    version: &str,
-    plural: &str,
-    namespace: Option<&str>,
-    rest: &[&str],
-) -> Option<RequestTarget> {
-    let resource = catalog.find(group, version, plural)?;
-    if namespace.is_some() && !resource.namespaced {
-        return None;
-    }
-    let (name, subresource) = match rest {
-        [] => (None, None),
-        [name] => (Some(*name), None),
-        [name, sub] => (Some(*name), Some(resource.subresource(sub)?)),
-        _ => return None,
-    };
-    if name.is_some() && resource.namespaced && namespace.is_none() {
-        return None;
-    }
-    Some(RequestTarget {
-        resource: Arc::clone(resource),
-        namespace: namespace.unwrap_or_default().to_owned(),
-        name: name.map(str::to_owned),
-        subresource,
-        watch: false,
-        below: None,
-        trailing_slash: false,
-    })
 }
 
 /// Gives a request the header `Host`, which HTTP/2 and HTTP/3 carry in the URI.
@@ -143,22 +87,74 @@ pub fn restore_host<B>(request: &mut http::Request<B>) {
 
 #[cfg(test)]
 mod tests {
+    use http::Method;
+
     use super::*;
+    use shoal_registry::query::Query;
+
+    fn parse(path: &str) -> RequestInfo {
+        RequestInfo::parse(&Method::GET, path, &Query::default())
+    }
 
     fn check(path: &str, expect: &str) {
-        let found = match parse(Catalog::built_in(), path) {
-            Route::Other => "other".to_owned(),
-            Route::Unknown => "unknown".to_owned(),
-            Route::Resource(t) => format!(
+        let info = parse(path);
+        let found = match RequestTarget::resolve(Catalog::built_in(), &info) {
+            None if info.resource.is_none() && info.is_well_formed => "other".to_owned(),
+            None => "unknown".to_owned(),
+            Some(t) => format!(
                 "{}{}|{}|{}|{}",
                 if t.watch { "watch " } else { "" },
                 t.resource.id,
                 t.namespace,
-                t.name.unwrap_or_default(),
-                t.subresource.map_or("", |sub| sub.name)
+                t.name.as_deref().unwrap_or_default(),
+                t.subresource_name()
             ),
         };
         assert_eq!(found, expect, "{path}");
+    }
+
+    /// Checks an object of `row`, its collection and its subresources, with and without the watch prefix.
+    fn check_row(row: &Resource, namespace: &str, name: &str) {
+        let (id, plural) = (row.id, row.id.plural);
+        let base = format!("/{}/{}", if id.group.is_empty() { "api" } else { "apis" }, row.api_version());
+        let scope = if namespace.is_empty() { String::new() } else { format!("/namespaces/{namespace}") };
+        for (prefix, watch) in [("", ""), ("/watch", "watch ")] {
+            check(&format!("{base}{prefix}{scope}/{plural}"), &format!("{watch}{id}|{namespace}||"));
+            check(&format!("{base}{prefix}{scope}/{plural}/{name}"), &format!("{watch}{id}|{namespace}|{name}|"));
+        }
+        for sub in row.subresources.iter().map(|sub| sub.name) {
+            let path = format!("{base}{scope}/{plural}/{name}/{sub}");
+            check(&path, &format!("{id}|{namespace}|{name}|{sub}"));
+            let below = RequestTarget::resolve(Catalog::built_in(), &parse(&format!("{path}/proxy/x")));
+            assert_eq!(below.map(|target| target.below), (sub == "proxy").then(|| Some("/proxy/x".into())), "{path}");
+        }
+    }
+
+    #[test]
+    fn objects_and_namespaces_can_be_named_like_path_keywords() {
+        let names = ["proxy", "watch", "status", "finalize", "namespaces"];
+        for row in Catalog::built_in().resources() {
+            let namespaces: &[&str] = if row.namespaced { &names } else { &[""] };
+            for namespace in namespaces {
+                for name in names {
+                    check_row(row, namespace, name);
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_path_does_not_reach_beyond_the_attributes_that_were_authorized() {
+        for path in [
+            "/api/v1/namespaces/a/namespaces",
+            "/api/v1/namespaces/a/namespaces/b",
+            "/api/v1/namespaces/a/nodes/n/proxy/logs",
+            "/api/v1/watch/namespaces/a/pods/b/exec",
+            "/api/v1/watch/namespaces/a/pods/b/log",
+            "/api/v1/watch/nodes/n/proxy/logs",
+        ] {
+            check(path, "unknown");
+        }
     }
 
     #[test]

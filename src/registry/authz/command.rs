@@ -2,16 +2,14 @@
 
 use super::{ALL_FIELDS, Named, RequestAttributes};
 use crate::identity::Identity;
-use shoal_kube::catalog::Catalog;
 use shoal_plan::Command;
 use shoal_plan::rights::Access;
 
-/// What `command` asks to do. A custom resource is known by its names alone.
+/// What `command` asks to do.
 pub fn action_of<'a>(identity: &'a Identity, command: &'a Command) -> RequestAttributes<'a> {
     match command.access() {
         Access::Object { verb, group, resource: plural, subresource, namespace, name } => {
-            let resource = Catalog::built_in().by_names(group, plural).map(|row| &**row);
-            let object = Named { resource, group, plural, subresource, namespace, name, fields: &ALL_FIELDS };
+            let object = Named { group, plural, subresource, namespace, name, fields: &ALL_FIELDS };
             RequestAttributes { identity, verb, path: "", object: Some(object) }
         }
         Access::Path { verb, path } => RequestAttributes { identity, verb, path, object: None },

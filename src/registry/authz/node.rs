@@ -3,7 +3,8 @@
 
 use std::sync::Arc;
 
-use super::{Authorizer, Decision, Named, RequestAttributes};
+use super::{Authorizer, Decision, Grant, Named, RequestAttributes};
+use shoal_kube::catalog::Catalog;
 use shoal_kube::resource::id;
 use shoal_model::ObjectKey;
 use shoal_plan::{Snapshot, references};
@@ -24,7 +25,7 @@ impl Authorizer for NodeAuthorizer {
             return Decision::no_opinion();
         };
         match decide(node, action.verb, object, &self.objects.snapshot()) {
-            Ok(()) => Decision::Allow,
+            Ok(()) => Decision::Allow(Grant::Node),
             Err(reason) => Decision::NoOpinion(reason),
         }
     }
@@ -35,7 +36,7 @@ pub fn decide(node: &str, verb: &str, object: &Named<'_>, objects: &Snapshot) ->
     // Who lists or watches one object by its name asks for that one.
     let object = &Named { name: object.one_name(), ..object.clone() };
     let own = object.name == node;
-    let Some(resource) = object.resource else { return Err(String::new()) };
+    let Some(resource) = Catalog::built_in().by_names(object.group, object.plural) else { return Err(String::new()) };
     let (may, why) = match (resource.id, object.subresource, verb) {
         (id::NODES, "", "create") => (true, ""),
         (id::NODES, "", "get" | "list" | "watch" | "update" | "patch") | (id::NODES, "status", "update" | "patch") => {

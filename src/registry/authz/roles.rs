@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Authorizer, Decision, RequestAttributes};
+use super::{Authorizer, Decision, Grant, RequestAttributes, default_roles};
 use crate::identity::Identity;
 use shoal_plan::rights::{PolicyRule, Rights};
 use shoal_view::ObjectCache;
@@ -15,10 +15,13 @@ pub struct RoleAuthorizer {
 
 impl Authorizer for RoleAuthorizer {
     fn decide(&self, action: &RequestAttributes<'_>) -> Decision {
-        let rights = self.objects.snapshot().projection::<Rights>();
-        let identity = action.identity;
-        let allowed = rights.allow(&identity.user, identity.each_group(), action.access());
-        if allowed { Decision::Allow } else { Decision::no_opinion() }
+        let snapshot = self.objects.snapshot();
+        let rights = snapshot.projection::<Rights>();
+        let (identity, access) = (action.identity, action.access());
+        let bound = rights.allowing_binding(&identity.user, identity.each_group(), access).map(Grant::Binding);
+        let grant =
+            bound.or_else(|| default_roles::allowing(&snapshot, &rights, identity, access).map(Grant::DefaultRole));
+        grant.map_or_else(Decision::no_opinion, Decision::Allow)
     }
 
     fn rules(&self, identity: &Identity, namespace: &str) -> Vec<PolicyRule> {

@@ -16,7 +16,7 @@ use tokio::sync::Semaphore;
 
 use crate::codec::answer;
 use crate::request::body::{self, Body};
-use crate::server::service::{Incoming, Service};
+use crate::request::incoming::Incoming;
 use shoal_kube::catalog::Catalog;
 use shoal_kube::decode::{self, Format, Limits};
 use shoal_kube::json::text;
@@ -28,6 +28,7 @@ use shoal_plan::Snapshot;
 use shoal_plan::explain::{ForecastRequest, Planner};
 use shoal_plan::net::Protocol;
 use shoal_plan::net::trace::{TracedPacket, trace_visible};
+use shoal_registry::Registry;
 use shoal_registry::authz::{self, Authorizer, Named, RequestAttributes};
 use shoal_registry::identity::Identity;
 use shoal_store::Store;
@@ -93,16 +94,22 @@ struct Explainer {
 
 type Job = Box<dyn FnOnce(&Explainer) -> Result<Value, Status> + Send>;
 
-pub(super) async fn serve(service: &Service, question: &str, incoming: Incoming) -> Result<Response<Body>, Status> {
+pub(super) async fn serve(
+    registry: &Registry,
+    authorizer: &Arc<dyn Authorizer>,
+    planner: Option<Arc<dyn Planner>>,
+    question: &str,
+    incoming: Incoming,
+) -> Result<Response<Body>, Status> {
     if incoming.method != Method::POST {
         return Err(Status::new(Reason::MethodNotAllowed, "this path only accepts POST"));
     }
     let explainer = Explainer {
-        store: service.registry.store().clone(),
-        world: service.registry.world().clone(),
-        authorizer: Arc::clone(&service.authorizer),
+        store: registry.store().clone(),
+        world: registry.world().clone(),
+        authorizer: Arc::clone(authorizer),
         identity: Identity::clone(&incoming.caller.identity),
-        planner: service.cluster.get().and_then(|cluster| cluster.planner()),
+        planner,
     };
     let job: Job = match question {
         "why" => {

@@ -8,7 +8,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc;
 use tokio_tungstenite::tungstenite::Message;
 
-use super::{READ_BYTES, Wants, ended, size, written};
+use super::session::{READ_BYTES, Wants, ended, size, written};
 use crate::handlers::streaming::websocket::{Coding, Handshake, Socket, Subprotocol, close, message, receive};
 use shoal_kube::status::Status;
 use shoal_runtime::ExecSession;

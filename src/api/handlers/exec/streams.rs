@@ -7,7 +7,7 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::mpsc;
 
-use super::{READ_BYTES, SIZE_BYTES, Wants, ended, size, written};
+use super::session::{READ_BYTES, SIZE_BYTES, Wants, ended, size, written};
 use crate::handlers::streaming::spdy::{self, Output, Stream};
 use shoal_kube::status::Status;
 use shoal_runtime::ExecSession;

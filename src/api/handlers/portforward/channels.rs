@@ -7,7 +7,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, ReadHalf};
 use tokio::sync::mpsc;
 use tokio_tungstenite::tungstenite::Message;
 
-use super::PodPorts;
+use super::pod_ports::PodPorts;
 use crate::handlers::streaming::websocket::{Coding, Socket, close, message, receive};
 use shoal_kube::status::Status;
 use shoal_registry::query::Query;

@@ -11,8 +11,10 @@ use tokio_tungstenite::tungstenite::Message;
 use tokio_util::sync::CancellationToken;
 
 use super::websocket::{self, Coding, Handshake, Subprotocol, close};
+use crate::handlers::streams::OpenStreams;
 use crate::request::body::Body;
-use crate::server::service::{Incoming, Service};
+use crate::request::headers::is_websocket;
+use crate::request::incoming::Incoming;
 use shoal_kube::status::Status;
 
 /// Subprotocols of logs.
@@ -33,8 +35,8 @@ pub struct Messages {
 
 impl Messages {
     /// What the client wants: `None` where it is a plain answer. Watches have a message for each event, and no subprotocol.
-    pub fn wanted(service: &Service, incoming: &mut Incoming, watches: bool) -> Result<Option<Self>, Status> {
-        if !websocket::is_asked(&incoming.headers) {
+    pub fn wanted(streams: &OpenStreams, incoming: &mut Incoming, watches: bool) -> Result<Option<Self>, Status> {
+        if !is_websocket(&incoming.headers) {
             return Ok(None);
         }
         if watches {
@@ -42,17 +44,17 @@ impl Messages {
             ignore_protobuf(&mut incoming.headers);
         }
         let (handshake, switching) = websocket::accept(incoming, &LOGS)?;
-        Ok(Some(Self { handshake, switching, by_line: watches, stop: service.stop_of(&incoming.peer) }))
+        Ok(Some(Self { handshake, switching, by_line: watches, stop: streams.stop_token(incoming) }))
     }
 
     /// Sends the answer's body as messages; a refusal stays as it is.
-    pub fn send(self, service: &Service, answer: Response<Body>) -> Response<Body> {
+    pub fn send(self, streams: &OpenStreams, answer: Response<Body>) -> Response<Body> {
         if answer.status() != StatusCode::OK {
             return answer;
         }
         let Self { handshake, switching, by_line, stop } = self;
         let work = deliver(handshake, answer.into_body(), by_line);
-        service.sessions.spawn(async move {
+        streams.sessions.spawn(async move {
             stop.run_until_cancelled(work).await;
         });
         switching

@@ -5,8 +5,8 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::{BufMut, Bytes, BytesMut};
 use futures::stream::{SplitSink, SplitStream};
 use futures::{SinkExt, StreamExt};
-use http::header::{HeaderValue, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL, UPGRADE};
-use http::{HeaderMap, Response};
+use http::Response;
+use http::header::{HeaderValue, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL};
 use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
@@ -16,9 +16,10 @@ use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
 
-use super::{offered, refused, switching};
+use super::switch::{refused, switching};
 use crate::request::body::Body;
-use crate::server::service::{Incoming, header};
+use crate::request::headers::{header, is_websocket, offered};
+use crate::request::incoming::Incoming;
 use shoal_kube::status::Status;
 
 /// Bound on a message from the client, in bytes.
@@ -54,14 +55,9 @@ pub struct Handshake {
     upgrade: OnUpgrade,
 }
 
-/// Whether a client wants one.
-pub fn is_asked(headers: &HeaderMap) -> bool {
-    header(headers, &UPGRADE).eq_ignore_ascii_case("websocket")
-}
-
 /// Agrees on the first subprotocol that the client offers and `known` has.
 pub fn accept(incoming: &mut Incoming, known: &[Subprotocol]) -> Result<(Handshake, Response<Body>), Status> {
-    if !is_asked(&incoming.headers) {
+    if !is_websocket(&incoming.headers) {
         return Err(refused("only WebSocket and SPDY/3.1 are supported"));
     }
     let offers = offered(&incoming.headers, &SEC_WEBSOCKET_PROTOCOL);

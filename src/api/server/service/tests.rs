@@ -4,12 +4,17 @@ mod admission;
 mod answers;
 mod apply;
 mod cluster;
+mod continue_tokens;
 mod controllers;
 mod definitions;
+mod device_access;
 mod documents;
 mod edge_cases;
 mod events;
 mod evictions;
+mod field_managers;
+mod filters;
+mod growth;
 mod guards;
 mod lists;
 mod nodes;
@@ -21,7 +26,9 @@ mod rights;
 mod services;
 mod tasks;
 mod unreadable;
+mod versions;
 mod watches;
+mod write_path;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,8 +45,9 @@ use super::*;
 use crate::gateway::{ContainerRef, LogOptions, PodConnection};
 use crate::request::body;
 use shoal_model::Timestamp;
-use shoal_registry::admission::{DefaultToleration, ServiceAddresses, standard};
+use shoal_registry::admission::{AdmissionChain, DefaultToleration, ServiceAddresses, standard};
 use shoal_registry::authz;
+use shoal_registry::identity::Identity;
 use shoal_runtime::{ExecSession, ExecSpec};
 use shoal_store::{Store, StoreOptions};
 use shoal_view::ObjectCache;
@@ -53,6 +61,8 @@ pub struct TestApi {
     pub service: Arc<Service>,
     /// What authorizers know, see [`Api::look`].
     objects: Arc<ObjectCache>,
+    /// No task updates it, except for the registry when a custom resource is requested.
+    catalog: Arc<shoal_kube::catalog::SharedCatalog>,
     clock: Arc<SetClock>,
     _dir: tempfile::TempDir,
 }
@@ -131,6 +141,11 @@ impl TestApi {
 
     /// Two APIs with different seeds generate different uids, as two clusters do.
     pub async fn start_with_seed(seed: u64) -> Self {
+        Self::start_with(seed, |chain| chain).await
+    }
+
+    /// `extend` may add plugins to the standard admission chain.
+    pub async fn start_with(seed: u64, extend: impl FnOnce(AdmissionChain) -> AdmissionChain) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let world = World {
             clock: Arc::new(SystemClock),
@@ -143,11 +158,12 @@ impl TestApi {
         store.raise_level().await.unwrap();
         let objects = Arc::<ObjectCache>::default();
         let toleration = DefaultToleration { wait: Duration::from_secs(5) };
-        let rules = standard(ServiceAddresses::default(), toleration, objects.clone());
+        let rules = extend(standard(ServiceAddresses::default(), toleration, objects.clone()));
         // Only requests draw from this entropy: the same ones draw the same.
         let clock = Arc::<SetClock>::default();
         let world = World { clock: clock.clone(), entropy: Arc::new(SeededEntropy::new(seed)), ..world };
-        let registry = Registry::new(store, world, rules, Arc::default());
+        let catalog = Arc::default();
+        let registry = Registry::new(store, world, rules, Arc::clone(&catalog));
         let service = Service::new(
             registry,
             Arc::new(Nowhere),
@@ -155,11 +171,18 @@ impl TestApi {
             objects.clone(),
             &RequestLimits::default(),
         );
-        let api = Self { service, objects, clock, _dir: dir };
+        let api = Self { service, objects, catalog, clock, _dir: dir };
         api.ok("POST", "/api/v1/namespaces", json!({ "metadata": { "name": "default" } })).await;
         api.ok("POST", "/api/v1/namespaces/default/serviceaccounts", json!({ "metadata": { "name": "default" } }))
             .await;
         api
+    }
+
+    /// Creates the namespaces that `/readyz` waits for.
+    pub async fn create_system_namespaces(&self) {
+        for name in ["kube-node-lease", "kube-public", "kube-system"] {
+            self.ok("POST", "/api/v1/namespaces", json!({ "metadata": { "name": name } })).await;
+        }
     }
 
     /// Stops the API's clock at so many seconds after an origin.

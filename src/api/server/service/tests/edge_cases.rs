@@ -1,7 +1,7 @@
 //! Edge cases of the wire protocol, as a table of requests with parts of their answers.
 
 use super::*;
-use shoal_kube::decode::{Format, Limits};
+use shoal_kube::decode::{self, Format, Limits};
 
 /// Sends `METHOD PATH [| HEADER: VALUE]... [| BODY]`. `POD` and `CONTAINER` try a pod with these fields more.
 async fn ask(api: &TestApi, line: &str) -> TestResponse {

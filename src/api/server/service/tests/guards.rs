@@ -235,11 +235,13 @@ async fn what_the_cluster_keeps_about_itself_is_changed_by_nobody_else() {
 
 #[tokio::test]
 async fn bodies_that_would_fill_the_memory_are_asked_to_come_again() {
-    let api = TestApi::start().await;
+    let mut api = TestApi::start().await;
     let path = "/api/v1/namespaces/default/configmaps";
     let map = |name: &str, bytes: usize| json!({ "metadata": { "name": name }, "data": { "a": "x".repeat(bytes) } });
-    let all = RequestLimits::default().body_bytes / PIECE;
-    let held = api.service.bodies.take(None, all - 4).unwrap();
+    let all = RequestLimits::default().body_bytes / BODY_UNIT_BYTES;
+    let (bodies, other) = (UserShares::new(all), Identity::new("other", &[]));
+    *Arc::get_mut(&mut api.service).unwrap().filters.last_mut().unwrap() = Box::new(BodyLimit(bodies.clone()));
+    let held = bodies.take(&other, all - 4).unwrap();
     assert_eq!(api.send("POST", path, map("small", 100)).await.code, 201);
     let refused = api.send("POST", path, map("large", 8_000)).await;
     assert_eq!((refused.code, refused.headers["retry-after"].as_bytes()), (429, &b"1"[..]));
@@ -250,7 +252,7 @@ async fn bodies_that_would_fill_the_memory_are_asked_to_come_again() {
     assert_eq!(api.get(path).await["items"].as_array().map(Vec::len), Some(1));
     drop(held);
     assert_eq!(api.send("POST", path, map("large", 8_000)).await.code, 201);
-    assert!(api.service.bodies.take(None, all).is_some(), "all was given back");
+    assert!(bodies.take(&other, all).is_ok(), "all was given back");
 }
 
 #[tokio::test]
@@ -258,7 +260,7 @@ async fn who_asks_without_end_keeps_nobody_else_out() {
     let api = TestApi::start().await;
     let admin = Identity::admin();
     let mut held = Vec::new();
-    while let Some(permit) = api.service.concurrency.take(Flow::of_user(&admin.user), &Flows::default()).await {
+    while let Some(permit) = api.service.seats.take(Flow::of_user(&admin.user), None, &Flows::default()).await {
         held.push(permit);
     }
     assert_eq!(held.len(), RequestLimits::default().in_flight / 2);

@@ -67,6 +67,7 @@ async fn what_is_wrong_is_refused_with_its_code_and_reason() {
 #[tokio::test]
 async fn credentials_decide_who_may_do_what() {
     let api = TestApi::start().await;
+    api.create_system_namespaces().await;
     let node = Some(Identity::node("n1"));
     let user = Some(Identity::new("jane", &["dev"]));
     for (path, identity, code) in [

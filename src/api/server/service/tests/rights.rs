@@ -79,7 +79,8 @@ async fn a_user_may_do_what_his_roles_say_where_they_are_bound() {
     let mut about = asks("list");
     about["spec"]["user"] = "jane".into();
     let others = "/apis/authorization.k8s.io/v1/subjectaccessreviews";
-    assert_eq!(api.ok("POST", others, about.clone()).await["status"], json!({ "allowed": true }));
+    let reason = r#"RBAC: allowed by RoleBinding "readers/default" of ClusterRole "reader" to User "jane""#;
+    assert_eq!(api.ok("POST", others, about.clone()).await["status"], json!({ "allowed": true, "reason": reason }));
     assert_eq!(api.jane("POST", others, &about).await.code, 403, "what others may is not everybody's to know");
 }
 
@@ -231,10 +232,15 @@ async fn a_review_of_rules_tells_all_that_roles_give_and_a_local_one_is_about_it
 }
 
 #[tokio::test]
-async fn others_find_the_keys_of_the_tokens_without_any_credentials() {
+async fn issuer_discovery_is_open_to_service_accounts_only() {
     let api = readers().await;
-    api.token(json!({})).await;
-    let read = async |path| api.as_user(None, ("GET", path), &[("host", "a:6443")], &Value::Null).await.body;
+    let bearer = format!("Bearer {}", api.token(json!({})).await);
+    for path in ["/.well-known/openid-configuration", "/openid/v1/jwks"] {
+        assert_eq!(api.as_user(None, ("GET", path), &[], &Value::Null).await.code, 403);
+        assert_eq!(api.jane("GET", path, &Value::Null).await.code, 403);
+    }
+    let headers = [("host", "a:6443"), ("authorization", &bearer)];
+    let read = async |path| api.as_user(None, ("GET", path), &headers, &Value::Null).await.body;
     let about = read("/.well-known/openid-configuration").await;
     assert_eq!(about["jwks_uri"], "https://a:6443/openid/v1/jwks");
     let keys = read("/openid/v1/jwks").await;
@@ -242,8 +248,6 @@ async fn others_find_the_keys_of_the_tokens_without_any_credentials() {
         (keys["keys"][0]["alg"].as_str(), keys["keys"][0]["x"].as_str().map(str::len)),
         (Some("ES256"), Some(43))
     );
-    let secret = "/api/v1/namespaces/kube-system/secrets/shoal-token-keys";
-    assert_eq!(api.send("DELETE", secret, Value::Null).await.code, 403, "the cluster's own");
 }
 
 #[tokio::test]

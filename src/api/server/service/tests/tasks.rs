@@ -12,6 +12,7 @@ use shoal_world::task::RestartPolicy;
 #[tokio::test]
 async fn a_task_that_is_down_or_fails_repeatedly_fails_readiness_and_shows_in_the_metrics() {
     let api = TestApi::start().await;
+    api.create_system_namespaces().await;
     let check = async |path: &str, code: u16, line: &str| {
         let request = Request::get(path).body(body::empty()).unwrap();
         let response = api.service.call(request, &Peer::local(Identity::admin())).await;

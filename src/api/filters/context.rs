@@ -1,0 +1,145 @@
+//! The state of one request as it passes the filters.
+
+use std::net::IpAddr;
+
+use http::{HeaderMap, Method, Request, StatusCode};
+use hyper::upgrade::OnUpgrade;
+
+use super::seats::Permit;
+use super::shares::Share;
+use super::user_shares::UserShare;
+use crate::metrics::GaugeGuard;
+use crate::request::body::Body;
+use crate::request::incoming::Incoming;
+use crate::request::peer::Peer;
+use crate::request::request_info::RequestInfo;
+use crate::request::route::restore_host;
+use shoal_kube::status::Status;
+use shoal_model::Timestamp;
+use shoal_plan::flow::Flow;
+use shoal_registry::Caller;
+use shoal_registry::authz::{Decision, unauthorized};
+use shoal_registry::identity::Identity;
+use shoal_registry::query::Query;
+
+/// Everything that is known about a request. Each filter adds its result, and the results stay until the request ends.
+pub struct RequestContext<'a> {
+    /// The causal ID, which is also the default `Audit-ID`.
+    pub cause: u64,
+    /// When the request arrived.
+    pub started: Timestamp,
+    /// The other end of the connection.
+    pub peer: &'a Peer,
+    /// The request line and headers. The handler takes the query and the headers.
+    pub head: RequestHead,
+    /// The verb and the target.
+    pub info: RequestInfo,
+    /// The authenticated or anonymous user. `None` before authentication, and if the credentials were rejected.
+    pub sender: Option<Identity>,
+    /// The user that the sender impersonates. `None` without impersonation, and if it was refused.
+    pub impersonated: Option<Identity>,
+    /// The FlowSchema and priority level. `None` before classification, and if the cluster has no FlowSchemas.
+    pub flow: Option<Flow>,
+    /// The result of authorizing `info`. `None` if an earlier filter rejected the request.
+    pub decision: Option<Decision>,
+    /// `None` until the response exists, and if the client went away before that.
+    pub outcome: Option<RequestOutcome>,
+    pub(super) held: HeldCapacity,
+}
+
+/// The parts of an HTTP request besides its path and body.
+pub struct RequestHead {
+    /// The HTTP method.
+    pub method: Method,
+    /// The decoded query.
+    pub query: Query,
+    /// The headers.
+    pub headers: HeaderMap,
+    /// The announced length of the body. `None` for a chunked body.
+    pub body_bytes: Option<u64>,
+    raw_query: String,
+    upgrade: Option<OnUpgrade>,
+}
+
+/// How a request ended.
+#[derive(Debug, Clone)]
+pub struct RequestOutcome {
+    /// The status code of the response.
+    pub code: StatusCode,
+    /// The error that a filter or the handler returned.
+    pub error: Option<Status>,
+}
+
+/// The capacity that filters reserved. Dropping the context releases it.
+#[derive(Default)]
+pub(super) struct HeldCapacity {
+    pub gauge: Option<GaugeGuard>,
+    pub address: Option<Share<IpAddr>>,
+    pub user: Option<UserShare>,
+    pub seat: Option<Permit>,
+    pub body: Option<UserShare>,
+}
+
+impl<'a> RequestContext<'a> {
+    /// Splits a request into its context and its body, which no filter reads.
+    pub fn new(mut request: Request<Body>, peer: &'a Peer, cause: u64, started: Timestamp) -> (Self, Body) {
+        restore_host(&mut request);
+        let (mut parts, body) = request.into_parts();
+        let raw_query = parts.uri.query().unwrap_or_default().to_owned();
+        let query = Query::parse(&raw_query);
+        let info = RequestInfo::parse(&parts.method, parts.uri.path(), &query);
+        let head = RequestHead {
+            method: parts.method,
+            query,
+            headers: parts.headers,
+            body_bytes: http_body::Body::size_hint(&body).exact(),
+            raw_query,
+            upgrade: parts.extensions.remove(),
+        };
+        let context = Self {
+            cause,
+            started,
+            peer,
+            head,
+            info,
+            sender: None,
+            impersonated: None,
+            flow: None,
+            decision: None,
+            outcome: None,
+            held: HeldCapacity::default(),
+        };
+        (context, body)
+    }
+
+    /// Returns the acting user: the impersonated user, or else the sender.
+    ///
+    /// # Errors
+    /// 401 if the request has not passed authentication.
+    pub fn user(&self) -> Result<&Identity, Status> {
+        self.impersonated.as_ref().or(self.sender.as_ref()).ok_or_else(unauthorized)
+    }
+
+    /// The client's IP address. `None` for a client inside the process.
+    pub fn client_ip(&self) -> Option<IpAddr> {
+        self.peer.client.as_ref().map(|client| client.address.ip())
+    }
+
+    /// Builds the handler's view of the request.
+    ///
+    /// # Errors
+    /// 401 if the request has not passed authentication.
+    pub fn take_incoming(&mut self, body: Body) -> Result<Incoming, Status> {
+        Ok(Incoming {
+            caller: Caller::new(self.user()?.clone(), self.cause),
+            method: self.head.method.clone(),
+            path: self.info.path.clone(),
+            raw_query: std::mem::take(&mut self.head.raw_query),
+            query: std::mem::take(&mut self.head.query),
+            headers: std::mem::take(&mut self.head.headers),
+            body,
+            peer: self.peer.clone(),
+            upgrade: self.head.upgrade.take(),
+        })
+    }
+}
