@@ -1,98 +1,83 @@
 //! Field management: server-side apply, and who manages which fields of an object.
 //!
-//! Rooms: `place` how values of a type are merged, `field_set` sets of fields, `compare` which fields a value has or two differ
-//! in, `merge` a configuration into an object, `entries` the managers as objects have them, `own` applies of the cluster's own writers.
+//! The results match structured-merge-diff, the library that Kubernetes uses. `scripts/soak peer` compares the two.
+//!
+//! - `place`: how the schema merges the value at a position.
+//! - `field_set`, `entries`: sets of fields, and `metadata.managedFields`.
+//! - `compare`, `merge`: the fields of a value or of a change; merging and pruning.
+//! - `keys`, `nulls`, `conflict`, `path`: checks of a configuration, and their errors.
+//! - `scope`, `scale`: what a write to a subresource manages.
+//! - `reconcile`: recorded fields after a schema change.
+//! - `own`: applies by the cluster's own writers.
 //!
 //! Managers are kept of objects that a client has created or anybody has applied. What an object without managers has at its first
 //! apply belongs to `before-first-apply`.
 
 mod compare;
+mod conflict;
 mod entries;
 mod field_set;
+mod keys;
 mod merge;
+mod nulls;
 mod own;
+mod path;
 mod place;
+mod reconcile;
+mod scale;
+mod scope;
 #[cfg(test)]
 mod tests;
-
-use std::collections::BTreeSet;
 
 use serde_json::{Map, Value};
 
 use self::compare::{Difference, fields};
-use self::entries::{Entry, Manager, Operation};
+use self::entries::{Entry, Operation, give_way, take};
+pub use self::entries::{Writer, put_managers, take_managers};
 use self::field_set::FieldSet;
 pub use self::own::{merge_conditions, merge_own, note_own};
-use self::place::{Merge, Place};
-use crate::json::at;
+use self::path::Path;
+use self::place::Place;
+pub use self::scale::apply_scale;
 use crate::resource::Resource;
-use crate::status::{Cause, Reason, Status};
-use shoal_model::Timestamp;
+use crate::status::{Reason, Status};
 
-const MANAGERS: &str = "/metadata/managedFields";
-const BEFORE: &str = "before-first-apply";
 /// What kubectl keeps of its client-side applies.
 pub const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 /// Managers whose tools wrote [`LAST_APPLIED`] before they applied on the server.
 const FORMERLY_CLIENT_SIDE: [&str; 2] = ["kubectl", "shoal"];
-/// Fields of every object that nobody manages.
-const IDENTITY: [&str; 8] =
-    ["creationTimestamp", "generation", "managedFields", "name", "namespace", "resourceVersion", "selfLink", "uid"];
 
 /// Structures that built-in types have even where nobody has written them.
 const ALWAYS_THERE: [&str; 8] =
     ["containers", "jobTemplate", "metadata", "spec", "status", "strategy", "template", "updateStrategy"];
 
-/// Who writes an object.
-#[derive(Debug, Clone, Copy)]
-pub struct Writer<'a> {
-    /// Who manages what is written.
-    pub manager: &'a str,
-    /// Whether the request names its manager, as `fieldManager` or user agent. What others create has no managers.
-    pub is_named: bool,
-    /// The version that the object is written in.
-    pub api_version: &'a str,
-    /// The part that is written; `None` for the object itself.
-    pub subresource: Option<&'a str>,
-    /// When.
-    pub now: Timestamp,
-}
-
-impl Writer<'_> {
-    fn manager(&self, operation: Operation) -> Manager {
-        Manager {
-            name: self.manager.to_owned(),
-            operation,
-            api_version: self.api_version.to_owned(),
-            subresource: self.subresource.unwrap_or_default().to_owned(),
-        }
-    }
-}
-
-/// Notes who manages what a create or an update has changed.
+/// Records the manager of the fields that a create, an update or a patch changes.
+///
+/// `new` is the client's object with its defaults, before admission and the strategy. For the scale subresource, `old` and `new`
+/// are the parent object.
 pub fn note_update(resource: &Resource, old: Option<&Value>, new: &mut Value, by: &Writer<'_>) {
-    // Those who write a part of an object have no say in who manages the rest.
-    let said = take_managers(new).filter(|_| by.subresource.is_none());
-    let mut entries = entries::read(said.or_else(|| Some(at(old?, MANAGERS).clone())).unwrap_or_default());
+    if let (Some("scale"), Some(old)) = (by.subresource, old) {
+        return scale::note_update(resource, old, new, by);
+    }
+    // A write to a subresource cannot set the managers.
+    let sent = take_managers(new).filter(|_| by.subresource.is_none());
+    let mut entries = entries::read(sent.or_else(|| old.map(entries::managers_of)).unwrap_or_default());
     if entries.is_empty() && (old.is_some() || !by.is_named) {
         return;
     }
+    reconcile::with_schema(resource, &mut entries);
     let place = Place::root(resource);
-    let changes = old.map_or_else(|| from_nothing(new, place), |old| difference(old, new, place));
-    let set = managed_part(resource, by, changes.set);
+    let changes = old.map_or_else(|| from_nothing(new, place), |old| Difference::between(old, new, place));
+    let Difference { set, removed } = restrict(resource, by, changes);
     let mut own = take(&mut entries, &by.manager(Operation::Update));
-    give_way(&mut entries, &set, &changes.removed);
+    give_way(&mut entries, &set, &removed);
     if !set.is_empty() {
         own.time = by.now.rfc3339();
     }
-    own.fields.remove(&changes.removed);
+    own.fields.remove(&removed);
     own.fields.add(set);
     entries.push(own);
     entries::write(new, entries);
-}
-
-fn take_managers(object: &mut Value) -> Option<Value> {
-    object.get_mut("metadata")?.as_object_mut()?.remove("managedFields")
 }
 
 /// What whoever has created an object has set.
@@ -101,14 +86,18 @@ fn from_nothing(object: &Value, place: Place<'_>) -> Difference {
         let kept = |name: &str| Some((name.to_owned(), blank(value.get(name).filter(|one| !one.is_string())?)));
         ALWAYS_THERE.into_iter().filter_map(kept).collect::<Map<_, _>>().into()
     }
-    difference(&if matches!(place, Place::BuiltIn { .. }) { blank(object) } else { Value::Null }, object, place)
+    Difference::between(
+        &if matches!(place, Place::BuiltIn { .. }) { blank(object) } else { Value::Null },
+        object,
+        place,
+    )
 }
 
-/// What becomes of an object, `None` where there is none yet, when `config` is applied.
+/// Applies `config` to `live`, which is `None` if the object does not exist. The result still needs defaults and normalization.
 ///
 /// # Errors
-/// 409 with every field that somebody else manages and that would change, unless it is forced; 400 where the configuration cannot be
-/// merged.
+/// 409 if another manager owns a field that would change and `force` is not set. 422 if a null violates a custom resource's schema.
+/// 500, as in Kubernetes, if the items of a list cannot be told apart.
 pub fn apply(
     resource: &Resource,
     live: Option<&Value>,
@@ -117,40 +106,40 @@ pub fn apply(
     force: bool,
 ) -> Result<Value, Status> {
     let place = Place::root(resource);
-    let mut config = config.clone();
-    drop_nulls(&mut config);
-    check_keys(&config, place, "").map_err(|why| untyped(&config, &why))?;
-    let applied = managed_part(resource, by, fields(&config, place));
-    let mut object = live.map_or_else(|| config.clone(), |live| merge::merged(live, &config, place));
+    keys::check(config, place, &Path::Root).map_err(|why| untyped(config, &why))?;
+    let applied = scope::restrict(resource, by.subresource, fields(config, place));
+    let has_null = nulls::has_null(config);
+    let mut object = live.cloned().unwrap_or_default();
     let mut entries = entries::read(take_managers(&mut object).unwrap_or_default());
-    // Those who have written a part of it, such as its status, tell nothing about the rest.
-    let is_beside = |entry: &Entry| by.subresource.is_none() && !entry.manager.subresource.is_empty();
-    if let Some(live) = live.filter(|_| entries.iter().all(is_beside)) {
-        let first = Manager { name: BEFORE.into(), subresource: String::new(), ..by.manager(Operation::Update) };
-        let all = managed_part(resource, by, from_nothing(live, place).set);
-        let all = entries.iter().fold(all, |all, entry| all.without(&entry.fields));
-        entries.push(Entry { manager: first, time: by.now.rfc3339(), fields: all });
+    reconcile::with_schema(resource, &mut entries);
+    if let Some(live) = live {
+        entries.extend(unmanaged_fields(resource, live, &entries, by));
     }
     let mut own = take(&mut entries, &by.manager(Operation::Apply));
-    if own.fields != applied {
-        let mut identity = FieldSet::default();
-        identity.put("f:metadata".into(), true, FieldSet::default());
-        let kept = entries.iter().map(|entry| &entry.fields.0).chain([&applied.0, &identity.0]);
-        merge::prune(&mut object, &own.fields.0, &kept.collect::<Vec<_>>(), place);
+    merge::merge(&mut object, config, place);
+    if own.fields != applied && !own.fields.is_empty() {
+        merge::prune(&mut object, &own.fields.0, Some(&retained(&entries, &applied).0), place);
+        if has_null {
+            nulls::replace_emptied(&mut object, config, place);
+        }
+    }
+    if has_null {
+        restore_identity(&mut object, live);
     }
     if let Some(live) = live {
-        let Difference { set, removed } = difference(live, &object, place);
-        let changes = Difference { set: managed_part(resource, by, set), removed: managed_part(resource, by, removed) };
-        let conflicts = conflicts(&entries, &changes.set, &superseded(live, by, place));
-        if !force && !conflicts.is_empty() {
-            return Err(conflict(&conflicts));
+        let changes = restrict(resource, by, Difference::between(live, &object, place));
+        if !force {
+            conflict::check(&entries, &changes.set, &superseded(live, by, place))?;
         }
         give_way(&mut entries, &changes.set, &changes.removed);
         let now = by.now.rfc3339();
         if own.time != now && !changes.set.is_empty() && changes_values(resource, live, &object, &applied) {
             own.time = now;
         }
-        refresh_last_applied(&mut object, &config, by);
+        refresh_last_applied(&mut object, config, by);
+    }
+    if has_null {
+        nulls::check_nullable(resource, &object, |name| scope::is_written(resource, by.subresource, name))?;
     }
     if own.fields != applied {
         own = Entry { time: by.now.rfc3339(), fields: applied, ..own };
@@ -160,11 +149,56 @@ pub fn apply(
     Ok(object)
 }
 
+/// The entry `before-first-apply`, if `live` has no managers yet.
+fn unmanaged_fields(resource: &Resource, live: &Value, entries: &[Entry], by: &Writer<'_>) -> Option<Entry> {
+    // Managers of a subresource do not count for the object itself: a controller applies the status of untracked objects, too.
+    let is_unrelated = |entry: &Entry| by.subresource.is_none() && !entry.manager.subresource.is_empty();
+    if !entries.iter().all(is_unrelated) {
+        return None;
+    }
+    let all = scope::restrict(resource, by.subresource, from_nothing(live, Place::root(resource)).set);
+    let fields = entries.iter().fold(all, |all, entry| all.without(&entry.fields));
+    Some(Entry { manager: by.before_first_apply(), time: by.now.rfc3339(), fields })
+}
+
+/// The fields that pruning must not remove: those of other managers, the applied ones, and `metadata` itself.
+fn retained(others: &[Entry], applied: &FieldSet) -> FieldSet {
+    let mut all = FieldSet::default();
+    all.put("f:metadata".into(), true, FieldSet::default());
+    all.add(applied.clone());
+    for entry in others {
+        all.add(entry.fields.clone());
+    }
+    all
+}
+
+/// Undoes nulls in the metadata that the server sets, such as the common `creationTimestamp: null`.
+fn restore_identity(object: &mut Value, live: Option<&Value>) {
+    let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) else { return };
+    for name in scope::IDENTITY {
+        if metadata.get(name).is_some_and(Value::is_null) {
+            match live.and_then(|live| live.get("metadata")?.get(name)) {
+                Some(value) => metadata.insert(name.to_owned(), value.clone()),
+                None => metadata.remove(name),
+            };
+        }
+    }
+}
+
+/// Reduces a change to the fields that the request can manage.
+fn restrict(resource: &Resource, by: &Writer<'_>, changes: Difference) -> Difference {
+    Difference {
+        set: scope::restrict(resource, by.subresource, changes.set),
+        removed: scope::restrict(resource, by.subresource, changes.removed),
+    }
+}
+
 /// Whether an applied field differs once it is in canonical form. An apply of `0.5` over `500m` must write nothing, not even a time.
 fn changes_values(resource: &Resource, live: &Value, object: &Value, applied: &FieldSet) -> bool {
     let mut object = object.clone();
     crate::default::apply(resource, &mut object);
-    !difference(live, &object, Place::root(resource)).set.and(applied).is_empty()
+    let Difference { set, removed } = Difference::between(live, &object, Place::root(resource));
+    !set.and(applied).is_empty() || !removed.and(applied).is_empty()
 }
 
 /// Keeps the annotation of client-side apply true where an object has it, so that its user can go back to that.
@@ -187,47 +221,6 @@ fn refresh_last_applied(object: &mut Value, config: &Value, by: &Writer<'_>) {
     }
 }
 
-/// The manager's entry, taken out; an empty one where it has none.
-fn take(entries: &mut Vec<Entry>, manager: &Manager) -> Entry {
-    let known = entries.iter().position(|entry| entry.manager.is(manager));
-    let none = || Entry { manager: manager.clone(), time: String::new(), fields: FieldSet::default() };
-    known.map_or_else(none, |at| Entry { manager: manager.clone(), ..entries.remove(at) })
-}
-
-/// Others manage no more what somebody else has changed or removed.
-fn give_way(entries: &mut [Entry], changed: &FieldSet, removed: &FieldSet) {
-    for entry in entries {
-        entry.fields.remove(changed);
-        entry.fields.remove(removed);
-    }
-}
-
-/// What differs between two versions, of the fields that can be managed.
-fn difference(old: &Value, new: &Value, place: Place<'_>) -> Difference {
-    let Difference { set, removed } = Difference::between(old, new, place);
-    Difference { set: identified(set), removed: identified(removed) }
-}
-
-/// Without the fields that say which object it is.
-fn identified(mut set: FieldSet) -> FieldSet {
-    set.0.retain(|step, _| !matches!(step.as_str(), "f:apiVersion" | "f:kind"));
-    let (_, mut metadata) = set.take("f:metadata");
-    metadata.0.retain(|step, _| !IDENTITY.iter().any(|name| step.strip_prefix("f:") == Some(*name)));
-    set.put("f:metadata".into(), false, metadata);
-    set
-}
-
-/// What a request can manage at all: the status through its own subresource, where there is one, and everything else not.
-fn managed_part(resource: &Resource, by: &Writer<'_>, set: FieldSet) -> FieldSet {
-    let mut set = identified(set);
-    match by.subresource {
-        Some("status") => set.0.retain(|step, _| step == "f:status" || step == "f:metadata"),
-        None if resource.subresource("status").is_some() => drop(set.0.remove("f:status")),
-        _ => {}
-    }
-    set
-}
-
 /// What kubectl itself has applied on the client's side before: it may take that over.
 fn superseded(live: &Value, by: &Writer<'_>, place: Place<'_>) -> FieldSet {
     let annotations = live.pointer("/metadata/annotations").filter(|_| FORMERLY_CLIENT_SIDE.contains(&by.manager));
@@ -240,53 +233,6 @@ fn superseded(live: &Value, by: &Writer<'_>, place: Place<'_>) -> FieldSet {
     fields(&config, place).without(&since.set).without(&since.removed)
 }
 
-/// Who else manages what would change, and which fields.
-fn conflicts(entries: &[Entry], changed: &FieldSet, allowed: &FieldSet) -> Vec<(String, Vec<String>)> {
-    let of = |entry: &Entry| {
-        let fields = changed.and(&entry.fields).without(allowed);
-        (entry.manager.shown(), fields.paths())
-    };
-    let mut found: Vec<_> = entries.iter().map(of).filter(|(_, paths)| !paths.is_empty()).collect();
-    found.sort();
-    found
-}
-
-fn conflict(conflicts: &[(String, Vec<String>)]) -> Status {
-    let all = conflicts.iter().flat_map(|(manager, paths)| paths.iter().map(move |path| (manager, path)));
-    let causes: Vec<Cause> = all
-        .map(|(manager, path)| Cause {
-            reason: "FieldManagerConflict",
-            message: format!("conflict with {manager}"),
-            field: path.clone(),
-        })
-        .collect();
-    let message = match causes.as_slice() {
-        [one] => format!("Apply failed with 1 conflict: {}: {}", one.message, one.field),
-        many => {
-            let of = |(manager, paths): &(String, Vec<String>)| {
-                format!("conflicts with {manager}:\n- {}", paths.join("\n- "))
-            };
-            let said: Vec<String> = conflicts.iter().map(of).collect();
-            format!("Apply failed with {} conflicts: {}", many.len(), said.join("\n"))
-        }
-    };
-    let mut status = Status::new(Reason::Conflict, message);
-    status.causes = causes;
-    status
-}
-
-/// A field that is null is one that the configuration does not have.
-fn drop_nulls(value: &mut Value) {
-    match value {
-        Value::Object(fields) => {
-            fields.retain(|_, value| !value.is_null());
-            fields.values_mut().for_each(drop_nulls);
-        }
-        Value::Array(items) => items.iter_mut().for_each(drop_nulls),
-        _ => {}
-    }
-}
-
 /// A configuration that cannot be one of its type.
 pub fn untyped(config: &Value, why: &str) -> Status {
     let said = |pointer: &str| config.pointer(pointer).and_then(Value::as_str).unwrap_or_default();
@@ -295,32 +241,4 @@ pub fn untyped(config: &Value, why: &str) -> Status {
     let (namespace, name, kind) = (said("/metadata/namespace"), said("/metadata/name"), said("/kind"));
     let what = format!("{namespace}/{name}; {group}{version}, Kind={kind}");
     Status::new(Reason::Unknown, format!("failed to create typed patch object ({what}): {why}"))
-}
-
-/// Items of lists are told apart by their keys: each has to have them, and no two may have the same.
-fn check_keys(value: &Value, place: Place<'_>, path: &str) -> Result<(), String> {
-    let merge = place.merge(value);
-    match (&merge, value) {
-        (Merge::Fields, Value::Object(fields)) => {
-            fields.iter().try_for_each(|(name, value)| check_keys(value, place.field(name), &format!("{path}.{name}")))
-        }
-        (Merge::Set | Merge::Keys(_), Value::Array(items)) => {
-            let refuse = |why: String| Err(format!("{path}: {why}"));
-            let mut steps = BTreeSet::new();
-            for (at, item) in items.iter().enumerate() {
-                let Some(step) = place.step(&merge, item) else {
-                    return refuse(format!(
-                        "element {at}: associative list with keys has an element that omits a key field"
-                    ));
-                };
-                if steps.contains(&step) {
-                    return refuse(format!("duplicate entries for key {}", field_set::shown(&step)));
-                }
-                check_keys(item, place.item(), &format!("{path}{}", field_set::shown(&step)))?;
-                steps.insert(step);
-            }
-            Ok(())
-        }
-        _ => Ok(()),
-    }
 }

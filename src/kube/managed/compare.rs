@@ -7,6 +7,10 @@ use serde_json::{Map, Value};
 use super::field_set::{FieldSet, field_step};
 use super::place::{Merge, Place};
 
+/// Down to this depth, a subtree is first compared as a whole, which skips most of a typical update. Doing so at every level
+/// would multiply the cost of a deeply nested change by its depth.
+const MAX_SHORTCUT_DEPTH: usize = 8;
+
 /// What whoever applies `config` manages: leaves, items, entries of maps and empty objects, but not the structures around them.
 pub(super) fn fields(config: &Value, place: Place<'_>) -> FieldSet {
     let mut set = FieldSet::default();
@@ -29,6 +33,10 @@ pub(super) struct Difference {
 
 impl Difference {
     pub fn between(old: &Value, new: &Value, place: Place<'_>) -> Self {
+        Self::at_depth(old, new, place, 0)
+    }
+
+    fn at_depth(old: &Value, new: &Value, place: Place<'_>, depth: usize) -> Self {
         let mut found = Self::default();
         let mut before: BTreeMap<_, _> =
             parts(old, place).into_iter().map(|part| (part.step, (part.value, part.place))).collect();
@@ -42,12 +50,15 @@ impl Difference {
         for Part { step, value, place } in after {
             match before.remove(&step) {
                 None => found.set.put(step, true, everything(value, place)),
-                Some((known, _)) if known == value => {}
-                Some((known, _)) => {
-                    let is_whole = |value| matches!(place.merge(value), Merge::Whole);
-                    let below = Self::between(known, value, place);
-                    found.removed.put(step.clone(), false, below.removed);
-                    found.set.put(step, is_whole(value) || is_whole(known), below.set);
+                Some((known, _)) if (depth < MAX_SHORTCUT_DEPTH || !place.has_parts(value)) && known == value => {}
+                Some((known, known_place)) => {
+                    // `parts` does not look up the place of a scalar or a null.
+                    let place = if matches!(place, Place::Unknown) { known_place } else { place };
+                    let below = Self::at_depth(known, value, place, depth + 1);
+                    if !below.removed.is_empty() {
+                        found.removed.put(step.clone(), false, below.removed);
+                    }
+                    found.set.put(step, is_replaced(known, value, place), below.set);
                 }
             }
         }
@@ -55,6 +66,14 @@ impl Difference {
             found.removed.put(step, true, everything(value, place));
         }
         found
+    }
+}
+
+/// Whether a value changed as a whole, and not only in its parts. Next to a granular value with parts, null counts as empty.
+fn is_replaced(old: &Value, new: &Value, place: Place<'_>) -> bool {
+    match (old, new) {
+        (Value::Null, other) | (other, Value::Null) => !place.has_parts(other),
+        _ => !place.is_granular(old) || !place.is_granular(new),
     }
 }
 

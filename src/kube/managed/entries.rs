@@ -3,11 +3,44 @@
 use serde_json::{Value, json};
 
 use super::field_set::FieldSet;
-use crate::json::text;
+use crate::json::{self, text};
+use shoal_model::Timestamp;
 
 /// Most managers of one object that update it; the oldest are taken together beyond that, as in Kubernetes.
 const MAX_UPDATERS: usize = 10;
 const ANCIENT: &str = "ancient-changes";
+pub(super) const BEFORE: &str = "before-first-apply";
+
+/// Who writes an object.
+#[derive(Debug, Clone, Copy)]
+pub struct Writer<'a> {
+    /// Who manages what is written.
+    pub manager: &'a str,
+    /// Whether the request names its manager, as `fieldManager` or user agent. What others create has no managers.
+    pub is_named: bool,
+    /// The version that the object is written in.
+    pub api_version: &'a str,
+    /// The part that is written; `None` for the object itself.
+    pub subresource: Option<&'a str>,
+    /// When.
+    pub now: Timestamp,
+}
+
+impl Writer<'_> {
+    pub(super) fn manager(&self, operation: Operation) -> Manager {
+        Manager {
+            name: self.manager.to_owned(),
+            operation,
+            api_version: self.api_version.to_owned(),
+            subresource: self.subresource.unwrap_or_default().to_owned(),
+        }
+    }
+
+    /// The manager of the fields that an object had before its first apply.
+    pub(super) fn before_first_apply(&self) -> Manager {
+        Manager { name: BEFORE.to_owned(), ..self.manager(Operation::Update) }
+    }
+}
 
 /// How a manager writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -64,6 +97,40 @@ impl Manager {
     }
 }
 
+/// Removes `metadata.managedFields` from an object and returns it.
+pub fn take_managers(object: &mut Value) -> Option<Value> {
+    object.get_mut("metadata")?.as_object_mut()?.remove("managedFields")
+}
+
+/// Sets `metadata.managedFields`. `None` removes it.
+pub fn put_managers(object: &mut Value, managers: Option<Value>) {
+    let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) else { return };
+    match managers {
+        Some(managers) => metadata.insert("managedFields".into(), managers),
+        None => metadata.remove("managedFields"),
+    };
+}
+
+/// A copy of `metadata.managedFields`; null if the object has none.
+pub(super) fn managers_of(object: &Value) -> Value {
+    json::at(object, "/metadata/managedFields").clone()
+}
+
+/// The manager's entry, taken out; an empty one where it has none.
+pub(super) fn take(entries: &mut Vec<Entry>, manager: &Manager) -> Entry {
+    let known = entries.iter().position(|entry| entry.manager.is(manager));
+    let none = || Entry { manager: manager.clone(), time: String::new(), fields: FieldSet::default() };
+    known.map_or_else(none, |at| Entry { manager: manager.clone(), ..entries.remove(at) })
+}
+
+/// Others manage no more what somebody else has changed or removed.
+pub(super) fn give_way(entries: &mut [Entry], changed: &FieldSet, removed: &FieldSet) {
+    for entry in entries {
+        entry.fields.remove(changed);
+        entry.fields.remove(removed);
+    }
+}
+
 /// The managers in `metadata.managedFields`. Entries that say nothing are left out; an empty one is how a client resets them.
 pub(super) fn read(entries: Value) -> Vec<Entry> {
     let entry = |mut entry: Value| {
@@ -92,12 +159,7 @@ pub(super) fn write(object: &mut Value, mut entries: Vec<Entry>) {
         (*operation, entry.time.clone(), name.clone(), api_version.clone(), subresource.clone())
     };
     entries.sort_by_cached_key(order);
-    let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) else { return };
-    if entries.is_empty() {
-        metadata.remove("managedFields");
-    } else {
-        metadata.insert("managedFields".into(), entries.into_iter().map(shown).collect());
-    }
+    put_managers(object, (!entries.is_empty()).then(|| entries.into_iter().map(shown).collect()));
 }
 
 fn shown(entry: Entry) -> Value {
@@ -105,10 +167,10 @@ fn shown(entry: Entry) -> Value {
         "manager": entry.manager.name, "operation": entry.manager.operation.as_str(),
         "apiVersion": entry.manager.api_version, "fieldsType": "FieldsV1",
     });
-    crate::json::set(&mut value, "fieldsV1", entry.fields.0);
+    json::set(&mut value, "fieldsV1", entry.fields.0);
     for (name, said) in [("time", &entry.time), ("subresource", &entry.manager.subresource)] {
         if !said.is_empty() {
-            crate::json::set(&mut value, name, said.as_str());
+            json::set(&mut value, name, said.as_str());
         }
     }
     value
@@ -130,10 +192,11 @@ fn join_oldest(entries: &mut Vec<Entry>) {
         api_version.clone_from(&entry.manager.api_version);
         time.clone_from(&entry.time);
     }
+    updaters.sort_unstable();
     let mut at = 0;
     entries.retain(|_| {
         at += 1;
-        !updaters.contains(&(at - 1))
+        updaters.binary_search(&(at - 1)).is_err()
     });
     let name = ANCIENT.to_owned();
     let manager = Manager { name, operation: Operation::Update, api_version, subresource: String::new() };

@@ -2,6 +2,8 @@
 
 use serde_json::{Map, Value};
 
+use super::path::Path;
+
 /// The step from a place to itself.
 const ITSELF: &str = ".";
 
@@ -42,13 +44,14 @@ impl FieldSet {
         }
     }
 
-    /// Takes out what is in another one.
+    /// Takes out what is in another one. The cost depends on the smaller of the two.
     pub fn remove(&mut self, other: &Self) {
         self.remove_steps(&other.0);
     }
 
     fn remove_steps(&mut self, other: &Map<String, Value>) {
-        for (step, node) in other {
+        let shared: Vec<_> = shared_steps(&self.0, other).map(|(_, theirs)| theirs).collect();
+        for (step, node) in shared {
             let Some((step, known)) = self.0.remove_entry(step) else { continue };
             let (itself, mut below) = open(known);
             node.as_object().into_iter().for_each(|steps| below.remove_steps(steps));
@@ -63,15 +66,22 @@ impl FieldSet {
         self
     }
 
-    /// What is in both. Costs as much as this one is large.
+    /// What is in both. The cost depends on the smaller of the two.
     #[must_use]
     pub fn and(&self, other: &Self) -> Self {
         intersection(&self.0, &other.0)
     }
 
-    /// Its fields as people read them, those of a place before those below it: `.spec.containers[name="web"].image`.
-    pub fn paths(&self) -> Vec<String> {
-        paths(&self.0, "")
+    /// The number of members.
+    pub fn count(&self) -> usize {
+        count(&self.0)
+    }
+
+    /// Prints the first `limit` members, such as `.spec.containers[name="web"].image`. Siblings come before their children.
+    pub fn paths(&self, limit: usize) -> Vec<String> {
+        let mut paths = Vec::new();
+        print_paths(&self.0, &Path::Root, limit, &mut paths);
+        paths
     }
 }
 
@@ -98,35 +108,46 @@ fn mark(steps: &mut Map<String, Value>, itself: bool) -> bool {
     itself || !steps.is_empty()
 }
 
+/// A step and the node that it leads to.
+type Edge<'s> = (&'s String, &'s Value);
+
+fn edges(steps: &Map<String, Value>) -> impl Iterator<Item = Edge<'_>> {
+    steps.iter().filter(|(step, _)| *step != ITSELF)
+}
+
+/// The steps that both nodes have. Walks the smaller node, because one large change can meet many small managers.
+fn shared_steps<'a, 'b>(
+    one: &'a Map<String, Value>,
+    other: &'b Map<String, Value>,
+) -> impl Iterator<Item = (Edge<'a>, Edge<'b>)> {
+    let one_is_smaller = one.len() <= other.len();
+    let from_one =
+        one_is_smaller.then(|| edges(one).filter_map(move |edge| Some((edge, other.get_key_value(edge.0)?))));
+    let from_other =
+        (!one_is_smaller).then(|| edges(other).filter_map(move |edge| Some((one.get_key_value(edge.0)?, edge))));
+    from_one.into_iter().flatten().chain(from_other.into_iter().flatten())
+}
+
 fn intersection(one: &Map<String, Value>, other: &Map<String, Value>) -> FieldSet {
     let mut both = FieldSet::default();
-    for (step, node) in one.iter().filter(|(step, _)| *step != ITSELF) {
-        let Some(same) = other.get(step) else { continue };
+    for ((step, node), (_, same)) in shared_steps(one, other) {
         let below = node.as_object().zip(same.as_object()).map(|(one, other)| intersection(one, other));
         both.put(step.clone(), is_member(node) && is_member(same), below.unwrap_or_default());
     }
     both
 }
 
-fn paths(steps: &Map<String, Value>, place: &str) -> Vec<String> {
-    let nodes = || steps.iter().filter(|(step, _)| *step != ITSELF);
-    let path = |step: &str| format!("{place}{}", shown(step));
-    let members = nodes().filter(|(_, node)| is_member(node)).map(|(step, _)| path(step));
-    let below = nodes().filter_map(|(step, node)| Some(paths(node.as_object()?, &path(step))));
-    members.chain(below.flatten()).collect()
+fn count(steps: &Map<String, Value>) -> usize {
+    edges(steps).map(|(_, node)| usize::from(is_member(node)) + node.as_object().map_or(0, count)).sum()
 }
 
-/// A step as people read it.
-pub fn shown(step: &str) -> String {
-    match step.split_at_checked(2) {
-        Some(("f:", name)) => format!(".{name}"),
-        Some(("v:", value)) => format!("[={value}]"),
-        Some(("i:", at)) => format!("[{at}]"),
-        Some(("k:", keys)) => {
-            let keys: Map<String, Value> = serde_json::from_str(keys).unwrap_or_default();
-            let keys: Vec<String> = keys.iter().map(|(name, value)| format!("{name}={value}")).collect();
-            format!("[{}]", keys.join(","))
+fn print_paths(steps: &Map<String, Value>, parent: &Path<'_>, limit: usize, paths: &mut Vec<String>) {
+    let members = edges(steps).filter(|(_, node)| is_member(node));
+    let remaining = limit.saturating_sub(paths.len());
+    paths.extend(members.take(remaining).map(|(step, _)| Path::Step(parent, step).print()));
+    for (step, node) in edges(steps) {
+        if let Some(below) = node.as_object().filter(|_| paths.len() < limit) {
+            print_paths(below, &Path::Step(parent, step), limit, paths);
         }
-        _ => format!("[{step}]"),
     }
 }

@@ -9,10 +9,10 @@
 use serde_json::{Map, Value};
 
 use super::compare::{Difference, fields};
-use super::entries::{self, Entry, Operation};
+use super::entries::{self, BEFORE, Entry, Operation, Writer, give_way, take, take_managers};
 use super::field_set::{FieldSet, field_step};
+use super::nulls::drop_nulls;
 use super::place::Place;
-use super::{BEFORE, Writer, drop_nulls, give_way, take, take_managers};
 use crate::json::{at, field};
 use crate::resource::Resource;
 

@@ -19,7 +19,7 @@ pub(super) enum Place<'s> {
         type_name: Option<&'static str>,
         facts: &'static Facts,
     },
-    /// The root of a custom resource, whose metadata are like all others.
+    /// The root of a custom resource or of an embedded resource. Its `metadata` is an `ObjectMeta`.
     CustomRoot(MergeSchema<'s>),
     Custom(MergeSchema<'s>),
     /// No schema says what is here: objects are merged field by field, everything else as a whole.
@@ -46,6 +46,22 @@ impl<'s> Place<'s> {
 
     fn object(type_name: &'static str) -> Self {
         Self::BuiltIn { shape: Shape::Object, type_name: Some(type_name), facts: &facts::NONE }
+    }
+
+    fn custom(schema: MergeSchema<'s>) -> Self {
+        let is_root = schema.is_embedded_resource() && schema.merge() == structural::Merge::Fields;
+        if is_root { Self::CustomRoot(schema) } else { Self::Custom(schema) }
+    }
+
+    /// Whether a value is a map or a list whose entries or items are merged separately.
+    pub fn is_granular(self, value: &Value) -> bool {
+        (value.is_object() || value.is_array()) && !matches!(self.merge(value), Merge::Whole)
+    }
+
+    /// Whether a value is granular and not empty.
+    pub fn has_parts(self, value: &Value) -> bool {
+        let is_empty = value.as_object().is_some_and(Map::is_empty) || value.as_array().is_some_and(Vec::is_empty);
+        !is_empty && self.is_granular(value)
     }
 
     pub fn merge(self, value: &Value) -> Merge<'s> {
@@ -75,7 +91,7 @@ impl<'s> Place<'s> {
                 }),
             Self::BuiltIn { type_name: Some(type_name), .. } => Self::object(type_name),
             Self::CustomRoot(_) if name == "metadata" => Self::object(OBJECT_META),
-            Self::CustomRoot(schema) | Self::Custom(schema) => schema.field(name).map_or(Self::Unknown, Self::Custom),
+            Self::CustomRoot(schema) | Self::Custom(schema) => schema.field(name).map_or(Self::Unknown, Self::custom),
             Self::BuiltIn { .. } | Self::Unknown => Self::Unknown,
         }
     }
@@ -95,7 +111,7 @@ impl<'s> Place<'s> {
     pub fn item(self) -> Self {
         match self {
             Self::BuiltIn { type_name: Some(type_name), .. } => Self::object(type_name),
-            Self::Custom(schema) => schema.items().map_or(Self::Unknown, Self::Custom),
+            Self::Custom(schema) => schema.items().map_or(Self::Unknown, Self::custom),
             _ => Self::Unknown,
         }
     }
@@ -119,7 +135,7 @@ impl<'s> Place<'s> {
         let key = |name: &&str| {
             let said = item.get(*name).filter(|value| !value.is_null()).cloned();
             let default = || match self.item() {
-                Self::Custom(schema) => schema.field(name)?.default().cloned(),
+                Self::CustomRoot(schema) | Self::Custom(schema) => schema.field(name)?.default().cloned(),
                 _ => (*name == PROTOCOL.0).then(|| PROTOCOL.1.into()),
             };
             Some(((*name).to_owned(), said.or_else(default)?))

@@ -4,6 +4,8 @@ use serde_json::json;
 
 use super::*;
 use crate::catalog::Catalog;
+use crate::json::at;
+use shoal_model::Timestamp;
 
 const NOW: Timestamp = Timestamp(1_795_132_800_000_000);
 
@@ -80,7 +82,8 @@ fn who_applies_in_another_version_is_the_same_manager() {
     let live = applied(None, &config(json!([]), Some(1)), "one");
     let newer = Writer { api_version: "apps/v2", ..by("one") };
     let next = apply(deployments(), Some(&live), &config(json!([]), Some(2)), &newer, false).unwrap();
-    let versions: Vec<_> = crate::json::list(&next, MANAGERS).iter().map(|one| &one["apiVersion"]).collect();
+    let versions: Vec<_> =
+        crate::json::list(&next, "/metadata/managedFields").iter().map(|one| &one["apiVersion"]).collect();
     assert_eq!(versions, ["apps/v2"]);
 }
 
@@ -192,4 +195,80 @@ fn kubectl_keeps_the_annotation_of_client_side_apply_true() {
     live["metadata"]["annotations"] = json!({ LAST_APPLIED: before.to_string() });
     let object = applied(Some(&live), &after, "kubectl");
     assert_eq!(object["metadata"]["annotations"][LAST_APPLIED], format!("{after}\n"));
+}
+
+#[test]
+fn conflicts_below_a_long_key_are_limited_in_number_and_length() {
+    let with = |value: &str| {
+        let env: Value = (0..1000).map(|index| json!({ "name": format!("v{index}"), "value": value })).collect();
+        config(json!([{ "name": "é".repeat(50_000), "env": env }]), None)
+    };
+    let live = applied(None, &with("1"), "one");
+    let conflict = apply(deployments(), Some(&live), &with("2"), &by("two"), false).unwrap_err();
+    assert_eq!(conflict.causes.len(), 100);
+    assert!(conflict.message.starts_with("Apply failed with 1000 conflicts: conflicts with \"one\":\n- .spec."));
+    assert!(conflict.message.ends_with("\nand 900 more"));
+    assert!(conflict.message.len() < 100_000, "{} bytes", conflict.message.len());
+}
+
+#[test]
+fn null_list_items_are_rejected() {
+    let mut set = config(json!([]), None);
+    set["metadata"]["finalizers"] = json!(["a/b", null]);
+    for (config, message) in [
+        (config(json!([null]), None), ".containers: element 0: associative list with keys may not have a null element"),
+        (set, ".finalizers: element 1: associative list without keys has an element that's an explicit null"),
+    ] {
+        let rejected = apply(deployments(), None, &config, &by("m"), false).unwrap_err();
+        assert!(rejected.message.ends_with(message), "{}", rejected.message);
+    }
+}
+
+#[test]
+fn null_keeps_the_list_items_of_other_managers() {
+    let with = |env: Value| config(json!([{ "name": "c", "env": env }]), None);
+    let live = applied(None, &with(json!([{ "name": "a" }])), "one");
+    let live = applied(Some(&live), &with(json!([{ "name": "b" }])), "two");
+    let next = applied(Some(&live), &with(Value::Null), "two");
+    assert_eq!(at(&next, "/spec/template/spec/containers/0/env"), &json!([{ "name": "a" }]));
+}
+
+fn by_scale(manager: &str) -> Writer<'_> {
+    Writer { subresource: Some("scale"), ..by(manager) }
+}
+
+#[test]
+fn scale_update_to_zero_leaves_the_replicas_without_a_manager() {
+    let mut live = applied(None, &config(json!([]), Some(1)), "one");
+    for replicas in [0, 3] {
+        let before = live.clone();
+        live["spec"]["replicas"] = replicas.into();
+        note_update(deployments(), Some(&before), &mut live, &by_scale("kubectl"));
+        assert_eq!(managers(&live), json!({ "one Apply": { "f:metadata": { "f:labels": { "f:app": {} } } } }));
+    }
+    let scale = json!({ "spec": { "replicas": 4 } });
+    let conflict = apply_scale(deployments(), &live, &scale, &by_scale("two"), false).unwrap_err();
+    let manager = "\"before-first-apply\" with subresource \"scale\" using autoscaling/v1";
+    assert_eq!(conflict.causes[0].message, format!("conflict with {manager}"));
+}
+
+#[test]
+fn scale_apply_without_replicas_resets_them_only_for_their_last_manager() {
+    let live = applied(None, &config(json!([]), Some(2)), "one");
+    for (replicas, remaining) in [(2, 2), (3, 0)] {
+        let scale = json!({ "spec": { "replicas": replicas } });
+        let scaled = apply_scale(deployments(), &live, &scale, &by_scale("two"), true).unwrap();
+        let released = apply_scale(deployments(), &scaled, &json!({}), &by_scale("two"), false).unwrap();
+        assert_eq!(released["spec"]["replicas"], remaining);
+        assert_eq!(managers(&released).get("two Apply"), None);
+    }
+}
+
+#[test]
+fn status_update_does_not_manage_fields_that_the_strategy_resets() {
+    let live = applied(None, &config(json!([]), Some(1)), "one");
+    let mut next = json!({ "metadata": { "name": "d", "labels": { "new": "x" } }, "status": { "replicas": 1 } });
+    note_update(deployments(), Some(&live), &mut next, &Writer { subresource: Some("status"), ..by("two") });
+    assert_eq!(managers(&next)["one Apply"], managers(&live)["one Apply"]);
+    assert_eq!(managers(&next)["two Update"], json!({ "f:status": { ".": {}, "f:replicas": {} } }));
 }

@@ -1,0 +1,28 @@
+//! Adapts recorded fields to a `CustomResourceDefinition` whose schema has changed.
+
+use serde_json::{Map, Value};
+
+use super::entries::Entry;
+use super::place::{Merge, Place};
+use crate::resource::Resource;
+
+/// Makes the managers of parts of a value that is now atomic own the whole value, as Kubernetes does.
+pub(super) fn with_schema(resource: &Resource, entries: &mut [Entry]) {
+    if resource.custom().is_some() {
+        for entry in entries {
+            collapse_atomic(&mut entry.fields.0, Place::root(resource));
+        }
+    }
+}
+
+fn collapse_atomic(steps: &mut Map<String, Value>, place: Place<'_>) {
+    for (step, node) in steps {
+        let Some(below) = node.as_object_mut().filter(|below| !below.is_empty()) else { continue };
+        match step.strip_prefix("f:").map_or_else(|| place.item(), |name| place.field(name)) {
+            // Only the custom schema can change.
+            Place::BuiltIn { .. } | Place::Unknown => {}
+            inner if matches!(inner.merge(&Map::new().into()), Merge::Whole) => below.clear(),
+            inner => collapse_atomic(below, inner),
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! Which fields a request can manage: those that identify the object and those that the strategy resets are excluded.
+//!
+//! The lists follow `GetResetFields` of the strategies in Kubernetes' `pkg/registry`.
+
+use super::field_set::FieldSet;
+use crate::resource::Resource;
+
+/// Metadata fields that have no manager.
+pub(super) const IDENTITY: [&str; 8] =
+    ["creationTimestamp", "generation", "managedFields", "name", "namespace", "resourceVersion", "selfLink", "uid"];
+
+/// Built-in kinds whose status subresource cannot change metadata. No custom resource's can.
+const STATUS_WITHOUT_METADATA: [&str; 7] = [
+    "APIService",
+    "FlowSchema",
+    "PriorityLevelConfiguration",
+    "ResourceClaim",
+    "ServiceCIDR",
+    "ValidatingAdmissionPolicy",
+    "VolumeAttachment",
+];
+
+/// Whether a write to `subresource` can change the top-level field `name`.
+pub(super) fn is_written(resource: &Resource, subresource: Option<&str>, name: &str) -> bool {
+    match (subresource, name) {
+        (Some("status"), "metadata") => {
+            resource.custom().is_none() && !STATUS_WITHOUT_METADATA.contains(&resource.kind)
+        }
+        (Some("status" | "approval"), _) => matches!(name, "status" | "metadata"),
+        (None | Some("finalize"), "status") => resource.subresource("status").is_none(),
+        _ => true,
+    }
+}
+
+/// Reduces `set` to the fields that a write to `subresource` can manage.
+pub(super) fn restrict(resource: &Resource, subresource: Option<&str>, mut set: FieldSet) -> FieldSet {
+    set.0.retain(|step, _| match step.strip_prefix("f:") {
+        Some("apiVersion" | "kind") | None => false,
+        Some(name) => is_written(resource, subresource, name),
+    });
+    remove_below(&mut set, "f:metadata", &IDENTITY);
+    match (subresource, resource.kind) {
+        _ if resource.custom().is_some() => {}
+        (Some("status"), "Deployment") => remove_below(&mut set, "f:metadata", &["labels", "ownerReferences"]),
+        (Some("status"), "Pod") => remove_below(&mut set, "f:metadata", &["deletionTimestamp", "ownerReferences"]),
+        (Some("status"), "CertificateSigningRequest") => remove_below(&mut set, "f:status", &["conditions"]),
+        (Some("approval"), _) => remove_below(&mut set, "f:status", &["certificate"]),
+        _ => {}
+    }
+    set
+}
+
+/// Removes the step `parent` as a member, and its fields `names` with everything below them.
+fn remove_below(set: &mut FieldSet, parent: &str, names: &[&str]) {
+    let (_, mut fields) = set.take(parent);
+    fields.0.retain(|step, _| step.strip_prefix("f:").is_none_or(|name| !names.contains(&name)));
+    if !fields.is_empty() {
+        set.put(parent.to_owned(), false, fields);
+    }
+}
