@@ -162,6 +162,10 @@ fn full_name(name: &Field, found: &mut Causes) {
 
 fn qualified(told: &Field, name: &str, found: &mut Causes) {
     let (domain, id) = name.split_once('/').map_or((None, name), |(domain, id)| (Some(domain), id));
+    // Kubernetes does not validate a name with several slashes.
+    if id.contains('/') {
+        return;
+    }
     if let Some(domain) = domain {
         if domain.is_empty() {
             found.invalid_as(told, "", "the domain must not be empty");

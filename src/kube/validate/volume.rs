@@ -146,7 +146,11 @@ pub fn changed_claim(old: &Field, new: &Field, found: &mut Causes) {
 pub fn class(class: &Field, found: &mut Causes) {
     provisioner(&class.get("provisioner"), found);
     parameters(&class.get("parameters"), found);
-    found.limit(&class.get("reclaimPolicy"), Limit::OneOf(&["Delete", "Retain"]));
+    let reclaim_policy = class.get("reclaimPolicy");
+    // As in Kubernetes, an empty policy is valid. Its volumes get the default of a PersistentVolume, `Retain`.
+    if !reclaim_policy.is_empty() {
+        found.limit(&reclaim_policy, Limit::OneOf(&["Delete", "Retain"]));
+    }
     found.limit(&class.get("volumeBindingMode"), Limit::MustBe(&["Immediate", "WaitForFirstConsumer"]));
     let mut seen: Vec<Vec<(&str, BTreeSet<&str>)>> = Vec::new();
     for term in class.get("allowedTopologies").items() {

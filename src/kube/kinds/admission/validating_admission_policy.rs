@@ -5,6 +5,7 @@ use serde_json::json;
 
 use super::{CATEGORY, NOT_JUDGED, PARAMETERS, policy, policy_cells};
 use crate::default::part;
+use crate::jsonpath::JsonPath;
 use crate::kinds::Fields;
 use crate::kinds::plain::Plain;
 use crate::print::Printer;
@@ -39,10 +40,26 @@ fn defaults(object: &mut Fields) {
     part(object, "status");
 }
 
-fn status_change(_old: &Field, new: &Field, found: &mut Causes) {
+fn status_change(old: &Field, new: &Field, found: &mut Causes) {
     let status = new.get("status");
-    for warning in status.get("typeChecking").get("expressionWarnings").items() {
+    let type_checking = status.get("typeChecking");
+    let is_changed = type_checking.value() != old.get("status").get("typeChecking").value();
+    for warning in type_checking.get("expressionWarnings").items() {
         found.limits(&warning, &[("warning", Limit::Required), ("fieldRef", Limit::Required)]);
+        if is_changed {
+            found.limit(&warning.get("fieldRef"), Limit::Text(field_reference));
+        }
     }
     amounts::conditions(&status.get("conditions"), found);
+}
+
+/// A `JSONPath` whose leading dot is optional, such as `spec.validations[0].expression`.
+fn field_reference(text: &str) -> Vec<String> {
+    let text = text.trim();
+    let dot = if text.starts_with(char::is_alphabetic) { "." } else { "" };
+    JsonPath::parse(&format!("{dot}{text}"))
+        .err()
+        .map(|error| format!("invalid JSONPath: {error}"))
+        .into_iter()
+        .collect()
 }
