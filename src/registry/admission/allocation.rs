@@ -27,8 +27,6 @@ use shoal_store::{Expect, Op, OpAction, Store};
 /// What the keys of claimed node ports begin with, and those of addresses before they were objects.
 const OLD_ADDRESSES: &str = "clusterips.allocation.shoal.local";
 const PORTS: &str = "nodeports.allocation.shoal.local";
-/// Tries before a range counts as exhausted.
-const MAX_PROBES: u32 = 4096;
 const HEALTH_PORT: &str = "/spec/healthCheckNodePort";
 
 /// Where services get their addresses and node ports from.
@@ -235,7 +233,7 @@ impl ServiceAddresses {
     fn free_port(&self, commit: &PendingCommit<'_>, protocol: &str, mine: &[ObjectKey]) -> Result<u16, Status> {
         let count = u32::from(self.last_port.saturating_sub(self.first_port)) + 1;
         let start = random(commit) % count;
-        (0..count.min(MAX_PROBES))
+        (0..count.min(range::MAX_PROBES))
             .filter_map(|step| u16::try_from(u32::from(self.first_port) + (start + step) % count).ok())
             .find(|port| {
                 let key = port_key(u64::from(*port), protocol);

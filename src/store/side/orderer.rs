@@ -218,7 +218,7 @@ impl SideStore {
         }
         let uncounted = self.copy.lock().begin_recount();
         if let Some(page) = uncounted {
-            let base = self.machine().blocking(move || NamespaceUsage::count(page)).await?;
+            let base = self.machine().blocking(move || NamespaceUsage::count(page.records())).await?;
             self.copy.lock().usage.complete(base);
         }
         let objects = self.copy.lock().versions(&Scope::ALL);

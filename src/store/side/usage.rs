@@ -5,8 +5,7 @@
 use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 use std::sync::Arc;
 
-use crate::Error;
-use crate::mvcc::SelectedPage;
+use crate::record::Record;
 use shoal_model::{ObjectKey, Revision};
 
 /// Bytes of values by namespace. Not persisted: the leader recounts a copy that was loaded from disk.
@@ -24,10 +23,10 @@ impl NamespaceUsage {
         Self { bytes: BTreeMap::new(), is_partial: true }
     }
 
-    /// Reads and counts every object of `page`.
-    pub fn count(page: SelectedPage) -> Result<Self, Error> {
+    /// Counts `records`, and stops at the first read error.
+    pub fn count<E>(records: impl Iterator<Item = Result<Arc<Record>, E>>) -> Result<Self, E> {
         let mut usage = Self::default();
-        for record in page.records() {
+        for record in records {
             let record = record?;
             usage.record_change(&record.key.namespace, 0, record.value.len() as u64);
         }

@@ -4,9 +4,11 @@ use std::net::IpAddr;
 
 use serde_json::json;
 
-use super::MAX_PROBES;
 use shoal_kube::status::Cause;
 use shoal_model::Cidr;
+
+/// Tries before a range counts as exhausted.
+pub const MAX_PROBES: u32 = 4096;
 
 /// Refuses an address that is in no range, or is a range's first address or its broadcast address.
 pub fn check(ranges: &[Cidr], address: &str) -> Result<(), Cause> {

@@ -207,7 +207,7 @@ async fn own_event_with_a_long_message_is_truncated() {
     };
     // Control characters grow most in JSON, and the cut falls inside a character.
     let message = format!("{}{}", "\u{1}".repeat(8191), "é".repeat(100_000));
-    let command = Command::Event { regarding, warning: true, reason: "Failed".into(), message };
+    let command = Command::Event { regarding: Box::new(regarding), warning: true, reason: "Failed".into(), message };
     api.service.registry.execute(&Caller::new(Identity::node("n1"), 0), command).await.unwrap();
     let stored = &api.get(EVENTS).await["items"][0]["message"];
     assert_eq!(*stored, format!("{} ... (truncated)", "\u{1}".repeat(8191)));
