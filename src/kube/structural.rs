@@ -2,13 +2,17 @@
 //!
 //! `compile` reads a schema into a tree of `subschema`s, and asks `rules` whether it is structural. The tree then prunes
 //! (`prune`), fills in defaults (`default`), validates (`validate`, and `shape` for what `OpenAPI` does not say) and tells how
-//! values are merged (`merge`). Faults of schemas and objects are `violation`s in the words of Kubernetes.
+//! values are merged (`merge`). `pair` finds the previous values of an update, and `cache` shares compiled schemas.
+//! Faults of schemas and objects are `violation`s in the words of Kubernetes.
 
+mod alphabet;
+mod cache;
 mod compile;
 mod default;
 mod format;
 mod merge;
 mod number;
+mod pair;
 mod pattern;
 mod place;
 mod prune;
@@ -20,23 +24,35 @@ mod subschema;
 mod tests;
 mod validate;
 mod violation;
+mod width;
+
+use std::sync::Arc;
 
 use serde_json::Value;
 
 pub use merge::{Merge, MergeSchema};
 pub(crate) use number::number_text;
+pub use pair::Pair;
 pub use violation::{Violation, ViolationKind};
 
+use cache::Cache;
 use compile::{Compiler, Position};
 use place::Place;
 use subschema::{Form, Subschema};
 use validate::Validator;
+use violation::Violations;
+
+static COMPILED: Cache<Schema> = Cache::new();
 
 /// A schema for the objects of a kind. May be shared between threads.
 #[derive(Debug)]
 pub struct Schema {
     root: Subschema,
+    /// The path that the schema was compiled with.
+    root_path: String,
     unevaluated: Vec<String>,
+    /// Upper bound on the memory of its regular expressions, in bytes.
+    pattern_bytes: usize,
 }
 
 impl Schema {
@@ -49,12 +65,29 @@ impl Schema {
         let place = Place::Root(root_path);
         let mut compiler = Compiler::new(root_path);
         let root = compiler.node(schema, &place, Position::ROOT);
+        let pattern_bytes = compiler.pattern_bytes();
         let mut faults = compiler.faults;
         rules::complete::rules(&root, &place, &mut faults);
         if faults.is_empty() {
             rules::defaults::rules(&root, &place, &mut Validator::default(), &mut faults);
         }
-        if faults.is_empty() { Ok(Self { root, unevaluated: compiler.unevaluated }) } else { Err(faults.into_vec()) }
+        if !faults.is_empty() {
+            return Err(faults.into_vec());
+        }
+        Ok(Self { root, root_path: root_path.to_owned(), unevaluated: compiler.unevaluated, pattern_bytes })
+    }
+
+    /// Like [`Schema::compile`], but reuses the result for an equal schema that is in use or was compiled recently.
+    /// Validation of a CustomResourceDefinition, its warnings and the catalog then share one compilation.
+    ///
+    /// # Errors
+    /// As [`Schema::compile`].
+    pub fn compile_shared(schema: &Value, root_path: &str) -> Result<Arc<Self>, Vec<Violation>> {
+        COMPILED.get_or_compile(schema, || {
+            let compiled = Self::compile(schema, root_path)?;
+            let pattern_bytes = compiled.pattern_bytes;
+            Ok((compiled, pattern_bytes))
+        })
     }
 
     /// Removes what the schema does not know, and gives the paths of the first 100 of it, sorted, e.g. `spec.list[0].bar`.
@@ -78,6 +111,42 @@ impl Schema {
         faults.into_vec()
     }
 
+    /// Pairs the values of `new` with their previous values in `old`.
+    pub fn pair<'old>(&self, old: &'old Value, new: &Value) -> Pair<'old> {
+        Pair::of(Some(&self.root), new, old)
+    }
+
+    /// Validates an update with ratcheting: a violation is ignored if the value that it is about has not changed.
+    pub fn validate_update(&self, old: &Value, new: &Value) -> Vec<Violation> {
+        let previous = self.pair(old, new);
+        let mut faults = Validator::default().run_update(&self.root, new, None, Some(&previous));
+        shape::heads(&self.root, new, &Place::Root(""), &mut faults);
+        faults.append(self.new_duplicates(old, new));
+        faults.into_vec()
+    }
+
+    /// Validates an update through the `status` subresource, with ratcheting. The rest of the object is not validated.
+    pub fn validate_status_update(&self, old: &Value, new: &Value) -> Vec<Violation> {
+        let mut faults = Violations::default();
+        if let Some((schema, status)) = self.root.fields.get("status").zip(new.get("status")) {
+            let previous = old.get("status").map(|old| Pair::of(Some(schema), status, old));
+            faults = Validator::default().run_update(schema, status, Some("status"), previous.as_ref());
+        }
+        faults.append(self.new_duplicates(old, new));
+        faults.into_vec()
+    }
+
+    /// As in Kubernetes, sets and lists of type `map` are checked only if the old object had no duplicates anywhere.
+    fn new_duplicates(&self, old: &Value, new: &Value) -> Violations {
+        let duplicates = |object| {
+            let mut faults = Violations::default();
+            shape::lists(&self.root, object, &Place::Root(""), &mut faults);
+            faults
+        };
+        let found = duplicates(new);
+        if found.is_empty() || duplicates(old).is_empty() { found } else { Violations::default() }
+    }
+
     /// Where an object and those inside of it (`x-kubernetes-embedded-resource`) have their `metadata`: paths and JSON pointers.
     pub fn metadata(&self, object: &Value) -> Vec<(String, String)> {
         /// Once the paths have so many bytes, further objects are left out: each repeats the keys above it, which may be long.
@@ -97,6 +166,12 @@ impl Schema {
     /// Paths of the rules in CEL (`x-kubernetes-validations`) that the schema has, which are not evaluated.
     pub fn unevaluated(&self) -> &[String] {
         &self.unevaluated
+    }
+
+    /// The path of the first CEL rule, for a schema that is written at `root_path`.
+    pub fn first_unevaluated(&self, root_path: &str) -> Option<String> {
+        let below = self.unevaluated.first()?.strip_prefix(&self.root_path)?;
+        Some(format!("{root_path}.{}", below.trim_start_matches('.')))
     }
 
     /// How objects are merged, from their root on.

@@ -108,8 +108,8 @@ fn whole(res: &Resource, subresource: Option<&str>, value: &Value) -> Causes {
     let mut found = Causes::default();
     let object = Field::root(value);
     meta::object(res, &object.get("metadata"), &mut found);
-    // The schema of a custom resource covers its status too.
-    if !is_part(subresource) || res.custom().is_some() {
+    // The rules for updates of a custom resource validate it against its schema, with ratcheting.
+    if !is_part(subresource) && res.custom().is_none() {
         res.rules.validate(&object, &mut found);
     }
     found

@@ -3,7 +3,7 @@
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use serde_json::{Value, json};
 
-use super::custom::{cause, custom_storage, lasting_names};
+use super::custom::{add_causes, custom_storage, lasting_names};
 use super::{Fields, Rules};
 use crate::default::{existing, items, part, put, put_over_zero};
 use crate::resource::{Resource, Strategy, Subresource};
@@ -136,8 +136,8 @@ impl Rules for DefinitionRules {
         for version in spec.get("versions").items() {
             let outer = version.get("schema");
             let schema = outer.get("openAPIV3Schema");
-            let compiled = Schema::compile(schema.value(), &schema.path()).ok();
-            if let Some(path) = compiled.as_ref().and_then(|schema| schema.unevaluated().first()) {
+            let compiled = Schema::compile_shared(schema.value(), &schema.path()).ok();
+            if let Some(path) = compiled.and_then(|compiled| compiled.first_unevaluated(&schema.path())) {
                 found.add(format!(
                     "{path}: CEL validation is not implemented; x-kubernetes-validations rules are not evaluated"
                 ));
@@ -192,8 +192,8 @@ fn version(version: &Field, found: &mut Causes) {
     if !schema.is_set() {
         return found.required(&schema, "");
     }
-    if let Err(violations) = Schema::compile(schema.value(), &schema.path()) {
-        violations.into_iter().for_each(|violation| found.add(|| cause(violation)));
+    if let Err(violations) = Schema::compile_shared(schema.value(), &schema.path()) {
+        add_causes(violations, found);
     }
 }
 

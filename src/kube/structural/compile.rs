@@ -79,6 +79,11 @@ impl<'r> Compiler<'r> {
         Self { root, faults: Violations::default(), unevaluated: Vec::new(), patterns: Patterns::default(), nodes: 0 }
     }
 
+    /// Upper bound on the memory of the regular expressions compiled so far, in bytes.
+    pub fn pattern_bytes(&self) -> usize {
+        self.patterns.bytes()
+    }
+
     pub fn node(&mut self, value: &Value, place: &Place, position: Position) -> Subschema {
         self.nodes += 1;
         if position.depth > DEPTH_MAX || self.nodes > NODES_MAX {
@@ -210,6 +215,10 @@ impl<'r> Compiler<'r> {
 
     fn pattern(&mut self, source: Source) -> Option<Pattern> {
         let text = Some(source.text("pattern", &mut self.faults)).filter(|text| !text.is_empty())?;
+        // An expression that fails is not charged to any limit, and can take long to fail.
+        if self.faults.is_full() {
+            return None;
+        }
         let compiled = self.patterns.compile(text);
         if let Err(error) = &compiled {
             let detail = format!("must be a valid regular expression, but isn't: {error}");

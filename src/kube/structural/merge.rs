@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::subschema::{ListType, Subschema, Type};
+use super::subschema::{Form, ListType, Subschema, Type};
 
 /// A place in a schema. The way to it starts at `Schema::merge_schema`.
 #[derive(Debug, Clone, Copy)]
@@ -35,6 +35,19 @@ impl<'s> MergeSchema<'s> {
     /// Whether values of any type may be here.
     pub fn is_untyped(self) -> bool {
         self.0.kind.is_none()
+    }
+
+    /// Whether the value is an object with its own `apiVersion`, `kind` and `metadata`.
+    pub fn is_embedded_resource(self) -> bool {
+        self.0.form == Form::Embedded
+    }
+
+    /// The type that a null violates here. `None` if null is allowed or replaced by a default.
+    pub fn type_violated_by_null(self) -> Option<&'static str> {
+        if self.0.nullable || self.0.default.is_some() {
+            return None;
+        }
+        if self.0.form == Form::IntOrString { Some("integer,string") } else { self.0.kind.map(Type::name) }
     }
 
     /// The schema of a list's items.

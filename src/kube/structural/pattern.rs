@@ -5,7 +5,10 @@ use std::iter::Peekable;
 use std::str::Chars;
 use std::sync::Arc;
 
-use regex::{Regex, RegexBuilder};
+use regex_automata::meta::Regex;
+
+use super::alphabet::Alphabet;
+use super::width;
 
 /// Sizes of compiled expressions that are tried, in bytes. A small one must do for most.
 const SIZES: [usize; 4] = [16 << 10, 128 << 10, 1 << 20, 4 << 20];
@@ -16,13 +19,29 @@ const SIZE_MAX: usize = 64 << 20;
 /// Repetitions in Go: `a{1001}` is refused.
 const REPETITIONS_MAX: u32 = 1000;
 
+/// Unicode classes (`\p`) in one expression. The parser expands each to several kilobytes before any size limit applies.
+const UNICODE_CLASSES_MAX: usize = 1000;
+
+/// Active states that cost as much for one character as a look at a value.
+const STATES_PER_LOOK: usize = 64;
+
+const TOO_LARGE: &str = "expression nests too deeply or is too large";
+
 /// A compiled expression.
 #[derive(Debug, Clone)]
 pub struct Pattern {
     /// As it was written.
     pub text: String,
-    regex: Arc<Regex>,
-    size: usize,
+    matcher: Arc<Matcher>,
+}
+
+#[derive(Debug)]
+struct Matcher {
+    regex: Regex,
+    /// `None` if `regex` matches the text as it is.
+    alphabet: Option<Alphabet>,
+    /// Looks that one character of a text costs.
+    looks: usize,
 }
 
 /// The expressions of a schema: what is written often is compiled once.
@@ -34,12 +53,13 @@ pub struct Patterns {
 
 impl Pattern {
     pub fn is_match(&self, text: &str) -> bool {
-        self.regex.is_match(text)
+        let Matcher { regex, alphabet, .. } = &*self.matcher;
+        regex.is_match(&*alphabet.as_ref().map_or(text.into(), |alphabet| alphabet.encode(text)))
     }
 
     /// The cost of a match, as a multiple of a look at a value.
     pub fn cost(&self, text: &str) -> usize {
-        text.len().saturating_mul(self.size / SIZES[0])
+        text.chars().count().saturating_mul(self.matcher.looks)
     }
 }
 
@@ -52,27 +72,37 @@ impl Patterns {
         if let Some(known) = self.known.get(text) {
             return Ok(known.clone());
         }
-        let expression = Translation { rest: text.chars().peekable(), out: String::new() }
-            .run()
-            .map_err(|error| format!("error parsing regexp: {error}"))?;
-        let mut failure = String::from("expression nests too deeply or is too large");
-        for size in SIZES.into_iter().filter(|size| self.size + size <= SIZE_MAX) {
-            match RegexBuilder::new(&expression).size_limit(size).dfa_size_limit(size).build() {
-                Ok(regex) => {
-                    let pattern = Pattern { text: text.into(), regex: Arc::new(regex), size };
-                    self.size += size;
-                    self.known.insert(text.into(), pattern.clone());
-                    return Ok(pattern);
-                }
-                Err(regex::Error::CompiledTooBig(_)) => {}
-                Err(error) => {
-                    let text = error.to_string();
-                    failure = text.lines().last().unwrap_or_default().trim_start_matches("error: ").into();
-                    break;
-                }
-            }
-        }
-        Err(format!("error parsing regexp: {failure}"))
+        let matcher = self.build(text).map_err(|error| format!("error parsing regexp: {error}"))?;
+        let pattern = Pattern { text: text.into(), matcher: Arc::new(matcher) };
+        self.known.insert(text.into(), pattern.clone());
+        Ok(pattern)
+    }
+
+    /// Upper bound on the memory of all expressions, in bytes.
+    pub fn bytes(&self) -> usize {
+        self.size
+    }
+
+    fn build(&mut self, text: &str) -> Result<Matcher, String> {
+        let translated = Translation { rest: text.chars().peekable(), out: String::new(), unicode_classes: 0 }.run()?;
+        let parsed = regex_syntax::parse(&translated).map_err(|error| {
+            let message = error.to_string();
+            message.lines().last().unwrap_or_default().trim_start_matches("error: ").to_owned()
+        })?;
+        let alphabet = Alphabet::of(&parsed);
+        let expression = match &alphabet {
+            Some(alphabet) => alphabet.rewrite(&parsed),
+            None => parsed,
+        };
+        let build = |size: usize| {
+            let config = Regex::config().nfa_size_limit(Some(size)).hybrid_cache_capacity(size);
+            Some((Regex::builder().configure(config).build_from_hir(&expression).ok()?, size))
+        };
+        let (regex, size) =
+            SIZES.into_iter().filter(|size| self.size + size <= SIZE_MAX).find_map(build).ok_or(TOO_LARGE)?;
+        self.size += size.max(alphabet.as_ref().map_or(0, Alphabet::bytes));
+        let looks = width::of(&expression).div_ceil(STATES_PER_LOOK).clamp(1, size / SIZES[0]);
+        Ok(Matcher { regex, alphabet, looks })
     }
 }
 
@@ -81,6 +111,7 @@ impl Patterns {
 struct Translation<'t> {
     rest: Peekable<Chars<'t>>,
     out: String,
+    unicode_classes: usize,
 }
 
 impl Translation<'_> {
@@ -93,7 +124,7 @@ impl Translation<'_> {
                 other => self.out.push(other),
             }
         }
-        Ok(self.out)
+        if self.unicode_classes > UNICODE_CLASSES_MAX { Err(TOO_LARGE.into()) } else { Ok(self.out) }
     }
 
     fn escape(&mut self) -> Result<(), String> {
@@ -114,6 +145,7 @@ impl Translation<'_> {
             self.out.push('\\');
         }
         self.out.push(next);
+        self.unicode_classes += usize::from(matches!(next, 'p' | 'P'));
         self.braced_name(next);
     }
 
@@ -123,7 +155,7 @@ impl Translation<'_> {
             if next == '\\' && self.rest.next_if_eq(&'E').is_some() {
                 return;
             }
-            self.out.push_str(&regex::escape(next.encode_utf8(&mut [0; 4])));
+            self.out.push_str(&regex_syntax::escape(next.encode_utf8(&mut [0; 4])));
         }
     }
 

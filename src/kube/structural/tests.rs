@@ -6,6 +6,7 @@ use super::format::{Format, Rule};
 use super::pattern::Patterns;
 use super::{Merge, Schema, Violation};
 
+mod ratcheting;
 mod rows;
 
 fn read(text: &str) -> Value {
@@ -94,6 +95,51 @@ fn a_pattern_is_read_as_go_reads_it() {
         assert!(compiled.is_match(matching), "{pattern} and {matching:?}");
         assert!(!compiled.is_match(other), "{pattern} and {other:?}");
     }
+}
+
+#[test]
+fn patterns_that_count_unicode_letters_validate_large_objects() {
+    for (pattern, letters) in
+        [(r"^[\p{L}\p{N}]{1,63}$", 50), (r"^[\p{L}\p{Z}\p{N}_.:/=+\-@]{1,1000}$", 1000), (r"\p{L}{1,1000}", 50)]
+    {
+        let schema = schema(&json!({ "type": "array", "items": { "type": "string", "pattern": pattern } }).to_string());
+        let valid = json!({ "spec": vec!["ж".repeat(letters); 500] });
+        assert_eq!(told(&schema.validate(&valid)), [""; 0], "{pattern}");
+        assert_eq!(schema.validate(&json!({ "spec": ["€"] })).len(), 1, "{pattern}");
+    }
+    let counted = Patterns::default().compile(r"^\p{L}{1,1000}$").unwrap();
+    assert!(!counted.is_match(&"ж".repeat(1001)));
+}
+
+#[test]
+fn pattern_cost_is_bounded() {
+    let ambiguous = schema(r#"{"type":"string","pattern":"(\\p{L}?){1000}\\p{N}"}"#);
+    let faults = ambiguous.validate(&json!({ "spec": "a".repeat(1 << 20) }));
+    assert!(faults.iter().any(|fault| fault.message.contains("takes too long to validate")));
+    for huge in [r"\pL".repeat(1001), r"((\pL{1000}){1000}){1000}".to_owned()] {
+        assert!(Patterns::default().compile(&huge).unwrap_err().contains("too large"));
+    }
+}
+
+#[test]
+fn alphabet_compression_does_not_change_matches() {
+    let atoms = [r"\p{L}", r"\P{Lu}", r"[^ä]", "ä", "(?i:ж)", r"[α-ω\p{N}]", ".", r"(?-u:\b)", "[a-é]+"];
+    let letters = ["a", "Z", "1", "\n", "ä", "Ä", "é", "ж", "Ж", "β", "٣", "€", "\u{80}", "\u{D7FF}", "\u{E000}", "𝒜"];
+    for pattern in atoms.iter().flat_map(|first| atoms.map(|second| format!("^{first}{second}$"))) {
+        let compressed = Patterns::default().compile(&pattern.replace(r"(?-u:\b)", r"\b")).unwrap();
+        let plain = regex::Regex::new(&pattern).unwrap();
+        for text in letters.iter().flat_map(|first| letters.map(|second| format!("{first}{second}"))) {
+            assert_eq!(compressed.is_match(&text), plain.is_match(&text), "{pattern} and {text:?}");
+        }
+    }
+}
+
+#[test]
+fn equal_schemas_are_compiled_once() {
+    let root = json!({ "type": "object", "description": "shared", "x-kubernetes-validations": [{ "rule": "true" }] });
+    let [first, second] = ["a", "b"].map(|path| Schema::compile_shared(&root, path).unwrap());
+    assert!(std::sync::Arc::ptr_eq(&first, &second));
+    assert_eq!(second.first_unevaluated("b").unwrap(), "b.x-kubernetes-validations");
 }
 
 #[test]

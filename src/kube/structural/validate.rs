@@ -5,6 +5,7 @@ mod scalar;
 
 use serde_json::{Map, Value};
 
+use super::pair::Pair;
 use super::place::Place;
 use super::subschema::{Checks, Others, Range, Subschema};
 use super::violation::Violations;
@@ -36,6 +37,8 @@ struct Subject<'a> {
     place: &'a Place<'a>,
     /// The path of the whole, where it has one.
     base: Option<&'a str>,
+    /// The previous value, on an update. `None` if there is none, and inside of junctors, which are not ratcheted.
+    previous: Option<&'a Pair<'a>>,
 }
 
 impl Default for Validator {
@@ -47,8 +50,20 @@ impl Default for Validator {
 impl Validator {
     /// The faults of a value. `base` goes before their paths, and is `None` for a whole object.
     pub fn run(&mut self, node: &Subschema, value: &Value, base: Option<&str>) -> Violations {
+        self.run_update(node, value, base, None)
+    }
+
+    /// Like [`Self::run`], with ratcheting: a value that equals its previous value is not validated, nor is anything
+    /// below it (`apiextensions-apiserver/pkg/apiserver/validation/ratcheting.go`).
+    pub fn run_update(
+        &mut self,
+        node: &Subschema,
+        value: &Value,
+        base: Option<&str>,
+        previous: Option<&Pair>,
+    ) -> Violations {
         let mut outcome = Outcome::default();
-        self.node(node, Subject { value, place: &Place::Root(""), base }, &mut outcome);
+        self.node(node, Subject { value, place: &Place::Root(""), base, previous }, &mut outcome);
         if self.left == 0 {
             let detail = "takes too long to validate: the schema has too many alternatives for an object of this size";
             outcome.faults.forbidden(base.unwrap_or(NO_PATH).into(), detail);
@@ -63,6 +78,9 @@ impl Validator {
     }
 
     fn node(&mut self, node: &Subschema, subject: Subject, outcome: &mut Outcome) {
+        if subject.previous.is_some_and(|previous| previous.unchanged) {
+            return;
+        }
         let checks = node.checks.as_deref();
         let looks = 1 + checks.map_or(0, |checks| checks.allowed.len() + checks.required.len());
         if !self.spend(looks) || outcome.faults.is_full() {
@@ -73,7 +91,7 @@ impl Validator {
             return scalar::allowed(checks, subject, outcome);
         }
         if let Some(checks) = checks {
-            self.junctors(checks, subject, outcome);
+            self.junctors(checks, Subject { previous: None, ..subject }, outcome);
         }
         match subject.value {
             Value::String(text) => self.text(checks, text, subject, outcome),
@@ -105,7 +123,8 @@ impl Validator {
         if let Some(schema) = &node.items {
             for (at, value) in items.iter().enumerate() {
                 let place = Place::Item(subject.place, at);
-                self.node(schema, Subject { value, place: &place, ..subject }, outcome);
+                let previous = subject.previous.and_then(|list| list.child(at));
+                self.node(schema, Subject { value, place: &place, previous, ..subject }, outcome);
             }
         }
         let range = node.checks.as_ref().map(|checks| checks.items).unwrap_or_default();
@@ -115,9 +134,13 @@ impl Validator {
     fn fields(&mut self, node: &Subschema, fields: &Map<String, Value>, subject: Subject, outcome: &mut Outcome) {
         let range = node.checks.as_ref().map(|checks| checks.fields).unwrap_or_default();
         count(range, fields.len(), "properties", subject, outcome);
-        for (name, value) in fields {
+        let is_root = subject.base.is_none() && matches!(subject.place, Place::Root(_));
+        for (at, (name, value)) in fields.iter().enumerate() {
             let place = Place::Field(subject.place, name);
-            let below = Subject { value, place: &place, ..subject };
+            // The previous object was converted to the requested version, so these two always look unchanged.
+            let is_type_meta = is_root && matches!(name.as_str(), "apiVersion" | "kind");
+            let previous = subject.previous.filter(|_| !is_type_meta).and_then(|object| object.child(at));
+            let below = Subject { value, place: &place, previous, ..subject };
             match (node.field(name), &node.others) {
                 (Some(schema), _) => self.node(schema, below, outcome),
                 (None, Others::Nothing) => {

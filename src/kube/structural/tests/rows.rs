@@ -410,6 +410,11 @@ pub const PATTERNS: &[(&str, &str, &str)] = &[
     (r"\bfoo\b", "a foo", "afoo"),
     (r"^\Qa.b\E$", "a.b", "aab"),
     (r"^\p{Greek}\x{3b1}$", "αα", "aa"),
+    (r"^[\p{L}\p{Z}\p{N}_.:/=+\-@]{1,128}$", "Größe 名前=٣", "a€"),
+    (r"^\p{Lu}\p{L}{0,1000}$", "Ärger", "ärger"),
+    (r"^(?i)straße-é$", "STRAßE-É", "straße-e"),
+    (r"^[^\p{L}é-ü]{2}\x{10FFFF}$", "€1\u{10FFFF}", "€\u{f7}\u{10FFFF}"),
+    (r"^(?:ä+)?$", "", "ö"),
     (r"^.{1,3}$", "äöü", "abcd"),
     (r"^([+-]?[0-9.]+)([eEinumkKMGTP]*[-+]?[0-9]*)$", "10Mi", "x"),
 ];
