@@ -4,11 +4,16 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, LazyLock};
 
+use futures::channel::oneshot;
 use parking_lot::RwLock;
+use ring::digest::{Context, SHA256, digest};
+use serde::Deserialize;
+use serde_json::Value;
+use serde_json::value::RawValue;
 
-use super::kinds;
+use super::kinds::{self, SpecVersion};
 use super::object::Object;
-use super::resource::{Resource, TABLE};
+use super::resource::{Resource, TABLE, Verb};
 use shoal_model::{ObjectKey, ResourceId, Revision, intern};
 
 /// Three parts of a name: group, version, and plural or kind.
@@ -100,6 +105,23 @@ impl Catalog {
         self.resources.iter().filter(move |row| row.id.group == group && row.version == version)
     }
 
+    /// A digest of the custom resources of one group and version, which changes whenever their discovery or OpenAPI
+    /// documents do. It is equal on all nodes, and its cost does not depend on the size of the schemas.
+    pub fn fingerprint(&self, group: &str, version: &str) -> Vec<u8> {
+        let mut context = Context::new(&SHA256);
+        for (row, custom) in self.served(group, version).filter_map(|row| Some((row, row.custom()?))) {
+            context.update(&custom.spec.digest);
+            context.update(&[u8::from(row.verbs.contains(&Verb::Create))]);
+        }
+        context.finish().as_ref().to_vec()
+    }
+
+    /// The built-in resources, and the custom resources of one group and version.
+    pub(crate) fn narrowed(&self, group: &str, version: &str) -> Self {
+        let custom = self.served(group, version).filter(|row| row.custom().is_some());
+        Self::new(self.generation, TABLE.iter().chain(custom).cloned().collect())
+    }
+
     fn at(&self, place: Option<&usize>) -> Option<&Arc<Resource>> {
         self.resources.get(*place?)
     }
@@ -126,7 +148,26 @@ struct State {
 
 struct Defined {
     revision: Revision,
+    /// `None` if the definition is not established or cannot be decoded.
+    served: Option<Served>,
+}
+
+/// An established definition.
+struct Served {
+    uid: String,
+    spec: SpecVersion,
+    /// Ends `spec`, also when it is dropped.
+    end: oneshot::Sender<Revision>,
+    is_terminating: bool,
     resources: Vec<Arc<Resource>>,
+}
+
+/// A definition, with its `spec` left unparsed.
+#[derive(Deserialize)]
+struct Outline {
+    spec: Box<RawValue>,
+    #[serde(default)]
+    status: Value,
 }
 
 impl Default for SharedCatalog {
@@ -141,20 +182,54 @@ impl SharedCatalog {
         Arc::clone(&self.0.read().current)
     }
 
-    /// Takes over a version of a CustomResourceDefinition, unless a newer one is known.
+    /// Takes over a version of a CustomResourceDefinition, unless a newer one is known. The catalog is replaced only if
+    /// the `spec`, the `Established` condition or the deletion mark has changed.
     pub fn define(&self, definition: &Object) {
         let (name, revision) = (&definition.key.name, definition.revision);
         if self.knows(name, revision) {
             return;
         }
-        let resources = kinds::kinds_of(definition);
-        let mut state = self.0.write();
-        // Somebody else may have had a newer one meanwhile.
-        if state.knows(name, revision) {
-            return;
+        let spec = established_spec(definition);
+        // Schemas are compiled without the lock, so the work is repeated if an older version was taken over meanwhile.
+        loop {
+            let (base, update) = self.prepare(definition, spec.as_deref());
+            let mut state = self.0.write();
+            if state.knows(name, revision) {
+                return;
+            }
+            if state.defined.get(name).map(|known| known.revision) == base {
+                return state.update(definition, update);
+            }
         }
-        let before = state.defined.insert(Arc::clone(name), Defined { revision, resources });
-        state.replace(before.is_some_and(|before| !before.resources.is_empty()), name);
+    }
+
+    /// Compares `definition` with the known version, whose revision is returned too, and builds what has changed.
+    fn prepare(&self, definition: &Object, spec: Option<&RawValue>) -> (Option<Revision>, Update) {
+        let digest = spec.map(|spec| digest(&SHA256, spec.get().as_bytes()).as_ref().to_vec());
+        let state = self.0.read();
+        let known = state.defined.get(&definition.key.name);
+        let base = known.map(|known| known.revision);
+        let Some((spec, digest)) = spec.zip(digest) else { return (base, Update::Replace(None)) };
+        let same = known.and_then(|known| known.served.as_ref());
+        let same = same.filter(|known| known.uid == definition.uid() && known.spec.digest == digest);
+        let same = same.map(|known| (known.spec.clone(), known.is_terminating));
+        drop(state);
+        let is_terminating = definition.is_terminating();
+        let resources = |version: &SpecVersion| {
+            let spec = serde_json::from_str(spec.get());
+            spec.map(|spec| kinds::kinds_of(&spec, version, is_terminating)).unwrap_or_default()
+        };
+        let update = match same {
+            Some((_, was_terminating)) if was_terminating == is_terminating => Update::Nothing,
+            Some((version, _)) => Update::Verbs(resources(&version)),
+            None => {
+                let changed = (definition.meta.generation > Some(1)).then_some(definition.revision);
+                let (spec, end) = SpecVersion::new(digest, changed);
+                let resources = resources(&spec);
+                Update::Replace(Some(Served { uid: definition.uid().to_owned(), spec, end, is_terminating, resources }))
+            }
+        };
+        (base, update)
     }
 
     /// Whether this version of a definition, or a newer one, was taken over.
@@ -165,10 +240,23 @@ impl SharedCatalog {
     /// Takes over that a definition is gone.
     pub fn undefine(&self, name: &str) {
         let mut state = self.0.write();
-        if state.defined.remove(name).is_some() {
-            state.replace(true, name);
+        if let Some(_ended_on_drop) = state.defined.remove(name).and_then(|known| known.served) {
+            state.rebuild();
         }
     }
+}
+
+/// How a new version of a definition changes the resources that are served.
+enum Update {
+    Nothing,
+    /// The deletion mark has changed, and with it the verbs of these resources. Their watches go on.
+    Verbs(Vec<Arc<Resource>>),
+    Replace(Option<Served>),
+}
+
+fn established_spec(definition: &Object) -> Option<Box<RawValue>> {
+    let Outline { spec, status } = definition.decode().ok()?;
+    kinds::is_established(&serde_json::json!({ "status": status })).then_some(spec)
 }
 
 impl State {
@@ -176,13 +264,29 @@ impl State {
         self.defined.get(name).is_some_and(|known| known.revision >= revision)
     }
 
-    /// Makes the next catalog, where a definition makes or made a difference.
-    fn replace(&mut self, was_served: bool, name: &str) {
-        if !was_served && self.defined.get(name).is_none_or(|defined| defined.resources.is_empty()) {
-            return;
+    fn update(&mut self, definition: &Object, update: Update) {
+        let revision = definition.revision;
+        let known = self.defined.entry(Arc::clone(&definition.key.name)).or_insert(Defined { revision, served: None });
+        known.revision = revision;
+        match (update, &mut known.served) {
+            (Update::Nothing, _) | (Update::Replace(None) | Update::Verbs(_), None) => return,
+            (Update::Verbs(resources), Some(served)) => {
+                served.resources = resources;
+                served.is_terminating = definition.is_terminating();
+            }
+            (Update::Replace(next), served) => {
+                if let Some(previous) = std::mem::replace(served, next) {
+                    // It fails only if no resource of the previous `spec` is in use.
+                    let _ = previous.end.send(revision);
+                }
+            }
         }
-        let custom = self.defined.values().flat_map(|defined| &defined.resources).cloned();
-        let resources = TABLE.iter().cloned().chain(custom).collect();
+        self.rebuild();
+    }
+
+    fn rebuild(&mut self) {
+        let served = self.defined.values().filter_map(|defined| defined.served.as_ref());
+        let resources = TABLE.iter().chain(served.flat_map(|served| &served.resources)).cloned().collect();
         self.current = Arc::new(Catalog::new(self.current.generation + 1, resources));
     }
 }

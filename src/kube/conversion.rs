@@ -4,6 +4,7 @@ use serde_json::Value;
 
 use crate::json;
 use crate::resource::Resource;
+use shoal_model::Revision;
 
 impl Resource {
     /// The row that stores its objects: what strategies and rules of the stored form go by.
@@ -26,6 +27,36 @@ impl Resource {
             Some(conversion) => (conversion.from_storage)(object),
             None if self.custom().is_some() => self.with_version(object),
             None => object,
+        }
+    }
+
+    /// Whether the JSON of an object, stored at `revision`, must be converted, pruned or defaulted before a client of
+    /// this resource gets it. Reads only the first bytes.
+    pub fn needs_conversion(&self, stored: &[u8], revision: Revision) -> bool {
+        let Some(custom) = self.custom() else { return self.stored_as.is_some() };
+        custom.spec.changed > Some(revision) || !self.is_version_of(stored)
+    }
+
+    /// Whether the JSON of a stored object has this resource's `apiVersion`.
+    pub fn is_version_of(&self, stored: &[u8]) -> bool {
+        #[derive(serde::Deserialize)]
+        struct TypeMeta {
+            #[serde(rename = "apiVersion")]
+            api_version: String,
+        }
+        // Keys are stored in order, so this one is first unless a custom resource has a field such as `Spec`.
+        let Some(rest) = stored.strip_prefix(br#"{"apiVersion":""#) else {
+            return serde_json::from_slice(stored).is_ok_and(|head: TypeMeta| self.is_version(&head.api_version));
+        };
+        let version = rest.split(|byte| *byte == b'"').next().and_then(|text| str::from_utf8(text).ok());
+        version.is_some_and(|version| self.is_version(version))
+    }
+
+    /// Prunes and defaults a custom object by the current schema of its own version, if that schema may have changed
+    /// since the object was stored at `revision`.
+    pub fn normalize_stored(&self, object: &mut Value, revision: Revision) {
+        if let Some(custom) = self.custom().filter(|custom| custom.spec.changed > Some(revision)) {
+            custom.normalize_stored(object);
         }
     }
 

@@ -276,7 +276,7 @@ impl Resource {
     /// The same of bytes that were stored at this revision.
     pub fn is_converted_at(&self, stored: shoal_model::Revision) -> bool {
         self.stored_as.is_some()
-            || self.custom().is_some_and(|custom| custom.has_versions || custom.changed > Some(stored))
+            || self.custom().is_some_and(|custom| custom.has_versions || custom.spec.changed > Some(stored))
     }
 }
 

@@ -1,15 +1,22 @@
 //! Custom resources: kinds that are made at run time, of CustomResourceDefinitions.
 
+mod openapi_v2;
+mod spec_version;
+mod version_order;
+
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use json_patch::jsonptr::PointerBuf;
 use serde_json::{Map, Value, json};
 
+use self::openapi_v2::reduce;
+pub use self::spec_version::SpecVersion;
+use self::version_order::priority;
 use super::{Fields, Rules};
 use crate::catalog::Catalog;
 use crate::jsonpath::{self, JsonPath};
-use crate::object::Object;
 use crate::print::Printer;
 use crate::print::column::Shown;
 use crate::resource::{ALL_VERBS, ObjectType, Resource, Strategy, Subresource, Verb};
@@ -18,7 +25,7 @@ use crate::strategy::Stamp;
 use crate::structural::{MergeSchema, Schema, Violation};
 use crate::validate::causes::Causes;
 use crate::validate::field::Field;
-use shoal_model::{ResourceId, Revision, intern};
+use shoal_model::{ResourceId, intern};
 
 /// What a definition that is being deleted still offers.
 const ENDING: &[Verb] =
@@ -29,7 +36,9 @@ const OBJECT_META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta";
 
 /// The type of a custom resource at one version.
 pub struct CustomType {
-    schema: Schema,
+    schema: Arc<Schema>,
+    /// The schemas of all versions, served or not. A stored object may be of any of them.
+    schemas: Arc<BTreeMap<String, Arc<Schema>>>,
     /// The schema as its author wrote it.
     written: Value,
     /// Columns beside the name.
@@ -38,8 +47,8 @@ pub struct CustomType {
     pub scale: Option<ScalePaths>,
     /// Whether stored objects may be of another version.
     pub has_versions: bool,
-    /// Objects that were stored before this revision may be of another schema; `None` where the definition has never changed.
-    pub changed: Option<Revision>,
+    /// The `spec` that defines it.
+    pub spec: SpecVersion,
     has_status: bool,
 }
 
@@ -82,21 +91,29 @@ impl CustomColumn {
 
 impl CustomType {
     fn of(version: &Value, definition: &Definition<'_>) -> Option<Self> {
-        let written =
-            version.pointer("/schema/openAPIV3Schema").cloned().unwrap_or_else(|| json!({ "type": "object" }));
         let columns = version.get("additionalPrinterColumns").and_then(Value::as_array);
         let columns: Vec<CustomColumn> = columns.into_iter().flatten().filter_map(CustomColumn::of).collect();
         let age = json!({ "name": "Age", "type": "date", "jsonPath": ".metadata.creationTimestamp" });
         let scale = version.pointer("/subresources/scale").filter(|scale| scale.is_object());
         Some(Self {
-            schema: Schema::compile(&written, "").ok()?,
-            written,
+            schema: Arc::clone(definition.schemas.get(text(version, "name"))?),
+            schemas: Arc::clone(&definition.schemas),
+            written: schema_of(version).into_owned(),
             columns: if columns.is_empty() { CustomColumn::of(&age).into_iter().collect() } else { columns },
             scale: scale.and_then(ScalePaths::of),
             has_versions: definition.has_versions,
-            changed: definition.changed,
+            spec: definition.version.clone(),
             has_status: version.pointer("/subresources/status").is_some_and(Value::is_object),
         })
+    }
+
+    /// Prunes and defaults a stored object by the schema of its own `apiVersion`, if that version is still defined.
+    pub(crate) fn normalize_stored(&self, object: &mut Value) {
+        let version = text(object, "apiVersion").rsplit('/').next();
+        if let Some(schema) = version.and_then(|version| self.schemas.get(version)) {
+            normalize(schema, object);
+            schema.apply_defaults(object);
+        }
     }
 
     /// How its objects are merged.
@@ -125,21 +142,8 @@ impl CustomType {
     }
 }
 
-/// Drops what version 2 of `OpenAPI` has no words for. Names of properties are no keywords.
-fn reduce(schema: &mut Value) {
-    let Some(fields) = schema.as_object_mut() else { return };
-    let is_open = ["nullable", "x-kubernetes-preserve-unknown-fields", "x-kubernetes-int-or-string"];
-    if is_open.iter().any(|name| fields.get(*name) == Some(&Value::Bool(true))) {
-        fields.retain(|name, _| name == "description" || name.starts_with("x-kubernetes-"));
-    }
-    fields.retain(|name, _| !matches!(name.as_str(), "oneOf" | "anyOf" | "allOf" | "not" | "default"));
-    for (name, inner) in fields {
-        match name.as_str() {
-            "properties" => inner.as_object_mut().into_iter().flatten().for_each(|(_, property)| reduce(property)),
-            "items" | "additionalProperties" => reduce(inner),
-            _ => {}
-        }
-    }
+fn schema_of(version: &Value) -> Cow<'_, Value> {
+    version.pointer("/schema/openAPIV3Schema").map_or_else(|| Cow::Owned(json!({ "type": "object" })), Cow::Borrowed)
 }
 
 impl ScalePaths {
@@ -160,14 +164,9 @@ pub fn custom_storage(name: &str) -> Option<&str> {
     Catalog::built_in().by_names(group, plural).is_none().then_some(name)
 }
 
-/// The resources that a CustomResourceDefinition defines, one for each version that is served, the preferred one first.
-/// None before it is established.
-pub fn kinds_of(definition: &Object) -> Vec<Arc<Resource>> {
-    let Ok(value) = definition.value() else { return Vec::new() };
-    if !is_established(&value) {
-        return Vec::new();
-    }
-    let Some(spec) = value.get("spec") else { return Vec::new() };
+/// The resources that the `spec` of an established CustomResourceDefinition defines, one for each served version, the
+/// preferred one first. `is_ending` is set while the definition is being deleted.
+pub(crate) fn kinds_of(spec: &Value, version: &SpecVersion, is_ending: bool) -> Vec<Arc<Resource>> {
     let plural = crate::json::text(spec, "/names/plural");
     if custom_storage(&format!("{plural}.{}", text(spec, "group"))).is_none() {
         return Vec::new();
@@ -175,9 +174,11 @@ pub fn kinds_of(definition: &Object) -> Vec<Arc<Resource>> {
     let versions = spec.get("versions").and_then(Value::as_array);
     let mut versions: Vec<&Value> = versions.into_iter().flatten().collect();
     versions.sort_by_key(|version| std::cmp::Reverse(priority(text(version, "name"))));
-    let changed = (definition.meta.generation > Some(1)).then_some(definition.revision);
-    let definition =
-        Definition { spec, changed, has_versions: versions.len() > 1, is_ending: definition.is_terminating() };
+    let compile = |version: &&Value| {
+        Some((text(version, "name").to_owned(), Schema::compile_shared(&schema_of(version), "schema").ok()?))
+    };
+    let schemas = Arc::new(versions.iter().filter_map(compile).collect());
+    let definition = Definition { spec, version, schemas, has_versions: versions.len() > 1, is_ending };
     let is_stored = |version: &Value| version.get("storage") == Some(&Value::Bool(true));
     let stored = versions.iter().find(|version| is_stored(version));
     let Some(stored) = stored.and_then(|version| definition.resource(version, None)) else { return Vec::new() };
@@ -202,7 +203,8 @@ pub fn is_established(definition: &Value) -> bool {
 struct Definition<'v> {
     spec: &'v Value,
     has_versions: bool,
-    changed: Option<Revision>,
+    version: &'v SpecVersion,
+    schemas: Arc<BTreeMap<String, Arc<Schema>>>,
     is_ending: bool,
 }
 
@@ -291,20 +293,12 @@ fn field_path(selectable: &Value) -> &str {
     text(selectable, "jsonPath").trim_start_matches('.')
 }
 
-/// How Kubernetes ranks versions: `v2`, `v1`, `v1beta2`, `v1alpha1`, and then others by name.
-fn priority(name: &str) -> (u8, u64, u64, std::cmp::Reverse<String>) {
-    let other = || (0, 0, 0, std::cmp::Reverse(name.to_owned()));
-    let Some(rest) = name.strip_prefix('v') else { return other() };
-    let digits = rest.len() - rest.trim_start_matches(|letter: char| letter.is_ascii_digit()).len();
-    let (major, rest) = rest.split_at(digits);
-    let Ok(major) = major.parse::<u64>() else { return other() };
-    let same = || std::cmp::Reverse(String::new());
-    let minor = |rank: u8, text: &str| text.parse().map_or_else(|_| other(), |minor| (rank, major, minor, same()));
-    match (rest.strip_prefix("beta"), rest.strip_prefix("alpha")) {
-        _ if rest.is_empty() => (3, major, 0, same()),
-        (Some(text), _) => minor(2, text),
-        (_, Some(text)) => minor(1, text),
-        _ => other(),
+fn normalize(schema: &Schema, object: &mut Value) {
+    schema.prune(object);
+    for (_, pointer) in schema.metadata(object) {
+        if let Some(metadata) = object.pointer_mut(&pointer) {
+            schema::normalize(OBJECT_META, metadata, true);
+        }
     }
 }
 
@@ -324,12 +318,7 @@ impl Rules for CustomRules {
     }
 
     fn normalize(&self, _resource: &Resource, object: &mut Value) {
-        self.0.schema.prune(object);
-        for (_, pointer) in self.0.schema.metadata(object) {
-            if let Some(metadata) = object.pointer_mut(&pointer) {
-                schema::normalize(OBJECT_META, metadata, true);
-            }
-        }
+        normalize(&self.0.schema, object);
     }
 
     fn apply_defaults(&self, object: &mut Fields) {
@@ -367,20 +356,34 @@ impl Rules for CustomRules {
     fn is_new_generation(&self, old: &Value, new: &Value) -> bool {
         let none = Map::new();
         let counts = |(name, _): &(&String, &Value)| *name != "metadata" && !(self.0.has_status && *name == "status");
-        let fields = |object: &'_ Value| object.as_object().unwrap_or(&none).clone();
-        let (old, new) = (fields(old), fields(new));
+        let [old, new] = [old, new].map(|object| object.as_object().unwrap_or(&none));
         !old.iter().filter(counts).eq(new.iter().filter(counts))
     }
 
     fn validate(&self, object: &Field, found: &mut Causes) {
-        for violation in self.0.schema.validate(object.value()) {
-            found.add(|| cause(violation));
+        add_causes(self.0.schema.validate(object.value()), found);
+    }
+
+    fn validate_update(&self, _subresource: Option<&str>, old: &Field, new: &Field, found: &mut Causes) {
+        let (old, new) = (old.value(), new.value());
+        // A change of metadata defeats ratcheting at the root. That must not keep finalizers on a deleted object.
+        let is_terminating = old.pointer("/metadata/deletionTimestamp").is_some();
+        if !is_terminating || self.is_new_generation(old, new) {
+            add_causes(self.0.schema.validate_update(old, new), found);
         }
+    }
+
+    fn validate_part(&self, _subresource: &str, old: &Field, new: &Field, found: &mut Causes) {
+        add_causes(self.0.schema.validate_status_update(old.value(), new.value()), found);
     }
 }
 
+pub(super) fn add_causes(violations: Vec<Violation>, found: &mut Causes) {
+    violations.into_iter().for_each(|violation| found.add(|| cause(violation)));
+}
+
 /// A violation as a cause of a `Status`.
-pub(super) fn cause(violation: Violation) -> crate::status::Cause {
+fn cause(violation: Violation) -> crate::status::Cause {
     let Violation { path, kind, message } = violation;
     crate::status::Cause { reason: kind.reason(), message, field: path }
 }

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
+use std::sync::LazyLock;
 
+use ring::digest::{Context, Digest, SHA256};
 use serde_json::{Map, Value, json};
 
 use super::operations::{self, ApiOperation, Path};
@@ -13,16 +15,28 @@ use crate::VERSION;
 use crate::catalog::Catalog;
 use crate::json::set;
 
-/// `/openapi/v3`: where each document is, with a hash of its content, so that clients keep what they have.
-pub fn index(catalog: &Catalog) -> Value {
+/// A digest of the documents of all built-in resources, and of this release's version. It stands for the way in which
+/// this binary renders documents.
+static BUILT_IN_DIGEST: LazyLock<Digest> = LazyLock::new(|| {
+    let catalog = Catalog::built_in();
     let all = types::all(catalog, Dialect::V3);
+    let mut context = Context::new(&SHA256);
+    context.update(env!("CARGO_PKG_VERSION").as_bytes());
+    for (group, version) in types::every_version(catalog) {
+        context.update(build(catalog, &all, group, version).unwrap_or_default().to_string().as_bytes());
+    }
+    context.finish()
+});
+
+/// `/openapi/v3`: the URL of each document, with a hash that changes with its content. No document of a custom resource
+/// is built for it.
+pub fn index(catalog: &Catalog) -> Value {
     let entry = |(group, version): (&'static str, &'static str)| {
         let place = operations::root(group, version).trim_start_matches('/').to_owned();
-        let hash = hash(&build(catalog, &all, group, version)?);
-        let url = format!("/openapi/v3/{place}?hash={hash}");
-        Some((place, json!({ "serverRelativeURL": url })))
+        let url = format!("/openapi/v3/{place}?hash={}", hash(&place, &catalog.fingerprint(group, version)));
+        (place, json!({ "serverRelativeURL": url }))
     };
-    let paths: Map<String, Value> = types::every_version(catalog).into_iter().filter_map(entry).collect();
+    let paths: Map<String, Value> = types::every_version(catalog).into_iter().map(entry).collect();
     json!({ "paths": paths })
 }
 
@@ -32,7 +46,9 @@ pub fn document(catalog: &Catalog, place: &str) -> Option<Value> {
     let (group, version) = served
         .into_iter()
         .find(|(group, version)| operations::root(group, version).trim_start_matches('/') == place)?;
-    build(catalog, &types::all(catalog, Dialect::V3), group, version)
+    // As in Kubernetes, a document does not depend on the custom resources of other groups and versions.
+    let catalog = catalog.narrowed(group, version);
+    build(&catalog, &types::all(&catalog, Dialect::V3), group, version)
 }
 
 fn build(catalog: &Catalog, all: &Map<String, Value>, group: &str, version: &str) -> Option<Value> {
@@ -62,8 +78,8 @@ fn build(catalog: &Catalog, all: &Map<String, Value>, group: &str, version: &str
     }))
 }
 
-fn hash(document: &Value) -> String {
-    let digest = ring::digest::digest(&ring::digest::SHA256, document.to_string().as_bytes());
+fn hash(place: &str, fingerprint: &[u8]) -> String {
+    let digest = ring::digest::digest(&SHA256, &[BUILT_IN_DIGEST.as_ref(), fingerprint, place.as_bytes()].concat());
     digest.as_ref().iter().fold(String::new(), |mut text, byte| {
         let _ = write!(text, "{byte:02X}");
         text
