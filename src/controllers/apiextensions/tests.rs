@@ -79,3 +79,36 @@ fn a_definition_named_like_a_built_in_resource_is_deleted_alone() {
     assert_eq!(cluster.value(&key), Value::Null);
     assert_eq!(cluster.names(id::NETWORK_POLICIES), ["kept"]);
 }
+
+#[test]
+fn a_changed_definition_marks_only_itself_and_those_that_wait_for_a_name() {
+    let mut cluster = TestCluster::new();
+    let widgets = cluster.put(definition("widgets", "Widget"));
+    cluster.put(definition("things", "Thing"));
+    cluster.settle(&[&Definitions]);
+    let marks = |cluster: &TestCluster| Definitions.marks(cluster.snapshot.get(&widgets).unwrap(), &cluster.snapshot);
+    assert_eq!(marks(&cluster), std::slice::from_ref(&widgets));
+    let waiting = cluster.put(definition("gadgets", "Widget"));
+    cluster.settle(&[&Definitions]);
+    assert_eq!(marks(&cluster), [waiting, widgets.clone()]);
+}
+
+#[test]
+fn a_short_name_that_is_given_up_goes_to_the_definition_that_waits_for_it() {
+    let mut cluster = TestCluster::new();
+    let with_short_name = |plural, kind| {
+        let mut definition = definition(plural, kind);
+        definition["spec"]["names"]["shortNames"] = json!(["w"]);
+        definition
+    };
+    let first = cluster.put(with_short_name("widgets", "Widget"));
+    cluster.settle(&[&Definitions]);
+    let second = cluster.put(with_short_name("gadgets", "Gadget"));
+    cluster.settle(&[&Definitions]);
+    assert_eq!(said(&cluster, &second)[0], "NamesAccepted False ShortNamesConflict");
+    let mut renamed = cluster.value(&first);
+    renamed["spec"]["names"]["shortNames"] = json!(["wi"]);
+    cluster.put(renamed);
+    cluster.settle(&[&Definitions]);
+    assert_eq!(said(&cluster, &second)[0], "NamesAccepted True NoConflicts");
+}
