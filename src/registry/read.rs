@@ -8,19 +8,26 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::{Deserialize, Serialize};
 
-use super::select::selected;
-use super::{Registry, ResourceRef, store_failure, too_large};
-use crate::options::{ListOptions, check_fields};
+use super::Registry;
+use super::convert::BATCH_OBJECTS;
+use super::select::{before_conversion, selected};
+use crate::errors::{store_failure, too_large};
+use crate::options::{ListOptions, Selection, check_fields};
+use crate::target::ResourceRef;
 use shoal_kube::resource::{Resource, id};
 use shoal_kube::status::Status;
-use shoal_model::{ObjectKey, Revision, Scope};
-use shoal_store::{self as store, Freshness, Record, Silence};
+use shoal_model::{ObjectKey, Revision, Scope, Timestamp};
+use shoal_store::{self as store, Expect, Freshness, Op, OpAction, Record, Silence, Txn};
 use shoal_view::Stored as _;
 
 /// How long a read waits for a revision that came from another replica, as long as Kubernetes' watch cache does.
 pub const FRESH_WITHIN: Duration = Duration::from_secs(3);
 /// How many records a page of a selected list looks at in one go.
 const SCAN: usize = 512;
+/// How long a continue token is valid, in seconds: the compaction interval of kube-apiserver. Each page has a new token.
+const TOKEN_LIFETIME_SECONDS: i64 = 5 * 60;
+/// Minimum time between two commits of [`Registry::advance_past`] on one node, in seconds.
+const ADVANCE_INTERVAL_SECONDS: i64 = 60;
 
 /// A list, or one page of it.
 #[derive(Debug, Clone)]
@@ -66,6 +73,9 @@ pub struct ContinueToken {
     ns: String,
     /// Name of the last object.
     start: String,
+    /// When it was issued, in Unix seconds. Older releases neither write nor read it; their tokens do not expire by age.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    issued: Option<i64>,
 }
 
 impl Registry {
@@ -84,41 +94,80 @@ impl Registry {
         Ok((self.leases.read(&record, at), stale))
     }
 
-    /// Objects of a resource, in one namespace where it is not empty.
+    /// Objects of a resource in its version, in one namespace if `namespace` is not empty.
     pub async fn list(&self, resource: &Resource, namespace: &str, options: &ListOptions) -> Result<Listing, Status> {
+        let mut listing = self.list_stored(resource, namespace, options).await?;
+        self.conversions.present_all(resource, &mut listing.records).await?;
+        Ok(listing)
+    }
+
+    /// Like [`Self::list`], but the records are as they are stored.
+    pub async fn list_stored(
+        &self,
+        resource: &Resource,
+        namespace: &str,
+        options: &ListOptions,
+    ) -> Result<Listing, Status> {
         check_fields(resource, &options.selection.fields)?;
         let scope = scope(resource, namespace, options.selection.name());
         if let Some(token) = &options.continue_token {
             let token = decode_token(token)?;
-            // The page before may have come from a replica that is ahead of this one.
-            self.wait_for(resource, Some(token.rv)).await?;
-            return self.next_page(resource, &scope, &token, options);
+            return self.next_page(resource, &scope, &token, options).await;
         }
         let stale = self.wait_for(resource, options.resource_version).await?;
         if options.is_exact() {
             let at = options.resource_version.map(Revision);
-            return self.page(resource, &scope, at, None, options).map_err(PageError::into_status);
+            return self.page(resource, &scope, at, None, options).await.map_err(PageError::into_status);
         }
-        let listing = self.page(resource, &scope, None, None, options).map_err(PageError::into_status)?;
+        let listing = self.page(resource, &scope, None, None, options).await.map_err(PageError::into_status)?;
         Ok(Listing { stale, ..listing })
     }
 
-    fn next_page(
+    async fn next_page(
         &self,
         resource: &Resource,
         scope: &Scope,
         token: &ContinueToken,
         options: &ListOptions,
     ) -> Result<Listing, Status> {
+        let now = seconds(self.world.clock.now());
+        if token.issued.is_some_and(|issued| now.saturating_sub(issued) > TOKEN_LIFETIME_SECONDS) {
+            self.advance_past(resource, token, now).await;
+            return Err(expired_token(token));
+        }
+        // The page before may have come from a replica that is ahead of this one. An inconsistent continuation has no
+        // revision, and goes on at the most recent one.
+        let revision = Some(token.rv).filter(|revision| *revision > 0);
+        let stale = self.wait_for(resource, revision).await?;
         let after = resource.key(&token.ns, &token.start);
-        let at = Some(token.rv).filter(|revision| *revision > 0).map(Revision);
-        self.page(resource, scope, at, Some(after), options).map_err(|error| match error {
-            PageError::Store(store::Error::Compacted { .. }) => expired_token(token),
-            error => error.into_status(),
-        })
+        match self.page(resource, scope, revision.map(Revision), Some(after), options).await {
+            Ok(listing) => Ok(Listing { stale, ..listing }),
+            Err(PageError::Store(store::Error::Compacted { .. })) => Err(expired_token(token)),
+            Err(error) => Err(error.into_status()),
+        }
     }
 
-    fn page(
+    /// In Kubernetes a token expires by compaction, so the list always continues at a newer `resourceVersion`, and the
+    /// conformance suite checks that. An idle cluster writes nothing, so this commits a transaction without changes.
+    async fn advance_past(&self, resource: &Resource, token: &ContinueToken, now: i64) {
+        if self.store_of(resource).is_off_the_log() || self.store.revision() != Revision(token.rv) {
+            return;
+        }
+        {
+            let mut last = self.last_advance.lock();
+            if last.is_some_and(|last| (0..ADVANCE_INTERVAL_SECONDS).contains(&(now - last))) {
+                return;
+            }
+            *last = Some(now);
+        }
+        let key = ObjectKey::new(id::NAMESPACES, "", "default");
+        let check = Op { key, expect: Expect::Any, action: OpAction::Check };
+        if let Err(error) = self.store.commit(Txn::one(check, 0)).await {
+            tracing::debug!(%error, "failed to advance the revision past an expired continue token");
+        }
+    }
+
+    async fn page(
         &self,
         resource: &Resource,
         scope: &Scope,
@@ -126,10 +175,15 @@ impl Registry {
         mut after: Option<ObjectKey>,
         options: &ListOptions,
     ) -> Result<Listing, PageError> {
+        let now = self.world.clock.now();
+        let listing = |records, revision, more, remaining| listing(records, revision, more, remaining, now);
         if options.selection.is_empty() {
             let page = self.store_of(resource).list(scope, at, after.as_ref(), options.limit)?;
             let (records, remaining) = (self.answered(resource, page.records, page.revision), page.remaining);
             return Ok(listing(records, page.revision, remaining > 0, Some(remaining)));
+        }
+        if let Some(stored) = before_conversion(resource, &options.selection) {
+            return Box::pin(self.page_of_converted(resource, scope, at, after, options, &stored)).await;
         }
         if at.is_none()
             && after.is_none()
@@ -164,6 +218,49 @@ impl Registry {
                 let records = self.answered(resource, records, page.revision);
                 return Ok(Listing { unreadable, ..listing(records, page.revision, false, None) });
             }
+        }
+    }
+
+    /// A page whose field selector must see the converted objects. `stored` is the rest of the selection.
+    async fn page_of_converted(
+        &self,
+        resource: &Resource,
+        scope: &Scope,
+        mut at: Option<Revision>,
+        mut after: Option<ObjectKey>,
+        options: &ListOptions,
+        stored: &Selection,
+    ) -> Result<Listing, PageError> {
+        let mut records = Vec::new();
+        let mut unreadable = Vec::new();
+        loop {
+            let page = self.store_of(resource).list(scope, at, after.as_ref(), BATCH_OBJECTS)?;
+            at = Some(page.revision);
+            after = page.records.last().map(|record| record.key.clone());
+            let mut candidates = Vec::new();
+            for record in page.records {
+                if !record.is_readable() {
+                    unreadable.push(record.key.clone());
+                } else if selected(resource, stored, &record)? {
+                    candidates.push(record);
+                }
+            }
+            let mut converted = candidates.clone();
+            self.conversions.present_all(resource, &mut converted).await?;
+            for (record, converted) in candidates.into_iter().zip(&converted) {
+                if selected(resource, &options.selection, converted)? {
+                    records.push(record);
+                }
+            }
+            let more = options.limit > 0 && records.len() > options.limit;
+            if more {
+                records.truncate(options.limit);
+            }
+            if more || page.remaining == 0 {
+                let listing = listing(records, page.revision, more, None, self.world.clock.now());
+                return Ok(Listing { unreadable, ..listing });
+            }
+            tokio::task::yield_now().await;
         }
     }
 
@@ -229,12 +326,23 @@ pub(super) fn scope(resource: &Resource, namespace: &str, name: Option<&str>) ->
     scope
 }
 
-fn listing(mut records: Vec<Arc<Record>>, revision: Revision, more: bool, remaining: Option<usize>) -> Listing {
+fn seconds(time: Timestamp) -> i64 {
+    time.0 / 1_000_000
+}
+
+fn listing(
+    mut records: Vec<Arc<Record>>,
+    revision: Revision,
+    more: bool,
+    remaining: Option<usize>,
+    now: Timestamp,
+) -> Listing {
     let continue_token = records.last().filter(|_| more).map(|last| {
         encode_token(&ContinueToken {
             rv: revision.0,
             ns: last.key.namespace.to_string(),
             start: last.key.name.to_string(),
+            issued: Some(seconds(now)),
         })
     });
     let remaining = remaining.filter(|_| continue_token.is_some());
@@ -255,7 +363,7 @@ pub fn decode_token(text: &str) -> Result<ContinueToken, Status> {
 
 /// 410 with a token that continues at the newest revision instead, as the protocol allows.
 fn expired_token(token: &ContinueToken) -> Status {
-    let fresh = ContinueToken { rv: 0, ns: token.ns.clone(), start: token.start.clone() };
+    let fresh = ContinueToken { rv: 0, ns: token.ns.clone(), start: token.start.clone(), issued: None };
     let mut status = Status::expired(
         "The provided continue parameter is too old to display a consistent list result. You can start a new list \
          without the continue parameter, or use the continue token in this response to retrieve the remainder of the \

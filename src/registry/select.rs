@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use super::parse;
+use crate::errors::parse;
 use crate::options::Selection;
 use shoal_kube::fields;
 use shoal_kube::resource::Resource;
@@ -70,6 +70,18 @@ pub fn selected(resource: &Resource, selection: &Selection, record: &Record) -> 
         }
     }
     if selection.labels.is_empty() { Ok(true) } else { labels_match(selection, labels_text(record)?) }
+}
+
+/// For a custom resource that is converted, selectable fields must be read from the converted object. Returns the part
+/// of `selection` that stored records can answer in that case, and `None` if they can answer all of it.
+pub fn before_conversion(resource: &Resource, selection: &Selection) -> Option<Selection> {
+    let is_metadata = |term: &FieldTerm| term.path.starts_with("metadata.");
+    if resource.custom().is_none() || !resource.is_converted() || selection.fields.terms.iter().all(is_metadata) {
+        return None;
+    }
+    let mut stored = selection.clone();
+    stored.fields.terms.retain(is_metadata);
+    Some(stored)
 }
 
 fn key_field<'a>(record: &'a Record, path: &str) -> Option<&'a str> {

@@ -1,84 +1,49 @@
 //! Watch: what exists, then every change, as a client that sees only its selection must hear of it.
 
+mod batch;
+mod event;
+
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use bytes::Bytes;
+use futures::FutureExt as _;
 use futures::future::{BoxFuture, OptionFuture};
 
+use self::batch::StoredEvent;
+use self::event::EventObject;
+pub use self::event::{EventKind, WatchEvent};
+use super::convert::{BATCH_OBJECTS, Conversions};
 use super::encode::at_revision;
 use super::hub::HubEntry;
 use super::read::{Stale, scope};
 use super::renewal::Renewals;
-use super::select::selected;
-use super::{Registry, face, store_failure};
+use super::select::{before_conversion, selected};
+use super::{Registry, store_failure};
 use crate::options::{Selection, WatchOptions, check_fields};
 use shoal_kube::resource::Resource;
 use shoal_kube::status::{Reason, Status};
 use shoal_model::{Revision, Scope};
 use shoal_store::watch::Batch;
-use shoal_store::{self as store, Change, ChangeKind, Record, ResourceStore, Watch};
+use shoal_store::{self as store, Change, ChangeKind, Record, ResourceStore, Store, Watch};
 use shoal_view::Stored as _;
-
-/// What kind of event a client hears of.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum EventKind {
-    /// It came into the selection.
-    Added,
-    /// It changed within the selection.
-    Modified,
-    /// It left the selection.
-    Deleted,
-    /// Nothing up to this revision is missing.
-    Bookmark,
-}
-
-/// One event.
-#[derive(Debug, Clone)]
-pub struct WatchEvent {
-    /// What happened.
-    pub kind: EventKind,
-    /// What it is about.
-    object: EventObject,
-    /// The revision that it reaches to.
-    pub revision: Revision,
-    /// Whether this bookmark ends what existed at the start.
-    pub initial_end: bool,
-}
-
-#[derive(Debug, Clone)]
-enum EventObject {
-    /// JSON that is made for this watch; of a bookmark its revision is all there is.
-    Json(Bytes),
-    /// A version that was there when the watch began.
-    Existing(Arc<Record>),
-    /// One that a change has made, of which many watches tell alike.
-    Changed(Arc<Record>),
-}
-
-impl WatchEvent {
-    /// The object's JSON, as `resource` shows it.
-    ///
-    /// # Errors
-    /// Where the record cannot be converted.
-    pub fn object(&self, resource: &Resource) -> Result<Bytes, Status> {
-        match &self.object {
-            EventObject::Json(json) => Ok(json.clone()),
-            EventObject::Existing(record) | EventObject::Changed(record) => face(resource, record),
-        }
-    }
-
-    /// The version, where other watches have the same event.
-    pub fn shared(&self) -> Option<&Arc<Record>> {
-        if let EventObject::Changed(record) = &self.object { Some(record) } else { None }
-    }
-}
 
 /// A stream of events.
 pub struct Events {
     resource: Arc<Resource>,
+    /// The part of the selection that is applied to stored records.
     selection: Selection,
+    /// The whole selection, if it must be applied to converted objects.
+    converted_selection: Option<Arc<Selection>>,
+    conversions: Conversions,
+    /// Events are delivered from `converted`, then from `converting`, then from `pending`.
+    converted: VecDeque<WatchEvent>,
+    converting: Option<BoxFuture<'static, Result<Vec<WatchEvent>, Status>>>,
     pending: VecDeque<Pending>,
+    /// For a custom resource: completes when its definition's `spec` is replaced, or the definition is deleted.
+    definition_ended: Option<BoxFuture<'static, Option<Revision>>>,
+    /// Set once the definition has ended: the watch ends after the changes up to this revision.
+    last: Option<Revision>,
+    store: Store,
     watch: Watch,
     /// Where the hub knows which changes concern it.
     entry: Option<HubEntry>,
@@ -133,24 +98,24 @@ impl Registry {
             (VecDeque::new(), Revision(options.resource_version.unwrap_or(0)))
         };
         let renewals = Renewals::of(&self.leases, resource, &scope);
+        let stored_selection = before_conversion(resource, &options.selection);
+        let converted_selection = stored_selection.is_some().then(|| Arc::new(options.selection.clone()));
+        let selection = stored_selection.unwrap_or_else(|| options.selection.clone());
         // Before anything is looked at: what changes from now on is told.
-        let entry =
-            (!store.is_off_the_log()).then(|| self.hub.enter(&self.store, resource, &scope, &options.selection));
+        let entry = (!store.is_off_the_log()).then(|| self.hub.enter(&self.store, resource, &scope, &selection));
         let entry = entry.transpose().map_err(|error| store_failure(&error))?.flatten();
-        let watch = match store.watch(scope.clone(), from) {
-            // Clients expect a watch that says so and ends.
-            Err(error @ store::Error::Compacted { .. }) => {
-                pending.push_back(Pending::Failure(watch_failure(&error, from)));
-                from = store.revision();
-                store.watch(scope, from)
-            }
-            begun => begun,
-        };
-        let watch = watch.map_err(|error| watch_failure(&error, from))?;
+        let watch = subscribe(store, scope, &mut from, &mut pending)?;
         Ok(Events {
             resource: Arc::clone(resource),
-            selection: options.selection.clone(),
+            selection,
+            converted_selection,
+            conversions: self.conversions.clone(),
+            converted: VecDeque::new(),
+            converting: None,
             pending,
+            definition_ended: resource.custom().map(|custom| custom.spec.ended().boxed()),
+            last: None,
+            store: self.store.clone(),
             watch,
             entry,
             renewals,
@@ -160,6 +125,25 @@ impl Registry {
             stale,
         })
     }
+}
+
+/// Starts the store's watch at `from`. If that revision is compacted, queues the error and moves `from` to the present.
+fn subscribe(
+    store: ResourceStore<'_>,
+    scope: Scope,
+    from: &mut Revision,
+    pending: &mut VecDeque<Pending>,
+) -> Result<Watch, Status> {
+    let watch = match store.watch(scope.clone(), *from) {
+        // Clients expect a watch that says so and ends.
+        Err(error @ store::Error::Compacted { .. }) => {
+            pending.push_back(Pending::Failure(watch_failure(&error, *from)));
+            *from = store.revision();
+            store.watch(scope, *from)
+        }
+        begun => begun,
+    };
+    watch.map_err(|error| watch_failure(&error, *from))
 }
 
 fn existing(store: ResourceStore<'_>, scope: &Scope, mark_end: bool) -> Result<(VecDeque<Pending>, Revision), Status> {
@@ -172,17 +156,39 @@ fn existing(store: ResourceStore<'_>, scope: &Scope, mark_end: bool) -> Result<(
 }
 
 impl Events {
-    /// The next event of the selection. Cancel-safe.
-    pub async fn next(&mut self) -> Result<WatchEvent, Status> {
+    /// The next event of the selection; `None` if the definition of a custom resource has changed or is gone. The
+    /// client then starts a new watch, which uses the new definition. Cancel-safe.
+    pub async fn next(&mut self) -> Option<Result<WatchEvent, Status>> {
+        self.try_next().await.transpose()
+    }
+
+    async fn try_next(&mut self) -> Result<Option<WatchEvent>, Status> {
         loop {
             if let Some(event) = self.ready() {
-                return event;
+                return event.map(Some);
+            }
+            if let Some(converting) = &mut self.converting {
+                let converted = converting.await;
+                self.converting = None;
+                self.converted = converted?.into();
+                continue;
+            }
+            if let Some(last) = self.last {
+                if !self.take_changes_until(last)? {
+                    return Ok(None);
+                }
+                continue;
             }
             let batch = tokio::select! {
                 biased;
                 Some(()) = OptionFuture::from(self.leaves.as_mut()) => {
                     self.leaves = Some(Box::pin(async {}));
                     return Err(Status::expired(format!("too old resource version: {}", self.reached)));
+                }
+                Some(replaced) = OptionFuture::from(self.definition_ended.as_mut()) => {
+                    // A definition is removed after its objects, so this replica has their deletions by now.
+                    self.last = Some(replaced.unwrap_or_else(|| self.store.revision()));
+                    continue;
                 }
                 batch = changes(&mut self.watch, &mut self.entry) => batch.map_err(|error| watch_failure(&error, self.reached))?,
                 () = renewal(&mut self.renewals) => {
@@ -197,19 +203,80 @@ impl Events {
         }
     }
 
-    /// The next event that is here already; `None` where the store must be waited for.
+    /// Queues the next changes up to revision `last`. Returns false if there are no more.
+    fn take_changes_until(&mut self, last: Revision) -> Result<bool, Status> {
+        if self.reached >= last {
+            return Ok(false);
+        }
+        let Some(batch) = self.watch.poll().map_err(|error| watch_failure(&error, self.reached))? else {
+            return Ok(false);
+        };
+        self.reached = batch.revision.min(last);
+        self.pending.extend(batch.changes.into_iter().filter(|change| change.revision() <= last).map(Pending::Change));
+        Ok(true)
+    }
+
+    /// The next event that is here already; `None` if it must be waited for with [`Self::next`].
     pub fn ready(&mut self) -> Option<Result<WatchEvent, Status>> {
+        if let Some(event) = self.converted.pop_front() {
+            return Some(Ok(event));
+        }
+        if self.converting.is_some() {
+            return None;
+        }
+        match self.next_stored()? {
+            Ok(first) if self.needs_conversion(&first.event) => {
+                self.start_conversion(first);
+                None
+            }
+            stored => Some(stored.map(|stored| stored.event)),
+        }
+    }
+
+    fn needs_conversion(&self, event: &WatchEvent) -> bool {
+        let differs = |record: &Arc<Record>| self.resource.needs_conversion(&record.value, record.modified);
+        self.converted_selection.is_some() || event.record().is_some_and(differs)
+    }
+
+    /// The conversion is stored, so that it survives the cancellation of [`Self::next`].
+    fn start_conversion(&mut self, first: StoredEvent) {
+        let mut events = vec![first];
+        while events.len() < BATCH_OBJECTS {
+            match self.next_stored() {
+                Some(Ok(event)) => events.push(event),
+                Some(Err(status)) => {
+                    self.pending.push_front(Pending::Failure(status));
+                    break;
+                }
+                None => break,
+            }
+        }
+        let resource = Arc::clone(&self.resource);
+        let selection = self.converted_selection.clone();
+        self.converting = Some(batch::convert(self.conversions.clone(), resource, selection, events).boxed());
+    }
+
+    fn next_stored(&mut self) -> Option<Result<StoredEvent, Status>> {
         while let Some(pending) = self.pending.pop_front() {
             if let Some(event) = self.event(&pending).transpose() {
-                return Some(event);
+                return Some(event.map(|event| StoredEvent { previous: self.previous(&pending, &event), event }));
             }
         }
         None
     }
 
+    fn previous(&self, pending: &Pending, event: &WatchEvent) -> Option<Arc<Record>> {
+        let is_needed = self.converted_selection.is_some() && event.kind == EventKind::Modified;
+        match pending {
+            Pending::Change(change) if is_needed => Some(previous_version(change)),
+            _ => None,
+        }
+    }
+
     /// A bookmark of what has been delivered; `None` while there is more to deliver first.
     pub fn bookmark(&mut self) -> Option<WatchEvent> {
-        if !self.pending.is_empty() || self.delivered() < self.known {
+        let has_more = !self.converted.is_empty() || self.converting.is_some() || !self.pending.is_empty();
+        if has_more || self.last.is_some() || self.delivered() < self.known {
             return None;
         }
         self.reached = self.delivered();
@@ -265,18 +332,11 @@ impl Events {
             (false, true) => EventKind::Added,
             (true, true) => EventKind::Modified,
             (true, false) if change.kind == ChangeKind::Deleted => EventKind::Deleted,
-            (true, false) => return Ok(Some(self.left(change))),
+            (true, false) => {
+                return Ok(Some(self.about(EventKind::Deleted, &previous_version(change), EventObject::Existing)));
+            }
         };
         Ok(Some(self.about(kind, &change.record, EventObject::Changed)))
-    }
-
-    /// What a client hears of an object that left its selection: the last version it knew, at the newer revision.
-    fn left(&self, change: &Change) -> WatchEvent {
-        let known = change.previous.as_ref().unwrap_or(&change.record);
-        let revision = change.revision();
-        let value = at_revision(known, revision);
-        let record = Record { value, modified: revision, decoded: known.decoded.moved(), ..Record::clone(known) };
-        self.about(EventKind::Deleted, &Arc::new(record), EventObject::Existing)
     }
 
     /// A version that cannot be decoded is in nobody's selection.
@@ -299,6 +359,14 @@ impl Events {
     }
 }
 
+/// The version before a change, at the revision of the change. A client gets it for an object that left its selection.
+fn previous_version(change: &Change) -> Arc<Record> {
+    let known = change.previous.as_ref().unwrap_or(&change.record);
+    let revision = change.revision();
+    let value = at_revision(known, revision);
+    Arc::new(Record { value, modified: revision, decoded: known.decoded.moved(), ..Record::clone(known) })
+}
+
 async fn changes(watch: &mut Watch, entry: &mut Option<HubEntry>) -> Result<Batch, store::Error> {
     match entry {
         Some(entry) => entry.next(watch).await,
@@ -310,18 +378,6 @@ async fn renewal(renewals: &mut Option<Renewals>) {
     match renewals {
         Some(renewals) => renewals.due().await,
         None => std::future::pending().await,
-    }
-}
-
-impl EventKind {
-    /// As the wire spells it.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Added => "ADDED",
-            Self::Modified => "MODIFIED",
-            Self::Deleted => "DELETED",
-            Self::Bookmark => "BOOKMARK",
-        }
     }
 }
 

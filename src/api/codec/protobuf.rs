@@ -8,17 +8,17 @@ use bytes::Bytes;
 use http::Response;
 use parking_lot::Mutex;
 
-use super::answer::{self, list_metadata};
+use super::media::{self, list_metadata};
 use super::shapes::metadata_of;
 use crate::request::body::{self, Body, Pieces};
 use shoal_kube::protobuf as form;
 use shoal_kube::resource::Resource;
 use shoal_kube::status::Status;
-use shoal_registry::{Listing, face};
+use shoal_registry::Listing;
 use shoal_store::Record;
 
 /// The media type.
-pub const MEDIA: &str = "application/vnd.kubernetes.protobuf";
+pub const MEDIA: &str = media::PROTOBUF;
 /// That of a watch.
 pub const WATCH: &str = "application/vnd.kubernetes.protobuf;stream=watch";
 /// Objects of a list that are encoded before others get their turn.
@@ -150,7 +150,7 @@ pub async fn list(
     resource: &Arc<Resource>,
     listing: &Listing,
 ) -> Result<Response<Body>, Status> {
-    let message = |record: &Record| cache.message(resource, &face(resource, record)?);
+    let message = |record: &Record| cache.message(resource, &record.value);
     list_of(&resource.api_version(), &resource.list_kind, listing, message).await
 }
 
@@ -179,7 +179,7 @@ async fn list_of(
     }
     let length = pieces.iter().map(Bytes::len).sum();
     pieces.insert(0, form::envelope(api_version, kind, length).into());
-    Ok(answer::typed(MEDIA, body::pieces(Pieces::new(pieces))))
+    Ok(media::typed(MEDIA, body::pieces(Pieces::new(pieces))))
 }
 
 /// An event of a watch, with its length before it.

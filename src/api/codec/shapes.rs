@@ -9,7 +9,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
-use super::answer::list_metadata;
+use super::media::list_metadata;
 use super::negotiate::{Accepted, Shape};
 use crate::request::body::{self, Body, Pieces};
 use shoal_kube::json::{at, set};
@@ -19,7 +19,7 @@ use shoal_kube::resource::Resource;
 use shoal_kube::status::Status;
 use shoal_model::Timestamp;
 use shoal_registry::query::Query;
-use shoal_registry::{Listing, face, parse};
+use shoal_registry::{Listing, parse};
 use shoal_store::Record;
 
 /// Items that are rendered at a time. A list with no more is sent with its length.
@@ -74,8 +74,7 @@ impl ListForm {
     /// The list as JSON.
     pub fn body(self, listing: Listing) -> Result<Body, Status> {
         let (head, records) = (Bytes::from(self.head(&listing)), listing.records);
-        let is_as_stored = self.shape == Shape::Object && !self.resource.is_converted();
-        if is_as_stored || records.len() <= ITEMS_AT_ONCE {
+        if self.shape == Shape::Object || records.len() <= ITEMS_AT_ONCE {
             let mut pieces = self.items(head, &records)?;
             pieces.push(END);
             return Ok(body::pieces(Pieces::new(pieces)));
@@ -120,10 +119,10 @@ impl ListForm {
 
     fn item(&self, record: &Record) -> Result<Bytes, Status> {
         match self.shape {
-            Shape::Object => face(&self.resource, record),
+            Shape::Object => Ok(record.value.clone()),
             Shape::Metadata => metadata_only(&record.value, self.with),
             Shape::Table => {
-                let object = self.with.parse(&face(&self.resource, record)?)?;
+                let object = self.with.parse(&record.value)?;
                 Ok(print::table_row(&self.resource, &object, self.now, self.with.include).to_string().into())
             }
         }
@@ -136,14 +135,13 @@ struct Head<'a> {
     metadata: &'a RawValue,
 }
 
-/// The JSON of an object's metadata, without managed fields.
+/// The JSON of an object's metadata.
 pub fn metadata_of(object: &[u8]) -> Result<String, Status> {
-    let object = managed_span::strip(object);
-    let head: Head<'_> = serde_json::from_slice(&object).map_err(|error| Status::internal(error.to_string()))?;
+    let head: Head<'_> = serde_json::from_slice(object).map_err(|error| Status::internal(error.to_string()))?;
     Ok(head.metadata.get().to_owned())
 }
 
-/// An object's metadata as `PartialObjectMetadata`, without managed fields.
+/// An object's metadata as `PartialObjectMetadata`.
 pub fn metadata_only(object: &[u8], with: TableOptions) -> Result<Bytes, Status> {
     let (version, metadata) = (with.api_version, metadata_of(object)?);
     Ok(format!(r#"{{"kind":"PartialObjectMetadata","apiVersion":"{version}","metadata":{metadata}}}"#).into())

@@ -120,7 +120,9 @@ impl State {
                         return Next::Event(event);
                     }
                 }
-                event = self.events.next() => return event.map_or_else(Next::Failed, Next::Event),
+                event = self.events.next() => {
+                    return event.map_or(Next::End, |event| event.map_or_else(Next::Failed, Next::Event));
+                }
             }
         }
     }
@@ -143,7 +145,7 @@ impl State {
 
 impl Style {
     fn frame(&self, event: &WatchEvent, table: TableOptions) -> Result<Bytes, Status> {
-        let object = event.object(&self.resource)?;
+        let object = event.object().clone();
         if self.accepted.encoding == Encoding::Protobuf {
             let object = match self.accepted.shape {
                 Shape::Metadata => protobuf::partial(table.api_version, &object)?,
