@@ -1,0 +1,265 @@
+//! Discovery and OpenAPI documents, and their cache.
+//!
+//! A document is built when it is first requested, once, on the CPU pool. A document of one group and version is kept
+//! until a CustomResourceDefinition of that group and version changes; any other is kept until the catalog changes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use bytes::Bytes;
+use http::header::{ACCEPT, CACHE_CONTROL, ETAG, HOST, HeaderValue, IF_NONE_MATCH, LOCATION, VARY};
+use http::{HeaderMap, Response, StatusCode};
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use tokio::sync::OnceCell;
+
+use crate::codec::{answer, negotiate};
+use crate::request::body::{self, Body};
+use crate::request::headers::header;
+use shoal_kube::catalog::Catalog;
+use shoal_kube::status::Status;
+use shoal_kube::{discovery, openapi};
+use shoal_registry::query::Query;
+use shoal_world::pool;
+
+const JSON: &str = "application/json";
+const PROTOBUF_V2: &str = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf";
+const AGGREGATED: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
+
+/// The cache. It has entries only for groups and versions that are served, so the catalog bounds its size.
+#[derive(Default)]
+pub struct Documents(Mutex<Entries>);
+
+#[derive(Default)]
+struct Entries {
+    /// Of the newest catalog that was seen.
+    generation: u64,
+    by_name: BTreeMap<Name, Entry>,
+}
+
+struct Entry {
+    /// [`Catalog::fingerprint`], for a document of one group and version.
+    fingerprint: Option<Vec<u8>>,
+    document: Arc<OnceCell<Document>>,
+}
+
+#[derive(Clone)]
+struct Document {
+    bytes: Bytes,
+    etag: Arc<str>,
+}
+
+/// Which document. The strings are a group and a version.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Name {
+    Aggregated { core: bool },
+    Groups,
+    Group(&'static str),
+    Resources(&'static str, &'static str),
+    OpenApiV2,
+    OpenApiV2Protobuf,
+    OpenApiV3Index,
+    OpenApiV3(&'static str, &'static str),
+}
+
+impl Name {
+    /// `None` if the path names no document.
+    fn of(catalog: &Catalog, parts: &[&str], headers: &HeaderMap) -> Option<Self> {
+        let served = |parts: &[&str]| {
+            let (group, version) = match parts {
+                ["api", version] => ("", *version),
+                ["apis", group, version] => (*group, *version),
+                _ => return None,
+            };
+            catalog.served(group, version).next().map(|row| (row.id.group, row.version))
+        };
+        Some(match parts {
+            ["api"] => Self::Aggregated { core: true },
+            ["apis"] if aggregated(headers) => Self::Aggregated { core: false },
+            ["apis"] => Self::Groups,
+            ["apis", group] => Self::Group(catalog.resources().iter().find(|row| row.id.group == *group)?.id.group),
+            ["openapi", "v2"] if wants_protobuf(headers) => Self::OpenApiV2Protobuf,
+            ["openapi", "v2"] => Self::OpenApiV2,
+            ["openapi", "v3"] => Self::OpenApiV3Index,
+            ["openapi", "v3", rest @ ..] => served(rest).map(|(group, version)| Self::OpenApiV3(group, version))?,
+            _ => served(parts).map(|(group, version)| Self::Resources(group, version))?,
+        })
+    }
+
+    fn fingerprint(self, catalog: &Catalog) -> Option<Vec<u8>> {
+        let (Self::Resources(group, version) | Self::OpenApiV3(group, version)) = self else { return None };
+        Some(catalog.fingerprint(group, version))
+    }
+
+    fn media_type(self) -> &'static str {
+        match self {
+            Self::Aggregated { .. } => AGGREGATED,
+            Self::OpenApiV2Protobuf => PROTOBUF_V2,
+            _ => JSON,
+        }
+    }
+
+    fn build(self, catalog: &Catalog) -> Option<Document> {
+        let value = match self {
+            Self::Aggregated { core } => discovery::aggregated(catalog, core),
+            Self::Groups => discovery::groups(catalog),
+            Self::Group(group) => discovery::group(catalog, group)?,
+            Self::Resources(group, version) => discovery::resources(catalog, group, version)?,
+            Self::OpenApiV2 => openapi::v2(catalog),
+            Self::OpenApiV2Protobuf => return Some(Document::new(openapi::v2_protobuf(catalog).into())),
+            Self::OpenApiV3Index => openapi::v3_index(catalog),
+            Self::OpenApiV3(group, version) => openapi::v3(catalog, &version_path(group, version))?,
+        };
+        Some(Document::new(value.to_string().into()))
+    }
+}
+
+fn version_path(group: &str, version: &str) -> String {
+    if group.is_empty() { format!("api/{version}") } else { format!("apis/{group}/{version}") }
+}
+
+impl Document {
+    fn new(bytes: Bytes) -> Self {
+        let tag = URL_SAFE_NO_PAD.encode(ring::digest::digest(&ring::digest::SHA256, &bytes));
+        Self { bytes, etag: format!("\"{tag}\"").into() }
+    }
+}
+
+impl Entries {
+    /// The cell for a document of `catalog`. It is not shared if that document is already outdated.
+    fn cell(&mut self, catalog: &Catalog, name: Name) -> Arc<OnceCell<Document>> {
+        if catalog.generation() > self.generation {
+            self.generation = catalog.generation();
+            self.by_name
+                .retain(|name, entry| entry.fingerprint.is_some() && entry.fingerprint == name.fingerprint(catalog));
+        }
+        if catalog.generation() == self.generation {
+            let new = || Entry { fingerprint: name.fingerprint(catalog), document: Arc::default() };
+            return Arc::clone(&self.by_name.entry(name).or_insert_with(new).document);
+        }
+        let fingerprint = name.fingerprint(catalog);
+        let same = self.by_name.get(&name).filter(|entry| fingerprint.is_some() && entry.fingerprint == fingerprint);
+        same.map(|entry| Arc::clone(&entry.document)).unwrap_or_default()
+    }
+}
+
+impl Documents {
+    /// Serves the discovery or OpenAPI document at the path with the segments `parts`.
+    ///
+    /// # Errors
+    /// 404 if there is none, 406 if the client accepts none of its media types.
+    pub async fn serve(
+        &self,
+        catalog: &Catalog,
+        parts: &[&str],
+        headers: &HeaderMap,
+        query: &Query,
+    ) -> Result<Response<Body>, Status> {
+        match parts {
+            [] => return Ok(answer::response(JSON, paths(catalog).to_string())),
+            ["api"] if !aggregated(headers) => {
+                return Ok(answer::response(JSON, discovery::core_versions(header(headers, &HOST)).to_string()));
+            }
+            _ => {}
+        }
+        let name = Name::of(catalog, parts, headers).ok_or_else(Status::no_such_path)?;
+        if matches!(name, Name::OpenApiV2 | Name::OpenApiV3(..)) {
+            negotiate::accepted(header(headers, &ACCEPT), false)?;
+        }
+        if let (Name::OpenApiV3(group, version), Some(hash)) = (name, query.get("hash")) {
+            return self.serve_by_hash(catalog, (group, version), hash, headers).await;
+        }
+        Ok(cached(&self.get(catalog, name).await?, name.media_type(), headers))
+    }
+
+    /// The content at a URL with the current hash never changes. Any other hash is redirected to the current one.
+    async fn serve_by_hash(
+        &self,
+        catalog: &Catalog,
+        (group, version): (&'static str, &'static str),
+        hash: &str,
+        headers: &HeaderMap,
+    ) -> Result<Response<Body>, Status> {
+        let index = self.get(catalog, Name::OpenApiV3Index).await?;
+        let index: Value = serde_json::from_slice(&index.bytes).unwrap_or_default();
+        let entry = index.get("paths").and_then(|paths| paths.get(version_path(group, version)));
+        let url = entry.and_then(|entry| entry.get("serverRelativeURL")?.as_str()).ok_or_else(Status::no_such_path)?;
+        if url.ends_with(&format!("?hash={hash}")) {
+            let mut response = cached(&self.get(catalog, Name::OpenApiV3(group, version)).await?, JSON, headers);
+            let forever = HeaderValue::from_static("public, immutable, max-age=31536000");
+            response.headers_mut().insert(CACHE_CONTROL, forever);
+            return Ok(response);
+        }
+        let mut moved = answer::typed(JSON, body::empty());
+        *moved.status_mut() = StatusCode::MOVED_PERMANENTLY;
+        moved.headers_mut().insert(LOCATION, HeaderValue::from_str(url).map_err(|_| Status::no_such_path())?);
+        Ok(moved)
+    }
+
+    async fn get(&self, catalog: &Catalog, name: Name) -> Result<Document, Status> {
+        let cell = self.0.lock().cell(catalog, name);
+        let build = || pool::offload(async { name.build(catalog).ok_or_else(Status::no_such_path) });
+        cell.get_or_try_init(build).await.cloned()
+    }
+}
+
+fn aggregated(headers: &HeaderMap) -> bool {
+    let first = negotiate::alternatives(header(headers, &ACCEPT)).into_iter().find(|one| one.media == JSON);
+    first.is_some_and(|one| {
+        one.parameter("as") == Some("APIGroupDiscoveryList")
+            && one.parameter("g") == Some("apidiscovery.k8s.io")
+            && one.parameter("v") == Some("v2")
+    })
+}
+
+/// Whether a client would rather have the version 2 document in protobuf; both spellings of the type are in use.
+fn wants_protobuf(headers: &HeaderMap) -> bool {
+    let old = "application/com.github.proto-openapi.spec.v2@v1.0+protobuf";
+    let best = negotiate::alternatives(header(headers, &ACCEPT)).into_iter().next();
+    best.is_some_and(|one| [PROTOBUF_V2, old].contains(&one.media))
+}
+
+/// The document, or 304 where the client has it.
+fn cached(document: &Document, kind: &'static str, headers: &HeaderMap) -> Response<Body> {
+    let known = header(headers, &IF_NONE_MATCH).split(',').any(|etag| etag.trim() == &*document.etag);
+    let mut response = answer::response(kind, document.bytes.clone());
+    if known {
+        *response.body_mut() = body::empty();
+        *response.status_mut() = StatusCode::NOT_MODIFIED;
+    }
+    if let Ok(etag) = HeaderValue::from_str(&document.etag) {
+        response.headers_mut().insert(ETAG, etag);
+    }
+    response.headers_mut().insert(VARY, HeaderValue::from_static("Accept"));
+    response
+}
+
+fn paths(catalog: &Catalog) -> Value {
+    let versions = |group: &&str| {
+        let (group, all) = (*group, catalog.versions_of(group));
+        let base = if group.is_empty() { "/api".to_owned() } else { format!("/apis/{group}") };
+        let below: Vec<String> = all.iter().map(|version| format!("{base}/{version}")).collect();
+        [vec![base], below].concat()
+    };
+    let mut paths: Vec<String> = std::iter::once(&"").chain(&catalog.groups()).flat_map(versions).collect();
+    let others = [
+        "/.well-known/openid-configuration",
+        "/openid/v1/jwks",
+        "/apis",
+        "/healthz",
+        "/livez",
+        "/logs",
+        "/metrics",
+        "/openapi/v2",
+        "/openapi/v3",
+        "/readyz",
+        "/version",
+        "/shoal/v1/members",
+        "/shoal/v1/tokens",
+    ];
+    paths.extend(others.map(str::to_owned));
+    paths.sort();
+    json!({ "paths": paths })
+}
