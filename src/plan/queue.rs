@@ -3,14 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use shoal_model::{ObjectKey, Timestamp};
+use shoal_model::{Backoff, ObjectKey, Timestamp};
 
 /// Wait after a key's first failure.
 pub const FIRST_BACKOFF: Duration = Duration::from_millis(20);
 /// Longest wait after a failure.
 pub const MOST_BACKOFF: Duration = Duration::from_mins(1);
-/// Doublings after which the wait grows no more.
-const MAX_DOUBLINGS: u32 = 12;
 
 /// Keys to reconcile. Holds at most one entry a key.
 #[derive(Debug, Default)]
@@ -57,7 +55,7 @@ impl Queue {
     /// The key's commands failed: due again after a wait that doubles with each failure in a row.
     pub fn failed(&mut self, key: ObjectKey, cause: u64, now: Timestamp) -> Duration {
         let failures = self.failures.entry(key.clone()).or_insert(0);
-        let wait = FIRST_BACKOFF.saturating_mul(1 << (*failures).min(MAX_DOUBLINGS)).min(MOST_BACKOFF);
+        let wait = Backoff::new(FIRST_BACKOFF, MOST_BACKOFF).delay(*failures);
         *failures = failures.saturating_add(1);
         self.schedule(key, now + wait, cause);
         wait

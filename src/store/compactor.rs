@@ -16,13 +16,13 @@ use super::open::StoreOptions;
 use super::pins::Pins;
 use super::raft::{Consensus, LogCommand};
 use super::writer::WriterState;
-use shoal_model::Revision;
+use shoal_model::{Backoff, Revision};
 
 /// Least time between two looks, unless writers are about to wait for a checkpoint.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// First and longest wait before the state is persisted again where that failed; it doubles. Each try may write as much as
 /// the disk has left.
-const AGAIN_AFTER: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(16));
+const AGAIN_AFTER: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(16));
 /// Marks kept for compaction by age: its precision is the age divided by this.
 const MARKS: u32 = 20;
 
@@ -119,7 +119,7 @@ impl Compactor {
         match self.shared.backlog.shorten(self.consensus.snapshot(self.options.segment_bytes)).await {
             Ok(()) => self.again = None,
             Err(error) => {
-                let wait = self.again.map_or(AGAIN_AFTER.0, |(_, wait)| (wait * 2).min(AGAIN_AFTER.1));
+                let wait = self.again.map_or(AGAIN_AFTER.first, |(_, wait)| AGAIN_AFTER.after(wait));
                 self.again = Some((Instant::now() + wait, wait));
                 tracing::warn!(%error, ?wait, "failed to persist the state; the Raft log is not compacted");
             }

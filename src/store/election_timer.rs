@@ -21,7 +21,7 @@ use super::quorum_contact::Contact;
 use super::raft::peers::{PeerAnswer, PeerRequest};
 use super::raft::{LEASE, ReplicaRole};
 use super::survey::is_majority;
-use shoal_model::Revision;
+use shoal_model::{Backoff, Revision};
 use shoal_world::entropy::Rng;
 use shoal_world::threads::Threads;
 
@@ -52,11 +52,9 @@ const MEETS_WITHIN: Duration = Duration::from_millis(1500);
 /// Wait before a voter that is not reached then is asked again.
 const ASK_AGAIN: Duration = Duration::from_millis(50);
 /// First and longest wait before those are asked again that have not said yet what they have; it doubles.
-const COMPARE_EVERY: (Duration, Duration) = (Duration::from_millis(500), Duration::from_mins(1));
-/// First wait before news that did not get through is sent again; it doubles while that goes on.
-const REMIND_FIRST: Duration = Duration::from_millis(50);
-/// Longest such wait.
-const REMIND_MOST: Duration = Duration::from_secs(2);
+const COMPARE_EVERY: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_mins(1));
+/// The delays before a commit notification that did not get through is sent again.
+const REMIND: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
 /// Wait between two looks for a leader after a start, and bound on applying what it said.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// Longest wait between two questions to a quorum that is lost, and bound on its answer.
@@ -111,14 +109,14 @@ impl ElectionTimer {
     /// openraft tells a replica what is committed once; where that failed and nothing new is written, it is told again.
     async fn remind(&self) {
         let owed = &self.forward.consensus.wire().owed;
-        let mut wait = REMIND_FIRST;
+        let mut wait = REMIND.first;
         loop {
-            if timeout(REMIND_MOST * 2, owed.notified()).await.is_err() {
-                wait = REMIND_FIRST;
+            if timeout(REMIND.max * 2, owed.notified()).await.is_err() {
+                wait = REMIND.first;
                 owed.notified().await;
             }
             sleep(wait).await;
-            wait = (wait * 2).min(REMIND_MOST);
+            wait = REMIND.after(wait);
             if self.forward.consensus.leads() {
                 self.forward.consensus.remind().await;
             }
@@ -142,7 +140,7 @@ impl ElectionTimer {
     /// means that its disk was put back from a copy.
     async fn compare(&self) {
         let consensus = &self.forward.consensus;
-        let (mut asked, mut wait) = (BTreeSet::from([consensus.id()]), COMPARE_EVERY.0);
+        let (mut asked, mut wait) = (BTreeSet::from([consensus.id()]), COMPARE_EVERY.first);
         while consensus.is_only_voter() && consensus.members().iter().any(|member| !asked.contains(&member.raft_id)) {
             let survey = consensus.survey(&self.contact).await;
             match history::ahead(&consensus.wire().log, &survey) {
@@ -160,7 +158,7 @@ impl ElectionTimer {
             let answered = survey.others.iter().filter(|one| one.end.is_some()).map(|one| one.replica.raft_id);
             asked.extend(answered);
             sleep(wait).await;
-            wait = (wait * 2).min(COMPARE_EVERY.1);
+            wait = COMPARE_EVERY.after(wait);
         }
     }
 

@@ -13,14 +13,12 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use super::Error;
 use super::raft::peers::{PeerAnswer, PeerRequest};
 use super::raft::{Consensus, Lead, Leads, LogId, Peer};
-use shoal_model::Revision;
+use shoal_model::{Backoff, Revision};
 
-/// First wait before the same leader is asked again; it doubles. The news of another one ends it.
-const RETRY_FIRST: Duration = Duration::from_millis(10);
+/// The delays between requests to the same leader. A change of leader ends the wait.
+const RETRY: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(250));
 /// Voters that are asked in turn who leads; more are never there.
 const MAX_TURNS: usize = 64;
-/// Longest such wait.
-const RETRY_MOST: Duration = Duration::from_millis(250);
 /// An answer that takes longer is asked for again: its message may be lost. Doubles after each timeout.
 const ATTEMPT_WITHIN: Duration = Duration::from_secs(2);
 /// Hints that are followed one after the other without a wait: two nodes may take each other for the leader.
@@ -149,7 +147,7 @@ impl Forward {
             forward: self,
             leads: self.consensus.leads_news(),
             until: Instant::now() + self.patience + allowance,
-            wait: RETRY_FIRST,
+            wait: RETRY.first,
             attempt_timeout: ATTEMPT_WITHIN + allowance,
             asked: None,
             hint: None,
@@ -275,9 +273,9 @@ impl Search<'_> {
             () = sleep_until(again) => false,
         };
         if fresh {
-            (self.wait, self.hints) = (RETRY_FIRST, 0);
+            (self.wait, self.hints) = (RETRY.first, 0);
         } else {
-            self.wait = (self.wait * 2).min(RETRY_MOST);
+            self.wait = RETRY.after(self.wait);
         }
         if Instant::now() >= self.until { Err(Error::Unavailable) } else { Ok(()) }
     }

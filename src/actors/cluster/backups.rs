@@ -22,7 +22,7 @@ use crate::supervisor::Child;
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
 use shoal_mesh::identity::LiveIdentity;
-use shoal_model::{ObjectKey, Timestamp};
+use shoal_model::{Backoff, ObjectKey, Timestamp};
 use shoal_plan::cluster::backups::{BackupFailure, BackupHistory, BackupInventory, BackupRecord};
 use shoal_plan::cluster::backups::{CONFIG_MAP, KEY, MAX_FILES};
 use shoal_plan::cluster::restore;
@@ -31,8 +31,8 @@ use shoal_store::backup::Head;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
 const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// The delay after a failure doubles from [`POLL_INTERVAL`] up to this value.
-const MAX_RETRY_DELAY: Duration = Duration::from_mins(1);
+/// The delays after failures.
+const RETRY: Backoff = Backoff::new(POLL_INTERVAL, Duration::from_mins(1));
 /// An unchanged failure is logged and recorded as an event at most this often.
 const REPORT_INTERVAL: Duration = Duration::from_mins(10);
 /// Maximum length of a recorded failure message, in characters.
@@ -183,7 +183,7 @@ impl Scheduler {
 
     async fn fail(&mut self, message: String) -> Result<(), Status> {
         let message: String = message.chars().take(MAX_MESSAGE).collect();
-        let delay = self.backoff.map_or(POLL_INTERVAL, |(_, delay)| (delay * 2).min(MAX_RETRY_DELAY));
+        let delay = self.backoff.map_or(RETRY.first, |(_, delay)| RETRY.after(delay));
         self.backoff = Some((Instant::now() + delay, delay));
         let writer = &self.backups.writer;
         if self.reported.as_ref().is_none_or(|(last, at)| *last != message || at.elapsed() >= REPORT_INTERVAL) {

@@ -22,7 +22,7 @@ use shoal_mesh::identity::{
 use shoal_mesh::join::{self, Admission, Capacity, JOIN_PROTOCOL, JoinAnswer, JoinRefusal, JoinRequest};
 use shoal_mesh::quic::ALPN_JOIN;
 use shoal_mesh::version::spoken;
-use shoal_model::{Cidr, NodeId};
+use shoal_model::{Backoff, Cidr, NodeId};
 use shoal_plan::net::ranges::{ClusterRanges, HostRange, describe};
 use shoal_runtime::machine;
 use shoal_store::level;
@@ -38,9 +38,9 @@ const ROUNDS: usize = 3;
 /// Pause between rounds.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// A cluster that says that many are joining is asked again for so long, with pauses that grow up to [`BUSY_PAUSE`].
+/// A cluster that says that many are joining is asked again for so long, with the pauses of [`BUSY_RETRY`].
 const BUSY_FOR: Duration = Duration::from_mins(2);
-const BUSY_PAUSE: Duration = Duration::from_secs(4);
+const BUSY_RETRY: Backoff = Backoff::new(PAUSE, Duration::from_secs(4));
 
 /// Maximum number of subnets, and of routes, in a request. The node compares the rest itself after admission.
 const MAX_SENT_RANGES: usize = 512;
@@ -137,7 +137,7 @@ pub async fn join(settings: &NodeSettings, world: &World) -> Result<(Identity, R
     }
     let host = host_ranges(settings, &seeds).await;
     let asked = ask_for(settings, &token, &host)?;
-    let (until, mut pause) = (Instant::now() + BUSY_FOR, PAUSE);
+    let (until, mut pause) = (Instant::now() + BUSY_FOR, BUSY_RETRY.first);
     let (admission, seed) = loop {
         match knock(&seeds, &asked.request, token.fingerprint, world).await {
             Err(error) if error.is_busy() && Instant::now() < until => {
@@ -155,7 +155,7 @@ pub async fn join(settings: &NodeSettings, world: &World) -> Result<(Identity, R
             answered => break answered?,
         }
         tokio::time::sleep(pause.mul_f64(world.entropy.fork().random_range(0.5..1.5))).await;
-        pause = (pause * 2).min(BUSY_PAUSE);
+        pause = BUSY_RETRY.after(pause);
     };
     if let Some(conflicts) = conflicts(&admission.network.cluster_cidr, &admission.network.service_cidr, &host) {
         return Err(Error::LateRangeConflict { conflicts, node: settings.name.clone() });

@@ -5,10 +5,10 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use shoal_actors::settings::NodeSettings;
+use shoal_model::Backoff;
 
-/// Delay of the first reminder. It doubles up to `MAX_INTERVAL`, so that a long wait does not fill the log.
-const FIRST_INTERVAL: Duration = Duration::from_secs(5);
-const MAX_INTERVAL: Duration = Duration::from_mins(5);
+/// The intervals between reminders grow, so that a long wait does not fill the log.
+const REMINDERS: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_mins(5));
 
 /// The progress of a first join. It prints nothing for a node that creates a cluster or is already a member.
 pub struct JoinProgress {
@@ -31,14 +31,14 @@ impl JoinProgress {
         let Some(seeds) = &self.seeds else { return start.await };
         let mut start = std::pin::pin!(start);
         let began = Instant::now();
-        let mut interval = FIRST_INTERVAL;
+        let mut interval = REMINDERS.first;
         loop {
             if let Ok(result) = tokio::time::timeout(interval, &mut start).await {
                 return result.inspect(|_| eprintln!("joined the cluster; waiting for the node to become ready"));
             }
             let seconds = began.elapsed().as_secs();
             eprintln!("still joining after {seconds}s; if this continues, check that {seeds} is reachable over UDP");
-            interval = (interval * 2).min(MAX_INTERVAL);
+            interval = REMINDERS.after(interval);
         }
     }
 }

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use rand::Rng as _;
 
 use super::{Credential, Error, Identity, Lifetimes, LiveIdentity, NodeRequest, request, request_for};
-use shoal_model::Timestamp;
+use shoal_model::{Backoff, Timestamp};
 use shoal_world::World;
 
 /// How long to wait after a failure: this at first, twice as long each time, up to [`RETRY_MAX`].
@@ -134,7 +134,7 @@ impl Renewal {
 }
 
 fn backoff(failures: u32) -> Duration {
-    RETRY_FIRST.saturating_mul(2_u32.saturating_pow(failures.min(16))).min(RETRY_MAX)
+    Backoff::new(RETRY_FIRST, RETRY_MAX).delay(failures)
 }
 
 #[cfg(test)]

@@ -35,7 +35,7 @@ use crate::member::{Life, Member};
 use crate::router::ActorRouter;
 use crate::sender::Senders;
 use crate::wire::Frame;
-use shoal_model::NodeId;
+use shoal_model::{Backoff, NodeId};
 
 pub use carry::{Carrying, MAX_CARRIED, MAX_CARRIED_OF};
 
@@ -235,7 +235,7 @@ impl Links {
                 tracing::info!(peer = %link.peer, "a peer is directly reachable again");
                 return;
             }
-            wait = (wait * 2).min(DIRECT_MAX);
+            wait = Backoff::new(DIRECT_FIRST, DIRECT_MAX).after(wait);
         }
     }
 

@@ -10,6 +10,7 @@ use serde_json::Value;
 
 use shoal_kube::json::text;
 use shoal_kube::manifest::Manifest;
+use shoal_model::Backoff;
 
 /// The ConfigMap of `kube-system` that holds one [`ManifestReport`] per node.
 pub const CONFIG_MAP: &str = "shoal-manifests";
@@ -24,7 +25,7 @@ const MAX_DIGESTS: usize = 128;
 const MAX_FAILURES: usize = 16;
 /// Maximum length of a name or message in a report, in characters.
 const MAX_TEXT: usize = 400;
-const MAX_RETRY_DELAY: Duration = Duration::from_mins(5);
+const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_mins(5));
 
 /// The groups in which objects are applied, in ascending order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -141,7 +142,7 @@ pub fn has_manifest_extension(name: &str) -> bool {
 
 /// The delay after `attempts` failed attempts; `None` after the last.
 pub fn retry_delay(attempts: u32) -> Option<Duration> {
-    (attempts < MAX_ATTEMPTS).then(|| Duration::from_secs(1 << attempts).min(MAX_RETRY_DELAY))
+    (attempts < MAX_ATTEMPTS).then(|| RETRY.delay(attempts))
 }
 
 /// A digest of parsed objects, so comments and line ends do not count. It is too short to confirm a guessed Secret.

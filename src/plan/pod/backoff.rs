@@ -8,6 +8,7 @@ use shoal_model::Timestamp;
 pub const FIRST: Duration = Duration::from_secs(10);
 /// Longest delay (kubelet's `MaxContainerBackOff`).
 pub const LONGEST: Duration = Duration::from_mins(5);
+const POLICY: shoal_model::Backoff = shoal_model::Backoff::new(FIRST, LONGEST);
 /// A quiet time after which the count starts again.
 const FORGET_AFTER: Duration = Duration::from_mins(10);
 
@@ -40,16 +41,16 @@ impl Backoff {
         *self = self.raised(self.raised_at.unwrap_or(now), now);
     }
 
-    /// The same for what is cheap to try again: the delay doubles from `first` to `longest`.
-    pub fn fail_between(&mut self, (first, longest): (Duration, Duration), now: Timestamp) {
-        *self = Self { delay: (self.delay * 2).clamp(first, longest), raised_at: Some(now) };
+    /// The same for what is cheap to try again: the delays are those of `policy`.
+    pub fn fail_between(&mut self, policy: shoal_model::Backoff, now: Timestamp) {
+        *self = Self { delay: policy.after(self.delay), raised_at: Some(now) };
     }
 
     /// The counter once a try follows a failure at `failed_at`.
     #[must_use]
     pub fn raised(self, failed_at: Timestamp, now: Timestamp) -> Self {
         let delay = match self.raised_at {
-            Some(raised_at) if failed_at.since(raised_at) <= FORGET_AFTER => (self.delay * 2).clamp(FIRST, LONGEST),
+            Some(raised_at) if failed_at.since(raised_at) <= FORGET_AFTER => POLICY.after(self.delay),
             _ => FIRST,
         };
         Self { delay, raised_at: Some(now) }

@@ -17,7 +17,8 @@ use shoal_model::Timestamp;
 /// Name of the volume behind `/dev/shm`, which every pod has; not a name that a pod can give.
 pub const SHARED_MEMORY: &str = ".shm";
 /// First and longest delay after a set-up that failed, as the kubelet's: a token may fail only while a leader is elected.
-const SET_UP_AGAIN: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(122));
+const SET_UP_AGAIN: shoal_model::Backoff =
+    shoal_model::Backoff::new(Duration::from_millis(500), Duration::from_secs(122));
 /// Least time between a set-up and the refresh that it asks for.
 const SHORTEST_REFRESH: Duration = Duration::from_secs(10);
 

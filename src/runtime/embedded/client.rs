@@ -16,10 +16,11 @@ use tokio::time::{Instant, sleep};
 use super::layout::{PodDirectory, system};
 use crate::Error;
 use crate::shim::wire::{Reply, SOCKET, receive, send};
+use shoal_model::Backoff;
 
-/// How long a shim may take to accept a connection, and the longest pause between two tries.
+/// How long a shim may take to accept a connection, and the pauses between tries.
 const CONNECTS_WITHIN: Duration = Duration::from_secs(5);
-const LONGEST_PAUSE: Duration = Duration::from_millis(50);
+const CONNECT_RETRY: Backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(50));
 
 /// One request's connection.
 pub(super) struct Connection {
@@ -44,7 +45,7 @@ impl Connection {
         let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
         let socket = socket(AddressFamily::Unix, SockType::SeqPacket, flags, None).map_err(failed)?;
         let address = UnixAddr::new(path.as_str()).map_err(failed)?;
-        let (until, mut pause) = (Instant::now() + CONNECTS_WITHIN, Duration::from_millis(1));
+        let (until, mut pause) = (Instant::now() + CONNECTS_WITHIN, CONNECT_RETRY.first);
         loop {
             match connect(socket.as_raw_fd(), &address) {
                 Ok(()) => break,
@@ -52,7 +53,7 @@ impl Connection {
                 // The shim's backlog is full for the moment.
                 Err(Errno::EAGAIN) if Instant::now() < until => {
                     sleep(pause).await;
-                    pause = (pause * 2).min(LONGEST_PAUSE);
+                    pause = CONNECT_RETRY.after(pause);
                 }
                 Err(Errno::EAGAIN) => return Err(Error::Busy("the pod's shim is too busy".to_owned())),
                 Err(error) => return Err(failed(error)),

@@ -355,6 +355,6 @@ impl RaftNetwork<Types> for Link {
     }
 
     fn backoff(&self) -> Backoff {
-        Backoff::new(std::iter::successors(Some(RETRY_FIRST), |wait| Some((*wait * 2).min(RETRY_MOST))))
+        Backoff::new(shoal_model::Backoff::new(RETRY_FIRST, RETRY_MOST).delays())
     }
 }

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use shoal_model::Backoff;
+
 /// What follows the end of a task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RestartPolicy {
@@ -31,7 +33,7 @@ impl RestartBackoff {
         if ran >= Self::MAX {
             self.failures = 0;
         }
-        let delay = Self::FIRST.saturating_mul(1 << self.failures.min(16)).min(Self::MAX);
+        let delay = Backoff::new(Self::FIRST, Self::MAX).delay(self.failures);
         self.failures = self.failures.saturating_add(1);
         delay
     }

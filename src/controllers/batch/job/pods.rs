@@ -12,13 +12,12 @@ use super::{PodTally, Run, is_tracked, track};
 use crate::workload::{self, SeenPod};
 use shoal_kube::json::{list, text};
 use shoal_kube::object::DecodeError;
-use shoal_model::Timestamp;
+use shoal_model::{Backoff, Timestamp};
 use shoal_plan::cluster::fencing::{self, Vacancy};
 use shoal_plan::{readiness, write};
 
-const FIRST_BACKOFF: Duration = Duration::from_secs(10);
-const MOST_BACKOFF: Duration = Duration::from_mins(10);
-/// Ended pods that are looked at for failures in a row; seven reach [`MOST_BACKOFF`].
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_mins(10));
+/// Ended pods that are looked at for failures in a row; seven reach the maximum of [`BACKOFF`].
 const RECENT_PODS: usize = 32;
 const INDEX_VARIABLE: &str = "JOB_COMPLETION_INDEX";
 
@@ -144,10 +143,10 @@ impl Run<'_> {
 /// What is left of the wait after so many failures. An end far in the future is that of another clock, and asks for none.
 fn backoff(failures: usize, last: &SeenPod, now: Timestamp) -> Duration {
     let ended = finished_at(last);
-    let Some(doublings) = failures.checked_sub(1).filter(|_| ended <= now + MOST_BACKOFF) else {
+    let Some(doublings) = failures.checked_sub(1).filter(|_| ended <= now + BACKOFF.max) else {
         return Duration::ZERO;
     };
-    (ended + FIRST_BACKOFF.saturating_mul(1 << doublings.min(6)).min(MOST_BACKOFF)).since(now)
+    (ended + BACKOFF.delay(u32::try_from(doublings).unwrap_or(u32::MAX))).since(now)
 }
 
 fn finished_at(seen: &SeenPod) -> Timestamp {

@@ -7,11 +7,11 @@ use tokio::time::Instant;
 
 use super::{BACKOFF_FIRST, Links, Peer};
 use crate::fabric::{DialError, OWN_CERTIFICATE_REVOKED};
-use shoal_model::NodeId;
+use shoal_model::{Backoff, NodeId};
 
 impl Peer {
     pub(super) fn failed(&mut self, addresses: Vec<SocketAddr>, now: Instant, jitter: f64, max_wait: Duration) {
-        let wait = BACKOFF_FIRST.saturating_mul(1 << self.failures.min(8)).min(max_wait);
+        let wait = Backoff::new(BACKOFF_FIRST, max_wait).delay(self.failures);
         self.failures += 1;
         self.not_before = Some(now + wait.mul_f64(jitter));
         self.failed_at = addresses;

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use shoal_model::Cidr;
+use shoal_model::{Backoff, Cidr};
 
 use super::{Admitted, Leg, OverlaySettings, RouteTable, mac, tunnel};
 
@@ -119,8 +119,9 @@ impl PathState {
             (self.path, self.unanswered, self.tunnel_only) = (Some(PeerPath::Tunnel), 0, 0);
         }
         self.unanswered = self.unanswered.saturating_add(1);
-        let doublings = self.unanswered.saturating_sub(FALLBACK_ROUNDS).min(16);
-        (self.last_round, self.due) = (Some(now), now + (MIN_INTERVAL * (1 << doublings)).min(recheck(peers)));
+        let interval =
+            Backoff::new(MIN_INTERVAL, recheck(peers)).delay(self.unanswered.saturating_sub(FALLBACK_ROUNDS));
+        (self.last_round, self.due) = (Some(now), now + interval);
         let uses_tunnel = self.path == Some(PeerPath::Tunnel) || self.needs_standby();
         let paths = [(PeerPath::Direct, self.allows(PeerPath::Direct)), (PeerPath::Tunnel, uses_tunnel)];
         paths.into_iter().filter_map(|(path, is_probed)| is_probed.then_some(path)).collect()

@@ -19,6 +19,7 @@ use super::settings::{Endpoint, Scheme};
 use super::transfer::{STALL_TIMEOUT, body};
 use crate::PullAuth;
 use crate::images::digest::Digest;
+use shoal_model::Backoff;
 
 /// Maximum size of a token response or an error body.
 pub(super) const MAX_MESSAGE_BYTES: u64 = 64 << 10;
@@ -31,8 +32,8 @@ const MAX_GRANTS: usize = 4;
 const BLOB_RESPONSE_TIMEOUT: Duration = Duration::from_mins(1);
 /// Retries of one request after 429 or a temporary server error.
 const MAX_RETRIES: u32 = 4;
-/// Delay before the first retry if there is no `Retry-After`. It doubles with each retry.
-const FIRST_RETRY_DELAY: Duration = Duration::from_millis(250);
+/// The delays before retries if there is no `Retry-After`. [`MAX_RETRIES`] limits them.
+const RETRY: Backoff = Backoff::new(Duration::from_millis(250), Duration::MAX);
 /// Total time that one request waits for retries.
 const MAX_RETRY_WAIT: Duration = Duration::from_secs(30);
 
@@ -154,7 +155,7 @@ impl RegistryClient {
             if let Some(wait) = requested {
                 registries.suspend(&key, wait, status);
             }
-            let wait = requested.unwrap_or(FIRST_RETRY_DELAY * (1 << retries));
+            let wait = requested.unwrap_or(RETRY.delay(retries));
             if retries == MAX_RETRIES || wait > budget || self.unavailable.load(Ordering::Relaxed) {
                 self.unavailable.store(true, Ordering::Relaxed);
                 let Some(wait) = requested else { return Ok(response) };
