@@ -2,7 +2,12 @@
 //! machine is in [`Host`], which `host.rs` reads. Both real runtimes use it. `defaults.rs` has the constants that every container gets,
 //! `user.rs` finds users in an image, `resources.rs` speaks cgroup, `signal.rs` has what ends a container,
 //! `volumes.rs` creates the volumes that an image declares.
+//!
+//! The spec is built from the types of `oci-spec`. Their `Default` values describe a sample container, with a hostname,
+//! ambient capabilities and more, so each such field is set or cleared here. Stored specs are read as plain JSON, which
+//! accepts the bundles of every release.
 
+mod config;
 pub mod defaults;
 pub mod host;
 pub mod resources;
@@ -10,13 +15,21 @@ pub mod signal;
 pub mod user;
 pub mod volumes;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+use std::path::PathBuf;
 
+use oci_spec::OciSpecError;
+use oci_spec::runtime::{
+    self as rt, Capabilities, Capability, Linux, LinuxCapabilities, LinuxDevice, LinuxDeviceType, LinuxNamespace,
+    LinuxNamespaceType, PosixRlimitBuilder, PosixRlimitType, Process, Root, Spec,
+};
+use serde::de::value::StrDeserializer;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::container::{Mount, MountPropagation};
 use super::{ContainerSpec, Error, PodRuntimeSpec, seccomp, userns};
+pub use config::OciConfig;
 pub use user::User;
 
 /// The part of an image's configuration that running it needs (the `config` object of an OCI image configuration).
@@ -86,69 +99,92 @@ pub fn spec(
     rootfs: &str,
     cgroup: &str,
     host: &HostFacts,
-) -> Result<Value, Error> {
-    let (args, env, cwd) =
-        (command_line(container, image)?, environment(container, image), working_dir(container, image));
-    can_be_given(&args, &env, cwd)?;
-    if container.security.run_as_non_root && user.uid == 0 {
-        return Err(Error::Config(runs_as_root(container)));
-    }
-    has_ids(&container.sandbox, user)?;
+) -> Result<OciConfig, Error> {
     let capabilities = capabilities(container, host);
-    let mut process = json!({
-        "terminal": container.tty,
-        "user": {
-            "uid": user.uid, "gid": user.gid, "additionalGids": user.additional_gids, "umask": defaults::UMASK,
-        },
-        "args": args,
-        "env": env,
-        "cwd": cwd,
-        "capabilities": {
-            "bounding": capabilities, "effective": capabilities, "permitted": capabilities,
-            // None: a program never has more than the bounding set.
-            "inheritable": [],
-        },
-        "noNewPrivileges": container.security.no_new_privileges,
-    });
-    if container.resources.oom_score_adj >= host.oom_score_adj {
-        put(&mut process, "oomScoreAdj", json!(container.resources.oom_score_adj));
-    }
-    if let Some((soft, hard)) = host.open_files {
-        put(&mut process, "rlimits", json!([{ "type": "RLIMIT_NOFILE", "soft": soft, "hard": hard }]));
-    }
-    if let Some(profile) = &container.security.apparmor_profile {
-        put(&mut process, "apparmorProfile", json!(profile));
-    }
+    let mut process = process(container, image, user, host)?;
+    process.set_capabilities(Some(capability_sets(&capabilities)));
     let mut linux = linux(container, cgroup, host);
-    if let Some(profile) = &container.security.seccomp_profile {
-        put(&mut linux, "seccomp", seccomp::node_profile(profile).map_err(Error::Config)?);
+    let mut localhost_seccomp = None;
+    if let Some(text) = &container.security.seccomp_profile {
+        let (profile, source) = seccomp::node_profile(text).map_err(Error::Config)?;
+        linux.set_seccomp(Some(profile));
+        localhost_seccomp = Some(source);
     } else if container.security.seccomp {
-        put(&mut linux, "seccomp", seccomp::default_profile(&capabilities));
+        linux.set_seccomp(Some(seccomp::default_profile(&capabilities).map_err(build_failure)?));
     }
+    let mut root = Root::default();
+    root.set_path(rootfs.into()).set_readonly(Some(container.security.read_only_root));
     let signal = image.stop_signal.iter().filter(|signal| !signal.is_empty());
-    let annotations: BTreeMap<&str, &String> = signal.map(|signal| (signal::ANNOTATION, signal)).collect();
-    Ok(json!({
-        "ociVersion": "1.0.2",
-        "annotations": annotations,
-        "process": process,
-        "root": { "path": rootfs, "readonly": container.security.read_only_root },
-        "mounts": mounts(container),
-        "linux": linux,
-    }))
+    let mut spec = Spec::default();
+    spec.set_version("1.0.2".to_owned())
+        .set_hostname(None)
+        .set_annotations(Some(signal.map(|signal| (signal::ANNOTATION.to_owned(), signal.clone())).collect()))
+        .set_process(Some(process))
+        .set_root(Some(root))
+        .set_mounts(Some(mounts(container)))
+        .set_linux(Some(linux));
+    Ok(OciConfig { spec, localhost_seccomp })
 }
 
 /// The process of a command in a container with this spec; `None` where that has no process.
 pub fn process_of_exec(mut spec: Value, command: &[String], terminal: bool) -> Option<Value> {
-    let mut process = spec.get_mut("process").filter(|process| process.is_object())?.take();
-    put(&mut process, "args", json!(command));
-    put(&mut process, "terminal", json!(terminal));
+    let mut process = std::mem::take(spec.get_mut("process")?.as_object_mut()?);
+    process.insert("args".to_owned(), command.into());
+    process.insert("terminal".to_owned(), terminal.into());
     if let Some(Value::Array(env)) = process.get_mut("env").filter(|_| terminal) {
         let is_term = |variable: &Value| variable.as_str().is_some_and(|text| text.starts_with("TERM="));
         if !env.iter().any(is_term) {
             env.push(defaults::TERM.into());
         }
     }
-    Some(process)
+    Some(process.into())
+}
+
+/// The container's process. The caller sets its capabilities.
+fn process(container: &ContainerSpec, image: &ImageConfig, user: &User, host: &HostFacts) -> Result<Process, Error> {
+    let args = command_line(container, image)?;
+    let env = environment(container, image);
+    let cwd = working_dir(container, image);
+    can_be_given(&args, &env, cwd)?;
+    if container.security.run_as_non_root && user.uid == 0 {
+        return Err(Error::Config(runs_as_root(container)));
+    }
+    has_ids(&container.sandbox, user)?;
+    let open_files = host.open_files.map(|(soft, hard)| {
+        PosixRlimitBuilder::default().typ(PosixRlimitType::RlimitNofile).soft(soft).hard(hard).build()
+    });
+    let open_files = open_files.transpose().map_err(build_failure)?;
+    let mut process = Process::default();
+    process
+        .set_terminal(Some(container.tty))
+        .set_args(Some(args))
+        .set_env(Some(env))
+        .set_cwd(cwd.into())
+        .set_no_new_privileges(Some(container.security.no_new_privileges))
+        .set_oom_score_adj(Some(container.resources.oom_score_adj).filter(|score| *score >= host.oom_score_adj))
+        .set_rlimits(open_files.map(|limit| vec![limit]))
+        .set_apparmor_profile(container.security.apparmor_profile.clone());
+    process
+        .user_mut()
+        .set_uid(user.uid)
+        .set_gid(user.gid)
+        .set_additional_gids(Some(user.additional_gids.clone()))
+        .set_umask(Some(defaults::UMASK));
+    Ok(process)
+}
+
+/// `names` is a subset of the host's capabilities, all of which `oci-spec` knows.
+fn capability_sets(names: &BTreeSet<String>) -> LinuxCapabilities {
+    let parse = |name: &String| Capability::deserialize(StrDeserializer::<serde::de::value::Error>::new(name)).ok();
+    let granted: Capabilities = names.iter().filter_map(parse).collect();
+    let mut sets = LinuxCapabilities::default();
+    sets.set_bounding(Some(granted.clone()))
+        .set_effective(Some(granted.clone()))
+        .set_permitted(Some(granted))
+        // None: a program never has more than the bounding set.
+        .set_inheritable(Some(Capabilities::new()))
+        .set_ambient(None);
+    sets
 }
 
 /// Refuses users and groups that the pod's user namespace does not have.
@@ -173,45 +209,33 @@ fn runs_as_root(container: &ContainerSpec) -> String {
     format!("{why} (pod: \"{name}_{namespace}({pod_uid})\", container: {})", container.id.container)
 }
 
-fn linux(container: &ContainerSpec, cgroup: &str, host: &HostFacts) -> Value {
-    let privileged = container.security.privileged;
-    let mut linux = json!({
-        "cgroupsPath": cgroup,
-        "namespaces": namespaces(container, host),
-        "resources": resources::resources(&container.resources, privileged, host),
-        "sysctl": container.security.sysctls,
-    });
-    if let Some(Value::Array(rules)) = linux.pointer_mut("/resources/devices").filter(|_| !privileged) {
-        rules.extend(container.security.block_devices.iter().map(|device| {
-            let access = if device.read_only { "r" } else { "rw" };
-            json!({ "allow": true, "type": "b", "major": device.major, "minor": device.minor, "access": access })
-        }));
-    }
-    if privileged {
-        put(&mut linux, "devices", host.devices.iter().map(device).collect());
+fn linux(container: &ContainerSpec, cgroup: &str, host: &HostFacts) -> Linux {
+    let security = &container.security;
+    let mut linux = Linux::default();
+    linux
+        .set_cgroups_path(Some(cgroup.into()))
+        .set_namespaces(Some(namespaces(container, host)))
+        .set_resources(Some(resources::resources(&container.resources, security, host)))
+        .set_sysctl(Some(security.sysctls.clone().into_iter().collect()));
+    if security.privileged {
+        linux.set_devices(Some(host.devices.iter().map(device).collect()));
+        linux.set_masked_paths(None).set_readonly_paths(None);
     } else {
-        let unmasked = container.security.unmasked_proc;
+        let unmasked = security.unmasked_proc;
         let [masked, read_only] =
             [&defaults::MASKED_PATHS[..], &defaults::READ_ONLY_PATHS].map(|paths| if unmasked { &[] } else { paths });
         let groups: &[&str] = if host.cgroup_v2 { &[] } else { &defaults::CGROUP_V1_PATHS };
-        put(&mut linux, "maskedPaths", json!(masked));
-        put(&mut linux, "readonlyPaths", json!([read_only, groups].concat()));
+        linux.set_masked_paths(Some(masked.iter().copied().map(String::from).collect()));
+        linux.set_readonly_paths(Some(read_only.iter().chain(groups).copied().map(String::from).collect()));
     }
     // A mount can only be shared or slave where what it is mounted on is not private.
     let widest = container.mounts.iter().map(|mount| mount.propagation).max_by_key(|p| *p as u8);
-    match widest {
-        Some(MountPropagation::Shared) => put(&mut linux, "rootfsPropagation", json!("rshared")),
-        Some(MountPropagation::Slave) => put(&mut linux, "rootfsPropagation", json!("rslave")),
-        _ => {}
-    }
+    linux.set_rootfs_propagation(match widest {
+        Some(MountPropagation::Shared) => Some("rshared".to_owned()),
+        Some(MountPropagation::Slave) => Some("rslave".to_owned()),
+        _ => None,
+    });
     linux
-}
-
-/// Sets a field of what is known to be an object.
-fn put(object: &mut Value, key: &str, value: Value) {
-    if let Some(fields) = object.as_object_mut() {
-        fields.insert(key.to_owned(), value);
-    }
 }
 
 /// The rules of Kubernetes: `command` replaces the entrypoint and drops the image's cmd; `args` replaces the cmd.
@@ -292,34 +316,39 @@ fn capabilities(container: &ContainerSpec, host: &HostFacts) -> BTreeSet<String>
     set
 }
 
-fn namespaces(container: &ContainerSpec, host: &HostFacts) -> Value {
+fn namespaces(container: &ContainerSpec, host: &HostFacts) -> Vec<LinuxNamespace> {
+    let namespace = |kind, path: Option<&PathBuf>| {
+        let mut namespace = LinuxNamespace::default();
+        namespace.set_typ(kind).set_path(path.cloned());
+        namespace
+    };
     let sandbox = &container.sandbox;
-    let mut list = vec![json!({ "type": "mount" })];
-    match &sandbox.process_namespace {
-        Some(shared) => list.push(json!({ "type": "pid", "path": shared })),
-        None if sandbox.host_pid => {}
-        None => list.push(json!({ "type": "pid" })),
+    let mut list = vec![namespace(LinuxNamespaceType::Mount, None)];
+    if sandbox.process_namespace.is_some() || !sandbox.host_pid {
+        list.push(namespace(LinuxNamespaceType::Pid, sandbox.process_namespace.as_ref()));
     }
     if host.cgroup_v2 && !container.security.privileged {
-        list.push(json!({ "type": "cgroup" }));
+        list.push(namespace(LinuxNamespaceType::Cgroup, None));
     }
-    let pinned =
-        [("network", &sandbox.network_namespace), ("ipc", &sandbox.ipc_namespace), ("uts", &sandbox.uts_namespace)];
-    list.extend(pinned.iter().filter_map(|(kind, path)| Some(json!({ "type": kind, "path": path.as_ref()? }))));
-    list.extend(sandbox.user_namespace.iter().map(|users| json!({ "type": "user", "path": users.path })));
-    Value::Array(list)
+    let pinned = [
+        (LinuxNamespaceType::Network, sandbox.network_namespace.as_ref()),
+        (LinuxNamespaceType::Ipc, sandbox.ipc_namespace.as_ref()),
+        (LinuxNamespaceType::Uts, sandbox.uts_namespace.as_ref()),
+        (LinuxNamespaceType::User, sandbox.user_namespace.as_ref().map(|users| &users.path)),
+    ];
+    list.extend(pinned.into_iter().filter(|(_, path)| path.is_some()).map(|(kind, path)| namespace(kind, path)));
+    list
 }
 
-fn mounts(container: &ContainerSpec) -> Value {
-    let given: BTreeSet<_> = container.mounts.iter().map(|mount| mount.destination.as_path()).collect();
-    let base = defaults::mounts(container.security.privileged);
-    let base = base.into_iter().filter(|mount| {
-        mount.get("destination").and_then(Value::as_str).is_none_or(|path| !given.contains(std::path::Path::new(path)))
-    });
-    base.chain(container.mounts.iter().map(bind)).collect()
+fn mounts(container: &ContainerSpec) -> Vec<rt::Mount> {
+    let given: BTreeSet<_> = container.mounts.iter().map(|mount| &mount.destination).collect();
+    let mut mounts = defaults::mounts(container.security.privileged);
+    mounts.retain(|mount| !given.contains(mount.destination()));
+    mounts.extend(container.mounts.iter().map(bind));
+    mounts
 }
 
-fn bind(mount: &Mount) -> Value {
+fn bind(mount: &Mount) -> rt::Mount {
     let propagation = match mount.propagation {
         MountPropagation::Private => "rprivate",
         MountPropagation::Slave => "rslave",
@@ -330,20 +359,23 @@ fn bind(mount: &Mount) -> Value {
         (true, false) => "ro",
         (true, true) => "rro",
     };
-    json!({
-        "destination": mount.destination,
-        "source": mount.source,
-        "type": "bind",
-        "options": ["rbind", propagation, access],
-    })
+    defaults::mount(&mount.destination, "bind", &mount.source, &["rbind", propagation, access])
 }
 
-fn device(device: &Device) -> Value {
-    json!({
-        "path": device.path, "type": device.kind.to_string(),
-        "major": device.major, "minor": device.minor, "fileMode": device.mode,
-        "uid": device.uid, "gid": device.gid,
-    })
+fn device(device: &Device) -> LinuxDevice {
+    let mut node = LinuxDevice::default();
+    node.set_path(device.path.clone().into())
+        .set_typ(if device.kind == 'b' { LinuxDeviceType::B } else { LinuxDeviceType::C })
+        .set_major(device.major.cast_signed())
+        .set_minor(device.minor.cast_signed())
+        .set_file_mode(Some(device.mode))
+        .set_uid(Some(device.uid))
+        .set_gid(Some(device.gid));
+    node
+}
+
+fn build_failure(error: OciSpecError) -> Error {
+    Error::Create(format!("failed to build the OCI runtime spec: {error}"))
 }
 
 #[cfg(test)]

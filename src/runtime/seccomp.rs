@@ -6,8 +6,11 @@ pub mod filter;
 
 use std::collections::BTreeSet;
 
-use libcontainer::oci_spec::runtime::LinuxSeccomp;
 use nix::libc;
+use oci_spec::OciSpecError;
+use oci_spec::runtime::{
+    Arch, LinuxSeccomp, LinuxSeccompAction, LinuxSeccompArgBuilder, LinuxSeccompOperator, LinuxSyscall,
+};
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 
@@ -76,17 +79,17 @@ const WITH_CAPABILITY: &[(&str, &str)] = &[
 
 /// System calls of which one argument decides: the first has to meet one of the conditions (operator, value). Every value is
 /// one that 32 bits hold, as are the arguments.
-const BY_ARGUMENT: &[(&str, &[(&str, u32)])] = &[
+const BY_ARGUMENT: &[(&str, &[(LinuxSeccompOperator, u32)])] = &[
     // Linux, and a 32-bit one, each with or without the name of an old release; all ones only asks.
     ("personality", &[(EQUAL, 0), (EQUAL, 8), (EQUAL, 0x2_0000), (EQUAL, 0x2_0008), (EQUAL, u32::MAX)]),
     // All but AF_ALG (38), the kernel's cryptography, and AF_VSOCK (40), which leads to the hypervisor.
     ("socket", &[(BELOW, 38), (EQUAL, 39), (ABOVE, 40)]),
 ];
-const EQUAL: &str = "SCMP_CMP_EQ";
-const BELOW: &str = "SCMP_CMP_LT";
-const ABOVE: &str = "SCMP_CMP_GT";
-const ALLOW: &str = "SCMP_ACT_ALLOW";
-const REFUSE: &str = "SCMP_ACT_ERRNO";
+const EQUAL: LinuxSeccompOperator = LinuxSeccompOperator::ScmpCmpEq;
+const BELOW: LinuxSeccompOperator = LinuxSeccompOperator::ScmpCmpLt;
+const ABOVE: LinuxSeccompOperator = LinuxSeccompOperator::ScmpCmpGt;
+const ALLOW: LinuxSeccompAction = LinuxSeccompAction::ScmpActAllow;
+const REFUSE: LinuxSeccompAction = LinuxSeccompAction::ScmpActErrno;
 
 /// Flags of `clone` that make namespaces.
 const NAMESPACES: i32 = libc::CLONE_NEWCGROUP
@@ -98,32 +101,39 @@ const NAMESPACES: i32 = libc::CLONE_NEWCGROUP
     | libc::CLONE_NEWUTS;
 
 /// The profile of a container with these capabilities (`CAP_CHOWN`, ...). What it does not name fails with `EPERM`.
-pub fn default_profile(capabilities: &BTreeSet<String>) -> Value {
+pub fn default_profile(capabilities: &BTreeSet<String>) -> Result<LinuxSeccomp, OciSpecError> {
     let given = WITH_CAPABILITY.iter().filter(|(capability, _)| capabilities.contains(*capability));
     let allowed = std::iter::once(ALWAYS).chain(given.map(|(_, names)| *names));
     let allowed: BTreeSet<&str> = allowed.flat_map(str::split_whitespace).collect();
-    let mut calls = vec![json!({ "names": allowed, "action": ALLOW })];
+    let mut calls = vec![rule(allowed, ALLOW)];
     for (name, conditions) in BY_ARGUMENT {
         // One rule each: runtimes disagree about several conditions on one argument.
-        calls.extend(conditions.iter().map(|(operator, value)| {
-            let condition = json!({ "index": 0, "op": operator, "value": value });
-            json!({ "names": [name], "action": ALLOW, "args": [condition] })
-        }));
+        for (operator, value) in *conditions {
+            calls.push(allow_if(name, LinuxSeccompArgBuilder::default().op(*operator).value(*value))?);
+        }
     }
     if !capabilities.contains("CAP_SYS_ADMIN") {
-        let none = json!({ "index": 0, "op": "SCMP_CMP_MASKED_EQ", "value": NAMESPACES, "valueTwo": 0 });
-        calls.push(json!({ "names": ["clone"], "action": ALLOW, "args": [none] }));
+        let masked = LinuxSeccompArgBuilder::default().op(LinuxSeccompOperator::ScmpCmpMaskedEq);
+        calls.push(allow_if("clone", masked.value(NAMESPACES.cast_unsigned()).value_two(0_u64))?);
         // Its flags are in memory, where no filter looks. C libraries take `clone` where the kernel seems not to know it.
-        calls.push(json!({ "names": ["clone3"], "action": REFUSE, "errnoRet": libc::ENOSYS }));
+        let mut clone3 = rule(["clone3"], REFUSE);
+        clone3.set_errno_ret(Some(libc::ENOSYS.cast_unsigned()));
+        calls.push(clone3);
     }
-    json!({ "defaultAction": REFUSE, "architectures": architectures(std::env::consts::ARCH), "syscalls": calls })
+    let mut profile = LinuxSeccomp::default();
+    profile
+        .set_default_action(REFUSE)
+        .set_architectures(Some(architectures(std::env::consts::ARCH).to_vec()))
+        .set_syscalls(Some(calls));
+    Ok(profile)
 }
 
 /// A profile of the node's own, as files have it: OCI's JSON. One that names no architectures is for those of this machine.
+/// Returns it parsed, and as JSON with all its fields.
 ///
 /// # Errors
 /// Where it cannot be read.
-pub fn node_profile(text: &str) -> Result<Value, String> {
+pub fn node_profile(text: &str) -> Result<(LinuxSeccomp, Value), String> {
     let mut profile: Value =
         serde_json::from_str(text).map_err(|error| format!("the seccomp profile is not JSON: {error}"))?;
     let fields = profile.as_object_mut().ok_or("the seccomp profile is not an object")?;
@@ -133,14 +143,27 @@ pub fn node_profile(text: &str) -> Result<Value, String> {
     let known =
         LinuxSeccomp::deserialize(&profile).map_err(|error| format!("the seccomp profile is not valid: {error}"))?;
     filter::compile(&known)?;
-    Ok(profile)
+    Ok((known, profile))
+}
+
+fn rule<'a>(names: impl IntoIterator<Item = &'a str>, action: LinuxSeccompAction) -> LinuxSyscall {
+    let mut rule = LinuxSyscall::default();
+    rule.set_names(names.into_iter().map(String::from).collect()).set_action(action);
+    rule
+}
+
+/// Allows a system call if its first argument meets the condition.
+fn allow_if(name: &str, condition: LinuxSeccompArgBuilder) -> Result<LinuxSyscall, OciSpecError> {
+    let mut rule = rule([name], ALLOW);
+    rule.set_args(Some(vec![condition.index(0_usize).build()?]));
+    Ok(rule)
 }
 
 /// What programs on a machine may be built for.
-fn architectures(machine: &str) -> &'static [&'static str] {
+fn architectures(machine: &str) -> &'static [Arch] {
     match machine {
-        "aarch64" => &["SCMP_ARCH_AARCH64", "SCMP_ARCH_ARM"],
-        _ => &["SCMP_ARCH_X86_64", "SCMP_ARCH_X86", "SCMP_ARCH_X32"],
+        "aarch64" => &[Arch::ScmpArchAarch64, Arch::ScmpArchArm],
+        _ => &[Arch::ScmpArchX86_64, Arch::ScmpArchX86, Arch::ScmpArchX32],
     }
 }
 

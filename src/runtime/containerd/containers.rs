@@ -207,7 +207,7 @@ fn describe(
     if spec.security.privileged {
         host.devices = oci::host::devices();
     }
-    let oci = oci::spec(spec, &image.config, &user, "rootfs", &cgroup.to_string_lossy(), &host)?;
+    let oci = oci::spec(spec, &image.config, &user, "rootfs", &cgroup.to_string_lossy(), &host)?.to_json()?;
     let json = |value: &serde_json::Value| value.to_string().into_bytes();
     let asked = serde_json::to_vec(spec).map_err(|error| Error::System(error.to_string()))?;
     Ok(Container {

@@ -3,7 +3,7 @@
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use serde_json::Value;
+use oci_spec::runtime::{Capability, Spec};
 
 use super::destinations::Destinations;
 use super::layout::{IMAGE_VOLUMES, PodDirectory, make, name_of, system, write};
@@ -35,15 +35,9 @@ pub(super) fn prepare(
     crate::shim::dev_volume::put_aside(&mut staged.mounts);
     let (volumes, namespaces) = stage(&mut staged, &directory);
     let mut config = oci::spec(&staged, image, &user, "rootfs", &cgroup.to_string_lossy(), &host)?;
-    if let Some(Value::String(propagation)) = config.pointer_mut("/linux/rootfsPropagation") {
-        // `libcontainer` applies it to all mounts, and knows only the name for one.
-        *propagation = propagation.trim_start_matches('r').to_owned();
-    }
-    if let Some(Value::String(cwd)) = config.pointer_mut("/process/cwd") {
-        // The shim compares it with the mounts' destinations.
-        *cwd = destinations.resolve(Path::new(cwd)).to_string_lossy().into_owned();
-    }
-    allow_filter(&mut config);
+    adapt_to_shim(&mut config.spec, &destinations);
+    allow_filter(&mut config.spec);
+    let config = config.to_json()?;
     let start = Start {
         until_ms: None,
         container: name,
@@ -72,18 +66,31 @@ pub(super) fn prepare(
         .map_err(|error| system("prepare a container", &error))
 }
 
+fn adapt_to_shim(spec: &mut Spec, destinations: &Destinations) {
+    if let Some(propagation) = spec.linux_mut().as_mut().and_then(|linux| linux.rootfs_propagation_mut().as_mut()) {
+        // `libcontainer` applies it to all mounts, and knows only the name for one.
+        *propagation = propagation.trim_start_matches('r').to_owned();
+    }
+    if let Some(process) = spec.process_mut() {
+        // The shim compares it with the mounts' destinations. A link's target need not be UTF-8, but JSON must be.
+        let cwd = destinations.resolve(process.cwd()).to_string_lossy().into_owned();
+        process.set_cwd(cwd.into());
+    }
+}
+
 /// The shim installs the seccomp filter after `libcontainer` has dropped capabilities, and needs this one for it where the
 /// process may gain privileges. The program is started without: it is not in the bounding set.
-fn allow_filter(config: &mut Value) {
-    let no_new_privileges = config.pointer("/process/noNewPrivileges") == Some(&Value::Bool(true));
-    if no_new_privileges || config.pointer("/linux/seccomp").is_none() {
+fn allow_filter(spec: &mut Spec) {
+    let has_filter = spec.linux().as_ref().is_some_and(|linux| linux.seccomp().is_some());
+    let Some(process) = spec.process_mut() else { return };
+    if !has_filter || process.no_new_privileges() == Some(true) {
         return;
     }
-    for set in ["effective", "permitted"] {
-        if let Some(Value::Array(names)) = config.pointer_mut(&format!("/process/capabilities/{set}")) {
-            names.push("CAP_SYS_ADMIN".into());
-        }
-    }
+    let Some(mut sets) = process.capabilities().clone() else { return };
+    let effective = sets.effective().iter().flatten().copied().chain([Capability::SysAdmin]).collect();
+    let permitted = sets.permitted().iter().flatten().copied().chain([Capability::SysAdmin]).collect();
+    sets.set_effective(Some(effective)).set_permitted(Some(permitted));
+    process.set_capabilities(Some(sets));
 }
 
 /// Leads every path of the node in `spec` below the container's directory, where its shim mounts it (see `shim::mounts`). Gives

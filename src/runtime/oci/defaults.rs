@@ -1,6 +1,8 @@
 //! What every container gets unless its spec says otherwise: the values that containerd gives Kubernetes pods.
 
-use serde_json::{Value, json};
+use std::path::PathBuf;
+
+use oci_spec::runtime::Mount;
 
 /// Search path of images that set none.
 pub const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -71,7 +73,7 @@ pub const CGROUP_V1_PATHS: [&str; 17] = [
 ];
 
 /// File systems of the kernel, outermost first.
-pub fn mounts(privileged: bool) -> Vec<Value> {
+pub fn mounts(privileged: bool) -> Vec<Mount> {
     let access = if privileged { "rw" } else { "ro" };
     vec![
         mount("/proc", "proc", "proc", &["nosuid", "noexec", "nodev"]),
@@ -89,6 +91,18 @@ pub fn mounts(privileged: bool) -> Vec<Value> {
     ]
 }
 
-fn mount(destination: &str, kind: &str, source: &str, options: &[&str]) -> Value {
-    json!({ "destination": destination, "type": kind, "source": source, "options": options })
+/// One entry of `mounts`.
+pub(super) fn mount(
+    destination: impl Into<PathBuf>,
+    kind: &str,
+    source: impl Into<PathBuf>,
+    options: &[&str],
+) -> Mount {
+    let mut mount = Mount::default();
+    mount
+        .set_destination(destination.into())
+        .set_typ(Some(kind.to_owned()))
+        .set_source(Some(source.into()))
+        .set_options(Some(options.iter().copied().map(String::from).collect()));
+    mount
 }

@@ -155,6 +155,14 @@ mod tests {
     use super::*;
 
     #[test]
+    fn every_host_capability_keeps_its_name_in_the_spec() {
+        for name in CAPABILITIES.map(|name| format!("CAP_{name}")) {
+            let sets = crate::oci::capability_sets(&[name.clone()].into());
+            assert_eq!(serde_json::json!(sets.bounding()), serde_json::json!([name]));
+        }
+    }
+
+    #[test]
     fn devices_in_directories_are_found_and_those_of_containers_own_are_not() {
         let dir = tempfile::tempdir().unwrap();
         for (path, number) in [("net/tun", (10, 200)), ("kvm", (10, 232)), ("pts/0", (136, 0)), ("null", (1, 3))] {

@@ -1,9 +1,9 @@
 //! Requests and limits as cgroup values (the runtime converts CPU shares to weights on the unified hierarchy).
 
-use serde_json::{Value, json};
+use oci_spec::runtime::{LinuxCpu, LinuxDeviceCgroup, LinuxDeviceType, LinuxMemory, LinuxPids, LinuxResources};
 
 use super::HostFacts;
-use crate::container::Resources;
+use crate::container::{Resources, Security};
 
 /// The scheduler's period in microseconds.
 const PERIOD_US: u64 = 100_000;
@@ -17,24 +17,26 @@ const SHARES_MAX: u64 = 262_144;
 const SHARES_PER_CORE: u64 = 1_024;
 
 /// The `linux.resources` object.
-pub fn resources(resources: &Resources, privileged: bool, host: &HostFacts) -> Value {
-    let mut value = json!({ "devices": [{ "allow": privileged, "access": "rwm" }], "cpu": cpu(resources) });
+pub fn resources(resources: &Resources, security: &Security, host: &HostFacts) -> LinuxResources {
+    let mut limits = LinuxResources::default();
+    limits.set_devices(Some(device_rules(security))).set_cpu(Some(cpu(resources)));
     if let Some(most) = host.processes {
-        super::put(&mut value, "pids", json!({ "limit": most }));
+        let mut pids = LinuxPids::default();
+        pids.set_limit(saturate(most));
+        limits.set_pids(Some(pids));
     }
     if host.oom_group {
         // As with the kubelet, an OOM kill terminates the whole container, so it cannot stay ready without a worker.
-        super::put(&mut value, "unified", json!({ "memory.oom.group": "1" }));
+        limits.set_unified(Some([("memory.oom.group".to_owned(), "1".to_owned())].into()));
     }
     if resources.memory_limit_bytes > 0 {
-        let mut memory = json!({ "limit": resources.memory_limit_bytes });
-        if host.cgroup_v2 {
-            // No swap beyond the limit, as the kubelet's default; v1 hosts often lack swap accounting.
-            super::put(&mut memory, "swap", json!(resources.memory_limit_bytes));
-        }
-        super::put(&mut value, "memory", memory);
+        let limit = saturate(resources.memory_limit_bytes);
+        let mut memory = LinuxMemory::default();
+        // No swap beyond the limit, as the kubelet's default; v1 hosts often lack swap accounting.
+        memory.set_limit(Some(limit)).set_swap(host.cgroup_v2.then_some(limit));
+        limits.set_memory(Some(memory));
     }
-    value
+    limits
 }
 
 /// What a group gets of the processors beside its siblings.
@@ -53,10 +55,33 @@ pub fn quota_of(resources: &Resources) -> u64 {
     }
 }
 
-fn cpu(resources: &Resources) -> Value {
-    let shares = shares_of(resources);
-    match quota_of(resources) {
-        0 => json!({ "shares": shares }),
-        quota => json!({ "shares": shares, "quota": quota, "period": PERIOD_US }),
+fn cpu(resources: &Resources) -> LinuxCpu {
+    let mut cpu = LinuxCpu::default();
+    cpu.set_shares(Some(shares_of(resources)));
+    let quota = quota_of(resources);
+    if quota > 0 {
+        cpu.set_quota(Some(saturate(quota))).set_period(Some(PERIOD_US));
     }
+    cpu
+}
+
+/// The first rule allows or denies all devices. The others allow the block volumes of an unprivileged container.
+fn device_rules(security: &Security) -> Vec<LinuxDeviceCgroup> {
+    let mut all = LinuxDeviceCgroup::default();
+    all.set_allow(security.privileged).set_access(Some("rwm".to_owned()));
+    let volumes = security.block_devices.iter().filter(|_| !security.privileged).map(|device| {
+        let mut rule = LinuxDeviceCgroup::default();
+        rule.set_allow(true)
+            .set_typ(Some(LinuxDeviceType::B))
+            .set_major(Some(saturate(device.major)))
+            .set_minor(Some(saturate(device.minor)))
+            .set_access(Some(if device.read_only { "r" } else { "rw" }.to_owned()));
+        rule
+    });
+    std::iter::once(all).chain(volumes).collect()
+}
+
+/// The spec's numbers are signed, and a negative one would mean "unlimited" or "any".
+fn saturate(value: u64) -> i64 {
+    i64::try_from(value).unwrap_or(i64::MAX)
 }

@@ -1,8 +1,24 @@
 //! Specs that the builder makes of containers.
 
+mod recorded;
+
+use serde_json::json;
+
 use super::*;
 use crate::container::{Resources, Security, Stdin};
 use crate::{ContainerId, PodRuntimeSpec};
+
+/// [`super::spec`] as JSON.
+fn spec(
+    container: &ContainerSpec,
+    image: &ImageConfig,
+    user: &User,
+    rootfs: &str,
+    cgroup: &str,
+    host: &HostFacts,
+) -> Result<Value, Error> {
+    super::spec(container, image, user, rootfs, cgroup, host)?.to_json()
+}
 
 fn container() -> ContainerSpec {
     ContainerSpec {
@@ -292,7 +308,7 @@ fn dropping_a_capability_overrides_adding_it() {
 fn an_oom_kill_terminates_the_whole_container_on_cgroup_v2() {
     let unified = |oom_group| {
         let host = HostFacts { oom_group, ..host() };
-        resources::resources(&Resources::default(), false, &host).get("unified").cloned()
+        json!(resources::resources(&Resources::default(), &Security::default(), &host)).get("unified").cloned()
     };
     assert_eq!([true, false].map(unified), [Some(json!({ "memory.oom.group": "1" })), None]);
 }

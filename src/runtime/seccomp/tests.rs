@@ -1,7 +1,5 @@
 //! The profile as data.
 
-use libcontainer::oci_spec::runtime::Arch;
-
 use super::*;
 
 const ARCHITECTURES: [Arch; 4] = [Arch::ScmpArchX86_64, Arch::ScmpArchX86, Arch::ScmpArchAarch64, Arch::ScmpArchArm];
@@ -20,8 +18,7 @@ fn names_are_sorted_once_each_and_known_to_an_architecture() {
 
 #[test]
 fn both_machines_name_their_architectures_as_oci_does() {
-    for (machine, first) in [("x86_64", Arch::ScmpArchX86_64), ("aarch64", Arch::ScmpArchAarch64)] {
-        let read: Vec<Arch> = serde_json::from_value(json!(architectures(machine))).unwrap();
-        assert_eq!(read.first(), Some(&first));
+    for (machine, first) in [("x86_64", "SCMP_ARCH_X86_64"), ("aarch64", "SCMP_ARCH_AARCH64")] {
+        assert_eq!(json!(architectures(machine))[0], first);
     }
 }

@@ -22,7 +22,7 @@ const REFUSED: &str = "
 ";
 
 fn program(capabilities: &[&str]) -> Vec<sock_filter> {
-    let mut profile = default_profile(&capabilities.iter().map(|name| (*name).to_owned()).collect());
+    let mut profile = json!(default_profile(&capabilities.iter().map(|name| (*name).to_owned()).collect()).unwrap());
     profile["architectures"] =
         json!(["SCMP_ARCH_X86_64", "SCMP_ARCH_X86", "SCMP_ARCH_X32", "SCMP_ARCH_AARCH64", "SCMP_ARCH_ARM"]);
     compile(&serde_json::from_value(profile).unwrap()).unwrap()
