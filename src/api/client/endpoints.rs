@@ -31,7 +31,7 @@ pub enum ServicePort<'a> {
 
 /// A ready endpoint of a Service port.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Endpoint {
+pub struct ReadyEndpoint {
     pub address: SocketAddr,
     /// The pod that its `targetRef` names, if that pod is in the Service's namespace.
     pub pod: Option<Arc<str>>,
@@ -75,14 +75,19 @@ impl EndpointResolver {
     }
 
     /// The ready endpoints of a Service port, in a stable order. The result is never empty.
-    pub fn resolve(&self, namespace: &str, name: &str, port: ServicePort<'_>) -> Result<Vec<Endpoint>, ResolveError> {
+    pub fn resolve(
+        &self,
+        namespace: &str,
+        name: &str,
+        port: ServicePort<'_>,
+    ) -> Result<Vec<ReadyEndpoint>, ResolveError> {
         let port_name = self.port_name(namespace, name, port)?;
         let slices = self.slices(namespace)?;
         let mut endpoints = Vec::new();
         for slice in slices.values().filter(|slice| slice.service == name) {
             let Some((_, number)) = slice.ports.iter().find(|(own, _)| *own == port_name) else { continue };
             for (ip, pod) in &slice.addresses {
-                endpoints.push(Endpoint { address: SocketAddr::new(*ip, *number), pod: pod.clone() });
+                endpoints.push(ReadyEndpoint { address: SocketAddr::new(*ip, *number), pod: pod.clone() });
             }
         }
         if endpoints.is_empty() { Err(ResolveError::NoEndpoints(name.to_owned())) } else { Ok(endpoints) }

@@ -20,8 +20,8 @@ use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
-use super::streams::Streams;
-use crate::client::{Endpoint, EndpointResolver, ResolveError, ServerTrust, ServicePort, TlsSettings};
+use super::streams::OpenStreams;
+use crate::client::{EndpointResolver, ReadyEndpoint, ResolveError, ServerTrust, ServicePort, TlsSettings};
 use crate::request::body::{self, Body};
 use crate::request::incoming::Incoming;
 use crate::request::route::RequestTarget;
@@ -39,7 +39,7 @@ const PATIENCE: Duration = Duration::from_secs(10);
 /// Passes a request on, and its answer back.
 pub async fn serve(
     registry: &Registry,
-    streams: &Streams,
+    streams: &OpenStreams,
     endpoints: &EndpointResolver,
     target: &RequestTarget,
     incoming: Incoming,
@@ -215,7 +215,7 @@ fn pick_endpoint(
 
 /// Whether the endpoint names a pod of `namespace` that has its address. Without this check, a hand-written endpoint would
 /// reach any address from this node's network (Kubernetes: `pkg/registry/core/service/storage/storage.go`).
-fn is_pod(registry: &Registry, namespace: &str, endpoint: &Endpoint) -> bool {
+fn is_pod(registry: &Registry, namespace: &str, endpoint: &ReadyEndpoint) -> bool {
     let record =
         endpoint.pod.as_ref().and_then(|name| registry.store().get(&ObjectKey::new(id::PODS, namespace, name)));
     let Some(pod) = record.and_then(|record| parse(&record.value).ok()) else { return false };
