@@ -1,8 +1,8 @@
 //! `shoal get`: objects as tables, YAML, JSON, names or single fields.
 
 mod columns;
-mod field;
 pub mod table;
+mod template;
 
 use std::process::ExitCode;
 
@@ -21,7 +21,7 @@ enum Output {
     Yaml,
     Json,
     Name,
-    Field(field::Template),
+    Field(template::Template),
     Columns(columns::CustomColumns),
 }
 
@@ -59,7 +59,9 @@ fn output(text: Option<&str>) -> Result<Output, Failure> {
         Some("json") => Ok(Output::Json),
         Some("name") => Ok(Output::Name),
         Some(text) => match text.split_once('=') {
-            Some(("jsonpath", template)) => field::Template::parse(template).map(Output::Field).map_err(Failure::usage),
+            Some(("jsonpath", template)) => {
+                template::Template::parse(template).map(Output::Field).map_err(Failure::usage)
+            }
             Some(("custom-columns", columns)) => {
                 columns::CustomColumns::parse(columns).map(Output::Columns).map_err(Failure::usage)
             }
@@ -162,7 +164,7 @@ async fn objects(
     };
     match output {
         Output::Yaml => print!("{}", serde_saphyr::to_string(&whole)?),
-        Output::Field(template) => print!("{}", template.fill(&whole)),
+        Output::Field(template) => print!("{}", template.render(&whole, " ")),
         _ => println!("{}", serde_json::to_string_pretty(&whole)?),
     }
     Ok(())

@@ -1,4 +1,5 @@
 //! `JSONPath` expressions of `CustomResourceDefinition`s: printer columns, selectable fields and the paths of scale.
+//! `shoal get` uses the lenient variants.
 //!
 //! `parse` reads a text into steps, `find` takes the steps through an object, `cell` prints what was found for a table.
 
@@ -128,6 +129,22 @@ impl JsonPath {
     /// end of a list, or after a million values were looked at.
     pub fn find<'v>(&'v self, object: &'v Value) -> Vec<&'v Value> {
         find::find(&self.0, object).unwrap_or_default()
+    }
+
+    /// Parses a path of `shoal get`, without braces. Beyond Kubernetes' syntax, the leading dot is optional,
+    /// `[*]` also selects the values of an object, and a name in single or double quotes is taken literally.
+    /// Empty names are skipped, so `.` is the whole object and `..` is not a recursive descent.
+    ///
+    /// # Errors
+    /// If the text is not a path.
+    pub fn parse_lenient(text: &str) -> Result<Self, Error> {
+        parse::lenient_steps(text).map(Self)
+    }
+
+    /// Like [`Self::find`], but a value that does not fit a step, such as a list that is too short, is skipped
+    /// instead of emptying the result. The work is not limited, so the server must not use this.
+    pub fn find_lenient<'v>(&'v self, object: &'v Value) -> Vec<&'v Value> {
+        find::find_lenient(&self.0, object)
     }
 
     /// The names of a plain field path, e.g. `spec` and `replicas`; `None` where there is anything else in it.

@@ -2,8 +2,8 @@
 
 use serde_json::Value;
 
-use super::field::Template;
 use super::table::ObjectTable;
+use super::template::Template;
 
 /// The header and the path of each column.
 pub struct CustomColumns(Vec<(String, Template)>);
@@ -26,7 +26,7 @@ impl CustomColumns {
 
     /// A table with one row per object.
     pub fn render(&self, objects: &[Value], no_headers: bool) -> String {
-        let cell = |path: &Template, object: &Value| match path.fill_separated(object, ",") {
+        let cell = |path: &Template, object: &Value| match path.render(object, ",") {
             text if text.is_empty() => "<none>".to_owned(),
             text => text,
         };

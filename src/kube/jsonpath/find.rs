@@ -14,6 +14,14 @@ pub fn find<'v>(steps: &'v [Step], object: &'v Value) -> Option<Vec<&'v Value>> 
     Walk { left: VISITS_MAX }.steps(steps, vec![object])
 }
 
+/// Applies each step to each value on its own, so that a failure drops only that value.
+pub fn find_lenient<'v>(steps: &'v [Step], object: &'v Value) -> Vec<&'v Value> {
+    let mut walk = Walk { left: usize::MAX };
+    steps.iter().fold(vec![object], |values, step| {
+        values.into_iter().filter_map(|value| walk.step(step, &[value])).flatten().collect()
+    })
+}
+
 struct Walk {
     left: usize,
 }

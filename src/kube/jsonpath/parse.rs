@@ -27,6 +27,48 @@ pub fn steps(text: &str) -> Result<Vec<Step>, Error> {
     Ok(steps)
 }
 
+/// The steps of a text in the syntax of [`super::JsonPath::parse_lenient`].
+pub fn lenient_steps(text: &str) -> Result<Vec<Step>, Error> {
+    let mut steps = Vec::new();
+    let mut rest = text.strip_prefix('$').unwrap_or(text);
+    while !rest.is_empty() {
+        rest = match rest.strip_prefix('[') {
+            Some(after) => lenient_brackets(after, &mut steps)?,
+            None => lenient_field(rest.strip_prefix('.').unwrap_or(rest), &mut steps)?,
+        };
+    }
+    Ok(steps)
+}
+
+fn lenient_field<'t>(rest: &'t str, steps: &mut Vec<Step>) -> Result<&'t str, Error> {
+    let mut name = String::new();
+    let mut chars = rest.chars();
+    while !chars.as_str().starts_with(['.', '[']) {
+        match chars.next() {
+            Some('\\') => name.extend(chars.next()),
+            Some(other @ (' ' | '?' | '(' | '@')) => return Err(Error::Character(other)),
+            Some(next) => name.push(next),
+            None => break,
+        }
+    }
+    if !name.is_empty() {
+        steps.push(if name == "*" { Step::Wildcard } else { Step::Field(name) });
+    }
+    Ok(chars.as_str())
+}
+
+fn lenient_brackets<'t>(rest: &'t str, steps: &mut Vec<Step>) -> Result<&'t str, Error> {
+    let (inner, after) = rest.split_once(']').ok_or(Error::UnclosedArray)?;
+    let name = inner.trim_matches(['\'', '"']);
+    steps.push(match inner.parse::<i64>() {
+        Ok(index) => Step::Slice(slice(&index.to_string())?),
+        Err(_) if inner == "*" => Step::Wildcard,
+        Err(_) if name.len() + 2 == inner.len() => Step::Field(name.to_owned()),
+        Err(_) => return brackets(rest, steps),
+    });
+    Ok(after)
+}
+
 fn dot<'t>(rest: &'t str, steps: &mut Vec<Step>) -> Result<&'t str, Error> {
     let Some(below) = rest.strip_prefix('.') else { return Ok(field(rest, steps)) };
     if steps.last() == Some(&Step::Descend) {
