@@ -14,6 +14,7 @@ use shoal_kube::status::Status;
 use shoal_model::{ResourceId, Scope};
 use shoal_registry::Registry;
 use shoal_store::Record;
+use shoal_view::Watcher;
 
 /// How often is looked whether the authority works here now.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -64,7 +65,8 @@ impl AuthorityPlace {
 
     async fn run<W: AuthorityWork>(self, work: &W) -> Result<(), ActorProcessingErr> {
         let (store, all) = (self.registry.store(), Scope::resource(W::RESOURCE, None));
-        let mut changes = store.watch(all.clone(), store.revision())?;
+        let mut watcher = Watcher::new(Arc::new(store.clone()), all.clone()).without_list();
+        watcher.changed().await;
         // Whether there may be an object that nobody has looked at.
         let mut due = true;
         let mut pruned = tokio::time::Instant::now();
@@ -84,14 +86,7 @@ impl AuthorityPlace {
                 due = true;
             }
             tokio::select! {
-                changed = changes.next() => {
-                    due = true;
-                    // Revisions that are retained no more, for example.
-                    if changed.is_err() {
-                        tokio::time::sleep(LOOK_EVERY).await;
-                        changes = store.watch(all.clone(), store.revision())?;
-                    }
-                }
+                _ = watcher.next() => due = true,
                 () = tokio::time::sleep(LOOK_EVERY) => {}
             }
         }

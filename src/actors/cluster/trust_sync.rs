@@ -24,7 +24,7 @@ use shoal_kube::status::Status;
 use shoal_mesh::identity::{Bundle, Identity, LiveIdentity, NodeRequest, OwnAuthority, Revocations, Signer};
 use shoal_model::{ObjectKey, Scope};
 use shoal_store::Store;
-use shoal_view::ObjectCache;
+use shoal_view::{ObjectCache, Watcher};
 
 /// How often is looked at what time alone changes.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
@@ -68,24 +68,18 @@ impl TrustSync {
     }
 
     async fn run(self) -> Result<(), ActorProcessingErr> {
-        let watch = || self.store.watch(Scope::resource(id::CONFIG_MAPS, Some(NAMESPACE)), self.store.revision());
-        let (mut changes, mut own) = (watch()?, self.live.changes());
+        let scope = Scope::resource(id::CONFIG_MAPS, Some(NAMESPACE));
+        let mut watcher = Watcher::new(Arc::new(self.store.clone()), scope).without_list();
+        watcher.changed().await;
+        let mut own = self.live.changes();
         loop {
             self.obey();
             let wait = self.keep().await.unwrap_or_else(|error| {
                 tracing::debug!(error = error.message, "failed to report this node's trusted CAs");
                 LOOK_EVERY
             });
-            let changed = async {
-                while changes.next().await?.changes.is_empty() {}
-                Ok::<_, shoal_store::Error>(())
-            };
             tokio::select! {
-                changed = changed => match changed {
-                    // A worker was sent its whole copy, or a replica a snapshot.
-                    Err(shoal_store::Error::Compacted { .. }) => changes = watch()?,
-                    other => other?,
-                },
+                () = watcher.changed() => {}
                 _ = own.changed() => {}
                 () = tokio::time::sleep(wait) => {}
             }
