@@ -1,6 +1,6 @@
 //! This node as a place to run pods: follows the pods that are bound to it, supervises each, and registers the node.
 //!
-//! Rooms: `parts` what the agent is given; `pod` one pod's supervisor; `follow` the stream of objects; `roster` who
+//! Rooms: `services` gives each loop its own dependencies; `parts` the settings; `own_pods` which pods are bound here; `pod` one pod's supervisor; `follow` the stream of objects; `roster` who
 //! supervises what; `orphans` what nobody supervises; `node` the Node object and its lease; `spec` what runtimes are
 //! asked with; `slots` what is done at once; `unreadable` pods that cannot be read; `pressure` what pods may run out of; `fence` whether the quorum still hears the node; `probing`, `puller`, `credentials`, `image_access` the work of actions;
 //! `state_guard` refuses outdated state; `images` imports and pruning; `provisioner` local volumes; `mounter` what drivers stage and publish; `csi` CSI drivers; `gateway` logs and exec for the API; `shutdown` the end of all pods with their machine.
@@ -12,9 +12,11 @@ mod follow;
 pub mod gateway;
 mod image_access;
 pub mod images;
+mod message;
 mod mounter;
 mod node;
 mod orphans;
+mod own_pods;
 mod pages;
 pub mod parts;
 mod pod;
@@ -23,6 +25,7 @@ mod probing;
 mod provisioner;
 mod puller;
 mod roster;
+mod services;
 pub mod shutdown;
 pub mod slots;
 mod spec;
@@ -33,46 +36,19 @@ mod unreadable;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
-
 use futures::FutureExt as _;
-use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort, SupervisionEvent};
+use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent};
 
 use super::supervisor::Child;
 pub use gateway::LocalGateway;
-pub use parts::{AgentServices, MachineFacts, NodeSettings, Objects, Quorum};
+pub use message::Message;
+pub use parts::{MachineFacts, NodeSettings, Quorum};
 pub use puller::ImagePuller;
 use roster::Roster;
-use shoal_kube::object::Object;
-use shoal_plan::cluster::pressure::Scarcity;
-use shoal_store::watch::Batch;
+pub use services::AgentServices;
 
 /// The actor.
 pub struct Agent;
-
-/// What it is told.
-pub enum Message {
-    /// Every pod there is; sent at start and wherever the stream of changes was interrupted. Answered when taken in, so
-    /// that the follower never runs ahead.
-    Listed(Vec<Arc<Object>>, RpcReplyPort<()>),
-    /// Changes after that, in order.
-    Changed(Batch, RpcReplyPort<()>),
-    /// Start a pod's supervisor again.
-    Revive(String),
-    /// Compare the node object with the node.
-    SyncNode,
-    /// What is scarce on the node.
-    Scarce(Scarcity),
-    /// Asks for the pods that are supervised.
-    Supervised(RpcReplyPort<Vec<pressure::Supervised>>),
-    /// Look for what no pod accounts for.
-    Sweep,
-    /// Judge the pods that must not run twice.
-    Judge,
-    /// Pod uids of all that is on the node.
-    Present(BTreeSet<String>),
-}
 
 impl Agent {
     /// The agent as a child of a supervisor, under the name `agent`.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::Secret;
 
-use super::pod::perform::PodContext;
+use super::pod::context::PodContext;
 use super::spec::ObjectSources;
 use shoal_plan::pod::PodEvent;
 use shoal_plan::pod::fields::Sources as _;
@@ -43,7 +43,7 @@ fn warnings_about(secrets: &[(&str, Option<Secret>)]) -> Vec<PodEvent> {
 
 fn pull_secrets(site: &PodContext) -> Vec<(&str, Option<Secret>)> {
     let references = site.pod.spec.as_ref().and_then(|spec| spec.image_pull_secrets.as_deref()).unwrap_or_default();
-    let sources = ObjectSources { parts: &site.parts, tokens: &BTreeMap::new() };
+    let sources = ObjectSources { objects: &*site.parts.objects, tokens: &BTreeMap::new() };
     let names = references.iter().map(|reference| reference.name.as_str()).filter(|name| !name.is_empty());
     names.map(|name| (name, sources.secret(&site.object.key.namespace, name).ok().flatten())).collect()
 }

@@ -15,7 +15,9 @@ use k8s_openapi::api::storage::v1::{CSIDriver, CSIDriverSpec};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use super::parts::AgentServices;
+use super::parts::{NodeSettings, Quorum};
+use super::tokens::PodTokens;
+use crate::executor::Executor;
 use shoal_kube::Typed;
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
@@ -27,7 +29,8 @@ use shoal_plan::storage::csi_driver;
 use shoal_runtime::Error;
 use shoal_runtime::csi::{CsiCall, CsiPlugins, was_published, was_staged};
 use shoal_runtime::volume::{Growth, MountPaths, NodeVolume, Publication, PublishedVolume, VolumeDriver, VolumeUsage};
-use shoal_view::Stored as _;
+use shoal_view::{Objects, Stored as _};
+use shoal_world::clock::Clock;
 
 /// How long one attempt to mount waits for the attachment, and how often it looks.
 const ATTACHES_WITHIN: Duration = Duration::from_secs(15);
@@ -37,19 +40,30 @@ const REPUBLISH_EVERY: Duration = Duration::from_mins(1);
 
 type Texts = BTreeMap<String, String>;
 
+/// The dependencies of CSI calls and of driver registration.
+#[derive(Clone)]
+pub struct CsiServices {
+    pub node: Arc<NodeSettings>,
+    pub clock: Arc<dyn Clock>,
+    pub objects: Arc<dyn Objects>,
+    pub executor: Arc<dyn Executor>,
+    pub quorum: Arc<dyn Quorum>,
+    pub tokens: Arc<PodTokens>,
+}
+
 struct CsiVolumes {
-    parts: AgentServices,
+    parts: CsiServices,
     plugins: Arc<CsiPlugins>,
 }
 
-/// The driver, on a node that can have plugins.
-pub(super) fn driver(parts: &AgentServices) -> Option<Arc<dyn VolumeDriver>> {
-    Some(Arc::new(CsiVolumes { plugins: parts.volumes.csi()?, parts: parts.clone() }))
+/// The driver that calls `plugins`.
+pub(super) fn driver(parts: &CsiServices, plugins: Arc<CsiPlugins>) -> Arc<dyn VolumeDriver> {
+    Arc::new(CsiVolumes { parts: parts.clone(), plugins })
 }
 
 /// Waits until a volume is attached to this node and, where no other node may have it, until it is recorded whether its pod is fenced.
 /// Answers the publish context.
-pub(super) async fn attached(parts: &AgentServices, volume: &NodeVolume, user: &Publication) -> Result<Texts, Error> {
+pub(super) async fn attached(parts: &CsiServices, volume: &NodeVolume, user: &Publication) -> Result<Texts, Error> {
     let (id, deadline) =
         (CsiVolumeId { driver: &volume.driver, handle: &volume.handle }, Instant::now() + ATTACHES_WITHIN);
     loop {
@@ -166,7 +180,8 @@ impl CsiVolumes {
         let mut all = BTreeMap::new();
         for request in spec.token_requests.iter().flatten() {
             let terms = (request.audience.clone(), request.expiration_seconds.unwrap_or(TOKEN_SECONDS));
-            let held = self.parts.tokens.of_pod(&self.parts, pod, &terms).await.map_err(Error::System)?;
+            let held = self.parts.tokens.of_pod(&self.parts.node.name, &*self.parts.clock, pod, &terms).await;
+            let held = held.map_err(Error::System)?;
             all.insert(terms.0, json!({ "token": held.token, "expirationTimestamp": held.ends.rfc3339() }));
         }
         Ok((!all.is_empty()).then(|| json!(all).to_string()))
@@ -179,16 +194,16 @@ fn inline_secret(pod: &Pod, user: &Publication) -> Option<SecretReference> {
     Some(SecretReference { name: Some(name), namespace: Some(user.namespace.clone()) })
 }
 
-fn spec(parts: &AgentServices, driver: &str) -> CSIDriverSpec {
+fn spec(parts: &CsiServices, driver: &str) -> CSIDriverSpec {
     get(parts, id::CSI_DRIVERS, "", driver).and_then(|driver| typed::<CSIDriver>(&driver)).unwrap_or_default().spec
 }
 
-fn pod_of(parts: &AgentServices, user: &Publication) -> Result<Object, Error> {
+fn pod_of(parts: &CsiServices, user: &Publication) -> Result<Object, Error> {
     let pod = get(parts, id::PODS, &user.namespace, &user.pod_name)?;
     if pod.uid() == user.at.pod_uid { Ok(pod) } else { Err(Error::NotFound(pod.key.to_string())) }
 }
 
-fn get(parts: &AgentServices, resource: ResourceId, namespace: &str, name: &str) -> Result<Object, Error> {
+fn get(parts: &CsiServices, resource: ResourceId, namespace: &str, name: &str) -> Result<Object, Error> {
     let key = ObjectKey::new(resource, namespace, name);
     parts.objects.get(&key).map(|record| record.object()).ok_or_else(|| Error::NotFound(key.to_string()))
 }

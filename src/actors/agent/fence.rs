@@ -13,15 +13,16 @@ use ractor::ActorRef;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::Message;
-use super::parts::AgentServices;
+use super::message::Message;
+use super::parts::{NodeSettings, Quorum};
 use shoal_fault::fault;
 use shoal_kube::resource::id;
 use shoal_model::ObjectKey;
 use shoal_plan::cluster::fencing::QuorumSilence;
 use shoal_plan::cluster::fencing::lease::{LeaseHistory, NodeLease, NodeStanding};
 use shoal_runtime::ContainerRuntime;
-use shoal_view::Stored as _;
+use shoal_view::{Objects, Stored as _};
+use shoal_world::clock::Clock;
 
 /// Wait between two questions; one question a node, however many pods want to know.
 const ASK_EVERY: Duration = Duration::from_millis(250);
@@ -30,10 +31,20 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often pods are judged meanwhile.
 const JUDGE_EVERY: Duration = Duration::from_millis(100);
 
+/// The dependencies of the node's lease.
+#[derive(Clone)]
+pub struct LeaseServices {
+    pub node: Arc<NodeSettings>,
+    pub clock: Arc<dyn Clock>,
+    pub runtime: Arc<dyn ContainerRuntime>,
+    pub objects: Arc<dyn Objects>,
+    pub quorum: Arc<dyn Quorum>,
+}
+
 /// What is known of the quorum. Times are those of the machine since its start, suspends included: pods are replaced
 /// meanwhile.
 pub struct NodeFence {
-    runtime: Arc<dyn ContainerRuntime>,
+    parts: LeaseServices,
     since: Duration,
     history: Arc<Mutex<LeaseHistory>>,
     asking: Option<AbortHandle>,
@@ -41,37 +52,37 @@ pub struct NodeFence {
 
 impl NodeFence {
     /// Nothing is asked yet.
-    pub fn new(runtime: Arc<dyn ContainerRuntime>) -> Self {
-        Self { since: runtime.uptime(), runtime, history: Arc::default(), asking: None }
+    pub fn new(parts: LeaseServices) -> Self {
+        Self { since: parts.runtime.uptime(), parts, history: Arc::default(), asking: None }
     }
 
     /// Asks from now on, or no more. What is not asked for is forgotten: the quorum has not answered since then.
-    pub fn ask(&mut self, wanted: bool, parts: &AgentServices, agent: &ActorRef<Message>, tasks: &mut JoinSet<()>) {
+    pub fn ask(&mut self, wanted: bool, agent: &ActorRef<Message>, tasks: &mut JoinSet<()>) {
         match (&self.asking, wanted) {
             (None, true) => {
-                *self = Self::new(self.runtime.clone());
-                let (parts, history, agent) = (parts.clone(), self.history.clone(), agent.clone());
+                *self = Self::new(self.parts.clone());
+                let (parts, history, agent) = (self.parts.clone(), self.history.clone(), agent.clone());
                 self.asking = Some(tasks.spawn(async move {
                     tokio::join!(renew_periodically(&parts, &history, &agent), remind(&agent));
                 }));
             }
             (Some(asking), false) => {
                 asking.abort();
-                *self = Self::new(self.runtime.clone());
+                *self = Self::new(self.parts.clone());
             }
             _ => {}
         }
     }
 
     /// The current lease.
-    pub fn lease(&self, parts: &AgentServices) -> NodeLease {
+    pub fn lease(&self) -> NodeLease {
         let history = *self.history.lock();
         NodeLease {
             silence: self.silence(history.renewed_at),
             applied_silence: self.silence(history.applied_at),
             is_confirmed: history.is_confirmed(),
-            is_exempt: parts.quorum.is_sole_voter() && !history.is_declared(),
-            decide_after: parts.node.decide_after,
+            is_exempt: self.parts.quorum.is_sole_voter() && !history.is_declared(),
+            decide_after: self.parts.node.decide_after,
         }
     }
 
@@ -81,14 +92,14 @@ impl NodeFence {
         before heard.map_or_else =>
         return heard.map_or(QuorumSilence::Never(Duration::ZERO), |at| QuorumSilence::For(since(at) / 2)))]
     fn silence(&self, heard: Option<Duration>) -> QuorumSilence {
-        let now = self.runtime.uptime();
+        let now = self.parts.runtime.uptime();
         let since = |at: Duration| now.saturating_sub(at);
         heard.map_or_else(|| QuorumSilence::Never(since(self.since)), |at| QuorumSilence::For(since(at)))
     }
 }
 
 /// A late response counts too, because the lease runs from the time of the request.
-async fn renew_periodically(parts: &AgentServices, history: &Mutex<LeaseHistory>, agent: &ActorRef<Message>) {
+async fn renew_periodically(parts: &LeaseServices, history: &Mutex<LeaseHistory>, agent: &ActorRef<Message>) {
     let mut requests = FuturesUnordered::new();
     let mut next = Instant::now();
     loop {
@@ -103,7 +114,7 @@ async fn renew_periodically(parts: &AgentServices, history: &Mutex<LeaseHistory>
     }
 }
 
-async fn renew(parts: &AgentServices, history: &Mutex<LeaseHistory>, agent: &ActorRef<Message>) {
+async fn renew(parts: &LeaseServices, history: &Mutex<LeaseHistory>, agent: &ActorRef<Message>) {
     let sent_at = parts.runtime.uptime();
     let (standing, revision) = match parts.quorum.standing().await {
         Some(response) => (response.standing, Some(response.revision)),
@@ -134,7 +145,7 @@ async fn remind(agent: &ActorRef<Message>) {
     }
 }
 
-fn local_standing(parts: &AgentServices) -> NodeStanding {
+fn local_standing(parts: &LeaseServices) -> NodeStanding {
     let record = parts.objects.get(&ObjectKey::new(id::NODES, "", &parts.node.name));
     let node = record.and_then(|record| record.object().view::<Node>().ok());
     NodeStanding::of(node.as_deref(), parts.clock.now())

@@ -2,6 +2,8 @@
 
 mod detach;
 
+use std::sync::Arc;
+
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::StreamExt as _;
@@ -10,9 +12,10 @@ use k8s_openapi::api::core::v1::Pod;
 use tokio::sync::oneshot;
 use tokio_util::io::StreamReader;
 
-use super::pages;
-use super::parts::AgentServices;
-use super::pod::perform::PodContext;
+use super::images::ImageServices;
+use super::pages::{self, PageServices};
+use super::parts::NodeSettings;
+use super::pod::context::PodContext;
 use super::spec;
 use shoal_api::gateway::{ContainerRef, LogOptions, NodeGateway, PodConnection};
 use shoal_api::handlers::image_upload::{UploadState, UploadStep};
@@ -20,9 +23,9 @@ use shoal_kube::resource::id;
 use shoal_kube::status::{Reason, Status};
 use shoal_model::ObjectKey;
 use shoal_plan::pod::{containers, log};
-use shoal_runtime::logs::{self, ReadOptions};
-use shoal_runtime::{ContainerId, ContainerState, Error, ExecSession, ExecSpec, Phase};
-use shoal_view::Stored as _;
+use shoal_runtime::logs::{self, LogSource, ReadOptions};
+use shoal_runtime::{ContainerId, ContainerRuntime, ContainerState, Error, ExecSession, ExecSpec, Phase, PodNetwork};
+use shoal_view::{Objects, Stored as _};
 
 /// Lines and bytes of a log that stand in for a termination message (Kubernetes' limits).
 const TAIL_LINES: u64 = 80;
@@ -32,21 +35,22 @@ const TAIL_BYTES: usize = 2048;
 /// The gateway to the pods of this node.
 #[derive(Clone)]
 pub struct LocalGateway {
-    parts: AgentServices,
+    pub(super) node: Arc<NodeSettings>,
+    pub(super) runtime: Arc<dyn ContainerRuntime>,
+    pub(super) network: Arc<dyn PodNetwork>,
+    pub(super) logs: Arc<dyn LogSource>,
+    pub(super) objects: Arc<dyn Objects>,
+    pub(super) pages: PageServices,
+    pub(super) imports: ImageServices,
 }
 
 impl LocalGateway {
-    /// A gateway beside the agent that was given the same parts.
-    pub fn new(parts: AgentServices) -> Self {
-        Self { parts }
-    }
-
     /// The incarnation whose log is meant. The request may come from another node, and the names in it become a path: they are taken
     /// only where there is such a pod.
     fn attempt(&self, container: &ContainerRef, options: &LogOptions) -> Result<u32, Status> {
         let (name, pod) = (&container.container, &container.pod);
         let absent = || Status::bad_request(format!("container {name:?} in pod {pod:?} is not available"));
-        let record = self.parts.objects.get(&ObjectKey::new(id::PODS, &container.namespace, pod));
+        let record = self.objects.get(&ObjectKey::new(id::PODS, &container.namespace, pod));
         let object = record.map(|record| record.object()).filter(|object| object.uid() == container.pod_uid);
         let object = object.ok_or_else(absent)?;
         let view = object.view::<Pod>().map_err(|error| Status::internal(error.to_string()))?;
@@ -60,13 +64,13 @@ impl LocalGateway {
 
     /// Whether a container's input stays open when a client's ends.
     fn keeps_input(&self, container: &ContainerRef) -> Option<bool> {
-        let record = self.parts.objects.get(&ObjectKey::new(id::PODS, &container.namespace, &container.pod))?;
+        let record = self.objects.get(&ObjectKey::new(id::PODS, &container.namespace, &container.pod))?;
         let pod = record.object().view::<Pod>().ok()?;
         Some(containers::find(&pod, &container.container)?.container.stdin_once != Some(true))
     }
 
     async fn running(&self, container: &ContainerRef) -> Result<ContainerId, Status> {
-        let states = self.parts.runtime.pod_containers(&container.pod_uid).await.map_err(|error| failed(&error))?;
+        let states = self.runtime.pod_containers(&container.pod_uid).await.map_err(|error| failed(&error))?;
         let runs = |state: &ContainerState| matches!(state.phase, Phase::Running { .. }) && is_of(state, container);
         let mut its = states.into_iter().filter(|state| state.id.container == container.container);
         its.find(runs).map(|state| state.id).ok_or_else(|| missing(container))
@@ -107,7 +111,7 @@ impl NodeGateway for LocalGateway {
     ) -> Result<BoxStream<'static, std::io::Result<Bytes>>, Status> {
         let attempt = self.attempt(container, options)?;
         let (name, pod) = (&container.container, &container.pod);
-        let root = &self.parts.node.log_root;
+        let root = &self.node.log_root;
         let directory = logs::pod_directory(root, &container.namespace, pod, &container.pod_uid);
         let path = logs::container_path(&directory, name, attempt);
         let read = ReadOptions {
@@ -117,7 +121,7 @@ impl NodeGateway for LocalGateway {
             since: options.since,
             limit_bytes: options.limit_bytes,
         };
-        match self.parts.logs.read(&path, &read) {
+        match self.logs.read(&path, &read) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound && options.previous => {
                 Err(Status::bad_request(format!("previous terminated container {name:?} in pod {pod:?} not found")))
             }
@@ -128,17 +132,17 @@ impl NodeGateway for LocalGateway {
 
     async fn exec(&self, container: &ContainerRef, spec: &ExecSpec) -> Result<ExecSession, Status> {
         let id = self.running(container).await?;
-        self.parts.runtime.exec(&id, spec).await.map_err(|error| told(container, &error))
+        self.runtime.exec(&id, spec).await.map_err(|error| told(container, &error))
     }
 
     async fn attach(&self, container: &ContainerRef, spec: &ExecSpec) -> Result<ExecSession, Status> {
         let id = self.running(container).await?;
-        let joined = self.parts.runtime.attach(&id, spec).await.map_err(|error| told(container, &error))?;
+        let joined = self.runtime.attach(&id, spec).await.map_err(|error| told(container, &error))?;
         match joined {
             Some(session) if self.keeps_input(container) == Some(true) => Ok(detach::at_end_of_input(session)),
             Some(session) => Ok(session),
             None if spec.stdin => {
-                let runtime = self.parts.runtime.name();
+                let runtime = self.runtime.name();
                 let why = format!(
                     "the {runtime} runtime cannot attach stdin to a running process; attach without stdin, or \
                          use exec"
@@ -154,21 +158,21 @@ impl NodeGateway for LocalGateway {
     }
 
     async fn connect(&self, pod: &ContainerRef, port: u16) -> Result<PodConnection, Status> {
-        let states = self.parts.runtime.pod_containers(&pod.pod_uid).await.map_err(|error| failed(&error))?;
+        let states = self.runtime.pod_containers(&pod.pod_uid).await.map_err(|error| failed(&error))?;
         if !states.iter().any(|state| is_of(state, pod)) {
             return Err(Status::internal(format!("pod {:?} is not running", pod.pod)));
         }
-        let stream = self.parts.network.connect(&pod.pod_uid, port).await.map_err(|error| failed(&error))?;
+        let stream = self.network.connect(&pod.pod_uid, port).await.map_err(|error| failed(&error))?;
         let (receive, send) = stream.into_split();
         Ok(PodConnection { receive: Box::new(receive), send: Box::new(send) })
     }
 
     async fn read(&self, _: &str, path: &str) -> Result<BoxStream<'static, std::io::Result<Bytes>>, Status> {
-        pages::read(&self.parts, path).await
+        pages::read(&self.pages, path).await
     }
 
     async fn upload_image(&self, _: &str, step: UploadStep, chunk: Bytes) -> Result<UploadState, Status> {
-        super::images::upload::perform(&self.parts, step, chunk).await
+        super::images::upload::perform(&self.imports, step, chunk).await
     }
 }
 

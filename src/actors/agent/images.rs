@@ -9,21 +9,24 @@ pub(super) mod upload;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use k8s_openapi::api::core::v1::Pod;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use super::parts::AgentServices;
+use super::parts::NodeSettings;
+use super::puller::ImagePuller;
+use crate::executor::Executor;
 use index::ImportIndex;
 use shoal_kube::resource::id;
 use shoal_model::Scope;
 use shoal_plan::pod::{containers, image::BUILT_IN};
-use shoal_runtime::volume::DiskSpace;
-use shoal_runtime::{Error, Image};
-use shoal_view::Stored as _;
+use shoal_runtime::volume::{DiskSpace, Volumes};
+use shoal_runtime::{ContainerRuntime, Error, Image};
+use shoal_view::{Objects, Stored as _};
+use shoal_world::clock::Clock;
 
 /// The state of image imports that the agent's parts share.
 #[derive(Default)]
@@ -36,9 +39,22 @@ pub struct ImageImports {
     uploads: upload::Uploads,
 }
 
+/// The dependencies of image imports and pruning.
+#[derive(Clone)]
+pub struct ImageServices {
+    pub(super) node: Arc<NodeSettings>,
+    pub(super) clock: Arc<dyn Clock>,
+    pub(super) runtime: Arc<dyn ContainerRuntime>,
+    pub(super) volumes: Arc<dyn Volumes>,
+    pub(super) objects: Arc<dyn Objects>,
+    pub(super) executor: Arc<dyn Executor>,
+    pub(super) puller: Arc<ImagePuller>,
+    pub(super) images: Arc<ImageImports>,
+}
+
 /// The operations of `shoal image` on a running node.
 #[derive(Clone)]
-pub struct NodeImages(AgentServices);
+pub struct NodeImages(ImageServices);
 
 /// The result of [`NodeImages::prune`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,7 +90,7 @@ impl ImageImports {
 
 impl NodeImages {
     /// The images of the node whose agent has these services.
-    pub fn new(services: AgentServices) -> Self {
+    pub fn new(services: ImageServices) -> Self {
         Self(services)
     }
 
@@ -123,7 +139,7 @@ impl NodeImages {
 }
 
 /// The IDs of the images of all containers and of all pods that are bound to this node.
-async fn used_images(parts: &AgentServices) -> Result<BTreeSet<String>, Error> {
+async fn used_images(parts: &ImageServices) -> Result<BTreeSet<String>, Error> {
     let failed = |error: &dyn std::fmt::Display| Error::System(format!("failed to read this node's pods: {error}"));
     let (pods, _) = parts.objects.list(&Scope::resource(id::PODS, None)).map_err(|error| failed(&error))?;
     let mut references = BTreeSet::new();
@@ -147,7 +163,7 @@ async fn used_images(parts: &AgentServices) -> Result<BTreeSet<String>, Error> {
 }
 
 /// Fails if writing `bytes` would put the node under disk pressure, which evicts pods.
-async fn check_free_space(parts: &AgentServices, bytes: u64) -> Result<(), String> {
+async fn check_free_space(parts: &ImageServices, bytes: u64) -> Result<(), String> {
     let Ok(disk) = parts.volumes.disk().await else { return Ok(()) };
     let after = DiskSpace { free_bytes: disk.free_bytes.saturating_sub(bytes), ..disk };
     let percent = parts.node.reserves.least_free_disk;

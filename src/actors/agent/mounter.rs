@@ -17,16 +17,35 @@ use parking_lot::Mutex;
 use tokio::sync::{OnceCell, OwnedMutexGuard};
 use tokio::time::{Instant, timeout};
 
-use super::parts::AgentServices;
+use super::csi::CsiServices;
+use super::parts::{NodeSettings, Quorum};
+use crate::executor::Executor;
 use shoal_plan::Command;
 use shoal_registry::identity::NODE_PREFIX;
 use shoal_runtime::Error;
-use shoal_runtime::volume::{NamedLocks, NodeVolume, Publication, PublishedVolume, VolumeDriver, VolumeRecord};
+use shoal_runtime::volume::{
+    NamedLocks, NodeVolume, Publication, PublishedVolume, VolumeDriver, VolumeRecord, Volumes,
+};
+use shoal_view::Objects;
+use shoal_world::clock::Clock;
 
 /// How long a driver may take for a call (kubelet's bound for CSI), and how long an operation waits for the one before it.
 const CALL_DEADLINE: Duration = Duration::from_mins(2);
 /// When what has failed outside of a pod's supervisor is tried again.
 pub(super) const AGAIN_AFTER: Duration = Duration::from_secs(10);
+
+/// The dependencies of volume operations, and of the loops that provision, expand and report volumes.
+#[derive(Clone)]
+pub struct VolumeServices {
+    pub node: Arc<NodeSettings>,
+    pub clock: Arc<dyn Clock>,
+    pub volumes: Arc<dyn Volumes>,
+    pub mounter: Arc<Mounter>,
+    pub objects: Arc<dyn Objects>,
+    pub executor: Arc<dyn Executor>,
+    pub quorum: Arc<dyn Quorum>,
+    pub csi: CsiServices,
+}
 
 /// What the node knows of its volumes, by their unique names.
 #[derive(Default)]
@@ -48,14 +67,14 @@ struct Known {
 }
 
 /// The driver of that name.
-fn driver(parts: &AgentServices, name: &str) -> Result<Arc<dyn VolumeDriver>, Error> {
-    let found = parts.volumes.driver(name).or_else(|| super::csi::driver(parts));
+fn driver(parts: &VolumeServices, name: &str) -> Result<Arc<dyn VolumeDriver>, Error> {
+    let found = parts.volumes.driver(name).or_else(|| Some(super::csi::driver(&parts.csi, parts.volumes.csi()?)));
     found.ok_or_else(|| Error::Config(format!("driver name {name} not found in the list of registered CSI drivers")))
 }
 
 /// Stages and publishes a volume for a pod, and grows it where its claim waits for that. Sets the paths of `publication`.
 pub(super) async fn set_up(
-    parts: &AgentServices,
+    parts: &VolumeServices,
     volume: &NodeVolume,
     claim: Option<String>,
     publication: &mut Publication,
@@ -83,7 +102,7 @@ pub(super) async fn set_up(
         call(parts, volume, "volume_record", parts.volumes.save(&known.record)).await?;
         if known.record.attachable {
             call(parts, volume, "report_in_use", in_use::announce(parts)).await?;
-            super::csi::attached(parts, volume, publication).await?;
+            super::csi::attached(&parts.csi, volume, publication).await?;
         }
         call(parts, volume, "mount_device", driver.stage(volume, publication)).await?;
     }
@@ -95,7 +114,7 @@ pub(super) async fn set_up(
 }
 
 /// Takes the volume `only`, or all, from a pod of which no container runs. Needs neither objects nor the quorum.
-pub(super) async fn tear_down(parts: &AgentServices, pod_uid: &str, only: Option<&str>) -> Result<(), Error> {
+pub(super) async fn tear_down(parts: &VolumeServices, pod_uid: &str, only: Option<&str>) -> Result<(), Error> {
     let mut held = Vec::new();
     for (volume, known) in &*volumes(parts).await?.lock() {
         let users =
@@ -110,7 +129,7 @@ pub(super) async fn tear_down(parts: &AgentServices, pod_uid: &str, only: Option
 }
 
 /// Uids of the pods that have a volume.
-pub(super) async fn pods(parts: &AgentServices) -> Result<BTreeSet<String>, Error> {
+pub(super) async fn pods(parts: &VolumeServices) -> Result<BTreeSet<String>, Error> {
     Ok(volumes(parts)
         .await?
         .lock()
@@ -121,13 +140,13 @@ pub(super) async fn pods(parts: &AgentServices) -> Result<BTreeSet<String>, Erro
 }
 
 /// Makes a volume. Answers whether its size is enforced.
-pub(super) async fn provision(parts: &AgentServices, volume: &NodeVolume) -> Result<bool, Error> {
+pub(super) async fn provision(parts: &VolumeServices, volume: &NodeVolume) -> Result<bool, Error> {
     let (_held, _) = lock(parts, &volume.unique_name()).await?;
     call(parts, volume, "volume_provision", driver(parts, &volume.driver)?.provision(volume)).await
 }
 
 /// Deletes one that no pod has. The containers of a pod that was deleted by force outlive its claim.
-pub(super) async fn delete(parts: &AgentServices, volume: &NodeVolume) -> Result<(), Error> {
+pub(super) async fn delete(parts: &VolumeServices, volume: &NodeVolume) -> Result<(), Error> {
     let (_held, known) = lock(parts, &volume.unique_name()).await?;
     if let Some((uid, _)) = known.record.users.first() {
         return Err(Error::Busy(format!("pod {uid} still uses the volume; nothing was deleted")));
@@ -136,7 +155,7 @@ pub(super) async fn delete(parts: &AgentServices, volume: &NodeVolume) -> Result
 }
 
 /// Writes as the node, up to the first refusal.
-pub(super) async fn write(parts: &AgentServices, commands: Vec<Command>) -> Result<(), Error> {
+pub(super) async fn write(parts: &VolumeServices, commands: Vec<Command>) -> Result<(), Error> {
     let identity = format!("{NODE_PREFIX}{}", parts.node.name);
     for command in commands {
         parts.executor.execute(&identity, 0, command).await.map_err(|status| Error::System(status.to_string()))?;
@@ -144,7 +163,7 @@ pub(super) async fn write(parts: &AgentServices, commands: Vec<Command>) -> Resu
     Ok(())
 }
 
-async fn release(parts: &AgentServices, unique_name: &str, pod_uid: &str, name: &str) -> Result<(), Error> {
+async fn release(parts: &VolumeServices, unique_name: &str, pod_uid: &str, name: &str) -> Result<(), Error> {
     let (_held, mut known) = lock(parts, unique_name).await?;
     let volume = &known.record.volume.clone();
     let at = parts.volumes.paths(&known.record, pod_uid, name);
@@ -176,14 +195,14 @@ async fn release(parts: &AgentServices, unique_name: &str, pod_uid: &str, name: 
 }
 
 /// Waits until nothing else is done to a volume, and gives what is known of it.
-async fn lock(parts: &AgentServices, name: &str) -> Result<(OwnedMutexGuard<()>, Known), Error> {
+async fn lock(parts: &VolumeServices, name: &str) -> Result<(OwnedMutexGuard<()>, Known), Error> {
     let held = timeout(CALL_DEADLINE, parts.mounter.locks.lock(name)).await;
     let held = held.map_err(|_| Error::Busy("another operation on the volume is still in progress".to_owned()))?;
     let known = volumes(parts).await?.lock().get(name).cloned();
     Ok((held, known.unwrap_or_default()))
 }
 
-async fn remember(parts: &AgentServices, known: &Known) -> Result<(), Error> {
+async fn remember(parts: &VolumeServices, known: &Known) -> Result<(), Error> {
     let (mut all, name) = (volumes(parts).await?.lock(), known.record.volume.unique_name());
     if known.record.users.is_empty() {
         all.remove(&name);
@@ -194,7 +213,7 @@ async fn remember(parts: &AgentServices, known: &Known) -> Result<(), Error> {
 }
 
 /// All volumes; read from the disk when they are first asked for.
-async fn volumes(parts: &AgentServices) -> Result<&Mutex<BTreeMap<String, Known>>, Error> {
+async fn volumes(parts: &VolumeServices) -> Result<&Mutex<BTreeMap<String, Known>>, Error> {
     let known = |record: VolumeRecord| (record.volume.unique_name(), Known { record, ..Known::default() });
     let load = || async { Ok(Mutex::new(parts.volumes.records().await?.into_iter().map(known).collect())) };
     parts.mounter.volumes.get_or_try_init(load).await
@@ -202,7 +221,7 @@ async fn volumes(parts: &AgentServices) -> Result<&Mutex<BTreeMap<String, Known>
 
 /// One call with its deadline, counted under the name `operation`.
 async fn call<T>(
-    parts: &AgentServices,
+    parts: &VolumeServices,
     volume: &NodeVolume,
     operation: &'static str,
     work: impl Future<Output = Result<T, Error>>,

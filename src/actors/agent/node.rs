@@ -9,7 +9,9 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::parts::AgentServices;
+use super::parts::NodeSettings;
+use super::shutdown::MachineShutdown;
+use crate::executor::Executor;
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
 use shoal_model::{ObjectKey, Timestamp};
@@ -17,7 +19,9 @@ use shoal_plan::Command;
 use shoal_plan::cluster::pressure::Scarcity;
 use shoal_plan::cluster::registration as node;
 use shoal_plan::write::status_at;
-use shoal_runtime::{Error, Image};
+use shoal_runtime::{ContainerRuntime, Error, Image};
+use shoal_view::Objects;
+use shoal_world::clock::Clock;
 
 /// Namespace of nodes' leases.
 const LEASES: &str = "kube-node-lease";
@@ -27,6 +31,17 @@ pub const ANSWERS_WITHIN: Duration = Duration::from_secs(10);
 const AWAY_FOR: Duration = Duration::from_secs(30);
 /// A sync that hangs, at the runtime or at a voter, holds up the next one for so long.
 const WAITS_FOR_SYNC: Duration = Duration::from_secs(1);
+
+/// The dependencies of the Node's registration and status.
+#[derive(Clone)]
+pub struct NodeStatusServices {
+    pub node: Arc<NodeSettings>,
+    pub clock: Arc<dyn Clock>,
+    pub runtime: Arc<dyn ContainerRuntime>,
+    pub objects: Arc<dyn Objects>,
+    pub executor: Arc<dyn Executor>,
+    pub shutdown: Arc<MachineShutdown>,
+}
 
 /// What the container runtime has said last, and since when it says nothing.
 #[derive(Default)]
@@ -41,7 +56,7 @@ struct Health {
 
 impl RuntimeHealth {
     /// Asks. Gives what is known, and why no containers can be run, where that has been so for a while.
-    async fn ask(&self, parts: &AgentServices) -> Result<(Health, Option<String>), Error> {
+    async fn ask(&self, parts: &NodeStatusServices) -> Result<(Health, Option<String>), Error> {
         let asked = async { Ok::<_, Error>((parts.runtime.version().await?, parts.runtime.images().await?)) };
         let late = || Error::System(format!("no response within {}s", ANSWERS_WITHIN.as_secs()));
         let answer = timeout(ANSWERS_WITHIN, asked).await.unwrap_or_else(|_| Err(late()));
@@ -72,7 +87,7 @@ fn reported(images: Vec<Image>) -> Vec<node::NodeImage> {
 
 /// Syncs whenever `scarce` is sent. What is asked during a sync waits for it, and is done once: each write of the node asks for
 /// another, which would repeat the writes that the first has not made yet.
-pub async fn keep(parts: AgentServices, mut scarce: watch::Receiver<Scarcity>, health: Arc<RuntimeHealth>) {
+pub async fn keep(parts: NodeStatusServices, mut scarce: watch::Receiver<Scarcity>, health: Arc<RuntimeHealth>) {
     let mut running = JoinSet::new();
     while scarce.changed().await.is_ok() {
         let (parts, scarce, health) = (parts.clone(), *scarce.borrow_and_update(), Arc::clone(&health));
@@ -98,7 +113,7 @@ fn resume_panic(result: Result<(), tokio::task::JoinError>) {
 }
 
 /// Brings node object and lease up to date.
-pub async fn sync(parts: &AgentServices, scarce: Scarcity, health: &RuntimeHealth) -> Result<(), Status> {
+pub async fn sync(parts: &NodeStatusServices, scarce: Scarcity, health: &RuntimeHealth) -> Result<(), Status> {
     let (health, runtime_fault) = health.ask(parts).await.map_err(|error| Status::internal(error.to_string()))?;
     let facts = node::NodeFacts { scarce, runtime_fault, ..facts(parts, health) };
     let key = ObjectKey::new(id::NODES, "", &parts.node.name);
@@ -126,7 +141,7 @@ pub async fn sync(parts: &AgentServices, scarce: Scarcity, health: &RuntimeHealt
     lease(parts, &known).await
 }
 
-async fn lease(parts: &AgentServices, node: &Map<String, Value>) -> Result<(), Status> {
+async fn lease(parts: &NodeStatusServices, node: &Map<String, Value>) -> Result<(), Status> {
     let key = ObjectKey::new(id::LEASES, LEASES, &parts.node.name);
     // The first node of a cluster is there before its namespaces are: the lease is made at a later look.
     let home = parts.objects.get(&ObjectKey::new(id::NAMESPACES, "", LEASES));
@@ -137,12 +152,12 @@ async fn lease(parts: &AgentServices, node: &Map<String, Value>) -> Result<(), S
     write(parts, Command::Create { resource: id::LEASES, namespace: LEASES.to_owned(), body }).await
 }
 
-async fn write(parts: &AgentServices, command: Command) -> Result<(), Status> {
+async fn write(parts: &NodeStatusServices, command: Command) -> Result<(), Status> {
     let identity = format!("system:node:{}", parts.node.name);
     parts.executor.execute(&identity, 0, command).await.map(drop)
 }
 
-fn facts(parts: &AgentServices, health: Health) -> node::NodeFacts {
+fn facts(parts: &NodeStatusServices, health: Health) -> node::NodeFacts {
     let settings = &parts.node;
     let (machine, reserves) = (&settings.machine, &settings.reserves);
     node::NodeFacts {

@@ -2,16 +2,31 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use ractor::ActorRef;
 
+use super::message::Message;
+use super::mounter::{self, VolumeServices};
 use super::node::ANSWERS_WITHIN;
-use super::parts::AgentServices;
-use super::{Message, mounter};
+use super::parts::NodeSettings;
 use shoal_plan::pod::Terminated;
 use shoal_plan::pod::adopt::Found;
 use shoal_plan::pod::observed::{Incarnation, IncarnationPhase};
-use shoal_runtime::{self as runtime, ContainerState, Error, logs};
+use shoal_runtime::logs::LogSource;
+use shoal_runtime::volume::Volumes;
+use shoal_runtime::{self as runtime, ContainerRuntime, ContainerState, Error, PodNetwork, logs};
+
+/// Everything on the node that can hold remains of a pod.
+#[derive(Clone)]
+pub struct OrphanServices {
+    pub node: Arc<NodeSettings>,
+    pub runtime: Arc<dyn ContainerRuntime>,
+    pub network: Arc<dyn PodNetwork>,
+    pub volumes: Arc<dyn Volumes>,
+    pub logs: Arc<dyn LogSource>,
+    pub storage: VolumeServices,
+}
 
 /// What a node has.
 #[derive(Debug, Default)]
@@ -23,20 +38,20 @@ pub struct Inventory {
 
 impl Inventory {
     /// Asks the runtime.
-    pub async fn take(parts: &AgentServices) -> Result<Self, Error> {
-        let sandboxes = parts.runtime.sandboxes().await?.into_iter().collect();
+    pub async fn take(runtime: &dyn ContainerRuntime) -> Result<Self, Error> {
+        let sandboxes = runtime.sandboxes().await?.into_iter().collect();
         let mut containers: BTreeMap<String, Vec<Found>> = BTreeMap::new();
-        for state in parts.runtime.containers().await? {
+        for state in runtime.containers().await? {
             containers.entry(state.id.pod_uid.clone()).or_default().push(found(state));
         }
         Ok(Self { sandboxes, containers })
     }
 
     /// Asks the runtime about one pod, for a bounded time.
-    pub async fn of_pod(parts: &AgentServices, uid: &str) -> Result<Self, Error> {
+    pub async fn of_pod(runtime: &dyn ContainerRuntime, uid: &str) -> Result<Self, Error> {
         let asked = async {
-            let containers = parts.runtime.pod_containers(uid).await?.into_iter().map(found).collect();
-            let sandboxes = parts.runtime.sandboxes().await?.into_iter().collect();
+            let containers = runtime.pod_containers(uid).await?.into_iter().map(found).collect();
+            let sandboxes = runtime.sandboxes().await?.into_iter().collect();
             Ok(Self { sandboxes, containers: [(uid.to_owned(), containers)].into() })
         };
         let answer = tokio::time::timeout(ANSWERS_WITHIN, asked).await;
@@ -79,7 +94,7 @@ pub fn reason(exit: &runtime::Exit) -> &'static str {
 
 /// Removes every sandbox, network, volume and log of the pods `strays`. Drivers come last, for they may hang. Where a step fails (a
 /// driver may not have registered yet) the agent sweeps again soon: another node may wait for the volume.
-pub async fn remove(parts: AgentServices, strays: BTreeSet<String>, agent: ActorRef<Message>) {
+pub async fn remove(parts: OrphanServices, strays: BTreeSet<String>, agent: ActorRef<Message>) {
     if let Err(error) = parts.logs.sync_links(&parts.node.log_root) {
         tracing::warn!(%error, "failed to reconcile the links in /var/log/containers");
     }
@@ -94,15 +109,15 @@ pub async fn remove(parts: AgentServices, strays: BTreeSet<String>, agent: Actor
     errors.extend(futures::future::join_all(releases).await.into_iter().filter_map(Result::err));
     if let Some(error) = errors.first() {
         tracing::warn!(%error, pods = errors.len(), "failed to clean up orphaned pods");
-        if let Ok(_only) = parts.mounter.next_sweep.try_lock() {
+        if let Ok(_only) = parts.storage.mounter.next_sweep.try_lock() {
             tokio::time::sleep(mounter::AGAIN_AFTER).await;
             let _ = agent.cast(Message::Sweep);
         }
     }
 }
 
-async fn remove_volumes(parts: &AgentServices, uid: &str) -> Result<(), Error> {
-    mounter::tear_down(parts, uid, None).await?;
+async fn remove_volumes(parts: &OrphanServices, uid: &str) -> Result<(), Error> {
+    mounter::tear_down(&parts.storage, uid, None).await?;
     parts.volumes.clean(uid).await
 }
 
@@ -110,17 +125,17 @@ async fn remove_volumes(parts: &AgentServices, uid: &str) -> Result<(), Error> {
 ///
 /// # Errors
 /// Of the first that cannot be asked.
-pub async fn present(parts: &AgentServices) -> Result<BTreeSet<String>, Error> {
+pub async fn present(parts: &OrphanServices) -> Result<BTreeSet<String>, Error> {
     let mut here: BTreeSet<String> = parts.runtime.sandboxes().await?.into_iter().collect();
     here.extend(parts.runtime.containers().await?.into_iter().map(|state| state.id.pod_uid));
     here.extend(parts.network.attached().await?);
     here.extend(parts.volumes.present().await?);
-    here.extend(mounter::pods(parts).await?);
+    here.extend(mounter::pods(&parts.storage).await?);
     here.extend(log_directories(parts)?.into_iter().map(|(uid, _)| uid));
     Ok(here)
 }
 
-async fn remove_one(parts: &AgentServices, uid: &str) -> Result<(), Error> {
+async fn remove_one(parts: &OrphanServices, uid: &str) -> Result<(), Error> {
     parts.runtime.remove_sandbox(uid).await?;
     parts.network.detach(uid).await?;
     for (_, directory) in log_directories(parts)?.iter().filter(|(owner, _)| owner == uid) {
@@ -130,7 +145,7 @@ async fn remove_one(parts: &AgentServices, uid: &str) -> Result<(), Error> {
 }
 
 /// Each pod's uid with its directory of logs.
-fn log_directories(parts: &AgentServices) -> Result<Vec<(String, PathBuf)>, Error> {
+fn log_directories(parts: &OrphanServices) -> Result<Vec<(String, PathBuf)>, Error> {
     let found = parts.logs.pods(&parts.node.log_root);
     let found = found.map_err(|error| Error::System(format!("cannot list logs: {error}")))?;
     Ok(found.into_iter().filter_map(|directory| Some((logs::uid_of(&directory)?.to_owned(), directory))).collect())

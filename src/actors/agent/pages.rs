@@ -1,33 +1,43 @@
 //! What can be read of this node itself, by path as a kubelet has it: `healthz`, `metrics`, and the machine's logs. `usage` has what pods
 //! use.
 
-mod usage;
+pub(super) mod usage;
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use tokio_util::io::ReaderStream;
 
-use super::parts::AgentServices;
+use super::mounter::VolumeServices;
 use shoal_kube::status::{Reason, Status};
-use shoal_runtime::Phase;
 use shoal_runtime::logs::machine::{self, MachineLog};
+use shoal_runtime::{ContainerRuntime, Phase};
+use usage::UsageServices;
 
 /// Where a machine has its logs.
 const LOGS: &str = "/var/log";
 
 type Page = BoxStream<'static, io::Result<Bytes>>;
 
+/// The dependencies of the pages.
+#[derive(Clone)]
+pub struct PageServices {
+    pub runtime: Arc<dyn ContainerRuntime>,
+    pub storage: VolumeServices,
+    pub usage: UsageServices,
+}
+
 /// Reads one.
 ///
 /// # Errors
 /// `NotFound` for whatever is not in the table, and for a log that is not there.
-pub async fn read(parts: &AgentServices, path: &str) -> Result<Page, Status> {
+pub async fn read(parts: &PageServices, path: &str) -> Result<Page, Status> {
     match path.split_once('/').unwrap_or((path, "")) {
         ("healthz", _) => Ok(text("ok".to_owned())),
         ("metrics", "") => metrics(parts).await.map(text),
@@ -40,9 +50,9 @@ pub async fn read(parts: &AgentServices, path: &str) -> Result<Page, Status> {
                 Err(error) => Err(refused(path, &error)),
             }
         }
-        ("metrics", "resource") => usage::resource(parts).await.map(text),
-        ("metrics", "cadvisor") => usage::cadvisor(parts).await.map(text),
-        ("stats", "summary") => usage::summary(parts).await.map(text),
+        ("metrics", "resource") => usage::resource(&parts.usage).await.map(text),
+        ("metrics", "cadvisor") => usage::cadvisor(&parts.usage).await.map(text),
+        ("stats", "summary") => usage::summary(&parts.usage).await.map(text),
         _ => Err(Status::new(Reason::NotFound, format!("node endpoint {path:?} not found"))),
     }
 }
@@ -60,7 +70,7 @@ fn refused(path: &str, error: &io::Error) -> Status {
 }
 
 /// Counts, under the names that a kubelet has for them.
-async fn metrics(parts: &AgentServices) -> Result<String, Status> {
+async fn metrics(parts: &PageServices) -> Result<String, Status> {
     let states = parts.runtime.containers().await.map_err(|error| Status::internal(error.to_string()))?;
     let running: Vec<_> = states.iter().filter(|state| matches!(state.phase, Phase::Running { .. })).collect();
     let pods: BTreeSet<&str> = running.iter().map(|state| state.id.pod_uid.as_str()).collect();
@@ -68,7 +78,7 @@ async fn metrics(parts: &AgentServices) -> Result<String, Status> {
         ("kubelet_running_pods", "Number of pods with a running container", "", pods.len()),
         ("kubelet_running_containers", "Number of containers by state", "{container_state=\"running\"}", running.len()),
     ];
-    let mut out = super::mounter::metrics::text(parts).await;
+    let mut out = super::mounter::metrics::text(&parts.storage).await;
     for (name, help, labels, value) in gauges {
         // Writing to a string cannot fail.
         let _ = write!(out, "# HELP {name} {help}.\n# TYPE {name} gauge\n{name}{labels} {value}\n");

@@ -1,4 +1,4 @@
-//! What an agent is given: the node it is, the doors it uses, and the objects it follows.
+//! The node's settings, and its view of the quorum.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -6,26 +6,15 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use super::fence::deadlines::FenceDeadlines;
-use super::mounter::Mounter;
-use super::puller::ImagePuller;
-use super::shutdown::MachineShutdown;
-use super::slots::Slots;
-use super::tokens::PodTokens;
-use crate::executor::Executor;
-use crate::settings::Reserves;
 use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
-use shoal_model::{ObjectKey, Revision, Scope};
+
+use super::slots::Slots;
+use crate::settings::Reserves;
+use shoal_model::Revision;
 use shoal_plan::cluster::fencing::lease::NodeStanding;
-use shoal_runtime::logs::LogSource;
 use shoal_runtime::machine::MachineNames;
-use shoal_runtime::probe::Prober;
-use shoal_runtime::volume::Volumes;
-use shoal_runtime::{ContainerRuntime, PodNetwork};
-use shoal_store::watch::Batch;
-use shoal_store::{Error, Record, Store, Watch};
-use shoal_world::clock::Clock;
+use shoal_store::Store;
 
 /// Containers that are made or started at the same time on one node; more wait.
 const MAX_STARTS: usize = 8;
@@ -109,49 +98,6 @@ pub struct MachineFacts {
     pub user_namespaces: bool,
 }
 
-/// Everything that the agent and its pods use. Cheap to clone.
-#[derive(Clone)]
-pub struct AgentServices {
-    /// The node.
-    pub node: Arc<NodeSettings>,
-    /// Time of day.
-    pub clock: Arc<dyn Clock>,
-    /// Containers and images.
-    pub runtime: Arc<dyn ContainerRuntime>,
-    /// Addresses of pods.
-    pub network: Arc<dyn PodNetwork>,
-    /// Volumes and files of pods.
-    pub volumes: Arc<dyn Volumes>,
-    /// What drivers have staged and published.
-    pub mounter: Arc<Mounter>,
-    /// Probes over the network.
-    pub prober: Arc<dyn Prober>,
-    /// Logs of containers.
-    pub logs: Arc<dyn LogSource>,
-    /// Objects.
-    pub objects: Arc<dyn Objects>,
-    /// Writes.
-    pub executor: Arc<dyn Executor>,
-    /// Tokens of pods' accounts.
-    pub tokens: Arc<PodTokens>,
-    /// Pulls, each image once at a time.
-    pub puller: Arc<ImagePuller>,
-    /// The state of image imports.
-    pub images: Arc<super::images::ImageImports>,
-    /// Bounds containers that are made at the same time; see [`starts`].
-    pub starts: Arc<Slots>,
-    /// Whether the cluster still hears this node.
-    pub quorum: Arc<dyn Quorum>,
-    /// The deadlines of fenced pods in the runtime.
-    pub deadlines: Arc<FenceDeadlines>,
-    /// Whether the machine shuts down.
-    pub shutdown: Arc<MachineShutdown>,
-    /// Keeps the node from acting on an outdated store.
-    pub state_guard: Arc<super::state_guard::StateGuard>,
-    /// Supervises the agent's loops.
-    pub tasks: shoal_world::task::Tasks,
-}
-
 /// Whoever can say that this node has not been given up.
 #[async_trait]
 pub trait Quorum: Send + Sync + 'static {
@@ -193,48 +139,5 @@ impl Quorum for Store {
 
     fn is_sole_voter(&self) -> bool {
         self.stays_sole_voter()
-    }
-}
-
-/// Objects as the agent reads them.
-#[async_trait]
-pub trait Objects: Send + Sync + 'static {
-    /// One object, now.
-    fn get(&self, key: &ObjectKey) -> Option<Arc<Record>>;
-
-    /// All objects of a scope, and the revision of the list.
-    fn list(&self, scope: &Scope) -> Result<(Vec<Arc<Record>>, Revision), Error>;
-
-    /// Changes after `from`.
-    fn watch(&self, scope: Scope, from: Revision) -> Result<Box<dyn Changes>, Error>;
-}
-
-/// A stream of changes.
-#[async_trait]
-pub trait Changes: Send {
-    /// Waits for the next ones. Cancel-safe.
-    async fn next(&mut self) -> Result<Batch, Error>;
-}
-
-#[async_trait]
-impl Objects for Store {
-    fn get(&self, key: &ObjectKey) -> Option<Arc<Record>> {
-        Store::get(self, key)
-    }
-
-    fn list(&self, scope: &Scope) -> Result<(Vec<Arc<Record>>, Revision), Error> {
-        let page = Store::list(self, scope, None, None, 0)?;
-        Ok((page.records, page.revision))
-    }
-
-    fn watch(&self, scope: Scope, from: Revision) -> Result<Box<dyn Changes>, Error> {
-        Ok(Box::new(Store::watch(self, scope, from)?))
-    }
-}
-
-#[async_trait]
-impl Changes for Watch {
-    async fn next(&mut self) -> Result<Batch, Error> {
-        Watch::next(self).await
     }
 }

@@ -10,13 +10,16 @@ use k8s_openapi::api::core::v1::Pod;
 use ractor::ActorRef;
 use tokio::time::sleep;
 
-use super::Message;
-use super::parts::AgentServices;
-use super::pod::PodMessage;
-use shoal_kube::object::Object;
+use super::images::ImageImports;
+use super::message::{Message, Supervised};
+use super::parts::NodeSettings;
+use super::pod::message::PodMessage;
+use super::puller::ImagePuller;
 use shoal_plan::cluster::pressure::{self, Candidate, MEMORY, PROCESSES, Pressure, Scarcity};
 use shoal_plan::pod::containers;
-use shoal_runtime::{Error, Image};
+use shoal_runtime::volume::Volumes;
+use shoal_runtime::{ContainerRuntime, Error, Image};
+use shoal_world::clock::Clock;
 
 /// How often it is looked at (kubelet's eviction manager looks as often).
 const LOOK_EVERY: Duration = Duration::from_secs(10);
@@ -25,8 +28,16 @@ const COLLECT_EVERY: Duration = Duration::from_mins(5);
 const COLLECT_BELOW: u64 = 15;
 const COLLECT_UNTIL: u64 = 20;
 
-/// A pod of this node and its supervisor.
-pub type Supervised = (Arc<Object>, ActorRef<PodMessage>);
+/// The dependencies of eviction and of image garbage collection.
+#[derive(Clone)]
+pub struct PressureServices {
+    pub node: Arc<NodeSettings>,
+    pub clock: Arc<dyn Clock>,
+    pub runtime: Arc<dyn ContainerRuntime>,
+    pub volumes: Arc<dyn Volumes>,
+    pub puller: Arc<ImagePuller>,
+    pub images: Arc<ImageImports>,
+}
 
 /// What was too little at the last look.
 #[derive(Default)]
@@ -37,7 +48,7 @@ struct Lacks {
 }
 
 /// Looks after what pods may run out of until the agent is gone.
-pub async fn run(parts: AgentServices, agent: ActorRef<Message>) {
+pub async fn run(parts: PressureServices, agent: ActorRef<Message>) {
     let (mut disk, mut memory, mut processes) = (Pressure::default(), Pressure::default(), Pressure::default());
     loop {
         sleep(LOOK_EVERY).await;
@@ -66,7 +77,7 @@ pub async fn run(parts: AgentServices, agent: ActorRef<Message>) {
 }
 
 /// Collects unused images long before the disk is under pressure, until the agent is gone.
-pub async fn collect_images(parts: AgentServices, agent: ActorRef<Message>) {
+pub async fn collect_images(parts: PressureServices, agent: ActorRef<Message>) {
     if parts.node.reserves.least_free_disk == 0 {
         return;
     }
@@ -82,11 +93,11 @@ pub async fn collect_images(parts: AgentServices, agent: ActorRef<Message>) {
     }
 }
 
-async fn disk_lacks(parts: &AgentServices, percent: u64) -> bool {
+async fn disk_lacks(parts: &PressureServices, percent: u64) -> bool {
     parts.volumes.disk().await.is_ok_and(|disk| disk.lacks(percent).is_some())
 }
 
-async fn look(parts: &AgentServices) -> Lacks {
+async fn look(parts: &PressureServices) -> Lacks {
     let reserves = &parts.node.reserves;
     let room = parts.runtime.room().await;
     let disk = match parts.volumes.disk().await {
@@ -108,7 +119,7 @@ enum Relief {
 }
 
 impl Relief {
-    async fn bring(self, parts: &AgentServices, pods: &[Supervised]) {
+    async fn bring(self, parts: &PressureServices, pods: &[Supervised]) {
         match self {
             Self::Used(lacks) => evict(pods, users(parts, pods, lacks).await, lacks),
             Self::Disk(lacks) => {
@@ -130,7 +141,7 @@ impl Relief {
 }
 
 /// The pods that run, with what they use.
-async fn users(parts: &AgentServices, pods: &[Supervised], lacks: &str) -> Vec<Candidate> {
+async fn users(parts: &PressureServices, pods: &[Supervised], lacks: &str) -> Vec<Candidate> {
     let mut users = Vec::new();
     for (object, _) in pods.iter().filter(|(object, _)| !object.is_terminating() && !object.is_ended_pod()) {
         let (Ok(used), Ok(pod)) = (parts.runtime.usage(object.uid()).await, object.view::<Pod>()) else { continue };
@@ -153,7 +164,7 @@ fn evict(pods: &[Supervised], candidates: Vec<Candidate>, lacks: &str) {
 
 /// Removes the images that no container was made of and no pod here names. Those that no registry has are kept: nobody could
 /// fetch them again. The least recently used go first, until the disk has room. Answers how many went.
-async fn remove_images(parts: &AgentServices, pods: &[Supervised]) -> Result<usize, Error> {
+async fn remove_images(parts: &PressureServices, pods: &[Supervised]) -> Result<usize, Error> {
     let containers = parts.runtime.containers().await?;
     let mut used: BTreeSet<String> = containers.into_iter().map(|container| container.image_id).collect();
     for pod in pods.iter().filter_map(|(pod, _)| pod.view::<Pod>().ok()) {
@@ -172,7 +183,7 @@ async fn remove_images(parts: &AgentServices, pods: &[Supervised]) -> Result<usi
 }
 
 /// An image goes with its last name.
-async fn remove(parts: &AgentServices, image: &Image) -> bool {
+async fn remove(parts: &PressureServices, image: &Image) -> bool {
     let names = if image.references.is_empty() { std::slice::from_ref(&image.id) } else { &image.references };
     for name in names {
         if let Err(error) = parts.runtime.remove_image(name).await {

@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::{Container, HTTPGetAction, LifecycleHandler, Pro
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-use super::pod::perform::PodContext;
+use super::pod::context::PodContext;
 use shoal_plan::pod::{ActionFailure, ActionOutcome, HookKind, ProbeKind, ProbeResult, containers, probe as rules};
 use shoal_runtime::probe::{ProbeSuccess, Target, path_of};
 use shoal_runtime::{ContainerId, ExecSpec};

@@ -5,32 +5,23 @@ use std::collections::BTreeSet;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 
-use super::mounter::{self, AGAIN_AFTER};
-use super::parts::AgentServices;
+use super::mounter::{self, AGAIN_AFTER, VolumeServices};
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, Scope};
 use shoal_plan::cluster::restore::{self, scope::RestoreScope};
 use shoal_plan::storage::local::{self, VolumeTask};
 use shoal_runtime::volume::NodeVolume;
-use shoal_store::Error;
-use shoal_view::Stored as _;
+use shoal_view::{Stored as _, WatchEvent, Watcher};
 
 /// Volumes that are made or removed at the same time.
 const MAX_AT_ONCE: usize = 8;
 
 /// Works until the agent ends.
-pub async fn run(parts: AgentServices) {
-    while let Err(error) = follow(&parts).await {
-        tracing::warn!(%error, "the watch of PersistentVolumes was interrupted");
-        tokio::time::sleep(AGAIN_AFTER).await;
-    }
-}
-
-async fn follow(parts: &AgentServices) -> Result<(), Error> {
+pub async fn run(parts: VolumeServices) {
+    let parts = &parts;
     let scope = Scope::resource(id::PERSISTENT_VOLUMES, None);
-    let (records, revision) = parts.objects.list(&scope)?;
-    let mut due: BTreeSet<ObjectKey> = records.into_iter().map(|record| record.key.clone()).collect();
-    let mut changes = parts.objects.watch(scope.clone(), revision)?;
+    let mut watcher = Watcher::new(parts.objects.clone(), scope.clone());
+    let mut due: BTreeSet<ObjectKey> = BTreeSet::new();
     let (mut failed, mut again) = (BTreeSet::new(), tokio::time::interval(AGAIN_AFTER));
     again.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let (mut running, mut begun) = (FuturesUnordered::new(), BTreeSet::new());
@@ -48,15 +39,19 @@ async fn follow(parts: &AgentServices) -> Result<(), Error> {
                 failed.extend((!done).then_some(key));
             }
             _ = again.tick(), if !failed.is_empty() => due.append(&mut failed),
-            batch = changes.next() => {
-                due.extend(batch?.changes.iter().map(|change| change.record.key.clone()).filter(|key| scope.covers(key)));
-            }
+            event = watcher.next() => match event {
+                WatchEvent::Listed(records) => due.extend(records.iter().map(|record| record.key.clone())),
+                WatchEvent::Changed(batch) => {
+                    let keys = batch.changes.iter().map(|change| &change.record.key);
+                    due.extend(keys.filter(|key| scope.covers(key)).cloned());
+                }
+            },
         }
     }
 }
 
 /// Whether nothing is left to do about a volume.
-async fn tend(parts: &AgentServices, key: &ObjectKey) -> bool {
+async fn tend(parts: &VolumeServices, key: &ObjectKey) -> bool {
     let look = || {
         let volume = parts.objects.get(key)?.object();
         Some((VolumeTask::of(&volume, &parts.node.name)?, volume))

@@ -15,17 +15,19 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::fence::NodeFence;
-use super::orphans::Inventory;
-use super::parts::AgentServices;
+use super::message::{Message, Supervised};
+use super::orphans::{self, Inventory};
+use super::own_pods::OwnPods;
+use super::pod::context::PodServices;
 use super::pod::{self, PodSupervisor};
+use super::services::AgentServices;
 use super::unreadable::Unreadable;
-use super::{Message, follow, orphans, pressure};
 use loops::Loops;
-use permissions::tolerated;
+use shoal_fault::fault;
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_model::ObjectKey;
-use shoal_plan::cluster::fencing::PodPermission;
+use shoal_plan::cluster::fencing::{self, PodPermission};
 use shoal_plan::cluster::pressure::Scarcity;
 use shoal_plan::cluster::restore;
 use shoal_store::watch::Batch;
@@ -36,6 +38,8 @@ use shoal_world::task::RestartBackoff;
 pub struct Roster {
     myself: ActorRef<Message>,
     parts: AgentServices,
+    pod_services: Arc<PodServices>,
+    own_pods: OwnPods,
     // By pod uid; bounded by the pods that are bound to the node.
     pods: BTreeMap<String, Entry>,
     by_actor: BTreeMap<ActorId, String>,
@@ -72,12 +76,14 @@ struct Entry {
 impl Roster {
     /// Takes stock of the node and begins to follow.
     pub async fn start(myself: ActorRef<Message>, parts: AgentServices) -> Result<Self, ActorProcessingErr> {
-        let inventory = Inventory::take(&parts).await?;
-        let fence = NodeFence::new(parts.runtime.clone());
+        let inventory = Inventory::take(&*parts.runtime).await?;
+        let fence = NodeFence::new(parts.lease_services());
         let scarce = watch::Sender::default();
         let loops = Loops::start(&parts, &myself, scarce.subscribe());
         Ok(Self {
             myself,
+            pod_services: Arc::new(parts.pod_services()),
+            own_pods: parts.own_pods(),
             parts,
             pods: BTreeMap::new(),
             by_actor: BTreeMap::new(),
@@ -142,7 +148,7 @@ impl Roster {
         let key = &change.record.key;
         if key.is(id::PODS) {
             self.unreadable.forget(key);
-            let pod = follow::mine(&self.parts, &change.record);
+            let pod = self.own_pods.decode(&change.record);
             self.replaced(key, pod.as_deref());
             let Some(pod) = pod else { return Ok(()) };
             if change.kind == ChangeKind::Deleted {
@@ -254,7 +260,7 @@ impl Roster {
             None if fresh && !self.spared.contains(uid) => &Inventory::default(),
             _ => {
                 // A runtime that is away is this pod's failure only.
-                taken = match Inventory::of_pod(&self.parts, uid).await {
+                taken = match Inventory::of_pod(&*self.parts.runtime, uid).await {
                     Ok(taken) => taken,
                     Err(error) => {
                         self.again(uid, &error.to_string());
@@ -266,7 +272,7 @@ impl Roster {
         };
         let Some(entry) = self.pods.get_mut(uid) else { return Ok(()) };
         let start = pod::Start {
-            parts: self.parts.clone(),
+            parts: Arc::clone(&self.pod_services),
             pod: Arc::clone(&entry.object),
             found: inventory.of(uid),
             sandbox: inventory.sandboxes.contains(uid),
@@ -316,7 +322,7 @@ impl Roster {
     }
 
     /// The pods that are supervised now.
-    pub fn supervised(&self) -> Vec<pressure::Supervised> {
+    pub fn supervised(&self) -> Vec<Supervised> {
         self.pods.values().filter_map(|entry| Some((Arc::clone(&entry.object), entry.actor.clone()?))).collect()
     }
 
@@ -335,7 +341,7 @@ impl Roster {
         if !self.swept {
             return;
         }
-        let (parts, myself) = (self.parts.clone(), self.myself.clone());
+        let (parts, myself) = (self.parts.orphan_services(), self.myself.clone());
         self.tasks.spawn(async move {
             match orphans::present(&parts).await {
                 Ok(here) => drop(myself.cast(Message::Present(here))),
@@ -352,6 +358,12 @@ impl Roster {
             self.spared = here;
             return;
         }
-        self.tasks.spawn(orphans::remove(self.parts.clone(), here, self.myself.clone()));
+        self.tasks.spawn(orphans::remove(self.parts.orphan_services(), here, self.myself.clone()));
     }
+}
+
+/// A pod that cannot be decoded is stopped only if its metadata says that it is fenced.
+#[fault("fence-every-pod", return Some(Duration::from_secs(5)))]
+fn tolerated(pod: &Object) -> Option<Duration> {
+    fencing::tolerated(pod).unwrap_or(Some(Duration::ZERO))
 }

@@ -1,28 +1,15 @@
 //! Graceful shutdown of the machine: the node becomes not ready, then its pods end stage by stage (`plan::pod::shutdown`).
 
-use std::sync::Arc;
+pub(super) mod stages;
+
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::Pod;
-use ractor::ActorRef;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
-
-use super::Message;
-use super::node::{self, RuntimeHealth};
-use super::parts::AgentServices;
-use super::pod::PodMessage;
-use super::pressure::Supervised;
-use shoal_kube::object::Object;
-use shoal_plan::cluster::pressure::Scarcity;
-use shoal_plan::pod::shutdown;
-use shoal_view::Stored as _;
 
 /// How long a write of a status is waited for: the quorum may be shutting down, too.
 const REPORTED_WITHIN: Duration = Duration::from_secs(3);
-/// How often the pods of a stage are looked at.
-const POLL_EVERY: Duration = Duration::from_millis(50);
 
 /// The request to end all pods, shared between a node and its agent; an agent that restarts carries on with it.
 #[derive(Default)]
@@ -44,46 +31,4 @@ impl MachineShutdown {
     pub fn has_begun(&self) -> bool {
         self.deadline.borrow().is_some()
     }
-}
-
-/// Waits for the request, and carries it out.
-pub(super) async fn run(parts: AgentServices, agent: ActorRef<Message>, health: Arc<RuntimeHealth>) {
-    let mut requests = parts.shutdown.deadline.subscribe();
-    let Ok(Some(deadline)) = requests.wait_for(Option::is_some).await.map(|deadline| *deadline) else { return };
-    // First, or the replacements of the pods would be placed here.
-    let _ = timeout(REPORTED_WITHIN, node::sync(&parts, Scarcity::default(), &health)).await;
-    let mut pods = ractor::call!(agent, Message::Supervised).unwrap_or_default();
-    pods.retain(|(pod, _)| !has_ended(&parts, pod));
-    let stages = shutdown::stages(pods.iter().map(|pod| (priority(&pod.0), pod.clone())));
-    for (done, stage) in stages.iter().enumerate() {
-        let grace = shutdown::share(deadline.saturating_duration_since(Instant::now()), stages.len() - done);
-        tracing::info!(
-            pods = stage.len(),
-            grace_ms = grace.as_millis(),
-            "terminating pods because the host is shutting down"
-        );
-        for (_, supervisor) in stage {
-            let _ = supervisor.cast(PodMessage::ShutDown(grace));
-        }
-        let _ = timeout(grace, ended(&parts, stage)).await;
-    }
-    ended(&parts, &pods).await;
-    parts.shutdown.done.cancel();
-}
-
-async fn ended(parts: &AgentServices, pods: &[Supervised]) {
-    for (pod, _) in pods {
-        while !has_ended(parts, pod) {
-            sleep(POLL_EVERY).await;
-        }
-    }
-}
-
-fn has_ended(parts: &AgentServices, pod: &Object) -> bool {
-    let newest = parts.objects.get(&pod.key).map(|record| record.object());
-    newest.is_none_or(|newest| newest.uid() != pod.uid() || newest.is_ended_pod())
-}
-
-fn priority(pod: &Object) -> i32 {
-    pod.view::<Pod>().ok().and_then(|pod| pod.spec.as_ref()?.priority).unwrap_or(0)
 }

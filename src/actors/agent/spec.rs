@@ -12,7 +12,7 @@ use std::path::{Component, Path, PathBuf};
 use k8s_openapi::api::core::v1::{Container, Pod, Volume};
 use k8s_openapi::api::node::v1::RuntimeClass;
 
-use super::pod::perform::PodContext;
+use super::pod::context::PodContext;
 use super::tokens::TokenTerms;
 pub use mounts::{shared_memory, termination_file};
 use shoal_kube::Typed;
@@ -117,7 +117,7 @@ pub fn host_ports(pod: &Pod) -> Vec<HostPort> {
 /// # Errors
 /// Why it cannot be made yet.
 pub fn volume(site: &PodContext, volume: &Volume, tokens: &BTreeMap<TokenTerms, String>) -> Result<VolumeSpec, String> {
-    let sources = ObjectSources { parts: &site.parts, tokens };
+    let sources = ObjectSources { objects: &*site.parts.objects, tokens };
     let facts = facts(site, &sources);
     let spec = site.pod.spec.as_ref();
     let context = spec.and_then(|spec| spec.security_context.as_ref());
@@ -173,7 +173,7 @@ pub async fn container(
     let config = |message: String| ActionFailure { reason: "CreateContainerConfigError", message };
     let slot = containers::find(&site.pod, name).ok_or_else(|| config(format!("container {name:?} not found")))?;
     let Environment { variables: env, skipped } = {
-        let sources = ObjectSources { parts: &site.parts, tokens: &BTreeMap::new() };
+        let sources = ObjectSources { objects: &*site.parts.objects, tokens: &BTreeMap::new() };
         env::of(slot.container, &facts(site, &sources)).map_err(config)?
     };
     let (mounts, block_devices) =

@@ -2,7 +2,7 @@
 //!
 //! A replica that is still being filled, or a worker's copy that was saved late, lacks pods that
 //! run here. The agent and the object cache, which feeds all network tables, therefore start only
-//! after [`wait`] returns. The revision last acted on is kept beside the store, in `mark`.
+//! after [`StateGate::wait`] returns. The revision last acted on is kept beside the store, in `mark`.
 
 mod mark;
 
@@ -16,8 +16,8 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::node::ANSWERS_WITHIN;
-use super::parts::AgentServices;
-use super::{follow, orphans};
+use super::orphans::{self, OrphanServices};
+use super::own_pods::OwnPods;
 use mark::{Mark, MarkFile};
 use shoal_fault::fault;
 use shoal_kube::object::Object;
@@ -72,6 +72,14 @@ pub struct StateGuard {
     turn: tokio::sync::Mutex<()>,
 }
 
+/// A [`StateGuard`] with the means to compare the store with the node.
+#[derive(Clone)]
+pub struct StateGate {
+    pub(super) state_guard: Arc<StateGuard>,
+    pub(super) own_pods: OwnPods,
+    pub(super) orphans: OrphanServices,
+}
+
 impl StateGuard {
     /// Loads the mark from `path`.
     pub fn load(store: Arc<dyn GuardedStore>, disk: Arc<dyn Disk>, path: PathBuf) -> Self {
@@ -107,45 +115,47 @@ impl StateGuard {
     }
 }
 
-/// Waits until the node may act on its store. Cancel-safe.
-///
-/// A store that passes a read barrier is current by definition, whatever the mark says. That ends
-/// the wait after a rejoin, a recovery, or the founding of a new cluster in the same directory.
-pub async fn wait(parts: &AgentServices) {
-    let guard = &parts.state_guard;
-    if guard.is_current() {
-        return;
-    }
-    let _turn = guard.turn.lock().await;
-    let (mut idle_at, mut idle_since, mut is_logged) = (guard.store.revision(), Instant::now(), false);
-    while !guard.is_current() {
-        let is_confirmed = timeout(BARRIER_TIMEOUT, guard.store.read_barrier()).await == Ok(true);
-        if idle_at != guard.store.revision() {
-            (idle_at, idle_since) = (guard.store.revision(), Instant::now());
+impl StateGate {
+    /// Waits until the node may act on its store. Cancel-safe.
+    ///
+    /// A store that passes a read barrier is current by definition, whatever the mark says. That ends
+    /// the wait after a rejoin, a recovery, or the founding of a new cluster in the same directory.
+    pub async fn wait(&self) {
+        let guard = &self.state_guard;
+        if guard.is_current() {
+            return;
         }
-        let may_compare = guard.mark.lock().is_none() && idle_since.elapsed() >= IDLE_BEFORE_COMPARING;
-        if is_confirmed || (may_compare && matches_node(parts).await) {
-            return guard.set(newest_own_revision(parts)).await;
+        let _turn = guard.turn.lock().await;
+        let (mut idle_at, mut idle_since, mut is_logged) = (guard.store.revision(), Instant::now(), false);
+        while !guard.is_current() {
+            let is_confirmed = timeout(BARRIER_TIMEOUT, guard.store.read_barrier()).await == Ok(true);
+            if idle_at != guard.store.revision() {
+                (idle_at, idle_since) = (guard.store.revision(), Instant::now());
+            }
+            let may_compare = guard.mark.lock().is_none() && idle_since.elapsed() >= IDLE_BEFORE_COMPARING;
+            if is_confirmed || (may_compare && matches_node(&self.own_pods, &self.orphans).await) {
+                return guard.set(newest_own_revision(&self.own_pods)).await;
+            }
+            if !std::mem::replace(&mut is_logged, true) {
+                tracing::warn!(
+                    revision = %guard.store.revision(),
+                    "the local store may be older than this node's pods; pods and network rules stay unchanged until it has caught up"
+                );
+            }
+            sleep(RETRY_INTERVAL).await;
         }
-        if !std::mem::replace(&mut is_logged, true) {
-            tracing::warn!(
-                revision = %guard.store.revision(),
-                "the local store may be older than this node's pods; pods and network rules stay unchanged until it has caught up"
-            );
-        }
-        sleep(RETRY_INTERVAL).await;
     }
 }
 
 /// The last change of the Node or of one of its pods. The store's revision would be too high: a
 /// worker does not save its copy for revisions that do not concern it.
-fn newest_own_revision(parts: &AgentServices) -> Revision {
+fn newest_own_revision(parts: &OwnPods) -> Revision {
     let node = parts.objects.get(&node_key(parts)).map(|record| record.modified);
     own_pods(parts).iter().map(|pod| pod.revision).chain(node).max().unwrap_or(Revision(1))
 }
 
 /// Whether `change` makes the agent start, stop or remove something. A status update does not.
-pub(super) fn is_acted_on(parts: &AgentServices, change: &Change) -> bool {
+pub(super) fn is_acted_on(parts: &OwnPods, change: &Change) -> bool {
     // Most pods run elsewhere and are not worth decoding.
     let names_node = |record: &Arc<Record>| memchr::memmem::find(&record.value, parts.node.name.as_bytes()).is_some();
     if !change.record.key.is(id::PODS) || !change.previous.iter().chain([&change.record]).any(names_node) {
@@ -153,15 +163,15 @@ pub(super) fn is_acted_on(parts: &AgentServices, change: &Change) -> bool {
     }
     let intent =
         |pod: Arc<Object>| (pod.uid().to_owned(), pod.meta.generation, pod.is_terminating(), pod.is_ended_pod());
-    let after = follow::mine(parts, &change.record).map(intent);
-    let before = change.previous.as_ref().and_then(|record| follow::mine(parts, record)).map(intent);
+    let after = parts.decode(&change.record).map(intent);
+    let before = change.previous.as_ref().and_then(|record| parts.decode(record)).map(intent);
     before != after || (after.is_some() && change.kind == ChangeKind::Deleted)
 }
 
 /// Whether the store has this Node and exactly the pods that are on the node. A data directory of
 /// an earlier release has no mark, and this lets it start without a quorum.
-async fn matches_node(parts: &AgentServices) -> bool {
-    let Ok(Ok(present)) = timeout(ANSWERS_WITHIN, orphans::present(parts)).await else { return false };
+async fn matches_node(parts: &OwnPods, host: &OrphanServices) -> bool {
+    let Ok(Ok(present)) = timeout(ANSWERS_WITHIN, orphans::present(host)).await else { return false };
     let pods = own_pods(parts);
     let stored: BTreeSet<&str> = pods.iter().map(|pod| pod.uid()).collect();
     parts.objects.get(&node_key(parts)).is_some()
@@ -169,11 +179,11 @@ async fn matches_node(parts: &AgentServices) -> bool {
         && pods.iter().all(|pod| pod.is_ended_pod() || present.contains(pod.uid()))
 }
 
-fn own_pods(parts: &AgentServices) -> Vec<Arc<Object>> {
+fn own_pods(parts: &OwnPods) -> Vec<Arc<Object>> {
     let records = parts.objects.list(&Scope::resource(id::PODS, None)).map(|(records, _)| records);
-    records.iter().flatten().filter_map(|record| follow::mine(parts, record)).collect()
+    records.iter().flatten().filter_map(|record| parts.decode(record)).collect()
 }
 
-fn node_key(parts: &AgentServices) -> ObjectKey {
+fn node_key(parts: &OwnPods) -> ObjectKey {
     ObjectKey::new(id::NODES, "", &parts.node.name)
 }

@@ -22,7 +22,7 @@ use tokio::task::JoinHandle;
 
 use super::parts;
 use super::tokens::PodTokens;
-use super::{Agent, AgentServices, ImagePuller, LocalGateway, MachineFacts as Hardware, Message, NodeSettings};
+use super::{Agent, AgentServices, ImagePuller, MachineFacts as Hardware, Message, NodeSettings};
 use crate::settings::Reserves;
 use api::FakeApi;
 use shoal_api::gateway::{ContainerRef, LogOptions, NodeGateway as _};
@@ -500,7 +500,7 @@ async fn names_from_elsewhere_do_not_become_paths() {
     bench.pass(5).await;
     assert_eq!((bench.running(), bench.machine.containers()[0].id.pod_uid.as_str()), (1, "uid-web"));
 
-    let gateway = LocalGateway::new(bench.parts.clone());
+    let gateway = bench.parts.gateway();
     let asked = |namespace: &str, pod: &str| ContainerRef {
         node: "n1".into(),
         namespace: namespace.into(),

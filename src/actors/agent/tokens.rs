@@ -8,8 +8,6 @@ use k8s_openapi::api::core::v1::{Pod, ServiceAccountTokenProjection, Volume};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-use super::parts::AgentServices;
-use super::pod::perform::PodContext;
 use shoal_api::credentials::tokens::ServiceAccountTokens;
 use shoal_kube::catalog::Catalog;
 use shoal_kube::resource::id;
@@ -18,6 +16,7 @@ use shoal_model::Timestamp;
 use shoal_plan::pod::files::{TOKEN_SECONDS, projections};
 use shoal_registry::authz::{self, Authorizer, Named, RequestAttributes};
 use shoal_registry::identity::Identity;
+use shoal_world::clock::Clock;
 
 /// Of a token's life, after how many percent the next one is asked for.
 const RENEWED_AT: u32 = 80;
@@ -89,12 +88,14 @@ impl PodTokens {
     /// Why one of them cannot be had.
     pub async fn of_volume(
         &self,
-        site: &PodContext,
+        node: &str,
+        clock: &dyn Clock,
+        pod: &Pod,
         volume: &Volume,
     ) -> Result<(BTreeMap<TokenTerms, String>, Option<Timestamp>), String> {
         let (mut tokens, mut renewals) = (BTreeMap::new(), Vec::new());
         for terms in terms(volume) {
-            let held = self.of_pod(&site.parts, &site.pod, &terms).await?;
+            let held = self.of_pod(node, clock, pod, &terms).await?;
             renewals.push(held.renewed_at);
             tokens.insert(terms, held.token);
         }
@@ -104,15 +105,16 @@ impl PodTokens {
     /// One token of a pod's account, a new one where it is time.
     pub(super) async fn of_pod(
         &self,
-        parts: &AgentServices,
+        node: &str,
+        clock: &dyn Clock,
         pod: &Pod,
         terms: &TokenTerms,
     ) -> Result<HeldToken, String> {
-        let (now, uid) = (parts.clock.now(), pod.metadata.uid.clone().unwrap_or_default());
+        let (now, uid) = (clock.now(), pod.metadata.uid.clone().unwrap_or_default());
         let known = self.held.lock().get(&uid).and_then(|held| held.get(terms)).cloned();
         let held = match known.filter(|known| now < known.renewed_at) {
             Some(known) => known,
-            None => self.request(&parts.node.name, pod, terms, now).await?,
+            None => self.request(node, pod, terms, now).await?,
         };
         self.held.lock().entry(uid).or_default().insert(terms.clone(), held.clone());
         Ok(held)

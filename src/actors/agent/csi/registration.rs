@@ -7,26 +7,25 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use tokio::time::{Instant, sleep};
 
-use super::{CsiVolumes, get, spec};
-use crate::agent::parts::AgentServices;
+use super::{CsiServices, CsiVolumes, get, spec};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
+use shoal_model::Backoff;
 use shoal_plan::Command;
 use shoal_plan::command::Regarding;
 use shoal_plan::storage::csi_node;
 use shoal_registry::identity::NODE_PREFIX;
 use shoal_runtime::Error;
 use shoal_runtime::csi::{CsiPlugin, CsiPlugins, Registrar, RegistrarSocket};
-use shoal_world::task::RestartPolicy;
+use shoal_world::task::{RestartPolicy, Tasks};
 
 /// How often the directory is read.
 const SCAN_EVERY: Duration = Duration::from_secs(1);
 /// How long a call may take: a little less than the mounter waits, so that the error names the call.
 const CALL_DEADLINE: Duration = Duration::from_secs(110);
-/// The wait after a failed registration doubles between these.
-const FIRST_RETRY: Duration = Duration::from_millis(250);
-const LAST_RETRY: Duration = Duration::from_mins(1);
+/// The delays after failed registrations.
+const RETRY: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_mins(1));
 /// How often the objects are compared with what a registered driver has said.
 const COMPARE_EVERY: Duration = Duration::from_secs(10);
 /// While a socket is this new and not registered, nothing is withdrawn: it may be a known driver's.
@@ -35,7 +34,7 @@ const SETTLES_WITHIN: Duration = Duration::from_secs(30);
 const MAX_WRITES: usize = 8;
 
 /// Works until the agent ends.
-pub async fn run(parts: AgentServices, plugins: Arc<CsiPlugins>) {
+pub async fn run(parts: CsiServices, plugins: Arc<CsiPlugins>, supervisor: Tasks) {
     let csi = Arc::new(CsiVolumes { parts, plugins });
     let (mut tasks, mut newest) = (BTreeMap::new(), Instant::now());
     loop {
@@ -49,7 +48,7 @@ pub async fn run(parts: AgentServices, plugins: Arc<CsiPlugins>) {
             tasks.entry(socket.clone()).or_insert_with(|| {
                 newest = Instant::now();
                 let driver = csi.clone();
-                csi.parts.tasks.spawn("agent/csi-driver", RestartPolicy::OnFailure, move || {
+                supervisor.spawn("agent/csi-driver", RestartPolicy::OnFailure, move || {
                     driver.clone().serve(socket.clone()).map(Ok)
                 })
             });
@@ -69,10 +68,10 @@ pub async fn run(parts: AgentServices, plugins: Arc<CsiPlugins>) {
 
 impl CsiVolumes {
     async fn serve(self: Arc<Self>, socket: RegistrarSocket) {
-        let (registrar, mut wait) = (Registrar::at(socket.path.clone(), CALL_DEADLINE), FIRST_RETRY);
+        let (registrar, mut wait) = (Registrar::at(socket.path.clone(), CALL_DEADLINE), RETRY.first);
         loop {
             let Err(error) = self.register(&registrar, &socket).await else {
-                wait = FIRST_RETRY;
+                wait = RETRY.first;
                 continue;
             };
             let message = format!("{}: {error}", socket.path.display());
@@ -85,7 +84,7 @@ impl CsiVolumes {
                 let _ = registrar.notify(Some(refusal)).await;
             }
             sleep(wait).await;
-            wait = LAST_RETRY.min(wait * 2);
+            wait = RETRY.after(wait);
         }
     }
 

@@ -9,12 +9,15 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
-use crate::agent::parts::AgentServices;
+use crate::agent::parts::NodeSettings;
+use crate::executor::Executor;
 use shoal_kube::object::Object;
 use shoal_model::ObjectKey;
 use shoal_plan::Command;
 use shoal_plan::cluster::fencing::{self, extension};
-use shoal_view::Stored as _;
+use shoal_runtime::ContainerRuntime;
+use shoal_view::{Objects, Stored as _};
+use shoal_world::clock::Clock;
 
 /// How long a planned restart waits for the extensions. Without a quorum, none is committed.
 const EXTENSION_TIMEOUT: Duration = Duration::from_secs(3);
@@ -22,6 +25,17 @@ const EXTENSION_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// An exit that is reported this long after an expired deadline was replaced is still attributed to that deadline.
 const EXPIRY_WINDOW: Duration = Duration::from_secs(5);
+
+/// The dependencies of deadline updates and extensions.
+#[derive(Clone)]
+pub struct DeadlineServices {
+    pub(in crate::agent) node: Arc<NodeSettings>,
+    pub(in crate::agent) clock: Arc<dyn Clock>,
+    pub(in crate::agent) runtime: Arc<dyn ContainerRuntime>,
+    pub(in crate::agent) objects: Arc<dyn Objects>,
+    pub(in crate::agent) executor: Arc<dyn Executor>,
+    pub(in crate::agent) deadlines: Arc<FenceDeadlines>,
+}
 
 /// The deadlines by pod UID. All times are the machine's uptime.
 #[derive(Default)]
@@ -113,7 +127,7 @@ impl Drop for DeadlineUpdate {
     }
 }
 
-impl AgentServices {
+impl DeadlineServices {
     /// Extends the deadlines of fenced pods by `grace` before a planned restart of the node process. A pod whose
     /// extension cannot be committed keeps its usual deadline.
     pub async fn extend_fence_deadlines(&self, grace: Duration) {

@@ -11,9 +11,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::index::{FileVersion, ImportIndex, LoadedArchive};
-use super::{NodeImages, check_free_space, display_names};
-use crate::agent::mounter;
-use crate::agent::parts::AgentServices;
+use super::{ImageServices, NodeImages, check_free_space, display_names};
 use crate::service::Service;
 use crate::supervisor::Child;
 use shoal_kube::resource::id;
@@ -85,7 +83,7 @@ pub(in crate::agent) fn open(node: &NodeImages, data: &Path) {
 }
 
 /// Waits until the loader has imported `reference`. Returns `None` once it is idle, or after a timeout.
-pub(in crate::agent) async fn wait_for(parts: &AgentServices, reference: &str) -> Option<Image> {
+pub(in crate::agent) async fn wait_for(parts: &ImageServices, reference: &str) -> Option<Image> {
     let mut loading = parts.images.loading.subscribe();
     if !*loading.borrow_and_update() {
         return None;
@@ -105,7 +103,7 @@ pub(in crate::agent) async fn wait_for(parts: &AgentServices, reference: &str) -
 
 /// The image from the loader or from `pull`, whichever has it first. A failed pull waits for the loader.
 pub(in crate::agent) async fn or_pull(
-    parts: &AgentServices,
+    parts: &ImageServices,
     reference: &str,
     pull: impl Future<Output = Result<Image, Error>>,
 ) -> Result<Image, Error> {
@@ -213,7 +211,8 @@ impl FolderLoader {
                 field_path: String::new(),
             });
             let event = Command::Event { regarding, warning: true, reason: "FailedLoadImageArchive".into(), message };
-            if !matches!(timeout(EVENT_TIMEOUT, mounter::write(parts, vec![event])).await, Ok(Ok(()))) {
+            let identity = format!("system:node:{}", parts.node.name);
+            if !matches!(timeout(EVENT_TIMEOUT, parts.executor.execute(&identity, 0, event)).await, Ok(Ok(_))) {
                 return;
             }
             failure.unreported = None;

@@ -14,8 +14,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
-use super::{NodeImages, check_free_space, display_names};
-use crate::agent::parts::AgentServices;
+use super::{ImageServices, NodeImages, check_free_space, display_names};
 use shoal_api::handlers::image_upload::{UploadState, UploadStep};
 use shoal_kube::status::{Reason, Status};
 use shoal_runtime::images::progress::TransferCounter;
@@ -84,7 +83,7 @@ pub(super) fn remove_leftovers(data: &Path) {
 
 /// Performs one step.
 pub(in crate::agent) async fn perform(
-    parts: &AgentServices,
+    parts: &ImageServices,
     step: UploadStep,
     chunk: Bytes,
 ) -> Result<UploadState, Status> {
@@ -99,7 +98,7 @@ pub(in crate::agent) async fn perform(
     }
 }
 
-async fn begin(parts: &AgentServices, size_bytes: u64) -> Result<UploadState, Status> {
+async fn begin(parts: &ImageServices, size_bytes: u64) -> Result<UploadState, Status> {
     let data = parts.images.data.get().ok_or_else(|| Status::internal("this node has no data directory"))?;
     // The upload, the extracted archive and the unpacked layers exist side by side.
     let space = check_free_space(parts, size_bytes.saturating_mul(3)).await;
@@ -142,7 +141,7 @@ async fn write(uploads: &Uploads, id: u64, offset: u64, chunk: Bytes) -> Result<
     })
 }
 
-async fn import(parts: &AgentServices, id: u64) -> Result<UploadState, Status> {
+async fn import(parts: &ImageServices, id: u64) -> Result<UploadState, Status> {
     let (mut result, file) = parts.images.uploads.with(id, |upload| {
         if upload.received_bytes < upload.size_bytes {
             return Err(incomplete(upload, "cannot import the archive"));
@@ -160,7 +159,7 @@ async fn import(parts: &AgentServices, id: u64) -> Result<UploadState, Status> {
 }
 
 /// The import outlives the request that starts it, and ends by itself.
-fn start_import(parts: &AgentServices, file: Arc<UploadFile>) -> watch::Receiver<ImportResult> {
+fn start_import(parts: &ImageServices, file: Arc<UploadFile>) -> watch::Receiver<ImportResult> {
     let (sender, result) = watch::channel(None);
     let node = NodeImages::new(parts.clone());
     spawn_bounded(async move {

@@ -6,22 +6,14 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use tokio::time::MissedTickBehavior;
 
-use super::{AGAIN_AFTER, AgentServices, Known, call, driver, lock, remember, write};
+use super::{AGAIN_AFTER, Known, VolumeServices, call, driver, lock, remember, write};
 use shoal_kube::resource::id::PERSISTENT_VOLUME_CLAIMS as CLAIMS;
 use shoal_model::{ObjectKey, Scope};
 use shoal_plan::storage::expansion::{Growth, NodeExpansion};
-use shoal_view::Stored as _;
-
-/// Works until the agent ends.
-pub async fn run(parts: AgentServices) {
-    while let Err(error) = follow(&parts).await {
-        tracing::warn!(%error, "the watch of PersistentVolumeClaims was interrupted");
-        tokio::time::sleep(AGAIN_AFTER).await;
-    }
-}
+use shoal_view::{Stored as _, WatchEvent, Watcher};
 
 /// Grows a volume, where that is due. The caller has its lock. A failure is the claim's to tell, and stops no pod.
-pub(super) async fn grow(parts: &AgentServices, mut known: Known) {
+pub(super) async fn grow(parts: &VolumeServices, mut known: Known) {
     let (Some(due), Some((uid, name))) = (due(parts, &known), known.published.first()) else { return };
     let (volume, at) = (&due.volume, parts.volumes.paths(&known.record, uid, name));
     let outcome =
@@ -36,9 +28,10 @@ pub(super) async fn grow(parts: &AgentServices, mut known: Known) {
     }
 }
 
-async fn follow(parts: &AgentServices) -> Result<(), shoal_store::Error> {
-    let scope = Scope::resource(CLAIMS, None);
-    let mut changes = parts.objects.watch(scope.clone(), parts.objects.list(&scope)?.1)?;
+/// Works until the agent ends.
+pub async fn run(parts: VolumeServices) {
+    let parts = &parts;
+    let mut watcher = Watcher::new(parts.objects.clone(), Scope::resource(CLAIMS, None)).without_list();
     let mut again = tokio::time::interval(AGAIN_AFTER);
     again.set_missed_tick_behavior(MissedTickBehavior::Delay);
     // A volume is tried once between two ticks: a failure changes its claim, too.
@@ -54,7 +47,12 @@ async fn follow(parts: &AgentServices) -> Result<(), shoal_store::Error> {
                 begun.retain(|name| !ended.remove(name));
                 None
             }
-            batch = changes.next() => Some(batch?.changes.iter().map(|change| change.record.key.clone()).collect()),
+            event = watcher.next() => match event {
+                WatchEvent::Listed(_) => None,
+                WatchEvent::Changed(batch) => {
+                    Some(batch.changes.iter().map(|change| change.record.key.clone()).collect())
+                }
+            },
         };
         let Some(all) = parts.mounter.volumes.get() else { continue };
         for (name, known) in &*all.lock() {
@@ -66,14 +64,14 @@ async fn follow(parts: &AgentServices) -> Result<(), shoal_store::Error> {
     }
 }
 
-async fn lock_and_grow(parts: &AgentServices, name: String) -> String {
+async fn lock_and_grow(parts: &VolumeServices, name: String) -> String {
     if let Ok((_held, known)) = lock(parts, &name).await {
         grow(parts, known).await;
     }
     name
 }
 
-fn due(parts: &AgentServices, known: &Known) -> Option<NodeExpansion> {
+fn due(parts: &VolumeServices, known: &Known) -> Option<NodeExpansion> {
     let get = |key: &ObjectKey| Some(parts.objects.get(key)?.object());
     NodeExpansion::of(get(&claim(known)?)?, &get)
         .filter(|due| due.volume.unique_name() == known.record.volume.unique_name())

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use tokio::sync::{Mutex, Notify};
 use tokio::time::timeout;
 
-use super::{AGAIN_AFTER, AgentServices, CALL_DEADLINE, volumes, write};
+use super::{AGAIN_AFTER, CALL_DEADLINE, VolumeServices, volumes, write};
 use shoal_kube::resource::id;
 use shoal_model::ObjectKey;
 use shoal_plan::write::status_at;
@@ -18,13 +18,13 @@ pub(super) struct InUseReport {
 }
 
 /// Writes the list, whatever this replica says of it. Afterwards the replica has every detach that was decided without it.
-pub(super) async fn announce(parts: &AgentServices) -> Result<(), Error> {
+pub(super) async fn announce(parts: &VolumeServices) -> Result<(), Error> {
     report(parts, true).await?;
     if parts.quorum.answers().await { Ok(()) } else { Err(Error::System("the quorum does not respond".to_owned())) }
 }
 
 /// Keeps the list true until the agent ends.
-pub async fn run(parts: AgentServices) {
+pub async fn run(parts: VolumeServices) {
     loop {
         if let Ok(Err(error)) = timeout(CALL_DEADLINE, report(&parts, false)).await {
             tracing::warn!(%error, "failed to report the volumes in use");
@@ -33,7 +33,7 @@ pub async fn run(parts: AgentServices) {
     }
 }
 
-async fn report(parts: &AgentServices, always: bool) -> Result<(), Error> {
+async fn report(parts: &VolumeServices, always: bool) -> Result<(), Error> {
     let _writing = parts.mounter.in_use.writing.lock().await;
     let all = volumes(parts).await?;
     let wanted: Vec<Value> =

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
-use super::{AgentServices, Known, call, driver, volumes};
+use super::{Known, VolumeServices, call, driver, volumes};
 use shoal_runtime::volume::VolumeUsage;
 
 /// How long a measurement is given out: a plain directory has to be walked.
@@ -57,7 +57,7 @@ impl CallCosts {
 }
 
 /// All of them in Prometheus' text format.
-pub async fn text(parts: &AgentServices) -> String {
+pub async fn text(parts: &VolumeServices) -> String {
     let all: Vec<Known> = volumes(parts).await.map(|all| all.lock().values().cloned().collect()).unwrap_or_default();
     let begun: Vec<_> = all.iter().filter_map(|known| measure(parts, known)).collect();
     let _ = timeout(SCRAPE_WAITS, futures::future::join_all(begun)).await;
@@ -75,7 +75,7 @@ pub async fn text(parts: &AgentServices) -> String {
     out
 }
 
-fn measure(parts: &AgentServices, known: &Known) -> Option<JoinHandle<()>> {
+fn measure(parts: &VolumeServices, known: &Known) -> Option<JoinHandle<()>> {
     let (uid, name) = known.published.first().filter(|_| known.record.claim.is_some())?;
     let taken_at = Arc::clone(&known.usage.taken_at).try_lock_owned().ok();
     let mut taken_at = taken_at.filter(|at| at.is_none_or(|at| at.elapsed() >= FRESH_FOR))?;

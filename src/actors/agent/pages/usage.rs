@@ -2,13 +2,23 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
+use std::sync::Arc;
 
 use serde_json::{Value, json};
 
-use crate::agent::parts::AgentServices;
+use crate::agent::parts::NodeSettings;
 use crate::agent::spec::{POD_NAME, POD_NAMESPACE};
 use shoal_kube::status::Status;
-use shoal_runtime::{PodUsage, Usage};
+use shoal_runtime::{ContainerRuntime, PodUsage, Usage};
+use shoal_world::clock::Clock;
+
+/// The dependencies of the usage pages.
+#[derive(Clone)]
+pub struct UsageServices {
+    pub node: Arc<NodeSettings>,
+    pub clock: Arc<dyn Clock>,
+    pub runtime: Arc<dyn ContainerRuntime>,
+}
 
 /// One pod and what it uses.
 struct Measured {
@@ -24,7 +34,7 @@ type Metric = (&'static str, &'static str, &'static str, fn(&Usage) -> f64);
 const CPU_HELP: &str = "Cumulative cpu time consumed in core-seconds";
 const MEMORY_HELP: &str = "Current working set in bytes";
 
-async fn pods(parts: &AgentServices) -> Result<Vec<Measured>, Status> {
+async fn pods(parts: &UsageServices) -> Result<Vec<Measured>, Status> {
     let failed = |error: shoal_runtime::Error| Status::internal(error.to_string());
     let mut names = BTreeMap::new();
     for state in parts.runtime.containers().await.map_err(failed)? {
@@ -59,7 +69,7 @@ fn of_containers(out: &mut String, pods: &[Measured], metric: &Metric) {
 }
 
 /// What a metrics server asks for.
-pub(super) async fn resource(parts: &AgentServices) -> Result<String, Status> {
+pub(super) async fn resource(parts: &UsageServices) -> Result<String, Status> {
     let pods = pods(parts).await?;
     let mut out = String::new();
     of_containers(
@@ -93,7 +103,7 @@ pub(super) async fn resource(parts: &AgentServices) -> Result<String, Status> {
 }
 
 /// What dashboards ask for.
-pub(super) async fn cadvisor(parts: &AgentServices) -> Result<String, Status> {
+pub(super) async fn cadvisor(parts: &UsageServices) -> Result<String, Status> {
     let pods = pods(parts).await?;
     let metrics: [Metric; 3] = [
         ("container_cpu_usage_seconds_total", "counter", CPU_HELP, |one| seconds(one.cpu_nanos)),
@@ -106,7 +116,7 @@ pub(super) async fn cadvisor(parts: &AgentServices) -> Result<String, Status> {
 }
 
 /// The same as JSON, for programs that are older than the metrics.
-pub(super) async fn summary(parts: &AgentServices) -> Result<String, Status> {
+pub(super) async fn summary(parts: &UsageServices) -> Result<String, Status> {
     let now = parts.clock.now().rfc3339();
     let cpu = |used: &Usage| json!({ "time": now, "usageCoreNanoSeconds": used.cpu_nanos });
     let memory = |used: &Usage| json!({ "time": now, "workingSetBytes": used.memory_bytes });

@@ -1,26 +1,22 @@
 //! How an action is done. No choices here: what to do was decided by the plan.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::Pod;
 use ractor::ActorRef;
 use tokio::time::timeout;
 use tracing::Instrument as _;
 
-use super::{PodMessage, volumes};
+use super::context::PodContext;
+use super::message::PodMessage;
+use super::volumes;
 use crate::agent::images::folder;
-use crate::agent::parts::AgentServices;
 use crate::agent::{probing, spec};
 use shoal_fault::fault;
-use shoal_kube::object::Object;
-use shoal_model::{Revision, Timestamp};
+use shoal_model::Timestamp;
 use shoal_plan::pod::disk::DiskUsage;
-use shoal_plan::pod::volumes::MountedVolume;
 use shoal_plan::pod::{ActionFailure, ActionOutcome, EndSignal, PodAction, PullPolicy, Terminated, etc};
 use shoal_runtime::network::PodAttachment;
-use shoal_runtime::{ContainerId, Error, Image, PodAddresses, logs};
+use shoal_runtime::{ContainerId, Error, Image, logs};
 
 /// SIGKILL.
 const KILL: i32 = 9;
@@ -32,37 +28,6 @@ const RUNTIME_DEADLINE: Duration = Duration::from_mins(2);
 const START_TRIES: u32 = 30;
 /// How long after such a try, or a failed wait for a container's end, the next one follows.
 const WAIT_AGAIN_AFTER: Duration = Duration::from_secs(1);
-
-/// Where an action is done: one pod at one version, with the doors to the outside. Cheap to clone.
-#[derive(Clone)]
-pub struct PodContext {
-    /// The doors.
-    pub parts: AgentServices,
-    /// The pod.
-    pub object: Arc<Object>,
-    /// Its typed view.
-    pub pod: Arc<Pod>,
-    /// Its volumes that are mounted, by name.
-    pub volumes: Arc<BTreeMap<String, MountedVolume>>,
-    /// Its network, once attached.
-    pub addresses: Option<PodAddresses>,
-    /// The newest revision of it that is known.
-    pub revision: Revision,
-    /// Causal id of the request that bound it here.
-    pub cause: u64,
-}
-
-impl PodContext {
-    /// The pod's uid.
-    pub fn uid(&self) -> &str {
-        self.object.uid()
-    }
-
-    /// Who writes.
-    pub fn identity(&self) -> String {
-        format!("system:node:{}", self.parts.node.name)
-    }
-}
 
 /// Does `action`, in a span that names the request that it goes back to.
 pub async fn perform(site: &PodContext, action: &PodAction, myself: &ActorRef<PodMessage>) -> ActionOutcome {
@@ -118,13 +83,6 @@ async fn act(site: &PodContext, action: &PodAction, myself: &ActorRef<PodMessage
         PodAction::BeginStop { .. } | PodAction::BeginEnd | PodAction::TellBackoff { .. } | PodAction::DeletePod => {
             ActionOutcome::Done
         }
-    }
-}
-
-impl PodContext {
-    /// An incarnation of one of the pod's containers.
-    pub fn id(&self, container: &str, attempt: u32) -> ContainerId {
-        ContainerId { pod_uid: self.uid().to_owned(), container: container.to_owned(), attempt }
     }
 }
 
@@ -239,7 +197,7 @@ async fn ensure_image(site: &PodContext, container: &str, image: &str, policy: P
         match found {
             Some(found) if site.parts.puller.may_use(&found, &auths) => return image_outcome(found, None),
             found if policy == PullPolicy::Never => {
-                let loaded = folder::wait_for(&site.parts, image).await;
+                let loaded = folder::wait_for(&site.parts.imports, image).await;
                 return loaded
                     .map_or_else(|| never_pulled(image, found.is_some()), |loaded| image_outcome(loaded, None));
             }
@@ -252,7 +210,7 @@ async fn ensure_image(site: &PodContext, container: &str, image: &str, policy: P
     let pull = site.parts.puller.pull(image, &auths);
     let pulled = match policy {
         PullPolicy::Always => pull.await,
-        _ => Box::pin(folder::or_pull(&site.parts, image, pull)).await,
+        _ => Box::pin(folder::or_pull(&site.parts.imports, image, pull)).await,
     };
     match pulled {
         Ok(found) => image_outcome(found, Some(began.elapsed())),

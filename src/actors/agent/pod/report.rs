@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Pod, PodCondition, PodStatus};
 
-use super::WriteFailure;
-use super::perform::PodContext;
+use super::context::PodContext;
+use super::message::WriteFailure;
 use crate::agent::spec::resolv_conf;
 use shoal_kube::status::Status;
-use shoal_model::Revision;
+use shoal_model::{Backoff, Revision};
 use shoal_plan::Command;
 use shoal_plan::command::Regarding;
 use shoal_plan::pod::status::{configuration, retain_final_phase};
@@ -20,7 +20,7 @@ use shoal_view::Stored as _;
 /// How long a change that nobody waits for may wait for others to come with it.
 const COALESCE: Duration = Duration::from_millis(100);
 /// How long after a failed write the next one follows; twice as long after each further one, up to the second value.
-const RETRY_AFTER: (Duration, Duration) = (Duration::from_millis(500), Duration::from_mins(1));
+const RETRY_AFTER: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_mins(1));
 /// Tries of the last status write, each from the newest version.
 const LAST_WRITE_TRIES: usize = 5;
 /// Longest event message (Kubernetes' limit).
@@ -118,8 +118,7 @@ impl Reporter {
 impl Reporter {
     /// How long to wait after the last failure.
     pub fn retry_after(&self) -> Duration {
-        let (first, longest) = RETRY_AFTER;
-        first.saturating_mul(2_u32.saturating_pow(self.failures.saturating_sub(1))).min(longest)
+        RETRY_AFTER.delay(self.failures.saturating_sub(1))
     }
 }
 

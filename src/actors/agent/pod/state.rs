@@ -9,10 +9,10 @@ use ractor::{ActorProcessingErr, ActorRef, RpcReplyPort};
 use tokio::sync::oneshot;
 use tokio::task::{AbortHandle, JoinSet};
 
-use super::perform::{self, PodContext};
+use super::context::{PodContext, PodServices};
+use super::message::{PodMessage, WriteFailure};
+use super::perform;
 use super::report::Reporter;
-use super::{PodMessage, Start, WriteFailure};
-use crate::agent::parts::AgentServices;
 use shoal_kube::object::Object;
 use shoal_model::{ObjectKey, Revision, Timestamp};
 use shoal_plan::cluster::fencing::{self, PodPermission};
@@ -26,10 +26,28 @@ use shoal_runtime::{ContainerId, PodAddresses};
 /// Bound on steps that only take notes, one after the other; more is a fault of the plan.
 const MAX_NOTES: usize = 64;
 
+/// The initial state of a pod's supervisor.
+pub struct Start {
+    /// Its dependencies.
+    pub parts: Arc<PodServices>,
+    /// The pod.
+    pub pod: Arc<Object>,
+    /// What the runtime has of it.
+    pub found: Vec<Found>,
+    /// Whether the runtime has its sandbox.
+    pub sandbox: bool,
+    /// Causal id of the request that bound it here.
+    pub cause: u64,
+    /// What the node may do with it.
+    pub fence: PodPermission,
+    /// Reason and message where it does not fit on the node.
+    pub rejected: Option<(String, String)>,
+}
+
 /// The memory of a supervisor.
 pub struct PodState {
     myself: ActorRef<PodMessage>,
-    parts: AgentServices,
+    parts: Arc<PodServices>,
     object: Arc<Object>,
     pod: Arc<Pod>,
     observed: Observed,

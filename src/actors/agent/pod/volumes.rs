@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::core::v1::Volume;
 
-use super::perform::PodContext;
+use super::context::PodContext;
 use crate::agent::{mounter, spec};
 use shoal_plan::pod::volumes::{self, MountedVolume, SHARED_MEMORY};
 use shoal_plan::pod::{ActionFailure, ActionOutcome, claims};
@@ -29,7 +29,7 @@ pub async fn set_up(site: &PodContext, name: &str) -> ActionOutcome {
 pub async fn tear_down(site: &PodContext, name: &str) -> ActionOutcome {
     let result = Box::pin(async {
         EphemeralDriver(site.parts.volumes.clone()).unpublish(&NodeVolume::default(), &in_pod(site, name)).await?;
-        mounter::tear_down(&site.parts, site.uid(), Some(name)).await
+        mounter::tear_down(&site.parts.storage, site.uid(), Some(name)).await
     });
     result
         .await
@@ -46,7 +46,9 @@ async fn mount(site: &PodContext, name: &str) -> Result<MountedVolume, Error> {
     if let Some(source) = source.map_err(Error::Config)? {
         return recorded(site, volume, &source).await;
     }
-    let (tokens, refresh_at) = site.parts.tokens.of_volume(site, volume).await.map_err(Error::Config)?;
+    let parts = &site.parts;
+    let tokens = parts.tokens.of_volume(&parts.node.name, &*parts.clock, &site.pod, volume).await;
+    let (tokens, refresh_at) = tokens.map_err(Error::Config)?;
     let wanted = spec::volume(site, volume, &tokens).map_err(Error::Config)?;
     Ok(MountedVolume { refresh_at, ..ephemeral(site, wanted).await? })
 }
@@ -73,7 +75,7 @@ async fn recorded(site: &PodContext, volume: &Volume, source: &NodeVolume) -> Re
         group: context.and_then(|context| u32::try_from(context.fs_group?).ok()),
         content: None,
     };
-    let published = mounter::set_up(parts, source, claim_name(&key.name, volume), &mut publication).await?;
+    let published = mounter::set_up(&parts.storage, source, claim_name(&key.name, volume), &mut publication).await?;
     if let Some(group) = publication.group.filter(|_| published.takes_group && !read_only && !source.block) {
         let always = context.and_then(|context| context.fs_group_change_policy.as_deref()) != Some("OnRootMismatch");
         parts.volumes.share(&publication.at, &published.path, group, always).await?;

@@ -8,57 +8,70 @@ use ractor::ActorRef;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use crate::agent::node::RuntimeHealth;
-use crate::agent::parts::AgentServices;
-use crate::agent::{Message, csi, follow, mounter, node, pressure, provisioner, shutdown, state_guard};
+use crate::agent::message::Message;
+use crate::agent::node::{self, RuntimeHealth};
+use crate::agent::services::AgentServices;
+use crate::agent::state_guard::StateGate;
+use crate::agent::{csi, follow, mounter, pressure, provisioner, shutdown};
+use shoal_model::Backoff;
 use shoal_plan::cluster::pressure::Scarcity;
-use shoal_world::task::{RestartPolicy, TaskHandle};
+use shoal_runtime::PodNetwork;
+use shoal_world::task::{RestartPolicy, TaskHandle, Tasks};
 
 /// The interval at which the Node object and the pod network are reconciled.
 const SYNC_INTERVAL: Duration = Duration::from_secs(10);
+/// The intervals between the first syncs of the Node object.
+const STARTUP_SYNCS: Backoff = Backoff::new(Duration::from_millis(100), SYNC_INTERVAL);
 /// The interval at which the node is searched for orphans.
 const SWEEP_INTERVAL: Duration = Duration::from_mins(5);
 
 /// The running loops. Dropping this aborts them.
 pub(super) struct Loops {
-    parts: AgentServices,
+    tasks: Tasks,
+    gate: StateGate,
     agent: ActorRef<Message>,
     handles: Vec<TaskHandle>,
 }
 
 impl Loops {
-    /// Starts all loops. Each change of `scarce` syncs the Node object.
+    /// Starts all loops, each with its own dependencies. Each change of `scarce` syncs the Node object.
     pub(super) fn start(parts: &AgentServices, agent: &ActorRef<Message>, scarce: watch::Receiver<Scarcity>) -> Self {
-        let mut loops = Self { parts: parts.clone(), agent: agent.clone(), handles: Vec::new() };
-        loops.spawn("agent/pod-watch", follow::run);
-        loops.spawn_guarded("agent/local-volumes", |parts, _| provisioner::run(parts));
-        loops.spawn_guarded("agent/volumes-in-use", |parts, _| mounter::in_use::run(parts));
-        loops.spawn_guarded("agent/volume-expansion", |parts, _| mounter::expansion::run(parts));
+        let mut loops =
+            Self { tasks: parts.tasks.clone(), gate: parts.state_gate(), agent: agent.clone(), handles: Vec::new() };
+        loops.spawn("agent/pod-watch", parts.state_gate(), follow::run);
+        loops.spawn_guarded("agent/local-volumes", parts.volume_services(), |own, _| provisioner::run(own));
+        loops.spawn_guarded("agent/volumes-in-use", parts.volume_services(), |own, _| mounter::in_use::run(own));
+        loops.spawn_guarded("agent/volume-expansion", parts.volume_services(), |own, _| mounter::expansion::run(own));
         if let Some(plugins) = parts.volumes.csi() {
-            loops.spawn_guarded("agent/csi-registration", move |parts, _| {
-                csi::registration::run(parts, Arc::clone(&plugins))
+            let tasks = parts.tasks.clone();
+            loops.spawn_guarded("agent/csi-registration", parts.csi_services(), move |own, _| {
+                csi::registration::run(own, Arc::clone(&plugins), tasks.clone())
             });
         }
-        loops.spawn_guarded("agent/timer", |_, agent| tick(agent));
-        loops.spawn("agent/network-repair", |parts, _| repair(parts));
-        loops.spawn_guarded("agent/eviction", pressure::run);
-        loops.spawn_guarded("agent/image-gc", pressure::collect_images);
+        loops.spawn_guarded("agent/timer", (), |(), agent| tick(agent));
+        loops.spawn("agent/network-repair", parts.network.clone(), |network, _| repair(network));
+        loops.spawn_guarded("agent/eviction", parts.pressure_services(), pressure::run);
+        loops.spawn_guarded("agent/image-gc", parts.pressure_services(), pressure::collect_images);
         let health = Arc::<RuntimeHealth>::default();
         let shared = Arc::clone(&health);
-        loops
-            .spawn_guarded("agent/node-status", move |parts, _| node::keep(parts, scarce.clone(), Arc::clone(&shared)));
-        loops.spawn("agent/shutdown", move |parts, agent| shutdown::run(parts, agent, Arc::clone(&health)));
+        loops.spawn_guarded("agent/node-status", parts.node_status_services(), move |own, _| {
+            node::keep(own, scarce.clone(), Arc::clone(&shared))
+        });
+        loops.spawn("agent/shutdown", parts.node_status_services(), move |own, agent| {
+            shutdown::stages::run(own, agent, Arc::clone(&health))
+        });
         loops
     }
 
     /// A loop returns only when its work is done or the agent is gone, so a return is no failure.
-    fn spawn<F>(&mut self, name: &str, run: impl Fn(AgentServices, ActorRef<Message>) -> F + Send + 'static)
+    fn spawn<S, F>(&mut self, name: &str, services: S, run: impl Fn(S, ActorRef<Message>) -> F + Send + 'static)
     where
+        S: Clone + Send + 'static,
         F: Future<Output = ()> + Send + 'static,
     {
-        let (parts, agent) = (self.parts.clone(), self.agent.clone());
-        self.handles.push(self.parts.tasks.spawn(name, RestartPolicy::OnFailure, move || {
-            let work = run(parts.clone(), agent.clone());
+        let agent = self.agent.clone();
+        self.handles.push(self.tasks.spawn(name, RestartPolicy::OnFailure, move || {
+            let work = run(services.clone(), agent.clone());
             async move {
                 work.await;
                 Ok(())
@@ -67,14 +80,15 @@ impl Loops {
     }
 
     /// Like [`Self::spawn`], for a loop that must not see an outdated store.
-    fn spawn_guarded<F>(&mut self, name: &str, run: impl Fn(AgentServices, ActorRef<Message>) -> F + Send + 'static)
+    fn spawn_guarded<S, F>(&mut self, name: &str, services: S, run: impl Fn(S, ActorRef<Message>) -> F + Send + 'static)
     where
+        S: Clone + Send + 'static,
         F: Future<Output = ()> + Send + 'static,
     {
-        self.spawn(name, move |parts, agent| {
-            let work = run(parts.clone(), agent);
+        self.spawn(name, (self.gate.clone(), services), move |(gate, services), agent| {
+            let work = run(services, agent);
             async move {
-                state_guard::wait(&parts).await;
+                gate.wait().await;
                 work.await;
             }
         });
@@ -83,11 +97,11 @@ impl Loops {
 
 /// Triggers syncs of the Node object, frequently at first, and sweeps.
 async fn tick(agent: ActorRef<Message>) {
-    let mut wait = Duration::from_millis(100);
+    let mut wait = STARTUP_SYNCS.first;
     let mut swept = Instant::now();
     while agent.cast(Message::SyncNode).is_ok() {
         sleep(wait).await;
-        wait = (wait * 2).min(SYNC_INTERVAL);
+        wait = STARTUP_SYNCS.after(wait);
         if swept.elapsed() >= SWEEP_INTERVAL {
             swept = Instant::now();
             let _ = agent.cast(Message::Sweep);
@@ -96,10 +110,10 @@ async fn tick(agent: ActorRef<Message>) {
 }
 
 /// Reverts outside changes to the pod network.
-async fn repair(parts: AgentServices) {
+async fn repair(network: Arc<dyn PodNetwork>) {
     loop {
         sleep(SYNC_INTERVAL).await;
-        if let Err(error) = parts.network.repair().await {
+        if let Err(error) = network.repair().await {
             tracing::warn!(%error, "failed to check the pod network");
         }
     }

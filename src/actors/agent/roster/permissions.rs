@@ -8,14 +8,13 @@ use ractor::ActorRef;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Entry, Roster};
-use crate::agent::fence::deadlines::DeadlineUpdate;
-use crate::agent::parts::AgentServices;
-use crate::agent::{Message, pod};
-use shoal_fault::fault;
+use crate::agent::fence::deadlines::{DeadlineServices, DeadlineUpdate};
+use crate::agent::message::Message;
+use crate::agent::pod;
 use shoal_kube::object::Object;
 use shoal_plan::cluster::fencing::lease::{FencedPod, NodeLease, RuntimeDeadline};
 use shoal_plan::cluster::fencing::{self, PodPermission, extension};
-use shoal_view::Stored as _;
+use shoal_view::{Objects, Stored as _};
 
 /// The interval at which a deadline is renewed, and at which a failed update is retried.
 const HOLD_EVERY: Duration = Duration::from_millis(500);
@@ -26,16 +25,16 @@ impl Roster {
     /// Applies the node's lease to its fenced pods. The leader is not contacted if there are none.
     pub fn judge(&mut self) {
         let wanted = self.pods.values().any(|entry| entry.tolerated.is_some());
-        self.fence.ask(wanted, &self.parts, &self.myself, &mut self.tasks);
+        self.fence.ask(wanted, &self.myself, &mut self.tasks);
         self.parts.deadlines.retain(|uid| self.pods.contains_key(uid));
-        let lease = self.fence.lease(&self.parts);
+        let lease = self.fence.lease();
         // An earlier process may have set a deadline for a pod that is recorded as not fenced.
         let may_have_deadline = |entry: &&mut Entry| {
             entry.tolerated.is_some() || entry.held.is_some() || fencing::record(&entry.object).is_some()
         };
         for entry in self.pods.values_mut().filter(may_have_deadline) {
             let state = self.parts.deadlines.get(entry.object.uid());
-            let (verdict, deadline) = evaluate(&self.parts, &lease, entry, state.extension);
+            let (verdict, deadline) = evaluate(&*self.parts.objects, &lease, entry, state.extension);
             if std::mem::replace(&mut entry.fenced, verdict) != verdict
                 && let Some(actor) = &entry.actor
             {
@@ -54,13 +53,13 @@ impl Roster {
             entry.held = Some(Instant::now());
             let update = self.parts.deadlines.begin_update(&entry.object, state.extension);
             let pod = Arc::clone(&entry.object);
-            self.tasks.spawn(set_deadline(self.parts.clone(), self.myself.clone(), pod, until, update));
+            self.tasks.spawn(set_deadline(self.parts.deadline_services(), self.myself.clone(), pod, until, update));
         }
     }
 }
 
 fn evaluate(
-    parts: &AgentServices,
+    objects: &dyn Objects,
     lease: &NodeLease,
     entry: &Entry,
     own_extension: Duration,
@@ -72,13 +71,13 @@ fn evaluate(
         is_running: entry.fenced == PodPermission::Run && entry.actor.is_some(),
     });
     // The quorum's answer brought the store up to date, and not yet whoever follows it.
-    let replaced = verdict == PodPermission::Run && entry.fenced != verdict && !is_wanted(parts, entry);
+    let replaced = verdict == PodPermission::Run && entry.fenced != verdict && !is_wanted(objects, entry);
     (if replaced { PodPermission::Hold } else { verdict }, deadline)
 }
 
 /// Sets or cancels a pod's deadline in the runtime. An inherited extension is then no longer in force, and is removed.
 async fn set_deadline(
-    parts: AgentServices,
+    parts: DeadlineServices,
     agent: ActorRef<Message>,
     pod: Arc<Object>,
     until: Option<Duration>,
@@ -105,14 +104,8 @@ fn is_extended(pod: &Object) -> bool {
     pod.view::<Pod>().is_ok_and(|pod| !extension::of(&pod).is_zero())
 }
 
-/// A pod that cannot be decoded is stopped only if its metadata says that it is fenced.
-#[fault("fence-every-pod", return Some(Duration::from_secs(5)))]
-pub(super) fn tolerated(pod: &Object) -> Option<Duration> {
-    fencing::tolerated(pod).unwrap_or(Some(Duration::ZERO))
-}
-
 /// Whether the store still has the pod as one that is to run: it may have been replaced while its node was given up.
-fn is_wanted(parts: &AgentServices, entry: &Entry) -> bool {
-    let stored = parts.objects.get(&entry.object.key).map(|record| record.object());
+fn is_wanted(objects: &dyn Objects, entry: &Entry) -> bool {
+    let stored = objects.get(&entry.object.key).map(|record| record.object());
     stored.is_some_and(|stored| stored.uid() == entry.object.uid() && !stored.is_terminating())
 }

@@ -4,7 +4,7 @@ use std::path::{Component, Path, PathBuf};
 
 use k8s_openapi::api::core::v1::{Pod, VolumeMount};
 
-use crate::agent::pod::perform::PodContext;
+use crate::agent::pod::context::PodContext;
 use shoal_plan::pod::containers::ContainerSlot;
 use shoal_plan::pod::volumes::{MountedVolume, SHARED_MEMORY};
 use shoal_plan::pod::{env, etc};

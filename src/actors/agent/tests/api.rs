@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::sync::Notify;
 
-use crate::agent::parts::{Changes, Objects, Quorum};
+use crate::agent::parts::Quorum;
 use crate::agent::tokens::TokenSource;
 use crate::executor::Executor;
 use shoal_kube::status::Status;
@@ -20,6 +20,7 @@ use shoal_plan::Command;
 use shoal_store::record::Decoded;
 use shoal_store::watch::Batch;
 use shoal_store::{Change, ChangeKind, Error, Record};
+use shoal_view::{ChangeStream, Objects};
 
 #[derive(Default)]
 pub struct FakeApi {
@@ -203,10 +204,13 @@ impl TokenSource for FakeApi {
     }
 }
 
-#[async_trait]
 impl Objects for FakeApi {
     fn get(&self, key: &ObjectKey) -> Option<Arc<Record>> {
         self.state.lock().objects.get(key).cloned()
+    }
+
+    fn revision(&self) -> Revision {
+        Revision(self.state.lock().revision)
     }
 
     fn list(&self, scope: &Scope) -> Result<(Vec<Arc<Record>>, Revision), Error> {
@@ -215,7 +219,7 @@ impl Objects for FakeApi {
         Ok((records.collect(), Revision(state.revision)))
     }
 
-    fn watch(&self, _: Scope, from: Revision) -> Result<Box<dyn Changes>, Error> {
+    fn watch(&self, _: Scope, from: Revision) -> Result<Box<dyn ChangeStream>, Error> {
         let api = self.me.upgrade().unwrap();
         Ok(Box::new(Follower { api, seen: from }))
     }
@@ -227,7 +231,7 @@ struct Follower {
 }
 
 #[async_trait]
-impl Changes for Follower {
+impl ChangeStream for Follower {
     async fn next(&mut self) -> Result<Batch, Error> {
         loop {
             let changed = self.api.changed.notified();

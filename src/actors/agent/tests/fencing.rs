@@ -245,7 +245,7 @@ async fn a_planned_restart_extends_the_deadline_until_the_node_is_back() {
     let mut bench = Bench::start().await;
     bench.api.put(key("db"), recorded("db", true));
     bench.pass(5).await;
-    bench.parts.extend_fence_deadlines(Duration::from_mins(5)).await;
+    bench.parts.deadline_services().extend_fence_deadlines(Duration::from_mins(5)).await;
     assert!(bench.has_extension("db"));
     bench.halt().await;
     bench.pass(200).await;
@@ -267,7 +267,7 @@ async fn an_extended_deadline_expires_and_a_pod_without_a_record_gets_no_extensi
     bench.api.put(key("db"), recorded("db", true));
     bench.api.put(key("old"), single("old"));
     bench.pass(5).await;
-    bench.parts.extend_fence_deadlines(Duration::from_mins(5)).await;
+    bench.parts.deadline_services().extend_fence_deadlines(Duration::from_mins(5)).await;
     bench.halt().await;
     bench.pass(300).await;
     assert_eq!((bench.running(), bench.has_extension("old")), (1, false));

@@ -15,7 +15,7 @@ use shoal_runtime::volume::DiskSpace;
 fn open(bench: &Bench, data: &Path, archives: &[&str]) -> (NodeImages, FolderLoader) {
     fs::create_dir_all(data.join("images/nested")).unwrap();
     archives.iter().for_each(|name| fs::write(data.join("images").join(name), "content").unwrap());
-    let node = NodeImages::new(bench.parts.clone());
+    let node = NodeImages::new(bench.parts.image_services());
     folder::open(&node, data);
     (node.clone(), FolderLoader::new(node, data))
 }
@@ -137,7 +137,9 @@ async fn prune_keeps_images_of_pods_and_of_the_folder() {
 async fn an_upload_is_imported_only_when_complete() {
     let (mut bench, data) = (Bench::start().await, tempfile::tempdir().unwrap());
     open(&bench, data.path(), &[]);
-    let step = async |step, chunk: &'static str| upload::perform(&bench.parts, step, Bytes::from(chunk)).await;
+    let step = async |step, chunk: &'static str| {
+        upload::perform(&bench.parts.image_services(), step, Bytes::from(chunk)).await
+    };
     let UploadState::Receiving { id } = step(UploadStep::Begin { size_bytes: 4 }, "").await.unwrap() else { panic!() };
     step(UploadStep::Write { id, offset: 0 }, "ab").await.unwrap();
     for (bad, chunk) in [
@@ -164,7 +166,9 @@ async fn an_upload_is_imported_only_when_complete() {
 async fn uploads_are_limited_by_count_idle_time_and_disk_space() {
     let (mut bench, data) = (Bench::start().await, tempfile::tempdir().unwrap());
     open(&bench, data.path(), &[]);
-    let begin = async |size_bytes| upload::perform(&bench.parts, UploadStep::Begin { size_bytes }, Bytes::new()).await;
+    let begin = async |size_bytes| {
+        upload::perform(&bench.parts.image_services(), UploadStep::Begin { size_bytes }, Bytes::new()).await
+    };
     bench.volumes.set_disk(DiskSpace { bytes: 100, free_bytes: 50, ..DiskSpace::default() });
     assert!(begin(16).await.unwrap_err().message.starts_with("not enough disk space"));
     for _ in 0..4 {

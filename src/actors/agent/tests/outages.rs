@@ -64,7 +64,11 @@ async fn life(crash_after: Option<Duration>) -> Value {
     timeless(&mut status);
     bench.api.delete(&key("web"), 30);
     settle(&mut bench).await;
-    assert_eq!((bench.pod("web"), orphans::present(&bench.parts).await.unwrap().len()), (None, 0), "{crash_after:?}");
+    assert_eq!(
+        (bench.pod("web"), orphans::present(&bench.parts.orphan_services()).await.unwrap().len()),
+        (None, 0),
+        "{crash_after:?}"
+    );
     bench.halt().await;
     status
 }
