@@ -8,8 +8,7 @@ use crate::caller::Caller;
 use crate::options::WriteOptions;
 use crate::outcome::Written;
 use crate::target::ResourceRef;
-use crate::write::change::Change;
-use shoal_kube::json::text;
+use crate::write::change::{Change, require_type};
 use shoal_kube::managed;
 use shoal_kube::schema::Fault;
 use shoal_kube::status::Status;
@@ -27,6 +26,7 @@ impl Registry {
     ) -> Result<Written, Status> {
         declared(place, &config)?;
         let mut warnings = check_object(place.resource, &config, options.field_validation, &options.duplicates)?;
+        require_type(&config)?;
         identify(place, &mut config)?;
         let config = place.to_rules_form(config);
         let mut written = self.pipeline(caller, *place).put(Change::Apply(&config), options).await?;
@@ -76,11 +76,6 @@ fn declared(place: &ResourceRef<'_>, config: &Value) -> Result<(), Status> {
 
 /// A configuration is about the object of its path, whose managers only the server writes.
 pub(super) fn identify(place: &ResourceRef<'_>, config: &mut Value) -> Result<(), Status> {
-    let (api_version, kind) = (text(config, "/apiVersion"), text(config, "/kind"));
-    if api_version.is_empty() || kind.is_empty() {
-        let group = if api_version.contains('/') { "" } else { "/" };
-        return Err(Status::bad_request(format!("invalid object type: {group}{api_version}, Kind={kind}")));
-    }
     if config.pointer("/metadata/managedFields").is_some_and(|managers| !managers.is_null()) {
         return Err(Status::bad_request("metadata.managedFields must be nil"));
     }

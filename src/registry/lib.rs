@@ -44,6 +44,8 @@ mod write;
 
 use std::sync::Arc;
 
+use parking_lot::Mutex;
+
 pub use caller::Caller;
 pub use errors::{parse, store_failure};
 pub use outcome::{Deleted, Written};
@@ -70,7 +72,8 @@ pub struct Registry {
     admission: AdmissionChain,
     conversions: Conversions,
     queues: WriteQueues,
-    last_advance: read::LastAdvance,
+    /// When this node last committed a transaction only to advance the revision, in Unix seconds.
+    last_advance: Mutex<Option<i64>>,
     told: event::EventCorrelator,
     leases: Arc<renewal::NodeLeases>,
     catalog: Arc<SharedCatalog>,
@@ -89,7 +92,7 @@ impl Registry {
             admission,
             conversions: Conversions::default(),
             queues: WriteQueues::default(),
-            last_advance: read::LastAdvance::default(),
+            last_advance: Mutex::default(),
             told: event::EventCorrelator::default(),
             leases,
             catalog,

@@ -172,6 +172,16 @@ fn patched(
     Ok((target.to_rules_form(new), warnings))
 }
 
+/// Rejects an apply configuration without `apiVersion` or `kind`.
+pub(crate) fn require_type(config: &Value) -> Result<(), Status> {
+    let (api_version, kind) = (text(config, "/apiVersion"), text(config, "/kind"));
+    if api_version.is_empty() || kind.is_empty() {
+        let group = if api_version.contains('/') { "" } else { "/" };
+        return Err(Status::bad_request(format!("invalid object type: {group}{api_version}, Kind={kind}")));
+    }
+    Ok(())
+}
+
 /// A client that models the version as a number sends "0" if it never set one.
 fn is_unset(version: &str) -> bool {
     matches!(version, "" | "0")

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use serde_json::Value;
 
-use super::change::Change;
+use super::change::{Change, require_type};
 use super::compare::{is_unchanged, keep_number_notation};
 use super::queue::WriteQueues;
 use super::retry::{Failure, until_decided};
@@ -194,7 +194,7 @@ impl<'a> Pipeline<'a> {
         let request = self.request(operation, old, RequestOptions::Write(options), plugin_warnings);
         let subject = (!self.is_inner).then(|| Subject::new(self.admission, &self.target, request));
         let is_mutated = match &subject {
-            Some(subject) => subject.mutate(&mut object).await?,
+            Some(subject) => subject.mutate(change, &mut object).await?,
             None => false,
         };
         if is_mutated {
@@ -238,6 +238,10 @@ impl<'a> Pipeline<'a> {
             *version = stored.to_string().into();
         }
         change.check_preconditions(&self.target, record.modified, old, &new)?;
+        // A missing or changed workload is reported first.
+        if let Change::ApplyScale(config) = change {
+            require_type(config)?;
+        }
         Ok((new, warnings))
     }
 

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use serde_json::{Map, Value};
 
+use super::change::Change;
 use super::scale;
 use crate::admission::{AdmissionChain, AdmissionRequest, Operation};
 use crate::body_type::{check_object, check_subresource};
@@ -12,6 +13,10 @@ use crate::target::ResourceRef;
 use shoal_kube::json::{self, text};
 use shoal_kube::status::{Cause, Status};
 use shoal_kube::{default, strategy};
+
+/// Metadata that the strategy sets on a new object, whatever the client sent.
+const SERVER_FIELDS: [&str; 5] =
+    ["uid", "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds", "selfLink"];
 
 /// Runs request admission for one attempt of a create or an update.
 pub(crate) struct Subject<'a> {
@@ -62,9 +67,9 @@ impl<'a> Subject<'a> {
     }
 
     /// Runs the mutating plugins. Returns whether an external one changed `object`, which is then pruned and defaulted again.
-    pub async fn mutate(&self, object: &mut Value) -> Result<bool, Status> {
+    pub async fn mutate(&self, change: Change<'_>, object: &mut Value) -> Result<bool, Status> {
         if self.has_external {
-            self.complete(object);
+            self.complete(change, object);
         }
         let name = text(object, "/metadata/name").to_owned();
         let request = self.request(&name);
@@ -100,21 +105,20 @@ impl<'a> Subject<'a> {
     }
 
     /// Adds what a client may omit, and removes from a new object what only the server sets.
-    fn complete(&self, object: &mut Value) {
+    fn complete(&self, change: Change<'_>, object: &mut Value) {
         identify(self.target.rules_row().api_version(), self.target.rules_row().kind, self.target, object);
-        match self.request.old {
-            None => {
+        match (self.request.old, change) {
+            (None, _) => {
                 let Some(metadata) = metadata(object) else { return };
-                for field in ["uid", "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds", "selfLink"]
-                {
+                for field in SERVER_FIELDS {
                     metadata.remove(field);
                 }
             }
             // The status updates of agents and controllers omit the spec.
-            Some(old) if self.target.subresource == Some("status") && object.get("spec").is_none() => {
+            (Some(old), Change::ApplyOwn(_)) => {
                 old.get("spec").into_iter().for_each(|spec| json::set(object, "spec", spec.clone()));
             }
-            Some(_) => {}
+            _ => {}
         }
     }
 }

@@ -6,7 +6,11 @@ mod races;
 
 use self::hook::{Hook, start};
 use super::*;
+use shoal_kube::resource::id;
 use shoal_kube::status::Reason;
+use shoal_model::ObjectKey;
+use shoal_plan::Command;
+use shoal_registry::Caller;
 use shoal_registry::admission::Operation;
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
@@ -82,6 +86,27 @@ async fn a_mutated_spec_counts_a_generation_and_a_mutated_status_is_dropped() {
     let after = &response.body;
     assert_eq!((&after["spec"]["minReadySeconds"], &after["metadata"]["generation"]), (&json!(9), &json!(2)));
     assert_eq!((&after["status"], warnings(&response)), (&before["status"], WARNED.to_vec()));
+}
+
+#[tokio::test]
+async fn the_status_update_of_an_agent_is_admitted_with_the_whole_pod() {
+    let (api, hook) = start().await;
+    let mut bound = pod("a");
+    bound["spec"]["nodeName"] = "n1".into();
+    let created = api.ok("POST", PODS, bound).await;
+    hook.mutate(|_, pod| pod["spec"]["hostNetwork"] = true.into());
+    let command = Command::Apply {
+        key: ObjectKey::new(id::PODS, "default", "a"),
+        subresource: Some("status"),
+        uid: None,
+        revision: None,
+        body: json!({ "status": { "phase": "Running" } }),
+    };
+    api.service.registry.execute(&Caller::new(Identity::node("n1"), 0), command).await.unwrap();
+    let [mutated, _] = hook.calls(["mutate Update pods/status a v1/Pod", "validate Update pods/status a v1/Pod"]);
+    let stored = api.get(&format!("{PODS}/a")).await;
+    assert_eq!((&mutated.object["spec"], &stored["spec"]), (&created["spec"], &created["spec"]));
+    assert_eq!(stored["status"]["phase"], "Running");
 }
 
 #[tokio::test]
@@ -319,4 +344,7 @@ async fn an_apply_to_a_missing_object_checks_its_uid_and_type_but_not_its_versio
         let headers = [("content-type", "application/apply-patch+yaml")];
         assert_eq!(api.with("PATCH", &path, &headers, config.to_string()).await.code, code, "{config}");
     }
+    api.ok("POST", DEPLOYMENTS, deployment("web")).await;
+    let (path, scale) = (format!("{DEPLOYMENTS}/web/scale?fieldManager=test"), r#"{"spec": {"replicas": 1}}"#);
+    assert_eq!(api.with("PATCH", &path, &[("content-type", "application/apply-patch+yaml")], scale).await.code, 400);
 }

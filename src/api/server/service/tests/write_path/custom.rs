@@ -6,7 +6,7 @@ use futures::future::BoxFuture;
 
 use super::*;
 use shoal_kube::resource::Resource;
-use shoal_registry::convert::{Converter, Target};
+use shoal_registry::convert::{Converter, TargetVersion};
 
 const DEFINITION: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions/gadgets.example.com";
 
@@ -45,7 +45,7 @@ impl Converter for Renamer {
     fn convert<'a>(
         &'a self,
         resource: &'a Resource,
-        target: Target,
+        target: TargetVersion,
         mut objects: Vec<Value>,
     ) -> BoxFuture<'a, Result<Vec<Value>, Status>> {
         Box::pin(async move {
@@ -53,7 +53,7 @@ impl Converter for Renamer {
             if self.is_down.load(Ordering::Relaxed) {
                 return Err(Status::internal("the converter is down"));
             }
-            self.to_storage.fetch_add(usize::from(target == Target::Storage), Ordering::Relaxed);
+            self.to_storage.fetch_add(usize::from(target == TargetVersion::Storage), Ordering::Relaxed);
             let row = target.row(resource);
             let (from, to) = if row.version == "v2" { ("size", "count") } else { ("count", "size") };
             for object in &mut objects {

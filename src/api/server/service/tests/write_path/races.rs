@@ -3,9 +3,8 @@
 use futures::future::join_all;
 
 use super::*;
-use shoal_kube::resource::id;
 use shoal_registry::options::{PatchKind, WriteOptions};
-use shoal_registry::{Caller, ResourceRef, row};
+use shoal_registry::{ResourceRef, row};
 
 fn mutations(hook: &Hook) -> usize {
     hook.take_calls().iter().filter(|call| call.summary.starts_with("mutate")).count()
