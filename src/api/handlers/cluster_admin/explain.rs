@@ -32,7 +32,7 @@ use shoal_registry::Registry;
 use shoal_registry::authz::{self, Authorizer, Named, RequestAttributes};
 use shoal_registry::identity::Identity;
 use shoal_store::Store;
-use shoal_world::World;
+use shoal_world::{World, pool};
 
 /// The prefix of the paths; `why`, `trace` or `plan` follows.
 pub const PREFIX: &str = shoal_registry::authz::EXPLAIN_PREFIX;
@@ -142,8 +142,12 @@ pub(super) async fn serve(
 }
 
 async fn read<T: DeserializeOwned>(body: Body) -> Result<T, Status> {
-    let value = decode::decode(&body::read(body).await?, Format::Json, Limits::REQUEST)?.value;
-    serde_json::from_value(value).map_err(|error| Status::bad_request(error.to_string()))
+    let bytes = body::read(body).await?;
+    let parse = async {
+        let value = decode::decode(&bytes, Format::Json, Limits::REQUEST)?.value;
+        serde_json::from_value(value).map_err(|error| Status::bad_request(error.to_string()))
+    };
+    pool::run(bytes.len(), parse).await
 }
 
 impl Explainer {
