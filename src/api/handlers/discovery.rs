@@ -56,7 +56,6 @@ struct Document {
 enum Name {
     Aggregated { core: bool },
     Groups,
-    Group(&'static str),
     Resources(&'static str, &'static str),
     OpenApiV2,
     OpenApiV2Protobuf,
@@ -79,7 +78,6 @@ impl Name {
             ["api"] => Self::Aggregated { core: true },
             ["apis"] if aggregated(headers) => Self::Aggregated { core: false },
             ["apis"] => Self::Groups,
-            ["apis", group] => Self::Group(catalog.resources().iter().find(|row| row.id.group == *group)?.id.group),
             ["openapi", "v2"] if wants_protobuf(headers) => Self::OpenApiV2Protobuf,
             ["openapi", "v2"] => Self::OpenApiV2,
             ["openapi", "v3"] => Self::OpenApiV3Index,
@@ -105,7 +103,6 @@ impl Name {
         let value = match self {
             Self::Aggregated { core } => discovery::aggregated(catalog, core),
             Self::Groups => discovery::groups(catalog),
-            Self::Group(group) => discovery::group(catalog, group)?,
             Self::Resources(group, version) => discovery::resources(catalog, group, version)?,
             Self::OpenApiV2 => openapi::v2(catalog),
             Self::OpenApiV2Protobuf => return Some(Document::new(openapi::v2_protobuf(catalog).into())),
@@ -161,6 +158,11 @@ impl Documents {
             [] => return Ok(answer::response(JSON, paths(catalog).to_string())),
             ["api"] if !aggregated(headers) => {
                 return Ok(answer::response(JSON, discovery::core_versions(header(headers, &HOST)).to_string()));
+            }
+            // It lists only versions, and is too small to be worth caching.
+            ["apis", group] => {
+                let group = discovery::group(catalog, group).ok_or_else(Status::no_such_path)?;
+                return Ok(cached(&Document::new(group.to_string().into()), JSON, headers));
             }
             _ => {}
         }
