@@ -4,6 +4,7 @@
 //! and `pod` hold what only those kinds need.
 
 mod deletion;
+mod pairing;
 pub(crate) mod pod;
 pub(crate) mod service;
 pub(crate) mod times;
@@ -11,7 +12,7 @@ pub(crate) mod times;
 use serde_json::{Map, Value, json};
 
 pub use deletion::{Deletion, Mark, Propagation, deletion, finished, mark};
-pub use pod::{set_condition, set_qos_class};
+pub use pod::set_condition;
 
 use crate::json;
 use crate::resource::Resource;
@@ -109,12 +110,10 @@ pub fn prepare_update(
 pub fn merge_owners(value: &mut Value) -> Option<String> {
     let owners = value.get_mut("metadata")?.get_mut("ownerReferences")?.as_array_mut();
     let owners = owners.filter(|owners| owners.len() > 1)?;
-    let (mut seen, mut twice) = (Vec::new(), Vec::new());
+    let (mut seen, mut twice) = (std::collections::BTreeSet::new(), Vec::new());
     owners.retain(|owner| {
-        let is_new = !seen.contains(owner);
-        if is_new {
-            seen.push(owner.clone());
-        } else {
+        let is_new = seen.insert(owner.to_string());
+        if !is_new {
             twice.push(json::text(owner, "/uid").to_owned());
         }
         is_new

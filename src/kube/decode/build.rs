@@ -16,17 +16,20 @@ const MAX_RESERVE: usize = 64;
 /// What has been seen of a body so far.
 pub(super) struct DecodeState {
     pub duplicates: Vec<String>,
+    /// Duplicates met, repeats included. Printing a path costs its length, so this count is what is bounded.
+    duplicates_met: usize,
     limits: Limits,
     nodes: usize,
 }
 
 impl DecodeState {
     pub(super) fn new(limits: Limits) -> Self {
-        Self { duplicates: Vec::new(), limits, nodes: 0 }
+        Self { duplicates: Vec::new(), duplicates_met: 0, limits, nodes: 0 }
     }
 
     fn note_duplicate(&mut self, path: &Path<'_>) {
-        if self.duplicates.len() < MAX_DUPLICATES {
+        self.duplicates_met += 1;
+        if self.duplicates_met <= MAX_DUPLICATES {
             let path = path.to_string();
             if !self.duplicates.contains(&path) {
                 self.duplicates.push(path);

@@ -1,5 +1,7 @@
 //! CustomResourceDefinition: the one kind whose objects make kinds.
 
+use std::collections::BTreeSet;
+
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use serde_json::{Value, json};
 
@@ -210,11 +212,13 @@ fn conversion(spec: &Field, found: &mut Causes) {
 
 fn stored_versions(object: &Field, versions: &Field, found: &mut Causes) {
     let status = object.get("status");
+    let has_storage = versions.items().any(|version| version.get("storage").is_true());
+    let names: BTreeSet<&str> = versions.items().map(|version| version.get("name").text()).collect();
     for stored in status.get("storedVersions").items() {
         let name = stored.text();
-        if name.is_empty() && !versions.items().any(|version| version.get("storage").is_true()) {
+        if name.is_empty() && !has_storage {
             found.invalid_as(&status.get("storedVersions"), Value::Null, "must have at least one stored version");
-        } else if !versions.items().any(|version| version.get("name").text() == name) {
+        } else if !names.contains(name) {
             found.invalid(&stored, &format!(
                 "missing from spec.versions; {name} was previously a storage version, and must remain in spec.versions until a storage migration ensures no data remains persisted in {name} and removes {name} from status.storedVersions"
             ));

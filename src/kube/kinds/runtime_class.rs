@@ -1,5 +1,7 @@
 //! RuntimeClass: what runs the containers of a pod, and what that costs.
 
+use std::collections::BTreeSet;
+
 use k8s_openapi::api::node::v1::RuntimeClass;
 use serde_json::Value;
 
@@ -38,12 +40,11 @@ fn class(class: &Field, found: &mut Causes) {
     meta::labels(&placed.get("nodeSelector"), found);
     let tolerations = placed.get("tolerations");
     scheduling::tolerations(&tolerations, found);
-    let mut seen: Vec<[&Value; 4]> = Vec::new();
+    let mut seen = BTreeSet::new();
     for toleration in tolerations.items() {
-        let key = ["key", "operator", "value", "effect"].map(|field| toleration.get(field).value());
-        if seen.contains(&key) {
+        let key = ["key", "operator", "value", "effect"].map(|field| toleration.get(field).text());
+        if !seen.insert(key) {
             found.duplicate(&toleration);
         }
-        seen.push(key);
     }
 }

@@ -1,5 +1,7 @@
 //! Strategic merge patch: a partial object whose lists merge as their type says, with directives inside.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Map, Value};
 
 use super::{lists, unprocessable};
@@ -171,8 +173,8 @@ impl<'t> Engine<'t> {
 
 /// Drops what `$retainKeys` does not name. The patch may set only what it retains.
 fn retain(original: &mut Map<String, Value>, patch: &Map<String, Value>, keys: &Value) -> Result<(), Status> {
-    let keys: Vec<&str> = keys.as_array().into_iter().flatten().filter_map(Value::as_str).collect();
-    let is_retained = |name: &str| keys.contains(&name);
+    let keys: BTreeSet<&str> = keys.as_array().into_iter().flatten().filter_map(Value::as_str).collect();
+    let is_retained = |name: &str| keys.contains(name);
     let stray = patch.iter().find(|(name, value)| !is_directive(name) && !value.is_null() && !is_retained(name));
     if let Some((name, _)) = stray {
         return Err(Status::bad_request(format!("invalid patch format of retainKeys: {name} is set but not retained")));

@@ -1,5 +1,7 @@
 //! Pods: the one status that sums up phase, conditions and containers, as Kubernetes' printer computes it.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Value, json};
 
 use super::age::age;
@@ -53,7 +55,9 @@ fn readiness_gates(pod: &Value) -> String {
     if gates.is_empty() {
         return NONE.to_owned();
     }
-    let holding = gates.iter().filter(|gate| has_condition(pod, text(gate, "/conditionType"))).count();
+    let conditions = list(pod, "/status/conditions").iter().filter(|condition| text(condition, "/status") == "True");
+    let true_types: BTreeSet<&str> = conditions.map(|condition| text(condition, "/type")).collect();
+    let holding = gates.iter().filter(|gate| true_types.contains(text(gate, "/conditionType"))).count();
     format!("{holding}/{}", gates.len())
 }
 
@@ -93,11 +97,12 @@ impl<'v> Summary<'v> {
     /// the pod is past initialization, for then the restarts of the others no longer count.
     fn count_init(&mut self, pod: &'v Value) -> Option<(i64, Option<&'v str>)> {
         let specs = list(pod, "/spec/initContainers");
+        let sidecars: BTreeSet<&str> =
+            specs.iter().filter(|spec| is_sidecar(spec)).map(|spec| text(spec, "/name")).collect();
         let mut of_sidecars = (0, None);
         let mut is_initializing = false;
         for (index, status) in list(pod, "/status/initContainerStatuses").iter().enumerate() {
-            let is_sidecar =
-                specs.iter().find(|spec| text(spec, "/name") == text(status, "/name")).is_some_and(is_sidecar);
+            let is_sidecar = sidecars.contains(text(status, "/name"));
             self.restarts += number(status, "/restartCount");
             self.last_restart = later(self.last_restart, finished_at(status));
             if is_sidecar {

@@ -1,8 +1,11 @@
 //! What an update of a service means beyond what it says: addresses and ports that were allocated stay, and fields that only
 //! its old type had go.
 
+use std::collections::HashSet;
+
 use serde_json::{Value, json};
 
+use super::pairing::ItemIndex;
 use crate::json;
 
 /// Fields of a spec that not every service has, and which have them.
@@ -54,15 +57,15 @@ fn keep_address(old: &Value, new: &mut Value) {
 fn keep_node_ports(old: &Value, new: &mut Value) {
     let before = json::list(old, "/spec/ports");
     let Some(ports) = new.pointer_mut("/spec/ports").and_then(Value::as_array_mut) else { return };
-    let mut taken: Vec<(Value, String)> = ports.iter().filter_map(of_node).collect();
+    let mut taken: HashSet<(Value, String)> = ports.iter().filter_map(of_node).collect();
     for fields in [["port", "protocol"], ["name", "protocol"]] {
+        let before = ItemIndex::new(before, fields);
         for port in ports.iter_mut().filter(|port| json::number(port, "/nodePort") == 0) {
-            let same = |one: &&Value| fields.iter().all(|field| one.get(field) == port.get(field));
-            let Some(kept) = before.iter().find(same).and_then(of_node).filter(|kept| !taken.contains(kept)) else {
+            let Some(kept) = before.find(port).and_then(of_node).filter(|kept| !taken.contains(kept)) else {
                 continue;
             };
             json::set(port, "nodePort", kept.0.clone());
-            taken.push(kept);
+            taken.insert(kept);
         }
     }
 }
@@ -85,7 +88,7 @@ fn drop_unused(old: &Value, new: &mut Value) {
         }
     }
     if uses_node_ports(old) && !uses_node_ports(new) {
-        let before: Vec<_> = json::list(old, "/spec/ports").iter().filter_map(of_node).collect();
+        let before: HashSet<_> = json::list(old, "/spec/ports").iter().filter_map(of_node).collect();
         let ports = new.pointer_mut("/spec/ports").and_then(Value::as_array_mut).into_iter().flatten();
         for port in ports.filter(|port| of_node(port).is_none_or(|one| before.contains(&one))) {
             if let Some(port) = port.as_object_mut() {

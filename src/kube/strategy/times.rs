@@ -1,8 +1,11 @@
 //! Times that controllers measure from, and that a client may leave out or get wrong: since when a taint evicts, and since
 //! when a condition holds.
 
+use std::cell::LazyCell;
+
 use serde_json::Value;
 
+use super::pairing::ItemIndex;
 use crate::json;
 use crate::resource::{Resource, id};
 use shoal_model::{ResourceId, Timestamp};
@@ -20,9 +23,9 @@ pub(crate) fn settle(res: &Resource, old: &Value, new: &mut Value, now: Timestam
         return;
     }
     if res.id == id::NODES {
+        let before = ItemIndex::new(json::list(old, "/spec/taints"), ["key", "value", "effect"]);
         for taint in list(new, "/spec/taints").filter(|taint| json::text(taint, "/effect") == "NoExecute") {
-            let same = ["key", "value", "effect"];
-            let since = found(old, "/spec/taints", taint, &same).and_then(|before| before.get("timeAdded")).cloned();
+            let since = before.find(taint).and_then(|before| before.get("timeAdded")).cloned();
             json::set(taint, "timeAdded", since.unwrap_or_else(|| (now + SECOND).rfc3339().into()));
         }
     }
@@ -37,11 +40,12 @@ pub(crate) fn settle(res: &Resource, old: &Value, new: &mut Value, now: Timestam
             .into_iter()
             .for_each(|status| json::set(status, "lastPhaseTransitionTime", now.rfc3339()));
     }
+    let conditions = LazyCell::new(|| ItemIndex::new(json::list(old, "/status/conditions"), ["type", "status"]));
     for condition in list(new, "/status/conditions") {
         for field in SINCE.iter().take(if TWICE.contains(&res.id) { 2 } else { 1 }) {
             let said = condition.get(*field).and_then(Value::as_str).and_then(Timestamp::parse);
             if said.is_none_or(|said| said > now) {
-                let before = found(old, "/status/conditions", condition, &["type", "status"]);
+                let before = conditions.find(condition);
                 let since = before.and_then(|before| before.get(*field)).cloned();
                 json::set(condition, field, since.unwrap_or_else(|| now.rfc3339().into()));
             }
@@ -51,12 +55,6 @@ pub(crate) fn settle(res: &Resource, old: &Value, new: &mut Value, now: Timestam
 
 fn list<'a>(value: &'a mut Value, pointer: &str) -> impl Iterator<Item = &'a mut Value> {
     value.pointer_mut(pointer).and_then(Value::as_array_mut).into_iter().flatten()
-}
-
-/// The item of the last version that agrees with this one in `fields`.
-fn found<'a>(old: &'a Value, pointer: &str, item: &Value, fields: &[&str]) -> Option<&'a Value> {
-    let same = |before: &&Value| fields.iter().all(|field| before.get(*field) == item.get(*field));
-    old.pointer(pointer).and_then(Value::as_array)?.iter().find(same)
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! What a new status may be: counters that fit together, states that do not go back, addresses that are some.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use serde_json::Value;
 
@@ -149,9 +149,8 @@ pub fn pod(old: &Field, new: &Field, found: &mut Causes) {
     }
     for addresses in ["podIPs", "hostIPs"] {
         let known = before.get(addresses);
-        for address in
-            status.get(addresses).items().filter(|one| !known.items().any(|known| known.value() == one.value()))
-        {
+        let unchanged: HashSet<&Value> = known.items().map(|address| address.value()).collect();
+        for address in status.get(addresses).items().filter(|one| !unchanged.contains(one.value())) {
             found.syntax_of(&address, address.get("ip").text(), syntax::ip_address);
         }
         let all = status.get(addresses);
@@ -176,13 +175,17 @@ fn not_negative(number: &Field, found: &mut Causes) {
 
 /// A container that has ended for good has ended.
 fn ends_stay(before: &Field, after: &Field, spec: &Field, containers: &str, found: &mut Causes) {
+    let running = after.items().filter(|new| !new.get("state").get("terminated").is_set());
+    let running: BTreeSet<&str> = running.map(|new| new.get("name").text()).collect();
+    let specs: BTreeMap<&str, &Value> =
+        spec.get(containers).items().map(|one| (one.get("name").text(), one.value())).collect();
     for (at, old) in before.items().enumerate() {
         let ended = old.get("state");
         let ended = ended.get("terminated");
         let name = old.get("name").text();
-        let runs_again =
-            after.items().any(|new| new.get("name").text() == name && !new.get("state").get("terminated").is_set());
-        if ended.is_set() && runs_again && !may_restart(spec.value(), containers, name, ended.get("exitCode").int()) {
+        let container = specs.get(name).copied().unwrap_or(&Value::Null);
+        let may_restart = || may_restart(spec.value(), container, ended.get("exitCode").int());
+        if ended.is_set() && running.contains(name) && !found.is_full() && !may_restart() {
             let told = after.items().nth(at).map(|item| item.get("state").path());
             let told = told.unwrap_or_else(|| format!("{}[{at}].state", after.path()));
             found.add(|| crate::status::Cause::forbidden(told, "may not be transitioned to non-terminated state"));
@@ -190,9 +193,7 @@ fn ends_stay(before: &Field, after: &Field, spec: &Field, containers: &str, foun
     }
 }
 
-fn may_restart(spec: &Value, containers: &str, name: &str, code: Option<i64>) -> bool {
-    let all = spec.get(containers).and_then(Value::as_array).into_iter().flatten();
-    let container = all.into_iter().find(|one| json::text(one, "/name") == name).unwrap_or(&Value::Null);
+fn may_restart(spec: &Value, container: &Value, code: Option<i64>) -> bool {
     // Rules of a container's own may say otherwise.
     let own = json::text(container, "/restartPolicy");
     let ruled = !json::list(container, "/restartPolicyRules").is_empty();

@@ -1,6 +1,6 @@
 //! Persistent volumes, their classes, and the drivers behind them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
@@ -152,16 +152,16 @@ pub fn class(class: &Field, found: &mut Causes) {
         found.limit(&reclaim_policy, Limit::OneOf(&["Delete", "Retain"]));
     }
     found.limit(&class.get("volumeBindingMode"), Limit::MustBe(&["Immediate", "WaitForFirstConsumer"]));
-    let mut seen: Vec<Vec<(&str, BTreeSet<&str>)>> = Vec::new();
+    let mut seen: BTreeSet<Vec<(&str, BTreeSet<&str>)>> = BTreeSet::new();
     for term in class.get("allowedTopologies").items() {
         let expressions = term.get("matchLabelExpressions");
-        let mut topology = Vec::new();
+        let (mut topology, mut keys) = (Vec::new(), BTreeSet::new());
         for expression in expressions.items() {
             let (key, values) = (expression.get("key"), expression.get("values"));
             found.limit(&values, Limit::Required);
             amounts::distinct(&values, usize::MAX, amounts::itself, found);
             found.syntax(&key, syntax::qualified_name);
-            if topology.iter().any(|(known, _)| *known == key.text()) {
+            if !keys.insert(key.text()) {
                 found.duplicate(&key);
             }
             topology.push((key.text(), values.items().map(|value| value.text()).collect()));
@@ -170,7 +170,7 @@ pub fn class(class: &Field, found: &mut Causes) {
         if topology.is_empty() || seen.contains(&topology) {
             found.duplicate_as(&expressions, "");
         }
-        seen.push(topology);
+        seen.insert(topology);
     }
 }
 
@@ -303,9 +303,10 @@ pub fn changed_drivers(old: &Field, new: &Field, found: &mut Causes) {
     };
     let (before, after) = (old.get("spec"), new.get("spec"));
     let drivers = after.get("drivers");
-    for was in before.get("drivers").items() {
-        let same = |one: &Field| one.get("name").value() == was.get("name").value();
-        for is in drivers.items().filter(same).filter(|is| fixed(is) != fixed(&was)) {
+    let known = before.get("drivers");
+    let known: BTreeMap<&str, Value> = known.items().map(|was| (was.get("name").text(), fixed(&was))).collect();
+    for is in drivers.items() {
+        if known.get(is.get("name").text()).is_some_and(|was| *was != fixed(&is)) {
             found.invalid_as(&drivers, Value::clone(is.value()), "field is immutable");
         }
     }

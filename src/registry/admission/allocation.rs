@@ -6,6 +6,7 @@
 mod families;
 mod range;
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -107,7 +108,8 @@ impl CommitGuard for ServiceAllocator {
         let owner = format!("{}/{}", commit.namespace, commit.name);
         if commit.operation == Operation::Delete {
             let readable = commit.old.filter(|old| old.get("spec").is_some());
-            let held = readable.map_or_else(|| claimed_by(&owner, commit.store), |old| Ok(held(old)))?;
+            let held =
+                readable.map_or_else(|| claimed_by(&owner, commit.store), |old| Ok(held(old).into_iter().collect()))?;
             return Ok(held.into_iter().flat_map(|key| released(commit.store, key)).collect());
         }
         let before = commit.old.map(held).unwrap_or_default();
@@ -167,7 +169,7 @@ impl ServiceAddresses {
         let nothing = Value::Null;
         let old = commit.old.unwrap_or(&nothing);
         self.choose_health_port(commit, old, object)?;
-        let mut mine: Vec<ObjectKey> = held(object);
+        let mut mine = held(object);
         let kept = held(old);
         let name = text(object, "/metadata/name").to_owned();
         let Some(ports) = object.pointer_mut("/spec/ports").and_then(Value::as_array_mut) else { return Ok(()) };
@@ -189,7 +191,7 @@ impl ServiceAddresses {
                 continue;
             }
             let number = self.free_port(commit, &protocol, &mine)?;
-            mine.push(port_key(u64::from(number), &protocol));
+            mine.insert(port_key(u64::from(number), &protocol));
             port.insert("nodePort".into(), number.into());
         }
         Ok(())
@@ -230,7 +232,7 @@ impl ServiceAddresses {
         Err(Status::invalid("", "Service", name, vec![Cause::invalid(field, &number.into(), &why)]))
     }
 
-    fn free_port(&self, commit: &PendingCommit<'_>, protocol: &str, mine: &[ObjectKey]) -> Result<u16, Status> {
+    fn free_port(&self, commit: &PendingCommit<'_>, protocol: &str, mine: &BTreeSet<ObjectKey>) -> Result<u16, Status> {
         let count = u32::from(self.last_port.saturating_sub(self.first_port)) + 1;
         let start = random(commit) % count;
         (0..count.min(range::MAX_PROBES))
@@ -244,7 +246,7 @@ impl ServiceAddresses {
 }
 
 /// The allocation keys that a service holds.
-fn held(service: &Value) -> Vec<ObjectKey> {
+fn held(service: &Value) -> BTreeSet<ObjectKey> {
     // An IPv6 address has many spellings, and one key.
     let addresses = families::addresses(at(service, "/spec")).into_iter().filter_map(|ip| ip.parse::<IpAddr>().ok());
     let ports = service.pointer("/spec/ports").and_then(Value::as_array).into_iter().flatten();
@@ -255,10 +257,7 @@ fn held(service: &Value) -> Vec<ObjectKey> {
     let health = service.pointer(HEALTH_PORT).and_then(Value::as_u64).filter(|number| *number > 0);
     let health = health.map(|number| port_key(number, "TCP"));
     let ports = ports.filter_map(port).chain(health);
-    let mut keys: Vec<ObjectKey> = addresses.map(|ip| address_key(&ip.to_string())).chain(ports).collect();
-    keys.sort();
-    keys.dedup();
-    keys
+    addresses.map(|ip| address_key(&ip.to_string())).chain(ports).collect()
 }
 
 /// The same of a service that cannot be read: every claim says whose it is.

@@ -55,7 +55,8 @@ impl Rules for QuotaRules {
         scopes(&spec, found);
         let selector = spec.get("scopeSelector");
         let terms = selector.get("matchExpressions");
-        terms.items().for_each(|term| selected(&spec, &terms.holding(term.value()), found));
+        let limited = standard_names(&spec);
+        terms.items().for_each(|term| selected(&limited, &terms.holding(term.value()), found));
         let has = |name: &&str| terms.items().any(|term| term.get("scopeName").text() == *name);
         if OPPOSITES.iter().any(|pair| pair.iter().all(has)) {
             found.invalid(&terms, "conflicting scopes");
@@ -89,10 +90,11 @@ fn status(quota: &Field, found: &mut Causes) {
 
 fn scopes(spec: &Field, found: &mut Causes) {
     let scopes = spec.get("scopes");
+    let limited = standard_names(spec);
     for scope in scopes.items() {
         match allowed(scope.text()) {
             None => found.invalid(&scopes, "unsupported scope"),
-            Some(names) if !fits(spec, names) => found.invalid(&scopes, "unsupported scope applied to resource"),
+            Some(names) if !fits(&limited, names) => found.invalid(&scopes, "unsupported scope applied to resource"),
             Some(_) => {}
         }
     }
@@ -107,16 +109,20 @@ fn allowed(scope: &str) -> Option<&'static [&'static str]> {
     SCOPES.iter().find(|(name, _)| *name == scope).map(|(_, names)| *names)
 }
 
-fn fits(spec: &Field, names: &[&str]) -> bool {
-    let hard = spec.get("hard");
-    names.is_empty() || hard.entries().all(|(name, _)| !resources::is_standard(name) || names.contains(&name))
+/// The standard resource names that the quota limits.
+fn standard_names<'v>(spec: &Field<'v, '_>) -> Vec<&'v str> {
+    spec.get("hard").entries().map(|(name, _)| name).filter(|name| resources::is_standard(name)).collect()
 }
 
-fn selected(spec: &Field, term: &Field, found: &mut Causes) {
+fn fits(limited: &[&str], names: &[&str]) -> bool {
+    names.is_empty() || limited.iter().all(|name| names.contains(name))
+}
+
+fn selected(limited: &[&str], term: &Field, found: &mut Causes) {
     let (scope, operator, values) = (term.get("scopeName"), term.get("operator"), term.get("values"));
     match allowed(scope.text()) {
         None => found.invalid(&scope, "unsupported scope"),
-        Some(names) if !fits(spec, names) => found.invalid(term, "unsupported scope applied to resource"),
+        Some(names) if !fits(limited, names) => found.invalid(term, "unsupported scope applied to resource"),
         Some(_) => {}
     }
     let has_values = matches!(scope.text(), "PriorityClass" | "VolumeAttributesClass");

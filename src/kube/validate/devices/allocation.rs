@@ -1,6 +1,6 @@
 //! The status of a ResourceClaim: its allocation, its consumers, and what drivers say of its devices.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 use std::net::IpAddr;
 
 use super::{
@@ -34,7 +34,8 @@ pub fn status(old: &Field, new: &Field, found: &mut Causes) {
             found.duplicate_as(&device, key(&device).to_vec());
         }
     }
-    let is_new = |one: Field| !before.get("reservedFor").items().any(|known| known.value() == one.value());
+    let known: HashSet<_> = before.get("reservedFor").items().map(|known| known.value()).collect();
+    let is_new = |one: Field| !known.contains(one.value());
     if !consumers.is_empty() && !allocation.is_set() {
         found.forbidden(&consumers, "may not be specified when `allocated` is not set");
     } else if new.get("metadata").get("deletionTimestamp").is_set() && consumers.items().any(is_new) {

@@ -1,6 +1,6 @@
 //! Volumes of a pod: one source each, and what each source needs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::legacy_volumes::{
     self, azure_disk, fibre_channel, flex_volume, flocker, iscsi, named_secret, partition, quobyte,
@@ -95,6 +95,8 @@ const SOURCES: &[Source] = &[
 /// Checks the volumes; those without a fault can be mounted. `pod` is the name of the pod, empty in a template.
 pub fn volumes<'v>(volumes: &Field<'v, '_>, pod: &str, found: &mut Causes) -> Volumes<'v> {
     let mut good = Volumes::new();
+    let ephemeral = volumes.items().filter(|volume| volume.get("ephemeral").is_set());
+    let ephemeral: BTreeSet<&str> = ephemeral.map(|volume| volume.get("name").text()).collect();
     for volume in volumes.items() {
         let (name, before) = (volume.get("name"), found.len());
         let kind = source(&volume, pod, found);
@@ -105,7 +107,7 @@ pub fn volumes<'v>(volumes: &Field<'v, '_>, pod: &str, found: &mut Causes) -> Vo
         if let Some(kind) = kind.filter(|_| found.len() == before && !found.is_full()) {
             good.insert(name.text(), kind);
         }
-        claims_of_its_own(volumes, &volume, pod, found);
+        claims_of_its_own(&ephemeral, &volume, pod, found);
     }
     good
 }
@@ -199,7 +201,7 @@ fn secret(secret: &Field, found: &mut Causes) {
 }
 
 /// A claim that is made for a volume of the pod has the pod's name in its own.
-fn claims_of_its_own(volumes: &Field, volume: &Field, pod: &str, found: &mut Causes) {
+fn claims_of_its_own(ephemeral: &BTreeSet<&str>, volume: &Field, pod: &str, found: &mut Causes) {
     if pod.is_empty() {
         return;
     }
@@ -213,8 +215,8 @@ fn claims_of_its_own(volumes: &Field, volume: &Field, pod: &str, found: &mut Cau
     }
     let source = volume.get("persistentVolumeClaim");
     let claim = source.get("claimName");
-    let made = |volume: Field| volume.get("ephemeral").is_set() && made_for(&volume) == claim.text();
-    if claim.is_set() && volumes.items().any(made) {
+    let volume_name = claim.text().strip_prefix(pod).and_then(|rest| rest.strip_prefix('-'));
+    if volume_name.is_some_and(|name| ephemeral.contains(name)) {
         found.invalid(&claim, "must not reference a PVC that gets created for an ephemeral volume");
     }
 }
