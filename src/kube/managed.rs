@@ -48,8 +48,17 @@ pub const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration
 const FORMERLY_CLIENT_SIDE: [&str; 2] = ["kubectl", "shoal"];
 
 /// Structures that built-in types have even where nobody has written them.
-const ALWAYS_THERE: [&str; 8] =
-    ["containers", "jobTemplate", "metadata", "spec", "status", "strategy", "template", "updateStrategy"];
+const ALWAYS_THERE: [&str; 9] = [
+    "containers",
+    "jobTemplate",
+    "metadata",
+    "scaleTargetRef",
+    "spec",
+    "status",
+    "strategy",
+    "template",
+    "updateStrategy",
+];
 
 /// Records the manager of the fields that a create, an update or a patch changes.
 ///

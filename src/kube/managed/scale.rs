@@ -33,7 +33,7 @@ pub fn apply_scale(
     let current = replicas.read(live);
     let mut object = live.clone();
     let mut entries = entries::read(entries::take_managers(&mut object).unwrap_or_default());
-    if current != Some(0) && !replicas.has_owner(&entries) {
+    if current.is_some_and(|count| count != 0) && !replicas.has_owner(&entries) {
         entries.push(Entry {
             manager: by.before_first_apply(),
             time: by.now.rfc3339(),

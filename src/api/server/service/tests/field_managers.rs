@@ -144,6 +144,15 @@ async fn scale_moves_the_ownership_of_the_replicas() {
 }
 
 #[tokio::test]
+async fn scale_apply_sets_replicas_that_a_custom_resource_lacks() {
+    let api = start_with_widgets().await;
+    apply(&api, "?fieldManager=user", json!({ "spec": { "plain": "a" } })).await;
+    assert_eq!(apply(&api, "/scale?fieldManager=scaler", json!({})).await.code, 400);
+    assert_eq!(apply(&api, "/scale?fieldManager=scaler", json!({ "spec": { "replicas": 2 } })).await.code, 200);
+    assert_eq!(api.get(WIDGET).await["spec"]["size"], 2);
+}
+
+#[tokio::test]
 async fn manager_of_an_entry_owns_a_map_that_became_atomic() {
     let api = start_with_widgets().await;
     apply(&api, "?fieldManager=one", json!({ "spec": { "map": { "a": "1" } } })).await;
