@@ -1,6 +1,7 @@
 """Every field of every kind, set to usual and unusual values in a valid object: created, changed and written as status, as dry runs.
 
 Prints each different answer once, and how many requests got the same verdict and the same answer. KINDS chooses kinds.
+Fails if a verdict differs that verdicts.yaml does not list, or if a listed one no longer differs.
 """
 import collections, copy, os, re, sys
 
@@ -8,7 +9,8 @@ import yaml
 
 from servers import MERGE, both, difference, leaves
 
-VALID = yaml.safe_load(open(os.path.dirname(os.path.abspath(__file__)) + "/../../../src/kube/validate/tests/valid.yaml"))
+HERE = os.path.dirname(os.path.abspath(__file__))
+VALID = yaml.safe_load(open(f"{HERE}/../../../src/kube/validate/tests/valid.yaml"))
 SAMPLES = {
     "string": ["", "a", "A b/../_!", "a" * 300], "integer": [-1, 0, 1, 100_001], "number": [1], "boolean": [True, False], "byte": ["YQ=="],
     "Quantity": ["-1", "0", "1500m"], "IntOrString": [-1, 0, 1, "a", "150%"], "Time": ["2020-01-01T00:00:00Z"],
@@ -99,6 +101,8 @@ def compare(what, *request, with_status=True):
     ours, theirs = (code < 300 for code, _ in answers)
     found = difference(*(told(*answer, with_status) if ours == theirs or answer[0] >= 300 else [] for answer in answers))
     COUNTS.update(requests=1, verdicts=int(ours == theirs), answers=int(not found))
+    if ours != theirs:
+        DIFFERENT.add(("accepts" if ours else "rejects", what))
     news = [line for line in found if (ours, theirs, line) not in SEEN]
     SEEN.update((ours, theirs, line) for line in news)
     if news:
@@ -127,7 +131,20 @@ def compare_kind(collection, schema, group, version, kind):
         server.ask("PATCH", one, {"metadata": {"finalizers": None}}, MERGE)
 
 
-SERVERS, SEEN, COUNTS = both(), set(), collections.Counter()
+def check_verdicts(kinds: list[str]) -> bool:
+    """Whether the verdicts that differ are exactly those that verdicts.yaml lists for these kinds. Prints the others."""
+    entries = yaml.safe_load(open(f"{HERE}/verdicts.yaml"))
+    assert all(entry["reason"].strip() for entry in entries), "every entry of verdicts.yaml needs a reason"
+    listed = {(entry["shoal"], what) for entry in entries for what in entry["requests"] if re.split("[ .]", what)[1] in kinds}
+    for verdict, what in sorted(DIFFERENT - listed):
+        print(f"not in verdicts.yaml: only Shoal {verdict}: {what}")
+    for verdict, what in sorted(listed - DIFFERENT):
+        print(f"remove from verdicts.yaml: only Shoal {verdict}: {what}")
+    return listed == DIFFERENT
+
+
+SERVERS, SEEN, DIFFERENT, COUNTS = both(), set(), set(), collections.Counter()
+KINDS = os.environ.get("KINDS", "").split() or list(VALID)
 DOCUMENT = SERVERS[1].ask("GET", "/openapi/v2")[1]
 TYPES = DOCUMENT["definitions"]
 MINOR = int(SERVERS[1].ask("GET", "/version")[1]["minor"].rstrip("+"))
@@ -140,7 +157,8 @@ VALID["PersistentVolumeClaim"]["spec"]["storageClassName"] = VALID["Ingress"]["s
 VALID["Job"] = {"spec": {**VALID["Job"]["spec"], "managedBy": "a.b/c"}}
 for path, item in DOCUMENT["paths"].items():
     kind = item.get("post", {}).get("x-kubernetes-group-version-kind", {})
-    if "get" in item and "{name}" not in path and kind.get("kind") in (os.environ.get("KINDS", "").split() or VALID):
+    if "get" in item and "{name}" not in path and kind.get("kind") in KINDS:
         compare_kind(path.replace("{namespace}", "default"), item["post"]["responses"]["201"]["schema"], **kind)
+as_listed = check_verdicts(KINDS)
 print("{requests} requests: {verdicts} with the same verdict, {answers} with the same answer".format_map(COUNTS))
-sys.exit(not COUNTS or any(COUNTS["requests"] - COUNTS[same] > int(os.environ.get(f"KNOWN_{same.upper()}", 0)) for same in ("verdicts", "answers")))
+sys.exit(not COUNTS or not as_listed or COUNTS["requests"] - COUNTS["answers"] > int(os.environ.get("KNOWN_ANSWERS", 0)))

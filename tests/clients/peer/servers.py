@@ -25,7 +25,8 @@ class Server:
     def ask(self, method, path, body=None, media="application/json"):
         """The code and the body of the answer; 500 where the server gives none."""
         try:
-            sent = None if body is None else json.dumps(body).encode()
+            # Compact, because Kubernetes compares raw fields such as a ControllerRevision's data byte by byte.
+            sent = None if body is None else json.dumps(body, separators=(",", ":")).encode()
             self.connection.request(method, path, sent, {**self.headers, "Content-Type": media})
             answer = self.connection.getresponse()
             return answer.status, json.load(answer)

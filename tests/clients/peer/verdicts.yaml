@@ -1,0 +1,87 @@
+# The requests of fields.py that only one server accepts: Shoal, or the kube-apiserver version in scripts/soak.d/peer.
+# The comparison fails if another verdict differs, and if one of these no longer differs.
+# docs/reference/kubernetes-differences.md summarizes this list.
+
+- shoal: accepts
+  reason: >-
+    Shoal does not implement CEL, so it does not compile expressions. These objects have no effect, and each write returns a
+    warning.
+  requests:
+    - "create DeviceClass.spec.selectors[0].cel.expression="
+    - "create DeviceClass.spec.selectors[0].cel.expression=A b/../_!"
+    - "create DeviceClass.spec.selectors[0].cel.expression=a"
+    - "create DeviceClass.spec.selectors[0].cel.expression=aaaaaaaaaaaa"
+    - "create DeviceClass.spec.selectors[0].cel={}"
+    - "create MutatingWebhookConfiguration.webhooks[0].matchConditions[0].expression=A b/../_!"
+    - "create MutatingWebhookConfiguration.webhooks[0].matchConditions[0].expression=a"
+    - "create MutatingWebhookConfiguration.webhooks[0].matchConditions[0].expression=aaaaaaaaaaaa"
+    - "create ResourceClaim.spec.devices.requests[0].exactly.selectors[0].cel.expression="
+    - "create ResourceClaim.spec.devices.requests[0].exactly.selectors[0].cel.expression=A b/../_!"
+    - "create ResourceClaim.spec.devices.requests[0].exactly.selectors[0].cel.expression=a"
+    - "create ResourceClaim.spec.devices.requests[0].exactly.selectors[0].cel.expression=aaaaaaaaaaaa"
+    - "create ResourceClaim.spec.devices.requests[0].exactly.selectors[0].cel={}"
+    - "create ResourceClaim.spec.devices.requests[0].firstAvailable[0].selectors[0].cel.expression="
+    - "create ResourceClaim.spec.devices.requests[0].firstAvailable[0].selectors[0].cel.expression=A b/../_!"
+    - "create ResourceClaim.spec.devices.requests[0].firstAvailable[0].selectors[0].cel.expression=a"
+    - "create ResourceClaim.spec.devices.requests[0].firstAvailable[0].selectors[0].cel.expression=aaaaaaaaaaaa"
+    - "create ResourceClaim.spec.devices.requests[0].firstAvailable[0].selectors[0].cel={}"
+    - "create ValidatingAdmissionPolicy.spec.auditAnnotations[0].valueExpression=A b/../_!"
+    - "create ValidatingAdmissionPolicy.spec.auditAnnotations[0].valueExpression=a"
+    - "create ValidatingAdmissionPolicy.spec.auditAnnotations[0].valueExpression=aaaaaaaaaaaa"
+    - "create ValidatingAdmissionPolicy.spec.matchConditions[0].expression=A b/../_!"
+    - "create ValidatingAdmissionPolicy.spec.matchConditions[0].expression=a"
+    - "create ValidatingAdmissionPolicy.spec.matchConditions[0].expression=aaaaaaaaaaaa"
+    - "create ValidatingAdmissionPolicy.spec.validations[0].expression=A b/../_!"
+    - "create ValidatingAdmissionPolicy.spec.validations[0].expression=a"
+    - "create ValidatingAdmissionPolicy.spec.validations[0].expression=aaaaaaaaaaaa"
+    - "create ValidatingAdmissionPolicy.spec.validations[0].messageExpression=A b/../_!"
+    - "create ValidatingAdmissionPolicy.spec.validations[0].messageExpression=a"
+    - "create ValidatingAdmissionPolicy.spec.validations[0].messageExpression=aaaaaaaaaaaa"
+    - "create ValidatingAdmissionPolicy.spec.variables[0].expression=A b/../_!"
+    - "create ValidatingAdmissionPolicy.spec.variables[0].expression=a"
+    - "create ValidatingAdmissionPolicy.spec.variables[0].expression=aaaaaaaaaaaa"
+    - "create ValidatingWebhookConfiguration.webhooks[0].matchConditions[0].expression=A b/../_!"
+    - "create ValidatingWebhookConfiguration.webhooks[0].matchConditions[0].expression=a"
+    - "create ValidatingWebhookConfiguration.webhooks[0].matchConditions[0].expression=aaaaaaaaaaaa"
+
+- shoal: rejects
+  reason: >-
+    Shoal follows 1.36, which requires a restartPolicy of an init container that has restartPolicyRules
+    (validateInitContainerRestartPolicy in pkg/apis/core/validation). 1.34 ignores the rules of such a container.
+  requests:
+    - "create Pod.spec.initContainers[0].restartPolicyRules twice"
+    - "create Pod.spec.initContainers[0].restartPolicyRules[0].action="
+    - "create Pod.spec.initContainers[0].restartPolicyRules[0].action=A b/../_!"
+    - "create Pod.spec.initContainers[0].restartPolicyRules[0].action=a"
+    - "create Pod.spec.initContainers[0].restartPolicyRules[0].action=aaaaaaaaaaaa"
+    - "create Pod.spec.initContainers[0].restartPolicyRules[0].exitCodes.operator="
+    - "create Pod.spec.initContainers[0].restartPolicyRules[0].exitCodes.operator=A b/../_!"
+    - "create Pod.spec.initContainers[0].restartPolicyRules[0].exitCodes.operator=a"
+    - "create Pod.spec.initContainers[0].restartPolicyRules[0].exitCodes.operator=aaaaaaaaaaaa"
+    - "create Pod.spec.initContainers[0].restartPolicyRules[0].exitCodes.values twice"
+    - "create Pod.spec.initContainers[0].restartPolicyRules[0].exitCodes.values[0]=-1"
+    - "create Pod.spec.initContainers[0].restartPolicyRules[0].exitCodes.values[0]=0"
+    - "create Pod.spec.initContainers[0].restartPolicyRules[0].exitCodes.values[0]=1"
+    - "create Pod.spec.initContainers[0].restartPolicyRules[0].exitCodes.values[0]=100001"
+    - "create Pod.spec.initContainers[0].restartPolicyRules[0].exitCodes={}"
+    - "create Pod.spec.initContainers[0].restartPolicyRules[0]={}"
+
+- shoal: rejects
+  reason: >-
+    Shoal follows 1.36, in which a ResourceSlice has either devices or sharedCounters (validateResourceSliceSpec in
+    pkg/apis/resource/validation). 1.34 allows both.
+  requests:
+    - "change ResourceSlice.spec.sharedCounters[0].counters[cpu].value=-1"
+    - "change ResourceSlice.spec.sharedCounters[0].counters[cpu].value=0"
+    - "change ResourceSlice.spec.sharedCounters[0].counters[cpu].value=1500m"
+    - "change ResourceSlice.spec.sharedCounters[0].counters[cpu]={}"
+
+- shoal: accepts
+  reason: >-
+    Shoal follows 1.36, in which a device's counter set is defined in another ResourceSlice, so the reference is not validated
+    (validateDeviceCounterConsumption in pkg/apis/resource/validation). 1.34 requires the set in the same slice.
+  requests:
+    - "create ResourceSlice.spec.devices[0].consumesCounters[0].counters[cpu].value=-1"
+    - "create ResourceSlice.spec.devices[0].consumesCounters[0].counters[cpu].value=0"
+    - "create ResourceSlice.spec.devices[0].consumesCounters[0].counters[cpu].value=1500m"
+    - "create ResourceSlice.spec.devices[0].consumesCounters[0].counters[cpu]={}"
