@@ -36,7 +36,7 @@ use self::entries::{Entry, Operation, give_way, take};
 pub use self::entries::{Writer, put_managers, take_managers};
 use self::field_set::FieldSet;
 pub use self::own::{merge_conditions, merge_own, note_own};
-use self::path::Path;
+use self::path::FieldPath;
 use self::place::Place;
 pub use self::scale::apply_scale;
 use crate::resource::Resource;
@@ -115,7 +115,7 @@ pub fn apply(
     force: bool,
 ) -> Result<Value, Status> {
     let place = Place::root(resource);
-    keys::check(config, place, &Path::Root).map_err(|why| untyped(config, &why))?;
+    keys::check(config, place, &FieldPath::Root).map_err(|why| untyped(config, &why))?;
     let applied = scope::restrict(resource, by.subresource, fields(config, place));
     let has_null = nulls::has_null(config);
     let mut object = live.cloned().unwrap_or_default();

@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value};
 
-use super::path::Path;
+use super::path::FieldPath;
 
 /// The step from a place to itself.
 const ITSELF: &str = ".";
@@ -80,7 +80,7 @@ impl FieldSet {
     /// Prints the first `limit` members, such as `.spec.containers[name="web"].image`. Siblings come before their children.
     pub fn paths(&self, limit: usize) -> Vec<String> {
         let mut paths = Vec::new();
-        print_paths(&self.0, &Path::Root, limit, &mut paths);
+        print_paths(&self.0, &FieldPath::Root, limit, &mut paths);
         paths
     }
 }
@@ -141,13 +141,13 @@ fn count(steps: &Map<String, Value>) -> usize {
     edges(steps).map(|(_, node)| usize::from(is_member(node)) + node.as_object().map_or(0, count)).sum()
 }
 
-fn print_paths(steps: &Map<String, Value>, parent: &Path<'_>, limit: usize, paths: &mut Vec<String>) {
+fn print_paths(steps: &Map<String, Value>, parent: &FieldPath<'_>, limit: usize, paths: &mut Vec<String>) {
     let members = edges(steps).filter(|(_, node)| is_member(node));
     let remaining = limit.saturating_sub(paths.len());
-    paths.extend(members.take(remaining).map(|(step, _)| Path::Step(parent, step).print()));
+    paths.extend(members.take(remaining).map(|(step, _)| FieldPath::Step(parent, step).print()));
     for (step, node) in edges(steps) {
         if let Some(below) = node.as_object().filter(|_| paths.len() < limit) {
-            print_paths(below, &Path::Step(parent, step), limit, paths);
+            print_paths(below, &FieldPath::Step(parent, step), limit, paths);
         }
     }
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use super::path::Path;
+use super::path::FieldPath;
 use super::place::{Merge, Place};
 use crate::json::text;
 use crate::resource::Resource;
@@ -79,7 +79,7 @@ pub(super) fn check_nullable(
     let mut causes = Vec::new();
     for (name, value) in object.as_object().into_iter().flatten() {
         if let Some(schema) = custom.merge_schema().field(name).filter(|_| name != "metadata" && is_written(name)) {
-            find_invalid(value, schema, &Path::Field(&Path::Root, name), &mut causes);
+            find_invalid(value, schema, &FieldPath::Field(&FieldPath::Root, name), &mut causes);
         }
     }
     if causes.is_empty() {
@@ -88,7 +88,7 @@ pub(super) fn check_nullable(
     Err(Status::invalid(resource.id.group, resource.kind, text(object, "/metadata/name"), causes))
 }
 
-fn find_invalid(value: &Value, schema: MergeSchema<'_>, path: &Path<'_>, causes: &mut Vec<Cause>) {
+fn find_invalid(value: &Value, schema: MergeSchema<'_>, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
     match value {
         Value::Null if causes.len() < MAX_CAUSES => {
             causes.extend(schema.type_violated_by_null().map(|expected| type_error(path, expected)));
@@ -97,21 +97,21 @@ fn find_invalid(value: &Value, schema: MergeSchema<'_>, path: &Path<'_>, causes:
             for (name, value) in fields {
                 let is_object_meta = name == "metadata" && schema.is_embedded_resource();
                 if let Some(inner) = schema.field(name).filter(|_| !is_object_meta) {
-                    find_invalid(value, inner, &Path::Field(path, name), causes);
+                    find_invalid(value, inner, &FieldPath::Field(path, name), causes);
                 }
             }
         }
         Value::Array(items) => {
             let Some(inner) = schema.items() else { return };
             for (index, item) in items.iter().enumerate() {
-                find_invalid(item, inner, &Path::Index(path, index), causes);
+                find_invalid(item, inner, &FieldPath::Index(path, index), causes);
             }
         }
         _ => {}
     }
 }
 
-fn type_error(path: &Path<'_>, expected: &str) -> Cause {
+fn type_error(path: &FieldPath<'_>, expected: &str) -> Cause {
     let path = path.print();
     let field = path.strip_prefix('.').unwrap_or(&path);
     let detail = format!("{field} in body must be of type {expected}: \"null\"");

@@ -10,17 +10,17 @@ const ELLIPSIS: &str = "...";
 
 /// A path from the root of an object.
 #[derive(Clone, Copy)]
-pub(super) enum Path<'p> {
+pub(super) enum FieldPath<'p> {
     Root,
     /// A field or a map entry, by name.
-    Field(&'p Path<'p>, &'p str),
+    Field(&'p FieldPath<'p>, &'p str),
     /// A list item, by index.
-    Index(&'p Path<'p>, usize),
+    Index(&'p FieldPath<'p>, usize),
     /// A step in `FieldsV1` notation, such as `f:spec` or `k:{"name":"web"}`.
-    Step(&'p Path<'p>, &'p str),
+    Step(&'p FieldPath<'p>, &'p str),
 }
 
-impl Path<'_> {
+impl FieldPath<'_> {
     /// Prints the path as Kubernetes does: `.spec.containers[name="web"].image`.
     pub fn print(&self) -> String {
         let (Self::Field(parent, _) | Self::Index(parent, _) | Self::Step(parent, _)) = self else {
