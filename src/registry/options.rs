@@ -11,9 +11,12 @@ pub use shoal_kube::patch::Kind as PatchKind;
 use shoal_kube::resource::Resource;
 use shoal_kube::schema;
 use shoal_kube::status::{Cause, Status};
-use shoal_model::selector::{FieldSelector, LabelSelector};
+use shoal_model::selector::{FieldSelector, LabelSelector, Operator, Requirement};
 use shoal_plan::command::Propagation;
 pub use write::{FieldValidation, WriteOptions};
+
+/// Selectors with more terms and values than this are evaluated on the CPU pool.
+const MAX_INLINE_COMPARISONS: usize = 128;
 
 /// What must be true of an object for it to be deleted.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -89,6 +92,16 @@ impl Selection {
     /// Whether it leaves nothing out.
     pub fn is_empty(&self) -> bool {
         self.labels.requirements.is_empty() && self.fields.terms.is_empty()
+    }
+
+    /// Whether the selectors are long enough to be evaluated on the CPU pool. Their cost is paid once per object.
+    pub fn is_long(&self) -> bool {
+        let comparisons = |requirement: &Requirement| match &requirement.operator {
+            Operator::In(values) | Operator::NotIn(values) => values.len().max(1),
+            _ => 1,
+        };
+        let labels: usize = self.labels.requirements.iter().map(comparisons).sum();
+        labels + self.fields.terms.len() > MAX_INLINE_COMPARISONS
     }
 
     /// The one name that can be selected, where the fields say so.

@@ -19,6 +19,7 @@ use shoal_kube::status::Status;
 use shoal_model::{ObjectKey, Revision, Scope, Timestamp};
 use shoal_store::{self as store, Expect, Freshness, Op, OpAction, Record, Silence, Txn};
 use shoal_view::Stored as _;
+use shoal_world::pool;
 
 /// How long a read waits for a revision that came from another replica, as long as Kubernetes' watch cache does.
 pub const FRESH_WITHIN: Duration = Duration::from_secs(3);
@@ -172,6 +173,20 @@ impl Registry {
         resource: &Resource,
         scope: &Scope,
         at: Option<Revision>,
+        after: Option<ObjectKey>,
+        options: &ListOptions,
+    ) -> Result<Listing, PageError> {
+        if options.selection.is_long() {
+            return Box::pin(pool::offload(self.select_page(resource, scope, at, after, options))).await;
+        }
+        self.select_page(resource, scope, at, after, options).await
+    }
+
+    async fn select_page(
+        &self,
+        resource: &Resource,
+        scope: &Scope,
+        at: Option<Revision>,
         mut after: Option<ObjectKey>,
         options: &ListOptions,
     ) -> Result<Listing, PageError> {
@@ -185,8 +200,11 @@ impl Registry {
         if let Some(stored) = before_conversion(resource, &options.selection) {
             return Box::pin(self.page_of_converted(resource, scope, at, after, options, &stored)).await;
         }
+        // Other lists wait for the index's lock, so a long selector must not hold it.
+        let is_long = options.selection.is_long();
         if at.is_none()
             && after.is_none()
+            && !is_long
             && let Some((found, revision)) =
                 self.selector_index.select(self.store_of(resource), resource, scope, options)
         {
@@ -197,7 +215,7 @@ impl Registry {
             let records = self.answered(resource, found.records, revision);
             return Ok(Listing { unreadable: found.unreadable, ..listing(records, revision, found.more, None) });
         }
-        let chunk = if options.limit == 0 { 0 } else { SCAN };
+        let chunk = if options.limit == 0 && !is_long { 0 } else { SCAN };
         let (mut at, mut records, mut unreadable) = (at, Vec::new(), Vec::new());
         loop {
             let page = self.store_of(resource).list(scope, at, after.as_ref(), chunk)?;
@@ -217,6 +235,9 @@ impl Registry {
             if page.remaining == 0 {
                 let records = self.answered(resource, records, page.revision);
                 return Ok(Listing { unreadable, ..listing(records, page.revision, false, None) });
+            }
+            if is_long {
+                tokio::task::yield_now().await;
             }
         }
     }

@@ -1,6 +1,6 @@
 //! Whether a record is selected, reading no more of it than the selectors ask for.
 
-use std::borrow::Cow;
+use std::borrow::{Borrow, Cow};
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
@@ -30,6 +30,12 @@ struct Metadata<'a> {
 #[derive(Deserialize, PartialEq, Eq, PartialOrd, Ord)]
 struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
 
+impl Borrow<str> for Text<'_> {
+    fn borrow(&self) -> &str {
+        &self.0
+    }
+}
+
 /// The labels of an object.
 pub struct Labels<'a>(BTreeMap<Text<'a>, Text<'a>>);
 
@@ -41,7 +47,7 @@ impl<'a> Labels<'a> {
 
     /// The value of one.
     pub fn get(&self, key: &str) -> Option<&Cow<'a, str>> {
-        self.0.iter().find(|(own, _)| own.0 == key).map(|(_, value)| &value.0)
+        self.0.get(key).map(|value| &value.0)
     }
 }
 

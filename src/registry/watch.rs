@@ -203,6 +203,11 @@ impl Events {
         }
     }
 
+    /// See [`Selection::is_long`].
+    pub fn has_long_selector(&self) -> bool {
+        self.converted_selection.as_deref().unwrap_or(&self.selection).is_long()
+    }
+
     /// Queues the next changes up to revision `last`. Returns false if there are no more.
     fn take_changes_until(&mut self, last: Revision) -> Result<bool, Status> {
         if self.reached >= last {

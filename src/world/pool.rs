@@ -13,14 +13,20 @@ use std::cell::Cell;
 use std::future::{Future, poll_fn};
 use std::num::NonZeroUsize;
 use std::pin::pin;
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 use std::task::Poll;
+use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::runtime::{Handle, RuntimeFlavor};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
+use tokio::task::JoinSet;
 
 /// Work on more bytes than this runs on the pool. Less takes about a millisecond.
 pub const INLINE_BYTES: usize = 32 << 10;
+
+/// How long a slot is reserved for a waiting future whose turn has come.
+const RESERVATION: Duration = Duration::from_millis(250);
 
 /// The cores belong to the process, so all nodes in a process share the slots.
 static SLOTS: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(slots()));
@@ -49,14 +55,40 @@ pub async fn offload<F: Future>(work: F) -> F::Output {
         return work.await;
     }
     loop {
-        // The semaphore is never closed.
-        let slot = SLOTS.acquire().await.ok();
+        let slot = acquire(&SLOTS).await;
         let polled = poll_fn(|context| Poll::Ready(holding_slot(|| work.as_mut().poll(context)))).await;
         drop(slot);
         if let Poll::Ready(output) = polled {
             return output;
         }
         next_wake().await;
+    }
+}
+
+/// Waits for a slot. Returns `None` if the runtime is shutting down.
+///
+/// A semaphore assigns a permit to the first waiter even if that future is no longer polled, as happens to a response
+/// body whose client has stopped reading. A separate task therefore waits, and releases a slot that is not claimed.
+async fn acquire(slots: &'static Semaphore) -> Option<SemaphorePermit<'static>> {
+    loop {
+        if let Ok(slot) = slots.try_acquire() {
+            return Some(slot);
+        }
+        let reserved = Arc::new(Mutex::new(None));
+        let (announce, announced) = oneshot::channel();
+        let (mut waiter, shared) = (JoinSet::new(), Arc::clone(&reserved));
+        waiter.spawn(async move {
+            let Ok(slot) = slots.acquire().await else { return };
+            *shared.lock() = Some(slot);
+            let _ = announce.send(());
+            tokio::time::sleep(RESERVATION).await;
+            *shared.lock() = None;
+        });
+        announced.await.ok()?;
+        let slot = reserved.lock().take();
+        if slot.is_some() {
+            return slot;
+        }
     }
 }
 
@@ -85,11 +117,7 @@ async fn next_wake() {
 #[cfg(test)]
 mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
-    use std::sync::{Arc, mpsc};
-    use std::time::Duration;
-
-    use tokio::sync::oneshot;
-    use tokio::task::JoinSet;
+    use std::sync::mpsc;
 
     use super::*;
 
@@ -145,6 +173,18 @@ mod tests {
             let ended = tokio::time::timeout(PATIENCE, tasks.join_next()).await.unwrap();
             assert!(ended.unwrap().unwrap_err().is_panic());
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_waiter_that_is_no_longer_polled_does_not_keep_its_slot() {
+        static ONE: Semaphore = Semaphore::const_new(1);
+        let held = acquire(&ONE).await;
+        let mut suspended = pin!(acquire(&ONE));
+        assert!(tokio::time::timeout(PATIENCE, &mut suspended).await.is_err());
+        drop(held);
+        assert!(tokio::time::timeout(PATIENCE, acquire(&ONE)).await.unwrap().is_some());
+        assert!(tokio::time::timeout(PATIENCE, suspended).await.unwrap().is_some());
+        assert_eq!(ONE.available_permits(), 1);
     }
 
     #[tokio::test]

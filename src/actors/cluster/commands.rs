@@ -29,6 +29,7 @@ use shoal_model::{NodeId, Revision};
 use shoal_plan::Command;
 use shoal_store::Store;
 use shoal_store::raft::ReplicaRole;
+use shoal_world::pool;
 
 /// How long a voter may take for one command.
 const CALL: Duration = Duration::from_secs(8);
@@ -74,10 +75,9 @@ impl Handler<CommandCalls> for Commands {
         request: Request,
     ) -> Result<Result<Option<Revision>, RefusedStatus>, Rejection> {
         let Request { cause, command } = request;
-        let done = match command.read() {
-            Ok(command) => self.0.execute(&format!("system:node:{from}"), cause, command).await,
-            Err(status) => Err(status),
-        };
+        let size = command.body_size();
+        let write = async { self.0.execute(&format!("system:node:{from}"), cause, command.read()?).await };
+        let done = pool::run(size, write).await;
         Ok(done.map_err(|status| RefusedStatus::from(&status)))
     }
 }

@@ -13,9 +13,13 @@ use http_body_util::{BodyExt, BodyStream};
 use crate::request::body::{self, Body};
 use crate::request::headers::header;
 use crate::request::peer::Peer;
+use shoal_world::pool;
 
 /// Smaller answers are sent as they are (Kubernetes' own threshold).
 const MIN_BYTES: u64 = 128 << 10;
+
+/// Larger pieces of a body, such as a list in YAML, are compressed on the CPU pool.
+const MAX_INLINE_BYTES: usize = 2 << 20;
 
 /// Marks an answer that waits for nothing, so that it can be compressed although its length is not known.
 #[derive(Clone)]
@@ -48,7 +52,8 @@ fn gzip(body: Body) -> impl futures::Stream<Item = std::io::Result<Bytes>> + Sen
         let Some((mut chunks, mut encoder)) = state else { return Ok(None) };
         while let Some(frame) = chunks.next().await {
             let Ok(data) = frame?.into_data() else { continue };
-            encoder.write_all(&data)?;
+            let size = if data.len() > MAX_INLINE_BYTES { data.len() } else { 0 };
+            pool::run(size, async { encoder.write_all(&data) }).await?;
             let ready = std::mem::take(encoder.get_mut());
             if !ready.is_empty() {
                 return Ok(Some((Bytes::from(ready), Some((chunks, encoder)))));

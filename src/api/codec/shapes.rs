@@ -21,9 +21,13 @@ use shoal_model::Timestamp;
 use shoal_registry::query::Query;
 use shoal_registry::{Listing, parse};
 use shoal_store::Record;
+use shoal_world::pool;
 
 /// Items that are rendered at a time. A list with no more is sent with its length.
 const ITEMS_AT_ONCE: usize = 256;
+/// Items that are rendered at a time go to the CPU pool if they are larger than this together. Ordinary lists stay
+/// below it, so they do not wait for the pool.
+const MAX_INLINE_BYTES: usize = 2 << 20;
 const END: Bytes = Bytes::from_static(b"]}\n");
 
 /// How a table, or metadata alone, is wanted.
@@ -79,15 +83,20 @@ impl ListForm {
             pieces.push(END);
             return Ok(body::pieces(Pieces::new(pieces)));
         }
-        let chunks = (0..records.len().div_ceil(ITEMS_AT_ONCE)).map(move |nth| {
+        let count = records.len().div_ceil(ITEMS_AT_ONCE);
+        let shared = Arc::new((self, records));
+        let chunks = futures::stream::iter(0..count).then(move |nth| {
             let before = if nth == 0 { head.clone() } else { Bytes::from_static(b",") };
-            let pieces = self.items(before, records.chunks(ITEMS_AT_ONCE).nth(nth).unwrap_or_default());
-            pieces.map(|pieces| Bytes::from(pieces.concat())).map_err(io::Error::other)
+            let shared = Arc::clone(&shared);
+            async move {
+                tokio::task::yield_now().await;
+                let (form, records) = &*shared;
+                let records = records.chunks(ITEMS_AT_ONCE).nth(nth).unwrap_or_default();
+                let render = async { form.items(before, records).map(|pieces| Bytes::from(pieces.concat())) };
+                pool::run(pooled_size(records), render).await.map_err(io::Error::other)
+            }
         });
-        Ok(body::stream(futures::stream::iter(chunks.chain([Ok(END)])).then(|chunk| async {
-            tokio::task::yield_now().await;
-            chunk
-        })))
+        Ok(body::stream(chunks.chain(futures::stream::iter([Ok(END)]))))
     }
 
     /// All that comes before the first item.
@@ -127,6 +136,13 @@ impl ListForm {
             }
         }
     }
+}
+
+/// The size by which the rendering of `records` is assigned to the CPU pool: that of the largest part that is rendered
+/// at a time, or zero if all parts are small.
+pub fn pooled_size(records: &[Arc<Record>]) -> usize {
+    let bytes = |part: &[Arc<Record>]| part.iter().map(|record| record.value.len()).sum::<usize>();
+    records.chunks(ITEMS_AT_ONCE).map(bytes).max().filter(|bytes| *bytes > MAX_INLINE_BYTES).unwrap_or(0)
 }
 
 #[derive(Deserialize)]

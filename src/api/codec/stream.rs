@@ -20,7 +20,7 @@ use crate::metrics::GaugeGuard;
 use shoal_kube::resource::Resource;
 use shoal_kube::status::Status;
 use shoal_registry::{EventKind, Events, WatchEvent};
-use shoal_world::World;
+use shoal_world::{World, pool};
 
 /// How often a quiet watch is told how far it has come.
 pub const BOOKMARK_EVERY: Duration = Duration::from_mins(1);
@@ -70,9 +70,10 @@ enum Next {
 pub fn lines(events: Events, style: Style) -> impl Stream<Item = io::Result<Bytes>> + Send + 'static {
     let deadline = Box::pin(sleep(style.timeout));
     let bookmark = Box::pin(sleep(BOOKMARK_EVERY));
+    let is_pooled = events.has_long_selector();
     let state = State { events, style, headers_sent: false, ended: false, deadline, bookmark };
-    futures::stream::unfold(state, |mut state| async move {
-        let chunk = state.chunk().await?;
+    futures::stream::unfold(state, move |mut state| async move {
+        let chunk = if is_pooled { Box::pin(pool::offload(state.chunk())).await? } else { state.chunk().await? };
         let _still_counted = &state.style.held;
         Some((Ok(chunk), state))
     })

@@ -16,7 +16,7 @@ use crate::client::EndpointResolver;
 use crate::codec::answer::{self, ApiResponse, Payload};
 use crate::codec::negotiate::{self, Accepted, Encoding, Shape};
 use crate::codec::protobuf::ProtobufCache;
-use crate::codec::shapes::TableOptions;
+use crate::codec::shapes::{self, TableOptions};
 use crate::codec::stream::FrameCache;
 use crate::credentials::oidc::OidcUsers;
 use crate::credentials::tokens::ServiceAccountTokens;
@@ -180,7 +180,7 @@ fn transcoded_size(payload: &Payload, accepted: Accepted) -> usize {
         Payload::List(_, listing) if accepted.encoding == Encoding::Yaml => {
             listing.records.iter().map(|record| record.value.len()).sum()
         }
-        // The other encodings of a list work on a few objects at a time.
-        Payload::List(..) | Payload::Whole(_) => 0,
+        Payload::List(_, listing) => shapes::pooled_size(&listing.records),
+        Payload::Whole(_) => 0,
     }
 }

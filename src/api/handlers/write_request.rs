@@ -64,11 +64,15 @@ impl WriteRequest {
         Ok(Self { caller, query, headers, content, bytes })
     }
 
-    /// The size by which the request is assigned to the CPU pool. YAML aliases can expand a small body to the limit.
+    /// The size by which the request is assigned to the CPU pool. YAML aliases and the copies of a JSON patch can
+    /// expand a small body to the limit.
     pub fn decoded_size(&self) -> usize {
         let is_yaml = matches!(self.content, Content::Apply | Content::Typed(BodyKind::Object(Format::Yaml)));
         let may_have_aliases = is_yaml && self.bytes.contains(&b'&') && self.bytes.contains(&b'*');
-        if may_have_aliases { Limits::REQUEST.max_bytes } else { self.bytes.len() }
+        // The operation's name may be written with escapes.
+        let may_copy = matches!(self.content, Content::Typed(BodyKind::Patch(PatchKind::Json, _)))
+            && self.bytes.windows(4).any(|text| matches!(text, b"copy" | b"\\u00"));
+        if may_have_aliases || may_copy { Limits::REQUEST.max_bytes } else { self.bytes.len() }
     }
 
     /// Decodes the object of a create or update. `options_kind` names the options in errors.
@@ -110,5 +114,31 @@ impl WriteRequest {
     fn complete(&self, options: WriteOptions, duplicates: Vec<String>) -> WriteOptions {
         let client = header(&self.headers, &USER_AGENT).split('/').next().unwrap_or_default();
         WriteOptions { duplicates, client: client.chars().take(MAX_CLIENT_NAME).collect(), ..options }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use shoal_registry::identity::Identity;
+    use shoal_world::pool::INLINE_BYTES;
+
+    #[test]
+    fn a_small_json_patch_is_pooled_only_if_it_may_copy() {
+        for (kind, body, is_pooled) in [
+            (PatchKind::Json, r#"[{"op":"copy","from":"/a","path":"/a/-"}]"#, true),
+            (PatchKind::Json, r#"[{"op":"c\u006fpy","from":"/a","path":"/a/-"}]"#, true),
+            (PatchKind::Json, r#"[{"op":"remove","path":"/a"}]"#, false),
+            (PatchKind::Merge, r#"{"data":{"copy":""}}"#, false),
+        ] {
+            let request = WriteRequest {
+                caller: Caller::new(Identity::admin(), 0),
+                query: Query::default(),
+                headers: HeaderMap::new(),
+                content: Content::Typed(BodyKind::Patch(kind, Format::Json)),
+                bytes: body.into(),
+            };
+            assert_eq!(request.decoded_size() > INLINE_BYTES, is_pooled, "{body}");
+        }
     }
 }

@@ -117,6 +117,14 @@ impl Sent {
         })
     }
 
+    /// The length of the JSON body, in bytes.
+    pub fn body_size(&self) -> usize {
+        match self {
+            Self::Create { body, .. } | Self::Update { body, .. } | Self::Patch { body, .. } => body.len(),
+            Self::Delete { .. } | Self::Event { .. } => 0,
+        }
+    }
+
     /// The command that it says.
     ///
     /// # Errors

@@ -90,3 +90,33 @@ async fn large_answers_are_compressed_for_clients_elsewhere_that_ask_for_it() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_long_selector_selects_the_same_objects_on_the_pool() {
+    let api = TestApi::start().await;
+    write(&api, 1).await;
+    let padding = ",!absent".repeat(200);
+    for limit in [0, 40] {
+        let path = format!("/api/v1/pods?limit={limit}&labelSelector=app%3D3");
+        let (short, long) = (api.get(&path).await, api.get(&format!("{path}{padding}")).await);
+        assert!(short["items"] == long["items"] && long["items"][39].is_object(), "limit {limit}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_table_of_large_objects_is_whole_when_rendered_on_the_pool() {
+    let api = TestApi::start().await;
+    let store = api.service.registry.store();
+    for nth in 0..260 {
+        let name = format!("c{nth:03}");
+        let metadata = json!({ "name": name, "namespace": "large" });
+        let map =
+            json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": { "k": "x".repeat(9000) } });
+        let key = ObjectKey::new(id::CONFIG_MAPS, "large", &name);
+        let action = encode("configmaps", &map).unwrap().into_action();
+        store.commit(Txn::one(Op { key, expect: Expect::Any, action }, 0)).await.unwrap();
+    }
+    let request = Request::get("/api/v1/namespaces/large/configmaps").header(ACCEPT, "application/json;as=Table");
+    let table = read(api.raw(request.body(body::empty()).unwrap(), Some(Identity::admin())).await).await.body;
+    assert_eq!((table["rows"].as_array().unwrap().len(), &table["rows"][259]["cells"][0]), (260, &json!("c259")));
+}
