@@ -65,22 +65,26 @@ pub(crate) const ENDPOINTS: &[Column] =
 
 pub(crate) fn endpoints(shown: Shown<'_>) -> Vec<Value> {
     let subsets = list(shown.object, "/subsets");
-    let cell = if subsets.is_empty() { NONE.to_owned() } else { listed(subsets.iter().flat_map(addresses)) };
+    // The product of addresses and ports can be huge, so it is counted and never built.
+    let count = |subset: &Value| list(subset, "/addresses").len() * list(subset, "/ports").len().max(1);
+    let shown_addresses = joined(subsets.iter().flat_map(addresses).take(MAX_LISTED));
+    let more = subsets.iter().map(count).sum::<usize>().saturating_sub(MAX_LISTED);
+    let cell = if subsets.is_empty() { NONE.to_owned() } else { with_more(shown_addresses, more) };
     vec![shown.name().into(), cell.into(), shown.age().into()]
 }
 
-/// Addresses of a subset, each with every port; without ports (of a headless service) the addresses alone.
+/// The first addresses of a subset, each with every port; without ports (of a headless service) the addresses alone.
 fn addresses(subset: &Value) -> Vec<String> {
     let ips = || list(subset, "/addresses").iter().map(|address| text(address, "/ip"));
     let ports = list(subset, "/ports");
     if ports.is_empty() {
-        return ips().map(str::to_owned).collect();
+        return ips().take(MAX_LISTED).map(str::to_owned).collect();
     }
     let of_port = |port: &Value| {
         let port = number(port, "/port");
         ips().map(move |ip| if ip.contains(':') { format!("[{ip}]:{port}") } else { format!("{ip}:{port}") })
     };
-    ports.iter().flat_map(of_port).collect()
+    ports.iter().flat_map(of_port).take(MAX_LISTED).collect()
 }
 
 pub(crate) const ENDPOINT_SLICE: &[Column] = &[
@@ -111,7 +115,11 @@ pub(crate) fn endpoint_slice(shown: Shown<'_>) -> Vec<Value> {
 fn listed(items: impl IntoIterator<Item = impl AsRef<str>>) -> String {
     let mut items = items.into_iter();
     let shown = joined(items.by_ref().take(MAX_LISTED));
-    match items.count() {
+    with_more(shown, items.count())
+}
+
+fn with_more(shown: String, more: usize) -> String {
+    match more {
         0 => shown,
         more => format!("{shown} + {more} more..."),
     }

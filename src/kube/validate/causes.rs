@@ -9,6 +9,8 @@ use crate::status::Cause;
 
 /// At most this many causes are gathered for an object; a hostile one could have millions.
 const CAUSES_MAX: usize = 100;
+/// Causes repeat the values that they are about. No more are added after this many bytes of messages.
+const MESSAGE_BYTES_MAX: usize = 4 << 20;
 
 /// What a syntax has against a text; empty where nothing.
 pub type Syntax = fn(&str) -> Vec<String>;
@@ -78,7 +80,7 @@ impl Causes {
 
     /// Whether more are not taken, so that there may be others.
     pub fn is_full(&self) -> bool {
-        self.0.len() >= CAUSES_MAX
+        self.0.len() >= CAUSES_MAX || self.0.iter().map(|cause| cause.message.len()).sum::<usize>() > MESSAGE_BYTES_MAX
     }
 
     /// A cause that another validation found, where there is room.

@@ -91,13 +91,12 @@ fn status(quota: &Field, found: &mut Causes) {
 fn scopes(spec: &Field, found: &mut Causes) {
     let scopes = spec.get("scopes");
     let limited = standard_names(spec);
-    for scope in scopes.items() {
-        match allowed(scope.text()) {
-            None => found.invalid(&scopes, "unsupported scope"),
-            Some(names) if !fits(&limited, names) => found.invalid(&scopes, "unsupported scope applied to resource"),
-            Some(_) => {}
-        }
-    }
+    let faults = scopes.items().filter_map(|scope| match allowed(scope.text()) {
+        None => Some("unsupported scope"),
+        Some(names) => (!fits(&limited, names)).then_some("unsupported scope applied to resource"),
+    });
+    // Each cause repeats the whole list, and a valid list has each scope at most once.
+    faults.take(SCOPES.len()).for_each(|fault| found.invalid(&scopes, fault));
     let has = |name: &&str| scopes.items().any(|scope| scope.text() == *name);
     if OPPOSITES.iter().any(|pair| pair.iter().all(has)) {
         found.invalid(&scopes, "conflicting scopes");
