@@ -20,11 +20,11 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::agent::images::NodeImages;
-use super::agent::parts::{AgentServices, starts};
+use super::agent::parts::starts;
 use super::agent::shutdown::MachineShutdown;
-use super::agent::state_guard::{self, StateGuard};
+use super::agent::state_guard::StateGuard;
 use super::agent::tokens::{AuthorizedTokens, PodTokens};
-use super::agent::{Agent, ImagePuller, LocalGateway, parts};
+use super::agent::{Agent, AgentServices, ImagePuller, parts};
 use super::cluster::commands::{self, AgentExecutor};
 use super::cluster::senders;
 use super::control::host::{self, Host};
@@ -185,7 +185,7 @@ impl Node {
             registry: registry.clone(),
             cache: cache.clone(),
             agent,
-            images: NodeImages::new(doors.clone()),
+            images: NodeImages::new(doors.image_services()),
             actors,
             issuer: LeaderLease::new(placement::ISSUER),
             placement: LeaderLease::new(placement::PLACEMENT),
@@ -235,7 +235,7 @@ impl Node {
 
     /// Imports, pulls and prunes images.
     pub fn images(&self) -> NodeImages {
-        NodeImages::new(self.agent.clone())
+        NodeImages::new(self.agent.image_services())
     }
 
     /// Waits until the node cannot go on. Cancel-safe.
@@ -246,7 +246,7 @@ impl Node {
 
     /// Extends the deadlines of fenced pods by the restart grace. Call it before a [`Node::stop`] that a start follows.
     pub async fn prepare_restart(&self) {
-        self.agent.extend_fence_deadlines(self.cache.failure_policy().restart_grace).await;
+        self.agent.deadline_services().extend_fence_deadlines(self.cache.failure_policy().restart_grace).await;
     }
 
     /// Hands over the lead of the store where it has it, stops every actor and closes the store. Containers go on.
@@ -313,7 +313,7 @@ fn doors(parts: &NodeParts, agent: &Arc<dyn Executor>, tokens: AuthorizedTokens)
 
 /// Reaches pods here, and, with a mesh, on every node; then others reach those that are here.
 fn gateway(parts: &NodeParts, doors: &AgentServices) -> Arc<dyn NodeGateway> {
-    let here: Arc<dyn NodeGateway> = Arc::new(LocalGateway::new(doors.clone()));
+    let here: Arc<dyn NodeGateway> = Arc::new(doors.gateway());
     let Some(mesh) = &parts.mesh else { return here };
     mesh.exports().serve_streams(
         reach::PODS,
@@ -335,11 +335,11 @@ fn replica(store: &Store) -> Child {
 
 /// The cache stays unfilled while the store is outdated, so that routes, rules and DNS keep their last state.
 fn follow(cache: &Arc<ObjectCache>, store: &Store, agent: &AgentServices) -> Child {
-    let (cache, store, agent) = (cache.clone(), store.clone(), agent.clone());
+    let (cache, store, gate) = (cache.clone(), store.clone(), agent.state_gate());
     Task::child("cache", move || {
-        let (cache, store, agent) = (cache.clone(), store.clone(), agent.clone());
+        let (cache, store, gate) = (cache.clone(), store.clone(), gate.clone());
         async move {
-            state_guard::wait(&agent).await;
+            gate.wait().await;
             Ok(cache.follow(&store).await?)
         }
     })

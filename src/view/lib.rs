@@ -2,7 +2,7 @@
 //!
 //! Rooms: `cache` a node's copy of the objects that somebody on it follows, `held` which ones that are, `subscription` who is told
 //! of which changes, `stored` records as objects, `feed` what a replica sends to workers, `directories` what they keep in place of objects.
-//! The copy itself is a [`shoal_plan::Snapshot`].
+//! The copy itself is a [`shoal_plan::Snapshot`]. Tasks that read the store directly use a [`Watcher`].
 
 mod cache;
 mod directories;
@@ -10,10 +10,12 @@ pub mod feed;
 mod held;
 mod stored;
 mod subscription;
+mod watcher;
 
 pub use cache::{Error, ObjectCache};
 pub use stored::Stored;
 pub use subscription::{ChangedObject, Changes, Subscription};
+pub use watcher::{ChangeStream, Objects, WatchEvent, Watcher};
 
 #[cfg(test)]
 mod tests;

@@ -25,7 +25,7 @@ use shoal_plan::cluster::settings::{
     SettingValues, StoredSettings,
 };
 use shoal_store::{ReplicaRole, Store};
-use shoal_view::{ObjectCache, Stored as _};
+use shoal_view::{ObjectCache, Stored as _, Watcher};
 use shoal_world::clock::Clock;
 
 /// The interval until the cache is filled and the Node exists.
@@ -135,21 +135,15 @@ impl SettingsSync {
     }
 
     async fn run(self) -> Result<(), ActorProcessingErr> {
-        let watch = || self.store.watch(Scope::resource(id::CONFIG_MAPS, Some(NAMESPACE)), self.store.revision());
-        let mut changes = watch()?;
+        let scope = Scope::resource(id::CONFIG_MAPS, Some(NAMESPACE));
+        let mut watcher = Watcher::new(Arc::new(self.store.clone()), scope).without_list();
+        watcher.changed().await;
         let saved = SavedSettings { fixed: self.started.fixed.clone(), ..SavedSettings::load(&self.base.data) };
         let mut progress = Progress { saved, ..Progress::default() };
         loop {
             let wait = self.turn(&mut progress).await;
-            let changed = async {
-                while changes.next().await?.changes.is_empty() {}
-                Ok::<_, shoal_store::Error>(())
-            };
             tokio::select! {
-                changed = changed => match changed {
-                    Err(shoal_store::Error::Compacted { .. }) => changes = watch()?,
-                    other => other?,
-                },
+                () = watcher.changed() => {}
                 () = tokio::time::sleep(wait) => {}
             }
         }
