@@ -13,6 +13,7 @@ mod approval;
 mod chain;
 mod cluster_settings;
 mod default_class;
+mod device_access;
 mod escalation;
 mod event_size;
 mod failure_policy;
@@ -76,6 +77,7 @@ pub fn standard(
         .with_plugin(limit_range::LimitRanger::new())
         .with_plugin(approval::CertificateApproval { objects: Arc::clone(&objects) })
         .with_plugin(subject_restriction::CertificateSubjectRestriction)
+        .with_plugin(device_access::DeviceAdminAccess)
         .with_plugin(escalation::Escalation { objects })
         .with_guard(node_restriction::NodeRestriction)
         .with_guard(NamespaceLifecycle)

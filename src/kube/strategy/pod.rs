@@ -34,14 +34,6 @@ pub(crate) fn hold_by_gates(pod: &mut Value, now: &str) {
     }
 }
 
-/// Writes the quality of service class into the status of a new pod whose resources have changed.
-pub fn set_qos_class(pod: &mut Value) {
-    let class = qos_class(pod);
-    if let Some(status) = pod.get_mut("status").and_then(Value::as_object_mut) {
-        status.insert("qosClass".into(), class.into());
-    }
-}
-
 /// `Guaranteed`, `Burstable` or `BestEffort`.
 pub(crate) fn qos_class(pod: &Value) -> &'static str {
     let containers = || ["/spec/initContainers", "/spec/containers"].into_iter().flat_map(|list| json::list(pod, list));
