@@ -47,7 +47,8 @@ impl ResponseFormat {
 
     /// Formats an error.
     pub async fn failure(self, status: &Status) -> Response<Body> {
-        self.indent(answer::failure(status, self.error_encoding)).await
+        let response = self.indent(answer::failure(status, self.error_encoding)).await;
+        if self.head_only { body::head(response) } else { response }
     }
 
     async fn indent(self, response: Response<Body>) -> Response<Body> {

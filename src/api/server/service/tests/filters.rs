@@ -319,3 +319,14 @@ async fn a_new_cluster_is_ready_once_its_system_namespaces_exist() {
     api.create_system_namespaces().await;
     assert_eq!(api.send("GET", "/readyz", Value::Null).await.code, 200);
 }
+
+/// An HTTP/2 client treats a body after HEAD as a protocol error, and never sees the status code.
+#[tokio::test]
+async fn errors_of_head_requests_have_no_body() {
+    let api = TestApi::start().await;
+    let missing = format!("{MAPS}/missing");
+    for (headers, code) in [(&[("impersonate-user", "jane")][..], 403), (&[][..], 404)] {
+        let response = api.with("HEAD", &missing, headers, Bytes::new()).await;
+        assert_eq!((response.code, &*response.text), (code, ""));
+    }
+}
