@@ -32,7 +32,7 @@ mod tests;
 use serde_json::{Map, Value};
 
 use self::compare::{Difference, fields};
-use self::entries::{Entry, Operation, give_way, take};
+use self::entries::{Entry, ManagerOperation, give_way, take};
 pub use self::entries::{Writer, put_managers, take_managers};
 use self::field_set::FieldSet;
 pub use self::own::{merge_conditions, merge_own, note_own};
@@ -78,7 +78,7 @@ pub fn note_update(resource: &Resource, old: Option<&Value>, new: &mut Value, by
     let place = Place::root(resource);
     let changes = old.map_or_else(|| from_nothing(new, place), |old| Difference::between(old, new, place));
     let Difference { set, removed } = restrict(resource, by, changes);
-    let mut own = take(&mut entries, &by.manager(Operation::Update));
+    let mut own = take(&mut entries, &by.manager(ManagerOperation::Update));
     give_way(&mut entries, &set, &removed);
     if !set.is_empty() {
         own.time = by.now.rfc3339();
@@ -124,7 +124,7 @@ pub fn apply(
     if let Some(live) = live {
         entries.extend(unmanaged_fields(resource, live, &entries, by));
     }
-    let mut own = take(&mut entries, &by.manager(Operation::Apply));
+    let mut own = take(&mut entries, &by.manager(ManagerOperation::Apply));
     merge::merge(&mut object, config, place);
     if own.fields != applied && !own.fields.is_empty() {
         merge::prune(&mut object, &own.fields.0, Some(&retained(&entries, &applied).0), place);

@@ -27,7 +27,7 @@ pub struct Writer<'a> {
 }
 
 impl Writer<'_> {
-    pub(super) fn manager(&self, operation: Operation) -> Manager {
+    pub(super) fn manager(&self, operation: ManagerOperation) -> Manager {
         Manager {
             name: self.manager.to_owned(),
             operation,
@@ -38,13 +38,13 @@ impl Writer<'_> {
 
     /// The manager of the fields that an object had before its first apply.
     pub(super) fn before_first_apply(&self) -> Manager {
-        Manager { name: BEFORE.to_owned(), ..self.manager(Operation::Update) }
+        Manager { name: BEFORE.to_owned(), ..self.manager(ManagerOperation::Update) }
     }
 }
 
 /// How a manager writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Operation {
+pub(super) enum ManagerOperation {
     Apply,
     Update,
 }
@@ -53,7 +53,7 @@ pub(super) enum Operation {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Manager {
     pub name: String,
-    pub operation: Operation,
+    pub operation: ManagerOperation,
     pub api_version: String,
     /// Empty for the object itself.
     pub subresource: String,
@@ -68,7 +68,7 @@ pub(super) struct Entry {
     pub fields: FieldSet,
 }
 
-impl Operation {
+impl ManagerOperation {
     fn as_str(self) -> &'static str {
         match self {
             Self::Apply => "Apply",
@@ -81,7 +81,7 @@ impl Manager {
     /// Whether two are the same. One that applies stays the same in another version of the API.
     pub fn is(&self, other: &Self) -> bool {
         (&self.name, self.operation, &self.subresource) == (&other.name, other.operation, &other.subresource)
-            && (self.operation == Operation::Apply || self.api_version == other.api_version)
+            && (self.operation == ManagerOperation::Apply || self.api_version == other.api_version)
     }
 
     /// As conflicts name it.
@@ -91,8 +91,8 @@ impl Manager {
             shown = format!("{shown} with subresource {:?}", self.subresource);
         }
         match self.operation {
-            Operation::Apply => shown,
-            Operation::Update => format!("{shown} using {}", self.api_version),
+            ManagerOperation::Apply => shown,
+            ManagerOperation::Update => format!("{shown} using {}", self.api_version),
         }
     }
 }
@@ -137,8 +137,8 @@ pub(super) fn read(entries: Value) -> Vec<Entry> {
         let fields = FieldSet(std::mem::take(entry.get_mut("fieldsV1")?.as_object_mut()?));
         let entry = &entry;
         let operation = match text(entry, "/operation") {
-            "Apply" => Operation::Apply,
-            "Update" => Operation::Update,
+            "Apply" => ManagerOperation::Apply,
+            "Update" => ManagerOperation::Update,
             _ => return None,
         };
         let said = |pointer: &str| text(entry, pointer).to_owned();
@@ -178,7 +178,7 @@ fn shown(entry: Entry) -> Value {
 
 fn join_oldest(entries: &mut Vec<Entry>) {
     let mut updaters: Vec<usize> = (0..entries.len())
-        .filter(|at| entries.get(*at).is_some_and(|one| one.manager.operation == Operation::Update))
+        .filter(|at| entries.get(*at).is_some_and(|one| one.manager.operation == ManagerOperation::Update))
         .collect();
     if updaters.len() <= MAX_UPDATERS {
         return;
@@ -199,6 +199,6 @@ fn join_oldest(entries: &mut Vec<Entry>) {
         updaters.binary_search(&(at - 1)).is_err()
     });
     let name = ANCIENT.to_owned();
-    let manager = Manager { name, operation: Operation::Update, api_version, subresource: String::new() };
+    let manager = Manager { name, operation: ManagerOperation::Update, api_version, subresource: String::new() };
     entries.push(Entry { manager, time, fields: oldest });
 }

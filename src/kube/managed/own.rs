@@ -9,7 +9,7 @@
 use serde_json::{Map, Value};
 
 use super::compare::{Difference, fields};
-use super::entries::{self, BEFORE, Entry, Operation, Writer, give_way, take, take_managers};
+use super::entries::{self, BEFORE, Entry, ManagerOperation, Writer, give_way, take, take_managers};
 use super::field_set::{FieldSet, field_step};
 use super::nulls::drop_nulls;
 use super::place::Place;
@@ -70,9 +70,9 @@ pub fn note_own(resource: &Resource, old: &Value, new: &mut Value, config: &Valu
         return;
     }
     let mut entries = entries::read(take_managers(new).unwrap_or_default());
-    let mut own = take(&mut entries, &by.manager(Operation::Apply));
+    let mut own = take(&mut entries, &by.manager(ManagerOperation::Apply));
     if by.subresource.is_some() {
-        own.fields.add(take(&mut entries, &by.manager(Operation::Update)).fields);
+        own.fields.add(take(&mut entries, &by.manager(ManagerOperation::Update)).fields);
     }
     give_way(&mut entries, &set, &removed);
     for earlier in entries.iter_mut().filter(|entry| [by.manager, BEFORE].contains(&entry.manager.name.as_str())) {

@@ -7,7 +7,7 @@
 use serde_json::{Map, Value};
 
 use super::conflict;
-use super::entries::{self, Entry, Manager, Operation, Writer};
+use super::entries::{self, Entry, Manager, ManagerOperation, Writer};
 use super::field_set::{FieldSet, field_step};
 use crate::json::at;
 use crate::resource::Resource;
@@ -40,7 +40,7 @@ pub fn apply_scale(
             fields: replicas.field.clone(),
         });
     }
-    let mut own = entries::take(&mut entries, &by.manager(Operation::Apply));
+    let mut own = entries::take(&mut entries, &by.manager(ManagerOperation::Apply));
     let was_owner = replicas.is_owner(&own);
     let wanted = if let Some(applied) = scale.pointer(REPLICAS) {
         let wanted = applied.as_i64().unwrap_or(0);
@@ -75,7 +75,7 @@ pub(super) fn note_update(resource: &Resource, old: &Value, new: &mut Value, by:
     if wanted != replicas.read(old) && replicas.has_owner(&entries) {
         entries::give_way(&mut entries, &replicas.field, &FieldSet::default());
         if wanted != Some(0) {
-            let mut own = entries::take(&mut entries, &by.manager(Operation::Update));
+            let mut own = entries::take(&mut entries, &by.manager(ManagerOperation::Update));
             own.fields.add(replicas.field);
             entries.push(Entry { time: by.now.rfc3339(), ..own });
         }
