@@ -19,7 +19,7 @@ use crate::credentials::tokens::ServiceAccountTokens;
 use crate::request::incoming::Incoming;
 use crate::request::route::RequestTarget;
 use shoal_kube::resource::{Resource, id};
-use shoal_kube::status::{Reason, Status};
+use shoal_kube::status::Status;
 use shoal_registry::authz::{self, Authorizer, Named, RequestAttributes};
 use shoal_registry::body_type::{check_object, check_subresource};
 use shoal_registry::options::ListOptions;
@@ -70,9 +70,9 @@ impl WriteHandler<'_> {
     }
 
     async fn update(&self, request: &WriteRequest) -> Result<ApiResponse, Status> {
-        let (object, options) = request.object("UpdateOptions")?;
+        let (object, mut options) = request.object("UpdateOptions")?;
         if self.target.resource.strategy.create_on_update {
-            self.authorize_creation(&request.caller).await?;
+            options.creation_denial = self.creation_denial(&request.caller);
         }
         let written = self.registry.update(&request.caller, &self.target.object(), object, &options).await?;
         Ok(self.written(written))
@@ -80,30 +80,27 @@ impl WriteHandler<'_> {
 
     async fn patch(&self, request: &WriteRequest) -> Result<ApiResponse, Status> {
         let (caller, object) = (&request.caller, self.target.object());
-        let (body, options) = request.patch()?;
+        let (body, mut options) = request.patch()?;
         let written = match body {
             PatchBody::Patch(kind, patch) => self.registry.patch(caller, &object, kind, &patch, &options).await?,
             PatchBody::Apply(configuration) => {
-                self.authorize_creation(caller).await?;
+                options.creation_denial = self.creation_denial(caller);
                 self.registry.apply(caller, &object, configuration, &options).await?
             }
         };
         Ok(self.written(written))
     }
 
-    /// Requires the `create` permission if an update or apply would create its object.
-    async fn authorize_creation(&self, caller: &Caller) -> Result<(), Status> {
+    /// An update or apply that creates its object needs the `create` permission. Only the write itself knows whether it
+    /// does: the object can be deleted while the write waits for its turn.
+    fn creation_denial(&self, caller: &Caller) -> Option<Box<Status>> {
         let target = self.target.object();
+        if target.subresource.is_some() {
+            return None;
+        }
         let object = Some(Named::of(target.resource, "", target.namespace, target.name));
         let action = RequestAttributes { identity: &caller.identity, verb: "create", path: "", object };
-        if target.subresource.is_some() || self.authorizer.allows(&action) {
-            return Ok(());
-        }
-        self.registry.barrier(target.resource).await?;
-        match self.registry.get(&target, Some(0)).await {
-            Err(status) if status.reason == Reason::NotFound => authz::check(self.authorizer, &action),
-            found => found.map(drop),
-        }
+        authz::check(self.authorizer, &action).err().map(Box::new)
     }
 
     fn written(&self, written: Written) -> ApiResponse {

@@ -31,6 +31,8 @@ pub struct WriteOptions {
     pub force: bool,
     /// Fields that the body had twice, as the decoder found them.
     pub duplicates: Vec<String>,
+    /// Set if the caller may not create the object: the response to an update or an apply that finds none.
+    pub creation_denial: Option<Box<Status>>,
 }
 
 impl WriteOptions {

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::compare::keep_number_notation;
+use super::compare::normalize_numbers;
 use super::scale;
 use crate::body_type::{check_object, not_strategic};
 use crate::errors::MODIFIED;
@@ -101,7 +101,7 @@ impl Change<'_> {
             Self::Create(body) | Self::Replace(body) => body.clone(),
             Self::Apply(config) if row.custom().is_some() => {
                 let mut config = config.clone();
-                keep_number_notation(old, &mut config);
+                normalize_numbers(row, &mut config);
                 managed::apply(row, Some(old), &config, writer, options.force)?
             }
             Self::Apply(config) => managed::apply(row, Some(old), config, writer, options.force)?,
@@ -132,8 +132,8 @@ impl Change<'_> {
     ) -> Result<(), Status> {
         let (uid, stored_uid) = (text(new, "/metadata/uid"), text(old, "/metadata/uid"));
         if !uid.is_empty() && uid != stored_uid {
-            return Err(match self {
-                Self::Patch(..) => {
+            return Err(match (self, target.subresource) {
+                (Self::Patch(..), _) | (Self::Apply(_), None) => {
                     target.invalid(vec![Cause::invalid("metadata.uid", &uid.into(), "field is immutable")])
                 }
                 _ => target.conflict(&format!(

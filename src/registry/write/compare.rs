@@ -1,6 +1,8 @@
 //! Decides whether an update changes anything.
 
-use serde_json::{Map, Number, Value};
+use serde_json::{Map, Value};
+
+use shoal_kube::resource::{Resource, id};
 
 /// Whether `new` equals `old`, apart from the `resourceVersion` and the timestamps of field managers.
 ///
@@ -41,29 +43,28 @@ fn equal_except(one: &Value, other: &Value, ignored: &[&str]) -> bool {
     )
 }
 
-/// Gives each number of `new` the notation that it has in `old`, if both are equal. Many clients write `1.0` back as `1`.
-pub(crate) fn keep_number_notation(old: &Value, new: &mut Value) {
-    match (old, new) {
-        (Value::Number(old), Value::Number(new)) if is_same_integer(old, new) || is_same_integer(new, old) => {
-            new.clone_from(old);
-        }
-        (Value::Array(old), Value::Array(new)) => {
-            old.iter().zip(new).for_each(|(old, new)| keep_number_notation(old, new));
-        }
-        (Value::Object(old), Value::Object(new)) => {
-            for (name, new) in new {
-                old.get(name).into_iter().for_each(|old| keep_number_notation(old, new));
-            }
-        }
-        _ => {}
+/// Rewrites `1.0` as `1`, as Go's encoder does. Go clients cannot decode the former into an integer, and send the latter back.
+pub(crate) fn normalize_numbers(resource: &Resource, object: &mut Value) {
+    // The other kinds have no floating-point fields.
+    if resource.custom().is_some() || resource.id == id::CUSTOM_RESOURCE_DEFINITIONS {
+        drop_zero_fractions(object);
     }
 }
 
-fn is_same_integer(float: &Number, integer: &Number) -> bool {
-    /// Up to here, a float holds every integer exactly.
-    const MAX_EXACT: u64 = 1 << 53;
-    let is_exact = integer.as_i64().is_some_and(|integer| integer.unsigned_abs() <= MAX_EXACT);
-    float.is_f64() && is_exact && float.as_f64() == integer.as_f64()
+#[allow(clippy::cast_possible_truncation, reason = "the number is an integer in range")]
+fn drop_zero_fractions(value: &mut Value) {
+    /// Up to 2^53, a float holds every integer exactly.
+    const MAX_EXACT: f64 = 9_007_199_254_740_992.0;
+    match value {
+        Value::Number(number) if number.is_f64() => {
+            if let Some(float) = number.as_f64().filter(|float| float.fract() == 0.0 && float.abs() <= MAX_EXACT) {
+                *number = (float as i64).into();
+            }
+        }
+        Value::Array(items) => items.iter_mut().for_each(drop_zero_fractions),
+        Value::Object(fields) => fields.values_mut().for_each(drop_zero_fractions),
+        _ => {}
+    }
 }
 
 #[cfg(test)]
@@ -73,11 +74,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn equal_numbers_keep_their_stored_notation() {
-        let old = json!({ "a": 1.0, "b": [2, 3.0, 1.5], "large": 9_007_199_254_740_992.0 });
-        let mut new = json!({ "a": 1, "b": [2.0, 4, 1], "c": 5.0, "large": 9_007_199_254_740_993_i64 });
-        keep_number_notation(&old, &mut new);
-        assert_eq!(new, json!({ "a": 1.0, "b": [2, 4, 1], "c": 5.0, "large": 9_007_199_254_740_993_i64 }));
+    fn only_floats_that_are_exact_integers_are_rewritten() {
+        let mut value = json!({ "a": 1.0, "b": [2, -3.0, 1.5], "large": [1e300, 9_007_199_254_740_993_i64] });
+        drop_zero_fractions(&mut value);
+        assert_eq!(value, json!({ "a": 1, "b": [2, -3, 1.5], "large": [1e300, 9_007_199_254_740_993_i64] }));
     }
 
     #[test]

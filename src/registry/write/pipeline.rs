@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use serde_json::Value;
 
 use super::change::{Change, require_type};
-use super::compare::{is_unchanged, keep_number_notation};
+use super::compare::{is_unchanged, normalize_numbers};
 use super::queue::WriteQueues;
 use super::retry::{Failure, until_decided};
 use super::subject::{self, Subject};
@@ -91,6 +91,9 @@ impl<'a> Pipeline<'a> {
                 if record.is_none() && !change.may_create(&self.target) {
                     return Err(self.target.not_found().into());
                 }
+                if let (None, Some(denial)) = (&record, &options.creation_denial) {
+                    return Err(Status::clone(denial).into());
+                }
                 let size = record.as_ref().map_or(0, |record| record.value.len());
                 pool::run(size, self.put_version(record.as_deref(), change, options)).await
             };
@@ -165,7 +168,11 @@ impl<'a> Pipeline<'a> {
             Err(status) if status.reason == Reason::StorageReadError && matches!(change, Change::Replace(_)) => {
                 Ok(stand_in(resource, record, self.new_uid(), self.world.clock.now()))
             }
-            object => object,
+            // Older releases stored numbers as they were sent.
+            object => object.map(|mut object| {
+                normalize_numbers(resource, &mut object);
+                object
+            }),
         }
     }
 
@@ -185,8 +192,10 @@ impl<'a> Pipeline<'a> {
         let uid = self.new_uid();
         self.target.check_namespace(&object)?;
         warnings.extend(strategy::merge_owners(&mut object));
-        self.apply_defaults(old, &mut object);
-        if !matches!(change, Change::Apply(_) | Change::ApplyScale(_) | Change::ApplyOwn(_)) {
+        default::apply(row, &mut object);
+        normalize_numbers(row, &mut object);
+        // As in Kubernetes, the fields that a binding or an eviction sets have no manager.
+        if !self.is_inner && !matches!(change, Change::Apply(_) | Change::ApplyScale(_) | Change::ApplyOwn(_)) {
             managed::note_update(row, old, &mut object, &writer);
         }
 
@@ -198,7 +207,7 @@ impl<'a> Pipeline<'a> {
             None => false,
         };
         if is_mutated {
-            self.keep_notation(old, &mut object);
+            normalize_numbers(row, &mut object);
         }
 
         let is_name_generated = text(&object, "/metadata/name").is_empty();
@@ -243,20 +252,6 @@ impl<'a> Pipeline<'a> {
             require_type(config)?;
         }
         Ok((new, warnings))
-    }
-
-    fn apply_defaults(&self, old: Option<&Value>, object: &mut Value) {
-        default::apply(self.target.rules_row(), object);
-        self.keep_notation(old, object);
-    }
-
-    /// Only custom resources can hold floating-point numbers.
-    fn keep_notation(&self, old: Option<&Value>, object: &mut Value) {
-        let resource = self.target.resource;
-        if let Some(old) = old.filter(|_| resource.custom().is_some() || resource.id == id::CUSTOM_RESOURCE_DEFINITIONS)
-        {
-            keep_number_notation(old, object);
-        }
     }
 
     /// A strategy may rebuild the object from the old one, so the field managers stay outside while it runs.

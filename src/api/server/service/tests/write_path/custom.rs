@@ -107,3 +107,14 @@ async fn an_unchanged_object_is_written_only_to_move_it_to_the_storage_version()
     assert_eq!(migrated["metadata"]["generation"], 1);
     assert_eq!(api.ok("PUT", &path, migrated.clone()).await, migrated);
 }
+
+#[tokio::test]
+async fn a_float_in_an_integer_field_is_stored_as_an_integer() {
+    let api = TestApi::start().await;
+    define(&api, "v1").await;
+    let gadget = json!({ "apiVersion": "example.com/v1", "kind": "Gadget", "metadata": { "name": "a" }, "spec": { "size": 2.0 } });
+    assert_eq!(api.ok("POST", &gadgets("v1"), gadget).await["spec"], json!({ "size": 2 }));
+    let patch = json!({ "spec": { "size": 3.0, "ratio": 0.5 } });
+    let patched = api.patch(&format!("{}/a", gadgets("v1")), "merge-patch", patch).await;
+    assert_eq!(patched.body["spec"], json!({ "size": 3, "ratio": 0.5 }));
+}

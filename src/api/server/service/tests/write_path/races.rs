@@ -107,3 +107,51 @@ async fn an_update_with_a_resource_version_conflicts_without_a_second_admission(
     assert_eq!(hook.interleave(api.send("PUT", &path, stale), other).await.code, 409);
     assert_eq!((mutations(&hook), &api.get(&path).await["data"]["k"]), (2, &json!("3")));
 }
+
+#[tokio::test]
+async fn an_apply_that_loses_the_race_to_a_delete_needs_the_permission_to_create() {
+    let (api, hook) = start().await;
+    let rbac = "/apis/rbac.authorization.k8s.io/v1";
+    let rule = json!({ "verbs": ["patch"], "apiGroups": [""], "resources": ["configmaps"] });
+    api.ok("POST", &format!("{rbac}/clusterroles"), json!({ "metadata": { "name": "patcher" }, "rules": [rule] }))
+        .await;
+    let (role, user) = (json!({ "kind": "ClusterRole", "name": "patcher" }), json!({ "kind": "User", "name": "jane" }));
+    let binding = json!({ "metadata": { "name": "patcher" }, "roleRef": role, "subjects": [user] });
+    api.ok("POST", &format!("{rbac}/clusterrolebindings"), binding).await;
+    api.look();
+    let (path, created) = (format!("{CONFIG_MAPS}/a"), api.ok("POST", CONFIG_MAPS, config_map("a", "1")).await);
+    hook.mutate(|_, _| ());
+
+    let config = json!({ "apiVersion": "v1", "kind": "ConfigMap", "data": { "applied": "1" } });
+    let headers = [("content-type", "application/apply-patch+yaml"), ("impersonate-user", "jane")];
+    let url = format!("{path}?fieldManager=jane");
+    let apply = api.with("PATCH", &url, &headers, config.to_string());
+    // A conditional delete does not wait in the object's queue.
+    let options = json!({ "preconditions": { "resourceVersion": created["metadata"]["resourceVersion"] } });
+    let delete = async { drop(api.ok("DELETE", &path, options).await) };
+    let response = hook.interleave(apply, delete).await;
+    assert_eq!(response.code, 403, "{response:?}");
+    assert_eq!(api.send("GET", &path, Value::Null).await.code, 404);
+}
+
+#[tokio::test]
+async fn an_apply_with_the_uid_of_a_replaced_object_is_invalid() {
+    let api = TestApi::start().await;
+    api.ok("POST", CONFIG_MAPS, config_map("a", "1")).await;
+    let config = json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": { "uid": "replaced" } });
+    let headers = [("content-type", "application/apply-patch+yaml")];
+    let response = api.with("PATCH", &format!("{CONFIG_MAPS}/a?fieldManager=test"), &headers, config.to_string()).await;
+    assert_eq!((response.code, &response.body["details"]["causes"][0]["field"]), (422, &json!("metadata.uid")));
+}
+
+#[tokio::test]
+async fn a_binding_and_an_eviction_add_no_field_managers() {
+    let api = TestApi::start().await;
+    let created = api.ok("POST", &format!("{PODS}?fieldManager=test"), pod("a")).await;
+    let binding = json!({ "metadata": { "name": "a" }, "target": { "name": "n1" } });
+    api.ok("POST", &format!("{PODS}/a/binding?fieldManager=scheduler"), binding).await;
+    api.ok("POST", &format!("{PODS}/a/eviction"), json!({ "metadata": { "name": "a" } })).await;
+    let evicted = api.get(&format!("{PODS}/a")).await;
+    assert_eq!(evicted["spec"]["nodeName"], "n1");
+    assert_eq!(evicted["metadata"]["managedFields"], created["metadata"]["managedFields"]);
+}
