@@ -77,7 +77,7 @@ impl DefaultRole {
                 None => *pattern == path,
             }),
             Access::Object { verb: "create", group, resource, subresource: "", .. } => {
-                self.creates.iter().any(|created| *created == (group, resource))
+                self.creates.contains(&(group, resource))
             }
             _ => false,
         }

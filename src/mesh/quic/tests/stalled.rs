@@ -73,7 +73,7 @@ fn start(
     });
     Threads::Consensus.enter(|| {
         tasks.spawn(async move { endpoint.run(Arc::new(Shut(Bytes::new()))).await });
-        tasks.spawn(async move { drop(task.run_with(crate::gossip::drive).await) });
+        tasks.spawn(async move { drop(Box::pin(task.run_with(crate::gossip::drive)).await) });
     });
     (mesh, address)
 }
