@@ -107,7 +107,7 @@ impl Actor for Supervisor {
                 }
             }
             Message::Kill(index) => {
-                state.running.values().filter(|(own, _)| *own == index).for_each(|(_, actor)| actor.kill());
+                state.running.values().filter(|(own, _)| *own == index).for_each(|(_, actor)| kill_tree(actor));
             }
         }
         Ok(())
@@ -132,6 +132,7 @@ impl Actor for Supervisor {
 
     async fn post_stop(&self, _: ActorRef<Message>, state: &mut State) -> Result<(), ActorProcessingErr> {
         state.tasks.abort_all();
+        state.running.values().for_each(|(_, actor)| kill_tree(actor));
         Ok(())
     }
 }
@@ -149,6 +150,16 @@ impl State {
             myself.send_after(delay, move || Message::Start(index));
         }
     }
+}
+
+/// Kills an actor and its descendants, siblings in the order of their creation.
+///
+/// ractor would kill the descendants in the order of a hash map, so a seed of the simulator would not repeat.
+fn kill_tree(actor: &ActorCell) {
+    let mut children = actor.get_children();
+    children.sort_by_key(ActorCell::get_id);
+    actor.kill();
+    children.iter().for_each(kill_tree);
 }
 
 /// A panic cannot be injected into an actor from outside; a kill reaches the supervisor the same way.
@@ -242,5 +253,56 @@ mod tests {
         assert!(tasks.inject_panic("agent"));
         tokio::time::sleep(Duration::from_secs(1)).await;
         assert_eq!((starts.load(Ordering::SeqCst), tasks.report()[0].restarts), (3, 2));
+    }
+
+    type Ends = Arc<parking_lot::Mutex<Vec<u32>>>;
+
+    /// Actor 0 starts actors 1 to 20. Each records its number when it ends.
+    struct Numbered;
+
+    struct RecordsEnd(u32, Ends);
+
+    impl Drop for RecordsEnd {
+        fn drop(&mut self) {
+            self.1.lock().push(self.0);
+        }
+    }
+
+    impl Actor for Numbered {
+        type Msg = ();
+        type State = RecordsEnd;
+        type Arguments = RecordsEnd;
+
+        async fn pre_start(&self, myself: ActorRef<()>, own: RecordsEnd) -> Result<RecordsEnd, ActorProcessingErr> {
+            for number in (1..=20).filter(|_| own.0 == 0) {
+                let child = RecordsEnd(number, Arc::clone(&own.1));
+                start_numbered(child, myself.get_cell()).await?;
+            }
+            Ok(own)
+        }
+    }
+
+    fn start_numbered(own: RecordsEnd, parent: ActorCell) -> BoxFuture<'static, Result<ActorCell, SpawnErr>> {
+        async move { Ok(Actor::spawn_linked(None, Numbered, own, parent).await?.0.get_cell()) }.boxed()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn descendants_end_in_the_order_of_their_creation() {
+        for stops_the_node in [false, true] {
+            let (tasks, ends) = (Tasks::default(), Ends::default());
+            let recorded = Arc::clone(&ends);
+            let start = move |parent| start_numbered(RecordsEnd(0, Arc::clone(&recorded)), parent);
+            let children = vec![Child::actor("agent", Box::new(start))];
+            let (supervisor, _task) = Actor::spawn(None, Supervisor, (tasks.clone(), children)).await.unwrap();
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            if stops_the_node {
+                supervisor.stop(None);
+            } else {
+                assert!(tasks.inject_panic("agent"));
+            }
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            let ended: Vec<u32> = ends.lock().iter().copied().filter(|number| *number != 0).collect();
+            assert_eq!(ended, (1..=20).collect::<Vec<_>>());
+        }
     }
 }
