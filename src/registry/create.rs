@@ -8,7 +8,7 @@ use crate::caller::Caller;
 use crate::options::WriteOptions;
 use crate::outcome::Written;
 use crate::target::ResourceRef;
-use crate::write::change::Change;
+use crate::write::change::{Change, NewObject};
 use shoal_kube::resource::Resource;
 use shoal_kube::status::Status;
 use shoal_kube::validate;
@@ -28,7 +28,7 @@ impl Registry {
             validate::as_written(resource, None, &body)?;
         }
         let target = ResourceRef::object(resource, namespace, "");
-        let body = target.to_rules_form(body);
+        let body = NewObject::new(target.to_rules_form(body))?;
         let mut written = self.pipeline(caller, target).put(Change::Create(&body), options).await?;
         warnings.append(&mut written.warnings);
         Ok(Written { warnings, ..written })

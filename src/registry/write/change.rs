@@ -1,11 +1,12 @@
 //! The first stage of a write: derives the requested object from the request body and the current version.
 
+use parking_lot::Mutex;
 use serde_json::Value;
 
 use super::compare::normalize_numbers;
 use super::scale;
 use crate::body_type::{check_object, not_strategic};
-use crate::errors::MODIFIED;
+use crate::errors::{MODIFIED, parse};
 use crate::options::{PatchKind, WriteOptions};
 use crate::target::ResourceRef;
 use shoal_kube::json::text;
@@ -20,11 +21,32 @@ const SHOWN_PATCH: usize = 1000;
 /// Derives the next version of an object, and warnings, from the current one.
 type Derive<'a> = &'a (dyn Fn(&Value) -> Result<(Value, Vec<String>), Status> + Sync);
 
+/// The body of a create. The first attempt consumes it, and a retry parses it again.
+///
+/// A parsed object is many times as large as its JSON. Keeping one for each create that waits for its commit would evict
+/// the working set from the CPU caches.
+pub(crate) struct NewObject {
+    parsed: Mutex<Option<Value>>,
+    json: Vec<u8>,
+}
+
+impl NewObject {
+    pub fn new(body: Value) -> Result<Self, Status> {
+        let json = serde_json::to_vec(&body).map_err(|error| Status::internal(error.to_string()))?;
+        Ok(Self { parsed: Mutex::new(Some(body)), json })
+    }
+
+    fn take(&self) -> Result<Value, Status> {
+        let parsed = self.parsed.lock().take();
+        parsed.map_or_else(|| parse(&self.json), Ok)
+    }
+}
+
 /// What a request asks for. Every attempt starts from this, never from the result of an earlier attempt.
 #[derive(Clone, Copy)]
 pub(crate) enum Change<'a> {
     /// A new object.
-    Create(&'a Value),
+    Create(&'a NewObject),
     /// The whole object.
     Replace(&'a Value),
     /// A patch.
@@ -65,7 +87,7 @@ impl Change<'_> {
     /// The object to create.
     pub fn first_version(&self, target: &ResourceRef<'_>, writer: &Writer<'_>) -> Result<Value, Status> {
         let mut object = match self {
-            Self::Create(body) => return Ok((*body).clone()),
+            Self::Create(body) => return body.take(),
             Self::Replace(body) => (*body).clone(),
             Self::Apply(config) => managed::apply(target.rules_row(), None, config, writer, false)?,
             _ => return Err(target.not_found()),
@@ -98,7 +120,8 @@ impl Change<'_> {
         let object = match *self {
             Self::With(derive) => return derive(old),
             Self::Patch(kind, body) => return patched(target, old, kind, body, options),
-            Self::Create(body) | Self::Replace(body) => body.clone(),
+            Self::Create(body) => body.take()?,
+            Self::Replace(body) => body.clone(),
             Self::Apply(config) if row.custom().is_some() => {
                 let mut config = config.clone();
                 normalize_numbers(row, &mut config);

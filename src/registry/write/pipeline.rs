@@ -71,6 +71,17 @@ struct Admitted {
     warnings: Vec<String>,
 }
 
+/// A write that is ready to commit. It holds no parsed object, because many of these wait at a time.
+struct Sealed {
+    name: String,
+    /// The prefix of a generated name.
+    generate_name: Option<String>,
+    encoded: Encoded,
+    is_removed: bool,
+    guards: Vec<Op>,
+    warnings: Vec<String>,
+}
+
 impl<'a> Pipeline<'a> {
     /// The same write as a step of a request that was already admitted.
     pub fn inner(self) -> Self {
@@ -155,7 +166,9 @@ impl<'a> Pipeline<'a> {
             let written = Written { value, revision: record.modified, created: false, warnings: admitted.warnings };
             return Ok(Evaluated::Unchanged(written, record.modified));
         }
-        self.persist(current, admitted, options.dry_run).await.map(Evaluated::Decided)
+        let sealed = self.seal(current, admitted).await?;
+        drop(old);
+        self.persist(record.map(|record| record.modified), sealed, options.dry_run).await.map(Evaluated::Decided)
     }
 
     async fn read(&self, record: &Record, change: Change<'_>) -> Result<Value, Status> {
@@ -290,16 +303,11 @@ impl<'a> Pipeline<'a> {
         record.is_readable() && (resource.custom().is_none() || resource.stored_row().is_version_of(&record.value))
     }
 
-    /// The stages from conversion to the commit.
-    async fn persist(
-        &self,
-        current: Option<Current<'_>>,
-        admitted: Admitted,
-        dry_run: bool,
-    ) -> Result<Written, Failure> {
+    /// Conversion, the commit guards and encoding.
+    async fn seal(&self, current: Option<Current<'_>>, admitted: Admitted) -> Result<Sealed, Status> {
         let Admitted { mut object, name, is_name_generated, mut warnings } = admitted;
         let target = ResourceRef { name: &name, ..self.target };
-        let (resource, key) = (target.resource, target.key());
+        let resource = target.resource;
         self.add_warnings(current.map(|current| current.object), &object, &mut warnings);
         let is_removed = current.is_some() && strategy::finished(resource, &object);
         let mut old = current.map(|current| Cow::Borrowed(current.object));
@@ -314,16 +322,24 @@ impl<'a> Pipeline<'a> {
             Some(_) => Operation::Update,
         };
         let guards = self.admission.guard(&self.pending(operation, &name, old.as_deref()), &object)?;
-        let encoded = encode(&key.resource, &object).map_err(|error| unencodable(&target, &error))?;
+        let encoded = encode(&target.key().resource, &object).map_err(|error| unencodable(&target, &error))?;
+        let generate_name = is_name_generated.then(|| text(&object, "/metadata/generateName").to_owned());
+        Ok(Sealed { name, generate_name, encoded, is_removed, guards, warnings })
+    }
+
+    /// Commits a write that replaces `version`, or creates the object if there is none.
+    async fn persist(&self, version: Option<Revision>, sealed: Sealed, dry_run: bool) -> Result<Written, Failure> {
+        let Sealed { name, generate_name, encoded, is_removed, guards, warnings } = sealed;
+        let target = ResourceRef { name: &name, ..self.target };
+        let key = target.key();
         let action = if is_removed { OpAction::Delete } else { encoded.clone().into_action() };
-        let version = current.map(|current| current.record.modified);
         let revision = match self.commit_object(&key, version, action, guards, dry_run).await {
             Ok(revision) => revision,
-            Err(error) if current.is_some() => return Err(self.commit_failure(&key, &error)),
-            Err(error) => return Err(self.create_failure(&target, &object, is_name_generated, &error)),
+            Err(error) if version.is_some() => return Err(self.commit_failure(&key, &error)),
+            Err(error) => return Err(self.create_failure(&target, generate_name.as_deref(), &error)),
         };
         let value = self.response(&encoded, revision).await?;
-        Ok(Written { value, revision, created: current.is_none(), warnings })
+        Ok(Written { value, revision, created: version.is_none(), warnings })
     }
 
     fn add_warnings(&self, old: Option<&Value>, new: &Value, warnings: &mut Vec<String>) {
@@ -466,17 +482,10 @@ impl<'a> Pipeline<'a> {
         }
     }
 
-    fn create_failure(
-        &self,
-        named: &ResourceRef<'_>,
-        object: &Value,
-        is_generated: bool,
-        error: &store::Error,
-    ) -> Failure {
+    fn create_failure(&self, named: &ResourceRef<'_>, generate_name: Option<&str>, error: &store::Error) -> Failure {
         let store::Error::Conflict { key, .. } = error else { return Failure::Rejected(store_failure(error)) };
         let (group, plural) = (named.resource.id.group, named.resource.id.plural);
-        if is_generated {
-            let prefix = text(object, "/metadata/generateName");
+        if let Some(prefix) = generate_name {
             let mut status = Status::already_exists(group, plural, prefix);
             status.message = format!(
                 "{plural} {prefix:?} already exists, the server was not able to generate a unique name for the object"
