@@ -92,7 +92,9 @@ fn is_outdated(pod: &Object, policy: &FailurePolicy, snapshot: &Snapshot) -> boo
     }
     let is_short = |body: Value| list(&body, "/spec/tolerations").iter().any(|one| policy.is_short_default(one));
     let needs_longer_toleration = || policy.unfenced_toleration(&traits, &lookup) > policy.default_toleration;
-    traits.needs_record() || (needs_longer_toleration() && pod.value().is_ok_and(is_short))
+    // Every change of every pod gets here, and checking the bytes is much cheaper than decoding them.
+    let may_be_short = || pod.mentions(&format!("\"tolerationSeconds\":{}", policy.default_toleration.as_secs()));
+    traits.needs_record() || (needs_longer_toleration() && may_be_short() && pod.value().is_ok_and(is_short))
 }
 
 /// The merge patch that brings an outdated pod up to date.
