@@ -79,8 +79,21 @@ fn is_replaced(old: &Value, new: &Value, place: Place<'_>) -> bool {
 
 fn everything(value: &Value, place: Place<'_>) -> FieldSet {
     let mut set = FieldSet::default();
-    for Part { step, value, place } in parts(value, place) {
-        set.put(step, true, everything(value, place));
+    match value {
+        // Most of a new object consists of objects with scalar fields, which need neither a list of parts nor a place.
+        Value::Object(object) if matches!(place.merge(value), Merge::Fields) => {
+            for (name, value) in object {
+                let is_scalar = !value.is_object() && !value.is_array();
+                let below = if is_scalar { FieldSet::default() } else { everything(value, place.field(name)) };
+                set.put(field_step(name), true, below);
+            }
+        }
+        Value::Array(_) => {
+            for Part { step, value, place } in parts(value, place) {
+                set.put(step, true, everything(value, place));
+            }
+        }
+        _ => {}
     }
     set
 }
