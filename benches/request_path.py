@@ -4,7 +4,8 @@
     benches/request_path.py OLD_BINARY NEW_BINARY [cpu|livez|crds ...]
 
 Each measurement starts a fresh node with the hollow runtime on loopback. CPU time is that of the
-node process. Rounds alternate between the binaries, and the median counts.
+node process. Each round runs both binaries. The speed of a machine drifts, so the ratio is taken
+within each round; the table shows medians, and the lowest and highest ratio.
 """
 
 import asyncio
@@ -26,7 +27,7 @@ from pathlib import Path
 CONNECTIONS = 32
 CREATES = 6_400
 GETS = 64_000
-ROUNDS = 5
+ROUNDS = 11
 BODY_LIMIT = 3 << 20
 # A request that takes longer is abandoned, and its node is killed.
 PATIENCE = 30.0
@@ -233,18 +234,20 @@ async def crd_installation(binary: str) -> Figures:
 PARTS: dict[str, tuple[Callable[[str], Awaitable[Figures]], int]] = {
     "cpu": (cpu_per_request, ROUNDS),
     "livez": (livez_under_load, 1),
-    "crds": (crd_installation, 3),
+    "crds": (crd_installation, 5),
 }
 
 
 async def main(old: str, new: str, parts: list[str]) -> None:
-    print(f"{'figure':<44} {'old':>10} {'new':>10} {'new/old':>8}")
+    print(f"{'figure':<44} {'old':>10} {'new':>10} {'new/old':>8}  range")
     for part in parts or PARTS:
         measure, rounds = PARTS[part]
         results = [(await measure(old), await measure(new)) for _ in range(rounds)]
         for name in results[0][0]:
             before, after = (statistics.median(result[side][name] for result in results) for side in (0, 1))
-            print(f"{name:<44} {before:>10.1f} {after:>10.1f} {after / before:>8.2f}", flush=True)
+            ratios = [result[1][name] / result[0][name] for result in results]
+            ratio = f"{statistics.median(ratios):>8.2f}  {min(ratios):.2f} to {max(ratios):.2f}"
+            print(f"{name:<44} {before:>10.1f} {after:>10.1f} {ratio}", flush=True)
 
 
 if __name__ == "__main__":
