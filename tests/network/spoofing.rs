@@ -42,7 +42,8 @@ fn arrives(from: &PodAddresses, source: IpAddr, to: &PodAddresses) -> bool {
     let target = *to.ips.iter().find(|ip| ip.is_ipv4() == source.is_ipv4()).unwrap();
     let (inbox, is_own) = (Inbox::open(&netns(to), 90), from.ips.contains(&source));
     if !is_own {
-        ip(from, &format!("address add {source} dev lo"));
+        // Without `nodad`, an IPv6 address cannot be bound until a kernel worker has checked it, even on loopback.
+        ip(from, &format!("address add {source} dev lo{}", if source.is_ipv6() { " nodad" } else { "" }));
     }
     send_from(&netns(from), source, at(target, 90));
     let sender = inbox.sender();
