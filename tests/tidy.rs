@@ -33,16 +33,24 @@ const EDGES: &[(&str, &[&str])] = &[
     ("model", &[]),
     ("world", &["fault", "model"]),
     ("typed", &[]),
-    ("kube", &["typed", "model"]),
+    ("cel", &[]),
+    ("kube", &["cel", "typed", "model"]),
+    ("policy", &["kube", "cel", "model"]),
     ("plan", &["kube", "model"]),
-    ("controllers", &["plan", "kube", "model"]),
+    ("controllers", &["plan", "policy", "kube", "model"]),
     ("store", &["fault", "world", "model"]),
     ("mesh", &["fault", "world", "model"]),
     ("runtime", &["plan", "world", "model"]),
     ("view", &["store", "plan", "kube", "world", "model"]),
     ("edge", &["plan", "kube", "world", "model"]),
-    ("registry", &["fault", "view", "store", "plan", "kube", "world", "model"]),
-    ("api", &["fault", "registry", "edge", "view", "runtime", "mesh", "store", "plan", "kube", "world", "model"]),
+    ("registry", &["fault", "view", "store", "plan", "policy", "kube", "cel", "world", "model"]),
+    (
+        "api",
+        &[
+            "fault", "registry", "edge", "view", "runtime", "mesh", "store", "plan", "policy", "kube", "cel", "world",
+            "model",
+        ],
+    ),
     (
         "actors",
         &[
@@ -56,6 +64,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "mesh",
             "store",
             "plan",
+            "policy",
             "kube",
             "world",
             "model",
@@ -77,6 +86,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "mesh",
             "store",
             "plan",
+            "policy",
             "kube",
             "world",
             "model",
@@ -89,7 +99,7 @@ const EDGES: &[(&str, &[&str])] = &[
 const ABOVE_CONTROLLERS: &[&str] = &["actors", "sim", "cli", "chaos"];
 
 /// Names that a layer must not contain, because it is pure.
-const PURE: &[&str] = &["model", "typed", "kube", "plan", "controllers"];
+const PURE: &[&str] = &["model", "typed", "cel", "kube", "policy", "plan", "controllers"];
 const IMPURE_NAMES: &[&str] = &[
     "tokio",
     "ractor",

@@ -5,7 +5,6 @@
 //! values are merged (`merge`). `pair` finds the previous values of an update, and `cache` shares compiled schemas.
 //! Faults of schemas and objects are `violation`s in the words of Kubernetes.
 
-mod alphabet;
 mod cache;
 mod compile;
 mod default;
@@ -13,7 +12,6 @@ mod format;
 mod merge;
 mod number;
 mod pair;
-mod pattern;
 mod place;
 mod prune;
 mod rules;
@@ -24,7 +22,6 @@ mod subschema;
 mod tests;
 mod validate;
 mod violation;
-mod width;
 
 use std::sync::Arc;
 

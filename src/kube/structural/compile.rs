@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::format::Format;
-use super::pattern::{Pattern, Patterns};
+use shoal_cel::pattern::{Pattern, Patterns};
 use super::place::Place;
 use super::rules::{self, lists};
 use super::source::Source;

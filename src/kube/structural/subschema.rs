@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use super::format::Format;
-use super::pattern::Pattern;
+use shoal_cel::pattern::Pattern;
 
 /// What a value may be, and what is below it.
 #[derive(Debug, Default)]

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::format::{Format, Rule};
-use super::pattern::Patterns;
+use shoal_cel::pattern::Patterns;
 use super::{Merge, Schema, Violation};
 
 mod ratcheting;

@@ -1,5 +1,8 @@
 //! Regular expressions of `pattern`: Go's syntax, with the expressions of a schema bounded in their memory.
 
+mod alphabet;
+mod width;
+
 use std::collections::BTreeMap;
 use std::iter::Peekable;
 use std::str::Chars;
@@ -7,8 +10,7 @@ use std::sync::Arc;
 
 use regex_automata::meta::Regex;
 
-use super::alphabet::Alphabet;
-use super::width;
+use alphabet::Alphabet;
 
 /// Sizes of compiled expressions that are tried, in bytes. A small one must do for most.
 const SIZES: [usize; 4] = [16 << 10, 128 << 10, 1 << 20, 4 << 20];

@@ -1,0 +1,1 @@
+//! Decisions of admission and audit, as pure functions of a request and its configuration.
