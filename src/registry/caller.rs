@@ -1,5 +1,6 @@
 //! The caller of a verb.
 
+use crate::annotations::AuditAnnotations;
 use crate::identity::Identity;
 use shoal_store::Fence;
 
@@ -14,12 +15,14 @@ pub struct Caller {
     pub fence: Option<Fence>,
     /// Whether the caller's writes are rejected while a restore is in progress. Set for controllers' plans.
     pub pauses_for_restore: bool,
+    /// Receives annotations for the request's audit event.
+    pub audit: AuditAnnotations,
 }
 
 impl Caller {
     /// A caller without a fence.
     pub fn new(identity: Identity, cause: u64) -> Self {
-        Self { identity, cause, fence: None, pauses_for_restore: false }
+        Self { identity, cause, fence: None, pauses_for_restore: false, audit: AuditAnnotations::default() }
     }
 
     /// Whether the caller is one of the cluster's own writers: a controller or a node's agent.

@@ -7,6 +7,7 @@
 //! - `read` and `watch` are the read verbs; `convert` converts objects between versions.
 
 pub mod admission;
+mod annotations;
 mod apply;
 pub mod authz;
 pub mod backup;
@@ -46,6 +47,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+pub use annotations::AuditAnnotations;
 pub use caller::Caller;
 pub use errors::{parse, store_failure};
 pub use outcome::{Deleted, Written};

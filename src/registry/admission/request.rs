@@ -3,6 +3,7 @@
 use parking_lot::Mutex;
 use serde_json::Value;
 
+use crate::annotations::AuditAnnotations;
 use crate::identity::Identity;
 use crate::options::{DeleteOptions, WriteOptions};
 use shoal_kube::json::text;
@@ -85,6 +86,8 @@ pub struct AdmissionRequest<'a> {
     pub options: RequestOptions<'a>,
     /// Receives warnings for the response.
     pub warnings: &'a Warnings,
+    /// Receives annotations for the audit event.
+    pub audit: &'a AuditAnnotations,
     /// The local replica.
     pub store: &'a Store,
     /// The source of random names.

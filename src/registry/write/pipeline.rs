@@ -530,6 +530,7 @@ impl<'a> Pipeline<'a> {
             },
             options,
             warnings,
+            audit: &self.caller.audit,
             store: self.store,
             entropy: &*self.world.entropy,
         }

@@ -119,6 +119,7 @@ async fn admit(
         dry_run: false,
         options: RequestOptions::None,
         warnings: &warnings,
+        audit: &shoal_registry::AuditAnnotations::default(),
         store: api.service.registry.store(),
         entropy: &SeededEntropy::new(1),
     };
