@@ -366,6 +366,14 @@ pub mod id {
     pub const SUBJECT_ACCESS_REVIEWS: ResourceId = ResourceId::new("authorization.k8s.io", "subjectaccessreviews");
     pub const LOCAL_SUBJECT_ACCESS_REVIEWS: ResourceId =
         ResourceId::new("authorization.k8s.io", "localsubjectaccessreviews");
+    pub const VALIDATING_ADMISSION_POLICIES: ResourceId =
+        ResourceId::new("admissionregistration.k8s.io", "validatingadmissionpolicies");
+    pub const VALIDATING_ADMISSION_POLICY_BINDINGS: ResourceId =
+        ResourceId::new("admissionregistration.k8s.io", "validatingadmissionpolicybindings");
+    pub const MUTATING_ADMISSION_POLICIES: ResourceId =
+        ResourceId::new("admissionregistration.k8s.io", "mutatingadmissionpolicies");
+    pub const MUTATING_ADMISSION_POLICY_BINDINGS: ResourceId =
+        ResourceId::new("admissionregistration.k8s.io", "mutatingadmissionpolicybindings");
     pub const ROLES: ResourceId = ResourceId::new("rbac.authorization.k8s.io", "roles");
     pub const CLUSTER_ROLES: ResourceId = ResourceId::new("rbac.authorization.k8s.io", "clusterroles");
     pub const ROLE_BINDINGS: ResourceId = ResourceId::new("rbac.authorization.k8s.io", "rolebindings");

@@ -1,1 +1,5 @@
 //! Decisions of admission and audit, as pure functions of a request and its configuration.
+
+pub mod attributes;
+pub mod conditions;
+pub mod matching;

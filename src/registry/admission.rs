@@ -16,6 +16,7 @@ mod default_class;
 mod device_access;
 mod escalation;
 mod event_size;
+pub mod external;
 mod failure_policy;
 mod guard;
 mod lifecycle;
@@ -39,6 +40,7 @@ use std::sync::Arc;
 
 pub use allocation::ServiceAddresses;
 pub use chain::{AdmissionChain, Normalize};
+pub use external::{ExternalRequest, Matched};
 pub use guard::{CommitGuard, PendingCommit};
 pub use lifecycle::NamespaceLifecycle;
 pub use lookup::readable;

@@ -10,6 +10,7 @@ use shoal_kube::json::text;
 use shoal_kube::resource::Resource;
 use shoal_kube::status::Status;
 use shoal_model::ResourceId;
+use shoal_policy::matching::MatchResources;
 use shoal_store::Store;
 use shoal_world::entropy::Entropy;
 
@@ -29,6 +30,18 @@ pub enum Operation {
     Delete,
     /// Opens an `exec`, `attach`, `portforward` or `proxy` connection.
     Connect,
+}
+
+impl Operation {
+    /// The name in rules and in an `AdmissionReview`.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Create => "CREATE",
+            Self::Update => "UPDATE",
+            Self::Delete => "DELETE",
+            Self::Connect => "CONNECT",
+        }
+    }
 }
 
 /// The options of a request.
@@ -116,6 +129,11 @@ impl AdmissionRequest<'_> {
     /// Whether the request updates an object of `resource`, not one of its subresources.
     pub fn updates(&self, resource: ResourceId) -> bool {
         self.operation == Operation::Update && self.subresource.is_none() && self.resource.id == resource
+    }
+
+    /// Whether the rules of a webhook or a policy can select the request. Selectors and conditions are not tested.
+    pub fn may_match(&self, rules: &MatchResources) -> bool {
+        rules.may_match(self.operation.as_str(), self.resource, self.subresource.unwrap_or_default())
     }
 
     /// Whether the request creates a review, such as a TokenReview, which is never stored.
