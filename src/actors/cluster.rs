@@ -23,6 +23,7 @@ pub mod cluster_config;
 pub mod commands;
 pub mod counts;
 pub mod feed;
+pub mod front_proxy;
 pub mod join_endpoint;
 mod key_tenure;
 pub mod keys;

@@ -10,6 +10,6 @@ mod https;
 mod tests;
 mod tls;
 
-pub use self::endpoints::{EndpointResolver, ReadyEndpoint, ResolveError, ServicePort};
+pub use self::endpoints::{EndpointResolver, MissingEndpoints, ReadyEndpoint, ResolveError, ServicePort};
 pub use self::https::{ClientError, Destination, HttpsClient, ResponseLimits};
 pub use self::tls::{ClientKeyPair, ServerTrust, TlsError, TlsSettings};

@@ -2,5 +2,6 @@
 
 mod authenticator;
 pub mod authn;
+pub mod front_proxy;
 pub mod oidc;
 pub mod tokens;

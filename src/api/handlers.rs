@@ -1,5 +1,6 @@
 //! The handlers of resources, streams, discovery, health and administration.
 
+pub mod aggregation;
 pub mod backup;
 pub mod cluster_admin;
 pub(crate) mod components;

@@ -6,6 +6,7 @@
 //! - `kept`, `disruption`, `workload`: built-in objects, the `DisruptionTarget` condition, and pods from templates.
 
 pub mod apiextensions;
+pub mod apiregistration;
 pub mod apps;
 pub mod batch;
 pub mod core;
@@ -76,6 +77,7 @@ pub fn controllers(cluster: &Cluster) -> Vec<Box<dyn Controller>> {
     let mut controllers: Vec<Box<dyn Controller>> = vec![
         Box::new(namespace::Namespaces),
         Box::new(Definitions),
+        Box::new(apiregistration::LocalApiServices),
         Box::new(service_account::ServiceAccounts::new(cluster.ca_pem.clone())),
         Box::new(CronJobs),
         Box::new(DisruptionBudgets),

@@ -1,5 +1,6 @@
 //! A small API for planners: snapshots built by hand, and plans carried out in memory.
 
+mod aggregation;
 mod annotations;
 mod deleted_keys;
 mod dying;

@@ -31,7 +31,8 @@ use std::sync::Arc;
 use serde_json::{Map, Value};
 
 pub(crate) use self::custom::kinds_of;
-pub use self::custom::{CustomType, ScalePaths, SpecVersion, custom_storage, is_established};
+pub use self::api_service::built_in_group_priority;
+pub use self::custom::{CustomType, ScalePaths, SpecVersion, custom_storage, is_established, version_rank};
 pub use self::custom_resource_definition::CLEANUP;
 pub use self::priority_class::{PREEMPTION_POLICY, SYSTEM_CLASSES};
 use super::resource::Resource;

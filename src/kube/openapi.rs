@@ -12,7 +12,7 @@ mod types;
 mod v2;
 mod v3;
 
-pub use protobuf::v2_protobuf;
+pub use protobuf::encode as encode_v2;
 pub use v2::document as v2;
 pub use v3::{document as v3, index as v3_index};
 

@@ -331,6 +331,7 @@ pub mod id {
     pub const DEPLOYMENTS: ResourceId = ResourceId::new("apps", "deployments");
     pub const ENDPOINT_SLICES: ResourceId = ResourceId::new("discovery.k8s.io", "endpointslices");
     pub const RUNTIME_CLASSES: ResourceId = ResourceId::new("node.k8s.io", "runtimeclasses");
+    pub const API_SERVICES: ResourceId = ResourceId::new("apiregistration.k8s.io", "apiservices");
     /// See the module.
     pub const PRIORITY_CLASSES: ResourceId = ResourceId::new("scheduling.k8s.io", "priorityclasses");
     pub const FLOW_SCHEMAS: ResourceId = ResourceId::new("flowcontrol.apiserver.k8s.io", "flowschemas");

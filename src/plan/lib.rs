@@ -9,6 +9,7 @@
 //! - `explain`: the interface through which the API server runs the scheduler and the controllers on a copy.
 //! - `select`, `owner`, `backend`, `node_match`, `readiness`, `references`: queries on objects.
 
+pub mod aggregation;
 pub mod backend;
 pub mod cluster;
 pub mod command;

@@ -49,7 +49,7 @@ pub fn secret_key() -> ObjectKey {
     ObjectKey::new(id::SECRETS, SECRET_NAMESPACE, SECRET_NAME)
 }
 
-/// Whether `key` is [`record_key`].
+/// Whether `key` is [`record_key`], or the record of the front-proxy CA, which has the same resource.
 pub fn is_record(key: &ObjectKey) -> bool {
     key.is(RESOURCE)
 }

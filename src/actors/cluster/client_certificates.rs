@@ -60,6 +60,10 @@ impl AuthorityWork for ClientCertificates {
         self.judge(record).await
     }
 
+    async fn keep(&self) -> Result<(), Status> {
+        super::front_proxy::reconcile(&self.registry).await
+    }
+
     async fn prune(&self) -> Result<(), Status> {
         self.records().prune(self.world.clock.now()).await
     }

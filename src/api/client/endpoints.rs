@@ -52,6 +52,17 @@ pub enum ResolveError {
     Store(#[from] shoal_store::Error),
 }
 
+/// The cause of [`ResolveError::NoEndpoints`].
+#[derive(Debug, PartialEq, Eq)]
+pub enum MissingEndpoints {
+    /// The Service has no such TCP port.
+    Port,
+    /// The Service has no EndpointSlice.
+    Slices,
+    /// No endpoint of the port with this name is ready.
+    Ready(String),
+}
+
 /// Finds the endpoints of Services. One resolver serves all clients of a node.
 pub struct EndpointResolver {
     store: Store,
@@ -91,6 +102,13 @@ impl EndpointResolver {
             }
         }
         if endpoints.is_empty() { Err(ResolveError::NoEndpoints(name.to_owned())) } else { Ok(endpoints) }
+    }
+
+    /// Finds out why [`Self::resolve`] returned [`ResolveError::NoEndpoints`].
+    pub fn diagnose(&self, namespace: &str, name: &str, port: ServicePort<'_>) -> MissingEndpoints {
+        let Ok(port_name) = self.port_name(namespace, name, port) else { return MissingEndpoints::Port };
+        let has_slice = self.slices(namespace).is_ok_and(|slices| slices.values().any(|slice| slice.service == name));
+        if has_slice { MissingEndpoints::Ready(port_name) } else { MissingEndpoints::Slices }
     }
 
     /// The name of the selected port, by which slices list it.

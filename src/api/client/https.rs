@@ -15,7 +15,8 @@ use futures::future::BoxFuture;
 use http::header::{HOST, HeaderValue};
 use http::uri::{Authority, PathAndQuery, Scheme};
 use http::{Request, Response, Uri, Version};
-use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
+use http_body_util::{BodyExt as _, LengthLimitError, Limited};
+use hyper::body::Incoming;
 use hyper_rustls::{FixedServerNameResolver, HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
@@ -26,6 +27,7 @@ use tower::Service;
 
 use super::endpoints::{EndpointResolver, ResolveError, ServicePort};
 use super::tls::{TlsError, TlsSettings};
+use crate::request::body::{self, Body};
 
 /// Maximum number of concurrent requests of one client. Further requests wait, within their timeout.
 const MAX_IN_FLIGHT: usize = 256;
@@ -83,7 +85,7 @@ pub struct HttpsClient {
     /// The server's name and port, for the `Host` header.
     authority: Authority,
     resolver: Arc<EndpointResolver>,
-    pool: Client<Connector, Full<Bytes>>,
+    pool: Client<Connector, Body>,
     in_flight: Semaphore,
     next_endpoint: AtomicUsize,
 }
@@ -123,25 +125,35 @@ impl HttpsClient {
         exchange.await.map_err(|_| ClientError::Timeout(limits.timeout))?
     }
 
+    /// Sends a request whose body is streamed, and returns when the head of the response has arrived. After a 101
+    /// response, [`hyper::upgrade::on`] yields the connection. The caller limits the time and the number of requests.
+    pub async fn stream(&self, request: Request<Body>) -> Result<Response<Incoming>, ClientError> {
+        self.open(self.next_address()?, request).await
+    }
+
     async fn exchange(&self, request: Request<Bytes>, max_bytes: usize) -> Result<Response<Bytes>, ClientError> {
         // The semaphore is never closed.
         let _permit = self.in_flight.acquire().await;
         let address = self.next_address()?;
+        let (head, body) = self.open(address.clone(), request.map(body::full)).await?.into_parts();
+        match Limited::new(body, max_bytes).collect().await {
+            Ok(body) => Ok(Response::from_parts(head, body.to_bytes())),
+            Err(error) if error.is::<LengthLimitError>() => Err(ClientError::TooLarge(max_bytes)),
+            Err(error) => Err(ClientError::Exchange { address, cause: cause_of(&*error) }),
+        }
+    }
+
+    async fn open(&self, address: Authority, request: Request<Body>) -> Result<Response<Incoming>, ClientError> {
         let (mut head, body) = request.into_parts();
         let path = head.uri.path_and_query().cloned().unwrap_or_else(|| PathAndQuery::from_static("/"));
         let uri = Uri::builder().scheme(Scheme::HTTPS).authority(address.clone()).path_and_query(path);
         head.uri = uri.build().map_err(invalid_destination)?;
         head.version = Version::HTTP_11;
         head.headers.insert(HOST, HeaderValue::from_str(self.authority.as_str()).map_err(invalid_destination)?);
-        let (head, body) = match self.pool.request(Request::from_parts(head, Full::new(body))).await {
-            Ok(response) => response.into_parts(),
-            Err(error) if error.is_connect() => return Err(ClientError::Connect { address, cause: cause_of(&error) }),
-            Err(error) => return Err(ClientError::Exchange { address, cause: cause_of(&error) }),
-        };
-        match Limited::new(body, max_bytes).collect().await {
-            Ok(body) => Ok(Response::from_parts(head, body.to_bytes())),
-            Err(error) if error.is::<LengthLimitError>() => Err(ClientError::TooLarge(max_bytes)),
-            Err(error) => Err(ClientError::Exchange { address, cause: cause_of(&*error) }),
+        match self.pool.request(Request::from_parts(head, body)).await {
+            Ok(response) => Ok(response),
+            Err(error) if error.is_connect() => Err(ClientError::Connect { address, cause: cause_of(&error) }),
+            Err(error) => Err(ClientError::Exchange { address, cause: cause_of(&error) }),
         }
     }
 

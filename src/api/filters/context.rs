@@ -125,6 +125,11 @@ impl<'a> RequestContext<'a> {
         self.peer.client.as_ref().map(|client| client.address.ip())
     }
 
+    /// Releases the seat and the shares of a request that another server executes, so that a slow server cannot use them up.
+    pub fn release_capacity(&mut self) {
+        self.held = HeldCapacity { gauge: self.held.gauge.take(), ..HeldCapacity::default() };
+    }
+
     /// Builds the handler's view of the request.
     ///
     /// # Errors

@@ -2,6 +2,7 @@
 //!
 //! A document is built when it is first requested, once, on the CPU pool. A document of one group and version is kept
 //! until a CustomResourceDefinition of that group and version changes; any other is kept until the catalog changes.
+//! A document that includes aggregated APIs is also rebuilt when their part changes. No request waits for their servers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,6 +16,7 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::sync::OnceCell;
 
+use super::aggregation::RemoteDocuments;
 use crate::codec::{answer, negotiate};
 use crate::request::body::{self, Body};
 use crate::request::headers::header;
@@ -42,7 +44,18 @@ struct Entries {
 struct Entry {
     /// [`Catalog::fingerprint`], for a document of one group and version.
     fingerprint: Option<Vec<u8>>,
+    /// Identifies the parts of aggregated APIs in the document.
+    remote: String,
     document: Arc<OnceCell<Document>>,
+}
+
+/// What documents are built from.
+#[derive(Clone, Copy)]
+pub struct DocumentSources<'a> {
+    /// The built-in and custom resources.
+    pub catalog: &'a Catalog,
+    /// The aggregated APIs.
+    pub remote: &'a RemoteDocuments,
 }
 
 #[derive(Clone)]
@@ -91,6 +104,16 @@ impl Name {
         Some(catalog.fingerprint(group, version))
     }
 
+    fn remote_fingerprint(self, remote: &RemoteDocuments) -> String {
+        match self {
+            Self::Aggregated { core: true } | Self::Resources(..) | Self::OpenApiV3(..) => String::new(),
+            Self::Aggregated { core: false } => remote.fingerprint(|api| api.resources.as_ref()),
+            Self::Groups => remote.fingerprint(|_| None),
+            Self::OpenApiV2 | Self::OpenApiV2Protobuf => remote.fingerprint(|api| api.openapi_v2.as_ref()),
+            Self::OpenApiV3Index => remote.fingerprint(|api| api.openapi_v3.as_ref()),
+        }
+    }
+
     fn media_type(self) -> &'static str {
         match self {
             Self::Aggregated { .. } => AGGREGATED,
@@ -99,14 +122,17 @@ impl Name {
         }
     }
 
-    fn build(self, catalog: &Catalog) -> Option<Document> {
+    fn build(self, DocumentSources { catalog, remote }: DocumentSources<'_>) -> Option<Document> {
         let value = match self {
-            Self::Aggregated { core } => discovery::aggregated(catalog, core),
-            Self::Groups => discovery::groups(catalog),
+            Self::Aggregated { core: true } => discovery::aggregated(catalog, true),
+            Self::Aggregated { core: false } => remote.aggregated(catalog),
+            Self::Groups => remote.groups(catalog),
             Self::Resources(group, version) => discovery::resources(catalog, group, version)?,
-            Self::OpenApiV2 => openapi::v2(catalog),
-            Self::OpenApiV2Protobuf => return Some(Document::new(openapi::v2_protobuf(catalog).into())),
-            Self::OpenApiV3Index => openapi::v3_index(catalog),
+            Self::OpenApiV2 => remote.openapi_v2(catalog),
+            Self::OpenApiV2Protobuf => {
+                return Some(Document::new(openapi::encode_v2(&remote.openapi_v2(catalog)).into()));
+            }
+            Self::OpenApiV3Index => remote.openapi_v3_index(catalog),
             Self::OpenApiV3(group, version) => openapi::v3(catalog, &version_path(group, version))?,
         };
         Some(Document::new(value.to_string().into()))
@@ -126,14 +152,17 @@ impl Document {
 
 impl Entries {
     /// The cell for a document of `catalog`. It is not shared if that document is already outdated.
-    fn cell(&mut self, catalog: &Catalog, name: Name) -> Arc<OnceCell<Document>> {
+    fn cell(&mut self, catalog: &Catalog, name: Name, remote: String) -> Arc<OnceCell<Document>> {
         if catalog.generation() > self.generation {
             self.generation = catalog.generation();
             self.by_name
                 .retain(|name, entry| entry.fingerprint.is_some() && entry.fingerprint == name.fingerprint(catalog));
         }
         if catalog.generation() == self.generation {
-            let new = || Entry { fingerprint: name.fingerprint(catalog), document: Arc::default() };
+            if self.by_name.get(&name).is_some_and(|entry| entry.remote != remote) {
+                self.by_name.remove(&name);
+            }
+            let new = || Entry { fingerprint: name.fingerprint(catalog), remote, document: Arc::default() };
             return Arc::clone(&self.by_name.entry(name).or_insert_with(new).document);
         }
         let fingerprint = name.fingerprint(catalog);
@@ -149,19 +178,28 @@ impl Documents {
     /// 404 if there is none, 406 if the client accepts none of its media types.
     pub async fn serve(
         &self,
-        catalog: &Catalog,
+        sources: DocumentSources<'_>,
         parts: &[&str],
         headers: &HeaderMap,
         query: &Query,
     ) -> Result<Response<Body>, Status> {
+        let DocumentSources { catalog, remote } = sources;
         match parts {
-            [] => return Ok(answer::response(JSON, paths(catalog).to_string())),
+            [] => return Ok(answer::response(JSON, paths(sources).to_string())),
+            ["openapi", "v3", "apis", group, version] if remote.find(group, version).is_some() => {
+                negotiate::accepted(header(headers, &ACCEPT), false)?;
+                let download = remote.find(group, version).and_then(|api| api.openapi_v3.as_ref());
+                let download = download.ok_or_else(Status::no_such_path)?;
+                let etag = format!("\"{}\"", download.digest).into();
+                let response = cached(&Document { bytes: download.bytes.clone(), etag }, JSON, headers);
+                return self.check_hash(sources, &version_path(group, version), query, response).await;
+            }
             ["api"] if !aggregated(headers) => {
                 return Ok(answer::response(JSON, discovery::core_versions(header(headers, &HOST)).to_string()));
             }
             // It lists only versions, and is too small to be worth caching.
             ["apis", group] => {
-                let group = discovery::group(catalog, group).ok_or_else(Status::no_such_path)?;
+                let group = remote.group(catalog, group).ok_or_else(Status::no_such_path)?;
                 return Ok(cached(&Document::new(group.to_string().into()), JSON, headers));
             }
             _ => {}
@@ -170,26 +208,25 @@ impl Documents {
         if matches!(name, Name::OpenApiV2 | Name::OpenApiV3(..)) {
             negotiate::accepted(header(headers, &ACCEPT), false)?;
         }
-        if let (Name::OpenApiV3(group, version), Some(hash)) = (name, query.get("hash")) {
-            return self.serve_by_hash(catalog, (group, version), hash, headers).await;
-        }
-        Ok(cached(&self.get(catalog, name).await?, name.media_type(), headers))
+        let response = cached(&self.get(sources, name).await?, name.media_type(), headers);
+        let Name::OpenApiV3(group, version) = name else { return Ok(response) };
+        self.check_hash(sources, &version_path(group, version), query, response).await
     }
 
     /// The content at a URL with the current hash never changes. Any other hash is redirected to the current one.
-    async fn serve_by_hash(
+    async fn check_hash(
         &self,
-        catalog: &Catalog,
-        (group, version): (&'static str, &'static str),
-        hash: &str,
-        headers: &HeaderMap,
+        sources: DocumentSources<'_>,
+        path: &str,
+        query: &Query,
+        mut response: Response<Body>,
     ) -> Result<Response<Body>, Status> {
-        let index = self.get(catalog, Name::OpenApiV3Index).await?;
+        let Some(hash) = query.get("hash") else { return Ok(response) };
+        let index = self.get(sources, Name::OpenApiV3Index).await?;
         let index: Value = serde_json::from_slice(&index.bytes).unwrap_or_default();
-        let entry = index.get("paths").and_then(|paths| paths.get(version_path(group, version)));
+        let entry = index.get("paths").and_then(|paths| paths.get(path));
         let url = entry.and_then(|entry| entry.get("serverRelativeURL")?.as_str()).ok_or_else(Status::no_such_path)?;
         if url.ends_with(&format!("?hash={hash}")) {
-            let mut response = cached(&self.get(catalog, Name::OpenApiV3(group, version)).await?, JSON, headers);
             let forever = HeaderValue::from_static("public, immutable, max-age=31536000");
             response.headers_mut().insert(CACHE_CONTROL, forever);
             return Ok(response);
@@ -200,9 +237,10 @@ impl Documents {
         Ok(moved)
     }
 
-    async fn get(&self, catalog: &Catalog, name: Name) -> Result<Document, Status> {
-        let cell = self.0.lock().cell(catalog, name);
-        let build = || pool::offload(async { name.build(catalog).ok_or_else(Status::no_such_path) });
+    async fn get(&self, sources: DocumentSources<'_>, name: Name) -> Result<Document, Status> {
+        let remote = name.remote_fingerprint(sources.remote);
+        let cell = self.0.lock().cell(sources.catalog, name, remote);
+        let build = || pool::offload(async { name.build(sources).ok_or_else(Status::no_such_path) });
         cell.get_or_try_init(build).await.cloned()
     }
 }
@@ -238,7 +276,7 @@ fn cached(document: &Document, kind: &'static str, headers: &HeaderMap) -> Respo
     response
 }
 
-fn paths(catalog: &Catalog) -> Value {
+fn paths(DocumentSources { catalog, remote }: DocumentSources<'_>) -> Value {
     let versions = |group: &&str| {
         let (group, all) = (*group, catalog.versions_of(group));
         let base = if group.is_empty() { "/api".to_owned() } else { format!("/apis/{group}") };
@@ -262,6 +300,8 @@ fn paths(catalog: &Catalog) -> Value {
         "/shoal/v1/tokens",
     ];
     paths.extend(others.map(str::to_owned));
+    paths.extend(remote.paths());
     paths.sort();
+    paths.dedup();
     json!({ "paths": paths })
 }

@@ -7,7 +7,8 @@ use http::Response;
 use http::header::HOST;
 use serde_json::{Value, json};
 
-use super::discovery::Documents;
+use super::aggregation::Aggregator;
+use super::discovery::{DocumentSources, Documents};
 use super::health::{self, Readiness};
 use super::offered::not_allowed;
 use crate::codec::answer;
@@ -36,6 +37,8 @@ pub struct DocumentHandler<'a> {
     pub registry: &'a Registry,
     /// Discovery and OpenAPI.
     pub discovery: &'a Documents,
+    /// Provides the documents and the metrics of aggregated APIs.
+    pub aggregator: &'a Aggregator,
     /// The checks of `/readyz`.
     pub readiness: &'a Readiness,
     /// Provides the public keys of ServiceAccount tokens.
@@ -67,7 +70,11 @@ impl DocumentHandler<'_> {
                 Ok(answer::response("application/jwk-set+json", self.tokens.published_keys().to_string()))
             }
             ["metrics"] => Ok(answer::response("text/plain; version=0.0.4; charset=utf-8", metrics(self))),
-            parts => self.discovery.serve(&self.registry.catalog(), parts, &headers, &query).await,
+            parts => {
+                let sources =
+                    DocumentSources { catalog: &self.registry.catalog(), remote: &self.aggregator.documents()? };
+                self.discovery.serve(sources, parts, &headers, &query).await
+            }
         }
     }
 }
@@ -119,6 +126,7 @@ fn metrics(sources: &DocumentHandler<'_>) -> String {
         ),
     ];
     let tasks = health::tasks::metrics(health::tasks::summaries(&sources.registry.world().tasks));
+    let tasks = tasks + &sources.aggregator.metrics();
     let flows = sources.seats.metrics(&sources.objects.snapshot().projection::<Flows>());
     sources.metrics.text(&gauges) + &flows + &without_effect(store) + &side_stores(store) + &tasks
 }

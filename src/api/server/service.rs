@@ -32,6 +32,7 @@ use crate::filters::seats::ConcurrencyLimit;
 use crate::filters::shares::Shares;
 use crate::filters::user_shares::UserShares;
 use crate::gateway::NodeGateway;
+use crate::handlers::aggregation::{self, Aggregator};
 use crate::handlers::cluster_admin::{self, AdminHandler, ClusterAdmin};
 use crate::handlers::discovery::Documents;
 use crate::handlers::documents::DocumentHandler;
@@ -87,6 +88,8 @@ pub struct Service {
     pub registry: Arc<Registry>,
     /// The node's metrics.
     pub metrics: Metrics,
+    /// The APIServices that name other servers. The node runs their background tasks.
+    pub aggregator: Arc<Aggregator>,
     /// The checks of `/readyz`.
     pub readiness: Readiness,
     /// Ends streams when the process stops.
@@ -132,6 +135,7 @@ impl Service {
             causes: AtomicU64::new(first_cause(&*registry.world().entropy)),
             registry: Arc::clone(&registry),
             metrics,
+            aggregator: Arc::new(Aggregator::new(Arc::clone(&registry))),
             readiness: Readiness::default(),
             stop: streams.stop.clone(),
             sessions: streams.sessions.clone(),
@@ -220,6 +224,12 @@ impl Service {
         if !info.is_well_formed {
             return Ok(answer::no_page());
         }
+        if let Some(api) = self.aggregator.route(info)? {
+            let is_long_running = info.is_long_running();
+            context.release_capacity();
+            let streams = &self.resources.streams;
+            return Box::pin(aggregation::forward(&self.aggregator, streams, api, is_long_running, incoming)).await;
+        }
         let Some(resource) = &info.resource else { return self.route_non_resource(incoming).await };
         let catalog = self.registry.catalog_with(&resource.group, &resource.plural).await;
         match RequestTarget::resolve(&catalog, info) {
@@ -240,6 +250,7 @@ impl Service {
         let handler = DocumentHandler {
             registry,
             discovery: &self.documents,
+            aggregator: &self.aggregator,
             readiness: &self.readiness,
             tokens: &self.tokens,
             metrics: &self.metrics,

@@ -1,4 +1,6 @@
 //! Namespaces: the four that always exist, and the emptying of those that are deleted.
+//!
+//! The API server deletes the objects of aggregated APIs, and reports its progress as a [`NamespaceSweep`].
 
 use std::collections::BTreeMap;
 
@@ -9,6 +11,7 @@ use serde_json::{Value, json};
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, Timestamp};
+use shoal_plan::aggregation::{self, NAMESPACE_CONTROLLER, NamespaceSweep};
 use shoal_plan::write::Condition;
 use shoal_plan::{Command, Controller, Follows, Plan, Snapshot, write};
 
@@ -23,7 +26,7 @@ pub struct Namespaces;
 
 impl Controller for Namespaces {
     fn name(&self) -> &'static str {
-        "namespace-controller"
+        NAMESPACE_CONTROLLER
     }
 
     fn follows(&self) -> Follows {
@@ -37,6 +40,10 @@ impl Controller for Namespaces {
     fn marks(&self, object: &Object, snapshot: &Snapshot) -> Vec<ObjectKey> {
         if object.key.is(id::NAMESPACES) {
             return vec![object.key.clone()];
+        }
+        if object.key.is(id::API_SERVICES) {
+            let terminating = snapshot.list(id::NAMESPACES, None).filter(|namespace| namespace.is_terminating());
+            return terminating.map(|namespace| namespace.key.clone()).collect();
         }
         let home = key(&object.key.namespace);
         let emptying = snapshot.get(&home).is_some_and(|namespace| namespace.is_terminating());
@@ -71,7 +78,8 @@ impl Controller for Namespaces {
         now: Timestamp,
     ) -> Result<Vec<Command>, DecodeError> {
         let (Some(namespace), Command::Delete { .. }) = (snapshot.get(key), command) else { return Ok(Vec::new()) };
-        let mut all = conditions(snapshot.in_namespace(&key.name).map(|object| &**object));
+        let sweep = aggregation::sweep_of(namespace, snapshot).unwrap_or_default();
+        let mut all = conditions(snapshot.in_namespace(&key.name).map(|object| &**object), &sweep);
         for one in all.iter_mut().filter(|one| one.0 == "NamespaceDeletionContentFailure") {
             *one = (one.0, true, "ContentDeletionFailed", format!("Failed to delete all resource types: {message}"));
         }
@@ -95,21 +103,27 @@ fn body(name: &str) -> Value {
 /// as they run.
 fn empty(namespace: &Object, snapshot: &Snapshot, now: Timestamp) -> Result<Vec<Command>, DecodeError> {
     let view = namespace.view::<Namespace>()?;
+    let sweep = aggregation::sweep_of(namespace, snapshot);
+    let is_pending = sweep.is_none();
+    let sweep = sweep.unwrap_or_default();
     let held = view.spec.as_ref().and_then(|spec| spec.finalizers.as_ref());
     if !held.is_some_and(|finalizers| finalizers.iter().any(|one| one == FINALIZER)) {
         // Others hold it: whoever asks why it stays sees that its content is not the reason.
         let contents = snapshot.in_namespace(&namespace.key.name).map(|object| &**object);
-        return Ok(report(namespace, &conditions(contents), now)?.into_iter().collect());
+        return Ok(report(namespace, &conditions(contents, &sweep), now)?.into_iter().collect());
     }
     let contents: Vec<_> = snapshot.in_namespace(&namespace.key.name).collect();
-    if contents.is_empty() {
+    if contents.is_empty() && is_pending {
+        return Ok(Vec::new());
+    }
+    if contents.is_empty() && sweep.is_complete() {
         return Ok(vec![finalize(namespace)?]);
     }
     let pods: Vec<_> = contents.iter().copied().filter(|object| object.key.is(id::PODS)).collect();
     let mut commands = write::delete_all(if pods.is_empty() { contents.clone() } else { pods });
     if commands.is_empty() {
         let objects = contents.iter().map(|object| &***object);
-        commands.extend(report(namespace, &conditions(objects), now)?);
+        commands.extend(report(namespace, &conditions(objects, &sweep), now)?);
     }
     Ok(commands)
 }
@@ -122,9 +136,10 @@ fn finalize(namespace: &Object) -> Result<Command, DecodeError> {
     Ok(write::replace(namespace, Some("finalize"), body))
 }
 
-fn conditions<'a>(contents: impl Iterator<Item = &'a Object>) -> Vec<Condition> {
-    let mut kinds: BTreeMap<&str, usize> = BTreeMap::new();
-    let mut finalizers: BTreeMap<&str, usize> = BTreeMap::new();
+fn conditions<'a>(contents: impl Iterator<Item = &'a Object>, sweep: &'a NamespaceSweep) -> Vec<Condition> {
+    let mut kinds: BTreeMap<&str, usize> = sweep.remaining.iter().map(|(name, count)| (&**name, *count)).collect();
+    let mut finalizers: BTreeMap<&str, usize> =
+        sweep.finalizers.iter().map(|(name, count)| (&**name, *count)).collect();
     for object in contents {
         *kinds.entry(&object.key.resource).or_default() += 1;
         for finalizer in object.meta.finalizers.iter().flatten() {
@@ -143,7 +158,6 @@ fn conditions<'a>(contents: impl Iterator<Item = &'a Object>) -> Vec<Condition> 
         let message = format!("Some resources are remaining: {}", left.join(", "));
         ("NamespaceContentRemaining", true, "SomeResourcesRemain", message)
     };
-    let deleted = "All content successfully deleted, may be waiting on finalization";
     let finalizing = if held.is_empty() {
         (
             "NamespaceFinalizersRemaining",
@@ -156,22 +170,41 @@ fn conditions<'a>(contents: impl Iterator<Item = &'a Object>) -> Vec<Condition> 
         ("NamespaceFinalizersRemaining", true, "SomeFinalizersRemain", message)
     };
     vec![
-        (
-            "NamespaceDeletionDiscoveryFailure",
-            false,
-            "ResourcesDiscovered",
-            "All resources successfully discovered".into(),
-        ),
+        discovery_condition(&sweep.undiscovered),
         (
             "NamespaceDeletionGroupVersionParsingFailure",
             false,
             "ParsedGroupVersions",
             "All legacy kube types successfully parsed".into(),
         ),
-        ("NamespaceDeletionContentFailure", false, "ContentDeleted", deleted.into()),
+        deletion_condition(&sweep.failures),
         remaining,
         finalizing,
     ]
+}
+
+fn discovery_condition(undiscovered: &[String]) -> Condition {
+    const TYPE: &str = "NamespaceDeletionDiscoveryFailure";
+    if undiscovered.is_empty() {
+        return (TYPE, false, "ResourcesDiscovered", "All resources successfully discovered".into());
+    }
+    let causes: Vec<_> = undiscovered.iter().map(|api| format!("{api}: stale GroupVersion discovery: {api}")).collect();
+    let message = format!(
+        "Discovery failed for some groups, {} failing: unable to retrieve the complete list of server APIs: {}",
+        causes.len(),
+        causes.join(", ")
+    );
+    (TYPE, true, "DiscoveryFailed", message)
+}
+
+fn deletion_condition(failures: &[String]) -> Condition {
+    const TYPE: &str = "NamespaceDeletionContentFailure";
+    if failures.is_empty() {
+        let message = "All content successfully deleted, may be waiting on finalization";
+        return (TYPE, false, "ContentDeleted", message.into());
+    }
+    let message = format!("Failed to delete all resource types, {} remaining: {}", failures.len(), failures.join(", "));
+    (TYPE, true, "ContentDeletionFailed", message)
 }
 
 /// The status write, where a condition would say something new.

@@ -1,4 +1,7 @@
-//! What every namespace is given: the `default` service account and the cluster's CA certificate.
+//! What every namespace is given: the `default` service account and the cluster's CA certificate. `kube-system` also gets
+//! the ConfigMap with which extension API servers authenticate clients and the front proxy.
+
+use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::ConfigMap;
 use rand::RngCore;
@@ -7,6 +10,7 @@ use serde_json::json;
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, Timestamp};
+use shoal_plan::aggregation::{FRONT_PROXY_CA, FRONT_PROXY_NAME};
 use shoal_plan::{Command, Controller, Follows, Plan, Selection, Snapshot, write};
 
 const ACCOUNT: &str = "default";
@@ -49,10 +53,11 @@ impl ServiceAccounts {
     fn authorities(
         &self,
         namespace: &str,
-        (name, part): (&str, &str),
+        (name, part): (&str, &'static str),
+        mut data: BTreeMap<&'static str, String>,
         snapshot: &Snapshot,
     ) -> Result<Option<Command>, DecodeError> {
-        let ca_pem = self.published(snapshot)?;
+        data.insert(part, self.published(snapshot)?);
         let Some(object) = snapshot.get(&ObjectKey::new(id::CONFIG_MAPS, namespace, name)) else {
             let why = "Contains a CA bundle that can be used to verify the kube-apiserver when using internal \
                        endpoints such as the internal service IP or kubernetes.default.svc. No other usage is \
@@ -63,17 +68,37 @@ impl ServiceAccounts {
                     "name": name, "namespace": namespace,
                     "annotations": { "kubernetes.io/description": why },
                 },
-                "data": { part: ca_pem },
+                "data": data,
             });
             return Ok(Some(Command::Create { resource: id::CONFIG_MAPS, namespace: namespace.to_owned(), body }));
         };
-        if field(object, part)?.as_ref() == Some(&ca_pem) {
+        let view = object.view::<ConfigMap>()?;
+        let stored = |key: &str| view.data.as_ref().and_then(|stored| stored.get(key));
+        if data.iter().all(|(key, value)| stored(key) == Some(value)) {
             return Ok(None);
         }
         let mut body = object.value()?;
-        write::set(&mut body, "data", json!({ part: ca_pem }));
+        write::set(&mut body, "data", json!(data));
         Ok(Some(write::replace(object, None, body)))
     }
+}
+
+/// The `requestheader-*` entries of `extension-apiserver-authentication`. Empty until the front-proxy CA is published.
+fn request_header_entries(snapshot: &Snapshot) -> Result<BTreeMap<&'static str, String>, DecodeError> {
+    let published = snapshot.get(&ObjectKey::new(id::CONFIG_MAPS, SYSTEM, FRONT_PROXY_CA));
+    let Some(bundle) = published.map(|map| field(map, ROOT_CA.1)).transpose()?.flatten() else {
+        return Ok(BTreeMap::new());
+    };
+    let lists = [
+        ("requestheader-allowed-names", FRONT_PROXY_NAME),
+        ("requestheader-extra-headers-prefix", "X-Remote-Extra-"),
+        ("requestheader-group-headers", "X-Remote-Group"),
+        ("requestheader-uid-headers", "X-Remote-Uid"),
+        ("requestheader-username-headers", "X-Remote-User"),
+    ];
+    let mut entries = BTreeMap::from(lists.map(|(key, value)| (key, json!([value]).to_string())));
+    entries.insert("requestheader-client-ca-file", bundle);
+    Ok(entries)
 }
 
 fn field(object: &std::sync::Arc<Object>, part: &str) -> Result<Option<String>, DecodeError> {
@@ -100,7 +125,8 @@ impl Controller for ServiceAccounts {
             return snapshot.list(id::NAMESPACES, None).map(|namespace| namespace.key.clone()).collect();
         }
         let ours = (object.key.is(id::SERVICE_ACCOUNTS) && &*object.key.name == ACCOUNT)
-            || (object.key.is(id::CONFIG_MAPS) && [ROOT_CA.0, CLIENT_CA.0].contains(&&*object.key.name));
+            || (object.key.is(id::CONFIG_MAPS)
+                && [ROOT_CA.0, CLIENT_CA.0, FRONT_PROXY_CA].contains(&&*object.key.name));
         if ours {
             return vec![ObjectKey::new(id::NAMESPACES, "", &object.key.namespace)];
         }
@@ -119,9 +145,9 @@ impl Controller for ServiceAccounts {
         }
         let has_account = snapshot.get(&ObjectKey::new(id::SERVICE_ACCOUNTS, &key.name, ACCOUNT)).is_some();
         let mut commands: Vec<Command> = (!has_account).then(|| Self::account(&key.name)).into_iter().collect();
-        commands.extend(self.authorities(&key.name, ROOT_CA, snapshot)?);
+        commands.extend(self.authorities(&key.name, ROOT_CA, BTreeMap::new(), snapshot)?);
         if &*key.name == SYSTEM {
-            commands.extend(self.authorities(&key.name, CLIENT_CA, snapshot)?);
+            commands.extend(self.authorities(&key.name, CLIENT_CA, request_header_entries(snapshot)?, snapshot)?);
         }
         Ok(Plan { commands, again_after: None })
     }

@@ -1,4 +1,4 @@
-//! APIService: a group and version of the API, and who answers for it.
+//! APIService: a group and version of the API, and the server that serves it.
 
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
 use serde_json::{Value, json};
@@ -6,10 +6,12 @@ use serde_json::{Value, json};
 use super::Fields;
 use super::plain::Plain;
 use crate::default::{existing, part, put};
+use crate::json::{at, set};
 use crate::print::Printer;
 use crate::print::column::{AGE, Column, NAME, Shown};
 use crate::print::peek::{list, or, text};
 use crate::resource::{Resource, Strategy, Subresource};
+use crate::strategy::Stamp;
 use crate::validate::causes::{Causes, Limit};
 use crate::validate::field::Field;
 use crate::validate::{names, syntax};
@@ -22,10 +24,41 @@ const COLUMNS: &[Column] = &[
     AGE,
 ];
 
+/// The built-in groups, each with the `groupPriorityMinimum` that kube-apiserver gives it.
+const BUILT_IN_GROUPS: [(&str, i64); 21] = [
+    ("", 18_000),
+    ("apiregistration.k8s.io", 18_000),
+    ("apps", 17_800),
+    ("events.k8s.io", 17_750),
+    ("authentication.k8s.io", 17_700),
+    ("authorization.k8s.io", 17_600),
+    ("autoscaling", 17_500),
+    ("batch", 17_400),
+    ("certificates.k8s.io", 17_300),
+    ("networking.k8s.io", 17_200),
+    ("policy", 17_100),
+    ("rbac.authorization.k8s.io", 17_000),
+    ("storage.k8s.io", 16_800),
+    ("admissionregistration.k8s.io", 16_700),
+    ("apiextensions.k8s.io", 16_700),
+    ("scheduling.k8s.io", 16_600),
+    ("coordination.k8s.io", 16_500),
+    ("node.k8s.io", 16_300),
+    ("discovery.k8s.io", 16_200),
+    ("resource.k8s.io", 16_200),
+    ("flowcontrol.apiserver.k8s.io", 16_100),
+];
+
+/// The priority of a built-in group, which no APIService may delegate to another server. `None` for any other group.
+pub fn built_in_group_priority(group: &str) -> Option<i64> {
+    BUILT_IN_GROUPS.iter().find(|(name, _)| *name == group).map(|(_, priority)| *priority)
+}
+
 pub(super) fn kind() -> Resource {
     let rules = Plain {
         defaults,
         status: Some(|| json!({})),
+        created: mark_local_available,
         name: names::path_segment,
         validate: service,
         status_change: |_, new, found| {
@@ -38,7 +71,6 @@ pub(super) fn kind() -> Resource {
     Resource {
         categories: vec!["api-extensions"],
         subresources: vec![Subresource::status("APIService")],
-        no_effect: Some("API aggregation is not implemented; requests are not proxied to this service"),
         printer: Printer::new(COLUMNS, cells),
         ..Resource::of::<APIService>(Strategy::VERSIONED, rules)
     }
@@ -49,6 +81,17 @@ fn defaults(service: &mut Fields) {
         put(reached, "port", 443);
     }
     part(service, "status");
+}
+
+/// As in Kubernetes, a local APIService is available from its creation.
+fn mark_local_available(service: &mut Value, stamp: &Stamp) {
+    if at(service, "/spec/service").is_null() {
+        let available = json!({
+            "type": "Available", "status": "True", "lastTransitionTime": stamp.now.rfc3339(),
+            "reason": "Local", "message": "Local APIServices are always available",
+        });
+        set(service, "status", json!({ "conditions": [available] }));
+    }
 }
 
 fn cells(shown: Shown<'_>) -> Vec<Value> {
@@ -93,6 +136,10 @@ fn service(service: &Field, found: &mut Causes) {
             found.invalid(&unsafe_, "local APIServices may not have insecureSkipTLSVerify");
         }
         return;
+    }
+    // Kubernetes allows this, and the cluster then depends on a pod for the API that it needs to run that pod.
+    if built_in_group_priority(group.text()).is_some() {
+        found.forbidden(&reached, "a built-in API group cannot be delegated to a service");
     }
     found.limits(&reached, &[("namespace", Limit::Required), ("name", Limit::Required)]);
     let port = reached.get("port");

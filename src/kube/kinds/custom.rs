@@ -13,7 +13,7 @@ use serde_json::{Map, Value, json};
 
 use self::openapi_v2::reduce;
 pub use self::spec_version::SpecVersion;
-use self::version_order::priority;
+pub use self::version_order::priority as version_rank;
 use super::{Fields, Rules};
 use crate::catalog::Catalog;
 use crate::jsonpath::{self, JsonPath};
@@ -173,7 +173,7 @@ pub(crate) fn kinds_of(spec: &Value, version: &SpecVersion, is_ending: bool) -> 
     }
     let versions = spec.get("versions").and_then(Value::as_array);
     let mut versions: Vec<&Value> = versions.into_iter().flatten().collect();
-    versions.sort_by_key(|version| std::cmp::Reverse(priority(text(version, "name"))));
+    versions.sort_by_key(|version| std::cmp::Reverse(version_rank(text(version, "name"))));
     let compile = |version: &&Value| {
         Some((text(version, "name").to_owned(), Schema::compile_shared(&schema_of(version), "schema").ok()?))
     };

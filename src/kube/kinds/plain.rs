@@ -3,6 +3,7 @@
 use serde_json::Value;
 
 use super::{Fields, Rules};
+use crate::strategy::Stamp;
 use crate::validate::causes::{Causes, Syntax};
 use crate::validate::field::Field;
 use crate::validate::syntax;
@@ -13,6 +14,8 @@ pub(super) struct Plain {
     pub defaults: fn(&mut Fields),
     /// The status of a new object; `None` where the kind has none.
     pub status: Option<fn() -> Value>,
+    /// Completes a new object, after its status has been reset.
+    pub created: fn(&mut Value, &Stamp),
     /// What a name must be.
     pub name: Syntax,
     /// Fields whose changes `metadata.generation` counts; none where it does not count.
@@ -30,6 +33,7 @@ impl Plain {
     pub(super) const RULES: Self = Self {
         defaults: |_| {},
         status: None,
+        created: |_, _| {},
         name: syntax::subdomain_name,
         counted: &[],
         validate: |_, _| {},
@@ -45,6 +49,10 @@ impl Rules for Plain {
 
     fn initial_status(&self) -> Option<Value> {
         self.status.map(|status| status())
+    }
+
+    fn prepare_create(&self, object: &mut Value, stamp: &Stamp) {
+        (self.created)(object, stamp);
     }
 
     fn counts_generations(&self) -> bool {

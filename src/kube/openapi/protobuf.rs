@@ -2,18 +2,12 @@
 
 use serde_json::{Map, Value};
 
-use crate::catalog::Catalog;
 use crate::json::at;
 
 type Fields = Map<String, Value>;
 
-/// `/openapi/v2` as `application/com.github.proto-openapi.spec.v2@v1.0+protobuf`.
-pub fn v2_protobuf(catalog: &Catalog) -> Vec<u8> {
-    encode(&super::v2(catalog))
-}
-
-/// Encodes a version 2 document.
-pub(super) fn encode(document: &Value) -> Vec<u8> {
+/// Encodes a version 2 document as `application/com.github.proto-openapi.spec.v2@v1.0+protobuf`.
+pub fn encode(document: &Value) -> Vec<u8> {
     let mut out = Message::default();
     out.text(1, at(document, "/swagger"));
     let mut info = Message::default();

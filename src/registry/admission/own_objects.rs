@@ -23,7 +23,7 @@ const TRUST: [&str; 6] =
 /// Whether a ConfigMap of `kube-system` says who belongs to the cluster.
 fn is_trust(name: &str) -> bool {
     let first = name.trim_end_matches(|letter: char| letter.is_ascii_digit()).trim_end_matches('-');
-    TRUST.contains(&name) || TRUST.contains(&first)
+    TRUST.contains(&name) || TRUST.contains(&first) || name == shoal_plan::aggregation::FRONT_PROXY_CA
 }
 
 #[async_trait]

@@ -8,7 +8,7 @@ use std::io::Read;
 
 use bytes::Bytes;
 
-use crate::token_keys::{KeyEntries, StoredKeys, is_record, is_secret};
+use crate::token_keys::{KeyEntries, StoredKeys, is_secret, record_key};
 use shoal_kube::status::Status;
 use shoal_model::Timestamp;
 use shoal_store::backup::{BackupReader, Error};
@@ -53,10 +53,11 @@ struct KeyObjects {
 impl KeyObjects {
     fn read(mut backup: BackupReader<impl Read>) -> Result<Self, Error> {
         let mut found = Self::default();
+        let record_key = record_key();
         while let Some(object) = backup.next_object()? {
             if is_secret(&object.key) {
                 found.secret = Some(object.value);
-            } else if is_record(&object.key) {
+            } else if object.key == record_key {
                 found.record = Some(object.value);
             }
         }

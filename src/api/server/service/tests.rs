@@ -1,6 +1,7 @@
 //! The request path as clients see it: requests in, answers out, on a real store.
 
 mod admission;
+mod aggregation;
 mod answers;
 mod apply;
 mod cluster;

@@ -8,7 +8,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use super::{FOREGROUND, ORPHAN, has_finalizer};
 use shoal_kube::object::Object;
 use shoal_model::ObjectKey;
-use shoal_plan::Snapshot;
+use shoal_plan::{Snapshot, aggregation};
 
 /// What becomes of the owner that a reference names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,6 +42,8 @@ fn follow(object: &Object, reference: &OwnerReference, snapshot: &Snapshot) -> O
     let may_be_it =
         |owner: &&Arc<Object>| owner.uid() == reference.uid || (!owner.is_readable() && owner.uid().is_empty());
     match snapshot.get(&key).filter(may_be_it) {
+        // An APIService hides the custom resources of its group and version. The owner may be on its server.
+        None if aggregation::is_aggregated(&reference.api_version, snapshot) => Owner::Stays,
         None => Owner::Absent,
         Some(owner) if owner.is_terminating() && has_finalizer(owner, FOREGROUND) => Owner::Waiting,
         Some(_) => Owner::Stays,

@@ -1,0 +1,23 @@
+//! API aggregation: the groups and versions that an APIService delegates to an extension API server.
+//!
+//! - `aggregator` has the APIServices, and `backend` what this node knows of each one's server.
+//! - `proxy` forwards requests, with the `headers` that name the user.
+//! - `monitor` checks availability and downloads discovery (`resources`) and `openapi` in the background.
+//! - `merge` adds those downloads to the node's own documents. No discovery request waits for an extension API server.
+//! - `namespaces` deletes the objects of terminating namespaces.
+
+mod aggregator;
+mod backend;
+mod headers;
+mod merge;
+mod monitor;
+mod namespaces;
+mod openapi;
+mod proxy;
+mod resources;
+
+pub use self::aggregator::Aggregator;
+pub(crate) use self::merge::RemoteDocuments;
+pub use self::monitor::monitor_api_services;
+pub use self::namespaces::NamespaceSweeper;
+pub(crate) use self::proxy::forward;

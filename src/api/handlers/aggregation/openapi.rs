@@ -1,0 +1,126 @@
+//! Checks the OpenAPI documents of an extension API server before they are served.
+//!
+//! All APIs share one version 2 document, and clients reject all of it for one bad schema. A server therefore contributes
+//! only the paths of its group version and the definitions that they use, and nothing if any of these is malformed.
+
+use std::collections::BTreeMap;
+
+use serde::de::IgnoredAny;
+use serde_json::{Map, Value, json};
+
+use shoal_kube::json::at;
+use shoal_plan::aggregation::RemoteApi;
+
+const TYPES: [&str; 6] = ["array", "boolean", "integer", "number", "object", "string"];
+
+/// Returns the JSON of the `paths` and `definitions` of `api` in a version 2 document.
+pub fn extract_v2(api: &RemoteApi, document: &[u8]) -> Result<Vec<u8>, String> {
+    let document: Value = serde_json::from_slice(document).map_err(|error| error.to_string())?;
+    let prefix = format!("/apis/{}/", api.group_version());
+    let all = at(&document, "/paths").as_object().ok_or("the document has no paths")?;
+    let own = all.iter().filter(|(path, item)| path.starts_with(&prefix) && item.is_object());
+    let mut paths: Map<String, Value> = own.map(|(path, item)| (path.clone(), item.clone())).collect();
+    let mut pending = Vec::new();
+    for item in paths.values_mut() {
+        inline_parameters(item, &document)?;
+        for operation in item.as_object_mut().into_iter().flat_map(Map::values_mut) {
+            inline_parameters(operation, &document)?;
+        }
+        collect_path_schemas(item, &mut pending)?;
+    }
+    let mut definitions = Map::new();
+    while let Some(name) = pending.pop() {
+        if !definitions.contains_key(&name) {
+            let schema = at(&document, "/definitions").get(&name).ok_or_else(|| format!("{name:?} is not defined"))?;
+            check_schema(schema, &mut pending).map_err(|cause| format!("definition {name:?}: {cause}"))?;
+            definitions.insert(name, schema.clone());
+        }
+    }
+    Ok(json!({ "paths": paths, "definitions": definitions }).to_string().into_bytes())
+}
+
+/// Returns a version 3 document if it is a JSON object. It is served alone, so its content affects no other API.
+pub fn check_v3(_api: &RemoteApi, document: &[u8]) -> Result<Vec<u8>, String> {
+    serde_json::from_slice::<BTreeMap<String, IgnoredAny>>(document).map_err(|error| error.to_string())?;
+    Ok(document.to_vec())
+}
+
+/// Replaces references to shared parameters, which the merged document does not have.
+fn inline_parameters(holder: &mut Value, document: &Value) -> Result<(), String> {
+    /// Bounds the growth of a document that refers to one large parameter many times.
+    const MAX_PARAMETER_BYTES: usize = 8 << 10;
+    for parameter in holder.get_mut("parameters").and_then(Value::as_array_mut).into_iter().flatten() {
+        if let Some(reference) = parameter.get("$ref").and_then(Value::as_str) {
+            let shared = reference.strip_prefix("#/parameters/").and_then(|name| at(document, "/parameters").get(name));
+            let shared = shared.filter(|shared| shared.to_string().len() <= MAX_PARAMETER_BYTES);
+            *parameter = shared.ok_or_else(|| format!("{reference:?} is not defined or is too large"))?.clone();
+        }
+    }
+    Ok(())
+}
+
+/// Checks the schemas of the parameters and responses below `value`.
+fn collect_path_schemas(value: &Value, referenced: &mut Vec<String>) -> Result<(), String> {
+    match value {
+        Value::Array(items) => items.iter().try_for_each(|item| collect_path_schemas(item, referenced)),
+        Value::Object(fields) => fields.iter().try_for_each(|(name, field)| match name.as_str() {
+            "schema" => check_schema(field, referenced),
+            _ => collect_path_schemas(field, referenced),
+        }),
+        _ => Ok(()),
+    }
+}
+
+/// Applies the rules of the parser that kubectl uses (`k8s.io/kube-openapi/pkg/util/proto`), and collects the names of the
+/// definitions that `schema` refers to.
+fn check_schema(schema: &Value, referenced: &mut Vec<String>) -> Result<(), String> {
+    let fields = schema.as_object().ok_or("a schema is not an object")?;
+    if let Some(reference) = fields.get("$ref") {
+        let name = reference.as_str().and_then(|reference| reference.strip_prefix("#/definitions/"));
+        let name = name.filter(|_| !fields.contains_key("properties"));
+        referenced.push(name.ok_or_else(|| format!("invalid reference {reference}"))?.to_owned());
+    }
+    let kind = fields.get("type");
+    if kind.is_some_and(|kind| !TYPES.iter().any(|known| kind == known)) {
+        return Err("a schema has an unknown type".to_owned());
+    }
+    if kind.is_some_and(|kind| kind == "array") && !fields.contains_key("items") {
+        return Err("an array has no items".to_owned());
+    }
+    if fields.contains_key("properties") && kind.is_some_and(|kind| kind != "object") {
+        return Err("a schema that is not an object has properties".to_owned());
+    }
+    let properties = at(schema, "/properties").as_object().into_iter().flat_map(Map::values);
+    let alternatives = at(schema, "/allOf").as_array().into_iter().flatten();
+    let values = fields.get("additionalProperties").filter(|values| !values.is_boolean());
+    properties
+        .chain(alternatives)
+        .chain(values)
+        .chain(fields.get("items"))
+        .try_for_each(|inner| check_schema(inner, referenced))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn aggregation_rejects_schemas_that_would_break_the_merged_document() {
+        let spec = json!({ "group": "a.b", "version": "v1", "service": {} });
+        let api = RemoteApi::read(&json!({ "metadata": { "name": "v1.a.b" }, "spec": spec })).unwrap();
+        for (schema, is_valid) in [
+            (json!({ "type": "array", "items": { "$ref": "#/definitions/A" } }), true),
+            (json!({ "type": "object", "additionalProperties": true }), true),
+            (json!({ "$ref": "#/definitions/Missing" }), false),
+            (json!({ "$ref": "other.json" }), false),
+            (json!({ "type": "array" }), false),
+            (json!({ "type": ["string", "null"] }), false),
+            (json!({ "properties": { "a": { "type": "text" } } }), false),
+            (json!({ "type": "string", "properties": {} }), false),
+        ] {
+            let item = json!({ "get": { "responses": { "200": { "schema": { "$ref": "#/definitions/A" } } } } });
+            let document = json!({ "paths": { "/apis/a.b/v1/c": item }, "definitions": { "A": schema } });
+            assert_eq!(extract_v2(&api, document.to_string().as_bytes()).is_ok(), is_valid, "{schema}");
+        }
+    }
+}
