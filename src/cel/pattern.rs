@@ -5,11 +5,15 @@ mod width;
 
 use std::collections::BTreeMap;
 use std::iter::Peekable;
+use std::ops::Range;
 use std::str::Chars;
 use std::sync::Arc;
 
+use regex_automata::Input;
 use regex_automata::meta::Regex;
 
+use crate::budget::{Meter, VALUE_SIZE};
+use crate::error::EvalError;
 use alphabet::Alphabet;
 
 /// Sizes of compiled expressions that are tried, in bytes. A small one must do for most.
@@ -62,6 +66,34 @@ impl Pattern {
     /// The cost of a match, as a multiple of a look at a value.
     pub fn cost(&self, text: &str) -> usize {
         text.chars().count().saturating_mul(self.matcher.looks)
+    }
+
+    /// Returns the byte ranges of at most `limit` matches. As in Go, an empty match next to another does not count.
+    pub fn find_all(&self, text: &str, limit: usize, meter: &mut Meter) -> Result<Vec<Range<usize>>, EvalError> {
+        let Matcher { regex, alphabet, looks } = &*self.matcher;
+        let encoded = alphabet.as_ref().map_or(text.into(), |alphabet| alphabet.encode(text));
+        // Both texts have the same number of characters, and matches come in order.
+        let mut boundaries = encoded.char_indices().zip(text.char_indices()).peekable();
+        let mut original = |offset: usize| {
+            while boundaries.next_if(|((at, _), _)| *at < offset).is_some() {}
+            boundaries.peek().map_or(text.len(), |(_, (at, _))| *at)
+        };
+        let mut found = Vec::new();
+        let mut start = 0;
+        let mut previous_end = None;
+        while found.len() < limit && start <= encoded.len() {
+            // A search may read to the end of the text before it settles on a short match.
+            meter.work(VALUE_SIZE + (encoded.len() - start).saturating_mul(*looks) / 8)?;
+            let Some(next) = regex.search(&Input::new(&*encoded).range(start..)) else { break };
+            if !next.is_empty() || previous_end != Some(next.end()) {
+                meter.allocate(VALUE_SIZE)?;
+                found.push(original(next.start())..original(next.end()));
+            }
+            previous_end = Some(next.end());
+            let following = encoded.get(next.end()..).and_then(|rest| rest.chars().next()).map_or(1, char::len_utf8);
+            start = next.end() + if next.is_empty() { following } else { 0 };
+        }
+        Ok(found)
     }
 }
 
