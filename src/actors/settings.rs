@@ -71,6 +71,8 @@ pub struct NodeSettings {
     pub oidc: Vec<OidcSettings>,
     /// The labels and taints that the node registers with.
     pub registration: shoal_plan::cluster::registration::initial::InitialNodeConfig,
+    /// The defaults and exemptions of Pod Security.
+    pub pod_security: shoal_policy::pod_security::PodSecurityConfig,
     /// See [`NodeSettings::live`].
     pub live: LiveSlot,
     /// The values from files, the environment and flags.

@@ -13,6 +13,7 @@ use shoal_kube::json::{at, list};
 use shoal_kube::kinds::{CLEANUP, custom_storage};
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::{Resource, id};
+use shoal_kube::validate::conversion::ca_bundle_error;
 use shoal_model::{ObjectKey, Timestamp};
 use shoal_plan::rights::controllers::CRD_CONTROLLER;
 use shoal_plan::write::Condition;
@@ -91,10 +92,13 @@ fn judge(key: &ObjectKey, summary: &Summary, accepted: &AcceptedNames) -> Judgem
         }
         return Judgement { accepted: None, conditions };
     }
-    let conditions = vec![
-        ("NamesAccepted", true, "NoConflicts", "no conflicts found".into()),
-        ("Established", true, "InitialNamesAccepted", "the initial names have been accepted".into()),
-    ];
+    // As in Kubernetes, a placeholder keeps the definition from being served until a CA injector has replaced it.
+    let established = if !summary.has_condition("Established") && ca_bundle_error(&summary.spec.conversion).is_some() {
+        ("Established", false, "InvalidCABundle", "The conversion webhook CABundle is invalid".into())
+    } else {
+        ("Established", true, "InitialNamesAccepted", "the initial names have been accepted".into())
+    };
+    let conditions = vec![("NamesAccepted", true, "NoConflicts", "no conflicts found".into()), established];
     Judgement { accepted: Some(names.clone()), conditions }
 }
 

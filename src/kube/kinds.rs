@@ -30,6 +30,7 @@ use std::sync::Arc;
 
 use serde_json::{Map, Value};
 
+pub use self::custom::Versioning;
 pub(crate) use self::custom::kinds_of;
 pub use self::api_service::built_in_group_priority;
 pub use self::custom::{CustomType, ScalePaths, SpecVersion, custom_storage, is_established, version_rank};

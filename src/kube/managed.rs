@@ -9,6 +9,7 @@
 //! - `scope`, `scale`: what a write to a subresource manages.
 //! - `reconcile`: recorded fields after a schema change.
 //! - `own`: applies by the cluster's own writers.
+//! - `versions`: managers in different versions of a custom resource that has a conversion webhook.
 //!
 //! Managers are kept of objects that a client has created or anybody has applied. What an object without managers has at its first
 //! apply belongs to `before-first-apply`.
@@ -28,6 +29,7 @@ mod scale;
 mod scope;
 #[cfg(test)]
 mod tests;
+pub mod versions;
 
 use serde_json::{Map, Value};
 
@@ -74,7 +76,7 @@ pub fn note_update(resource: &Resource, old: Option<&Value>, new: &mut Value, by
     if entries.is_empty() && (old.is_some() || !by.is_named) {
         return;
     }
-    reconcile::with_schema(resource, &mut entries);
+    reconcile::with_own_schemas(resource, &mut entries);
     let place = Place::root(resource);
     let changes = old.map_or_else(|| from_nothing(new, place), |old| Difference::between(old, new, place));
     let Difference { set, removed } = restrict(resource, by, changes);

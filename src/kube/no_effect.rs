@@ -51,26 +51,6 @@ const OTHERS: &[(ResourceId, &[Rule])] = &[
             "SELinux labeling is not implemented; this field has no effect",
         )],
     ),
-    (
-        id::NAMESPACES,
-        &[
-            (
-                "metadata/labels/pod-security.kubernetes.io~enforce",
-                restricts,
-                "Pod Security Admission is not implemented; this label has no effect",
-            ),
-            (
-                "metadata/labels/pod-security.kubernetes.io~audit",
-                restricts,
-                "Pod Security Admission is not implemented; this label has no effect",
-            ),
-            (
-                "metadata/labels/pod-security.kubernetes.io~warn",
-                restricts,
-                "Pod Security Admission is not implemented; this label has no effect",
-            ),
-        ],
-    ),
 ];
 
 /// Kinds whose objects make pods of `spec.template`.
@@ -84,10 +64,6 @@ fn any(value: &Value) -> bool {
         Value::Object(fields) => !fields.is_empty(),
         _ => true,
     }
-}
-
-fn restricts(value: &Value) -> bool {
-    any(value) && value != "privileged"
 }
 
 fn huge(medium: &Value) -> bool {

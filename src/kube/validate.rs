@@ -8,6 +8,7 @@ pub(crate) mod amounts;
 pub(crate) mod causes;
 pub(crate) mod certificate;
 pub(crate) mod claim;
+pub mod conversion;
 pub(crate) mod definition;
 pub(crate) mod devices;
 pub(crate) mod endpoints;

@@ -2,4 +2,6 @@
 
 pub mod attributes;
 pub mod conditions;
+pub mod conversion;
 pub mod matching;
+pub mod pod_security;

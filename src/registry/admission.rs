@@ -12,6 +12,7 @@ mod allocation;
 mod approval;
 mod chain;
 mod cluster_settings;
+mod conversion_level;
 mod default_class;
 mod device_access;
 mod escalation;
@@ -23,8 +24,10 @@ mod lifecycle;
 mod limit_range;
 mod lookup;
 mod node_restriction;
+mod node_taint;
 mod own_objects;
 mod plugin;
+mod pod_security;
 mod priority;
 mod projection;
 mod request;
@@ -46,6 +49,7 @@ pub use lifecycle::NamespaceLifecycle;
 pub use lookup::readable;
 pub use own_objects::TOKEN_KEYS;
 pub use plugin::{Admission, Reinvocation};
+pub use pod_security::PodSecuritySettings;
 pub use projection::{CompiledObjects, ConfigProjection};
 pub use request::{AdmissionRequest, Operation, RequestOptions, Warnings};
 pub use toleration::DefaultToleration;
@@ -65,6 +69,7 @@ pub fn standard(
         .with_plugin(cluster_settings::ProtectSettings { objects: Arc::clone(&objects) })
         .with_plugin(NamespaceLifecycle)
         .with_plugin(service_account::ServiceAccount)
+        .with_plugin(node_taint::TaintNodesByCondition)
         .with_plugin(priority::Priority::new())
         .with_plugin(failure_policy::ApplyFailurePolicy {
             initial: failure_policy.into(),
@@ -77,6 +82,8 @@ pub fn standard(
         .with_plugin(storage::StorageProtection)
         .with_plugin(storage::ClaimResize::new())
         .with_plugin(limit_range::LimitRanger::new())
+        .with_plugin(pod_security::PodSecurity::new(Arc::clone(&objects)))
+        .with_plugin(conversion_level::ConversionLevel)
         .with_plugin(approval::CertificateApproval { objects: Arc::clone(&objects) })
         .with_plugin(subject_restriction::CertificateSubjectRestriction)
         .with_plugin(device_access::DeviceAdminAccess)

@@ -8,12 +8,14 @@
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use futures::future::{self, BoxFuture};
+use futures::FutureExt as _;
+use futures::future::{self, BoxFuture, WeakShared};
 use parking_lot::{Mutex, RwLock};
 use serde_json::Value;
 
 use crate::errors::parse;
 use shoal_kube::json::text;
+use shoal_kube::managed::versions::VersionConverter;
 use shoal_kube::resource::Resource;
 use shoal_kube::status::Status;
 use shoal_store::Record;
@@ -92,18 +94,45 @@ struct Shared {
 struct ConvertedChange {
     stored: Weak<Record>,
     resource: Weak<Resource>,
-    converted: Arc<Record>,
+    progress: Progress,
+}
+
+/// The conversion of a batch of changes. Every watch that waits for it drives it, so a stalled client delays no other.
+type ChangeBatch = BoxFuture<'static, Result<Arc<[Arc<Record>]>, Status>>;
+
+#[derive(Clone)]
+enum Progress {
+    /// With the index of the change in the batch.
+    Running(WeakShared<ChangeBatch>, usize),
+    Done(Arc<Record>),
 }
 
 impl Default for Conversions {
     fn default() -> Self {
-        let recent = (0..RECENT_CHANGES).map(|_| Mutex::default()).collect();
-        Self(Arc::new(Shared { converter: RwLock::new(Arc::new(LocalConverter)), recent }))
+        Self::new(Arc::new(LocalConverter))
+    }
+}
+
+impl VersionConverter for Conversions {
+    fn convert_all<'a>(
+        &'a self,
+        row: &'a Resource,
+        mut objects: Vec<Value>,
+    ) -> BoxFuture<'a, Result<Vec<Value>, Status>> {
+        Box::pin(async move {
+            self.convert(row, TargetVersion::Requested, &mut objects).await?;
+            Ok(objects)
+        })
     }
 }
 
 impl Conversions {
-    /// Replaces the converter, which is [`LocalConverter`] at first.
+    pub fn new(converter: Arc<dyn Converter>) -> Self {
+        let recent = (0..RECENT_CHANGES).map(|_| Mutex::default()).collect();
+        Self(Arc::new(Shared { converter: RwLock::new(converter), recent }))
+    }
+
+    /// Replaces the converter.
     pub fn set_converter(&self, converter: Arc<dyn Converter>) {
         *self.0.converter.write() = converter;
     }
@@ -162,43 +191,74 @@ impl Conversions {
         Box::pin(self.present_each(resource, records.iter_mut().collect())).await
     }
 
-    /// Like [`Self::present_all`], for recent changes: all watches of a resource get the same converted record.
+    /// Like [`Self::present_all`], for recent changes: all watches of a resource share one conversion of each.
     pub(crate) async fn present_changes(
         &self,
         resource: &Arc<Resource>,
         records: Vec<&mut Arc<Record>>,
     ) -> Result<(), Status> {
+        let mut waiting = Vec::new();
         let mut missing = Vec::new();
         for record in records {
+            if !resource.needs_conversion(&record.value, record.modified) {
+                continue;
+            }
             match self.cached(resource, record) {
-                Some(converted) => *record = converted,
-                None => missing.push((Arc::clone(record), record)),
+                Some(Progress::Done(converted)) => *record = converted,
+                Some(Progress::Running(batch, index)) => match batch.upgrade() {
+                    Some(batch) => waiting.push((record, batch, index)),
+                    None => missing.push(record),
+                },
+                None => missing.push(record),
             }
         }
-        self.present_each(resource, missing.iter_mut().map(|(_, record)| &mut **record).collect()).await?;
-        for (stored, converted) in missing {
-            if converted.value.len() <= RECENT_BYTES_MAX
-                && let Some(slot) = self.slot(&stored)
-            {
-                *slot.lock() = Some(ConvertedChange {
-                    stored: Arc::downgrade(&stored),
-                    resource: Arc::downgrade(resource),
-                    converted: Arc::clone(converted),
-                });
+        if !missing.is_empty() {
+            let stored = missing.iter().map(|record| Arc::clone(record)).collect();
+            let batch = self.clone().convert_changes(Arc::clone(resource), stored).shared();
+            for (index, record) in missing.into_iter().enumerate() {
+                self.remember(resource, record, batch.downgrade().map(|batch| Progress::Running(batch, index)));
+                waiting.push((record, batch.clone(), index));
             }
+        }
+        for (record, batch, index) in waiting {
+            let converted = batch.await?;
+            *record = converted.get(index).cloned().ok_or_else(|| Status::internal("a converted change is missing"))?;
         }
         Ok(())
+    }
+
+    fn convert_changes(self, resource: Arc<Resource>, stored: Vec<Arc<Record>>) -> ChangeBatch {
+        Box::pin(async move {
+            let mut converted = stored.clone();
+            let result = self.present_each(&resource, converted.iter_mut().collect()).await;
+            // A failure is not cached: the next watch tries again.
+            for (stored, converted) in stored.iter().zip(&converted) {
+                let is_cached = result.is_ok() && converted.value.len() <= RECENT_BYTES_MAX;
+                self.remember(&resource, stored, is_cached.then(|| Progress::Done(Arc::clone(converted))));
+            }
+            result.map(|()| Arc::from(converted))
+        })
+    }
+
+    fn remember(&self, resource: &Arc<Resource>, stored: &Arc<Record>, progress: Option<Progress>) {
+        if let Some(slot) = self.slot(stored) {
+            *slot.lock() = progress.map(|progress| ConvertedChange {
+                stored: Arc::downgrade(stored),
+                resource: Arc::downgrade(resource),
+                progress,
+            });
+        }
     }
 
     fn slot(&self, record: &Record) -> Option<&Mutex<Option<ConvertedChange>>> {
         self.0.recent.get(usize::try_from(record.modified.0 % RECENT_CHANGES as u64).ok()?)
     }
 
-    fn cached(&self, resource: &Arc<Resource>, record: &Arc<Record>) -> Option<Arc<Record>> {
+    fn cached(&self, resource: &Arc<Resource>, record: &Arc<Record>) -> Option<Progress> {
         let slot = self.slot(record)?.lock();
         let entry = slot.as_ref()?;
         let is_same = entry.stored.as_ptr() == Arc::as_ptr(record) && entry.resource.as_ptr() == Arc::as_ptr(resource);
-        is_same.then(|| Arc::clone(&entry.converted))
+        is_same.then(|| entry.progress.clone())
     }
 
     /// Like [`Self::present_all`], for records that are not in one slice.

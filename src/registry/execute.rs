@@ -40,10 +40,11 @@ impl Registry {
                 }
                 Command::Update { key, subresource, revision, mut body } => {
                     set(&mut body, "resourceVersion", revision.to_string().into());
-                    self.replace(caller, &place(&catalog, &key, subresource)?, body, &options).await.map(Some)
+                    let place = self.in_own_version(place(&catalog, &key, subresource)?);
+                    self.replace(caller, &place, body, &options).await.map(Some)
                 }
                 Command::Patch { key, subresource, body } => {
-                    let place = place(&catalog, &key, subresource)?;
+                    let place = self.in_own_version(place(&catalog, &key, subresource)?);
                     let written = match subresource {
                         Some("scale") => self.patch_scale(caller, &place, PatchKind::Merge, &body, &options).await?,
                         _ => self.patch(caller, &place, PatchKind::Merge, &body, &options).await?,
@@ -69,7 +70,7 @@ impl Registry {
                     let resource_version = revision.map(|revision| revision.to_string());
                     let preconditions = Preconditions { uid, resource_version };
                     let options = DeleteOptions { dry_run: false, preconditions, propagation, grace_seconds };
-                    let deleted = self.delete(caller, &place(&catalog, &key, None)?, &options).await;
+                    let deleted = self.delete(caller, &self.in_own_version(place(&catalog, &key, None)?), &options).await;
                     unless(Reason::NotFound, deleted.map(|deleted| deleted.revision))
                 }
                 Command::Event { regarding, warning, reason, message } => {
@@ -78,6 +79,17 @@ impl Registry {
             }?;
             Ok(made.filter(|_| !(is_event && self.store.of(id::EVENTS).is_off_the_log())))
         })
+    }
+
+    /// Addresses a custom object in the version in which it is stored. Controllers read that version and change only
+    /// metadata, so garbage collection and the deletion of namespaces and definitions call no conversion webhook.
+    fn in_own_version<'p>(&self, place: ResourceRef<'p>) -> ResourceRef<'p> {
+        let custom = place.resource.custom().filter(|custom| custom.has_versions && place.subresource.is_none());
+        let own = custom.and_then(|custom| {
+            let record = self.stored(&place)?;
+            custom.versioning.rows().iter().find(|row| row.is_version_of(&record.value))
+        });
+        own.map_or(place, |row| ResourceRef { resource: row, ..place })
     }
 
     fn check_not_paused(&self, caller: &Caller) -> Result<(), Status> {
@@ -137,7 +149,10 @@ fn place<'a>(
     key: &'a ObjectKey,
     subresource: Option<&'a str>,
 ) -> Result<ResourceRef<'a>, Status> {
-    let resource = catalog.of_key(key).ok_or_else(|| Status::internal(format!("no such resource: {key}")))?;
+    let (group, plural) = key.group_plural();
+    // The storage version of a custom resource need not be served.
+    let row = catalog.by_names(group, plural).filter(|row| row.stored_as.is_none() || row.custom().is_some());
+    let resource = row.ok_or_else(|| Status::internal(format!("no such resource: {key}")))?.stored_row();
     Ok(ResourceRef { resource, subresource, namespace: &key.namespace, name: &key.name })
 }
 

@@ -14,6 +14,7 @@ pub mod backup;
 mod barrier;
 pub mod body_type;
 mod caller;
+mod conversion_webhook;
 pub mod convert;
 mod create;
 mod definition;
@@ -41,6 +42,7 @@ pub mod unreadable;
 mod unstored;
 mod update;
 mod watch;
+pub mod webhook_client;
 mod write;
 
 use std::sync::Arc;
@@ -58,7 +60,10 @@ pub use watch::{EventKind, Events, WatchEvent};
 pub use write::retry::MAX_ATTEMPTS;
 
 use crate::admission::AdmissionChain;
+use crate::admission::metrics::AdmissionMetrics;
+use crate::conversion_webhook::WebhookConverter;
 use crate::convert::Conversions;
+use crate::webhook_client::WebhookClient;
 use crate::write::pipeline::Pipeline;
 use crate::write::queue::WriteQueues;
 use shoal_kube::catalog::{Catalog, SharedCatalog};
@@ -73,6 +78,9 @@ pub struct Registry {
     world: World,
     admission: AdmissionChain,
     conversions: Conversions,
+    webhook_converter: Arc<WebhookConverter>,
+    admission_metrics: AdmissionMetrics,
+    webhook_client: WebhookClient,
     queues: WriteQueues,
     /// When this node last committed a transaction only to advance the revision, in Unix seconds.
     last_advance: Mutex<Option<i64>>,
@@ -88,11 +96,16 @@ impl Registry {
     pub fn new(store: Store, world: World, admission: AdmissionChain, catalog: Arc<SharedCatalog>) -> Arc<Self> {
         let leases = renewal::NodeLeases::new(store.clone(), world.clone());
         let hub = Arc::new(hub::WatchHub::new(world.tasks.clone()));
+        let webhook_client = WebhookClient::default();
+        let webhook_converter = Arc::new(WebhookConverter::new(webhook_client.clone(), Arc::clone(&world.entropy)));
         Arc::new(Self {
             store,
             world,
             admission,
-            conversions: Conversions::default(),
+            conversions: Conversions::new(webhook_converter.clone()),
+            webhook_converter,
+            admission_metrics: AdmissionMetrics::default(),
+            webhook_client,
             queues: WriteQueues::default(),
             last_advance: Mutex::default(),
             told: event::EventCorrelator::default(),
@@ -123,9 +136,25 @@ impl Registry {
         self.catalog.current()
     }
 
+    /// The metrics of webhooks and policies.
+    pub fn admission_metrics(&self) -> &AdmissionMetrics {
+        &self.admission_metrics
+    }
+
+    /// Calls admission and conversion webhooks.
+    pub fn webhook_client(&self) -> &WebhookClient {
+        &self.webhook_client
+    }
+
     /// Clock and randomness.
     pub fn world(&self) -> &World {
         &self.world
+    }
+
+    /// Adds the metrics of conversion webhooks and of the built-in admission plugins to `registry`.
+    pub fn register_metrics(&self, registry: &mut prometheus_client::registry::Registry) {
+        self.webhook_converter.register_metrics(registry);
+        self.admission.register_metrics(registry);
     }
 
     /// Converts objects between the versions of their resource.
@@ -145,6 +174,9 @@ impl Registry {
             world: &self.world,
             admission: &self.admission,
             conversions: &self.conversions,
+            catalog: &self.catalog,
+            metrics: &self.admission_metrics,
+            webhook_client: &self.webhook_client,
             leases: &self.leases,
             queues: Some(&self.queues),
             caller,

@@ -8,7 +8,7 @@ use super::raft::LogCommand;
 use super::{Error, Store};
 
 /// The level of this release; 1 is the first that has one.
-pub const OWN: u32 = TOKEN_KEYS;
+pub const OWN: u32 = CONVERSION_WEBHOOKS;
 /// From here on the state has a running digest; see [`super::digest`].
 pub const DIGEST: u32 = 2;
 /// From here on transactions may expect [`Expect::NotTerminating`](super::Expect::NotTerminating).
@@ -26,6 +26,9 @@ pub const FAILURE_POLICY: u32 = 7;
 /// From here on the ServiceAccount signing keys are stored under [`super::record::TOKEN_KEYS`], not in a Secret.
 /// Older replicas would not find them there, and would write them to disk unencrypted.
 pub const TOKEN_KEYS: u32 = 8;
+/// From here on a CustomResourceDefinition may serve several versions through a conversion webhook. Older replicas
+/// would not call it, and would store objects without the fields that it renames.
+pub const CONVERSION_WEBHOOKS: u32 = 9;
 
 /// What this process can do. Builds for tests may be told of less: an older release then meets a newer cluster.
 pub fn able() -> u32 {

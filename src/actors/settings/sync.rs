@@ -24,6 +24,7 @@ use shoal_plan::cluster::settings::{
     self, FIXED, NAME, NAMESPACE, NodeSettingsReport, REPORT, SettingNotice, SettingProblem, SettingScope,
     SettingValues, StoredSettings,
 };
+use shoal_registry::admission::PodSecuritySettings;
 use shoal_store::{ReplicaRole, Store};
 use shoal_view::{ObjectCache, Stored as _, Watcher};
 use shoal_world::clock::Clock;
@@ -198,6 +199,7 @@ impl SettingsSync {
             .then(|| trust_issuers(&layered.settings, &self.service, &self.clock));
         live.publish(&layered.settings);
         self.cache.set_live_values(layered.settings.live_values());
+        PodSecuritySettings::publish(&self.cache, &layered.settings.pod_security);
         let invalid = |setting: &str, reason: &str| SettingNotice {
             setting: setting.to_owned(),
             problem: SettingProblem::Invalid,

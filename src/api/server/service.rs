@@ -124,6 +124,7 @@ impl Service {
         let tokens = Arc::new(ServiceAccountTokens::new(Arc::clone(&registry)));
         let oidc = Arc::<OidcUsers>::default();
         let metrics = Metrics::new();
+        metrics.extend(|metrics| registry.register_metrics(metrics));
         let streams = OpenStreams {
             shares: UserShares::new(limits.streams),
             metrics: metrics.clone(),

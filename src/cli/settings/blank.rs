@@ -32,6 +32,7 @@ impl Settings {
             ingress: IngressSettings { http_port: 0, https_port: 0, max_body: 0 },
             edge_log: Default::default(),
             registration: Default::default(),
+            pod_security: Default::default(),
             mesh: MeshSettings {
                 join: Vec::new(),
                 token: None,

@@ -6,6 +6,7 @@ mod failure_policy;
 mod manifests;
 mod network;
 mod oidc;
+mod pod_security;
 mod registration;
 
 use std::time::Duration;
@@ -30,6 +31,7 @@ pub fn all() -> impl Iterator<Item = &'static Setting> {
         .chain(backup_schedule::SETTINGS)
         .chain(api::SETTINGS)
         .chain(oidc::SETTINGS)
+        .chain(pod_security::SETTINGS)
         .chain(network::SETTINGS)
         .chain(registration::SETTINGS)
         .chain(manifests::SETTINGS)

@@ -42,6 +42,8 @@ pub struct Summary {
 pub struct SpecNames {
     #[serde(default)]
     pub names: Value,
+    #[serde(default)]
+    pub conversion: Value,
 }
 
 /// Each version of a definition is decoded once, when it is added.

@@ -30,6 +30,26 @@ fn said(cluster: &TestCluster, key: &ObjectKey) -> Vec<String> {
 }
 
 #[test]
+fn invalid_ca_bundle_delays_establishing_until_it_is_replaced() {
+    let with_bundle = |bundle: &str| {
+        let mut definition = definition("widgets", "Widget");
+        let client = json!({ "url": "https://hook.example.com", "caBundle": bundle });
+        let webhook = json!({ "clientConfig": client, "conversionReviewVersions": ["v1"] });
+        definition["spec"]["conversion"] = json!({ "strategy": "Webhook", "webhook": webhook });
+        definition
+    };
+    let mut cluster = TestCluster::new();
+    let key = cluster.put(with_bundle("Cg=="));
+    cluster.settle(&[&Definitions]);
+    assert_eq!(said(&cluster, &key), ["NamesAccepted True NoConflicts", "Established False InvalidCABundle"]);
+    let mut injected = cluster.value(&key);
+    injected["spec"] = with_bundle("")["spec"].take();
+    cluster.put(injected);
+    cluster.settle(&[&Definitions]);
+    assert_eq!(said(&cluster, &key), ["NamesAccepted True NoConflicts", "Established True InitialNamesAccepted"]);
+}
+
+#[test]
 fn of_two_definitions_of_one_kind_the_second_waits_until_the_first_is_gone() {
     let mut cluster = TestCluster::new();
     let first = cluster.put(definition("widgets", "Widget"));

@@ -3,6 +3,7 @@
 mod openapi_v2;
 mod spec_version;
 mod version_order;
+mod versioning;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -14,6 +15,7 @@ use serde_json::{Map, Value, json};
 use self::openapi_v2::reduce;
 pub use self::spec_version::SpecVersion;
 pub use self::version_order::priority as version_rank;
+pub use self::versioning::Versioning;
 use super::{Fields, Rules};
 use crate::catalog::Catalog;
 use crate::jsonpath::{self, JsonPath};
@@ -47,6 +49,8 @@ pub struct CustomType {
     pub scale: Option<ScalePaths>,
     /// Whether stored objects may be of another version.
     pub has_versions: bool,
+    /// Its versions and their conversion.
+    pub versioning: Versioning,
     /// The `spec` that defines it.
     pub spec: SpecVersion,
     has_status: bool,
@@ -98,10 +102,11 @@ impl CustomType {
         Some(Self {
             schema: Arc::clone(definition.schemas.get(text(version, "name"))?),
             schemas: Arc::clone(&definition.schemas),
-            written: schema_of(version).into_owned(),
+            written: if definition.is_published { schema_of(version).into_owned() } else { Value::Null },
             columns: if columns.is_empty() { CustomColumn::of(&age).into_iter().collect() } else { columns },
             scale: scale.and_then(ScalePaths::of),
             has_versions: definition.has_versions,
+            versioning: definition.versioning.clone(),
             spec: definition.version.clone(),
             has_status: version.pointer("/subresources/status").is_some_and(Value::is_object),
         })
@@ -114,6 +119,11 @@ impl CustomType {
             normalize(schema, object);
             schema.apply_defaults(object);
         }
+    }
+
+    /// Whether the definition has a version of this name, served or not.
+    pub fn has_version(&self, name: &str) -> bool {
+        self.schemas.contains_key(name)
     }
 
     /// How its objects are merged.
@@ -178,7 +188,12 @@ pub(crate) fn kinds_of(spec: &Value, version: &SpecVersion, is_ending: bool) -> 
         Some((text(version, "name").to_owned(), Schema::compile_shared(&schema_of(version), "schema").ok()?))
     };
     let schemas = Arc::new(versions.iter().filter_map(compile).collect());
-    let definition = Definition { spec, version, schemas, has_versions: versions.len() > 1, is_ending };
+    let has_versions = versions.len() > 1;
+    let versioning = Versioning::of(spec);
+    let unlisted = Definition { spec, version, schemas, has_versions, is_ending, versioning, is_published: false };
+    let rows = versions.iter().filter(|_| has_versions).filter_map(|version| unlisted.resource(version, None));
+    let versioning = unlisted.versioning.with_rows(rows.collect());
+    let definition = Definition { versioning, is_published: true, ..unlisted };
     let is_stored = |version: &Value| version.get("storage") == Some(&Value::Bool(true));
     let stored = versions.iter().find(|version| is_stored(version));
     let Some(stored) = stored.and_then(|version| definition.resource(version, None)) else { return Vec::new() };
@@ -206,6 +221,9 @@ struct Definition<'v> {
     version: &'v SpecVersion,
     schemas: Arc<BTreeMap<String, Arc<Schema>>>,
     is_ending: bool,
+    versioning: Versioning,
+    /// Unset while [`Versioning::rows`] are built.
+    is_published: bool,
 }
 
 impl Definition<'_> {

@@ -5,13 +5,14 @@ use std::collections::BTreeSet;
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use serde_json::{Value, json};
 
-use super::custom::{add_causes, custom_storage, lasting_names};
+use super::custom::{add_causes, custom_storage, is_established, lasting_names};
 use super::{Fields, Rules};
 use crate::default::{existing, items, part, put, put_over_zero};
 use crate::resource::{Resource, Strategy, Subresource};
 use crate::strategy::Stamp;
 use crate::structural::Schema;
 use crate::validate::causes::{Causes, Limit};
+use crate::validate::conversion::established_ca_bundle;
 use crate::validate::field::Field;
 use crate::validate::warnings::Warnings;
 use crate::validate::{definition, syntax};
@@ -110,7 +111,7 @@ impl Rules for DefinitionRules {
                 ),
             );
         }
-        conversion(&spec, found);
+        found.limit(&spec.get("conversion").get("strategy"), Limit::Choice(&["None", "Webhook"]));
         stored_versions(object, &versions, found);
     }
 
@@ -119,6 +120,9 @@ impl Rules for DefinitionRules {
     }
 
     fn validate_update(&self, _subresource: Option<&str>, old: &Field, new: &Field, found: &mut Causes) {
+        if is_established(old.value()) {
+            established_ca_bundle(old.value(), new.value(), found);
+        }
         let (old, new) = (old.get("spec"), new.get("spec"));
         let (names_before, names) = (old.get("names"), new.get("names"));
         for (before, after) in [
@@ -144,9 +148,6 @@ impl Rules for DefinitionRules {
                     "{path}: CEL validation is not implemented; x-kubernetes-validations rules are not evaluated"
                 ));
             }
-        }
-        if spec.get("conversion").get("strategy").text() == "Webhook" {
-            found.of(&spec.get("conversion"), "conversion webhooks are not implemented; this webhook is never called");
         }
     }
 }
@@ -196,17 +197,6 @@ fn version(version: &Field, found: &mut Causes) {
     }
     if let Err(violations) = Schema::compile_shared(schema.value(), &schema.path()) {
         add_causes(violations, found);
-    }
-}
-
-/// Objects are shown in all versions as they are stored. Where a webhook would change them, only one may be served.
-fn conversion(spec: &Field, found: &mut Causes) {
-    let conversion = spec.get("conversion");
-    let strategy = conversion.get("strategy");
-    found.limit(&strategy, Limit::Choice(&["None", "Webhook"]));
-    let served = spec.get("versions").items().filter(|version| version.get("served").is_true()).count();
-    if strategy.text() == "Webhook" && served > 1 {
-        found.invalid(&strategy, "conversion webhooks are not implemented; only one version may be served");
     }
 }
 

@@ -15,6 +15,15 @@ pub(super) fn with_schema(resource: &Resource, entries: &mut [Entry]) {
     }
 }
 
+/// Like [`with_schema`], with the schema of each manager's own version if a webhook converts between versions.
+pub(super) fn with_own_schemas(resource: &Resource, entries: &mut [Entry]) {
+    let Some(versioning) = resource.custom().map(|custom| &custom.versioning) else { return };
+    for entry in entries {
+        let own = versioning.webhook().and_then(|_| versioning.row(&entry.manager.api_version));
+        with_schema(own.unwrap_or(resource), std::slice::from_mut(entry));
+    }
+}
+
 fn collapse_atomic(steps: &mut Map<String, Value>, place: Place<'_>) {
     for (step, node) in steps {
         let Some(below) = node.as_object_mut().filter(|below| !below.is_empty()) else { continue };

@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::plugin::Admission;
 use super::request::{AdmissionRequest, Operation};
 use crate::identity::MASTERS;
-use shoal_kube::json::text;
+use shoal_kube::json::{at, text};
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
 use shoal_plan::rights::{Access, Rights};
@@ -38,7 +38,9 @@ impl Admission for CertificateApproval {
         let verb = if request.subresource == Some("approval") { "approve" } else { "sign" };
         let identity = request.identity;
         let signer = text(request.old.unwrap_or(object), "/spec/signerName");
-        if identity.is_controller() || identity.is_in(MASTERS) {
+        // `CertificateSigning` in Kubernetes ignores a status update that changes only metadata.
+        let signs_nothing = verb == "sign" && request.old.is_some_and(|old| at(old, "/status") == at(object, "/status"));
+        if signs_nothing || identity.is_controller() || identity.is_in(MASTERS) {
             return Ok(());
         }
         let rights = self.objects.snapshot().projection::<Rights>();

@@ -33,6 +33,11 @@ impl AdmissionChain {
         self
     }
 
+    /// Adds the plugins' own metrics to `registry`.
+    pub fn register_metrics(&self, registry: &mut prometheus_client::registry::Registry) {
+        self.plugins.iter().for_each(|plugin| plugin.register_metrics(registry));
+    }
+
     /// Whether an external plugin matches `request`.
     pub fn has_external(&self, request: &AdmissionRequest<'_>) -> bool {
         self.plugins.iter().any(|plugin| plugin.is_external() && plugin.matches(request))

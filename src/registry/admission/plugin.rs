@@ -36,6 +36,9 @@ pub trait Admission: Send + Sync + 'static {
         Ok(())
     }
 
+    /// Adds the plugin's own metrics to `registry`.
+    fn register_metrics(&self, _registry: &mut prometheus_client::registry::Registry) {}
+
     /// Accepts or rejects the final, valid object.
     async fn validate(&self, _request: &AdmissionRequest<'_>, _object: &Value) -> Result<(), Status> {
         Ok(())

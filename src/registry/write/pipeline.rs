@@ -14,6 +14,7 @@ use super::compare::{is_unchanged, normalize_numbers};
 use super::queue::WriteQueues;
 use super::retry::{Failure, until_decided};
 use super::subject::{self, Subject};
+use super::versions;
 use crate::admission::{AdmissionChain, AdmissionRequest, Operation, PendingCommit, RequestOptions, Warnings};
 use crate::barrier::{Evaluated, linearized};
 use crate::caller::Caller;
@@ -28,6 +29,7 @@ use crate::restore_pause::pause_check;
 use crate::target::ResourceRef;
 use crate::unreadable::stand_in;
 use shoal_kube::json::text;
+use shoal_kube::managed::versions::{VersionedWrite, has_other_managers};
 use shoal_kube::managed::{self, Writer};
 use shoal_kube::resource::id;
 use shoal_kube::status::{Reason, Status};
@@ -200,7 +202,7 @@ impl<'a> Pipeline<'a> {
         let (row, old) = (self.target.rules_row(), current.map(|current| current.object));
         let api_version = self.target.resource.api_version();
         let writer = self.writer(&api_version, options);
-        let (mut object, mut warnings) = self.decode(current, change, options, &writer)?;
+        let (mut object, mut warnings) = self.decode(current, change, options, &writer).await?;
         let suffix = if old.is_none() { name_suffix(&mut self.world.entropy.fork()) } else { String::new() };
         let uid = self.new_uid();
         self.target.check_namespace(&object)?;
@@ -210,6 +212,9 @@ impl<'a> Pipeline<'a> {
         // As in Kubernetes, the fields that a binding or an eviction sets have no manager.
         if !self.is_inner && !matches!(change, Change::Apply(_) | Change::ApplyScale(_) | Change::ApplyOwn(_)) {
             managed::note_update(row, old, &mut object, &writer);
+        }
+        if let Some(old) = old.filter(|old| has_other_managers(row, old)) {
+            versions::note_update(self.versioned(&writer, options), change, old, &mut object).await?;
         }
 
         let operation = if old.is_some() { Operation::Update } else { Operation::Create };
@@ -243,7 +248,12 @@ impl<'a> Pipeline<'a> {
         Ok(Admitted { object, name, is_name_generated, warnings })
     }
 
-    fn decode(
+    /// The write, for an object that has field managers in other versions.
+    fn versioned<'w>(&'w self, writer: &'w Writer<'w>, options: &WriteOptions) -> VersionedWrite<'w> {
+        VersionedWrite { resource: self.target.resource, writer, force: options.force, converter: self.conversions }
+    }
+
+    async fn decode(
         &self,
         current: Option<Current<'_>>,
         change: Change<'_>,
@@ -253,7 +263,12 @@ impl<'a> Pipeline<'a> {
         let Some(Current { record, object: old }) = current else {
             return Ok((change.first_version(&self.target, writer)?, Vec::new()));
         };
-        let (mut new, warnings) = change.next_version(&self.target, old, options, writer)?;
+        let (mut new, warnings) = match change {
+            Change::Apply(config) if has_other_managers(self.target.resource, old) => {
+                (versions::apply(self.versioned(writer, options), old, config).await?, Vec::new())
+            }
+            _ => change.next_version(&self.target, old, options, writer)?,
+        };
         if let Some(stored) = self.leases.version(record, text(&new, "/metadata/resourceVersion"))
             && let Some(version) = new.pointer_mut("/metadata/resourceVersion")
         {
@@ -440,9 +455,9 @@ impl<'a> Pipeline<'a> {
         if self.caller.identity.is_controller() {
             return Ok(value);
         }
-        self.conversions
-            .present(self.target.resource, &Record::copied(record.key.clone(), record.modified, value))
-            .await
+        let stored = Record::copied(record.key.clone(), record.modified, value.clone());
+        // The deletion has succeeded, so a failed conversion webhook must not turn the response into an error.
+        Ok(self.conversions.present(self.target.resource, &stored).await.unwrap_or(value))
     }
 
     /// Commits `action` if the object is still at `version`, or still absent. A dry run returns that version, or zero.

@@ -14,6 +14,7 @@ use crate::supervisor::Child;
 use shoal_api::credentials::oidc::Issuer;
 use shoal_mesh::handle::Mesh;
 use shoal_plan::cluster::settings::{FIXED, SettingValues};
+use shoal_registry::admission::PodSecuritySettings;
 use shoal_runtime::network::balancer::LinkAddresses;
 use shoal_store::Store;
 use shoal_world::World;
@@ -94,6 +95,7 @@ impl StartSettings {
     /// The task that applies later changes.
     pub fn child(&self, core: &Core, place: &NodeMembership, world: &World) -> Child {
         core.cache.set_live_values(self.settings.live_values());
+        PodSecuritySettings::publish(&core.cache, &self.settings.pod_security);
         // `SettingsSync` reports the issuers that cannot be used.
         crate::settings::sync::trust_issuers(&self.settings, &core.service, &world.clock);
         let sync = SettingsSync {
