@@ -4,6 +4,7 @@
 //! Rooms: `execution` how the commands of one plan are carried out; `host` the controllers that are placed on this node;
 //! `report` what they are doing; `leader_lease` the placements of those that are no planners.
 
+mod bindings;
 mod execution;
 pub mod host;
 pub mod leader_lease;
@@ -21,6 +22,7 @@ use prometheus_client::metrics::family::Family;
 use ractor::{Actor, ActorProcessingErr, ActorRef, MessagingErr};
 use tokio::task::{JoinHandle, JoinSet};
 
+use self::bindings::Bindings;
 use self::execution::CommandResult;
 pub use self::execution::Execution;
 use self::report::ActorReport;
@@ -96,6 +98,7 @@ pub struct State {
     queue: Queue,
     pace: KeyRateLimiter,
     fights: Fights,
+    bindings: Bindings,
     /// What the clock showed at the last message.
     last_now: Timestamp,
     rng: Rng,
@@ -180,6 +183,7 @@ impl Actor for ControlActor {
             queue: Queue::default(),
             pace: KeyRateLimiter::default(),
             fights: Fights::default(),
+            bindings: Bindings::default(),
             last_now: Timestamp::default(),
             rng,
             running: JoinSet::new(),
@@ -200,6 +204,7 @@ impl Actor for ControlActor {
             Message::Ended(execution) => state.settle(*execution),
             Message::Broken(key) => return Err(format!("failed to reconcile {key}").into()),
         }
+        state.bindings.assume_overdue();
         // Changes gather in the inbox for as long as nothing could be planned.
         if state.room() > 0 {
             state.look();
@@ -224,6 +229,14 @@ impl State {
 
     /// Marks the keys that the inbox gives reason for.
     fn look(&mut self) {
+        if self.bindings.take_released() {
+            // Pods in backoff keep it, or two pods that a webhook denies would wake each other.
+            for pod in self.control.cache.snapshot().unbound_pods() {
+                if !self.queue.is_held_or_failing(&pod.key) {
+                    self.queue.mark(pod.key.clone(), 0, self.last_now);
+                }
+            }
+        }
         let changes = self.inbox.take();
         if !self.control.cache.is_filled() || changes.objects.is_empty() && !changes.everything {
             return;
@@ -282,8 +295,8 @@ impl State {
     /// How many more keys may be planned now.
     fn room(&self) -> usize {
         let controller = &self.control.controller;
-        if controller.needs_all_in_sight() && self.queue.held() > 0 {
-            return 0;
+        if controller.needs_all_in_sight() {
+            return controller.batch().max(KEYS_AT_ONCE).min(self.bindings.capacity(self.queue.held()));
         }
         controller.batch().max(KEYS_AT_ONCE).saturating_sub(self.queue.held())
     }
@@ -292,6 +305,9 @@ impl State {
     fn begin(&mut self, due: Due, plan: Plan, myself: ActorRef<Message>) {
         while self.running.try_join_next().is_some() {}
         self.queue.hold(due.key.clone());
+        if self.bindings.begin(&due.key, &plan) {
+            drop(myself.send_after(bindings::ROUND_WAIT, || Message::Tick));
+        }
         let (control, key) = (Arc::clone(&self.control), due.key.clone());
         let carried_out = async move {
             let execution = execution::carry(&control, due, plan).await;
@@ -334,7 +350,7 @@ impl State {
 
     fn plan_once(&mut self, keys: &[ObjectKey]) -> Option<(Vec<Result<Plan, DecodeError>>, Revision)> {
         let now = self.control.world.clock.now();
-        let snapshot = self.control.cache.snapshot();
+        let snapshot = self.bindings.apply(self.control.cache.snapshot());
         if restore::in_progress(&snapshot) {
             return None;
         }
@@ -395,6 +411,7 @@ impl State {
     fn settle(&mut self, carried: Execution) {
         let now = self.control.world.clock.now();
         self.queue.release(&carried.due.key);
+        self.bindings.end(&carried.due.key, carried.verdict == CommandResult::Done);
         self.control.report.did(now, format!("{} of {}", carried.said, carried.due.key));
         match carried.verdict {
             CommandResult::Done | CommandResult::Obsolete => self.queue.succeeded(&carried.due.key),

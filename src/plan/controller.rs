@@ -69,6 +69,8 @@ pub trait Controller: Send + Sync + 'static {
 
     /// Whether a plan is right only where the snapshot shows everything that earlier plans did, those for other keys too.
     /// Otherwise keys are planned while the commands of others are under way.
+    ///
+    /// A slow binding is not awaited: the snapshot then has it in [`super::assumed_pods::AssumedPods`].
     fn needs_all_in_sight(&self) -> bool {
         false
     }

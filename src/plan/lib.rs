@@ -10,6 +10,7 @@
 //! - `select`, `owner`, `backend`, `node_match`, `readiness`, `references`: queries on objects.
 
 pub mod aggregation;
+pub mod assumed_pods;
 pub mod backend;
 pub mod cluster;
 pub mod command;

@@ -83,6 +83,11 @@ impl Queue {
         }
     }
 
+    /// Whether the key is held back, or waits after a failure.
+    pub fn is_held_or_failing(&self, key: &ObjectKey) -> bool {
+        self.held.contains(key) || self.failures.contains_key(key)
+    }
+
     /// How many keys are held back.
     pub fn held(&self) -> usize {
         self.held.len()

@@ -1,5 +1,7 @@
 //! One controller against a small API whose writes come back late.
 
+mod bindings;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

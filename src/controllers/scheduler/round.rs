@@ -1,7 +1,7 @@
 //! One round of scheduling: a batch of pods in queue order, each of which sees what those before it took.
 
 use std::cmp::Reverse;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,6 +17,7 @@ use super::{RETRY_SECONDS, report};
 use crate::disruption;
 use shoal_kube::object::{DecodeError, Object};
 use shoal_model::{ObjectKey, Timestamp};
+use shoal_plan::assumed_pods::AssumedPods;
 use shoal_plan::{Command, Plan, Snapshot, write};
 
 /// Groups of equal pods whose evaluations are kept up to date; the one that was used longest ago goes first.
@@ -69,8 +70,12 @@ fn order<'s>(pod: &'s Object, Inputs { demand, profile, .. }: Inputs<'_>) -> imp
 
 impl<'s> Round<'s> {
     pub fn new(index: &'s SchedulerIndex, snapshot: &'s Snapshot) -> Result<Self, DecodeError> {
-        let nodes = Nodes::read(index, snapshot)?;
+        let mut nodes = Nodes::read(index, snapshot)?;
+        let assumed = reserve_assumed(&mut nodes, index, snapshot);
         let nominee = |(key, node): (&ObjectKey, &Arc<str>)| {
+            if assumed.contains(key) {
+                return None;
+            }
             Some((nodes.position(node)?, index.demand(key).ok()??.placed(snapshot.get(key)?)))
         };
         let mut nominated: Vec<_> = index.nominated().into_iter().filter_map(nominee).collect();
@@ -177,6 +182,23 @@ impl<'s> Round<'s> {
         }
         Ok((Some(found.at), commands))
     }
+}
+
+/// Places the pods whose bindings are in flight and not yet in the snapshot, and returns their keys.
+fn reserve_assumed<'s>(
+    nodes: &mut Nodes<'_>,
+    index: &SchedulerIndex,
+    snapshot: &'s Snapshot,
+) -> BTreeSet<&'s ObjectKey> {
+    let mut reserved = BTreeSet::new();
+    for (key, assumed) in snapshot.input::<AssumedPods>().into_iter().flat_map(|assumed| &assumed.0) {
+        let pod = snapshot.get(key).filter(|pod| pod.uid() == assumed.uid);
+        if let (Some(pod), Ok(Some(demand)), Some(at)) = (pod, index.demand(key), nodes.position(&assumed.node)) {
+            nodes.reserve(Reservation { at, pod: &demand.placed(pod), delta: 1, nominated: false });
+            reserved.insert(key);
+        }
+    }
+    reserved
 }
 
 fn bind(pod: &Object, node: &str) -> Vec<Command> {
