@@ -102,7 +102,10 @@ pub struct Authorized {
 impl Executor for Authorized {
     async fn execute(&self, identity: &str, cause: u64, command: Command) -> Result<Option<Revision>, Status> {
         let caller = Caller::new(identity_of(identity), cause);
-        authz::check(&*self.authorizer, &authz::action_of(&caller.identity, &command))?;
+        if let Err(denial) = authz::check(&*self.authorizer, &authz::action_of(&caller.identity, &command)) {
+            self.registry.audit_command(&caller, &command).set_outcome(denial.code, Some(&denial));
+            return Err(denial);
+        }
         self.registry.execute(&caller, command).await
     }
 }

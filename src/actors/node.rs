@@ -263,6 +263,7 @@ impl Node {
             let _ = tree.await;
         }
         self.store.close().await;
+        self.service.registry.audit().close().await;
     }
 }
 

@@ -11,6 +11,8 @@ use std::time::Duration;
 
 pub use layers::{LayeredSettings, LocalLayer, LocalValue, SavedSettings, SettingsSchema};
 pub use live::{LiveSettings, LiveSlot};
+use shoal_api::audit::AuditSettings;
+use shoal_api::auth_webhooks::ReviewSettings;
 use shoal_api::credentials::oidc::OidcSettings;
 use shoal_mesh::links::LinkSettings;
 use shoal_mesh::membership::MembershipSettings;
@@ -354,6 +356,12 @@ pub struct ApiSettings {
     pub max_in_flight: usize,
     /// Bytes of objects in protobuf that are remembered.
     pub protobuf_cache: usize,
+    /// The audit log.
+    pub audit: AuditSettings,
+    /// The `authn.webhook` settings.
+    pub authentication_webhook: ReviewSettings,
+    /// The `authz.webhook` settings.
+    pub authorization_webhook: ReviewSettings,
 }
 
 /// The node as a place to run pods.

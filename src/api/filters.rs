@@ -1,5 +1,6 @@
 //! The filters that every request passes before it reaches a handler. `Service::new` lists them in their order.
 
+pub(crate) mod audit;
 pub(crate) mod authentication;
 pub(crate) mod authorization;
 pub(crate) mod chain;

@@ -3,6 +3,8 @@
 //! Each module uses only those listed before it: `request`, `codec`, `credentials`, `client`, `filters`, `handlers`,
 //! `server`. `gateway` and `metrics` are leaves.
 
+pub mod audit;
+pub mod auth_webhooks;
 pub mod client;
 pub mod codec;
 pub mod credentials;
@@ -13,5 +15,6 @@ pub mod handlers;
 pub mod metrics;
 pub mod request;
 pub mod server;
+mod webhook_kubeconfig;
 
 pub use handlers::streaming::spdy::read_to_end as read_spdy;

@@ -1,6 +1,8 @@
 //! The local socket of the running node, for root: what a node does that concerns itself alone, without the API and without
 //! an administrator's certificate. One request and one answer a connection, a line of JSON each.
 
+mod audit;
+
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -18,6 +20,7 @@ use super::failure::Failure;
 use shoal_actors::agent::images::NodeImages;
 use shoal_plan::cluster::removal::{DrainProgress, DrainStep};
 use shoal_plan::cluster::status::StatusReport;
+use shoal_registry::audit::AuditLog;
 use shoal_runtime::images::progress::TransferCounter;
 use shoal_runtime::{self, ContainerRuntime, Image};
 
@@ -33,6 +36,11 @@ const PATIENCE: Duration = Duration::from_secs(5);
 pub trait LocalNode: Sync {
     /// Its containers and images.
     fn runtime(&self) -> &dyn ContainerRuntime;
+
+    /// Its audit log.
+    fn audit(&self) -> AuditLog {
+        AuditLog::default()
+    }
 
     /// Imports, pulls and prunes its images.
     fn images(&self) -> Result<NodeImages, String>;
@@ -137,6 +145,19 @@ pub struct Listed {
 
 type Answer = Result<Value, String>;
 
+impl LocalRequest {
+    /// Whether the request changes something or issues credentials.
+    fn is_write(&self) -> bool {
+        match self {
+            Self::Images | Self::Status | Self::Recovery | Self::Report | Self::TestPodNetwork => false,
+            Self::PullProgress(_) | Self::ImportProgress(_) => false,
+            Self::Import(_) | Self::Remove(_) | Self::Pull(_) | Self::Drain(_) | Self::Leave => true,
+            Self::Kubeconfig { .. } | Self::NamedKubeconfig { .. } => true,
+            Self::Recover { dry_run, .. } | Self::Prune { dry_run, .. } => !dry_run,
+        }
+    }
+}
+
 impl From<Image> for Listed {
     fn from(image: Image) -> Self {
         let names = if image.references.is_empty() { image.digests } else { image.references };
@@ -184,7 +205,8 @@ pub async fn serve(listener: &UnixListener, node: &dyn LocalNode) {
 /// Answers one client; says whether the node has left its cluster with that.
 async fn answer(stream: UnixStream, node: &dyn LocalNode) -> std::io::Result<bool> {
     // Until the socket has its mode, others may have connected.
-    let (client, own) = (stream.peer_cred()?.uid(), nix::unistd::geteuid().as_raw());
+    let credentials = stream.peer_cred()?;
+    let (client, own) = (credentials.uid(), nix::unistd::geteuid().as_raw());
     if client != 0 && client != own {
         return Err(std::io::ErrorKind::PermissionDenied.into());
     }
@@ -194,7 +216,12 @@ async fn answer(stream: UnixStream, node: &dyn LocalNode) -> std::io::Result<boo
     tokio::time::timeout(PATIENCE, reader.read_line(&mut line)).await??;
     let request = serde_json::from_str::<LocalRequest>(&line);
     let answer: Answer = match &request {
-        Ok(request) => perform(request, node).await,
+        Ok(request) => {
+            let record = audit::begin(&node.audit(), &json!(request), request.is_write(), credentials);
+            let answer = perform(request, node).await;
+            audit::end(record, answer.is_ok());
+            answer
+        }
         Err(error) => Err(error.to_string()),
     };
     let left = answer.is_ok() && matches!(request, Ok(LocalRequest::Leave));

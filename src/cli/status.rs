@@ -69,6 +69,7 @@ fn print(report: &StatusReport, nodes: &[&NodeSummary], all_controllers: bool) {
     }
     directories::print(report);
     report.settings.iter().for_each(|notice| println!("Setting   {notice}"));
+    report.audit.iter().for_each(|notice| println!("Audit     {notice}"));
     task_lines(&report.tasks).iter().for_each(|line| println!("{line}"));
     if !report.quorum.me.is_empty() {
         actors::print(&report.quorum, all_controllers, SystemClock.now());

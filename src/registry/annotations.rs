@@ -11,7 +11,7 @@ const MAX_ANNOTATIONS: usize = 256;
 const MAX_VALUE_BYTES: usize = 10 << 10;
 /// Maximum length of all keys and values of one request, in bytes.
 const MAX_TOTAL_BYTES: usize = 256 << 10;
-/// Marks a request that lost an annotation to a limit.
+/// Marks a request that lost an annotation or a body to a limit.
 const TRUNCATED: &str = "audit.k8s.io/truncated";
 
 /// Collects the audit annotations of one request. Clones share them. The default discards everything.
@@ -59,6 +59,11 @@ impl AuditAnnotations {
         if let Some(shared) = self.0.as_ref().filter(|shared| shared.records_bodies) {
             shared.entries.lock().insert(key.into(), value.into());
         }
+    }
+
+    /// Notes that a part of the event was left out because of its size.
+    pub(crate) fn mark_truncated(&self) {
+        self.add(TRUNCATED, "true");
     }
 
     /// Returns the annotations, sorted by key.

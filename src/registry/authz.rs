@@ -104,7 +104,7 @@ pub enum Decision {
     NoOpinion(String),
 }
 
-/// Why a request is allowed. It displays as the reason of an access review, which only RBAC has.
+/// Why a request is allowed. It displays as the reason of an access review, which only RBAC and the webhook have.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Grant {
     /// A compiled-in rule: for `system:masters`, a controller, or a path that is open to all.
@@ -115,12 +115,15 @@ pub enum Grant {
     Binding(BindingMatch),
     /// The default ClusterRole of this name, which has not been created or bound yet.
     DefaultRole(&'static str),
+    /// The authorization webhook, with its reason.
+    Webhook(String),
 }
 
 impl fmt::Display for Grant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::BuiltIn | Self::Node => Ok(()),
+            Self::Webhook(reason) => f.write_str(reason),
             Self::Binding(binding) => write!(f, "RBAC: allowed by {binding}"),
             Self::DefaultRole(name) => write!(f, "RBAC: allowed by the default ClusterRole {name:?}"),
         }

@@ -24,6 +24,24 @@ impl Registry {
         caller: &'a Caller,
         command: Command,
     ) -> BoxFuture<'a, Result<Option<Revision>, Status>> {
+        let record = self.audit_command(caller, &command);
+        if !record.is_enabled() {
+            return self.run_command(caller, command);
+        }
+        Box::pin(async move {
+            let code = if matches!(command, Command::Create { .. } | Command::Bind { .. }) { 201 } else { 200 };
+            let caller = Caller { audit: record.annotations(), ..caller.clone() };
+            let result = self.run_command(&caller, command).await;
+            record.set_result(code, &result);
+            result
+        })
+    }
+
+    fn run_command<'a>(
+        &'a self,
+        caller: &'a Caller,
+        command: Command,
+    ) -> BoxFuture<'a, Result<Option<Revision>, Status>> {
         Box::pin(async move {
             if caller.identity.is_controller() {
                 authz::check(&authz::BuiltIn, &authz::action_of(&caller.identity, &command))?;

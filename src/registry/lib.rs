@@ -3,12 +3,14 @@
 //! - `create`, `update`, `apply`, `delete`, `subresource` and `eviction` are the write verbs. All run the pipeline in `write`.
 //! - `unstored` admits the requests that store nothing: reviews, token requests and connections.
 //! - `execute` runs the commands of controllers with the same verbs.
+//! - `audit` produces the events of the audit log.
 //! - `barrier` makes responses that no commit produced linearizable.
 //! - `read` and `watch` are the read verbs; `convert` converts objects between versions.
 
 pub mod admission;
 mod annotations;
 mod apply;
+pub mod audit;
 pub mod authz;
 pub mod backup;
 mod barrier;
@@ -42,6 +44,7 @@ pub mod unreadable;
 mod unstored;
 mod update;
 mod watch;
+mod webhook_calls;
 pub mod webhook_client;
 mod write;
 
@@ -57,11 +60,13 @@ pub use read::decode_token;
 pub use read::{Listing, Stale};
 pub use target::{ResourceRef, row};
 pub use watch::{EventKind, Events, WatchEvent};
+pub use webhook_calls::WebhookCalls;
 pub use write::retry::MAX_ATTEMPTS;
 
 use crate::admission::AdmissionChain;
 use crate::admission::metrics::AdmissionMetrics;
 use crate::conversion_webhook::WebhookConverter;
+use crate::audit::AuditLog;
 use crate::convert::Conversions;
 use crate::webhook_client::WebhookClient;
 use crate::write::pipeline::Pipeline;
@@ -69,6 +74,7 @@ use crate::write::queue::WriteQueues;
 use shoal_kube::catalog::{Catalog, SharedCatalog};
 use shoal_kube::resource::Resource;
 use shoal_kube::status::Status;
+use shoal_plan::cluster::status::admission::AdmissionStatus;
 use shoal_store::{Record, ResourceStore, Store};
 use shoal_world::World;
 
@@ -89,6 +95,7 @@ pub struct Registry {
     catalog: Arc<SharedCatalog>,
     hub: Arc<hub::WatchHub>,
     selector_index: selector_index::SelectorIndex,
+    audit: AuditLog,
 }
 
 impl Registry {
@@ -113,6 +120,7 @@ impl Registry {
             catalog,
             hub,
             selector_index: selector_index::SelectorIndex::default(),
+            audit: AuditLog::default(),
         })
     }
 
@@ -131,9 +139,26 @@ impl Registry {
         place.stored(&self.store)
     }
 
+    /// The node's audit log.
+    pub fn audit(&self) -> &AuditLog {
+        &self.audit
+    }
+
     /// What is served now.
     pub fn catalog(&self) -> Arc<Catalog> {
         self.catalog.current()
+    }
+
+    /// Whether any admission webhook is configured.
+    pub fn has_webhooks(&self) -> bool {
+        self.admission.webhooks().is_some_and(|webhooks| webhooks.is_configured(&self.store))
+    }
+
+    /// The admission bypass, and the webhooks that fail on this node.
+    pub fn admission_status(&self) -> AdmissionStatus {
+        let now = self.world.clock.now();
+        let webhooks = self.admission.webhooks();
+        webhooks.map(|webhooks| webhooks.status(&self.store, &self.webhook_client, now)).unwrap_or_default()
     }
 
     /// The metrics of webhooks and policies.

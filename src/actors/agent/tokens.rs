@@ -16,6 +16,7 @@ use shoal_model::Timestamp;
 use shoal_plan::pod::files::{TOKEN_SECONDS, projections};
 use shoal_registry::authz::{self, Authorizer, Named, RequestAttributes};
 use shoal_registry::identity::Identity;
+use shoal_registry::{Caller, ResourceRef};
 use shoal_world::clock::Clock;
 
 /// Of a token's life, after how many percent the next one is asked for.
@@ -51,13 +52,22 @@ impl TokenSource for AuthorizedTokens {
         let row = Catalog::built_in().by_id(id::SERVICE_ACCOUNTS).ok_or_else(Status::no_such_path)?;
         let object = Some(Named::of(row, "token", namespace, name));
         let request = RequestAttributes { identity: &identity, verb: "create", path: "", object };
-        if authz::check(&*self.authorizer, &request).is_err() {
-            // The agent reads the store itself, and may know of a new pod before the authorizer does.
-            let (cache, store) = &self.objects;
-            let _ = tokio::time::timeout(crate::control::CACHE_PATIENCE, cache.reached(store.revision())).await;
-            authz::check(&*self.authorizer, &request)?;
-        }
-        self.tokens.make(&identity, (namespace, name), &body).await
+        let registry = self.tokens.registry();
+        let target = ResourceRef { resource: row, subresource: Some("token"), namespace, name };
+        let is_audited = registry.audit().includes_own_writes();
+        let record = is_audited.then(|| registry.audit_write(&Caller::new(identity.clone(), 0), "create", &target));
+        let issue = async {
+            if authz::check(&*self.authorizer, &request).is_err() {
+                // The agent reads the store itself, and may know of a new pod before the authorizer does.
+                let (cache, store) = &self.objects;
+                let _ = tokio::time::timeout(crate::control::CACHE_PATIENCE, cache.reached(store.revision())).await;
+                authz::check(&*self.authorizer, &request)?;
+            }
+            self.tokens.make(&identity, (namespace, name), &body).await
+        };
+        let issued = issue.await;
+        record.unwrap_or_default().set_result(201, &issued);
+        issued
     }
 }
 

@@ -56,6 +56,11 @@ pub struct Page {
 }
 
 impl ClusterConfig {
+    /// What the audit sinks of this node have dropped, for `shoal status`.
+    pub fn audit_notices(&self) -> Vec<String> {
+        self.registry.audit().drop_notices()
+    }
+
     /// The cluster configuration behind a registry.
     pub fn new(registry: Arc<Registry>) -> Self {
         Self { registry, lease: None }

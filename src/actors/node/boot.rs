@@ -3,6 +3,7 @@
 //! Rooms: `place` founder, newcomer or member; `body` the port and the mesh; `ground` containers and networks; `share`
 //! what it does for its cluster; `store` its replica, which may have to begin anew.
 
+mod access;
 mod addresses;
 mod catch_up;
 mod cluster_services;
@@ -139,6 +140,9 @@ pub enum Error {
     /// Who may say who somebody is.
     #[error("{0}")]
     Oidc(String),
+    /// The audit policy, or the kubeconfig of an audit, authentication or authorization webhook, cannot be used.
+    #[error("{0}")]
+    AccessFile(String),
     /// The cluster's settings differ from those that this start began with. They are saved for the next start.
     #[error("the cluster settings have changed; start the node again to apply them")]
     SettingsChanged,
@@ -157,6 +161,7 @@ pub async fn start(settings: &NodeSettings, restarts: &Restarts) -> Result<Node,
     if Remembered::load(&settings.data)?.map_or(settings.mesh.join.is_empty(), |known| known.raft_id != WORKER) {
         drop(tokio::task::spawn_blocking(|| schema::knows("")));
     }
+    let access = access::AccessFiles::load(settings).map_err(Error::AccessFile)?;
     let layers = StartSettings::load(settings)?;
     let settings = &layers.settings;
     let mut place = membership::take(settings, &world).await?;
@@ -191,6 +196,7 @@ pub async fn start(settings: &NodeSettings, restarts: &Restarts) -> Result<Node,
         restarts: restarts.clone(),
     };
     let node = Node::assemble(parts, |core| {
+        access.install(&core.service);
         children.push(layers.child(core, &place, &world));
         children.extend(link.map(|link| layers.api_address(core, &body.mesh, link)));
         children.extend(share.children(core, &body));

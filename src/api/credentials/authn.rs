@@ -49,8 +49,17 @@ impl Authenticators {
 }
 
 /// Those that every cluster has. Tokens of `others` are asked about first: those of the cluster itself are no business of theirs.
-pub fn standard(tokens: Arc<ServiceAccountTokens>, others: Arc<OidcUsers>) -> Authenticators {
-    Authenticators(vec![Box::new(ClientCertificate), Box::new(OidcTokens(others)), Box::new(AccountTokens(tokens))])
+pub fn standard(
+    tokens: Arc<ServiceAccountTokens>,
+    others: Arc<OidcUsers>,
+    webhook: impl Authenticator,
+) -> Authenticators {
+    Authenticators(vec![
+        Box::new(ClientCertificate),
+        Box::new(OidcTokens(others)),
+        Box::new(webhook),
+        Box::new(AccountTokens(tokens)),
+    ])
 }
 
 /// Browsers cannot set headers of a WebSocket and send their token as a subprotocol. Moves it to `Authorization`, so that it is

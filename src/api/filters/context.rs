@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use http::header::HeaderName;
 use http::{HeaderMap, Method, Request, StatusCode};
 use hyper::upgrade::OnUpgrade;
 
@@ -10,6 +11,7 @@ use super::shares::Share;
 use super::user_shares::UserShare;
 use crate::metrics::GaugeGuard;
 use crate::request::body::Body;
+use crate::request::headers::header;
 use crate::request::incoming::Incoming;
 use crate::request::peer::Peer;
 use crate::request::request_info::RequestInfo;
@@ -18,9 +20,15 @@ use shoal_kube::status::Status;
 use shoal_model::Timestamp;
 use shoal_plan::flow::Flow;
 use shoal_registry::Caller;
+use shoal_registry::audit::AuditRecord;
 use shoal_registry::authz::{Decision, unauthorized};
 use shoal_registry::identity::Identity;
 use shoal_registry::query::Query;
+
+/// Identifies a request in its response and in the audit log.
+pub const AUDIT_ID: HeaderName = HeaderName::from_static("audit-id");
+/// Maximum length of an `Audit-ID` that the client chooses, in bytes.
+const AUDIT_ID_MAX: usize = 64;
 
 /// Everything that is known about a request. Each filter adds its result, and the results stay until the request ends.
 pub struct RequestContext<'a> {
@@ -44,6 +52,8 @@ pub struct RequestContext<'a> {
     pub decision: Option<Decision>,
     /// `None` until the response exists, and if the client went away before that.
     pub outcome: Option<RequestOutcome>,
+    /// Disabled before authentication, and if the audit policy does not select the request.
+    pub audit: AuditRecord,
     pub(super) held: HeldCapacity,
 }
 
@@ -57,7 +67,7 @@ pub struct RequestHead {
     pub headers: HeaderMap,
     /// The announced length of the body. `None` for a chunked body.
     pub body_bytes: Option<u64>,
-    raw_query: String,
+    pub(super) raw_query: String,
     upgrade: Option<OnUpgrade>,
 }
 
@@ -107,6 +117,7 @@ impl<'a> RequestContext<'a> {
             flow: None,
             decision: None,
             outcome: None,
+            audit: AuditRecord::default(),
             held: HeldCapacity::default(),
         };
         (context, body)
@@ -118,6 +129,11 @@ impl<'a> RequestContext<'a> {
     /// 401 if the request has not passed authentication.
     pub fn user(&self) -> Result<&Identity, Status> {
         self.impersonated.as_ref().or(self.sender.as_ref()).ok_or_else(unauthorized)
+    }
+
+    /// The client's own `Audit-ID`, until the handler takes the headers.
+    pub fn chosen_audit_id(&self) -> Option<&str> {
+        Some(header(&self.head.headers, &AUDIT_ID)).filter(|id| (1..=AUDIT_ID_MAX).contains(&id.len()))
     }
 
     /// The client's IP address. `None` for a client inside the process.
@@ -136,7 +152,8 @@ impl<'a> RequestContext<'a> {
     /// 401 if the request has not passed authentication.
     pub fn take_incoming(&mut self, body: Body) -> Result<Incoming, Status> {
         Ok(Incoming {
-            caller: Caller::new(self.user()?.clone(), self.cause),
+            caller: Caller { audit: self.audit.annotations(), ..Caller::new(self.user()?.clone(), self.cause) },
+            audit: self.audit.clone(),
             method: self.head.method.clone(),
             path: self.info.path.clone(),
             raw_query: std::mem::take(&mut self.head.raw_query),

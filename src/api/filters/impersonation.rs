@@ -8,9 +8,10 @@ use http::HeaderMap;
 
 use super::chain::Filter;
 use super::context::RequestContext;
+use crate::auth_webhooks::AuthWebhooks;
 use shoal_kube::status::Status;
 use shoal_plan::rights::ACCOUNT_PREFIX;
-use shoal_registry::authz::{self, ALL_FIELDS, Authorizer, Named, RequestAttributes};
+use shoal_registry::authz::{ALL_FIELDS, Authorizer, Named, RequestAttributes};
 use shoal_registry::identity::Identity;
 use shoal_registry::query::percent_decode;
 
@@ -29,14 +30,15 @@ struct Asked<'a> {
 }
 
 /// Sets `RequestContext::impersonated` from the `Impersonate-*` headers.
-pub struct ImpersonationFilter(pub Arc<dyn Authorizer>);
+pub struct ImpersonationFilter(pub Arc<dyn Authorizer>, pub Arc<AuthWebhooks>);
 
 #[async_trait]
 impl Filter for ImpersonationFilter {
     async fn enter(&self, context: &mut RequestContext<'_>) -> Result<(), Status> {
         let headers = &context.head.headers;
         if headers.keys().any(|name| name.as_str().starts_with(PREFIX)) {
-            context.impersonated = Some(impersonate(context.user()?, headers, &*self.0)?);
+            let user = Box::pin(impersonate(context.user()?, headers, self)).await?;
+            context.impersonated = Some(user);
         }
         Ok(())
     }
@@ -46,25 +48,32 @@ impl Filter for ImpersonationFilter {
 ///
 /// # Errors
 /// 403 if `sender` cannot impersonate that user, and 400 for malformed headers.
-fn impersonate(sender: &Identity, headers: &HeaderMap, authorizer: &dyn Authorizer) -> Result<Identity, Status> {
+async fn impersonate(sender: &Identity, headers: &HeaderMap, filter: &ImpersonationFilter) -> Result<Identity, Status> {
     let Asked { users, groups, uids, extra } = read(headers)?;
     let ([user], ..=1) = (&users[..], uids.len()) else {
         return Err(Status::bad_request("requested impersonation without one impersonate-user"));
     };
-    let may = |group: &str, plural: &str, subresource: &str, namespace: &str, name: &str| {
-        let object = Named { group, plural, subresource, namespace, name, fields: &ALL_FIELDS };
-        let action = RequestAttributes { identity: sender, verb: "impersonate", path: "", object: Some(object) };
-        authz::check(authorizer, &action)
+    let named = |group, plural, subresource, namespace, name| Named {
+        group,
+        plural,
+        subresource,
+        namespace,
+        name,
+        fields: &ALL_FIELDS,
     };
     let account = user.strip_prefix(ACCOUNT_PREFIX).and_then(|account| account.split_once(':'));
-    match account {
-        Some((namespace, name)) => may("", "serviceaccounts", "", namespace, name)?,
-        None => may("", "users", "", "", user)?,
-    }
-    groups.iter().try_for_each(|group| may("", "groups", "", "", group))?;
-    uids.iter().try_for_each(|uid| may(GROUP, "uids", "", "", uid))?;
+    let mut objects = vec![match account {
+        Some((namespace, name)) => named("", "serviceaccounts", "", namespace, name),
+        None => named("", "users", "", "", *user),
+    }];
+    objects.extend(groups.iter().map(|group| named("", "groups", "", "", *group)));
+    objects.extend(uids.iter().map(|uid| named(GROUP, "uids", "", "", *uid)));
     for (key, values) in &extra {
-        values.iter().try_for_each(|value| may(GROUP, "userextras", key, "", value))?;
+        objects.extend(values.iter().map(|value| named(GROUP, "userextras", key.as_str(), "", value.as_str())));
+    }
+    for object in objects {
+        let action = RequestAttributes { identity: sender, verb: "impersonate", path: "", object: Some(object) };
+        filter.1.decide(&*filter.0, &action, "").await.enforce(&action)?;
     }
     let identity = match account {
         Some((namespace, name)) if groups.is_empty() => Identity::account(namespace, name),

@@ -10,8 +10,9 @@ use super::offered::{self, is_offered, not_allowed};
 use super::read::{self, WatchEncoding};
 use super::streaming::messages::Messages;
 use super::streams::OpenStreams;
-use super::write::WriteHandler;
+use super::write::{WriteHandler, collection};
 use super::{exec, log, node_proxy, portforward, proxy, review};
+use crate::auth_webhooks::AuthWebhooks;
 use crate::client::EndpointResolver;
 use crate::codec::answer::{self, ApiResponse, Payload};
 use crate::codec::negotiate::{self, Accepted, Encoding, Shape};
@@ -29,6 +30,7 @@ use crate::request::{deadline, parameters};
 use shoal_kube::resource::id;
 use shoal_kube::status::{Reason, Status};
 use shoal_registry::Registry;
+use shoal_registry::audit::AuditRecord;
 use shoal_registry::authz::Authorizer;
 use shoal_world::pool;
 
@@ -48,6 +50,8 @@ pub struct ResourceHandlers {
     pub tokens: Arc<ServiceAccountTokens>,
     /// Reviews OIDC tokens.
     pub oidc: Arc<OidcUsers>,
+    /// Takes part in reviews.
+    pub auth_webhooks: Arc<AuthWebhooks>,
     /// Objects in protobuf.
     pub messages: Arc<ProtobufCache>,
     /// Encoded watch events.
@@ -130,7 +134,11 @@ impl ResourceHandlers {
         let accepted = negotiate::accepted_of(header(&incoming.headers, &ACCEPT), has_protobuf, has_table)?;
         let table = TableOptions::read(&incoming.query, accepted)?;
         let timeout = deadline::of(&incoming.query)?;
+        let audit = incoming.audit.records_response().then(|| incoming.audit.clone());
         let mut result = deadline::within(timeout, self.verb(target, verb, incoming, (accepted, table))).await?;
+        if let Some(audit) = audit {
+            audit_response(&audit, &result.payload).await;
+        }
         result.warnings.extend(target.resource.deprecation.as_deref().map(str::to_owned));
         let size = transcoded_size(&result.payload, accepted);
         let now = self.registry.world().clock.now();
@@ -164,12 +172,31 @@ impl ResourceHandlers {
             }
             _ => {
                 let (tokens, oidc) = (&*self.tokens, &*self.oidc);
-                WriteHandler { registry, authorizer: &*self.authorizer, tokens, oidc, target }
+                let webhooks = &*self.auth_webhooks;
+                WriteHandler { registry, authorizer: &*self.authorizer, tokens, oidc, webhooks, target }
                     .serve(verb, incoming)
                     .await
             }
         }
     }
+}
+
+/// Records the whole object or list in JSON, whatever form the client accepts.
+fn audit_response<'a>(audit: &'a AuditRecord, payload: &Payload) -> BoxFuture<'a, ()> {
+    let body = match payload {
+        Payload::Object(_, bytes) | Payload::Scale(bytes) | Payload::Plain(bytes) => Some(bytes.clone()),
+        Payload::List(resource, listing) => {
+            let items: Vec<_> = listing.records.iter().map(|record| record.value.clone()).collect();
+            let size = items.iter().map(bytes::Bytes::len).sum();
+            audit.accepts_body(size).then(|| collection(resource, &items, listing.revision.0))
+        }
+        Payload::Whole(_) => None,
+    };
+    Box::pin(async move {
+        if let Some(body) = body {
+            pool::run(body.len(), async { audit.set_response_object(&body) }).await;
+        }
+    })
 }
 
 /// The number of bytes that must be parsed to encode `payload`. Objects are stored as JSON, which is sent as it is.

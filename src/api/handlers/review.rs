@@ -2,9 +2,10 @@
 
 use serde_json::{Value, json};
 
+use crate::auth_webhooks::AuthWebhooks;
 use crate::credentials::oidc::OidcUsers;
 use crate::credentials::tokens::ServiceAccountTokens;
-use shoal_kube::json::{list, text};
+use shoal_kube::json::{at, is_true, list, text};
 use shoal_kube::resource::{Resource, id};
 use shoal_kube::status::{Cause, Status};
 use shoal_kube::strategy::Requester as _;
@@ -32,6 +33,8 @@ pub struct Reviewer<'a> {
     pub tokens: &'a ServiceAccountTokens,
     /// Whose tokens others make.
     pub others: &'a OidcUsers,
+    /// Consulted after the others.
+    pub webhooks: &'a AuthWebhooks,
 }
 
 impl Reviewer<'_> {
@@ -50,10 +53,10 @@ impl Reviewer<'_> {
             id::SELF_SUBJECT_REVIEWS => {
                 json!({ "userInfo": identity.user_info() })
             }
-            id::SELF_SUBJECT_ACCESS_REVIEWS => self.access(resource, &body, identity)?,
-            id::SELF_SUBJECT_RULES_REVIEWS => rules(&body, identity, self.authorizer),
-            id::TOKEN_REVIEWS => self.tokens.review(&body, self.others).await,
-            _ => self.access(resource, &body, &subject(resource, namespace, &body)?)?,
+            id::SELF_SUBJECT_ACCESS_REVIEWS => self.access(resource, &body, identity).await?,
+            id::SELF_SUBJECT_RULES_REVIEWS => rules(&body, identity, self.authorizer, self.webhooks.authorizes()),
+            id::TOKEN_REVIEWS => self.token(&body).await,
+            _ => self.access(resource, &body, &subject(resource, namespace, &body)?).await?,
         };
         let Some(fields) = body.as_object_mut() else {
             return Err(Status::bad_request(format!("the body of a {} must be an object", resource.kind)));
@@ -65,7 +68,15 @@ impl Reviewer<'_> {
         Ok(body)
     }
 
-    fn access(&self, question: &Resource, body: &Value, identity: &Identity) -> Result<Value, Status> {
+    async fn token(&self, body: &Value) -> Value {
+        let status = self.tokens.review(body, self.others).await;
+        if is_true(&status, "/authenticated") {
+            return status;
+        }
+        self.webhooks.review_token(body).await.unwrap_or(status)
+    }
+
+    async fn access(&self, question: &Resource, body: &Value, identity: &Identity) -> Result<Value, Status> {
         let about_path = body.pointer("/spec/nonResourceAttributes").is_some_and(Value::is_object);
         let about_object = body.pointer("/spec/resourceAttributes").is_some_and(Value::is_object);
         if about_path == about_object {
@@ -84,7 +95,7 @@ impl Reviewer<'_> {
             fields: &ALL_FIELDS,
         });
         let action = RequestAttributes { identity, verb: of("verb"), path: of("path"), object };
-        Ok(match self.authorizer.decide(&action) {
+        Ok(match self.webhooks.decide(self.authorizer, &action, of("version")).await {
             Decision::Allow(grant) => match grant.to_string() {
                 reason if reason.is_empty() => json!({ "allowed": true }),
                 reason => json!({ "allowed": true, "reason": reason }),
@@ -109,11 +120,12 @@ fn subject(question: &Resource, namespace: &str, body: &Value) -> Result<Identit
         let why = format!("must match metadata.namespace: {namespace}");
         return refused(Cause::invalid("spec.resourceAttributes.namespace", &about.into(), &why));
     }
-    Ok(Identity::new(user, &groups))
+    let extra = serde_json::from_value(at(body, "/spec/extra").clone()).unwrap_or_default();
+    Ok(Identity::new(user, &groups).known_as(text(body, "/spec/uid"), extra))
 }
 
 /// What somebody may do in a namespace: everything, or what his roles say. What a node may depends on its pods, and is no rule.
-fn rules(body: &Value, identity: &Identity, authorizer: &dyn Authorizer) -> Value {
+fn rules(body: &Value, identity: &Identity, authorizer: &dyn Authorizer, has_webhook: bool) -> Value {
     if is_administrator(identity) {
         let objects = json!({ "apiGroups": ["*"], "resources": ["*"], "verbs": ["*"] });
         let paths = json!({ "nonResourceURLs": ["*"], "verbs": ["*"] });
@@ -123,5 +135,6 @@ fn rules(body: &Value, identity: &Identity, authorizer: &dyn Authorizer) -> Valu
         .rules(identity, text(body, "/spec/namespace"))
         .into_iter()
         .partition(|rule| rule.non_resource_urls.as_ref().is_some_and(|paths| !paths.is_empty()));
-    json!({ "resourceRules": of_objects, "nonResourceRules": of_paths, "incomplete": identity.node_name().is_some() })
+    let is_incomplete = has_webhook || identity.node_name().is_some();
+    json!({ "resourceRules": of_objects, "nonResourceRules": of_paths, "incomplete": is_incomplete })
 }

@@ -8,6 +8,7 @@ use crate::filters::user_shares::{UserShare, UserShares};
 use crate::metrics::{GaugeGuard, Metrics};
 use crate::request::incoming::Incoming;
 use shoal_kube::status::Status;
+use shoal_registry::audit::AuditRecord;
 
 /// The limit on open streams, and the means to end them.
 pub struct OpenStreams {
@@ -32,6 +33,7 @@ impl OpenStreams {
             gauge: self.metrics.hold_stream(),
             stop: self.stop_token(incoming),
             sessions: self.sessions.clone(),
+            audit: incoming.audit.clone(),
         })
     }
 
@@ -50,14 +52,16 @@ pub struct StreamHold {
     /// See [`OpenStreams::stop_token`].
     pub stop: CancellationToken,
     sessions: TaskTracker,
+    /// Keeps the audit record open during a session.
+    audit: AuditRecord,
 }
 
 impl StreamHold {
     /// Runs `work` in the background until it ends or the stream is stopped.
     pub fn run(self, work: impl Future<Output = ()> + Send + 'static) {
-        let Self { share, gauge, stop, sessions } = self;
+        let Self { share, gauge, stop, sessions, audit } = self;
         sessions.spawn(async move {
-            let _held = (share, gauge);
+            let _held = (share, gauge, audit);
             stop.run_until_cancelled(work).await;
         });
     }

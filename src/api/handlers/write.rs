@@ -13,6 +13,7 @@ use serde_json::Value;
 use super::offered::not_allowed;
 use super::review::{self, Reviewer};
 use super::write_request::{PatchBody, WriteRequest};
+use crate::auth_webhooks::AuthWebhooks;
 use crate::codec::answer::{self, ApiResponse, Payload};
 use crate::credentials::oidc::OidcUsers;
 use crate::credentials::tokens::ServiceAccountTokens;
@@ -20,7 +21,7 @@ use crate::request::incoming::Incoming;
 use crate::request::route::RequestTarget;
 use shoal_kube::resource::{Resource, id};
 use shoal_kube::status::Status;
-use shoal_registry::authz::{self, Authorizer, Named, RequestAttributes};
+use shoal_registry::authz::{Authorizer, Named, RequestAttributes};
 use shoal_registry::body_type::{check_object, check_subresource};
 use shoal_registry::options::ListOptions;
 use shoal_registry::{Caller, Registry, ResourceRef, Written};
@@ -36,6 +37,8 @@ pub struct WriteHandler<'a> {
     pub tokens: &'a ServiceAccountTokens,
     /// Reviews OIDC tokens.
     pub oidc: &'a OidcUsers,
+    /// Takes part in reviews and in authorization.
+    pub webhooks: &'a AuthWebhooks,
     /// The object, subresource or collection.
     pub target: &'a RequestTarget,
 }
@@ -72,7 +75,7 @@ impl WriteHandler<'_> {
     async fn update(&self, request: &WriteRequest) -> Result<ApiResponse, Status> {
         let (object, mut options) = request.object("UpdateOptions")?;
         if self.target.resource.strategy.create_on_update {
-            options.creation_denial = self.creation_denial(&request.caller);
+            options.creation_denial = self.creation_denial(&request.caller).await;
         }
         let written = self.registry.update(&request.caller, &self.target.object(), object, &options).await?;
         Ok(self.written(written))
@@ -84,7 +87,7 @@ impl WriteHandler<'_> {
         let written = match body {
             PatchBody::Patch(kind, patch) => self.registry.patch(caller, &object, kind, &patch, &options).await?,
             PatchBody::Apply(configuration) => {
-                options.creation_denial = self.creation_denial(caller);
+                options.creation_denial = self.creation_denial(caller).await;
                 self.registry.apply(caller, &object, configuration, &options).await?
             }
         };
@@ -93,14 +96,21 @@ impl WriteHandler<'_> {
 
     /// An update or apply that creates its object needs the `create` permission. Only the write itself knows whether it
     /// does: the object can be deleted while the write waits for its turn.
-    fn creation_denial(&self, caller: &Caller) -> Option<Box<Status>> {
+    async fn creation_denial(&self, caller: &Caller) -> Option<Box<Status>> {
         let target = self.target.object();
         if target.subresource.is_some() {
             return None;
         }
         let object = Some(Named::of(target.resource, "", target.namespace, target.name));
         let action = RequestAttributes { identity: &caller.identity, verb: "create", path: "", object };
-        authz::check(self.authorizer, &action).err().map(Box::new)
+        // An update of an existing object must not wait for the webhook.
+        let is_missing = || self.registry.store_of(target.resource).get(&target.key()).is_none();
+        let decision = if self.webhooks.authorizes() && is_missing() {
+            self.webhooks.decide(self.authorizer, &action, target.resource.version).await
+        } else {
+            self.authorizer.decide(&action)
+        };
+        decision.enforce(&action).err().map(Box::new)
     }
 
     fn written(&self, written: Written) -> ApiResponse {
@@ -170,7 +180,8 @@ impl WriteHandler<'_> {
         let (caller, target) = (&request.caller, self.target.object());
         let mut warnings = check_object(target.resource, &object, options.field_validation, &options.duplicates)?;
         warnings.extend(self.registry.admit_create(caller, &target, &mut object, &options).await?);
-        let reviewer = Reviewer { authorizer: self.authorizer, tokens: self.tokens, others: self.oidc };
+        let reviewer =
+            Reviewer { authorizer: self.authorizer, tokens: self.tokens, others: self.oidc, webhooks: self.webhooks };
         let answer = reviewer.answer(target.resource, target.namespace, object, &caller.identity).await?;
         Ok(ApiResponse::created(Payload::Plain(answer.to_string().into())).warn(warnings))
     }
@@ -188,7 +199,8 @@ impl WriteHandler<'_> {
     }
 }
 
-fn collection(resource: &Resource, items: &[Bytes], revision: u64) -> Bytes {
+/// Joins encoded objects into a list.
+pub fn collection(resource: &Resource, items: &[Bytes], revision: u64) -> Bytes {
     let mut out = format!(
         r#"{{"kind":"{}","apiVersion":"{}","metadata":{{"resourceVersion":"{revision}"}},"items":["#,
         resource.list_kind,

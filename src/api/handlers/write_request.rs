@@ -12,6 +12,7 @@ use crate::request::incoming::Incoming;
 use shoal_kube::decode::{self, Decoded, Format, Limits};
 use shoal_kube::status::Status;
 use shoal_registry::Caller;
+use shoal_registry::audit::AuditRecord;
 use shoal_registry::body_type::decode_configuration;
 use shoal_registry::options::{DeleteOptions, PatchKind, WriteOptions};
 use shoal_registry::query::Query;
@@ -45,6 +46,7 @@ pub struct WriteRequest {
     headers: HeaderMap,
     content: Content,
     bytes: Bytes,
+    audit: AuditRecord,
 }
 
 impl WriteRequest {
@@ -53,7 +55,7 @@ impl WriteRequest {
     /// # Errors
     /// 415 for an unsupported content type, and the errors of [`body::read`].
     pub async fn receive(verb: &str, incoming: Incoming) -> Result<Self, Status> {
-        let Incoming { caller, query, headers, body, .. } = incoming;
+        let Incoming { caller, query, headers, body, audit, .. } = incoming;
         let content_type = header(&headers, &CONTENT_TYPE);
         let content = match verb {
             "delete" | "deletecollection" if http_body::Body::size_hint(&body).exact() == Some(0) => Content::Empty,
@@ -61,7 +63,7 @@ impl WriteRequest {
             _ => Content::Typed(negotiate::content(content_type, verb == "patch")?),
         };
         let bytes = body::read(body).await?;
-        Ok(Self { caller, query, headers, content, bytes })
+        Ok(Self { caller, query, headers, content, bytes, audit })
     }
 
     /// The size by which the request is assigned to the CPU pool. YAML aliases and the copies of a JSON patch can
@@ -78,6 +80,7 @@ impl WriteRequest {
     /// Decodes the object of a create or update. `options_kind` names the options in errors.
     pub fn object(&self, options_kind: &'static str) -> Result<(Value, WriteOptions), Status> {
         let Decoded { value, duplicates } = self.decode()?;
+        self.audit.set_request_object(&value);
         Ok((value, self.complete(WriteOptions::from_query(options_kind, &self.query)?, duplicates)))
     }
 
@@ -85,11 +88,13 @@ impl WriteRequest {
     pub fn patch(&self) -> Result<(PatchBody, WriteOptions), Status> {
         if let Content::Typed(BodyKind::Patch(kind, _)) = self.content {
             let Decoded { value, duplicates } = self.decode()?;
+            self.audit.set_request_body(&value);
             let options = WriteOptions::of_patch(&self.query)?;
             return Ok((PatchBody::Patch(kind, value), self.complete(options, duplicates)));
         }
         let options = WriteOptions::of_apply(&self.query)?;
         let Decoded { value, duplicates } = decode_configuration(&self.bytes, options.field_validation)?;
+        self.audit.set_request_body(&value);
         Ok((PatchBody::Apply(value), self.complete(options, duplicates)))
     }
 
@@ -99,6 +104,7 @@ impl WriteRequest {
             return DeleteOptions::read(&self.query, &Value::Null, &[]);
         }
         let Decoded { value, duplicates } = self.decode()?;
+        self.audit.set_request_body(&value);
         DeleteOptions::read(&self.query, &value, &duplicates)
     }
 
@@ -137,6 +143,7 @@ mod tests {
                 headers: HeaderMap::new(),
                 content: Content::Typed(BodyKind::Patch(kind, Format::Json)),
                 bytes: body.into(),
+                audit: AuditRecord::default(),
             };
             assert_eq!(request.decoded_size() > INLINE_BYTES, is_pooled, "{body}");
         }

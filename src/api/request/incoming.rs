@@ -5,6 +5,7 @@ use http::{HeaderMap, Method};
 use super::body::Body;
 use super::peer::Peer;
 use shoal_registry::Caller;
+use shoal_registry::audit::AuditRecord;
 use shoal_registry::query::Query;
 
 /// A request that has passed all filters. Its body has not been read.
@@ -23,6 +24,8 @@ pub struct Incoming {
     pub body: Body,
     /// The acting user and the causal ID.
     pub caller: Caller,
+    /// The audit record. It ends when its last clone is dropped, so a session holds one.
+    pub audit: AuditRecord,
     /// The other end of the connection.
     pub peer: Peer,
     /// `None` if the connection cannot be upgraded.

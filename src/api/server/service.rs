@@ -6,12 +6,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use futures::future::BoxFuture;
-use http::header::{HeaderName, HeaderValue};
+use http::header::HeaderValue;
 use http::{Request, Response};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::Instrument;
 
+use crate::auth_webhooks::{AuthWebhooks, WebhookTokens};
 use crate::client::EndpointResolver;
 use crate::codec::answer;
 use crate::codec::format::ResponseFormat;
@@ -19,10 +20,11 @@ use crate::codec::protobuf::ProtobufCache;
 use crate::credentials::authn::{self, Authenticators};
 use crate::credentials::oidc::OidcUsers;
 use crate::credentials::tokens::ServiceAccountTokens;
+use crate::filters::audit::{AuditFilter, UnauthenticatedAudit};
 use crate::filters::authentication::AuthenticationFilter;
 use crate::filters::authorization::AuthorizationFilter;
 use crate::filters::chain::{Filter, FilterRun};
-use crate::filters::context::RequestContext;
+use crate::filters::context::{AUDIT_ID, RequestContext};
 use crate::filters::fairness::FairnessFilter;
 use crate::filters::impersonation::ImpersonationFilter;
 use crate::filters::limits::{AddressLimit, BODY_UNIT_BYTES, BodyLimit, UserLimit};
@@ -42,7 +44,6 @@ use crate::handlers::resources::ResourceHandlers;
 use crate::handlers::streams::OpenStreams;
 use crate::metrics::Metrics;
 use crate::request::body::Body;
-use crate::request::headers::header;
 use crate::request::incoming::Incoming;
 use crate::request::peer::Peer;
 use crate::request::route::RequestTarget;
@@ -56,9 +57,6 @@ use shoal_world::entropy::Entropy;
 /// The number of requests that can be queued or executing, per seat.
 const REQUESTS_PER_SEAT: usize = 4;
 
-const AUDIT_ID: HeaderName = HeaderName::from_static("audit-id");
-/// Maximum length of an `Audit-ID` that the client chooses, in bytes.
-const AUDIT_ID_MAX: usize = 64;
 /// Maximum lengths of the method and the path in log lines, in bytes.
 const LOGGED_METHOD_MAX: usize = 16;
 const LOGGED_PATH_MAX: usize = 256;
@@ -102,6 +100,8 @@ pub struct Service {
     pub tokens: Arc<ServiceAccountTokens>,
     /// Verifies OIDC tokens.
     pub oidc: Arc<OidcUsers>,
+    /// The authentication and authorization webhooks.
+    pub auth_webhooks: Arc<AuthWebhooks>,
     pub(crate) refusals: Arc<RefusalLog>,
     filters: Vec<Box<dyn Filter>>,
     resources: ResourceHandlers,
@@ -131,7 +131,9 @@ impl Service {
             stop: CancellationToken::new(),
             sessions: TaskTracker::new(),
         };
-        let authenticators = authn::standard(Arc::clone(&tokens), Arc::clone(&oidc));
+        let auth_webhooks = Arc::<AuthWebhooks>::default();
+        let webhook_tokens = WebhookTokens(Arc::clone(&auth_webhooks));
+        let authenticators = authn::standard(Arc::clone(&tokens), Arc::clone(&oidc), webhook_tokens);
         let mut service = Self {
             causes: AtomicU64::new(first_cause(&*registry.world().entropy)),
             registry: Arc::clone(&registry),
@@ -143,6 +145,7 @@ impl Service {
             cluster: OnceLock::new(),
             tokens: Arc::clone(&tokens),
             oidc: Arc::clone(&oidc),
+            auth_webhooks: Arc::clone(&auth_webhooks),
             refusals: Arc::default(),
             filters: Vec::new(),
             resources: ResourceHandlers {
@@ -153,6 +156,7 @@ impl Service {
                 authorizer,
                 tokens,
                 oidc,
+                auth_webhooks,
                 messages: Arc::new(ProtobufCache::new(limits.protobuf_cache)),
                 frames: Arc::default(),
             },
@@ -174,12 +178,14 @@ impl Service {
                 registry: Arc::clone(&self.registry),
                 refusals: Arc::clone(&self.refusals),
             }),
+            Box::new(UnauthenticatedAudit(self.registry.audit().clone())),
             Box::new(AddressLimit(Shares::new(requests))),
             Box::new(AuthenticationFilter { authenticators, refusals: Arc::clone(&self.refusals) }),
-            Box::new(ImpersonationFilter(Arc::clone(authorizer))),
+            Box::new(AuditFilter(self.registry.audit().clone())),
+            Box::new(ImpersonationFilter(Arc::clone(authorizer), Arc::clone(&self.auth_webhooks))),
             Box::new(UserLimit(UserShares::new(requests))),
             Box::new(FairnessFilter { seats: Arc::clone(&self.seats), objects: Arc::clone(&self.objects) }),
-            Box::new(AuthorizationFilter(Arc::clone(authorizer))),
+            Box::new(AuthorizationFilter(Arc::clone(authorizer), Arc::clone(&self.auth_webhooks))),
             Box::new(BodyLimit(UserShares::new(limits.body_bytes / BODY_UNIT_BYTES))),
         ]
     }
@@ -197,8 +203,7 @@ impl Service {
         let method = truncated(head.method.as_str(), LOGGED_METHOD_MAX);
         let span =
             tracing::info_span!("request", cause, %method, path = truncated(&context.info.path, LOGGED_PATH_MAX));
-        let chosen_id = Some(header(&head.headers, &AUDIT_ID)).filter(|id| (1..=AUDIT_ID_MAX).contains(&id.len()));
-        let audit_id = HeaderValue::from_str(chosen_id.unwrap_or(&cause)).ok();
+        let audit_id = HeaderValue::from_str(context.chosen_audit_id().unwrap_or(&cause)).ok();
         let format = ResponseFormat::of(&head.method, &head.query, &head.headers, peer);
 
         let mut run = FilterRun::new(&self.filters, context);

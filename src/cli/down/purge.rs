@@ -16,6 +16,7 @@ use crate::lock;
 const OWN_ENTRIES: &[&str] = &[
     "admin.kubeconfig",
     "agent.revision",
+    "audit",
     "cluster-settings.json",
     "container-logs",
     "files.reserve",

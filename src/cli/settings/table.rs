@@ -1,6 +1,8 @@
 //! The table of settings: one row each, from which parsing, the environment's names and the reference are derived.
 
 mod api;
+mod audit;
+mod auth_webhooks;
 mod backup_schedule;
 mod failure_policy;
 mod manifests;
@@ -32,6 +34,8 @@ pub fn all() -> impl Iterator<Item = &'static Setting> {
         .chain(api::SETTINGS)
         .chain(oidc::SETTINGS)
         .chain(pod_security::SETTINGS)
+        .chain(auth_webhooks::SETTINGS)
+        .chain(audit::SETTINGS)
         .chain(network::SETTINGS)
         .chain(registration::SETTINGS)
         .chain(manifests::SETTINGS)

@@ -22,6 +22,7 @@ use shoal_api::handlers::cluster_admin::{ClusterAdmin, PodScope};
 use shoal_api::request::body;
 use shoal_plan::cluster::removal::{DrainProgress, DrainStep};
 use shoal_plan::cluster::status::StatusReport;
+use shoal_registry::audit::AuditLog;
 use shoal_registry::identity::Identity;
 use shoal_runtime::ContainerRuntime;
 
@@ -130,6 +131,10 @@ impl RunningNode {
 impl LocalNode for RunningNode {
     fn runtime(&self) -> &dyn ContainerRuntime {
         &*self.node.runtime
+    }
+
+    fn audit(&self) -> AuditLog {
+        self.node.service.registry.audit().clone()
     }
 
     fn images(&self) -> Result<NodeImages, String> {

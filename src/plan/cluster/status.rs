@@ -52,6 +52,9 @@ pub struct StatusReport {
     pub without_effect: BTreeMap<String, usize>,
     /// Settings that differ between a node and the cluster, need a restart, or are invalid.
     pub settings: Vec<super::settings::SettingNotice>,
+    /// One line for each audit sink of the responding node that has dropped events.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub audit: Vec<String>,
     /// The supervised tasks of the responding node.
     pub tasks: Vec<TaskSummary>,
 }

@@ -42,7 +42,12 @@ pub(in crate::cluster) async fn apply_object(registry: &Registry, json: &[u8]) -
     let caller = Caller { pauses_for_restore: true, ..Caller::new(Identity::new(USER, &[MASTERS]), 0) };
     let options = WriteOptions { field_manager: FIELD_MANAGER.into(), force: true, ..WriteOptions::default() };
     let target = ResourceRef::object(resource, &namespace, &name);
-    Ok(registry.apply(&caller, &target, object, &options).await?.warnings)
+    let record = registry.audit_write(&caller, "patch", &target);
+    record.set_request_body(&object);
+    let caller = Caller { audit: record.annotations(), ..caller };
+    let written = registry.apply(&caller, &target, object, &options).await;
+    record.set_result(if written.as_ref().is_ok_and(|written| written.created) { 201 } else { 200 }, &written);
+    Ok(written?.warnings)
 }
 
 /// Replaces the report of `node`, and drops the reports of nodes that no longer hold a replica.

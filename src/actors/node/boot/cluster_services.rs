@@ -87,7 +87,7 @@ impl ClusterServices<'_> {
         let holds_key = Arc::new(AtomicBool::new(true));
         let addresses = ApiAddresses::new(self.place.api_names.clone(), body.mesh.clone(), self.settings.live());
         let authority_service = self.authority_service(core, body, &identity, &cluster_config, &holds_key, &addresses);
-        body.door.open(authority_client.clone());
+        body.door.open(authority_client.clone(), core.registry.audit().clone());
         let recovery = self.recovery(core, body);
         let members = Members {
             recovery: recovery.clone(),

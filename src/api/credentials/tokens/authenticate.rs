@@ -53,6 +53,11 @@ impl ServiceAccountTokens {
         Self { keys: TokenKeys::default(), tracked_secrets: Mutex::default(), remembered: Mutex::default(), registry }
     }
 
+    /// The registry that holds the accounts.
+    pub fn registry(&self) -> &Registry {
+        &self.registry
+    }
+
     /// The keys by which others know the cluster's tokens (RFC 7517).
     pub fn published_keys(&self) -> Value {
         json!({ "keys": self.keys.known(&self.registry).iter().map(keys::TokenKey::published).collect::<Vec<_>>() })

@@ -16,6 +16,7 @@ use crate::request::body::Body;
 use crate::request::headers::is_websocket;
 use crate::request::incoming::Incoming;
 use shoal_kube::status::Status;
+use shoal_registry::audit::AuditRecord;
 
 /// Subprotocols of logs.
 const LOGS: [Subprotocol; 3] = [
@@ -31,6 +32,8 @@ pub struct Messages {
     by_line: bool,
     /// When the client's identity is no longer good, or the server stops.
     stop: CancellationToken,
+    /// Keeps the audit record open until the last message.
+    audit: AuditRecord,
 }
 
 impl Messages {
@@ -44,7 +47,8 @@ impl Messages {
             ignore_protobuf(&mut incoming.headers);
         }
         let (handshake, switching) = websocket::accept(incoming, &LOGS)?;
-        Ok(Some(Self { handshake, switching, by_line: watches, stop: streams.stop_token(incoming) }))
+        let audit = incoming.audit.clone();
+        Ok(Some(Self { handshake, switching, by_line: watches, stop: streams.stop_token(incoming), audit }))
     }
 
     /// Sends the answer's body as messages; a refusal stays as it is.
@@ -52,9 +56,10 @@ impl Messages {
         if answer.status() != StatusCode::OK {
             return answer;
         }
-        let Self { handshake, switching, by_line, stop } = self;
+        let Self { handshake, switching, by_line, stop, audit } = self;
         let work = deliver(handshake, answer.into_body(), by_line);
         streams.sessions.spawn(async move {
+            let _held = audit;
             stop.run_until_cancelled(work).await;
         });
         switching

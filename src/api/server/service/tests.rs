@@ -4,6 +4,8 @@ mod admission;
 mod aggregation;
 mod answers;
 mod apply;
+mod audit;
+mod auth_webhooks;
 mod cluster;
 mod continue_tokens;
 mod controllers;

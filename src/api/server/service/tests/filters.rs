@@ -42,7 +42,8 @@ async fn start(in_flight: usize) -> (TestApi, Recorder) {
     let recorder = Recorder::default();
     let service = Arc::get_mut(&mut api.service).unwrap();
     service.seats = ConcurrencyLimit::new(in_flight);
-    let authenticators = authn::standard(Arc::clone(&service.tokens), Arc::clone(&service.oidc));
+    let webhook = WebhookTokens(Arc::clone(&service.auth_webhooks));
+    let authenticators = authn::standard(Arc::clone(&service.tokens), Arc::clone(&service.oidc), webhook);
     service.filters =
         service.standard_filters(authenticators, &RequestLimits { in_flight, ..RequestLimits::default() });
     service.filters.insert(0, Box::new(recorder.clone()));
