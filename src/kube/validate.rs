@@ -31,12 +31,12 @@ pub(crate) mod selector;
 pub(crate) mod service;
 pub(crate) mod small;
 pub(crate) mod statuses;
-pub mod syntax;
 pub(crate) mod volume;
 pub(crate) mod warnings;
 pub(crate) mod workload;
 
 use serde_json::Value;
+pub use shoal_cel::formats::syntax;
 
 use self::causes::Causes;
 use self::field::Field;

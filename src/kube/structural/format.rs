@@ -1,8 +1,8 @@
 //! The values of `format` that Kubernetes checks. It ignores the others, and so it is done here.
 
 mod network;
-mod text;
-mod time;
+
+use shoal_cel::formats::{text, time};
 
 use super::subschema::Type;
 

@@ -3,6 +3,7 @@
 use super::causes::Causes;
 use super::field::Field;
 use super::syntax;
+pub use super::syntax::letter_label;
 
 const SUBDOMAIN_MAX: usize = 253;
 const LABEL_MAX: usize = 63;
@@ -14,21 +15,6 @@ pub fn path_segment(text: &str) -> Vec<String> {
     }
     let found = ["/", "%"].into_iter().filter(|part| text.contains(part));
     found.map(|part| format!("may not contain '{part}'")).collect()
-}
-
-/// RFC 1035 label: versions of an API.
-pub fn letter_label(text: &str) -> Vec<String> {
-    let inner = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
-    let fits =
-        text.starts_with(|first: char| first.is_ascii_lowercase()) && text.bytes().all(inner) && !text.ends_with('-');
-    let mut complaints = Vec::new();
-    if text.len() > LABEL_MAX {
-        complaints.push(format!("must be no more than {LABEL_MAX} characters"));
-    }
-    if !fits {
-        complaints.push("a DNS-1035 label must consist of lower case alphanumeric characters or '-', start with an alphabetic character, and end with an alphanumeric character (e.g. 'my-name',  or 'abc-123', regex used for validation is '[a-z]([-a-z0-9]*[a-z0-9])?')".to_owned());
-    }
-    complaints
 }
 
 /// Names of hosts that a rule is for; the first part may be `*`.

@@ -80,47 +80,5 @@ pub fn is_email(text: &str) -> bool {
 
 /// What a request may ask for: a path from the root, or a URI with a scheme.
 pub fn is_uri(text: &str) -> bool {
-    if text.is_empty() || text.bytes().any(|byte| byte.is_ascii_control()) {
-        return false;
-    }
-    let scheme = text.split_once(':').filter(|(scheme, _)| is_scheme(scheme));
-    let rest = match scheme {
-        Some((_, rest)) => rest,
-        None if text.starts_with('/') || text == "*" => text,
-        None => return false,
-    };
-    let (before_query, _) = rest.split_once('?').unwrap_or((rest, ""));
-    match before_query.strip_prefix("//") {
-        Some(after) if scheme.is_some() => {
-            let (authority, path) =
-                after.split_at_checked(after.find('/').unwrap_or(after.len())).unwrap_or((after, ""));
-            is_authority(authority) && is_escaped(path)
-        }
-        _ => is_escaped(before_query) || (scheme.is_some() && !before_query.starts_with('/')),
-    }
-}
-
-fn is_scheme(text: &str) -> bool {
-    text.starts_with(|next: char| next.is_ascii_alphabetic())
-        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+-.".contains(&byte))
-}
-
-fn is_authority(text: &str) -> bool {
-    let host = text.rsplit_once('@').map_or(text, |(_, host)| host);
-    let (name, port) = match host.strip_prefix('[') {
-        Some(rest) => match rest.split_once(']') {
-            Some((address, port)) => (address, port),
-            None => return false,
-        },
-        None => host.split_at_checked(host.rfind(':').unwrap_or(host.len())).unwrap_or((host, "")),
-    };
-    let is_port =
-        port.is_empty() || port.strip_prefix(':').is_some_and(|port| port.bytes().all(|byte| byte.is_ascii_digit()));
-    is_port && !name.contains([' ', '\\', '^', '`', '{', '|', '}']) && is_escaped(name)
-}
-
-/// Whether each `%` has its two digits.
-fn is_escaped(text: &str) -> bool {
-    let is_pair = |part: &str| part.as_bytes().get(..2).is_some_and(|pair| pair.iter().all(u8::is_ascii_hexdigit));
-    text.split('%').skip(1).all(is_pair)
+    shoal_cel::formats::url::check_request_uri(text).is_ok()
 }
