@@ -1,8 +1,10 @@
 //! `shoal plan`: previews an apply. The server makes a dry run of each object; the planners then run on a snapshot,
-//! here or, for a user who cannot list the whole cluster, on the server.
+//! here or, for a user who cannot list the whole cluster, on the server. Admission policies and Pod Security
+//! labels are evaluated on the existing objects.
 
 mod custom_resource;
 mod diff;
+mod policies;
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;
@@ -31,6 +33,8 @@ struct Changes {
     /// The created and changed objects of built-in kinds.
     objects: Vec<(ObjectKey, Value)>,
     new_namespaces: BTreeSet<String>,
+    /// Every object of the manifests, as it would be stored.
+    planned: Vec<Value>,
 }
 
 /// Runs the command.
@@ -48,10 +52,12 @@ pub fn run(flags: &PlanFlags) -> Result<ExitCode, Failure> {
             if let Some(definition) = definition.filter(|definition| tried.is_err() && is_changed(definition, &changes))
             {
                 tried = custom_resource::preview(&session, definition, manifest).await;
+                changes.planned.push(in_namespace(&manifest.object, &session.namespace));
             }
             tried.map_err(|failure| failure.context(&manifest.place))?;
         }
         print_forecast(forecast(&session, changes.objects).await?);
+        policies::preview(&session, &served, &changes.planned).await?;
         Ok(ExitCode::SUCCESS)
     })
 }
@@ -65,14 +71,21 @@ fn is_changed(definition: &manifest::Manifest, changes: &Changes) -> bool {
         .any(|(key, object)| *key.name == *name && text(object, "/kind") == "CustomResourceDefinition")
 }
 
+/// A copy of `object` that is in `namespace`, unless it names another one.
+fn in_namespace(object: &Value, namespace: &str) -> Value {
+    let mut object = object.clone();
+    if text(&object, "/metadata/namespace").is_empty() {
+        object.get_mut("metadata").into_iter().for_each(|metadata| set(metadata, "namespace", namespace));
+    }
+    object
+}
+
 async fn dry_run(session: &Session, served: &[Resource], object: &Value, changes: &mut Changes) -> Result<(), Failure> {
     let target = ApplyTarget::of(session, served, object)?;
     let namespace = if target.resource.namespaced { &target.namespace } else { "" };
     let mut fields = Vec::new();
     let (outcome, after) = if changes.new_namespaces.contains(namespace) {
-        let mut after = object.clone();
-        after.get_mut("metadata").into_iter().for_each(|metadata| set(metadata, "namespace", namespace));
-        ("created (not validated: its namespace is new)", after)
+        ("created (not validated: its namespace is new)", in_namespace(object, namespace))
     } else {
         let before = session.find(&target.path).await?;
         let (_, after) = target.apply(session, object, "force=true&dryRun=All").await?;
@@ -91,6 +104,7 @@ async fn dry_run(session: &Session, served: &[Resource], object: &Value, changes
     if outcome == "created" && target.resource.group.is_empty() && target.resource.kind == "Namespace" {
         changes.new_namespaces.insert(target.name.clone());
     }
+    changes.planned.push(after.clone());
     let kind = Catalog::built_in().by_kind(text(object, "/apiVersion"), text(object, "/kind"));
     let kind = kind.filter(|_| outcome != "unchanged");
     changes.objects.extend(kind.map(|kind| (kind.key(namespace, &target.name), after)));

@@ -26,6 +26,19 @@ fn shoal_apply_manages_its_own_fields_and_asks_before_it_takes_those_of_others()
     check("a: two", &[], "configured");
 }
 
+/// A policy that refuses the widget of [`WIDGETS`].
+const SMALL_WIDGETS: &str = "\
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata: {name: small}
+spec:
+  matchConstraints:
+    resourceRules: [{apiGroups: [a.example], apiVersions: [v1], operations: [CREATE], resources: [widgets]}]
+  validations:
+  - expression: object.spec.size < 2
+    messageExpression: \"'size ' + string(object.spec.size) + ' is too large'\"
+";
+
 /// A custom resource in its older version, then its definition.
 const WIDGETS: &str = "\
 apiVersion: a.example/v1beta1
@@ -76,6 +89,9 @@ fn plan_apply_and_delete_read_a_directory_tree_with_a_definition_and_its_objects
     check(&["apply"], true, &["widget.a.example/w created", "configmap/m created", deprecation]);
     assert_eq!(node.kubectl(&["get", "widget", "w", "-o=jsonpath={.spec.size}"]), "2");
     check(&["plan"], true, &["widget.a.example/w would be unchanged"]);
+    std::fs::write(root.join("policy.yaml"), SMALL_WIDGETS).expect("a file");
+    check(&["plan"], true, &["small, if it were bound in all namespaces: 1 of 1 existing", "size 2 is too large"]);
+    std::fs::remove_file(root.join("policy.yaml")).expect("a file");
     check(&["delete"], true, &["widget.a.example/w deleted", "configmap/m deleted"]);
 
     // A rejected object does not block the next one, and the object's namespace takes precedence over the flag.
