@@ -5,6 +5,7 @@
 //! - `preview`: runs the workload controllers on a copy of the cluster, for `shoal plan`.
 //! - `kept`, `disruption`, `workload`: built-in objects, the `DisruptionTarget` condition, and pods from templates.
 
+pub mod admission_policy;
 pub mod apiextensions;
 pub mod apiregistration;
 pub mod apps;
@@ -97,6 +98,7 @@ pub fn controllers(cluster: &Cluster) -> Vec<Box<dyn Controller>> {
         Box::new(DEFAULT_ROLES),
         Box::new(FLOW_DEFAULTS),
         Box::new(FlowSchemas),
+        Box::new(admission_policy::AdmissionPolicyStatus),
         Box::new(AggregatedRoles),
         Box::new(OwnIngressClass),
         Box::new(IngressStatus),

@@ -10,6 +10,7 @@
 pub const VERSION: &str = "v1.36.2+shoal";
 
 pub mod address;
+pub mod admission_cel;
 pub mod catalog;
 mod conversion;
 pub mod cron;

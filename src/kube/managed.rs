@@ -15,6 +15,7 @@
 //! apply belongs to `before-first-apply`.
 
 mod compare;
+mod configuration;
 mod conflict;
 mod entries;
 mod field_set;
@@ -34,6 +35,7 @@ pub mod versions;
 use serde_json::{Map, Value};
 
 use self::compare::{Difference, fields};
+pub use self::configuration::merge_configuration;
 use self::entries::{Entry, ManagerOperation, give_way, take};
 pub use self::entries::{Writer, put_managers, take_managers};
 use self::field_set::FieldSet;

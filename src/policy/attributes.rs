@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use serde_json::{Map, Value};
 
+use shoal_cel::AccessCheck;
 use shoal_kube::catalog::Catalog;
 use shoal_kube::resource::{Resource, id};
 
@@ -35,6 +36,18 @@ impl<'a> AdmissionAttributes<'a> {
     /// The namespace in an `AdmissionRequest`. As in Kubernetes, a Namespace is its own namespace.
     pub fn reported_namespace(&self) -> &'a str {
         if self.resource.id == id::NAMESPACES { self.name } else { self.namespace }
+    }
+
+    /// The resource of `authorizer.requestResource` in expressions.
+    pub fn access_check(&self) -> AccessCheck {
+        AccessCheck {
+            group: self.resource.id.group.to_owned(),
+            resource: self.resource.id.plural.to_owned(),
+            subresource: self.subresource.to_owned(),
+            namespace: self.reported_namespace().to_owned(),
+            name: self.name.to_owned(),
+            ..AccessCheck::default()
+        }
     }
 
     /// Builds the `AdmissionRequest` of `admission.k8s.io`, without `uid`, `object` and `oldObject`.

@@ -45,7 +45,12 @@ impl MatchResources {
         Self { rules: Some(read_rules(webhook, "/rules")), ..Self::of_policy(webhook) }
     }
 
-    /// Reads `matchConstraints` or `matchResources`. Without `resourceRules`, every resource matches.
+    /// Reads a policy's `matchConstraints`. A stored policy without rules matches nothing.
+    pub fn of_constraints(constraints: &Value) -> Self {
+        Self { rules: Some(read_rules(constraints, "/resourceRules")), ..Self::of_policy(constraints) }
+    }
+
+    /// Reads a binding's `matchResources`. Without `resourceRules`, every resource matches.
     pub fn of_policy(resources: &Value) -> Self {
         let selector = |pointer| LabelSelector::from_value(at(resources, pointer)).map(Option::unwrap_or_default);
         Self {
@@ -66,9 +71,11 @@ impl MatchResources {
         self.rules.as_ref().is_none_or(|rules| rules.iter().any(may_match))
     }
 
-    /// Whether a rule names this very version of `resource`, for `operation` on the object itself.
-    pub fn names_version(&self, operation: &str, resource: &Resource) -> bool {
-        let names = |rule: &ResourceRule| rule.covers(operation, resource, "") && rule.has_version(resource);
+    /// Whether a rule names this very version of a resource, for any operation on the objects themselves.
+    pub fn names_version(&self, group: &str, version: &str, plural: &str) -> bool {
+        let names = |rule: &ResourceRule| {
+            includes(&rule.groups, group) && includes(&rule.versions, version) && rule.names_resource(plural, "")
+        };
         self.rules.as_ref().is_none_or(|rules| rules.iter().any(names))
     }
 
@@ -162,10 +169,13 @@ impl ResourceRule {
             "Cluster" => !resource.namespaced,
             _ => false,
         };
-        let names_resource = |(plural, part): &(String, String)| {
-            (plural == "*" || plural == resource.id.plural) && (part == "*" || part == subresource)
-        };
-        is_in_scope && includes(&self.operations, operation) && self.resources.iter().any(names_resource)
+        is_in_scope && includes(&self.operations, operation) && self.names_resource(resource.id.plural, subresource)
+    }
+
+    fn names_resource(&self, plural: &str, subresource: &str) -> bool {
+        self.resources
+            .iter()
+            .any(|(name, part)| (name == "*" || name == plural) && (part == "*" || part == subresource))
     }
 
     fn has_version(&self, resource: &Resource) -> bool {

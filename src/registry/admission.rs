@@ -28,6 +28,7 @@ mod node_taint;
 mod own_objects;
 mod plugin;
 mod pod_security;
+mod policy;
 mod priority;
 mod projection;
 mod request;
@@ -87,6 +88,8 @@ pub fn standard(
         .with_plugin(approval::CertificateApproval { objects: Arc::clone(&objects) })
         .with_plugin(subject_restriction::CertificateSubjectRestriction)
         .with_plugin(device_access::DeviceAdminAccess)
+        .with_plugin(policy::PolicyParamAccess::new(&objects))
+        .with_plugin(policy::AdmissionPolicies::new(&objects))
         .with_plugin(escalation::Escalation { objects })
         .with_guard(node_restriction::NodeRestriction)
         .with_guard(NamespaceLifecycle)

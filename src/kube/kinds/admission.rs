@@ -17,8 +17,6 @@ use crate::print::peek::{list, selector, text};
 const CATEGORY: &str = "api-extensions";
 /// Why webhooks do not matter so far.
 const NOT_ASKED: &str = "admission webhooks are not implemented; this webhook is never called";
-/// Why policies do not matter so far.
-const NOT_JUDGED: &str = "admission policies are not implemented; this policy is never evaluated";
 
 /// What both kinds of webhooks leave out.
 fn webhooks(configuration: &mut Fields) {

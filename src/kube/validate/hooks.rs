@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::causes::{Causes, FieldLimits, Limit};
 use super::field::Field;
 use super::{amounts, names, selector, syntax};
+use crate::admission_cel::{ExpressionCompiler, ExpressionKind};
 
 const OPERATIONS: &[&str] = &["*", "CONNECT", "CREATE", "DELETE", "UPDATE"];
 const CHANGING: &[&str] = &["*", "CONNECT", "CREATE", "UPDATE"];
@@ -12,10 +13,16 @@ const SCOPES: &[&str] = &["*", "Cluster", "Namespaced"];
 const VERSIONS: [&str; 2] = ["v1", "v1beta1"];
 const CONDITIONS_MAX: usize = 64;
 const ANNOTATIONS_MAX: usize = 20;
+const VALUE_EXPRESSION_BYTES_MAX: usize = 5 << 10;
 const FORM: &str = "; desired format: https://host[/path]";
 const HOOK: FieldLimits =
     &[("failurePolicy", Limit::OneOf(&["Fail", "Ignore"])), ("matchPolicy", Limit::OneOf(&["Equivalent", "Exact"]))];
 const REINVOCATION: &[&str] = &["IfNeeded", "Never"];
+#[rustfmt::skip]
+const RESERVED_WORDS: &[&str] = &[
+    "true", "false", "null", "in", "as", "break", "const", "continue", "else", "for", "function", "if", "import", "let",
+    "loop", "package", "namespace", "return", "var", "void", "while",
+];
 
 /// The webhooks of a configuration.
 pub fn webhooks(configuration: &Field, found: &mut Causes) {
@@ -47,7 +54,7 @@ fn webhook(hook: &Field, found: &mut Causes) {
     selector::selector(&hook.get("objectSelector"), found);
     found.limit(&hook.get("reinvocationPolicy"), Limit::OneOf(REINVOCATION));
     client(&hook.get("clientConfig"), found);
-    conditions(&hook.get("matchConditions"), found);
+    conditions(&hook.get("matchConditions"), &mut ExpressionCompiler::new(false), found);
 }
 
 /// How something is asked: at a URL, or at a service.
@@ -182,18 +189,44 @@ fn resources(resources: &Field, found: &mut Causes) {
     }
 }
 
-fn conditions(conditions: &Field, found: &mut Causes) {
+fn conditions(conditions: &Field, compiler: &mut ExpressionCompiler, found: &mut Causes) {
     found.limit(conditions, Limit::Items(CONDITIONS_MAX));
     amounts::unique_by(conditions, "name", found);
     for condition in conditions.items() {
-        expression(&condition.get("expression"), "", found);
+        expression(&condition.get("expression"), ExpressionKind::Condition, "", compiler, found);
         names::required(&condition.get("name"), syntax::qualified_name, found);
     }
 }
 
-fn expression(expression: &Field, missing: &str, found: &mut Causes) {
+/// An update may keep a stored expression that does not compile, because `validate::update` drops the old causes.
+fn expression(
+    expression: &Field,
+    kind: ExpressionKind,
+    missing: &str,
+    compiler: &mut ExpressionCompiler,
+    found: &mut Causes,
+) {
     if expression.text().trim().is_empty() {
         found.required(expression, missing);
+    } else if let Err(message) = compiler.compile(kind, expression.text()) {
+        found.invalid(expression, &message);
+    }
+}
+
+fn variables(variables: &Field, compiler: &mut ExpressionCompiler, found: &mut Causes) {
+    for variable in variables.items() {
+        let name = variable.get("name");
+        if name.text().trim().is_empty() {
+            found.required(&name, "name is not specified");
+        } else if !names::identifier(name.text()).is_empty() || RESERVED_WORDS.contains(&name.text()) {
+            found.invalid(&name, "must be a valid CEL identifier");
+        }
+        let source = variable.get("expression");
+        if source.text().trim().is_empty() {
+            found.required(&source, "expression is not specified");
+        } else if let Err(message) = compiler.declare_variable(name.text(), source.text()) {
+            found.invalid(&source, &message);
+        }
     }
 }
 
@@ -211,17 +244,14 @@ pub fn policy(policy: &Field, changes: bool, found: &mut Causes) {
     } else {
         found.required(&constraints, "");
     }
-    conditions(&spec.get("matchConditions"), found);
-    for variable in spec.get("variables").items() {
-        let name = variable.get("name");
-        if name.text().trim().is_empty() {
-            found.required(&name, "name is not specified");
-        } else if !names::identifier(name.text()).is_empty() {
-            found.invalid(&name, "must be a valid CEL identifier");
-        }
-        expression(&variable.get("expression"), "expression is not specified", found);
+    let compiler = &mut ExpressionCompiler::new(parameters.is_set());
+    conditions(&spec.get("matchConditions"), compiler, found);
+    variables(&spec.get("variables"), compiler, found);
+    if changes {
+        mutations(&spec, compiler, found);
+    } else {
+        validations(&spec, &policy.get("metadata"), compiler, found);
     }
-    if changes { mutations(&spec, found) } else { validations(&spec, &policy.get("metadata"), found) }
 }
 
 fn parameter_kind(kind: &Field, found: &mut Causes) {
@@ -240,20 +270,23 @@ fn parameter_kind(kind: &Field, found: &mut Causes) {
     names::required(&name, names::kind, found);
 }
 
-fn validations(spec: &Field, metadata: &Field, found: &mut Causes) {
+fn validations(spec: &Field, metadata: &Field, compiler: &mut ExpressionCompiler, found: &mut Causes) {
     let (validations, annotations) = (spec.get("validations"), spec.get("auditAnnotations"));
     if validations.is_empty() && annotations.is_empty() {
         let why = "validations or auditAnnotations must contain at least one item";
         [&validations, &annotations].into_iter().for_each(|list| found.required(list, why));
     }
     for validation in validations.items() {
-        expression(&validation.get("expression"), "expression is not specified", found);
+        let source = validation.get("expression");
+        expression(&source, ExpressionKind::Condition, "expression is not specified", compiler, found);
         for name in ["messageExpression", "message"] {
             let text = validation.get(name);
             if !text.is_empty() && text.text().trim().is_empty() {
                 found.invalid(&text, "must be non-empty if specified");
             } else if name == "message" && text.text().trim().contains(['\n', '\r']) {
                 found.invalid(&text, "must not contain line breaks");
+            } else if name == "messageExpression" && !text.is_empty() {
+                expression(&text, ExpressionKind::Message, "", compiler, found);
             }
         }
         found.limit(&validation.get("reason"), Limit::OneOf(&["Forbidden", "Invalid", "RequestEntityTooLarge"]));
@@ -266,29 +299,34 @@ fn validations(spec: &Field, metadata: &Field, found: &mut Causes) {
         let key = annotation.get("key");
         let whole = format!("{}/{}", metadata.get("name").text(), key.text());
         found.syntax_of(&key, &whole, syntax::qualified_name);
-        expression(&annotation.get("valueExpression"), "valueExpression is not specified", found);
+        let source = annotation.get("valueExpression");
+        if source.text().trim().len() > VALUE_EXPRESSION_BYTES_MAX {
+            found.required(&source, &format!("must not exceed {VALUE_EXPRESSION_BYTES_MAX} bytes in length"));
+        } else {
+            expression(&source, ExpressionKind::AuditAnnotation, "valueExpression is not specified", compiler, found);
+        }
         if !seen.insert(key.text()) {
             found.duplicate(&key);
         }
     }
 }
 
-fn mutations(spec: &Field, found: &mut Causes) {
+fn mutations(spec: &Field, compiler: &mut ExpressionCompiler, found: &mut Causes) {
     let (mutations, again) = (spec.get("mutations"), spec.get("reinvocationPolicy"));
     if mutations.is_empty() {
         found.required(&mutations, "mutations must contain at least one item");
     }
     for mutation in mutations.items() {
         let kind = mutation.get("patchType");
-        let (own, other) = match kind.text() {
+        let (own, other, result) = match kind.text() {
             "" => return found.required(&kind, ""),
-            "JSONPatch" => ("jsonPatch", "applyConfiguration"),
-            "ApplyConfiguration" => ("applyConfiguration", "jsonPatch"),
+            "JSONPatch" => ("jsonPatch", "applyConfiguration", ExpressionKind::JsonPatch),
+            "ApplyConfiguration" => ("applyConfiguration", "jsonPatch", ExpressionKind::ApplyConfiguration),
             _ => return found.not_supported(&kind, &["ApplyConfiguration", "JSONPatch"]),
         };
         let (own, other, kind) = (mutation.get(own), mutation.get(other), kind.text());
         if own.is_set() {
-            expression(&own.get("expression"), "", found);
+            expression(&own.get("expression"), result, "", compiler, found);
         } else {
             found.required(&own, &format!("must be specified when patchType is {kind}"));
         }

@@ -1,24 +1,34 @@
 //! Presents a request to admission webhooks and policies: matching, other versions, and the inputs of expressions.
 
 use std::borrow::Cow;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use serde_json::{Map, Value};
+use tokio::time::Instant;
 
 use super::request::{AdmissionRequest, Operation, RequestOptions};
-use crate::authz::Authorizer;
+use crate::authz::{Authorizer, Decision, Named, RequestAttributes};
 use crate::errors::parse;
-use crate::identity::Identity;
+use crate::identity::{AUTHENTICATED, Identity};
 use crate::options::{DeleteOptions, FieldValidation, WriteOptions};
+use shoal_cel::{AccessCheck, AccessDecision};
 use shoal_kube::catalog::Catalog;
 use shoal_kube::resource::{Resource, id};
 use shoal_kube::status::Status;
 use shoal_kube::strategy::Requester as _;
 use shoal_model::ObjectKey;
+use shoal_model::selector::FieldSelector;
 use shoal_policy::attributes::AdmissionAttributes;
 pub use shoal_policy::attributes::Matched;
 use shoal_policy::conditions::{ConditionOutcome, MatchConditions};
+use shoal_policy::expression::{Effort, ExpressionHost, ExpressionInputs};
 use shoal_policy::matching::MatchResources;
+use shoal_world::pool;
+
+/// The CEL cost that one phase of a request may have on an async thread. It takes about a millisecond.
+const INLINE_COST: u64 = 20_000;
 
 /// One phase of a request's admission by webhooks or policies.
 pub struct ExternalRequest<'a> {
@@ -27,6 +37,14 @@ pub struct ExternalRequest<'a> {
     authorizer: &'a dyn Authorizer,
     catalog: Arc<Catalog>,
     namespace: OnceLock<Result<Value, Status>>,
+    /// The rest of [`INLINE_COST`].
+    inline_cost: AtomicU64,
+}
+
+/// Serves the expressions of one webhook or policy.
+struct Host<'a> {
+    external: &'a ExternalRequest<'a>,
+    matched: &'a Matched,
 }
 
 impl<'a> ExternalRequest<'a> {
@@ -38,6 +56,7 @@ impl<'a> ExternalRequest<'a> {
             authorizer: &**authorizer,
             catalog: request.catalog.current(),
             namespace: OnceLock::new(),
+            inline_cost: AtomicU64::new(INLINE_COST),
         }
     }
 
@@ -88,17 +107,64 @@ impl<'a> ExternalRequest<'a> {
     pub async fn webhook_conditions(
         &self,
         conditions: &MatchConditions,
-        _name: &str,
-        _step: &'static str,
-        _matched: &Matched,
-        _object: &Value,
-        _old: &Value,
+        name: &str,
+        step: &'static str,
+        matched: &Matched,
+        object: &Value,
+        old: &Value,
     ) -> ConditionOutcome {
-        let _ = self.authorizer;
-        if conditions.is_empty() { ConditionOutcome::Matched } else { ConditionOutcome::Failed("no CEL".into()) }
+        if conditions.is_empty() {
+            return ConditionOutcome::Matched;
+        }
+        let evaluate = |inputs: &ExpressionInputs<'_>, effort: &mut Effort| conditions.evaluate(inputs, effort);
+        let (outcome, took) = self.evaluate(matched, [object, old, &Value::Null], &evaluate).await;
+        self.observe_conditions([name, "webhook", step], &outcome, took);
+        outcome
     }
 
-    pub(super) fn attributes(&self) -> AdmissionAttributes<'_> {
+    /// Runs `work` on the object, the old object and the parameters, and returns its result and duration.
+    ///
+    /// The cost of an expression is unknown beforehand. It starts in place, and again on the CPU pool if it is expensive.
+    pub(super) async fn evaluate<T>(
+        &self,
+        matched: &Matched,
+        [object, old, params]: [&Value; 3],
+        work: &(dyn Fn(&ExpressionInputs<'_>, &mut Effort) -> T + Sync),
+    ) -> (T, Duration) {
+        let started = Instant::now();
+        let host = Host { external: self, matched };
+        let inputs = ExpressionInputs { object, old, params, host: &host };
+        let mut effort = Effort::limited(self.inline_cost.load(Ordering::Relaxed));
+        let trial = Some(work(&inputs, &mut effort)).filter(|_| !effort.is_exceeded());
+        self.inline_cost.store(effort.remaining(), Ordering::Relaxed);
+        if let Some(result) = trial {
+            return (result, started.elapsed());
+        }
+        effort = Effort::UNLIMITED;
+        let result = Box::pin(pool::offload(async { work(&inputs, &mut effort) })).await;
+        let took = started.elapsed();
+        // A request with many expensive evaluations can time out between two of them.
+        tokio::task::yield_now().await;
+        (result, took)
+    }
+
+    /// Records conditions that did not match. `kind` is `webhook` or `policy`.
+    pub(super) fn observe_conditions(&self, [name, kind, step]: [&str; 3], outcome: &ConditionOutcome, took: Duration) {
+        let metrics = self.request.metrics;
+        let labels = [("name", name), ("kind", kind), ("type", step), ("operation", self.request.operation.as_str())];
+        match outcome {
+            ConditionOutcome::Matched => return,
+            ConditionOutcome::Excluded(_) => metrics.condition_exclusions.increment(&labels),
+            ConditionOutcome::Failed(_) => metrics.condition_errors.increment(&labels),
+        }
+        metrics.condition_duration.observe(&labels, took);
+    }
+
+    pub(super) fn catalog(&self) -> &Catalog {
+        &self.catalog
+    }
+
+    fn attributes(&self) -> AdmissionAttributes<'_> {
         AdmissionAttributes {
             operation: self.request.operation.as_str(),
             resource: self.request.resource,
@@ -110,7 +176,7 @@ impl<'a> ExternalRequest<'a> {
     }
 
     /// The Namespace of the request's object; null if the object is cluster-scoped.
-    pub(super) fn namespace(&self) -> Result<&Value, Status> {
+    fn namespace(&self) -> Result<&Value, Status> {
         let name = self.request.namespace;
         if name.is_empty() {
             return Ok(&Value::Null);
@@ -132,6 +198,53 @@ impl<'a> ExternalRequest<'a> {
             return self.request.conversions.to_requested(to, object).await;
         }
         Ok(to.to_shown(from.to_storage(object)))
+    }
+}
+
+impl ExpressionHost for Host<'_> {
+    fn request(&self) -> Value {
+        self.external.review(self.matched)
+    }
+
+    fn namespace(&self) -> &Value {
+        // An expression that reads a missing Namespace fails, and the failure policy decides.
+        self.external.namespace().unwrap_or(&Value::Null)
+    }
+
+    fn request_resource(&self) -> AccessCheck {
+        self.external.attributes().access_check()
+    }
+}
+
+impl shoal_cel::Authorizer for Host<'_> {
+    fn authorize(&self, check: &AccessCheck) -> AccessDecision {
+        let account = check.service_account.as_ref().map(|(namespace, name)| {
+            let mut account = Identity::account(namespace, name);
+            // As in Kubernetes, the check is made with only the groups of ServiceAccounts.
+            account.groups.retain(|group| &**group != AUTHENTICATED);
+            account
+        });
+        let fields = FieldSelector::parse(&check.field_selector).unwrap_or_default();
+        let named = Named {
+            group: &check.group,
+            plural: &check.resource,
+            subresource: &check.subresource,
+            namespace: &check.namespace,
+            name: &check.name,
+            fields: &fields,
+        };
+        // A control actor has the permissions of its own identity, not those of the name under which it appears.
+        let decision = self.external.authorizer.decide(&RequestAttributes {
+            identity: account.as_ref().unwrap_or(self.external.request.identity),
+            verb: &check.verb,
+            path: check.path.as_deref().unwrap_or_default(),
+            object: check.path.is_none().then_some(named),
+        });
+        let (allowed, reason) = match decision {
+            Decision::Allow(grant) => (true, grant.to_string()),
+            Decision::Deny(reason) | Decision::NoOpinion(reason) => (false, reason),
+        };
+        AccessDecision { allowed, reason, error: None }
     }
 }
 

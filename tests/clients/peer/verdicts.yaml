@@ -4,17 +4,14 @@
 
 - shoal: accepts
   reason: >-
-    Shoal does not implement CEL, so it does not compile expressions. These objects have no effect, and each write returns a
-    warning.
+    Shoal does not implement dynamic resource allocation, so it does not compile device selectors. These objects have no
+    effect, and each write returns a warning.
   requests:
     - "create DeviceClass.spec.selectors[0].cel.expression="
     - "create DeviceClass.spec.selectors[0].cel.expression=A b/../_!"
     - "create DeviceClass.spec.selectors[0].cel.expression=a"
     - "create DeviceClass.spec.selectors[0].cel.expression=aaaaaaaaaaaa"
     - "create DeviceClass.spec.selectors[0].cel={}"
-    - "create MutatingWebhookConfiguration.webhooks[0].matchConditions[0].expression=A b/../_!"
-    - "create MutatingWebhookConfiguration.webhooks[0].matchConditions[0].expression=a"
-    - "create MutatingWebhookConfiguration.webhooks[0].matchConditions[0].expression=aaaaaaaaaaaa"
     - "create ResourceClaim.spec.devices.requests[0].exactly.selectors[0].cel.expression="
     - "create ResourceClaim.spec.devices.requests[0].exactly.selectors[0].cel.expression=A b/../_!"
     - "create ResourceClaim.spec.devices.requests[0].exactly.selectors[0].cel.expression=a"
@@ -25,24 +22,6 @@
     - "create ResourceClaim.spec.devices.requests[0].firstAvailable[0].selectors[0].cel.expression=a"
     - "create ResourceClaim.spec.devices.requests[0].firstAvailable[0].selectors[0].cel.expression=aaaaaaaaaaaa"
     - "create ResourceClaim.spec.devices.requests[0].firstAvailable[0].selectors[0].cel={}"
-    - "create ValidatingAdmissionPolicy.spec.auditAnnotations[0].valueExpression=A b/../_!"
-    - "create ValidatingAdmissionPolicy.spec.auditAnnotations[0].valueExpression=a"
-    - "create ValidatingAdmissionPolicy.spec.auditAnnotations[0].valueExpression=aaaaaaaaaaaa"
-    - "create ValidatingAdmissionPolicy.spec.matchConditions[0].expression=A b/../_!"
-    - "create ValidatingAdmissionPolicy.spec.matchConditions[0].expression=a"
-    - "create ValidatingAdmissionPolicy.spec.matchConditions[0].expression=aaaaaaaaaaaa"
-    - "create ValidatingAdmissionPolicy.spec.validations[0].expression=A b/../_!"
-    - "create ValidatingAdmissionPolicy.spec.validations[0].expression=a"
-    - "create ValidatingAdmissionPolicy.spec.validations[0].expression=aaaaaaaaaaaa"
-    - "create ValidatingAdmissionPolicy.spec.validations[0].messageExpression=A b/../_!"
-    - "create ValidatingAdmissionPolicy.spec.validations[0].messageExpression=a"
-    - "create ValidatingAdmissionPolicy.spec.validations[0].messageExpression=aaaaaaaaaaaa"
-    - "create ValidatingAdmissionPolicy.spec.variables[0].expression=A b/../_!"
-    - "create ValidatingAdmissionPolicy.spec.variables[0].expression=a"
-    - "create ValidatingAdmissionPolicy.spec.variables[0].expression=aaaaaaaaaaaa"
-    - "create ValidatingWebhookConfiguration.webhooks[0].matchConditions[0].expression=A b/../_!"
-    - "create ValidatingWebhookConfiguration.webhooks[0].matchConditions[0].expression=a"
-    - "create ValidatingWebhookConfiguration.webhooks[0].matchConditions[0].expression=aaaaaaaaaaaa"
 
 - shoal: rejects
   reason: >-

@@ -25,6 +25,7 @@ mod nodes;
 mod objects;
 mod own_writers;
 mod pod_security;
+mod policies;
 mod protobuf;
 mod quota;
 mod rights;

@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::admissionregistration::v1::MutatingAdmissionPolicy;
 
-use super::{CATEGORY, NOT_JUDGED, PARAMETERS, policy, policy_cells};
+use super::{CATEGORY, PARAMETERS, policy, policy_cells};
 use crate::kinds::plain::Plain;
 use crate::print::Printer;
 use crate::print::column::{AGE, Column, NAME};
@@ -20,7 +20,6 @@ pub(in crate::kinds) fn kind() -> Resource {
     };
     Resource {
         categories: vec![CATEGORY],
-        no_effect: Some(NOT_JUDGED),
         printer: Printer::new(COLUMNS, |shown| policy_cells(shown, "/spec/mutations")),
         ..Resource::of::<MutatingAdmissionPolicy>(Strategy::VERSIONED, rules)
     }

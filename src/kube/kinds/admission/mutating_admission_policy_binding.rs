@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::admissionregistration::v1::MutatingAdmissionPolicyBinding;
 
-use super::{BINDING, CATEGORY, NOT_JUDGED, binding, binding_cells};
+use super::{BINDING, CATEGORY, binding, binding_cells};
 use crate::kinds::plain::Plain;
 use crate::print::Printer;
 use crate::resource::{Resource, Strategy};
@@ -17,7 +17,6 @@ pub(in crate::kinds) fn kind() -> Resource {
     };
     Resource {
         categories: vec![CATEGORY],
-        no_effect: Some(NOT_JUDGED),
         printer: Printer::new(BINDING, binding_cells),
         ..Resource::of::<MutatingAdmissionPolicyBinding>(Strategy::VERSIONED, rules)
     }

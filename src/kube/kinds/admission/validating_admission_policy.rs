@@ -3,7 +3,7 @@
 use k8s_openapi::api::admissionregistration::v1::ValidatingAdmissionPolicy;
 use serde_json::json;
 
-use super::{CATEGORY, NOT_JUDGED, PARAMETERS, policy, policy_cells};
+use super::{CATEGORY, PARAMETERS, policy, policy_cells};
 use crate::default::part;
 use crate::jsonpath::JsonPath;
 use crate::kinds::Fields;
@@ -29,7 +29,6 @@ pub(in crate::kinds) fn kind() -> Resource {
     Resource {
         categories: vec![CATEGORY],
         subresources: vec![Subresource::status("ValidatingAdmissionPolicy")],
-        no_effect: Some(NOT_JUDGED),
         printer: Printer::new(COLUMNS, |shown| policy_cells(shown, "/spec/validations")),
         ..Resource::of::<ValidatingAdmissionPolicy>(Strategy::VERSIONED, rules)
     }

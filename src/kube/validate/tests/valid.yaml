@@ -25,7 +25,7 @@ IngressClass: {spec: {controller: a.b/c}}
 Job: {metadata: {uid: u}, spec: {template: {spec: {restartPolicy: Never, containers: [{name: a, image: b}]}}}}
 Lease: {}
 LimitRange: {}
-MutatingAdmissionPolicy: {spec: {reinvocationPolicy: Never, matchConstraints: {resourceRules: [{apiGroups: [""], apiVersions: [v1], operations: [CREATE], resources: [pods]}]}, mutations: [{patchType: JSONPatch, jsonPatch: {expression: "[]"}}]}}
+MutatingAdmissionPolicy: {spec: {reinvocationPolicy: Never, matchConstraints: {resourceRules: [{apiGroups: [""], apiVersions: [v1], operations: [CREATE], resources: [pods]}]}, mutations: [{patchType: JSONPatch, jsonPatch: {expression: "[JSONPatch{}]"}}]}}
 MutatingAdmissionPolicyBinding: {spec: {policyName: a}}
 MutatingWebhookConfiguration: {webhooks: [{name: a.b.c, sideEffects: None, admissionReviewVersions: [v1], clientConfig: {url: "https://a"}}]}
 Namespace: {}
