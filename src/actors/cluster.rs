@@ -13,6 +13,7 @@
 //! `manifests` applies the manifests directory; `replica_writes` carries its reports and those of `backups` from a standby.
 
 pub mod account_tokens;
+pub mod admission_status;
 pub mod api_certificate;
 pub mod authority_client;
 pub mod authority_service;

@@ -12,7 +12,9 @@ pub mod report;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::panic::AssertUnwindSafe;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -41,6 +43,10 @@ use shoal_world::entropy::Rng;
 
 /// Keys of one controller whose commands are under way at once, where it asks for no more.
 pub const KEYS_AT_ONCE: usize = 32;
+/// A plan that runs longer, as behind a slow admission webhook, no longer counts against [`KEYS_AT_ONCE`].
+const SLOW_PLAN: Duration = Duration::from_secs(1);
+/// Maximum number of such plans of one controller.
+const MAX_SLOW_PLANS: usize = 512;
 /// Longest wait for an acknowledged write to come back through the cache; after that the key is planned anyway.
 pub const CACHE_PATIENCE: Duration = Duration::from_secs(10);
 /// Pause before what the cache may lack is asked for again.
@@ -87,6 +93,8 @@ pub enum Message {
     Tick,
     /// The commands of a plan are carried out, or were given up.
     Ended(Box<Execution>),
+    /// The plan of a key has run for [`SLOW_PLAN`].
+    Slow(ObjectKey),
     /// Carrying out a plan panicked.
     Broken(ObjectKey),
 }
@@ -104,6 +112,8 @@ pub struct State {
     rng: Rng,
     /// Plans that are being carried out. They end with the actor.
     running: JoinSet<()>,
+    /// The keys whose running plans are slow.
+    slow: BTreeSet<ObjectKey>,
     timer: Option<JoinHandle<Result<(), MessagingErr<Message>>>>,
     /// It may have written something that the cache does not show yet: in the life before, or where no answer came.
     behind: bool,
@@ -187,6 +197,7 @@ impl Actor for ControlActor {
             last_now: Timestamp::default(),
             rng,
             running: JoinSet::new(),
+            slow: BTreeSet::new(),
             timer: None,
             behind: true,
         })
@@ -201,6 +212,7 @@ impl Actor for ControlActor {
         state.follow_clock();
         match message {
             Message::Changed | Message::Tick => {}
+            Message::Slow(key) => drop(state.slow.replace(key)),
             Message::Ended(execution) => state.settle(*execution),
             Message::Broken(key) => return Err(format!("failed to reconcile {key}").into()),
         }
@@ -298,7 +310,8 @@ impl State {
         if controller.needs_all_in_sight() {
             return controller.batch().max(KEYS_AT_ONCE).min(self.bindings.capacity(self.queue.held()));
         }
-        controller.batch().max(KEYS_AT_ONCE).saturating_sub(self.queue.held())
+        let counted = self.queue.held().saturating_sub(self.slow.len().min(MAX_SLOW_PLANS));
+        controller.batch().max(KEYS_AT_ONCE).saturating_sub(counted)
     }
 
     /// Has the commands of a plan carried out; until their effects are in the cache, the key waits.
@@ -315,7 +328,13 @@ impl State {
             execution
         };
         self.running.spawn(async move {
-            let ended = AssertUnwindSafe(carried_out).catch_unwind().await;
+            let mut plan = pin!(AssertUnwindSafe(carried_out).catch_unwind());
+            let ended = if let Ok(ended) = tokio::time::timeout(SLOW_PLAN, &mut plan).await {
+                ended
+            } else {
+                let _ = myself.cast(Message::Slow(key.clone()));
+                plan.await
+            };
             let _ = myself.cast(ended.map_or(Message::Broken(key), |execution| Message::Ended(Box::new(execution))));
         });
     }
@@ -412,6 +431,7 @@ impl State {
         let now = self.control.world.clock.now();
         self.queue.release(&carried.due.key);
         self.bindings.end(&carried.due.key, carried.verdict == CommandResult::Done);
+        self.slow.remove(&carried.due.key);
         self.control.report.did(now, format!("{} of {}", carried.said, carried.due.key));
         match carried.verdict {
             CommandResult::Done | CommandResult::Obsolete => self.queue.succeeded(&carried.due.key),

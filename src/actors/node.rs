@@ -29,6 +29,7 @@ use super::cluster::commands::{self, AgentExecutor};
 use super::cluster::senders;
 use super::control::host::{self, Host};
 use super::control::leader_lease::LeaderLease;
+use super::cluster::admission_status::AdmissionReports;
 use super::control::report::{Board, Reports};
 use super::control::{self, Control};
 use super::executor::{Authorized, Executor};
@@ -381,6 +382,7 @@ fn control(parts: &NodeParts, controllers: Vec<Arc<dyn plan::Controller>>, core:
         };
         return controllers.into_iter().map(control).collect();
     };
+    mesh.exports().serve::<AdmissionReports>(AdmissionReports::ACTOR, Arc::new(AdmissionReports(registry.clone())));
     let board = Board::default();
     mesh.exports().serve::<Reports>(Reports::ACTOR, Arc::new(board.clone()));
     let host = host::HostServices {

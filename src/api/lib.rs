@@ -16,5 +16,6 @@ pub mod metrics;
 pub mod request;
 pub mod server;
 mod webhook_kubeconfig;
+mod webhook_transport;
 
 pub use handlers::streaming::spdy::read_to_end as read_spdy;

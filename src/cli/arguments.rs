@@ -1,6 +1,7 @@
 //! The commands and their flags, with one submodule per area. `crate::help` groups the commands for `--help`.
 
 pub mod access;
+pub mod admission;
 pub mod backup;
 pub mod bench;
 pub mod chaos;
@@ -22,6 +23,7 @@ use std::path::PathBuf;
 use clap::{Args, Parser, Subcommand};
 
 use access::{AuthorityFlags, KubeconfigFlags, UserFlags};
+use admission::AdmissionFlags;
 use backup::{BackupFlags, RestoreFlags};
 use chaos::ChaosFlags;
 use cluster::{ControlFlags, RecoverFlags, TokenFlags};
@@ -98,6 +100,8 @@ pub enum Command {
     Members(MembersFlags),
     /// Inspect Service routing and trace packets
     Net(NetFlags),
+    /// Bypass admission webhooks and policies to repair them
+    Admission(AdmissionFlags),
     /// List controllers, or pin one to a voter
     Control(ControlFlags),
     /// Back up the cluster's objects to a file, or list backups

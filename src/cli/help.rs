@@ -22,7 +22,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
     ("Workloads", &["demo", "apply", "plan", "get", "describe", "logs", "exec", "delete"]),
     ("Cluster", &["status", "members", "token", "leave", "config", "control", "backup", "restore", "recover"]),
     ("Access", &["kubeconfig", "user", "authority"]),
-    ("Troubleshooting", &["doctor", "why", "net", "support-bundle"]),
+    ("Troubleshooting", &["doctor", "why", "net", "admission", "support-bundle"]),
     ("Other", &["completion", "version"]),
     ("Development", &["sim", "chaos", "bench", "toolbox"]),
 ];
@@ -30,7 +30,8 @@ const GROUPS: [(&str, &[&str]); 7] = [
 const FALLBACK_GROUP: &str = "Other";
 
 /// Commands on which `--namespace` has no effect. They accept the flag, but their help does not offer it.
-const CLUSTER_SCOPED: [&str; 11] = [
+const CLUSTER_SCOPED: [&str; 12] = [
+    "admission",
     "status",
     "members",
     "token",

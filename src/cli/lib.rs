@@ -4,6 +4,7 @@
 //! own module.
 
 pub mod actors;
+mod admission;
 mod apply;
 pub mod arguments;
 mod authority;
@@ -129,6 +130,7 @@ fn dispatch(arguments: Arguments, chaos: RunChaos) -> Result<ExitCode, Failure> 
         Command::Token(flags) => token::run(&flags),
         Command::User(flags) => user::run(&flags),
         Command::Authority(flags) => authority::run(&flags),
+        Command::Admission(flags) => admission::run(&flags),
         Command::Control(flags) => actors::run(&flags),
         Command::Members(flags) => members::run(&flags),
         Command::Net(flags) => net::run(&flags),

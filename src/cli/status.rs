@@ -67,6 +67,7 @@ fn print(report: &StatusReport, nodes: &[&NodeSummary], all_controllers: bool) {
     if let Some(kinds) = counts(&report.without_effect) {
         println!("No effect {kinds}: stored, but not implemented");
     }
+    super::admission::print_status(&report.admission);
     directories::print(report);
     report.settings.iter().for_each(|notice| println!("Setting   {notice}"));
     report.audit.iter().for_each(|notice| println!("Audit     {notice}"));

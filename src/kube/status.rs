@@ -108,6 +108,8 @@ pub struct Status {
     pub continue_token: Option<String>,
     /// For a `Warning` header: what a reader of the failure must know, e.g. that it may be stale.
     pub warning: Option<String>,
+    /// The `reason` and `details` of a webhook's denial. They replace those fields in the JSON body.
+    pub relayed: Option<Box<serde_json::Map<String, Value>>>,
 }
 
 /// The object that a failure is about.
@@ -147,6 +149,7 @@ impl Status {
             retry_after_seconds: None,
             continue_token: None,
             warning: None,
+            relayed: None,
         }
     }
 
@@ -227,6 +230,9 @@ impl Status {
         let details = self.details();
         if self.about.is_some() || details.as_object().is_some_and(|details| !details.is_empty()) {
             crate::json::set(&mut body, "details", details);
+        }
+        for (field, value) in self.relayed.iter().flat_map(|fields| fields.iter()) {
+            crate::json::set(&mut body, field, value.clone());
         }
         body
     }

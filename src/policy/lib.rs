@@ -9,5 +9,6 @@ pub mod expression;
 pub mod matching;
 pub mod mutating;
 pub mod pod_security;
+pub mod review;
 pub mod type_checking;
 pub mod validating;

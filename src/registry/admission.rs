@@ -10,6 +10,7 @@
 
 mod allocation;
 mod approval;
+pub mod bypass;
 mod chain;
 mod cluster_settings;
 mod conversion_level;
@@ -17,12 +18,14 @@ mod default_class;
 mod device_access;
 mod escalation;
 mod event_size;
+pub mod exemption;
 pub mod external;
 mod failure_policy;
 mod guard;
 mod lifecycle;
 mod limit_range;
 mod lookup;
+pub mod metrics;
 mod node_restriction;
 mod node_taint;
 mod own_objects;
@@ -39,6 +42,8 @@ mod storage;
 mod subject_restriction;
 mod toleration;
 mod topology;
+pub mod user_info;
+mod webhook;
 
 use std::sync::Arc;
 
@@ -90,7 +95,8 @@ pub fn standard(
         .with_plugin(device_access::DeviceAdminAccess)
         .with_plugin(policy::PolicyParamAccess::new(&objects))
         .with_plugin(policy::AdmissionPolicies::new(&objects))
-        .with_plugin(escalation::Escalation { objects })
+        .with_plugin(escalation::Escalation { objects: Arc::clone(&objects) })
+        .with_webhooks(webhook::AdmissionWebhooks::new(objects))
         .with_guard(node_restriction::NodeRestriction)
         .with_guard(NamespaceLifecycle)
         .with_guard(failure_policy::KeepFencingRecord)

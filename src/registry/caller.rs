@@ -2,6 +2,7 @@
 
 use crate::annotations::AuditAnnotations;
 use crate::identity::Identity;
+use crate::webhook_calls::WebhookCalls;
 use shoal_store::Fence;
 
 /// Who asks, and under which causal id.
@@ -15,6 +16,8 @@ pub struct Caller {
     pub fence: Option<Fence>,
     /// Whether the caller's writes are rejected while a restore is in progress. Set for controllers' plans.
     pub pauses_for_restore: bool,
+    /// The request's calls to admission webhooks.
+    pub webhook_calls: WebhookCalls,
     /// Receives annotations for the request's audit event.
     pub audit: AuditAnnotations,
 }
@@ -22,7 +25,14 @@ pub struct Caller {
 impl Caller {
     /// A caller without a fence.
     pub fn new(identity: Identity, cause: u64) -> Self {
-        Self { identity, cause, fence: None, pauses_for_restore: false, audit: AuditAnnotations::default() }
+        Self {
+            identity,
+            cause,
+            fence: None,
+            pauses_for_restore: false,
+            webhook_calls: WebhookCalls::default(),
+            audit: AuditAnnotations::default(),
+        }
     }
 
     /// Whether the caller is one of the cluster's own writers: a controller or a node's agent.

@@ -38,6 +38,8 @@ pub struct Identity {
     impersonated: bool,
     /// It is a control actor of this process: no certificate says that.
     controls: bool,
+    /// It is a node's agent, not a client with a node's name.
+    is_agent: bool,
 }
 
 impl Identity {
@@ -51,6 +53,7 @@ impl Identity {
             extra: Arc::default(),
             impersonated: false,
             controls: false,
+            is_agent: false,
         }
     }
 
@@ -108,7 +111,12 @@ impl Identity {
 
     /// A node's agent.
     pub fn node(name: &str) -> Self {
-        Self::new(&format!("{NODE_PREFIX}{name}"), &[NODES, AUTHENTICATED])
+        Self { is_agent: true, ..Self::new(&format!("{NODE_PREFIX}{name}"), &[NODES, AUTHENTICATED]) }
+    }
+
+    /// Whether it is a node's agent. A client that authenticates as a node, or impersonates one, is not.
+    pub fn is_agent(&self) -> bool {
+        self.is_agent
     }
 
     /// Whether it is a control actor, which has the rights of its compiled-in role. A user of such a name is none.

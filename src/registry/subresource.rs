@@ -107,7 +107,7 @@ impl Registry {
             let warnings = request.admit_unstored(&mut binding, Some(options)).await?;
             Ok(Evaluated::Decided((binding, warnings)))
         };
-        let (binding, plugin_warnings) = Box::pin(linearized(&self.store, &pod, false, admit)).await?;
+        let (binding, plugin_warnings) = Box::pin(linearized(&self.store, caller, &pod, false, admit)).await?;
         check_binding(&pod, &binding)?;
         warnings.extend(plugin_warnings);
 

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use tokio::time::timeout;
 
 use super::members::Members;
-use super::{backups, manifests};
+use super::{admission_status, backups, manifests};
 use shoal_api::handlers::cluster_admin::{self, PodScope};
 use shoal_api::handlers::health::tasks;
 use shoal_kube::resource::id;
@@ -29,7 +29,9 @@ impl Members {
     pub(super) async fn status_report(&self, scope: PodScope) -> StatusReport {
         let store = &self.quorum.store;
         let barrier = async { matches!(timeout(LOST_AFTER, store.barrier()).await, Ok(Ok(_))) };
-        let (is_current, survey, mut quorum) = tokio::join!(barrier, store.survey(), self.quorum.report());
+        let admission = admission_status::collect(&self.mesh, self.quorum.voters().collect());
+        let (is_current, survey, mut quorum, admission) =
+            tokio::join!(barrier, store.survey(), self.quorum.report(), admission);
         for replica in &mut quorum.replicas {
             let responded = |id| survey.others.iter().any(|one| one.replica.raft_id == id && one.end.is_some());
             replica.reachable = Some(replica.raft_id == store.raft_id() || responded(replica.raft_id));
@@ -65,6 +67,7 @@ impl Members {
             }),
             without_effect: cluster_admin::objects_without_effect(store),
             settings: shoal_plan::cluster::settings::notices(&snapshot),
+            admission,
             audit: self.cluster_config.audit_notices(),
             tasks: tasks::summaries(&self.world.tasks),
             quorum,

@@ -64,7 +64,7 @@ struct LateApi {
     asked: Mutex<Vec<String>>,
     /// Refuses that many writes first.
     refuse: AtomicU64,
-    /// Never answers a write for this name.
+    /// Never answers a write for a name with this prefix.
     stuck: Mutex<Option<&'static str>>,
     /// What was written last, by whomever.
     newest: AtomicU64,
@@ -102,7 +102,7 @@ impl Executor for Door {
         let Command::Create { namespace, body, .. } = command else { return Ok(None) };
         let name = body["metadata"]["name"].as_str().unwrap().to_owned();
         self.0.asked.lock().push(format!("{identity} {cause} {name}"));
-        if self.0.stuck.lock().is_some_and(|stuck| stuck == name) {
+        if self.0.stuck.lock().is_some_and(|stuck| name.starts_with(stuck)) {
             std::future::pending::<()>().await;
         }
         let refusals = self.0.refuse.load(Ordering::SeqCst);
@@ -195,6 +195,21 @@ async fn a_command_that_takes_long_holds_up_its_own_key_only() {
     tokio::time::sleep(Duration::from_secs(60)).await;
     let asked = ["slow", "b", "c"].map(|name| format!("system:controller:one-pod-each 42 {name}"));
     assert_eq!(*api.asked.lock(), asked);
+    actor.stop(None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_plans_do_not_use_up_the_keys_that_run_at_once() {
+    let (api, _, actor) = start().await;
+    *api.stuck.lock() = Some("slow");
+    for number in 0..KEYS_AT_ONCE * 2 {
+        api.client_creates(&format!("slow-{number}"), json!({}));
+    }
+    tokio::time::sleep(SLOW_PLAN / 2).await;
+    assert_eq!(api.asked.lock().len(), KEYS_AT_ONCE);
+    api.client_creates("unrelated", json!({}));
+    tokio::time::sleep(SLOW_PLAN * 2).await;
+    assert!(api.asked.lock().iter().any(|asked| asked.ends_with("unrelated")));
     actor.stop(None);
 }
 

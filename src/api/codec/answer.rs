@@ -150,7 +150,8 @@ pub fn failure(status: &Status, encoding: Encoding) -> Response<Body> {
     if let Some(seconds) = status.retry_after_seconds {
         response.headers_mut().insert(RETRY_AFTER, HeaderValue::from(seconds));
     }
-    warn(response.headers_mut(), status.warning.as_slice());
+    let warnings: Vec<String> = status.warning.iter().flat_map(|text| text.lines()).map(str::to_owned).collect();
+    warn(response.headers_mut(), &warnings);
     response
 }
 

@@ -3,6 +3,7 @@
 //! Answers are plain JSON; failures are `Status`, as everywhere.
 
 pub mod access;
+pub mod bypass;
 pub mod explain;
 mod member_list;
 
@@ -23,6 +24,7 @@ use super::image_upload::{self, UploadStep};
 use crate::codec::answer;
 use crate::gateway::NodeGateway;
 use crate::request::body::{self, Body};
+use crate::request::deadline;
 use crate::request::incoming::Incoming;
 use shoal_kube::decode::{self, Format, Limits};
 use shoal_kube::status::{Reason, Status};
@@ -207,6 +209,10 @@ impl AdminHandler<'_> {
         }
         if let Some((node, step)) = UploadStep::parse(path) {
             return image_upload::serve(self.gateway, &name(node)?, step, incoming).await;
+        }
+        if path == bypass::PATH {
+            let served = deadline::within(PATIENCE, Box::pin(bypass::serve(self.registry, incoming))).await?;
+            return Ok(answer::response("application/json", served.to_string()));
         }
         let ask = parse(incoming.method.as_str(), path)?;
         // What a request wants stands in its body: `?dryRun=true` would be a wish that nobody reads.

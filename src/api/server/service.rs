@@ -47,6 +47,7 @@ use crate::request::body::Body;
 use crate::request::incoming::Incoming;
 use crate::request::peer::Peer;
 use crate::request::route::RequestTarget;
+use crate::webhook_transport::HttpsTransport;
 use shoal_kube::status::{Reason, Status};
 use shoal_plan::flow::Flows;
 use shoal_registry::Registry;
@@ -121,9 +122,12 @@ impl Service {
         limits: &RequestLimits,
     ) -> Arc<Self> {
         objects.keep::<Flows>();
+        let webhook_endpoints = Arc::new(EndpointResolver::new(registry.store().clone()));
+        registry.webhook_client().install(Arc::new(HttpsTransport::new(webhook_endpoints)));
         let tokens = Arc::new(ServiceAccountTokens::new(Arc::clone(&registry)));
         let oidc = Arc::<OidcUsers>::default();
         let metrics = Metrics::new();
+        metrics.extend(|metrics| registry.admission_metrics().register(metrics));
         metrics.extend(|metrics| registry.register_metrics(metrics));
         let streams = OpenStreams {
             shares: UserShares::new(limits.streams),
@@ -226,6 +230,9 @@ impl Service {
     /// Selects the handler of an authorized request. This is the first step that looks at the catalog.
     async fn route(&self, context: &mut RequestContext<'_>, body: Body) -> Result<Response<Body>, Status> {
         let incoming = context.take_incoming(body)?;
+        if context.has_seat() && !incoming.is_read() && self.registry.has_webhooks() {
+            incoming.caller.webhook_calls.hold_until_slow(context.take_seat());
+        }
         let info = &context.info;
         if !info.is_well_formed {
             return Ok(answer::no_page());

@@ -15,8 +15,6 @@ use crate::print::column::{AGE, Column, NAME, Shown};
 use crate::print::peek::{list, selector, text};
 
 const CATEGORY: &str = "api-extensions";
-/// Why webhooks do not matter so far.
-const NOT_ASKED: &str = "admission webhooks are not implemented; this webhook is never called";
 
 /// What both kinds of webhooks leave out.
 fn webhooks(configuration: &mut Fields) {

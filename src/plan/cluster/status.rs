@@ -3,6 +3,7 @@
 //! Every field has a default, so a client can read the response of an older or a newer release.
 //! `verdict` derives the cluster's health from it.
 
+pub mod admission;
 mod verdict;
 
 use std::collections::BTreeMap;
@@ -52,6 +53,8 @@ pub struct StatusReport {
     pub without_effect: BTreeMap<String, usize>,
     /// Settings that differ between a node and the cluster, need a restart, or are invalid.
     pub settings: Vec<super::settings::SettingNotice>,
+    /// Failing admission webhooks and the admission bypass, as the voters report them.
+    pub admission: admission::AdmissionStatus,
     /// One line for each audit sink of the responding node that has dropped events.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub audit: Vec<String>,

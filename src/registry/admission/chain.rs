@@ -5,6 +5,7 @@ use serde_json::Value;
 use super::guard::{CommitGuard, PendingCommit};
 use super::plugin::{Admission, Reinvocation};
 use super::request::AdmissionRequest;
+use super::webhook::AdmissionWebhooks;
 use shoal_kube::status::Status;
 use shoal_store::Op;
 
@@ -16,6 +17,7 @@ pub type Normalize<'a> = &'a (dyn Fn(&mut Value) -> Result<(), Status> + Sync);
 pub struct AdmissionChain {
     plugins: Vec<Box<dyn Admission>>,
     guards: Vec<Box<dyn CommitGuard>>,
+    webhooks: Option<AdmissionWebhooks>,
 }
 
 impl AdmissionChain {
@@ -24,6 +26,15 @@ impl AdmissionChain {
     pub fn with_plugin(mut self, plugin: impl Admission) -> Self {
         self.plugins.push(Box::new(plugin));
         self
+    }
+
+    /// Appends the plugin that calls webhooks, and keeps it for status reports.
+    pub(super) fn with_webhooks(self, webhooks: AdmissionWebhooks) -> Self {
+        Self { webhooks: Some(webhooks.clone()), ..self }.with_plugin(webhooks)
+    }
+
+    pub(crate) fn webhooks(&self) -> Option<&AdmissionWebhooks> {
+        self.webhooks.as_ref()
     }
 
     /// Appends a guard.

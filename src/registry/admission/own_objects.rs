@@ -52,6 +52,10 @@ impl Admission for OwnObjects {
             let why = "it marks a restore in progress; run `shoal restore FILE` again, or `shoal restore --abandon`";
             return Err(Status::forbidden(resource.group, resource.plural, name, why));
         }
+        if resource == id::CONFIG_MAPS && name == super::bypass::NAME {
+            let why = "this object is managed by the cluster; use `shoal admission bypass`";
+            return Err(Status::forbidden(resource.group, resource.plural, name, why));
+        }
         let placement = resource == id::LEASES && (places(object) || request.old.is_some_and(places));
         if placement || (resource == id::CONFIG_MAPS && is_trust(name)) {
             let why =

@@ -3,15 +3,21 @@
 use parking_lot::Mutex;
 use serde_json::Value;
 
+use super::metrics::AdmissionMetrics;
 use crate::annotations::AuditAnnotations;
+use crate::convert::Conversions;
 use crate::identity::Identity;
 use crate::options::{DeleteOptions, WriteOptions};
+use crate::webhook_calls::WebhookCalls;
+use crate::webhook_client::WebhookClient;
+use shoal_kube::catalog::SharedCatalog;
 use shoal_kube::json::text;
 use shoal_kube::resource::Resource;
 use shoal_kube::status::Status;
 use shoal_model::ResourceId;
 use shoal_policy::matching::MatchResources;
 use shoal_store::Store;
+use shoal_world::clock::Clock;
 use shoal_world::entropy::Entropy;
 
 /// Maximum number of warnings from admission in one response.
@@ -103,6 +109,18 @@ pub struct AdmissionRequest<'a> {
     pub audit: &'a AuditAnnotations,
     /// The local replica.
     pub store: &'a Store,
+    /// The node's clock.
+    pub clock: &'a dyn Clock,
+    /// The served resources.
+    pub catalog: &'a SharedCatalog,
+    /// Converts objects to the version that a rule matched.
+    pub conversions: &'a Conversions,
+    /// The metrics of webhooks and policies.
+    pub metrics: &'a AdmissionMetrics,
+    /// Calls webhooks.
+    pub webhook_client: &'a WebhookClient,
+    /// Tracks those calls.
+    pub webhook_calls: &'a WebhookCalls,
     /// The source of random names.
     pub entropy: &'a dyn Entropy,
 }

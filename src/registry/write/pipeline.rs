@@ -15,6 +15,7 @@ use super::queue::WriteQueues;
 use super::retry::{Failure, until_decided};
 use super::subject::{self, Subject};
 use super::versions;
+use crate::admission::metrics::AdmissionMetrics;
 use crate::admission::{AdmissionChain, AdmissionRequest, Operation, PendingCommit, RequestOptions, Warnings};
 use crate::barrier::{Evaluated, linearized};
 use crate::caller::Caller;
@@ -28,6 +29,8 @@ use crate::renewal::NodeLeases;
 use crate::restore_pause::pause_check;
 use crate::target::ResourceRef;
 use crate::unreadable::stand_in;
+use crate::webhook_client::WebhookClient;
+use shoal_kube::catalog::SharedCatalog;
 use shoal_kube::json::text;
 use shoal_kube::managed::versions::{VersionedWrite, has_other_managers};
 use shoal_kube::managed::{self, Writer};
@@ -48,6 +51,9 @@ pub(crate) struct Pipeline<'a> {
     pub world: &'a World,
     pub admission: &'a AdmissionChain,
     pub conversions: &'a Conversions,
+    pub catalog: &'a SharedCatalog,
+    pub metrics: &'a AdmissionMetrics,
+    pub webhook_client: &'a WebhookClient,
     pub leases: &'a NodeLeases,
     /// `None` if the write does not wait for earlier writes to its key.
     pub queues: Option<&'a WriteQueues>,
@@ -112,7 +118,7 @@ impl<'a> Pipeline<'a> {
             };
             let queues = self.queues.filter(|_| !(is_create || options.dry_run || change.is_conditional()));
             let write = || until_decided(queues, self.caller, &self.target, attempt);
-            linearized(self.store, &self.target, options.dry_run, write).await
+            linearized(self.store, self.caller, &self.target, options.dry_run, write).await
         })
     }
 
@@ -125,7 +131,7 @@ impl<'a> Pipeline<'a> {
             };
             let queues = self.queues.filter(|_| !options.dry_run && options.preconditions.resource_version.is_none());
             let write = || until_decided(queues, self.caller, &self.target, attempt);
-            linearized(self.store, &self.target, options.dry_run, write).await
+            linearized(self.store, self.caller, &self.target, options.dry_run, write).await
         })
     }
 
@@ -531,6 +537,12 @@ impl<'a> Pipeline<'a> {
         warnings: &'r Warnings,
     ) -> AdmissionRequest<'r> {
         AdmissionRequest {
+            clock: &*self.world.clock,
+            catalog: self.catalog,
+            conversions: self.conversions,
+            metrics: self.metrics,
+            webhook_client: self.webhook_client,
+            webhook_calls: &self.caller.webhook_calls,
             identity: &self.caller.identity,
             operation,
             resource: self.target.resource,
@@ -581,13 +593,13 @@ impl<'a> Pipeline<'a> {
     }
 }
 
-/// Attaches the warnings of admission plugins to `result`. A rejection carries them too, joined into one.
+/// Attaches the warnings of admission plugins to `result`. A rejection carries them too, one on each line.
 fn with_warnings<T>(result: Result<T, Status>, warnings: Warnings) -> Result<(T, Vec<String>), Status> {
     let warnings = warnings.into_vec();
     match result {
         Ok(value) => Ok((value, warnings)),
         Err(status) if warnings.is_empty() => Err(status),
-        Err(status) => Err(Status { warning: Some(warnings.join("; ")), ..status }),
+        Err(status) => Err(Status { warning: Some(warnings.join("\n")), ..status }),
     }
 }
 

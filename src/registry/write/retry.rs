@@ -1,5 +1,6 @@
 //! Repeats a write whose commit lost a race.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
@@ -60,7 +61,7 @@ where
     let limits = if caller.is_internal() { INTERNAL } else { CLIENT };
     let deadline = Instant::now() + limits.retries;
     let queue = queues.map(|queues| (queues, target.key()));
-    let _turn = match &queue {
+    let mut turn = match &queue {
         Some((queues, key)) => match timeout(limits.queue, queues.wait(key)).await {
             Ok(Ok(turn)) => turn,
             Ok(Err(full)) if !caller.is_internal() => return Err(full),
@@ -70,7 +71,7 @@ where
     };
     let (mut lost_races, mut contentions) = (0_u32, 0);
     loop {
-        match attempt().await {
+        match caller.webhook_calls.releasing(&mut turn, pin!(attempt())).await {
             Ok(result) => return Ok(result),
             Err(Failure::Rejected(status)) => return Err(status),
             Err(Failure::Contended(status)) => {

@@ -34,6 +34,8 @@ mod tasks;
 mod unreadable;
 mod versions;
 mod watches;
+pub mod webhook_server;
+mod webhooks;
 mod write_path;
 
 use std::sync::Arc;

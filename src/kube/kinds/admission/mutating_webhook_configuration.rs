@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::admissionregistration::v1::MutatingWebhookConfiguration;
 
-use super::{CATEGORY, NOT_ASKED, WEBHOOKS, webhook_cells, webhooks};
+use super::{CATEGORY, WEBHOOKS, webhook_cells, webhooks};
 use crate::default::{items, put};
 use crate::kinds::Fields;
 use crate::kinds::plain::Plain;
@@ -14,7 +14,6 @@ pub(in crate::kinds) fn kind() -> Resource {
     let rules = Plain { defaults, counted: &["webhooks"], validate: hooks::webhooks, ..Plain::RULES };
     Resource {
         categories: vec![CATEGORY],
-        no_effect: Some(NOT_ASKED),
         printer: Printer::new(WEBHOOKS, webhook_cells),
         ..Resource::of::<MutatingWebhookConfiguration>(Strategy::VERSIONED, rules)
     }

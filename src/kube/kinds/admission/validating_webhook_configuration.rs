@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::admissionregistration::v1::ValidatingWebhookConfiguration;
 
-use super::{CATEGORY, NOT_ASKED, WEBHOOKS, webhook_cells, webhooks};
+use super::{CATEGORY, WEBHOOKS, webhook_cells, webhooks};
 use crate::kinds::plain::Plain;
 use crate::print::Printer;
 use crate::resource::{Resource, Strategy};
@@ -12,7 +12,6 @@ pub(in crate::kinds) fn kind() -> Resource {
     let rules = Plain { defaults: webhooks, counted: &["webhooks"], validate: hooks::webhooks, ..Plain::RULES };
     Resource {
         categories: vec![CATEGORY],
-        no_effect: Some(NOT_ASKED),
         printer: Printer::new(WEBHOOKS, webhook_cells),
         ..Resource::of::<ValidatingWebhookConfiguration>(Strategy::VERSIONED, rules)
     }

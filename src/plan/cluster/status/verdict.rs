@@ -45,7 +45,8 @@ pub fn verdict(report: &StatusReport) -> HealthVerdict {
         let reasons = [no_quorum(&report.quorum, seconds), local_problems(report)].concat();
         return HealthVerdict { health: ClusterHealth::NoQuorum, reasons };
     }
-    let reasons = [quorum_problems(report), local_problems(report), cluster_problems(report)].concat();
+    let admission = report.admission.problems();
+    let reasons = [quorum_problems(report), local_problems(report), admission, cluster_problems(report)].concat();
     let health = if reasons.is_empty() { ClusterHealth::Healthy } else { ClusterHealth::Degraded };
     HealthVerdict { health, reasons }
 }

@@ -1,0 +1,146 @@
+//! Decides which requests webhooks and policies cannot block, so that they cannot lock the cluster out.
+//!
+//! Control actors and node agents are recognized by marks that only this process sets. No certificate, token or
+//! impersonation header can claim their exemptions.
+
+use std::sync::Arc;
+
+use super::bypass::Bypass;
+use super::request::AdmissionRequest;
+use crate::authz::is_administrator;
+use crate::identity::Identity;
+use shoal_kube::resource::id;
+use shoal_plan::cluster::settings;
+use shoal_plan::rights::controllers::CRD_CONTROLLER;
+use shoal_plan::rights::{Access, Rights};
+use shoal_view::ObjectCache;
+
+/// The audit annotation of a request that used a bypass. Its value is the end of the bypass.
+const BYPASS_ANNOTATION: &str = "admission.shoal.dev/bypassed-until";
+
+/// How webhooks and policies apply to a request.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Enforcement {
+    /// As configured.
+    Full,
+    /// Running workloads depend on the write. A webhook can deny it, but a failed call is ignored.
+    Essential,
+    /// A control actor or a node writes during a bypass. A failed call is ignored, and a webhook is not called for the
+    /// namespace of its own Service.
+    Repair(Bypass),
+    /// An administrator writes during a bypass. No webhook or policy applies.
+    Bypassed(Bypass),
+    /// No webhook or policy applies.
+    Exempt,
+}
+
+/// Classifies requests.
+pub struct Exemptions {
+    /// The roles and bindings.
+    objects: Arc<ObjectCache>,
+}
+
+impl Exemptions {
+    pub fn new(objects: Arc<ObjectCache>) -> Self {
+        Self { objects }
+    }
+
+    /// Whether no webhook or policy applies to `request`. If a bypass is the reason, the client gets a warning.
+    pub fn is_exempt(&self, request: &AdmissionRequest<'_>) -> bool {
+        match self.enforcement(request) {
+            Enforcement::Exempt => true,
+            Enforcement::Bypassed(bypass) => {
+                report_bypass(request, &bypass);
+                true
+            }
+            _ => false,
+        }
+    }
+
+    /// Classifies `request`. It reads the store, so call it only if a configuration exists.
+    pub fn enforcement(&self, request: &AdmissionRequest<'_>) -> Enforcement {
+        if is_always_exempt(request) {
+            return Enforcement::Exempt;
+        }
+        let identity = request.identity;
+        let is_internal = identity.is_controller() || identity.is_agent();
+        match Bypass::active(request.store, request.clock.now()) {
+            Some(bypass) if is_internal => Enforcement::Repair(bypass),
+            Some(bypass) if self.is_cluster_admin(identity) => Enforcement::Bypassed(bypass),
+            _ if is_essential(request) => Enforcement::Essential,
+            _ => Enforcement::Full,
+        }
+    }
+
+    fn is_cluster_admin(&self, identity: &Identity) -> bool {
+        // Only a rule like that of the ClusterRole `cluster-admin`, bound in the whole cluster, matches these wildcards.
+        let everything =
+            Access::Object { verb: "*", group: "*", resource: "*", subresource: "", namespace: "", name: "" };
+        is_administrator(identity)
+            || self.objects.snapshot().projection::<Rights>().allow(&identity.user, identity.each_group(), everything)
+    }
+}
+
+/// Adds the warning and the audit annotation of a request that a bypass affects.
+pub(super) fn report_bypass(request: &AdmissionRequest<'_>, bypass: &Bypass) {
+    let until = bypass.until.rfc3339();
+    request.warnings.add(format!(
+        "admission webhooks and policies were skipped: {} started an admission bypass that ends at {until}",
+        bypass.user
+    ));
+    request.audit.add(BYPASS_ANNOTATION, until);
+}
+
+/// Whether `request` is exempt with or without a bypass. Reads nothing but the request.
+pub(super) fn is_always_exempt(request: &AdmissionRequest<'_>) -> bool {
+    let identity = request.identity;
+    let resource = request.resource.id;
+    if resource.group == "admissionregistration.k8s.io" {
+        return true;
+    }
+    let is_event = matches!(resource, id::EVENTS | id::EVENTS_V1);
+    if identity.is_agent() {
+        // The status of a pod carries the extension of its fencing deadline.
+        let is_pod_status = resource == id::PODS && request.subresource == Some("status");
+        return is_event || is_pod_status || matches!(resource, id::NODES | id::LEASES | id::CSI_NODES);
+    }
+    if identity.is_controller() {
+        return match identity.manager_name() {
+            // Joins, removals, trust, settings, placements, node liveness and fencing records. Their roles allow no more.
+            "shoal" | "placement" | "node-lifecycle" | "pod-failure-policy-controller" => true,
+            // Kubernetes deletes the objects of a deleted CRD without admission.
+            CRD_CONTROLLER if request.resource.custom().is_some() => true,
+            "node-controller" if resource == id::NODES => true,
+            // The CA of the nodes' serving certificates.
+            "client-certificates" if matches!(resource, id::CONFIG_MAPS | id::SECRETS) => true,
+            _ => is_event,
+        };
+    }
+    // `ProtectSettings` rejects this write unless an administrator sends it. The name is final only if the object exists.
+    resource == id::CONFIG_MAPS
+        && request.old.is_some()
+        && request.namespace == settings::NAMESPACE
+        && request.name == settings::NAME
+}
+
+/// Whether running workloads, a webhook's own pods among them, stop working without this write.
+fn is_essential(request: &AdmissionRequest<'_>) -> bool {
+    let identity = request.identity;
+    if !identity.is_controller() {
+        // The status of volumes, and the removal of pods that have stopped.
+        return identity.is_agent();
+    }
+    match identity.manager_name() {
+        "endpoint-controller"
+        | "endpoint-slice-controller"
+        | "endpoint-slice-mirroring-controller"
+        | "kubernetes-service-controller"
+        | "dns-service-controller"
+        | "default-role-controller"
+        | "flow-defaults-controller"
+        | "node-controller" => true,
+        // Pods verify the API server with `kube-root-ca.crt`, which changes when the CA is rotated.
+        "service-account-controller" => request.resource.id == id::CONFIG_MAPS,
+        _ => false,
+    }
+}
