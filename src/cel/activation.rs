@@ -3,7 +3,7 @@
 use std::cell::{Cell, RefCell};
 
 use crate::authorizer::Authorizer;
-use crate::function::Outcome;
+use crate::function::EvalResult;
 use crate::program::Program;
 use crate::value::Value;
 
@@ -21,7 +21,7 @@ pub struct Activation<'a> {
     pub(crate) authorizer: Option<&'a dyn Authorizer>,
     pub(crate) composited: &'a [Composited],
     /// By position in `composited`.
-    pub(crate) results: RefCell<Vec<Option<Outcome<'a>>>>,
+    pub(crate) results: RefCell<Vec<Option<EvalResult<'a>>>>,
     /// Bytes that the evaluations behind `results` have allocated.
     pub(crate) retained: Cell<u64>,
 }

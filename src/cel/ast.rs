@@ -6,6 +6,9 @@ pub const ACCUMULATOR: &str = "@result";
 /// The iteration variable of a comprehension that only binds its accumulator to a name.
 pub const UNUSED_VARIABLE: &str = "#unused";
 
+/// The parts of a dotted name. It keeps the resolution of a long chain of selections linear.
+pub const NAME_PARTS_MAX: usize = 16;
+
 /// The function names of operators, as they appear in error messages.
 pub mod operator {
     pub const CONDITIONAL: &str = "_?_:_";
@@ -63,7 +66,7 @@ pub enum ExprKind {
     },
     Call(Box<Call>),
     List(Vec<Element>),
-    Map(Vec<Entry>),
+    Map(Vec<MapEntry>),
     Struct(Box<StructLiteral>),
     Comprehension(Box<Comprehension>),
 }
@@ -94,7 +97,7 @@ pub struct Element {
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub struct Entry {
+pub struct MapEntry {
     pub key: Expr,
     pub value: Expr,
     pub optional: bool,
@@ -135,7 +138,7 @@ impl Call {
 }
 
 impl Expr {
-    /// Returns `a.b.c` if this is a chain of selections on an identifier.
+    /// Returns `a.b.c` if this is a chain of selections on an identifier, of at most [`NAME_PARTS_MAX`] parts.
     pub fn qualified_name(&self) -> Option<String> {
         let mut parts = Vec::new();
         let mut current = self;
@@ -146,7 +149,7 @@ impl Expr {
                     parts.reverse();
                     return Some(parts.join("."));
                 }
-                ExprKind::Select { operand, field, test: false } => {
+                ExprKind::Select { operand, field, test: false } if parts.len() + 1 < NAME_PARTS_MAX => {
                     parts.push(field);
                     current = operand;
                 }

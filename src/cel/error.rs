@@ -52,6 +52,10 @@ impl Issue {
         Self { offset: Some(offset), message: message.into() }
     }
 
+    pub fn general(message: impl Into<String>) -> Self {
+        Self { offset: None, message: message.into() }
+    }
+
     fn render(&self, source: &str, out: &mut String) {
         let Some((before, after)) = self.offset.and_then(|offset| source.split_at_checked(offset)) else {
             let _ = write!(out, "ERROR: <input>:-1:0: {}", self.message);

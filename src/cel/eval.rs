@@ -14,8 +14,8 @@ use std::sync::Arc;
 use crate::activation::Activation;
 use crate::budget::{Budget, MAP_SIZE, Meter, PER_CALL_LIMIT, VALUE_SIZE, traversal_cost};
 use crate::error::EvalError;
-use crate::function::Outcome;
-use crate::program::{Init, Node, Program};
+use crate::function::EvalResult;
+use crate::program::{Init, Op, Program};
 use crate::value::{Key, Map, Struct, Text, Value};
 
 const LIST_COST: u64 = 10;
@@ -27,26 +27,26 @@ struct Evaluator<'e, 'a> {
     budget: &'e mut Budget,
     meter: Meter,
     /// The local variables in scope, outermost first.
-    locals: Vec<Outcome<'a>>,
+    locals: Vec<EvalResult<'a>>,
     /// The sum of the depths of this program and of the programs that wait for its result.
     depth: usize,
 }
 
 impl Program {
     /// Evaluates the expression and deducts its cost from `budget`, also if it fails.
-    pub fn evaluate<'a>(&'a self, activation: &Activation<'a>, budget: &mut Budget) -> Outcome<'a> {
+    pub fn evaluate<'a>(&'a self, activation: &Activation<'a>, budget: &mut Budget) -> EvalResult<'a> {
         run(&self.root, activation, budget, self.depth, &mut activation.retained.get())
     }
 }
 
 /// `allocated` is the running count of bytes, before and after.
 fn run<'a>(
-    root: &'a Node,
+    root: &'a Op,
     activation: &Activation<'a>,
     budget: &mut Budget,
     depth: usize,
     allocated: &mut u64,
-) -> Outcome<'a> {
+) -> EvalResult<'a> {
     let mut evaluator = Evaluator { activation, meter: budget.meter(), budget, locals: Vec::new(), depth };
     evaluator.meter.allocated = *allocated;
     let outcome = evaluator.eval(root);
@@ -56,35 +56,35 @@ fn run<'a>(
 }
 
 /// Evaluates a node whose operands are constants. Returns `None` if the result cannot be stored in a program.
-pub(crate) fn evaluate_constant(node: &Node) -> Result<Option<Value<'static>>, EvalError> {
+pub(crate) fn evaluate_constant(node: &Op) -> Result<Option<Value<'static>>, EvalError> {
     run(node, &Activation::new(), &mut Budget::new(PER_CALL_LIMIT), 0, &mut 0).map(|value| value.to_constant())
 }
 
 impl<'a> Evaluator<'_, 'a> {
-    fn eval(&mut self, node: &'a Node) -> Outcome<'a> {
+    fn eval(&mut self, node: &'a Op) -> EvalResult<'a> {
         match node {
-            Node::Constant(Value::String(text)) => Ok(Value::String(Text::Borrowed(text))),
-            Node::Constant(value) => Ok(value.clone()),
-            Node::Type(name) => Ok(Value::Type(name)),
-            Node::Path(path) => self.path(path),
-            Node::Logical { decisive, terms } => self.logical(*decisive, terms),
-            Node::Not(operand) => self.not(operand),
-            Node::Equals { negated, operands } => self.equals(*negated, operands),
-            Node::Compare { accepts, sized, operands } => self.compare(*accepts, *sized, operands),
-            Node::InSet(test) => self.in_set(&test.0, &test.1),
-            Node::Or { unwrap, operands } => self.or(*unwrap, operands),
-            Node::Call(call) => self.call(call),
-            Node::List(elements) => self.list(elements),
-            Node::Map(entries) => self.map(entries),
-            Node::Struct(literal) => self.object(&literal.0, &literal.1),
-            Node::Fold(fold) => self.fold(fold),
-            Node::Bind(parts) => self.bind(parts),
+            Op::Constant(Value::String(text)) => Ok(Value::String(Text::Borrowed(text))),
+            Op::Constant(value) => Ok(value.clone()),
+            Op::Type(name) => Ok(Value::Type(name)),
+            Op::Path(path) => self.path(path),
+            Op::Logical { decisive, terms } => self.logical(*decisive, terms),
+            Op::Not(operand) => self.not(operand),
+            Op::Equals { negated, operands } => self.equals(*negated, operands),
+            Op::Compare { accepts, sized, operands } => self.compare(*accepts, *sized, operands),
+            Op::InSet(test) => self.in_set(&test.0, &test.1),
+            Op::Or { unwrap, operands } => self.or(*unwrap, operands),
+            Op::Call(call) => self.call(call),
+            Op::List(elements) => self.list(elements),
+            Op::Map(entries) => self.map(entries),
+            Op::Struct(literal) => self.object(&literal.0, &literal.1),
+            Op::Fold(fold) => self.fold(fold),
+            Op::Bind(parts) => self.bind(parts),
         }
     }
 
     /// Evaluates an operand whose error does not keep the next operand from being evaluated.
     #[inline]
-    fn operand(&mut self, node: &'a Node) -> Result<Outcome<'a>, EvalError> {
+    fn operand(&mut self, node: &'a Op) -> Result<EvalResult<'a>, EvalError> {
         match self.eval(node) {
             Err(error) if error.is_fatal() => Err(error),
             outcome => Ok(outcome),
@@ -92,12 +92,12 @@ impl<'a> Evaluator<'_, 'a> {
     }
 
     #[inline]
-    fn condition(&mut self, node: &'a Node) -> Result<bool, EvalError> {
+    fn condition(&mut self, node: &'a Op) -> Result<bool, EvalError> {
         self.eval(node)?.as_bool().ok_or_else(EvalError::no_such_overload)
     }
 
     #[inline(never)]
-    fn logical(&mut self, decisive: bool, terms: &'a [Node]) -> Outcome<'a> {
+    fn logical(&mut self, decisive: bool, terms: &'a [Op]) -> EvalResult<'a> {
         let mut failure = None;
         for term in terms {
             match self.condition(term) {
@@ -111,13 +111,13 @@ impl<'a> Evaluator<'_, 'a> {
     }
 
     #[inline(never)]
-    fn not(&mut self, operand: &'a Node) -> Outcome<'a> {
+    fn not(&mut self, operand: &'a Op) -> EvalResult<'a> {
         self.meter.charge(1)?;
         self.condition(operand).map(|flag| Value::Bool(!flag))
     }
 
     #[inline(never)]
-    fn equals(&mut self, negated: bool, [left, right]: &'a [Node; 2]) -> Outcome<'a> {
+    fn equals(&mut self, negated: bool, [left, right]: &'a [Op; 2]) -> EvalResult<'a> {
         let left = self.operand(left)?;
         let right = self.operand(right)?;
         let is_opaque = !negated && matches!(left, Ok(Value::Opaque(_)));
@@ -130,7 +130,7 @@ impl<'a> Evaluator<'_, 'a> {
     }
 
     #[inline(never)]
-    fn compare(&mut self, accepts: fn(Ordering) -> bool, sized: bool, [left, right]: &'a [Node; 2]) -> Outcome<'a> {
+    fn compare(&mut self, accepts: fn(Ordering) -> bool, sized: bool, [left, right]: &'a [Op; 2]) -> EvalResult<'a> {
         let left = self.operand(left)?;
         let right = self.operand(right)?;
         self.meter.charge(if sized { comparison_cost(&left, &right) } else { 1 })?;
@@ -140,14 +140,14 @@ impl<'a> Evaluator<'_, 'a> {
     }
 
     #[inline(never)]
-    fn in_set(&mut self, value: &'a Node, set: &BTreeSet<Key<'a>>) -> Outcome<'a> {
+    fn in_set(&mut self, value: &'a Op, set: &BTreeSet<Key<'a>>) -> EvalResult<'a> {
         let value = self.eval(value)?;
         self.meter.work(VALUE_SIZE + value.byte_len() / 8)?;
         Ok(Value::Bool(Key::new(&value).is_some_and(|key| set.contains(&key))))
     }
 
     #[inline(never)]
-    fn or(&mut self, unwrap: bool, [left, right]: &'a [Node; 2]) -> Outcome<'a> {
+    fn or(&mut self, unwrap: bool, [left, right]: &'a [Op; 2]) -> EvalResult<'a> {
         match self.eval(left)? {
             Value::Optional(None) => self.eval(right),
             Value::Optional(Some(value)) if unwrap => Ok(Arc::unwrap_or_clone(value)),
@@ -156,7 +156,7 @@ impl<'a> Evaluator<'_, 'a> {
     }
 
     #[inline(never)]
-    fn bind(&mut self, [value, body]: &'a [Node; 2]) -> Outcome<'a> {
+    fn bind(&mut self, [value, body]: &'a [Op; 2]) -> EvalResult<'a> {
         let value = self.operand(value)?;
         self.locals.push(value);
         let outcome = self.eval(body);
@@ -165,7 +165,7 @@ impl<'a> Evaluator<'_, 'a> {
     }
 
     #[inline(never)]
-    fn list(&mut self, elements: &'a [Init]) -> Outcome<'a> {
+    fn list(&mut self, elements: &'a [Init]) -> EvalResult<'a> {
         self.meter.charge(LIST_COST)?;
         self.meter.allocate_values(elements.len() + 2)?;
         let mut values = Vec::with_capacity(elements.len());
@@ -180,13 +180,13 @@ impl<'a> Evaluator<'_, 'a> {
     }
 
     #[inline(never)]
-    fn map(&mut self, entries: &'a [(Node, Init)]) -> Outcome<'a> {
+    fn map(&mut self, entries: &'a [(Op, Init)]) -> EvalResult<'a> {
         self.meter.charge(MAP_COST)?;
         Value::Map(self.entries(entries)?).check_nesting()
     }
 
     #[inline(never)]
-    fn object(&mut self, name: &'a str, fields: &'a [(Node, Init)]) -> Outcome<'a> {
+    fn object(&mut self, name: &'a str, fields: &'a [(Op, Init)]) -> EvalResult<'a> {
         self.meter.charge(STRUCT_COST)?;
         let fields = self.entries(fields)?;
         if name == "JSONPatch" {
@@ -195,7 +195,7 @@ impl<'a> Evaluator<'_, 'a> {
         Value::Struct(Arc::new(Struct { name, fields })).check_nesting()
     }
 
-    fn entries(&mut self, entries: &'a [(Node, Init)]) -> Result<Map<'a>, EvalError> {
+    fn entries(&mut self, entries: &'a [(Op, Init)]) -> Result<Map<'a>, EvalError> {
         self.meter.allocate(MAP_SIZE + entries.len() * 3 * VALUE_SIZE)?;
         let mut map = BTreeMap::new();
         for (key, init) in entries {
@@ -247,7 +247,7 @@ fn check_patch(fields: &Map<'_>) -> Result<(), EvalError> {
 
 /// The cost of reading the smaller operand. It does not count the characters of the longer string.
 #[inline(never)]
-fn comparison_cost(left: &Outcome<'_>, right: &Outcome<'_>) -> u64 {
+fn comparison_cost(left: &EvalResult<'_>, right: &EvalResult<'_>) -> u64 {
     fn inner<'v, 'a>(mut value: &'v Value<'a>) -> &'v Value<'a> {
         while let Value::Optional(Some(wrapped)) = value {
             value = wrapped;

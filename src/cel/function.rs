@@ -13,10 +13,10 @@ const REGEX_COMPILE_WORK: usize = 256;
 
 const REGEX_FAILURE_WORK: usize = 8 << 20;
 
-pub type Outcome<'a> = Result<Value<'a>, EvalError>;
+pub type EvalResult<'a> = Result<Value<'a>, EvalError>;
 
 /// Receives the target, if any, and then the arguments. Their outer types match the signature.
-pub type Implementation = for<'a> fn(&mut Context<'_>, &[Value<'a>]) -> Outcome<'a>;
+pub type Implementation = for<'a> fn(&mut CallContext<'_>, &[Value<'a>]) -> EvalResult<'a>;
 
 /// Computes Kubernetes' cost of a call from its operands, before the call.
 pub type CostFn = fn(&[Value<'_>]) -> u64;
@@ -147,14 +147,14 @@ impl Overload {
 ///
 /// The evaluator has charged the overload's cost and one reading of each string operand. An implementation accounts
 /// with `meter` for its allocations and for any longer loop, before it starts them.
-pub struct Context<'c> {
+pub struct CallContext<'c> {
     pub meter: &'c mut Meter,
     pub authorizer: Option<&'c dyn Authorizer>,
     /// The compiled [`Overload::regex_operand`], if it is a constant.
     pub constant_pattern: Option<&'c Pattern>,
 }
 
-impl<'c> Context<'c> {
+impl<'c> CallContext<'c> {
     /// Returns the compiled form of the regex operand `source`, and accounts for one search of `text`.
     pub fn pattern(&mut self, source: &str, text: &str) -> Result<Cow<'c, Pattern>, EvalError> {
         let pattern = match self.constant_pattern {
@@ -162,7 +162,7 @@ impl<'c> Context<'c> {
             None => {
                 self.meter.work(source.len().saturating_mul(REGEX_COMPILE_WORK))?;
                 let mut patterns = Patterns::default();
-                let compiled = patterns.compile(source);
+                let compiled = patterns.compile_strict(source);
                 // A failure may have tried every size.
                 self.meter.work(if compiled.is_ok() { patterns.bytes() } else { REGEX_FAILURE_WORK })?;
                 Cow::Owned(compiled.map_err(EvalError::new)?)
@@ -174,7 +174,7 @@ impl<'c> Context<'c> {
 }
 
 /// The implementation of an overload that the planner replaces with a node of its own.
-pub fn planned<'a>(_: &mut Context<'_>, _: &[Value<'a>]) -> Outcome<'a> {
+pub fn planned<'a>(_: &mut CallContext<'_>, _: &[Value<'a>]) -> EvalResult<'a> {
     Err(EvalError::no_such_overload())
 }
 

@@ -23,6 +23,8 @@ mod planner;
 mod program;
 pub mod schema;
 mod standard;
+#[cfg(test)]
+mod tests;
 pub mod time;
 pub mod types;
 pub mod value;

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use regex_automata::Input;
 use regex_automata::meta::Regex;
+use regex_syntax::ast::{self, Ast};
 
 use crate::budget::{Meter, VALUE_SIZE};
 use crate::error::EvalError;
@@ -48,6 +49,8 @@ struct Matcher {
     alphabet: Option<Alphabet>,
     /// Looks that one character of a text costs.
     looks: usize,
+    /// The first two repetition operators that follow each other.
+    stacked: Option<String>,
 }
 
 /// The expressions of a schema: what is written often is compiled once.
@@ -70,7 +73,7 @@ impl Pattern {
 
     /// Returns the byte ranges of at most `limit` matches. As in Go, an empty match next to another does not count.
     pub fn find_all(&self, text: &str, limit: usize, meter: &mut Meter) -> Result<Vec<Range<usize>>, EvalError> {
-        let Matcher { regex, alphabet, looks } = &*self.matcher;
+        let Matcher { regex, alphabet, looks, .. } = &*self.matcher;
         let encoded = alphabet.as_ref().map_or(text.into(), |alphabet| alphabet.encode(text));
         // Both texts have the same number of characters, and matches come in order.
         let mut boundaries = encoded.char_indices().zip(text.char_indices()).peekable();
@@ -112,6 +115,15 @@ impl Patterns {
         Ok(pattern)
     }
 
+    /// Like [`Self::compile`], but refuses stacked repetitions such as `a++`, as Go does. Stored schemas may have them.
+    pub fn compile_strict(&mut self, text: &str) -> Result<Pattern, String> {
+        let pattern = self.compile(text)?;
+        match &pattern.matcher.stacked {
+            Some(operators) => Err(format!("error parsing regexp: invalid nested repetition operator: `{operators}`")),
+            None => Ok(pattern),
+        }
+    }
+
     /// Upper bound on the memory of all expressions, in bytes.
     pub fn bytes(&self) -> usize {
         self.size
@@ -121,7 +133,11 @@ impl Patterns {
         let translated = Translation { rest: text.chars().peekable(), out: String::new(), unicode_classes: 0 }.run()?;
         let parsed = regex_syntax::parse(&translated).map_err(|error| {
             let message = error.to_string();
-            message.lines().last().unwrap_or_default().trim_start_matches("error: ").to_owned()
+            match message.lines().last().unwrap_or_default().trim_start_matches("error: ") {
+                "unopened group" => format!("unexpected ): `{text}`"),
+                "unclosed group" => format!("missing closing ): `{text}`"),
+                other => other.to_owned(),
+            }
         })?;
         let alphabet = Alphabet::of(&parsed);
         let expression = match &alphabet {
@@ -136,8 +152,28 @@ impl Patterns {
             SIZES.into_iter().filter(|size| self.size + size <= SIZE_MAX).find_map(build).ok_or(TOO_LARGE)?;
         self.size += size.max(alphabet.as_ref().map_or(0, Alphabet::bytes));
         let looks = width::of(&expression).div_ceil(STATES_PER_LOOK).clamp(1, size / SIZES[0]);
-        Ok(Matcher { regex, alphabet, looks })
+        Ok(Matcher { regex, alphabet, looks, stacked: stacked_repetition(&translated) })
     }
+}
+
+fn stacked_repetition(translated: &str) -> Option<String> {
+    let tree = ast::parse::Parser::new().parse(translated).ok()?;
+    let mut pending = vec![&tree];
+    while let Some(node) = pending.pop() {
+        match node {
+            Ast::Repetition(outer) => match &*outer.ast {
+                Ast::Repetition(inner) => {
+                    return translated.get(inner.op.span.start.offset..outer.op.span.end.offset).map(str::to_owned);
+                }
+                other => pending.push(other),
+            },
+            Ast::Group(group) => pending.push(&group.ast),
+            Ast::Concat(concat) => pending.extend(concat.asts.iter().rev()),
+            Ast::Alternation(alternation) => pending.extend(alternation.asts.iter().rev()),
+            _ => {}
+        }
+    }
+    None
 }
 
 /// Rewrites what Go reads in another way: classes like `\d` are ASCII only, `[` and `&&` within a class are characters, and
@@ -155,6 +191,10 @@ impl Translation<'_> {
                 '\\' => self.escape()?,
                 '[' => self.class()?,
                 '{' => self.brace()?,
+                '(' if self.rest.clone().take(2).eq("?)".chars()) => {
+                    self.rest.next();
+                    self.out.push_str("(?:");
+                }
                 other => self.out.push(other),
             }
         }
@@ -175,6 +215,13 @@ impl Translation<'_> {
 
     /// `\<` is a character in Go, and the start of a word elsewhere.
     fn literal_escape(&mut self, next: char) {
+        // An octal escape. A single digit other than 0 would be a backreference.
+        if next == '0' || (next.is_digit(8) && self.rest.peek().is_some_and(|second| second.is_digit(8))) {
+            let more = std::iter::from_fn(|| self.rest.next_if(|digit| digit.is_digit(8))).take(2);
+            let value = [next].into_iter().chain(more).fold(0, |value, digit| value * 8 + digit as u32 - '0' as u32);
+            self.out.push_str(&format!(r"\x{{{value:x}}}"));
+            return;
+        }
         if !matches!(next, '<' | '>') {
             self.out.push('\\');
         }

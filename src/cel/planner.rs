@@ -10,7 +10,7 @@ use crate::eval::evaluate_constant;
 use crate::function::{Overload, Param};
 use crate::functions;
 use crate::pattern::Patterns;
-use crate::program::{CallNode, FoldKind, FoldNode, Init, Node, Path, Program, Root, Selector, Step};
+use crate::program::{Attribute, CallNode, FoldKind, FoldNode, Init, Op, Program, Qualifier, Root, Selector};
 use crate::types::Type;
 use crate::value::{Key, Value};
 
@@ -65,7 +65,7 @@ struct Planner<'p> {
 }
 
 impl<'p> Planner<'p> {
-    fn plan(&mut self, expr: &'p Expr) -> Node {
+    fn plan(&mut self, expr: &'p Expr) -> Op {
         let before = self.planned;
         self.depth += 1;
         self.deepest = self.deepest.max(self.depth);
@@ -84,13 +84,13 @@ impl<'p> Planner<'p> {
             },
         };
         self.depth -= 1;
-        self.planned = 1 + if matches!(node, Node::Constant(_)) { before } else { self.planned };
+        self.planned = 1 + if matches!(node, Op::Constant(_)) { before } else { self.planned };
         node
     }
 
     /// Resolves an identifier, or a dotted name that is declared as a whole.
     #[inline(never)]
-    fn name(&mut self, expr: &Expr) -> Option<Node> {
+    fn name(&mut self, expr: &Expr) -> Option<Op> {
         let name = expr.qualified_name()?;
         let name = name.strip_prefix('.').unwrap_or(&name);
         let root = if let Some(slot) = self.locals.iter().rposition(|local| *local == name) {
@@ -100,7 +100,7 @@ impl<'p> Planner<'p> {
             Root::AllComposited(None)
         } else {
             match self.declarations.lookup(name) {
-                Some(Type::Type(_)) => return Some(Node::Type(name.into())),
+                Some(Type::Type(_)) => return Some(Op::Type(name.into())),
                 None if name.contains('.') => return None,
                 _ => {
                     self.references.insert((name.into(), None));
@@ -108,31 +108,31 @@ impl<'p> Planner<'p> {
                 }
             }
         };
-        Some(Node::Path(Box::new(Path { root, steps: Vec::new(), cost: 1, test: false })))
+        Some(Op::Path(Box::new(Attribute { root, steps: Vec::new(), cost: 1, test: false })))
     }
 
     /// Builds the node of an expression from the nodes of its children.
     #[inline(never)]
-    fn combine(&mut self, expr: &Expr, mut operands: Vec<Node>) -> Node {
-        let is_constant = operands.iter().all(|operand| matches!(operand, Node::Constant(_) | Node::Type(_)));
+    fn combine(&mut self, expr: &Expr, mut operands: Vec<Op>) -> Op {
+        let is_constant = operands.iter().all(|operand| matches!(operand, Op::Constant(_) | Op::Type(_)));
         let node = match &expr.kind {
-            ExprKind::Literal(literal) => return Node::Constant(literal_value(literal)),
+            ExprKind::Literal(literal) => return Op::Constant(literal_value(literal)),
             ExprKind::Select { operand, field, test } => {
-                let step = Step { selector: self.field(operand, field), optional: false };
+                let step = Qualifier { selector: self.field(operand, field), optional: false };
                 return self.extend(operands.swap_remove(0), step, *test);
             }
             ExprKind::Call(call) => match self.call(expr.id, call, operands) {
-                Node::Call(call) if call.operands.len() == 1 && CONVERSIONS.contains(&&*call.name) => Node::Call(call),
+                Op::Call(call) if call.operands.len() == 1 && CONVERSIONS.contains(&&*call.name) => Op::Call(call),
                 other => return other,
             },
             ExprKind::List(elements) => {
                 let elements = operands.into_iter().zip(elements);
-                Node::List(elements.map(|(value, element)| Init { value, optional: element.optional }).collect())
+                Op::List(elements.map(|(value, element)| Init { value, optional: element.optional }).collect())
             }
             ExprKind::Map(entries) => {
                 let mut operands = operands.into_iter();
                 let mut next = |optional| Some((operands.next()?, Init { value: operands.next()?, optional }));
-                Node::Map(entries.iter().filter_map(|entry| next(entry.optional)).collect())
+                Op::Map(entries.iter().filter_map(|entry| next(entry.optional)).collect())
             }
             ExprKind::Struct(literal) => {
                 let name = literal.name.trim_start_matches('.');
@@ -140,19 +140,19 @@ impl<'p> Planner<'p> {
                     return self.fail(format!("unknown type: {name}"));
                 }
                 let fields = operands.into_iter().zip(&literal.fields).map(|(value, field)| {
-                    (Node::Constant(field.name.clone().into()), Init { value, optional: field.optional })
+                    (Op::Constant(field.name.clone().into()), Init { value, optional: field.optional })
                 });
-                return Node::Struct(Box::new((name.into(), fields.collect())));
+                return Op::Struct(Box::new((name.into(), fields.collect())));
             }
             ExprKind::Ident(_) | ExprKind::Comprehension(_) => return self.fail("unsupported expression".into()),
         };
         if is_constant { self.fold_constant(node) } else { node }
     }
 
-    fn fold_constant(&mut self, node: Node) -> Node {
+    fn fold_constant(&mut self, node: Op) -> Op {
         match evaluate_constant(&node) {
-            Ok(Some(value)) => Node::Constant(value),
-            Err(error) if matches!(node, Node::Call(_)) => self.fail(error.to_string()),
+            Ok(Some(value)) => Op::Constant(value),
+            Err(error) if matches!(node, Op::Call(_)) => self.fail(error.to_string()),
             _ => node,
         }
     }
@@ -166,10 +166,10 @@ impl<'p> Planner<'p> {
     }
 
     /// Appends a selection to a path, or starts a path at another node.
-    fn extend(&mut self, operand: Node, step: Step, test: bool) -> Node {
+    fn extend(&mut self, operand: Op, step: Qualifier, test: bool) -> Op {
         let mut path = match operand {
-            Node::Path(path) if !path.test => path,
-            other => Box::new(Path { root: Root::Node(other), steps: Vec::new(), cost: 1, test: false }),
+            Op::Path(path) if !path.test => path,
+            other => Box::new(Attribute { root: Root::Node(other), steps: Vec::new(), cost: 1, test: false }),
         };
         match (&path.root, &step.selector) {
             (Root::Global(name), Selector::Field(field, _)) if path.steps.is_empty() => {
@@ -179,7 +179,7 @@ impl<'p> Planner<'p> {
                 self.references.extend(self.composited.map(|name| (name.into(), Some(field.clone()))));
                 if !test && !step.optional {
                     path.root = Root::Composited(field.clone());
-                    return Node::Path(path);
+                    return Op::Path(path);
                 }
                 path.root = Root::AllComposited(Some(field.clone()));
             }
@@ -188,27 +188,27 @@ impl<'p> Planner<'p> {
         path.steps.push(step);
         path.test = test;
         path.cost *= u64::from(!test);
-        Node::Path(path)
+        Op::Path(path)
     }
 
-    fn call(&mut self, id: usize, call: &Call, operands: Vec<Node>) -> Node {
+    fn call(&mut self, id: usize, call: &Call, operands: Vec<Op>) -> Op {
         let resolved = match self.checked.map(|checked| checked.overloads(id)) {
             Some([only]) => Some(*only),
             _ => None,
         };
-        let operands = match <[Node; 2]>::try_from(operands) {
+        let operands = match <[Op; 2]>::try_from(operands) {
             Ok(pair) => match self.binary(call, resolved, Box::new(pair)) {
                 Ok(node) => return node,
                 Err(pair) => Vec::from(*pair),
             },
             Err(operands) => operands,
         };
-        match (call.function.as_str(), <[Node; 3]>::try_from(operands)) {
+        match (call.function.as_str(), <[Op; 3]>::try_from(operands)) {
             (operator::CONDITIONAL, Ok([condition, then, otherwise])) => {
                 let root = Root::Conditional(Box::new([condition, uncharged(then), uncharged(otherwise)]));
-                Node::Path(Box::new(Path { root, steps: Vec::new(), cost: 0, test: false }))
+                Op::Path(Box::new(Attribute { root, steps: Vec::new(), cost: 0, test: false }))
             }
-            (operator::NOT, Err(mut operands)) => Node::Not(Box::new(operands.swap_remove(0))),
+            (operator::NOT, Err(mut operands)) => Op::Not(Box::new(operands.swap_remove(0))),
             (name, operands) => {
                 self.function(name.trim_start_matches('.'), resolved, operands.map_or_else(|other| other, Vec::from))
             }
@@ -220,59 +220,59 @@ impl<'p> Planner<'p> {
         &mut self,
         call: &Call,
         resolved: Option<&'static Overload>,
-        operands: Box<[Node; 2]>,
-    ) -> Result<Node, Box<[Node; 2]>> {
+        operands: Box<[Op; 2]>,
+    ) -> Result<Op, Box<[Op; 2]>> {
         let name = call.function.as_str();
         let sized = resolved.is_some_and(|overload| matches!(overload.params, [Param::String | Param::Bytes, _]));
         Ok(match name {
             operator::AND | operator::OR => logical(name == operator::OR, *operands),
-            operator::EQUALS | operator::NOT_EQUALS => Node::Equals { negated: name != operator::EQUALS, operands },
-            operator::LESS => Node::Compare { accepts: Ordering::is_lt, sized, operands },
-            operator::LESS_EQUALS => Node::Compare { accepts: Ordering::is_le, sized, operands },
-            operator::GREATER => Node::Compare { accepts: Ordering::is_gt, sized, operands },
-            operator::GREATER_EQUALS => Node::Compare { accepts: Ordering::is_ge, sized, operands },
-            "or" | "orValue" => Node::Or { unwrap: name == "orValue", operands },
+            operator::EQUALS | operator::NOT_EQUALS => Op::Equals { negated: name != operator::EQUALS, operands },
+            operator::LESS => Op::Compare { accepts: Ordering::is_lt, sized, operands },
+            operator::LESS_EQUALS => Op::Compare { accepts: Ordering::is_le, sized, operands },
+            operator::GREATER => Op::Compare { accepts: Ordering::is_gt, sized, operands },
+            operator::GREATER_EQUALS => Op::Compare { accepts: Ordering::is_ge, sized, operands },
+            "or" | "orValue" => Op::Or { unwrap: name == "orValue", operands },
             operator::IN if resolved.is_some_and(|overload| overload.id == "in_list") => return membership(operands),
             operator::INDEX | operator::OPTIONAL_INDEX | operator::OPTIONAL_SELECT => {
                 let [operand, index] = *operands;
                 let selector = match (index, call.args.first()) {
-                    (Node::Constant(Value::String(field)), Some(operand)) => self.field(operand, &field),
+                    (Op::Constant(Value::String(field)), Some(operand)) => self.field(operand, &field),
                     (index, _) => Selector::Index(uncharged(index)),
                 };
-                self.extend(operand, Step { selector, optional: name != operator::INDEX }, false)
+                self.extend(operand, Qualifier { selector, optional: name != operator::INDEX }, false)
             }
             _ => return Err(operands),
         })
     }
 
-    fn function(&mut self, name: &str, resolved: Option<&'static Overload>, operands: Vec<Node>) -> Node {
+    fn function(&mut self, name: &str, resolved: Option<&'static Overload>, operands: Vec<Op>) -> Op {
         let candidates = functions::lookup(name).iter().filter(|overload| overload.params.len() == operands.len());
         let overloads: Vec<_> = resolved.map_or_else(|| candidates.copied().collect(), |overload| vec![overload]);
         let regex = overloads.first().and_then(|overload| operands.get(overload.regex_operand?));
         let pattern = match regex {
-            Some(Node::Constant(Value::String(source))) => match self.patterns.compile(source) {
+            Some(Op::Constant(Value::String(source))) => match self.patterns.compile_strict(source) {
                 Ok(pattern) => Some(pattern),
                 Err(error) => return self.fail(error),
             },
             _ => None,
         };
-        Node::Call(Box::new(CallNode { name: name.into(), overloads, resolved: resolved.is_some(), operands, pattern }))
+        Op::Call(Box::new(CallNode { name: name.into(), overloads, resolved: resolved.is_some(), operands, pattern }))
     }
 
     #[inline(never)]
-    fn bind(&mut self, fold: &'p Comprehension) -> Node {
+    fn bind(&mut self, fold: &'p Comprehension) -> Op {
         // cel-go evaluates the value only if the name is read.
         let is_name = |expr: &Expr| matches!(&expr.kind, ExprKind::Ident(name) if *name == fold.accumulator);
         let value = self.plan(&fold.init);
-        let value = if fold.result.descendants().any(is_name) { value } else { Node::Constant(Value::Null) };
+        let value = if fold.result.descendants().any(is_name) { value } else { Op::Constant(Value::Null) };
         self.locals.push(&fold.accumulator);
         let body = self.plan(&fold.result);
         self.locals.pop();
-        Node::Bind(Box::new([value, body]))
+        Op::Bind(Box::new([value, body]))
     }
 
     #[inline(never)]
-    fn fold(&mut self, fold: &'p Comprehension) -> Node {
+    fn fold(&mut self, fold: &'p Comprehension) -> Op {
         let Some((kind, filter, body)) = recognize(fold) else { return self.fail("unsupported comprehension".into()) };
         let range = self.plan(&fold.range);
         let scope = self.locals.len();
@@ -283,20 +283,13 @@ impl<'p> Planner<'p> {
         let body = self.plan(body);
         self.locals.truncate(scope);
         let work = (self.planned - before + 4) * NODE_WORK;
-        Node::Fold(Box::new(FoldNode {
-            kind,
-            range,
-            two_variables: fold.second_variable.is_some(),
-            filter,
-            body,
-            work,
-        }))
+        Op::Fold(Box::new(FoldNode { kind, range, two_variables: fold.second_variable.is_some(), filter, body, work }))
     }
 
     #[cold]
-    fn fail(&mut self, message: String) -> Node {
+    fn fail(&mut self, message: String) -> Op {
         self.failure.get_or_insert(message);
-        Node::Constant(Value::Null)
+        Op::Constant(Value::Null)
     }
 }
 
@@ -332,26 +325,26 @@ fn literal_value(literal: &Literal) -> Value<'static> {
 }
 
 /// cel-go does not charge for the identifier of a path that is an index or a branch of a conditional.
-fn uncharged(mut node: Node) -> Node {
-    if let Node::Path(path) = &mut node {
+fn uncharged(mut node: Op) -> Op {
+    if let Op::Path(path) = &mut node {
         path.cost = 0;
     }
     node
 }
 
-fn logical(decisive: bool, operands: [Node; 2]) -> Node {
+fn logical(decisive: bool, operands: [Op; 2]) -> Op {
     let mut terms = Vec::new();
     for operand in operands {
         match operand {
-            Node::Logical { decisive: inner, terms: nested } if inner == decisive => terms.extend(nested),
+            Op::Logical { decisive: inner, terms: nested } if inner == decisive => terms.extend(nested),
             other => terms.push(other),
         }
     }
-    Node::Logical { decisive, terms }
+    Op::Logical { decisive, terms }
 }
 
-fn membership(operands: Box<[Node; 2]>) -> Result<Node, Box<[Node; 2]>> {
-    let [_, Node::Constant(Value::List(list))] = &*operands else { return Err(operands) };
+fn membership(operands: Box<[Op; 2]>) -> Result<Op, Box<[Op; 2]>> {
+    let [_, Op::Constant(Value::List(list))] = &*operands else { return Err(operands) };
     let keys = list.iter().map(|item| match item.ok()? {
         Value::Double(number) if number.is_nan() => None,
         item @ (Value::Bool(_) | Value::Int(_) | Value::Uint(_) | Value::Double(_) | Value::String(_)) => {
@@ -361,5 +354,5 @@ fn membership(operands: Box<[Node; 2]>) -> Result<Node, Box<[Node; 2]>> {
     });
     let Some(keys) = keys.collect::<Option<BTreeSet<_>>>() else { return Err(operands) };
     let [value, _] = *operands;
-    Ok(if keys.is_empty() { Node::Constant(Value::Bool(false)) } else { Node::InSet(Box::new((value, keys))) })
+    Ok(if keys.is_empty() { Op::Constant(Value::Bool(false)) } else { Op::InSet(Box::new((value, keys))) })
 }

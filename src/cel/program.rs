@@ -13,7 +13,7 @@ use crate::value::{Key, Value};
 
 #[derive(Debug)]
 pub struct Program {
-    pub(crate) root: Node,
+    pub(crate) root: Op,
     /// Levels of the tree.
     pub(crate) depth: usize,
     pub(crate) result_type: Type,
@@ -39,48 +39,48 @@ impl Program {
 }
 
 #[derive(Debug)]
-pub(crate) enum Node {
+pub(crate) enum Op {
     Constant(Value<'static>),
     /// The name of a type.
     Type(Box<str>),
-    Path(Box<Path>),
+    Path(Box<Attribute>),
     /// `&&` or `||`, by the value that decides it.
     Logical {
         decisive: bool,
-        terms: Vec<Node>,
+        terms: Vec<Op>,
     },
-    Not(Box<Node>),
+    Not(Box<Op>),
     Equals {
         negated: bool,
-        operands: Box<[Node; 2]>,
+        operands: Box<[Op; 2]>,
     },
     Compare {
         accepts: fn(Ordering) -> bool,
         /// Whether the cost depends on the size of the operands.
         sized: bool,
-        operands: Box<[Node; 2]>,
+        operands: Box<[Op; 2]>,
     },
     /// `in` with a constant list of scalars.
-    InSet(Box<(Node, BTreeSet<Key<'static>>)>),
+    InSet(Box<(Op, BTreeSet<Key<'static>>)>),
     /// `or`, or `orValue` if `unwrap` is set.
     Or {
         unwrap: bool,
-        operands: Box<[Node; 2]>,
+        operands: Box<[Op; 2]>,
     },
     Call(Box<CallNode>),
     List(Vec<Init>),
-    Map(Vec<(Node, Init)>),
-    Struct(Box<(Box<str>, Vec<(Node, Init)>)>),
+    Map(Vec<(Op, Init)>),
+    Struct(Box<(Box<str>, Vec<(Op, Init)>)>),
     Fold(Box<FoldNode>),
     /// Evaluates the second node with the first as a local variable.
-    Bind(Box<[Node; 2]>),
+    Bind(Box<[Op; 2]>),
 }
 
 /// A value and the selections from it. cel-go calls this an attribute.
 #[derive(Debug)]
-pub(crate) struct Path {
+pub(crate) struct Attribute {
     pub root: Root,
-    pub steps: Vec<Step>,
+    pub steps: Vec<Qualifier>,
     /// 1, or 0 if cel-go resolves this attribute as a part of another.
     pub cost: u64,
     /// Whether the last step is the presence test of `has()`.
@@ -96,12 +96,12 @@ pub(crate) enum Root {
     Composited(Box<str>),
     /// A map of the composited variables: all of them, or the only one that the first step selects.
     AllComposited(Option<Box<str>>),
-    Node(Node),
-    Conditional(Box<[Node; 3]>),
+    Node(Op),
+    Conditional(Box<[Op; 3]>),
 }
 
 #[derive(Debug)]
-pub(crate) struct Step {
+pub(crate) struct Qualifier {
     pub selector: Selector,
     pub optional: bool,
 }
@@ -110,7 +110,7 @@ pub(crate) struct Step {
 pub(crate) enum Selector {
     /// With the declaration that the checker found for the field.
     Field(Box<str>, Option<(Arc<ObjectType>, DeclField)>),
-    Index(Node),
+    Index(Op),
 }
 
 #[derive(Debug)]
@@ -120,24 +120,24 @@ pub(crate) struct CallNode {
     pub overloads: Vec<&'static Overload>,
     /// Whether the checker chose exactly one overload.
     pub resolved: bool,
-    pub operands: Vec<Node>,
+    pub operands: Vec<Op>,
     pub pattern: Option<Pattern>,
 }
 
 /// The value of an element, entry or field of a literal.
 #[derive(Debug)]
 pub(crate) struct Init {
-    pub value: Node,
+    pub value: Op,
     pub optional: bool,
 }
 
 #[derive(Debug)]
 pub(crate) struct FoldNode {
     pub kind: FoldKind,
-    pub range: Node,
+    pub range: Op,
     pub two_variables: bool,
-    pub filter: Option<Node>,
-    pub body: Node,
+    pub filter: Option<Op>,
+    pub body: Op,
     /// The work of one iteration. Cost alone does not bound it, because constants and logical operators are free.
     pub work: usize,
 }

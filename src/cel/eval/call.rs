@@ -3,13 +3,13 @@
 use super::Evaluator;
 use crate::ast::operator;
 use crate::error::EvalError;
-use crate::function::{Context, Outcome};
+use crate::function::{CallContext, EvalResult};
 use crate::program::CallNode;
 use crate::value::Value;
 
 impl<'a> Evaluator<'_, 'a> {
     #[inline(never)]
-    pub(super) fn call(&mut self, call: &'a CallNode) -> Outcome<'a> {
+    pub(super) fn call(&mut self, call: &'a CallNode) -> EvalResult<'a> {
         if call.operands.len() > 2 {
             return self.call_with_many(call);
         }
@@ -26,7 +26,7 @@ impl<'a> Evaluator<'_, 'a> {
     }
 
     #[inline(never)]
-    fn call_with_many(&mut self, call: &'a CallNode) -> Outcome<'a> {
+    fn call_with_many(&mut self, call: &'a CallNode) -> EvalResult<'a> {
         let mut values = Vec::with_capacity(call.operands.len());
         for operand in &call.operands {
             values.push(self.eval(operand)?);
@@ -36,7 +36,7 @@ impl<'a> Evaluator<'_, 'a> {
 
     /// A call is charged even if an operand has failed. Null stands for that operand.
     #[inline(never)]
-    fn dispatch(&mut self, call: &'a CallNode, operands: &[Value<'a>], failure: Option<EvalError>) -> Outcome<'a> {
+    fn dispatch(&mut self, call: &'a CallNode, operands: &[Value<'a>], failure: Option<EvalError>) -> EvalResult<'a> {
         let chosen = call.overloads.iter().find(|overload| overload.accepts(operands));
         let priced =
             chosen.or(call.overloads.first()).filter(|overload| call.resolved || !overload.cost_needs_resolution);
@@ -46,7 +46,7 @@ impl<'a> Evaluator<'_, 'a> {
             return Err(error);
         }
         let overload = chosen.ok_or_else(|| no_such_overload(call, operands))?;
-        let mut context = Context {
+        let mut context = CallContext {
             meter: &mut self.meter,
             authorizer: self.activation.authorizer,
             constant_pattern: call.pattern.as_ref(),

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use super::{Evaluator, LIST_COST};
 use crate::budget::{MAP_SIZE, VALUE_SIZE};
 use crate::error::EvalError;
-use crate::function::Outcome;
-use crate::program::{FoldKind, FoldNode, Node};
+use crate::function::EvalResult;
+use crate::program::{FoldKind, FoldNode, Op};
 use crate::value::{Key, Map, Value};
 
 #[derive(Default)]
@@ -20,7 +20,7 @@ struct Accumulator<'a> {
 
 impl<'a> Evaluator<'_, 'a> {
     #[inline(never)]
-    pub(super) fn fold(&mut self, fold: &'a FoldNode) -> Outcome<'a> {
+    pub(super) fn fold(&mut self, fold: &'a FoldNode) -> EvalResult<'a> {
         let range = self.eval(&fold.range)?;
         let mut accumulator = Accumulator::default();
         let scope = self.locals.len();
@@ -98,7 +98,7 @@ impl<'a> Evaluator<'_, 'a> {
     fn accumulate(&mut self, fold: &'a FoldNode, accumulator: &mut Accumulator<'a>) -> Result<(), EvalError> {
         // `@result` and the call that extends it, and then the list of one element or the key.
         self.meter.charge(match (fold.kind, &fold.body) {
-            (FoldKind::List, Node::Constant(_) | Node::Type(_)) => 2,
+            (FoldKind::List, Op::Constant(_) | Op::Type(_)) => 2,
             (FoldKind::List, _) => 2 + LIST_COST,
             (FoldKind::Map, _) => 3,
             _ => 2,
@@ -136,7 +136,7 @@ impl<'a> Evaluator<'_, 'a> {
     }
 
     #[inline(never)]
-    fn finish(&mut self, kind: FoldKind, accumulator: Accumulator<'a>) -> Outcome<'a> {
+    fn finish(&mut self, kind: FoldKind, accumulator: Accumulator<'a>) -> EvalResult<'a> {
         self.meter.charge(1 + u64::from(kind == FoldKind::ExistsOne))?;
         match (kind, accumulator.failure) {
             (FoldKind::All | FoldKind::Exists, _) if accumulator.count > 0 => Ok(Value::Bool(kind == FoldKind::Exists)),

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use super::{Evaluator, run};
 use crate::budget::MAP_SIZE;
 use crate::error::EvalError;
-use crate::function::Outcome;
-use crate::program::{Path, Root, Selector};
+use crate::function::EvalResult;
+use crate::program::{Attribute, Root, Selector};
 use crate::value::{List, Value};
 
 /// Levels of all the programs on the stack together, when composited variables refer to each other.
@@ -19,7 +19,7 @@ type Found<'a> = Result<Option<Value<'a>>, EvalError>;
 
 impl<'a> Evaluator<'_, 'a> {
     #[inline(never)]
-    pub(super) fn path(&mut self, path: &'a Path) -> Outcome<'a> {
+    pub(super) fn path(&mut self, path: &'a Attribute) -> EvalResult<'a> {
         self.meter.charge(path.cost)?;
         let root = match &path.root {
             Root::Local(slot) => self.locals.get(*slot).cloned().unwrap_or_else(|| Err(no_such_attribute("local"))),
@@ -38,7 +38,7 @@ impl<'a> Evaluator<'_, 'a> {
 
     /// After an optional value or an optional step, a missing key yields `optional.none()` instead of an error.
     #[inline(never)]
-    fn follow(&mut self, root: Value<'a>, path: &'a Path) -> Outcome<'a> {
+    fn follow(&mut self, root: Value<'a>, path: &'a Attribute) -> EvalResult<'a> {
         let absent = || if path.test { Value::Bool(false) } else { Value::none() };
         let (mut value, mut optional) = match root {
             Value::Optional(None) => return Ok(absent()),
@@ -47,10 +47,11 @@ impl<'a> Evaluator<'_, 'a> {
         };
         for (position, step) in path.steps.iter().enumerate() {
             optional |= step.optional;
-            if !optional {
-                self.meter.charge(1)?;
-            }
-            let required = !(optional || (path.test && position + 1 == path.steps.len()));
+            let is_test = path.test && position + 1 == path.steps.len();
+            // cel-go refunds one unit for `has()`, even on a conditional, for which it charges none.
+            let is_refunded = is_test && matches!(path.root, Root::Conditional(_));
+            self.meter.charge(u64::from(!optional && !is_refunded))?;
+            let required = !(optional || is_test);
             let found = match (&step.selector, &value) {
                 (Selector::Field(name, declared), Value::Map(map)) => match map.field(name, declared.as_ref())? {
                     None if required => return Err(missing(&value, &Value::from(&**name))),
@@ -82,7 +83,7 @@ impl<'a> Evaluator<'_, 'a> {
 
     /// Evaluates a composited variable once, with a limit of its own and the shared budget.
     #[inline(never)]
-    fn composited(&mut self, name: &'a str) -> Outcome<'a> {
+    fn composited(&mut self, name: &'a str) -> EvalResult<'a> {
         let activation = self.activation;
         self.meter.work(activation.composited.len())?;
         let found = activation.composited.iter().enumerate().rfind(|(_, variable)| variable.name == name);
@@ -112,7 +113,7 @@ impl<'a> Evaluator<'_, 'a> {
     }
 
     #[inline(never)]
-    fn all_composited(&mut self, only: Option<&str>) -> Outcome<'a> {
+    fn all_composited(&mut self, only: Option<&str>) -> EvalResult<'a> {
         self.meter.allocate(MAP_SIZE)?;
         self.meter.allocate_values(2 * self.activation.composited.len())?;
         let mut entries = Vec::new();

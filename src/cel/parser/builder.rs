@@ -28,7 +28,7 @@ impl Builder {
         let expr = Expr { id: self.heights.len(), offset: self.offset, kind };
         let height = expr.children().iter().filter_map(|child| self.heights.get(child.id)).max().unwrap_or(&0) + 1;
         if height > HEIGHT_MAX {
-            return Err(Issue { offset: None, message: "max recursion depth exceeded".into() });
+            return Err(Issue::general("max recursion depth exceeded"));
         }
         self.register(height)?;
         Ok(expr)

@@ -22,14 +22,16 @@ pub enum Kind {
 }
 
 #[derive(Debug, Clone, Copy)]
-pub struct Token<'s> {
+pub struct Lexeme<'s> {
     pub kind: Kind,
     pub text: &'s str,
     pub offset: usize,
+    /// Whether a minus sign belongs to this number. `offset` is then that of the sign.
+    pub negative: bool,
 }
 
 /// Splits the source into tokens. The last one is [`Kind::End`] or [`Kind::Invalid`].
-pub fn tokenize(source: &str) -> Vec<Token<'_>> {
+pub fn tokenize(source: &str) -> Vec<Lexeme<'_>> {
     let mut tokens = Vec::new();
     let mut rest = source;
     loop {
@@ -40,13 +42,13 @@ pub fn tokenize(source: &str) -> Vec<Token<'_>> {
         }
         let offset = source.len() - rest.len();
         if rest.is_empty() {
-            tokens.push(Token { kind: Kind::End, text: "<EOF>", offset });
+            tokens.push(Lexeme { kind: Kind::End, text: "<EOF>", offset, negative: false });
             return tokens;
         }
         let (kind, length) = scan(rest.as_bytes());
         let text;
         (text, rest) = rest.split_at(rest.ceil_char_boundary(length));
-        tokens.push(Token { kind, text, offset });
+        tokens.push(Lexeme { kind, text, offset, negative: false });
         if kind == Kind::Invalid {
             return tokens;
         }
@@ -141,8 +143,9 @@ fn escape(bytes: &[u8]) -> Result<(u32, usize), usize> {
     Ok(((start..end).try_fold(0, |value, at| digit(at).map(|digit| value * radix + digit))?, end))
 }
 
-/// Returns the value of a literal token. `sign` is `-` or empty.
-pub fn literal(token: Token<'_>, sign: &str) -> Result<Literal, &'static str> {
+/// Returns the value of a literal token.
+pub fn literal(token: Lexeme<'_>) -> Result<Literal, &'static str> {
+    let sign = if token.negative { "-" } else { "" };
     let (digits, radix) = token.text.strip_prefix("0x").map_or((token.text, 10), |digits| (digits, 16));
     match (token.kind, token.text) {
         (Kind::Int, _) => {

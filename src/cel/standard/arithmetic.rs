@@ -4,7 +4,7 @@ use crate::ast::operator::{ADD, DIVIDE, MODULO, MULTIPLY, NEGATE, SUBTRACT};
 use crate::budget::traversal_cost;
 use crate::error::EvalError;
 use crate::function::Param::{Bytes, Double, Duration, Int, String, Timestamp, Uint};
-use crate::function::{Context, Outcome, Overload, Param};
+use crate::function::{CallContext, EvalResult, Overload, Param};
 use crate::value::Value;
 
 const LIST: Param = Param::List(&Param::Var("A"));
@@ -45,11 +45,11 @@ fn signed(result: Option<i64>) -> Result<i64, EvalError> {
     result.ok_or_else(|| EvalError::new("integer overflow"))
 }
 
-fn unsigned<'a>(result: Option<u64>) -> Outcome<'a> {
+fn unsigned<'a>(result: Option<u64>) -> EvalResult<'a> {
     result.map(Value::Uint).ok_or_else(|| EvalError::new("unsigned integer overflow"))
 }
 
-pub fn add<'a>(context: &mut Context<'_>, args: &[Value<'a>]) -> Outcome<'a> {
+pub fn add<'a>(context: &mut CallContext<'_>, args: &[Value<'a>]) -> EvalResult<'a> {
     match args {
         [Value::Int(left), Value::Int(right)] => signed(left.checked_add(*right)).map(Value::Int),
         [Value::Uint(left), Value::Uint(right)] => unsigned(left.checked_add(*right)),
@@ -71,7 +71,7 @@ pub fn add<'a>(context: &mut Context<'_>, args: &[Value<'a>]) -> Outcome<'a> {
     }
 }
 
-fn subtract<'a>(_: &mut Context<'_>, args: &[Value<'a>]) -> Outcome<'a> {
+fn subtract<'a>(_: &mut CallContext<'_>, args: &[Value<'a>]) -> EvalResult<'a> {
     match args {
         [Value::Int(left), Value::Int(right)] => signed(left.checked_sub(*right)).map(Value::Int),
         [Value::Uint(left), Value::Uint(right)] => unsigned(left.checked_sub(*right)),
@@ -85,7 +85,7 @@ fn subtract<'a>(_: &mut Context<'_>, args: &[Value<'a>]) -> Outcome<'a> {
     }
 }
 
-fn multiply<'a>(_: &mut Context<'_>, args: &[Value<'a>]) -> Outcome<'a> {
+fn multiply<'a>(_: &mut CallContext<'_>, args: &[Value<'a>]) -> EvalResult<'a> {
     match args {
         [Value::Int(left), Value::Int(right)] => signed(left.checked_mul(*right)).map(Value::Int),
         [Value::Uint(left), Value::Uint(right)] => unsigned(left.checked_mul(*right)),
@@ -94,7 +94,7 @@ fn multiply<'a>(_: &mut Context<'_>, args: &[Value<'a>]) -> Outcome<'a> {
     }
 }
 
-fn divide<'a>(_: &mut Context<'_>, args: &[Value<'a>]) -> Outcome<'a> {
+fn divide<'a>(_: &mut CallContext<'_>, args: &[Value<'a>]) -> EvalResult<'a> {
     match args {
         [_, Value::Int(0) | Value::Uint(0)] => Err(EvalError::new("division by zero")),
         [Value::Int(left), Value::Int(right)] => signed(left.checked_div(*right)).map(Value::Int),
@@ -104,7 +104,7 @@ fn divide<'a>(_: &mut Context<'_>, args: &[Value<'a>]) -> Outcome<'a> {
     }
 }
 
-fn modulo<'a>(_: &mut Context<'_>, args: &[Value<'a>]) -> Outcome<'a> {
+fn modulo<'a>(_: &mut CallContext<'_>, args: &[Value<'a>]) -> EvalResult<'a> {
     match args {
         [_, Value::Int(0) | Value::Uint(0)] => Err(EvalError::new("modulus by zero")),
         [Value::Int(left), Value::Int(right)] => signed(left.checked_rem(*right)).map(Value::Int),
@@ -113,7 +113,7 @@ fn modulo<'a>(_: &mut Context<'_>, args: &[Value<'a>]) -> Outcome<'a> {
     }
 }
 
-fn negate<'a>(_: &mut Context<'_>, args: &[Value<'a>]) -> Outcome<'a> {
+fn negate<'a>(_: &mut CallContext<'_>, args: &[Value<'a>]) -> EvalResult<'a> {
     match args {
         [Value::Int(number)] => signed(number.checked_neg()).map(Value::Int),
         [Value::Double(number)] => Ok(Value::Double(-number)),

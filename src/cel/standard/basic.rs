@@ -4,7 +4,7 @@ use crate::ast::operator;
 use crate::budget::{regex_cost, traversal_cost};
 use crate::error::EvalError;
 use crate::function::Param::{Bool, Bytes, Double, Duration, Int, String, Timestamp, Uint};
-use crate::function::{Context, Outcome, Overload, Param, first_operand_cost, operand_size, planned};
+use crate::function::{CallContext, EvalResult, Overload, Param, first_operand_cost, operand_size, planned};
 use crate::value::Value;
 
 const A: Param = Param::Var("A");
@@ -77,7 +77,7 @@ pub const FUNCTIONS: &[Overload] = &[
         .regex(1),
 ];
 
-fn is_in<'a>(context: &mut Context<'_>, args: &[Value<'a>]) -> Outcome<'a> {
+fn is_in<'a>(context: &mut CallContext<'_>, args: &[Value<'a>]) -> EvalResult<'a> {
     match args {
         [value, Value::List(list)] => list.contains(value, context.meter).map(Value::Bool),
         [key, Value::Map(map)] => Ok(Value::Bool(map.get(key)?.is_some())),
@@ -85,7 +85,7 @@ fn is_in<'a>(context: &mut Context<'_>, args: &[Value<'a>]) -> Outcome<'a> {
     }
 }
 
-fn size<'a>(_: &mut Context<'_>, args: &[Value<'a>]) -> Outcome<'a> {
+fn size<'a>(_: &mut CallContext<'_>, args: &[Value<'a>]) -> EvalResult<'a> {
     Ok(Value::Int(operand_size(args, 0) as i64))
 }
 
@@ -94,19 +94,19 @@ fn strings<'v>(args: &'v [Value<'_>]) -> Result<(&'v str, &'v str), EvalError> {
     Ok((first, second))
 }
 
-fn contains<'a>(_: &mut Context<'_>, args: &[Value<'a>]) -> Outcome<'a> {
+fn contains<'a>(_: &mut CallContext<'_>, args: &[Value<'a>]) -> EvalResult<'a> {
     strings(args).map(|(text, part)| Value::Bool(text.contains(part)))
 }
 
-fn starts_with<'a>(_: &mut Context<'_>, args: &[Value<'a>]) -> Outcome<'a> {
+fn starts_with<'a>(_: &mut CallContext<'_>, args: &[Value<'a>]) -> EvalResult<'a> {
     strings(args).map(|(text, prefix)| Value::Bool(text.starts_with(prefix)))
 }
 
-fn ends_with<'a>(_: &mut Context<'_>, args: &[Value<'a>]) -> Outcome<'a> {
+fn ends_with<'a>(_: &mut CallContext<'_>, args: &[Value<'a>]) -> EvalResult<'a> {
     strings(args).map(|(text, suffix)| Value::Bool(text.ends_with(suffix)))
 }
 
-fn matches<'a>(context: &mut Context<'_>, args: &[Value<'a>]) -> Outcome<'a> {
+fn matches<'a>(context: &mut CallContext<'_>, args: &[Value<'a>]) -> EvalResult<'a> {
     let (text, source) = strings(args)?;
     Ok(Value::Bool(context.pattern(source, text)?.is_match(text)))
 }

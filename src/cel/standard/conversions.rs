@@ -2,7 +2,7 @@
 
 use crate::error::EvalError;
 use crate::function::Param::{Bool, Bytes, Double, Duration, Dyn, Int, String, Timestamp, Uint};
-use crate::function::{Context, Outcome, Overload, Param, first_operand_cost};
+use crate::function::{CallContext, EvalResult, Overload, Param, first_operand_cost};
 use crate::time;
 use crate::value::Value;
 
@@ -54,7 +54,7 @@ fn conversion_error(args: &[Value<'_>], target: &str) -> EvalError {
 
 /// Parses the string operand.
 fn parse<T>(
-    context: &mut Context<'_>,
+    context: &mut CallContext<'_>,
     args: &[Value<'_>],
     target: &str,
     parser: fn(&str) -> Option<T>,
@@ -64,15 +64,15 @@ fn parse<T>(
     text.and_then(parser).ok_or_else(|| conversion_error(args, target))
 }
 
-fn identity<'a>(_: &mut Context<'_>, args: &[Value<'a>]) -> Outcome<'a> {
+fn identity<'a>(_: &mut CallContext<'_>, args: &[Value<'a>]) -> EvalResult<'a> {
     args.first().cloned().ok_or_else(EvalError::no_such_overload)
 }
 
-fn type_of<'a>(_: &mut Context<'_>, args: &[Value<'a>]) -> Outcome<'a> {
+fn type_of<'a>(_: &mut CallContext<'_>, args: &[Value<'a>]) -> EvalResult<'a> {
     args.first().map(|value| Value::Type(value.type_name())).ok_or_else(EvalError::no_such_overload)
 }
 
-fn to_bool<'a>(_: &mut Context<'_>, args: &[Value<'a>]) -> Outcome<'a> {
+fn to_bool<'a>(_: &mut CallContext<'_>, args: &[Value<'a>]) -> EvalResult<'a> {
     match args.first().and_then(Value::as_str) {
         Some("1" | "t" | "T" | "true" | "True" | "TRUE") => Ok(Value::Bool(true)),
         Some("0" | "f" | "F" | "false" | "False" | "FALSE") => Ok(Value::Bool(false)),
@@ -80,13 +80,13 @@ fn to_bool<'a>(_: &mut Context<'_>, args: &[Value<'a>]) -> Outcome<'a> {
     }
 }
 
-fn to_bytes<'a>(context: &mut Context<'_>, args: &[Value<'a>]) -> Outcome<'a> {
+fn to_bytes<'a>(context: &mut CallContext<'_>, args: &[Value<'a>]) -> EvalResult<'a> {
     let [Value::String(text)] = args else { return Err(conversion_error(args, "bytes")) };
     context.meter.allocate(text.len())?;
     Ok(Value::Bytes(text.as_bytes().into()))
 }
 
-fn to_double<'a>(context: &mut Context<'_>, args: &[Value<'a>]) -> Outcome<'a> {
+fn to_double<'a>(context: &mut CallContext<'_>, args: &[Value<'a>]) -> EvalResult<'a> {
     Ok(Value::Double(match args {
         [Value::Int(number)] => *number as f64,
         [Value::Uint(number)] => *number as f64,
@@ -97,11 +97,11 @@ fn to_double<'a>(context: &mut Context<'_>, args: &[Value<'a>]) -> Outcome<'a> {
     }))
 }
 
-fn to_duration<'a>(context: &mut Context<'_>, args: &[Value<'a>]) -> Outcome<'a> {
+fn to_duration<'a>(context: &mut CallContext<'_>, args: &[Value<'a>]) -> EvalResult<'a> {
     parse(context, args, "google.protobuf.Duration", time::parse_duration).map(Value::Duration)
 }
 
-fn to_int<'a>(context: &mut Context<'_>, args: &[Value<'a>]) -> Outcome<'a> {
+fn to_int<'a>(context: &mut CallContext<'_>, args: &[Value<'a>]) -> EvalResult<'a> {
     let converted = match args {
         [Value::Double(number)] => (number.abs() < i64::MAX as f64).then_some(*number as i64),
         [Value::Uint(number)] => i64::try_from(*number).ok(),
@@ -112,7 +112,7 @@ fn to_int<'a>(context: &mut Context<'_>, args: &[Value<'a>]) -> Outcome<'a> {
     converted.map(Value::Int).ok_or_else(|| EvalError::new("integer overflow"))
 }
 
-fn to_uint<'a>(context: &mut Context<'_>, args: &[Value<'a>]) -> Outcome<'a> {
+fn to_uint<'a>(context: &mut CallContext<'_>, args: &[Value<'a>]) -> EvalResult<'a> {
     let converted = match args {
         [Value::Double(number)] => (0.0..u64::MAX as f64).contains(number).then_some(*number as u64),
         [Value::Int(number)] => u64::try_from(*number).ok(),
@@ -121,7 +121,7 @@ fn to_uint<'a>(context: &mut Context<'_>, args: &[Value<'a>]) -> Outcome<'a> {
     converted.map(Value::Uint).ok_or_else(|| EvalError::new("unsigned integer overflow"))
 }
 
-fn to_string<'a>(context: &mut Context<'_>, args: &[Value<'a>]) -> Outcome<'a> {
+fn to_string<'a>(context: &mut CallContext<'_>, args: &[Value<'a>]) -> EvalResult<'a> {
     match args {
         [Value::Bytes(bytes)] => {
             context.meter.allocate(bytes.len())?;
@@ -133,7 +133,7 @@ fn to_string<'a>(context: &mut Context<'_>, args: &[Value<'a>]) -> Outcome<'a> {
     }
 }
 
-fn to_timestamp<'a>(context: &mut Context<'_>, args: &[Value<'a>]) -> Outcome<'a> {
+fn to_timestamp<'a>(context: &mut CallContext<'_>, args: &[Value<'a>]) -> EvalResult<'a> {
     let time = match args {
         [Value::Int(seconds)] => time::Timestamp::from_seconds(*seconds),
         _ => parse(context, args, "google.protobuf.Timestamp", time::Timestamp::parse)?.checked(),

@@ -3,7 +3,7 @@
 use crate::ast::operator::{INDEX, OPTIONAL_INDEX, OPTIONAL_SELECT};
 use crate::error::EvalError;
 use crate::function::Param::{Bool, Dyn, Int, List, Optional, String};
-use crate::function::{Context, Outcome, Overload, Param, planned};
+use crate::function::{CallContext, EvalResult, Overload, Param, planned};
 use crate::value::Value;
 
 const K: Param = Param::Var("K");
@@ -33,36 +33,36 @@ pub const OVERLOADS: &[Overload] = &[
     Overload::member("unwrapOpt", "optional_unwrapOpt", &[List(&MAYBE)], LIST, unwrap),
 ];
 
-fn wrap(value: Option<Outcome<'_>>) -> Outcome<'_> {
+fn wrap(value: Option<EvalResult<'_>>) -> EvalResult<'_> {
     value.transpose()?.map_or_else(Value::none, Value::some).check_nesting()
 }
 
-fn of<'a>(_: &mut Context<'_>, args: &[Value<'a>]) -> Outcome<'a> {
+fn of<'a>(_: &mut CallContext<'_>, args: &[Value<'a>]) -> EvalResult<'a> {
     wrap(args.first().cloned().map(Ok))
 }
 
-fn of_non_zero<'a>(_: &mut Context<'_>, args: &[Value<'a>]) -> Outcome<'a> {
+fn of_non_zero<'a>(_: &mut CallContext<'_>, args: &[Value<'a>]) -> EvalResult<'a> {
     wrap(args.first().filter(|value| !value.is_zero()).cloned().map(Ok))
 }
 
-fn value<'a>(_: &mut Context<'_>, args: &[Value<'a>]) -> Outcome<'a> {
+fn value<'a>(_: &mut CallContext<'_>, args: &[Value<'a>]) -> EvalResult<'a> {
     let [Value::Optional(Some(value))] = args else { return Err(EvalError::new("optional.none() dereference")) };
     Ok(Value::clone(value))
 }
 
-fn has_value<'a>(_: &mut Context<'_>, args: &[Value<'a>]) -> Outcome<'a> {
+fn has_value<'a>(_: &mut CallContext<'_>, args: &[Value<'a>]) -> EvalResult<'a> {
     Ok(Value::Bool(matches!(args, [Value::Optional(Some(_))])))
 }
 
-fn first<'a>(_: &mut Context<'_>, args: &[Value<'a>]) -> Outcome<'a> {
+fn first<'a>(_: &mut CallContext<'_>, args: &[Value<'a>]) -> EvalResult<'a> {
     wrap(args.first().and_then(Value::as_list).and_then(|list| list.iter().next()))
 }
 
-fn last<'a>(_: &mut Context<'_>, args: &[Value<'a>]) -> Outcome<'a> {
+fn last<'a>(_: &mut CallContext<'_>, args: &[Value<'a>]) -> EvalResult<'a> {
     wrap(args.first().and_then(Value::as_list).and_then(|list| list.iter().next_back()))
 }
 
-fn unwrap<'a>(context: &mut Context<'_>, args: &[Value<'a>]) -> Outcome<'a> {
+fn unwrap<'a>(context: &mut CallContext<'_>, args: &[Value<'a>]) -> EvalResult<'a> {
     let [Value::List(list)] = args else { return Err(EvalError::no_such_overload()) };
     context.meter.allocate_values(list.len())?;
     let mut values = Vec::new();

@@ -4,7 +4,7 @@ use jiff::civil::DateTime;
 
 use crate::error::EvalError;
 use crate::function::Param::{Duration, Int, String, Timestamp};
-use crate::function::{Context, Outcome, Overload};
+use crate::function::{CallContext, EvalResult, Overload};
 use crate::time::{HOUR, MINUTE, SECOND};
 use crate::value::Value;
 
@@ -39,7 +39,7 @@ pub const OVERLOADS: &[Overload] = &[
 ];
 
 /// Reads a part of a timestamp in the given zone, or in UTC. `read` receives the year and the civil time.
-fn part<'a>(context: &mut Context<'_>, args: &[Value<'a>], read: fn(i64, DateTime) -> i64) -> Outcome<'a> {
+fn part<'a>(context: &mut CallContext<'_>, args: &[Value<'a>], read: fn(i64, DateTime) -> i64) -> EvalResult<'a> {
     let (year, civil) = match args {
         [Value::Timestamp(time)] => time.civil(0),
         [Value::Timestamp(time), Value::String(zone)] => {
@@ -56,42 +56,42 @@ fn in_units<'a>(args: &[Value<'a>], unit: i64) -> Option<Value<'a>> {
     if let [Value::Duration(nanos)] = args { Some(Value::Int(nanos / unit)) } else { None }
 }
 
-fn year<'a>(context: &mut Context<'_>, args: &[Value<'a>]) -> Outcome<'a> {
+fn year<'a>(context: &mut CallContext<'_>, args: &[Value<'a>]) -> EvalResult<'a> {
     part(context, args, |year, _| year)
 }
 
-fn month<'a>(context: &mut Context<'_>, args: &[Value<'a>]) -> Outcome<'a> {
+fn month<'a>(context: &mut CallContext<'_>, args: &[Value<'a>]) -> EvalResult<'a> {
     part(context, args, |_, time| i64::from(time.month()) - 1)
 }
 
-fn day_of_year<'a>(context: &mut Context<'_>, args: &[Value<'a>]) -> Outcome<'a> {
+fn day_of_year<'a>(context: &mut CallContext<'_>, args: &[Value<'a>]) -> EvalResult<'a> {
     part(context, args, |_, time| i64::from(time.day_of_year()) - 1)
 }
 
-fn day_of_month<'a>(context: &mut Context<'_>, args: &[Value<'a>]) -> Outcome<'a> {
+fn day_of_month<'a>(context: &mut CallContext<'_>, args: &[Value<'a>]) -> EvalResult<'a> {
     part(context, args, |_, time| i64::from(time.day()) - 1)
 }
 
-fn date<'a>(context: &mut Context<'_>, args: &[Value<'a>]) -> Outcome<'a> {
+fn date<'a>(context: &mut CallContext<'_>, args: &[Value<'a>]) -> EvalResult<'a> {
     part(context, args, |_, time| time.day().into())
 }
 
-fn day_of_week<'a>(context: &mut Context<'_>, args: &[Value<'a>]) -> Outcome<'a> {
+fn day_of_week<'a>(context: &mut CallContext<'_>, args: &[Value<'a>]) -> EvalResult<'a> {
     part(context, args, |_, time| time.weekday().to_sunday_zero_offset().into())
 }
 
-fn hours<'a>(context: &mut Context<'_>, args: &[Value<'a>]) -> Outcome<'a> {
+fn hours<'a>(context: &mut CallContext<'_>, args: &[Value<'a>]) -> EvalResult<'a> {
     in_units(args, HOUR).map_or_else(|| part(context, args, |_, time| time.hour().into()), Ok)
 }
 
-fn minutes<'a>(context: &mut Context<'_>, args: &[Value<'a>]) -> Outcome<'a> {
+fn minutes<'a>(context: &mut CallContext<'_>, args: &[Value<'a>]) -> EvalResult<'a> {
     in_units(args, MINUTE).map_or_else(|| part(context, args, |_, time| time.minute().into()), Ok)
 }
 
-fn seconds<'a>(context: &mut Context<'_>, args: &[Value<'a>]) -> Outcome<'a> {
+fn seconds<'a>(context: &mut CallContext<'_>, args: &[Value<'a>]) -> EvalResult<'a> {
     in_units(args, SECOND).map_or_else(|| part(context, args, |_, time| time.second().into()), Ok)
 }
 
-fn milliseconds<'a>(context: &mut Context<'_>, args: &[Value<'a>]) -> Outcome<'a> {
+fn milliseconds<'a>(context: &mut CallContext<'_>, args: &[Value<'a>]) -> EvalResult<'a> {
     in_units(args, SECOND / 1000).map_or_else(|| part(context, args, |_, time| time.millisecond().into()), Ok)
 }
