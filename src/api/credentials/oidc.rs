@@ -5,6 +5,7 @@
 mod claims;
 mod issuer;
 mod keys;
+mod rules;
 mod settings;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -18,6 +19,7 @@ use http::HeaderMap;
 use serde_json::Value;
 
 pub use self::issuer::Issuer;
+pub use self::rules::ClaimRules;
 pub use self::settings::OidcSettings;
 use super::authenticator::{Authentication, Authenticator, bearer};
 use crate::request::peer::Peer;
@@ -65,7 +67,7 @@ pub(crate) fn claims(token: &str) -> Result<Value, String> {
 
 async fn judge(issuer: &Issuer, token: &str, said: &Value, now: Timestamp) -> Result<Identity, String> {
     issuer.check_signature(token, now).await?;
-    claims::validate(&issuer.settings, said, now)
+    claims::validate(&issuer.settings, &issuer.rules, said, now)
 }
 
 /// Knows users by the tokens of others.

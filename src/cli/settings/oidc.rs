@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{Error, Origin};
-use shoal_api::credentials::oidc::OidcSettings;
+use shoal_api::credentials::oidc::{ClaimRules, OidcSettings};
 
 /// The lists as they were read.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -16,6 +16,7 @@ pub struct OidcLists {
     pub groups_prefixes: Vec<String>,
     pub required_claims: Vec<String>,
     pub ca_files: Vec<String>,
+    pub rules: Vec<ClaimRules>,
 }
 
 /// Stands for nothing, where the default is something.
@@ -31,6 +32,12 @@ impl OidcLists {
         let groups_prefixes = self.each("groups_prefixes", &self.groups_prefixes)?;
         let ca_files = self.each("ca_files", &self.ca_files)?;
         let required = self.required()?;
+        // A misspelled URL must not leave an issuer without its rules.
+        let is_unknown = |url: &&str| !self.issuers.iter().any(|issuer| issuer == url);
+        if let Some(url) = self.rules.iter().filter_map(ClaimRules::issuer).find(is_unknown) {
+            return Err(wrong("rules", "entries for the URLs in authn.oidc.issuers", url));
+        }
+        let rules_for = |issuer: Option<&str>| self.rules.iter().find(|rules| rules.issuer() == issuer);
         let set = |text: &str| Some(text.to_owned()).filter(|text| !text.is_empty() && text != NOTHING);
         let mut all = Vec::new();
         for (at, issuer) in self.issuers.iter().enumerate() {
@@ -56,6 +63,7 @@ impl OidcLists {
                 groups_prefix: set(&of(&groups_prefixes)).unwrap_or_default(),
                 required_claims: required.clone(),
                 ca_file: set(&of(&ca_files)).map(Into::into),
+                rules: rules_for(Some(issuer)).or_else(|| rules_for(None)).cloned().unwrap_or_default(),
             });
         }
         Ok(all)

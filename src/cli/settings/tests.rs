@@ -243,6 +243,8 @@ fn issuers_have_an_item_of_each_list_or_share_one() {
     for (more, why) in [
         ("groups_claims = [\"a\", \"b\", \"c\"]", "authn.oidc.groups_claims takes 2 items"),
         ("required_claims = [\"a\"]", "authn.oidc.required_claims takes claims with values"),
+        ("rules = '[{issuer: {url: \"https://c\"}}]'", "authn.oidc.rules takes entries for the URLs"),
+        ("rules = '[{userValidationRules: [{expression: user}]}]'", "must evaluate to bool"),
     ] {
         let error = load(&format!("{text}{more}\n"), &[], &[]).unwrap_err();
         assert!(error.contains(why), "{error}");

@@ -3,6 +3,7 @@
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::rules::{CompiledRules, MappedClaims};
 use super::settings::OidcSettings;
 use shoal_model::Timestamp;
 use shoal_registry::identity::Identity;
@@ -29,7 +30,12 @@ enum NumericDate<'a> {
 }
 
 /// Returns the user of a token, or the reason to reject it.
-pub(super) fn validate(settings: &OidcSettings, claims: &Value, now: Timestamp) -> Result<Identity, String> {
+pub(super) fn validate(
+    settings: &OidcSettings,
+    rules: &CompiledRules,
+    claims: &Value,
+    now: Timestamp,
+) -> Result<Identity, String> {
     let now = now.0 as f64 / 1e6;
     if seconds(claims, "exp")?.ok_or("the token has no expiration time")? <= now {
         return Err("the token has expired".to_owned());
@@ -46,10 +52,22 @@ pub(super) fn validate(settings: &OidcSettings, claims: &Value, now: Timestamp) 
             return Err(format!("the token's claim {name:?} is not {required:?}"));
         }
     }
-    identity(settings, claims)
+    let identity = identity(settings, claims, rules.map_claims(claims)?)?;
+    rules.validate_user(&identity)?;
+    Ok(identity.authenticated())
 }
 
-fn identity(settings: &OidcSettings, claims: &Value) -> Result<Identity, String> {
+fn identity(settings: &OidcSettings, claims: &Value, mapped: MappedClaims) -> Result<Identity, String> {
+    let user = mapped.username.map_or_else(|| username(settings, claims), Ok)?;
+    if user.starts_with(RESERVED) {
+        return Err(format!("the user name {user:?} is reserved for the cluster"));
+    }
+    let groups = mapped.groups.map_or_else(|| groups(settings, claims), Ok)?;
+    let groups: Vec<&str> = groups.iter().map(String::as_str).filter(|group| !group.starts_with(RESERVED)).collect();
+    Ok(Identity::new(&user, &groups).known_as(&mapped.uid, mapped.extra))
+}
+
+fn username(settings: &OidcSettings, claims: &Value) -> Result<String, String> {
     let claim = &settings.username_claim;
     let name = typed::<&str>(claims, claim)?.filter(|name| !name.is_empty());
     let name = name.ok_or_else(|| format!("the token has no claim {claim:?}"))?;
@@ -57,14 +75,12 @@ fn identity(settings: &OidcSettings, claims: &Value) -> Result<Identity, String>
     if claim == "email" && claims.get("email_verified").is_some_and(|verified| *verified != Value::Bool(true)) {
         return Err("the token's email address is not verified".to_owned());
     }
-    let user = format!("{}{name}", settings.username_prefix);
-    if user.starts_with(RESERVED) {
-        return Err(format!("the user name {user:?} is reserved for the cluster"));
-    }
+    Ok(format!("{}{name}", settings.username_prefix))
+}
+
+fn groups(settings: &OidcSettings, claims: &Value) -> Result<Vec<String>, String> {
     let groups = if settings.groups_claim.is_empty() { Vec::new() } else { strings(claims, &settings.groups_claim)? };
-    let groups = groups.iter().map(|group| format!("{}{group}", settings.groups_prefix));
-    let groups: Vec<String> = groups.filter(|group| !group.starts_with(RESERVED)).collect();
-    Ok(Identity::new(&user, &groups.iter().map(String::as_str).collect::<Vec<_>>()).authenticated())
+    Ok(groups.iter().map(|group| format!("{}{group}", settings.groups_prefix)).collect())
 }
 
 /// Decodes a claim. `None` if it is absent or null.

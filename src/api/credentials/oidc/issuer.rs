@@ -11,6 +11,7 @@ use serde_json::Value;
 use tokio::sync::Mutex;
 
 use super::keys::{self, PublicKey};
+use super::rules::CompiledRules;
 use super::settings::OidcSettings;
 use shoal_kube::json::text;
 use shoal_model::Timestamp;
@@ -28,6 +29,7 @@ const ANSWER_BYTES: usize = 1 << 20;
 pub struct Issuer {
     /// What its tokens mean.
     pub settings: OidcSettings,
+    pub(super) rules: CompiledRules,
     client: reqwest::Client,
     keys: Mutex<Keys>,
 }
@@ -52,7 +54,7 @@ impl Issuer {
     /// One that nobody has asked yet.
     ///
     /// # Errors
-    /// Where its authorities cannot be read.
+    /// If its CA file cannot be read or its rules do not compile.
     pub fn new(settings: OidcSettings) -> Result<Self, String> {
         let mut client = reqwest::Client::builder().timeout(PATIENCE).https_only(true);
         if let Some(path) = &settings.ca_file {
@@ -66,7 +68,8 @@ impl Issuer {
             client = client.tls_certs_only(authorities);
         }
         let client = client.build().map_err(|error| error.to_string())?;
-        Ok(Self { settings, client, keys: Mutex::default() })
+        let rules = CompiledRules::new(&settings.rules).map_err(|error| format!("authn.oidc.rules: {error}"))?;
+        Ok(Self { settings, rules, client, keys: Mutex::default() })
     }
 
     /// Whether the issuer has signed the token.

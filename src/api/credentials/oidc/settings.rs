@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use super::rules::ClaimRules;
+
 /// An issuer that is believed, and what its tokens mean here.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct OidcSettings {
@@ -22,4 +24,6 @@ pub struct OidcSettings {
     pub required_claims: BTreeMap<String, String>,
     /// Authorities that its certificate may be of, in PEM; `None`: those that the machine believes.
     pub ca_file: Option<PathBuf>,
+    /// CEL expressions. A mapping takes precedence over the claim and the prefix above.
+    pub rules: ClaimRules,
 }

@@ -224,3 +224,70 @@ async fn a_request_with_such_a_token_is_that_users() {
     let told = api.ok("POST", "/apis/authentication.k8s.io/v1/tokenreviews", question).await;
     assert_eq!(told["status"]["user"]["username"], "jane@example.com");
 }
+
+const RULES: &str = r#"
+- claimValidationRules:
+  - expression: claims.?email_verified.orValue(true) == true
+    message: unverified
+  - expression: claims.exp - 0.5 > 0 && !has(claims.is__dash__blocked)
+  claimMappings:
+    username: {expression: "claims.email.split('@')[0]"}
+    groups: {expression: claims.groups}
+    uid: {expression: claims.sub}
+    extra:
+    - {key: example.com/tenant, valueExpression: claims.tenant}
+    - {key: example.com/team, valueExpression: "claims.?team.orValue('')"}
+  userValidationRules:
+  - expression: "!('guests' in user.groups)"
+    message: no guests
+"#;
+
+#[tokio::test]
+async fn cel_rules_validate_and_map_claims() {
+    let ec = Signer::ec();
+    let provider = Provider::start(json!([ec.published("a")])).await;
+    let settings = OidcSettings { rules: ClaimRules::parse_list(RULES).unwrap().remove(0), ..provider.settings() };
+    let users = OidcUsers::default();
+    users.trust(vec![Issuer::new(settings).unwrap()], Arc::new(shoal_world::clock::SystemClock));
+    let judge = async |claim: &str, value: Value| {
+        let mut claims = provider.claims();
+        claims[claim] = value;
+        users.judge(&ec.token("a", &claims)).await.unwrap()
+    };
+    let jane = judge("groups", json!(["staff", "", "system:masters"])).await.unwrap();
+    let groups = ["staff", "system:authenticated"];
+    let extra = json!({ "example.com/tenant": ["shop"] });
+    assert_eq!(jane.user_info(), json!({ "username": "jane", "uid": "1", "groups": groups, "extra": extra }));
+    for (claim, value, reason) in [
+        ("email_verified", json!(false), "failed: unverified"),
+        ("is-blocked", json!(true), "validation expression"),
+        ("email", json!("@example.com"), "empty string"),
+        ("email", json!("system:admin@example.com"), "reserved"),
+        ("email", json!(1), "no such overload"),
+        ("sub", json!(1), "the uid expression must return a string"),
+        ("groups", json!(["staff", 1]), "a string or a list of strings"),
+        ("groups", json!("guests"), "failed: no guests"),
+        ("tenant", json!("other"), "is not \"shop\""),
+    ] {
+        let error = judge(claim, value).await.unwrap_err();
+        assert!(error.contains(reason), "{claim}: {error}");
+    }
+}
+
+#[test]
+fn invalid_cel_rules_are_refused() {
+    for (text, reason) in [
+        ("[{claimValidationRules: [{expression: '('}]}]", "[0].claimValidationRules[0].expression: compilation failed"),
+        ("[{claimValidationRules: [{expression: claims.a}]}]", "must evaluate to bool"),
+        ("[{claimValidationRule: []}]", "unknown field `claimValidationRule`"),
+        ("[{userValidationRules: [], userValidationRules: []}]", "duplicate field"),
+        ("[{userValidationRules: [{expression: user.name == ''}]}]", "undefined field 'name'"),
+        ("[{claimMappings: {username: {expression: claims.email}}}]", "claims.email_verified must be used"),
+        ("[{claimMappings: {extra: [{key: team, valueExpression: claims.a}]}}]", "domain-prefixed path"),
+        ("[{claimMappings: {extra: [{key: a.kubernetes.io/b, valueExpression: claims.a}]}}]", "reserved"),
+        ("[{}, {}]", "[1].issuer: an earlier entry"),
+    ] {
+        let error = ClaimRules::parse_list(text).unwrap_err();
+        assert!(error.contains(reason), "{text}: {error}");
+    }
+}

@@ -1,7 +1,8 @@
 //! The rows of the table `authn.oidc`.
 
 use super::keep;
-use crate::settings::row::{Setting, many};
+use crate::settings::row::{Setting, many, one};
+use shoal_api::credentials::oidc::ClaimRules;
 
 pub(super) const SETTINGS: &[Setting] = &[
     many(
@@ -42,5 +43,14 @@ pub(super) const SETTINGS: &[Setting] = &[
         "list of files",
         "PEM CA bundles for verifying the issuers; the files must exist on every voter and standby. Empty or `-`: the system trust store.",
         |s, v| keep(&mut s.oidc.ca_files, v),
+    ).live(),
+    one(
+        "authn.oidc.rules",
+        "YAML",
+        "CEL rules for ID tokens: a list of entries with `issuer.url`, `claimValidationRules`, `claimMappings` and `userValidationRules`, as in Kubernetes' AuthenticationConfiguration. Empty: none.",
+        |s, v| {
+            s.oidc.rules = ClaimRules::parse_list(v).map_err(|error| format!("a list of valid rules ({error})"))?;
+            Ok(())
+        },
     ).live(),
 ];
