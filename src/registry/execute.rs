@@ -16,6 +16,8 @@ use shoal_plan::Command;
 use shoal_plan::cluster::restore::scope::RestoreScope;
 use shoal_plan::rights::controllers::CRD_CONTROLLER;
 
+type CommandFuture<'a> = BoxFuture<'a, Result<Option<Revision>, Status>>;
+
 impl Registry {
     /// Carries out one command; the revision that it made, `None` where there was nothing to do, and where it is none of the
     /// log: nobody may wait for that of an event. Control actors are held to their roles here, so that none has a way around them.
@@ -37,11 +39,7 @@ impl Registry {
         })
     }
 
-    fn run_command<'a>(
-        &'a self,
-        caller: &'a Caller,
-        command: Command,
-    ) -> BoxFuture<'a, Result<Option<Revision>, Status>> {
+    fn run_command<'a>(&'a self, caller: &'a Caller, command: Command) -> CommandFuture<'a> {
         Box::pin(async move {
             if caller.identity.is_controller() {
                 authz::check(&authz::BuiltIn, &authz::action_of(&caller.identity, &command))?;

@@ -30,3 +30,41 @@ pub(super) fn end(record: AuditRecord, is_success: bool) {
     let failure = (!is_success).then(|| Status::new(Reason::InternalError, ""));
     record.set_outcome(failure.as_ref().map_or(200, |status| status.code), failure.as_ref());
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use serde_json::json;
+
+    use super::*;
+    use crate::control::LocalRequest;
+    use shoal_policy::audit::{DEFAULT_POLICY, read_policy};
+    use shoal_registry::audit::{AuditConfig, BatchLimits, EventBuffer};
+
+    #[tokio::test]
+    async fn audit_records_the_writes_on_the_local_socket() {
+        let world = shoal_world::World {
+            clock: Arc::new(shoal_world::clock::SystemClock),
+            entropy: Arc::new(shoal_world::entropy::SeededEntropy::new(1)),
+            disk: Arc::new(shoal_world::disk::real::RealDisk),
+            tasks: Default::default(),
+        };
+        let limits = BatchLimits { max_bytes: 1 << 20, batch_bytes: 1, max_wait: Duration::ZERO };
+        let buffer = Arc::new(EventBuffer::new("log", limits));
+        let policy = read_policy(DEFAULT_POLICY).unwrap();
+        let log = AuditLog::default();
+        log.start(AuditConfig { policy, includes_own_writes: false, buffers: vec![Arc::clone(&buffer)] }, &world);
+        let client = tokio::net::UnixStream::pair().unwrap().0.peer_cred().unwrap();
+        for request in [LocalRequest::Report, LocalRequest::Kubeconfig { ttl_seconds: 60 }] {
+            end(begin(&log, &json!(request), request.is_write(), client), true);
+        }
+        let mut lines = Vec::new();
+        buffer.take(&mut lines);
+        let event: Value = serde_json::from_slice(&lines).unwrap();
+        assert_eq!(event["requestURI"], "/shoal/v1/local/kubeconfig");
+        assert_eq!(event["user"]["uid"], client.uid().to_string());
+        assert_eq!(event["annotations"]["audit.shoal.dev/arguments"], r#"{"ttl_seconds":60}"#);
+    }
+}

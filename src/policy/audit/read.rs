@@ -5,7 +5,7 @@
 
 use serde_json::Value;
 
-use super::rules::{AuditLevel, AuditPolicy, AuditSelection, AuditStage, GroupResources, Rule};
+use super::rules::{AuditLevel, AuditPolicy, AuditRule, AuditSelection, AuditStage, GroupResources};
 use shoal_kube::decode::{Ambiguity, Limits, SyntaxError, read_stream};
 
 /// The policy of a node without a policy file.
@@ -77,11 +77,11 @@ fn read_omissions(field: &Field<'_>, mut inherited: AuditSelection) -> Result<Au
     Ok(inherited)
 }
 
-fn read_rule(field: &Field<'_>, defaults: AuditSelection) -> Result<Rule, AuditPolicyError> {
+fn read_rule(field: &Field<'_>, defaults: AuditSelection) -> Result<AuditRule, AuditPolicyError> {
     field.check_fields(RULE_FIELDS)?;
     let level = field.get("level").choice(&AuditLevel::ALL, AuditLevel::name)?;
     let urls = field.get("nonResourceURLs");
-    let rule = Rule {
+    let rule = AuditRule {
         selection: AuditSelection { level, ..read_omissions(field, defaults)? },
         users: field.get("users").each(Field::text)?,
         user_groups: field.get("userGroups").each(Field::text)?,

@@ -57,12 +57,12 @@ pub struct AuditSelection {
 /// A valid policy. The first matching rule decides.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AuditPolicy {
-    pub(super) rules: Vec<Rule>,
+    pub(super) rules: Vec<AuditRule>,
 }
 
 /// An empty list matches everything.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Rule {
+pub(super) struct AuditRule {
     pub selection: AuditSelection,
     pub users: Vec<String>,
     pub user_groups: Vec<String>,
@@ -127,7 +127,7 @@ impl AuditPolicy {
     }
 }
 
-impl Rule {
+impl AuditRule {
     fn matches(&self, request: &AuditAttributes<'_>) -> bool {
         let is_user = self.users.is_empty() || request.user.is_some_and(|user| contains(&self.users, user));
         let is_in_group =

@@ -61,8 +61,8 @@ async fn audit_webhook_retries_a_temporary_failure() {
     let api = start(data.path(), "", Some(&server)).await;
     api.ok("POST", MAPS, config_map("a", "1")).await;
     let first = calls.recv().await.unwrap();
+    assert_eq!(calls.recv().await.unwrap(), first);
     api.service.registry.audit().close().await;
-    assert_eq!(calls.try_recv().unwrap(), first);
     assert_eq!(api.service.registry.audit().drop_notices(), [""; 0]);
 }
 
