@@ -18,7 +18,7 @@ pub use declarations::{Declarations, type_constant};
 
 use std::fmt;
 
-use crate::ast::{Ast, Call, Comprehension, Element, Entry, Expr, ExprKind, Literal, StructLiteral, operator};
+use crate::ast::{Ast, Call, Comprehension, Element, Expr, ExprKind, Literal, MapEntry, StructLiteral, operator};
 use crate::error::Issue;
 use crate::function::Overload;
 use crate::functions;
@@ -218,7 +218,7 @@ impl<'a> Checker<'a> {
         Type::list(items.unwrap_or_else(|| self.unifier.new_variable()))
     }
 
-    fn check_map(&mut self, entries: &'a [Entry]) -> Type {
+    fn check_map(&mut self, entries: &'a [MapEntry]) -> Type {
         let mut keys = None;
         let mut values = None;
         for entry in entries {

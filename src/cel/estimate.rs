@@ -8,12 +8,12 @@ mod size;
 #[cfg(test)]
 mod tests;
 
-use crate::ast::{Ast, Call, Comprehension, Element, Entry, Expr, ExprKind, Literal, operator};
+use crate::ast::{Ast, Call, Comprehension, Element, Expr, ExprKind, Literal, MapEntry, operator};
 use crate::checker::Checked;
 use crate::function::Param;
 use crate::types::{DeclType, Type};
 use calls::LIST_COST;
-use size::{EntrySizes, Estimate, Origin, Size, Step};
+use size::{EntrySizes, Estimate, PathStep, Provenance, Size};
 
 const MAP_COST: u64 = 30;
 const STRUCT_COST: u64 = 40;
@@ -43,7 +43,7 @@ impl<'a> Estimator<'a> {
             ExprKind::Map(entries) => self.map(entries, of),
             ExprKind::Struct(literal) => {
                 let fields = literal.fields.iter().map(|field| self.estimate(&field.value).cost);
-                Estimate::new(fields.fold(STRUCT_COST, u64::saturating_add), of, Origin::Computed)
+                Estimate::new(fields.fold(STRUCT_COST, u64::saturating_add), of, Provenance::Computed)
             }
             ExprKind::Comprehension(fold) => self.comprehension(fold, of),
         }
@@ -51,7 +51,7 @@ impl<'a> Estimator<'a> {
 
     fn variable(&self, name: &str, of: &'a Type) -> Estimate<'a> {
         let Some((_, local)) = self.locals.iter().rev().find(|(local, _)| *local == name) else {
-            return Estimate::new(1, of, self.root.map_or(Origin::Unknown, Origin::Schema));
+            return Estimate::new(1, of, self.root.map_or(Provenance::Unknown, Provenance::Schema));
         };
         let found = Estimate::new(1, of, local.origin);
         Estimate { size: found.size.or(local.size), entries: local.entries, ..found }
@@ -60,10 +60,10 @@ impl<'a> Estimator<'a> {
     fn select(&mut self, operand: &'a Expr, field: &str, is_test: bool, of: &'a Type) -> Estimate<'a> {
         let operand = self.estimate(operand);
         if is_test {
-            return Estimate::new(operand.cost, of, Origin::Computed);
+            return Estimate::new(operand.cost, of, Provenance::Computed);
         }
         let own = u64::from(matches!(operand.of, Type::Map(..) | Type::Object(_)));
-        Estimate::new(operand.cost.saturating_add(own), of, operand.origin.step(Step::Field(field), self.root))
+        Estimate::new(operand.cost.saturating_add(own), of, operand.origin.step(PathStep::Field(field), self.root))
     }
 
     fn call(&mut self, id: usize, call: &'a Call, of: &'a Type) -> Estimate<'a> {
@@ -76,7 +76,7 @@ impl<'a> Estimator<'a> {
 
     /// Takes the most expensive of the overloads that the call can dispatch to.
     fn apply(&self, id: usize, function: &str, operands: &[Estimate<'a>], of: &'a Type) -> Estimate<'a> {
-        let mut result = Estimate::new(0, of, Origin::Computed);
+        let mut result = Estimate::new(0, of, Provenance::Computed);
         let mut own_cost = u64::from(function == operator::OPTIONAL_SELECT);
         let mut size: Option<Size> = None;
         for overload in self.checked.overloads(id) {
@@ -85,7 +85,7 @@ impl<'a> Estimator<'a> {
             size = size.into_iter().chain(returned).reduce(Size::union);
             match (overload.name, overload.params, operands) {
                 (operator::INDEX, [Param::List(_) | Param::Map(..), _], [container, _]) => {
-                    result = Estimate::new(0, of, container.origin.step(Step::Element, self.root));
+                    result = Estimate::new(0, of, container.origin.step(PathStep::Element, self.root));
                     size = container.entries.map(|entries| entries.value);
                 }
                 (operator::ADD | operator::CONDITIONAL, _, [.., first, second]) => {
@@ -113,17 +113,17 @@ impl<'a> Estimator<'a> {
         Estimate {
             size: Some(Size::exactly(elements.len() as u64)),
             entries: Some(EntrySizes { is_list: true, key: Size::exactly(1), value }),
-            ..Estimate::new(cost.saturating_add(LIST_COST), of, Origin::Computed)
+            ..Estimate::new(cost.saturating_add(LIST_COST), of, Provenance::Computed)
         }
     }
 
-    fn map(&mut self, entries: &'a [Entry], of: &'a Type) -> Estimate<'a> {
+    fn map(&mut self, entries: &'a [MapEntry], of: &'a Type) -> Estimate<'a> {
         let (key_cost, key) = self.parts(&mut entries.iter().map(|entry| &entry.key));
         let (value_cost, value) = self.parts(&mut entries.iter().map(|entry| &entry.value));
         Estimate {
             size: Some(Size::exactly(entries.len() as u64)),
             entries: Some(EntrySizes { is_list: false, key, value }),
-            ..Estimate::new(key_cost.saturating_add(value_cost).saturating_add(MAP_COST), of, Origin::Computed)
+            ..Estimate::new(key_cost.saturating_add(value_cost).saturating_add(MAP_COST), of, Provenance::Computed)
         }
     }
 
@@ -154,7 +154,7 @@ impl<'a> Estimator<'a> {
         let count = range.size_or_unknown();
         let iterations = count.max.saturating_mul(condition.cost.saturating_add(step.cost));
         let cost = [range.cost, init.cost, result.cost].into_iter().fold(iterations, u64::saturating_add);
-        let whole = Estimate::new(cost, of, Origin::Computed);
+        let whole = Estimate::new(cost, of, Provenance::Computed);
         match fold.init.kind {
             // A comprehension that never iterates only binds a name, as `sortBy` and `optMap` do.
             _ if matches!(fold.condition.kind, ExprKind::Literal(Literal::Bool(false))) => {
@@ -169,8 +169,8 @@ impl<'a> Estimator<'a> {
     fn declare_iteration_variables(&mut self, fold: &'a Comprehension, range: &Estimate<'a>) {
         let is_list = range.entries.map_or(matches!(range.of, Type::List(_)), |entries| entries.is_list);
         let part = |step, size| Estimate { size, ..Estimate::new(0, &Type::Dyn, range.origin.step(step, self.root)) };
-        let key = part(if is_list { Step::Index } else { Step::Key }, range.entries.map(|entries| entries.key));
-        let value = part(Step::Element, range.entries.map(|entries| entries.value));
+        let key = part(if is_list { PathStep::Index } else { PathStep::Key }, range.entries.map(|entries| entries.key));
+        let value = part(PathStep::Element, range.entries.map(|entries| entries.value));
         match &fold.second_variable {
             Some(second) => self.locals.extend([(fold.variable.as_str(), key), (second.as_str(), value)]),
             None => self.locals.push((&fold.variable, if is_list { value } else { key })),
@@ -185,5 +185,5 @@ fn constant<'a>(literal: &Literal, of: &'a Type) -> Estimate<'a> {
         _ => 1,
     };
     let integer = if let Literal::Int(value) = literal { Some(*value) } else { None };
-    Estimate { size: Some(Size::exactly(size as u64)), integer, ..Estimate::new(0, of, Origin::Computed) }
+    Estimate { size: Some(Size::exactly(size as u64)), integer, ..Estimate::new(0, of, Provenance::Computed) }
 }

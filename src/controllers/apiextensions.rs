@@ -65,7 +65,8 @@ impl Controller for Definitions {
             empty(definition, snapshot, now)?
         } else {
             let summary = summary_of(definition, snapshot)?;
-            let names = judge(key, &summary, &snapshot.projection());
+            let mut names = judge(key, &summary, &snapshot.projection());
+            names.conditions.extend(rules_condition(key, &summary, snapshot));
             report(definition, &summary, &names, now).into_iter().collect()
         };
         Ok(Plan { commands, again_after: None })
@@ -100,6 +101,17 @@ fn judge(key: &ObjectKey, summary: &Summary, accepted: &AcceptedNames) -> Judgem
     };
     let conditions = vec![("NamesAccepted", true, "NoConflicts", "no conflicts found".into()), established];
     Judgement { accepted: Some(names.clone()), conditions }
+}
+
+/// Reports validation rules that an earlier release stored and that do not compile. Other definitions get no condition.
+fn rules_condition(key: &ObjectKey, summary: &Summary, snapshot: &Snapshot) -> Option<Condition> {
+    const NAME: &str = "InvalidValidationRules";
+    let (plural, group) = key.name.split_once('.')?;
+    let catalog = snapshot.catalog().current();
+    match catalog.by_names(group, plural)?.custom()?.uncompiled_rules() {
+        Some(message) => Some((NAME, true, "CompilationFailed", message)),
+        None => summary.has_condition(NAME).then(|| (NAME, false, "Compiled", "all validation rules compile".into())),
+    }
 }
 
 /// Reason and message where a name is taken: by a built-in resource, or by a definition that was accepted before.

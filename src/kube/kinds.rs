@@ -12,6 +12,7 @@ mod certificate_signing_request;
 mod core;
 mod custom;
 mod custom_resource_definition;
+mod definition_rules;
 mod devices;
 mod endpoint_slice;
 mod events_event;

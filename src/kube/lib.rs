@@ -12,6 +12,7 @@ pub const VERSION: &str = "v1.36.2+shoal";
 pub mod address;
 pub mod admission_cel;
 pub mod catalog;
+pub mod cel_types;
 mod conversion;
 pub mod cron;
 pub mod decode;

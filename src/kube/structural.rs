@@ -3,7 +3,8 @@
 //! `compile` reads a schema into a tree of `subschema`s, and asks `rules` whether it is structural. The tree then prunes
 //! (`prune`), fills in defaults (`default`), validates (`validate`, and `shape` for what `OpenAPI` does not say) and tells how
 //! values are merged (`merge`). `pair` finds the previous values of an update, and `cache` shares compiled schemas.
-//! Faults of schemas and objects are `violation`s in the words of Kubernetes.
+//! `validations` compiles and evaluates the rules in CEL. Faults of schemas and objects are `violation`s in the words of
+//! Kubernetes.
 
 mod cache;
 mod compile;
@@ -21,6 +22,7 @@ mod subschema;
 #[cfg(test)]
 mod tests;
 mod validate;
+mod validations;
 mod violation;
 
 use std::sync::Arc;
@@ -30,6 +32,9 @@ use serde_json::Value;
 pub use merge::{Merge, MergeSchema};
 pub(crate) use number::number_text;
 pub use pair::Pair;
+pub use shoal_cel::RUNTIME_BUDGET;
+pub use validations::evaluate::{RuleOutcome, RuleWrite};
+pub use validations::fault::{RuleFault, RuleFaults};
 pub use violation::{Violation, ViolationKind};
 
 use cache::Cache;
@@ -37,6 +42,8 @@ use compile::{Compiler, Position};
 use place::Place;
 use subschema::{Form, Subschema};
 use validate::Validator;
+use validations::compile::RuleSet;
+use validations::evaluate::Evaluation;
 use violation::Violations;
 
 static COMPILED: Cache<Schema> = Cache::new();
@@ -45,9 +52,7 @@ static COMPILED: Cache<Schema> = Cache::new();
 #[derive(Debug)]
 pub struct Schema {
     root: Subschema,
-    /// The path that the schema was compiled with.
-    root_path: String,
-    unevaluated: Vec<String>,
+    rules: RuleSet,
     /// Upper bound on the memory of its regular expressions, in bytes.
     pattern_bytes: usize,
 }
@@ -71,7 +76,8 @@ impl Schema {
         if !faults.is_empty() {
             return Err(faults.into_vec());
         }
-        Ok(Self { root, root_path: root_path.to_owned(), unevaluated: compiler.unevaluated, pattern_bytes })
+        let rules = RuleSet::compile(schema, &root);
+        Ok(Self { root, pattern_bytes: pattern_bytes + rules.pattern_bytes, rules })
     }
 
     /// Like [`Schema::compile`], but reuses the result for an equal schema that is in use or was compiled recently.
@@ -160,15 +166,20 @@ impl Schema {
         found
     }
 
-    /// Paths of the rules in CEL (`x-kubernetes-validations`) that the schema has, which are not evaluated.
-    pub fn unevaluated(&self) -> &[String] {
-        &self.unevaluated
+    /// Whether the schema has validation rules (`x-kubernetes-validations`), valid or not.
+    pub fn has_rules(&self) -> bool {
+        self.rules.root.is_some() || !self.rules.faults.all.is_empty()
     }
 
-    /// The path of the first CEL rule, for a schema that is written at `root_path`.
-    pub fn first_unevaluated(&self, root_path: &str) -> Option<String> {
-        let below = self.unevaluated.first()?.strip_prefix(&self.root_path)?;
-        Some(format!("{root_path}.{}", below.trim_start_matches('.')))
+    /// What is wrong with the validation rules. The schema is usable in any case.
+    pub fn rule_faults(&self) -> &RuleFaults {
+        &self.rules.faults
+    }
+
+    /// Evaluates the validation rules that compile, with ratcheting, at a cost of at most `budget`.
+    pub fn evaluate_rules(&self, write: RuleWrite<'_>, budget: u64) -> RuleOutcome {
+        let Some(root) = &self.rules.root else { return RuleOutcome::default() };
+        Evaluation::run(root, write, write.old.map(|old| self.pair(old, write.new)).as_ref(), budget)
     }
 
     /// How objects are merged, from their root on.

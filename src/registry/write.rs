@@ -3,6 +3,7 @@
 //! - `pipeline` runs one attempt against one version of an object.
 //! - `change` derives the requested object from the request body and the current version.
 //! - `subject` is the object that request admission sees.
+//! - `rules` evaluates the validation rules of a custom resource.
 //! - `versions` tracks field managers across the versions of a custom resource.
 //! - `retry` repeats an attempt that lost a race, and `queue` orders the writes to one key so that few do.
 //! - `compare` detects no-ops, and `scale` maps between a workload and its `Scale`.
@@ -12,6 +13,7 @@ pub(crate) mod compare;
 pub(crate) mod pipeline;
 pub(crate) mod queue;
 pub(crate) mod retry;
+mod rules;
 pub(crate) mod scale;
 pub(crate) mod subject;
 mod versions;

@@ -126,7 +126,7 @@ fn checker_knows_mutation_types() {
 fn checker_rejects_exponential_types() {
     let source = format!("[1]{}", ".map(a, {a: a})".repeat(40));
     assert_eq!(outcome(&env(), &source), "expression is too complex to type check");
-    let wide = format!("[{}]", ["1 < self.count"; 2000].join(","));
+    let wide = format!("[{}]", vec!["1 < self.count"; 2000].join(","));
     assert_eq!(outcome(&env(), &wide), "list(bool)");
 }
 

@@ -3,7 +3,7 @@
 //! The figures are those of cel-go's `checker/cost.go`, `ext/lists.go` and `ext/sets.go`, and of Kubernetes'
 //! `apiserver/pkg/cel/library/cost.go`. A function that is not listed costs 1.
 
-use super::size::{Estimate, Size, Step};
+use super::size::{Estimate, PathStep, Size};
 use crate::ast::operator;
 use crate::budget::{regex_cost, traversal_cost};
 use crate::function::{Overload, Param};
@@ -150,7 +150,7 @@ fn selector_cost(length: u64) -> u64 {
 /// Returns the type and the size of a list's items. `None` if the operand is not known to be a list.
 fn item<'a>(list: &Estimate<'a>) -> Option<(&'a Type, Size)> {
     let Type::List(item) = list.of else { return None };
-    let origin = list.origin.step(Step::Element, None);
+    let origin = list.origin.step(PathStep::Element, None);
     Some((item, origin.size().unwrap_or(Size::UNKNOWN)))
 }
 

@@ -51,7 +51,7 @@ impl EntrySizes {
 
 /// Where in the schema a value comes from.
 #[derive(Debug, Clone, Copy)]
-pub enum Origin<'a> {
+pub enum Provenance<'a> {
     /// The value is computed.
     Computed,
     Schema(&'a DeclType),
@@ -63,7 +63,7 @@ pub enum Origin<'a> {
 
 /// A step from a value to a part of it.
 #[derive(Clone, Copy)]
-pub enum Step<'s> {
+pub enum PathStep<'s> {
     Field(&'s str),
     /// An item of a list or a value of a map.
     Element,
@@ -71,17 +71,17 @@ pub enum Step<'s> {
     Index,
 }
 
-impl<'a> Origin<'a> {
+impl<'a> Provenance<'a> {
     /// Kubernetes takes the first step of every path for `self`. A part of a computed value therefore has the size of
     /// `root`, and rules that pass there rely on it.
-    pub fn step(self, step: Step<'_>, root: Option<&'a DeclType>) -> Self {
+    pub fn step(self, step: PathStep<'_>, root: Option<&'a DeclType>) -> Self {
         let next = match self {
             Self::Computed => root,
             Self::Key | Self::Unknown => None,
             Self::Schema(parent) => match (&parent.kind, step) {
-                (DeclKind::List(element, _) | DeclKind::Map(element), Step::Element) => Some(&**element),
-                (DeclKind::Map(_), Step::Key) => return Self::Key,
-                (DeclKind::Object(object), Step::Field(name)) => object.field(name).map(|field| &*field.decl),
+                (DeclKind::List(element, _) | DeclKind::Map(element), PathStep::Element) => Some(&**element),
+                (DeclKind::Map(_), PathStep::Key) => return Self::Key,
+                (DeclKind::Object(object), PathStep::Field(name)) => object.field(name).map(|field| &*field.decl),
                 _ => None,
             },
         };
@@ -103,7 +103,7 @@ pub struct Estimate<'a> {
     /// The highest cost of evaluating the node.
     pub cost: u64,
     pub of: &'a Type,
-    pub origin: Origin<'a>,
+    pub origin: Provenance<'a>,
     pub size: Option<Size>,
     pub entries: Option<EntrySizes>,
     /// The value of an integer literal.
@@ -112,7 +112,7 @@ pub struct Estimate<'a> {
 
 impl<'a> Estimate<'a> {
     /// An estimate whose size follows from its origin or its type.
-    pub fn new(cost: u64, of: &'a Type, origin: Origin<'a>) -> Self {
+    pub fn new(cost: u64, of: &'a Type, origin: Provenance<'a>) -> Self {
         let size = origin.size().or_else(|| is_scalar(of).then_some(Size::exactly(1)));
         Self { cost, of, origin, size, entries: None, integer: None }
     }

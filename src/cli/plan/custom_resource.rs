@@ -9,7 +9,7 @@ use crate::client::resources::Resource;
 use crate::client::{Session, escape, warnings};
 use crate::failure::Failure;
 use shoal_kube::json::{at, list, text};
-use shoal_kube::structural::Schema;
+use shoal_kube::structural::{RUNTIME_BUDGET, RuleWrite, Schema};
 
 pub async fn preview(session: &Session, definition: &Manifest, manifest: &Manifest) -> Result<(), Failure> {
     let resource = defined_resource(&definition.object, &manifest.object);
@@ -58,7 +58,11 @@ fn validate(definition: &Value, version: &str, mut object: Value) -> Result<Vec<
     }
     let unknown = schema.prune(&mut object);
     schema.apply_defaults(&mut object);
-    let violations = schema.validate(&object);
+    let mut violations = schema.validate(&object);
+    if violations.is_empty() {
+        let write = RuleWrite { old: None, new: &object, is_subresource: false };
+        violations = schema.evaluate_rules(write, RUNTIME_BUDGET).violations;
+    }
     if violations.is_empty() {
         return Ok(unknown);
     }

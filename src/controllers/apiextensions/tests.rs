@@ -65,6 +65,21 @@ fn of_two_definitions_of_one_kind_the_second_waits_until_the_first_is_gone() {
 }
 
 #[test]
+fn validation_rules_that_do_not_compile_get_a_condition() {
+    let mut cluster = TestCluster::new();
+    let key = cluster.put(definition("widgets", "Widget"));
+    for (rule, expected) in [("self.missing", "True CompilationFailed"), ("true", "False Compiled")] {
+        let mut stored = cluster.value(&key);
+        let schema = &mut stored["spec"]["versions"][0]["schema"]["openAPIV3Schema"];
+        schema["x-kubernetes-validations"] = json!([{ "rule": rule }]);
+        cluster.put(stored);
+        cluster.settle(&[&Definitions]);
+        let conditions = said(&cluster, &key);
+        assert_eq!(conditions[1..], ["Established True InitialNamesAccepted", &format!("InvalidValidationRules {expected}")]);
+    }
+}
+
+#[test]
 fn a_deleted_definition_goes_after_its_objects() {
     let mut cluster = TestCluster::new();
     let key = cluster.put(definition("widgets", "Widget"));

@@ -121,6 +121,18 @@ impl CustomType {
         }
     }
 
+    /// The schema of this version, if it has validation rules.
+    pub fn schema_with_rules(&self) -> Option<&Schema> {
+        Some(&*self.schema).filter(|schema| schema.has_rules())
+    }
+
+    /// Describes the validation rules that do not compile, in the first version that has any.
+    pub fn uncompiled_rules(&self) -> Option<String> {
+        self.schemas.iter().find_map(|(version, schema)| {
+            schema.rule_faults().describe_uncompiled(&format!("version {version}: openAPIV3Schema"))
+        })
+    }
+
     /// Whether the definition has a version of this name, served or not.
     pub fn has_version(&self, name: &str) -> bool {
         self.schemas.contains_key(name)
@@ -397,13 +409,7 @@ impl Rules for CustomRules {
 }
 
 pub(super) fn add_causes(violations: Vec<Violation>, found: &mut Causes) {
-    violations.into_iter().for_each(|violation| found.add(|| cause(violation)));
-}
-
-/// A violation as a cause of a `Status`.
-fn cause(violation: Violation) -> crate::status::Cause {
-    let Violation { path, kind, message } = violation;
-    crate::status::Cause { reason: kind.reason(), message, field: path }
+    violations.into_iter().for_each(|violation| found.add(|| violation.into()));
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomRe
 use serde_json::{Value, json};
 
 use super::custom::{add_causes, custom_storage, is_established, lasting_names};
-use super::{Fields, Rules};
+use super::{Fields, Rules, definition_rules};
 use crate::default::{existing, items, part, put, put_over_zero};
 use crate::resource::{Resource, Strategy, Subresource};
 use crate::strategy::Stamp;
@@ -115,11 +115,16 @@ impl Rules for DefinitionRules {
         stored_versions(object, &versions, found);
     }
 
+    fn validate_create(&self, object: &Field, found: &mut Causes) {
+        definition_rules::validate(None, object, found);
+    }
+
     fn validate_part(&self, _subresource: &str, _old: &Field, new: &Field, found: &mut Causes) {
         definition::names(&new.get("status").get("acceptedNames"), found);
     }
 
     fn validate_update(&self, _subresource: Option<&str>, old: &Field, new: &Field, found: &mut Causes) {
+        definition_rules::validate(Some(old.value()), new, found);
         if is_established(old.value()) {
             established_ca_bundle(old.value(), new.value(), found);
         }
@@ -139,16 +144,7 @@ impl Rules for DefinitionRules {
 
     fn warn_on_update(&self, _old: &Field, new: &Field, found: &mut Warnings) {
         let spec = new.get("spec");
-        for version in spec.get("versions").items() {
-            let outer = version.get("schema");
-            let schema = outer.get("openAPIV3Schema");
-            let compiled = Schema::compile_shared(schema.value(), &schema.path()).ok();
-            if let Some(path) = compiled.and_then(|compiled| compiled.first_unevaluated(&schema.path())) {
-                found.add(format!(
-                    "{path}: CEL validation is not implemented; x-kubernetes-validations rules are not evaluated"
-                ));
-            }
-        }
+        definition_rules::warn(new, found);
     }
 }
 

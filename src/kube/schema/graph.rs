@@ -143,7 +143,6 @@ impl Type {
     }
 
     /// Every field, by name.
-    #[cfg(test)]
     pub fn fields(&self) -> impl Iterator<Item = &SchemaField> {
         self.fields.iter()
     }

@@ -3,12 +3,12 @@
 use serde_json::Value;
 
 use super::format::Format;
-use shoal_cel::pattern::{Pattern, Patterns};
 use super::place::Place;
 use super::rules::{self, lists};
 use super::source::Source;
-use super::subschema::{Checks, Form, ListType, Others, Subschema, Type};
+use super::subschema::{Checks, Form, JsonType, ListType, Others, Subschema};
 use super::violation::Violations;
+use shoal_cel::pattern::{Pattern, Patterns};
 
 /// Schemas inside of each other. The JSON of a request cannot have more either.
 const DEPTH_MAX: usize = 100;
@@ -21,8 +21,6 @@ pub struct Compiler<'r> {
     /// The path of the schema.
     root: &'r str,
     pub faults: Violations,
-    /// Paths of `x-kubernetes-validations`.
-    pub unevaluated: Vec<String>,
     patterns: Patterns,
     nodes: usize,
 }
@@ -76,7 +74,7 @@ impl Position {
 
 impl<'r> Compiler<'r> {
     pub fn new(root: &'r str) -> Self {
-        Self { root, faults: Violations::default(), unevaluated: Vec::new(), patterns: Patterns::default(), nodes: 0 }
+        Self { root, faults: Violations::default(), patterns: Patterns::default(), nodes: 0 }
     }
 
     /// Upper bound on the memory of the regular expressions compiled so far, in bytes.
@@ -113,9 +111,6 @@ impl<'r> Compiler<'r> {
             rules::metadata(source, position, node, &mut self.faults);
             lists::rules(source, node, &mut self.faults);
         }
-        if source.has("x-kubernetes-validations") && self.unevaluated.len() < NODES_MAX {
-            self.unevaluated.push(source.place.child("x-kubernetes-validations"));
-        }
     }
 
     fn structure(&mut self, source: Source) -> Subschema {
@@ -125,7 +120,7 @@ impl<'r> Compiler<'r> {
         let embedded = source.flag("x-kubernetes-embedded-resource", faults);
         let keys = source.texts("x-kubernetes-list-map-keys", faults);
         Subschema {
-            kind: Type::ALL.into_iter().find(|known| known.name() == kind),
+            kind: JsonType::ALL.into_iter().find(|known| known.name() == kind),
             form: match (int_or_string, embedded) {
                 (true, _) => Form::IntOrString,
                 (false, true) => Form::Embedded,
@@ -231,7 +226,9 @@ impl<'r> Compiler<'r> {
         let inside = position.inside_junctor();
         let any = source.list("anyOf", &mut self.faults);
         checks.any = if position.two_types && rules::is_int_or_string(any) {
-            [Type::Integer, Type::String].map(|kind| Subschema { kind: Some(kind), ..Subschema::default() }).into()
+            [JsonType::Integer, JsonType::String]
+                .map(|kind| Subschema { kind: Some(kind), ..Subschema::default() })
+                .into()
         } else {
             self.branches(source, "anyOf", |_| inside)
         };

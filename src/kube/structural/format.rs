@@ -4,7 +4,7 @@ mod network;
 
 use shoal_cel::formats::{text, time};
 
-use super::subschema::Type;
+use super::subschema::JsonType;
 
 /// A format that is known for the type of its schema.
 #[derive(Debug, Clone)]
@@ -59,16 +59,16 @@ const TEXTS: &[(&str, Test)] = &[
 
 impl Format {
     /// `None` where Kubernetes does not check such a format on such a type.
-    pub fn of(name: &str, kind: Option<Type>) -> Option<Self> {
+    pub fn of(name: &str, kind: Option<JsonType>) -> Option<Self> {
         let rule = match (kind, name) {
-            (None | Some(Type::String), name) => {
+            (None | Some(JsonType::String), name) => {
                 let plain = name.replace('-', "");
                 TEXTS.iter().find(|(known, _)| *known == plain).map(|(_, test)| Rule::Text(*test))?
             }
-            (Some(Type::Integer), "int32") => Rule::Int32,
-            (Some(Type::Integer), "int64") => Rule::Int64,
-            (Some(Type::Number), "float") => Rule::Float,
-            (Some(Type::Number), "double") => Rule::Double,
+            (Some(JsonType::Integer), "int32") => Rule::Int32,
+            (Some(JsonType::Integer), "int64") => Rule::Int64,
+            (Some(JsonType::Number), "float") => Rule::Float,
+            (Some(JsonType::Number), "double") => Rule::Double,
             _ => return None,
         };
         Some(Self { name: name.into(), rule })

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::subschema::{Form, ListType, Subschema, Type};
+use super::subschema::{Form, JsonType, ListType, Subschema};
 
 /// A place in a schema. The way to it starts at `Schema::merge_schema`.
 #[derive(Debug, Clone, Copy)]
@@ -47,7 +47,7 @@ impl<'s> MergeSchema<'s> {
         if self.0.nullable || self.0.default.is_some() {
             return None;
         }
-        if self.0.form == Form::IntOrString { Some("integer,string") } else { self.0.kind.map(Type::name) }
+        if self.0.form == Form::IntOrString { Some("integer,string") } else { self.0.kind.map(JsonType::name) }
     }
 
     /// The schema of a list's items.
@@ -63,9 +63,9 @@ impl<'s> MergeSchema<'s> {
     /// How values at this place are merged.
     pub fn merge(self) -> Merge<'s> {
         match (self.0.kind, &self.0.list) {
-            (Some(Type::Object), _) if !self.0.atomic => Merge::Fields,
-            (Some(Type::Array), ListType::Set) => Merge::Set,
-            (Some(Type::Array), ListType::Map(names)) => Merge::Keys(names),
+            (Some(JsonType::Object), _) if !self.0.atomic => Merge::Fields,
+            (Some(JsonType::Array), ListType::Set) => Merge::Set,
+            (Some(JsonType::Array), ListType::Map(names)) => Merge::Keys(names),
             _ => Merge::Atomic,
         }
     }

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::compile::{Level, Position};
 use super::place::Place;
 use super::source::{Source, is_empty};
-use super::subschema::{Form, Others, Subschema, Type};
+use super::subschema::{Form, JsonType, Others, Subschema};
 use super::violation::Violations;
 
 /// Keywords of JSON Schema that Kubernetes does not have.
@@ -70,8 +70,8 @@ pub fn keywords(source: Source, position: Position, faults: &mut Violations) {
 
 fn unknown_type(source: Source, faults: &mut Violations) {
     let Some(kind) = source.get("type").and_then(Value::as_str).filter(|kind| !kind.is_empty()) else { return };
-    if Type::ALL.iter().all(|known| known.name() != kind) {
-        faults.not_supported(source.place.child("type"), &kind.into(), &Type::ALL.map(|known| known.name().into()));
+    if JsonType::ALL.iter().all(|known| known.name() != kind) {
+        faults.not_supported(source.place.child("type"), &kind.into(), &JsonType::ALL.map(|known| known.name().into()));
     }
     if kind == "null" {
         let detail = "type cannot be set to null, use nullable as an alternative";
@@ -110,7 +110,7 @@ pub fn junctor(source: Source, faults: &mut Violations) {
 /// Rules for the structure of a value.
 pub fn structure(source: Source, position: Position, node: &Subschema, faults: &mut Violations) {
     let place = source.place;
-    if node.kind == Some(Type::Array) && source.get("items").is_none() {
+    if node.kind == Some(JsonType::Array) && source.get("items").is_none() {
         faults.required(place.child("items"), "must be specified");
     }
     if position.level == Level::Root {
@@ -142,7 +142,7 @@ fn root(source: Source, node: &Subschema, faults: &mut Violations) {
     if node.nullable {
         faults.forbidden(source.place.child("nullable"), "nullable cannot be true at the root");
     }
-    if let Some(kind) = node.kind.filter(|kind| *kind != Type::Object) {
+    if let Some(kind) = node.kind.filter(|kind| *kind != JsonType::Object) {
         faults.invalid(source.place.child("type"), &kind.name().into(), "must be object at the root");
     }
 }
@@ -164,7 +164,7 @@ fn embedded(source: Source, node: &Subschema, faults: &mut Violations) {
 fn must_be_object(source: Source, node: &Subschema, reason: &str, faults: &mut Violations) {
     let detail = format!("must be object if {reason}");
     match source.get("type").filter(|kind| !is_empty(kind)) {
-        _ if node.kind == Some(Type::Object) => {}
+        _ if node.kind == Some(JsonType::Object) => {}
         None => faults.required(source.place.child("type"), &detail),
         Some(kind) => faults.invalid(source.place.child("type"), kind, &detail),
     }
@@ -177,9 +177,9 @@ pub fn metadata(source: Source, position: Position, node: &Subschema, faults: &m
         return;
     }
     let properties = Place::Field(source.place, "properties");
-    for (name, kind) in [("kind", Type::String), ("apiVersion", Type::String), ("metadata", Type::Object)] {
+    for (name, kind) in [("kind", JsonType::String), ("apiVersion", JsonType::String), ("metadata", JsonType::Object)] {
         if let Some(field) = node.fields.get(name).filter(|field| field.kind != Some(kind)) {
-            let told = field.kind.map_or("", Type::name);
+            let told = field.kind.map_or("", JsonType::name);
             let place = Place::Key(&properties, name);
             faults.invalid(place.child("type"), &told.into(), &format!("must be {}", kind.name()));
         }

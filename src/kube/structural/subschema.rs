@@ -11,7 +11,7 @@ use shoal_cel::pattern::Pattern;
 #[derive(Debug, Default)]
 pub struct Subschema {
     /// None for any type.
-    pub kind: Option<Type>,
+    pub kind: Option<JsonType>,
     pub form: Form,
     pub nullable: bool,
     /// Unknown fields stay.
@@ -29,7 +29,7 @@ pub struct Subschema {
 
 /// The types of `OpenAPI`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Type {
+pub enum JsonType {
     Array,
     Boolean,
     Integer,
@@ -109,7 +109,7 @@ pub struct Limit {
     pub exclusive: bool,
 }
 
-impl Type {
+impl JsonType {
     pub const ALL: [Self; 6] = [Self::Array, Self::Boolean, Self::Integer, Self::Number, Self::Object, Self::String];
 
     pub fn name(self) -> &'static str {
@@ -135,15 +135,15 @@ impl Subschema {
     }
 
     /// The types that a value may have; empty for all.
-    pub fn types(&self) -> &'static [Type] {
+    pub fn types(&self) -> &'static [JsonType] {
         match (self.form, self.kind) {
-            (Form::IntOrString, _) => &[Type::Integer, Type::String],
-            (_, Some(Type::Array)) => &[Type::Array],
-            (_, Some(Type::Boolean)) => &[Type::Boolean],
-            (_, Some(Type::Integer)) => &[Type::Integer],
-            (_, Some(Type::Number)) => &[Type::Number],
-            (_, Some(Type::Object)) => &[Type::Object],
-            (_, Some(Type::String)) => &[Type::String],
+            (Form::IntOrString, _) => &[JsonType::Integer, JsonType::String],
+            (_, Some(JsonType::Array)) => &[JsonType::Array],
+            (_, Some(JsonType::Boolean)) => &[JsonType::Boolean],
+            (_, Some(JsonType::Integer)) => &[JsonType::Integer],
+            (_, Some(JsonType::Number)) => &[JsonType::Number],
+            (_, Some(JsonType::Object)) => &[JsonType::Object],
+            (_, Some(JsonType::String)) => &[JsonType::String],
             (_, None) => &[],
         }
     }

@@ -139,7 +139,7 @@ fn equal_schemas_are_compiled_once() {
     let root = json!({ "type": "object", "description": "shared", "x-kubernetes-validations": [{ "rule": "true" }] });
     let [first, second] = ["a", "b"].map(|path| Schema::compile_shared(&root, path).unwrap());
     assert!(std::sync::Arc::ptr_eq(&first, &second));
-    assert_eq!(second.first_unevaluated("b").unwrap(), "b.x-kubernetes-validations");
+    assert!(second.has_rules());
 }
 
 #[test]
@@ -164,9 +164,9 @@ fn merges_know_the_keys_of_lists() {
 }
 
 #[test]
-fn rules_in_cel_are_named() {
-    let schema = schema(r#"{"type":"object","x-kubernetes-validations":[{"rule":"true"}]}"#);
-    assert_eq!(schema.unevaluated(), ["schema.properties[spec].x-kubernetes-validations"]);
+fn rules_in_cel_are_found() {
+    assert!(schema(r#"{"type":"object","x-kubernetes-validations":[{"rule":"true"}]}"#).has_rules());
+    assert!(!schema(r#"{"type":"object","x-kubernetes-validations":[]}"#).has_rules());
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use serde_json::Value;
 
 use super::number::number_text;
+use crate::status::Cause;
 
 /// At most this many are gathered: a reader learns nothing from more, and a hostile object may have millions.
 const VIOLATIONS_MAX: usize = 100;
@@ -40,6 +41,33 @@ pub enum ViolationKind {
     TooMany,
     /// A field that may not be set here.
     Forbidden,
+    /// A schema that the server cannot process.
+    Internal,
+}
+
+impl Violation {
+    /// Builds the message from the kind, the value unless it is omitted, and the detail unless it is empty.
+    pub(super) fn new(path: String, kind: ViolationKind, value: Option<&Value>, detail: &str) -> Self {
+        let title = match kind {
+            ViolationKind::Required => "Required value",
+            ViolationKind::Invalid | ViolationKind::TypeInvalid => "Invalid value",
+            ViolationKind::NotSupported => "Unsupported value",
+            ViolationKind::Duplicate => "Duplicate value",
+            ViolationKind::TooLong => "Too long",
+            ViolationKind::TooMany => "Too many",
+            ViolationKind::Forbidden => "Forbidden",
+            ViolationKind::Internal => "Internal error",
+        };
+        let value = value.map(shown);
+        let parts = [title, value.as_deref().unwrap_or_default(), detail];
+        Self { path, kind, message: parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(": ") }
+    }
+}
+
+impl From<Violation> for Cause {
+    fn from(Violation { path, kind, message }: Violation) -> Self {
+        Self { reason: kind.reason(), message, field: path }
+    }
 }
 
 impl ViolationKind {
@@ -54,6 +82,7 @@ impl ViolationKind {
             Self::TooLong => "FieldValueTooLong",
             Self::TooMany => "FieldValueTooMany",
             Self::Forbidden => "FieldValueForbidden",
+            Self::Internal => "InternalError",
         }
     }
 }
@@ -80,7 +109,7 @@ impl Violations {
         others.0.into_iter().for_each(|violation| self.add(violation));
     }
 
-    fn add(&mut self, violation: Violation) {
+    pub fn add(&mut self, violation: Violation) {
         if !self.is_full() && !self.0.contains(&violation) {
             self.0.push(violation);
         }
@@ -131,7 +160,7 @@ impl Violations {
     }
 }
 
-fn shown(value: &Value) -> String {
+pub fn shown(value: &Value) -> String {
     let mut text = match value {
         Value::Number(number) => number_text(number),
         other => other.to_string(),

@@ -13,6 +13,7 @@ use super::change::{Change, require_type};
 use super::compare::{is_unchanged, normalize_numbers};
 use super::queue::WriteQueues;
 use super::retry::{Failure, until_decided};
+use super::rules;
 use super::subject::{self, Subject};
 use super::versions;
 use crate::admission::metrics::AdmissionMetrics;
@@ -247,7 +248,7 @@ impl<'a> Pipeline<'a> {
         if is_mutated || !matches!(change, Change::Create(_)) {
             self.validate_requested_version(old, &object)?;
         }
-        self.validate(&name, old, &object)?;
+        warnings.extend(self.validate(&name, old, &object).await?);
         if let Some(subject) = subject {
             subject.validate(&name, &object).await?;
         }
@@ -309,13 +310,24 @@ impl<'a> Pipeline<'a> {
         validate::as_written(self.target.resource, old.map(requested).as_ref(), &requested(new))
     }
 
-    fn validate(&self, name: &str, old: Option<&Value>, new: &Value) -> Result<(), Status> {
+    /// Returns the warnings of validation rules.
+    async fn validate(&self, name: &str, old: Option<&Value>, new: &Value) -> Result<Vec<String>, Status> {
         let row = self.target.rules_row();
-        let (reported, causes) = match old {
+        let check = || match old {
             Some(old) => (self.target.resource, validate::update(row, self.written_part(), old, new)),
             None => (row, validate::create(row, new)),
         };
-        if causes.is_empty() { Ok(()) } else { Err(Status::invalid(reported.id.group, reported.kind, name, causes)) }
+        // Even a small definition can take long to compile.
+        let compiles = row.id == id::CUSTOM_RESOURCE_DEFINITIONS && self.target.subresource.is_none();
+        let (reported, mut causes) = if compiles { Box::pin(pool::offload(async { check() })).await } else { check() };
+        let warnings = match row.custom().and_then(|custom| custom.schema_with_rules()) {
+            Some(schema) => rules::evaluate(schema, self.target.subresource, old, new, &mut causes).await,
+            None => Vec::new(),
+        };
+        if !causes.is_empty() {
+            return Err(Status::invalid(reported.id.group, reported.kind, name, causes));
+        }
+        Ok(warnings)
     }
 
     /// An unchanged object is still rewritten if it is unreadable or in an earlier storage version. Storage migration relies on that.

@@ -32,6 +32,7 @@ mod rights;
 mod services;
 mod tasks;
 mod unreadable;
+mod validation_rules;
 mod versions;
 mod watches;
 pub mod webhook_server;

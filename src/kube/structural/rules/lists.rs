@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use crate::structural::place::Place;
 use crate::structural::source::{Source, is_empty};
-use crate::structural::subschema::{ListType, Subschema, Type};
+use crate::structural::subschema::{JsonType, ListType, Subschema};
 use crate::structural::violation::Violations;
 
 const LIST_TYPE: &str = "x-kubernetes-list-type";
@@ -13,8 +13,8 @@ const MAP_KEYS: &str = "x-kubernetes-list-map-keys";
 
 /// Rules for a schema that is not inside of a junctor.
 pub fn rules(source: Source, node: &Subschema, faults: &mut Violations) {
-    one_of(source, MAP_TYPE, &["atomic", "granular"], Type::Object, faults);
-    one_of(source, LIST_TYPE, &["atomic", "set", "map"], Type::Array, faults);
+    one_of(source, MAP_TYPE, &["atomic", "granular"], JsonType::Object, faults);
+    one_of(source, LIST_TYPE, &["atomic", "set", "map"], JsonType::Array, faults);
     let keys = source.has(MAP_KEYS);
     match (source.get(LIST_TYPE), &node.list) {
         (_, ListType::Map(names)) => map(source, node, names, faults),
@@ -37,7 +37,7 @@ pub fn rules(source: Source, node: &Subschema, faults: &mut Violations) {
     }
 }
 
-fn one_of(source: Source, name: &str, allowed: &[&str], kind: Type, faults: &mut Violations) {
+fn one_of(source: Source, name: &str, allowed: &[&str], kind: JsonType, faults: &mut Violations) {
     let Some(have) = source.get(name) else { return };
     let detail = format!("must be {} if {name} is specified", kind.name());
     match source.get("type").filter(|kind| !is_empty(kind)) {
@@ -57,8 +57,8 @@ fn set(source: Source, node: &Subschema, faults: &mut Violations) {
     let told = source.get("items").and_then(|items| items.get(LIST_TYPE)).unwrap_or(&Value::Null);
     let detail = "must be atomic as item of a list with x-kubernetes-list-type=set";
     match items.kind {
-        Some(Type::Array) if items.list != ListType::Atomic => faults.invalid(place.child(LIST_TYPE), told, detail),
-        Some(Type::Object) if !items.atomic => faults.invalid(place.child(MAP_TYPE), told, detail),
+        Some(JsonType::Array) if items.list != ListType::Atomic => faults.invalid(place.child(LIST_TYPE), told, detail),
+        Some(JsonType::Object) if !items.atomic => faults.invalid(place.child(MAP_TYPE), told, detail),
         _ => {}
     }
 }
@@ -71,8 +71,8 @@ fn map(source: Source, node: &Subschema, names: &[String], faults: &mut Violatio
         return faults.required(source.place.child("items"), "must have a schema if x-kubernetes-list-type is map");
     };
     let place = Place::Field(source.place, "items");
-    if items.kind != Some(Type::Object) {
-        let told = items.kind.map_or("", Type::name);
+    if items.kind != Some(JsonType::Object) {
+        let told = items.kind.map_or("", JsonType::name);
         let detail = "must be object if parent array's x-kubernetes-list-type is map";
         return faults.invalid(place.child("type"), &told.into(), detail);
     }
@@ -93,7 +93,7 @@ fn map(source: Source, node: &Subschema, names: &[String], faults: &mut Violatio
 fn key(items_place: &Place, items: &Subschema, name: &str, field: &Subschema, faults: &mut Violations) {
     let properties = Place::Field(items_place, "properties");
     let place = Place::Key(&properties, name);
-    if matches!(field.kind, Some(Type::Array | Type::Object)) {
+    if matches!(field.kind, Some(JsonType::Array | JsonType::Object)) {
         let detail = "must be a scalar type if parent array's x-kubernetes-list-type is map";
         faults.invalid(place.child("type"), &"object".into(), detail);
     }

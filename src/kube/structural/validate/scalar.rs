@@ -5,7 +5,7 @@ use serde_json::{Number, Value};
 use super::{Outcome, Subject};
 use crate::structural::format::Rule;
 use crate::structural::number::{float_text, is_integer};
-use crate::structural::subschema::{Checks, Limit, Subschema, Type};
+use crate::structural::subschema::{Checks, JsonType, Limit, Subschema};
 
 /// The type; a null fits where it is allowed, or where there is no type.
 pub fn kind(node: &Subschema, subject: Subject, outcome: &mut Outcome) {
@@ -32,19 +32,21 @@ pub fn kind(node: &Subschema, subject: Subject, outcome: &mut Outcome) {
     }
 }
 
-/// Type and format of a value, and whether it is of one of the types.
-fn fit(types: &[Type], value: &Value) -> (&'static str, &'static str, bool) {
+/// JsonType and format of a value, and whether it is of one of the types.
+fn fit(types: &[JsonType], value: &Value) -> (&'static str, &'static str, bool) {
     let has = |kind| types.contains(&kind);
     match value {
         Value::Null => ("null", "", false),
-        Value::Bool(_) => ("boolean", "", has(Type::Boolean)),
-        Value::String(_) => ("string", "", has(Type::String)),
-        Value::Array(_) => ("array", "", has(Type::Array)),
-        Value::Object(_) => ("object", "", has(Type::Object)),
-        Value::Number(number) if number.is_i64() => ("integer", "int64", has(Type::Integer) || has(Type::Number)),
+        Value::Bool(_) => ("boolean", "", has(JsonType::Boolean)),
+        Value::String(_) => ("string", "", has(JsonType::String)),
+        Value::Array(_) => ("array", "", has(JsonType::Array)),
+        Value::Object(_) => ("object", "", has(JsonType::Object)),
+        Value::Number(number) if number.is_i64() => {
+            ("integer", "int64", has(JsonType::Integer) || has(JsonType::Number))
+        }
         Value::Number(number) => {
-            let integer = has(Type::Integer) && number.as_f64().is_some_and(is_integer);
-            ("number", "float64", integer || has(Type::Number))
+            let integer = has(JsonType::Integer) && number.as_f64().is_some_and(is_integer);
+            ("number", "float64", integer || has(JsonType::Number))
         }
     }
 }
@@ -80,7 +82,7 @@ pub fn number(node: &Subschema, number: &Number, subject: Subject, outcome: &mut
             Rule::Text(_) | Rule::Int64 | Rule::Double => true,
         };
         if !fits {
-            let kind = node.kind.map_or("", Type::name);
+            let kind = node.kind.map_or("", JsonType::name);
             let name = subject.name();
             subject.general(
                 &format!("Checked value must be of type {kind} with format {} in {name}", format.name),
