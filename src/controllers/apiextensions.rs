@@ -13,7 +13,7 @@ use shoal_kube::json::{at, list};
 use shoal_kube::kinds::{CLEANUP, custom_storage};
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::{Resource, id};
-use shoal_kube::validate::conversion::ca_bundle_error;
+use shoal_kube::validate::ca_bundle::ca_bundle_error;
 use shoal_model::{ObjectKey, Timestamp};
 use shoal_plan::rights::controllers::CRD_CONTROLLER;
 use shoal_plan::write::Condition;

@@ -5,6 +5,7 @@
 //! and templates alike, `selector` and `claim` for whoever has one; `statuses` for what may only change by itself; the others are for single kinds.
 
 pub(crate) mod amounts;
+pub mod ca_bundle;
 pub(crate) mod causes;
 pub(crate) mod certificate;
 pub(crate) mod claim;

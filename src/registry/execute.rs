@@ -56,11 +56,10 @@ impl Registry {
                 }
                 Command::Update { key, subresource, revision, mut body } => {
                     set(&mut body, "resourceVersion", revision.to_string().into());
-                    let place = self.in_own_version(place(&catalog, &key, subresource)?);
-                    self.replace(caller, &place, body, &options).await.map(Some)
+                    self.replace(caller, &self.as_stored(&catalog, &key, subresource)?, body, &options).await.map(Some)
                 }
                 Command::Patch { key, subresource, body } => {
-                    let place = self.in_own_version(place(&catalog, &key, subresource)?);
+                    let place = self.as_stored(&catalog, &key, subresource)?;
                     let written = match subresource {
                         Some("scale") => self.patch_scale(caller, &place, PatchKind::Merge, &body, &options).await?,
                         _ => self.patch(caller, &place, PatchKind::Merge, &body, &options).await?,
@@ -86,7 +85,7 @@ impl Registry {
                     let resource_version = revision.map(|revision| revision.to_string());
                     let preconditions = Preconditions { uid, resource_version };
                     let options = DeleteOptions { dry_run: false, preconditions, propagation, grace_seconds };
-                    let deleted = self.delete(caller, &self.in_own_version(place(&catalog, &key, None)?), &options).await;
+                    let deleted = self.delete(caller, &self.as_stored(&catalog, &key, None)?, &options).await;
                     unless(Reason::NotFound, deleted.map(|deleted| deleted.revision))
                 }
                 Command::Event { regarding, warning, reason, message } => {
@@ -99,13 +98,19 @@ impl Registry {
 
     /// Addresses a custom object in the version in which it is stored. Controllers read that version and change only
     /// metadata, so garbage collection and the deletion of namespaces and definitions call no conversion webhook.
-    fn in_own_version<'p>(&self, place: ResourceRef<'p>) -> ResourceRef<'p> {
+    fn as_stored<'p>(
+        &self,
+        catalog: &'p Catalog,
+        key: &'p ObjectKey,
+        subresource: Option<&'p str>,
+    ) -> Result<ResourceRef<'p>, Status> {
+        let place = place(catalog, key, subresource)?;
         let custom = place.resource.custom().filter(|custom| custom.has_versions && place.subresource.is_none());
         let own = custom.and_then(|custom| {
             let record = self.stored(&place)?;
             custom.versioning.rows().iter().find(|row| row.is_version_of(&record.value))
         });
-        own.map_or(place, |row| ResourceRef { resource: row, ..place })
+        Ok(own.map_or(place, |row| ResourceRef { resource: row, ..place }))
     }
 
     fn check_not_paused(&self, caller: &Caller) -> Result<(), Status> {

@@ -1,6 +1,7 @@
 //! Custom resources: kinds that are made at run time, of CustomResourceDefinitions.
 
 mod openapi_v2;
+mod scale_paths;
 mod spec_version;
 mod version_order;
 mod versioning;
@@ -9,10 +10,10 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use json_patch::jsonptr::PointerBuf;
 use serde_json::{Map, Value, json};
 
 use self::openapi_v2::reduce;
+pub use self::scale_paths::ScalePaths;
 pub use self::spec_version::SpecVersion;
 pub use self::version_order::priority as version_rank;
 pub use self::versioning::Versioning;
@@ -54,17 +55,6 @@ pub struct CustomType {
     /// The `spec` that defines it.
     pub spec: SpecVersion,
     has_status: bool,
-}
-
-/// JSON pointers to what a `Scale` shows.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ScalePaths {
-    /// How many replicas are wanted.
-    pub replicas: String,
-    /// How many there are.
-    pub observed: String,
-    /// A label selector as text, where the resource has one.
-    pub selector: Option<String>,
 }
 
 /// A column that a definition names.
@@ -166,17 +156,6 @@ impl CustomType {
 
 fn schema_of(version: &Value) -> Cow<'_, Value> {
     version.pointer("/schema/openAPIV3Schema").map_or_else(|| Cow::Owned(json!({ "type": "object" })), Cow::Borrowed)
-}
-
-impl ScalePaths {
-    fn of(scale: &Value) -> Option<Self> {
-        let pointer = |name: &str| {
-            let path = JsonPath::parse(text(scale, name)).ok()?;
-            Some(PointerBuf::from_tokens(path.fields()?).to_string())
-        };
-        let selector = pointer("labelSelectorPath").filter(|path| !path.is_empty());
-        Some(Self { replicas: pointer("specReplicasPath")?, observed: pointer("statusReplicasPath")?, selector })
-    }
 }
 
 /// The storage name of the objects of the CRD `name` (`<plural>.<group>`). `None` if a built-in resource has that name:

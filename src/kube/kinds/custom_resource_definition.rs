@@ -11,8 +11,8 @@ use crate::default::{existing, items, part, put, put_over_zero};
 use crate::resource::{Resource, Strategy, Subresource};
 use crate::strategy::Stamp;
 use crate::structural::Schema;
+use crate::validate::ca_bundle::established_ca_bundle;
 use crate::validate::causes::{Causes, Limit};
-use crate::validate::conversion::established_ca_bundle;
 use crate::validate::field::Field;
 use crate::validate::warnings::Warnings;
 use crate::validate::{definition, syntax};
@@ -143,7 +143,6 @@ impl Rules for DefinitionRules {
     }
 
     fn warn_on_update(&self, _old: &Field, new: &Field, found: &mut Warnings) {
-        let spec = new.get("spec");
         definition_rules::warn(new, found);
     }
 }

@@ -39,7 +39,8 @@ impl Admission for CertificateApproval {
         let identity = request.identity;
         let signer = text(request.old.unwrap_or(object), "/spec/signerName");
         // `CertificateSigning` in Kubernetes ignores a status update that changes only metadata.
-        let signs_nothing = verb == "sign" && request.old.is_some_and(|old| at(old, "/status") == at(object, "/status"));
+        let is_unchanged = |old: &Value| at(old, "/status") == at(object, "/status");
+        let signs_nothing = verb == "sign" && request.old.is_some_and(is_unchanged);
         if signs_nothing || identity.is_controller() || identity.is_in(MASTERS) {
             return Ok(());
         }

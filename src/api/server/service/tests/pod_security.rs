@@ -181,3 +181,20 @@ async fn taint_nodes_by_condition_taints_a_new_node_once() {
         assert_eq!(node["spec"]["taints"], taints);
     }
 }
+
+#[tokio::test]
+async fn pod_security_restricted_accepts_a_hardened_pod_with_its_defaults() {
+    let api = TestApi::start().await;
+    label(&api, "enforce", "restricted").await;
+    let mut pod = pod("hardened");
+    pod["spec"]["volumes"] = json!([{ "name": "scratch", "emptyDir": {} }]);
+    pod["spec"]["containers"][0]["securityContext"] = json!({
+        "runAsNonRoot": true, "runAsUser": 0, "allowPrivilegeEscalation": false,
+        "capabilities": { "drop": ["ALL"] }, "seccompProfile": { "type": "RuntimeDefault" },
+    });
+    let rejected = api.send("POST", PODS, pod.clone()).await;
+    assert!(rejected.code == 403 && rejected.text.contains("runAsUser=0"), "{rejected:?}");
+    pod["spec"]["containers"][0]["securityContext"]["runAsUser"] = 1000.into();
+    let created = api.send("POST", PODS, pod).await;
+    assert_eq!((created.code, warnings(&created)), (201, Vec::new()));
+}
