@@ -38,7 +38,6 @@ use super::service::Service as Task;
 use super::supervisor::{self, Child, Supervisor};
 use shoal_api::credentials::tokens::ServiceAccountTokens;
 use shoal_api::gateway::NodeGateway;
-use shoal_api::handlers::aggregation::{NamespaceSweeper, monitor_api_services};
 use shoal_api::server::service::{RequestLimits, Service};
 use shoal_kube::resource::id;
 use shoal_mesh::handle::Mesh;
@@ -196,7 +195,7 @@ impl Node {
         children.push(replica(&parts.store));
         children.push(follow(&cache, &parts.store, &doors));
         children.extend(control(&parts, controllers, &core));
-        children.extend(aggregation(&parts, &core));
+        children.extend(super::aggregation::child(&service, &cache, parts.mesh.as_ref().map(|_| &*parts.agent.name)));
         let shutdown = Arc::clone(&doors.shutdown);
         children.push(Agent::child(doors.clone()));
         let tasks = parts.world.tasks.clone();
@@ -326,24 +325,6 @@ fn gateway(parts: &NodeParts, doors: &AgentServices) -> Arc<dyn NodeGateway> {
         PodStreams::new(here.clone()),
     );
     Reach::new(&parts.agent.name, here, mesh.clone())
-}
-
-/// The background work for APIServices. A worker has none: it does not serve the API, and restarts to become a replica.
-fn aggregation(parts: &NodeParts, core: &Core) -> Option<Child> {
-    if parts.store.is_worker() {
-        return None;
-    }
-    let aggregator = Arc::clone(&core.service.aggregator);
-    let cache = Arc::clone(&core.cache);
-    let node = parts.mesh.as_ref().map(|_| parts.agent.name.clone());
-    Some(Task::child("aggregation", move || {
-        let (aggregator, cache, node) = (Arc::clone(&aggregator), Arc::clone(&cache), node.clone());
-        async move {
-            let sweeper = NamespaceSweeper { aggregator: &aggregator, objects: &cache, node: node.as_deref() };
-            futures::future::try_join(monitor_api_services(&aggregator), sweeper.run()).await?;
-            Ok(())
-        }
-    }))
 }
 
 /// The store's own tasks are its own; its failure is the node's.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::backend::Backend;
+use super::backend::ExtensionBackend;
 use super::merge::RemoteDocuments;
 use crate::client::{EndpointResolver, HttpsClient};
 use crate::credentials::front_proxy::FrontProxyIdentity;
@@ -25,7 +25,7 @@ pub struct Aggregator {
     identity: FrontProxyIdentity,
     apis: ConfigProjection<Arc<RemoteApi>>,
     /// By the name of the APIService.
-    backends: Mutex<BTreeMap<String, Arc<Backend>>>,
+    backends: Mutex<BTreeMap<String, Arc<ExtensionBackend>>>,
 }
 
 impl Aggregator {
@@ -81,18 +81,18 @@ impl Aggregator {
         self.apis.get(self.registry.store(), "")
     }
 
-    pub(super) fn backend(&self, api: &RemoteApi) -> Arc<Backend> {
+    pub(super) fn backend(&self, api: &RemoteApi) -> Arc<ExtensionBackend> {
         let mut backends = self.backends.lock();
         if let Some(backend) = backends.get(&api.name).filter(|backend| backend.server == api.server) {
             return Arc::clone(backend);
         }
-        let backend = Arc::new(Backend::new(api.server.clone()));
+        let backend = Arc::new(ExtensionBackend::new(api.server.clone()));
         backends.insert(api.name.clone(), Arc::clone(&backend));
         backend
     }
 
     /// The client of a backend, with this node's current certificate.
-    pub(super) fn client(&self, backend: &Backend) -> Result<Arc<HttpsClient>, String> {
+    pub(super) fn client(&self, backend: &ExtensionBackend) -> Result<Arc<HttpsClient>, String> {
         backend.client(&self.resolver, self.identity.credential(&self.registry)?)
     }
 

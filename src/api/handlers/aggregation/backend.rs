@@ -17,7 +17,7 @@ use shoal_plan::aggregation::ExtensionServer;
 const MAX_REQUESTS: usize = 1024;
 
 /// The state of an APIService. It lasts until the Service or the trust settings in the `spec` change.
-pub struct Backend {
+pub struct ExtensionBackend {
     pub server: ExtensionServer,
     /// Limits proxied requests, by user.
     pub requests: UserShares,
@@ -55,7 +55,7 @@ pub struct Download {
     pub digest: Arc<str>,
 }
 
-impl Backend {
+impl ExtensionBackend {
     pub fn new(server: ExtensionServer) -> Self {
         Self { server, requests: UserShares::new(MAX_REQUESTS), observed: Mutex::default(), client: Mutex::default() }
     }

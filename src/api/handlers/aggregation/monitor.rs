@@ -17,7 +17,7 @@ use serde_json::json;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::aggregator::Aggregator;
-use super::backend::{Availability, Backend, Download, ServerState};
+use super::backend::{Availability, Download, ExtensionBackend, ServerState};
 use super::headers::{AGGREGATOR_USER, own_request};
 use super::{openapi, resources};
 use crate::client::{HttpsClient, MissingEndpoints, ResolveError, ResponseLimits, ServicePort};
@@ -84,7 +84,7 @@ async fn monitor_all(aggregator: &Aggregator) -> Result<(), Status> {
 /// Monitors one APIService until it is deleted or names another server.
 struct Monitor<'a> {
     aggregator: &'a Aggregator,
-    backend: Arc<Backend>,
+    backend: Arc<ExtensionBackend>,
     /// The version of the APIService at the start.
     api: Arc<RemoteApi>,
 }

@@ -15,7 +15,7 @@ use serde::Deserialize;
 use tokio::time::{Instant, sleep};
 
 use super::aggregator::Aggregator;
-use super::backend::{Backend, ServerState};
+use super::backend::{ExtensionBackend, ServerState};
 use super::headers::{escape, own_request};
 use super::resources::DiscoveredResource;
 use crate::client::ResponseLimits;
@@ -51,7 +51,7 @@ pub struct NamespaceSweeper<'a> {
 /// An APIService that has been checked at least once.
 struct CheckedApi {
     api: Arc<RemoteApi>,
-    backend: Arc<Backend>,
+    backend: Arc<ExtensionBackend>,
     /// The namespaced resources that can be deleted. `None` if discovery is stale.
     resources: Option<Vec<DiscoveredResource>>,
 }

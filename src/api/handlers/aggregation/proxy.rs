@@ -34,11 +34,11 @@ pub async fn forward(
     is_long_running: bool,
     mut incoming: Incoming,
 ) -> Result<Response<Body>, Status> {
-    let backend = aggregator.backend(&api);
-    // The leader writes the condition. This node's own check counts too, because it needs no quorum.
-    if text(&api.condition, "/status") != "True" && !backend.is_available() {
+    // As in Kubernetes, only the stored condition counts: a client that has been served can then read it.
+    if text(&api.condition, "/status") != "True" {
         return Err(unavailable(&api, text(&api.condition, "/message")));
     }
+    let backend = aggregator.backend(&api);
     let client = aggregator.client(&backend).map_err(|cause| unavailable(&api, &cause))?;
     let timeout = deadline::of(&incoming.query)?;
     let expiry = Instant::now() + timeout;

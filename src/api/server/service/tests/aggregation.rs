@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine as _;
+use futures::FutureExt as _;
 use http::Request;
 use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
@@ -22,6 +23,7 @@ use shoal_kube::catalog::Catalog;
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, ResourceId};
 use shoal_plan::aggregation::{NamespaceSweep, sweep_of};
+use shoal_plan::flow::{Flow, Flows};
 use shoal_registry::identity::{Identity, MASTERS};
 use shoal_store::{Expect, Op, Txn};
 
@@ -84,7 +86,7 @@ impl Fixture {
     /// Returns the message of the `Available` condition, once it has this reason.
     async fn wait_for(&self, reason: &str) -> String {
         eventually(reason, async || {
-            let condition = self.api.get(WARDLE).await["status"]["conditions"][0].take();
+            let condition = self.api.get(WARDLE).await["status"]["conditions"][0].clone();
             (condition["reason"] == reason).then(|| condition["message"].as_str().unwrap().to_owned())
         })
         .await
@@ -180,6 +182,14 @@ async fn aggregation_rejects_requests_that_must_not_be_proxied() {
 }
 
 #[tokio::test]
+async fn aggregation_proxies_only_while_the_stored_condition_is_true() {
+    let mut fixture = Fixture::available().await;
+    fixture.tasks.shutdown().await;
+    fixture.api.patch(&format!("{WARDLE}/status"), "merge-patch", json!({ "status": { "conditions": null } })).await;
+    assert_eq!(fixture.request(Identity::admin(), "GET", "/flunders", &[]).await.code, 503);
+}
+
+#[tokio::test]
 async fn aggregation_streams_a_watch() {
     let fixture = Fixture::available().await;
     assert_eq!(fixture.api.events(&format!("{BASE}/watch/flunders"), 1).await, [json!({ "type": "ADDED" })]);
@@ -188,16 +198,23 @@ async fn aggregation_streams_a_watch() {
 #[tokio::test]
 async fn aggregation_holds_no_seat_while_the_server_hangs() {
     let fixture = Fixture::available().await;
-    let observe = async {
-        eventually("the request", async || (fixture.server.state.lock().hanging > 0).then_some(())).await;
-        fixture.api.service.seats.metrics(&shoal_plan::flow::Flows::default())
+    let free_seats = || {
+        let flows = Flows::default();
+        let take = |user: u32| {
+            fixture.api.service.seats.take(Flow::of_user(&user.to_string()), None, &flows).now_or_never().flatten()
+        };
+        let seats: Vec<_> = (0..).map_while(take).collect();
+        seats.len()
     };
-    let metrics = tokio::select! {
-        metrics = observe => metrics,
-        response = fixture.request(Identity::admin(), "GET", "/flunders/hang", &[]) => panic!("{response:?}"),
-    };
-    let executing = metrics.lines().filter(|line| line.starts_with("apiserver_flowcontrol_current_executing"));
-    assert_eq!(executing.filter(|line| !line.ends_with(" 0")).count(), 0, "{metrics}");
+    let before = free_seats();
+    let is_hanging = async || (fixture.server.state.lock().hanging > 0).then_some(());
+    let mut request = Box::pin(fixture.request(Identity::admin(), "GET", "/flunders/hang", &[]));
+    tokio::select! {
+        () = eventually("the request", is_hanging) => {}
+        response = &mut request => panic!("{response:?}"),
+    }
+    assert!(before > 0);
+    assert_eq!(free_seats(), before);
 }
 
 #[tokio::test]
