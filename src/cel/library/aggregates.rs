@@ -6,7 +6,7 @@ use super::operands::{charged_by_call, is_ordered, is_true, list, value};
 use crate::budget::{Meter, VALUE_SIZE};
 use crate::error::EvalError;
 use crate::function::Param::{Bool, Bytes, Double, Duration, Int, List, String, Timestamp, Uint, Var};
-use crate::function::{Context, Implementation, Outcome, Overload, Param};
+use crate::function::{CallContext, Implementation, EvalResult, Overload, Param};
 use crate::standard;
 use crate::value::Value;
 
@@ -61,7 +61,7 @@ const fn sorted_test(id: &'static str, params: &'static [Param]) -> Overload {
     aggregate("isSorted", id, params, Bool, is_sorted)
 }
 
-fn is_sorted<'a>(cx: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
+fn is_sorted<'a>(cx: &mut CallContext<'_>, operands: &[Value<'a>]) -> EvalResult<'a> {
     charge_traversal(cx.meter, value(operands, 0)?)?;
     let mut previous: Option<Value<'a>> = None;
     for item in list(operands, 0)?.iter() {
@@ -74,21 +74,21 @@ fn is_sorted<'a>(cx: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
     Ok(Value::Bool(true))
 }
 
-fn sum<'a>(cx: &mut Context<'_>, operands: &[Value<'a>], zero: Value<'a>) -> Outcome<'a> {
+fn sum<'a>(cx: &mut CallContext<'_>, operands: &[Value<'a>], zero: Value<'a>) -> EvalResult<'a> {
     charge_traversal(cx.meter, value(operands, 0)?)?;
     list(operands, 0)?.iter().try_fold(zero, |sum, item| standard::add(cx, &[sum, item?]))
 }
 
-fn max<'a>(cx: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
+fn max<'a>(cx: &mut CallContext<'_>, operands: &[Value<'a>]) -> EvalResult<'a> {
     extreme(cx, operands, Ordering::Greater)?.ok_or_else(|| EvalError::new("max called on empty list"))
 }
 
-fn min<'a>(cx: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
+fn min<'a>(cx: &mut CallContext<'_>, operands: &[Value<'a>]) -> EvalResult<'a> {
     extreme(cx, operands, Ordering::Less)?.ok_or_else(|| EvalError::new("min called on empty list"))
 }
 
 /// As in Kubernetes, an item that cannot be compared with the best one so far is skipped.
-fn extreme<'a>(cx: &mut Context<'_>, operands: &[Value<'a>], wanted: Ordering) -> Result<Option<Value<'a>>, EvalError> {
+fn extreme<'a>(cx: &mut CallContext<'_>, operands: &[Value<'a>], wanted: Ordering) -> Result<Option<Value<'a>>, EvalError> {
     charge_traversal(cx.meter, value(operands, 0)?)?;
     let mut best: Option<Value<'a>> = None;
     for item in list(operands, 0)?.iter() {
@@ -100,15 +100,15 @@ fn extreme<'a>(cx: &mut Context<'_>, operands: &[Value<'a>], wanted: Ordering) -
     Ok(best)
 }
 
-fn index_of<'a>(cx: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
+fn index_of<'a>(cx: &mut CallContext<'_>, operands: &[Value<'a>]) -> EvalResult<'a> {
     search(cx, operands, &mut (0..list(operands, 0)?.len()))
 }
 
-fn last_index_of<'a>(cx: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
+fn last_index_of<'a>(cx: &mut CallContext<'_>, operands: &[Value<'a>]) -> EvalResult<'a> {
     search(cx, operands, &mut (0..list(operands, 0)?.len()).rev())
 }
 
-fn search<'a>(cx: &mut Context<'_>, operands: &[Value<'a>], indexes: &mut dyn Iterator<Item = usize>) -> Outcome<'a> {
+fn search<'a>(cx: &mut CallContext<'_>, operands: &[Value<'a>], indexes: &mut dyn Iterator<Item = usize>) -> EvalResult<'a> {
     charge_traversal(cx.meter, value(operands, 0)?)?;
     let items = list(operands, 0)?;
     let wanted = value(operands, 1)?;
@@ -135,6 +135,6 @@ fn charge_traversal(meter: &mut Meter, value: &Value<'_>) -> Result<(), EvalErro
     }
 }
 
-fn ordered(value: Value<'_>) -> Outcome<'_> {
+fn ordered(value: Value<'_>) -> EvalResult<'_> {
     if is_ordered(&value) { Ok(value) } else { Err(EvalError::no_such_overload()) }
 }

@@ -7,7 +7,7 @@ use crate::authorizer::{AccessCheck, AccessDecision};
 use crate::budget::traversal_cost;
 use crate::error::EvalError;
 use crate::formats::syntax;
-use crate::function::{Context, Implementation, Outcome, Overload, Param};
+use crate::function::{CallContext, Implementation, EvalResult, Overload, Param};
 use crate::value::{Opaque, Value};
 
 pub const AUTHORIZER_TYPE: &str = "kubernetes.authorization.Authorizer";
@@ -122,7 +122,7 @@ const fn refinement(name: &'static str, id: &'static str, call: Implementation) 
 
 /// Copies the target's check, and sets one attribute to the argument.
 fn with_attribute(
-    cx: &mut Context<'_>,
+    cx: &mut CallContext<'_>,
     operands: &[Value<'_>],
     attribute: fn(&mut AccessCheck) -> &mut String,
 ) -> Result<AccessCheck, EvalError> {
@@ -135,15 +135,15 @@ fn with_attribute(
 }
 
 fn set<'a>(
-    cx: &mut Context<'_>,
+    cx: &mut CallContext<'_>,
     operands: &[Value<'a>],
     type_name: &'static str,
     attribute: fn(&mut AccessCheck) -> &mut String,
-) -> Outcome<'a> {
+) -> EvalResult<'a> {
     Ok(Value::opaque(Builder { type_name, check: with_attribute(cx, operands, attribute)? }))
 }
 
-fn account<'a>(cx: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
+fn account<'a>(cx: &mut CallContext<'_>, operands: &[Value<'a>]) -> EvalResult<'a> {
     let namespace: &str = text(operands, 1)?;
     let name: &str = text(operands, 2)?;
     if !syntax::subdomain_name(name).is_empty() {
@@ -157,7 +157,7 @@ fn account<'a>(cx: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
     Ok(Value::opaque(Builder { type_name: AUTHORIZER_TYPE, check }))
 }
 
-fn check<'a>(cx: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
+fn check<'a>(cx: &mut CallContext<'_>, operands: &[Value<'a>]) -> EvalResult<'a> {
     let check = with_attribute(cx, operands, |check| &mut check.verb)?;
     let authorizer = cx.authorizer.ok_or_else(|| EvalError::new("no authorizer is available in this expression"))?;
     Ok(Value::opaque(authorizer.authorize(&check)))

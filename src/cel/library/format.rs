@@ -4,7 +4,7 @@ use super::operands::{list, one_pass, text};
 use crate::budget::{Meter, VALUE_SIZE};
 use crate::error::EvalError;
 use crate::formats::quoting::quote_bytes;
-use crate::function::{Context, Outcome, Overload, Param};
+use crate::function::{CallContext, EvalResult, Overload, Param};
 use crate::time::format_duration;
 use crate::value::{Map, Value, format_double};
 
@@ -196,7 +196,7 @@ impl Output<'_> {
     }
 }
 
-fn format<'a>(cx: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
+fn format<'a>(cx: &mut CallContext<'_>, operands: &[Value<'a>]) -> EvalResult<'a> {
     let mut arguments = list(operands, 1)?.iter();
     let mut out = Output { text: String::new(), meter: cx.meter };
     let mut index = 0;

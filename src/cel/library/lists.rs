@@ -6,7 +6,7 @@ use super::operands::{int, is_ordered, is_true, list, size};
 use crate::budget::{Meter, VALUE_SIZE};
 use crate::error::EvalError;
 use crate::function::Param::{Bool, Bytes, Double, Duration, Dyn, Int, List, String, Timestamp, Uint, Var};
-use crate::function::{Context, Outcome, Overload, Param};
+use crate::function::{CallContext, EvalResult, Overload, Param};
 use crate::value::{self, Value};
 
 /// The cost of a call and of creating its result, without the items.
@@ -87,13 +87,13 @@ fn contains_all<'a>(meter: &mut Meter, all: &value::List<'a>, part: &value::List
     Ok(true)
 }
 
-fn equivalent<'a>(cx: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
+fn equivalent<'a>(cx: &mut CallContext<'_>, operands: &[Value<'a>]) -> EvalResult<'a> {
     let left = list(operands, 0)?;
     let right = list(operands, 1)?;
     Ok((contains_all(cx.meter, left, right)? && contains_all(cx.meter, right, left)?).into())
 }
 
-fn intersects<'a>(cx: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
+fn intersects<'a>(cx: &mut CallContext<'_>, operands: &[Value<'a>]) -> EvalResult<'a> {
     let right = list(operands, 1)?;
     for item in list(operands, 0)?.iter() {
         cx.meter.work(VALUE_SIZE)?;
@@ -104,7 +104,7 @@ fn intersects<'a>(cx: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
     Ok(Value::Bool(false))
 }
 
-fn slice<'a>(cx: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
+fn slice<'a>(cx: &mut CallContext<'_>, operands: &[Value<'a>]) -> EvalResult<'a> {
     let items = list(operands, 0)?;
     let range = slice_range(operands)?;
     cx.meter.allocate_values(range.len())?;
@@ -123,7 +123,7 @@ fn slice_range(operands: &[Value<'_>]) -> Result<std::ops::Range<usize>, EvalErr
     }
 }
 
-fn flatten<'a>(cx: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
+fn flatten<'a>(cx: &mut CallContext<'_>, operands: &[Value<'a>]) -> EvalResult<'a> {
     let depth = u64::try_from(int(operands, 1).unwrap_or(1));
     let depth = depth.map_err(|_| EvalError::new("level must be non-negative"))?;
     let mut flat = Vec::new();
@@ -147,19 +147,19 @@ fn flatten_into<'a>(
     Ok(())
 }
 
-fn range<'a>(cx: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
+fn range<'a>(cx: &mut CallContext<'_>, operands: &[Value<'a>]) -> EvalResult<'a> {
     let end = int(operands, 0).unwrap_or(0).max(0);
     cx.meter.allocate_values(usize::try_from(end).unwrap_or(usize::MAX))?;
     Ok((0..end).map(Value::Int).collect::<Vec<_>>().into())
 }
 
-fn reverse<'a>(cx: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
+fn reverse<'a>(cx: &mut CallContext<'_>, operands: &[Value<'a>]) -> EvalResult<'a> {
     let mut items = list(operands, 0)?.to_vec(cx.meter)?;
     items.reverse();
     Ok(items.into())
 }
 
-fn distinct<'a>(cx: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
+fn distinct<'a>(cx: &mut CallContext<'_>, operands: &[Value<'a>]) -> EvalResult<'a> {
     let mut unique = Vec::new();
     'items: for item in list(operands, 0)?.to_vec(cx.meter)? {
         cx.meter.work(unique.len() * VALUE_SIZE)?;
@@ -174,7 +174,7 @@ fn distinct<'a>(cx: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
 }
 
 /// Sorts the first operand by the last one. The sort is stable, and NaN comes last.
-fn sort_by_keys<'a>(cx: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
+fn sort_by_keys<'a>(cx: &mut CallContext<'_>, operands: &[Value<'a>]) -> EvalResult<'a> {
     let items = list(operands, 0)?.to_vec(cx.meter)?;
     let keys = list(operands, operands.len().saturating_sub(1))?.to_vec(cx.meter)?;
     debug_assert_eq!(items.len(), keys.len(), "the macro derives one key from each item");

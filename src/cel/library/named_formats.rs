@@ -6,7 +6,7 @@ use super::operands::{opaque, size, text};
 use crate::budget::regex_cost;
 use crate::error::EvalError;
 use crate::formats::{self, syntax, time, url};
-use crate::function::{Context, Implementation, Outcome, Overload, Param};
+use crate::function::{CallContext, Implementation, EvalResult, Overload, Param};
 use crate::value::{Opaque, Value};
 
 const TYPE_NAME: &str = "kubernetes.NamedFormat";
@@ -77,12 +77,12 @@ const fn constant(name: &'static str, call: Implementation) -> Overload {
     Overload::global(name, name, &[], FORMAT, call)
 }
 
-fn named<'a>(name: &str) -> Outcome<'a> {
+fn named<'a>(name: &str) -> EvalResult<'a> {
     let format = FORMATS.iter().find(|format| format.name == name);
     format.copied().map(Value::opaque).ok_or_else(EvalError::no_such_overload)
 }
 
-fn validate<'a>(cx: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
+fn validate<'a>(cx: &mut CallContext<'_>, operands: &[Value<'a>]) -> EvalResult<'a> {
     let format: &NamedFormat = opaque(operands, 0)?;
     let complaints = (format.complaints)(text(operands, 1)?);
     if complaints.is_empty() {

@@ -9,7 +9,7 @@ use crate::error::EvalError;
 use crate::formats::address::{parse_address, parse_prefix};
 use crate::formats::quoting::quote;
 use crate::function::Param::{Bool, Int};
-use crate::function::{Context, Implementation, Outcome, Overload, Param};
+use crate::function::{CallContext, Implementation, EvalResult, Overload, Param};
 use crate::value::{Opaque, Value};
 
 const IP_TYPE: &str = "net.IP";
@@ -121,16 +121,16 @@ fn cidr(operands: &[Value<'_>], at: usize) -> Result<Prefix, EvalError> {
     }))
 }
 
-fn is_canonical<'a>(_: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
+fn is_canonical<'a>(_: &mut CallContext<'_>, operands: &[Value<'a>]) -> EvalResult<'a> {
     let written: &str = text(operands, 0)?;
     Ok((ip(operands, 0)?.to_string() == written).into())
 }
 
-fn family<'a>(_: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
+fn family<'a>(_: &mut CallContext<'_>, operands: &[Value<'a>]) -> EvalResult<'a> {
     Ok(Value::Int(if ip(operands, 0)?.is_ipv4() { 4 } else { 6 }))
 }
 
-fn is_link_local_multicast<'a>(_: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
+fn is_link_local_multicast<'a>(_: &mut CallContext<'_>, operands: &[Value<'a>]) -> EvalResult<'a> {
     Ok(Value::Bool(match ip(operands, 0)? {
         IpAddr::V4(v4) => matches!(v4.octets(), [224, 0, 0, _]),
         IpAddr::V6(v6) => matches!(v6.segments(), [first, ..] if first & 0xff0f == 0xff02),
@@ -138,37 +138,37 @@ fn is_link_local_multicast<'a>(_: &mut Context<'_>, operands: &[Value<'a>]) -> O
 }
 
 /// As in Go, private addresses count as global.
-fn is_global_unicast<'a>(_: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
+fn is_global_unicast<'a>(_: &mut CallContext<'_>, operands: &[Value<'a>]) -> EvalResult<'a> {
     let address = ip(operands, 0)?;
     let is_local = address.is_unspecified() || address.is_loopback() || is_link_local(address);
     Ok(Value::Bool(!is_local && !address.is_multicast() && address != Ipv4Addr::BROADCAST))
 }
 
-fn is_cidr<'a>(_: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
+fn is_cidr<'a>(_: &mut CallContext<'_>, operands: &[Value<'a>]) -> EvalResult<'a> {
     Ok(cidr(operands, 0).is_ok().into())
 }
 
-fn cidr_to_string<'a>(_: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
+fn cidr_to_string<'a>(_: &mut CallContext<'_>, operands: &[Value<'a>]) -> EvalResult<'a> {
     let Prefix { address, bits } = cidr(operands, 0)?;
     Ok(format!("{address}/{bits}").into())
 }
 
-fn prefix_length<'a>(_: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
+fn prefix_length<'a>(_: &mut CallContext<'_>, operands: &[Value<'a>]) -> EvalResult<'a> {
     Ok(Value::Int(cidr(operands, 0)?.bits.into()))
 }
 
-fn masked<'a>(_: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
+fn masked<'a>(_: &mut CallContext<'_>, operands: &[Value<'a>]) -> EvalResult<'a> {
     let prefix = cidr(operands, 0)?;
     Ok(Value::opaque(Prefix { address: prefix.mask(prefix.address), ..prefix }))
 }
 
-fn contains_ip<'a>(_: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
+fn contains_ip<'a>(_: &mut CallContext<'_>, operands: &[Value<'a>]) -> EvalResult<'a> {
     // Kubernetes drops the parse error here.
     let address = ip(operands, 1).map_err(|_| EvalError::no_such_overload())?;
     Ok(cidr(operands, 0)?.contains(address).into())
 }
 
-fn contains_cidr<'a>(_: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
+fn contains_cidr<'a>(_: &mut CallContext<'_>, operands: &[Value<'a>]) -> EvalResult<'a> {
     let outer = cidr(operands, 0)?;
     let inner = cidr(operands, 1)?;
     Ok((outer.bits <= inner.bits && outer.contains(inner.address)).into())

@@ -2,7 +2,7 @@
 
 use crate::budget::traversal_cost;
 use crate::error::EvalError;
-use crate::function::{Context, Outcome};
+use crate::function::{CallContext, EvalResult};
 use crate::value::{List, Opaque, Text, Value};
 
 pub fn value<'v, 'a>(operands: &'v [Value<'a>], at: usize) -> Result<&'v Value<'a>, EvalError> {
@@ -55,7 +55,7 @@ pub fn charged_by_call(_: &[Value<'_>]) -> u64 {
 }
 
 /// Copies a string into a result.
-pub fn copy<'a>(cx: &mut Context<'_>, text: &str) -> Outcome<'a> {
+pub fn copy<'a>(cx: &mut CallContext<'_>, text: &str) -> EvalResult<'a> {
     cx.meter.allocate(text.len())?;
     Ok(text.to_owned().into())
 }

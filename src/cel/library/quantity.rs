@@ -9,7 +9,7 @@ use std::cmp::Ordering;
 use super::operands::{int, one_pass, opaque, text};
 use crate::error::EvalError;
 use crate::function::Param::{Bool, Double, Int};
-use crate::function::{Context, Outcome, Overload, Param};
+use crate::function::{CallContext, EvalResult, Overload, Param};
 use crate::value::{Opaque, Value};
 
 const TYPE_NAME: &str = "kubernetes.Quantity";
@@ -210,11 +210,11 @@ fn compare(operands: &[Value<'_>]) -> Result<Ordering, EvalError> {
     Ok(amount(operands, 0)?.compare(amount(operands, 1)?))
 }
 
-fn add<'a>(_: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
+fn add<'a>(_: &mut CallContext<'_>, operands: &[Value<'a>]) -> EvalResult<'a> {
     Ok(Value::opaque(amount(operands, 0)?.add(amount(operands, 1)?)))
 }
 
-fn subtract<'a>(_: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
+fn subtract<'a>(_: &mut CallContext<'_>, operands: &[Value<'a>]) -> EvalResult<'a> {
     Ok(Value::opaque(amount(operands, 0)?.add(amount(operands, 1)?.negate())))
 }
 

@@ -8,7 +8,7 @@ use crate::budget::VALUE_SIZE;
 use crate::error::EvalError;
 use crate::formats::quoting::quote;
 use crate::function::Param::{Bool, Int};
-use crate::function::{Context, Outcome, Overload, Param};
+use crate::function::{CallContext, EvalResult, Overload, Param};
 use crate::value::{Opaque, Value};
 
 const TYPE_NAME: &str = "kubernetes.Semver";
@@ -111,7 +111,7 @@ impl Opaque for SemanticVersion {
     }
 }
 
-fn semver<'a>(cx: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
+fn semver<'a>(cx: &mut CallContext<'_>, operands: &[Value<'a>]) -> EvalResult<'a> {
     let text = text(operands, 0)?;
     cx.meter.allocate(text.len() + text.matches('.').count() * VALUE_SIZE)?;
     let normalizes = operands.get(1).and_then(Value::as_bool) == Some(true);
@@ -119,17 +119,17 @@ fn semver<'a>(cx: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
     version.map(Value::opaque).map_err(EvalError::new)
 }
 
-fn is_semver<'a>(cx: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
+fn is_semver<'a>(cx: &mut CallContext<'_>, operands: &[Value<'a>]) -> EvalResult<'a> {
     is_true(semver(cx, operands).map(|_| true)).map(Value::Bool)
 }
 
-fn compare(cx: &mut Context<'_>, operands: &[Value<'_>]) -> Result<Ordering, EvalError> {
+fn compare(cx: &mut CallContext<'_>, operands: &[Value<'_>]) -> Result<Ordering, EvalError> {
     let left: &SemanticVersion = opaque(operands, 0)?;
     cx.meter.work(left.bytes())?;
     Ok(left.cmp(opaque(operands, 1)?))
 }
 
-fn number<'a>(operands: &[Value<'a>], part: fn(&SemanticVersion) -> u64) -> Outcome<'a> {
+fn number<'a>(operands: &[Value<'a>], part: fn(&SemanticVersion) -> u64) -> EvalResult<'a> {
     Ok(Value::Int(part(opaque(operands, 0)?) as i64))
 }
 

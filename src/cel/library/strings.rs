@@ -6,7 +6,7 @@ use super::operands::{charged_by_call, int, limit, list, one_pass, size, text, t
 use crate::budget::{VALUE_SIZE, regex_cost, traversal_cost};
 use crate::error::EvalError;
 use crate::formats::quoting::short_escape;
-use crate::function::{Context, Outcome, Overload, Param};
+use crate::function::{CallContext, EvalResult, Overload, Param};
 use crate::value::{Text, Value};
 
 const STRING: Param = Param::String;
@@ -54,14 +54,14 @@ fn find_cost(operands: &[Value<'_>]) -> u64 {
     regex_cost(size(operands, 0), size(operands, 1))
 }
 
-fn char_at<'a>(cx: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
+fn char_at<'a>(cx: &mut CallContext<'_>, operands: &[Value<'a>]) -> EvalResult<'a> {
     let text = text(operands, 0)?;
     let start = offset(text, int(operands, 1).unwrap_or(0))?;
     let length = text.split_at(start).1.chars().next().map_or(0, char::len_utf8);
     slice(cx, text, start..start + length)
 }
 
-fn index_of<'a>(_: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
+fn index_of<'a>(_: &mut CallContext<'_>, operands: &[Value<'a>]) -> EvalResult<'a> {
     let haystack: &str = text(operands, 0)?;
     let needle: &str = text(operands, 1)?;
     let from = int(operands, 2).unwrap_or(0);
@@ -72,7 +72,7 @@ fn index_of<'a>(_: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
     Ok(position(haystack, found))
 }
 
-fn last_index_of<'a>(_: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
+fn last_index_of<'a>(_: &mut CallContext<'_>, operands: &[Value<'a>]) -> EvalResult<'a> {
     let haystack: &str = text(operands, 0)?;
     let needle: &str = text(operands, 1)?;
     let found = match int(operands, 2) {
@@ -86,19 +86,19 @@ fn last_index_of<'a>(_: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a>
     Ok(position(haystack, found))
 }
 
-fn lower_ascii<'a>(cx: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
+fn lower_ascii<'a>(cx: &mut CallContext<'_>, operands: &[Value<'a>]) -> EvalResult<'a> {
     let text = text(operands, 0)?;
     cx.meter.allocate(text.len())?;
     Ok(text.to_ascii_lowercase().into())
 }
 
-fn upper_ascii<'a>(cx: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
+fn upper_ascii<'a>(cx: &mut CallContext<'_>, operands: &[Value<'a>]) -> EvalResult<'a> {
     let text = text(operands, 0)?;
     cx.meter.allocate(text.len())?;
     Ok(text.to_ascii_uppercase().into())
 }
 
-fn replace<'a>(cx: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
+fn replace<'a>(cx: &mut CallContext<'_>, operands: &[Value<'a>]) -> EvalResult<'a> {
     let source = text(operands, 0)?;
     let old: &str = text(operands, 1)?;
     let new: &str = text(operands, 2)?;
@@ -111,7 +111,7 @@ fn replace<'a>(cx: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
     Ok(source.replacen(old, new, count).into())
 }
 
-fn split<'a>(cx: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
+fn split<'a>(cx: &mut CallContext<'_>, operands: &[Value<'a>]) -> EvalResult<'a> {
     let source = text(operands, 0)?;
     let separator: &str = text(operands, 1)?;
     let limit = limit(operands, 2);
@@ -131,7 +131,7 @@ fn split<'a>(cx: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
     Ok(parts.into())
 }
 
-fn substring<'a>(cx: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
+fn substring<'a>(cx: &mut CallContext<'_>, operands: &[Value<'a>]) -> EvalResult<'a> {
     let text = text(operands, 0)?;
     let start = int(operands, 1).unwrap_or(0);
     let range = match int(operands, 2) {
@@ -144,13 +144,13 @@ fn substring<'a>(cx: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
     slice(cx, text, range)
 }
 
-fn trim<'a>(cx: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
+fn trim<'a>(cx: &mut CallContext<'_>, operands: &[Value<'a>]) -> EvalResult<'a> {
     let text = text(operands, 0)?;
     let start = text.len() - text.trim_start().len();
     slice(cx, text, start..start + text.trim().len())
 }
 
-fn quote<'a>(cx: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
+fn quote<'a>(cx: &mut CallContext<'_>, operands: &[Value<'a>]) -> EvalResult<'a> {
     let text = text(operands, 0)?;
     cx.meter.allocate(text.len().saturating_mul(2))?;
     let mut out = String::from('"');
@@ -165,7 +165,7 @@ fn quote<'a>(cx: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
 }
 
 /// The cost depends on the size of the result, so a first pass measures it.
-fn join<'a>(cx: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
+fn join<'a>(cx: &mut CallContext<'_>, operands: &[Value<'a>]) -> EvalResult<'a> {
     let items = list(operands, 0)?.to_vec(cx.meter)?;
     let separator = operands.get(1).and_then(Value::as_str).unwrap_or_default();
     let mut parts = Vec::with_capacity(items.len());
@@ -183,12 +183,12 @@ fn join<'a>(cx: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
     Ok(parts.join(separator).into())
 }
 
-fn find<'a>(cx: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
+fn find<'a>(cx: &mut CallContext<'_>, operands: &[Value<'a>]) -> EvalResult<'a> {
     let found = matches(cx, operands, 1)?.pop();
     slice(cx, text(operands, 0)?, found.unwrap_or_default())
 }
 
-fn find_all<'a>(cx: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
+fn find_all<'a>(cx: &mut CallContext<'_>, operands: &[Value<'a>]) -> EvalResult<'a> {
     let text = text(operands, 0)?;
     let found = matches(cx, operands, limit(operands, 2))?;
     cx.meter.allocate_values(found.len())?;
@@ -196,7 +196,7 @@ fn find_all<'a>(cx: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
     Ok(found?.into())
 }
 
-fn matches(cx: &mut Context<'_>, operands: &[Value<'_>], limit: usize) -> Result<Vec<Range<usize>>, EvalError> {
+fn matches(cx: &mut CallContext<'_>, operands: &[Value<'_>], limit: usize) -> Result<Vec<Range<usize>>, EvalError> {
     let haystack = text(operands, 0)?;
     let pattern = cx.pattern(text(operands, 1)?, haystack).map_err(|error| match error {
         EvalError::Failed(reason) => EvalError::new(format!("Illegal regex: {reason}")),
@@ -205,13 +205,13 @@ fn matches(cx: &mut Context<'_>, operands: &[Value<'_>], limit: usize) -> Result
     pattern.find_all(haystack, limit, cx.meter)
 }
 
-fn escape_key<'a>(cx: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
+fn escape_key<'a>(cx: &mut CallContext<'_>, operands: &[Value<'a>]) -> EvalResult<'a> {
     let key = text(operands, 0)?;
     cx.meter.allocate(key.len().saturating_mul(2))?;
     Ok(key.replace('~', "~0").replace('/', "~1").into())
 }
 
-fn slice<'a>(cx: &mut Context<'_>, text: &Text<'a>, range: Range<usize>) -> Outcome<'a> {
+fn slice<'a>(cx: &mut CallContext<'_>, text: &Text<'a>, range: Range<usize>) -> EvalResult<'a> {
     if matches!(text, Text::Shared(_)) {
         cx.meter.allocate(range.len())?;
     }

@@ -6,7 +6,7 @@ use super::operands::{copy, one_pass, opaque, text};
 use crate::budget::VALUE_SIZE;
 use crate::error::EvalError;
 use crate::formats::url::{RequestUrl, check_request_uri};
-use crate::function::{Context, Implementation, Outcome, Overload, Param};
+use crate::function::{CallContext, Implementation, EvalResult, Overload, Param};
 use crate::value::{Opaque, Value};
 
 const TYPE_NAME: &str = "kubernetes.URL";
@@ -45,27 +45,27 @@ const fn getter(name: &'static str, id: &'static str, call: Implementation) -> O
     Overload::member(name, id, &[URL], Param::String, call)
 }
 
-fn parse<'a>(cx: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
+fn parse<'a>(cx: &mut CallContext<'_>, operands: &[Value<'a>]) -> EvalResult<'a> {
     let text = text(operands, 0)?;
     cx.meter.allocate(text.len().saturating_mul(PARSE_BYTES))?;
     let failed = |error| EvalError::new(format!("URL parse error during conversion from string: {error}"));
     RequestUrl::parse(text).map(Value::opaque).map_err(failed)
 }
 
-fn is_url<'a>(cx: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
+fn is_url<'a>(cx: &mut CallContext<'_>, operands: &[Value<'a>]) -> EvalResult<'a> {
     let text = text(operands, 0)?;
     cx.meter.work(text.len().saturating_mul(PARSE_BYTES))?;
     Ok(check_request_uri(text).is_ok().into())
 }
 
-fn host_part<'a>(cx: &mut Context<'_>, operands: &[Value<'a>], wants_port: bool) -> Outcome<'a> {
+fn host_part<'a>(cx: &mut CallContext<'_>, operands: &[Value<'a>], wants_port: bool) -> EvalResult<'a> {
     let url = url(operands)?;
     cx.meter.work(url.host.len())?;
     let (hostname, port) = url.hostname_and_port();
     copy(cx, if wants_port { port } else { hostname })
 }
 
-fn query<'a>(cx: &mut Context<'_>, operands: &[Value<'a>]) -> Outcome<'a> {
+fn query<'a>(cx: &mut CallContext<'_>, operands: &[Value<'a>]) -> EvalResult<'a> {
     let url = url(operands)?;
     // Two bytes of the query can make a key and a value.
     cx.meter.work(url.length().saturating_mul(VALUE_SIZE))?;
