@@ -21,8 +21,10 @@ use shoal_registry::Listing;
 
 /// Bound on the warnings of one answer.
 const MAX_WARNINGS: usize = 32;
-/// Bound on one warning, in bytes.
-const MAX_WARNING_BYTES: usize = 512;
+/// As in Kubernetes, warnings of at most this many characters together are not truncated.
+const MAX_UNTRUNCATED_CHARS: usize = 4096;
+/// Characters that each warning keeps otherwise.
+const TRUNCATED_WARNING_CHARS: usize = 512;
 
 /// What a verb produced.
 pub enum Payload {
@@ -171,8 +173,10 @@ pub fn success(revision: Option<Revision>) -> Bytes {
 
 /// Adds `Warning` headers.
 pub fn warn(headers: &mut HeaderMap, warnings: &[String]) {
+    let total: usize = warnings.iter().map(|warning| warning.chars().count()).sum();
+    let limit = if total <= MAX_UNTRUNCATED_CHARS { total } else { TRUNCATED_WARNING_CHARS };
     for warning in warnings.iter().take(MAX_WARNINGS) {
-        let text: String = warning.chars().filter(|c| !c.is_control()).take(MAX_WARNING_BYTES).collect();
+        let text: String = warning.chars().filter(|c| !c.is_control()).take(limit).collect();
         let quoted = text.replace('\\', "\\\\").replace('"', "\\\"");
         if let Ok(value) = HeaderValue::from_bytes(format!("299 - \"{quoted}\"").as_bytes()) {
             headers.append(WARNING, value);
