@@ -6,7 +6,7 @@ use super::operands::{charged_by_call, is_ordered, is_true, list, value};
 use crate::budget::{Meter, VALUE_SIZE};
 use crate::error::EvalError;
 use crate::function::Param::{Bool, Bytes, Double, Duration, Int, List, String, Timestamp, Uint, Var};
-use crate::function::{CallContext, Implementation, EvalResult, Overload, Param};
+use crate::function::{CallContext, EvalResult, Implementation, Overload, Param};
 use crate::standard;
 use crate::value::Value;
 
@@ -88,7 +88,11 @@ fn min<'a>(cx: &mut CallContext<'_>, operands: &[Value<'a>]) -> EvalResult<'a> {
 }
 
 /// As in Kubernetes, an item that cannot be compared with the best one so far is skipped.
-fn extreme<'a>(cx: &mut CallContext<'_>, operands: &[Value<'a>], wanted: Ordering) -> Result<Option<Value<'a>>, EvalError> {
+fn extreme<'a>(
+    cx: &mut CallContext<'_>,
+    operands: &[Value<'a>],
+    wanted: Ordering,
+) -> Result<Option<Value<'a>>, EvalError> {
     charge_traversal(cx.meter, value(operands, 0)?)?;
     let mut best: Option<Value<'a>> = None;
     for item in list(operands, 0)?.iter() {
@@ -108,7 +112,11 @@ fn last_index_of<'a>(cx: &mut CallContext<'_>, operands: &[Value<'a>]) -> EvalRe
     search(cx, operands, &mut (0..list(operands, 0)?.len()).rev())
 }
 
-fn search<'a>(cx: &mut CallContext<'_>, operands: &[Value<'a>], indexes: &mut dyn Iterator<Item = usize>) -> EvalResult<'a> {
+fn search<'a>(
+    cx: &mut CallContext<'_>,
+    operands: &[Value<'a>],
+    indexes: &mut dyn Iterator<Item = usize>,
+) -> EvalResult<'a> {
     charge_traversal(cx.meter, value(operands, 0)?)?;
     let items = list(operands, 0)?;
     let wanted = value(operands, 1)?;

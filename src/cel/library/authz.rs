@@ -7,7 +7,7 @@ use crate::authorizer::{AccessCheck, AccessDecision};
 use crate::budget::traversal_cost;
 use crate::error::EvalError;
 use crate::formats::syntax;
-use crate::function::{CallContext, Implementation, EvalResult, Overload, Param};
+use crate::function::{CallContext, EvalResult, Implementation, Overload, Param};
 use crate::value::{Opaque, Value};
 
 pub const AUTHORIZER_TYPE: &str = "kubernetes.authorization.Authorizer";

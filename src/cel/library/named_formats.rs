@@ -6,7 +6,7 @@ use super::operands::{opaque, size, text};
 use crate::budget::regex_cost;
 use crate::error::EvalError;
 use crate::formats::{self, syntax, time, url};
-use crate::function::{CallContext, Implementation, EvalResult, Overload, Param};
+use crate::function::{CallContext, EvalResult, Implementation, Overload, Param};
 use crate::value::{Opaque, Value};
 
 const TYPE_NAME: &str = "kubernetes.NamedFormat";

@@ -9,7 +9,7 @@ use crate::error::EvalError;
 use crate::formats::address::{parse_address, parse_prefix};
 use crate::formats::quoting::quote;
 use crate::function::Param::{Bool, Int};
-use crate::function::{CallContext, Implementation, EvalResult, Overload, Param};
+use crate::function::{CallContext, EvalResult, Implementation, Overload, Param};
 use crate::value::{Opaque, Value};
 
 const IP_TYPE: &str = "net.IP";

@@ -6,7 +6,7 @@ use super::operands::{copy, one_pass, opaque, text};
 use crate::budget::VALUE_SIZE;
 use crate::error::EvalError;
 use crate::formats::url::{RequestUrl, check_request_uri};
-use crate::function::{CallContext, Implementation, EvalResult, Overload, Param};
+use crate::function::{CallContext, EvalResult, Implementation, Overload, Param};
 use crate::value::{Opaque, Value};
 
 const TYPE_NAME: &str = "kubernetes.URL";
