@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::cluster::{ObjectPages, ParamFailure, PlannedCluster, Reading};
 use super::host::{PreviewHost, PreviewUser};
-use super::report::{Effect, PolicyReport};
+use super::report::{PolicyReport, WriteOutcome};
 use crate::client::resources::Resource;
 use crate::failure::Failure;
 use shoal_kube::json::{at, text};
@@ -216,7 +216,7 @@ impl BindingPreview<'_> {
         attributes: AdmissionAttributes<'_>,
         [object, old, namespace]: [&Value; 3],
         params: &[Value],
-    ) -> Option<Effect> {
+    ) -> Option<WriteOutcome> {
         let matched = Matched::requested(attributes.resource);
         self.user.trim_cache();
         // Each round decides at least one more check, and the cost budget limits their number.
@@ -233,7 +233,7 @@ impl BindingPreview<'_> {
 }
 
 impl BoundPolicy {
-    fn effect(&self, request: &AdmissionAttributes<'_>, inputs: &ExpressionInputs<'_>) -> Option<Effect> {
+    fn effect(&self, request: &AdmissionAttributes<'_>, inputs: &ExpressionInputs<'_>) -> Option<WriteOutcome> {
         let mut effort = Effort::UNLIMITED;
         if self.is_mutating {
             let mutation = mutating::mutate(&self.policy, request.resource, "", inputs, &mut effort);
@@ -243,7 +243,7 @@ impl BoundPolicy {
             };
             return error.and_then(|message| self.failure(message)).or_else(|| {
                 let changes = crate::plan::diff::changed_fields(inputs.object, &mutation.object?);
-                Some(Effect { result: "mutated", message: changes.join("; ") })
+                Some(WriteOutcome { result: "mutated", message: changes.join("; ") })
             });
         }
         let verdict = validating::validate(&self.policy, inputs, &mut effort);
@@ -257,11 +257,11 @@ impl BoundPolicy {
         };
         let failure = verdict.failures.into_iter().find(|failure| !(failure.is_error && self.policy.ignores_failures));
         let denial = verdict.annotation_errors.into_iter().next().and_then(|message| self.failure(message));
-        denial.or(failure.map(|failure| Effect { result, message: failure.message }))
+        denial.or(failure.map(|failure| WriteOutcome { result, message: failure.message }))
     }
 
     /// Applies the `failurePolicy` to an error that denies a request whatever the binding's actions.
-    fn failure(&self, message: String) -> Option<Effect> {
-        (!self.policy.ignores_failures).then_some(Effect { result: "denied", message })
+    fn failure(&self, message: String) -> Option<WriteOutcome> {
+        (!self.policy.ignores_failures).then_some(WriteOutcome { result: "denied", message })
     }
 }

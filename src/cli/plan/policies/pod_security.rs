@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::cluster::{ObjectPages, PlannedCluster, Reading, built_in};
-use super::report::{Effect, PolicyReport};
+use super::report::{PolicyReport, WriteOutcome};
 use crate::failure::Failure;
 use shoal_kube::json::{at, is_true, list, text};
 use shoal_kube::resource::id;
@@ -68,14 +68,14 @@ async fn read_config(cluster: &PlannedCluster<'_>, report: &mut PolicyReport) ->
 }
 
 /// The strictest effect of the three modes.
-fn effect(policy: &NamespacePolicy, resource: ResourceId, pod: &Value) -> Option<Effect> {
+fn effect(policy: &NamespacePolicy, resource: ResourceId, pod: &Value) -> Option<WriteOutcome> {
     // A workload is accepted, but it cannot create pods.
     let denied = if resource == id::PODS { "denied" } else { "denied pods" };
     let modes = [(policy.enforce, denied), (policy.warn, "warned"), (policy.audit, "audited")];
     modes.into_iter().find_map(|(standard, result)| {
         let violations = check_pod(standard, pod);
         let message = || format!("violates PodSecurity \"{standard}\": {}", violations.details());
-        (!violations.is_empty()).then(|| Effect { result, message: message() })
+        (!violations.is_empty()).then(|| WriteOutcome { result, message: message() })
     })
 }
 

@@ -20,7 +20,7 @@ pub struct PolicyReport {
 }
 
 /// What would happen to a write of an object.
-pub struct Effect {
+pub struct WriteOutcome {
     /// `denied`, `warned`, `audited` or `mutated`.
     pub result: &'static str,
     pub message: String,
@@ -32,9 +32,9 @@ impl PolicyReport {
     }
 
     /// Counts an object that the policy applies to.
-    pub fn add(&mut self, resource: &Resource, object: &Value, effect: Option<Effect>) {
+    pub fn add(&mut self, resource: &Resource, object: &Value, effect: Option<WriteOutcome>) {
         self.checked += 1;
-        let Some(Effect { result, message }) = effect else { return };
+        let Some(WriteOutcome { result, message }) = effect else { return };
         self.affected += 1;
         if self.rows.len() < MAX_ROWS {
             let namespace = Some(text(object, "/metadata/namespace")).filter(|name| !name.is_empty()).unwrap_or("-");
