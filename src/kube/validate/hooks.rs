@@ -248,10 +248,9 @@ pub fn policy(policy: &Field, changes: bool, found: &mut Causes) {
     conditions(&spec.get("matchConditions"), compiler, found);
     variables(&spec.get("variables"), compiler, found);
     if changes {
-        mutations(&spec, compiler, found);
-    } else {
-        validations(&spec, &policy.get("metadata"), compiler, found);
+        return mutations(&spec, compiler, found);
     }
+    validations(&spec, &policy.get("metadata"), compiler, found);
 }
 
 fn parameter_kind(kind: &Field, found: &mut Causes) {

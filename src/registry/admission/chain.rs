@@ -70,7 +70,7 @@ impl AdmissionChain {
         let mut reinvocation = Reinvocation::default();
         let mut is_changed = false;
         loop {
-            for plugin in self.plugins.iter().filter(|plugin| plugin.matches(request)) {
+            for plugin in self.plugins.iter().filter(|plugin| plugin.mutates(request) && plugin.matches(request)) {
                 let before = plugin.is_external().then(|| object.clone());
                 plugin.mutate(request, object, &mut reinvocation).await?;
                 if before.is_some_and(|before| before != *object) {

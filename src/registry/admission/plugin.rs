@@ -23,6 +23,11 @@ pub trait Admission: Send + Sync + 'static {
         false
     }
 
+    /// Whether [`Self::mutate`] is called for a request that matches. Skipping an external plugin saves a copy of the object.
+    fn mutates(&self, _request: &AdmissionRequest<'_>) -> bool {
+        true
+    }
+
     /// Changes or rejects the object. It must be idempotent, and a built-in plugin must write defaulted values.
     ///
     /// The strategy has not run yet: a new object has no uid and may have no name, and the parts that the request cannot

@@ -76,15 +76,16 @@ impl Admission for AdmissionPolicies {
         true
     }
 
+    fn mutates(&self, request: &AdmissionRequest<'_>) -> bool {
+        request.operation != Operation::Delete && self.mutating.may_match(request)
+    }
+
     async fn mutate(
         &self,
         request: &AdmissionRequest<'_>,
         object: &mut Value,
         reinvocation: &mut Reinvocation,
     ) -> Result<(), Status> {
-        if request.operation == Operation::Delete || !self.mutating.may_match(request) {
-            return Ok(());
-        }
         let Some(ignores_failures) = self.ignores_failures(request) else { return Ok(()) };
         let user = admission_user(request.identity);
         let external = ExternalRequest::new(request, &user, &self.authorizer);
