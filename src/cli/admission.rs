@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use http::Method;
 use serde_json::json;
 
-use super::arguments::admission::{AdmissionCommand, AdmissionFlags};
+use super::arguments::cluster::{AdmissionCommand, AdmissionFlags};
 use super::arguments::duration::whole_seconds;
 use super::client::{self, JSON, Session};
 use super::failure::Failure;

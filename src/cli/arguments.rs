@@ -1,7 +1,6 @@
 //! The commands and their flags, with one submodule per area. `crate::help` groups the commands for `--help`.
 
 pub mod access;
-pub mod admission;
 pub mod backup;
 pub mod bench;
 pub mod chaos;
@@ -23,10 +22,9 @@ use std::path::PathBuf;
 use clap::{Args, Parser, Subcommand};
 
 use access::{AuthorityFlags, KubeconfigFlags, UserFlags};
-use admission::AdmissionFlags;
 use backup::{BackupFlags, RestoreFlags};
 use chaos::ChaosFlags;
-use cluster::{ControlFlags, RecoverFlags, TokenFlags};
+use cluster::{AdmissionFlags, ControlFlags, RecoverFlags, TokenFlags};
 pub use lifecycle::{DoctorFlags, DownFlags, InstallFlags};
 use membership::{LeaveFlags, MembersFlags};
 use net::NetFlags;

@@ -15,7 +15,8 @@ pub fn admission_user(identity: &Identity) -> Cow<'_, Identity> {
     let account = match identity.manager_name() {
         "default-scheduler" => return Cow::Owned(Identity::new("system:kube-scheduler", &[AUTHENTICATED])),
         "account-tokens" => return Cow::Owned(Identity::new("system:kube-controller-manager", &[AUTHENTICATED])),
-        "customresourcedefinition-controller"
+        "apiservice-controller"
+        | "customresourcedefinition-controller"
         | "default-role-controller"
         | "flow-defaults-controller"
         | "flow-schema-controller"

@@ -111,7 +111,10 @@ impl Webhook {
             configuration: self.configuration.clone(),
             mutating: self.phase == WebhookPhase::Mutating,
             blocking: !self.ignores_failures,
-            rules: printable(&self.rules.describe()),
+            rules: match self.rules.describe().as_str() {
+                "* *.*" | "* *.*/*" => "writes to all resources".to_owned(),
+                rules => printable(rules),
+            },
             failed_calls: failure.map_or(0, |failure| failure.count),
             last_failure: failure.map(|failure| failure.at.rfc3339()),
             nodes: Vec::new(),

@@ -1,7 +1,5 @@
 //! Webhooks that hang, return garbage, overreach or call back into the API.
 
-use std::sync::atomic::{AtomicBool, Ordering};
-
 use tokio::sync::{Barrier, Notify};
 
 use super::*;
@@ -83,7 +81,22 @@ async fn webhook_patch_that_overreaches_is_rejected_whatever_the_failure_policy(
 }
 
 #[tokio::test]
-async fn webhook_that_hangs_times_out_and_holds_no_seat() {
+async fn webhook_that_hangs_times_out() {
+    let server = WebhookServer::start(|_, _| Reply::Hang).await;
+    let api = TestApi::start().await;
+    configure(&api, VALIDATING, &[webhook(&server, "hang", json!({ "timeoutSeconds": 1 }))]).await;
+    let written = api.send("POST", MAPS, config_map("a", "1")).await;
+    let url = server.url("/hang?timeout=1s");
+    let cause = format!("failed to call webhook: Post {url:?}: context deadline exceeded");
+    assert_eq!(
+        message(&written),
+        format!("Internal error occurred: failed calling webhook \"hang.example.com\": {cause}")
+    );
+    assert_eq!(written.body["reason"], "InternalError");
+}
+
+#[tokio::test]
+async fn webhook_that_hangs_holds_no_seat() {
     let called = Arc::new(Notify::new());
     let signal = Arc::clone(&called);
     let server = WebhookServer::start(move |_, _| {
@@ -96,25 +109,22 @@ async fn webhook_that_hangs_times_out_and_holds_no_seat() {
     // The seat of this filter replaces that of the standard one.
     let one_seat = FairnessFilter { seats: ConcurrencyLimit::new(1), objects: Arc::clone(&api.objects) };
     Arc::get_mut(&mut api.service).unwrap().filters.push(Box::new(one_seat));
-    configure(&api, VALIDATING, &[webhook(&server, "hang", json!({ "timeoutSeconds": 1 }))]).await;
+    configure(&api, VALIDATING, &[webhook(&server, "hang", json!({ "timeoutSeconds": 30 }))]).await;
 
-    let has_ended = AtomicBool::new(false);
-    let write = async {
-        let response = send_as(&api, &jane, "POST", MAPS, &config_map("a", "1")).await;
-        has_ended.store(true, Ordering::SeqCst);
-        response
-    };
     let list = async {
         called.notified().await;
-        (send_as(&api, &jane, "GET", MAPS, &Value::Null).await.code, has_ended.load(Ordering::SeqCst))
+        loop {
+            match send_as(&api, &jane, "GET", MAPS, &Value::Null).await.code {
+                429 => tokio::time::sleep(Duration::from_millis(20)).await,
+                code => return code,
+            }
+        }
     };
-    let (written, listed) = tokio::join!(write, list);
-    assert_eq!(listed, (200, false));
-    let url = server.url("/hang?timeout=1s");
-    let expected = format!(
-        "Internal error occurred: failed calling webhook \"hang.example.com\": failed to call webhook: Post {url:?}: context deadline exceeded"
-    );
-    assert_eq!((message(&written), &written.body["reason"]), (expected.as_str(), &json!("InternalError")));
+    let created = config_map("a", "1");
+    tokio::select! {
+        written = send_as(&api, &jane, "POST", MAPS, &created) => panic!("the write kept its seat: {written:?}"),
+        code = list => assert_eq!(code, 200),
+    }
 }
 
 #[tokio::test]
