@@ -12,6 +12,7 @@ import asyncio
 import base64
 import contextlib
 import json
+import os
 import re
 import socket
 import ssl
@@ -109,15 +110,20 @@ def client_tls(kubeconfig: Path) -> ssl.SSLContext:
     return context
 
 
-@contextlib.asynccontextmanager
-async def running(binary: str) -> AsyncIterator[Node]:
+def free_port() -> int:
     with socket.create_server(("127.0.0.1", 0)) as free:
-        port = free.getsockname()[1]
+        return int(free.getsockname()[1])
+
+
+@contextlib.asynccontextmanager
+async def running(binary: str, settings: dict[str, str] | None = None) -> AsyncIterator[Node]:
+    """A node with `settings` as environment variables."""
+    port = free_port()
     with tempfile.TemporaryDirectory() as directory:
         data = Path(directory) / "node"
         flags = ["--runtime", "hollow", "--name", "bench", "--listen", f"127.0.0.1:{port}", "--data", str(data)]
         process = await asyncio.create_subprocess_exec(
-            binary, "up", *flags, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
+            binary, "up", *flags, env=os.environ | (settings or {}), stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
         )
         try:
             async with asyncio.timeout(PATIENCE):
