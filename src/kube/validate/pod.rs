@@ -93,8 +93,14 @@ pub fn new_pod(pod: &Field, found: &mut Causes) {
 
 /// What may change of a pod.
 pub fn changed_pod(old: &Field, new: &Field, found: &mut Causes) {
-    annotations::change(&old.get("metadata"), &new.get("metadata"), found);
+    changed_annotations(old, new, found);
     change::change(&old.get("spec"), &new.get("spec"), found);
+}
+
+/// Rejects changes to the AppArmor and mirror annotations. Subresources need this too, because Pod Security ignores
+/// them and a node reads the AppArmor annotation whenever it starts a container.
+pub fn changed_annotations(old: &Field, new: &Field, found: &mut Causes) {
+    annotations::change(&old.get("metadata"), &new.get("metadata"), found);
 }
 
 /// The template that a workload makes its pods of.

@@ -106,10 +106,13 @@ impl Rules for PodRules {
     fn validate_update(&self, subresource: Option<&str>, old: &Field, new: &Field, found: &mut Causes) {
         if subresource.is_none() {
             validate::pod::changed_pod(old, new, found);
+        } else {
+            validate::pod::changed_annotations(old, new, found);
         }
     }
 
     fn validate_part(&self, _subresource: &str, old: &Field, new: &Field, found: &mut Causes) {
+        validate::pod::changed_annotations(old, new, found);
         validate::statuses::pod(old, new, found);
     }
 

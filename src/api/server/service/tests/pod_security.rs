@@ -198,3 +198,19 @@ async fn pod_security_restricted_accepts_a_hardened_pod_with_its_defaults() {
     let created = api.send("POST", PODS, pod).await;
     assert_eq!((created.code, warnings(&created)), (201, Vec::new()));
 }
+
+#[tokio::test]
+async fn pod_security_is_not_bypassed_by_an_apparmor_annotation_in_a_subresource() {
+    let api = TestApi::start().await;
+    label(&api, "enforce", "baseline").await;
+    api.ok("POST", PODS, pod("a")).await;
+    let annotations = json!({ "container.apparmor.security.beta.kubernetes.io/c": "unconfined" });
+    let metadata = json!({ "name": "a", "annotations": annotations });
+    let binding = json!({ "metadata": metadata, "target": { "kind": "Node", "name": "n1" } });
+    for rejected in [
+        api.patch(&format!("{PODS}/a/status"), "merge-patch", json!({ "metadata": metadata })).await,
+        api.send("POST", &format!("{PODS}/a/binding"), binding).await,
+    ] {
+        assert!(rejected.code == 422 && rejected.text.contains("may not add AppArmor annotations"), "{rejected:?}");
+    }
+}
