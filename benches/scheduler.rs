@@ -168,7 +168,11 @@ impl Cluster {
 
     async fn create(&self, body: Value) -> Result<(), Failure> {
         let (resource, namespace) = place(&body)?;
-        self.execute(Command::Create { resource, namespace: namespace.into(), body }).await
+        let node_key = (resource == id::NODES).then(|| ObjectKey::new(resource, "", text(&body, "/metadata/name")));
+        self.execute(Command::Create { resource, namespace: namespace.into(), body }).await?;
+        let Some(key) = node_key else { return Ok(()) };
+        // Admission taints a new Node as not ready, and no node controller runs here to remove that taint.
+        self.execute(Command::Patch { key, subresource: None, body: json!({ "spec": { "taints": null } }) }).await
     }
 
     async fn execute(&self, command: Command) -> Result<(), Failure> {
