@@ -12,6 +12,11 @@ impl Resource {
         self.stored_as.as_deref().unwrap_or(self)
     }
 
+    /// Whether a webhook converts its objects between versions.
+    pub fn has_conversion_webhook(&self) -> bool {
+        self.custom().is_some_and(|custom| custom.versioning.webhook().is_some())
+    }
+
     /// From the form that a client wrote to the one that is stored.
     pub fn to_storage(&self, object: Value) -> Value {
         match (&self.stored_as, self.conversion) {

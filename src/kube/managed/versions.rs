@@ -36,8 +36,7 @@ pub struct VersionedWrite<'a> {
 /// Whether `live` has a manager in another version than `resource`, with a webhook between the two.
 pub fn has_other_managers(resource: &Resource, live: &Value) -> bool {
     let is_other = |entry: &Value| row_of(resource, text(entry, "/apiVersion")).version != resource.version;
-    resource.custom().is_some_and(|custom| custom.versioning.webhook().is_some())
-        && list(live, "/metadata/managedFields").iter().any(is_other)
+    resource.has_conversion_webhook() && list(live, "/metadata/managedFields").iter().any(is_other)
 }
 
 impl<'a> VersionedWrite<'a> {

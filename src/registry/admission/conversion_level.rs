@@ -27,7 +27,7 @@ impl Admission for ConversionLevel {
 
     async fn validate(&self, request: &AdmissionRequest<'_>, definition: &Value) -> Result<(), Status> {
         let is_supported = request.store.level() >= level::CONVERSION_WEBHOOKS;
-        if is_supported || !needs_webhook(definition) || request.old.is_some_and(needs_webhook) {
+        if is_supported || !adds_conversions(request.old, definition) {
             return Ok(());
         }
         let detail = format!(
@@ -37,6 +37,15 @@ impl Admission for ConversionLevel {
         let causes = vec![Cause::invalid("spec.conversion.strategy", &"Webhook".into(), &detail)];
         Err(Status::invalid(request.resource.id.group, request.resource.kind, request.name, causes))
     }
+}
+
+/// Whether `new` needs its webhook in a way that `old` does not. A definition that an earlier release stored can be
+/// updated, but cannot serve more versions.
+fn adds_conversions(old: Option<&Value>, new: &Value) -> bool {
+    let count_served = |definition: &Value| {
+        list(definition, "/spec/versions").iter().filter(|version| is_true(version, "/served")).count()
+    };
+    needs_webhook(new) && old.is_none_or(|old| !needs_webhook(old) || count_served(new) > count_served(old).max(1))
 }
 
 /// Whether objects may be read or stored in more than one version, with a webhook between them.
@@ -49,4 +58,39 @@ fn needs_webhook(definition: &Value) -> bool {
     };
     text(definition, "/spec/conversion/strategy") == "Webhook"
         && list(definition, "/spec/versions").iter().filter(is_used).count() > 1
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// The storage version is v2.
+    fn definition(strategy: &str, serves_v1: bool, stored: &[&str]) -> Value {
+        let versions =
+            json!([{ "name": "v1", "served": serves_v1 }, { "name": "v2", "served": true, "storage": true }]);
+        let spec = json!({ "versions": versions, "conversion": { "strategy": strategy } });
+        json!({ "spec": spec, "status": { "storedVersions": stored } })
+    }
+
+    #[test]
+    fn conversion_level_is_needed_only_for_new_conversions() {
+        let local = definition("None", true, &["v2"]);
+        let unused = definition("Webhook", false, &["v2"]);
+        let migrating = definition("Webhook", false, &["v1", "v2"]);
+        let both_served = definition("Webhook", true, &["v1", "v2"]);
+        for (old, new, expected) in [
+            (None, &local, false),
+            (None, &unused, false),
+            (None, &both_served, true),
+            (Some(&local), &both_served, true),
+            (Some(&unused), &migrating, true),
+            (Some(&migrating), &migrating, false),
+            (Some(&migrating), &both_served, true),
+            (Some(&both_served), &both_served, false),
+        ] {
+            assert_eq!(adds_conversions(old, new), expected, "{old:?} to {new}");
+        }
+    }
 }

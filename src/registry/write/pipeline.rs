@@ -469,12 +469,13 @@ impl<'a> Pipeline<'a> {
     }
 
     /// Converts `value`, a later state of `record`. Controllers discard the response and must not depend on a converter.
+    /// A conversion webhook is not called here but in `delete.rs`, after the write has left the queue of its key.
     async fn deletion_response(&self, record: &Record, value: Bytes) -> Result<Bytes, Status> {
-        if self.caller.identity.is_controller() {
+        if self.caller.identity.is_controller() || self.target.resource.has_conversion_webhook() {
             return Ok(value);
         }
         let stored = Record::copied(record.key.clone(), record.modified, value.clone());
-        // The deletion has succeeded, so a failed conversion webhook must not turn the response into an error.
+        // The deletion has succeeded, so a failed conversion must not turn the response into an error.
         Ok(self.conversions.present(self.target.resource, &stored).await.unwrap_or(value))
     }
 

@@ -77,6 +77,7 @@ impl Fixture {
             let objects = reply["response"]["convertedObjects"].as_array_mut().unwrap();
             match path {
                 _ if flag.load(Ordering::SeqCst) => return Reply::Raw(503, "down".into()),
+                "/hang" => return Reply::Hang,
                 "/endless" => return Reply::Endless,
                 "/garbage" => return Reply::Raw(200, "<html>".into()),
                 "/drop" => objects.truncate(1),
@@ -279,4 +280,28 @@ async fn conversion_webhook_ca_bundle_may_be_injected_later_but_not_broken() {
 
     let broken = fixture.api.patch(DEFINITION, "merge-patch", json!({ "spec": bundle("Cg==".into()) })).await;
     assert!(broken.code == 422 && broken.text.contains("unable to parse bytes as PEM block"), "{broken:?}");
+}
+
+#[tokio::test]
+async fn conversion_webhook_does_not_hold_up_deletions() {
+    let fixture = Fixture::start().await;
+    let api = &fixture.api;
+    for name in ["a", "b", "c"] {
+        api.ok("POST", V1, fan("v1", name, json!({ "size": 1 }))).await;
+    }
+    assert_eq!(api.ok("DELETE", &format!("{V2}/a"), Value::Null).await["kind"], "Status");
+    assert!(fixture.take_batches().is_empty());
+    let deleted = api.ok("DELETE", V2, Value::Null).await;
+    assert_eq!(specs(list(&deleted, "/items"), "/spec/count"), json!([1, 1]));
+    assert_eq!(fixture.take_batches(), [2]);
+
+    let mut held = fan("v1", "held", json!({ "size": 1 }));
+    held["metadata"]["finalizers"] = json!(["example.com/one"]);
+    api.ok("POST", V1, held).await;
+    assert_eq!(api.ok("DELETE", &format!("{V2}/held"), Value::Null).await["spec"], json!({ "count": 1 }));
+    let webhook = json!({ "clientConfig": fixture.server.service_config("/hang") });
+    fixture.redefine(json!({ "conversion": { "webhook": webhook } })).await;
+    // This request would time out before the call does.
+    let pending = api.ok("DELETE", &format!("{V2}/held?timeout=20s"), Value::Null).await;
+    assert_eq!(pending["spec"], json!({ "size": 1 }));
 }
