@@ -1,6 +1,7 @@
 //! Regular expressions of `pattern`: Go's syntax, with the expressions of a schema bounded in their memory.
 
 mod alphabet;
+mod folding;
 mod width;
 
 use std::collections::BTreeMap;
@@ -31,6 +32,10 @@ const UNICODE_CLASSES_MAX: usize = 1000;
 
 /// Active states that cost as much for one character as a look at a value.
 const STATES_PER_LOOK: usize = 64;
+
+/// The work of expanding one Unicode class, and of case folding one code point.
+const UNICODE_CLASS_WORK: usize = 32 << 10;
+const FOLD_WORK: usize = 8;
 
 const TOO_LARGE: &str = "expression nests too deeply or is too large";
 
@@ -130,7 +135,7 @@ impl Patterns {
     }
 
     fn build(&mut self, text: &str) -> Result<Matcher, String> {
-        let translated = Translation { rest: text.chars().peekable(), out: String::new(), unicode_classes: 0 }.run()?;
+        let translated = Translation::new(text).run()?;
         let parsed = regex_syntax::parse(&translated).map_err(|error| {
             let message = error.to_string();
             match message.lines().last().unwrap_or_default().trim_start_matches("error: ") {
@@ -154,6 +159,14 @@ impl Patterns {
         let looks = width::of(&expression).div_ceil(STATES_PER_LOOK).clamp(1, size / SIZES[0]);
         Ok(Matcher { regex, alphabet, looks, stacked: stacked_repetition(&translated) })
     }
+}
+
+/// Returns the work of compiling the classes of an expression, which is not proportional to its length.
+pub(crate) fn class_work(text: &str) -> usize {
+    let Ok(translated) = Translation::new(text).run() else { return 0 };
+    let unicode_classes = translated.matches(r"\p").count() + translated.matches(r"\P").count();
+    let folding = folding::code_points(&translated).saturating_mul(FOLD_WORK);
+    unicode_classes.saturating_mul(UNICODE_CLASS_WORK).saturating_add(folding)
 }
 
 fn stacked_repetition(translated: &str) -> Option<String> {
@@ -184,7 +197,11 @@ struct Translation<'t> {
     unicode_classes: usize,
 }
 
-impl Translation<'_> {
+impl<'t> Translation<'t> {
+    fn new(text: &'t str) -> Self {
+        Self { rest: text.chars().peekable(), out: String::new(), unicode_classes: 0 }
+    }
+
     fn run(mut self) -> Result<String, String> {
         while let Some(next) = self.rest.next() {
             match next {

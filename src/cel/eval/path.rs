@@ -89,6 +89,10 @@ impl<'a> Evaluator<'_, 'a> {
         let found = activation.composited.iter().enumerate().rfind(|(_, variable)| variable.name == name);
         let Some((position, variable)) = found else { return Err(missing(&Value::Null, &name.into())) };
         if let Some(Some(outcome)) = activation.results.borrow().get(position) {
+            // A message can quote a whole operand, and is copied.
+            if let Err(EvalError::Failed(message)) = outcome {
+                self.meter.work(message.len())?;
+            }
             return outcome.clone();
         }
         let program = variable.program.as_ref().map_err(|error| variable_error(name, "compile", error))?;

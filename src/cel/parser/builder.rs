@@ -6,20 +6,32 @@ use crate::error::Issue;
 /// Levels of the tree after macro expansion. It admits the 250 chained operators that cel-go admits.
 const HEIGHT_MAX: usize = 251;
 
-/// Nodes of one tree. `optMap` copies its target, so a chain of them doubles the tree at each call.
+/// Nodes of one tree.
 const NODES_MAX: usize = 250_000;
+
+/// Nodes that macros may copy for each byte of the source. `optMap` copies its target, so a chain of them doubles the
+/// tree at each call. A fixed limit would let each of a schema's many short rules take megabytes.
+const COPIES_PER_BYTE: usize = 4;
+
+/// The bytes of names and literals that count as one more node.
+const NODE_BYTES: usize = 64;
 
 pub type Built = Result<Expr, Issue>;
 
-#[derive(Default)]
 pub struct Builder {
     /// By node ID.
     heights: Vec<usize>,
     /// The offset that new nodes get.
     pub offset: usize,
+    /// The nodes that may still be copied.
+    copies_left: usize,
 }
 
 impl Builder {
+    pub fn new(source_bytes: usize) -> Self {
+        Self { heights: Vec::new(), offset: 0, copies_left: source_bytes.saturating_mul(COPIES_PER_BYTE) }
+    }
+
     pub fn ids(&self) -> usize {
         self.heights.len()
     }
@@ -60,6 +72,9 @@ impl Builder {
 
     /// Copies a tree and gives the copy new IDs.
     pub fn copy(&mut self, original: &Expr) -> Built {
+        let size = original.descendants().map(|expr| 1 + text_bytes(expr) / NODE_BYTES).sum();
+        let too_large = || Issue::general("macro expansion exceeds limit: too many chained optMap or optFlatMap calls");
+        self.copies_left = self.copies_left.checked_sub(size).ok_or_else(too_large)?;
         let mut copy = original.clone();
         let mut pending = vec![&mut copy];
         while let Some(expr) = pending.pop() {
@@ -80,5 +95,23 @@ impl Builder {
             }
         }
         Ok(copy)
+    }
+}
+
+/// The length of the names and the literal that a node holds, without its children.
+fn text_bytes(expr: &Expr) -> usize {
+    match &expr.kind {
+        ExprKind::Literal(Literal::String(text)) | ExprKind::Ident(text) | ExprKind::Select { field: text, .. } => {
+            text.len()
+        }
+        ExprKind::Literal(Literal::Bytes(bytes)) => bytes.len(),
+        ExprKind::Call(call) => call.function.len(),
+        ExprKind::Struct(literal) => {
+            literal.name.len() + literal.fields.iter().map(|field| field.name.len()).sum::<usize>()
+        }
+        ExprKind::Comprehension(fold) => {
+            fold.variable.len() + fold.accumulator.len() + fold.second_variable.as_ref().map_or(0, String::len)
+        }
+        ExprKind::Literal(_) | ExprKind::List(_) | ExprKind::Map(_) => 0,
     }
 }

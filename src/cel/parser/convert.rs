@@ -10,7 +10,8 @@ use crate::error::Issue;
 use crate::types::RESERVED_WORDS;
 
 pub fn convert(tree: &IdedExpr, tokens: &[Lexeme<'_>]) -> Result<Ast, Issue> {
-    let mut converter = Converter { tokens: tokens.iter(), builder: Builder::default() };
+    let source_bytes = tokens.iter().map(|token| token.text.len()).sum();
+    let mut converter = Converter { tokens: tokens.iter(), builder: Builder::new(source_bytes) };
     let root = converter.expr(tree)?;
     Ok(Ast { root, ids: converter.builder.ids() })
 }

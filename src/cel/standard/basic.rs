@@ -80,7 +80,14 @@ pub const FUNCTIONS: &[Overload] = &[
 fn is_in<'a>(context: &mut CallContext<'_>, args: &[Value<'a>]) -> EvalResult<'a> {
     match args {
         [value, Value::List(list)] => list.contains(value, context.meter).map(Value::Bool),
-        [key, Value::Map(map)] => Ok(Value::Bool(map.get(key)?.is_some())),
+        [key, Value::Map(map)] => {
+            let found = map.get(key)?;
+            // Bytes are decoded from base64 on every read.
+            if let Some(Value::Bytes(bytes)) = &found {
+                context.meter.work(bytes.len())?;
+            }
+            Ok(Value::Bool(found.is_some()))
+        }
         _ => Err(EvalError::no_such_overload()),
     }
 }

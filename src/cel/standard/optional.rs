@@ -54,12 +54,14 @@ fn has_value<'a>(_: &mut CallContext<'_>, args: &[Value<'a>]) -> EvalResult<'a> 
     Ok(Value::Bool(matches!(args, [Value::Optional(Some(_))])))
 }
 
-fn first<'a>(_: &mut CallContext<'_>, args: &[Value<'a>]) -> EvalResult<'a> {
-    wrap(args.first().and_then(Value::as_list).and_then(|list| list.iter().next()))
+fn first<'a>(context: &mut CallContext<'_>, args: &[Value<'a>]) -> EvalResult<'a> {
+    let list = args.first().and_then(Value::as_list).filter(|list| !list.is_empty());
+    wrap(list.map(|list| list.read(0, context.meter)))
 }
 
-fn last<'a>(_: &mut CallContext<'_>, args: &[Value<'a>]) -> EvalResult<'a> {
-    wrap(args.first().and_then(Value::as_list).and_then(|list| list.iter().next_back()))
+fn last<'a>(context: &mut CallContext<'_>, args: &[Value<'a>]) -> EvalResult<'a> {
+    let list = args.first().and_then(Value::as_list).filter(|list| !list.is_empty());
+    wrap(list.map(|list| list.read(list.len() - 1, context.meter)))
 }
 
 fn unwrap<'a>(context: &mut CallContext<'_>, args: &[Value<'a>]) -> EvalResult<'a> {

@@ -53,8 +53,74 @@ fn wide_expressions_are_accepted_up_to_the_size_limit() {
 
 #[test]
 fn macro_expansion_is_limited() {
-    let source = format!("optional.of(1){}", ".optMap(x, x)".repeat(40));
-    assert_errors(&[(&source, "ERROR: <input>:-1:0: expression node count exceeds limit: 250000")]);
+    let chain = |start: &str, calls: usize| format!("optional.of({start}){}", ".optMap(x, x)".repeat(calls));
+    assert_eq!(run(&chain("1", 4)).0, Ok(json!(1)));
+    let refused = "ERROR: <input>:-1:0: macro expansion exceeds limit: too many chained optMap or optFlatMap calls";
+    let long = format!("'{}'", "a".repeat(10_000));
+    assert_errors(&[(&chain("1", 40), refused), (&chain("1", 10), refused), (&chain(&long, 10), refused)]);
+}
+
+/// Evaluates with a typed `self` that has the given properties, and a hundredth of the budget of one evaluation.
+fn run_on(properties: &Json, object: &Json, source: &str) -> Result<Option<bool>, EvalError> {
+    let decl = schema::declare(&json!({"type": "object", "properties": properties}), "selfType", false).unwrap();
+    let program = Env::new().variable("self", decl.cel_type.clone()).compile(source).unwrap();
+    let mut activation = Activation::new();
+    activation.bind("self", Value::typed(object, &decl).unwrap());
+    program.evaluate(&activation, &mut Budget::new(10_000)).map(|value| value.as_bool())
+}
+
+#[test]
+fn decoding_of_bytes_is_charged() {
+    let bytes = json!({"type": "string", "format": "byte"});
+    let properties =
+        json!({"l": {"type": "array", "items": bytes}, "m": {"type": "object", "additionalProperties": bytes}});
+    let text = "AAAA".repeat(20_000);
+    let object = json!({"l": [text], "m": {"a": text}});
+    for test in [
+        "'a' in self.m",
+        "!(b'' in self.l)",
+        "self.l.first().hasValue()",
+        "self.l.last().hasValue()",
+        "self.l.slice(0, 1).size() == 1",
+        "[self.l].flatten().size() == 1",
+    ] {
+        let repeat = |count: usize| run_on(&properties, &object, &format!("lists.range({count}).all(i, {test})"));
+        assert_eq!([repeat(2), repeat(100)], [Ok(Some(true)), Err(EvalError::OutOfBudget)], "{test}");
+    }
+}
+
+#[test]
+fn long_durations_are_not_parsed() {
+    let properties = json!({"d": {"type": "string", "format": "duration"}});
+    let read = |parts: usize| run_on(&properties, &json!({"d": "1s".repeat(parts)}), "self.d > duration('1s')");
+    assert_eq!(read(128), Ok(Some(true)));
+    assert!(read(129).unwrap_err().to_string().starts_with("Invalid duration"));
+}
+
+#[test]
+fn regular_expressions_from_objects_are_charged_before_compilation() {
+    let properties = json!({"p": {"type": "string"}});
+    let matches = |pattern: &str| run_on(&properties, &json!({"p": pattern}), "matches('b', self.p)");
+    for cheap in [r"(?i)[A-Z]\S*[^a]?", r"[B-\x{10ffff}]", r"\pL"] {
+        assert_eq!(matches(cheap), Ok(Some(true)), "{cheap}");
+    }
+    for costly in [r"(?i)[B-\x{10ffff}]", r"(?i:[a\W])", r"(?i)\p{Any}", "(?i)[a[:^alpha:]]", &r"\pL".repeat(100)] {
+        assert_eq!(matches(costly), Err(EvalError::OutOfBudget), "{costly}");
+    }
+    assert_eq!(matches(&"a".repeat(200_000)), Err(EvalError::CostLimit));
+}
+
+#[test]
+fn null_field_does_not_hide_another_field_from_equality() {
+    let text = json!({"type": "string", "nullable": true});
+    let part = json!({"type": "object", "properties": {"a": text, "b": text}});
+    let properties = json!({"new": part, "old": part});
+    for (old, expected) in [(json!({"b": "x"}), false), (json!({"b": null}), true), (json!({"a": null}), true)] {
+        let object = json!({"new": {"a": null}, "old": old});
+        for source in ["dyn(self.new) == self.old", "dyn(self.old) == self.new"] {
+            assert_eq!(run_on(&properties, &object, source), Ok(Some(expected)), "{source}: {object}");
+        }
+    }
 }
 
 #[test]

@@ -11,6 +11,10 @@ impl Value<'_> {
     /// CEL's `==`. Values of different types are unequal, except numbers.
     pub fn equals(&self, other: &Self, meter: &mut Meter) -> Result<bool, EvalError> {
         meter.work(VALUE_SIZE + self.byte_len().min(other.byte_len()) / 8)?;
+        if matches!(self, Self::Bytes(_)) || matches!(other, Self::Bytes(_)) {
+            // An item or field of bytes was decoded from base64 for this comparison.
+            meter.work(self.byte_len() + other.byte_len())?;
+        }
         Ok(match (self, other) {
             (Self::String(left), Self::String(right)) => **left == **right,
             (Self::Int(left), Self::Int(right)) => left == right,

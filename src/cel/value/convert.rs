@@ -33,6 +33,9 @@ const SHOWN_MAX: usize = 100;
 /// Characters of a string that an error message shows.
 const SHOWN_TEXT_MAX: usize = 1024;
 
+/// The longest duration or timestamp in an object, in bytes. It is parsed on every read, at no cost.
+const TIME_TEXT_MAX: usize = 256;
+
 impl<'a> Value<'a> {
     /// Reads JSON that no schema describes.
     #[inline]
@@ -210,6 +213,7 @@ fn convert(json: &Json, decl: &DeclType) -> Option<Value<'static>> {
         (DeclKind::Bytes, Json::String(text)) => {
             STANDARD.decode(text).or_else(|_| URL_SAFE.decode(text)).ok().map(|bytes| Value::Bytes(bytes.into()))
         }
+        (_, Json::String(text)) if text.len() > TIME_TEXT_MAX => None,
         (DeclKind::Duration, Json::String(text)) => parse_schema_duration(text).map(Value::Duration),
         (DeclKind::Date, Json::String(text)) => Timestamp::parse_date(text).map(Value::Timestamp),
         (DeclKind::DateTime, Json::String(text)) => Timestamp::parse_date_time(text).map(Value::Timestamp),

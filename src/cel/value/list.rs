@@ -49,16 +49,20 @@ impl<'a> List<'a> {
         (0..self.len()).map(|index| self.get(index))
     }
 
+    /// Like [`Self::get`], for an item that the caller keeps. Bytes are decoded from base64 on every read.
+    pub fn read(&self, index: usize, meter: &mut Meter) -> Result<Value<'a>, EvalError> {
+        let item = self.get(index)?;
+        if matches!((&item, &self.0), (Value::Bytes(_), ListData::Json(..))) {
+            meter.allocate(item.byte_len())?;
+        }
+        Ok(item)
+    }
+
     pub fn to_vec(&self, meter: &mut Meter) -> Result<Vec<Value<'a>>, EvalError> {
         meter.allocate_values(self.len())?;
         let mut values = Vec::with_capacity(self.len());
-        for item in self.iter() {
-            let item = item?;
-            // Bytes are decoded from base64 on every read.
-            if matches!((&item, &self.0), (Value::Bytes(_), ListData::Json(..))) {
-                meter.allocate(item.byte_len())?;
-            }
-            values.push(item);
+        for index in 0..self.len() {
+            values.push(self.read(index, meter)?);
         }
         Ok(values)
     }

@@ -147,6 +147,13 @@ fn read_field<'a>(fields: &'a Fields, field: &'a DeclField) -> Found<'a> {
 
 /// Declared fields are compared through the schema, and preserved unknown fields as plain JSON.
 fn objects_equal(object: &ObjectType, left: &Fields, right: &Fields, meter: &mut Meter) -> Result<bool, EvalError> {
+    // The objects have equally many fields, but a null on the left also matches an absent field.
+    for (name, json) in right {
+        meter.work(VALUE_SIZE + name.len())?;
+        if !json.is_null() && !left.contains_key(name) {
+            return Ok(false);
+        }
+    }
     for (name, json) in left {
         meter.work(VALUE_SIZE + name.len())?;
         let pair = match object.property(name) {
