@@ -108,7 +108,7 @@ fn slice<'a>(cx: &mut CallContext<'_>, operands: &[Value<'a>]) -> EvalResult<'a>
     let items = list(operands, 0)?;
     let range = slice_range(operands)?;
     cx.meter.allocate_values(range.len())?;
-    Ok(range.map(|index| items.get(index)).collect::<Result<Vec<_>, _>>()?.into())
+    Ok(range.map(|index| items.read(index, cx.meter)).collect::<Result<Vec<_>, _>>()?.into())
 }
 
 fn slice_range(operands: &[Value<'_>]) -> Result<std::ops::Range<usize>, EvalError> {
@@ -138,8 +138,8 @@ fn flatten_into<'a>(
     flat: &mut Vec<Value<'a>>,
 ) -> Result<(), EvalError> {
     meter.allocate_values(items.len())?;
-    for item in items.iter() {
-        match item? {
+    for index in 0..items.len() {
+        match items.read(index, meter)? {
             Value::List(nested) if depth > 0 => flatten_into(meter, &nested, depth - 1, flat)?,
             other => flat.push(other),
         }
