@@ -431,6 +431,9 @@ impl State {
         let now = self.control.world.clock.now();
         self.queue.release(&carried.due.key);
         self.bindings.end(&carried.due.key, carried.verdict == CommandResult::Done);
+        // The wait for the cache can time out. A pod that is bound but not yet visible must not lose its resources.
+        self.behind |=
+            self.control.controller.needs_all_in_sight() && self.control.cache.snapshot().revision() < carried.revision;
         self.slow.remove(&carried.due.key);
         self.control.report.did(now, format!("{} of {}", carried.said, carried.due.key));
         match carried.verdict {

@@ -30,7 +30,7 @@ use self::index::SchedulerIndex;
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, ResourceId, Timestamp};
-use shoal_plan::{Command, Controller, Follows, Plan, Snapshot};
+use shoal_plan::{Command, Controller, Follows, Plan, Snapshot, write};
 
 /// Most pods that are placed from one snapshot.
 pub const BATCH_PODS: usize = 512;
@@ -92,6 +92,22 @@ impl Controller for Scheduler {
         rng: &mut dyn RngCore,
     ) -> Result<Plan, DecodeError> {
         self.reconcile_batch(std::slice::from_ref(key), snapshot, now, rng).pop().unwrap_or(Ok(Plan::default()))
+    }
+
+    /// Reports a rejected binding with kube-scheduler's reason and wording.
+    fn refused(
+        &self,
+        key: &ObjectKey,
+        command: &Command,
+        message: &str,
+        snapshot: &Snapshot,
+        _: Timestamp,
+    ) -> Result<Vec<Command>, DecodeError> {
+        let (Command::Bind { .. }, Some(pod)) = (command, snapshot.get(key)) else {
+            return Ok(write::refused(key, command, message, snapshot));
+        };
+        let message = format!("running Bind plugin \"DefaultBinder\": {message}");
+        Ok(vec![write::event(pod, true, "FailedScheduling", message)])
     }
 
     /// A pod that fits nowhere is told so; nothing else of it depends on when.

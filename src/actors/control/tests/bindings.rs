@@ -10,10 +10,11 @@ use shoal_controllers::scheduler::Scheduler;
 /// As long as an admission webhook can take.
 const SLOW: Duration = Duration::from_secs(30);
 
-/// Binds at once, except for pods whose names contain `slow` or `denied`.
+/// Binds at once, except for pods whose names contain `slow` or `denied`. The cache never shows the binding of `unseen`.
 struct BindingApi {
     api: LateApi,
     bound: Mutex<BTreeMap<String, String>>,
+    event_reasons: Mutex<Vec<String>>,
 }
 
 impl BindingApi {
@@ -44,6 +45,9 @@ impl BindingApi {
 #[async_trait]
 impl Executor for BindingApi {
     async fn execute(&self, _: &str, _: u64, command: Command) -> Result<Option<Revision>, Status> {
+        if let Command::Event { reason, .. } = &command {
+            self.event_reasons.lock().push(reason.to_string());
+        }
         let Command::Bind { key, node, .. } = command else { return Ok(None) };
         self.api.asked.lock().push(key.name.to_string());
         if key.name.contains("slow") {
@@ -52,9 +56,17 @@ impl Executor for BindingApi {
         if key.name.contains("denied") {
             return Err(Status::forbidden("", "pods", &key.name, "the webhook denied the request"));
         }
+        if &*key.name == "unseen" {
+            self.api.newest.store(1000, Ordering::SeqCst);
+            return Ok(Some(Revision(1000)));
+        }
         let revision = self.put_pod(&key.name, Some(&node));
         self.bound.lock().insert(key.name.to_string(), node);
         Ok(Some(revision))
+    }
+
+    async fn newest(&self) -> Result<Revision, Status> {
+        Ok(Revision(self.api.newest.load(Ordering::SeqCst)))
     }
 }
 
@@ -69,7 +81,7 @@ async fn start_scheduler(pods: u32) -> (Arc<BindingApi>, ActorRef<Message>) {
         stuck: Mutex::default(),
         newest: AtomicU64::new(0),
     };
-    let api = Arc::new(BindingApi { api, bound: Mutex::default() });
+    let api = Arc::new(BindingApi { api, bound: Mutex::default(), event_reasons: Mutex::default() });
     let world = World {
         clock: Arc::new(VirtualClock::starting_at(Timestamp(0))),
         entropy: Arc::new(SeededEntropy::new(1)),
@@ -118,5 +130,16 @@ async fn scheduler_backs_off_from_denied_bindings() {
     tokio::time::sleep(Duration::from_mins(1)).await;
     let attempts = api.api.asked.lock().len();
     assert!((4..40).contains(&attempts), "{attempts}");
+    assert_eq!(api.event_reasons.lock()[..2], ["FailedScheduling"; 2]);
+    actor.stop(None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn scheduler_waits_for_a_cache_that_lacks_a_binding() {
+    let (api, actor) = start_scheduler(1).await;
+    api.create_pod("unseen").await;
+    tokio::time::sleep(2 * CACHE_PATIENCE).await;
+    api.create_pod("second").await;
+    assert_eq!(*api.api.asked.lock(), ["unseen"]);
     actor.stop(None);
 }
