@@ -31,10 +31,16 @@ impl Registry {
             return self.run_command(caller, command);
         }
         Box::pin(async move {
-            let code = if matches!(command, Command::Create { .. } | Command::Bind { .. }) { 201 } else { 200 };
+            // The codes with and without a revision. An existing object is no error for a create, nor a missing one for a delete.
+            let (written, skipped) = match &command {
+                Command::Create { .. } if !writes_event(&command) => (201, 409),
+                Command::Delete { .. } if !writes_event(&command) => (200, 404),
+                Command::Create { .. } | Command::Bind { .. } | Command::Event { .. } => (201, 201),
+                _ => (200, 200),
+            };
             let caller = Caller { audit: record.annotations(), ..caller.clone() };
             let result = self.run_command(&caller, command).await;
-            record.set_result(code, &result);
+            record.set_result(if matches!(result, Ok(None)) { skipped } else { written }, &result);
             result
         })
     }

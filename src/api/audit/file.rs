@@ -53,7 +53,8 @@ impl LogFile {
         while !lines.is_empty() {
             let mut file = open(path)?;
             let metadata = file.metadata()?;
-            if !metadata.is_file() {
+            // `/dev/stdout` can lead to a regular file, and rotation would rename the link for the whole host.
+            if !metadata.is_file() || (path.starts_with("/dev") && path.is_symlink()) {
                 return file.write_all(lines);
             }
             if path.parent().and_then(|directory| disk.free(directory)).is_some_and(|free| free < self.min_free_bytes) {
@@ -125,6 +126,7 @@ fn ignore_missing(result: io::Result<()>) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use std::os::fd::AsRawFd as _;
     use std::os::unix::fs::PermissionsExt as _;
 
     use super::*;
@@ -164,6 +166,15 @@ mod tests {
         open(file.path.as_ref().unwrap()).unwrap().write_all(b"{").unwrap();
         append(&file, "a1\n").unwrap();
         assert_eq!(contents(directory.path()), ["{\na1\n"]);
+    }
+
+    #[test]
+    fn audit_file_does_not_rotate_a_descriptor_link() {
+        let output = tempfile::NamedTempFile::new().unwrap();
+        let path = PathBuf::from(format!("/dev/fd/{}", output.as_raw_fd()));
+        let file = LogFile { path: Some(path), max_bytes: 3, max_backups: 1, min_free_bytes: 0 };
+        append(&file, "a1\na2\n").unwrap();
+        assert_eq!(fs::read_to_string(output.path()).unwrap(), "a1\na2\n");
     }
 
     #[test]

@@ -241,3 +241,25 @@ async fn audit_policy_file_can_select_the_writes_of_controllers() {
         }
     }
 }
+
+#[tokio::test]
+async fn audit_code_shows_whether_a_command_changed_anything() {
+    let api = TestApi::start().await;
+    api.enable_audit();
+    let key = shoal_model::ObjectKey::new(id::CONFIG_MAPS, "default", "a");
+    let regarding = Box::new(shoal_plan::command::Regarding {
+        key: key.clone(),
+        api_version: "v1".into(),
+        kind: "ConfigMap".into(),
+        uid: "u".into(),
+        field_path: String::new(),
+    });
+    let event = Command::Event { regarding, warning: false, reason: "Tested".into(), message: "m".into() };
+    let create = Command::Create { resource: id::CONFIG_MAPS, namespace: "default".into(), body: config_map("a", "1") };
+    let delete = Command::Delete { key, uid: None, revision: None, propagation: None, grace_seconds: None };
+    let caller = Caller::new(Identity::admin(), 0);
+    for (command, code) in [(&create, 201), (&create, 409), (&event, 201), (&delete, 200), (&delete, 404)] {
+        api.service.registry.execute(&caller, command.clone()).await.unwrap();
+        assert_eq!(api.audit_events().await[0]["responseStatus"]["code"], code, "{}", command.name());
+    }
+}
