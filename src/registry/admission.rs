@@ -10,6 +10,7 @@
 
 mod allocation;
 mod approval;
+mod authorization_webhook;
 pub mod bypass;
 mod chain;
 mod cluster_settings;
@@ -48,6 +49,7 @@ mod webhook;
 use std::sync::Arc;
 
 pub use allocation::ServiceAddresses;
+pub use authorization_webhook::{AuthorizationWebhook, RemoteAuthorizer};
 pub use chain::{AdmissionChain, Normalize};
 pub use external::{ExternalRequest, Matched};
 pub use guard::{CommitGuard, PendingCommit};
@@ -69,7 +71,9 @@ pub fn standard(
     failure_policy: impl Into<FailurePolicy>,
     objects: Arc<ObjectCache>,
 ) -> AdmissionChain {
-    AdmissionChain::default()
+    let chain = AdmissionChain::default();
+    let webhook = chain.authorization_webhook().clone();
+    chain
         .with_plugin(node_restriction::NodeRestriction)
         .with_plugin(own_objects::OwnObjects)
         .with_plugin(cluster_settings::ProtectSettings { objects: Arc::clone(&objects) })
@@ -90,12 +94,12 @@ pub fn standard(
         .with_plugin(limit_range::LimitRanger::new())
         .with_plugin(pod_security::PodSecurity::new(Arc::clone(&objects)))
         .with_plugin(conversion_level::ConversionLevel)
-        .with_plugin(approval::CertificateApproval { objects: Arc::clone(&objects) })
+        .with_plugin(approval::CertificateApproval { objects: Arc::clone(&objects), webhook: webhook.clone() })
         .with_plugin(subject_restriction::CertificateSubjectRestriction)
         .with_plugin(device_access::DeviceAdminAccess)
         .with_plugin(policy::PolicyParamAccess::new(&objects))
         .with_plugin(policy::AdmissionPolicies::new(&objects))
-        .with_plugin(escalation::Escalation { objects: Arc::clone(&objects) })
+        .with_plugin(escalation::Escalation { objects: Arc::clone(&objects), webhook })
         .with_webhooks(webhook::AdmissionWebhooks::new(objects))
         .with_guard(node_restriction::NodeRestriction)
         .with_guard(NamespaceLifecycle)

@@ -171,6 +171,11 @@ impl Registry {
         &self.webhook_client
     }
 
+    /// The authorization webhook that admission plugins consult.
+    pub fn authorization_webhook(&self) -> &admission::AuthorizationWebhook {
+        self.admission.authorization_webhook()
+    }
+
     /// Clock and randomness.
     pub fn world(&self) -> &World {
         &self.world

@@ -14,6 +14,7 @@ use crate::credentials::tokens::ISSUER;
 use crate::request::peer::Peer;
 use shoal_kube::json::{at, is_true, list, set, text};
 use shoal_kube::strategy::Requester as _;
+use shoal_registry::admission::RemoteAuthorizer;
 use shoal_registry::authz::{Authorizer, Decision, Grant, Named, RequestAttributes};
 use shoal_registry::identity::Identity;
 use shoal_store::Store;
@@ -84,6 +85,14 @@ impl AuthWebhooks {
             Ok(status) => read_user(&status, audiences),
             Err(cause) => Err(format!("failed to call the authentication webhook: {cause}")),
         })
+    }
+}
+
+#[async_trait]
+impl RemoteAuthorizer for AuthWebhooks {
+    async fn allows(&self, action: &RequestAttributes<'_>) -> bool {
+        let Some(webhook) = self.authorization.get() else { return false };
+        matches!(review_access(webhook, action, "*", String::new()).await, Decision::Allow(_))
     }
 }
 

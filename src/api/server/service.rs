@@ -136,6 +136,7 @@ impl Service {
             sessions: TaskTracker::new(),
         };
         let auth_webhooks = Arc::<AuthWebhooks>::default();
+        registry.authorization_webhook().install(auth_webhooks.clone());
         let webhook_tokens = WebhookTokens(Arc::clone(&auth_webhooks));
         let authenticators = authn::standard(Arc::clone(&tokens), Arc::clone(&oidc), webhook_tokens);
         let mut service = Self {

@@ -5,13 +5,15 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use serde_json::Value;
 
+use super::authorization_webhook::AuthorizationWebhook;
 use super::plugin::Admission;
 use super::request::{AdmissionRequest, Operation};
+use crate::authz::{ALL_FIELDS, Named, RequestAttributes};
 use crate::identity::MASTERS;
 use shoal_kube::json::{at, text};
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
-use shoal_plan::rights::{Access, Rights};
+use shoal_plan::rights::Rights;
 use shoal_view::ObjectCache;
 
 const GROUP: &str = "certificates.k8s.io";
@@ -20,6 +22,8 @@ const GROUP: &str = "certificates.k8s.io";
 pub struct CertificateApproval {
     /// The roles and bindings as they are.
     pub objects: Arc<ObjectCache>,
+    /// Consulted if RBAC does not allow the signer.
+    pub webhook: AuthorizationWebhook,
 }
 
 #[async_trait]
@@ -46,13 +50,18 @@ impl Admission for CertificateApproval {
         }
         let rights = self.objects.snapshot().projection::<Rights>();
         let domain = format!("{}/*", signer.split('/').next().unwrap_or_default());
-        let may = |name: &str| {
-            let resource = "signers";
-            let access = Access::Object { verb, group: GROUP, resource, subresource: "", namespace: "", name };
-            rights.allow(&identity.user, identity.each_group(), access)
-        };
-        if may(signer) || may(&domain) {
+        let actions = [signer, domain.as_str()].map(|name| {
+            let plural = "signers";
+            let named = Named { group: GROUP, plural, subresource: "", namespace: "", name, fields: &ALL_FIELDS };
+            RequestAttributes { identity, verb, path: "", object: Some(named) }
+        });
+        if actions.iter().any(|action| rights.allow(&identity.user, identity.each_group(), action.access())) {
             return Ok(());
+        }
+        for action in &actions {
+            if self.webhook.allows(action).await {
+                return Ok(());
+            }
         }
         let why = format!("user not permitted to {verb} requests with signerName {signer:?}");
         Err(request.forbidden(object, &why))

@@ -2,6 +2,7 @@
 
 use serde_json::Value;
 
+use super::authorization_webhook::AuthorizationWebhook;
 use super::guard::{CommitGuard, PendingCommit};
 use super::plugin::{Admission, Reinvocation};
 use super::request::AdmissionRequest;
@@ -18,6 +19,7 @@ pub struct AdmissionChain {
     plugins: Vec<Box<dyn Admission>>,
     guards: Vec<Box<dyn CommitGuard>>,
     webhooks: Option<AdmissionWebhooks>,
+    authorization_webhook: AuthorizationWebhook,
 }
 
 impl AdmissionChain {
@@ -35,6 +37,10 @@ impl AdmissionChain {
 
     pub(crate) fn webhooks(&self) -> Option<&AdmissionWebhooks> {
         self.webhooks.as_ref()
+    }
+
+    pub(crate) fn authorization_webhook(&self) -> &AuthorizationWebhook {
+        &self.authorization_webhook
     }
 
     /// Appends a guard.

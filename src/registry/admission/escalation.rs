@@ -5,13 +5,15 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use serde_json::{Map, Value};
 
+use super::authorization_webhook::AuthorizationWebhook;
 use super::plugin::Admission;
 use super::request::{AdmissionRequest, Operation};
+use crate::authz::{ALL_FIELDS, Named, RequestAttributes};
 use crate::identity::MASTERS;
 use shoal_kube::json::{at, text};
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
-use shoal_plan::rights::{self, Access, PolicyRule, Rights, Uncovered};
+use shoal_plan::rights::{self, PolicyRule, Rights, Uncovered};
 use shoal_view::ObjectCache;
 
 /// Metadata that grants nothing and that garbage collection or the server changes.
@@ -21,6 +23,8 @@ const BOOKKEEPING: [&str; 5] = ["finalizers", "managedFields", "ownerReferences"
 pub struct Escalation {
     /// The roles and bindings.
     pub objects: Arc<ObjectCache>,
+    /// Can allow `escalate` or `bind` if RBAC rejects the write.
+    pub webhook: AuthorizationWebhook,
 }
 
 #[async_trait]
@@ -53,16 +57,18 @@ impl Admission for Escalation {
         };
         let resource = if kind == "Role" { "roles" } else { "clusterroles" };
         let rights = self.objects.snapshot().projection::<Rights>();
-        let access = Access::Object { verb, group, resource, subresource: "", namespace, name };
-        if rights.allow(&identity.user, identity.each_group(), access) {
+        let named = Named { group, plural: resource, subresource: "", namespace, name, fields: &ALL_FIELDS };
+        let action = RequestAttributes { identity, verb, path: "", object: Some(named) };
+        if rights.allow(&identity.user, identity.each_group(), action.access()) {
             return Ok(());
         }
 
         let own: Vec<&PolicyRule> = rights.rules(&identity.user, identity.each_group(), namespace).collect();
         let uncovered = if is_binding {
             // A role that does not exist yet could grant anything later.
-            let rules =
-                rights.of_role(namespace, kind, name).ok_or_else(|| Status::not_found(group, resource, name))?;
+            let Some(rules) = rights.of_role(namespace, kind, name) else {
+                return self.reject_unless_allowed(&action, Status::not_found(group, resource, name)).await;
+            };
             rights::missing(&own, rules)
         } else {
             let rules: Vec<PolicyRule> = serde_json::from_value(at(object, "/rules").clone()).unwrap_or_default();
@@ -84,7 +90,13 @@ impl Admission for Escalation {
             }
             None => return Ok(()),
         };
-        Err(request.forbidden(object, &reason))
+        self.reject_unless_allowed(&action, request.forbidden(object, &reason)).await
+    }
+}
+
+impl Escalation {
+    async fn reject_unless_allowed(&self, action: &RequestAttributes<'_>, rejection: Status) -> Result<(), Status> {
+        if self.webhook.allows(action).await { Ok(()) } else { Err(rejection) }
     }
 }
 

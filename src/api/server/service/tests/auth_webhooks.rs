@@ -153,3 +153,52 @@ async fn auth_webhook_that_hangs_holds_one_request_at_a_time() {
     assert!((&mut probe).now_or_never().is_none());
     assert_eq!(list().now_or_never().unwrap().status(), 403);
 }
+
+#[tokio::test]
+async fn auth_webhook_authorizes_bind_and_escalate() {
+    let server = WebhookServer::start(|_, review| {
+        let attributes = &review["spec"]["resourceAttributes"];
+        let is_allowed = attributes["verb"] == "create" || attributes["name"] == "permitted";
+        Reply::Json(json!({ "status": { "allowed": is_allowed } }))
+    })
+    .await;
+    let api = start(&server, ReviewVersion::V1, LONG).await;
+    let rules = json!([{ "apiGroups": [""], "resources": ["secrets"], "verbs": ["get"] }]);
+    for (plural, name, code, verb) in [
+        ("rolebindings", "permitted", 201, "bind"),
+        ("rolebindings", "other", 404, "bind"),
+        ("roles", "permitted", 201, "escalate"),
+        ("roles", "other", 403, "escalate"),
+    ] {
+        let role = json!({ "apiGroup": "rbac.authorization.k8s.io", "kind": "Role", "name": name });
+        let (field, value) = if plural == "roles" { ("rules", &rules) } else { ("roleRef", &role) };
+        let body = json!({ "metadata": { "name": name }, field: value }).to_string();
+        let request = Request::post(format!("/apis/rbac.authorization.k8s.io/v1/namespaces/default/{plural}"));
+        let response = api.raw(request.body(body::full(body)).unwrap(), Some(Identity::new("jane", &[]))).await;
+        assert_eq!(response.status(), code, "{plural} {name}");
+        assert_eq!(server.take_calls().last().unwrap().1["spec"]["resourceAttributes"]["verb"], verb);
+    }
+}
+
+#[tokio::test]
+async fn auth_webhook_authorizes_a_signer() {
+    use base64::Engine as _;
+
+    const PATH: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
+    let server = WebhookServer::start(|_, review| {
+        let attributes = &review["spec"]["resourceAttributes"];
+        let is_allowed = attributes["verb"] == "update" || attributes["name"] == "permitted.example/*";
+        Reply::Json(json!({ "status": { "allowed": is_allowed } }))
+    })
+    .await;
+    let api = start(&server, ReviewVersion::V1, LONG).await;
+    let (_, pem) = shoal_mesh::identity::request_in_groups("joe", &[]).unwrap();
+    let pem = base64::engine::general_purpose::STANDARD.encode(pem);
+    for (name, code) in [("permitted", 200), ("other", 403)] {
+        let spec = json!({ "signerName": format!("{name}.example/a"), "usages": ["client auth"], "request": pem });
+        let mut csr = api.ok("POST", PATH, json!({ "metadata": { "name": name }, "spec": spec })).await;
+        csr["status"] = json!({ "conditions": [{ "type": "Approved", "status": "True" }] });
+        let request = Request::put(format!("{PATH}/{name}/approval")).body(body::full(csr.to_string())).unwrap();
+        assert_eq!(api.raw(request, Some(Identity::new("jane", &[]))).await.status(), code, "{name}");
+    }
+}
