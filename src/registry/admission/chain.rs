@@ -77,9 +77,9 @@ impl AdmissionChain {
         let mut is_changed = false;
         loop {
             for plugin in self.plugins.iter().filter(|plugin| plugin.mutates(request) && plugin.matches(request)) {
-                let before = plugin.is_external().then(|| object.clone());
+                let before = (plugin.is_external() && !plugin.reports_changes()).then(|| object.clone());
                 plugin.mutate(request, object, &mut reinvocation).await?;
-                if before.is_some_and(|before| before != *object) {
+                if reinvocation.take_reported_change() || before.is_some_and(|before| before != *object) {
                     tracing::debug!(plugin = plugin.name(), "an external admission plugin changed the object");
                     normalize(object)?;
                     is_changed = true;

@@ -28,6 +28,11 @@ pub trait Admission: Send + Sync + 'static {
         true
     }
 
+    /// Whether an external plugin calls [`Reinvocation::report_change`]. If not, the chain compares the object with a copy.
+    fn reports_changes(&self) -> bool {
+        false
+    }
+
     /// Changes or rejects the object. It must be idempotent, and a built-in plugin must write defaulted values.
     ///
     /// The strategy has not run yet: a new object has no uid and may have no name, and the parts that the request cannot
@@ -54,6 +59,7 @@ pub trait Admission: Send + Sync + 'static {
 #[derive(Default)]
 pub struct Reinvocation {
     is_second_pass: bool,
+    has_reported_change: bool,
     states: Vec<Box<dyn Any + Send>>,
 }
 
@@ -72,6 +78,15 @@ impl Reinvocation {
         let result = access(&mut state);
         self.states.push(Box::new(state));
         result
+    }
+
+    /// Records that the running plugin has changed the object. See [`Admission::reports_changes`].
+    pub fn report_change(&mut self) {
+        self.has_reported_change = true;
+    }
+
+    pub(super) fn take_reported_change(&mut self) -> bool {
+        std::mem::take(&mut self.has_reported_change)
     }
 
     pub(super) fn begin_second_pass(&mut self) {

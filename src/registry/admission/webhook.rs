@@ -120,6 +120,10 @@ impl Admission for AdmissionWebhooks {
         true
     }
 
+    fn reports_changes(&self) -> bool {
+        true
+    }
+
     async fn mutate(
         &self,
         request: &AdmissionRequest<'_>,
@@ -139,7 +143,9 @@ impl Admission for AdmissionWebhooks {
         let mut state: ReinvocationState =
             reinvocation.with_state(|state: &mut ReinvocationState| std::mem::take(state));
         // Boxed separately, so that a request without a mutating webhook allocates no large future.
-        Box::pin(dispatch.mutate(&webhooks, object, &mut state, is_second_pass)).await?;
+        if Box::pin(dispatch.mutate(&webhooks, object, &mut state, is_second_pass)).await? {
+            reinvocation.report_change();
+        }
         reinvocation.with_state(|stored: &mut ReinvocationState| *stored = state);
         Ok(())
     }

@@ -49,14 +49,15 @@ struct Versioned<'v> {
 }
 
 impl Dispatch<'_> {
-    /// Runs one pass over the mutating webhooks.
+    /// Runs one pass over the mutating webhooks, and returns whether any of them changed the object.
     pub async fn mutate(
         &self,
         webhooks: &[&Webhook],
         object: &mut Value,
         state: &mut ReinvocationState,
         is_second_pass: bool,
-    ) -> Result<(), Status> {
+    ) -> Result<bool, Status> {
+        let mut is_changed = false;
         if state.last_output.take().is_some_and(|last| last != *object) {
             state.outdated.append(&mut state.up_to_date);
         }
@@ -81,6 +82,7 @@ impl Dispatch<'_> {
             }
             if let Some(changed) = changed? {
                 *object = changed;
+                is_changed = true;
                 state.outdated.append(&mut state.up_to_date);
             }
             if webhook.is_reinvocable {
@@ -88,7 +90,7 @@ impl Dispatch<'_> {
             }
         }
         state.last_output = (!is_second_pass && !state.up_to_date.is_empty()).then(|| object.clone());
-        Ok(())
+        Ok(is_changed)
     }
 
     /// Calls the validating webhooks. As in Kubernetes, it waits for all and returns the first rejection that arrived.
