@@ -8,6 +8,7 @@ use serde_json::Value;
 use super::plugin::Admission;
 use super::request::AdmissionRequest;
 use crate::authz::is_administrator;
+use crate::identity::Identity;
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
 use shoal_plan::cluster::settings::{NAME, NAMESPACE};
@@ -32,16 +33,18 @@ impl Admission for ProtectSettings {
 
     async fn validate(&self, request: &AdmissionRequest<'_>, _: &Value) -> Result<(), Status> {
         let identity = request.identity;
-        if identity.is_controller() || is_administrator(identity) {
-            return Ok(());
-        }
-        // Only a rule like that of the ClusterRole `cluster-admin`, bound in the whole cluster, matches these wildcards.
-        let everything =
-            Access::Object { verb: "*", group: "*", resource: "*", subresource: "", namespace: "", name: "" };
-        if self.objects.snapshot().projection::<Rights>().allow(&identity.user, identity.each_group(), everything) {
+        if identity.is_controller() || is_cluster_admin(&self.objects, identity) {
             return Ok(());
         }
         let reason = "only cluster administrators may change the cluster settings";
         Err(Status::forbidden("", id::CONFIG_MAPS.plural, NAME, reason))
     }
+}
+
+/// Whether `identity` is in `system:masters` or has the permissions of `cluster-admin`.
+pub(super) fn is_cluster_admin(objects: &ObjectCache, identity: &Identity) -> bool {
+    // Only a rule like that of the ClusterRole `cluster-admin`, bound in the whole cluster, matches these wildcards.
+    let everything = Access::Object { verb: "*", group: "*", resource: "*", subresource: "", namespace: "", name: "" };
+    is_administrator(identity)
+        || objects.snapshot().projection::<Rights>().allow(&identity.user, identity.each_group(), everything)
 }

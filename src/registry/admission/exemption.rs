@@ -6,13 +6,12 @@
 use std::sync::Arc;
 
 use super::bypass::Bypass;
+use super::cluster_settings::is_cluster_admin;
 use super::request::AdmissionRequest;
-use crate::authz::is_administrator;
-use crate::identity::Identity;
 use shoal_kube::resource::id;
+use shoal_plan::aggregation::API_SERVICE_CONTROLLER;
 use shoal_plan::cluster::settings;
 use shoal_plan::rights::controllers::CRD_CONTROLLER;
-use shoal_plan::rights::{Access, Rights};
 use shoal_view::ObjectCache;
 
 /// The audit annotation of a request that used a bypass. Its value is the end of the bypass.
@@ -45,18 +44,6 @@ impl Exemptions {
         Self { objects }
     }
 
-    /// Whether no webhook or policy applies to `request`. If a bypass is the reason, the client gets a warning.
-    pub fn is_exempt(&self, request: &AdmissionRequest<'_>) -> bool {
-        match self.enforcement(request) {
-            Enforcement::Exempt => true,
-            Enforcement::Bypassed(bypass) => {
-                report_bypass(request, &bypass);
-                true
-            }
-            _ => false,
-        }
-    }
-
     /// Classifies `request`. It reads the store, so call it only if a configuration exists.
     pub fn enforcement(&self, request: &AdmissionRequest<'_>) -> Enforcement {
         if is_always_exempt(request) {
@@ -66,18 +53,10 @@ impl Exemptions {
         let is_internal = identity.is_controller() || identity.is_agent();
         match Bypass::active(request.store, request.clock.now()) {
             Some(bypass) if is_internal => Enforcement::Repair(bypass),
-            Some(bypass) if self.is_cluster_admin(identity) => Enforcement::Bypassed(bypass),
+            Some(bypass) if is_cluster_admin(&self.objects, identity) => Enforcement::Bypassed(bypass),
             _ if is_essential(request) => Enforcement::Essential,
             _ => Enforcement::Full,
         }
-    }
-
-    fn is_cluster_admin(&self, identity: &Identity) -> bool {
-        // Only a rule like that of the ClusterRole `cluster-admin`, bound in the whole cluster, matches these wildcards.
-        let everything =
-            Access::Object { verb: "*", group: "*", resource: "*", subresource: "", namespace: "", name: "" };
-        is_administrator(identity)
-            || self.objects.snapshot().projection::<Rights>().allow(&identity.user, identity.each_group(), everything)
     }
 }
 
@@ -113,6 +92,9 @@ pub(super) fn is_always_exempt(request: &AdmissionRequest<'_>) -> bool {
             "node-controller" if resource == id::NODES => true,
             // The CA of the nodes' serving certificates.
             "client-certificates" if matches!(resource, id::CONFIG_MAPS | id::SECRETS) => true,
+            // These publish CAs. A webhook could also rename one to the settings, the bypass or a list of trusted CAs,
+            // which built-in admission lets controllers write.
+            "service-account-controller" if resource == id::CONFIG_MAPS => request.namespace == settings::NAMESPACE,
             _ => is_event,
         };
     }
@@ -138,7 +120,12 @@ fn is_essential(request: &AdmissionRequest<'_>) -> bool {
         | "dns-service-controller"
         | "default-role-controller"
         | "flow-defaults-controller"
-        | "node-controller" => true,
+        | "node-controller"
+        // Pods leave a dead node, which may have run the webhook.
+        | "taint-eviction-controller"
+        | "pod-garbage-collector"
+        // An aggregated API, which may serve the webhook, is proxied only while its APIService is available.
+        | API_SERVICE_CONTROLLER => true,
         // Pods verify the API server with `kube-root-ca.crt`, which changes when the CA is rotated.
         "service-account-controller" => request.resource.id == id::CONFIG_MAPS,
         _ => false,

@@ -54,6 +54,7 @@ async fn webhook_never_sees_the_clusters_own_writes() {
         (controller("shoal"), create(id::NODES, "", "n2")),
         (controller("shoal"), create(id::CONFIG_MAPS, "kube-system", "shoal-authorities")),
         (controller("shoal"), create(id::SECRETS, "kube-system", "join-token")),
+        (controller("service-account-controller"), create(id::CONFIG_MAPS, "kube-system", "kube-root-ca.crt")),
         (controller("shoal"), create(id::LEASES, "kube-system", "placed")),
         (
             controller("placement"),
@@ -89,6 +90,37 @@ async fn webhook_failure_does_not_block_endpoints_but_a_denial_does() {
     assert!(blocked.unwrap_err().message.ends_with("service \"hook\" not found"));
     server.expose(&api).await;
     assert_eq!(execute(&api, controller(), endpoints("b")).await.unwrap_err().code, 400);
+}
+
+#[tokio::test]
+async fn webhook_failure_does_not_block_eviction_but_a_denial_does() {
+    let (api, server) = with_dead_webhook(deny).await;
+    let delete = |controller, grace_seconds| {
+        let key = ObjectKey::new(id::PODS, "default", "a");
+        let command = Command::Delete { key, uid: None, revision: None, propagation: None, grace_seconds };
+        execute(&api, Identity::controller(controller), command)
+    };
+    assert_eq!(delete("replicaset-controller", None).await.unwrap_err().code, 500);
+    assert_eq!(delete("taint-eviction-controller", None).await, Ok(()));
+    assert!(api.get(&format!("{PODS}/a")).await["metadata"]["deletionTimestamp"].is_string());
+    assert_eq!(delete("pod-garbage-collector", Some(0)).await, Ok(()));
+    assert_eq!(api.send("GET", &format!("{PODS}/a"), Value::Null).await.code, 404);
+
+    api.ok("POST", PATH, json!({ "seconds": 600 })).await;
+    api.ok("POST", PODS, pod("a")).await;
+    api.ok("DELETE", PATH, Value::Null).await;
+    server.expose(&api).await;
+    assert_eq!(delete("taint-eviction-controller", None).await.unwrap_err().code, 400);
+}
+
+#[tokio::test]
+async fn webhook_failure_does_not_block_api_services() {
+    let (api, _server) = with_dead_webhook(deny).await;
+    let spec = json!({ "group": "example.com", "version": "v1", "groupPriorityMinimum": 1000, "versionPriority": 100 });
+    let body = json!({ "metadata": { "name": "v1.example.com" }, "spec": spec });
+    assert_eq!(api.send("POST", "/apis/apiregistration.k8s.io/v1/apiservices", body.clone()).await.code, 500);
+    let command = Command::Create { resource: id::API_SERVICES, namespace: String::new(), body };
+    assert_eq!(execute(&api, Identity::controller("apiservice-controller"), command).await, Ok(()));
 }
 
 #[tokio::test]
