@@ -133,7 +133,7 @@ impl StoredAuthority {
     }
 }
 
-/// The name must sort before that of the token keys: a restore by release 0.2 takes the resource's last record for them.
+/// The name must sort before that of the token keys: an older client's restore takes the resource's last record for them.
 fn record_key() -> ObjectKey {
     ObjectKey::new(ResourceId::new("", record::TOKEN_KEYS), "", "front-proxy")
 }

@@ -12,6 +12,7 @@ use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use http::{Method, StatusCode};
 use serde::Deserialize;
+use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use super::aggregator::Aggregator;
@@ -25,6 +26,8 @@ use shoal_kube::status::Status;
 use shoal_model::{ResourceName, Scope};
 use shoal_plan::aggregation::{NAMESPACE_CONTROLLER, NamespaceSweep, NamespaceSweeps, RemoteApi};
 use shoal_plan::cluster::placement;
+use shoal_plan::cluster::restore::mark_key;
+use shoal_plan::cluster::restore::scope::RestoreScope;
 use shoal_plan::{Snapshot, write};
 use shoal_view::{ObjectCache, Stored as _, Watcher};
 use shoal_world::pool;
@@ -222,15 +225,29 @@ impl NamespaceSweeper<'_> {
     }
 
     async fn delete(&self, namespace: &Object, api: &CheckedApi, path: &str) -> Result<(), String> {
-        // A replica that lags could delete the objects of a new namespace with the same name.
-        let store = self.aggregator.registry.store();
-        store.barrier().await.map_err(|error| error.to_string())?;
-        if store.get(&namespace.key).is_none_or(|record| record.object().uid() != namespace.uid()) {
-            return Err("the namespace no longer exists".to_owned());
-        }
+        self.check_terminating(namespace).await?;
         self.send(api, Method::DELETE, &format!("{path}?propagationPolicy=Background"), "application/json")
             .await
             .map(drop)
+    }
+
+    /// Fails unless the namespace is still to be emptied. A replica that lags could otherwise delete the objects of a new
+    /// namespace with the same name, or of one that a restore has made active again with the same UID.
+    async fn check_terminating(&self, namespace: &Object) -> Result<(), String> {
+        let store = self.aggregator.registry.store();
+        store.barrier().await.map_err(|error| error.to_string())?;
+        // The mark is read first: a restore that ends between the two reads has already written the namespace.
+        if let Some(mark) = store.get(&mark_key()) {
+            let scope = RestoreScope::of_mark(&mark.object().value().unwrap_or_default());
+            if scope.contains(&namespace.key, Value::default) {
+                return Err("a restore is in progress".to_owned());
+            }
+        }
+        let is_terminating = store.get(&namespace.key).is_some_and(|record| {
+            let current = record.object();
+            current.uid() == namespace.uid() && current.is_terminating()
+        });
+        if is_terminating { Ok(()) } else { Err("the namespace is no longer terminating".to_owned()) }
     }
 
     /// Returns `None` for 404 and 405, which Kubernetes' namespace controller also takes to mean "nothing to delete".

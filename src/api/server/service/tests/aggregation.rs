@@ -23,6 +23,7 @@ use shoal_kube::catalog::Catalog;
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, ResourceId};
 use shoal_plan::aggregation::{NamespaceSweep, sweep_of};
+use shoal_plan::cluster::restore::{MARK_NAME, MARK_NAMESPACE};
 use shoal_plan::flow::{Flow, Flows};
 use shoal_registry::identity::{Identity, MASTERS};
 use shoal_store::{Expect, Op, Txn};
@@ -107,10 +108,15 @@ impl Fixture {
         groups.find(|group| group["metadata"]["name"] == "wardle.example.com").cloned().unwrap_or_default()
     }
 
-    async fn sweep_of_shop(&self) -> Arc<NamespaceSweep> {
-        self.api.ok("POST", "/api/v1/namespaces", json!({ "metadata": { "name": "shop" } })).await;
+    /// Returns the namespace as it was before its deletion.
+    async fn delete_shop(&self) -> Value {
+        let active = self.api.ok("POST", "/api/v1/namespaces", json!({ "metadata": { "name": "shop" } })).await;
         self.api.ok("DELETE", "/api/v1/namespaces/shop", Value::Null).await;
         self.api.look();
+        active
+    }
+
+    async fn sweep_of_shop(&self) -> Arc<NamespaceSweep> {
         eventually("a sweep", async || {
             let snapshot = self.api.objects.snapshot();
             sweep_of(snapshot.get(&ObjectKey::new(id::NAMESPACES, "", "shop")).unwrap(), &snapshot)
@@ -331,6 +337,7 @@ async fn aggregation_lists_malformed_discovery_as_stale() {
     fixture.start_tasks();
     fixture.wait_for("Passed").await;
     assert_eq!(fixture.discovered().await["versions"][0]["freshness"], "Stale");
+    fixture.delete_shop().await;
     assert_eq!(fixture.sweep_of_shop().await.undiscovered, ["wardle.example.com/v1"]);
 }
 
@@ -362,8 +369,30 @@ async fn aggregation_deletes_the_objects_of_a_terminating_namespace() {
         finalizers: [("x/y".to_owned(), 1)].into(),
         ..NamespaceSweep::default()
     };
+    fixture.delete_shop().await;
     assert_eq!(*fixture.sweep_of_shop().await, expected);
     assert_eq!(fixture.server.state.lock().flunders.len(), 1);
+}
+
+#[tokio::test]
+async fn aggregation_deletes_nothing_in_a_namespace_that_is_restored() {
+    for (has_finished, cause) in [(false, "a restore is in progress"), (true, "the namespace is no longer terminating")]
+    {
+        let mut fixture = Fixture::registered().await;
+        fixture.put_service(443).await;
+        fixture.put_slice(true).await;
+        fixture.server.state.lock().flunders = vec![json!({ "name": "a" })];
+        let active = fixture.delete_shop().await;
+        // The cache does not see these writes.
+        if has_finished {
+            put(&fixture.api, id::NAMESPACES, "", active).await;
+        } else {
+            put(&fixture.api, id::CONFIG_MAPS, MARK_NAMESPACE, json!({ "metadata": { "name": MARK_NAME } })).await;
+        }
+        fixture.start_tasks();
+        assert_eq!(fixture.sweep_of_shop().await.failures, [format!("flunders.wardle.example.com: {cause}")]);
+        assert_eq!(fixture.server.state.lock().flunders.len(), 1);
+    }
 }
 
 #[tokio::test]
