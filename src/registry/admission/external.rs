@@ -164,7 +164,7 @@ impl<'a> ExternalRequest<'a> {
         &self.catalog
     }
 
-    fn attributes(&self) -> AdmissionAttributes<'_> {
+    pub(super) fn attributes(&self) -> AdmissionAttributes<'_> {
         AdmissionAttributes {
             operation: self.request.operation.as_str(),
             resource: self.request.resource,

@@ -20,6 +20,9 @@ use shoal_world::pool;
 
 /// Maximum number of objects that a binding's selector may select.
 const MAX_PARAMS: usize = 1000;
+/// Maximum size of those objects together, in bytes of JSON. The users of a namespace can create them, and each request
+/// decodes them unless they are cached.
+const MAX_SELECTED_BYTES: usize = 8 << 20;
 /// Maximum number of namespaces whose parameters one binding caches.
 const MAX_CACHED_NAMESPACES: usize = 256;
 /// Maximum size of the parameters that one binding caches, in bytes of JSON.
@@ -38,17 +41,18 @@ struct CachedParams {
 }
 
 impl ParamCache {
-    /// Returns the objects of `resource` that `reference` selects for `request`.
+    /// Returns the objects of `resource` that `reference` selects for a request in `namespace`.
     ///
     /// # Errors
     /// If the reference is invalid, if the objects cannot be read, or if there are none and the binding requires one.
     pub async fn get(
         &self,
         request: &AdmissionRequest<'_>,
+        namespace: &str,
         resource: &Arc<Resource>,
         reference: &ParamRef,
     ) -> Result<Arc<[Value]>, String> {
-        let (namespace, labels) = reference.resolve(resource.namespaced, request.namespace)?;
+        let (namespace, labels) = reference.resolve(resource.namespaced, namespace)?;
         // The version is read before the objects, so a write in between invalidates the entry.
         let version = request.store.collection_version(&ResourceName::from(resource.storage()), namespace);
         let cached = self.0.lock().get(namespace).and_then(|cached| {
@@ -114,15 +118,21 @@ fn select(
     let selection = Selection { labels: labels.clone(), ..Selection::default() };
     let scope = Scope::resource(resource.storage(), Some(namespace));
     let mut records = Vec::new();
+    let mut bytes = 0;
     let scanned = request.store.of(resource.storage()).scan(&scope, |record| {
+        let has_capacity = records.len() <= MAX_PARAMS && bytes <= MAX_SELECTED_BYTES;
         // An object whose labels cannot be decoded is not selected, so that it cannot block requests.
-        if records.len() <= MAX_PARAMS && selected(resource, &selection, &record) == Ok(true) {
+        if has_capacity && selected(resource, &selection, &record) == Ok(true) {
+            bytes += record.value.len();
             records.push(record);
         }
     });
     scanned.map_err(|error| store_failure(&error))?;
     if records.len() > MAX_PARAMS {
         return Err(Status::bad_request(format!("paramRef.selector selects more than {MAX_PARAMS} objects")));
+    }
+    if bytes > MAX_SELECTED_BYTES {
+        return Err(Status::bad_request(format!("paramRef.selector selects more than {MAX_SELECTED_BYTES} bytes")));
     }
     Ok(records)
 }

@@ -112,7 +112,8 @@ impl PolicySet {
                         (Ok(None), ..) => continue,
                         (Err(status), ..) => Err(status.message),
                         (_, Some(resource), Some(reference)) => {
-                            cache.get(run.request, resource, reference).await.map(Some)
+                            let namespace = run.external.attributes().reported_namespace();
+                            cache.get(run.request, namespace, resource, reference).await.map(Some)
                         }
                         _ => Ok(None),
                     };

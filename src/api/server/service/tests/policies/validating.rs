@@ -98,6 +98,33 @@ async fn validating_policy_reads_params() {
 }
 
 #[tokio::test]
+async fn validating_policy_reads_params_of_a_namespace_from_that_namespace() {
+    let api = TestApi::start().await;
+    api.ok("POST", CONFIG_MAPS, config_map("owner", "jane")).await;
+    let spec = r#"{paramKind: {apiVersion: v1, kind: ConfigMap},
+        validations: [{expression: "object.metadata.labels.owner == params.data.k"}]}"#;
+    install(&api, PHASE, "p", "namespaces", yaml(spec), "paramRef: {name: owner, parameterNotFoundAction: Deny}").await;
+    for (owner, code) in [("joe", 422), ("jane", 200)] {
+        let patch = json!({ "metadata": { "labels": { "owner": owner } } });
+        let response = api.patch("/api/v1/namespaces/default", "merge-patch", patch).await;
+        assert_eq!(response.code, code, "{response:?}");
+    }
+}
+
+#[tokio::test]
+async fn validating_policy_limits_the_size_of_selected_params() {
+    let api = TestApi::start().await;
+    let spec = yaml("{paramKind: {apiVersion: v1, kind: ConfigMap}, validations: [{expression: 'true'}]}");
+    install(&api, PHASE, "p", "pods", spec, "paramRef: {selector: {}, parameterNotFoundAction: Deny}").await;
+    for index in 0..9 {
+        let large = json!({ "metadata": { "name": format!("c{index}") }, "data": { "k": "a".repeat(1_000_000) } });
+        api.ok("POST", CONFIG_MAPS, large).await;
+    }
+    let response = dry_run(&api, PODS, pod("a")).await;
+    assert!(message(&response).ends_with("selects more than 8388608 bytes"), "{response:?}");
+}
+
+#[tokio::test]
 async fn validating_policy_checks_permissions_of_the_user() {
     let api = TestApi::start().await;
     grant(&api, "writer", "[{apiGroups: [''], resources: [configmaps], verbs: [create]}]").await;
