@@ -41,6 +41,7 @@ use shoal_kube::strategy::{self, Deletion, Stamp};
 use shoal_kube::{default, no_effect, validate};
 use shoal_model::id::name_suffix;
 use shoal_model::{ObjectKey, Revision, Uid};
+use shoal_policy::matching::is_admission_configuration;
 use shoal_store::{self as store, Expect, Op, OpAction, Record, Store, Txn};
 use shoal_view::Stored as _;
 use shoal_world::{World, pool};
@@ -317,8 +318,9 @@ impl<'a> Pipeline<'a> {
             Some(old) => (self.target.resource, validate::update(row, self.written_part(), old, new)),
             None => (row, validate::create(row, new)),
         };
-        // Even a small definition can take long to compile.
-        let compiles = row.id == id::CUSTOM_RESOURCE_DEFINITIONS && self.target.subresource.is_none();
+        // Even a small definition, policy or match condition can take long to compile.
+        let compiles = (row.id == id::CUSTOM_RESOURCE_DEFINITIONS || is_admission_configuration(row))
+            && self.target.subresource.is_none();
         let (reported, mut causes) = if compiles { Box::pin(pool::offload(async { check() })).await } else { check() };
         let warnings = match row.custom().and_then(|custom| custom.schema_with_rules()) {
             Some(schema) => rules::evaluate(schema, self.target.subresource, old, new, &mut causes).await,
