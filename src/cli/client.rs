@@ -99,6 +99,11 @@ impl Session {
         Ok(Self { client, namespace, url })
     }
 
+    #[cfg(test)]
+    pub fn in_process(client: Client) -> Self {
+        Self { client, namespace: "default".to_owned(), url: String::new() }
+    }
+
     /// Where the API is.
     pub fn url(&self) -> &str {
         self.url.trim_end_matches('/')

@@ -57,8 +57,12 @@ pub fn run(flags: &PlanFlags) -> Result<ExitCode, Failure> {
             tried.map_err(|failure| failure.context(&manifest.place))?;
         }
         print_forecast(forecast(&session, changes.objects).await?);
-        policies::preview(&session, &served, &changes.planned).await?;
-        Ok(ExitCode::SUCCESS)
+        let mut reports = Vec::new();
+        let previewed = policies::preview(&session, &served, &changes.planned, &mut reports).await;
+        for report in reports {
+            println!("\n{report}");
+        }
+        previewed.map(|()| ExitCode::SUCCESS)
     })
 }
 

@@ -5,13 +5,15 @@
 //! - `cluster` reads the cluster as it would be after the manifests are applied.
 //! - `admission` evaluates policies, with `host` as the source of `request` and `authorizer`.
 //! - `pod_security` evaluates namespace labels.
-//! - `report` prints the result.
+//! - `report` formats the result.
 
 mod admission;
 mod cluster;
 mod host;
 mod pod_security;
 mod report;
+#[cfg(test)]
+mod tests;
 
 use serde_json::Value;
 
@@ -20,9 +22,14 @@ use crate::client::Session;
 use crate::client::resources::Resource;
 use crate::failure::Failure;
 
-/// Prints one report for each binding and each labelled Namespace. `planned` are the objects of the manifests.
-pub async fn preview(session: &Session, served: &[Resource], planned: &[Value]) -> Result<(), Failure> {
+/// Adds one report for each binding and each labelled Namespace. `planned` are the objects of the manifests.
+pub async fn preview(
+    session: &Session,
+    served: &[Resource],
+    planned: &[Value],
+    reports: &mut Vec<String>,
+) -> Result<(), Failure> {
     let mut cluster = PlannedCluster::new(session, served, planned);
-    admission::preview(&mut cluster).await?;
-    pod_security::preview(&cluster).await
+    admission::preview(&mut cluster, reports).await?;
+    pod_security::preview(&cluster, reports).await
 }

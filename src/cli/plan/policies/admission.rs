@@ -27,6 +27,7 @@ const VALIDATING: &str = "ValidatingAdmissionPolicy";
 /// A policy with one of its bindings.
 struct BoundPolicy {
     is_mutating: bool,
+    reads_namespace: bool,
     policy: AdmissionPolicy,
     binding: PolicyBinding,
 }
@@ -40,7 +41,7 @@ struct BindingPreview<'a> {
     params: Option<(String, Result<Vec<Value>, ParamFailure>)>,
 }
 
-pub async fn preview(cluster: &mut PlannedCluster<'_>) -> Result<(), Failure> {
+pub async fn preview(cluster: &mut PlannedCluster<'_>, reports: &mut Vec<String>) -> Result<(), Failure> {
     for kind in [MUTATING, VALIDATING] {
         let binding_kind = format!("{kind}Binding");
         let mut bindings: BTreeMap<String, Value> = BTreeMap::new();
@@ -50,7 +51,7 @@ pub async fn preview(cluster: &mut PlannedCluster<'_>) -> Result<(), Failure> {
         let existing =
             if policies.is_empty() { Ok(Vec::new()) } else { cluster.list(API_VERSION, &binding_kind, "").await? };
         let existing = existing.unwrap_or_else(|message| {
-            println!("\nThe existing bindings were not checked: {message}");
+            reports.push(format!("The existing bindings were not checked: {message}"));
             Vec::new()
         });
         for policy in policies {
@@ -63,19 +64,19 @@ pub async fn preview(cluster: &mut PlannedCluster<'_>) -> Result<(), Failure> {
             if at(policy, "/spec/paramKind").is_null() {
                 let everywhere = json!({ "spec": { "policyName": name, "validationActions": ["Deny"] } });
                 let title = format!("{kind} {name}, if it were bound in all namespaces");
-                preview_binding(cluster, kind, title, policy, &everywhere).await?;
+                reports.push(preview_binding(cluster, kind, title, policy, &everywhere).await?);
             } else {
-                println!("\n{kind} {name} was not checked: it needs a binding that selects its parameters");
+                reports.push(format!("{kind} {name} was not checked: it needs a binding that selects its parameters"));
             }
         }
         for (name, binding) in &bindings {
             let policy_name = text(binding, "/spec/policyName");
             let title = format!("{kind} {policy_name} with binding {name}");
-            match cluster.get(API_VERSION, kind, "", policy_name).await? {
+            reports.push(match cluster.get(API_VERSION, kind, "", policy_name).await? {
                 Reading::Found(policy) => preview_binding(cluster, kind, title, &policy, binding).await?,
-                Reading::Missing => println!("\n{title} has no effect: the policy does not exist"),
-                Reading::Forbidden(message) => println!("\n{title} was not checked: {message}"),
-            }
+                Reading::Missing => format!("{title} has no effect: the policy does not exist"),
+                Reading::Forbidden(message) => format!("{title} was not checked: {message}"),
+            });
         }
     }
     Ok(())
@@ -87,15 +88,16 @@ async fn preview_binding(
     title: String,
     policy: &Value,
     binding: &Value,
-) -> Result<(), Failure> {
+) -> Result<String, Failure> {
+    let spec = at(policy, "/spec").to_string();
     let bound = BoundPolicy {
         is_mutating: kind == MUTATING,
+        reads_namespace: spec.contains("namespaceObject"),
         policy: AdmissionPolicy::new(policy),
         binding: PolicyBinding::new(binding),
     };
     let user = PreviewUser::read(cluster.session).await?;
     let mut preview = BindingPreview { bound: &bound, user, report: PolicyReport::new(title), params: None };
-    let spec = at(policy, "/spec").to_string();
     if spec.contains("userInfo") || spec.contains("authorizer") {
         let name = preview.user.name();
         preview.report.note(format!("the policy depends on the user, and was evaluated for {name}"));
@@ -132,14 +134,21 @@ async fn preview_binding(
             }
         }
     }
-    if let Some(error) = preview.user.first_error() {
-        preview.report.note(format!("an access check of the policy failed: {error}"));
-    }
-    preview.report.print();
-    Ok(())
+    Ok(preview.finish(listed.is_empty()))
 }
 
 impl BindingPreview<'_> {
+    fn finish(mut self, listed_nothing: bool) -> String {
+        if listed_nothing {
+            let note = "no resource was checked; rules for DELETE, CONNECT and subresources cannot be previewed";
+            self.report.note(note.to_owned());
+        }
+        if let Some(error) = self.user.first_error() {
+            self.report.note(format!("an access check of the policy failed: {error}"));
+        }
+        self.report.render()
+    }
+
     /// Reports the first of `operations` on `object` that the policy affects.
     async fn check(
         &mut self,
@@ -163,6 +172,11 @@ impl BindingPreview<'_> {
                 self.bound.policy.constraints.matches(&attributes, object, old, &lookup).and_then(|matched| {
                     Ok(matched.and(self.bound.binding.resources.matches(&attributes, object, old, &lookup)?))
                 });
+            // Without the Namespace, an expression would fail here although it succeeds on the server.
+            let selected = selected.and_then(|matched| match &namespace {
+                Err(status) if matched.is_some() && self.bound.reads_namespace => Err(status.clone()),
+                _ => Ok(matched),
+            });
             match selected {
                 Ok(Some(_)) => is_matched = true,
                 Ok(None) => continue,
@@ -171,7 +185,7 @@ impl BindingPreview<'_> {
                     return Ok(());
                 }
             }
-            effect = match self.read_params(cluster, namespace_name).await? {
+            effect = match self.read_params(cluster, attributes.reported_namespace()).await? {
                 Ok(params) => {
                     let namespace = namespace.as_ref().unwrap_or(&Value::Null);
                     self.evaluate(cluster, attributes, [object, old, namespace], &params).await

@@ -22,7 +22,7 @@ const CHECKED: [ResourceId; 8] = [
     id::JOBS,
 ];
 
-pub async fn preview(cluster: &PlannedCluster<'_>) -> Result<(), Failure> {
+pub async fn preview(cluster: &PlannedCluster<'_>, reports: &mut Vec<String>) -> Result<(), Failure> {
     for namespace in cluster.planned_of("v1", "Namespace") {
         let labels = at(namespace, "/metadata/labels");
         if !labels.as_object().is_some_and(|labels| labels.keys().any(|key| key.starts_with(LABEL_PREFIX))) {
@@ -32,7 +32,7 @@ pub async fn preview(cluster: &PlannedCluster<'_>) -> Result<(), Failure> {
         let mut report = PolicyReport::new(format!("Pod Security in namespace {name}"));
         let config = read_config(cluster, &mut report).await?;
         if config.is_exempt_namespace(name) {
-            println!("\nPod Security in namespace {name} has no effect: the namespace is exempt");
+            reports.push(format!("Pod Security in namespace {name} has no effect: the namespace is exempt"));
             continue;
         }
         // The dry run has already rejected invalid labels.
@@ -41,14 +41,13 @@ pub async fn preview(cluster: &PlannedCluster<'_>) -> Result<(), Failure> {
             let Some(id) = built_in(resource).map(|row| row.id).filter(|id| CHECKED.contains(id)) else { continue };
             let mut pages = ObjectPages::new(cluster.session, resource, Some(name));
             while let Some(objects) = pages.next(&mut report).await? {
-                // A Deployment or a CronJob stands for the ReplicaSets and Jobs that it owns.
-                for object in objects.iter().filter(|object| id == id::PODS || !has_controller(object)) {
+                for object in objects.iter().filter(|object| !is_represented_by_owner(id, object)) {
                     let pod = pod_template(id, object).filter(|pod| !config.is_exempt_runtime_class(pod));
                     report.add(resource, object, pod.and_then(|pod| effect(&policy, id, pod)));
                 }
             }
         }
-        report.print();
+        reports.push(report.render());
     }
     Ok(())
 }
@@ -79,6 +78,15 @@ fn effect(policy: &NamespacePolicy, resource: ResourceId, pod: &Value) -> Option
     })
 }
 
-fn has_controller(object: &Value) -> bool {
-    list(object, "/metadata/ownerReferences").iter().any(|owner| is_true(owner, "/controller"))
+/// A `Deployment` stands for its `ReplicaSets`, and a `CronJob` for its `Jobs`. An operator's custom resource has no known
+/// pod template, so the workloads that it owns are checked themselves.
+fn is_represented_by_owner(resource: ResourceId, object: &Value) -> bool {
+    let owner_type = match resource {
+        id::REPLICA_SETS => ("apps/v1", "Deployment"),
+        id::JOBS => ("batch/v1", "CronJob"),
+        _ => return false,
+    };
+    list(object, "/metadata/ownerReferences")
+        .iter()
+        .any(|owner| is_true(owner, "/controller") && (text(owner, "/apiVersion"), text(owner, "/kind")) == owner_type)
 }

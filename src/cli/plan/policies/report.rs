@@ -50,17 +50,18 @@ impl PolicyReport {
         self.notes.insert(note);
     }
 
-    pub fn print(self) {
-        println!("\n{}: {} of {} existing objects would be affected", self.title, self.affected, self.checked);
+    pub fn render(self) -> String {
+        let mut lines =
+            vec![format!("{}: {} of {} existing objects would be affected", self.title, self.affected, self.checked)];
         let unlisted = self.affected - self.rows.len();
         if !self.rows.is_empty() {
-            print!("{}", ObjectTable::plain(&["namespace", "object", "would be", "message"], self.rows).render(false));
+            let table = ObjectTable::plain(&["namespace", "object", "would be", "message"], self.rows).render(false);
+            lines.push(table.trim_end().to_owned());
         }
         if unlisted > 0 {
-            println!("{unlisted} more objects are not listed.");
+            lines.push(format!("{unlisted} more objects are not listed."));
         }
-        for note in &self.notes {
-            println!("Note: {note}");
-        }
+        lines.extend(self.notes.iter().map(|note| format!("Note: {note}")));
+        lines.join("\n")
     }
 }
