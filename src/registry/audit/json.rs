@@ -18,7 +18,7 @@ pub fn raw(out: &mut Vec<u8>, json: &str) {
 /// Appends a quoted string.
 pub fn string(out: &mut Vec<u8>, text: &str) {
     // No early exit, so that the compiler vectorizes the loop.
-    let needs_escape = text.bytes().fold(false, |found, byte| found | (byte < 0x20) | (byte == b'"') | (byte == b'\\'));
+    let needs_escape = text.bytes().fold(false, |found, byte| found | matches!(byte, ..0x20 | b'"' | b'\\'));
     if needs_escape {
         // Writing a string to a `Vec` cannot fail.
         let _ = serde_json::to_writer(out, text);

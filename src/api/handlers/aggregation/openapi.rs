@@ -3,8 +3,6 @@
 //! All APIs share one version 2 document, and clients reject all of it for one bad schema. A server therefore contributes
 //! only the paths of its group version and the definitions that they use, and nothing if any of these is malformed.
 
-use std::collections::BTreeMap;
-
 use serde::de::IgnoredAny;
 use serde_json::{Map, Value, json};
 
@@ -41,7 +39,10 @@ pub fn extract_v2(api: &RemoteApi, document: &[u8]) -> Result<Vec<u8>, String> {
 
 /// Returns a version 3 document if it is a JSON object. It is served alone, so its content affects no other API.
 pub fn check_v3(_api: &RemoteApi, document: &[u8]) -> Result<Vec<u8>, String> {
-    serde_json::from_slice::<BTreeMap<String, IgnoredAny>>(document).map_err(|error| error.to_string())?;
+    serde_json::from_slice::<IgnoredAny>(document).map_err(|error| error.to_string())?;
+    if !document.trim_ascii_start().starts_with(b"{") {
+        return Err("the document is not a JSON object".into());
+    }
     Ok(document.to_vec())
 }
 

@@ -53,7 +53,7 @@ pub(super) async fn serve(registry: &Registry, incoming: Incoming) -> Result<Val
             match registry.delete(&writer, &target, &DeleteOptions::default()).await {
                 Ok(_) => {
                     announce(registry, &writer, "AdmissionBypassEnded", format!("{user} ended the admission bypass"))
-                        .await
+                        .await;
                 }
                 Err(status) if status.reason == Reason::NotFound => {}
                 Err(status) => return Err(status),

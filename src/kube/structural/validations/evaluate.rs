@@ -229,7 +229,7 @@ fn bind_old_self<'a>(
     }
     match old.map(|old| CelValue::typed(old, decl)).transpose() {
         Ok(old) if rule.is_old_self_optional => {
-            activation.bind("oldSelf", old.map_or(CelValue::none(), CelValue::some))
+            activation.bind("oldSelf", old.map_or(CelValue::none(), CelValue::some));
         }
         Ok(old) => activation.bind("oldSelf", old.unwrap_or(CelValue::Null)),
         Err(error) if rule.uses_old_self => return Err(error),

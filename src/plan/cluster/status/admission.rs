@@ -62,7 +62,7 @@ impl AdmissionStatus {
                     }
                 }
                 None if has_space => {
-                    self.failing_webhooks.push(FailingWebhook { nodes: vec![node.to_owned()], ..webhook })
+                    self.failing_webhooks.push(FailingWebhook { nodes: vec![node.to_owned()], ..webhook });
                 }
                 None => {}
             }
