@@ -48,10 +48,15 @@ fn world() -> World {
 }
 
 async fn open(dir: &Path) -> Store {
+    try_open(StoreOptions::new(dir, "n1")).await.unwrap()
+}
+
+/// Waits for the lock, which the writer's thread releases shortly after a store is dropped or has failed to open.
+async fn try_open(options: StoreOptions) -> Result<Store, Error> {
     for _ in 0..200 {
-        match Store::open(StoreOptions::new(dir, "n1"), world()).await {
+        match Store::open(options.clone(), world()).await {
             Err(Error::Locked(_)) => tokio::time::sleep(Duration::from_millis(10)).await,
-            other => return other.unwrap(),
+            other => return other,
         }
     }
     panic!("the directory stays locked");

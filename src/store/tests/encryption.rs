@@ -100,11 +100,11 @@ async fn a_missing_key_file_is_rejected_and_not_created_again() {
         }
         store.close().await;
         fs::rename(&keys, &aside).unwrap();
-        let refused = Store::open(options(dir.path()), world()).await.err();
+        let refused = try_open(options(dir.path())).await.err();
         assert!(matches!(&refused, Some(Error::Foreign(why)) if why.contains("store.key_file")), "{refused:?}");
         assert!(!keys.exists());
         fs::rename(&aside, &keys).unwrap();
-        assert_has(&Store::open(options(dir.path()), world()).await.unwrap(), &["log"]);
+        assert_has(&try_open(options(dir.path())).await.unwrap(), &["log"]);
     }
 }
 

@@ -105,8 +105,7 @@ async fn a_table_that_is_newer_unnamed_or_gone_is_refused_and_nothing_is_removed
     fill(&store, 0..100, 1).await;
     store.close().await;
     let (current, table) = (dir.path().join("state/current"), dir.path().join("state/1.table"));
-    let (named, refusal) =
-        (fs::read(&current).unwrap(), async || Store::open(options(dir.path()), world()).await.err());
+    let (named, refusal) = (fs::read(&current).unwrap(), async || try_open(options(dir.path())).await.err());
     checked_file::write(&RealDisk, &current, &(persisted::VERSION + 1, 1)).unwrap();
     assert!(matches!(refusal().await, Some(Error::Newer(what)) if what.contains("install the release")));
     fs::remove_file(&current).unwrap();
