@@ -111,7 +111,8 @@ fn a_worker_takes_the_place_of_a_lost_or_barred_replica_which_keeps_nothing() {
     let segment = Segment::new();
     let mut all = cluster(&segment, 3, "voters_max = 1\nstandbys = 1", |_| {});
     let [founder, standby, worker] = &mut all[..] else { unreachable!() };
-    founder.kubectl(&["create", "configmap", "nobodys-business"]);
+    // The marker is the content, because the audit log keeps the names of objects.
+    founder.kubectl(&["create", "configmap", "unneeded", "--from-literal=key=nobodys-business"]);
     standby.wait_caught_up(founder);
     assert!(standby.has_on_disk("nobodys-business") && !worker.has_on_disk("nobodys-business"));
     standby.kill_9();
@@ -124,7 +125,7 @@ fn a_worker_takes_the_place_of_a_lost_or_barred_replica_which_keeps_nothing() {
     keeps_nothing(founder);
     wait_until("the others have the store", PATIENCE, || same(replicas(founder)?, "n1 n2".into()));
     for api in &all {
-        wait_until("all serve the API", PATIENCE, || api.try_kubectl(&["get", "configmap", "nobodys-business"]));
+        wait_until("all serve the API", PATIENCE, || api.try_kubectl(&["get", "configmap", "unneeded"]));
     }
 }
 
