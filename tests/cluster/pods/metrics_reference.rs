@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use super::{node_on, pod, ready, shell};
+use super::{Node, node_on, pod, ready, shell};
 
 const PAGE: &str = "docs/reference/metrics.md";
 const REGENERATE: &str = "BLESS=1 cargo test --test cluster metrics_reference";
@@ -67,6 +67,18 @@ fn failure_counters() -> String {
     metrics.text(&[])
 }
 
+/// Sends requests through webhooks and policies. A node omits their metrics until then.
+fn use_extensions(node: &Node) {
+    node.apply(include_str!("extension_samples.yaml"));
+    node.eventually(&["get", "--raw", "/apis/example.com/v1"], |all| all.contains("samples"));
+    let sample = |name: &str| format!("apiVersion: example.com/v1\nkind: Sample\nmetadata: {{name: {name}}}\n");
+    node.apply(&sample("accepted"));
+    let rejection = node.try_apply(&sample("rejected")).unwrap_err();
+    assert!(rejection.contains("failed calling webhook \"closed.example.com\""), "{rejection}");
+    let failure = node.try_kubectl(&["get", "--raw", "/apis/example.com/v2/samples/accepted"]).unwrap_err();
+    assert!(failure.contains("conversion webhook"), "{failure}");
+}
+
 #[test]
 fn metrics_reference_is_current() {
     let node = node_on(None);
@@ -78,6 +90,7 @@ fn metrics_reference_is_current() {
     let main = shell("exec sleep 3600", "volumeMounts: [{name: data, mountPath: /data}]");
     node.apply(&[objects, &pod("user", volumes, &[main])].concat());
     ready(&node, "user");
+    use_extensions(&node);
     node.eventually(&["get", "--raw", "/metrics"], |all| all.contains("shoal_side_store_orderer{"));
     let kubelet = ["get", "--raw", "/api/v1/nodes/node-a/proxy/metrics"];
     node.eventually(&kubelet, |all| all.contains("kubelet_volume_stats_used_bytes{"));
