@@ -23,7 +23,16 @@ import tempfile
 from collections.abc import AsyncIterator
 from pathlib import Path
 
-from request_path import CONNECTIONS, CRDS, PODS, Connection, Node, compact, free_port, running
+from request_path import (
+    CONNECTIONS,
+    CRDS,
+    PODS,
+    Connection,
+    Node,
+    compact,
+    free_port,
+    running,
+)
 
 ROUTES = "/apis/gateway.networking.k8s.io/v1/namespaces/default/httproutes"
 WEBHOOKS = "/apis/admissionregistration.k8s.io/v1"
