@@ -73,10 +73,10 @@ fn use_extensions(node: &Node) {
     node.eventually(&["get", "--raw", "/apis/example.com/v1"], |all| all.contains("samples"));
     let sample = |name: &str| format!("apiVersion: example.com/v1\nkind: Sample\nmetadata: {{name: {name}}}\n");
     node.apply(&sample("accepted"));
-    let rejection = node.try_apply(&sample("rejected")).unwrap_err();
-    assert!(rejection.contains("failed calling webhook \"closed.example.com\""), "{rejection}");
-    let failure = node.try_kubectl(&["get", "--raw", "/apis/example.com/v2/samples/accepted"]).unwrap_err();
-    assert!(failure.contains("conversion webhook"), "{failure}");
+    let create = node.try_apply(&sample("rejected"));
+    assert!(create.as_ref().is_err_and(|error| error.contains("webhook \"closed.example.com\"")), "{create:?}");
+    let get = node.try_kubectl(&["get", "--raw", "/apis/example.com/v2/samples/accepted"]);
+    assert!(get.as_ref().is_err_and(|error| error.contains("conversion webhook")), "{get:?}");
 }
 
 #[test]
