@@ -189,6 +189,19 @@ fn retire_store(data: &Path, remembered: &mut Remembered, now: Timestamp) -> Res
 /// # Errors
 /// [`Error::Nobody`].
 pub async fn ask(remembered: &Remembered, mesh: &Mesh) -> Result<u64, Error> {
+    request_id(remembered, mesh, CALL).await
+}
+
+/// Like [`ask`], for a worker that is promoted. The leader starts to replicate before it responds, and on a slow link the
+/// response waits behind several Raft messages. A new request would start the replication again.
+///
+/// # Errors
+/// As [`ask`].
+pub async fn ask_as_worker(remembered: &Remembered, mesh: &Mesh) -> Result<u64, Error> {
+    request_id(remembered, mesh, ASK_WITHIN).await
+}
+
+async fn request_id(remembered: &Remembered, mesh: &Mesh, timeout: Duration) -> Result<u64, Error> {
     let until = Instant::now() + ASK_WITHIN;
     let mut last = "no node was reachable".to_owned();
     while Instant::now() < until {
@@ -201,7 +214,7 @@ pub async fn ask(remembered: &Remembered, mesh: &Mesh) -> Result<u64, Error> {
         let voters_first = others.map(|node| (role(&node) != Some((GossipRole::Voter, Life::Alive)), node));
         for (_, node) in voters_first.collect::<BTreeSet<_>>() {
             let to = Address::new(&node, AuthorityCalls::ACTOR);
-            match mesh.call::<AuthorityCalls>(&to, AuthorityRequest::Renumber, CALL).await {
+            match mesh.call::<AuthorityCalls>(&to, AuthorityRequest::Renumber, timeout).await {
                 Ok(AuthorityResponse::Number(number)) if mesh.links().votes(&node) => return Ok(number),
                 Ok(_) => last = format!("unexpected response from {node}"),
                 // Not the leader.

@@ -62,7 +62,11 @@ impl Renumbering {
     /// After an error the task is restarted and requests another ID: an ID is valid for one directory only.
     async fn run(self) -> Result<(), TaskError> {
         self.store.removed().await;
-        let raft_id = rejoin::ask(&self.remembered, &self.mesh).await?;
+        let raft_id = if self.store.is_worker() {
+            rejoin::ask_as_worker(&self.remembered, &self.mesh).await?
+        } else {
+            rejoin::ask(&self.remembered, &self.mesh).await?
+        };
         if self.store.is_worker() && raft_id != WORKER {
             self.fill(raft_id).await?;
         }
