@@ -52,7 +52,7 @@ class Connection:
         self.writer.write(f"{head}\r\n{body}".encode())
         response = await self.reader.readuntil(b"\r\n\r\n")
         code = int(response.split(b" ", 2)[1])
-        if length := re.search(rb"content-length: (\d+)", response):
+        if length := re.search(rb"content-length: (\d+)", response, re.IGNORECASE):
             return code, await self.reader.readexactly(int(length[1]))
         chunks = []
         while size := int(await self.reader.readline(), 16):
