@@ -34,11 +34,22 @@ pub enum Kind {
 /// 400 where the patch is not of its language; 413 where it has too many operations; 422 where it does not fit the
 /// object, or makes it deeper or larger than a request may be.
 pub fn apply(kind: Kind, type_name: &str, current: &Value, patch: &Value) -> Result<Value, Status> {
-    let patched = match kind {
-        Kind::Json => json::apply(current, patch)?,
+    checked(match kind {
+        Kind::Json => json::apply(current.clone(), patch)?,
         Kind::Merge => merge(current, patch)?,
         Kind::Strategic => strategic::apply(&strategic::Schema, type_name, current, patch)?,
-    };
+    })
+}
+
+/// Applies a JSON patch without copying the object.
+///
+/// # Errors
+/// As [`apply`].
+pub fn apply_json(object: Value, patch: &Value) -> Result<Value, Status> {
+    checked(json::apply(object, patch)?)
+}
+
+fn checked(patched: Value) -> Result<Value, Status> {
     if !patched.is_object() {
         return Err(unprocessable("the result of the patch is not an object"));
     }

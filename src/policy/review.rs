@@ -4,6 +4,8 @@
 //! input, so its size, its depth and the work that its patch causes are limited.
 
 use std::collections::BTreeMap;
+use std::io;
+use std::ops::Range;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -37,7 +39,14 @@ pub enum WebhookPhase {
 }
 
 /// An `AdmissionRequest` without its uid, encoded once for all webhooks that get the same objects.
-pub struct EncodedRequest(Vec<u8>);
+pub struct EncodedRequest {
+    fields: Vec<u8>,
+    /// The position of the value of `object` in `fields`.
+    object: Range<usize>,
+}
+
+/// A writer that accepts only these bytes, in order. It holds those that have not been written yet.
+struct ExpectedBytes<'a>(&'a [u8]);
 
 /// A verified `AdmissionResponse`.
 #[derive(Debug)]
@@ -142,16 +151,28 @@ impl ReviewVersion {
 impl EncodedRequest {
     /// `attributes` has all fields of the request except `uid`, `object` and `oldObject`.
     pub fn new(attributes: &Value, object: &Value, old: &Value) -> Self {
-        let mut bytes = Vec::with_capacity(4096);
-        let attributes = attributes.as_object().into_iter().flatten().map(|(name, value)| (name.as_str(), value));
-        for (name, value) in attributes.chain([("object", object), ("oldObject", old)]) {
-            bytes.extend_from_slice(b",\"");
-            bytes.extend_from_slice(name.as_bytes());
-            bytes.extend_from_slice(b"\":");
+        let mut fields = Vec::with_capacity(16 << 10);
+        let mut append = |name: &str, value: &Value| {
+            fields.extend_from_slice(b",\"");
+            fields.extend_from_slice(name.as_bytes());
+            fields.extend_from_slice(b"\":");
+            let start = fields.len();
             // Writing a `Value` to memory cannot fail.
-            let _ = serde_json::to_writer(&mut bytes, value);
+            let _ = serde_json::to_writer(&mut fields, value);
+            start..fields.len()
+        };
+        for (name, value) in attributes.as_object().into_iter().flatten() {
+            append(name, value);
         }
-        Self(bytes)
+        let object = append("object", object);
+        append("oldObject", old);
+        Self { fields, object }
+    }
+
+    /// Whether `object` equals the request's object. Keys are sorted, so equal objects have equal encodings.
+    pub fn has_object(&self, object: &Value) -> bool {
+        let mut expected = ExpectedBytes(self.fields.get(self.object.clone()).unwrap_or_default());
+        serde_json::to_writer(&mut expected, object).is_ok() && expected.0.is_empty()
     }
 
     /// The body of a call. `uid` is a UUID.
@@ -159,8 +180,19 @@ impl EncodedRequest {
         let head = br#"{"kind":"AdmissionReview","apiVersion":""#;
         let request = br#"","request":{"uid":""#;
         let parts: [&[u8]; 7] =
-            [head, version.api_version().as_bytes(), request, uid.as_bytes(), b"\"", &self.0, b"}}"];
+            [head, version.api_version().as_bytes(), request, uid.as_bytes(), b"\"", &self.fields, b"}}"];
         parts.concat()
+    }
+}
+
+impl io::Write for ExpectedBytes<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0 = self.0.strip_prefix(bytes).ok_or(io::ErrorKind::InvalidData)?;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
 
@@ -244,13 +276,13 @@ impl ReviewResponse {
 
 impl WebhookPatch {
     /// Returns the patched object. A failure is an internal error, whatever the webhook's failure policy.
-    pub fn apply(&self, webhook: &str, object: &Value) -> Result<Value, Status> {
+    pub fn apply(&self, webhook: &str, object: Value) -> Result<Value, Status> {
         if object.is_null() {
             return Err(Status::internal(format!(
                 "admission webhook {webhook:?} attempted to modify the object, which is not supported for this operation"
             )));
         }
-        patch::apply(patch::Kind::Json, "", object, &self.0).map_err(|status| {
+        patch::apply_json(object, &self.0).map_err(|status| {
             let cause = truncated(status.message, 2048);
             Status::internal(format!("failed to apply the patch of admission webhook {webhook:?}: {cause}"))
         })
@@ -288,7 +320,7 @@ pub fn fuzz(bytes: &[u8]) {
         }
         let Ok(Some(patch)) = response.patch() else { continue };
         assert_eq!(phase, WebhookPhase::Mutating);
-        match patch.apply("w", &object) {
+        match patch.apply("w", object.clone()) {
             Ok(patched) => assert!(patched.is_object() && Limits::REQUEST.check(&patched).is_ok()),
             Err(status) => assert_eq!(status.code, 500),
         }

@@ -16,7 +16,7 @@ const MAX_COPIED_BYTES: usize = 3 << 20;
 /// long as a request would take half a minute.
 const MAX_SHIFTED_ITEMS: usize = 50_000_000;
 
-pub(super) fn apply(current: &Value, patch: &Value) -> Result<Value, Status> {
+pub(super) fn apply(mut patched: Value, patch: &Value) -> Result<Value, Status> {
     let Patch(operations) = serde::Deserialize::deserialize(patch).map_err(|error| {
         let why = format!("invalid JSON patch: {error}");
         // A list of objects is a patch, though perhaps one that cannot be applied.
@@ -32,7 +32,6 @@ pub(super) fn apply(current: &Value, patch: &Value) -> Result<Value, Status> {
             ),
         ));
     }
-    let mut patched = current.clone();
     let mut spent = Spent::default();
     for (index, operation) in operations.iter().enumerate() {
         let operation = &*indices::resolved(&patched, operation);

@@ -48,6 +48,16 @@ struct Versioned<'v> {
     old: Cow<'v, Value>,
 }
 
+impl Versioned<'_> {
+    /// The matched version, and the object if it had to be converted.
+    fn into_converted(self) -> (Matched, Option<Value>) {
+        match self.object {
+            Cow::Owned(object) => (self.matched, Some(object)),
+            Cow::Borrowed(_) => (self.matched, None),
+        }
+    }
+}
+
 impl Dispatch<'_> {
     /// Runs one pass over the mutating webhooks, and returns whether any of them changed the object.
     pub async fn mutate(
@@ -72,16 +82,16 @@ impl Dispatch<'_> {
                 continue;
             }
             let call = self.call(webhook, u8::from(is_second_pass), index);
-            let result = self.call_mutating(&call, versioned).await;
-            let changed = result.map(|patched| patched.filter(|patched| *patched != *object));
+            let encoded = self.encode(&versioned);
+            let (matched, converted) = versioned.into_converted();
+            let changed = self.call_mutating(&call, &encoded, &matched, converted, object).await;
             if self.request.audit.is_enabled() {
-                let mutated = matches!(changed, Ok(Some(_)));
+                let mutated = matches!(changed, Ok(true));
                 let value =
                     json!({ "configuration": webhook.configuration, "webhook": webhook.name, "mutated": mutated });
                 self.request.audit.add(call.annotation_key("mutation"), value.to_string());
             }
-            if let Some(changed) = changed? {
-                *object = changed;
+            if changed? {
                 is_changed = true;
                 state.outdated.append(&mut state.up_to_date);
             }
@@ -126,15 +136,28 @@ impl Dispatch<'_> {
         rejection.map_or(Ok(()), Err)
     }
 
-    /// Returns the patched object in the requested version, if the webhook returned a patch.
-    async fn call_mutating(&self, call: &WebhookCall<'_>, versioned: Versioned<'_>) -> Result<Option<Value>, Status> {
-        let Some((patch, size)) = call.send(&self.encode(&versioned)).await? else { return Ok(None) };
+    /// Calls the webhook, patches `object`, and returns whether it changed. An error may leave `object` null.
+    ///
+    /// `converted` is the object that the webhook sees, if that is in another version.
+    async fn call_mutating(
+        &self,
+        call: &WebhookCall<'_>,
+        encoded: &EncodedRequest,
+        matched: &Matched,
+        converted: Option<Value>,
+        object: &mut Value,
+    ) -> Result<bool, Status> {
+        let Some((patch, size)) = call.send(encoded).await? else { return Ok(false) };
         let apply = async {
-            let patched = patch.apply(&call.webhook.name, &versioned.object)?;
+            let is_converted = converted.is_some();
+            let patched = patch.apply(&call.webhook.name, converted.unwrap_or_else(|| object.take()))?;
             self.annotate_patch(call, &patch);
-            let mut patched = self.external.to_requested(&versioned.matched, patched).await?;
+            let mut patched = self.external.to_requested(matched, patched).await?;
             self.apply_defaults(call.webhook, &mut patched)?;
-            Ok(Some(patched))
+            // Comparing with the encoded request is much cheaper than keeping a copy of the object.
+            let is_changed = if is_converted { patched != *object } else { !encoded.has_object(&patched) };
+            *object = patched;
+            Ok(is_changed)
         };
         // A few `copy` operations can turn a small patch into a large object.
         pool::run(if patch.has_copy() { usize::MAX } else { size }, apply).await

@@ -2,6 +2,7 @@
 
 mod faults;
 mod lockout;
+mod patches;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

@@ -1,0 +1,37 @@
+//! Which patches count as a change of the object.
+
+use super::*;
+
+#[tokio::test]
+async fn only_a_patch_that_changes_the_defaulted_object_causes_a_reinvocation() {
+    let server = WebhookServer::start(|path, review| {
+        let operations = review["request"]["object"]["metadata"]["annotations"]["patch"].as_str().unwrap();
+        match path {
+            "/patch" => reply(review, patch_fields(&serde_json::from_str(operations).unwrap())),
+            _ => allow(review),
+        }
+    })
+    .await;
+    let api = TestApi::start().await;
+    let observer = webhook(&server, "observe", json!({ "reinvocationPolicy": "IfNeeded" }));
+    configure(&api, MUTATING, &[observer, webhook(&server, "patch", json!({}))]).await;
+    let put = |path: &str, value: Value| json!([{ "op": "add", "path": path, "value": value }]);
+    let cases = [
+        (put("/data/a", "eA==".into()), "eA==", false),
+        (put("/metadata/creationTimestamp", Value::Null), "eA==", false),
+        (put("/unknown", 1.into()), "eA==", false),
+        (json!([{ "op": "remove", "path": "/type" }]), "eA==", false),
+        (put("/data/a", "eQ==".into()), "eQ==", true),
+        // Defaulting moves this field into `data`.
+        (put("/stringData", json!({ "a": "z" })), "eg==", true),
+        // The last field of the encoded object.
+        (put("/type", "Opaque2".into()), "eA==", true),
+    ];
+    for (case, (operations, value, is_changed)) in cases.into_iter().enumerate() {
+        let metadata = json!({ "name": format!("case-{case}"), "annotations": { "patch": operations.to_string() } });
+        let secret = json!({ "metadata": metadata, "data": { "a": "eA==" } });
+        let created = api.send("POST", "/api/v1/namespaces/default/secrets", secret).await;
+        assert_eq!((created.code, &created.body["data"]["a"]), (201, &json!(value)), "{operations}");
+        assert_eq!(paths(&server).len(), if is_changed { 3 } else { 2 }, "{operations}");
+    }
+}
