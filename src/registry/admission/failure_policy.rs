@@ -119,7 +119,10 @@ fn updated_record(old: &Value, new: &Value, is_controller: bool, is_enabled: boo
 /// Fields that cannot be decoded count as empty; validation rejects the pod afterwards.
 fn traits_of(namespace: &str, pod: &Value) -> PodTraits {
     let metadata = Metadata::deserialize(at(pod, "/metadata")).unwrap_or_default();
-    let volumes = Vec::<Volume>::deserialize(at(pod, "/spec/volumes")).unwrap_or_default();
+    // Only claims matter, and decoding the token volume of every pod is expensive.
+    let has_claim = |volume: &&Value| volume.get("persistentVolumeClaim").or(volume.get("ephemeral")).is_some();
+    let claims = list(pod, "/spec/volumes").iter().filter(has_claim);
+    let volumes: Vec<_> = claims.filter_map(|volume| Volume::deserialize(volume).ok()).collect();
     PodTraits::new(namespace, text(pod, "/metadata/name"), &metadata, &volumes)
 }
 
