@@ -101,6 +101,11 @@ impl Meter {
         if self.work > self.work_limit { Err(exceeded(self.work_limit < PER_CALL_WORK)) } else { Ok(()) }
     }
 
+    /// The most that [`Self::work`] still accepts.
+    pub(crate) fn work_left(&self) -> usize {
+        usize::try_from(self.work_limit.saturating_sub(self.work)).unwrap_or(usize::MAX)
+    }
+
     /// Accounts for allocating and filling `bytes` bytes.
     pub fn allocate(&mut self, bytes: usize) -> Result<(), EvalError> {
         self.allocated = self.allocated.saturating_add(bytes as u64);

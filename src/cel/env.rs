@@ -67,7 +67,7 @@ impl Env {
         self.compile_with(source, &mut Patterns::default())
     }
 
-    /// Like [`Self::compile`]. The expressions that use one `patterns` share its regular expressions and memory limit.
+    /// Like [`Self::compile`]. The expressions that use one `patterns` share its regular expressions and its limits.
     pub fn compile_with(&self, source: &str, patterns: &mut Patterns) -> Result<Program, CompileError> {
         self.plan(&self.check_with(source, patterns)?, patterns)
     }

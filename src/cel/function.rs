@@ -5,16 +5,11 @@ use std::borrow::Cow;
 use crate::authorizer::Authorizer;
 use crate::budget::{Meter, traversal_cost};
 use crate::error::EvalError;
-use crate::pattern::{Pattern, Patterns, class_work};
+use crate::pattern::{Pattern, Patterns};
 use crate::value::Value;
-
-/// The work of compiling one byte of a regular expression at run time.
-const REGEX_COMPILE_WORK: usize = 256;
 
 /// The longest regular expression that is compiled at run time. Its syntax trees take hundreds of times as much memory.
 const REGEX_BYTES_MAX: usize = 128 << 10;
-
-const REGEX_FAILURE_WORK: usize = 8 << 20;
 
 pub type EvalResult<'a> = Result<Value<'a>, EvalError>;
 
@@ -164,12 +159,9 @@ impl<'c> CallContext<'c> {
             Some(pattern) => Cow::Borrowed(pattern),
             None if source.len() > REGEX_BYTES_MAX => return Err(EvalError::CostLimit),
             None => {
-                self.meter.work(source.len().saturating_mul(REGEX_COMPILE_WORK))?;
-                self.meter.work(class_work(source))?;
-                let mut patterns = Patterns::default();
+                let mut patterns = Patterns::with_work_limit(self.meter.work_left());
                 let compiled = patterns.compile_strict(source);
-                // A failure may have tried every size.
-                self.meter.work(if compiled.is_ok() { patterns.bytes() } else { REGEX_FAILURE_WORK })?;
+                self.meter.work(patterns.work())?;
                 Cow::Owned(compiled.map_err(EvalError::new)?)
             }
         };

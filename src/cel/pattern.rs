@@ -1,7 +1,8 @@
-//! Regular expressions of `pattern`: Go's syntax, with the expressions of a schema bounded in their memory.
+//! Regular expressions in Go's syntax. Those of one object share limits on their memory and on the work of compilation.
 
 mod alphabet;
 mod folding;
+mod stacking;
 mod width;
 
 use std::collections::BTreeMap;
@@ -12,11 +13,19 @@ use std::sync::Arc;
 
 use regex_automata::Input;
 use regex_automata::meta::Regex;
-use regex_syntax::ast::{self, Ast};
+use regex_syntax::hir::Hir;
 
 use crate::budget::{Meter, VALUE_SIZE};
 use crate::error::EvalError;
 use alphabet::Alphabet;
+use stacking::stacked_repetition;
+
+/// The work of compiling all expressions of one object, in the unit of [`Meter::work`]. One evaluation has as much.
+/// A typical expression takes 30,000.
+pub const COMPILE_WORK_MAX: usize = 256_000_000;
+
+/// The error after a [`Patterns`] has used up its work.
+pub const TOO_MUCH_WORK: &str = "the regular expressions of this object are too many or too large to compile";
 
 /// Sizes of compiled expressions that are tried, in bytes. A small one must do for most.
 const SIZES: [usize; 4] = [16 << 10, 128 << 10, 1 << 20, 4 << 20];
@@ -36,6 +45,10 @@ const STATES_PER_LOOK: usize = 64;
 /// The work of expanding one Unicode class, and of case folding one code point.
 const UNICODE_CLASS_WORK: usize = 32 << 10;
 const FOLD_WORK: usize = 8;
+
+/// The work of parsing one byte of an expression, and the fixed work of any attempt.
+const SOURCE_WORK: usize = 256;
+const ATTEMPT_WORK: usize = 4 << 10;
 
 const TOO_LARGE: &str = "expression nests too deeply or is too large";
 
@@ -59,10 +72,18 @@ struct Matcher {
 }
 
 /// The expressions of a schema: what is written often is compiled once.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Patterns {
     known: BTreeMap<String, Pattern>,
     size: usize,
+    work: usize,
+    work_limit: usize,
+}
+
+impl Default for Patterns {
+    fn default() -> Self {
+        Self::with_work_limit(COMPILE_WORK_MAX)
+    }
 }
 
 impl Pattern {
@@ -106,6 +127,10 @@ impl Pattern {
 }
 
 impl Patterns {
+    pub fn with_work_limit(work_limit: usize) -> Self {
+        Self { known: BTreeMap::new(), size: 0, work: 0, work_limit }
+    }
+
     /// Compiles an expression.
     ///
     /// # Errors
@@ -134,8 +159,25 @@ impl Patterns {
         self.size
     }
 
+    /// The work so far, including that of failures and of the steps that the limit has prevented.
+    pub fn work(&self) -> usize {
+        self.work
+    }
+
+    /// Whether every new expression fails with [`TOO_MUCH_WORK`].
+    pub fn is_exhausted(&self) -> bool {
+        self.work > self.work_limit
+    }
+
+    fn charge(&mut self, work: usize) -> Result<(), String> {
+        self.work = self.work.saturating_add(work);
+        if self.is_exhausted() { Err(TOO_MUCH_WORK.into()) } else { Ok(()) }
+    }
+
     fn build(&mut self, text: &str) -> Result<Matcher, String> {
+        self.charge(text.len().saturating_mul(SOURCE_WORK).saturating_add(ATTEMPT_WORK))?;
         let translated = Translation::new(text).run()?;
+        self.charge(class_work(&translated))?;
         let parsed = regex_syntax::parse(&translated).map_err(|error| {
             let message = error.to_string();
             match message.lines().last().unwrap_or_default().trim_start_matches("error: ") {
@@ -145,48 +187,39 @@ impl Patterns {
             }
         })?;
         let alphabet = Alphabet::of(&parsed);
+        self.charge(alphabet.as_ref().map_or(0, |alphabet| alphabet.work(&parsed)))?;
         let expression = match &alphabet {
             Some(alphabet) => alphabet.rewrite(&parsed),
             None => parsed,
         };
-        let build = |size: usize| {
-            let config = Regex::config().nfa_size_limit(Some(size)).hybrid_cache_capacity(size);
-            Some((Regex::builder().configure(config).build_from_hir(&expression).ok()?, size))
-        };
-        let (regex, size) =
-            SIZES.into_iter().filter(|size| self.size + size <= SIZE_MAX).find_map(build).ok_or(TOO_LARGE)?;
+        let (regex, size) = self.build_smallest(&expression)?;
         self.size += size.max(alphabet.as_ref().map_or(0, Alphabet::bytes));
         let looks = width::of(&expression).div_ceil(STATES_PER_LOOK).clamp(1, size / SIZES[0]);
         Ok(Matcher { regex, alphabet, looks, stacked: stacked_repetition(&translated) })
     }
+
+    /// Returns the automaton and the first of [`SIZES`] that it fits into.
+    fn build_smallest(&mut self, expression: &Hir) -> Result<(Regex, usize), String> {
+        let bytes_left = SIZE_MAX.saturating_sub(self.size);
+        for size in SIZES.into_iter().filter(|size| *size <= bytes_left) {
+            self.charge(size)?;
+            let config = Regex::config().nfa_size_limit(Some(size)).hybrid_cache_capacity(size);
+            if let Ok(regex) = Regex::builder().configure(config).build_from_hir(expression) {
+                return Ok((regex, size));
+            }
+        }
+        Err(TOO_LARGE.into())
+    }
 }
 
 /// Returns the work of compiling the classes of an expression, which is not proportional to its length.
-pub(crate) fn class_work(text: &str) -> usize {
-    let Ok(translated) = Translation::new(text).run() else { return 0 };
-    let unicode_classes = translated.matches(r"\p").count() + translated.matches(r"\P").count();
-    let folding = folding::code_points(&translated).saturating_mul(FOLD_WORK);
-    unicode_classes.saturating_mul(UNICODE_CLASS_WORK).saturating_add(folding)
-}
-
-fn stacked_repetition(translated: &str) -> Option<String> {
-    let tree = ast::parse::Parser::new().parse(translated).ok()?;
-    let mut pending = vec![&tree];
-    while let Some(node) = pending.pop() {
-        match node {
-            Ast::Repetition(outer) => match &*outer.ast {
-                Ast::Repetition(inner) => {
-                    return translated.get(inner.op.span.start.offset..outer.op.span.end.offset).map(str::to_owned);
-                }
-                other => pending.push(other),
-            },
-            Ast::Group(group) => pending.push(&group.ast),
-            Ast::Concat(concat) => pending.extend(concat.asts.iter().rev()),
-            Ast::Alternation(alternation) => pending.extend(alternation.asts.iter().rev()),
-            _ => {}
-        }
-    }
-    None
+fn class_work(translated: &str) -> usize {
+    let count = |escapes: &[&str]| escapes.iter().map(|escape| translated.matches(*escape).count()).sum::<usize>();
+    let expansion = count(&[r"\p", r"\P"]).saturating_mul(UNICODE_CLASS_WORK);
+    let folding = folding::code_points(translated).saturating_mul(FOLD_WORK);
+    // The parser sorts a class again for each item that it adds. ASCII has too few ranges for that to matter.
+    let items = count(&[r"\x", r"\u", r"\U"]) + translated.chars().filter(|next| !next.is_ascii()).count();
+    expansion.saturating_add(folding).saturating_add(items.saturating_mul(items))
 }
 
 /// Rewrites what Go reads in another way: classes like `\d` are ASCII only, `[` and `&&` within a class are characters, and

@@ -3,7 +3,9 @@
 //! Validation of a write, evaluation and type checking share these declarations, so an accepted expression also runs.
 //! They are those of `apiserver/pkg/admission/plugin/cel` in Kubernetes.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 use std::sync::LazyLock;
 
 use shoal_cel::pattern::Patterns;
@@ -31,11 +33,12 @@ pub enum ExpressionKind {
     JsonPatch,
 }
 
-/// Compiles the expressions of one policy or webhook. An expression sees the variables that were declared before it.
+/// Compiles the expressions of one policy or webhook configuration, whose regular expressions share their limits.
+/// An expression sees the variables that were declared before it.
 pub struct ExpressionCompiler {
     env: Env,
     variables: BTreeMap<String, Type>,
-    patterns: Patterns,
+    patterns: Rc<RefCell<Patterns>>,
 }
 
 impl ExpressionCompiler {
@@ -44,16 +47,19 @@ impl ExpressionCompiler {
         Self::with_env(BASE.clone(), has_params.then_some(Type::Dyn))
     }
 
-    /// A compiler that checks `object`, `oldObject` and `params` against their schemas.
-    pub fn typed(object: Type, params: Option<Type>) -> Self {
-        Self::with_env(BASE.clone().variable("object", object.clone()).variable("oldObject", object), params)
+    /// A compiler that checks `object`, `oldObject` and `params` against their schemas. It shares the regular
+    /// expressions of `self`, but not the variables.
+    #[must_use]
+    pub fn typed(&self, object: Type, params: Option<Type>) -> Self {
+        let env = BASE.clone().variable("object", object.clone()).variable("oldObject", object);
+        Self { patterns: Rc::clone(&self.patterns), ..Self::with_env(env, params) }
     }
 
     /// # Errors
     /// Kubernetes' message if the expression does not compile or has the wrong result type.
     pub fn compile(&mut self, kind: ExpressionKind, source: &str) -> Result<Program, String> {
         let env = self.env_for(kind, source);
-        let program = env.compile_with(source, &mut self.patterns).map_err(|error| match error {
+        let program = env.compile_with(source, &mut self.patterns.borrow_mut()).map_err(|error| match error {
             CompileError::Invalid(issues) => format!("compilation failed: {issues}"),
             CompileError::Instantiation(cause) => format!("program instantiation failed: {cause}"),
         })?;
@@ -89,7 +95,8 @@ impl ExpressionCompiler {
 
     /// Returns the syntax and type errors of an expression, whatever its result type.
     pub fn issues(&self, source: &str) -> Option<String> {
-        self.env_for(ExpressionKind::Variable, source).check(source).err().map(|error| error.to_string())
+        let env = self.env_for(ExpressionKind::Variable, source);
+        env.check_with(source, &mut self.patterns.borrow_mut()).err().map(|error| error.to_string())
     }
 
     fn with_env(env: Env, params: Option<Type>) -> Self {
@@ -97,7 +104,7 @@ impl ExpressionCompiler {
             Some(params) => env.variable("params", params),
             None => env,
         };
-        Self { env, variables: BTreeMap::new(), patterns: Patterns::default() }
+        Self { env, variables: BTreeMap::new(), patterns: Rc::default() }
     }
 
     fn env_for(&self, kind: ExpressionKind, source: &str) -> Env {

@@ -28,6 +28,7 @@ mod violation;
 use std::sync::Arc;
 
 use serde_json::Value;
+use shoal_cel::Patterns;
 
 pub use merge::{Merge, MergeSchema};
 pub(crate) use number::number_text;
@@ -55,6 +56,8 @@ pub struct Schema {
     rules: RuleSet,
     /// Upper bound on the memory of its regular expressions, in bytes.
     pattern_bytes: usize,
+    /// The work of compiling its regular expressions.
+    pattern_work: usize,
 }
 
 impl Schema {
@@ -64,8 +67,12 @@ impl Schema {
     /// # Errors
     /// What makes the schema invalid or not structural: at most 100 violations.
     pub fn compile(schema: &Value, root_path: &str) -> Result<Self, Vec<Violation>> {
+        Self::compile_with(schema, root_path, &mut Patterns::with_work_limit(usize::MAX))
+    }
+
+    fn compile_with(schema: &Value, root_path: &str, patterns: &mut Patterns) -> Result<Self, Vec<Violation>> {
         let place = Place::Root(root_path);
-        let mut compiler = Compiler::new(root_path);
+        let mut compiler = Compiler::new(root_path, patterns);
         let root = compiler.node(schema, &place, Position::ROOT);
         let pattern_bytes = compiler.pattern_bytes();
         let mut faults = compiler.faults;
@@ -77,17 +84,37 @@ impl Schema {
             return Err(faults.into_vec());
         }
         let rules = RuleSet::compile(schema, &root);
-        Ok(Self { root, pattern_bytes: pattern_bytes + rules.pattern_bytes, rules })
+        let pattern_work = patterns.work().saturating_add(rules.pattern_work);
+        Ok(Self { root, pattern_bytes: pattern_bytes + rules.pattern_bytes, pattern_work, rules })
     }
 
     /// Like [`Schema::compile`], but reuses the result for an equal schema that is in use or was compiled recently.
     /// Validation of a CustomResourceDefinition, its warnings and the catalog then share one compilation.
     ///
+    /// It is for stored schemas, which must stay served however much work their `pattern`s take.
+    ///
     /// # Errors
     /// As [`Schema::compile`].
     pub fn compile_shared(schema: &Value, root_path: &str) -> Result<Arc<Self>, Vec<Violation>> {
+        Self::find_or_compile(schema, root_path, &mut Patterns::with_work_limit(usize::MAX))
+    }
+
+    /// Like [`Schema::compile_shared`], for a schema that is being written. Deducts the work of its regular expressions
+    /// from `work_left`, also if the schema is invalid or was compiled before. Returns `None` if they need more.
+    pub fn compile_within(
+        schema: &Value,
+        root_path: &str,
+        work_left: &mut usize,
+    ) -> Option<Result<Arc<Self>, Vec<Violation>>> {
+        let mut patterns = Patterns::with_work_limit(*work_left);
+        let compiled = Self::find_or_compile(schema, root_path, &mut patterns);
+        *work_left = work_left.checked_sub(compiled.as_ref().map_or(patterns.work(), |schema| schema.pattern_work))?;
+        Some(compiled)
+    }
+
+    fn find_or_compile(schema: &Value, root_path: &str, patterns: &mut Patterns) -> Result<Arc<Self>, Vec<Violation>> {
         COMPILED.get_or_compile(schema, || {
-            let compiled = Self::compile(schema, root_path)?;
+            let compiled = Self::compile_with(schema, root_path, patterns)?;
             let pattern_bytes = compiled.pattern_bytes;
             Ok((compiled, pattern_bytes))
         })

@@ -25,11 +25,6 @@ pub enum ConditionOutcome {
 }
 
 impl MatchConditions {
-    /// Compiles the conditions of one item of `webhooks`. A condition that does not compile fails when it is evaluated.
-    pub fn of_webhook(webhook: &Value) -> Self {
-        Self::compile(webhook, &mut ExpressionCompiler::new(false))
-    }
-
     pub fn is_empty(&self) -> bool {
         self.conditions.is_empty()
     }
@@ -59,7 +54,8 @@ impl MatchConditions {
         }
     }
 
-    pub(crate) fn compile(holder: &Value, compiler: &mut ExpressionCompiler) -> Self {
+    /// Compiles the conditions of a webhook or a policy's `spec`. One that does not compile fails when it is evaluated.
+    pub fn compile(holder: &Value, compiler: &mut ExpressionCompiler) -> Self {
         let compile = |condition: &Value| {
             let source = text(condition, "/expression");
             let program = compiler.compile(ExpressionKind::Condition, source);

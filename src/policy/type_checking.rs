@@ -30,9 +30,10 @@ pub trait DefinitionLookup {
 /// Returns the items of `status.typeChecking.expressionWarnings`.
 pub fn expression_warnings(policy: &Value, definitions: &dyn DefinitionLookup) -> Vec<Value> {
     let params = ParamKind::of(policy).map(|kind| params_type(&kind, definitions).unwrap_or(Type::Dyn));
+    let untyped = ExpressionCompiler::new(false);
     let mut compilers = Vec::new();
     for ((group, version, kind), object) in matched_kinds(policy, definitions) {
-        let mut compiler = ExpressionCompiler::typed(object, params.clone());
+        let mut compiler = untyped.typed(object, params.clone());
         for variable in list(policy, "/spec/variables") {
             // As in Kubernetes, the errors of a variable are not reported, and its type is then dynamic.
             compiler.declare_variable(text(variable, "/name"), text(variable, "/expression")).ok();

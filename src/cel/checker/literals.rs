@@ -11,9 +11,6 @@ use crate::types::Type;
 /// The check stops after this many issues.
 const MAX_ISSUES: usize = 100;
 
-/// No regular expression is compiled after this many issues.
-const MAX_INVALID_PATTERNS: usize = 2;
-
 pub fn validate(root: &Expr, checked: &Checked, patterns: &mut Patterns) -> Vec<Issue> {
     let mut issues = Vec::new();
     // The arguments of `format` may have mixed types.
@@ -24,8 +21,6 @@ pub fn validate(root: &Expr, checked: &Checked, patterns: &mut Patterns) -> Vec<
                 is_in_format = true;
                 issues.extend(format::validate(expr, call, checked));
             }
-            // A regular expression can take long to fail, and a failure counts against no limit.
-            ExprKind::Call(call) if call.function == "matches" && issues.len() >= MAX_INVALID_PATTERNS => {}
             ExprKind::Call(call) => issues.extend(invalid_argument(call, patterns)),
             ExprKind::List(elements) if !is_in_format => {
                 issues.extend(mixed(elements.iter().map(|item| (&item.value, item.optional)), checked).next());
@@ -50,7 +45,8 @@ fn invalid_argument(call: &Call, patterns: &mut Patterns) -> Option<Issue> {
         ("timestamp", Literal::String(text)) => Timestamp::parse(text).is_some_and(|time| time.checked().is_ok()),
         ("timestamp", Literal::Int(seconds)) => Timestamp::from_seconds(*seconds).is_ok(),
         // cel-go takes the first argument for the pattern even in the global form, `matches(text, pattern)`.
-        ("matches", Literal::String(text)) => patterns.compile_strict(text).is_ok(),
+        // The planner reports the work limit, with its own message.
+        ("matches", Literal::String(text)) => patterns.compile_strict(text).is_ok() || patterns.is_exhausted(),
         _ => true,
     };
     (!is_valid).then(|| Issue::at(argument.offset, format!("invalid {} argument", call.function)))

@@ -15,6 +15,8 @@ const FIRST: u32 = 0x80;
 const INTERVALS_MAX: usize = 50_000;
 /// Limit on the number of distinct sets times the number of intervals, which bounds the work of building an alphabet.
 const WORK_MAX: usize = 1 << 20;
+/// The work of visiting one interval for one class, in the unit of the evaluator's work counter.
+const INTERVAL_WORK: usize = 32;
 
 /// The non-ASCII code points of a class or a literal character, as half-open ranges.
 type Ranges = Vec<(u32, u32)>;
@@ -83,6 +85,11 @@ impl Alphabet {
         }
     }
 
+    /// An upper bound on the work of building this alphabet from `expression` and of rewriting `expression`.
+    pub fn work(&self, expression: &Hir) -> usize {
+        count_classes(expression).saturating_mul(self.starts.len()).saturating_mul(INTERVAL_WORK)
+    }
+
     /// Its size in memory, in bytes.
     pub fn bytes(&self) -> usize {
         size_of_val(self.starts.as_slice()) + size_of_val(self.symbols.as_slice())
@@ -110,6 +117,13 @@ fn intervals(starts: &[u32], (start, end): (u32, u32)) -> std::ops::Range<usize>
 fn non_ascii(class: &ClassUnicode) -> Ranges {
     let ranges = class.iter().filter(|range| !range.end().is_ascii());
     ranges.map(|range| (u32::from(range.start()).max(FIRST), u32::from(range.end()) + 1)).collect()
+}
+
+fn count_classes(expression: &Hir) -> usize {
+    match expression.kind() {
+        HirKind::Class(_) => 1,
+        other => other.subs().iter().map(count_classes).sum(),
+    }
 }
 
 fn collect_sets(expression: &Hir, sets: &mut BTreeSet<Ranges>) {

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::EvalError;
+use crate::pattern::{Patterns, TOO_MUCH_WORK};
 
 const COST_LIMIT: &str = "operation cancelled: actual cost limit exceeded";
 
@@ -108,6 +109,35 @@ fn regular_expressions_from_objects_are_charged_before_compilation() {
         assert_eq!(matches(costly), Err(EvalError::OutOfBudget), "{costly}");
     }
     assert_eq!(matches(&"a".repeat(200_000)), Err(EvalError::CostLimit));
+}
+
+#[test]
+fn constant_regular_expressions_are_charged_before_compilation() {
+    let characters = |count: u32| (0..count).filter_map(|at| char::from_u32(0x1_0000 + 2 * at)).collect::<String>();
+    let folded = format!("(?i){}", r"[B-\x{10ffff}]".repeat(100));
+    let wide_class = format!("[{}]", characters(20_000));
+    let many_classes = format!("{}{}", characters(600), ".".repeat(10_000));
+    for pattern in [folded, wide_class, many_classes] {
+        for function in ["matches", "find", "findAll"] {
+            let error = Env::new().compile(&format!("'a'.{function}(r'{pattern}')")).unwrap_err().to_string();
+            assert!(error.ends_with(TOO_MUCH_WORK), "{function}: {error}");
+        }
+    }
+}
+
+#[test]
+fn constant_regular_expressions_share_a_limit_that_failures_use_too() {
+    let mut patterns = Patterns::with_work_limit(6 << 20);
+    let mut compile = |pattern: &str| {
+        let compiled = Env::new().compile_with(&format!("'a'.matches('{pattern}')"), &mut patterns);
+        compiled.err().map(|error| error.to_string()).unwrap_or_default()
+    };
+    assert_eq!(compile("known"), "");
+    assert!(compile("(").contains("invalid matches argument"));
+    assert!(compile("((a{1000}){1000}){1000}").contains("invalid matches argument"));
+    assert!(compile("((b{1000}){1000}){1000}").ends_with(TOO_MUCH_WORK));
+    assert!(compile("new").ends_with(TOO_MUCH_WORK));
+    assert_eq!(compile("known"), "");
 }
 
 #[test]

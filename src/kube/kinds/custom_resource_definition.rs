@@ -98,7 +98,8 @@ impl Rules for DefinitionRules {
         if stored != 1 {
             found.invalid_whole(&versions, "must have exactly one version marked as storage version");
         }
-        versions.items().for_each(|version| self::version(&version, found));
+        let mut work_left = Some(shoal_cel::pattern::COMPILE_WORK_MAX);
+        versions.items().for_each(|version| self::version(&version, &mut work_left, found));
         definition::spec(&spec, found);
         let names = lasting_names(spec.value());
         if found.is_empty() && !intern::has_room(names.iter().map(String::as_str)) {
@@ -183,15 +184,18 @@ fn names_of(object: &Field, group: &Field, names: &Field, found: &mut Causes) {
     definition::names(names, found);
 }
 
-fn version(version: &Field, found: &mut Causes) {
+/// `work_left` becomes `None` if the regular expressions exceed their limit, which `definition_rules` reports.
+fn version(version: &Field, work_left: &mut Option<usize>, found: &mut Causes) {
     found.limit(&version.get("name"), Limit::Name(definition::label));
     let outer = version.get("schema");
     let schema = outer.get("openAPIV3Schema");
     if !schema.is_set() {
         return found.required(&schema, "");
     }
-    if let Err(violations) = Schema::compile_shared(schema.value(), &schema.path()) {
-        add_causes(violations, found);
+    match work_left.as_mut().and_then(|left| Schema::compile_within(schema.value(), &schema.path(), left)) {
+        Some(Ok(_)) => {}
+        Some(Err(violations)) => add_causes(violations, found),
+        None => *work_left = None,
     }
 }
 

@@ -21,7 +21,7 @@ pub struct Compiler<'r> {
     /// The path of the schema.
     root: &'r str,
     pub faults: Violations,
-    patterns: Patterns,
+    patterns: &'r mut Patterns,
     nodes: usize,
 }
 
@@ -73,8 +73,8 @@ impl Position {
 }
 
 impl<'r> Compiler<'r> {
-    pub fn new(root: &'r str) -> Self {
-        Self { root, faults: Violations::default(), patterns: Patterns::default(), nodes: 0 }
+    pub fn new(root: &'r str, patterns: &'r mut Patterns) -> Self {
+        Self { root, faults: Violations::default(), patterns, nodes: 0 }
     }
 
     /// Upper bound on the memory of the regular expressions compiled so far, in bytes.
@@ -210,7 +210,7 @@ impl<'r> Compiler<'r> {
 
     fn pattern(&mut self, source: Source) -> Option<Pattern> {
         let text = Some(source.text("pattern", &mut self.faults)).filter(|text| !text.is_empty())?;
-        // An expression that fails is not charged to any limit, and can take long to fail.
+        // An expression can take long to fail, and the fault would not be reported.
         if self.faults.is_full() {
             return None;
         }

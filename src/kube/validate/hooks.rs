@@ -24,11 +24,12 @@ const RESERVED_WORDS: &[&str] = &[
     "loop", "package", "namespace", "return", "var", "void", "while",
 ];
 
-/// The webhooks of a configuration.
 pub fn webhooks(configuration: &Field, found: &mut Causes) {
     let (hooks, mut seen) = (configuration.get("webhooks"), BTreeSet::new());
+    let compiler = &mut ExpressionCompiler::new(false);
     for hook in hooks.items() {
         webhook(&hook, found);
+        conditions(&hook.get("matchConditions"), compiler, found);
         review_versions(&hook.get("admissionReviewVersions"), found);
         let name = hook.get("name");
         if !name.is_empty() && !seen.insert(name.text()) {
@@ -54,7 +55,6 @@ fn webhook(hook: &Field, found: &mut Causes) {
     selector::selector(&hook.get("objectSelector"), found);
     found.limit(&hook.get("reinvocationPolicy"), Limit::OneOf(REINVOCATION));
     client(&hook.get("clientConfig"), found);
-    conditions(&hook.get("matchConditions"), &mut ExpressionCompiler::new(false), found);
 }
 
 /// How something is asked: at a URL, or at a service.

@@ -24,6 +24,7 @@ mod lists;
 mod nodes;
 mod objects;
 mod own_writers;
+mod pattern_limits;
 mod pod_security;
 mod policies;
 mod protobuf;

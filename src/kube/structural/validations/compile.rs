@@ -38,6 +38,8 @@ pub struct RuleSet {
     pub faults: RuleFaults,
     /// Upper bound on the memory of the rules' regular expressions, in bytes.
     pub pattern_bytes: usize,
+    /// The work of compiling them.
+    pub pattern_work: usize,
 }
 
 impl RuleSet {
@@ -55,7 +57,7 @@ impl RuleSet {
         compiler.check_total_cost();
         let RuleCompiler { mut faults, patterns, defaults, .. } = compiler;
         defaults.finish().violations.into_iter().for_each(|violation| faults.add(violation));
-        Self { root, faults, pattern_bytes: patterns.bytes() }
+        Self { root, faults, pattern_bytes: patterns.bytes(), pattern_work: patterns.work() }
     }
 }
 

@@ -50,6 +50,7 @@ struct CallFailure {
 impl Webhook {
     /// Compiles the webhooks of a configuration. One that an earlier release stored with invalid fields fails when it is called.
     pub fn compile_all(configuration: &Value, phase: WebhookPhase) -> Vec<Self> {
+        let mut compiler = shoal_kube::admission_cel::ExpressionCompiler::new(false);
         let compile = |webhook: &Value| {
             let seconds = at(webhook, "/timeoutSeconds").as_u64().unwrap_or(DEFAULT_TIMEOUT_SECONDS);
             Self {
@@ -57,7 +58,7 @@ impl Webhook {
                 name: text(webhook, "/name").to_owned(),
                 phase,
                 rules: MatchResources::of_webhook(webhook),
-                conditions: MatchConditions::of_webhook(webhook),
+                conditions: MatchConditions::compile(webhook, &mut compiler),
                 client: ClientConfig::parse(at(webhook, "/clientConfig")),
                 version: ReviewVersion::negotiate(list(webhook, "/admissionReviewVersions")),
                 timeout: Duration::from_secs(seconds.clamp(1, MAX_TIMEOUT_SECONDS)),
