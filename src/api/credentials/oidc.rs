@@ -67,7 +67,7 @@ pub(crate) fn claims(token: &str) -> Result<Value, String> {
 
 async fn judge(issuer: &Issuer, token: &str, said: &Value, now: Timestamp) -> Result<Identity, String> {
     issuer.check_signature(token, now).await?;
-    claims::validate(&issuer.settings, &issuer.rules, said, now)
+    claims::validate(&issuer.settings, &issuer.rules, said, now).await
 }
 
 /// Knows users by the tokens of others.

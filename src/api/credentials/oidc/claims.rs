@@ -30,7 +30,7 @@ enum NumericDate<'a> {
 }
 
 /// Returns the user of a token, or the reason to reject it.
-pub(super) fn validate(
+pub(super) async fn validate(
     settings: &OidcSettings,
     rules: &CompiledRules,
     claims: &Value,
@@ -52,8 +52,8 @@ pub(super) fn validate(
             return Err(format!("the token's claim {name:?} is not {required:?}"));
         }
     }
-    let identity = identity(settings, claims, rules.map_claims(claims)?)?;
-    rules.validate_user(&identity)?;
+    let identity = identity(settings, claims, rules.map_claims(claims).await?)?;
+    rules.validate_user(&identity).await?;
     Ok(identity.authenticated())
 }
 

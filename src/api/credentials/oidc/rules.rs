@@ -6,9 +6,13 @@ use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
 use shoal_cel::formats::syntax::subdomain_name;
-use shoal_cel::{Activation, Budget, Env, PER_CALL_LIMIT, Program, Type, Value, schema};
+use shoal_cel::{Activation, Budget, Env, EvalError, PER_CALL_LIMIT, Program, Type, Value, schema};
 use shoal_kube::decode::{Format, Limits, decode};
 use shoal_registry::identity::Identity;
+use shoal_world::pool;
+
+/// The cost that rules may use on the request's own thread. It takes less than a millisecond.
+const INLINE_BUDGET: u64 = 20_000;
 
 /// The rules of one issuer, as written.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
@@ -147,12 +151,19 @@ impl CompiledRules {
     }
 
     /// Checks the claim validation rules and evaluates the mappings. Together they have the budget of one expression.
-    pub fn map_claims(&self, claims: &Json) -> Result<MappedClaims, String> {
+    pub async fn map_claims(&self, claims: &Json) -> Result<MappedClaims, String> {
         if self.is_empty {
             return Ok(MappedClaims::default());
         }
         let claims = self.prepare(claims.clone());
-        let mut evaluation = Evaluation::new("claims", &claims);
+        let attempt = |budget: u64| {
+            let mut evaluation = Evaluation::new("claims", &claims, budget);
+            (self.evaluate_claims(&mut evaluation), evaluation.is_out_of_budget)
+        };
+        evaluate_inline_or_on_pool(attempt).await
+    }
+
+    fn evaluate_claims<'a>(&'a self, evaluation: &mut Evaluation<'a>) -> Result<MappedClaims, String> {
         evaluation.validate(&self.claim_rules)?;
         let mut mapped = MappedClaims {
             username: self.username.as_ref().map(|program| evaluation.string(program, "username")).transpose()?,
@@ -170,13 +181,17 @@ impl CompiledRules {
         Ok(mapped)
     }
 
-    pub fn validate_user(&self, user: &Identity) -> Result<(), String> {
+    pub async fn validate_user(&self, user: &Identity) -> Result<(), String> {
         if self.user_rules.is_empty() {
             return Ok(());
         }
         let user = json!({ "username": user.user, "uid": user.uid, "groups": user.groups, "extra": user.extra });
         let user = self.prepare(user);
-        Evaluation::new("user", &user).validate(&self.user_rules)
+        let attempt = |budget: u64| {
+            let mut evaluation = Evaluation::new("user", &user, budget);
+            (evaluation.validate(&self.user_rules), evaluation.is_out_of_budget)
+        };
+        evaluate_inline_or_on_pool(attempt).await
     }
 
     /// Presents JSON as Kubernetes does: all numbers are doubles, and fields also have their escaped names.
@@ -202,17 +217,19 @@ impl CompiledRules {
 struct Evaluation<'a> {
     activation: Activation<'a>,
     budget: Budget,
+    is_out_of_budget: bool,
 }
 
 impl<'a> Evaluation<'a> {
-    fn new(variable: &'a str, json: &'a Json) -> Self {
+    fn new(variable: &'a str, json: &'a Json, budget: u64) -> Self {
         let mut activation = Activation::new();
         activation.bind(variable, Value::json(json));
-        Self { activation, budget: Budget::new(PER_CALL_LIMIT) }
+        Self { activation, budget: Budget::new(budget), is_out_of_budget: false }
     }
 
     fn evaluate(&mut self, program: &'a Program, name: &str) -> Result<Value<'a>, String> {
         let outcome = program.evaluate(&self.activation, &mut self.budget);
+        self.is_out_of_budget |= matches!(outcome, Err(EvalError::OutOfBudget));
         outcome.map_err(|error| format!("failed to evaluate the {name} expression: {error}"))
     }
 
@@ -241,6 +258,14 @@ impl<'a> Evaluation<'a> {
         let strings = items.iter().filter(|item| *item != "").map(|item| item.as_str().map(str::to_owned));
         strings.collect::<Option<_>>().ok_or_else(wrong_type)
     }
+}
+
+/// `attempt` evaluates with a budget, and also returns whether that ran out.
+async fn evaluate_inline_or_on_pool<T>(attempt: impl Fn(u64) -> (T, bool)) -> T {
+    if let (result, false) = attempt(INLINE_BUDGET) {
+        return result;
+    }
+    Box::pin(pool::offload(async { attempt(PER_CALL_LIMIT).0 })).await
 }
 
 fn compile(env: &Env, expression: &str, path: &str) -> Result<Program, String> {

@@ -274,6 +274,34 @@ async fn cel_rules_validate_and_map_claims() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn expensive_cel_rules_wait_for_the_pool() {
+    use futures::FutureExt as _;
+    use shoal_world::pool;
+
+    let text = "
+- claimValidationRules: [{expression: 'lists.range(int(claims.n)).all(a, a >= 0)'}]
+  userValidationRules: [{expression: 'lists.range(int(user.username)).all(a, a >= 0)'}]";
+    let rules = super::rules::CompiledRules::new(&ClaimRules::parse_list(text).unwrap()[0]).unwrap();
+    let claims = async |steps: u32| rules.map_claims(&json!({ "n": steps })).await.map(drop);
+    let user = async |steps: u32| rules.validate_user(&Identity::new(&steps.to_string(), &[])).await;
+
+    let mut holders = tokio::task::JoinSet::new();
+    let mut releases = Vec::new();
+    for _ in 0..pool::slots() {
+        let (announce, announced) = tokio::sync::oneshot::channel();
+        let (release, released) = std::sync::mpsc::channel::<()>();
+        holders.spawn(pool::offload(async move { (announce.send(()), released.recv()) }));
+        announced.await.unwrap();
+        releases.push(release);
+    }
+    assert_eq!([claims(10).now_or_never(), user(10).now_or_never()], [Some(Ok(())), Some(Ok(()))]);
+    assert_eq!([claims(10_000).now_or_never(), user(10_000).now_or_never()], [None, None]);
+    drop(releases);
+    assert_eq!([claims(10_000).await, user(10_000).await], [Ok(()), Ok(())]);
+    assert!(claims(500_000).await.unwrap_err().contains("cost limit exceeded"));
+}
+
 #[test]
 fn invalid_cel_rules_are_refused() {
     for (text, reason) in [
