@@ -8,6 +8,7 @@
 //!
 //! Plugins read their configuration through a [`ConfigProjection`]. [`standard`] lists the built-in plugins and guards.
 
+mod access_checks;
 mod allocation;
 mod approval;
 mod authorization_webhook;
@@ -48,6 +49,7 @@ mod webhook;
 
 use std::sync::Arc;
 
+pub use access_checks::ExpressionAuthorizer;
 pub use allocation::ServiceAddresses;
 pub use authorization_webhook::{AuthorizationWebhook, RemoteAuthorizer};
 pub use chain::{AdmissionChain, Normalize};
@@ -97,10 +99,10 @@ pub fn standard(
         .with_plugin(approval::CertificateApproval { objects: Arc::clone(&objects), webhook: webhook.clone() })
         .with_plugin(subject_restriction::CertificateSubjectRestriction)
         .with_plugin(device_access::DeviceAdminAccess)
-        .with_plugin(policy::PolicyParamAccess::new(&objects))
-        .with_plugin(policy::AdmissionPolicies::new(&objects))
-        .with_plugin(escalation::Escalation { objects: Arc::clone(&objects), webhook })
-        .with_webhooks(webhook::AdmissionWebhooks::new(objects))
+        .with_plugin(policy::PolicyParamAccess::new(&objects, webhook.clone()))
+        .with_plugin(policy::AdmissionPolicies::new(&objects, webhook.clone()))
+        .with_plugin(escalation::Escalation { objects: Arc::clone(&objects), webhook: webhook.clone() })
+        .with_webhooks(webhook::AdmissionWebhooks::new(objects, webhook))
         .with_guard(node_restriction::NodeRestriction)
         .with_guard(NamespaceLifecycle)
         .with_guard(failure_policy::KeepFencingRecord)

@@ -102,6 +102,15 @@ pub enum Decision {
     Deny(String),
     /// Others may know better. Where nobody does it is a no, for this reason; empty where there is none to tell.
     NoOpinion(String),
+    /// The authorization webhook failed, and no other authorizer allows the request.
+    Failed {
+        /// The reasons of the authorizers; it can be empty.
+        reason: String,
+        /// The failure.
+        error: String,
+        /// Whether the webhook's response was a denial all the same.
+        is_denied: bool,
+    },
 }
 
 /// Why a request is allowed. It displays as the reason of an access review, which only RBAC and the webhook have.
@@ -134,12 +143,13 @@ impl Decision {
     /// Turns the decision on `action` into the result of the request.
     ///
     /// # Errors
-    /// 403, or 401 if the client sent no credentials and the path is never public.
+    /// 403, or 401 if the client sent no credentials and the path is never public. As in Kubernetes, a failure is 500.
     pub fn enforce(&self, action: &RequestAttributes<'_>) -> Result<(), Status> {
         match self {
             Self::Allow(_) => Ok(()),
             _ if action.identity.is_unknown() && !is_public_information(action.path) => Err(unauthorized()),
             Self::Deny(reason) | Self::NoOpinion(reason) => Err(forbidden(action, reason)),
+            Self::Failed { error, .. } => Err(Status::internal(error.as_str())),
         }
     }
 

@@ -48,8 +48,6 @@ impl AuthWebhooks {
     }
 
     /// Asks `local`, and then the webhook if `local` has no opinion. `version` is the API version of the request's resource.
-    ///
-    /// A failure of the webhook is no opinion, so the client gets 403 as it would without a webhook.
     pub async fn decide(&self, local: &dyn Authorizer, action: &RequestAttributes<'_>, version: &str) -> Decision {
         match (local.decide(action), self.authorization.get()) {
             (Decision::NoOpinion(reason), Some(webhook)) => review_access(webhook, action, version, reason).await,
@@ -90,9 +88,13 @@ impl AuthWebhooks {
 
 #[async_trait]
 impl RemoteAuthorizer for AuthWebhooks {
-    async fn allows(&self, action: &RequestAttributes<'_>) -> bool {
-        let Some(webhook) = self.authorization.get() else { return false };
-        matches!(review_access(webhook, action, "*", String::new()).await, Decision::Allow(_))
+    fn is_configured(&self) -> bool {
+        self.authorizes()
+    }
+
+    async fn review(&self, action: &RequestAttributes<'_>, version: &str, local_reason: String) -> Decision {
+        let Some(webhook) = self.authorization.get() else { return Decision::NoOpinion(local_reason) };
+        review_access(webhook, action, version, local_reason).await
     }
 }
 
@@ -145,13 +147,20 @@ fn review_access<'a>(
     let review = envelope("authorization.k8s.io", webhook.version(), "SubjectAccessReview", spec);
     Box::pin(async move {
         let reason = match webhook.review(&review, "/allowed").await {
-            // A status that both denies and allows is a denial, as in Kubernetes.
+            // A status that both denies and allows is a denial with an error, as in Kubernetes.
+            Ok(status) if is_true(&status, "/denied") && is_true(&status, "/allowed") => {
+                let error = "webhook subject access review returned both allow and deny response".to_owned();
+                return Decision::Failed { reason: reason_at(&status, "/reason"), error, is_denied: true };
+            }
             Ok(status) if is_true(&status, "/denied") => return Decision::Deny(reason_at(&status, "/reason")),
             Ok(status) if is_true(&status, "/allowed") => {
                 return Decision::Allow(Grant::Webhook(reason_at(&status, "/reason")));
             }
             Ok(status) => reason_at(&status, "/reason"),
-            Err(cause) => format!("failed to call the authorization webhook: {cause}"),
+            Err(cause) => {
+                let error = format!("failed to call the authorization webhook: {cause}");
+                return Decision::Failed { reason: local_reason, error, is_denied: false };
+            }
         };
         let reasons = [local_reason, reason].into_iter().filter(|reason| !reason.is_empty());
         Decision::NoOpinion(reasons.collect::<Vec<_>>().join(", "))

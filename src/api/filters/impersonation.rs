@@ -11,7 +11,7 @@ use super::context::RequestContext;
 use crate::auth_webhooks::AuthWebhooks;
 use shoal_kube::status::Status;
 use shoal_plan::rights::ACCOUNT_PREFIX;
-use shoal_registry::authz::{ALL_FIELDS, Authorizer, Named, RequestAttributes};
+use shoal_registry::authz::{ALL_FIELDS, Authorizer, Decision, Named, RequestAttributes};
 use shoal_registry::identity::Identity;
 use shoal_registry::query::percent_decode;
 
@@ -73,7 +73,11 @@ async fn impersonate(sender: &Identity, headers: &HeaderMap, filter: &Impersonat
     }
     for object in objects {
         let action = RequestAttributes { identity: sender, verb: "impersonate", path: "", object: Some(object) };
-        filter.1.decide(&*filter.0, &action, "").await.enforce(&action)?;
+        match filter.1.decide(&*filter.0, &action, "").await {
+            // As in Kubernetes, a failure of the webhook is 403 here.
+            Decision::Failed { error, .. } => Decision::NoOpinion(error).enforce(&action)?,
+            decision => decision.enforce(&action)?,
+        }
     }
     let identity = match account {
         Some((namespace, name)) if groups.is_empty() => Identity::account(namespace, name),

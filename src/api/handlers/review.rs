@@ -5,11 +5,12 @@ use serde_json::{Value, json};
 use crate::auth_webhooks::AuthWebhooks;
 use crate::credentials::oidc::OidcUsers;
 use crate::credentials::tokens::ServiceAccountTokens;
-use shoal_kube::json::{at, is_true, list, text};
+use shoal_kube::json::{at, is_true, list, set, text};
 use shoal_kube::resource::{Resource, id};
 use shoal_kube::status::{Cause, Status};
 use shoal_kube::strategy::Requester as _;
-use shoal_registry::authz::{ALL_FIELDS, Authorizer, Decision, Named, RequestAttributes, is_administrator};
+use shoal_model::selector::{FieldSelector, FieldTerm};
+use shoal_registry::authz::{Authorizer, Decision, Named, RequestAttributes, is_administrator};
 use shoal_registry::identity::Identity;
 
 /// Whether a resource is a question.
@@ -86,13 +87,14 @@ impl Reviewer<'_> {
         }
         let part = if about_path { "/spec/nonResourceAttributes" } else { "/spec/resourceAttributes" };
         let of = |name: &str| text(body, &format!("{part}/{name}"));
+        let fields = field_selector(at(body, "/spec/resourceAttributes/fieldSelector"));
         let object = about_object.then(|| Named {
             group: of("group"),
             plural: of("resource"),
             subresource: of("subresource"),
             namespace: of("namespace"),
             name: of("name"),
-            fields: &ALL_FIELDS,
+            fields: &fields,
         });
         let action = RequestAttributes { identity, verb: of("verb"), path: of("path"), object };
         Ok(match self.webhooks.decide(self.authorizer, &action, of("version")).await {
@@ -103,7 +105,34 @@ impl Reviewer<'_> {
             Decision::Deny(reason) => json!({ "allowed": false, "denied": true, "reason": reason }),
             Decision::NoOpinion(reason) if reason.is_empty() => json!({ "allowed": false }),
             Decision::NoOpinion(reason) => json!({ "allowed": false, "reason": reason }),
+            Decision::Failed { reason, error, is_denied } => {
+                let mut status = json!({ "allowed": false, "evaluationError": error });
+                if is_denied {
+                    set(&mut status, "denied", true);
+                }
+                if !reason.is_empty() {
+                    set(&mut status, "reason", reason);
+                }
+                status
+            }
         })
+    }
+}
+
+/// Reads the `fieldSelector` of a review. A selector only narrows a check, so invalid parts are left out.
+fn field_selector(selector: &Value) -> FieldSelector {
+    let term = |requirement: &Value| {
+        let equal = match text(requirement, "/operator") {
+            "In" => true,
+            "NotIn" => false,
+            _ => return None,
+        };
+        let [Value::String(value)] = list(requirement, "/values") else { return None };
+        Some(FieldTerm { path: text(requirement, "/key").to_owned(), value: value.clone(), equal })
+    };
+    match list(selector, "/requirements") {
+        [] => FieldSelector::parse(text(selector, "/rawSelector")).unwrap_or_default(),
+        requirements => FieldSelector { terms: requirements.iter().filter_map(term).collect() },
     }
 }
 

@@ -1,16 +1,22 @@
-//! Lets admission plugins consult the node's authorization webhook about `bind`, `escalate`, `approve` and `sign`.
+//! Lets admission plugins and the explain endpoints consult the node's authorization webhook.
 
 use std::sync::{Arc, OnceLock};
 
 use async_trait::async_trait;
 
-use crate::authz::RequestAttributes;
+use crate::authz::{Decision, RequestAttributes};
+
+/// The API version of a check that is about all versions of a resource.
+pub(super) const ANY_VERSION: &str = "*";
 
 /// An authorizer outside the process.
 #[async_trait]
 pub trait RemoteAuthorizer: Send + Sync + 'static {
-    /// Whether it allows `action` in every API version. False if the call fails.
-    async fn allows(&self, action: &RequestAttributes<'_>) -> bool;
+    /// Whether there is a webhook to call.
+    fn is_configured(&self) -> bool;
+
+    /// Decides an action on which the local authorizers have no opinion, for `local_reason`.
+    async fn review(&self, action: &RequestAttributes<'_>, version: &str, local_reason: String) -> Decision;
 }
 
 /// The authorization webhook. Clones share it. It allows nothing until it is installed.
@@ -23,9 +29,21 @@ impl AuthorizationWebhook {
         self.0.get_or_init(|| authorizer);
     }
 
+    /// Whether there is a webhook to call.
+    pub fn is_configured(&self) -> bool {
+        self.0.get().is_some_and(|authorizer| authorizer.is_configured())
+    }
+
+    /// Returns `local`, or the webhook's decision if `local` has no opinion. `version` is the resource's API version.
+    pub async fn decide(&self, local: Decision, action: &RequestAttributes<'_>, version: &str) -> Decision {
+        match (local, self.0.get()) {
+            (Decision::NoOpinion(reason), Some(authorizer)) => authorizer.review(action, version, reason).await,
+            (decision, _) => decision,
+        }
+    }
+
     /// Call this only after RBAC has refused, so that no request that RBAC allows waits for the webhook.
     pub(super) async fn allows(&self, action: &RequestAttributes<'_>) -> bool {
-        let Some(authorizer) = self.0.get() else { return false };
-        authorizer.allows(action).await
+        matches!(self.decide(Decision::no_opinion(), action, ANY_VERSION).await, Decision::Allow(_))
     }
 }

@@ -8,10 +8,10 @@ use std::time::Duration;
 use serde_json::{Map, Value};
 use tokio::time::Instant;
 
+use super::access_checks::{AccessChecks, ExpressionAuthorizer, UndecidedChecks};
 use super::request::{AdmissionRequest, Operation, RequestOptions};
-use crate::authz::{Authorizer, Decision, Named, RequestAttributes};
 use crate::errors::parse;
-use crate::identity::{AUTHENTICATED, Identity};
+use crate::identity::Identity;
 use crate::options::{DeleteOptions, FieldValidation, WriteOptions};
 use shoal_cel::{AccessCheck, AccessDecision};
 use shoal_kube::catalog::Catalog;
@@ -19,7 +19,6 @@ use shoal_kube::resource::{Resource, id};
 use shoal_kube::status::Status;
 use shoal_kube::strategy::Requester as _;
 use shoal_model::ObjectKey;
-use shoal_model::selector::FieldSelector;
 use shoal_policy::attributes::AdmissionAttributes;
 pub use shoal_policy::attributes::Matched;
 use shoal_policy::conditions::{ConditionOutcome, MatchConditions};
@@ -34,7 +33,7 @@ const INLINE_COST: u64 = 20_000;
 pub struct ExternalRequest<'a> {
     request: AdmissionRequest<'a>,
     user: &'a Identity,
-    authorizer: &'a dyn Authorizer,
+    access: AccessChecks<'a>,
     catalog: Arc<Catalog>,
     namespace: OnceLock<Result<Value, Status>>,
     /// The rest of [`INLINE_COST`].
@@ -45,15 +44,16 @@ pub struct ExternalRequest<'a> {
 struct Host<'a> {
     external: &'a ExternalRequest<'a>,
     matched: &'a Matched,
+    undecided: UndecidedChecks,
 }
 
 impl<'a> ExternalRequest<'a> {
     /// `user` is the user that webhooks and policies see. `authorizer` decides the access checks of expressions.
-    pub fn new(request: &AdmissionRequest<'a>, user: &'a Identity, authorizer: &'a Arc<dyn Authorizer>) -> Self {
+    pub fn new(request: &AdmissionRequest<'a>, user: &'a Identity, authorizer: &'a ExpressionAuthorizer) -> Self {
         Self {
             request: *request,
             user,
-            authorizer: &**authorizer,
+            access: AccessChecks::new(authorizer, request.identity),
             catalog: request.catalog.current(),
             namespace: OnceLock::new(),
             inline_cost: AtomicU64::new(INLINE_COST),
@@ -132,16 +132,27 @@ impl<'a> ExternalRequest<'a> {
         work: &(dyn Fn(&ExpressionInputs<'_>, &mut Effort) -> T + Sync),
     ) -> (T, Duration) {
         let started = Instant::now();
-        let host = Host { external: self, matched };
+        let host = Host { external: self, matched, undecided: UndecidedChecks::default() };
         let inputs = ExpressionInputs { object, old, params, host: &host };
         let mut effort = Effort::limited(self.inline_cost.load(Ordering::Relaxed));
         let trial = Some(work(&inputs, &mut effort)).filter(|_| !effort.is_exceeded());
         self.inline_cost.store(effort.remaining(), Ordering::Relaxed);
         if let Some(result) = trial {
+            debug_assert!(host.undecided.is_empty(), "an access check costs more than a trial may");
             return (result, started.elapsed());
         }
-        effort = Effort::UNLIMITED;
-        let result = Box::pin(pool::offload(async { work(&inputs, &mut effort) })).await;
+        let rounds = async {
+            let mut round = 0;
+            loop {
+                effort = Effort::UNLIMITED;
+                let result = pool::offload(async { work(&inputs, &mut effort) }).await;
+                if !self.access.resolve(&host.undecided, round).await {
+                    return result;
+                }
+                round += 1;
+            }
+        };
+        let result = Box::pin(rounds).await;
         let took = started.elapsed();
         // A request with many expensive evaluations can time out between two of them.
         tokio::task::yield_now().await;
@@ -218,33 +229,7 @@ impl ExpressionHost for Host<'_> {
 
 impl shoal_cel::Authorizer for Host<'_> {
     fn authorize(&self, check: &AccessCheck) -> AccessDecision {
-        let account = check.service_account.as_ref().map(|(namespace, name)| {
-            let mut account = Identity::account(namespace, name);
-            // As in Kubernetes, the check is made with only the groups of ServiceAccounts.
-            account.groups.retain(|group| &**group != AUTHENTICATED);
-            account
-        });
-        let fields = FieldSelector::parse(&check.field_selector).unwrap_or_default();
-        let named = Named {
-            group: &check.group,
-            plural: &check.resource,
-            subresource: &check.subresource,
-            namespace: &check.namespace,
-            name: &check.name,
-            fields: &fields,
-        };
-        // A control actor has the permissions of its own identity, not those of the name under which it appears.
-        let decision = self.external.authorizer.decide(&RequestAttributes {
-            identity: account.as_ref().unwrap_or(self.external.request.identity),
-            verb: &check.verb,
-            path: check.path.as_deref().unwrap_or_default(),
-            object: check.path.is_none().then_some(named),
-        });
-        let (allowed, reason) = match decision {
-            Decision::Allow(grant) => (true, grant.to_string()),
-            Decision::Deny(reason) | Decision::NoOpinion(reason) => (false, reason),
-        };
-        AccessDecision { allowed, reason, error: None }
+        self.external.access.decide(check, &self.undecided)
     }
 }
 

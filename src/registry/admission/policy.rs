@@ -16,12 +16,13 @@ use async_trait::async_trait;
 use serde_json::Value;
 
 use self::selection::{PolicyRun, PolicySource};
+use super::access_checks::ExpressionAuthorizer;
+use super::authorization_webhook::AuthorizationWebhook;
 use super::exemption::{Enforcement, Exemptions, is_always_exempt, report_bypass};
 use super::external::ExternalRequest;
 use super::plugin::{Admission, Reinvocation};
 use super::request::{AdmissionRequest, Operation};
 use super::user_info::admission_user;
-use crate::authz::{self, Authorizer};
 pub(super) use param_access::PolicyParamAccess;
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
@@ -32,16 +33,16 @@ pub(super) struct AdmissionPolicies {
     mutating: PolicySource,
     validating: PolicySource,
     exemptions: Exemptions,
-    authorizer: Arc<dyn Authorizer>,
+    authorizer: ExpressionAuthorizer,
 }
 
 impl AdmissionPolicies {
-    pub fn new(objects: &Arc<ObjectCache>) -> Self {
+    pub fn new(objects: &Arc<ObjectCache>, webhook: AuthorizationWebhook) -> Self {
         Self {
             mutating: PolicySource::new(id::MUTATING_ADMISSION_POLICIES, id::MUTATING_ADMISSION_POLICY_BINDINGS),
             validating: PolicySource::new(id::VALIDATING_ADMISSION_POLICIES, id::VALIDATING_ADMISSION_POLICY_BINDINGS),
             exemptions: Exemptions::new(Arc::clone(objects)),
-            authorizer: authz::standard(Arc::clone(objects)),
+            authorizer: ExpressionAuthorizer::new(objects, webhook),
         }
     }
 

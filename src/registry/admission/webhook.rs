@@ -15,6 +15,8 @@ use serde_json::Value;
 
 use self::config::Webhook;
 use self::dispatch::{Dispatch, ReinvocationState};
+use super::access_checks::ExpressionAuthorizer;
+use super::authorization_webhook::AuthorizationWebhook;
 use super::bypass::Bypass;
 use super::exemption::{Enforcement, Exemptions, is_always_exempt, report_bypass};
 use super::external::ExternalRequest;
@@ -22,7 +24,6 @@ use super::plugin::{Admission, Reinvocation};
 use super::projection::{CompiledObjects, ConfigProjection};
 use super::request::AdmissionRequest;
 use super::user_info::admission_user;
-use crate::authz::{self, Authorizer};
 use crate::webhook_client::WebhookClient;
 use shoal_kube::status::Status;
 use shoal_model::{ResourceId, Timestamp};
@@ -43,19 +44,19 @@ struct Shared {
     validating: ConfigProjection<Vec<Webhook>>,
     exemptions: Exemptions,
     /// For `authorizer` in match conditions.
-    authorizer: Arc<dyn Authorizer>,
+    authorizer: ExpressionAuthorizer,
 }
 
 impl AdmissionWebhooks {
     /// `objects` has the roles and bindings.
-    pub fn new(objects: Arc<ObjectCache>) -> Self {
+    pub fn new(objects: Arc<ObjectCache>, authorization: AuthorizationWebhook) -> Self {
         let projection = |resource, phase| {
             ConfigProjection::new(resource, move |configuration| Some(Webhook::compile_all(&configuration, phase)))
         };
         Self(Arc::new(Shared {
             mutating: projection(MUTATING, WebhookPhase::Mutating),
             validating: projection(VALIDATING, WebhookPhase::Validating),
-            authorizer: authz::standard(Arc::clone(&objects)),
+            authorizer: ExpressionAuthorizer::new(&objects, authorization),
             exemptions: Exemptions::new(objects),
         }))
     }

@@ -73,8 +73,8 @@ pub(super) struct ObjectName {
 /// The fields that become known while the request runs.
 #[derive(Default)]
 pub(super) struct LaterFields {
-    /// Whether the request is allowed, and the reason.
-    decision: Option<(bool, String)>,
+    /// `allow`, `forbid` or `None` if authorization failed, and the reason.
+    decision: Option<(Option<&'static str>, String)>,
     /// `None` until the response exists.
     code: Option<u16>,
     /// The fields of `responseStatus` besides the code.
@@ -123,8 +123,10 @@ impl AuditRecord {
     pub fn set_decision(&self, decision: &Decision) {
         self.update(|_, fields| {
             fields.later.decision = Some(match decision {
-                Decision::Allow(grant) => (true, grant.to_string()),
-                Decision::Deny(reason) | Decision::NoOpinion(reason) => (false, reason.clone()),
+                Decision::Allow(grant) => (Some("allow"), grant.to_string()),
+                Decision::Deny(reason) | Decision::NoOpinion(reason) => (Some("forbid"), reason.clone()),
+                // As in Kubernetes, the event has this reason and no decision.
+                Decision::Failed { .. } => (None, "internal error".to_owned()),
             });
         });
     }
@@ -276,12 +278,14 @@ impl Shared {
         json::raw(out, "}\n");
     }
 
-    fn encode_annotations(&self, decision: Option<&(bool, String)>, out: &mut Vec<u8>) {
+    fn encode_annotations(&self, decision: Option<&(Option<&'static str>, String)>, out: &mut Vec<u8>) {
         let start = out.len();
         json::raw(out, r#","annotations":{"#);
         let empty = out.len();
-        if let Some((is_allowed, reason)) = decision {
-            json::field(out, "authorization.k8s.io/decision", if *is_allowed { "allow" } else { "forbid" });
+        if let Some((verdict, reason)) = decision {
+            if let Some(verdict) = verdict {
+                json::field(out, "authorization.k8s.io/decision", verdict);
+            }
             json::key(out, "authorization.k8s.io/reason");
             json::string(out, reason);
         }

@@ -3,7 +3,7 @@
 //! The server runs the planners on all objects and returns only the names that the caller may read. Every authenticated
 //! user reaches these paths, so each request authorizes the objects that it names.
 
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,9 @@ use http::{Method, Response};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
+use tokio::time::{Instant, timeout_at};
 
 use crate::codec::answer;
 use crate::request::body::{self, Body};
@@ -29,7 +31,8 @@ use shoal_plan::explain::{ForecastRequest, Planner};
 use shoal_plan::net::Protocol;
 use shoal_plan::net::trace::{TracedPacket, trace_visible};
 use shoal_registry::Registry;
-use shoal_registry::authz::{self, Authorizer, Named, RequestAttributes};
+use shoal_registry::admission::AuthorizationWebhook;
+use shoal_registry::authz::{Authorizer, Decision, Named, RequestAttributes};
 use shoal_registry::identity::Identity;
 use shoal_store::Store;
 use shoal_world::{World, pool};
@@ -43,6 +46,8 @@ pub const TRACE_SOURCES: [ResourceId; 6] =
 const PREVIEW_BUDGET: usize = 8 << 20;
 /// How long a request waits for its turn.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a request may use the authorization webhook to find the names that it may show. Other requests wait meanwhile.
+const VISIBILITY_TIMEOUT: Duration = Duration::from_secs(3);
 /// Each request decodes all pods of the cluster, so only one runs at a time.
 static RUNNING: Semaphore = Semaphore::const_new(1);
 
@@ -87,6 +92,7 @@ struct Explainer {
     store: Store,
     world: World,
     authorizer: Arc<dyn Authorizer>,
+    webhook: AuthorizationWebhook,
     identity: Identity,
     /// `None` until the node has started.
     planner: Option<Arc<dyn Planner>>,
@@ -108,6 +114,7 @@ pub(super) async fn serve(
         store: registry.store().clone(),
         world: registry.world().clone(),
         authorizer: Arc::clone(authorizer),
+        webhook: registry.authorization_webhook().clone(),
         identity: Identity::clone(&incoming.caller.identity),
         planner,
     };
@@ -115,18 +122,18 @@ pub(super) async fn serve(
         "why" => {
             let request: WhyRequest = read(incoming.body).await?;
             let pod = ObjectKey::new(id::PODS, &request.namespace, &request.pod);
-            explainer.authorize("get", &pod)?;
+            explainer.authorize("get", &pod).await?;
             Box::new(move |explainer| explainer.why(&pod))
         }
         "trace" => {
             let request: TraceRequest = read(incoming.body).await?;
             let pod = ObjectKey::new(id::PODS, &request.namespace, &request.pod);
-            explainer.authorize("get", &pod)?;
+            explainer.authorize("get", &pod).await?;
             Box::new(move |explainer| explainer.trace(&pod, &request))
         }
         "plan" => {
             let request: PlanRequest = read(incoming.body).await?;
-            let changes = explainer.authorize_changes(request.objects)?;
+            let changes = explainer.authorize_changes(request.objects).await?;
             Box::new(move |explainer| explainer.plan(changes))
         }
         _ => return Err(Status::no_such_path()),
@@ -151,25 +158,43 @@ async fn read<T: DeserializeOwned>(body: Body) -> Result<T, Status> {
 }
 
 impl Explainer {
-    fn authorize(&self, verb: &str, key: &ObjectKey) -> Result<(), Status> {
+    async fn authorize(&self, verb: &str, key: &ObjectKey) -> Result<(), Status> {
         let resource = Catalog::built_in().of_key(key).ok_or_else(Status::no_such_path)?;
         let object = Some(Named::of(resource, "", &key.namespace, &key.name));
-        authz::check(&*self.authorizer, &RequestAttributes { identity: &self.identity, verb, path: "", object })
+        let action = RequestAttributes { identity: &self.identity, verb, path: "", object };
+        self.webhook.decide(self.authorizer.decide(&action), &action, resource.version).await.enforce(&action)
+    }
+
+    /// Authorizes on the job's blocking thread. The first call to the webhook sets `deadline`; after it, only the
+    /// local authorizers can make a name visible.
+    fn is_visible(&self, verb: &str, key: &ObjectKey, deadline: &OnceCell<Instant>) -> bool {
+        let Some(resource) = Catalog::built_in().of_key(key) else { return false };
+        let object = Some(Named::of(resource, "", &key.namespace, &key.name));
+        let action = RequestAttributes { identity: &self.identity, verb, path: "", object };
+        let local = self.authorizer.decide(&action);
+        if !matches!(local, Decision::NoOpinion(_)) || !self.webhook.is_configured() {
+            return matches!(local, Decision::Allow(_));
+        }
+        let deadline = *deadline.get_or_init(|| Instant::now() + VISIBILITY_TIMEOUT);
+        let review = async { timeout_at(deadline, self.webhook.decide(local, &action, resource.version)).await };
+        Instant::now() < deadline && matches!(Handle::current().block_on(review), Ok(Decision::Allow(_)))
     }
 
     /// Requires the permission that applying each object would need.
-    fn authorize_changes(&self, objects: Vec<Value>) -> Result<Vec<(ObjectKey, Value)>, Status> {
+    async fn authorize_changes(&self, objects: Vec<Value>) -> Result<Vec<(ObjectKey, Value)>, Status> {
         if objects.is_empty() {
             return Err(Status::bad_request("objects must not be empty"));
         }
-        let authorize = |object: Value| {
+        let mut changes = Vec::new();
+        for object in objects {
             let kind = Catalog::built_in().by_kind(text(&object, "/apiVersion"), text(&object, "/kind"));
             let kind = kind.ok_or_else(|| Status::bad_request("only objects of built-in kinds can be previewed"))?;
             let namespace = if kind.namespaced { text(&object, "/metadata/namespace") } else { "" };
             let key = kind.key(namespace, text(&object, "/metadata/name"));
-            self.authorize("patch", &key).map(|()| (key, object))
-        };
-        objects.into_iter().map(authorize).collect()
+            self.authorize("patch", &key).await?;
+            changes.push((key, object));
+        }
+        Ok(changes)
     }
 
     fn planner(&self) -> Result<&dyn Planner, Status> {
@@ -204,7 +229,8 @@ impl Explainer {
         let protocol = protocol.ok_or_else(|| Status::bad_request("protocol must be TCP, UDP or SCTP"))?;
         let snapshot = self.snapshot(TRACE_SOURCES.into_iter().chain([id::CONFIG_MAPS]))?;
         let packet = TracedPacket { to: &request.to, port: request.port, protocol };
-        let is_visible = |key: &ObjectKey| self.authorize("get", key).is_ok();
+        let deadline = OnceCell::new();
+        let is_visible = |key: &ObjectKey| self.is_visible("get", key, &deadline);
         Ok(json!({ "lines": trace_visible(&snapshot, &request.domain, pod, packet, &is_visible) }))
     }
 
@@ -212,8 +238,9 @@ impl Explainer {
         let planner = self.planner()?;
         let snapshot = self.snapshot(planner.forecast_sources())?;
         let verdicts = RefCell::new(BTreeMap::new());
+        let deadline = OnceCell::new();
         let is_visible = |namespace: &str| {
-            let authorize = || self.authorize("list", &ObjectKey::new(id::PODS, namespace, "")).is_ok();
+            let authorize = || self.is_visible("list", &ObjectKey::new(id::PODS, namespace, ""), &deadline);
             *verdicts.borrow_mut().entry(namespace.to_owned()).or_insert_with(authorize)
         };
         let now = self.world.clock.now();

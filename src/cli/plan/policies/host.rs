@@ -59,7 +59,7 @@ impl PreviewUser {
                 Ok(review) => AccessDecision {
                     allowed: is_true(&review, "/status/allowed"),
                     reason: text(&review, "/status/reason").to_owned(),
-                    error: None,
+                    error: at(&review, "/status/evaluationError").as_str().map(str::to_owned),
                 },
                 Err(failure) => {
                     AccessDecision { error: Some(failure.message().to_owned()), ..AccessDecision::default() }
@@ -108,12 +108,16 @@ fn access_review(check: &AccessCheck) -> (&'static str, Value) {
         None => json!({ "resourceAttributes": {
             "verb": check.verb,
             "group": check.group,
+            "version": "*",
             "resource": check.resource,
             "subresource": check.subresource,
             "namespace": check.namespace,
             "name": check.name,
         } }),
     };
+    if let Some(attributes) = spec.get_mut("resourceAttributes").filter(|_| !check.field_selector.is_empty()) {
+        set(attributes, "fieldSelector", json!({ "rawSelector": check.field_selector }));
+    }
     let Some((namespace, name)) = &check.service_account else {
         return ("selfsubjectaccessreviews", json!({ "spec": spec }));
     };

@@ -6,9 +6,10 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use serde_json::Value;
 
+use crate::admission::authorization_webhook::{ANY_VERSION, AuthorizationWebhook};
 use crate::admission::plugin::Admission;
 use crate::admission::request::{AdmissionRequest, Operation};
-use crate::authz::{self, ALL_FIELDS, Authorizer, Named, RequestAttributes};
+use crate::authz::{self, ALL_FIELDS, Authorizer, Decision, Named, RequestAttributes};
 use crate::errors::parse;
 use shoal_kube::json::{at, text};
 use shoal_kube::resource::id;
@@ -20,17 +21,18 @@ use shoal_view::ObjectCache;
 
 pub(in crate::admission) struct PolicyParamAccess {
     authorizer: Arc<dyn Authorizer>,
+    webhook: AuthorizationWebhook,
 }
 
 impl PolicyParamAccess {
-    pub fn new(objects: &Arc<ObjectCache>) -> Self {
-        Self { authorizer: authz::standard(Arc::clone(objects)) }
+    pub fn new(objects: &Arc<ObjectCache>, webhook: AuthorizationWebhook) -> Self {
+        Self { authorizer: authz::standard(Arc::clone(objects)), webhook }
     }
 
-    fn check_policy(&self, request: &AdmissionRequest<'_>, policy: &Value) -> Option<Cause> {
+    async fn check_policy(&self, request: &AdmissionRequest<'_>, policy: &Value) -> Option<Cause> {
         let kind = ParamKind::of(policy)?;
         let is_unchanged = request.old.and_then(ParamKind::of).as_ref() == Some(&kind);
-        if is_unchanged || self.allows(request, "get", group_and_plural(request, &kind), "*", "*") {
+        if is_unchanged || self.allows(request, "get", group_and_plural(request, &kind), "*", "*").await {
             return None;
         }
         let message = format!(
@@ -40,7 +42,12 @@ impl PolicyParamAccess {
         Some(Cause::forbidden("spec.paramKind", &message))
     }
 
-    fn check_binding(&self, request: &AdmissionRequest<'_>, binding: &Value, policies: ResourceId) -> Option<Cause> {
+    async fn check_binding(
+        &self,
+        request: &AdmissionRequest<'_>,
+        binding: &Value,
+        policies: ResourceId,
+    ) -> Option<Cause> {
         let reference = Some(at(binding, "/spec/paramRef")).filter(|reference| !reference.is_null())?;
         let policy_name = text(binding, "/spec/policyName");
         if request
@@ -55,7 +62,7 @@ impl PolicyParamAccess {
         let resource = kind.as_ref().map_or(("*", "*"), |kind| group_and_plural(request, kind));
         let name = text(reference, "/name");
         let verb = if name.is_empty() { "list" } else { "get" };
-        if self.allows(request, verb, resource, text(reference, "/namespace"), name) {
+        if self.allows(request, verb, resource, text(reference, "/namespace"), name).await {
             return None;
         }
         let lacking = format!("user {:?} does not have {verb:?} permission", request.identity.user);
@@ -75,7 +82,7 @@ impl PolicyParamAccess {
         Some(Cause::forbidden("spec.paramRef", &message))
     }
 
-    fn allows(
+    async fn allows(
         &self,
         request: &AdmissionRequest<'_>,
         verb: &str,
@@ -84,7 +91,8 @@ impl PolicyParamAccess {
         name: &str,
     ) -> bool {
         let object = Some(Named { group, plural, subresource: "", namespace, name, fields: &ALL_FIELDS });
-        self.authorizer.allows(&RequestAttributes { identity: request.identity, verb, path: "", object })
+        let action = RequestAttributes { identity: request.identity, verb, path: "", object };
+        matches!(self.webhook.decide(self.authorizer.decide(&action), &action, ANY_VERSION).await, Decision::Allow(_))
     }
 }
 
@@ -103,12 +111,14 @@ impl Admission for PolicyParamAccess {
     async fn validate(&self, request: &AdmissionRequest<'_>, object: &Value) -> Result<(), Status> {
         let resource = request.resource;
         let cause = match resource.id {
-            id::VALIDATING_ADMISSION_POLICIES | id::MUTATING_ADMISSION_POLICIES => self.check_policy(request, object),
+            id::VALIDATING_ADMISSION_POLICIES | id::MUTATING_ADMISSION_POLICIES => {
+                self.check_policy(request, object).await
+            }
             id::VALIDATING_ADMISSION_POLICY_BINDINGS => {
-                self.check_binding(request, object, id::VALIDATING_ADMISSION_POLICIES)
+                self.check_binding(request, object, id::VALIDATING_ADMISSION_POLICIES).await
             }
             id::MUTATING_ADMISSION_POLICY_BINDINGS => {
-                self.check_binding(request, object, id::MUTATING_ADMISSION_POLICIES)
+                self.check_binding(request, object, id::MUTATING_ADMISSION_POLICIES).await
             }
             _ => None,
         };

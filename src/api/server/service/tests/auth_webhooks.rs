@@ -47,7 +47,8 @@ fn policy(path: &str, review: &Value) -> Reply {
         "endless" => return Reply::Endless,
         "list" | "patch" | "impersonate" => json!({ "allowed": true, "reason": "on call" }),
         "create" => json!({ "allowed": spec["resourceAttributes"]["name"] == "permitted" }),
-        "delete" => json!({ "allowed": true, "denied": true, "reason": "frozen" }),
+        "delete" => json!({ "denied": true, "reason": "frozen" }),
+        "deletecollection" => json!({ "allowed": true, "denied": true }),
         _ => json!({}),
     };
     Reply::Json(json!({ "status": status }))
@@ -94,6 +95,8 @@ async fn auth_webhook_rejects_unless_the_response_is_valid_and_positive() {
     assert_eq!(send(&api, "good", Request::get(format!("{MAPS}/a")), "").await.code, 403);
     let denied = send(&api, "good", Request::delete(format!("{MAPS}/a")), "").await;
     assert!(denied.code == 403 && denied.text.contains(": frozen"), "{denied:?}");
+    let contradictory = send(&api, "good", Request::delete(MAPS), "").await;
+    assert!(contradictory.code == 500 && contradictory.text.contains("both allow and deny"), "{contradictory:?}");
 }
 
 #[tokio::test]
@@ -147,11 +150,13 @@ async fn auth_webhook_that_hangs_holds_one_request_at_a_time() {
     let list = || api.raw(Request::get(MAPS).body(body::empty()).unwrap(), Some(Identity::account("default", "a")));
     for _ in 0..3 {
         let refused = read(list().await).await;
-        assert!(refused.code == 403 && refused.text.contains("webhook: the request timed out"), "{refused:?}");
+        assert!(refused.code == 500 && refused.text.contains("webhook: the request timed out"), "{refused:?}");
     }
     let mut probe = list().boxed();
     assert!((&mut probe).now_or_never().is_none());
-    assert_eq!(list().now_or_never().unwrap().status(), 403);
+    assert_eq!(list().now_or_never().unwrap().status(), 500);
+    let impersonation = Request::get(MAPS).header("impersonate-user", "joe").body(body::empty()).unwrap();
+    assert_eq!(api.raw(impersonation, Some(Identity::account("default", "a"))).await.status(), 403);
 }
 
 #[tokio::test]

@@ -1,5 +1,6 @@
 //! Admission policies, through the API.
 
+mod authorization_webhook;
 mod fixtures;
 mod mutating;
 mod validating;
