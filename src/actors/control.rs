@@ -37,13 +37,14 @@ use shoal_plan::fight::Fights;
 use shoal_plan::pace::KeyRateLimiter;
 use shoal_plan::queue::{Due, Queue};
 use shoal_plan::{Controller, Plan};
+use shoal_registry::slow_calls::on_slow;
 use shoal_view::{ChangedObject, ObjectCache, Subscription};
 use shoal_world::World;
 use shoal_world::entropy::Rng;
 
 /// Keys of one controller whose commands are under way at once, where it asks for no more.
 pub const KEYS_AT_ONCE: usize = 32;
-/// A plan that runs longer, as behind a slow admission webhook, no longer counts against [`KEYS_AT_ONCE`].
+/// A plan that runs longer, or that waits for a slow webhook, no longer counts against [`KEYS_AT_ONCE`].
 const SLOW_PLAN: Duration = Duration::from_secs(1);
 /// Maximum number of such plans of one controller.
 const MAX_SLOW_PLANS: usize = 512;
@@ -95,6 +96,8 @@ pub enum Message {
     Ended(Box<Execution>),
     /// The plan of a key has run for [`SLOW_PLAN`].
     Slow(ObjectKey),
+    /// The plan of a key waits for a slow webhook.
+    SlowWebhook(ObjectKey),
     /// Carrying out a plan panicked.
     Broken(ObjectKey),
 }
@@ -213,6 +216,10 @@ impl Actor for ControlActor {
         match message {
             Message::Changed | Message::Tick => {}
             Message::Slow(key) => drop(state.slow.replace(key)),
+            Message::SlowWebhook(key) => {
+                state.bindings.detach(&key);
+                state.slow.insert(key);
+            }
             Message::Ended(execution) => state.settle(*execution),
             Message::Broken(key) => return Err(format!("failed to reconcile {key}").into()),
         }
@@ -318,16 +325,17 @@ impl State {
     fn begin(&mut self, due: Due, plan: Plan, myself: ActorRef<Message>) {
         while self.running.try_join_next().is_some() {}
         self.queue.hold(due.key.clone());
-        if self.bindings.begin(&due.key, &plan) {
+        if self.control.controller.needs_all_in_sight() && self.bindings.begin(&due.key, &plan) {
             drop(myself.send_after(bindings::ROUND_WAIT, || Message::Tick));
         }
         let (control, key) = (Arc::clone(&self.control), due.key.clone());
-        let carried_out = async move {
-            let execution = execution::carry(&control, due, plan).await;
-            control.wait_to_see(execution.revision).await;
-            execution
-        };
         self.running.spawn(async move {
+            let carried_out = async {
+                let notify = || drop(myself.cast(Message::SlowWebhook(key.clone())));
+                let execution = on_slow(pin!(execution::carry(&control, due, plan)), notify).await;
+                control.wait_to_see(execution.revision).await;
+                execution
+            };
             let mut plan = pin!(AssertUnwindSafe(carried_out).catch_unwind());
             let ended = if let Ok(ended) = tokio::time::timeout(SLOW_PLAN, &mut plan).await {
                 ended
@@ -335,7 +343,7 @@ impl State {
                 let _ = myself.cast(Message::Slow(key.clone()));
                 plan.await
             };
-            let _ = myself.cast(ended.map_or(Message::Broken(key), |execution| Message::Ended(Box::new(execution))));
+            let _ = myself.cast(ended.map_or_else(|_| Message::Broken(key.clone()), |ended| Message::Ended(Box::new(ended))));
         });
     }
 

@@ -70,7 +70,8 @@ pub trait Controller: Send + Sync + 'static {
     /// Whether a plan is right only where the snapshot shows everything that earlier plans did, those for other keys too.
     /// Otherwise keys are planned while the commands of others are under way.
     ///
-    /// A slow binding is not awaited: the snapshot then has it in [`super::assumed_pods::AssumedPods`].
+    /// A slow binding is not awaited: the snapshot then has it in [`super::assumed_pods::AssumedPods`]. Nor is a plan that
+    /// waits for a slow webhook: see [`super::pending_status::PendingStatuses`].
     fn needs_all_in_sight(&self) -> bool {
         false
     }
@@ -81,7 +82,7 @@ pub trait Controller: Send + Sync + 'static {
     }
 
     /// Plans several keys from one snapshot. Only a controller whose choices for one key depend on its choices for
-    /// another (the scheduler) does more than to take the keys one by one.
+    /// another (the scheduler, the load balancer controller) does more than to take the keys one by one.
     fn reconcile_batch(
         &self,
         keys: &[ObjectKey],

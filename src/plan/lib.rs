@@ -25,6 +25,7 @@ pub mod net;
 pub mod node_match;
 pub mod owner;
 pub mod pace;
+pub mod pending_status;
 pub mod pod;
 pub mod projection;
 pub mod queue;

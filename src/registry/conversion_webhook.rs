@@ -13,6 +13,7 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use crate::convert::{Converter, LocalConverter, TargetVersion};
+use crate::slow_calls::SlowCallLimit;
 use crate::webhook_client::{CallLimits, ClientConfig, WebhookClient};
 use shoal_kube::json::{at, text};
 use shoal_kube::resource::Resource;
@@ -37,6 +38,8 @@ const BUCKETS: [f64; 15] = [0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.
 pub struct WebhookConverter {
     client: WebhookClient,
     entropy: Arc<dyn Entropy>,
+    /// By URL, because many definitions can share one webhook.
+    slow_calls: SlowCallLimit,
     requests: Family<Outcome, Counter>,
     durations: Family<Outcome, Histogram>,
     durations_by_definition: Family<DefinitionLabels, Histogram>,
@@ -62,6 +65,7 @@ impl WebhookConverter {
         Self {
             client,
             entropy,
+            slow_calls: SlowCallLimit::default(),
             requests: Family::default(),
             durations: Family::<Outcome, Histogram>::new_with_constructor(|| Histogram::new(BUCKETS)),
             durations_by_definition: Family::<DefinitionLabels, Histogram>::new_with_constructor(|| {
@@ -127,7 +131,10 @@ impl WebhookConverter {
         }
         let body = review.request_body()?;
         let limits = CallLimits { timeout: TIMEOUT, max_response_bytes: RESPONSE_BYTES + RESPONSE_GROWTH * body.len() };
-        let response = self.client.post(&config, body.into(), limits).await;
+        let response =
+            self.slow_calls.track(&config.target.url(), self.client.post(&config, body.into(), limits)).await;
+        // Not 429: clients repeat such a request, and this may be the response to a write that is already committed.
+        let response = response.map_err(|error| review.call_error(&error.to_string()))?;
         let response = response.map_err(|error| review.call_error(&error.to_string()))?;
         pool::run(response.len(), async { review.read_response(&response) }).await
     }

@@ -37,6 +37,7 @@ mod renewal;
 mod restore_pause;
 mod select;
 mod selector_index;
+pub mod slow_calls;
 mod subresource;
 mod target;
 pub mod token_keys;
@@ -147,11 +148,6 @@ impl Registry {
     /// What is served now.
     pub fn catalog(&self) -> Arc<Catalog> {
         self.catalog.current()
-    }
-
-    /// Whether any admission webhook is configured.
-    pub fn has_webhooks(&self) -> bool {
-        self.admission.webhooks().is_some_and(|webhooks| webhooks.is_configured(&self.store))
     }
 
     /// The admission bypass, and the webhooks that fail on this node.

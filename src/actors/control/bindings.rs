@@ -1,25 +1,30 @@
-//! The scheduler's bindings in flight.
+//! The plans in flight of a controller whose plans depend on each other: the scheduler and the load balancer controller.
 //!
 //! The scheduler normally waits for the bindings of a round, which keeps the next round large and its snapshot exact. An
 //! admission webhook can delay a binding for 30 s, so after [`ROUND_WAIT`] the pod is assumed to be on its node and scheduling
 //! continues. The assumption ends when the cache shows the binding, or when the binding fails.
+//!
+//! Any other plan, such as a preemption, is awaited unless it waits for a slow webhook. Later rounds then see the status
+//! that it writes as pending.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use serde_json::Value;
 use tokio::time::Instant;
 
 use shoal_model::ObjectKey;
 use shoal_plan::assumed_pods::{AssumedPod, AssumedPods};
+use shoal_plan::pending_status::{PendingStatuses, nominated_node, own_status};
 use shoal_plan::{Command, Plan, Snapshot};
 
 /// How long the next round waits for the bindings of the last one.
 pub const ROUND_WAIT: Duration = Duration::from_millis(250);
-/// Maximum number of assumed pods. At the limit, scheduling waits for a binding to end.
-const MAX_ASSUMED: usize = 4096;
+/// Maximum number of plans that are not awaited. At the limit, the next round waits for one to end.
+const MAX_UNAWAITED: usize = 4096;
 
-/// The bindings of one control actor.
+/// The bindings and the other running plans of one control actor.
 #[derive(Default)]
 pub struct Bindings {
     /// Those of the last round, until they are overdue.
@@ -27,17 +32,22 @@ pub struct Bindings {
     /// When `recent` becomes overdue.
     deadline: Option<Instant>,
     assumed: AssumedPods,
-    /// Whether a binding has failed since the last [`Bindings::take_released`].
+    /// The other plans that the next round waits for, with the status that each applies to its own object.
+    awaited: BTreeMap<ObjectKey, Option<Arc<Value>>>,
+    /// Like `awaited`, for the plans that have waited for a slow webhook.
+    detached: BTreeMap<ObjectKey, Option<Arc<Value>>>,
+    /// Whether a binding or a pending nomination has failed since the last [`Bindings::take_released`].
     has_released: bool,
 }
 
 impl Bindings {
-    /// Notes the plan of `key` if it only binds that pod. Returns true for the first binding of a round.
+    /// Notes the plan of `key`. Returns true for the first binding of a round.
     pub fn begin(&mut self, key: &ObjectKey, plan: &Plan) -> bool {
-        let [Command::Bind { uid, node, .. }, rest @ ..] = plan.commands.as_slice() else { return false };
-        if !rest.iter().all(|command| matches!(command, Command::Event { .. })) {
+        let mut writes = plan.commands.iter().filter(|command| !matches!(command, Command::Event { .. }));
+        let (Some(Command::Bind { uid, node, .. }), None) = (writes.next(), writes.next()) else {
+            self.awaited.insert(key.clone(), own_status(key, plan));
             return false;
-        }
+        };
         let is_first = self.recent.is_empty();
         if is_first {
             self.deadline = Some(Instant::now() + ROUND_WAIT);
@@ -46,10 +56,17 @@ impl Bindings {
         is_first
     }
 
-    /// Forgets the binding of `key`, if it has one.
-    pub fn end(&mut self, key: &ObjectKey, is_bound: bool) {
+    /// Stops waiting for the plan of `key`. A binding is left to [`Bindings::assume_overdue`].
+    pub fn detach(&mut self, key: &ObjectKey) {
+        self.detached.extend(self.awaited.remove_entry(key));
+    }
+
+    /// Forgets the plan of `key`.
+    pub fn end(&mut self, key: &ObjectKey, is_done: bool) {
+        self.awaited.remove(key);
+        let is_nomination = self.detached.remove(key).flatten().is_some_and(|status| nominated_node(&status).is_some());
         let binding = self.recent.remove(key).or_else(|| self.assumed.0.remove(key));
-        self.has_released |= binding.is_some() && !is_bound;
+        self.has_released |= (binding.is_some() || is_nomination) && !is_done;
     }
 
     /// Assumes the pods of the last round if their bindings are overdue.
@@ -59,21 +76,25 @@ impl Bindings {
         }
     }
 
-    /// How many keys can be planned while `in_flight` plans are running, assumed ones included.
+    /// How many keys can be planned while `in_flight` plans are running, those that are not awaited included.
     pub fn capacity(&self, in_flight: usize) -> usize {
-        let assumed = self.assumed.0.len();
-        if in_flight > assumed { 0 } else { MAX_ASSUMED.saturating_sub(assumed) }
+        let unawaited = self.assumed.0.len() + self.detached.len();
+        if in_flight > unawaited { 0 } else { MAX_UNAWAITED.saturating_sub(unawaited) }
     }
 
-    /// Whether a failed binding has released resources since the last call. No object changes when that happens.
+    /// Whether a failed plan has released resources since the last call. No object changes when that happens.
     pub fn take_released(&mut self) -> bool {
         std::mem::take(&mut self.has_released)
     }
 
-    /// Returns `snapshot` with the assumed pods as an input.
+    /// Returns `snapshot` with the assumed pods and the pending statuses as inputs.
     pub fn apply(&self, mut snapshot: Arc<Snapshot>) -> Arc<Snapshot> {
         if !self.assumed.0.is_empty() {
             Arc::make_mut(&mut snapshot).set_input(self.assumed.clone());
+        }
+        if !self.detached.is_empty() {
+            let pending = self.detached.iter().filter_map(|(key, status)| Some((key.clone(), status.clone()?)));
+            Arc::make_mut(&mut snapshot).set_input(PendingStatuses(pending.collect()));
         }
         snapshot
     }

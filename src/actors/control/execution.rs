@@ -1,6 +1,12 @@
 //! Carries out the commands of one plan: in order, but side by side where order does not matter.
 
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::Poll;
+
 use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 
 use super::Control;
 use shoal_kube::resource::id;
@@ -8,9 +14,12 @@ use shoal_kube::status::{Reason, Status};
 use shoal_model::{ObjectKey, Revision};
 use shoal_plan::queue::Due;
 use shoal_plan::{Command, Plan};
+use shoal_registry::slow_calls::until_slow;
 
 /// Commands of one plan that are under way at once.
 pub const COMMANDS_AT_ONCE: usize = 64;
+/// In the plan of a node, this many commands that wait for a slow webhook do not count against [`COMMANDS_AT_ONCE`].
+const MAX_SLOW_COMMANDS: usize = 512;
 
 /// How a plan ended.
 pub struct Execution {
@@ -36,15 +45,16 @@ pub(super) enum CommandResult {
 
 /// Commands that must follow each other; the first decides whether the rest is tried.
 type Unit = Vec<Command>;
+/// The newest revision that a unit made, and the command that failed.
+type UnitResult = (Revision, Option<(Command, Status)>);
 
 pub(super) async fn carry(control: &Control, due: Due, plan: Plan) -> Execution {
     let mut revision = Revision(0);
     let said = plan.commands.first().map_or("nothing", Command::name);
+    // The pods of a node belong to unrelated workloads. In other plans, more calls would only overload the slow webhook.
+    let max_slow = if due.key.is(id::NODES) { MAX_SLOW_COMMANDS } else { 0 };
     for wave in waves(plan.commands) {
-        let cause = due.cause;
-        let runs = wave.into_iter().map(|unit| run(control, cause, unit));
-        let ends: Vec<(Revision, Option<(Command, Status)>)> =
-            futures::stream::iter(runs).buffer_unordered(COMMANDS_AT_ONCE).collect().await;
+        let ends = run_wave(control, due.cause, wave, max_slow).await;
         revision = ends.iter().map(|(reached, _)| *reached).fold(revision, Revision::max);
         if let Some((command, status)) = ends.into_iter().find_map(|(_, failure)| failure) {
             if let Some(verdict) = lost_race(&due.key, &command, &status) {
@@ -76,7 +86,43 @@ fn lost_race(key: &ObjectKey, command: &Command, status: &Status) -> Option<Comm
     is_stale.then_some(CommandResult::Stale)
 }
 
-async fn run(control: &Control, cause: u64, unit: Unit) -> (Revision, Option<(Command, Status)>) {
+/// Runs [`COMMANDS_AT_ONCE`] units at a time, plus up to `max_slow` that have waited for a slow webhook.
+async fn run_wave(control: &Control, cause: u64, wave: Vec<Unit>, max_slow: usize) -> Vec<UnitResult> {
+    let slow = AtomicUsize::new(0);
+    let mut ends = Vec::with_capacity(wave.len());
+    let mut waiting = wave.into_iter();
+    let mut running = FuturesUnordered::new();
+    let limit = || COMMANDS_AT_ONCE + slow.load(Ordering::Relaxed).min(max_slow);
+    poll_fn(|context| {
+        loop {
+            let free = limit().saturating_sub(running.len());
+            for unit in waiting.by_ref().take(free) {
+                running.push(run_counting_slow(control, cause, unit, &slow));
+            }
+            match running.poll_next_unpin(context) {
+                Poll::Ready(Some(end)) => ends.push(end),
+                Poll::Ready(None) => return Poll::Ready(()),
+                Poll::Pending if waiting.len() > 0 && running.len() < limit() => {}
+                Poll::Pending => return Poll::Pending,
+            }
+        }
+    })
+    .await;
+    ends
+}
+
+async fn run_counting_slow(control: &Control, cause: u64, unit: Unit, slow: &AtomicUsize) -> UnitResult {
+    let mut work = pin!(run(control, cause, unit));
+    if let Some(end) = until_slow(&mut work).await {
+        return end;
+    }
+    slow.fetch_add(1, Ordering::Relaxed);
+    let end = work.await;
+    slow.fetch_sub(1, Ordering::Relaxed);
+    end
+}
+
+async fn run(control: &Control, cause: u64, unit: Unit) -> UnitResult {
     let mut reached = Revision(0);
     for command in unit {
         tracing::debug!(controller = %control.identity, cause = format!("{cause:016x}"), command = command.name(), "executed a controller's write");

@@ -16,12 +16,13 @@ use crate::client::ResponseLimits;
 use crate::webhook_kubeconfig::{KubeconfigClient, WebhookKubeconfig};
 use shoal_kube::decode::{self, Format, Limits};
 use shoal_kube::json::is_true;
+use shoal_registry::slow_calls::SlowCallLimit;
 use shoal_store::Store;
 
 /// Maximum number of concurrent calls. Further calls wait, within their timeout.
 const MAX_IN_FLIGHT: usize = 64;
-/// After this many timeouts in a row only one call at a time is made and the others fail at once, so that requests that
-/// wait for a dead webhook do not occupy the seats of others.
+/// After this many timeouts in a row only one call at a time is made and the others fail at once, so that requests do not
+/// pile up behind a dead webhook.
 const MAX_TIMEOUTS: u32 = 3;
 /// A response echoes the request, and a token can have 64 KiB.
 const MAX_RESPONSE_BYTES: usize = 256 << 10;
@@ -61,6 +62,7 @@ pub(super) struct WebhookReviewer {
     settings: ReviewSettings,
     client: KubeconfigClient,
     in_flight: Semaphore,
+    slow_calls: SlowCallLimit,
     /// The number of timeouts since the last call that ended in time.
     timeouts: AtomicU32,
     probe: Semaphore,
@@ -99,6 +101,7 @@ impl WebhookReviewer {
             settings: setup.settings,
             client: setup.kubeconfig.into_client(store),
             in_flight: Semaphore::new(MAX_IN_FLIGHT),
+            slow_calls: SlowCallLimit::default(),
             timeouts: AtomicU32::new(0),
             probe: Semaphore::new(1),
             accepted: Mutex::default(),
@@ -118,7 +121,9 @@ impl WebhookReviewer {
         if let Some(status) = [&self.accepted, &self.rejected].into_iter().find_map(|cache| cache.lock().get(key)) {
             return Ok(status);
         }
-        let response = self.call(body).await?;
+        // The limit has only this webhook, so it needs no name.
+        let response = self.slow_calls.track("", Box::pin(self.call(body))).await;
+        let response = response.map_err(|error| error.to_string())??;
         // The decoder's message could quote the token that the response echoes.
         let decoded = decode::decode(&response, Format::Json, Limits::REQUEST).ok();
         let status = decoded.and_then(|mut decoded| decoded.value.get_mut("status").map(Value::take));

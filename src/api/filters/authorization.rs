@@ -1,5 +1,6 @@
 //! The filter that authorizes a request by its `RequestInfo`.
 
+use std::pin::pin;
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -9,6 +10,7 @@ use super::context::RequestContext;
 use crate::auth_webhooks::AuthWebhooks;
 use shoal_kube::status::Status;
 use shoal_registry::authz::Authorizer;
+use shoal_registry::slow_calls::on_slow;
 
 /// Sets `RequestContext::decision`, and rejects a request that is not allowed.
 pub struct AuthorizationFilter(pub Arc<dyn Authorizer>, pub Arc<AuthWebhooks>);
@@ -16,10 +18,12 @@ pub struct AuthorizationFilter(pub Arc<dyn Authorizer>, pub Arc<AuthWebhooks>);
 #[async_trait]
 impl Filter for AuthorizationFilter {
     async fn enter(&self, context: &mut RequestContext<'_>) -> Result<(), Status> {
+        let mut seat = context.held.seat.take();
         let attributes = context.info.attributes(context.user()?);
         let version = context.info.resource.as_ref().map_or("", |resource| &resource.version);
-        let decision = self.1.decide(&*self.0, &attributes, version).await;
+        let decision = on_slow(pin!(self.1.decide(&*self.0, &attributes, version)), || drop(seat.take())).await;
         let result = decision.enforce(&attributes);
+        context.held.seat = seat;
         context.decision = Some(decision);
         result
     }

@@ -146,14 +146,9 @@ impl<'a> RequestContext<'a> {
         self.held = HeldCapacity { gauge: self.held.gauge.take(), ..HeldCapacity::default() };
     }
 
-    /// Whether the request holds a seat of its priority level.
-    pub fn has_seat(&self) -> bool {
-        self.held.seat.is_some()
-    }
-
-    /// Takes the seat, so that the handler can release it before the request ends.
-    pub fn take_seat(&mut self) -> Option<Permit> {
-        self.held.seat.take()
+    /// Releases the seat of a request that waits for a slow webhook. The request ends without one.
+    pub fn release_seat(&mut self) {
+        self.held.seat = None;
     }
 
     /// Builds the handler's view of the request.

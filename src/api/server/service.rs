@@ -2,6 +2,7 @@
 //!
 //! It needs no socket. Listeners, benches and the simulator all use [`Service::call`].
 
+use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -52,6 +53,7 @@ use shoal_kube::status::{Reason, Status};
 use shoal_plan::flow::Flows;
 use shoal_registry::Registry;
 use shoal_registry::authz::Authorizer;
+use shoal_registry::slow_calls::on_slow;
 use shoal_view::ObjectCache;
 use shoal_world::entropy::Entropy;
 
@@ -231,9 +233,6 @@ impl Service {
     /// Selects the handler of an authorized request. This is the first step that looks at the catalog.
     async fn route(&self, context: &mut RequestContext<'_>, body: Body) -> Result<Response<Body>, Status> {
         let incoming = context.take_incoming(body)?;
-        if context.has_seat() && !incoming.is_read() && self.registry.has_webhooks() {
-            incoming.caller.webhook_calls.hold_until_slow(context.take_seat());
-        }
         let info = &context.info;
         if !info.is_well_formed {
             return Ok(answer::no_page());
@@ -244,12 +243,13 @@ impl Service {
             let streams = &self.resources.streams;
             return Box::pin(aggregation::forward(&self.aggregator, streams, api, is_long_running, incoming)).await;
         }
-        let Some(resource) = &info.resource else { return self.route_non_resource(incoming).await };
+        let Some(resource) = &info.resource else {
+            return on_slow(self.route_non_resource(incoming), || context.release_seat()).await;
+        };
         let catalog = self.registry.catalog_with(&resource.group, &resource.plural).await;
-        match RequestTarget::resolve(&catalog, info) {
-            Some(target) => self.resources.serve(target, info.verb, incoming).await,
-            None => Ok(answer::no_page()),
-        }
+        let Some(target) = RequestTarget::resolve(&catalog, info) else { return Ok(answer::no_page()) };
+        let handler = pin!(self.resources.serve(target, info.verb, incoming));
+        on_slow(handler, || context.release_seat()).await
     }
 
     fn route_non_resource(&self, incoming: Incoming) -> BoxFuture<'_, Result<Response<Body>, Status>> {

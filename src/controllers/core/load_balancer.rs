@@ -1,6 +1,7 @@
 //! Addresses of services of type `LoadBalancer`, on machines that no cloud has load balancers for: of a pool, where there are pools,
 //! else those of the nodes themselves.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -9,12 +10,14 @@ use k8s_openapi::api::core::v1::{Node, Service};
 use rand::RngCore;
 use serde_json::{Value, json};
 
+use shoal_kube::json::{list, text};
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
 use shoal_model::{Cidr, IpFamily, ObjectKey, Timestamp};
 use shoal_plan::cluster::cloud::CloudProvider;
 use shoal_plan::cluster::registration::internal_addresses;
 use shoal_plan::net::services::Services;
+use shoal_plan::pending_status::{PendingStatuses, own_status};
 use shoal_plan::{Command, Controller, Follows, Plan, Snapshot, readiness, write};
 use shoal_plan::{backend, select};
 
@@ -105,6 +108,27 @@ impl Controller for LoadBalancers {
     fn needs_all_in_sight(&self) -> bool {
         true
     }
+
+    /// Each Service sees the addresses that the earlier ones of the batch were given.
+    fn reconcile_batch(
+        &self,
+        keys: &[ObjectKey],
+        snapshot: &Snapshot,
+        now: Timestamp,
+        rng: &mut dyn RngCore,
+    ) -> Vec<Result<Plan, DecodeError>> {
+        let mut snapshot = Cow::Borrowed(snapshot);
+        let reconcile = |key: &ObjectKey| {
+            let plan = self.reconcile(key, &snapshot, now, rng)?;
+            if let Some(status) = own_status(key, &plan) {
+                snapshot.to_mut().update_input(|pending: &mut PendingStatuses| {
+                    pending.0.insert(key.clone(), status);
+                });
+            }
+            Ok(plan)
+        };
+        keys.iter().map(reconcile).collect()
+    }
 }
 
 impl LoadBalancers {
@@ -120,6 +144,9 @@ impl LoadBalancers {
         for other in snapshot.list(id::SERVICES, None).filter(|other| other.key != object.key) {
             taken.extend(addresses(&*other.view::<Service>()?));
         }
+        let pending = snapshot.input::<PendingStatuses>().into_iter().flat_map(|pending| pending.0.values());
+        let pending = pending.flat_map(|status| list(status, "/loadBalancer/ingress"));
+        taken.extend(pending.filter_map(|ingress| text(ingress, "/ip").parse::<IpAddr>().ok()));
         let is_ours = |address: &IpAddr| self.pools(snapshot).iter().any(|pool| pool.contains(*address));
         let asked = service.spec.as_ref().and_then(|spec| spec.load_balancer_ip.as_deref()).unwrap_or_default();
         let (asked, families) = (asked.parse::<IpAddr>().ok(), backend::families(service));

@@ -1,7 +1,7 @@
 //! One round of scheduling: a batch of pods in queue order, each of which sees what those before it took.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +18,7 @@ use crate::disruption;
 use shoal_kube::object::{DecodeError, Object};
 use shoal_model::{ObjectKey, Timestamp};
 use shoal_plan::assumed_pods::AssumedPods;
+use shoal_plan::pending_status::{PendingStatuses, nominated_node};
 use shoal_plan::{Command, Plan, Snapshot, write};
 
 /// Groups of equal pods whose evaluations are kept up to date; the one that was used longest ago goes first.
@@ -72,13 +73,18 @@ impl<'s> Round<'s> {
     pub fn new(index: &'s SchedulerIndex, snapshot: &'s Snapshot) -> Result<Self, DecodeError> {
         let mut nodes = Nodes::read(index, snapshot)?;
         let assumed = reserve_assumed(&mut nodes, index, snapshot);
-        let nominee = |(key, node): (&ObjectKey, &Arc<str>)| {
+        let mut nominations: BTreeMap<&ObjectKey, &str> =
+            index.nominated().into_iter().map(|(key, node)| (key, &**node)).collect();
+        // A nomination that waits for a webhook replaces the stored one. Its pod is not in this round.
+        let pending = snapshot.input::<PendingStatuses>().into_iter().flat_map(|pending| &pending.0);
+        nominations.extend(pending.filter_map(|(key, status)| Some((key, nominated_node(status)?))));
+        let nominee = |(key, node): (&ObjectKey, &str)| {
             if assumed.contains(key) {
                 return None;
             }
             Some((nodes.position(node)?, index.demand(key).ok()??.placed(snapshot.get(key)?)))
         };
-        let mut nominated: Vec<_> = index.nominated().into_iter().filter_map(nominee).collect();
+        let mut nominated: Vec<_> = nominations.into_iter().filter_map(nominee).collect();
         nominated.sort_by_key(|(_, pod)| pod.footprint.priority);
         Ok(Self { nodes, evaluations: VecDeque::new(), nominated, budgets: DisruptionAllowances::default() })
     }

@@ -61,13 +61,6 @@ impl AdmissionWebhooks {
         }))
     }
 
-    /// Whether any webhook is configured.
-    pub fn is_configured(&self, store: &Store) -> bool {
-        self.projections()
-            .iter()
-            .any(|projection| projection.get(store, "").is_ok_and(|all| each(&all).next().is_some()))
-    }
-
     /// The bypass, and the webhooks that fail on this node.
     pub fn status(&self, store: &Store, client: &WebhookClient, now: Timestamp) -> AdmissionStatus {
         let configurations: Vec<_> = self.projections().iter().filter_map(|one| one.get(store, "").ok()).collect();

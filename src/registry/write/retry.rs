@@ -8,6 +8,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::queue::WriteQueues;
 use crate::caller::Caller;
 use crate::errors::MODIFIED;
+use crate::slow_calls::on_slow;
 use crate::target::ResourceRef;
 use shoal_kube::status::Status;
 use shoal_model::Backoff;
@@ -71,7 +72,8 @@ where
     };
     let (mut lost_races, mut contentions) = (0_u32, 0);
     loop {
-        match caller.webhook_calls.releasing(&mut turn, pin!(attempt())).await {
+        // A webhook may call back into the API and write the same object, so a slow call must not keep the turn.
+        match on_slow(pin!(attempt()), || drop(turn.take())).await {
             Ok(result) => return Ok(result),
             Err(Failure::Rejected(status)) => return Err(status),
             Err(Failure::Contended(status)) => {

@@ -3,11 +3,13 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::webhook_server::{Reply, WebhookServer};
+use super::webhooks::stalls::{assert_releases_seat, limit_to_one_seat};
 use super::*;
 use shoal_kube::json::{list, text};
 use shoal_model::{ObjectKey, ResourceId, Revision};
 use shoal_plan::Command;
 use shoal_registry::Caller;
+use shoal_registry::slow_calls::MAX_SLOW_CALLS;
 
 const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 const DEFINITION: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions/fans.example.com";
@@ -104,6 +106,13 @@ impl Fixture {
     async fn redefine(&self, spec: Value) {
         let reply = self.api.patch(DEFINITION, "merge-patch", json!({ "spec": spec })).await;
         assert_eq!(reply.code, 200, "{reply:?}");
+    }
+
+    /// Stores the object `a` as v1, and makes the webhook hang.
+    async fn hang(&self) {
+        self.api.ok("POST", V1, fan("v1", "a", json!({ "size": 1 }))).await;
+        let webhook = json!({ "clientConfig": self.server.service_config("/hang") });
+        self.redefine(json!({ "conversion": { "webhook": webhook } })).await;
     }
 
     async fn apply(&self, query: &str, version: &str, spec: Value) -> TestResponse {
@@ -284,6 +293,7 @@ async fn conversion_webhook_ca_bundle_may_be_injected_later_but_not_broken() {
 
 #[tokio::test]
 async fn conversion_webhook_does_not_hold_up_deletions() {
+    shoal_world::test_clock::exclude_stalls();
     let fixture = Fixture::start().await;
     let api = &fixture.api;
     for name in ["a", "b", "c"] {
@@ -304,4 +314,31 @@ async fn conversion_webhook_does_not_hold_up_deletions() {
     // This request would time out before the call does.
     let pending = api.ok("DELETE", &format!("{V2}/held?timeout=20s"), Value::Null).await;
     assert_eq!(pending["spec"], json!({ "size": 1 }));
+}
+
+#[tokio::test]
+async fn conversion_webhook_that_hangs_holds_no_seat() {
+    let mut fixture = Fixture::start().await;
+    fixture.hang().await;
+    limit_to_one_seat(&mut fixture.api);
+    let Fixture { api, server, .. } = &fixture;
+    let object = format!("{V2}/a");
+    for (method, path, sent) in
+        [("GET", object.as_str(), Value::Null), ("GET", V2, Value::Null), ("POST", V2, fan("v2", "b", json!({})))]
+    {
+        assert_releases_seat(api, server, api.send(method, path, sent)).await;
+    }
+}
+
+#[tokio::test]
+async fn conversion_webhook_that_hangs_has_a_limited_number_of_waiting_calls() {
+    let fixture = Fixture::start().await;
+    fixture.hang().await;
+    let registry = &fixture.api.service.registry;
+    let catalog = registry.catalog_with("example.com", "fans").await;
+    let resource = catalog.by_kind("example.com/v2", "Fan").unwrap();
+    let convert = |_| registry.conversions().to_requested(resource, fan("v1", "a", json!({})));
+    let mut calls: futures::stream::FuturesUnordered<_> = (0..=MAX_SLOW_CALLS).map(convert).collect();
+    let status = futures::StreamExt::next(&mut calls).await.unwrap().unwrap_err();
+    assert!(status.code == 500 && status.message.contains("512 other calls are already waiting"), "{status}");
 }

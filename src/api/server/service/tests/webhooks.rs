@@ -3,6 +3,7 @@
 mod faults;
 mod lockout;
 mod patches;
+pub(super) mod stalls;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
