@@ -356,6 +356,8 @@ fn kill_all(directory: &Path) {
 mod tests {
     use std::process::{Child, Command, Stdio};
 
+    use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
+
     use super::*;
 
     /// A group of this test's own, removed at its end.
@@ -391,30 +393,33 @@ mod tests {
         assert!(directories(&group.0).iter().all(|directory| !directory.exists()));
     }
 
-    /// Processor time of the group so far.
-    fn used(group: &Path) -> u64 {
-        let (file, field) = if is_v2() { ("cpu.stat", "usage_usec ") } else { ("cpuacct.usage", "") };
-        let texts =
-            directories(group).into_iter().filter_map(|directory| fs::read_to_string(directory.join(file)).ok());
-        texts
-            .filter_map(|text| text.lines().find_map(|line| line.strip_prefix(field)?.trim().parse().ok()))
-            .max()
-            .unwrap()
+    /// Restricts `child` to the first CPU that it may use.
+    fn pin(child: &Child) {
+        let pid = Pid::from_raw(child.id().try_into().unwrap());
+        let allowed = sched_getaffinity(pid).unwrap();
+        let mut first = CpuSet::new();
+        first.set((0..CpuSet::count()).find(|cpu| allowed.is_set(*cpu).unwrap()).unwrap()).unwrap();
+        sched_setaffinity(pid, &first).unwrap();
     }
 
     #[test]
     fn groups_share_processors_by_what_they_asked_for() {
         let root = Group(PathBuf::from(format!("/shoal-test-{}-share", std::process::id())));
         let groups = [("asked", 922), ("idle", 2)].map(|(name, shares)| (root.0.join(name), shares));
-        let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let mut busy_ones = Vec::new();
         for (group, shares) in &groups {
             set(group, &GroupValues { shares: *shares, ..GroupValues::default() }).unwrap();
-            busy_ones.extend((0..cores).map(|_| busy(group, "while :; do :; done")));
+            busy_ones.push(busy(group, "while :; do :; done"));
         }
-        let before = groups.each_ref().map(|(group, _)| used(group));
-        std::thread::sleep(Duration::from_secs(1));
-        let [asked, idle] = [0, 1].map(|nth: usize| used(&groups[nth].0) - before[nth]);
+        // Shares only decide between processes that compete for the same CPU.
+        busy_ones.iter().for_each(pin);
+        let before = groups.each_ref().map(|(group, _)| usage(group).cpu_nanos);
+        let measure = |_| {
+            std::thread::sleep(Duration::from_millis(20));
+            [0, 1].map(|nth: usize| usage(&groups[nth].0).cpu_nanos - before[nth])
+        };
+        let measured = (0..6_000).map(measure).find(|[asked, idle]| asked + idle >= 1_000_000_000);
+        let [asked, idle] = measured.expect("the groups use one second of CPU time");
         remove(&root.0).unwrap();
         busy_ones.iter_mut().for_each(|child| drop(child.wait()));
         assert!(asked > 5 * idle, "{asked} beside {idle}");
