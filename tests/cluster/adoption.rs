@@ -103,7 +103,7 @@ fn a_pod_whose_shim_was_killed_runs_again() {
     node.eventually(&["get", "pods", "-l", "app=shot", restarts], |count| count == "1");
     node.kubectl(&["wait", "--for=condition=Ready", pod.trim(), "--timeout=30s"]);
     assert_eq!(container_processes(&node).len(), 1, "the former one has ended");
-    assert!(node.kubectl(&["get", "events"]).contains("SandboxChanged"));
+    node.eventually(&["get", "events"], |events| events.contains("SandboxChanged"));
 }
 
 /// Name, container id and restart count of each pod.

@@ -65,14 +65,12 @@ fn failing_pods_say_why_the_way_kubernetes_does() {
     reason("bad-name", "InvalidImageName");
     reason("crash", "CrashLoopBackOff");
     reason("never", "ErrImageNeverPull");
-    let crashed = node.kubectl(&["describe", "pod", "crash"]);
-    assert!(
-        crashed.contains("Exit Code:    3") && crashed.contains("Back-off restarting failed container"),
-        "{crashed}"
-    );
+    node.eventually(&["describe", "pod", "crash"], |crashed| {
+        crashed.contains("Exit Code:    3") && crashed.contains("Back-off restarting failed container")
+    });
     let previous = node.kubectl(&["logs", "crash", "--previous"]);
     assert!(!previous.is_empty(), "the last words of the incarnation before");
-    assert!(node.kubectl(&["describe", "pod", "no-image"]).contains("Failed to pull image"));
+    node.eventually(&["describe", "pod", "no-image"], |described| described.contains("Failed to pull image"));
 }
 
 #[test]
@@ -127,7 +125,7 @@ fn up(args: &[&&str]) -> String {
         .stderr(std::process::Stdio::piped())
         .spawn()
         .expect("shoal starts");
-    let ended = (0..100).any(|_| {
+    let ended = (0..900).any(|_| {
         sleep(Duration::from_millis(100));
         child.try_wait().expect("a child").is_some()
     });

@@ -173,7 +173,9 @@ fn kubectl_describes_what_happened_in_the_order_it_happened() {
         describe service kubernetes => 10.96.0.1
         describe namespace default => Status:       Active",
     );
-    let events = node.kubectl(&["describe", "pod", "p"]);
+    let events = node.eventually(&["describe", "pod", "p"], |described| {
+        described.contains("Successfully assigned") && described.contains("Container started")
+    });
     let reasons: Vec<&str> = events
         .lines()
         .skip_while(|line| !line.starts_with("Events:"))

@@ -64,10 +64,8 @@ fn rolling(node: &Node) {
 
 fn looking(node: &Node) {
     let pod = node.kubectl(&["get", "pods", "-l", "app=hello", "-o", "jsonpath={.items[0].metadata.name}"]);
-    let described = node.kubectl(&["describe", "pod", &pod]);
-    for part in ["Status:           Running", "Container started", "Successfully assigned default/"] {
-        assert!(described.contains(part), "{part:?} is not in:\n{described}");
-    }
+    let parts = ["Status:           Running", "Container started", "Successfully assigned default/"];
+    node.eventually(&["describe", "pod", &pod], |described| parts.iter().all(|part| described.contains(part)));
     let explained = node.kubectl(&["explain", "deployment.spec.strategy.rollingUpdate.maxSurge"]);
     assert!(explained.contains("maximum number of pods that can be scheduled above"), "{explained}");
     let yaml = node.kubectl(&["get", "pod", &pod, "-o", "yaml"]);

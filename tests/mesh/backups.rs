@@ -107,7 +107,10 @@ fn a_failing_backup_schedule_is_reported_and_one_namespace_is_restored_alone() {
         let status = a.try_shoal(&["status"])?;
         same(status.lines().next().is_some_and(|line| line.contains("scheduled backups are failing on a")), true)
     });
-    assert!(a.kubectl(&["get", "events", "--field-selector=reason=BackupFailed"]).contains("Not a directory"));
+    wait_until("the failure is an event", PATIENCE, || {
+        let events = a.try_kubectl(&["get", "events", "--field-selector=reason=BackupFailed"])?;
+        same(events.contains("Not a directory"), true)
+    });
     let metrics = a.kubectl(&["get", "--raw", "/metrics"]);
     assert!(metrics.contains("shoal_backup_last_success_timestamp_seconds 0"), "{metrics}");
     assert!(metrics.contains("shoal_backup_failures_total ") && !metrics.contains("shoal_backup_failures_total 0"));

@@ -114,10 +114,18 @@ pub async fn are_counted(bed: &Bed) {
     spec.sandbox.resources =
         Resources { cpu_request_millis: 250, memory_limit_bytes: 64 << 20, ..Resources::default() };
     started(bed, &spec).await;
-    tokio::time::sleep(Duration::from_millis(300)).await;
-    let used = bed.runtime.usage("counted").await.unwrap();
+    let has_run = async {
+        loop {
+            let used = bed.runtime.usage("counted").await.unwrap();
+            if used.containers.get("main").is_some_and(|main| main.cpu_nanos > 50_000_000 && main.processes >= 2) {
+                return used;
+            }
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    let used = tokio::time::timeout(PATIENCE, has_run).await.expect("CPU time and processes are counted");
     let main = used.containers["main"];
-    assert!(main.cpu_nanos > 50_000_000 && main.memory_bytes > 0 && main.processes >= 2, "{used:?}");
+    assert!(main.memory_bytes > 0, "{used:?}");
     assert!(used.whole.cpu_nanos >= main.cpu_nanos, "{used:?}");
     let group = std::path::Path::new("/sys/fs/cgroup/memory").join(&bed.cgroup).join("burstable/podcounted");
     if group.exists() {

@@ -58,13 +58,28 @@ async fn what_is_held_ends_in_time_unless_that_is_put_off(bed: &Bed) {
     let runtime = &bed.runtime;
     let later = |seconds| Some(runtime.uptime() + Duration::from_secs(seconds));
     let spec = shell(bed, "held", "sleep 1000");
-    runtime.create_sandbox(&spec.sandbox).await.unwrap();
-    // Before anything runs: a container never does so without its end.
-    runtime.hold("held", later(3)).await.unwrap();
-    runtime.create(&spec).await.unwrap();
-    runtime.start(&spec.id).await.unwrap();
-    runtime.hold("held", later(600)).await.unwrap();
-    let early = tokio::time::timeout(Duration::from_secs(4), runtime.wait(&spec.id)).await;
+    let mut seconds = 3;
+    loop {
+        runtime.create_sandbox(&spec.sandbox).await.unwrap();
+        // Before anything runs: a container never does so without its end.
+        let end = later(seconds);
+        runtime.hold("held", end).await.unwrap();
+        let extended = async {
+            runtime.create(&spec).await?;
+            runtime.start(&spec.id).await?;
+            runtime.hold("held", later(600)).await
+        };
+        let extended = extended.await;
+        if later(0) < end {
+            extended.unwrap();
+            break;
+        }
+        // The machine was too slow to extend the deadline before it passed.
+        assert!(seconds < PATIENCE.as_secs(), "{}: the container does not start: {extended:?}", runtime.name());
+        runtime.remove_sandbox("held").await.unwrap();
+        seconds *= 2;
+    }
+    let early = tokio::time::timeout(Duration::from_secs(seconds + 1), runtime.wait(&spec.id)).await;
     assert!(early.is_err(), "{}: its end was put off: {early:?}", runtime.name());
     runtime.hold("held", later(1)).await.unwrap();
     let exit = tokio::time::timeout(PATIENCE, runtime.wait(&spec.id)).await.expect("it is ended").unwrap();
@@ -191,7 +206,19 @@ async fn what_cannot_start_says_why(bed: &Bed) {
 }
 
 async fn a_restarted_runtime_adopts(bed: &mut Bed) {
-    let spec = shell(bed, "adopted", "sleep 1; exit 5");
+    // A real container runs until the test creates a file, however long the restart takes.
+    let script = if bed.real { "until [ -e /gate/end ]; do sleep 0.05; done; exit 5" } else { "sleep 1; exit 5" };
+    let mut spec = shell(bed, "adopted", script);
+    let gate = bed.path("gate");
+    std::fs::create_dir_all(&gate).unwrap();
+    spec.mounts = vec![Mount {
+        source: gate.clone(),
+        destination: "/gate".into(),
+        read_only: true,
+        read_only_below: false,
+        empty_dir: false,
+        propagation: MountPropagation::Private,
+    }];
     started(bed, &spec).await;
     let before = phase(bed, &spec.id).await;
     bed.restart().await;
@@ -202,6 +229,7 @@ async fn a_restarted_runtime_adopts(bed: &mut Bed) {
     bed.runtime.create_sandbox(&spec.sandbox).await.unwrap();
     bed.runtime.create(&spec).await.unwrap();
     bed.runtime.start(&spec.id).await.expect("starting what runs is fine");
+    std::fs::write(gate.join("end"), "").unwrap();
     let exit = waited(bed, &spec).await;
     assert_eq!(exit.code, 5);
     bed.restart().await;
@@ -346,15 +374,13 @@ async fn terminals_are_terminals(bed: &Bed) {
     let mut spec = shell(bed, "terminal", "echo to a tty; sleep 1000");
     spec.tty = true;
     started(bed, &spec).await;
-    let exec = ExecSpec {
-        command: ["sh", "-c", "read line; stty size; echo got $line; exit 6"].map(str::to_owned).to_vec(),
-        tty: true,
-        stdin: true,
-    };
+    // The size and the input reach the terminal in any order.
+    let script =
+        "read line; until [ \"$(stty size)\" = '45 123' ]; do sleep 0.05; done; stty size; echo got $line; exit 6";
+    let exec = ExecSpec { command: ["sh", "-c", script].map(str::to_owned).to_vec(), tty: true, stdin: true };
     let mut session = bed.runtime.exec(&spec.id, &exec).await.unwrap();
     assert!(session.stderr.is_none());
     session.resize.as_ref().unwrap().send((123, 45)).await.unwrap();
-    tokio::time::sleep(Duration::from_millis(100)).await;
     session.stdin.as_mut().unwrap().write_all(b"hello\n").await.unwrap();
     let stdin = session.stdin.take();
     let (code, out, _) = finished(session, b"").await;

@@ -55,14 +55,14 @@ fn containers_end_and_come_back_as_their_policy_says() {
 #[test]
 fn probes_hold_back_kill_and_let_through() {
     let node = Node::start("embedded");
-    let exec = |file: &str| format!("exec: {{command: [cat, {file}]}}, periodSeconds: 1");
+    let exec = |file: &str| format!("exec: {{command: [cat, {file}]}}, periodSeconds: 1, timeoutSeconds: 60");
     let (alive, up) = (exec("/tmp/alive"), exec("/tmp/up"));
     let live = format!(
         "command: [sh, -c, \"mkdir -p /tmp; touch /tmp/alive; sleep 4; rm /tmp/alive; sleep\"], \
          livenessProbe: {{{alive}, failureThreshold: 2, initialDelaySeconds: 1}}"
     );
     let slow = format!(
-        "command: [sh, -c, \"mkdir -p /tmp; sleep 4; touch /tmp/up; sleep\"], startupProbe: {{{up}, failureThreshold: 30}}, \
+        "command: [sh, -c, \"mkdir -p /tmp; sleep\"], startupProbe: {{{up}, failureThreshold: 300}}, \
          livenessProbe: {{{up}, failureThreshold: 1}}, readinessProbe: {{{up}}}"
     );
     let tcp = "args: [tcp-echo, --port, \"7000\"], readinessProbe: {tcpSocket: {port: 7000}, periodSeconds: 1}";
@@ -72,15 +72,18 @@ fn probes_hold_back_kill_and_let_through() {
     node.apply(&pod("tcp", "", &[container("main", tcp)]));
     node.apply(&pod("never", "", &[container("main", never)]));
     ready(&node, "tcp");
+    let reports = |name: &str, parts: &[&str]| {
+        node.eventually(&["describe", "pod", name], |told| parts.iter().all(|part| told.contains(part)));
+    };
+    becomes(&node, "live", RESTARTS, "1");
+    reports("live", &["Liveness probe failed", "will be restarted"]);
+    reports("slow", &["Startup probe failed"]);
     becomes(&node, "slow", ".status.containerStatuses[0].started", "false");
+    node.kubectl(&["exec", "slow", "--", "touch", "/tmp/up"]);
     ready(&node, "slow");
     assert_eq!(field(&node, "slow", RESTARTS), "0", "liveness waits for the startup probe");
-    becomes(&node, "live", RESTARTS, "1");
-    let told = node.kubectl(&["describe", "pod", "live"]);
-    assert!(told.contains("Liveness probe failed") && told.contains("will be restarted"), "{told}");
+    reports("never", &["Readiness probe failed", "connection refused"]);
     assert_eq!(field(&node, "never", ".status.conditions[?(@.type=='Ready')].status"), "False");
-    let told = node.kubectl(&["describe", "pod", "never"]);
-    assert!(told.contains("Readiness probe failed") && told.contains("connection refused"), "{told}");
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Logs and exec, with the flags that people use.
 
-use std::io::Write as _;
+use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::Stdio;
 
 use super::super::node::{Node, outcome, run};
@@ -23,13 +23,14 @@ fn logs_are_followed_cut_stamped_and_kept_from_the_run_before() {
     let stamped = node.kubectl(&["logs", "count", "--timestamps", "--tail=1"]);
     let (stamp, rest) = stamped.split_once(' ').expect("a time before the line");
     assert!(stamp.len() > 20 && stamp.contains('T') && stamp.ends_with('Z') && rest.starts_with("line "), "{stamped}");
-    std::thread::sleep(std::time::Duration::from_secs(3));
-    let recent = node.kubectl(&["logs", "count", "--since=1s"]);
-    assert!(!recent.is_empty() && !recent.contains("line 1\n"), "only the last second: {recent}");
+    node.eventually(&["logs", "count", "--since=1s"], |recent| !recent.is_empty() && !recent.contains("line 1\n"));
 
-    let mut follow = node.command("timeout", &["4", "kubectl", "logs", "-f", "count", "--tail=1"]);
-    let followed = follow.output().expect("kubectl");
-    assert!(String::from_utf8_lossy(&followed.stdout).lines().count() > 5, "it goes on: {followed:?}");
+    let mut follow = node.command("timeout", &["90", "kubectl", "logs", "-f", "count", "--tail=1"]);
+    let mut follow = follow.stdout(Stdio::piped()).spawn().expect("kubectl");
+    let followed = BufReader::new(follow.stdout.take().expect("a pipe")).lines().map_while(Result::ok).take(6).count();
+    // The pipe is closed now, which ends kubectl at its next line.
+    follow.wait().expect("kubectl");
+    assert_eq!(followed, 6, "it goes on");
 
     becomes(&node, "crash", ".status.containerStatuses[0].restartCount", "1");
     let previous = node.kubectl(&["logs", "crash", "--previous"]);
