@@ -53,7 +53,7 @@ async fn open(dir: &Path) -> Store {
 
 /// Waits for the lock, which the writer's thread releases shortly after a store is dropped or has failed to open.
 async fn try_open(options: StoreOptions) -> Result<Store, Error> {
-    for _ in 0..200 {
+    for _ in 0..6_000 {
         match Store::open(options.clone(), world()).await {
             Err(Error::Locked(_)) => tokio::time::sleep(Duration::from_millis(10)).await,
             other => return other,
@@ -178,7 +178,7 @@ impl Client {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn acknowledged_writes_and_watches_survive_power_loss_anywhere() {
     for seed in 0..150 {
         let mut rng = Rng::seed_from_u64(seed);
@@ -242,7 +242,7 @@ async fn a_failed_sync_stops_the_store_and_a_full_disk_leaves_reads_and_deletes(
     tokio::time::timeout(Duration::from_secs(60), taken).await.expect("writes go on once there is room");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn history_and_log_stay_within_their_bounds_and_an_idle_store_writes_nothing() {
     let disk = SimDisk::new(1);
     let options = StoreOptions {

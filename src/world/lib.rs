@@ -10,6 +10,7 @@ pub mod entropy;
 pub mod mutant;
 pub mod pool;
 pub mod task;
+pub mod test_clock;
 pub mod text_file;
 pub mod threads;
 

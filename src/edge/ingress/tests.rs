@@ -92,7 +92,11 @@ async fn ask(proxy: SocketAddr, request: &str) -> String {
 
 #[tokio::test]
 async fn a_request_arrives_whole_and_says_who_has_asked() {
-    let dead = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
+    shoal_world::test_clock::exclude_stalls();
+    // A bound socket that does not listen refuses connections, and no other test can take its port.
+    let reserved = tokio::net::TcpSocket::new_v4().unwrap();
+    reserved.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let dead = reserved.local_addr().unwrap();
     let proxy = start(vec![dead, endpoint().await]).await;
     let head =
         "Host: shop.test:80\r\nConnection: close, X-Mine\r\nX-Mine: 1\r\nX-Forwarded-For: 1.2.3.4\r\nX-Other: 2\r\n";
@@ -120,6 +124,7 @@ async fn a_request_arrives_whole_and_says_who_has_asked() {
 
 #[tokio::test]
 async fn an_upgraded_connection_carries_bytes_both_ways() {
+    shoal_world::test_clock::exclude_stalls();
     let proxy = start(vec![endpoint().await]).await;
     let mut stream = BufReader::new(TcpStream::connect(proxy).await.unwrap());
     let head = "GET /ws HTTP/1.1\r\nHost: shop.test\r\nConnection: Upgrade\r\nUpgrade: echo\r\n\r\n";

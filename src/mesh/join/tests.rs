@@ -95,6 +95,7 @@ async fn a_request_is_answered_over_one_connection() {
 
 #[tokio::test]
 async fn each_way_to_fail_has_its_own_name() {
+    shoal_world::test_clock::exclude_stalls();
     let (authority, foreign) = (TestAuthority::new(), TestAuthority::new());
     let (seed, entered) = port(&authority, 100, 1);
     let tls = || authority.stranger(ALPN_JOIN);

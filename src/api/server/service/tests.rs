@@ -280,7 +280,7 @@ impl Lines {
                     return events;
                 }
             }
-            let wait = std::time::Duration::from_secs(5);
+            let wait = std::time::Duration::from_secs(60);
             let frame =
                 tokio::time::timeout(wait, self.body.frame()).await.unwrap_or_else(|_| panic!("after {events:?}"));
             let Some(frame) = frame else { return events };

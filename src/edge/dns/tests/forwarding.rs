@@ -62,6 +62,7 @@ async fn other_names_are_forwarded_and_served_stale_after_the_upstream_dies() {
 
 #[tokio::test]
 async fn a_query_survives_faults_of_upstream_servers() {
+    shoal_world::test_clock::exclude_stalls();
     let healthy = scripted(|_, _, response| Some(response)).await;
     let silent = scripted(|_, _, _| None).await;
     let refusing = scripted(|_, request, _| Some(answer::error(request, ResponseCode::Refused))).await;

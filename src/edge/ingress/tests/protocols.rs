@@ -88,6 +88,7 @@ async fn http3_carries_bodies_and_trailers_over_a_change_of_the_certificate() {
 
 #[tokio::test]
 async fn http3_requests_finish_in_a_handover_and_the_successor_takes_the_socket() {
+    shoal_world::test_clock::exclude_stalls();
     let (endpoint, run, sockets) = (echo().await, tempfile::tempdir().unwrap(), crate::sockets::SocketSet::default());
     let free = std::iter::repeat_with(|| IngressPorts::bind(0, 0).unwrap()).find(|all| all.http3.is_ok()).unwrap();
     let at = SocketAddr::from(([127, 0, 0, 1], free.https.local_addr().unwrap().port()));

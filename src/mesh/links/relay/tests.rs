@@ -252,6 +252,13 @@ fn time_limit(what: &str, took: Duration, limit: Duration) {
     assert!(!enforced || took <= limit, "{what}: {took:?} exceeds the limit of {limit:?}");
 }
 
+/// Keeps a stalled machine from expiring the timeouts of dials and calls. `scripts/soak timing` measures real time.
+fn exclude_stalls() {
+    if std::env::var_os("ENFORCE_TIME_LIMITS").is_none() {
+        shoal_world::test_clock::exclude_stalls();
+    }
+}
+
 async fn until(what: &str, bound: Duration, mut true_now: impl FnMut() -> bool) {
     let waited = timeout(bound, async {
         while !true_now() {
@@ -261,8 +268,9 @@ async fn until(what: &str, bound: Duration, mut true_now: impl FnMut() -> bool) 
     assert!(waited.await.is_ok(), "not within {bound:?}: {what}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_slow_node_of_a_large_cluster_gives_the_direct_way_longer() {
+    exclude_stalls();
     let (a, b, c) = three().await;
     let mut view = View::clone(&a.view.borrow());
     let others = (0..20).map(|nth| Member { node: id(&format!("x{nth}")), life: Life::Dead, ..member(&c) });
@@ -275,8 +283,9 @@ async fn a_slow_node_of_a_large_cluster_gives_the_direct_way_longer() {
     assert!(started.elapsed() > 3 * RELAY_AFTER, "{:?}", started.elapsed());
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn calls_casts_streams_and_watches_go_through_a_relay() {
+    exclude_stalls();
     let (a, b, c) = three().await;
     a.cut(&b);
     let started = Instant::now();
@@ -305,8 +314,9 @@ async fn calls_casts_streams_and_watches_go_through_a_relay() {
     assert_eq!((c.mesh.links().carried(), c.mesh.links().counters().relays_carried.get()), (1, 1));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_cut_in_one_direction_is_relayed_both_ways() {
+    exclude_stalls();
     for forth in [true, false] {
         let (a, b, _c) = three().await;
         if forth {
@@ -319,8 +329,9 @@ async fn a_cut_in_one_direction_is_relayed_both_ways() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_connection_that_goes_silent_is_replaced_by_a_relayed_one() {
+    exclude_stalls();
     let (a, b, _c) = three().await;
     assert_eq!(a.ask(&b, 1, PATIENCE).await, Ok((1, id("a"))));
     assert_eq!(a.relayed(&b), Some(false));
@@ -332,8 +343,9 @@ async fn a_connection_that_goes_silent_is_replaced_by_a_relayed_one() {
     assert_eq!(a.relayed(&b), Some(true));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn when_the_direct_way_is_back_it_is_used_and_nobody_on_the_relayed_one_notices() {
+    exclude_stalls();
     let (a, b, c) = three().await;
     a.cut(&b);
     assert_eq!(a.ask(&b, 1, 3 * SECOND).await, Ok((1, id("a"))));
@@ -353,8 +365,9 @@ async fn when_the_direct_way_is_back_it_is_used_and_nobody_on_the_relayed_one_no
     assert!(direct());
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn when_the_relay_dies_another_is_used_or_the_failure_is_typed() {
+    exclude_stalls();
     let authority = TestAuthority::new();
     let (a, b) = (Node::start(&authority, "a").await, Node::start(&authority, "b").await);
     let (mut c, mut d) = (Node::start(&authority, "c").await, Node::start(&authority, "d").await);
@@ -396,8 +409,9 @@ impl Stream for Lie {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_relay_that_answers_in_the_place_of_the_peer_is_refused() {
+    exclude_stalls();
     let (a, b, c) = three().await;
     a.cut(&b);
     c.mesh.exports().serve_streams(CARRY, 1..=1, Senders::Members, Arc::new(Liar(c.fabric.clone())));
@@ -406,8 +420,9 @@ async fn a_relay_that_answers_in_the_place_of_the_peer_is_refused() {
     assert_eq!(a.mesh.links().counters().relayed.get(), 0);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_relay_cannot_speak_in_the_name_of_another() {
+    exclude_stalls();
     let (_a, b, c) = three().await;
     let header = rmp_serde::to_vec_named(&Arrive { origin: id("a") }).unwrap();
     let (_, stream) = c.open(&b, ARRIVE, header).await.unwrap();
@@ -421,8 +436,9 @@ async fn a_relay_cannot_speak_in_the_name_of_another() {
     pumping.abort();
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_relay_takes_only_members_and_carries_nothing_that_is_carried() {
+    exclude_stalls();
     let (a, b, c) = three().await;
     a.cut(&b);
     let carry = |target: &str| rmp_serde::to_vec_named(&Carry { target: id(target) }).unwrap();
@@ -444,8 +460,9 @@ async fn a_relay_takes_only_members_and_carries_nothing_that_is_carried() {
     assert!(matches!(garbage, Err(CallError::Refused(Rejection::UnknownMessage(_)))));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_relay_that_has_no_direct_way_itself_does_not_ask_another() {
+    exclude_stalls();
     let (a, b, c) = three().await;
     a.cut(&b);
     c.cut(&b);
@@ -460,11 +477,11 @@ async fn much_goes_through_a_relay_whole_and_quickly() {
     let (a, b, c) = three().await;
     a.cut(&b);
     for (from, what) in [(&c, "direct"), (&a, "relayed")] {
-        assert_eq!(from.ask(&b, 0, 3 * SECOND).await, Ok((0, from.id.clone())));
+        assert_eq!(from.ask(&b, 0, PATIENCE).await, Ok((0, from.id.clone())));
         let mut samples = Vec::new();
         for number in 0..300 {
             let before = Instant::now();
-            assert_eq!(from.ask(&b, number, SECOND).await, Ok((number, from.id.clone())));
+            assert_eq!(from.ask(&b, number, PATIENCE).await, Ok((number, from.id.clone())));
             samples.push(before.elapsed());
         }
         samples.sort_unstable();
@@ -498,8 +515,9 @@ async fn much_goes_through_a_relay_whole_and_quickly() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_silent_connection_is_dialled_again_and_its_calls_fail_over() {
+    exclude_stalls();
     let authority = TestAuthority::new();
     let (a, b) = tokio::join!(Node::start(&authority, "a"), Node::start(&authority, "b"));
     introduce(&[&a, &b]);

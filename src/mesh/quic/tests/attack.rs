@@ -191,6 +191,7 @@ async fn strangers_of_every_kind_are_refused() {
 
 #[tokio::test]
 async fn a_peer_that_opens_every_stream_and_never_reads_holds_up_only_itself() {
+    shoal_world::test_clock::exclude_stalls();
     let authority = TestAuthority::new();
     let (a, b) = (Port::start(&authority, "a"), Port::start(&authority, "b"));
     let (greedy, victim) = pair(&a, &b, "b").await;
@@ -214,6 +215,7 @@ async fn a_peer_that_opens_every_stream_and_never_reads_holds_up_only_itself() {
 
 #[tokio::test]
 async fn who_has_shown_no_certificate_can_leave_little_unread() {
+    shoal_world::test_clock::exclude_stalls();
     let authority = TestAuthority::new();
     let b = Port::start(&authority, "b");
     let user = authority.client("jane", ALPN_HTTP3);

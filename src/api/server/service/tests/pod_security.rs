@@ -97,6 +97,7 @@ async fn pod_security_checks_and_audits_the_pods_of_controllers() {
 
 #[tokio::test]
 async fn pod_security_only_warns_of_existing_pods() {
+    shoal_world::test_clock::exclude_stalls();
     let api = TestApi::start().await;
     for name in ["b", "a", "c"] {
         api.ok("POST", PODS, host_pod(name)).await;

@@ -32,6 +32,7 @@ fn names(events: &[Value]) -> Vec<&str> {
 
 #[tokio::test]
 async fn audit_sinks_are_flushed_at_a_stop() {
+    shoal_world::test_clock::exclude_stalls();
     let data = tempfile::tempdir().unwrap();
     let server = WebhookServer::start(|_, _| Reply::Json(json!({}))).await;
     let api = start(data.path(), "audit/audit.log", Some(&server)).await;
@@ -50,6 +51,7 @@ async fn audit_sinks_are_flushed_at_a_stop() {
 
 #[tokio::test]
 async fn audit_webhook_retries_a_temporary_failure() {
+    shoal_world::test_clock::exclude_stalls();
     let data = tempfile::tempdir().unwrap();
     let (called, mut calls) = tokio::sync::mpsc::unbounded_channel();
     let has_failed = AtomicBool::new(false);
@@ -68,6 +70,7 @@ async fn audit_webhook_retries_a_temporary_failure() {
 
 #[tokio::test]
 async fn audit_sink_failure_is_counted_and_fails_no_request() {
+    shoal_world::test_clock::exclude_stalls();
     let data = tempfile::tempdir().unwrap();
     std::fs::write(data.path().join("file"), "").unwrap();
     let server = WebhookServer::start(|_, _| Reply::Raw(400, Bytes::new())).await;

@@ -152,6 +152,7 @@ async fn calling_back(handler: fn(Arc<TestApi>, Value) -> BoxFuture<'static, Rep
 
 #[tokio::test]
 async fn webhook_can_write_the_object_under_admission() {
+    shoal_world::test_clock::exclude_stalls();
     let (api, server) = calling_back(|api, review| {
         Box::pin(async move {
             if review["request"]["object"]["data"]["note"].is_null() {

@@ -83,6 +83,7 @@ async fn webhook_never_sees_the_clusters_own_writes() {
 
 #[tokio::test]
 async fn webhook_failure_does_not_block_endpoints_but_a_denial_does() {
+    shoal_world::test_clock::exclude_stalls();
     let (api, server) = with_dead_webhook(deny).await;
     let controller = || Identity::controller("endpoint-controller");
     assert_eq!(execute(&api, controller(), endpoints("a")).await, Ok(()));
@@ -94,6 +95,7 @@ async fn webhook_failure_does_not_block_endpoints_but_a_denial_does() {
 
 #[tokio::test]
 async fn webhook_failure_does_not_block_eviction_but_a_denial_does() {
+    shoal_world::test_clock::exclude_stalls();
     let (api, server) = with_dead_webhook(deny).await;
     let delete = |controller, grace_seconds| {
         let key = ObjectKey::new(id::PODS, "default", "a");
@@ -185,6 +187,7 @@ async fn webhook_bypass_applies_to_administrators_and_expires() {
 
 #[tokio::test]
 async fn webhook_bypass_lets_controllers_replace_its_pods() {
+    shoal_world::test_clock::exclude_stalls();
     let (api, server) = with_dead_webhook(deny).await;
     let create =
         |namespace, name| execute(&api, Identity::controller("replicaset-controller"), create_pod(namespace, name));
