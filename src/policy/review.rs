@@ -258,6 +258,8 @@ impl ReviewResponse {
     /// The patch, unless it is missing or empty.
     pub fn patch(&self) -> Result<Option<WebhookPatch>, ReviewError> {
         let Some(encoded) = &self.response.patch else { return Ok(None) };
+        // Go skips line breaks, which the base64 encoders of Ruby and of the shell insert.
+        let encoded = encoded.replace(['\r', '\n'], "");
         let bytes = STANDARD.decode(encoded).map_err(|error| ReviewError::Decode(format!("patch: {error}")))?;
         let decoded = decode(&bytes, Format::Json, Limits::REQUEST);
         let mut operations = match decoded.map_err(|status| ReviewError::Patch(status.message))?.value {
@@ -267,7 +269,7 @@ impl ReviewResponse {
             _ => return Err(ReviewError::Patch("the patch is not a list of operations".into())),
         };
         match self.response.patch_type.as_deref().unwrap_or_default() {
-            JSON_PATCH => operations.iter_mut().for_each(relax),
+            JSON_PATCH => operations.iter_mut().for_each(default_value),
             other => return Err(ReviewError::PatchType(truncated(other.to_owned(), 64))),
         }
         Ok(Some(WebhookPatch(operations.into())))
@@ -351,17 +353,10 @@ fn verify(envelope: &Envelope<'_>, response: &Response, phase: WebhookPhase, uid
     Err(problem.to_owned())
 }
 
-/// Kubernetes' JSON patch library reads a missing `value` as `null`, and lets `replace` add a field. Webhooks rely on both.
-fn relax(operation: &mut Value) {
-    let last_step = text(operation, "/path").rsplit_once('/').map(|(_, step)| step);
-    let names_field = last_step.is_some_and(|step| step != "-" && step.parse::<i64>().is_err());
-    let adds_field = names_field && text(operation, "/op") == "replace";
+/// Kubernetes' JSON patch library reads a missing `value` as `null`, and webhooks rely on that.
+fn default_value(operation: &mut Value) {
     let needs_value = matches!(text(operation, "/op"), "add" | "replace" | "test");
-    let Some(fields) = operation.as_object_mut() else { return };
-    if adds_field {
-        fields.insert("op".into(), "add".into());
-    }
-    if needs_value {
+    if needs_value && let Some(fields) = operation.as_object_mut() {
         fields.entry("value").or_insert(Value::Null);
     }
 }

@@ -1,4 +1,4 @@
-//! Which patches count as a change of the object.
+//! Which patches of webhooks are accepted, and which count as a change of the object.
 
 use super::*;
 
@@ -34,4 +34,19 @@ async fn only_a_patch_that_changes_the_defaulted_object_causes_a_reinvocation() 
         assert_eq!((created.code, &created.body["data"]["a"]), (201, &json!(value)), "{operations}");
         assert_eq!(paths(&server).len(), if is_changed { 3 } else { 2 }, "{operations}");
     }
+}
+
+#[tokio::test]
+async fn a_patch_may_have_line_breaks_and_replace_a_missing_field() {
+    let server = WebhookServer::start(|_, review| {
+        let mut patch = STANDARD.encode(json!([{ "op": "replace", "path": "/data/new", "value": "x" }]).to_string());
+        patch.insert_str(10, "\r\n");
+        patch.push('\n');
+        reply(review, json!({ "patchType": "JSONPatch", "patch": patch }))
+    })
+    .await;
+    let api = TestApi::start().await;
+    configure(&api, MUTATING, &[webhook(&server, "patch", json!({}))]).await;
+    let created = api.send("POST", MAPS, config_map("a", "v")).await;
+    assert_eq!((created.code, &created.body["data"]["new"]), (201, &json!("x")), "{created:?}");
 }
