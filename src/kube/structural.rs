@@ -126,6 +126,13 @@ impl Schema {
         prune::prune(&self.root, object, true)
     }
 
+    /// Defaults `object` again if it lacks the top-level field `name` and that field has a default.
+    pub(crate) fn restore_default(&self, object: &mut Value, name: &str) {
+        if object.get(name).is_none() && self.root.field(name).is_some_and(|field| field.default.is_some()) {
+            self.apply_defaults(object);
+        }
+    }
+
     /// Fills in defaults, also over nulls that may not be there. Such nulls go where there is no default.
     pub fn apply_defaults(&self, object: &mut Value) {
         default::apply(&self.root, object);

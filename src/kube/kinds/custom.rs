@@ -111,6 +111,12 @@ impl CustomType {
         }
     }
 
+    /// Restores the default of `status`, which a create discards with the client's status. Kubernetes applies it at
+    /// every read, so validation and admission do not see it. Storing it lets reads use the bytes as they are.
+    pub fn default_status(&self, object: &mut Value) {
+        self.schema.restore_default(object, "status");
+    }
+
     /// The schema of this version, if it has validation rules.
     pub fn schema_with_rules(&self) -> Option<&Schema> {
         Some(&*self.schema).filter(|schema| schema.has_rules())

@@ -349,6 +349,8 @@ impl<'a> Pipeline<'a> {
         if resource.custom().is_some() && resource.stored_as.is_some() {
             object = self.conversions.to_storage(resource, object).await?;
             old = current.and_then(|current| parse(&current.record.value).ok()).map(Cow::Owned).or(old);
+        } else if let Some(custom) = resource.custom() {
+            custom.default_status(&mut object);
         }
 
         let operation = match current {

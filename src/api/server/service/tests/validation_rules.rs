@@ -63,6 +63,20 @@ async fn validation_rules_apply_to_create_update_status_and_scale() {
     }
 }
 
+#[tokio::test]
+async fn default_status_is_set_after_the_validation_rules_of_a_create() {
+    let api = with_rules(&[]).await;
+    let mut changed = definition(&["self.size < 10"]);
+    let schema = &mut changed["spec"]["versions"][0]["schema"]["openAPIV3Schema"];
+    schema["properties"]["status"]["default"] = json!({ "size": 1 });
+    schema["x-kubernetes-validations"] = json!([{ "rule": "!has(self.status)" }]);
+    assert_eq!(api.patch(DEFINITION, "merge-patch", changed).await.code, 200);
+    let mut sent = pool(json!({ "size": 5 }));
+    sent["status"] = json!({ "size": 7 });
+    assert_eq!(api.ok("POST", POOLS, sent).await["status"], json!({ "size": 1 }));
+    assert_eq!(api.get(POOL).await["status"], json!({ "size": 1 }));
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn validation_rules_beyond_the_inline_budget_run_to_the_cost_limit() {
     let api = with_rules(&["self.slots.all(a, self.slots.all(b, a == b))"]).await;
