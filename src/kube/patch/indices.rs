@@ -1,12 +1,13 @@
-//! Places counted from the end of a list (`/items/-1`), which Kubernetes takes in JSON patches and RFC 6902 does not know.
+//! Paths that Kubernetes accepts in JSON patches and RFC 6902 does not: an index counted from the end of a list
+//! (`/items/-1`), and a missing field as the target of `replace`.
 
 use std::borrow::Cow;
 
-use json_patch::PatchOperation;
 use json_patch::jsonptr::PointerBuf;
+use json_patch::{AddOperation, PatchOperation};
 use serde_json::Value;
 
-/// The operation with places that are counted from the start.
+/// The equivalent operation of RFC 6902.
 pub(super) fn resolved<'o>(document: &Value, operation: &'o PatchOperation) -> Cow<'o, PatchOperation> {
     let mut changed = operation.clone();
     let (path, from, adds) = match &mut changed {
@@ -25,7 +26,18 @@ pub(super) fn resolved<'o>(document: &Value, operation: &'o PatchOperation) -> C
             is_changed = true;
         }
     }
-    if is_changed { Cow::Owned(changed) } else { Cow::Borrowed(operation) }
+    match changed {
+        PatchOperation::Replace(replace) if names_field(document, replace.path.as_str()) => {
+            Cow::Owned(PatchOperation::Add(AddOperation { path: replace.path, value: replace.value }))
+        }
+        changed if is_changed => Cow::Owned(changed),
+        _ => Cow::Borrowed(operation),
+    }
+}
+
+/// Whether the parent of `path` is an object.
+fn names_field(document: &Value, path: &str) -> bool {
+    path.rsplit_once('/').and_then(|(parent, _)| document.pointer(parent)).is_some_and(Value::is_object)
 }
 
 /// `None` where the path has no such place, or leads nowhere.

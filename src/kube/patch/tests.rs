@@ -34,6 +34,18 @@ fn json_patches_apply_in_order_or_not_at_all() {
 }
 
 #[test]
+fn json_patch_replace_adds_a_missing_field_but_no_parent_or_item() {
+    let object = json!({ "list": [{}] });
+    let replace = |path: &str| json!([{ "op": "replace", "path": path, "value": 1 }]);
+    check(Kind::Json, POD, &object, &replace("/a"), &json!({ "a": 1, "list": [{}] }));
+    check(Kind::Json, POD, &object, &replace("/list/-1/0"), &json!({ "list": [{ "0": 1 }] }));
+    check(Kind::Json, POD, &object, &replace("/list/0"), &json!({ "list": [1] }));
+    for path in ["/a/b", "/list/1", "/list/-"] {
+        assert_eq!(refused(Kind::Json, &object, &replace(path)).0, 422, "{path}");
+    }
+}
+
+#[test]
 fn json_patches_that_do_not_fit_say_why() {
     let object = json!({ "a": 1 });
     let bad = "the server rejected our request due to an error in our request: ";

@@ -21,6 +21,7 @@ const MUTATIONS: &[(&str, &str, &str)] = &[
     ("[JSONPatch{op: 'add', path: '/metadata/labels', value: {}}, JSONPatch{op: 'add', path: '/metadata/labels/' + jsonpatch.escapeKey('a.b/c'), value: 'x'}]", "/metadata/labels/a.b~1c", "x"),
     ("[JSONPatch{op: 'test', path: '/metadata/name', value: 'q'}, JSONPatch{op: 'replace', path: '/spec/containers/0/image', value: 'x'}]", "/spec/containers/0/image", "i"),
     ("[JSONPatch{op: 'test', path: '/spec/hostname', value: null}, JSONPatch{op: 'add', path: '/spec/hostname', value: 'x'}]", "/spec/hostname", "x"),
+    ("[JSONPatch{op: 'replace', path: '/spec/hostname', value: 'x'}]", "/spec/hostname", "x"),
     ("[JSONPatch{op: 'remove', path: '/spec/a/b'}]", "", "JSON Patch: remove operation 0 does not apply: doc is missing path: /spec/a/b"),
     ("[JSONPatch{op: 'add', path: '/spec/size', value: 1}]", "", "JSON Patch: .spec.size: field not declared in schema"),
     ("[JSONPatch{op: 'replace', path: '/kind', value: 'Node'}]", "", "JSON Patch: a mutation may not change kind"),
