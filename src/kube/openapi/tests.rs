@@ -30,6 +30,15 @@ fn every_reference_in_the_documents_has_its_type() {
 }
 
 #[test]
+fn openapi_allows_any_type_in_the_defaults_of_a_definition() {
+    let name = "io.k8s.apiextensions-apiserver.pkg.apis.apiextensions.v1.JSON";
+    let v3 = v3(Catalog::built_in(), "apis/apiextensions.k8s.io/v1").unwrap();
+    for schema in [&v2(Catalog::built_in())["definitions"][name], &v3["components"]["schemas"][name]] {
+        assert!(schema.is_object() && schema.get("type").is_none(), "{schema}");
+    }
+}
+
+#[test]
 fn every_row_has_its_paths_and_explain_finds_its_type() {
     let v2 = v2(Catalog::built_in());
     for row in TABLE.iter().filter(|row| row.verbs.contains(&crate::resource::Verb::Get)) {

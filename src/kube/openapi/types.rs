@@ -12,6 +12,7 @@ use crate::schema;
 pub(super) const META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1";
 const QUANTITY: &str = "io.k8s.apimachinery.pkg.api.resource.Quantity";
 const INT_OR_STRING: &str = "io.k8s.apimachinery.pkg.util.intstr.IntOrString";
+const ANY_JSON: &str = "io.k8s.apiextensions-apiserver.pkg.apis.apiextensions.v1.JSON";
 
 /// The two dialects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -87,6 +88,8 @@ fn render_type(catalog: &Catalog, name: &str, mut schema: Value, dialect: Dialec
     let Some(fields) = schema.as_object_mut() else { return schema };
     fields.remove("x-kubernetes-int-or-string");
     match (name, dialect) {
+        // `k8s-openapi` calls it an object, so clients would reject a `default` or `enum` of any other type.
+        (ANY_JSON, _) => drop(fields.remove("type")),
         (QUANTITY, Dialect::V2) => drop(fields.insert("type".into(), "string".into())),
         (INT_OR_STRING, Dialect::V2) => {
             fields.insert("type".into(), "string".into());
