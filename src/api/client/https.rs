@@ -5,6 +5,7 @@
 //! are returned to the caller, and proxy environment variables are ignored.
 
 use std::error::Error;
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
@@ -12,10 +13,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use http::header::{HOST, HeaderValue};
+use http::header::{CONTENT_LENGTH, HOST, HeaderValue, TRANSFER_ENCODING};
 use http::uri::{Authority, PathAndQuery, Scheme};
 use http::{Request, Response, Uri, Version};
-use http_body_util::{BodyExt as _, LengthLimitError, Limited};
+use http_body_util::{BodyExt as _, Collected, LengthLimitError, Limited};
 use hyper::body::Incoming;
 use hyper_rustls::{FixedServerNameResolver, HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client;
@@ -136,8 +137,11 @@ impl HttpsClient {
         let _permit = self.in_flight.acquire().await;
         let address = self.next_address()?;
         let (head, body) = self.open(address.clone(), request.map(body::full)).await?.into_parts();
-        match Limited::new(body, max_bytes).collect().await {
-            Ok(body) => Ok(Response::from_parts(head, body.to_bytes())),
+        let body = Limited::new(body, max_bytes);
+        let has_framing = head.headers.contains_key(CONTENT_LENGTH) || head.headers.contains_key(TRANSFER_ENCODING);
+        let read = if has_framing { body.collect().await.map(Collected::to_bytes) } else { read_to_close(body).await };
+        match read {
+            Ok(body) => Ok(Response::from_parts(head, body)),
             Err(error) if error.is::<LengthLimitError>() => Err(ClientError::TooLarge(max_bytes)),
             Err(error) => Err(ClientError::Exchange { address, cause: cause_of(&*error) }),
         }
@@ -209,6 +213,21 @@ impl Service<Uri> for Connector {
         let connecting = self.0.call(uri);
         Box::pin(async move { tokio::time::timeout(CONNECT_TIMEOUT, connecting).await? })
     }
+}
+
+/// Reads a body that ends with its connection. Like Go, it accepts an end without TLS's `close_notify`, which Python's
+/// servers do not send. The callers parse JSON, so they notice a truncated body.
+async fn read_to_close(mut body: Limited<Incoming>) -> Result<Bytes, Box<dyn Error + Send + Sync>> {
+    let is_eof = |error: &io::Error| error.kind() == io::ErrorKind::UnexpectedEof;
+    let mut bytes = Vec::new();
+    while let Some(frame) = body.frame().await {
+        match frame {
+            Ok(frame) => bytes.extend_from_slice(&frame.into_data().unwrap_or_default()),
+            Err(error) if error.source().and_then(|cause| cause.downcast_ref()).is_some_and(is_eof) => break,
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(bytes.into())
 }
 
 fn invalid_destination(cause: impl std::fmt::Display) -> ClientError {

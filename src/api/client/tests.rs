@@ -17,6 +17,7 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
 use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 
 use super::*;
@@ -240,6 +241,36 @@ async fn client_limits_time_and_size_and_follows_no_redirect() {
     let exact = ResponseLimits { max_bytes: 1100, ..LIMITS };
     assert_eq!(client.send(post("/large"), exact).await.unwrap().body().len(), 1100);
     assert_eq!(client.send(post("/redirect"), LIMITS).await.unwrap().status(), 307);
+}
+
+#[tokio::test]
+async fn client_accepts_a_missing_close_notify_only_without_content_length() {
+    let fixture = Fixture::new().await;
+    let (certificate, key) = fixture.ca.issue("127.0.0.1");
+    let chain = vec![CertificateDer::from_pem_slice(certificate.as_bytes()).unwrap()];
+    let config = rustls::ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth()
+        .with_single_cert(chain, PrivateKeyDer::from_pem_slice(key.as_bytes()).unwrap())
+        .unwrap();
+    let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config));
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("https://{}", listener.local_addr().unwrap());
+    let client = fixture.client(Destination::Url(url.parse().unwrap()), fixture.ca.trusted());
+    for (header, max_bytes, expected) in [("", 2, Some("{}")), ("", 1, None), ("content-length: 3\r\n", 9, None)] {
+        let serve = async {
+            let mut stream = acceptor.accept(listener.accept().await.unwrap().0).await.unwrap();
+            let mut request = Vec::new();
+            while !request.ends_with(b"review") {
+                request.push(stream.read_u8().await.unwrap());
+            }
+            stream.write_all(format!("HTTP/1.0 200 OK\r\n{header}\r\n{{}}").as_bytes()).await.unwrap();
+            stream.flush().await.unwrap();
+        };
+        let (response, ()) = tokio::join!(client.send(post("/"), ResponseLimits { max_bytes, ..LIMITS }), serve);
+        assert_eq!(response.ok().map(Response::into_body), expected.map(Bytes::from), "{header} {max_bytes}");
+    }
 }
 
 #[tokio::test]
