@@ -1,6 +1,6 @@
 //! Tables as the server makes them, with columns of even width.
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::client::resources::{items, text};
 
@@ -41,6 +41,10 @@ impl ObjectTable {
 
     /// Takes the rows of a server's table.
     pub fn add(&mut self, table: &Value) {
+        // The server of an aggregated API may ignore the request for a table.
+        if table.get("kind").is_some_and(|kind| kind != "Table") {
+            return self.add(&name_table(table));
+        }
         let columns = items(table, "columnDefinitions");
         if self.columns.is_empty() && !columns.is_empty() {
             let shown = |column: &Value| self.wide || column.get("priority").and_then(Value::as_i64).unwrap_or(0) == 0;
@@ -104,6 +108,14 @@ impl ObjectTable {
     }
 }
 
+/// Builds a table with the name of an object, or of each item of a list.
+fn name_table(response: &Value) -> Value {
+    let is_list = response.get("items").is_some();
+    let objects = if is_list { items(response, "items") } else { std::slice::from_ref(response) };
+    let row = |object: &Value| json!({ "cells": [text(object, "/metadata/name")], "object": object });
+    json!({ "columnDefinitions": [{ "name": "Name" }], "rows": objects.iter().map(row).collect::<Vec<_>>() })
+}
+
 fn plain(cell: &Value) -> String {
     match cell {
         Value::String(text) if text.is_empty() => String::new(),
@@ -115,9 +127,18 @@ fn plain(cell: &Value) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
+
+    #[test]
+    fn response_that_is_no_table_shows_names() {
+        let object = |name: &str| json!({ "kind": "Flunder", "metadata": { "name": name, "namespace": "x" } });
+        let mut table = ObjectTable::new(false, true);
+        table.add(&json!({ "kind": "FlunderList", "items": null }));
+        assert!(table.is_empty());
+        table.add(&json!({ "kind": "FlunderList", "items": [object("a")] }));
+        table.add(&object("b"));
+        assert_eq!(table.render(false), "NAMESPACE   NAME\nx           a\nx           b\n");
+    }
 
     #[test]
     fn columns_are_even_and_those_of_low_priority_only_show_when_wide() {
