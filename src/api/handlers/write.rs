@@ -193,6 +193,7 @@ impl WriteHandler<'_> {
         let subresource = self.target.subresource.ok_or_else(Status::no_such_path)?;
         let mut warnings =
             check_subresource(target.resource, subresource, &object, options.field_validation, &options.duplicates)?;
+        ServiceAccountTokens::default_request(&mut object);
         warnings.extend(self.registry.admit_create(caller, &target, &mut object, &options).await?);
         let issued = self.tokens.make(&caller.identity, (target.namespace, target.name), &object).await?;
         Ok(ApiResponse::created(Payload::Plain(issued.to_string().into())).warn(warnings))

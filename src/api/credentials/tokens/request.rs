@@ -21,6 +21,15 @@ const SECONDS_MIN: i64 = 600;
 const SECONDS_MAX: i64 = 1 << 32;
 
 impl ServiceAccountTokens {
+    /// Sets the default lifetime in a `TokenRequest`, so that a policy that limits the lifetime can read it.
+    pub fn default_request(body: &mut Value) {
+        let Some(fields) = body.as_object_mut() else { return };
+        let spec = fields.entry("spec").or_insert(Value::Null);
+        if (spec.is_object() || spec.is_null()) && at(spec, "/expirationSeconds").is_null() {
+            spec["expirationSeconds"] = SECONDS.into();
+        }
+    }
+
     /// Makes a token of an account, as a `TokenRequest` asks for it, and answers with that.
     ///
     /// # Errors
