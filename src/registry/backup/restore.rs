@@ -264,7 +264,8 @@ impl Applier<'_> {
         let target = ResourceRef::object(row(id::PODS)?, &key.namespace, &key.name);
         let preconditions = Preconditions { uid: Some(uid).filter(|uid| !uid.is_empty()), resource_version: None };
         let options = DeleteOptions { dry_run: false, preconditions, propagation: None, grace_seconds: None };
-        match self.registry.delete(self.caller, &target, &options).await {
+        // Like the other writes of a restore, this one skips admission: the restore may be the repair of a webhook.
+        match self.registry.pipeline(self.caller, target).inner().delete(&options).await {
             Err(status) if status.reason != Reason::NotFound => Err(status),
             _ => Ok(()),
         }

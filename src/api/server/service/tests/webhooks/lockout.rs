@@ -82,6 +82,17 @@ async fn webhook_never_sees_the_clusters_own_writes() {
 }
 
 #[tokio::test]
+async fn webhook_sees_the_token_request_of_a_user_with_its_default_lifetime() {
+    let (api, server) = with_dead_webhook(deny).await;
+    server.expose(&api).await;
+    let path = "/api/v1/namespaces/kube-system/serviceaccounts/default/token";
+    for (sent, seconds) in [(json!({}), 3600), (json!({ "spec": { "expirationSeconds": 600 } }), 600)] {
+        assert_eq!(api.send("POST", path, sent).await.code, 400);
+        assert_eq!(only_request(&server)["object"]["spec"]["expirationSeconds"], seconds);
+    }
+}
+
+#[tokio::test]
 async fn webhook_failure_does_not_block_endpoints_but_a_denial_does() {
     shoal_world::test_clock::exclude_stalls();
     let (api, server) = with_dead_webhook(deny).await;
@@ -113,6 +124,15 @@ async fn webhook_failure_does_not_block_eviction_but_a_denial_does() {
     api.ok("DELETE", PATH, Value::Null).await;
     server.expose(&api).await;
     assert_eq!(delete("taint-eviction-controller", None).await.unwrap_err().code, 400);
+}
+
+#[tokio::test]
+async fn webhook_does_not_block_the_pod_deletions_of_a_restore() {
+    use shoal_registry::backup::{Batch, RestoreWrite, restore};
+    let (api, _server) = with_dead_webhook(deny).await;
+    let batch = Batch(vec![RestoreWrite { key: ObjectKey::new(id::PODS, "default", "a"), value: None }]);
+    restore::apply_unannounced(&api.service.registry, &Caller::new(Identity::admin(), 0), &batch).await.unwrap();
+    assert!(api.get(&format!("{PODS}/a")).await["metadata"]["deletionTimestamp"].is_string());
 }
 
 #[tokio::test]
