@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Node, Service};
 use rand::RngCore;
@@ -27,6 +28,8 @@ pub const POOL_CLASS: &str = "shoal.dev/l2";
 const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 /// Addresses of a pool that are looked at.
 const MAX_ADDRESSES: u32 = 65_536;
+/// A Service without an address is retried after this time if others have reserved one. No object changes if their writes fail.
+const RETRY_RESERVED: Duration = Duration::from_secs(2);
 
 /// Gives addresses. Its keys are services.
 #[derive(Debug, Default)]
@@ -93,6 +96,8 @@ impl Controller for LoadBalancers {
         } else {
             self.of_pools(object, &service, snapshot)?
         };
+        let has_reservations = snapshot.input::<PendingStatuses>().is_some_and(|pending| !pending.0.is_empty());
+        let again_after = (has_reservations && matches!(offer, Offer::Nothing(..))).then_some(RETRY_RESERVED);
         let commands = match offer {
             Offer::Addresses(wanted) if wanted == has => Vec::new(),
             Offer::Addresses(wanted) => vec![say(object, &wanted)],
@@ -102,7 +107,7 @@ impl Controller for LoadBalancers {
                 commands
             }
         };
-        Ok(Plan { commands, again_after: None })
+        Ok(Plan { commands, again_after })
     }
 
     fn needs_all_in_sight(&self) -> bool {

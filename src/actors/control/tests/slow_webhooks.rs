@@ -178,6 +178,21 @@ async fn slow_webhook_on_a_load_balancer_delays_no_other_and_reserves_its_addres
 }
 
 #[tokio::test(start_paused = true)]
+async fn webhook_that_denies_a_load_balancer_leaves_its_address_to_another() {
+    for denied in ["denied", "slow-denied"] {
+        let balancers = LoadBalancers { pools: vec!["192.0.2.16/32".parse().unwrap()], ..LoadBalancers::default() };
+        let (api, actor) = WebhookApi::start(Arc::new(balancers)).await;
+        let spec = json!({ "type": "LoadBalancer", "clusterIP": "10.96.0.9", "ports": [{ "port": 80 }] });
+        for name in [denied, "waiting"] {
+            api.create(id::SERVICES, name, json!({ "spec": spec }));
+        }
+        sleep(20 * SLOW).await;
+        assert_eq!(*api.written.lock(), ["apply waiting"], "{denied}");
+        actor.stop(None);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn slow_webhook_on_some_pods_of_a_node_delays_no_other_eviction() {
     let (api, actor) = WebhookApi::start(Arc::new(TaintEviction)).await;
     for number in 0..execution::COMMANDS_AT_ONCE {
