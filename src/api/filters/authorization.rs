@@ -7,24 +7,35 @@ use async_trait::async_trait;
 
 use super::chain::Filter;
 use super::context::RequestContext;
+use super::fairness::FairnessFilter;
 use crate::auth_webhooks::AuthWebhooks;
 use shoal_kube::status::Status;
 use shoal_registry::authz::Authorizer;
 use shoal_registry::slow_calls::on_slow;
 
 /// Sets `RequestContext::decision`, and rejects a request that is not allowed.
-pub struct AuthorizationFilter(pub Arc<dyn Authorizer>, pub Arc<AuthWebhooks>);
+pub struct AuthorizationFilter {
+    pub authorizer: Arc<dyn Authorizer>,
+    pub webhooks: Arc<AuthWebhooks>,
+    /// A request that released its seat while the webhook was slow waits here for another.
+    pub fairness: FairnessFilter,
+}
 
 #[async_trait]
 impl Filter for AuthorizationFilter {
     async fn enter(&self, context: &mut RequestContext<'_>) -> Result<(), Status> {
         let mut seat = context.held.seat.take();
+        let had_seat = seat.is_some();
         let attributes = context.info.attributes(context.user()?);
         let version = context.info.resource.as_ref().map_or("", |resource| &resource.version);
-        let decision = on_slow(pin!(self.1.decide(&*self.0, &attributes, version)), || drop(seat.take())).await;
+        let decision =
+            on_slow(pin!(self.webhooks.decide(&*self.authorizer, &attributes, version)), || drop(seat.take())).await;
         let result = decision.enforce(&attributes);
         context.held.seat = seat;
         context.decision = Some(decision);
+        if result.is_ok() && had_seat && context.held.seat.is_none() {
+            return self.fairness.enter(context).await;
+        }
         result
     }
 }

@@ -179,6 +179,7 @@ impl Service {
     fn standard_filters(&self, authenticators: Authenticators, limits: &RequestLimits) -> Vec<Box<dyn Filter>> {
         let authorizer = &self.resources.authorizer;
         let requests = limits.in_flight * REQUESTS_PER_SEAT;
+        let fairness = || FairnessFilter { seats: Arc::clone(&self.seats), objects: Arc::clone(&self.objects) };
         vec![
             Box::new(Observation {
                 metrics: self.metrics.clone(),
@@ -191,8 +192,12 @@ impl Service {
             Box::new(AuditFilter(self.registry.audit().clone())),
             Box::new(ImpersonationFilter(Arc::clone(authorizer), Arc::clone(&self.auth_webhooks))),
             Box::new(UserLimit(UserShares::new(requests))),
-            Box::new(FairnessFilter { seats: Arc::clone(&self.seats), objects: Arc::clone(&self.objects) }),
-            Box::new(AuthorizationFilter(Arc::clone(authorizer), Arc::clone(&self.auth_webhooks))),
+            Box::new(fairness()),
+            Box::new(AuthorizationFilter {
+                authorizer: Arc::clone(authorizer),
+                webhooks: Arc::clone(&self.auth_webhooks),
+                fairness: fairness(),
+            }),
             Box::new(BodyLimit(UserShares::new(limits.body_bytes / BODY_UNIT_BYTES))),
         ]
     }

@@ -4,6 +4,7 @@ use super::*;
 use crate::auth_webhooks::{ReviewSettings, ReviewSetup, ReviewVersion};
 use crate::server::service::tests::auth_webhooks::write_kubeconfig;
 use shoal_plan::command::Regarding;
+use shoal_plan::flow::{Flow, Flows};
 use shoal_registry::slow_calls::until_slow;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -34,20 +35,59 @@ pub async fn assert_releases_seat(api: &TestApi, server: &WebhookServer, stuck: 
     }
 }
 
-#[tokio::test]
-async fn auth_webhook_that_hangs_holds_no_seat() {
-    let server = WebhookServer::start(|_, _| Reply::Hang).await;
+/// An API with one seat, and the directory of its webhooks' files.
+async fn start_with_auth_webhooks(server: &WebhookServer) -> (TestApi, tempfile::TempDir) {
     let mut api = TestApi::start().await;
     let directory = tempfile::tempdir().unwrap();
     let load = |path| {
-        let config_file = write_kubeconfig(directory.path(), &server, path);
+        let config_file = write_kubeconfig(directory.path(), server, path);
         let timeout = Duration::from_secs(30);
         let settings = ReviewSettings { config_file, version: ReviewVersion::V1, timeout, ..ReviewSettings::default() };
         ReviewSetup::load("setting", &settings).unwrap()
     };
     api.service.auth_webhooks.install(load("/authn"), load("/authz"), api.service.registry.store());
     limit_to_one_seat(&mut api);
+    (api, directory)
+}
 
+#[tokio::test]
+async fn auth_webhook_that_allows_late_admits_no_request_without_a_seat() {
+    let (allow, allowed) = tokio::sync::watch::channel(false);
+    let server = WebhookServer::start_async(move |_, review| {
+        let mut allowed = allowed.clone();
+        Box::pin(async move {
+            allowed.wait_for(|is_allowed| *is_allowed).await.unwrap();
+            Reply::Json(with(review, json!({ "status": { "allowed": true } })))
+        })
+    })
+    .await;
+    let (api, _directory) = start_with_auth_webhooks(&server).await;
+    let jane = Identity::new("jane", &[]);
+    let list = || send_as(&api, &jane, "GET", MAPS, &Value::Null);
+    let take_the_seat = async {
+        while server.take_calls().is_empty() {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        let flows = api.objects.snapshot().projection::<Flows>();
+        loop {
+            if let Some(seat) = api.service.seats.take(Flow::of_user("other"), None, &flows).await {
+                allow.send_replace(true);
+                return seat;
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    };
+    // Without a FlowSchema, the request has no queue to wait in.
+    let (response, seat) = tokio::join!(Box::pin(list()), take_the_seat);
+    assert_eq!(response.code, 429);
+    drop(seat);
+    assert_eq!(list().await.code, 200);
+}
+
+#[tokio::test]
+async fn auth_webhook_that_hangs_holds_no_seat() {
+    let server = WebhookServer::start(|_, _| Reply::Hang).await;
+    let (api, _directory) = start_with_auth_webhooks(&server).await;
     let jane = Identity::new("jane", &[]);
     assert_releases_seat(&api, &server, send_as(&api, &jane, "GET", MAPS, &Value::Null)).await;
     let with_token = Request::get(MAPS).header("authorization", "Bearer unknown").body(body::empty()).unwrap();
