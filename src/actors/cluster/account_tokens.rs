@@ -35,7 +35,10 @@ impl AuthorityWork for AccountTokens {
     }
 
     async fn keep(&self) -> Result<(), Status> {
-        self.tokens.keep_keys().await?;
-        self.tokens.sweep_secrets().await
+        self.tokens.keep_keys().await
+    }
+
+    fn take_outside_change(&self) -> bool {
+        self.tokens.take_account_change()
     }
 }

@@ -44,6 +44,11 @@ pub trait AuthorityWork: Send + Sync + 'static {
         Ok(())
     }
 
+    /// Whether a change to another resource has made the objects due since the last call.
+    fn take_outside_change(&self) -> bool {
+        false
+    }
+
     /// Removes expired state, once an hour.
     async fn prune(&self) -> Result<(), Status> {
         Ok(())
@@ -88,6 +93,7 @@ impl AuthorityPlace {
                         tracing::warn!(what = W::NAME, error = error.message, "failed to prune expired state");
                     }
                 }
+                due |= work.take_outside_change();
                 due = due && !slow.work_on(work, &store.list(&all, None, None, 0)?.records).await;
             } else {
                 due = true;

@@ -98,32 +98,22 @@ impl ServiceAccountTokens {
         self.write(Command::Update { key, subresource: None, revision, body: secret }).await
     }
 
-    /// Deletes the token Secrets that have other owners and whose ServiceAccount is gone.
-    ///
-    /// # Errors
-    /// If a Secret cannot be deleted. The next call tries again.
-    pub async fn sweep_secrets(&self) -> Result<(), Status> {
+    /// Whether the ServiceAccount of a Secret with other owners has changed or is gone. The garbage collector leaves such a
+    /// Secret alone, so the caller must [fill](Self::fill) all Secrets again. Each change is reported once.
+    pub fn take_account_change(&self) -> bool {
         let store = self.registry.store();
-        let mut changed = Vec::new();
-        let is_full = self.tracked_secrets.lock().len() >= MAX_TRACKED;
-        self.tracked_secrets.lock().retain(|secret, (account, revision)| {
+        let mut tracked = self.tracked_secrets.lock();
+        let (is_full, mut has_change) = (tracked.len() >= MAX_TRACKED, false);
+        tracked.retain(|secret, (account, revision)| {
             // Reading a Secret goes to the disk, so deleted ones are looked for only when their space is needed.
             if is_full && store.get(secret).is_none() {
                 return false;
             }
             let is_unchanged = store.get(account).is_some_and(|account| account.modified == *revision);
-            changed.extend((!is_unchanged).then(|| (secret.clone(), (account.clone(), *revision))));
+            has_change |= !is_unchanged;
             is_unchanged
         });
-        let mut outcome = Ok(());
-        for (key, account) in changed {
-            let Some(secret) = store.get(&key) else { continue };
-            if let Err(status) = self.fill(&secret).await {
-                self.tracked_secrets.lock().insert(key, account);
-                outcome = Err(status);
-            }
-        }
-        outcome
+        has_change
     }
 
     fn track(&self, secret: &ObjectKey, account: &Record) {

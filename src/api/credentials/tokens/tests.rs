@@ -119,13 +119,14 @@ async fn token_secret_keeps_its_owner_and_is_deleted_with_its_account() {
     let key = ObjectKey::new(id::SECRETS, "default", "owned");
     let tokens = &api.service.tokens;
     tokens.fill(&api.service.registry.store().get(&key).unwrap()).await.unwrap();
-    tokens.sweep_secrets().await.unwrap();
+    assert!(!tokens.take_account_change());
     let filled = stored(&api, &key).unwrap();
     assert_eq!(filled["metadata"]["ownerReferences"], owners);
     let token = STANDARD.decode(filled["data"]["token"].as_str().unwrap()).unwrap();
     assert!(is_valid(&api, &String::from_utf8(token).unwrap()).await);
     api.ok("DELETE", &format!("{CORE}/serviceaccounts/default"), Value::Null).await;
-    tokens.sweep_secrets().await.unwrap();
+    assert_eq!([(); 2].map(|()| tokens.take_account_change()), [true, false]);
+    tokens.fill(&api.service.registry.store().get(&key).unwrap()).await.unwrap();
     assert_eq!(stored(&api, &key), None);
 }
 
