@@ -78,7 +78,6 @@ mod tests {
     #[test]
     fn admission_status_merges_nodes_and_shows_the_newest_error() {
         let report = |error: &str, time: &str| AdmissionStatus {
-            bypass: None,
             failing_webhooks: vec![FailingWebhook {
                 name: "w.example.com".into(),
                 configuration: "c".into(),
@@ -88,6 +87,7 @@ mod tests {
                 last_failure: Some(time.into()),
                 ..FailingWebhook::default()
             }],
+            ..AdmissionStatus::default()
         };
         let mut status = AdmissionStatus::default();
         assert!(status_lines(&status).is_empty());

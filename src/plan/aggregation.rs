@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 
+use crate::cluster::status::printable;
 use crate::snapshot::{Input, Snapshot};
 use shoal_kube::json::{at, is_true, list, number, text};
 use shoal_kube::kinds::built_in_group_priority;
@@ -13,6 +14,8 @@ use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, Revision};
 
+/// Maximum number of APIServices in a status report.
+const MAX_REPORTED: usize = 50;
 /// The controller of local APIServices. The API server reports the availability of remote ones under the same name.
 pub const API_SERVICE_CONTROLLER: &str = "apiservice-controller";
 /// The controller that empties terminating namespaces.
@@ -119,6 +122,16 @@ impl NamespaceSweep {
 pub fn available_condition(object: &Value) -> &Value {
     let conditions = list(object, "/status/conditions");
     conditions.iter().find(|condition| text(condition, "/type") == "Available").unwrap_or(&Value::Null)
+}
+
+/// The message of each remote APIService that was found to be unavailable, by name.
+pub fn unavailable_apis(snapshot: &Snapshot) -> BTreeMap<String, String> {
+    let remote = snapshot.list(id::API_SERVICES, None).filter_map(|object| RemoteApi::read(&object.value().ok()?));
+    remote
+        .filter(|api| text(&api.condition, "/status") == "False")
+        .map(|api| (api.name, printable(text(&api.condition, "/message"))))
+        .take(MAX_REPORTED)
+        .collect()
 }
 
 /// The latest sweep of a terminating namespace. `None` until one has covered every aggregated API.

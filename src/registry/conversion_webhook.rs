@@ -1,6 +1,5 @@
 //! Converts custom resources by calling the webhook of their CustomResourceDefinition.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -12,6 +11,7 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use serde_json::Value;
 use tokio::time::Instant;
 
+use crate::conversion_failures::ConversionFailures;
 use crate::convert::{Converter, LocalConverter, TargetVersion};
 use crate::slow_calls::SlowCallLimit;
 use crate::webhook_client::{CallLimits, ClientConfig, WebhookClient};
@@ -20,8 +20,7 @@ use shoal_kube::resource::Resource;
 use shoal_kube::status::Status;
 use shoal_model::Uid;
 use shoal_policy::conversion::{ConversionError, ConversionReview};
-use shoal_world::entropy::Entropy;
-use shoal_world::pool;
+use shoal_world::{World, pool};
 
 /// The timeout of one call, as in Kubernetes.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -37,7 +36,8 @@ const BUCKETS: [f64; 15] = [0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.
 /// The converter of a node. It converts resources without a webhook as [`LocalConverter`] does.
 pub struct WebhookConverter {
     client: WebhookClient,
-    entropy: Arc<dyn Entropy>,
+    world: World,
+    pub(crate) failures: ConversionFailures,
     /// By URL, because many definitions can share one webhook.
     slow_calls: SlowCallLimit,
     requests: Family<Outcome, Counter>,
@@ -61,10 +61,11 @@ struct DefinitionLabels {
 }
 
 impl WebhookConverter {
-    pub fn new(client: WebhookClient, entropy: Arc<dyn Entropy>) -> Self {
+    pub fn new(client: WebhookClient, world: World) -> Self {
         Self {
             client,
-            entropy,
+            world,
+            failures: ConversionFailures::default(),
             slow_calls: SlowCallLimit::default(),
             requests: Family::default(),
             durations: Family::<Outcome, Histogram>::new_with_constructor(|| Histogram::new(BUCKETS)),
@@ -121,7 +122,7 @@ impl WebhookConverter {
     }
 
     async fn call(&self, webhook: &Value, row: &Resource, objects: Vec<Value>) -> Result<Vec<Value>, ConversionError> {
-        let uid = Uid::random(&mut self.entropy.fork()).to_string();
+        let uid = Uid::random(&mut self.world.entropy.fork()).to_string();
         let review = ConversionReview::new(webhook, uid, row.api_version(), objects)?;
         let mut config =
             ClientConfig::parse(at(webhook, "/clientConfig")).map_err(|error| review.call_error(&error.to_string()))?;
@@ -135,6 +136,7 @@ impl WebhookConverter {
             self.slow_calls.track(&config.target.url(), self.client.post(&config, body.into(), limits)).await;
         // Not 429: clients repeat such a request, and this may be the response to a write that is already committed.
         let response = response.map_err(|error| review.call_error(&error.to_string()))?;
+        self.failures.record(row.id, webhook, response.as_ref().err(), self.world.clock.now());
         let response = response.map_err(|error| review.call_error(&error.to_string()))?;
         pool::run(response.len(), async { review.read_response(&response) }).await
     }

@@ -16,6 +16,7 @@ pub mod backup;
 mod barrier;
 pub mod body_type;
 mod caller;
+mod conversion_failures;
 mod conversion_webhook;
 pub mod convert;
 mod create;
@@ -105,7 +106,7 @@ impl Registry {
         let leases = renewal::NodeLeases::new(store.clone(), world.clone());
         let hub = Arc::new(hub::WatchHub::new(world.tasks.clone()));
         let webhook_client = WebhookClient::default();
-        let webhook_converter = Arc::new(WebhookConverter::new(webhook_client.clone(), Arc::clone(&world.entropy)));
+        let webhook_converter = Arc::new(WebhookConverter::new(webhook_client.clone(), world.clone()));
         Arc::new(Self {
             store,
             world,
@@ -154,7 +155,9 @@ impl Registry {
     pub fn admission_status(&self) -> AdmissionStatus {
         let now = self.world.clock.now();
         let webhooks = self.admission.webhooks();
-        webhooks.map(|webhooks| webhooks.status(&self.store, &self.webhook_client, now)).unwrap_or_default()
+        let status = webhooks.map(|webhooks| webhooks.status(&self.store, &self.webhook_client, now));
+        let failing_conversions = self.webhook_converter.failures.report(&self.catalog(), now);
+        AdmissionStatus { failing_conversions, ..status.unwrap_or_default() }
     }
 
     /// The metrics of webhooks and policies.

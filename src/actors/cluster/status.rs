@@ -68,6 +68,7 @@ impl Members {
             without_effect: cluster_admin::objects_without_effect(store),
             settings: shoal_plan::cluster::settings::notices(&snapshot),
             admission,
+            unavailable_apis: shoal_plan::aggregation::unavailable_apis(&snapshot),
             audit: self.cluster_config.audit_notices(),
             tasks: tasks::summaries(&self.world.tasks),
             quorum,

@@ -15,6 +15,15 @@ use super::backups::BackupStatus;
 use super::manifests::ManifestStatus;
 pub use verdict::{ClusterHealth, HealthVerdict, verdict};
 
+/// Maximum length of a quoted error or list of rules, in bytes.
+const MAX_QUOTED_BYTES: usize = 512;
+
+/// Shortens text for a report and removes its control characters. It may quote a response, and it ends up on a terminal.
+pub fn printable(text: &str) -> String {
+    let kept = text.get(..text.floor_char_boundary(MAX_QUOTED_BYTES)).unwrap_or_default();
+    kept.replace(char::is_control, " ")
+}
+
 /// The response of `/shoal/v1/status`: the fields of `/shoal/v1/quorum`, and more.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -53,8 +62,11 @@ pub struct StatusReport {
     pub without_effect: BTreeMap<String, usize>,
     /// Settings that differ between a node and the cluster, need a restart, or are invalid.
     pub settings: Vec<super::settings::SettingNotice>,
-    /// Failing admission webhooks and the admission bypass, as the voters report them.
+    /// Failing webhooks and the admission bypass, as the voters report them.
     pub admission: admission::AdmissionStatus,
+    /// The message of each APIService that is not available, by name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub unavailable_apis: BTreeMap<String, String>,
     /// One line for each audit sink of the responding node that has dropped events.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub audit: Vec<String>,

@@ -69,6 +69,7 @@ impl AdmissionWebhooks {
         AdmissionStatus {
             bypass: bypass.map(|bypass| BypassStatus { user: bypass.user, until: bypass.until.rfc3339() }),
             failing_webhooks: failing.take(MAX_FAILING_WEBHOOKS).collect(),
+            ..AdmissionStatus::default()
         }
     }
 

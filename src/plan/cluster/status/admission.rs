@@ -1,5 +1,7 @@
 //! The part of the status response about admission: failing webhooks and the bypass.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of webhooks in a report.
@@ -12,6 +14,9 @@ pub struct AdmissionStatus {
     /// `None` if no bypass is in force.
     pub bypass: Option<BypassStatus>,
     pub failing_webhooks: Vec<FailingWebhook>,
+    /// The last error of each conversion webhook that cannot be called, by CustomResourceDefinition.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub failing_conversions: BTreeMap<String, String>,
 }
 
 /// An admission bypass that is in force.
@@ -50,6 +55,7 @@ impl AdmissionStatus {
     /// Adds the report of `node`.
     pub fn merge(&mut self, node: &str, report: Self) {
         self.bypass = self.bypass.take().or(report.bypass);
+        self.failing_conversions.extend(report.failing_conversions);
         for webhook in report.failing_webhooks {
             let has_space = self.failing_webhooks.len() < MAX_FAILING_WEBHOOKS;
             match self.failing_webhooks.iter_mut().find(|known| known.id() == webhook.id()) {
@@ -75,7 +81,10 @@ impl AdmissionStatus {
         let blocking =
             blocking.map(|webhook| format!("admission webhook {} fails and blocks {}", webhook.name, webhook.rules));
         let bypass = self.bypass.iter().map(|bypass| format!("admission is bypassed until {}", bypass.until));
-        blocking.chain(bypass).collect()
+        let conversions = self.failing_conversions.iter().map(|(definition, error)| {
+            format!("the conversion webhook of {definition} fails and blocks requests for other versions: {error}")
+        });
+        blocking.chain(conversions).chain(bypass).collect()
     }
 }
 

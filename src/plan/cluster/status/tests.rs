@@ -32,7 +32,7 @@ fn a_cluster_without_a_loss_is_healthy_whatever_its_size() {
 
 #[test]
 fn each_problem_degrades_the_cluster_and_is_named() {
-    let cases: [(u64, fn(&mut StatusReport), &str); 14] = [
+    let cases: [(u64, fn(&mut StatusReport), &str); 16] = [
         (3, |r| r.quorum.replicas[2].reachable = Some(false), "voters down: n3; one more loss ends the quorum"),
         (5, |r| r.quorum.replicas[2].reachable = Some(false), "voters down: n3"),
         (
@@ -47,6 +47,8 @@ fn each_problem_degrades_the_cluster_and_is_named() {
         (1, |r| r.quorum.disk.full = true, "the disk of n1 is full"),
         (1, |r| r.tasks.push(TaskSummary { name: "dns".into(), failing: true, ..TaskSummary::default() }), "n1: dns"),
         (1, |r| r.restoring = true, "run it again with the same backup"),
+        (1, |r| r.unavailable_apis.extend([("v1.a.io".into(), "down".into())]), "blocks namespace deletion: down"),
+        (1, |r| r.admission.failing_conversions.extend([("fans.a.io".into(), "down".into())]), "other versions: down"),
         (1, |r| r.nodes.clear(), "node n1 has no Node object"),
         (1, |r| r.quorum.unreadable.count = 2, "objects that cannot be decoded: 2"),
         (3, |r| r.quorum.worker = Some(WorkerSummary::default()), "receives no updates from a replica"),

@@ -45,8 +45,12 @@ pub fn verdict(report: &StatusReport) -> HealthVerdict {
         let reasons = [no_quorum(&report.quorum, seconds), local_problems(report)].concat();
         return HealthVerdict { health: ClusterHealth::NoQuorum, reasons };
     }
-    let admission = report.admission.problems();
-    let reasons = [quorum_problems(report), local_problems(report), admission, cluster_problems(report)].concat();
+    let mut extensions = report.admission.problems();
+    extensions.extend(
+        (report.unavailable_apis.iter())
+            .map(|(name, why)| format!("APIService {name} is unavailable and blocks namespace deletion: {why}")),
+    );
+    let reasons = [quorum_problems(report), local_problems(report), extensions, cluster_problems(report)].concat();
     let health = if reasons.is_empty() { ClusterHealth::Healthy } else { ClusterHealth::Degraded };
     HealthVerdict { health, reasons }
 }

@@ -9,6 +9,7 @@ use crate::webhook_client::{ClientConfig, WebhookClient, WebhookError, WebhookTa
 use shoal_kube::json::{at, list, text};
 use shoal_model::Timestamp;
 use shoal_plan::cluster::status::admission::FailingWebhook;
+use shoal_plan::cluster::status::printable;
 use shoal_policy::conditions::MatchConditions;
 use shoal_policy::matching::MatchResources;
 use shoal_policy::review::{ReviewVersion, WebhookPhase};
@@ -17,8 +18,6 @@ const DEFAULT_TIMEOUT_SECONDS: u64 = 10;
 const MAX_TIMEOUT_SECONDS: u64 = 30;
 /// A failure is reported for this long if no further call follows it.
 const FAILURE_TTL: Duration = Duration::from_mins(5);
-/// Maximum length of a reported error or list of rules, in bytes.
-const MAX_REPORTED_BYTES: usize = 512;
 
 /// One item of a configuration's `webhooks`.
 pub(super) struct Webhook {
@@ -125,10 +124,4 @@ impl Webhook {
     fn check(&self, client: &WebhookClient) -> Result<(), WebhookError> {
         client.check(self.client.as_ref().map_err(Clone::clone)?)
     }
-}
-
-/// An error may quote a response, and it ends up on a terminal.
-fn printable(text: &str) -> String {
-    let kept = text.get(..text.floor_char_boundary(MAX_REPORTED_BYTES)).unwrap_or_default();
-    kept.replace(char::is_control, " ")
 }

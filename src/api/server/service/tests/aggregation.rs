@@ -281,9 +281,15 @@ async fn aggregation_verifies_the_server_unless_told_not_to() {
     fixture.api.patch(WARDLE, "merge-patch", json!({ "spec": { "caBundle": other_ca } })).await;
     let message = fixture.wait_for("FailedDiscoveryCheck").await;
     assert!(message.contains("invalid peer certificate"), "{message}");
+    let unavailable = || {
+        fixture.api.objects.relist(fixture.api.service.registry.store()).unwrap();
+        shoal_plan::aggregation::unavailable_apis(&fixture.api.objects.snapshot())
+    };
+    assert_eq!(unavailable(), [("v1.wardle.example.com".to_owned(), message)].into());
     let insecure = json!({ "spec": { "caBundle": null, "insecureSkipTLSVerify": true } });
     fixture.api.patch(WARDLE, "merge-patch", insecure).await;
     assert_eq!(fixture.wait_for("Passed").await, "all checks passed");
+    assert!(unavailable().is_empty());
 }
 
 #[tokio::test]

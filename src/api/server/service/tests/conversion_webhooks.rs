@@ -214,6 +214,22 @@ async fn conversion_webhook_faults_fail_only_the_requests_that_need_it() {
 }
 
 #[tokio::test]
+async fn conversion_webhook_that_is_down_is_reported_until_it_responds_or_is_replaced() {
+    let fixture = Fixture::start().await;
+    fixture.api.ok("POST", V1, fan("v1", "a", json!({ "size": 1 }))).await;
+    let failing = || fixture.api.service.registry.admission_status().failing_conversions;
+    for (is_down, code) in [(true, 500), (false, 200), (true, 500)] {
+        fixture.is_down.store(is_down, Ordering::SeqCst);
+        assert_eq!(fixture.api.send("GET", V2, Value::Null).await.code, code);
+        let error = is_down.then_some("the server is currently unable to handle the request");
+        assert_eq!(failing().get("fans.example.com").map(String::as_str), error);
+    }
+    fixture.redefine(json!({ "conversion": { "strategy": "None", "webhook": null } })).await;
+    fixture.api.get(V2).await;
+    assert!(failing().is_empty());
+}
+
+#[tokio::test]
 async fn conversion_webhook_lets_managers_of_different_versions_conflict() {
     let fixture = Fixture::start().await;
     assert_eq!(fixture.apply("old", "v1", json!({ "size": 1, "color": "red" })).await.code, 201);
