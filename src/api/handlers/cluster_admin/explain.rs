@@ -46,7 +46,7 @@ pub const TRACE_SOURCES: [ResourceId; 6] =
 const PREVIEW_BUDGET: usize = 8 << 20;
 /// How long a request waits for its turn.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a request may use the authorization webhook to find the names that it may show. Other requests wait meanwhile.
+/// How long a request may use the authorization webhook to find the names that it may show. Other requests wait for it.
 const VISIBILITY_TIMEOUT: Duration = Duration::from_secs(3);
 /// Each request decodes all pods of the cluster, so only one runs at a time.
 static RUNNING: Semaphore = Semaphore::const_new(1);
