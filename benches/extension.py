@@ -193,7 +193,7 @@ def show(name: str, pairs: list[tuple[float, float]]) -> None:
 
 async def peer(shoal: str, apiserver: str, etcd: str, gateway_api: str) -> None:
     webhooks, rules = [], []
-    for _ in range(3):
+    for _ in range(7):
         async with kube_apiserver(apiserver, etcd) as node:
             theirs = await with_webhooks(node), await with_rules(node, Path(gateway_api))
         async with running(shoal) as node:
