@@ -58,7 +58,7 @@ pub use guard::{CommitGuard, PendingCommit};
 pub use lifecycle::NamespaceLifecycle;
 pub use lookup::readable;
 pub use own_objects::TOKEN_KEYS;
-pub use plugin::{Admission, Reinvocation};
+pub use plugin::{Admission, Mutated, Reinvocation};
 pub use pod_security::PodSecuritySettings;
 pub use projection::{CompiledObjects, ConfigProjection};
 pub use request::{AdmissionRequest, Operation, RequestOptions, Warnings};

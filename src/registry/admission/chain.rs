@@ -4,14 +4,14 @@ use serde_json::Value;
 
 use super::authorization_webhook::AuthorizationWebhook;
 use super::guard::{CommitGuard, PendingCommit};
-use super::plugin::{Admission, Reinvocation};
+use super::plugin::{Admission, Mutated, Reinvocation};
 use super::request::AdmissionRequest;
 use super::webhook::AdmissionWebhooks;
 use shoal_kube::status::Status;
 use shoal_store::Op;
 
 /// Checks, prunes and defaults an object that an external plugin has changed.
-pub type Normalize<'a> = &'a (dyn Fn(&mut Value) -> Result<(), Status> + Sync);
+pub type Normalize<'a> = &'a (dyn Fn(&mut Value, Mutated) -> Result<(), Status> + Sync);
 
 /// The admission plugins and commit guards of a registry. Every method stops at the first rejection and returns it.
 #[derive(Default)]
@@ -79,9 +79,10 @@ impl AdmissionChain {
             for plugin in self.plugins.iter().filter(|plugin| plugin.mutates(request) && plugin.matches(request)) {
                 let before = (plugin.is_external() && !plugin.reports_changes()).then(|| object.clone());
                 plugin.mutate(request, object, &mut reinvocation).await?;
-                if reinvocation.take_reported_change() || before.is_some_and(|before| before != *object) {
+                let observed = before.is_some_and(|before| before != *object).then_some(Mutated::Unchecked);
+                if let Some(state) = reinvocation.take_reported_change().or(observed) {
                     tracing::debug!(plugin = plugin.name(), "an external admission plugin changed the object");
-                    normalize(object)?;
+                    normalize(object, state)?;
                     is_changed = true;
                 }
             }

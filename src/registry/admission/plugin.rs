@@ -55,11 +55,19 @@ pub trait Admission: Send + Sync + 'static {
     }
 }
 
+/// The state in which an external plugin leaves an object that it has changed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Mutated {
+    Unchecked,
+    /// The plugin has checked, pruned and defaulted it.
+    Normalized,
+}
+
 /// The state of one request's mutation phase, which has one or two passes.
 #[derive(Default)]
 pub struct Reinvocation {
     is_second_pass: bool,
-    has_reported_change: bool,
+    reported_change: Option<Mutated>,
     states: Vec<Box<dyn Any + Send>>,
 }
 
@@ -81,12 +89,12 @@ impl Reinvocation {
     }
 
     /// Records that the running plugin has changed the object. See [`Admission::reports_changes`].
-    pub fn report_change(&mut self) {
-        self.has_reported_change = true;
+    pub fn report_change(&mut self, state: Mutated) {
+        self.reported_change = Some(state);
     }
 
-    pub(super) fn take_reported_change(&mut self) -> bool {
-        std::mem::take(&mut self.has_reported_change)
+    pub(super) fn take_reported_change(&mut self) -> Option<Mutated> {
+        self.reported_change.take()
     }
 
     pub(super) fn begin_second_pass(&mut self) {

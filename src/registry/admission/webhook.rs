@@ -139,7 +139,7 @@ impl Admission for AdmissionWebhooks {
             reinvocation.with_state(|state: &mut ReinvocationState| std::mem::take(state));
         // Boxed separately, so that a request without a mutating webhook allocates no large future.
         if Box::pin(dispatch.mutate(&webhooks, object, &mut state, is_second_pass)).await? {
-            reinvocation.report_change();
+            reinvocation.report_change(dispatch.patched_state());
         }
         reinvocation.with_state(|stored: &mut ReinvocationState| *stored = state);
         Ok(())

@@ -468,7 +468,7 @@ impl<'a> Pipeline<'a> {
             None
         };
         let request = AdmissionRequest { old: converted.as_ref().or(request.old), ..request };
-        let admitted = self.admission.admit(&request, &mut Value::Null, &|_| Ok(())).await;
+        let admitted = self.admission.admit(&request, &mut Value::Null, &|_, _| Ok(())).await;
         with_warnings(admitted, warnings).map(|(_, warnings)| warnings)
     }
 

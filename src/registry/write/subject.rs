@@ -6,7 +6,7 @@ use serde_json::{Map, Value};
 
 use super::change::Change;
 use super::scale;
-use crate::admission::{AdmissionChain, AdmissionRequest, Operation};
+use crate::admission::{AdmissionChain, AdmissionRequest, Mutated, Operation};
 use crate::body_type::{check_object, check_subresource};
 use crate::options::FieldValidation;
 use crate::target::ResourceRef;
@@ -97,8 +97,8 @@ impl<'a> Subject<'a> {
 
     async fn run_mutators(&self, request: &AdmissionRequest<'_>, subject: &mut Value) -> Result<bool, Status> {
         let before = self.has_external.then(|| ProtectedFields::of(subject));
-        let normalize = |subject: &mut Value| {
-            normalize(self.target, subject)?;
+        let normalize = |subject: &mut Value, state| {
+            normalize(self.target, subject, state)?;
             before.as_ref().map_or(Ok(()), |before| before.enforce(self.target, self.old.is_some(), subject))
         };
         self.chain.mutate(request, subject, &normalize).await
@@ -170,11 +170,15 @@ pub(crate) async fn admit_unstored(
         let (api_version, kind) = request.kind();
         identify(api_version, kind, target, object);
     }
-    chain.admit(request, object, &|object| normalize(target, object)).await.map(drop)
+    chain.admit(request, object, &|object, state| normalize(target, object, state)).await.map(drop)
 }
 
 /// Checks the type of a subject that an external plugin changed, and prunes and defaults it.
-fn normalize(target: &ResourceRef<'_>, subject: &mut Value) -> Result<(), Status> {
+fn normalize(target: &ResourceRef<'_>, subject: &mut Value, state: Mutated) -> Result<(), Status> {
+    if state == Mutated::Normalized {
+        strategy::merge_owners(subject);
+        return Ok(());
+    }
     let resource = target.resource;
     let subresource = target.subresource.and_then(|name| resource.subresource(name));
     let own_type = subresource.filter(|row| row.kind != resource.kind || row.type_name.is_some());

@@ -11,6 +11,7 @@ use super::call::WebhookCall;
 use super::config::Webhook;
 use crate::admission::exemption::{Enforcement, report_bypass};
 use crate::admission::external::{ExternalRequest, Matched};
+use crate::admission::plugin::Mutated;
 use crate::admission::request::AdmissionRequest;
 use crate::body_type::check_object;
 use crate::options::FieldValidation;
@@ -166,8 +167,7 @@ impl Dispatch<'_> {
     /// The next webhook sees a defaulted object. As in Kubernetes, a custom resource is pruned only after the last one.
     fn apply_defaults(&self, webhook: &Webhook, object: &mut Value) -> Result<(), Status> {
         let resource = self.request.resource;
-        let subresource = self.request.subresource.and_then(|name| resource.subresource(name));
-        if subresource.is_some_and(|row| row.kind != resource.kind || row.type_name.is_some()) {
+        if self.is_other_type() {
             return Ok(());
         }
         check_object(resource, object, FieldValidation::Ignore, &[]).map_err(|status| {
@@ -179,6 +179,22 @@ impl Dispatch<'_> {
             resource.rules.apply_defaults(fields);
         }
         Ok(())
+    }
+
+    /// What [`Self::apply_defaults`] has done to a patched object.
+    pub fn patched_state(&self) -> Mutated {
+        if self.is_other_type() || self.request.resource.custom().is_some() {
+            Mutated::Unchecked
+        } else {
+            Mutated::Normalized
+        }
+    }
+
+    /// Whether the object has the type of a subresource, such as `Scale`.
+    fn is_other_type(&self) -> bool {
+        let resource = self.request.resource;
+        let subresource = self.request.subresource.and_then(|name| resource.subresource(name));
+        subresource.is_some_and(|row| row.kind != resource.kind || row.type_name.is_some())
     }
 
     fn annotate_patch(&self, call: &WebhookCall<'_>, patch: &WebhookPatch) {

@@ -132,7 +132,7 @@ async fn admit(
     let eviction = AdmissionRequest { subresource: Some("eviction"), ..request };
     assert_eq!([request.kind(), eviction.kind()], [("v1".to_owned(), "Pod"), ("policy/v1".to_owned(), "Eviction")]);
     let normalized = AtomicUsize::new(0);
-    let normalize = |_: &mut Value| {
+    let normalize = |_: &mut Value, _| {
         normalized.fetch_add(1, Ordering::Relaxed);
         Ok(())
     };
