@@ -374,9 +374,9 @@ async fn terminals_are_terminals(bed: &Bed) {
     let mut spec = shell(bed, "terminal", "echo to a tty; sleep 1000");
     spec.tty = true;
     started(bed, &spec).await;
-    // The size and the input reach the terminal in any order.
-    let script =
-        "read line; until [ \"$(stty size)\" = '45 123' ]; do sleep 0.05; done; stty size; echo got $line; exit 6";
+    // The size and the input reach the terminal in any order. Until it has a size, stty prints an error.
+    let script = "read line; until [ \"$(stty size 2>&1)\" = '45 123' ]; do sleep 0.05; done; \
+                  stty size; echo got $line; exit 6";
     let exec = ExecSpec { command: ["sh", "-c", script].map(str::to_owned).to_vec(), tty: true, stdin: true };
     let mut session = bed.runtime.exec(&spec.id, &exec).await.unwrap();
     assert!(session.stderr.is_none());
