@@ -18,6 +18,7 @@ mod plugins;
 mod preemption;
 mod profile;
 mod report;
+pub mod resize;
 mod round;
 mod selection;
 mod spec;

@@ -26,7 +26,6 @@ const POD: &[Rule] = &[
 
 const CONTAINER: &[Rule] = &[
     ("env/valueFrom/fileKeyRef", any, "fileKeyRef is not implemented; the container will not start"),
-    ("resizePolicy", any, "in-place pod resize is not implemented; this field has no effect"),
     ("resources/claims", any, "dynamic resource allocation is not implemented; this field has no effect"),
     ("resources/limits", huge_pages, "huge page limits count for scheduling but are not enforced"),
     ("securityContext/seLinuxOptions", any, "SELinux labeling is not implemented; this field has no effect"),

@@ -6,6 +6,7 @@
 mod deletion;
 mod pairing;
 pub(crate) mod pod;
+pub(crate) mod resize;
 pub(crate) mod service;
 pub(crate) mod times;
 

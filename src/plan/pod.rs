@@ -30,6 +30,7 @@ pub mod observed;
 pub mod peak;
 pub mod probe;
 pub mod record;
+pub mod resize;
 pub mod resources;
 pub mod runtime_spec;
 pub mod security;

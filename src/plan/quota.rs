@@ -56,7 +56,7 @@ pub fn usage(resource: &str, object: &Value) -> Quantities {
 
 fn of_pod(pod: &Value) -> Quantities {
     let overhead = quantities(pod.pointer("/spec/overhead"));
-    let mut all = ComputeResources::of_pod(pod);
+    let mut all = super::pod::resize::accounting::held_by(pod);
     all.add(&ComputeResources { requests: overhead.clone(), limits: overhead });
     by_quota_names(&all)
 }

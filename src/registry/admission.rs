@@ -32,6 +32,7 @@ mod node_restriction;
 mod node_taint;
 mod own_objects;
 mod plugin;
+mod pod_resize;
 mod pod_security;
 mod policy;
 mod priority;
@@ -94,6 +95,7 @@ pub fn standard(
         .with_plugin(storage::StorageProtection)
         .with_plugin(storage::ClaimResize::new())
         .with_plugin(limit_range::LimitRanger::new())
+        .with_plugin(pod_resize::PodResizeValidator)
         .with_plugin(pod_security::PodSecurity::new(Arc::clone(&objects)))
         .with_plugin(conversion_level::ConversionLevel)
         .with_plugin(approval::CertificateApproval { objects: Arc::clone(&objects), webhook: webhook.clone() })

@@ -3,6 +3,7 @@
 
 pub(crate) mod devices;
 pub mod pods;
+pub mod resize;
 
 use std::fs;
 use std::io;

@@ -197,6 +197,12 @@ impl ContainerRuntime for Containerd {
         containers::start(&self.api, &container, (&self.options.log_binary, &output), self.world.clock.now()).await
     }
 
+    async fn resize(&self, pod_uid: &str, target: &super::ResizeTarget) -> Result<(), Error> {
+        let sandbox = self.pods.get(pod_uid)?.ok_or_else(|| Error::SandboxGone(pod_uid.to_owned()))?;
+        let path = self.pod_cgroup(&sandbox);
+        self.pods.put(&cgroup::resize::pod(Arc::clone(&self.groups), path, sandbox, target.clone()).await?)
+    }
+
     async fn stop(&self, id: &ContainerId) -> Result<(), Error> {
         let container = self.container(id).await?;
         let spec = serde_json::from_slice(&container.oci).unwrap_or_default();

@@ -270,6 +270,13 @@ impl ContainerRuntime for Embedded {
         }
     }
 
+    async fn resize(&self, pod_uid: &str, target: &super::ResizeTarget) -> Result<(), Error> {
+        let pod = self.layout.pod(pod_uid)?;
+        let sandbox = pod.sandbox()?.ok_or_else(|| Error::SandboxGone(pod_uid.to_owned()))?;
+        let path = self.pod_cgroup(&sandbox);
+        pod.create(&cgroup::resize::pod(Arc::clone(&self.groups), path, sandbox, target.clone()).await?)
+    }
+
     async fn stop(&self, id: &ContainerId) -> Result<(), Error> {
         let signal = oci::signal::of_spec(&self.prepared(id)?.configuration()?);
         self.signal(id, signal).await

@@ -130,6 +130,10 @@ impl ContainerRuntime for Hollow {
         self.machine.start(id)
     }
 
+    async fn resize(&self, pod_uid: &str, target: &super::ResizeTarget) -> Result<(), Error> {
+        self.machine.resize(pod_uid, target)
+    }
+
     async fn stop(&self, id: &ContainerId) -> Result<(), Error> {
         self.machine.signal(id, machine::SIGTERM)
     }

@@ -45,6 +45,7 @@ pub use error::Error;
 pub use image::{Image, PullAuth};
 pub use network::{PodAddresses, PodNetwork};
 pub use shoal_plan::cluster::pressure::MachineRoom;
+pub use shoal_plan::pod::resize::state::{CgroupSize, ResizeTarget};
 
 /// Time since the machine started, suspends included.
 pub fn uptime() -> Duration {
@@ -104,6 +105,10 @@ pub trait ContainerRuntime: Send + Sync + 'static {
 
     /// Starts a created container.
     async fn start(&self, id: &ContainerId) -> Result<(), Error>;
+
+    /// Changes the CPU and memory of a pod and its running containers in place. If a memory limit would fall below the
+    /// usage, the call fails and changes no container, but the pod's own limits may have grown.
+    async fn resize(&self, pod_uid: &str, target: &ResizeTarget) -> Result<(), Error>;
 
     /// Asks the container's first process to end, with the signal that its image names for it, or SIGTERM. A container that has
     /// ended is not an error.

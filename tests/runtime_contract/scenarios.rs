@@ -22,6 +22,7 @@ pub async fn all(mut bed: Bed) {
     what_cannot_start_says_why(&bed).await;
     a_restarted_runtime_adopts(&mut bed).await;
     removal_is_complete_and_can_be_repeated(&bed).await;
+    super::resize::changes_limits_in_place(&mut bed).await;
     what_is_held_ends_in_time_unless_that_is_put_off(&bed).await;
     if bed.real {
         frozen::end_and_are_removed(&bed).await;

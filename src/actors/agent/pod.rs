@@ -41,6 +41,7 @@ impl Actor for PodSupervisor {
         state.reap();
         match message {
             PodMessage::Changed(pod) => state.changed(pod)?,
+            PodMessage::Allocated(pod, allocation) => state.allocated(pod, allocation)?,
             PodMessage::Gone => state.gone(),
             PodMessage::Refresh(key) => state.refresh(key.as_ref()),
             PodMessage::Finished(done) => state.finished(&done.0, done.1),

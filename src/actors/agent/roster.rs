@@ -2,8 +2,10 @@
 //! that must not run twice.
 
 mod admission;
+mod allocation;
 mod loops;
 mod permissions;
+mod resizes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,6 +25,7 @@ use super::pod::{self, PodSupervisor};
 use super::services::AgentServices;
 use super::unreadable::Unreadable;
 use loops::Loops;
+use resizes::WaitingResize;
 use shoal_fault::fault;
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
@@ -43,6 +46,8 @@ pub struct Roster {
     // By pod uid; bounded by the pods that are bound to the node.
     pods: BTreeMap<String, Entry>,
     by_actor: BTreeMap<ActorId, String>,
+    // By pod uid; bounded like `pods`.
+    resizes: BTreeMap<String, WaitingResize>,
     // Pods that are torn down and whose objects still are there (finalizers).
     over: BTreeSet<String>,
     unreadable: Unreadable,
@@ -87,6 +92,7 @@ impl Roster {
             parts,
             pods: BTreeMap::new(),
             by_actor: BTreeMap::new(),
+            resizes: BTreeMap::new(),
             over: BTreeSet::new(),
             unreadable: Unreadable::default(),
             inventory: Some(inventory),
@@ -130,6 +136,7 @@ impl Roster {
             self.refresh(None);
         }
         self.inventory = None;
+        self.allocate();
         if !std::mem::replace(&mut self.swept, true) {
             self.sweep();
         }
@@ -161,6 +168,7 @@ impl Roster {
             // Deleted, or declared dead while it lives: the node says what is true.
             if *key.name == *self.parts.node.name {
                 self.sync_node();
+                self.allocate();
             }
             return Ok(());
         }
@@ -188,10 +196,14 @@ impl Roster {
         if self.over.contains(&uid) {
             return Ok(());
         }
+        self.note_resize(&object);
         if let Some(entry) = self.pods.get_mut(&uid) {
             entry.object = Arc::clone(&object);
             entry.tolerated = tolerated(&object);
-            if let Some(actor) = &entry.actor {
+            let actor = entry.actor.clone();
+            // First, so that the supervisor never takes the new spec for the allocation.
+            self.allocate();
+            if let Some(actor) = actor {
                 let _ = actor.cast(pod::PodMessage::Changed(object));
             }
             self.judge();
@@ -210,6 +222,7 @@ impl Roster {
             cause,
         };
         self.pods.insert(uid.clone(), entry);
+        self.allocate();
         self.judge();
         self.supervise(&uid).await
     }
@@ -279,6 +292,7 @@ impl Roster {
             cause: entry.cause,
             fence: entry.fenced,
             rejected: entry.rejected.clone(),
+            allocation: self.resizes.get(uid).map(|waiting| Arc::clone(&waiting.allocation)),
         };
         entry.since = Instant::now();
         match Actor::spawn_linked(None, PodSupervisor, start, self.myself.get_cell()).await {
@@ -301,6 +315,7 @@ impl Roster {
         if entry.is_some_and(|entry| !entry.gone) {
             self.over.insert(uid);
         }
+        self.allocate();
     }
 
     /// A supervisor has failed.

@@ -8,6 +8,7 @@ mod images;
 mod mounter;
 mod outages;
 mod pressure;
+mod resize;
 mod restore;
 mod stale_state;
 

@@ -11,6 +11,8 @@ use super::spec;
 use shoal_kube::object::{DecodeError, Object};
 use shoal_model::Quantity;
 use shoal_plan::pod::peak::{InitAmount, peak};
+use shoal_plan::pod::resize::accounting::held_by;
+use shoal_plan::pod::resize::state::may_be_resized;
 use shoal_plan::storage::claim_name;
 
 /// The resources that every node has, in the order of [`Footprint::requests`].
@@ -50,7 +52,27 @@ static NO_EXTRAS: Extras =
 
 impl Footprint {
     pub fn of(pod: &Object) -> Result<Arc<Self>, DecodeError> {
-        pod.derive(|pod| Ok(Self::read(pod, &spec::typed(pod)?)))
+        pod.derive(|pod| {
+            let spec = spec::typed(pod)?;
+            let mut footprint = Self::read(pod, &spec);
+            if may_be_resized(pod.meta.generation) && pod.mentions("allocatedResources") {
+                footprint.count_resize(&pod.value()?, &spec);
+            }
+            Ok(footprint)
+        })
+    }
+
+    /// Replaces the containers' desired CPU and memory by the amounts that they hold during a resize.
+    fn count_resize(&mut self, pod: &serde_json::Value, spec: &PodSpec) {
+        let held = held_by(pod).requests;
+        let of_pod = spec.resources.as_ref().and_then(|stated| stated.requests.as_ref());
+        for ((name, requested), scored) in BASIC.into_iter().zip(&mut self.requests).zip(&mut self.scored) {
+            let Some(held) = held.get(name).filter(|_| amount(of_pod, name).is_none()) else { continue };
+            let held = if name == "cpu" { held.millis() } else { held.units() };
+            let held = held.saturating_add(amount(spec.overhead.as_ref(), name).unwrap_or(0));
+            *scored = scored.saturating_sub(*requested).saturating_add(held);
+            *requested = held;
+        }
     }
 
     pub fn read(pod: &Object, spec: &PodSpec) -> Self {

@@ -14,6 +14,7 @@ use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, ResourceId};
 use shoal_plan::Snapshot;
+use shoal_plan::pod::resize::state::may_be_resized;
 
 /// With new room on more nodes than this, every waiting pod is tried: asking for each would cost as much.
 const NODES_ASKED: usize = 64;
@@ -90,7 +91,11 @@ impl<'c> Changes<'c> {
                 };
                 self.may_help_all |= Footprint::of(pod).is_ok_and(repelled);
             }
-            Some(_) => self.relevant.push(pod),
+            Some(node) => {
+                // A resize may have made it smaller.
+                self.roomier.extend(may_be_resized(pod.meta.generation).then(|| node.to_owned()));
+                self.relevant.push(pod);
+            }
             None if left => self.roomier.extend(PodSummary::read(pod).ok().and_then(|summary| summary.nominated)),
             None => {}
         }

@@ -27,6 +27,7 @@ pub(super) fn is_written(resource: &Resource, subresource: Option<&str>, name: &
             resource.custom().is_none() && !STATUS_WITHOUT_METADATA.contains(&resource.kind)
         }
         (Some("status" | "approval"), _) => matches!(name, "status" | "metadata"),
+        (Some("resize"), _) => name == "spec",
         (None | Some("finalize"), "status") => resource.subresource("status").is_none(),
         _ => true,
     }
@@ -45,9 +46,25 @@ pub(super) fn restrict(resource: &Resource, subresource: Option<&str>, mut set: 
         (Some("status"), "Pod") => remove_below(&mut set, "f:metadata", &["deletionTimestamp", "ownerReferences"]),
         (Some("status"), "CertificateSigningRequest") => remove_below(&mut set, "f:status", &["conditions"]),
         (Some("approval"), _) => remove_below(&mut set, "f:status", &["certificate"]),
+        (Some("resize"), _) => return resizable(set),
         _ => {}
     }
     set
+}
+
+/// Reduces `set` to the `resources` of a pod and its containers.
+fn resizable(mut set: FieldSet) -> FieldSet {
+    let mut kept = FieldSet::default();
+    let steps: Vec<String> = set.0.keys().cloned().collect();
+    for step in steps {
+        let (itself, below) = set.take(&step);
+        if step == "f:resources" {
+            kept.put(step, itself, below);
+        } else if step.starts_with("k:") || matches!(step.as_str(), "f:spec" | "f:containers" | "f:initContainers") {
+            kept.put(step, false, resizable(below));
+        }
+    }
+    kept
 }
 
 /// Removes the step `parent` as a member, and its fields `names` with everything below them.

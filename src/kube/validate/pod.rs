@@ -12,6 +12,7 @@ mod mounts;
 mod network;
 mod probes;
 mod projected;
+pub(crate) mod resize;
 pub(crate) mod resources;
 pub(crate) mod scheduling;
 mod security;

@@ -260,6 +260,7 @@ fn status(facts: &NodeFacts) -> Map<String, Value> {
         "capacity": capacity,
         "allocatable": allocatable(facts, &capacity),
         "conditions": conditions(facts),
+        "declaredFeatures": [crate::pod::resize::NODE_FEATURE],
         "images": images(facts),
         "nodeInfo": {
             "architecture": facts.architecture, "bootID": facts.boot_id,

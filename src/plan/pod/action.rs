@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::disk::DiskUsage;
 use super::observed::{ActionFailure, Terminated};
 use super::probe::{ProbeKind, ProbeResult};
+use super::resize::state::ResizeTarget;
 use super::volumes::MountedVolume;
 use shoal_model::Timestamp;
 
@@ -100,6 +101,13 @@ pub enum PodAction {
         attempt: u32,
         /// Which one.
         signal: EndSignal,
+    },
+    /// Change the cgroups of the pod and its running containers.
+    Resize {
+        /// The generation of the pod whose resources are applied.
+        generation: i64,
+        /// The new values.
+        target: ResizeTarget,
     },
     /// Measure what the pod keeps on the node's disk.
     MeasureDisk,
@@ -237,6 +245,7 @@ impl PodAction {
                 | Self::CreateSandbox
                 | Self::CreateContainer { .. }
                 | Self::StartContainer { .. }
+                | Self::Resize { .. }
         )
     }
 }

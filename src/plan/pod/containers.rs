@@ -163,6 +163,9 @@ fn hook_pending(container: &Container, view: &ContainerView) -> bool {
 pub fn wanted(pod: &Pod, slot: &ContainerSlot<'_>, view: &ContainerView) -> StartDecision {
     let Some(current) = &view.current else { return StartDecision::Now };
     let IncarnationPhase::Exited(end) = &current.phase else { return StartDecision::No };
+    if view.restarts_for_resize {
+        return StartDecision::Now;
+    }
     if !runs_again(pod, slot, end.code) {
         return StartDecision::No;
     }
@@ -340,6 +343,9 @@ pub fn readiness(pod: &Pod, observed: &Observed, now: Timestamp, wake: &mut Wake
 /// Why a running container must end, and how long that may take.
 fn verdict(pod: &Pod, slot: &ContainerSlot<'_>, view: &ContainerView) -> Option<(Duration, String)> {
     let name = slot.name();
+    if view.restarts_for_resize {
+        return Some((grace(pod), format!("Container {name} resize requires restart")));
+    }
     if view.post_start == Hook::Failed {
         return Some((grace(pod), "FailedPostStartHook".to_owned()));
     }

@@ -11,6 +11,7 @@ use super::backoff::Backoff;
 use super::disk::Measurement;
 use super::fenced::ContainerFence;
 use super::probe::{ProbeKind, ProbeTrack};
+use super::resize::state::ResizeState;
 use super::volumes::VolumeView;
 use shoal_model::Timestamp;
 
@@ -53,6 +54,8 @@ pub struct Observed {
     pub refused: Option<(String, String)>,
     /// When its disk usage is measured.
     pub measurement: Measurement,
+    /// Its in-place resize.
+    pub resize: ResizeState,
     /// The pod object is gone: nothing more can be reported.
     pub orphaned: bool,
     /// The pod object has been deleted by us.
@@ -109,6 +112,8 @@ pub struct ContainerView {
     pub post_start: Hook,
     /// The end of the current incarnation.
     pub stop: Option<Stop>,
+    /// A resize replaces the current incarnation, regardless of the restart policy and without back-off.
+    pub restarts_for_resize: bool,
     /// Incarnations before the last one, whose remains can be removed.
     pub removable: BTreeSet<u32>,
     /// Failures to remove them.
@@ -248,6 +253,7 @@ impl ContainerView {
         backoff_told: None,
         post_start: Hook::Waiting,
         stop: None,
+        restarts_for_resize: false,
         removable: BTreeSet::new(),
         removal: Backoff::NEW,
         probes: BTreeMap::new(),

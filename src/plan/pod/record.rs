@@ -79,6 +79,7 @@ impl Observed {
                 ActionOutcome::Measured(usage) => self.measured(pod, Some(&usage), now),
                 _ => self.measured(pod, None, now),
             },
+            PodAction::Resize { generation, target } => self.resize_ended(pod, (*generation, target), outcome, now),
             PodAction::DeletePod => {
                 if outcome == ActionOutcome::Done {
                     self.deleted = true;

@@ -49,6 +49,13 @@ pub fn configuration(status: &PodStatus) -> Result<Value, serde_json::Error> {
     let mut said: Map<String, Value> = FIELDS.into_iter().map(|name| (name.to_owned(), take(name))).collect();
     if let Value::Array(mut own) = take("conditions") {
         own.retain(conditions::is_own);
+        for name in conditions::RESIZE {
+            let is_absent = own.iter().all(|one| shoal_kube::json::text(one, "/type") != name);
+            if is_absent && super::resize::state::may_be_resized(status.observed_generation) {
+                // A null status removes the condition.
+                own.push(serde_json::json!({ "type": name, "status": null }));
+            }
+        }
         said.insert("conditions".into(), own.into());
     }
     Ok(said.into())

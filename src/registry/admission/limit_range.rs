@@ -40,6 +40,7 @@ impl Admission for LimitRanger {
 
     fn matches(&self, request: &AdmissionRequest<'_>) -> bool {
         request.creates(id::PODS)
+            || (request.subresource == Some("resize") && request.resource.id == id::PODS)
             || request.creates(id::PERSISTENT_VOLUME_CLAIMS)
             || request.updates(id::PERSISTENT_VOLUME_CLAIMS)
     }
@@ -62,7 +63,8 @@ impl Admission for LimitRanger {
 
     async fn validate(&self, request: &AdmissionRequest<'_>, object: &Value) -> Result<(), Status> {
         // Kubernetes checks every update. A claim that is older than its LimitRange could then never be bound.
-        if request.old.is_some_and(|old| old.pointer(CLAIM_REQUESTS) == object.pointer(CLAIM_REQUESTS)) {
+        let checked = if request.resource.id == id::PODS { "/spec" } else { CLAIM_REQUESTS };
+        if request.old.is_some_and(|old| old.pointer(checked) == object.pointer(checked)) {
             return Ok(());
         }
         let check = if request.resource.id == id::PODS { faults } else { claim_faults };

@@ -107,7 +107,15 @@ impl Write<'_> {
             *more = *more - amount;
         }
         added.retain(|name, amount| *amount != Quantity::ZERO && limited.contains(name.as_str()));
-        check(quota, &added)?;
+        if let Err(reason) = check(quota, &added) {
+            // A status can report more resources than the spec has by now. The node must be able to write it, and the
+            // next recount adds the excess.
+            let is_status = before.zip(after).is_some_and(|(before, after)| before.get("spec") == after.get("spec"));
+            if !(is_status && self.key.is(id::PODS)) {
+                return Err(reason);
+            }
+            added.retain(|_, amount| *amount < Quantity::ZERO);
+        }
         Ok(added.into_iter().map(|(name, amount)| Reservation { name, amount: amount.to_string() }).collect())
     }
 }

@@ -1,5 +1,7 @@
 //! The pretended machine: what is on it, and when its containers end.
 
+mod resize;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;

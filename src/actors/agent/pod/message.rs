@@ -9,6 +9,7 @@ use shoal_kube::object::Object;
 use shoal_model::{ObjectKey, Revision};
 use shoal_plan::cluster::fencing::PodPermission;
 use shoal_plan::cluster::pressure::Candidate;
+use shoal_plan::pod::resize::allocation::PodAllocation;
 use shoal_plan::pod::{ActionOutcome, PodAction, Terminated};
 use shoal_runtime::PodAddresses;
 
@@ -16,6 +17,8 @@ use shoal_runtime::PodAddresses;
 pub enum PodMessage {
     /// A newer version of the pod.
     Changed(Arc<Object>),
+    /// The node has evaluated a resize in this version of the pod. Without an allocation, it has granted the spec.
+    Allocated(Arc<Object>, Option<Arc<PodAllocation>>),
     /// The pod object is gone.
     Gone,
     /// A config map or secret of the pod's namespace has changed; `None`: any may have.

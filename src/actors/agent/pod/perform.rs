@@ -63,6 +63,7 @@ async fn act(site: &PodContext, action: &PodAction, myself: &ActorRef<PodMessage
         PodAction::RemoveContainer { container, attempt } => {
             done(remove_container(site, &site.id(container, *attempt)).await, "FailedKillPod")
         }
+        PodAction::Resize { target, .. } => done(parts.runtime.resize(site.uid(), target).await, "ResizeError"),
         PodAction::MeasureDisk => match disk_usage(site).await {
             Ok(usage) => ActionOutcome::Measured(usage),
             Err(error) => {

@@ -19,6 +19,7 @@ use shoal_plan::cluster::fencing::{self, PodPermission};
 use shoal_plan::cluster::pressure::Candidate;
 use shoal_plan::pod::adopt::Found;
 use shoal_plan::pod::observed::IncarnationPhase;
+use shoal_plan::pod::resize::allocation::PodAllocation;
 use shoal_plan::pod::volumes::MountedVolume;
 use shoal_plan::pod::{self, ActionOutcome, Observed, PodAction, PodEvent, Terminated};
 use shoal_runtime::{ContainerId, PodAddresses};
@@ -42,6 +43,8 @@ pub struct Start {
     pub fence: PodPermission,
     /// Reason and message where it does not fit on the node.
     pub rejected: Option<(String, String)>,
+    /// Its resources if a resize is pending.
+    pub allocation: Option<Arc<PodAllocation>>,
 }
 
 /// The memory of a supervisor.
@@ -49,7 +52,10 @@ pub struct PodState {
     myself: ActorRef<PodMessage>,
     parts: Arc<PodServices>,
     object: Arc<Object>,
+    /// The pod with its allocated resources in the spec.
     pod: Arc<Pod>,
+    /// `None` if the spec of `object` is allocated.
+    allocation: Option<Arc<PodAllocation>>,
     observed: Observed,
     /// The mounted volumes of `observed`, shared with actions.
     volumes: Arc<BTreeMap<String, MountedVolume>>,
@@ -65,9 +71,10 @@ pub struct PodState {
 impl PodState {
     /// The memory of a pod that was just taken, or found again.
     pub fn new(myself: ActorRef<PodMessage>, start: Start) -> Result<Self, ActorProcessingErr> {
-        let pod = start.pod.view::<Pod>()?;
+        let pod = with_allocation(start.pod.view::<Pod>()?, start.allocation.as_deref());
         let now = start.parts.clock.now();
         let mut observed = pod::adopt::adopt(&pod, start.found, start.sandbox, now);
+        observed.recover_resize(&pod, start.allocation.as_ref().map(|allocation| allocation.pending.clone()));
         observed.node_ips.clone_from(&start.parts.node.ips);
         if fencing::is_fenced(&start.pod) {
             observed.explain_adopted_exits(&pod);
@@ -86,6 +93,7 @@ impl PodState {
             parts: start.parts,
             object: start.pod,
             pod,
+            allocation: start.allocation,
             observed,
             volumes: Arc::default(),
             addresses: None,
@@ -138,14 +146,35 @@ impl PodState {
     /// A newer version of the pod.
     pub fn changed(&mut self, object: Arc<Object>) -> Result<(), ActorProcessingErr> {
         if object.revision > self.object.revision {
-            let before = std::mem::replace(&mut self.pod, object.view::<Pod>()?);
-            self.object = object;
-            self.reporter.seen(self.object.revision, self.pod.status.as_ref());
-            let (old, new) = (&before.metadata, &self.pod.metadata);
-            if old.labels != new.labels || old.annotations != new.annotations {
-                self.observed.volumes_changed(&self.pod, pod::files::is_downward);
-            }
+            self.update(object)?;
         }
+        Ok(())
+    }
+
+    /// The node has evaluated a resize.
+    pub fn allocated(
+        &mut self,
+        object: Arc<Object>,
+        allocation: Option<Arc<PodAllocation>>,
+    ) -> Result<(), ActorProcessingErr> {
+        self.allocation = allocation;
+        self.update(if object.revision > self.object.revision { object } else { Arc::clone(&self.object) })
+    }
+
+    fn update(&mut self, object: Arc<Object>) -> Result<(), ActorProcessingErr> {
+        let desired = object.view::<Pod>()?;
+        let allocated = with_allocation(Arc::clone(&desired), self.allocation.as_deref());
+        let before = std::mem::replace(&mut self.pod, allocated);
+        self.object = object;
+        self.reporter.seen(self.object.revision, self.pod.status.as_ref());
+        let (old, new) = (&before.metadata, &self.pod.metadata);
+        if old.labels != new.labels || old.annotations != new.annotations {
+            self.observed.volumes_changed(&self.pod, pod::files::is_downward);
+        }
+        let mut events = self.observed.allocate(&before, &self.pod);
+        let pending = self.allocation.as_ref().map(|allocation| allocation.pending.clone());
+        events.extend(self.observed.note_pending(&desired, pending));
+        self.tell(events);
         Ok(())
     }
 
@@ -280,6 +309,8 @@ impl PodState {
     /// Steps until nothing new is asked for, then reports and sleeps.
     pub fn turn(&mut self) -> Result<(), ActorProcessingErr> {
         self.observed.shutting_down = self.parts.shutdown.has_begun();
+        let events = self.observed.advance_resize(&self.pod);
+        self.tell(events);
         for _ in 0..MAX_NOTES {
             let now = self.parts.clock.now();
             let step = pod::step(&self.pod, &self.observed, now);
@@ -399,5 +430,12 @@ impl PodState {
             let _ = myself.cast(PodMessage::Wake);
         });
         self.alarm = Some((at, alarm));
+    }
+}
+
+fn with_allocation(pod: Arc<Pod>, allocation: Option<&PodAllocation>) -> Arc<Pod> {
+    match allocation {
+        Some(allocation) => Arc::new(allocation.apply(&pod)),
+        None => pod,
     }
 }

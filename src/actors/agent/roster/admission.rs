@@ -17,7 +17,6 @@ impl Roster {
             return None;
         }
         let node = self.parts.objects.get(&ObjectKey::new(id::NODES, "", &self.parts.node.name))?;
-        let admitted = self.pods.values().filter(|entry| !entry.gone && entry.rejected.is_none());
-        admission::rejection(pod, &std::sync::Arc::new(node.object()), admitted.map(|entry| &entry.object))
+        admission::rejection(pod, &std::sync::Arc::new(node.object()), self.allocated_pods())
     }
 }

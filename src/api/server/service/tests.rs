@@ -25,6 +25,7 @@ mod nodes;
 mod objects;
 mod own_writers;
 mod pattern_limits;
+mod pod_resize;
 mod pod_security;
 mod policies;
 mod protobuf;

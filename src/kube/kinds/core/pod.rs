@@ -57,10 +57,7 @@ fn subresources() -> Vec<Subresource> {
         Subresource { name: "log", verbs: &[Verb::Get], ..Subresource::status("Pod") },
         part("portforward", "PodPortForwardOptions", "io.k8s.api.core.v1.PodPortForwardOptions", connect),
         Subresource::proxy("PodProxyOptions"),
-        unbuilt(
-            "in-place pod resize is not implemented; recreate the pod to change its resources",
-            Subresource { name: "resize", ..Subresource::status("Pod") },
-        ),
+        Subresource { name: "resize", ..Subresource::status("Pod") },
         Subresource::status("Pod"),
     ]
 }
@@ -82,6 +79,9 @@ impl Rules for PodRules {
     }
 
     fn prepare_update(&self, subresource: Option<&str>, old: &Value, new: &mut Value) {
+        if subresource == Some("resize") {
+            crate::strategy::resize::keep_only_resize(old, new);
+        }
         if subresource != Some("status") {
             return;
         }
@@ -106,6 +106,8 @@ impl Rules for PodRules {
     fn validate_update(&self, subresource: Option<&str>, old: &Field, new: &Field, found: &mut Causes) {
         if subresource.is_none() {
             validate::pod::changed_pod(old, new, found);
+        } else if subresource == Some("resize") {
+            validate::pod::resize::resized_pod(old, new, found);
         } else {
             validate::pod::changed_annotations(old, new, found);
         }

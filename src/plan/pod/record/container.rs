@@ -14,7 +14,7 @@ const START_ERROR: i32 = 128;
 impl ContainerView {
     /// A new incarnation is made: the back-off grows where it follows another.
     pub(super) fn note_restart(&mut self, now: Timestamp) {
-        if let Some(failed_at) = self.exited().map(|end| end.finished_at) {
+        if let Some(failed_at) = self.exited().filter(|_| !self.restarts_for_resize).map(|end| end.finished_at) {
             self.backoff = self.backoff.raised(failed_at, now);
         }
     }
@@ -124,6 +124,7 @@ impl ContainerView {
         self.image_backoff = Backoff::NEW;
         self.post_start = Hook::Waiting;
         self.stop = None;
+        self.restarts_for_resize = false;
         self.probes.clear();
     }
 

@@ -5,6 +5,7 @@ use serde_json::Value;
 
 use super::super::containers::{self, Role};
 use super::super::observed::{Observed, Part};
+use super::super::resize::state::{IN_PROGRESS, PENDING};
 use super::super::shutdown::{TERMINATED, TERMINATED_MESSAGE};
 use super::time;
 use shoal_kube::json::text;
@@ -12,6 +13,9 @@ use shoal_model::Timestamp;
 
 /// Conditions that the node owns, in the order that Kubernetes prints them.
 const OWN: [&str; 5] = ["PodReadyToStartContainers", "Initialized", "Ready", "ContainersReady", "PodScheduled"];
+
+/// Conditions that the node owns and that exist only during a resize.
+pub const RESIZE: [&str; 2] = [PENDING, IN_PROGRESS];
 
 /// Condition of a pod that was ended for the sake of others.
 const DISRUPTED: &str = "DisruptionTarget";
@@ -21,7 +25,7 @@ const BY_NODE: &str = "TerminationByKubelet";
 /// Whether the node says this condition.
 pub fn is_own(condition: &Value) -> bool {
     let name = text(condition, "/type");
-    OWN.contains(&name) || (name == DISRUPTED && text(condition, "/reason") == BY_NODE)
+    OWN.contains(&name) || RESIZE.contains(&name) || (name == DISRUPTED && text(condition, "/reason") == BY_NODE)
 }
 
 struct Verdict {
@@ -53,9 +57,26 @@ pub fn fill(status: &mut PodStatus, pod: &Pod, observed: &Observed, now: Timesta
         let verdict = Verdict { holds: true, reason: BY_NODE, message: why.to_owned() };
         verdict.condition(DISRUPTED, known, pod.metadata.generation, now)
     });
-    let is_own = |name: &str| OWN.contains(&name) || (name == DISRUPTED && evicted.is_some());
+    let is_over = matches!(status.phase.as_deref(), Some("Succeeded" | "Failed"));
+    let resize = resize(observed).filter(|_| !is_over).map(|(name, verdict, generation)| {
+        let known = before.iter().find(|condition| condition.type_ == name);
+        verdict.condition(name, known, Some(generation), now)
+    });
+    let is_own = |name: &str| OWN.contains(&name) || RESIZE.contains(&name) || (name == DISRUPTED && evicted.is_some());
     let foreign: Vec<_> = theirs.iter().filter(|condition| !is_own(&condition.type_)).cloned().collect();
-    status.conditions = Some(own.chain(foreign).chain(evicted).collect());
+    status.conditions = Some(own.chain(resize).chain(foreign).chain(evicted).collect());
+}
+
+/// The resize conditions that hold, each with the generation that it is about.
+fn resize(observed: &Observed) -> impl Iterator<Item = (&'static str, Verdict, i64)> {
+    let pending = observed.resize.pending.iter().map(|pending| {
+        (PENDING, Verdict { holds: true, reason: pending.reason, message: pending.message.clone() }, pending.generation)
+    });
+    let progress = observed.resize.progress.iter().filter(|progress| !progress.is_silent).map(|progress| {
+        let failed = progress.error.clone().map(|message| Verdict { holds: true, reason: "Error", message });
+        (IN_PROGRESS, failed.unwrap_or_else(|| Verdict::plain(true)), progress.generation)
+    });
+    pending.chain(progress)
 }
 
 fn initialized(status: &PodStatus, pod: &Pod, observed: &Observed) -> Verdict {

@@ -9,6 +9,7 @@ use super::super::backoff::go_seconds;
 use super::super::containers::{self, ContainerSlot, Role, StartDecision};
 use super::super::observed::{ActionFailure, ContainerView, IncarnationPhase, Observed, Terminated};
 use super::super::probe::ProbeKind;
+use super::super::resize::actuation::actual;
 use super::{printed_name, time};
 use shoal_model::Timestamp;
 
@@ -53,7 +54,7 @@ fn one(
         state: Some(state),
         last_state: Some(last.map(terminated).unwrap_or_default()),
         allocated_resources: resources.as_ref().and_then(|resources| resources.requests.clone()),
-        resources,
+        resources: actual(observed, slot.name()).cloned().or(resources),
         volume_mounts: volume_mounts(container),
         ..ContainerStatus::default()
     }

@@ -4,7 +4,7 @@ use super::*;
 use shoal_kube::decode::{self, Format, Limits};
 
 /// Sends `METHOD PATH [| HEADER: VALUE]... [| BODY]`. `POD` and `CONTAINER` try a pod with these fields more.
-async fn ask(api: &TestApi, line: &str) -> TestResponse {
+pub(super) async fn ask(api: &TestApi, line: &str) -> TestResponse {
     let (method, rest) = line.split_once(' ').unwrap();
     let pod = |container: &str, spec: &str| {
         format!(
