@@ -163,7 +163,8 @@ fn type_name(api_version: &str, kind: &str) -> Option<&'static str> {
     match (api_version, kind) {
         (_, "DeleteOptions") => Some("io.k8s.apimachinery.pkg.apis.meta.v1.DeleteOptions"),
         ("v1", "Binding") => Some("io.k8s.api.core.v1.Binding"),
-        ("policy/v1", "Eviction") => Some("io.k8s.api.policy.v1.Eviction"),
+        // cluster-autoscaler evicts with the beta version, which has the same fields.
+        ("policy/v1" | "policy/v1beta1", "Eviction") => Some("io.k8s.api.policy.v1.Eviction"),
         ("authentication.k8s.io/v1", "TokenRequest") => Some("io.k8s.api.authentication.v1.TokenRequest"),
         ("autoscaling/v1", "Scale") => Some("io.k8s.api.autoscaling.v1.Scale"),
         _ => Catalog::built_in().by_kind(api_version, kind).map(|row| row.type_name),

@@ -40,6 +40,19 @@ async fn an_object_in_protobuf_is_the_same_and_a_list_has_each_as_it_is() {
 }
 
 #[tokio::test]
+async fn eviction_is_accepted_as_v1beta1_in_protobuf() {
+    let api = TestApi::start().await;
+    let pods = "/api/v1/namespaces/default/pods";
+    let spec = json!({ "containers": [{ "name": "main", "image": "app" }] });
+    api.ok("POST", pods, json!({ "metadata": { "name": "p" }, "spec": spec })).await;
+    let eviction = b"k8s\0\x0a\x1a\x0a\x0epolicy/v1beta1\x12\x08Eviction\x12\x05\x0a\x03\x0a\x01p";
+    let headers = [(CONTENT_TYPE.as_str(), MEDIA)];
+    let response = api.with("POST", &format!("{pods}/p/eviction"), &headers, eviction.as_slice()).await;
+    assert_eq!(response.code, 201, "{response:?}");
+    assert_eq!(api.send("GET", &format!("{pods}/p"), Value::Null).await.code, 404);
+}
+
+#[tokio::test]
 async fn a_failure_is_a_status_in_protobuf_and_what_has_no_such_form_is_json() {
     let api = TestApi::start().await;
     let (code, media, bytes) = asked(&api, "GET", &format!("{MAPS}/none"), MEDIA).await;
