@@ -28,6 +28,7 @@ mod manifests;
 #[cfg(test)]
 mod manual;
 mod network_faults;
+mod node_deletion;
 mod outside;
 mod passthrough;
 mod policies;

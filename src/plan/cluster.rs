@@ -14,6 +14,7 @@ pub mod fencing;
 pub mod joining;
 pub mod liveness;
 pub mod manifests;
+pub mod node_deletion;
 pub mod node_order;
 pub mod placement;
 pub mod pressure;

@@ -6,6 +6,7 @@
 //! other; `overlap` the requests that start and end a rotation.
 
 mod admission;
+mod deleted_nodes;
 mod drain;
 mod leaving;
 pub mod overlap;

@@ -114,6 +114,9 @@ pub fn object(facts: &NodeFacts, now: Timestamp) -> Value {
         "status": with_times(status(facts), None, now),
     });
     facts.initial.apply_to(&mut node);
+    if let Some(id) = facts.initial.provider_id() {
+        crate::write::set_at(&mut node, &["spec", "providerID"], id);
+    }
     node
 }
 
@@ -124,14 +127,23 @@ pub fn metadata_patch(known: &Map<String, Value>, facts: &NodeFacts) -> Option<V
         let have = at(["metadata", field]);
         wanted.into_iter().filter(|(key, value)| have.and_then(|have| have.get(key)) != Some(value)).collect()
     };
-    let (labels, annotations) = (missing(labels(facts), "labels"), missing(annotations(facts), "annotations"));
+    let (mut labels, annotations) = (missing(labels(facts), "labels"), missing(annotations(facts), "annotations"));
+    // A cloud controller manager sets the zone only once, when it initializes the node.
+    let is_set = |key: &str| at(["metadata", "labels"]).is_some_and(|labels| labels.get(key).is_some());
+    labels.retain(|key, _| !(facts.cloud.is_external() && facts.labels.contains_key(key) && is_set(key)));
+    // The field is immutable once it is set.
+    let has_provider_id = at(["spec", "providerID"]).is_some_and(|id| id != "");
+    let provider_id = facts.initial.provider_id().filter(|_| !has_provider_id);
     let no_cidr = at(["spec", "podCIDR"]).is_none() && !facts.pod_cidr.is_empty();
-    if labels.is_empty() && annotations.is_empty() && !no_cidr {
+    if labels.is_empty() && annotations.is_empty() && !no_cidr && provider_id.is_none() {
         return None;
     }
     let mut patch = json!({ "metadata": { "labels": labels, "annotations": annotations } });
     if let Some(patch) = patch.as_object_mut().filter(|_| no_cidr) {
         patch.insert("spec".into(), pod_ranges(&facts.pod_cidr));
+    }
+    if let Some(id) = provider_id {
+        crate::write::set_at(&mut patch, &["spec", "providerID"], id);
     }
     Some(patch)
 }
@@ -410,6 +422,23 @@ mod tests {
         ] {
             assert_eq!(settled(&[patch.clone()]), plain, "{patch}");
         }
+    }
+
+    #[test]
+    fn provider_id_and_zone_of_a_cloud_are_kept() {
+        let zone = "topology.kubernetes.io/zone";
+        let labels = BTreeMap::from([(zone.to_owned(), "own".to_owned())]);
+        let mut facts = NodeFacts { labels, cloud: CloudProvider::External, ..NodeFacts::default() };
+        let mut node = object(&facts, Timestamp(0));
+        assert!(facts.initial.set_provider_id("x://a b").is_err());
+        facts.initial.set_provider_id("x://own").unwrap();
+        assert_eq!(object(&facts, Timestamp(0))["spec"]["providerID"], "x://own");
+        assert_eq!(metadata_patch(node.as_object().unwrap(), &facts).unwrap()["spec"]["providerID"], "x://own");
+        node["spec"]["providerID"] = json!("x://cloud");
+        node["metadata"]["labels"][zone] = json!("cloud");
+        assert_eq!(metadata_patch(node.as_object().unwrap(), &facts), None);
+        facts.cloud = CloudProvider::BuiltIn;
+        assert_eq!(metadata_patch(node.as_object().unwrap(), &facts).unwrap()["metadata"]["labels"][zone], "own");
     }
 
     #[test]

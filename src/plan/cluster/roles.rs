@@ -4,6 +4,7 @@
 //! Nothing here depends on what a node can say of itself after its join: a stolen worker cannot make itself the next standby.
 
 pub mod labels;
+pub mod scale_down;
 #[cfg(test)]
 mod tests;
 

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use super::deleted_nodes::KnownMembers;
 use super::{AuthorityService, refused};
 use crate::cluster::authority_client::AuthorityResponse;
 use crate::cluster::cluster_config::{Entries, LEAVING, Page, REVOKED};
@@ -12,6 +13,7 @@ use shoal_mesh::address::Rejection;
 use shoal_mesh::identity::{PAGE, RETURNS_WITHIN, Revocations};
 use shoal_model::{NodeId, ObjectKey, Timestamp};
 use shoal_plan::cluster::joining;
+use shoal_plan::cluster::node_deletion::DeletedNodes;
 use shoal_plan::cluster::removal::{self, ReplicaLiveness};
 use shoal_store::raft::ReplicaRole;
 
@@ -29,6 +31,9 @@ const NEW_VOTERS_WITHIN: Duration = Duration::from_secs(2);
 const RETRY_AFTER: Duration = Duration::from_secs(2);
 /// How often it looks.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// Maximum number of members without a Node that one pass removes, and the timeout of each. Role changes wait meanwhile.
+const MAX_REMOVALS: usize = 8;
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl AuthorityService {
     /// Takes a node out of the cluster, asked for by `from`.
@@ -55,13 +60,54 @@ impl AuthorityService {
             drop(turn);
             return self.let_go(node).await;
         }
+        self.finish_removal(node).await?;
+        Ok(AuthorityResponse::Done(format!("node {node} was removed")))
+    }
+
+    /// Removes the unreachable members whose Node was deleted. Every replica tracks them, and the leader acts.
+    pub(super) async fn remove_deleted_nodes(&self, deleted: &mut DeletedNodes, began: tokio::time::Instant) {
+        if !self.cache.is_filled() {
+            return;
+        }
+        if !self.is_open() {
+            deleted.restart_waits();
+        }
+        let view = self.view.borrow().clone();
+        let members = KnownMembers { view: &view, store: &self.store, live: &self.live };
+        let restart_grace = self.cache.failure_policy().restart_grace;
+        let due = deleted.observe(&self.cache.snapshot(), &members, restart_grace, began.elapsed());
+        for name in due.iter().take(MAX_REMOVALS) {
+            let node = NodeId(name.as_str().into());
+            let result = tokio::time::timeout(REMOVAL_TIMEOUT, self.remove_deleted_node(&node)).await;
+            let result = result.unwrap_or_else(|_| Err(Rejection::Failed("timed out".into())));
+            deleted.record_attempt(name, result.is_ok(), began.elapsed());
+            if let Err(error) = result {
+                tracing::warn!(%node, %error, "failed to remove a member whose Node was deleted; will check it again");
+                return;
+            }
+        }
+    }
+
+    async fn remove_deleted_node(&self, node: &NodeId) -> Result<(), Rejection> {
+        self.check_removal(node).await?;
+        let _turn = self.turn.lock().await;
+        self.see_everything().await.map_err(refused)?;
+        if joining::registered(&self.cache.snapshot(), &node.0).is_some() || self.view.borrow().reaches(node) {
+            return Err(Rejection::Failed("the node has returned".into()));
+        }
+        tracing::info!(%node, "removing an unreachable member because its Node was deleted");
+        self.note_leaving(node, ASKS_AGAIN_WITHIN).await.map_err(refused)?;
+        self.finish_removal(node).await
+    }
+
+    /// Removes a node that is marked as leaving, or unmarks it if it cannot lose its vote.
+    async fn finish_removal(&self, node: &NodeId) -> Result<(), Rejection> {
         self.until(NEW_VOTERS_WITHIN, || !self.votes(node)).await;
         if let Err(error) = self.take_vote(node).await {
             self.forget_leaving(&node.0).await.map_err(refused)?;
             return Err(Rejection::Failed(format!("{node} was not removed: {}", error.message)));
         }
-        self.remove(node).await.map_err(refused)?;
-        Ok(AuthorityResponse::Done(format!("node {node} was removed")))
+        self.remove(node).await.map_err(refused)
     }
 
     /// Refuses the removal of a voter that the quorum needs. Changes nothing.

@@ -27,6 +27,7 @@ use shoal_mesh::router::{Handler, Protocol};
 use shoal_mesh::sender::Senders;
 use shoal_model::NodeId;
 use shoal_plan::cluster::joining;
+use shoal_plan::cluster::node_deletion::DeletedNodes;
 use shoal_plan::cluster::quorum::NodeHealth;
 use shoal_plan::cluster::roles::{self, NodeRole, RoleChange, RoleHolder};
 use shoal_store::{ReplicaRole, Store, WORKER, level};
@@ -75,11 +76,13 @@ impl AuthorityService {
 
     async fn keep_roles(self: Arc<Self>, mesh: Mesh) -> Result<(), ActorProcessingErr> {
         let (mut since, mut passed_over) = (Instant::now(), PassedOver::default());
+        let (began, mut deleted_nodes) = (since, DeletedNodes::default());
         while !self.store.is_worker() {
             sleep(LOOK_EVERY + LOOK_EACH * u32::try_from(self.cache.snapshot().nodes().count()).unwrap_or(0)).await;
             if self.is_open() {
                 self.reconcile_role_labels().await;
             }
+            self.remove_deleted_nodes(&mut deleted_nodes, began).await;
             if !self.is_open() || self.store.level() < level::WORKERS {
                 since = Instant::now();
                 continue;

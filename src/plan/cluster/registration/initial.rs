@@ -18,6 +18,7 @@ use shoal_model::ObjectKey;
 
 /// Maximum number of labels, and of taints.
 pub const MAX_ENTRIES: usize = 32;
+const MAX_PROVIDER_ID_BYTES: usize = 1024;
 const EFFECTS: [&str; 3] = ["NoSchedule", "PreferNoSchedule", "NoExecute"];
 /// The labels that the node reports from facts about its host.
 const REPORTED_LABELS: [&str; 5] = [
@@ -43,6 +44,7 @@ const ALLOWED_PREFIXES: [&str; 2] = ["kubelet.kubernetes.io", "node.kubernetes.i
 pub struct InitialNodeConfig {
     labels: BTreeMap<String, String>,
     taints: Vec<InitialTaint>,
+    provider_id: String,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -94,6 +96,23 @@ impl InitialNodeConfig {
         }
         self.taints = parsed;
         Ok(())
+    }
+
+    /// Sets `spec.providerID`; empty for none. The node writes it itself, so it is no part of a join request.
+    ///
+    /// # Errors
+    /// As [`Self::parse`].
+    pub fn set_provider_id(&mut self, id: &str) -> Result<(), String> {
+        if id.len() > MAX_PROVIDER_ID_BYTES || !id.bytes().all(|byte| byte.is_ascii_graphic()) {
+            return Err(format!("at most {MAX_PROVIDER_ID_BYTES} ASCII characters without spaces"));
+        }
+        id.clone_into(&mut self.provider_id);
+        Ok(())
+    }
+
+    /// The ID of the machine at its cloud provider, if one is configured.
+    pub fn provider_id(&self) -> Option<&str> {
+        Some(self.provider_id.as_str()).filter(|id| !id.is_empty())
     }
 
     /// Whether there are neither labels nor taints.

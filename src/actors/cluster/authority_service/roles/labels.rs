@@ -1,4 +1,4 @@
-//! The leader's reconciliation of the `node-role.kubernetes.io/*` labels.
+//! The leader's reconciliation of the `node-role.kubernetes.io/*` labels, and of the voters' scale-down protection.
 
 use std::time::Duration;
 
@@ -9,7 +9,8 @@ use super::AuthorityService;
 use shoal_kube::resource::id;
 use shoal_model::NodeId;
 use shoal_plan::Command;
-use shoal_plan::cluster::roles::labels;
+use shoal_plan::cluster::roles::{labels, scale_down};
+use shoal_store::ReplicaRole;
 
 /// Maximum number of Nodes that one pass patches.
 const MAX_PATCHES: usize = 32;
@@ -32,9 +33,11 @@ impl AuthorityService {
         let snapshot = self.cache.snapshot();
         let patches = snapshot.list(id::NODES, None).filter_map(|node| {
             let name: &str = &node.key.name;
-            let holds_replica = replicas.iter().any(|replica| *replica.node == *name);
-            let label = labels::label_for(node, holds_replica, view.reaches(&NodeId(name.into())))?;
-            labels::patch(node, label, &snapshot)
+            let mut own = replicas.iter().filter(|replica| *replica.node == *name).peekable();
+            let label = labels::label_for(node, own.peek().is_some(), view.reaches(&NodeId(name.into())));
+            let is_voter = own.any(|replica| replica.standing != ReplicaRole::Learner);
+            // One write per Node and pass: each is conditional on the version that was read.
+            scale_down::patch(node, is_voter).or_else(|| labels::patch(node, label?, &snapshot))
         });
         patches.take(MAX_PATCHES).collect()
     }
