@@ -7,6 +7,7 @@
 
 mod credentials;
 mod csi;
+mod deleted_logs;
 mod fence;
 mod follow;
 pub mod gateway;

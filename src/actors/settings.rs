@@ -379,6 +379,8 @@ pub struct AgentSettings {
     pub shutdown_grace: Duration,
     /// What pods leave the machine.
     pub reserves: Reserves,
+    /// The limits for the logs of deleted pods.
+    pub deleted_logs: shoal_plan::pod::deleted_logs::LogRetention,
 }
 
 /// What pods leave the machine they run on.

@@ -4,6 +4,7 @@ pub mod aggregation;
 pub mod backup;
 pub mod cluster_admin;
 pub(crate) mod components;
+pub(crate) mod deleted_logs;
 pub(crate) mod discovery;
 pub(crate) mod documents;
 pub(crate) mod exec;

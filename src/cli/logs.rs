@@ -1,5 +1,7 @@
 //! `shoal logs`: prints the logs of containers.
 
+mod deleted;
+
 use std::process::ExitCode;
 
 use futures::StreamExt as _;
@@ -12,6 +14,8 @@ use super::arguments::{LogsFlags, duration};
 use super::client::resources::{self, items, text};
 use super::client::{self, JSON, Session, escape};
 use super::failure::Failure;
+use shoal_plan::pod::deleted_logs::ALL_PODS;
+use shoal_world::clock::{Clock as _, SystemClock};
 
 /// Lines per pod with `--selector` and without `--tail`, as in kubectl.
 const SELECTOR_TAIL: u64 = 10;
@@ -24,9 +28,12 @@ const MAX_LINE_BYTES: u64 = 1 << 20;
 pub fn run(flags: &LogsFlags) -> Result<ExitCode, Failure> {
     client::run(async {
         let session = Session::open(&flags.client).await?;
+        if flags.deleted {
+            return print_deleted(&session, flags).await;
+        }
         match &flags.target {
             Some(target) => {
-                print(&session, flags, &find_pod(&session, target).await?).await.map(|()| ExitCode::SUCCESS)
+                print(&session, flags, &find_pod(&session, target).await?, "").await.map(|()| ExitCode::SUCCESS)
             }
             None => print_selected(&session, flags).await,
         }
@@ -48,15 +55,52 @@ async fn print_selected(session: &Session, flags: &LogsFlags) -> Result<ExitCode
     }
     let print_pod = async |pod: &Value| {
         let name = text(pod, "/metadata/name");
-        print(session, flags, &name).await.map_err(|failure| failure.context(&format!("pod/{name}")).report())
+        print(session, flags, &name, "").await.map_err(|failure| failure.context(&format!("pod/{name}")).report())
     };
     let concurrency = if flags.follow { MAX_FOLLOWED } else { 1 };
     let results: Vec<_> = futures::stream::iter(pods).map(print_pod).buffer_unordered(concurrency).collect().await;
     Ok(results.into_iter().find_map(Result::err).unwrap_or(ExitCode::SUCCESS))
 }
 
-async fn print(session: &Session, flags: &LogsFlags, pod: &str) -> Result<(), Failure> {
-    let request = client::request(Method::GET, &path(session, flags, pod), "*/*", None)?;
+/// Prints the logs of the named or selected deleted pods, or lists all of them.
+async fn print_deleted(session: &Session, flags: &LogsFlags) -> Result<ExitCode, Failure> {
+    let name = match flags.target.as_deref().map(|target| target.split_once('/').unwrap_or(("pod", target))) {
+        None => ALL_PODS,
+        Some(("pod" | "pods" | "po", name)) if !name.is_empty() && name != ALL_PODS => name,
+        Some(_) => return Err(Failure::usage("--deleted takes the name of a pod; select a workload's pods with -l")),
+    };
+    let mut pods = deleted::list(session, name, flags.selector.as_deref().unwrap_or_default()).await?;
+    pods.retain(|pod| flags.uid.as_ref().is_none_or(|uid| *uid == text(pod, "/uid")));
+    let print_pod = async |pod: &Value| {
+        let query = format!("deleted=true&uid={}&node={}&", escape(&text(pod, "/uid")), escape(&text(pod, "/node")));
+        print(session, flags, &text(pod, "/name"), &query).await
+    };
+    if flags.target.is_some() {
+        let missing = || format!("no logs of a deleted pod {name:?} are retained; `shoal logs --deleted` lists the pods");
+        let newest = pods.first().ok_or_else(|| Failure::new(missing()))?;
+        if pods.len() > 1 {
+            eprintln!("{} deleted pods have this name; showing the newest. Select another with --uid.", pods.len());
+        }
+        return print_pod(newest).await.map(|()| ExitCode::SUCCESS);
+    }
+    let mut code = ExitCode::SUCCESS;
+    if pods.is_empty() {
+        eprintln!("No logs of deleted pods found in {} namespace.", session.namespace);
+    } else if flags.selector.is_none() {
+        print!("{}", deleted::table(&pods, SystemClock.now()));
+    } else {
+        for pod in pods.iter().rev() {
+            if let Err(failure) = print_pod(pod).await {
+                code = failure.context(&format!("pod/{}", text(pod, "/name"))).report();
+            }
+        }
+    }
+    Ok(code)
+}
+
+/// Prints one log. `query` holds further parameters, each followed by `&`.
+async fn print(session: &Session, flags: &LogsFlags, pod: &str, query: &str) -> Result<(), Failure> {
+    let request = client::request(Method::GET, &path(session, flags, pod, query), "*/*", None)?;
     let stream = session.client.request_stream(request).await.map_err(|error| session.explain(error))?;
     let mut stream = std::pin::pin!(stream.compat());
     if flags.selector.is_none() && !flags.prefix {
@@ -84,8 +128,8 @@ pub async fn list_pods(session: &Session, selector: &str) -> Result<Value, Failu
     session.get(&format!("/api/v1/namespaces/{namespace}/pods?labelSelector={}", escape(selector)), JSON).await
 }
 
-fn path(session: &Session, flags: &LogsFlags, pod: &str) -> String {
-    let mut path = format!("/api/v1/namespaces/{}/pods/{}/log?", escape(&session.namespace), escape(pod));
+fn path(session: &Session, flags: &LogsFlags, pod: &str, query: &str) -> String {
+    let mut path = format!("/api/v1/namespaces/{}/pods/{}/log?{query}", escape(&session.namespace), escape(pod));
     let mut add = |name: &str, value: &str| path.push_str(&format!("{name}={}&", escape(value)));
     if let Some(container) = &flags.container {
         add("container", container);

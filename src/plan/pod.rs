@@ -15,6 +15,7 @@ pub mod build;
 pub mod claims;
 pub mod compute;
 pub mod containers;
+pub mod deleted_logs;
 pub mod disk;
 pub mod ending;
 pub mod env;

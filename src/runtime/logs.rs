@@ -4,6 +4,7 @@
 //! `reader.rs` reads it; `machine.rs` is about the logs of the machine itself. A writer holds a lock on the newest file for as long as output may come; that is how a follower
 //! in another process learns that nothing more will.
 
+pub mod archive;
 pub mod cri;
 mod links;
 pub mod machine;
@@ -65,6 +66,11 @@ pub trait LogSource: Send + Sync + 'static {
     /// Reconciles `/var/log/containers` with the logs below `root`.
     fn sync_links(&self, _root: &Path) -> io::Result<()> {
         Ok(())
+    }
+
+    /// The archive for the logs of deleted pods; `None` if containers are simulated.
+    fn archive(&self) -> Option<std::sync::Arc<archive::LogArchive>> {
+        None
     }
 }
 

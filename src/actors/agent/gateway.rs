@@ -168,6 +168,9 @@ impl NodeGateway for LocalGateway {
     }
 
     async fn read(&self, _: &str, path: &str) -> Result<BoxStream<'static, std::io::Result<Bytes>>, Status> {
+        if let Some(request) = path.strip_prefix(shoal_plan::pod::deleted_logs::PAGE_PREFIX) {
+            return super::deleted_logs::serve(&*self.logs, request, self.imports.clock.now()).await;
+        }
         pages::read(&self.pages, path).await
     }
 

@@ -138,6 +138,7 @@ pub async fn present(parts: &OrphanServices) -> Result<BTreeSet<String>, Error> 
 async fn remove_one(parts: &OrphanServices, uid: &str) -> Result<(), Error> {
     parts.runtime.remove_sandbox(uid).await?;
     parts.network.detach(uid).await?;
+    super::deleted_logs::retain(&*parts.logs, uid, parts.storage.clock.now()).await;
     for (_, directory) in log_directories(parts)?.iter().filter(|(owner, _)| owner == uid) {
         parts.logs.remove_pod(directory).map_err(|error| Error::System(format!("cannot remove logs: {error}")))?;
     }

@@ -37,6 +37,7 @@ pub struct PressureServices {
     pub volumes: Arc<dyn Volumes>,
     pub puller: Arc<ImagePuller>,
     pub images: Arc<ImageImports>,
+    pub logs: Arc<dyn shoal_runtime::logs::LogSource>,
 }
 
 /// What was too little at the last look.
@@ -52,7 +53,10 @@ pub async fn run(parts: PressureServices, agent: ActorRef<Message>) {
     let (mut disk, mut memory, mut processes) = (Pressure::default(), Pressure::default(), Pressure::default());
     loop {
         sleep(LOOK_EVERY).await;
-        let lacks = look(&parts).await;
+        let mut lacks = look(&parts).await;
+        if lacks.disk.is_some() && super::deleted_logs::clear(&*parts.logs, parts.clock.now()).await {
+            lacks = look(&parts).await;
+        }
         let now = parts.clock.now();
         disk.seen(lacks.disk.is_some(), now);
         memory.seen(lacks.memory, now);

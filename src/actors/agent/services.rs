@@ -194,6 +194,7 @@ impl AgentServices {
 
     pub(super) fn pressure_services(&self) -> PressureServices {
         PressureServices {
+            logs: self.logs.clone(),
             node: self.node.clone(),
             clock: self.clock.clone(),
             runtime: self.runtime.clone(),

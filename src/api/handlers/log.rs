@@ -2,6 +2,7 @@
 
 use http::Response;
 
+use super::deleted_logs;
 use super::pod::PodView;
 use super::streams::OpenStreams;
 use crate::codec::answer;
@@ -25,6 +26,10 @@ pub async fn serve(
     incoming: Incoming,
 ) -> Result<Response<Body>, Status> {
     let query = &incoming.query;
+    if deleted_logs::is_requested(query) {
+        let options = options(target.name.as_deref().unwrap_or_default(), query, registry.world().clock.now())?;
+        return deleted_logs::serve(registry, gateway, streams.hold(&incoming)?, target, query, options).await;
+    }
     let pod = PodView::read(registry, target).await?;
     let mut options = options(pod.name(), query, registry.world().clock.now())?;
     let container = pod.container(query.get("container"))?;

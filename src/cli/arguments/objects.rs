@@ -85,15 +85,21 @@ pub struct DescribeFlags {
 /// Flags of `shoal logs`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Examples:\n  shoal logs -f deployment/hello\n  shoal logs deployment/hello --since 10m --tail 20\n  shoal logs -l app=hello --prefix"
+    after_help = "Examples:\n  shoal logs -f deployment/hello\n  shoal logs deployment/hello --since 10m --tail 20\n  shoal logs -l app=hello --prefix\n  shoal logs --deleted\n  shoal logs --deleted hello-7d9c5-x2k4p"
 )]
 pub struct LogsFlags {
     /// How to reach the API
     #[command(flatten)]
     pub client: ClientFlags,
     /// Pod name, or TYPE/NAME of a workload or Service
-    #[arg(value_name = "POD", required_unless_present = "selector", conflicts_with = "selector")]
+    #[arg(value_name = "POD", required_unless_present_any = ["selector", "deleted"], conflicts_with = "selector")]
     pub target: Option<String>,
+    /// Show the retained logs of deleted pods; without POD and --selector, list those pods
+    #[arg(long, conflicts_with = "follow")]
+    pub deleted: bool,
+    /// UID of the deleted pod, if several had the same name [default: the newest]
+    #[arg(long, value_name = "UID", requires = "deleted")]
+    pub uid: Option<String>,
     /// Show the logs of all pods that match this label selector
     #[arg(short = 'l', long, value_name = "LABELS")]
     pub selector: Option<String>,

@@ -19,6 +19,7 @@ const OWN_ENTRIES: &[&str] = &[
     "audit",
     "cluster-settings.json",
     "container-logs",
+    "deleted-logs",
     "files.reserve",
     "image-access.json",
     "image-archives.json",

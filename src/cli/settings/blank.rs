@@ -54,6 +54,7 @@ impl Settings {
                 allowed_sysctls: Vec::new(),
                 shutdown_grace: Duration::ZERO,
                 reserves: Reserves::default(),
+                deleted_logs: Default::default(),
             },
             registries: RegistrySettings::default(),
             oidc: Vec::new(),

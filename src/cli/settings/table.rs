@@ -4,6 +4,7 @@ mod api;
 mod audit;
 mod auth_webhooks;
 mod backup_schedule;
+mod deleted_logs;
 mod failure_policy;
 mod manifests;
 mod network;
@@ -29,6 +30,7 @@ pub fn all() -> impl Iterator<Item = &'static Setting> {
     control
         .chain(failure_policy::SETTINGS)
         .chain(rest)
+        .chain(deleted_logs::SETTINGS)
         .chain(super::registries::SETTINGS)
         .chain(backup_schedule::SETTINGS)
         .chain(api::SETTINGS)

@@ -89,7 +89,14 @@ async fn act(site: &PodContext, action: &PodAction, myself: &ActorRef<PodMessage
 
 async fn create_sandbox(site: &PodContext) -> Result<(), Error> {
     super::report::caveats(site).await;
+    register_logs(site).await;
     site.parts.runtime.create_sandbox(&spec::sandbox(site)?).await
+}
+
+async fn register_logs(site: &PodContext) {
+    let parts = &site.parts;
+    crate::agent::deleted_logs::register(&*parts.logs, &*parts.objects, &site.object, &site.pod, parts.clock.now())
+        .await;
 }
 
 /// A failure does not affect the container; the next sweep creates the link.
@@ -292,9 +299,13 @@ async fn remove_sandbox(site: &PodContext) -> ActionOutcome {
         }
     }
     let outcome = done(site.parts.runtime.remove_sandbox(site.uid()).await, "FailedKillPod");
-    if outcome == ActionOutcome::Done
-        && let Err(error) = site.parts.logs.remove_pod(&spec::log_directory(site))
-    {
+    if outcome != ActionOutcome::Done {
+        return outcome;
+    }
+    // A pod that an earlier release started has no record yet.
+    register_logs(site).await;
+    crate::agent::deleted_logs::retain(&*site.parts.logs, site.uid(), site.parts.clock.now()).await;
+    if let Err(error) = site.parts.logs.remove_pod(&spec::log_directory(site)) {
         tracing::warn!(pod = %site.object.key, %error, "failed to remove the pod's logs");
     }
     outcome

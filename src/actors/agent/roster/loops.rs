@@ -52,6 +52,11 @@ impl Loops {
         loops.spawn("agent/network-repair", parts.network.clone(), |network, _| repair(network));
         loops.spawn_guarded("agent/eviction", parts.pressure_services(), pressure::run);
         loops.spawn_guarded("agent/image-gc", parts.pressure_services(), pressure::collect_images);
+        if let Some(archive) = parts.logs.archive() {
+            loops.spawn("agent/deleted-logs", (archive, parts.clock.clone()), |(archive, clock), _| {
+                crate::agent::deleted_logs::prune(archive, clock)
+            });
+        }
         let health = Arc::<RuntimeHealth>::default();
         let shared = Arc::clone(&health);
         loops.spawn_guarded("agent/node-status", parts.node_status_services(), move |own, _| {

@@ -24,7 +24,9 @@ use shoal_runtime::hollow::{
 };
 use shoal_runtime::images::registry::Registries;
 use shoal_runtime::images::toolbox;
-use shoal_runtime::logs::{LogFiles, LogSource};
+use shoal_runtime::logs::LogSource;
+use shoal_runtime::logs::archive::LogArchive;
+use shoal_runtime::logs::archive::source::ArchivedLogFiles;
 use shoal_runtime::network::balancer::{BalancerAddresses, LinkAddresses};
 use shoal_runtime::network::bridge::{ApiAddress, BridgeNetwork, NetworkOptions};
 use shoal_runtime::network::policies::{KernelPolicies, PolicyRules};
@@ -107,8 +109,13 @@ pub async fn ground(settings: &NodeSettings, options: NetworkOptions, world: &Wo
         network: Arc::new(network),
         volumes: Arc::new(DiskVolumes::shared(settings.data.join("pods"))?),
         prober: NetProber::new()?,
-        logs: Arc::new(LogFiles),
+        logs: log_source(settings),
     })
+}
+
+fn log_source(settings: &NodeSettings) -> Arc<dyn LogSource> {
+    let archive = LogArchive::new(&settings.data.join("logs"), settings.agent.deleted_logs);
+    Arc::new(ArchivedLogFiles(Arc::new(archive)))
 }
 
 fn link_addresses(settings: &NodeSettings) -> Result<LinkAddresses, shoal_runtime::Error> {

@@ -11,6 +11,7 @@ mod continue_tokens;
 mod controllers;
 mod conversion_webhooks;
 mod definitions;
+mod deleted_logs;
 mod device_access;
 mod documents;
 mod edge_cases;
