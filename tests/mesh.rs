@@ -20,6 +20,7 @@ mod harness;
 mod host_network;
 mod image_archives;
 mod informers;
+mod kubelet_port;
 mod leaving;
 mod liar;
 mod lost;

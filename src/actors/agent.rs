@@ -14,6 +14,7 @@ pub mod gateway;
 mod image_access;
 pub mod images;
 mod message;
+pub mod metrics;
 mod mounter;
 mod node;
 mod orphans;

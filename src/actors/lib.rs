@@ -11,6 +11,7 @@ pub mod control;
 pub mod edge_probe;
 pub mod edge_process;
 pub mod executor;
+mod kubelet;
 pub mod liveness;
 pub mod network;
 pub mod node;

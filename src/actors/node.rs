@@ -106,6 +106,10 @@ pub struct Core {
     pub images: NodeImages,
     /// Names of the planners among the control actors.
     pub actors: Arc<BTreeSet<&'static str>>,
+    /// The series of this node's own `metrics` page.
+    pub node_metrics: Arc<super::agent::metrics::NodeMetrics>,
+    /// Reaches the pods and pages of this node only.
+    pub local_gateway: Arc<dyn NodeGateway>,
     /// Place of the cluster's authority.
     pub issuer: Arc<LeaderLease>,
     /// Place of whoever places all others.
@@ -188,6 +192,8 @@ impl Node {
             agent,
             images: NodeImages::new(doors.image_services()),
             actors,
+            node_metrics: doors.metrics.clone(),
+            local_gateway: Arc::new(doors.gateway()),
             issuer: LeaderLease::new(placement::ISSUER),
             placement: LeaderLease::new(placement::PLACEMENT),
         };
@@ -302,6 +308,7 @@ fn doors(parts: &NodeParts, agent: &Arc<dyn Executor>, tokens: AuthorizedTokens)
         tokens: Arc::new(PodTokens::new(tokens)),
         puller: parts.puller.clone(),
         mounter: Arc::default(),
+        metrics: Arc::default(),
         images: Arc::default(),
         starts: starts(),
         quorum: match &parts.mesh {

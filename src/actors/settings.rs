@@ -220,6 +220,7 @@ impl NetworkSettings {
             vxlan_sources: self.vxlan_sources.clone(),
             source_check_exempt: self.source_check_exempt.clone(),
             open_firewall: self.open_firewall,
+            kubelet_port: None,
         }
     }
 
@@ -369,6 +370,8 @@ pub struct ApiSettings {
 pub struct AgentSettings {
     /// Pods that fit on the node.
     pub max_pods: u32,
+    /// The port of the kubelet pages; 0 disables it.
+    pub kubelet_port: u16,
     /// Images that are pulled at once.
     pub parallel_pulls: usize,
     /// Whether containers that say nothing about seccomp get the default profile.

@@ -12,6 +12,7 @@ mod filters;
 pub mod fuzz;
 pub mod gateway;
 pub mod handlers;
+pub mod kubelet;
 pub mod metrics;
 pub mod request;
 pub mod server;

@@ -21,6 +21,7 @@ mod pinned;
 mod renewal;
 mod request;
 mod revocation;
+mod serving;
 mod space_reserve;
 mod stored;
 #[cfg(test)]
@@ -50,6 +51,7 @@ pub use pinned::{PinError, pinned_client_config};
 pub use renewal::{OwnAuthority, Renewal, Signer};
 pub use request::{request, request_as, request_for, request_in_groups, requested_key};
 pub use revocation::{PAGE, RevocationError, Revocations};
+pub use serving::{KubeletCertificate, KubeletNames};
 pub use shoal_model::authority::Fingerprint;
 pub use space_reserve::prepare_reserve;
 pub use token::{JoinToken, TokenRecord};

@@ -193,6 +193,7 @@ fn agent() -> AgentSettings {
         name: "sim".into(),
         ips: vec![IpAddr::from([127, 0, 0, 1])],
         api_port: 6443,
+        kubelet_port: 0,
         barred: false,
         initial: Default::default(),
         mesh: Vec::new(),

@@ -164,6 +164,7 @@ fn facts(parts: &NodeStatusServices, health: Health) -> node::NodeFacts {
         name: settings.name.clone(),
         ips: settings.ips.clone(),
         api_port: settings.api_port,
+        kubelet_port: settings.kubelet_port,
         mesh: settings.mesh.clone(),
         decide_after: settings.decide_after,
         pod_cidr: settings.pod_cidr.clone(),

@@ -1,6 +1,7 @@
 //! What can be read of this node itself, by path as a kubelet has it: `healthz`, `metrics`, and the machine's logs. `usage` has what pods
 //! use.
 
+mod node_state;
 pub(super) mod usage;
 
 use std::collections::BTreeSet;
@@ -50,9 +51,13 @@ pub async fn read(parts: &PageServices, path: &str) -> Result<Page, Status> {
                 Err(error) => Err(refused(path, &error)),
             }
         }
-        ("metrics", "resource") => usage::resource(&parts.usage).await.map(text),
-        ("metrics", "cadvisor") => usage::cadvisor(&parts.usage).await.map(text),
-        ("stats", "summary") => usage::summary(&parts.usage).await.map(text),
+        ("metrics", "probes") => Ok(text(parts.usage.metrics.probes_text())),
+        ("pods", "") => node_state::pods(&parts.usage.own_pods).map(text),
+        ("runningpods", "") => Ok(text(node_state::running_pods(&containers(parts).await?))),
+        ("configz", "") => Ok(text(node_state::configz(&parts.usage.node))),
+        ("metrics", "resource") => usage::resource::page(&parts.usage).await.map(text),
+        ("metrics", "cadvisor") => usage::cadvisor::page(&parts.usage).await.map(text),
+        ("stats", "summary") => usage::summary::page(&parts.usage).await.map(text),
         _ => Err(Status::new(Reason::NotFound, format!("node endpoint {path:?} not found"))),
     }
 }
@@ -69,16 +74,22 @@ fn refused(path: &str, error: &io::Error) -> Status {
     Status::new(reason, format!("{path}: {error}"))
 }
 
+async fn containers(parts: &PageServices) -> Result<Vec<shoal_runtime::ContainerState>, Status> {
+    parts.runtime.containers().await.map_err(|error| Status::internal(error.to_string()))
+}
+
 /// Counts, under the names that a kubelet has for them.
 async fn metrics(parts: &PageServices) -> Result<String, Status> {
-    let states = parts.runtime.containers().await.map_err(|error| Status::internal(error.to_string()))?;
+    let states = containers(parts).await?;
     let running: Vec<_> = states.iter().filter(|state| matches!(state.phase, Phase::Running { .. })).collect();
+    let node = format!("{{node={:?}}}", parts.usage.node.name);
     let pods: BTreeSet<&str> = running.iter().map(|state| state.id.pod_uid.as_str()).collect();
     let gauges = [
+        ("kubelet_node_name", "The name of the node, as a label", node.as_str(), 1),
         ("kubelet_running_pods", "Number of pods with a running container", "", pods.len()),
         ("kubelet_running_containers", "Number of containers by state", "{container_state=\"running\"}", running.len()),
     ];
-    let mut out = super::mounter::metrics::text(&parts.storage).await;
+    let mut out = super::mounter::metrics::text(&parts.storage).await + &parts.usage.metrics.text();
     for (name, help, labels, value) in gauges {
         // Writing to a string cannot fail.
         let _ = write!(out, "# HELP {name} {help}.\n# TYPE {name} gauge\n{name}{labels} {value}\n");

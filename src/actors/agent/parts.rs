@@ -35,6 +35,8 @@ pub struct NodeSettings {
     pub ips: Vec<IpAddr>,
     /// Port of its API.
     pub api_port: u16,
+    /// The kubelet port that it has bound; 0 if none.
+    pub kubelet_port: u16,
     /// Where other nodes reach it, best first.
     pub mesh: Vec<SocketAddr>,
     /// Addresses of its pods, e.g. `10.244.0.0/24`.

@@ -12,6 +12,7 @@ use tokio::time::sleep;
 
 use super::images::ImageImports;
 use super::message::{Message, Supervised};
+use super::metrics::NodeMetrics;
 use super::parts::NodeSettings;
 use super::pod::message::PodMessage;
 use super::puller::ImagePuller;
@@ -36,6 +37,7 @@ pub struct PressureServices {
     pub runtime: Arc<dyn ContainerRuntime>,
     pub volumes: Arc<dyn Volumes>,
     pub puller: Arc<ImagePuller>,
+    pub metrics: Arc<NodeMetrics>,
     pub images: Arc<ImageImports>,
     pub logs: Arc<dyn shoal_runtime::logs::LogSource>,
 }
@@ -125,7 +127,7 @@ enum Relief {
 impl Relief {
     async fn bring(self, parts: &PressureServices, pods: &[Supervised]) {
         match self {
-            Self::Used(lacks) => evict(pods, users(parts, pods, lacks).await, lacks),
+            Self::Used(lacks) => evict(parts, pods, users(parts, pods, lacks).await, lacks),
             Self::Disk(lacks) => {
                 tracing::warn!(lacks, "the node's disk is almost full");
                 match remove_images(parts, pods).await {
@@ -137,7 +139,7 @@ impl Relief {
                 let candidates: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
                 let disk = parts.volumes.disk().await.unwrap_or_default();
                 if lacks == "inodes" || pressure::can_relieve_disk(&candidates, disk) {
-                    evict(pods, candidates, lacks);
+                    evict(parts, pods, candidates, lacks);
                 }
             }
         }
@@ -157,11 +159,12 @@ async fn users(parts: &PressureServices, pods: &[Supervised], lacks: &str) -> Ve
     users
 }
 
-fn evict(pods: &[Supervised], candidates: Vec<Candidate>, lacks: &str) {
+fn evict(parts: &PressureServices, pods: &[Supervised], candidates: Vec<Candidate>, lacks: &str) {
     let Some(victim) = pressure::victim(&candidates) else { return };
     let uid = victim.pod.metadata.uid.as_deref().unwrap_or_default();
     if let Some((pod, supervisor)) = pods.iter().find(|(pod, _)| pod.uid() == uid) {
         tracing::warn!(pod = %pod.key, used = victim.used, lacks, "evicting pod because of node pressure");
+        parts.metrics.record_eviction(lacks);
         let _ = supervisor.cast(PodMessage::Evict(pressure::reason(victim, lacks)));
     }
 }

@@ -10,6 +10,7 @@ use super::fence::LeaseServices;
 use super::fence::deadlines::{DeadlineServices, FenceDeadlines};
 use super::gateway::LocalGateway;
 use super::images::{ImageImports, ImageServices};
+use super::metrics::NodeMetrics;
 use super::mounter::{Mounter, VolumeServices};
 use super::node::NodeStatusServices;
 use super::orphans::OrphanServices;
@@ -48,6 +49,8 @@ pub struct AgentServices {
     pub volumes: Arc<dyn Volumes>,
     /// What drivers have staged and published.
     pub mounter: Arc<Mounter>,
+    /// The series of the node's own `metrics` page.
+    pub metrics: Arc<NodeMetrics>,
     /// Probes over the network.
     pub prober: Arc<dyn Prober>,
     /// Logs of containers.
@@ -123,6 +126,7 @@ impl AgentServices {
 
     pub(super) fn pod_services(&self) -> PodServices {
         PodServices {
+            metrics: self.metrics.clone(),
             node: self.node.clone(),
             clock: self.clock.clone(),
             runtime: self.runtime.clone(),
@@ -194,6 +198,7 @@ impl AgentServices {
 
     pub(super) fn pressure_services(&self) -> PressureServices {
         PressureServices {
+            metrics: self.metrics.clone(),
             logs: self.logs.clone(),
             node: self.node.clone(),
             clock: self.clock.clone(),
@@ -215,7 +220,16 @@ impl AgentServices {
     }
 
     pub(super) fn usage_services(&self) -> UsageServices {
-        UsageServices { node: self.node.clone(), clock: self.clock.clone(), runtime: self.runtime.clone() }
+        UsageServices {
+            node: self.node.clone(),
+            clock: self.clock.clone(),
+            runtime: self.runtime.clone(),
+            metrics: self.metrics.clone(),
+            own_pods: self.own_pods(),
+            sampler: self.sampler.clone(),
+            storage: self.volume_services(),
+            logs: self.logs.clone(),
+        }
     }
 
     pub(super) fn page_services(&self) -> PageServices {

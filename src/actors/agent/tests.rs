@@ -7,6 +7,7 @@ mod final_phase;
 mod images;
 mod mounter;
 mod outages;
+mod pages;
 mod pressure;
 mod resize;
 mod restore;
@@ -72,6 +73,7 @@ impl Bench {
             network: HollowNetwork::new(Arc::clone(&machine)),
             volumes: volumes.clone(),
             mounter: Arc::default(),
+            metrics: Arc::default(),
             images: Arc::default(),
             prober: prober.clone(),
             logs: MemoryLogs::new(Arc::clone(&machine)),
@@ -143,6 +145,7 @@ fn settings() -> NodeSettings {
         name: "n1".to_owned(),
         ips: vec![IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1))],
         api_port: 6443,
+        kubelet_port: 0,
         mesh: Vec::new(),
         pod_cidr: "10.244.0.0/24".to_owned(),
         labels: BTreeMap::new(),

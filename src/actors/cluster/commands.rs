@@ -3,6 +3,7 @@
 //!
 //! Rooms: `sent` commands as they travel, `tokens` those of a worker's pods.
 
+pub mod kubelet;
 mod sent;
 #[cfg(test)]
 mod tests;

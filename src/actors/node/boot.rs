@@ -167,7 +167,7 @@ pub async fn start(settings: &NodeSettings, restarts: &Restarts) -> Result<Node,
     let mut place = membership::take(settings, &world).await?;
     membership::admin_kubeconfig(settings, &place, &world)?;
     let mut body = mesh_stack::start(settings, &place, &world).await?;
-    let network = platform::member_network(settings, &place);
+    let network = platform::member_network(settings, &place, body.kubelet_port());
     let store = store::open(settings, &mut place, &body.mesh, &world);
     let (store, ground) = futures::try_join!(store, platform::ground(settings, network, &world))?;
     membership::remove_replica_credentials(settings, &mut place)?;
@@ -224,7 +224,7 @@ fn parts(
 ) -> NodeParts {
     NodeParts {
         puller: platform::puller(settings, &ground.runtime),
-        agent: agent(settings, place, ground),
+        agent: AgentSettings { kubelet_port: body.kubelet_port().unwrap_or(0), ..agent(settings, place, ground) },
         runtime: ground.runtime.clone(),
         network: ground.network.clone(),
         volumes: ground.volumes.clone(),
@@ -321,6 +321,7 @@ fn agent(settings: &NodeSettings, place: &NodeMembership, ground: &Platform) -> 
         ips: place.addresses.clone(),
         cloud: settings.network.cloud,
         api_port: settings.listen.port(),
+        kubelet_port: 0,
         mesh: settings.mesh.advertise.clone(),
         pod_cidr: place.pod_cidr.to_string(),
         labels: labels(settings),

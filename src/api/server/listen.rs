@@ -5,6 +5,7 @@
 //! `share` how many connections one address may have; `certificate` ends connections with their client certificate.
 
 mod certificate;
+pub mod kubelet;
 mod limits;
 mod pass;
 mod quic;

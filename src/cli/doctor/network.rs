@@ -59,9 +59,13 @@ pub fn pod_network(settings: &NodeSettings, is_running: bool) -> Vec<(&'static s
 fn firewall(settings: &NodeSettings) -> Option<(&'static str, Finding)> {
     let chains = dropping_chains(&nft(&["list", "chains"]));
     let (api, vxlan) = (settings.listen.port(), settings.network.vxlan_port);
+    let scrapers = match settings.agent.kubelet_port {
+        0 => String::new(),
+        port => format!("; Prometheus and metrics-server need TCP port {port}"),
+    };
     let text = format!(
         "drop policy in {}: other nodes need UDP and TCP port {api} and UDP port {vxlan}, and pods need input and \
-         forwarding on {}",
+         forwarding on {}{scrapers}",
         chains.join(", "),
         settings.network.bridge
     );

@@ -49,6 +49,7 @@ impl Settings {
             api: ApiSettings::default(),
             agent: AgentSettings {
                 max_pods: 0,
+                kubelet_port: 0,
                 parallel_pulls: 0,
                 seccomp_default: true,
                 allowed_sysctls: Vec::new(),

@@ -250,6 +250,12 @@ const SETTINGS: &[Setting] = &[
     one("agent.max_pods", "number", "Maximum number of pods on the node.", |s, v| {
         parse::number(v, 1..=10_000).map(|pods| s.node.agent.max_pods = pods)
     }),
+    one(
+        "agent.kubelet_port",
+        "number",
+        "HTTPS port of the kubelet's read-only pages, such as `/metrics/cadvisor`, on the address of `listen`. 0 disables it.",
+        |s, v| parse::number(v, 0..=65_535).map(|port| s.node.agent.kubelet_port = port),
+    ),
     one("agent.parallel_pulls", "number", "Maximum number of concurrent image downloads.", |s, v| {
         parse::number(v, 1..=100).map(|pulls| s.node.agent.parallel_pulls = pulls)
     }),

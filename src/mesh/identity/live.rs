@@ -320,7 +320,7 @@ impl IdentityState {
 
 type Keys = (Arc<CertifiedKey>, Arc<CertifiedKey>, Certificate);
 
-fn keys(credential: &Credential, provider: &CryptoProvider) -> Result<Keys, Error> {
+pub(super) fn keys(credential: &Credential, provider: &CryptoProvider) -> Result<Keys, Error> {
     let unreadable = |error: rustls_pki_types::pem::Error| Error::Credential(error.to_string());
     let chain: Vec<CertificateDer<'static>> = CertificateDer::pem_slice_iter(credential.certificate_pem.as_bytes())
         .collect::<Result<_, _>>()

@@ -42,6 +42,8 @@ pub struct NodeFacts {
     pub ips: Vec<IpAddr>,
     /// Port of its API; 0 where it serves none.
     pub api_port: u16,
+    /// The port of its kubelet pages; 0 if it serves none.
+    pub kubelet_port: u16,
     /// Where other nodes reach it, best first.
     pub mesh: Vec<SocketAddr>,
     /// After how much silence it expects to be declared dead; zero where it does not say.
@@ -157,6 +159,10 @@ pub fn status_to_apply(known: &Map<String, Value>, facts: &NodeFacts, now: Times
     let known = known.get("status");
     let field = |name: &str| known.and_then(|known| known.get(name));
     let mut wanted = status(facts);
+    // A port that an earlier process reported must not outlive its listener.
+    if field("daemonEndpoints").is_some_and(|known| shoal_kube::json::number(known, "/kubeletEndpoint/Port") != 0) {
+        wanted.extend([daemon_endpoints(facts)]);
+    }
     if facts.cloud.is_external() && field("addresses").is_some() {
         wanted.remove("addresses");
     }
@@ -284,7 +290,13 @@ fn status(facts: &NodeFacts) -> Map<String, Value> {
             "name": name, "features": { "recursiveReadOnlyMounts": true, "userNamespaces": facts.user_namespaces },
         })),
     });
-    body.as_object().cloned().unwrap_or_default()
+    let mut status = body.as_object().cloned().unwrap_or_default();
+    status.extend((facts.kubelet_port != 0).then(|| daemon_endpoints(facts)));
+    status
+}
+
+fn daemon_endpoints(facts: &NodeFacts) -> (String, Value) {
+    ("daemonEndpoints".to_owned(), json!({ "kubeletEndpoint": { "Port": facts.kubelet_port } }))
 }
 
 /// What pods can have.
@@ -439,6 +451,18 @@ mod tests {
         assert_eq!(metadata_patch(node.as_object().unwrap(), &facts), None);
         facts.cloud = CloudProvider::BuiltIn;
         assert_eq!(metadata_patch(node.as_object().unwrap(), &facts).unwrap()["metadata"]["labels"][zone], "own");
+    }
+
+    #[test]
+    fn kubelet_port_follows_the_listener() {
+        let mut node = object(&NodeFacts::default(), Timestamp(0));
+        for kubelet_port in [10_250, 10_251, 0] {
+            let facts = NodeFacts { kubelet_port, ..NodeFacts::default() };
+            let status = status_to_apply(node.as_object().unwrap(), &facts, Timestamp(0)).unwrap();
+            shoal_kube::managed::merge_own(&mut node["status"], &status);
+            assert_eq!(node["status"]["daemonEndpoints"]["kubeletEndpoint"]["Port"], kubelet_port);
+            assert_eq!(status_to_apply(node.as_object().unwrap(), &facts, Timestamp(0)), None);
+        }
     }
 
     #[test]

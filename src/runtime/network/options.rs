@@ -50,6 +50,8 @@ pub struct TrafficOptions {
     pub source_check_exempt: Vec<String>,
     /// Whether rules for pod traffic are added to the host's firewall.
     pub open_firewall: bool,
+    /// The kubelet port that this node has bound. The host's firewall lets pods reach it.
+    pub kubelet_port: Option<u16>,
 }
 
 impl Default for TrafficOptions {
@@ -60,6 +62,7 @@ impl Default for TrafficOptions {
             vxlan_sources: Vec::new(),
             source_check_exempt: Vec::new(),
             open_firewall: true,
+            kubelet_port: None,
         }
     }
 }

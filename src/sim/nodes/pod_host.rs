@@ -125,6 +125,7 @@ impl PodHost {
             name: name.to_owned(),
             ips: vec![IpAddr::V4(self.address())],
             api_port: 6443,
+            kubelet_port: 0,
             mesh: Vec::new(),
             pod_cidr: format!("10.244.{}.0/24", third(self.slot)),
             labels: BTreeMap::new(),

@@ -9,6 +9,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
 use super::{Known, VolumeServices, call, driver, volumes};
+use crate::agent::metrics::exposition::{Durations, Exposition, labels};
 use shoal_runtime::volume::VolumeUsage;
 
 /// How long a measurement is given out: a plain directory has to be walked.
@@ -35,32 +36,62 @@ pub(super) struct Measurement {
 
 /// Number and time of calls, by driver, operation and success.
 #[derive(Default)]
-pub(super) struct CallCosts(Mutex<BTreeMap<(String, &'static str, bool), (u64, Duration)>>);
+pub(super) struct CallCosts(Mutex<BTreeMap<(String, &'static str, bool), Durations>>);
 
 impl CallCosts {
     pub fn count(&self, driver: &str, operation: &'static str, ok: bool, took: Duration) {
-        let mut all = self.0.lock();
-        let (count, sum) = all.entry((driver.to_owned(), operation, ok)).or_default();
-        (*count, *sum) = (*count + 1, *sum + took);
+        self.0.lock().entry((driver.to_owned(), operation, ok)).or_default().observe(took);
     }
 
     fn text(&self) -> String {
-        let name = "storage_operation_duration_seconds";
-        let mut out = format!("# HELP {name} Duration of volume operations in seconds.\n# TYPE {name} summary\n");
-        for ((driver, operation, ok), (count, sum)) in &*self.0.lock() {
+        let mut page = Exposition::default();
+        page.family("storage_operation_duration_seconds", "histogram", "Duration of volume operations in seconds");
+        for ((driver, operation, ok), durations) in &*self.0.lock() {
             let status = if *ok { "success" } else { "fail-unknown" };
-            let labels = format!("{{operation_name={operation:?},status={status:?},volume_plugin={driver:?}}}");
-            out += &format!("{name}_sum{labels} {}\n{name}_count{labels} {count}\n", sum.as_secs_f64());
+            let labels = labels(&[("operation_name", operation), ("status", status), ("volume_plugin", driver)]);
+            page.histogram(&labels, durations);
         }
-        out
+        page.finish()
     }
+}
+
+/// The usage of a claim as of its last measurement, and its user.
+pub struct ClaimUsage {
+    pub pod_uid: String,
+    /// The name of the volume in the pod.
+    pub volume: String,
+    pub namespace: String,
+    pub claim: String,
+    pub usage: VolumeUsage,
+}
+
+/// The measured claims, once for each pod that mounts them.
+pub async fn claim_usages(parts: &VolumeServices) -> Vec<ClaimUsage> {
+    let mut usages = Vec::new();
+    for known in measure_all(parts).await {
+        let usage = *known.usage.usage.lock();
+        let (Some((namespace, claim)), Some(usage)) = (&known.record.claim, usage) else { continue };
+        usages.extend(known.published.iter().map(|(pod_uid, volume)| ClaimUsage {
+            pod_uid: pod_uid.clone(),
+            volume: volume.clone(),
+            namespace: namespace.clone(),
+            claim: claim.clone(),
+            usage,
+        }));
+    }
+    usages
+}
+
+async fn measure_all(parts: &VolumeServices) -> Vec<Known> {
+    let all: Vec<Known> = volumes(parts).await.map(|all| all.lock().values().cloned().collect()).unwrap_or_default();
+    let begun: Vec<_> = all.iter().filter_map(|known| measure(parts, known)).collect();
+    let _ = timeout(SCRAPE_WAITS, futures::future::join_all(begun)).await;
+    all
 }
 
 /// All of them in Prometheus' text format.
 pub async fn text(parts: &VolumeServices) -> String {
-    let all: Vec<Known> = volumes(parts).await.map(|all| all.lock().values().cloned().collect()).unwrap_or_default();
-    let begun: Vec<_> = all.iter().filter_map(|known| measure(parts, known)).collect();
-    let _ = timeout(SCRAPE_WAITS, futures::future::join_all(begun)).await;
+    let all = measure_all(parts).await;
     let mut out = parts.mounter.costs.text();
     for (name, help, value) in GAUGES {
         let name = format!("kubelet_volume_stats_{name}");

@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::Pod;
 
 use crate::agent::fence::deadlines::FenceDeadlines;
 use crate::agent::images::ImageServices;
+use crate::agent::metrics::NodeMetrics;
 use crate::agent::mounter::VolumeServices;
 use crate::agent::parts::NodeSettings;
 use crate::agent::puller::ImagePuller;
@@ -43,6 +44,7 @@ pub struct PodServices {
     pub shutdown: Arc<MachineShutdown>,
     pub storage: VolumeServices,
     pub imports: ImageServices,
+    pub metrics: Arc<NodeMetrics>,
 }
 
 /// Where an action is done: one pod at one version. Cheap to clone.

@@ -33,7 +33,10 @@ const WAIT_AGAIN_AFTER: Duration = Duration::from_secs(1);
 pub async fn perform(site: &PodContext, action: &PodAction, myself: &ActorRef<PodMessage>) -> ActionOutcome {
     let cause = format!("{:016x}", site.cause);
     let span = tracing::info_span!("pod", cause, pod = %site.object.key);
-    act(site, action, myself).instrument(span).await
+    let began = tokio::time::Instant::now();
+    let outcome = act(site, action, myself).instrument(span).await;
+    site.parts.metrics.record_action(&site.object, action, &outcome, began);
+    outcome
 }
 
 #[fault("leave-volumes", before parts.tokens.forget => return ActionOutcome::Done)]

@@ -2,6 +2,7 @@
 //! `network` its part in services.
 
 mod directories;
+mod kubelet;
 mod network;
 
 use std::sync::atomic::AtomicBool;
@@ -110,6 +111,7 @@ impl ClusterServices<'_> {
         api.begin();
         let renewal = self.renewal(body, &identity, authority_client);
         let signed = self.authority_work(core, body, &identity, &authority_service);
+        let kubelet = self.kubelet(core, body, &identity);
         let standing = TrustSync {
             identity,
             live: body.live.clone(),
@@ -129,7 +131,7 @@ impl ClusterServices<'_> {
             children.extend([api.child(), quorum_controller.child()]);
             children.extend(signed);
         }
-        children.push(recovery.child());
+        children.extend(kubelet.into_iter().chain([recovery.child()]));
         children.extend(self.feed(core, body));
         children.extend(self.onlookers(core, body));
         children.extend(self.service_network(core, &body.mesh));

@@ -48,6 +48,8 @@ pub struct MeshStack {
     pub door: Arc<JoinEndpoint>,
     /// The API's sockets.
     pub listeners: Listeners,
+    /// The kubelet port, if it is bound.
+    pub kubelet: Option<Arc<listen::kubelet::KubeletListener>>,
     /// What feeds the store of a worker.
     pub follower: Option<Arc<Follower>>,
     /// The addresses given with `--join` to a node that was a member already.
@@ -86,7 +88,8 @@ pub async fn start(settings: &NodeSettings, place: &NodeMembership, world: &Worl
     let door = Arc::new(JoinEndpoint::default());
     let gossip = settings.mesh.membership();
     let tasks = Threads::Consensus.enter(|| spawn(&world.tasks, endpoint.clone(), task, door.clone(), gossip));
-    Ok(MeshStack { mesh, live, endpoint, fabric, door, listeners, follower: None, seeds, tasks })
+    let kubelet = crate::kubelet::bind(settings).await;
+    Ok(MeshStack { mesh, live, endpoint, fabric, door, listeners, kubelet, follower: None, seeds, tasks })
 }
 
 /// Neither task can be restarted, so the end of either ends the node process.
@@ -108,6 +111,11 @@ fn spawn(
 }
 
 impl MeshStack {
+    /// The number of the kubelet port, if it is bound.
+    pub fn kubelet_port(&self) -> Option<u16> {
+        self.kubelet.as_ref().map(|listener| listener.port())
+    }
+
     /// Lets objects come to `store`: from the leader, or on a worker from any replica.
     pub fn connect(&mut self, store: &Store, data: &Path, world: &World) {
         replicas::export(self.mesh.exports(), store);

@@ -231,12 +231,17 @@ pub fn network_options(settings: &NodeSettings, pod_cidr: IpRanges) -> NetworkOp
 }
 
 /// The pod network of a node that has its place in a cluster.
-pub(super) fn member_network(settings: &NodeSettings, place: &NodeMembership) -> NetworkOptions {
+pub(super) fn member_network(
+    settings: &NodeSettings,
+    place: &NodeMembership,
+    kubelet_port: Option<u16>,
+) -> NetworkOptions {
     NetworkOptions {
         api: api_address(settings, place.pod_cidr.primary(), place.service_cidr.primary()),
         services: Some(place.service_cidr),
         cluster_cidr: place.cluster_cidr,
         node_addresses: place.addresses.clone(),
+        traffic: shoal_runtime::network::bridge::TrafficOptions { kubelet_port, ..settings.network.traffic() },
         ..network_options(settings, place.pod_cidr)
     }
 }

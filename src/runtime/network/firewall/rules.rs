@@ -45,6 +45,7 @@ pub struct Rules {
     /// For each family, the node's pod range and the cluster's.
     ranges: Vec<(Cidr, Cidr)>,
     api_port: Option<u16>,
+    kubelet_port: Option<u16>,
 }
 
 impl Rules {
@@ -53,13 +54,14 @@ impl Rules {
             bridge: options.bridge.clone(),
             ranges: options.pod_cidr.iter().map(|pods| (pods, options.cluster_of(pods))).collect(),
             api_port: options.api.map(|api| api.node.port()),
+            kubelet_port: options.traffic.kubelet_port,
         }
     }
 
     #[cfg(test)]
     pub fn example() -> Self {
         let ranges = vec![("10.244.1.0/24".parse().unwrap(), "10.244.0.0/16".parse().unwrap())];
-        Self { bridge: "shoal0".into(), ranges, api_port: Some(6443) }
+        Self { bridge: "shoal0".into(), ranges, api_port: Some(6443), kubelet_port: None }
     }
 
     /// The address families of pods.
@@ -87,7 +89,7 @@ impl Rules {
         }
     }
 
-    /// Pods reach DNS, the API and Services whose endpoint is on the host network, but no other port of the host.
+    /// Pods reach DNS, the API, the kubelet port and Services whose endpoint is on the host network, but nothing else.
     /// Other nodes probe the bridge address.
     fn input(&self, pods: Cidr, cluster: Cidr) -> Vec<Rule> {
         let (bridge, ip) = (&self.bridge, NftFamily::of(pods.family()).ip);
@@ -104,6 +106,9 @@ impl Rules {
             rule(format!("-s {cluster} -p {icmp}"), format!("{ip} saddr {cluster} meta l4proto {icmp}")),
             rule(format!("-s {cluster} -m conntrack --ctstate DNAT"), format!("{ip} saddr {cluster} ct status dnat")),
         ]);
+        rules.extend(self.kubelet_port.map(|port| {
+            rule(format!("-s {cluster} -p tcp -m tcp --dport {port}"), format!("{ip} saddr {cluster} tcp dport {port}"))
+        }));
         rules.extend(self.api_port.map(|port| {
             rule(
                 format!("-s {pods} -i {bridge} -p tcp -m tcp --dport {port}"),
