@@ -8,6 +8,7 @@ mod probe;
 mod routes;
 mod source;
 mod status;
+pub mod traffic;
 
 use std::io;
 use std::path::Path;

@@ -104,6 +104,8 @@ pub struct Core {
     pub agent: Arc<dyn Executor>,
     /// Imports, pulls and prunes images.
     pub images: NodeImages,
+    /// The traffic of this node's Ingress proxy.
+    pub ingress_traffic: super::edge_process::traffic::IngressTraffic,
     /// Names of the planners among the control actors.
     pub actors: Arc<BTreeSet<&'static str>>,
     /// The series of this node's own `metrics` page.
@@ -192,6 +194,7 @@ impl Node {
             agent,
             images: NodeImages::new(doors.image_services()),
             actors,
+            ingress_traffic: Default::default(),
             node_metrics: doors.metrics.clone(),
             local_gateway: Arc::new(doors.gateway()),
             issuer: LeaderLease::new(placement::ISSUER),

@@ -359,6 +359,8 @@ pub struct ApiSettings {
     pub protobuf_cache: usize,
     /// The audit log.
     pub audit: AuditSettings,
+    /// The export of traces.
+    pub tracing: shoal_api::otlp::TracingSettings,
     /// The `authn.webhook` settings.
     pub authentication_webhook: ReviewSettings,
     /// The `authz.webhook` settings.

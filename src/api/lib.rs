@@ -14,6 +14,7 @@ pub mod gateway;
 pub mod handlers;
 pub mod kubelet;
 pub mod metrics;
+pub mod otlp;
 pub mod request;
 pub mod server;
 mod webhook_kubeconfig;

@@ -17,34 +17,42 @@ use prometheus_client::registry::Registry;
 /// Upper bounds of the latency buckets, in seconds.
 const BUCKETS: [f64; 14] = [0.000_5, 0.001, 0.002, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0, 60.0];
 
-/// What a request was; every value is from a bounded set.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+/// A subset of kube-apiserver's buckets. The rules of kubernetes-mixin select 1, 5 and 30.
+const SLI_BUCKETS: [f64; 11] = [0.05, 0.1, 0.2, 0.4, 0.6, 1.0, 2.0, 5.0, 10.0, 30.0, 60.0];
+/// The buckets of kube-apiserver, in hours.
+const EXPIRY_BUCKETS: [f64; 14] =
+    [0.0, 0.5, 1.0, 2.0, 6.0, 12.0, 24.0, 48.0, 96.0, 168.0, 720.0, 2_160.0, 4_320.0, 8_640.0];
+
+/// The labels of a request, as in kube-apiserver. Every value is from a bounded set.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct Labels {
-    /// `get`, `list`, ...
+    /// The HTTP method, or `LIST`, `WATCH`, `APPLY` or `CONNECT`.
     pub verb: &'static str,
     /// API group.
     pub group: &'static str,
+    /// API version.
+    pub version: &'static str,
     /// Plural, with the subresource.
     pub resource: &'static str,
     /// Of the subresource; empty for the object.
     pub subresource: &'static str,
-    /// Status code.
-    pub code: u16,
+    /// `resource`, `namespace` or `cluster`; empty for a request without a resource.
+    pub scope: &'static str,
+    /// Always `apiserver`.
+    pub component: &'static str,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Timed {
-    verb: &'static str,
-    group: &'static str,
-    resource: &'static str,
-}
+type LabelsWithCode = (Labels, [(&'static str, u16); 1]);
 
 /// All counts of one API.
 #[derive(Clone)]
 pub struct Metrics {
     registry: Arc<RwLock<Registry>>,
-    requests: Family<Labels, Counter<u64, AtomicU64>>,
-    durations: Family<Timed, Histogram>,
+    requests: Family<LabelsWithCode, Counter<u64, AtomicU64>>,
+    terminations: Family<LabelsWithCode, Counter<u64, AtomicU64>>,
+    durations: Family<Labels, Histogram>,
+    sli_durations: Family<Labels, Histogram>,
+    certificate_expiry: Histogram,
     in_flight: Gauge<i64, AtomicI64>,
     watches: Gauge<i64, AtomicI64>,
 }
@@ -62,7 +70,10 @@ impl Metrics {
     /// All at zero.
     pub fn new() -> Self {
         let requests = Family::default();
-        let durations = Family::<Timed, Histogram>::new_with_constructor(|| Histogram::new(BUCKETS));
+        let terminations = Family::default();
+        let durations = Family::<Labels, Histogram>::new_with_constructor(|| Histogram::new(BUCKETS));
+        let sli_durations = Family::<Labels, Histogram>::new_with_constructor(|| Histogram::new(SLI_BUCKETS));
+        let certificate_expiry = Histogram::new(EXPIRY_BUCKETS.map(|hours| hours * 3_600.0));
         let (in_flight, watches) = (Gauge::default(), Gauge::default());
         let mut registry = Registry::default();
         registry.register(
@@ -82,7 +93,14 @@ impl Metrics {
             "Number of open watches and streams",
             Gauge::clone(&watches),
         );
-        Self { registry: Arc::new(RwLock::new(registry)), requests, durations, in_flight, watches }
+        let text = "Number of API requests that were rejected because of overload";
+        registry.register("apiserver_request_terminations", text, Family::clone(&terminations));
+        let text = "Duration of an API request in seconds, without the waits for admission webhooks and for a seat";
+        registry.register("apiserver_request_sli_duration_seconds", text, Family::clone(&sli_durations));
+        let text = "Remaining validity of the client certificate of an API request in seconds";
+        registry.register("apiserver_client_certificate_expiration_seconds", text, certificate_expiry.clone());
+        let registry = Arc::new(RwLock::new(registry));
+        Self { registry, requests, terminations, durations, sli_durations, certificate_expiry, in_flight, watches }
     }
 
     /// Lets another part of the node add its own counts.
@@ -102,11 +120,21 @@ impl Metrics {
         GaugeGuard(self.watches.clone())
     }
 
-    /// Counts a request that has been answered.
-    pub fn answered(&self, labels: &Labels, took: Duration) {
-        let timed = Timed { verb: labels.verb, group: labels.group, resource: labels.resource };
-        self.requests.get_or_create(labels).inc();
-        self.durations.get_or_create(&timed).observe(took.as_secs_f64());
+    /// Counts a request that has been answered. `waited` is the part of `took` that was spent in queues and webhooks.
+    pub fn answered(&self, labels: &Labels, code: u16, took: Duration, waited: Duration) {
+        self.requests.get_or_create(&(*labels, [("code", code)])).inc();
+        self.durations.get_or_create(labels).observe(took.as_secs_f64());
+        self.sli_durations.get_or_create(labels).observe(took.saturating_sub(waited).as_secs_f64());
+    }
+
+    /// Counts a request that a limit rejected.
+    pub fn count_termination(&self, labels: &Labels, code: u16) {
+        self.terminations.get_or_create(&(*labels, [("code", code)])).inc();
+    }
+
+    /// Records the remaining validity of a client's certificate.
+    pub fn observe_client_certificate(&self, remaining: Duration) {
+        self.certificate_expiry.observe(remaining.as_secs_f64());
     }
 
     /// Everything, as text. `more` are gauges that are read now: name, help, value.

@@ -11,6 +11,7 @@ mod quic;
 mod quota;
 
 mod request;
+pub mod traffic;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -20,7 +21,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use prometheus_client::metrics::counter::Counter;
 use rustls::sign::CertifiedKey;
 
@@ -30,6 +31,7 @@ pub use certificates::{CertificateError, certified};
 pub use listen::IngressPorts;
 use shoal_model::ObjectKey;
 use shoal_plan::net::ingress::{RouteTable, ServicePort};
+use traffic::{RouteMeter, RouteMeters, TrafficReport};
 
 /// Idle connections that are kept to one endpoint.
 const MAX_IDLE: usize = 64;
@@ -46,9 +48,19 @@ pub struct IngressConfig {
 /// Gives the endpoints of a service's port as they are now, those first that should be asked.
 pub type EndpointsNow = Arc<dyn Fn(&ServicePort) -> Vec<SocketAddr> + Send + Sync>;
 
+/// An [`IngressConfig`] in use.
+#[derive(Default)]
+struct ActiveConfig {
+    routes: RouteTable,
+    certificates: BTreeMap<ObjectKey, Arc<CertifiedKey>>,
+    /// In the order of [`RouteTable::owners`].
+    meters: Vec<Arc<RouteMeter>>,
+}
+
 /// The proxy.
 pub struct IngressProxy {
-    config: RwLock<Arc<IngressConfig>>,
+    config: RwLock<Arc<ActiveConfig>>,
+    meters: Mutex<RouteMeters>,
     endpoints: EndpointsNow,
     http1: Client<HttpConnector, ForwardedBody>,
     http2: Client<HttpConnector, ForwardedBody>,
@@ -81,6 +93,7 @@ impl IngressProxy {
         };
         Arc::new(Self {
             config: RwLock::default(),
+            meters: Mutex::default(),
             endpoints,
             http1: client(false),
             http2: client(true),
@@ -95,7 +108,14 @@ impl IngressProxy {
 
     /// Serves this from the next request on.
     pub fn configure(&self, config: IngressConfig) {
-        *self.config.write() = Arc::new(config);
+        let IngressConfig { routes, certificates } = config;
+        let meters = self.meters.lock().configure(routes.owners());
+        *self.config.write() = Arc::new(ActiveConfig { routes, certificates, meters });
+    }
+
+    /// Takes the traffic of each route since the last call.
+    pub fn take_traffic(&self) -> TrafficReport {
+        self.meters.lock().report()
     }
 
     /// Requests so far: all, unrouted, and failed.
@@ -104,7 +124,7 @@ impl IngressProxy {
         [requests.get(), unrouted.get(), failed.get()]
     }
 
-    fn config(&self) -> Arc<IngressConfig> {
+    fn config(&self) -> Arc<ActiveConfig> {
         Arc::clone(&self.config.read())
     }
 }

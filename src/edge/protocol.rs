@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, Interest};
 use tokio::net::UnixStream;
 
+use crate::ingress::traffic::TrafficReport;
 use crate::sockets::{NamedSockets, SocketName};
 use shoal_model::{ObjectKey, Revision};
 use shoal_plan::net::ingress::RouteTable;
@@ -162,6 +163,9 @@ pub struct EdgeStatus {
     pub dns_counts: [u64; 3],
     /// Ingress requests since the process started: all, unrouted, failed.
     pub ingress_counts: [u64; 3],
+    /// The traffic of Ingress routes since the last status.
+    #[serde(default)]
+    pub traffic: TrafficReport,
     /// Log lines since the last status.
     pub log: String,
     /// Log lines dropped since the last status.

@@ -133,6 +133,7 @@ impl EdgeServer {
             dead_upstreams: self.dns.dead_upstreams(),
             dns_counts: self.dns.counts(),
             ingress_counts: self.proxy.counts(),
+            traffic: self.proxy.take_traffic(),
             log,
             dropped_log_lines,
         }

@@ -42,12 +42,14 @@ pub mod slow_calls;
 mod subresource;
 mod target;
 pub mod token_keys;
+pub mod trace;
 pub mod unreadable;
 mod unstored;
 mod update;
 mod watch;
 mod webhook_calls;
 pub mod webhook_client;
+pub mod webhook_wait;
 mod write;
 
 use std::sync::Arc;

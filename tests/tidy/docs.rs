@@ -12,6 +12,7 @@
 mod commands;
 mod links;
 mod markdown;
+mod monitoring;
 mod names;
 mod repository;
 

@@ -15,6 +15,7 @@ use shoal_model::{ObjectKey, Revision};
 use shoal_plan::queue::Due;
 use shoal_plan::{Command, Plan};
 use shoal_registry::slow_calls::until_slow;
+use shoal_registry::trace;
 
 /// Commands of one plan that are under way at once.
 pub const COMMANDS_AT_ONCE: usize = 64;
@@ -51,6 +52,7 @@ type UnitResult = (Revision, Option<(Command, Status)>);
 pub(super) async fn carry(control: &Control, due: Due, plan: Plan) -> Execution {
     let mut revision = Revision(0);
     let said = plan.commands.first().map_or("nothing", Command::name);
+    let span = trace::span(due.cause, "reconcile").with("user.name", &control.identity).with("shoal.object", &due.key);
     // The pods of a node belong to unrelated workloads. In other plans, more calls would only overload the slow webhook.
     let max_slow = if due.key.is(id::NODES) { MAX_SLOW_COMMANDS } else { 0 };
     for wave in waves(plan.commands) {
@@ -61,6 +63,7 @@ pub(super) async fn carry(control: &Control, due: Due, plan: Plan) -> Execution 
                 tracing::debug!(controller = %control.identity, key = %due.key, message = %status.message, "plan is out of date");
                 return Execution { due, revision, verdict, said };
             }
+            span.end(true);
             let noted = note_refusal(control, &due, &command, &status, revision).await;
             return Execution { due, revision: revision.max(noted), verdict: CommandResult::Refused(status), said };
         }

@@ -9,6 +9,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::registry::Registry;
 use tokio::sync::watch;
 
+use super::traffic::IngressTraffic;
 use crate::network::applied::AppliedRules;
 use shoal_edge::protocol::{EdgeStatus, IngressState};
 use shoal_plan::Command;
@@ -34,6 +35,7 @@ pub struct EdgeHandle {
     is_current: watch::Sender<bool>,
     events: Mutex<Vec<Command>>,
     counters: [Counter; 6],
+    traffic: IngressTraffic,
     /// The process that reported last, and its counts.
     counted: Mutex<(u32, [u64; 6])>,
 }
@@ -50,6 +52,12 @@ pub struct EdgeReport {
 }
 
 impl EdgeHandle {
+    /// A handle that adds the traffic of Ingress routes to `traffic`.
+    pub fn new(traffic: IngressTraffic) -> Self {
+        traffic.expect_reports();
+        Self { traffic, ..Self::default() }
+    }
+
     /// Adds the DNS and Ingress counters to the node's metrics.
     pub fn register(&self, registry: &mut Registry) {
         for ((name, help), counter) in METRICS.into_iter().zip(&self.counters) {
@@ -92,6 +100,7 @@ impl EdgeHandle {
         for ((counter, count), last) in self.counters.iter().zip(counts).zip(last) {
             counter.inc_by(if pid == last_pid { count.saturating_sub(last) } else { count });
         }
+        self.traffic.add(status.traffic);
         if status.dropped_log_lines > 0 {
             tracing::warn!(lines = status.dropped_log_lines, "the edge process dropped log lines");
         }

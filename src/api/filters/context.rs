@@ -1,6 +1,7 @@
 //! The state of one request as it passes the filters.
 
 use std::net::IpAddr;
+use std::time::Duration;
 
 use http::header::HeaderName;
 use http::{HeaderMap, Method, Request, StatusCode};
@@ -24,6 +25,7 @@ use shoal_registry::audit::AuditRecord;
 use shoal_registry::authz::{Decision, unauthorized};
 use shoal_registry::identity::Identity;
 use shoal_registry::query::Query;
+use shoal_registry::trace;
 
 /// Identifies a request in its response and in the audit log.
 pub const AUDIT_ID: HeaderName = HeaderName::from_static("audit-id");
@@ -54,7 +56,12 @@ pub struct RequestContext<'a> {
     pub outcome: Option<RequestOutcome>,
     /// Disabled before authentication, and if the audit policy does not select the request.
     pub audit: AuditRecord,
+    /// The time spent waiting for a seat and for admission webhooks.
+    pub waited: Duration,
     pub(super) held: HeldCapacity,
+    /// The `verb` label of the request metrics.
+    pub(super) metric_verb: &'static str,
+    pub(super) has_passed_filters: bool,
 }
 
 /// The parts of an HTTP request besides its path and body.
@@ -118,7 +125,10 @@ impl<'a> RequestContext<'a> {
             decision: None,
             outcome: None,
             audit: AuditRecord::default(),
+            waited: Duration::ZERO,
             held: HeldCapacity::default(),
+            metric_verb: "",
+            has_passed_filters: false,
         };
         (context, body)
     }
@@ -149,6 +159,15 @@ impl<'a> RequestContext<'a> {
     /// Releases the seat of a request that waits for a slow webhook. The request ends without one.
     pub fn release_seat(&mut self) {
         self.held.seat = None;
+    }
+
+    /// Records that every filter accepted the request, and adds it to its client's trace. An anonymous client cannot
+    /// force sampling.
+    pub fn accept(&mut self) {
+        self.has_passed_filters = true;
+        if self.sender.as_ref().is_some_and(|sender| !sender.is_anonymous()) {
+            trace::join(self.cause, || header(&self.head.headers, &HeaderName::from_static("traceparent")));
+        }
     }
 
     /// Builds the handler's view of the request.

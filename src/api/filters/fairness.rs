@@ -40,7 +40,9 @@ impl Filter for FairnessFilter {
         let flow = context.flow.clone().unwrap_or_else(|| Flow::of_user(&user.user));
         // If each ServiceAccount is a flow, a namespace must not gain seats by creating more of them.
         let namespace = user.account_namespace().filter(|_| flow.of.ends_with(&*user.user)).map(Arc::from);
+        let queued_at = tokio::time::Instant::now();
         let seat = self.seats.take(flow, namespace, &flows).await;
+        context.waited += queued_at.elapsed();
         context.held.seat = Some(seat.ok_or_else(too_many_requests)?);
         Ok(())
     }

@@ -1,19 +1,21 @@
-//! The outermost filter: request metrics, and the log of malformed requests.
+//! The outermost filter: request metrics, the request's span, and the log of malformed requests.
 
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use http::Response;
+use http::header::CONTENT_TYPE;
+use http::{Method, Response, StatusCode};
 
 use super::chain::Filter;
 use super::context::RequestContext;
 use super::refusals::RefusalLog;
 use crate::metrics::{Labels, Metrics};
 use crate::request::body::Body;
+use crate::request::headers::header;
 use crate::request::request_info::RequestInfo;
 use shoal_kube::catalog::Catalog;
 use shoal_kube::status::Status;
-use shoal_registry::Registry;
+use shoal_registry::{Registry, trace};
 
 /// Counts and times every request, including those that a later filter rejects.
 pub struct Observation {
@@ -29,6 +31,11 @@ pub struct Observation {
 impl Filter for Observation {
     async fn enter(&self, context: &mut RequestContext<'_>) -> Result<(), Status> {
         context.held.gauge = Some(self.metrics.hold_request());
+        // The handler takes the headers.
+        context.metric_verb = metric_verb(context);
+        if let Some(expires) = context.peer.expires {
+            self.metrics.observe_client_certificate(expires.since(context.started));
+        }
         Ok(())
     }
 
@@ -39,19 +46,63 @@ impl Filter for Observation {
         tracing::debug!(code = outcome.code.as_u16(), ?client, ?error, "answered");
         self.refusals.answered(context.client_ip(), outcome.code, context.started);
         let code = outcome.code.as_u16();
-        let other = Labels { verb: "other", group: "", resource: "", subresource: "", code };
-        let labels = resource_labels(&self.registry.catalog(), &context.info, code).unwrap_or(other);
-        self.metrics.answered(&labels, self.registry.world().clock.now().since(context.started));
+        let target = resource_labels(&self.registry.catalog(), &context.info).unwrap_or_default();
+        let labels = Labels { verb: context.metric_verb, component: "apiserver", ..target };
+        self.metrics.answered(&labels, code, self.registry.world().clock.now().since(context.started), context.waited);
+        if outcome.code == StatusCode::TOO_MANY_REQUESTS && !context.has_passed_filters {
+            self.metrics.count_termination(&labels, code);
+        }
+        record_span(context, &labels, outcome.code);
+    }
+}
+
+/// Omits the query and the path after a subresource, which can contain credentials.
+fn record_span(context: &RequestContext<'_>, labels: &Labels, code: StatusCode) {
+    let name = || {
+        let name = format!("{} {}/{}", labels.verb, labels.resource, labels.subresource);
+        name.trim_end_matches(['/', ' ']).to_owned()
+    };
+    let rest = context.info.resource.as_ref().map_or("", |resource| &resource.rest);
+    trace::request_span(context.cause, context.started, name)
+        .with("http.request.method", &context.head.method)
+        .with("url.path", &context.info.path.strip_suffix(rest).unwrap_or_default())
+        .with_number("http.response.status_code", code.as_u16().into())
+        .with("user.name", &context.sender.as_ref().map_or("", |sender| &*sender.user))
+        .end(code.is_server_error());
+}
+
+/// Follows `cleanVerb` in `k8s.io/apiserver/pkg/endpoints/metrics`.
+fn metric_verb(context: &RequestContext<'_>) -> &'static str {
+    let is_apply = || header(&context.head.headers, &CONTENT_TYPE).starts_with("application/apply-patch+");
+    match (context.info.verb, &context.head.method) {
+        ("watch", _) => "WATCH",
+        _ if context.info.is_long_running() => "CONNECT",
+        ("list", _) => "LIST",
+        (_, &(Method::GET | Method::HEAD)) => "GET",
+        (_, &Method::POST) => "POST",
+        (_, &Method::PUT) => "PUT",
+        (_, &Method::PATCH) if is_apply() => "APPLY",
+        (_, &Method::PATCH) => "PATCH",
+        (_, &Method::DELETE) => "DELETE",
+        _ => "other",
     }
 }
 
 /// Takes the label values from the catalog and never from the path, so that a client cannot create time series.
-fn resource_labels(catalog: &Catalog, info: &RequestInfo, code: u16) -> Option<Labels> {
+fn resource_labels(catalog: &Catalog, info: &RequestInfo) -> Option<Labels> {
     let requested = info.resource.as_ref()?;
     let resource = catalog.find(&requested.group, &requested.version, &requested.plural)?;
     let subresource = match &*requested.subresource {
         "" => "",
         name => resource.subresource(name)?.name,
     };
-    Some(Labels { verb: info.verb, group: resource.id.group, resource: resource.id.plural, subresource, code })
+    let scope = if !requested.effective_name().is_empty() || info.verb == "create" {
+        "resource"
+    } else if requested.namespace.is_empty() {
+        "cluster"
+    } else {
+        "namespace"
+    };
+    let (group, version) = (resource.id.group, resource.version);
+    Some(Labels { group, version, resource: resource.id.plural, subresource, scope, ..Labels::default() })
 }

@@ -54,6 +54,7 @@ use shoal_plan::flow::Flows;
 use shoal_registry::Registry;
 use shoal_registry::authz::Authorizer;
 use shoal_registry::slow_calls::on_slow;
+use shoal_registry::webhook_wait;
 use shoal_view::ObjectCache;
 use shoal_world::entropy::Entropy;
 
@@ -221,7 +222,12 @@ impl Service {
         let mut run = FilterRun::new(&self.filters, context);
         let serve = async {
             let result = match run.enter().await {
-                Ok(()) => self.route(&mut run.context, body).await,
+                Ok(()) => {
+                    run.context.accept();
+                    let (result, waited) = webhook_wait::measure(pin!(self.route(&mut run.context, body))).await;
+                    run.context.waited += waited;
+                    result
+                }
                 Err(rejection) => Err(rejection),
             };
             let (mut response, error) = match result {

@@ -11,6 +11,7 @@ mod network;
 mod oidc;
 mod pod_security;
 mod registration;
+mod tracing;
 
 use std::time::Duration;
 
@@ -38,6 +39,7 @@ pub fn all() -> impl Iterator<Item = &'static Setting> {
         .chain(pod_security::SETTINGS)
         .chain(auth_webhooks::SETTINGS)
         .chain(audit::SETTINGS)
+        .chain(tracing::SETTINGS)
         .chain(network::SETTINGS)
         .chain(registration::SETTINGS)
         .chain(manifests::SETTINGS)

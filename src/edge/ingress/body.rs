@@ -1,8 +1,8 @@
 //! A request's body on its way to an endpoint. Until the first byte is asked for it can still go to another one.
 
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
@@ -10,6 +10,8 @@ use http_body_util::BodyExt as _;
 use http_body_util::combinators::UnsyncBoxBody;
 use hyper::body::{Body, Frame, SizeHint};
 use parking_lot::Mutex;
+
+use super::traffic::RouteMeter;
 
 /// Why a body ended early.
 pub type BodyError = Box<dyn std::error::Error + Send + Sync>;
@@ -27,6 +29,7 @@ struct Upload {
     waiting: Mutex<Option<ClientBody>>,
     received: AtomicU64,
     limit: u64,
+    meter: OnceLock<Arc<RouteMeter>>,
 }
 
 impl ForwardedBody {
@@ -35,9 +38,16 @@ impl ForwardedBody {
         let size = body.size_hint();
         let shared = (!body.is_end_stream()).then(|| {
             let waiting = Mutex::new(Some(body.map_err(Into::into).boxed_unsync()));
-            Arc::new(Upload { waiting, received: AtomicU64::new(0), limit })
+            Arc::new(Upload { waiting, received: AtomicU64::new(0), limit, meter: OnceLock::new() })
         });
         Self { shared, taken: None, size }
+    }
+
+    /// Adds the bytes that arrive from now on to the counters of a route.
+    pub(super) fn count_in(&self, meter: &Arc<RouteMeter>) {
+        if let Some(upload) = &self.shared {
+            upload.meter.get_or_init(|| Arc::clone(meter));
+        }
     }
 
     /// The same body for another try.
@@ -80,6 +90,9 @@ impl Body for ForwardedBody {
         }
         let bytes = frame.iter().flatten().find_map(Frame::data_ref).map_or(0, Bytes::len);
         upload.received.fetch_add(bytes as u64, Ordering::Relaxed);
+        if let Some(meter) = upload.meter.get() {
+            meter.count_received(bytes);
+        }
         Poll::Ready(if this.is_too_large() { Some(Err("the body is too large".into())) } else { frame })
     }
 

@@ -21,6 +21,7 @@ use tokio::time::timeout;
 use super::IngressProxy;
 use super::body::{BodyError, ForwardedBody};
 use super::headers::{self, Client};
+use super::traffic::{MeteredBody, MeteredRequest};
 use crate::drain::Drain;
 use crate::passing::{end_hop, joined};
 use shoal_plan::net::ingress::RouteTarget;
@@ -56,7 +57,11 @@ impl IngressProxy {
         // A stream of gRPC has no size.
         let limit = if is_grpc(&request) { u64::MAX } else { self.max_body };
         let request = request.map(|body| ForwardedBody::new(body, limit));
-        let mut answer = self.pass_on(request, client).await.unwrap_or_else(|status| {
+        let mut metered = None;
+        let mut answer = self.pass_on(request, client, &mut metered).await.unwrap_or_else(|status| {
+            if let Some(metered) = &mut metered {
+                metered.respond(status);
+            }
             let count = if status == StatusCode::NOT_FOUND { &self.counts.unrouted } else { &self.counts.failed };
             count.inc();
             refusal(status)
@@ -78,6 +83,7 @@ impl IngressProxy {
         &self,
         mut request: Request<ForwardedBody>,
         client: Client,
+        metered: &mut Option<MeteredRequest>,
     ) -> Result<Response<AnswerBody>, StatusCode> {
         headers::check(&request)?;
         let host = headers::host(&request);
@@ -85,7 +91,12 @@ impl IngressProxy {
             let name = headers::host_name(&host).ok_or(StatusCode::BAD_REQUEST)?;
             let path = RequestPath::parse(request.uri().path()).map_err(|_| StatusCode::BAD_REQUEST)?;
             let config = self.config();
-            match config.routes.route(name, &path).ok_or(StatusCode::NOT_FOUND)? {
+            let (route, owner) = config.routes.route_with_owner(name, &path).ok_or(StatusCode::NOT_FOUND)?;
+            if let Some(meter) = config.meters.get(owner) {
+                request.body().count_in(meter);
+                *metered = Some(meter.begin());
+            }
+            match route {
                 RouteTarget::Service(to) => ((self.endpoints)(to), to.is_h2c || is_grpc(&request)),
                 RouteTarget::Unavailable => return Err(StatusCode::SERVICE_UNAVAILABLE),
             }
@@ -94,7 +105,8 @@ impl IngressProxy {
         let (mut head, body) = request.into_parts();
         head.version = if is_h2c { Version::HTTP_2 } else { Version::HTTP_11 };
         headers::forward(&mut head.headers, host, client);
-        Ok(answered(self.ask(&endpoints, head, body).await?, upgrade, &self.drain))
+        let answer = self.ask(&endpoints, head, body).await?;
+        Ok(answered(answer, upgrade, &self.drain, metered.take()))
     }
 
     /// Tries endpoints in turn, for as long as repeating the request can do no harm.
@@ -160,19 +172,30 @@ fn target(uri: &Uri, endpoint: SocketAddr) -> Option<Uri> {
     Uri::builder().scheme(Scheme::HTTP).authority(endpoint.to_string()).path_and_query(path).build().ok()
 }
 
-fn answered(mut answer: Response<Incoming>, upgrade: Option<OnUpgrade>, drain: &Drain) -> Response<AnswerBody> {
+fn answered(
+    mut answer: Response<Incoming>,
+    upgrade: Option<OnUpgrade>,
+    drain: &Drain,
+    mut metered: Option<MeteredRequest>,
+) -> Response<AnswerBody> {
+    if let Some(metered) = &mut metered {
+        metered.respond(answer.status());
+    }
     if answer.status() == StatusCode::SWITCHING_PROTOCOLS
         && let Some(own) = upgrade
     {
         let other = hyper::upgrade::on(&mut answer);
         // Ends with either of the two connections.
-        shoal_world::task::spawn_bounded(drain.track(joined(own, other)));
+        shoal_world::task::spawn_bounded(drain.track(async move {
+            joined(own, other).await;
+            drop(metered);
+        }));
         return answer.map(|_| nothing());
     }
     let (mut head, body) = answer.into_parts();
     end_hop(&mut head.headers);
     head.version = Version::HTTP_11;
-    Response::from_parts(head, body.boxed_unsync())
+    Response::from_parts(head, MeteredBody { body, request: metered }.boxed_unsync())
 }
 
 fn nothing() -> AnswerBody {

@@ -17,6 +17,7 @@ use super::*;
 mod access;
 mod limits;
 mod protocols;
+mod traffic;
 
 const MAX_BODY: u64 = 1 << 20;
 

@@ -39,7 +39,25 @@ pub struct RouteTable {
     hosts: BTreeMap<String, HostRoutes>,
     /// Secrets with certificates, by host as above.
     certificates: BTreeMap<String, ObjectKey>,
+    /// One entry for each configured backend. Routes refer to it by position.
+    owners: Vec<RouteOwner>,
 }
+
+/// The rule that a route comes from. Its traffic is counted under this key.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct RouteOwner {
+    /// The namespace of the Ingress.
+    pub namespace: Arc<str>,
+    /// The name of the Ingress.
+    pub ingress: Arc<str>,
+    /// The name of the backend Service; empty for a resource backend.
+    pub service: Arc<str>,
+    /// The host of the rule, which may have a wildcard; empty for all hosts.
+    pub host: Arc<str>,
+}
+
+/// The target of a route, with the position of its owner in [`RouteTable::owners`].
+type OwnedTarget = (RouteTarget, usize);
 
 /// The routes of one host.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,14 +65,14 @@ struct HostRoutes {
     /// In the order of [`PathMatch::rank`].
     paths: Vec<PathRoute>,
     /// For requests that match no path.
-    default: Option<RouteTarget>,
+    default: Option<OwnedTarget>,
 }
 
 /// A path and where it leads.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct PathRoute {
     path: PathMatch,
-    to: RouteTarget,
+    to: OwnedTarget,
     /// The namespace of its Ingress.
     namespace: Arc<str>,
 }
@@ -136,18 +154,28 @@ pub fn is_ours(object: &Object, snapshot: &Snapshot) -> bool {
 impl RouteTable {
     fn add_routes(&mut self, ingress: &Object, spec: &IngressSpec, services: &Services) {
         let is_blocked = ingress_annotations::blocking(ingress.meta.annotations.as_ref()).next().is_some();
-        let target = |backend: &IngressBackend| match backend::resolve(backend, &ingress.key.namespace, services) {
-            Ok(port) if !is_blocked => RouteTarget::Service(port),
-            _ => RouteTarget::Unavailable,
+        let mut target = |backend: &IngressBackend, host: &str| {
+            self.owners.push(RouteOwner {
+                namespace: Arc::clone(&ingress.key.namespace),
+                ingress: Arc::clone(&ingress.key.name),
+                service: backend.service.as_ref().map_or("", |service| service.name.as_str()).into(),
+                host: host.into(),
+            });
+            let target = match backend::resolve(backend, &ingress.key.namespace, services) {
+                Ok(port) if !is_blocked => RouteTarget::Service(port),
+                _ => RouteTarget::Unavailable,
+            };
+            (target, self.owners.len() - 1)
         };
-        let default = spec.default_backend.as_ref().map(target);
         let rules = spec.rules.as_deref().unwrap_or_default();
         if rules.is_empty() {
+            let default = spec.default_backend.as_ref().map(|backend| target(backend, ""));
             self.hosts.entry(String::new()).or_default().offer_default(default.as_ref());
         }
         for rule in rules {
-            let routes = self.hosts.entry(rule.host.as_deref().unwrap_or_default().to_ascii_lowercase()).or_default();
-            routes.offer_default(default.as_ref());
+            let host = rule.host.as_deref().unwrap_or_default().to_ascii_lowercase();
+            let routes = self.hosts.entry(host.clone()).or_default();
+            routes.offer_default(spec.default_backend.as_ref().map(|backend| target(backend, &host)).as_ref());
             for path in rule.http.iter().flat_map(|http| &http.paths) {
                 let text = path.path.as_deref().unwrap_or_default();
                 let exactly = PathMatch::of_rule(text, &path.path_type);
@@ -157,7 +185,8 @@ impl RouteTable {
                     .filter(|_| is_blocked);
                 for matched in std::iter::once(exactly).chain(covering) {
                     let namespace = Arc::clone(&ingress.key.namespace);
-                    routes.offer_path(PathRoute { path: matched, to: target(&path.backend), namespace }, is_blocked);
+                    let to = target(&path.backend, &host);
+                    routes.offer_path(PathRoute { path: matched, to, namespace }, is_blocked);
                 }
             }
         }
@@ -178,9 +207,20 @@ impl RouteTable {
     /// Where a request goes; `host` is without its port. If a backend could read the path as that of an unavailable route,
     /// the request is unavailable too.
     pub fn route(&self, host: &str, path: &RequestPath<'_>) -> Option<&RouteTarget> {
+        self.route_with_owner(host, path).map(|(target, _)| target)
+    }
+
+    /// Like [`Self::route`], with the position of the route's owner in [`Self::owners`].
+    pub fn route_with_owner(&self, host: &str, path: &RequestPath<'_>) -> Option<(&RouteTarget, usize)> {
         let routes = self.of_host(&self.hosts, host)?;
         let mut alternatives = path.alternatives().filter_map(|path| routes.find(path));
-        alternatives.find(|target| **target == RouteTarget::Unavailable).or_else(|| routes.find(path.normalized()))
+        let unavailable = alternatives.find(|(target, _)| *target == RouteTarget::Unavailable);
+        unavailable.or_else(|| routes.find(path.normalized())).map(|(target, owner)| (target, *owner))
+    }
+
+    /// The owners of all routes. An owner can occur more than once.
+    pub fn owners(&self) -> &[RouteOwner] {
+        &self.owners
     }
 
     /// The Secret with the certificate for a host.
@@ -203,7 +243,7 @@ impl RouteTable {
 
 impl HostRoutes {
     /// Sets the default backend, unless an older Ingress has set it.
-    fn offer_default(&mut self, target: Option<&RouteTarget>) {
+    fn offer_default(&mut self, target: Option<&OwnedTarget>) {
         if self.default.is_none() {
             self.default = target.cloned();
         }
@@ -219,7 +259,7 @@ impl HostRoutes {
         }
     }
 
-    fn find(&self, path: &str) -> Option<&RouteTarget> {
+    fn find(&self, path: &str) -> Option<&OwnedTarget> {
         self.paths.iter().find(|route| route.path.covers(path)).map(|route| &route.to).or(self.default.as_ref())
     }
 }

@@ -87,6 +87,8 @@ impl Warnings {
 pub struct AdmissionRequest<'a> {
     /// The acting user.
     pub identity: &'a Identity,
+    /// The causal ID of the request, for tracing.
+    pub cause: u64,
     /// The operation.
     pub operation: Operation,
     /// The resource in the requested group and version, which may differ from the stored ones.

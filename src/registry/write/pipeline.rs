@@ -29,6 +29,7 @@ use crate::outcome::{Deleted, Written};
 use crate::renewal::NodeLeases;
 use crate::restore_pause::pause_check;
 use crate::target::ResourceRef;
+use crate::trace::{self, TraceSpan};
 use crate::unreadable::stand_in;
 use crate::webhook_client::WebhookClient;
 use shoal_kube::catalog::SharedCatalog;
@@ -165,7 +166,9 @@ impl<'a> Pipeline<'a> {
         };
         let current = record.zip(old.as_ref()).map(|(record, object)| Current { record, object });
         let plugin_warnings = Warnings::default();
+        let span = self.span("admit");
         let admitted = self.admit(current, change, options, &plugin_warnings).await;
+        span.end(admitted.is_err());
         let (mut admitted, plugin_warnings) = with_warnings(admitted, plugin_warnings)?;
         admitted.warnings.extend(plugin_warnings);
         if let Some(Current { record, object }) = current
@@ -509,7 +512,18 @@ impl<'a> Pipeline<'a> {
             ops.push(pause_check(self.store, &ops));
         }
         let txn = Txn { ops, fence: self.caller.fence.clone(), cause: self.caller.cause };
-        self.store.of(storage).commit(txn).await.map(|outcome| outcome.revision)
+        let span = self.span("commit");
+        let outcome = self.store.of(storage).commit(txn).await;
+        span.end(outcome.is_err());
+        outcome.map(|outcome| outcome.revision)
+    }
+
+    fn span(&self, name: &str) -> TraceSpan {
+        trace::span(self.caller.cause, name)
+            .with("shoal.resource", &self.target.resource.id.plural)
+            .with("k8s.namespace.name", &self.target.namespace)
+            .with("shoal.object", &self.target.name)
+            .with("user.name", &self.caller.identity.user)
     }
 
     fn commit_failure(&self, own_key: &ObjectKey, error: &store::Error) -> Failure {
@@ -560,6 +574,7 @@ impl<'a> Pipeline<'a> {
             metrics: self.metrics,
             webhook_client: self.webhook_client,
             webhook_calls: &self.caller.webhook_calls,
+            cause: self.caller.cause,
             identity: &self.caller.identity,
             operation,
             resource: self.target.resource,

@@ -1,17 +1,25 @@
 //! `docs/reference/metrics.md` is generated from the metrics that a running node exports.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::{Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 
-use super::{Node, node_on, pod, ready, shell};
+use super::super::node::free_port;
+use super::{Node, pod, ready, shell};
 
 const PAGE: &str = "docs/reference/metrics.md";
 const REGENERATE: &str = "BLESS=1 cargo test --test cluster metrics_reference";
 
 /// The title, path and description of each metrics endpoint. `NODE` stands for a node's name.
-const ENDPOINTS: [(&str, &str, &str); 4] = [
+const ENDPOINTS: [(&str, &str, &str); 5] = [
     ("Node process", "/metrics", "The API server, store, controllers, network and tasks of the node that responds."),
-    ("Kubelet", "/api/v1/nodes/NODE/proxy/metrics", "The pods and volumes of a node."),
+    (
+        "Kubelet",
+        "/api/v1/nodes/NODE/proxy/metrics",
+        "The pods, volumes, DNS server and Ingress proxy of any node, and its view of the quorum.",
+    ),
+    ("Probes", "/api/v1/nodes/NODE/proxy/metrics/probes", "The results of container probes."),
     ("Resource usage", "/api/v1/nodes/NODE/proxy/metrics/resource", "CPU and memory usage, as a kubelet reports it."),
     ("cAdvisor", "/api/v1/nodes/NODE/proxy/metrics/cadvisor", "A subset of cAdvisor's container metrics."),
 ];
@@ -43,7 +51,12 @@ fn families(text: &str) -> BTreeMap<String, Family> {
             family.labels.extend(names.filter(|label| *label != "le").map(str::to_owned));
         }
     }
-    found.into_iter().collect()
+    let mut merged = BTreeMap::<String, Family>::new();
+    for (name, mut family) in found {
+        family.labels.extend(merged.remove(&name).into_iter().flat_map(|earlier| earlier.labels));
+        merged.insert(name, family);
+    }
+    merged
 }
 
 fn section((title, path, description): (&str, &str, &str), text: &str) -> String {
@@ -56,7 +69,7 @@ fn section((title, path, description): (&str, &str, &str), text: &str) -> String
     out
 }
 
-/// The counters of controller failures. A node omits them until a failure occurs.
+/// The counters of controller failures and of overload. A node omits them until a failure occurs.
 fn failure_counters() -> String {
     let counters = shoal_actors::control::Metrics::default();
     let labels = vec![("controller".to_owned(), "example".to_owned())];
@@ -64,6 +77,7 @@ fn failure_counters() -> String {
     counters.undecodable.get_or_create(&labels).inc();
     let metrics = shoal_api::metrics::Metrics::new();
     metrics.extend(|registry| counters.register(registry));
+    metrics.count_termination(&shoal_api::metrics::Labels::default(), 429);
     metrics.text(&[])
 }
 
@@ -79,18 +93,45 @@ fn use_extensions(node: &Node) {
     assert!(get.as_ref().is_err_and(|error| error.contains("conversion webhook")), "{get:?}");
 }
 
+/// Sends requests to an Ingress without a backend until the node reports one.
+fn use_ingress(node: &Node, port: u16) {
+    node.apply(
+        "apiVersion: networking.k8s.io/v1\nkind: Ingress\nmetadata: {name: web}\nspec: {ingressClassName: shoal, \
+         defaultBackend: {service: {name: absent, port: {number: 80}}}, rules: [{host: shop.test}]}\n",
+    );
+    let series = r#"_responses_total{namespace="default",ingress="web",service="absent",host="shop.test",code="503"}"#;
+    node.eventually(&["get", "--raw", "/api/v1/nodes/node-a/proxy/metrics"], |all| {
+        if let Ok(mut stream) = TcpStream::connect(("127.0.0.1", port)) {
+            let _ = stream.write_all(b"GET / HTTP/1.1\r\nHost: shop.test\r\nConnection: close\r\n\r\n");
+            let _ = stream.read_to_end(&mut Vec::new());
+        }
+        all.contains(series)
+    });
+}
+
 #[test]
 fn metrics_reference_is_current() {
-    let node = node_on(None);
+    let collector = TcpListener::bind("127.0.0.1:0").unwrap();
+    let http_port = free_port();
+    let settings = format!(
+        "ingress.http_port = {http_port}\ningress.https_port = {}\n\
+         tracing.endpoint = \"http://{}\"\ntracing.samples_per_million = 0\n",
+        free_port(),
+        collector.local_addr().unwrap(),
+    );
+    let node = Node::start_with("embedded", &settings);
+    node.busybox();
     // These objects give the metrics of volumes, and of kinds without effect, a sample that shows their labels.
     let objects = "apiVersion: v1\nkind: PersistentVolumeClaim\nmetadata: {name: data}\n\
         spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 16Mi}}}\n---\n\
         apiVersion: resource.k8s.io/v1\nkind: DeviceClass\nmetadata: {name: unused}\nspec: {}\n";
     let volumes = "  volumes: [{name: data, persistentVolumeClaim: {claimName: data}}]\n";
-    let main = shell("exec sleep 3600", "volumeMounts: [{name: data, mountPath: /data}]");
+    let probe = "readinessProbe: {exec: {command: [sh, -c, exit]}, periodSeconds: 1}";
+    let main = shell("exec sleep 3600", &format!("volumeMounts: [{{name: data, mountPath: /data}}], {probe}"));
     node.apply(&[objects, &pod("user", volumes, &[main])].concat());
     ready(&node, "user");
     use_extensions(&node);
+    use_ingress(&node, http_port);
     node.eventually(&["get", "--raw", "/metrics"], |all| all.contains("shoal_side_store_orderer{"));
     let kubelet = ["get", "--raw", "/api/v1/nodes/node-a/proxy/metrics"];
     node.eventually(&kubelet, |all| all.contains("kubelet_volume_stats_used_bytes{"));

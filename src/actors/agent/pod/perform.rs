@@ -33,9 +33,13 @@ const WAIT_AGAIN_AFTER: Duration = Duration::from_secs(1);
 pub async fn perform(site: &PodContext, action: &PodAction, myself: &ActorRef<PodMessage>) -> ActionOutcome {
     let cause = format!("{:016x}", site.cause);
     let span = tracing::info_span!("pod", cause, pod = %site.object.key);
+    let step = super::action_span::begin(site.cause, &site.object.key, action);
     let began = tokio::time::Instant::now();
     let outcome = act(site, action, myself).instrument(span).await;
     site.parts.metrics.record_action(&site.object, action, &outcome, began);
+    if let Some(step) = step {
+        step.end(matches!(outcome, ActionOutcome::Failed(_)));
+    }
     outcome
 }
 

@@ -4,6 +4,7 @@
 mod directories;
 mod kubelet;
 mod network;
+mod series;
 
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
@@ -105,6 +106,7 @@ impl ClusterServices<'_> {
         let _ = core.service.cluster.set(members.shared());
         let counts = NetworkMetrics { mesh: body.mesh.clone(), endpoint: body.endpoint.clone() };
         core.service.metrics.extend(|registry| registry.register_collector(Box::new(counts)));
+        self.start_telemetry(core, body);
         let keys = self.key_ring(body, &identity);
         let quorum_controller = self.quorum_controller(core, body, &cluster_config, Arc::new(keys), holds_key);
         let api = self.api_certificate(core, body, &identity, &authority_client, addresses);

@@ -7,7 +7,9 @@ use tokio::time::Instant;
 use super::config::Webhook;
 use crate::admission::exemption::Enforcement;
 use crate::admission::request::AdmissionRequest;
+use crate::trace;
 use crate::webhook_client::{CallLimits, WebhookError};
+use crate::webhook_wait::PendingCall;
 use shoal_kube::status::Status;
 use shoal_model::Uid;
 use shoal_policy::review::{EncodedRequest, ReviewError, ReviewResponse, WebhookPatch, WebhookPhase};
@@ -87,7 +89,12 @@ impl WebhookCall<'_> {
             WebhookPhase::Validating => VALIDATING_RESPONSE_BYTES,
         };
         let limits = CallLimits { timeout: self.timeout(), max_response_bytes: allowance + 2 * body.len() };
-        let body = request.webhook_calls.track(request.webhook_client.post(config, body.into(), limits)).await?;
+        let span = trace::span(request.cause, "webhook").with("shoal.webhook", &webhook.name);
+        let pending = PendingCall::begin();
+        let body = request.webhook_calls.track(request.webhook_client.post(config, body.into(), limits)).await;
+        drop(pending);
+        span.end(body.is_err());
+        let body = body?;
         let interpret = async {
             let mut response = ReviewResponse::parse(&body, version, webhook.phase, &uid)?;
             if request.audit.is_enabled() {

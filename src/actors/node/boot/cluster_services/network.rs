@@ -59,6 +59,11 @@ impl ClusterServices<'_> {
             Err(error) => tracing::error!(%error, "failed to pass the DNS sockets to the edge process"),
         }
         core.service.metrics.extend(|registry| edge.register(registry));
+        core.node_metrics.extend(|registry| {
+            edge.register(registry);
+            // On this page only, so that a sum over all targets counts each request once.
+            registry.register_collector(Box::new(core.ingress_traffic.clone()));
+        });
         let (ports, cgroup) = ((options.http_port, options.https_port), Path::new(&cgroup_root(settings)).join("edge"));
         let launcher = EdgeLauncher { run: settings.run.clone(), cgroup, options, dns, world: self.world.clone() };
         let (cache, executor, store) = (core.cache.clone(), core.agent.clone(), core.registry.store().clone());
@@ -78,7 +83,7 @@ impl ClusterServices<'_> {
     /// Where services lead from this node, and what they are called.
     pub(super) fn service_network(&self, core: &Core, mesh: &Mesh) -> Vec<Child> {
         let (network, sockets) = (&self.settings.network, self.dns.lock().take());
-        let edge = sockets.is_some().then(Arc::<EdgeHandle>::default);
+        let edge = sockets.is_some().then(|| Arc::new(EdgeHandle::new(core.ingress_traffic.clone())));
         let applied = Arc::new(AppliedRules::with_edge(edge.as_ref().map(|edge| edge.applied.clone())));
         let took = Histogram::new(BUCKETS);
         let help = "Time from a Service change to the update of the node's rules in seconds";

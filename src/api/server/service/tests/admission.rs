@@ -109,6 +109,7 @@ async fn admit(
     let catalog = Catalog::built_in();
     let warnings = Warnings::default();
     let request = AdmissionRequest {
+        cause: 0,
         identity: &Identity::admin(),
         operation: Operation::Create,
         resource: catalog.by_id(id::PODS).unwrap(),

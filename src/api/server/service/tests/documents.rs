@@ -41,7 +41,7 @@ async fn metrics_count_what_was_asked() {
     let api = TestApi::start().await;
     api.get("/api/v1/pods").await;
     let text = api.send("GET", "/metrics", Value::Null).await.text;
-    let line = r#"apiserver_request_total{verb="list",group="",resource="pods",subresource="",code="200"} 1"#;
+    let line = r#"apiserver_request_total{verb="LIST",group="",version="v1",resource="pods",subresource="",scope="cluster",component="apiserver",code="200"} 1"#;
     assert!(text.contains(line), "{text}");
     assert!(text.contains("shoal_store_objects "));
 }

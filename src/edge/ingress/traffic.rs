@@ -1,0 +1,268 @@
+//! Counts the requests of each configured Ingress route.
+//!
+//! The counters hold only what happened since the last report. The node process adds the reports up, so its totals
+//! continue when the edge process is replaced. No key comes from a request, so clients cannot add entries.
+
+use std::collections::BTreeMap;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::StatusCode;
+use hyper::body::{Body, Frame, Incoming, SizeHint};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use shoal_plan::net::ingress::RouteOwner;
+
+/// Upper bounds of the duration buckets in seconds. They are the defaults of Prometheus' clients, plus 1 ms and 60 s.
+pub const DURATION_BUCKETS: [f64; 13] = [0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 60.0];
+/// Distinct status codes of one route. A further code counts as the first of its class, such as 400 for 418.
+const MAX_CODES: usize = 32;
+/// The code of a request whose client left before the response. It is the one that nginx logs.
+const CLIENT_CLOSED: u16 = 499;
+
+/// The traffic of one route during some period.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RouteCounts {
+    /// Requests that arrived.
+    pub requests: u64,
+    /// Responses by status code.
+    pub codes: BTreeMap<u16, u64>,
+    /// Responses by the time to their headers: one entry for each of [`DURATION_BUCKETS`], and one for the rest.
+    pub durations: [u64; DURATION_BUCKETS.len() + 1],
+    /// The sum of those times.
+    pub duration_sum: Duration,
+    /// Bytes of request bodies.
+    pub received_bytes: u64,
+    /// Bytes of response bodies.
+    pub sent_bytes: u64,
+    /// Requests in progress at the end of the period, including held requests and upgraded connections.
+    pub in_flight: u64,
+    /// The integral of `in_flight` over the period. Divided by the period, it is the mean concurrency.
+    pub busy: Duration,
+}
+
+/// The traffic since the previous report.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TrafficReport {
+    /// Whether `routes` lists every configured route. Otherwise it omits idle routes.
+    pub is_full: bool,
+    /// The counts by route.
+    pub routes: Vec<(RouteOwner, RouteCounts)>,
+}
+
+impl RouteCounts {
+    /// Extends the period by the one that follows it.
+    pub fn add(&mut self, later: &Self) {
+        self.requests += later.requests;
+        later.codes.iter().for_each(|(code, count)| self.count_code(*code, *count));
+        self.durations.iter_mut().zip(later.durations).for_each(|(sum, count)| *sum += count);
+        self.duration_sum += later.duration_sum;
+        self.received_bytes += later.received_bytes;
+        self.sent_bytes += later.sent_bytes;
+        self.in_flight = later.in_flight;
+        self.busy += later.busy;
+    }
+
+    /// Responses with a 5xx status.
+    pub fn errors(&self) -> u64 {
+        self.codes.range(500..600).map(|(_, count)| count).sum()
+    }
+
+    fn count_code(&mut self, code: u16, count: u64) {
+        let has_own_entry = self.codes.len() < MAX_CODES || self.codes.contains_key(&code);
+        *self.codes.entry(if has_own_entry { code } else { code / 100 * 100 }).or_default() += count;
+    }
+
+    fn count_response(&mut self, code: u16, took: Duration) {
+        self.count_code(code, 1);
+        let seconds = took.as_secs_f64();
+        if let Some(bucket) = self.durations.get_mut(DURATION_BUCKETS.partition_point(|bound| *bound < seconds)) {
+            *bucket += 1;
+        }
+        self.duration_sum += took;
+    }
+}
+
+/// The meters of all configured routes.
+#[derive(Default)]
+pub(super) struct RouteMeters {
+    meters: BTreeMap<RouteOwner, Arc<RouteMeter>>,
+    has_new_routes: bool,
+}
+
+impl RouteMeters {
+    /// Returns the meter of each owner, in order, and drops all other meters.
+    pub fn configure(&mut self, owners: &[RouteOwner]) -> Vec<Arc<RouteMeter>> {
+        let mut previous = std::mem::take(&mut self.meters);
+        self.has_new_routes = true;
+        let meter = |owner: &RouteOwner| {
+            Arc::clone(self.meters.entry(owner.clone()).or_insert_with(|| previous.remove(owner).unwrap_or_default()))
+        };
+        owners.iter().map(meter).collect()
+    }
+
+    /// Takes the counts since the last call.
+    pub fn report(&mut self) -> TrafficReport {
+        let is_full = std::mem::take(&mut self.has_new_routes);
+        let now = Instant::now();
+        let routes = self.meters.iter().filter_map(|(owner, meter)| {
+            let mut state = meter.0.lock();
+            state.advance(now);
+            let next = RouteCounts { in_flight: state.counts.in_flight, ..RouteCounts::default() };
+            let counts = std::mem::replace(&mut state.counts, next);
+            (is_full || counts != RouteCounts::default()).then(|| (owner.clone(), counts))
+        });
+        TrafficReport { is_full, routes: routes.collect() }
+    }
+}
+
+/// The counters of one route.
+#[derive(Default)]
+pub(super) struct RouteMeter(Mutex<MeterState>);
+
+#[derive(Default)]
+struct MeterState {
+    counts: RouteCounts,
+    /// The time up to which `counts.busy` is complete.
+    integrated_to: Option<Instant>,
+}
+
+impl RouteMeter {
+    /// Counts a request, which is in flight until the result is dropped.
+    pub fn begin(self: &Arc<Self>) -> MeteredRequest {
+        let now = Instant::now();
+        let mut state = self.0.lock();
+        state.advance(now);
+        state.counts.requests += 1;
+        state.counts.in_flight += 1;
+        MeteredRequest { meter: Arc::clone(self), waiting_since: Some(now) }
+    }
+
+    pub fn count_received(&self, bytes: usize) {
+        self.0.lock().counts.received_bytes += bytes as u64;
+    }
+}
+
+impl MeterState {
+    fn advance(&mut self, now: Instant) {
+        // Threads read the clock before they take the lock, so `now` can be slightly in the past.
+        let from = self.integrated_to.unwrap_or(now);
+        let in_flight = u32::try_from(self.counts.in_flight).unwrap_or(u32::MAX);
+        self.counts.busy += now.saturating_duration_since(from).saturating_mul(in_flight);
+        self.integrated_to = Some(now.max(from));
+    }
+}
+
+/// A request in flight.
+pub(super) struct MeteredRequest {
+    meter: Arc<RouteMeter>,
+    /// `None` once the response is counted.
+    waiting_since: Option<Instant>,
+}
+
+impl MeteredRequest {
+    /// Counts the response. The request stays in flight.
+    pub fn respond(&mut self, status: StatusCode) {
+        if let Some(since) = self.waiting_since.take() {
+            let took = since.elapsed();
+            self.meter.0.lock().counts.count_response(status.as_u16(), took);
+        }
+    }
+}
+
+impl Drop for MeteredRequest {
+    fn drop(&mut self) {
+        let now = Instant::now();
+        let mut state = self.meter.0.lock();
+        state.advance(now);
+        state.counts.in_flight = state.counts.in_flight.saturating_sub(1);
+        if let Some(since) = self.waiting_since {
+            state.counts.count_response(CLIENT_CLOSED, now.saturating_duration_since(since));
+        }
+    }
+}
+
+/// A response body that keeps its request in flight and counts its bytes.
+pub(super) struct MeteredBody {
+    pub body: Incoming,
+    pub request: Option<MeteredRequest>,
+}
+
+impl Body for MeteredBody {
+    type Data = Bytes;
+    type Error = hyper::Error;
+
+    fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
+        let this = self.get_mut();
+        let frame = ready!(Pin::new(&mut this.body).poll_frame(cx));
+        if let Some(data) = frame.iter().flatten().find_map(Frame::data_ref)
+            && let Some(request) = &this.request
+        {
+            request.meter.0.lock().counts.sent_bytes += data.len() as u64;
+        }
+        Poll::Ready(frame)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn owner(ingress: &str) -> RouteOwner {
+        RouteOwner { namespace: "shop".into(), ingress: ingress.into(), service: "web".into(), host: "a.test".into() }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn traffic_reports_cover_consecutive_periods() {
+        let mut meters = RouteMeters::default();
+        let meter = meters.configure(&[owner("busy"), owner("idle")]).remove(0);
+        let (mut answered, abandoned) = (meter.begin(), meter.begin());
+        tokio::time::advance(Duration::from_secs(2)).await;
+        answered.respond(StatusCode::BAD_GATEWAY);
+        let first = meters.report();
+        assert_eq!((first.is_full, first.routes.len()), (true, 2));
+        let mut total = first.routes[0].1.clone();
+        assert_eq!((total.requests, total.in_flight, total.busy.as_secs(), total.errors()), (2, 2, 4, 1));
+
+        drop(answered);
+        tokio::time::advance(Duration::from_secs(98)).await;
+        drop(abandoned);
+        let second = meters.report();
+        assert_eq!((second.is_full, second.routes.len()), (false, 1));
+        total.add(&second.routes[0].1);
+        assert_eq!((total.requests, total.in_flight, total.busy.as_secs()), (2, 0, 102));
+        assert_eq!(total.codes, [(499, 1), (502, 1)].into());
+        assert_eq!((total.durations[9], total.durations[13]), (1, 1));
+        assert_eq!(meters.report(), TrafficReport::default());
+    }
+
+    #[tokio::test]
+    async fn traffic_survives_a_change_of_other_routes() {
+        let mut meters = RouteMeters::default();
+        let _request = meters.configure(&[owner("kept"), owner("removed")])[0].begin();
+        meters.configure(&[owner("kept")]);
+        let report = meters.report();
+        let routes: Vec<_> = report.routes.iter().map(|(owner, counts)| (&*owner.ingress, counts.in_flight)).collect();
+        assert_eq!(routes, [("kept", 1)]);
+    }
+
+    #[test]
+    fn traffic_has_a_limited_number_of_status_codes() {
+        let mut counts = RouteCounts::default();
+        (100..1000).for_each(|code| counts.count_code(code, 1));
+        assert_eq!((counts.codes.len(), counts.errors()), (MAX_CODES + 8, 100));
+    }
+}
