@@ -27,6 +27,7 @@ mod probing;
 mod provisioner;
 mod puller;
 mod roster;
+pub mod sampler;
 mod services;
 pub mod shutdown;
 pub mod slots;

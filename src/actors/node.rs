@@ -100,6 +100,8 @@ pub struct Core {
     pub registry: Arc<Registry>,
     /// The copy of every object.
     pub cache: Arc<ObjectCache>,
+    /// Samples the usage of this node and its pods.
+    pub sampler: Arc<super::agent::sampler::UsageSampler>,
     /// Writes as this node itself, whether it votes or not.
     pub agent: Arc<dyn Executor>,
     /// Imports, pulls and prunes images.
@@ -189,6 +191,7 @@ impl Node {
         let actors = Arc::new(controllers.iter().map(|one| one.name()).collect());
         let core = Core {
             service: service.clone(),
+            sampler: doors.sampler.clone(),
             registry: registry.clone(),
             cache: cache.clone(),
             agent,
@@ -201,6 +204,7 @@ impl Node {
             placement: LeaderLease::new(placement::PLACEMENT),
         };
         let mut children = more(&core);
+        core.sampler.set_ingress_traffic(core.ingress_traffic.clone());
         children.push(replica(&parts.store));
         children.push(follow(&cache, &parts.store, &doors));
         children.extend(control(&parts, controllers, &core));
@@ -310,6 +314,11 @@ fn doors(parts: &NodeParts, agent: &Arc<dyn Executor>, tokens: AuthorizedTokens)
         executor: agent.clone(),
         tokens: Arc::new(PodTokens::new(tokens)),
         puller: parts.puller.clone(),
+        sampler: super::agent::sampler::UsageSampler::new(
+            &parts.agent.name,
+            parts.world.clock.clone(),
+            parts.runtime.clone(),
+        ),
         mounter: Arc::default(),
         metrics: Arc::default(),
         images: Arc::default(),

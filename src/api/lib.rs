@@ -7,6 +7,7 @@ pub mod audit;
 pub mod auth_webhooks;
 pub mod client;
 pub mod codec;
+pub mod collector;
 pub mod credentials;
 mod filters;
 pub mod fuzz;

@@ -36,6 +36,7 @@ pub mod rights;
 pub mod select;
 pub mod snapshot;
 pub mod storage;
+pub mod usage;
 pub mod write;
 
 pub use command::Command;

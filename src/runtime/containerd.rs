@@ -266,6 +266,10 @@ impl ContainerRuntime for Containerd {
         Ok(sandbox.map(|sandbox| usage_of(&self.pod_cgroup(&sandbox))).unwrap_or_default())
     }
 
+    async fn stats(&self, detail: super::stats::StatsDetail) -> Result<super::stats::NodeStats, Error> {
+        Arc::clone(&self.groups.meter).stats(detail).await
+    }
+
     async fn room(&self) -> MachineRoom {
         cgroup::room(&self.options.cgroup_root, machine::room())
     }

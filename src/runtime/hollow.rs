@@ -9,6 +9,7 @@
 pub mod behaviour;
 mod exec;
 mod images;
+mod load;
 mod logs;
 pub mod machine;
 mod network;
@@ -26,6 +27,7 @@ use super::{
     ContainerId, ContainerRuntime, ContainerSpec, ContainerState, Error, ExecSession, ExecSpec, Exit, Image,
     MachineRoom, Phase, PodRuntimeSpec, PodUsage, PullAuth,
 };
+pub use load::HollowLoad;
 pub use logs::MemoryLogs;
 pub use machine::{HollowMachine, MachineOptions};
 pub use network::HollowNetwork;
@@ -185,6 +187,11 @@ impl ContainerRuntime for Hollow {
 
     async fn usage(&self, pod_uid: &str) -> Result<PodUsage, Error> {
         Ok(self.machine.usage(pod_uid))
+    }
+
+    async fn stats(&self, _: super::stats::StatsDetail) -> Result<super::stats::NodeStats, Error> {
+        self.answers()?;
+        self.machine.stats()
     }
 
     async fn room(&self) -> MachineRoom {

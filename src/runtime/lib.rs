@@ -26,6 +26,7 @@ mod pause;
 pub mod probe;
 pub mod seccomp;
 pub mod shim;
+pub mod stats;
 mod temporary;
 pub mod userns;
 pub mod volume;
@@ -148,6 +149,9 @@ pub trait ContainerRuntime: Send + Sync + 'static {
 
     /// What the pod and each of its containers use now.
     async fn usage(&self, pod_uid: &str) -> Result<PodUsage, Error>;
+
+    /// The counters of the machine and of all pods that have a running container.
+    async fn stats(&self, detail: stats::StatsDetail) -> Result<stats::NodeStats, Error>;
 
     /// What is left for pods, of the machine and within the limits of their common control group.
     async fn room(&self) -> MachineRoom;

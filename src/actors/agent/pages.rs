@@ -30,6 +30,7 @@ type Page = BoxStream<'static, io::Result<Bytes>>;
 #[derive(Clone)]
 pub struct PageServices {
     pub runtime: Arc<dyn ContainerRuntime>,
+    pub sampler: Arc<super::sampler::UsageSampler>,
     pub storage: VolumeServices,
     pub usage: UsageServices,
 }
@@ -41,6 +42,7 @@ pub struct PageServices {
 pub async fn read(parts: &PageServices, path: &str) -> Result<Page, Status> {
     match path.split_once('/').unwrap_or((path, "")) {
         ("healthz", _) => Ok(text("ok".to_owned())),
+        ("shoal", "usage") => parts.sampler.page().await.map(text),
         ("metrics", "") => metrics(parts).await.map(text),
         ("logs", below) => {
             let below = below.to_owned();

@@ -73,6 +73,8 @@ pub struct AgentServices {
     pub deadlines: Arc<FenceDeadlines>,
     /// Whether the machine shuts down.
     pub shutdown: Arc<MachineShutdown>,
+    /// Samples the usage of the node and its pods.
+    pub sampler: Arc<super::sampler::UsageSampler>,
     /// Keeps the node from acting on an outdated store.
     pub state_guard: Arc<StateGuard>,
     /// Supervises the agent's loops.
@@ -233,6 +235,11 @@ impl AgentServices {
     }
 
     pub(super) fn page_services(&self) -> PageServices {
-        PageServices { runtime: self.runtime.clone(), storage: self.volume_services(), usage: self.usage_services() }
+        PageServices {
+            runtime: self.runtime.clone(),
+            sampler: self.sampler.clone(),
+            storage: self.volume_services(),
+            usage: self.usage_services(),
+        }
     }
 }

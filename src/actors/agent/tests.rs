@@ -68,6 +68,7 @@ impl Bench {
         let parts = AgentServices {
             tasks: Default::default(),
             node: Arc::new(settings()),
+            sampler: crate::agent::sampler::UsageSampler::new(&settings().name, clock.clone(), runtime.clone()),
             clock,
             runtime: runtime.clone(),
             network: HollowNetwork::new(Arc::clone(&machine)),

@@ -92,6 +92,8 @@ pub struct Service {
     pub metrics: Metrics,
     /// The APIServices that name other servers. The node runs their background tasks.
     pub aggregator: Arc<Aggregator>,
+    /// Collects the nodes' usage reports for the metrics API and the autoscalers.
+    pub usage: Arc<crate::collector::UsageCollector>,
     /// The checks of `/readyz`.
     pub readiness: Readiness,
     /// Ends streams when the process stops.
@@ -147,6 +149,7 @@ impl Service {
             registry: Arc::clone(&registry),
             metrics,
             aggregator: Arc::new(Aggregator::new(Arc::clone(&registry))),
+            usage: crate::collector::UsageCollector::new(Arc::clone(&gateway)),
             readiness: Readiness::default(),
             stop: streams.stop.clone(),
             sessions: streams.sessions.clone(),

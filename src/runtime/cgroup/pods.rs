@@ -4,12 +4,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use parking_lot::Mutex;
 
 use super::{GroupValues, Usage, set, usage};
 use crate::PodRuntimeSpec;
 use crate::oci::resources::{quota_of, shares_of};
+use crate::stats::files::KernelFiles;
+use crate::stats::meter::Meter;
 
 /// Shares of one core.
 const CORE: u64 = 1_024;
@@ -23,6 +26,8 @@ pub struct PodGroups {
     processes: Option<u64>,
     /// Shares of each pod of a class, by its group below the root.
     shares: Mutex<BTreeMap<PathBuf, u64>>,
+    /// Reads the counters of these groups.
+    pub(crate) meter: Arc<Meter>,
 }
 
 impl PodGroups {
@@ -38,8 +43,10 @@ impl PodGroups {
     ) -> io::Result<Self> {
         let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get() as u64);
         set(root, &GroupValues { shares: cores * CORE, memory_bytes, ..GroupValues::default() })?;
+        let meter = Meter::new(KernelFiles::of_host(super::is_v2()), root, crate::uptime);
+        let pods = pods.inspect(|pod| meter.add(pod));
         let shares = pods.map(|pod| (group_of(&pod), shares_of(&pod.resources))).collect();
-        Ok(Self { root: Path::new("/").join(root), processes, shares: Mutex::new(shares) })
+        Ok(Self { root: Path::new("/").join(root), processes, shares: Mutex::new(shares), meter })
     }
 
     /// Makes a pod's group.
@@ -57,6 +64,7 @@ impl PodGroups {
         };
         set(&self.root.join(&group), &values)?;
         self.shares.lock().insert(group.clone(), shares);
+        self.meter.add(pod);
         self.weigh(&group)
     }
 
@@ -67,6 +75,7 @@ impl PodGroups {
     pub fn forget(&self, pod: &PodRuntimeSpec) -> io::Result<()> {
         let group = group_of(pod);
         self.shares.lock().remove(&group);
+        self.meter.forget(&pod.pod_uid);
         self.weigh(&group)
     }
 

@@ -13,7 +13,9 @@ use rand::Rng as _;
 use tokio::sync::Notify;
 
 use super::behaviour::{self, Behaviour};
+use super::load::{HollowLoad, Loads, RunningContainer};
 use crate::network::PodAttachment;
+use crate::stats::NodeStats;
 use crate::{
     ContainerId, ContainerSpec, ContainerState, Error, Exit, Image, MachineRoom, Phase, PodRuntimeSpec, PodUsage, Usage,
 };
@@ -75,6 +77,7 @@ pub(super) struct HollowState {
     pub(super) attached: BTreeMap<String, (PodAttachment, IpAddr)>,
     pub(super) addresses: BTreeSet<IpAddr>,
     pub(super) last_address: u32,
+    loads: Loads,
     /// The runtime answers no questions about itself and its containers.
     pub(super) away: bool,
     pub(super) logs: BTreeMap<PathBuf, VecDeque<(Timestamp, String)>>,
@@ -222,6 +225,28 @@ impl HollowMachine {
         PodUsage { whole, containers }
     }
 
+    /// Sets the usage of each running container of a pod from now on, in place of `HOLLOW_CPU` and `HOLLOW_MEMORY`.
+    pub fn set_load(&self, pod_uid: &str, load: HollowLoad) {
+        let now = self.now();
+        let HollowState { containers, sandboxes, loads, .. } = &mut *self.state.lock();
+        loads.retain(|uid| sandboxes.contains_key(uid));
+        loads.set(pod_uid, load, &running_containers(containers, now), now);
+    }
+
+    /// Makes the usage counters unreadable, or readable again.
+    pub fn set_stats_failing(&self, is_failing: bool) {
+        self.state.lock().loads.is_failing = is_failing;
+    }
+
+    pub(super) fn stats(&self) -> Result<NodeStats, Error> {
+        let now = self.now();
+        let HollowState { containers, loads, .. } = &mut *self.state.lock();
+        if loads.is_failing {
+            return Err(Error::System("failed to read the usage of pods: simulated failure".to_owned()));
+        }
+        Ok(loads.stats(&running_containers(containers, now), now))
+    }
+
     /// Bytes that a pod's containers have written, by their scripts.
     pub(super) fn disk_usage(&self, pod_uid: &str) -> BTreeMap<String, u64> {
         let (now, state) = (self.now(), self.state.lock());
@@ -339,6 +364,14 @@ impl HollowMachine {
         let state = self.state.lock();
         Ok(Arc::clone(&state.containers.get(id).ok_or_else(|| missing(id))?.changed))
     }
+}
+
+fn running_containers(containers: &BTreeMap<ContainerId, Container>, now: Timestamp) -> Vec<RunningContainer<'_>> {
+    let running = containers.values().filter_map(|container| match container.phase(now) {
+        Phase::Running { started_at } => Some((&container.spec, container.behaviour.memory, started_at)),
+        _ => None,
+    });
+    running.collect()
 }
 
 fn scripted_end(behaviour: &Behaviour, at: Timestamp) -> End {

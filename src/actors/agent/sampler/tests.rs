@@ -1,0 +1,1 @@
+//! The sampler on a hollow machine, in virtual time.

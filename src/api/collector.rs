@@ -1,0 +1,190 @@
+//! Reads a page from many nodes at once, and caches the nodes' usage reports.
+//!
+//! Nothing runs until a caller asks. A node of a release without the page returns `NotFound`.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use futures::{FutureExt as _, StreamExt as _};
+use parking_lot::Mutex;
+use tokio::time::{Instant, timeout};
+
+use crate::gateway::NodeGateway;
+use shoal_kube::status::{Reason, Status};
+use shoal_plan::usage::{REPORT_PAGE, UsageReport};
+use shoal_world::task::spawn_bounded;
+
+/// The number of nodes that one fan-out reads at a time.
+const CONCURRENT_NODES: usize = 256;
+/// The duration of a whole fan-out. It matters only if several times [`CONCURRENT_NODES`] nodes are slow.
+const FAN_OUT_TIMEOUT: Duration = Duration::from_secs(10);
+/// A node whose sampler was idle needs 0.5 s. A pod takes about 350 bytes.
+const REPORT_LIMITS: PageLimits = PageLimits { timeout: Duration::from_secs(2), max_bytes: 4 << 20 };
+/// The minimum interval between requests to a node that fails.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a report or a failure stays in the cache.
+const RETENTION: Duration = Duration::from_secs(30);
+
+/// The result for each node that was asked, by node name.
+pub type ByNode<T> = BTreeMap<String, Result<T, Status>>;
+
+/// The limits of reading one page from one node.
+#[derive(Debug, Clone, Copy)]
+pub struct PageLimits {
+    pub timeout: Duration,
+    pub max_bytes: usize,
+}
+
+/// Collects the usage reports of nodes. Callers share its cache and its requests.
+pub struct UsageCollector {
+    gateway: Arc<dyn NodeGateway>,
+    nodes: Mutex<BTreeMap<String, Arc<NodeSlot>>>,
+}
+
+#[derive(Default)]
+struct NodeSlot {
+    /// Held during a request to the node.
+    fetching: Arc<tokio::sync::Mutex<()>>,
+    last: Mutex<Option<(Instant, Result<Arc<UsageReport>, Status>)>>,
+}
+
+/// Reads the page `path` of each of `nodes`.
+pub fn read_pages<'a>(
+    gateway: &'a dyn NodeGateway,
+    nodes: &'a BTreeSet<String>,
+    path: &'a str,
+    limits: PageLimits,
+) -> BoxFuture<'a, ByNode<Vec<u8>>> {
+    fan_out(nodes, nodes.iter().map(|node| read_page(gateway, node, path, limits)).collect())
+}
+
+/// Reads the page `path` of one node.
+pub fn read_page<'a>(
+    gateway: &'a dyn NodeGateway,
+    node: &'a str,
+    path: &'a str,
+    limits: PageLimits,
+) -> BoxFuture<'a, Result<Vec<u8>, Status>> {
+    let read = async move {
+        let mut chunks = gateway.read(node, path).await?;
+        let mut body = Vec::new();
+        while let Some(chunk) = chunks.next().await {
+            let chunk = chunk.map_err(|error| unavailable(node, &error.to_string()))?;
+            if body.len() + chunk.len() > limits.max_bytes {
+                return Err(unavailable(node, &format!("the response exceeds {} bytes", limits.max_bytes)));
+            }
+            body.extend_from_slice(&chunk);
+        }
+        Ok(body)
+    };
+    async move { timeout(limits.timeout, read).await.unwrap_or_else(|_| Err(unavailable(node, "timed out"))) }.boxed()
+}
+
+impl UsageCollector {
+    pub fn new(gateway: Arc<dyn NodeGateway>) -> Arc<Self> {
+        Arc::new(Self { gateway, nodes: Mutex::default() })
+    }
+
+    /// The gateway to all nodes, for [`read_pages`].
+    pub fn gateway(&self) -> &Arc<dyn NodeGateway> {
+        &self.gateway
+    }
+
+    /// Returns a report or an error for each of `nodes`. A report was received at most `max_age` ago.
+    ///
+    /// A node that stops responding delays one call by 2 s. Later calls return its error at once and retry in the
+    /// background. Cancel-safe.
+    pub fn reports<'a>(
+        &'a self,
+        nodes: &'a BTreeSet<String>,
+        max_age: Duration,
+    ) -> BoxFuture<'a, ByNode<Arc<UsageReport>>> {
+        let mut slots = self.nodes.lock();
+        slots.retain(|_, slot| Arc::strong_count(slot) > 1 || slot.recent().is_some());
+        let reads = nodes.iter().map(|node| {
+            let slot = Arc::clone(slots.entry(node.clone()).or_default());
+            self.report(node, slot, max_age).boxed()
+        });
+        fan_out(nodes, reads.collect())
+    }
+
+    async fn report(&self, node: &str, slot: Arc<NodeSlot>, max_age: Duration) -> Result<Arc<UsageReport>, Status> {
+        let asked_at = Instant::now();
+        match slot.recent() {
+            Some((at, Ok(report))) if at.elapsed() <= max_age => return Ok(report),
+            Some((at, Err(status))) => {
+                if at.elapsed() >= RETRY_INTERVAL {
+                    self.retry(node, slot);
+                }
+                return Err(status);
+            }
+            _ => {}
+        }
+        let _fetching = slot.fetching.lock().await;
+        match slot.recent() {
+            // Another caller fetched it while this one waited for the lock.
+            Some((at, outcome)) if at >= asked_at => outcome,
+            _ => slot.fetch(&*self.gateway, node).await,
+        }
+    }
+
+    fn retry(&self, node: &str, slot: Arc<NodeSlot>) {
+        let Ok(fetching) = Arc::clone(&slot.fetching).try_lock_owned() else { return };
+        let gateway = Arc::clone(&self.gateway);
+        let node = node.to_owned();
+        drop(spawn_bounded(async move {
+            // The slot records the outcome.
+            let _ = slot.fetch(&*gateway, &node).await;
+            drop(fetching);
+        }));
+    }
+}
+
+impl NodeSlot {
+    fn recent(&self) -> Option<(Instant, Result<Arc<UsageReport>, Status>)> {
+        self.last.lock().as_ref().filter(|(at, _)| at.elapsed() < RETENTION).cloned()
+    }
+
+    async fn fetch(&self, gateway: &dyn NodeGateway, node: &str) -> Result<Arc<UsageReport>, Status> {
+        let outcome = read_page(gateway, node, REPORT_PAGE, REPORT_LIMITS).await.and_then(|body| decode(node, &body));
+        *self.last.lock() = Some((Instant::now(), outcome.clone()));
+        outcome
+    }
+}
+
+fn decode(node: &str, body: &[u8]) -> Result<Arc<UsageReport>, Status> {
+    let mut report: UsageReport =
+        serde_json::from_slice(body).map_err(|error| unavailable(node, &format!("invalid usage report: {error}")))?;
+    if report.node != node {
+        return Err(unavailable(node, "the usage report names another node"));
+    }
+    report.pods.sort_by(|left, right| left.uid.cmp(&right.uid));
+    Ok(Arc::new(report))
+}
+
+/// Runs `reads`, of which there is one for each of `nodes`, in the same order.
+fn fan_out<'a, T: Send + 'a>(
+    nodes: &'a BTreeSet<String>,
+    reads: Vec<BoxFuture<'a, Result<T, Status>>>,
+) -> BoxFuture<'a, ByNode<T>> {
+    let named: Vec<BoxFuture<'a, (String, Result<T, Status>)>> =
+        nodes.iter().cloned().zip(reads).map(|(node, read)| async move { (node, read.await) }.boxed()).collect();
+    let finished = futures::stream::iter(named).buffer_unordered(CONCURRENT_NODES);
+    let collected = finished.take_until(tokio::time::sleep(FAN_OUT_TIMEOUT)).collect::<ByNode<T>>();
+    let complete = move |mut results: ByNode<T>| {
+        for node in nodes {
+            results.entry(node.clone()).or_insert_with(|| Err(unavailable(node, "timed out")));
+        }
+        results
+    };
+    collected.map(complete).boxed()
+}
+
+fn unavailable(node: &str, cause: &str) -> Status {
+    Status::new(Reason::ServiceUnavailable, format!("failed to read from node {node:?}: {cause}"))
+}

@@ -1,0 +1,1 @@
+//! The collector against nodes that answer, hang or misbehave.
