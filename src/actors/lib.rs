@@ -22,4 +22,5 @@ pub mod refused;
 pub mod agent;
 pub mod service;
 pub mod settings;
+pub mod sleep;
 pub mod supervisor;

@@ -6,6 +6,7 @@
 pub mod api_address;
 pub mod applied;
 pub mod drain;
+pub mod hold;
 pub mod host;
 pub mod ingress;
 pub mod policies;

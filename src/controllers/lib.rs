@@ -21,6 +21,7 @@ pub mod preview;
 pub mod rbac;
 pub mod scheduler;
 pub mod scheduling;
+pub mod sleep;
 pub mod storage;
 #[cfg(test)]
 mod tests;

@@ -6,6 +6,7 @@
 mod body;
 mod certificates;
 mod headers;
+pub mod hold;
 mod listen;
 mod quic;
 mod quota;
@@ -72,6 +73,7 @@ pub struct IngressProxy {
     alt_svc: RwLock<Option<http::HeaderValue>>,
     counts: Counts,
     pub(crate) drain: Drain,
+    pub(crate) holder: hold::RequestHolder,
 }
 
 #[derive(Default)]
@@ -103,6 +105,7 @@ impl IngressProxy {
             alt_svc: RwLock::default(),
             counts: Counts::default(),
             drain: Drain::default(),
+            holder: hold::RequestHolder::default(),
         })
     }
 

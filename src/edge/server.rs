@@ -69,8 +69,11 @@ impl EdgeServer {
         };
         let dns = DnsServer::new(dns_options, &world);
         dns.node.get_or_init(|| options.node.clone());
+        let proxy = IngressProxy::new(Arc::new(move |backend| for_proxy.read().endpoints(backend)), options.max_body);
+        let for_holder = Arc::clone(&tables);
+        proxy.holder.lookup.get_or_init(|| Box::new(move |backend| for_holder.read().held_backend(backend)));
         Ok(Self {
-            proxy: IngressProxy::new(Arc::new(move |backend| for_proxy.read().endpoints(backend)), options.max_body),
+            proxy,
             health: HealthPorts::new(sockets.clone(), world.clone()),
             options,
             world,

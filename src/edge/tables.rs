@@ -43,6 +43,13 @@ impl ServiceTables {
         Some(Self { services: Arc::new(services), location, chosen: Mutex::default() })
     }
 
+    /// The Service address and the endpoints of an Ingress backend whose requests are held while it has none.
+    pub fn held_backend(&self, backend: &ServicePort) -> Option<(SocketAddr, Vec<SocketAddr>)> {
+        let facts = self.services.get(&backend.service).filter(|facts| facts.hold.is_some())?;
+        let port = facts.ports.iter().find(|port| port.name == backend.port)?;
+        Some((SocketAddr::new(*facts.addresses.first()?, port.port), self.endpoints(backend)))
+    }
+
     /// The endpoints of an Ingress backend, as this node leads clients to them.
     pub fn endpoints(&self, backend: &ServicePort) -> Vec<SocketAddr> {
         let choose = || {

@@ -5,6 +5,7 @@
 
 pub mod cidr;
 pub mod dns_service;
+pub mod hold;
 pub mod ingress;
 pub mod ip_address;
 pub mod labels;

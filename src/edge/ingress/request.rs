@@ -24,8 +24,8 @@ use super::headers::{self, Client};
 use super::traffic::{MeteredBody, MeteredRequest};
 use crate::drain::Drain;
 use crate::passing::{end_hop, joined};
-use shoal_plan::net::ingress::RouteTarget;
 use shoal_plan::net::ingress::path::RequestPath;
+use shoal_plan::net::ingress::{RouteTarget, ServicePort};
 
 /// How long an endpoint may take to accept a connection.
 pub const CONNECT: Duration = Duration::from_secs(2);
@@ -87,34 +87,56 @@ impl IngressProxy {
     ) -> Result<Response<AnswerBody>, StatusCode> {
         headers::check(&request)?;
         let host = headers::host(&request);
-        let (endpoints, is_h2c) = {
+        let config = self.config();
+        let (backend, is_h2c) = {
             let name = headers::host_name(&host).ok_or(StatusCode::BAD_REQUEST)?;
             let path = RequestPath::parse(request.uri().path()).map_err(|_| StatusCode::BAD_REQUEST)?;
-            let config = self.config();
             let (route, owner) = config.routes.route_with_owner(name, &path).ok_or(StatusCode::NOT_FOUND)?;
             if let Some(meter) = config.meters.get(owner) {
                 request.body().count_in(meter);
                 *metered = Some(meter.begin());
             }
             match route {
-                RouteTarget::Service(to) => ((self.endpoints)(to), to.is_h2c || is_grpc(&request)),
+                RouteTarget::Service(to) => (to, to.is_h2c || is_grpc(&request)),
                 RouteTarget::Unavailable => return Err(StatusCode::SERVICE_UNAVAILABLE),
             }
         };
         let upgrade = headers::upgrades(request.headers()).then(|| hyper::upgrade::on(&mut request));
-        let (mut head, body) = request.into_parts();
+        let (mut head, mut body) = request.into_parts();
         head.version = if is_h2c { Version::HTTP_2 } else { Version::HTTP_11 };
         headers::forward(&mut head.headers, host, client);
-        let answer = self.ask(&endpoints, head, body).await?;
+        let endpoints = (self.endpoints)(backend);
+        let answer = match self.ask(&endpoints, &head, &mut body).await {
+            Err(StatusCode::SERVICE_UNAVAILABLE) => Box::pin(self.ask_when_awake(backend, &head, &mut body)).await?,
+            outcome => outcome?,
+        };
         Ok(answered(answer, upgrade, &self.drain, metered.take()))
+    }
+
+    /// Holds a request that no endpoint has accepted, if the backend's workload may be asleep.
+    async fn ask_when_awake(
+        &self,
+        backend: &ServicePort,
+        head: &Parts,
+        body: &mut ForwardedBody,
+    ) -> Result<Response<Incoming>, StatusCode> {
+        let held = self.holder.hold(backend).ok_or(StatusCode::SERVICE_UNAVAILABLE)?;
+        while body.is_whole() {
+            let Some(endpoints) = held.endpoints().await else { break };
+            match self.ask(&endpoints, head, body).await {
+                Err(StatusCode::SERVICE_UNAVAILABLE) => {}
+                outcome => return outcome,
+            }
+        }
+        Err(StatusCode::SERVICE_UNAVAILABLE)
     }
 
     /// Tries endpoints in turn, for as long as repeating the request can do no harm.
     async fn ask(
         &self,
         endpoints: &[SocketAddr],
-        head: Parts,
-        body: ForwardedBody,
+        head: &Parts,
+        body: &mut ForwardedBody,
     ) -> Result<Response<Incoming>, StatusCode> {
         if body.is_too_large() {
             return Err(StatusCode::PAYLOAD_TOO_LARGE);

@@ -9,7 +9,7 @@
 mod filter;
 mod monitor;
 mod netlink;
-mod nflog;
+pub(super) mod nflog;
 mod probe;
 mod sync;
 

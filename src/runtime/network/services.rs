@@ -5,11 +5,12 @@
 
 mod affinity;
 pub(super) mod conntrack;
+pub mod hold;
 mod render;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
@@ -18,7 +19,9 @@ use shoal_plan::net::services::table::{Backends, Changed, Frontend};
 
 use super::{Cidr, IpRanges};
 use crate::Error;
-use crate::nft::kept::{Element, KeptTable};
+use crate::nft::kept::{Definition, Element, KeptTable};
+pub use conntrack::{TrackedConnection, tcp_connections};
+use hold::SynTrap;
 
 /// Leads what comes for services to their endpoints.
 #[async_trait]
@@ -35,6 +38,14 @@ pub trait ServiceRules: Send + Sync + 'static {
     /// As [`change`](Self::change).
     async fn set_pools(&self, _pools: &[Cidr]) -> Result<(), Error> {
         Ok(())
+    }
+
+    /// Prepares the holding of connections. Call it once, before the first change with a hold. `None` without packets.
+    ///
+    /// # Errors
+    /// If the kernel lacks a feature. No change may have a hold then.
+    async fn syn_trap(&self) -> Result<Option<Arc<SynTrap>>, Error> {
+        Ok(None)
     }
 
     /// What it was told of, and leads somewhere now.
@@ -69,13 +80,15 @@ pub struct KernelServices {
     options: ServiceOptions,
     table: KeptTable,
     fronts: Mutex<BTreeMap<Frontend, Arc<Backends>>>,
+    /// The body of the chain `hold`.
+    hold_rule: OnceLock<String>,
 }
 
 impl KernelServices {
     /// Changes nothing yet: what an earlier process left leads on.
     pub fn new(options: ServiceOptions) -> Self {
         let table = KeptTable::new(options.table.clone(), render::frame(&options));
-        Self { options, table, fronts: Mutex::default() }
+        Self { options, table, fronts: Mutex::default(), hold_rule: OnceLock::new() }
     }
 }
 
@@ -100,6 +113,8 @@ impl ServiceRules for KernelServices {
                 if let Some(lead) = lead {
                     added.extend(render::elements(front, lead));
                     definitions.extend(render::definitions(&self.options, front, lead));
+                    let hold = self.hold_rule.get().filter(|_| lead.hold.is_some());
+                    definitions.extend(hold.map(|rule| (Definition::Chain(0, "hold".to_owned()), rule.clone())));
                 }
             }
         }
@@ -116,6 +131,13 @@ impl ServiceRules for KernelServices {
 
     async fn set_pools(&self, pools: &[Cidr]) -> Result<(), Error> {
         self.table.set_frame(render::frame(&ServiceOptions { pools: pools.to_vec(), ..self.options.clone() })).await
+    }
+
+    async fn syn_trap(&self) -> Result<Option<Arc<SynTrap>>, Error> {
+        let trap = SynTrap::open()?;
+        crate::nft::apply(&trap.trial(&self.options.table)).await?;
+        self.hold_rule.get_or_init(|| trap.rule());
+        Ok(Some(Arc::new(trap)))
     }
 
     fn known(&self) -> Vec<Frontend> {

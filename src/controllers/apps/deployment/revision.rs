@@ -33,6 +33,7 @@ const OWN: &[&str] = &[
     rollback::ABANDONED,
     restart_on_change::DIGEST,
     restart_on_change::RESTARTED_AT,
+    crate::sleep::ASLEEP,
 ];
 
 impl Rollout<'_> {

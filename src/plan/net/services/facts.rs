@@ -8,6 +8,7 @@ use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use serde::{Deserialize, Serialize};
 
 use crate::net::Protocol;
+use crate::net::hold::ServiceHold;
 use crate::select;
 use shoal_kube::address;
 use shoal_kube::object::Object;
@@ -51,6 +52,8 @@ pub struct ServiceFacts {
     pub sources: Vec<Cidr>,
     /// Another service proxy implements it. DNS and Ingress still serve it.
     pub is_delegated: bool,
+    /// Set if its workload may scale to zero.
+    pub hold: Option<Box<ServiceHold>>,
 }
 
 /// A port of a service.
@@ -112,6 +115,11 @@ pub struct EndpointFacts {
 }
 
 impl ServiceFacts {
+    /// Whether an endpoint may get new connections. If they can be held, that is better than a pod that is stopping.
+    pub fn admits(&self, endpoint: &EndpointFacts) -> bool {
+        self.hold.as_ref().is_none_or(|hold| !hold.closed && !endpoint.terminating)
+    }
+
     /// Whether an endpoint is of the primary family: a dual-stack pod is an endpoint in each.
     pub fn is_primary(&self, endpoint: &EndpointFacts) -> bool {
         self.addresses.first().is_none_or(|first| first.is_ipv4() == endpoint.address.is_ipv4())
@@ -146,6 +154,7 @@ impl ServiceFacts {
             health_port: spec.health_check_node_port.and_then(number),
             sources,
             is_delegated: select::label(object, PROXY_NAME).is_some(),
+            hold: ServiceHold::of(object).map(Box::new),
             ports: spec.ports.iter().flatten().filter_map(port).collect(),
         })
     }

@@ -10,6 +10,7 @@ use super::{Reached, Services};
 use crate::Snapshot;
 use crate::cluster::directory::NodeAddresses;
 use crate::net::Protocol;
+use crate::net::hold::HeldPort;
 use crate::net::labels::ZONE;
 use crate::select;
 use shoal_kube::resource::id;
@@ -92,6 +93,15 @@ pub struct Backends {
     pub silent: bool,
     /// Another service proxy implements the Service. There are no targets, and packets pass unchanged.
     pub is_delegated: bool,
+    /// Set if new connections wait while there is no target.
+    pub hold: Option<HeldPort>,
+}
+
+impl Backends {
+    /// Whether new connections wait now.
+    pub fn is_held(&self) -> bool {
+        self.hold.is_some() && self.targets.is_empty() && !self.silent
+    }
 }
 
 /// What every node answers for, as far as it was told.
@@ -188,10 +198,14 @@ fn fronts(
     }
     let (mut fronts, most) = (BTreeMap::new(), max_targets(facts));
     for port in &facts.ports {
-        let choice = topology::choose_among(services.proxied(key, &port.name), place);
+        let admitted = services.proxied(key, &port.name).filter(|one| facts.admits(one.endpoint));
+        let choice = topology::choose_among(admitted, place);
+        let is_holdable = facts.hold.is_some() && port.protocol == Protocol::Tcp;
+        let hold = is_holdable.then(|| HeldPort { service: key.clone(), name: Arc::clone(&port.name) });
         let mut add = |clients, address: IpAddr, port_number, local: bool, sources: &[Cidr]| {
             let front = Frontend { clients, address, protocol: port.protocol, port: port_number };
-            fronts.insert(front, lead(&choice, address, local, facts.sticky, sources, most));
+            let backends = lead(&choice, address, local, facts.sticky, sources, most);
+            fronts.insert(front, Backends { hold: hold.clone(), ..backends });
         };
         for address in &facts.addresses {
             add(Clients::Any, *address, port.port, facts.inside_local, &[]);
@@ -259,6 +273,7 @@ fn lead(
         silent: targets.is_empty() && elsewhere,
         targets: targets.into_iter().take(most).collect(),
         is_delegated: false,
+        hold: None,
         sticky,
         sources: if is_open { Vec::new() } else { sources.to_vec() },
     }

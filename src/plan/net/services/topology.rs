@@ -24,7 +24,8 @@ pub struct Choice<'a> {
 
 /// Sorts the endpoints of a port. Those that are going serve where there are no others.
 pub fn choose<'a>(services: &'a Services, service: &ObjectKey, port: &'a str, place: &NodeLocation) -> Choice<'a> {
-    choose_among(services.behind(service, port), place)
+    let facts = services.get(service);
+    choose_among(services.behind(service, port).filter(|one| facts.is_none_or(|it| it.admits(one.endpoint))), place)
 }
 
 /// Like [`choose`], for the given endpoints.

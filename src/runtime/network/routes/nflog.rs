@@ -32,17 +32,30 @@ pub struct PacketLog {
 impl PacketLog {
     /// Binds the first free group from `first_group` on, in the network namespace of the calling thread.
     pub fn open(first_group: u16) -> io::Result<Self> {
+        Self::open_copying(first_group, COPIED)
+    }
+
+    /// Like [`Self::open`], with the number of bytes that are copied of each packet.
+    pub fn open_copying(first_group: u16, copied: u8) -> io::Result<Self> {
         let protocol = Some(Protocol::from(libc::NETLINK_NETFILTER));
         let socket = Socket::new(Domain::from(libc::AF_NETLINK), Type::RAW.nonblocking(), protocol)?;
         let mut outcome = Err(io::ErrorKind::AddrInUse.into());
         for group in (first_group..=u16::MAX).take(GROUP_ATTEMPTS) {
-            outcome = bind(&socket, group).map(|()| group);
+            outcome = bind(&socket, group, copied).map(|()| group);
             if outcome.is_ok() {
                 break;
             }
         }
         // SAFETY: the socket owns its descriptor, and is moved into the registration.
         Ok(Self { group: outcome?, socket: unsafe { AsyncFd::register(socket) }? })
+    }
+
+    /// Enlarges the receive buffer as far as the process may.
+    pub fn reserve(&self, bytes: usize) {
+        let socket = self.socket.get_ref();
+        if nix::sys::socket::setsockopt(socket, nix::sys::socket::sockopt::RcvBufForce, &bytes).is_err() {
+            let _ = socket.set_recv_buffer_size(bytes);
+        }
     }
 
     /// The group that rules must log to.
@@ -52,17 +65,23 @@ impl PacketLog {
 
     /// The index of the next packet's input link, and the packet's first bytes. `None` after a buffer overflow.
     pub async fn receive(&self) -> Option<(u32, Vec<u8>)> {
+        let (link, packet) = self.receive_any().await?;
+        Some((link?, packet))
+    }
+
+    /// Like [`Self::receive`], and also for a packet that this machine sent, which has no input link.
+    pub async fn receive_any(&self) -> Option<(Option<u32>, Vec<u8>)> {
         let mut buffer = [0; 1024];
         let read = self.socket.async_io(tokio::io::Interest::READABLE, |mut socket| socket.read(&mut buffer)).await;
         let attributes = buffer.get(HEADER + FAMILY..read.ok()?)?;
-        let link = u32::from_be_bytes(attribute(attributes, INPUT_LINK)?.try_into().ok()?);
+        let link = attribute(attributes, INPUT_LINK).and_then(|link| link.try_into().ok()).map(u32::from_be_bytes);
         Some((link, attribute(attributes, PAYLOAD)?.to_vec()))
     }
 }
 
 /// Binds a group, and requests each packet at once in a message of its own.
-fn bind(mut socket: &Socket, group: u16) -> io::Result<()> {
-    let (bind, copy_packets) = ([1], [0, 0, 0, COPIED, 2, 0]);
+fn bind(mut socket: &Socket, group: u16, copied: u8) -> io::Result<()> {
+    let (bind, copy_packets) = ([1], [0, 0, 0, copied, 2, 0]);
     let attributes = [
         with_header(COMMAND, &bind),
         with_header(MODE, &copy_packets),

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use rtnetlink::sys::Socket;
 use shoal_plan::net::Protocol;
@@ -20,6 +20,14 @@ const DONE: u16 = 3;
 const ERROR: u16 = 2;
 const ORIGINAL: u16 = 1;
 const REPLY: u16 = 2;
+const STATUS: u16 = 3;
+const PROTOCOL_STATE: u16 = 4;
+const ID: u16 = 12;
+const STATUS_MASK: u16 = 26;
+/// `IPS_SEEN_REPLY` and `IPS_DST_NAT`.
+const ANSWERED_AND_TRANSLATED: u32 = 0x22;
+/// `TCP_CONNTRACK_CLOSE_WAIT`, the last state in which one side can still send.
+const LAST_OPEN_STATE: u8 = 5;
 /// Most messages of one answer; the kernel keeps no more connections than that by default.
 const MAX_MESSAGES: usize = 1 << 20;
 
@@ -29,6 +37,39 @@ struct Tuple {
     from: (IpAddr, u16),
     to: (IpAddr, u16),
     protocol: u8,
+}
+
+/// A TCP connection that an endpoint of a Service has answered.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TrackedConnection {
+    /// The kernel's ID of the entry.
+    pub id: u32,
+    /// The address that the client connected to.
+    pub service: SocketAddr,
+    pub endpoint: IpAddr,
+    pub is_open: bool,
+}
+
+/// The open and recently closed connections to these Service ports. It blocks while the kernel walks its table.
+///
+/// # Errors
+/// If the kernel does not track connections.
+pub fn tcp_connections(ports: &BTreeSet<u16>) -> Result<Vec<TrackedConnection>, Error> {
+    // Linux 5.15 and later filter by the status.
+    let filter = [STATUS, STATUS_MASK].map(|kind| with_header(kind, &ANSWERED_AND_TRANSLATED.to_be_bytes())).concat();
+    let read = |entry: &[u8]| tcp_connection(entry).filter(|connection| ports.contains(&connection.service.port()));
+    open()
+        .and_then(|socket| dump(&socket, 0, &filter, &read))
+        .map_err(|error| Error::System(format!("failed to read the conntrack table: {error}")))
+}
+
+fn tcp_connection(entry: &[u8]) -> Option<TrackedConnection> {
+    let number = |kind| Some(u32::from_be_bytes(*attribute(entry, kind)?.first_chunk()?));
+    let there = tuple(attribute(entry, ORIGINAL)?).filter(|there| there.protocol == Protocol::Tcp.number())?;
+    number(STATUS).filter(|status| status & ANSWERED_AND_TRANSLATED == ANSWERED_AND_TRANSLATED)?;
+    let state = *attribute(attribute(attribute(entry, PROTOCOL_STATE)?, 1)?, 1)?.first()?;
+    let endpoint = tuple(attribute(entry, REPLY)?)?.from.0;
+    Some(TrackedConnection { id: number(ID)?, service: there.to.into(), endpoint, is_open: state <= LAST_OPEN_STATE })
 }
 
 /// Deletes what leads datagrams to endpoints that are gone. Runs on a thread that may block.
@@ -54,7 +95,12 @@ pub fn forget(gone: &BTreeSet<RemovedBackend>) -> Result<(), Error> {
 
 /// The attributes, as they came, that name the connections to forget.
 fn stale(socket: &Socket, family: u8, gone: &BTreeSet<&RemovedBackend>) -> io::Result<Vec<Vec<u8>>> {
-    socket.send(&message(GET, REQUEST | DUMP, family, &[]), 0)?;
+    dump(socket, family, &[], &|entry| original_of(entry, gone))
+}
+
+/// Reads every entry of an address family, or of all if it is 0.
+fn dump<T>(socket: &Socket, family: u8, filter: &[u8], read: &dyn Fn(&[u8]) -> Option<T>) -> io::Result<Vec<T>> {
+    socket.send(&message(GET, REQUEST | DUMP, family, filter), 0)?;
     let mut found = Vec::new();
     for _ in 0..MAX_MESSAGES {
         let (answer, _) = socket.recv_from_full()?;
@@ -63,7 +109,7 @@ fn stale(socket: &Socket, family: u8, gone: &BTreeSet<&RemovedBackend>) -> io::R
             match kind {
                 DONE => return Ok(found),
                 ERROR => return Err(io::Error::other("the kernel rejected the request")),
-                _ => found.extend(original_of(body.get(FAMILY..).unwrap_or_default(), gone)),
+                _ => found.extend(read(body.get(FAMILY..).unwrap_or_default())),
             }
             rest = next;
         }

@@ -228,8 +228,8 @@ pub fn elements(front: &Frontend, lead: &Backends) -> BTreeSet<Element> {
         elements.insert(Element::new(set, key, value));
     };
     let count = lead.targets.len();
-    if count > 0 {
-        let choose = place.chain(count);
+    if count > 0 || lead.is_held() {
+        let choose = if count > 0 { place.chain(count) } else { "hold".to_owned() };
         let verdict = format!("goto {}", affinity.as_ref().map(|affinity| affinity.keep(&choose)).unwrap_or(choose));
         add(
             if port.is_empty() { format!("to{suffix}_{clients}") } else { format!("ports{suffix}_{clients}") },

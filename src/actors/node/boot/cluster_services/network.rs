@@ -10,6 +10,7 @@ use crate::edge_probe::{EdgeProbe, NoEdge};
 use crate::edge_process::{DnsProbe, EdgeHandle, EdgeLauncher, EdgeSupervisor, binary_identity};
 use crate::network::applied::AppliedRules;
 use crate::network::drain::{RulesOfNode, ServiceExit, ServiceRulesReached};
+use crate::network::hold::{ConnectionHolder, HoldServices};
 use crate::network::host::HostChecks;
 use crate::network::ingress::IngressNode;
 use crate::network::policies::{Guards, PolicyNetwork};
@@ -92,10 +93,19 @@ impl ClusterServices<'_> {
             RulesOfNode { store: core.registry.store().clone(), cache: core.cache.clone(), applied: applied.clone() };
         mesh.exports().serve::<ServiceRulesReached>(ServiceRulesReached::ACTOR, Arc::new(reached));
         let known = network.dns_address(self.place.service_cidr);
+        let holder = ConnectionHolder::new(HoldServices {
+            cache: core.cache.clone(),
+            store: core.registry.store().clone(),
+            mesh: mesh.clone(),
+            rules: self.services.clone(),
+            applied: applied.clone(),
+            edge: edge.as_ref().map(|edge| edge.applied.clone()),
+            ingress: core.ingress_traffic.clone(),
+        });
         let services = ServiceNetwork {
             node: self.settings.name.as_str().into(),
             cache: core.cache.clone(),
-            rules: self.services.clone(),
+            rules: holder.clone(),
             dns: known.zip(sockets.as_ref().map(|sockets| sockets.address)),
             balancer: self.balancer.clone(),
             live: self.settings.live(),
@@ -118,6 +128,8 @@ impl ClusterServices<'_> {
             let _ = self.guards.set(Guards { policies: policies.clone(), exit });
             policies.child()
         });
-        [services.child()].into_iter().chain(edge.into_iter().flatten()).chain(policies).collect()
+        let sleep = crate::sleep::mesh_child(&core.autoscalers, mesh);
+        let children = [services.child(), holder.child()].into_iter().chain(edge.into_iter().flatten());
+        children.chain(policies).chain(sleep).collect()
     }
 }

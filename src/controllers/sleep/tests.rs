@@ -1,0 +1,202 @@
+//! The planner against a snapshot that applies its commands.
+
+use std::sync::Arc;
+
+use serde_json::Value;
+use shoal_model::ResourceId;
+
+use super::*;
+
+const IDLE: Result<u64, &str> = Ok(600);
+
+#[derive(Default)]
+struct Cluster {
+    snapshot: Snapshot,
+    planner: SleepPlanner,
+    second: i64,
+    events: Vec<String>,
+}
+
+fn key(kind: ResourceId, name: &str) -> ObjectKey {
+    ObjectKey::new(kind, "shop", name)
+}
+
+impl Cluster {
+    /// A Deployment with two replicas that sleeps after a minute, and its Service.
+    fn new() -> Self {
+        let mut cluster = Self::default();
+        let template = json!({ "metadata": { "labels": { "app": "web" } } });
+        let spec = json!({ "replicas": 2, "selector": { "matchLabels": { "app": "web" } }, "template": template });
+        cluster.workload(json!({ "metadata": { "annotations": { SLEEP_AFTER: "1m" } }, "spec": spec }));
+        let spec = json!({ "clusterIP": "10.96.0.5", "selector": { "app": "web" }, "ports": [{ "port": 80 }] });
+        cluster.patch(&key(id::SERVICES, "web"), &json!({ "spec": spec }));
+        cluster
+    }
+
+    fn asleep() -> Self {
+        let mut cluster = Self::new();
+        cluster.settle();
+        cluster.second += 60;
+        cluster.poll(IDLE);
+        cluster.poll(IDLE);
+        assert_eq!(cluster.state(), (0, Some(false)));
+        cluster
+    }
+
+    fn patch(&mut self, key: &ObjectKey, patch: &Value) {
+        let new = || json!({ "metadata": { "name": &*key.name, "namespace": "shop" } });
+        let mut body = self.snapshot.get(key).map_or_else(new, |object| object.value().unwrap());
+        json_patch::merge(&mut body, patch);
+        let revision = Revision(self.snapshot.revision().0 + 1);
+        body["metadata"]["generation"] = revision.0.into();
+        self.snapshot.put(Arc::new(Object::read(key.clone(), revision, body.to_string().into())));
+    }
+
+    fn workload(&mut self, patch: Value) {
+        self.patch(&key(id::DEPLOYMENTS, "web"), &patch);
+    }
+
+    fn now(&self) -> Timestamp {
+        Timestamp(self.second * 1_000_000)
+    }
+
+    fn settle(&mut self) {
+        for _ in 0..5 {
+            let commands = self.planner.plan(&self.snapshot, self.now()).commands;
+            if commands.is_empty() {
+                return;
+            }
+            for command in commands.into_values().flatten() {
+                match command {
+                    Command::Patch { key, body, .. } | Command::Apply { key, body, .. } => self.patch(&key, &body),
+                    Command::Event { reason, message, .. } => self.events.push(format!("{reason}: {message}")),
+                    other => panic!("{other:?}"),
+                }
+            }
+        }
+        panic!("the planner does not converge");
+    }
+
+    /// One node is idle, and the other reports these idle seconds.
+    fn poll(&mut self, second_node: Result<u64, &str>) {
+        let report = |idle| NodeActivity { idle: vec![(key(id::SERVICES, "web"), Duration::from_secs(idle))] };
+        let nodes = [("n1", IDLE), ("n2", second_node)];
+        let nodes = nodes.map(|(node, idle)| (node.to_owned(), idle.map(report).map_err(str::to_owned)));
+        self.planner.observe(&ClusterActivity { revision: self.snapshot.revision(), nodes: nodes.into() });
+        self.settle();
+    }
+
+    fn connect(&mut self) {
+        self.planner.demand(key(id::SERVICES, "web"), self.now());
+        self.settle();
+    }
+
+    /// The replicas, and whether the Service is closed if it has a hold.
+    fn state(&self) -> (i64, Option<bool>) {
+        let workload = self.snapshot.get(&key(id::DEPLOYMENTS, "web")).unwrap().value().unwrap();
+        let hold = ServiceHold::of(self.snapshot.get(&key(id::SERVICES, "web")).unwrap());
+        (workload["spec"]["replicas"].as_i64().unwrap(), hold.map(|hold| hold.closed))
+    }
+
+    fn has_event(&self, text: &str) -> bool {
+        self.events.iter().filter(|event| event.contains(text)).count() == 1
+    }
+}
+
+#[test]
+fn sleep_needs_a_second_idle_report_with_the_service_closed() {
+    for (confirmation, state) in [(IDLE, (0, Some(false))), (Ok(0), (2, Some(false))), (Err("down"), (2, Some(false)))]
+    {
+        let mut cluster = Cluster::new();
+        cluster.poll(IDLE);
+        assert_eq!(cluster.state(), (2, Some(false)), "the workload is too new");
+        cluster.second += 60;
+        for report in [Ok(59), Err("it does not answer")] {
+            cluster.poll(report);
+            assert_eq!(cluster.state(), (2, Some(false)), "{report:?}");
+        }
+        assert!(cluster.has_event("node n2 does not report its traffic: it does not answer"));
+        cluster.poll(IDLE);
+        assert_eq!(cluster.state(), (2, Some(true)));
+        cluster.poll(confirmation);
+        assert_eq!(cluster.state(), state, "{confirmation:?}");
+    }
+}
+
+#[test]
+fn sleep_is_abandoned_for_a_connection_that_arrives_while_closed() {
+    let mut cluster = Cluster::new();
+    cluster.settle();
+    cluster.second += 60;
+    cluster.poll(IDLE);
+    cluster.connect();
+    cluster.poll(IDLE);
+    assert_eq!(cluster.state(), (2, Some(false)));
+}
+
+#[test]
+fn sleep_ends_with_a_connection_and_a_late_pod_is_reported() {
+    let mut cluster = Cluster::asleep();
+    cluster.connect();
+    assert_eq!(cluster.state(), (2, Some(false)));
+    let waiting = json!([{ "state": { "waiting": { "reason": "ImagePullBackOff" } } }]);
+    let pod = json!({ "metadata": { "labels": { "app": "web" } }, "status": { "containerStatuses": waiting } });
+    cluster.patch(&key(id::PODS, "web-1"), &pod);
+    for _ in 0..35 {
+        cluster.second += 1;
+        cluster.connect();
+    }
+    assert!(cluster.has_event("WakeFailed: Connections are waiting for a ready pod: pod web-1: ImagePullBackOff"));
+}
+
+#[test]
+fn sleep_ends_when_the_annotation_is_removed() {
+    let mut cluster = Cluster::asleep();
+    cluster.workload(json!({ "metadata": { "annotations": { SLEEP_AFTER: null } } }));
+    cluster.settle();
+    assert_eq!(cluster.state(), (2, None));
+}
+
+#[test]
+fn sleep_does_not_wake_a_users_zero_but_an_autoscalers() {
+    for (condition, state) in [
+        (None, (0, None)),
+        (Some(json!({ "type": "ScalingActive", "status": "False", "reason": "ScalingDisabled" })), (0, None)),
+        (Some(json!({ "type": "ScaledToZero", "status": "True" })), (1, Some(false))),
+    ] {
+        let mut cluster = Cluster::new();
+        cluster.settle();
+        cluster.workload(json!({ "spec": { "replicas": 0 } }));
+        if let Some(condition) = &condition {
+            let target = json!({ "apiVersion": "apps/v1", "kind": "Deployment", "name": "web" });
+            let spec = json!({ "minReplicas": 0, "maxReplicas": 3, "scaleTargetRef": target });
+            let autoscaler = json!({ "spec": spec, "status": { "conditions": [condition] } });
+            cluster.patch(&key(AUTOSCALERS, "web"), &autoscaler);
+        }
+        cluster.connect();
+        assert_eq!(cluster.state(), state, "{condition:?}");
+    }
+}
+
+#[test]
+fn sleep_is_blocked_if_traffic_could_be_missed() {
+    let foreign = json!({ "ingressClassName": "other", "defaultBackend": { "service": { "name": "web" } } });
+    let selector = json!({ "matchLabels": { "app": "web", "track": "stable" } });
+    for (kind, patch, reason) in [
+        (id::SERVICES, json!({ "spec": { "ports": [{ "port": 53, "protocol": "UDP" }] } }), "has a UDP or SCTP port"),
+        (id::SERVICES, json!({ "spec": { "clusterIP": "None" } }), "no Service with a cluster IP"),
+        (id::SERVICES, json!({ "spec": { "healthCheckNodePort": 30_000 } }), "externalTrafficPolicy: Local"),
+        (id::INGRESSES, json!({ "spec": foreign }), "another Ingress controller"),
+        (id::PODS, json!({ "metadata": { "labels": { "app": "web" } } }), "pods of another workload"),
+        (id::DEPLOYMENTS, json!({ "metadata": { "annotations": { SLEEP_AFTER: "10" } } }), "positive duration"),
+    ] {
+        let mut cluster = Cluster::asleep();
+        cluster.workload(json!({ "spec": { "selector": selector } }));
+        cluster.patch(&key(kind, "web"), &patch);
+        cluster.settle();
+        cluster.second += 600;
+        cluster.poll(IDLE);
+        assert_eq!(cluster.state(), (2, None), "{reason}");
+        assert!(cluster.has_event(reason), "{reason}: {:?}", cluster.events);
+    }
+}

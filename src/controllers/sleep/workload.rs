@@ -1,0 +1,269 @@
+//! Finds the workloads that may scale to zero, their Services, and the reasons why one cannot sleep.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
+use k8s_openapi::api::core::v1::{PodTemplateSpec, Service};
+use k8s_openapi::api::networking::v1::Ingress;
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use serde_json::Value;
+
+use shoal_kube::json::{at, list, text};
+use shoal_kube::object::Object;
+use shoal_kube::resource::id;
+use shoal_model::selector::LabelSelector;
+use shoal_model::{ObjectKey, ResourceId};
+use shoal_plan::net::hold::ServiceHold;
+use shoal_plan::net::services::Services;
+use shoal_plan::net::{Protocol, ingress};
+use shoal_plan::{Snapshot, backend, select};
+
+/// The user's annotation: the idle time after which the workload sleeps.
+pub const SLEEP_AFTER: &str = "shoal.dev/sleep-after";
+/// The planner's annotation on a sleeping workload: the replicas to wake up with.
+pub const ASLEEP: &str = "shoal.dev/asleep";
+pub const AUTOSCALERS: ResourceId = ResourceId::new("autoscaling", "horizontalpodautoscalers");
+
+/// A Deployment or StatefulSet that has one of the annotations, or an autoscaler with `minReplicas: 0`.
+pub struct Sleeper<'a> {
+    pub object: &'a Object,
+    pub replicas: i32,
+    /// `None` if the annotation is absent or invalid, or if the workload cannot sleep.
+    pub sleep_after: Option<Duration>,
+    pub asleep_replicas: Option<i32>,
+    /// Whether its autoscaler has scaled it to zero.
+    pub is_scaled_to_zero: bool,
+    /// The Services whose connections are to be held. Not empty if `sleep_after` is set and the workload is not stopped.
+    pub services: Vec<(&'a Object, ServiceHold)>,
+    /// Event reasons and messages.
+    pub warnings: BTreeSet<(&'static str, String)>,
+    selector: LabelSelector,
+}
+
+/// A HorizontalPodAutoscaler with `minReplicas: 0`.
+pub struct ZeroAutoscaler {
+    target: ObjectKey,
+    is_scaled_to_zero: bool,
+    /// It has found the workload scaled to zero by a user.
+    is_disabled: bool,
+}
+
+/// The fields that Deployments and StatefulSets share.
+struct WorkloadSpec {
+    replicas: i32,
+    selector: LabelSelector,
+    template: PodTemplateSpec,
+    deletes_claims: bool,
+}
+
+/// All sleepers, in key order.
+pub fn find(snapshot: &Snapshot) -> Vec<Sleeper<'_>> {
+    let autoscalers = snapshot.list(AUTOSCALERS, None).filter_map(|one| ZeroAutoscaler::read(one));
+    let autoscalers: BTreeMap<_, _> = autoscalers.map(|one| (one.target.clone(), one)).collect();
+    let workloads = snapshot.list(id::DEPLOYMENTS, None).chain(snapshot.list(id::STATEFUL_SETS, None));
+    workloads.filter_map(|object| Sleeper::read(object, autoscalers.get(&object.key), snapshot)).collect()
+}
+
+impl<'a> Sleeper<'a> {
+    fn read(object: &'a Object, autoscaler: Option<&ZeroAutoscaler>, snapshot: &'a Snapshot) -> Option<Self> {
+        let (after, asleep) = (select::annotation(object, SLEEP_AFTER), select::annotation(object, ASLEEP));
+        if object.is_terminating() || after.is_none() && asleep.is_none() && autoscaler.is_none() {
+            return None;
+        }
+        let spec = WorkloadSpec::read(object)?;
+        let mut sleeper = Self {
+            object,
+            replicas: spec.replicas,
+            sleep_after: None,
+            asleep_replicas: asleep.map(|replicas| replicas.parse::<i32>().unwrap_or(1).max(1)),
+            is_scaled_to_zero: autoscaler.is_some_and(|one| one.is_scaled_to_zero),
+            services: Vec::new(),
+            warnings: BTreeSet::new(),
+            selector: spec.selector.clone(),
+        };
+        let (obstacle, headless) = sleeper.find_services(&spec, snapshot);
+        if let Some(after) = after {
+            let invalid = || format!("{SLEEP_AFTER} must be a positive duration such as 30s, 10m or 1h30m");
+            match obstacle.map_or_else(|| parse_duration(after).ok_or_else(invalid), Err) {
+                Ok(after) => sleeper.sleep_after = Some(after),
+                Err(reason) => _ = sleeper.warnings.insert(("SleepBlocked", format!("Staying awake: {reason}"))),
+            }
+        }
+        if let Some(name) = headless.filter(|_| sleeper.sleep_after.is_some()) {
+            let message = format!("Clients of the headless Service {name} neither keep the workload awake nor wake it");
+            sleeper.warnings.insert(("SleepIgnoresService", message));
+        }
+        let is_stopped = sleeper.replicas == 0 && asleep.is_none();
+        let can_wake = sleeper.sleep_after.is_some() && !is_stopped
+            || autoscaler.is_some_and(|one| !(is_stopped && one.is_disabled));
+        if !can_wake {
+            sleeper.services.clear();
+        }
+        Some(sleeper)
+    }
+
+    /// Whether all its Services are closed.
+    pub fn is_closed(&self) -> bool {
+        self.services.iter().all(|(service, _)| ServiceHold::of(service).is_some_and(|hold| hold.closed))
+    }
+
+    /// Whether one of its Services has an endpoint that is not terminating.
+    pub fn has_endpoints(&self, snapshot: &Snapshot) -> bool {
+        let services = snapshot.projection::<Services>();
+        let slices = self.services.iter().flat_map(|(service, _)| services.slices(&service.key));
+        slices.flat_map(|slice| &slice.endpoints).any(|endpoint| !endpoint.terminating)
+    }
+
+    /// Why no pod serves, from the status of one pod or else of the workload.
+    pub fn unready_reason(&self, snapshot: &Snapshot) -> String {
+        let Some(pod) = self.pods(snapshot).find(|pod| select::matches(&self.selector, pod)) else {
+            let workload = self.object.value().unwrap_or_default();
+            let failure = condition(&workload, "ReplicaFailure", "True");
+            return failure.map_or_else(|| "no pod was created".to_owned(), describe);
+        };
+        let body = pod.value().unwrap_or_default();
+        let containers = ["/status/initContainerStatuses", "/status/containerStatuses"].map(|at| list(&body, at));
+        let waiting = containers.into_iter().flatten().map(|one| at(one, "/state/waiting")).find(|one| one.is_object());
+        let cause = condition(&body, "PodScheduled", "False").or(waiting).or(condition(&body, "Ready", "False"));
+        let cause = cause.map_or_else(|| "it is not an endpoint of the Service port".to_owned(), describe);
+        format!("pod {}: {cause}", pod.key.name)
+    }
+
+    /// Fills in `services`. Returns the first reason why the workload cannot sleep, and the name of a headless Service.
+    fn find_services(&mut self, spec: &WorkloadSpec, snapshot: &'a Snapshot) -> (Option<String>, Option<Arc<str>>) {
+        let labels = spec.template.metadata.as_ref().and_then(|meta| meta.labels.clone()).unwrap_or_default();
+        let (own, others): (Vec<_>, Vec<_>) = self.pods(snapshot).partition(|pod| select::matches(&self.selector, pod));
+        let deletion = "persistentVolumeClaimRetentionPolicy.whenScaled is Delete, so sleeping would delete its data";
+        let (mut obstacle, mut headless) = (spec.deletes_claims.then(|| deletion.to_owned()), None);
+        for object in snapshot.list(id::SERVICES, Some(&self.object.key.namespace)) {
+            let Ok(service) = object.view::<Service>() else { continue };
+            let Some(selector) = backend::selector(&service).map(|map| select::of_map(Some(map))) else { continue };
+            let selects_template = selector.matches_with(|key| labels.get(key).map(String::as_str));
+            if !selects_template && !own.iter().any(|pod| select::matches(&selector, pod)) {
+                continue;
+            }
+            let problem = if backend::is_headless(&service) {
+                headless.get_or_insert_with(|| Arc::clone(&object.key.name));
+                is_ingress_backend(&object.key, snapshot, |_| true).then_some("is headless and an Ingress backend")
+            } else if selects_template {
+                self.services.push((&**object, hold(&service, &labels, &spec.template)));
+                let is_shared = others.iter().any(|pod| select::matches(&selector, pod));
+                is_shared.then_some("also selects pods of another workload").or(bypass(&object.key, snapshot))
+            } else {
+                Some("selects its pods by a label that is not in the pod template")
+            };
+            obstacle = obstacle.or(problem.map(|problem| format!("Service {} {problem}", object.key.name)));
+        }
+        let unreachable = || "no Service with a cluster IP selects its pods, so nothing could wake it".to_owned();
+        (obstacle.or(self.services.is_empty().then(unreachable)), headless)
+    }
+
+    /// The live pods of its namespace.
+    fn pods<'s>(&self, snapshot: &'s Snapshot) -> impl Iterator<Item = &'s Arc<Object>> + use<'s> {
+        let pods = snapshot.list(id::PODS, Some(&self.object.key.namespace));
+        pods.filter(|pod| !pod.is_terminating() && !pod.is_ended_pod())
+    }
+}
+
+impl ZeroAutoscaler {
+    /// `None` for other autoscalers and other objects.
+    pub fn read(object: &Object) -> Option<Self> {
+        if !object.key.is(AUTOSCALERS) || !object.mentions(r#""minReplicas":0"#) {
+            return None;
+        }
+        let body = object.value().ok().filter(|body| *at(body, "/spec/minReplicas") == 0)?;
+        let target = at(&body, "/spec/scaleTargetRef");
+        let resource = match (text(target, "/apiVersion").split_once('/')?.0, text(target, "/kind")) {
+            ("apps", "Deployment") => id::DEPLOYMENTS,
+            ("apps", "StatefulSet") => id::STATEFUL_SETS,
+            _ => return None,
+        };
+        let inactive = condition(&body, "ScalingActive", "False");
+        Some(Self {
+            target: ObjectKey::new(resource, &object.key.namespace, text(target, "/name")),
+            is_scaled_to_zero: condition(&body, "ScaledToZero", "True").is_some(),
+            is_disabled: inactive.is_some_and(|one| text(one, "/reason") == "ScalingDisabled"),
+        })
+    }
+}
+
+impl WorkloadSpec {
+    fn read(object: &Object) -> Option<Self> {
+        let (replicas, selector, template, claims) = if object.key.is(id::DEPLOYMENTS) {
+            let spec = object.view::<Deployment>().ok()?.spec.clone()?;
+            (spec.replicas, spec.selector, spec.template, None)
+        } else {
+            let spec = object.view::<StatefulSet>().ok()?.spec.clone()?;
+            (spec.replicas, spec.selector, spec.template, spec.persistent_volume_claim_retention_policy)
+        };
+        let deletes_claims = claims.is_some_and(|policy| policy.when_scaled.as_deref() == Some("Delete"));
+        Some(Self { replicas: replicas.unwrap_or(1), selector: select::of_object(&selector), template, deletes_claims })
+    }
+}
+
+/// How traffic of a Service could get past the nodes' rules, where it is counted and held.
+fn bypass(service: &ObjectKey, snapshot: &Snapshot) -> Option<&'static str> {
+    let facts = Arc::clone(snapshot.projection::<Services>().get(service)?);
+    if facts.ports.iter().any(|port| port.protocol != Protocol::Tcp) {
+        Some("has a UDP or SCTP port, and only TCP can be held")
+    } else if facts.is_delegated {
+        Some("is implemented by another service proxy")
+    } else if facts.health_port.is_some() {
+        Some("is a LoadBalancer with externalTrafficPolicy: Local, which gets no traffic without pods")
+    } else {
+        is_ingress_backend(service, snapshot, |object| !ingress::is_ours(object, snapshot))
+            .then_some("is a backend of another Ingress controller, which connects to pods directly")
+    }
+}
+
+fn is_ingress_backend(service: &ObjectKey, snapshot: &Snapshot, counts: impl Fn(&Object) -> bool) -> bool {
+    snapshot.list(id::INGRESSES, Some(&service.namespace)).any(|object| {
+        let Ok(view) = object.view::<Ingress>() else { return false };
+        let mut backends = view.spec.iter().flat_map(ingress::backend::all).filter_map(|one| one.service.as_ref());
+        backends.any(|one| *one.name == *service.name) && counts(object)
+    })
+}
+
+fn hold(service: &Service, labels: &BTreeMap<String, String>, template: &PodTemplateSpec) -> ServiceHold {
+    let containers =
+        template.spec.iter().flat_map(|pod| pod.containers.iter().chain(pod.init_containers.iter().flatten()));
+    let ports = containers.flat_map(|container| container.ports.iter().flatten());
+    let pod_ports: BTreeMap<String, u16> = ports
+        .filter(|port| port.protocol.as_deref().is_none_or(|protocol| protocol == "TCP"))
+        .filter_map(|port| Some((port.name.clone()?, u16::try_from(port.container_port).ok()?)))
+        .collect();
+    let targets = service.spec.iter().flat_map(|spec| spec.ports.iter().flatten()).filter_map(|port| {
+        let number = match &port.target_port {
+            Some(IntOrString::String(name)) => *pod_ports.get(name)?,
+            Some(IntOrString::Int(number)) => u16::try_from(*number).ok()?,
+            None => u16::try_from(port.port).ok()?,
+        };
+        Some((port.name.clone().unwrap_or_default(), number))
+    });
+    let target_ports = targets.collect();
+    ServiceHold { closed: false, pod_labels: labels.clone(), pod_ports, target_ports }
+}
+
+/// Parses whole hours, minutes and seconds, as in `1h30m`.
+fn parse_duration(text: &str) -> Option<Duration> {
+    let mut seconds = 0_u64;
+    for part in text.split_inclusive(['h', 'm', 's']) {
+        let units = [('h', 3600), ('m', 60), ('s', 1)];
+        let (digits, unit) = units.into_iter().find_map(|(name, unit)| Some((part.strip_suffix(name)?, unit)))?;
+        seconds = seconds.checked_add(digits.parse::<u64>().ok()?.checked_mul(unit)?)?;
+    }
+    (seconds > 0).then(|| Duration::from_secs(seconds))
+}
+
+fn condition<'v>(object: &'v Value, name: &str, status: &str) -> Option<&'v Value> {
+    list(object, "/status/conditions").iter().find(|one| text(one, "/type") == name && text(one, "/status") == status)
+}
+
+fn describe(state: &Value) -> String {
+    match text(state, "/message") {
+        "" => text(state, "/reason").to_owned(),
+        message => format!("{}: {message}", text(state, "/reason")),
+    }
+}
