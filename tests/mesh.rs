@@ -5,6 +5,7 @@
 
 mod access;
 mod addresses;
+mod autoscaling;
 mod backups;
 mod certificates;
 mod cloud;

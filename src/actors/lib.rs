@@ -6,6 +6,7 @@
 //! a place to run pods.
 
 mod aggregation;
+pub mod autoscaling;
 pub mod cluster;
 pub mod control;
 pub mod edge_probe;

@@ -25,6 +25,7 @@ use super::agent::shutdown::MachineShutdown;
 use super::agent::state_guard::StateGuard;
 use super::agent::tokens::{AuthorizedTokens, PodTokens};
 use super::agent::{Agent, AgentServices, ImagePuller, parts};
+use super::autoscaling::host::AutoscalerHost;
 use super::cluster::commands::{self, AgentExecutor};
 use super::cluster::senders;
 use super::control::host::{self, Host};
@@ -118,6 +119,8 @@ pub struct Core {
     pub issuer: Arc<LeaderLease>,
     /// Place of whoever places all others.
     pub placement: Arc<LeaderLease>,
+    /// Runs the autoscalers' loops while this node leads.
+    pub autoscalers: Arc<AutoscalerHost>,
 }
 
 /// What every node looks at, whatever is placed on it: who is a member, where control actors are, who may do what, and which
@@ -186,7 +189,7 @@ impl Node {
         let objects = (Arc::clone(&cache), parts.store.clone());
         let doors = doors(&parts, &agent, AuthorizedTokens { tokens, authorizer: Arc::clone(&authorizer), objects });
         let gateway = gateway(&parts, &doors);
-        let service = Service::new(registry.clone(), gateway, authorizer, cache.clone(), &parts.limits);
+        let service = Service::new(registry.clone(), gateway.clone(), authorizer, cache.clone(), &parts.limits);
         let controllers: Vec<_> = control_actors(&parts).into_iter().map(wrap).collect();
         let actors = Arc::new(controllers.iter().map(|one| one.name()).collect());
         let core = Core {
@@ -202,12 +205,14 @@ impl Node {
             local_gateway: Arc::new(doors.gateway()),
             issuer: LeaderLease::new(placement::ISSUER),
             placement: LeaderLease::new(placement::PLACEMENT),
+            autoscalers: AutoscalerHost::new(parts.mesh.as_ref().map(|_| &*parts.agent.name), &service, &cache, gateway),
         };
         let mut children = more(&core);
         core.sampler.set_ingress_traffic(core.ingress_traffic.clone());
         children.push(replica(&parts.store));
         children.push(follow(&cache, &parts.store, &doors));
         children.extend(control(&parts, controllers, &core));
+        children.extend(super::autoscaling::horizontal::child(&core.autoscalers));
         children.extend(super::aggregation::child(&service, &cache, parts.mesh.as_ref().map(|_| &*parts.agent.name)));
         let shutdown = Arc::clone(&doors.shutdown);
         children.push(Agent::child(doors.clone()));

@@ -10,6 +10,7 @@ use super::arguments::{Scenario, SimFlags};
 use super::failure::Failure;
 use super::logging;
 use shoal_mesh::mutant as mesh_mutant;
+use shoal_sim::autoscaling;
 use shoal_sim::cluster::run::{self as cluster, ClusterOptions};
 use shoal_sim::controllers::{self, faults};
 use shoal_sim::gossip;
@@ -34,6 +35,7 @@ pub fn run(flags: &SimFlags) -> Result<ExitCode, Failure> {
         }
         Scenario::Node => run_node(flags, seed),
         Scenario::Workloads => run_workloads(flags, seed),
+        Scenario::Autoscaling => run_autoscaling(flags, seed),
         Scenario::Mesh => run_mesh(flags, seed),
         Scenario::Cluster | Scenario::Nodes | Scenario::Storage | Scenario::Workers | Scenario::Outages => {
             run_cluster(flags, seed)
@@ -45,6 +47,7 @@ pub fn run(flags: &SimFlags) -> Result<ExitCode, Failure> {
 fn list_mutants(scenario: Scenario) {
     let mutants = match scenario {
         Scenario::Node => &MUTANTS[..],
+        Scenario::Autoscaling => return autoscaling::PLANTED_FAULTS.iter().for_each(|name| println!("{name}")),
         Scenario::Workloads => return faults::ALL.iter().for_each(|fault| println!("{}", fault.name)),
         Scenario::Storage => return storage::faults::ALL.iter().for_each(|fault| println!("{}", fault.name)),
         Scenario::Outages => {
@@ -82,6 +85,16 @@ fn run_workloads(flags: &SimFlags, seed: u64) -> Result<ExitCode, Failure> {
     let replay = format!("--scenario workloads --minutes {minutes}");
     let said = outcome.map_err(|breach| failure(seed, &breach.what, &breach.tail, &replay))?;
     println!("seed {seed}: workloads, {minutes} min, {said}; all invariants hold");
+    Ok(ExitCode::SUCCESS)
+}
+
+fn run_autoscaling(flags: &SimFlags, seed: u64) -> Result<ExitCode, Failure> {
+    let minutes = flags.minutes;
+    let (outcome, trace) = autoscaling::run(Options { seed, minutes });
+    keep(flags.trace.as_deref(), trace)?;
+    let replay = format!("--scenario autoscaling --minutes {minutes}");
+    let summary = outcome.map_err(|breach| failure(seed, &breach.what, &breach.tail, &replay))?;
+    println!("seed {seed}: autoscaling, {minutes} min, {summary}; all invariants hold");
     Ok(ExitCode::SUCCESS)
 }
 

@@ -21,8 +21,9 @@ use super::controllers::faults::{PlantedFault, plant};
 use super::holdings::{self, Holding, LOG_ROOT};
 use shoal_actors::agent::ImagePuller;
 use shoal_actors::agent::parts::{MachineFacts as AgentMachine, NodeSettings as AgentSettings};
-use shoal_actors::node::{Node, NodeParts};
+use shoal_actors::node::{Core, Node, NodeParts};
 use shoal_actors::settings::Reserves;
+use shoal_actors::supervisor::Child;
 use shoal_api::credentials::authn::Peer;
 use shoal_api::request::body::{self, Body};
 use shoal_api::server::service::{RequestLimits, Service};
@@ -117,6 +118,11 @@ impl Home {
 
     /// Starts a node on what the last one left. `None` where a fault (a failed sync at start) already stopped it.
     pub async fn start(&self) -> Result<Option<Started>, String> {
+        self.start_with(|_| Vec::new()).await
+    }
+
+    /// Like [`Home::start`], with additional children.
+    pub async fn start_with(&self, more: impl FnOnce(&Core) -> Vec<Child> + Send) -> Result<Option<Started>, String> {
         let world = World {
             clock: self.clock.clone(),
             entropy: self.entropy.clone(),
@@ -160,7 +166,7 @@ impl Home {
             world,
             mesh: None,
         };
-        let node = Node::assemble_with(parts, |controller| plant(self.planted, controller), |_| Vec::new())
+        let node = Node::assemble_with(parts, |controller| plant(self.planted, controller), more)
             .await
             .map_err(|error| error.to_string())?;
         let client = client(node.service.clone());

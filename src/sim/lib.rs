@@ -4,6 +4,7 @@
 //! `holdings` what that has of pods; `clock` its time; `client`, `workload`, `watcher` the users; `history` what happened, as data; `judge` how things
 //! stand at the end; `trace` every step; `reached` what a run met; `stall` ends runs that do not go on; `mesh` a scenario of its own: many nodes' meshes on a simulated network; `cluster` another: their replicated stores; `nodes` whole nodes on these; `storage` claims and volumes on those; `outages` scripted outages of those; `controllers` every kind of workload on a node that crashes; `mutants` planted faults; `invariants` (one file each).
 
+pub mod autoscaling;
 pub mod client;
 pub mod clock;
 pub mod cluster;

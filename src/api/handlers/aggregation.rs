@@ -5,6 +5,7 @@
 //! - `monitor` checks availability and downloads discovery (`resources`) and `openapi` in the background.
 //! - `merge` adds those downloads to the node's own documents. No discovery request waits for an extension API server.
 //! - `namespaces` deletes the objects of terminating namespaces.
+//! - `own_requests` reads metrics and scales workloads for the autoscalers.
 
 mod aggregator;
 mod backend;
@@ -13,6 +14,7 @@ mod merge;
 mod monitor;
 mod namespaces;
 mod openapi;
+mod own_requests;
 mod proxy;
 mod resources;
 
@@ -20,4 +22,5 @@ pub use self::aggregator::Aggregator;
 pub(crate) use self::merge::RemoteDocuments;
 pub use self::monitor::monitor_api_services;
 pub use self::namespaces::NamespaceSweeper;
+pub use self::own_requests::ExtensionApi;
 pub(crate) use self::proxy::forward;

@@ -13,6 +13,8 @@ pub enum Scenario {
     Node,
     /// All workload kinds, PodDisruptionBudgets and quotas on a node that crashes
     Workloads,
+    /// The autoscalers, with simulated load and missing metrics, on a node that crashes
+    Autoscaling,
     /// The mesh of several nodes on an unreliable network
     Mesh,
     /// Replicated stores under network partitions, power loss and disk loss

@@ -23,8 +23,8 @@ const NOT_BOTH: &str = "may not set both a target raw value and a target utiliza
 pub fn autoscaler(autoscaler: &Field, found: &mut Causes) {
     let spec = autoscaler.get("spec");
     let (least, most, target) = (spec.get("minReplicas"), spec.get("maxReplicas"), spec.get("scaleTargetRef"));
-    if least.int().is_some_and(|least| least < 1) {
-        found.invalid(&least, "must be greater than or equal to 1");
+    if least.int().is_some_and(|least| least < 0) {
+        found.invalid(&least, "must be greater than or equal to 0");
     }
     match most.int().unwrap_or(0) {
         0 => found.required(&most, "must be set and greater than 0"),

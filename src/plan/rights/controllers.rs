@@ -72,7 +72,7 @@ mod tests {
     fn every_rule_names_resources_that_are_served() {
         for (_, rule) in RULES.values().flatten() {
             let group = &rule.api_groups.as_ref().unwrap()[0];
-            for named in rule.resources.iter().flatten().filter(|named| *named != "*") {
+            for named in rule.resources.iter().flatten().filter(|named| !named.starts_with('*')) {
                 let (plural, part) = named.split_once('/').unwrap_or((named, ""));
                 let row = Catalog::built_in().by_names(group, plural);
                 assert!(row.is_some_and(|row| part.is_empty() || row.subresource(part).is_some()), "{group}:{named}");

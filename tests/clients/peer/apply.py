@@ -124,14 +124,13 @@ def replica_set(step: int) -> Write:
     return Write("apps/v1", "replicasets", {"kind": "ReplicaSet", "spec": spec})
 
 
-def autoscaler(step: int) -> Write:
-    """A built-in kind whose status no controller of Shoal writes."""
-    conditions = [{"type": name, "status": random.choice(["True", "False"]), "lastTransitionTime": "2020-01-01T00:00:00Z", **some(reason="R")}
-                  for name in names()]
-    spec = {"maxReplicas": random.randint(1, 2), "scaleTargetRef": {"apiVersion": "apps/v1", "kind": "Deployment", "name": "d"}}
-    status = {"desiredReplicas": random.randint(1, 2), **some(conditions=conditions, currentReplicas=null_or(1))}
-    body = {"kind": "HorizontalPodAutoscaler", "spec": spec, "status": status}
-    return Write("autoscaling/v2", "horizontalpodautoscalers", body, random.choice(["", "/status"]) if step else "")
+def external_name(step: int) -> Write:
+    """A built-in object whose status no controller of Shoal writes."""
+    conditions = [{"type": name, "status": random.choice(["True", "False"]), "lastTransitionTime": "2020-01-01T00:00:00Z", "reason": "R",
+                   "message": "m", **some(observedGeneration=null_or(1))} for name in names()]
+    spec = {"type": "ExternalName", "externalName": random.choice(["a.example", "b.example"])}
+    body = {"kind": "Service", "spec": spec, "status": some(conditions=conditions)}
+    return Write("v1", "services", body, random.choice(["", "/status"]) if step else "")
 
 
 def leaves(value: Any, path: str = "") -> Iterator[tuple[str, Any]]:
@@ -247,7 +246,7 @@ MINOR = int(re.sub(r"\D", "", SERVERS[1].ask("GET", "/version")[1]["minor"]))
 for one_server in SERVERS:
     one_server.ask("POST", "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", DEFINITION)
     assert any(one_server.ask("GET", "/apis/example.com/v2/things")[0] == 200 or time.sleep(0.2) for _ in range(300))
-GENERATORS = thing, thing_in_two_versions, template, config_map, replica_set, autoscaler
+GENERATORS = thing, thing_in_two_versions, template, config_map, replica_set, external_name
 RESULTS = [run_history(generate, seed) for generate in GENERATORS for seed in range(HISTORIES)]
 print(f"{sum(RESULTS)} of {len(RESULTS)} histories are the same: {COUNTS['steps']} steps, and {COUNTS['skipped']} that the peer's version cannot run")
 sys.exit(not all(RESULTS))

@@ -40,7 +40,6 @@ pub(in crate::kinds) fn kind() -> Resource {
         short_names: vec!["hpa"],
         categories: vec!["all"],
         subresources: vec![Subresource::status("HorizontalPodAutoscaler")],
-        no_effect: Some("horizontal pod autoscaling is not implemented; this object has no effect"),
         printer: Printer::new(COLUMNS, cells),
         ..Resource::of::<HorizontalPodAutoscaler>(Strategy::PLAIN, rules)
     }

@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 use self::server::{BASE, WardleServer};
 use super::{TestApi, TestResponse, read};
 use crate::credentials::front_proxy::{CA_OVERLAP, FrontProxyIdentity, reconcile_authorities};
-use crate::handlers::aggregation::{NamespaceSweeper, monitor_api_services};
+use crate::handlers::aggregation::{ExtensionApi, NamespaceSweeper, monitor_api_services};
 use crate::request::body;
 use crate::request::peer::Peer;
 use shoal_kube::catalog::Catalog;
@@ -419,6 +419,19 @@ async fn aggregation_creates_a_local_api_service_as_available() {
     let mut local = api_service("apps");
     local["spec"]["service"] = Value::Null;
     assert_eq!(api.ok("POST", API_SERVICES, local).await["status"]["conditions"][0]["reason"], "Local");
+}
+
+#[tokio::test]
+async fn aggregation_serves_the_requests_of_autoscalers() {
+    let fixture = Fixture::available().await;
+    let find = |group| ExtensionApi::find(&fixture.api.service.aggregator, group, &["v2", "v1"]).unwrap();
+    assert!(find("other.example.com").is_none());
+    let api = find("wardle.example.com").unwrap();
+    assert_eq!(api.resource_of("Flunder").as_deref(), Some("flunders"));
+    let echo = api.send("flunders/a/scale", Some(&json!({ "spec": 1 }))).await.unwrap();
+    assert_eq!(echo["request"], format!(r#"PUT {BASE}/flunders/a/scale {{"spec":1}}"#));
+    assert_eq!(echo["headers"]["x-remote-user"][0], "system:serviceaccount:kube-system:horizontal-pod-autoscaler");
+    assert!(api.send("flunders/moved", None).await.unwrap_err().message.contains("302"));
 }
 
 #[tokio::test]
