@@ -30,6 +30,8 @@ use super::service::Service as Task;
 use super::supervisor::Child;
 use shoal_api::credentials::authn::ConnectionOrigin;
 use shoal_api::server::listen::route::{MARK, Route, Routes, Ticket};
+use shoal_controllers::core::kubernetes_service::ApiServers;
+use shoal_kube::resource::id;
 use shoal_mesh::address::{Address, Rejection};
 use shoal_mesh::handle::Mesh;
 use shoal_mesh::identity::{LiveIdentity, PeerRejection};
@@ -39,6 +41,7 @@ use shoal_model::NodeId;
 use shoal_plan::net::upstreams::{self, Upstream};
 use shoal_store::Store;
 use shoal_store::raft::{Replica, ReplicaRole};
+use shoal_view::ObjectCache;
 use shoal_world::World;
 
 /// How long one node may take until a connection to it stands.
@@ -86,15 +89,27 @@ impl PassThrough {
         routes
     }
 
-    /// The child `passthrough` of a supervisor: ends connections that no longer end where they should.
-    pub fn child(self: Arc<Self>) -> Child {
+    /// The child `passthrough`. It closes connections whose route is outdated, and publishes [`ApiServers`] in `cache`.
+    pub fn child(self: Arc<Self>, cache: Arc<ObjectCache>) -> Child {
+        self.publish_servers(&cache);
         Task::child("passthrough", move || {
             let this = self.clone();
-            async move { this.follow().await }
+            let cache = cache.clone();
+            async move { this.follow(&cache).await }
         })
     }
 
-    async fn follow(&self) -> Result<(), ActorProcessingErr> {
+    fn publish_servers(&self, cache: &ObjectCache) {
+        if self.store.is_worker() {
+            return;
+        }
+        let voters = self.store.members().into_iter().filter(|replica| replica.standing != ReplicaRole::Learner);
+        let servers = ApiServers(voters.map(|replica| replica.node).collect());
+        // The controller reacts to a change of any Node.
+        cache.set_input(servers, |snapshot| snapshot.list(id::NODES, None).take(1).cloned().collect());
+    }
+
+    async fn follow(&self, cache: &ObjectCache) -> Result<(), ActorProcessingErr> {
         let mut view = self.mesh.view();
         let every = if self.store.is_worker() { WORKER_LOOKS_EVERY } else { LOOK_EVERY };
         loop {
@@ -108,6 +123,7 @@ impl PassThrough {
                 self.cut_off.end();
             }
             self.drop_dead();
+            self.publish_servers(cache);
         }
     }
 

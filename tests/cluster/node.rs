@@ -25,6 +25,8 @@ pub struct Node {
     pub data: tempfile::TempDir,
     /// Port of its API.
     pub port: u16,
+    /// Nodes of concurrent tests would compete for the default port.
+    kubelet_port: u16,
     runtime: String,
     bridge: String,
     /// What only the node's process is told.
@@ -43,8 +45,9 @@ impl Node {
         let data = tempfile::tempdir().expect("a temporary directory");
         let nth = NEXT.fetch_add(1, Ordering::SeqCst);
         let bridge = format!("sht{}", std::process::id() % 1000 * 10 + u32::from(nth));
+        let (port, kubelet_port) = (free_port(), free_port());
         let mut node =
-            Self { data, port: free_port(), runtime: runtime.into(), bridge, environment: Vec::new(), process: None };
+            Self { data, port, kubelet_port, runtime: runtime.into(), bridge, environment: Vec::new(), process: None };
         node.configure(settings, nth);
         node.launch();
         node
@@ -63,7 +66,8 @@ impl Node {
         let nth = NEXT.fetch_add(1, Ordering::SeqCst);
         let data = tempfile::tempdir().expect("a temporary directory");
         let (runtime, bridge) = (runtime.into(), String::new());
-        let node = Self { data, port: free_port(), runtime, bridge, environment: Vec::new(), process: None };
+        let (port, kubelet_port) = (free_port(), free_port());
+        let node = Self { data, port, kubelet_port, runtime, bridge, environment: Vec::new(), process: None };
         let range = format!("[network]\npod_cidr = \"10.{}.{}.0/24\"\n", 200 + nth / 200, nth % 200);
         fs::write(node.config(), range).expect("the test's settings");
         node
@@ -104,6 +108,7 @@ impl Node {
             // How full the machine's disk is, is no part of a test; those about a full one are not configured.
             .args((!self.bridge.is_empty()).then_some("--set=agent.least_free_disk=0"))
             .args(["--listen", &format!("127.0.0.1:{}", self.port)])
+            .env("SHOAL_AGENT_KUBELET_PORT", self.kubelet_port.to_string())
             .arg("--data")
             .arg(self.data.path().join("node"))
             .arg("--config")

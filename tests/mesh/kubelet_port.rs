@@ -1,5 +1,7 @@
 //! The kubelet port of a voter and of a worker: its certificate, and who may read which page.
 
+use std::net::TcpListener;
+
 use super::harness::{Machine, PATIENCE, Segment, same, wait_until};
 
 #[test]
@@ -18,7 +20,7 @@ fn kubelet_port_verifies_and_authorizes_on_voters_and_workers() {
     let [of_voter, of_worker] = [&voter, &worker].map(|node| node.data.join("pki/node.pem").display().to_string());
 
     for (node, other) in [(&voter, &of_worker), (&worker, &of_voter)] {
-        assert_eq!(voter.field(&format!("node/{}", node.name), "{.status.daemonEndpoints..Port}"), "10250");
+        assert_eq!(voter.field(&format!("node/{}", node.name), ".status.daemonEndpoints..Port"), "10250");
         let code = |host: &str, path: &str, options: &[&str]| {
             let (url, to) = (format!("https://{host}:10250/{path}"), format!("::{}:", node.ip));
             let fixed = ["-s", "-m10", "-o/dev/null", "-w%{http_code}", "--noproxy", "*", "--cacert", &ca];
@@ -26,8 +28,9 @@ fn kubelet_port_verifies_and_authorizes_on_voters_and_workers() {
         };
         let (ip, token) = (node.ip.to_string(), ["-H", bearer.as_str()]);
         wait_until("the token is accepted", PATIENCE, || same(code(&ip, "metrics", &token)?.as_str(), "200"));
-        let cases: [(&str, &[&str], &str); 8] = [
+        let cases: [(&str, &[&str], &str); 9] = [
             ("metrics/cadvisor", &token, "200"),
+            ("metrics/slis", &token, "200"),
             ("metrics/cadvisor", &[], "401"),
             ("metrics", &["-H", "Authorization: Bearer invalid"], "401"),
             ("metrics", &["-H", &bearer, "-XPOST"], "405"),
@@ -43,4 +46,18 @@ fn kubelet_port_verifies_and_authorizes_on_voters_and_workers() {
             assert!(code(host, "metrics", &token).is_err(), "the certificate of {} is valid for {host}", node.name);
         }
     }
+    assert_eq!(voter.field("endpoints/kubernetes", ".subsets[*].addresses[*].ip"), voter.ip.to_string());
+}
+
+#[test]
+fn kubelet_port_that_is_taken_does_not_stop_the_node() {
+    let segment = Segment::new();
+    let mut node = Machine::new(&segment, "a", "hollow");
+    let _taken = node.inside(|| TcpListener::bind("0.0.0.0:10250")).unwrap();
+    node.up(&[]);
+    node.wait_usable();
+    assert!(node.whole_log().contains("failed to listen on the kubelet port"), "{}", node.log());
+    let port = node.kubectl(&["get", "node/a", "-o=jsonpath={.status.daemonEndpoints..Port}"]);
+    assert!(matches!(port.as_str(), "" | "0"), "{port}");
+    assert!(node.kubectl(&["get", "--raw", "/api/v1/nodes/a/proxy/metrics"]).contains("kubelet_node_name"));
 }

@@ -23,6 +23,13 @@ use shoal_plan::pod::{ActionOutcome, PodAction, ProbeKind, ProbeResult};
 const MAX_PODS: usize = 10_000;
 /// The values of the label `result`.
 const PROBE_RESULTS: [&str; 3] = ["successful", "failed", "unknown"];
+/// The resources whose shortage evicts pods, with the kubelet's `eviction_signal`.
+const EVICTION_SIGNALS: [(&str, &str); 4] = [
+    (MEMORY, "memory.available"),
+    (PROCESSES, "pid.available"),
+    ("inodes", "nodefs.inodesFree"),
+    ("ephemeral-storage", "nodefs.available"),
+];
 
 /// The counters of one node.
 #[derive(Default)]
@@ -39,7 +46,8 @@ struct Counts {
     operations: BTreeMap<&'static str, (Durations, u64)>,
     start_steps: Durations,
     pod_starts: Durations,
-    evictions: BTreeMap<&'static str, u64>,
+    /// By resource.
+    evictions: BTreeMap<String, u64>,
     /// By uid.
     pods: BTreeMap<String, PodCounts>,
 }
@@ -90,13 +98,7 @@ impl NodeMetrics {
 
     /// Records an eviction for node pressure. `resource` is the one that the node lacks.
     pub fn record_eviction(&self, resource: &str) {
-        let signal = match resource {
-            MEMORY => "memory.available",
-            PROCESSES => "pid.available",
-            "inodes" => "nodefs.inodesFree",
-            _ => "nodefs.available",
-        };
-        *self.counts.lock().evictions.entry(signal).or_default() += 1;
+        *self.counts.lock().evictions.entry(resource.to_owned()).or_default() += 1;
     }
 
     /// The recorded series and those of [`NodeMetrics::extend`].
@@ -166,8 +168,9 @@ impl Counts {
         let help = "Time from the first action for a pod to the start of its first container in seconds";
         page.family("kubelet_pod_start_duration_seconds", "histogram", help).histogram("", &self.pod_starts);
         page.family("kubelet_evictions", "counter", "Number of pods evicted for node pressure");
-        for (signal, count) in &self.evictions {
-            page.sample(&labels(&[("eviction_signal", signal)]), count);
+        // `rate` misses the first eviction of a series that does not start at zero.
+        for (resource, signal) in EVICTION_SIGNALS {
+            page.sample(&labels(&[("eviction_signal", signal)]), self.evictions.get(resource).unwrap_or(&0));
         }
         page.finish()
     }

@@ -54,6 +54,7 @@ pub async fn read(parts: &PageServices, path: &str) -> Result<Page, Status> {
             }
         }
         ("metrics", "probes") => Ok(text(parts.usage.metrics.probes_text())),
+        ("metrics", "slis") => Ok(text(node_state::health_checks())),
         ("pods", "") => node_state::pods(&parts.usage.own_pods).map(text),
         ("runningpods", "") => Ok(text(node_state::running_pods(&containers(parts).await?))),
         ("configz", "") => Ok(text(node_state::configz(&parts.usage.node))),

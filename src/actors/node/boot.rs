@@ -203,7 +203,7 @@ pub async fn start(settings: &NodeSettings, restarts: &Restarts) -> Result<Node,
         children.push(crate::agent::images::folder::child(&core.images, &settings.data));
         let store = core.registry.store();
         let ways = PassThrough::new(store.clone(), body.mesh.clone(), body.live.clone(), world, &core.service.stop);
-        children.push(ways.clone().child());
+        children.push(ways.clone().child(core.cache.clone()));
         children.push(serve(body.listeners.with_routes(ways), &core.service));
         children.push(relieve(store, settings.control.slow_disk));
         children

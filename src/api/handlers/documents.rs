@@ -69,7 +69,8 @@ impl DocumentHandler<'_> {
             ["openid", "v1", "jwks"] => {
                 Ok(answer::response("application/jwk-set+json", self.tokens.published_keys().to_string()))
             }
-            ["metrics"] => Ok(answer::response("text/plain; version=0.0.4; charset=utf-8", metrics(self))),
+            ["metrics"] => Ok(answer::response(METRICS_TEXT, metrics(self))),
+            ["metrics", "slis"] => Ok(answer::response(METRICS_TEXT, health::slis(self.registry, self.readiness))),
             parts => {
                 let sources =
                     DocumentSources { catalog: &self.registry.catalog(), remote: &self.aggregator.documents()? };
@@ -78,6 +79,8 @@ impl DocumentHandler<'_> {
         }
     }
 }
+
+const METRICS_TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// Where others find the keys of the cluster's tokens (OpenID Connect Discovery 1.0).
 fn openid(host: &str) -> Value {

@@ -2,6 +2,7 @@
 
 pub mod tasks;
 
+use std::fmt::Write as _;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use http::{Response, StatusCode};
@@ -43,14 +44,7 @@ pub fn serve(path: &str, query: &Query, registry: &Registry, readiness: &Readine
     let mut parts = path.split('/').filter(|part| !part.is_empty());
     let (endpoint, single) = (parts.next().unwrap_or_default(), parts.next());
     let excluded: Vec<&str> = query.all("exclude").collect();
-    let mut checks = vec![("ping".to_owned(), true), ("store".to_owned(), !registry.store().stats().disk_full)];
-    let mut failing_tasks = Vec::new();
-    if endpoint == "readyz" {
-        checks.push(("namespaces".to_owned(), readiness.namespaces_created(registry.store())));
-        let all = tasks::summaries(&registry.world().tasks).into_iter();
-        failing_tasks.extend(all.filter(|task| task.failing).map(|task| task.name));
-        checks.push((TASKS.to_owned(), failing_tasks.is_empty()));
-    }
+    let (mut checks, failing_tasks) = run_checks(endpoint, registry, readiness);
     let unknown = excluded.iter().filter(|name| checks.iter().all(|(known, _)| known != **name));
     let unknown: Vec<String> = unknown.map(|name| format!("{name:?}")).collect();
     checks.retain(|(name, _)| !excluded.contains(&name.as_str()) && single.is_none_or(|single| single == name));
@@ -64,6 +58,32 @@ pub fn serve(path: &str, query: &Query, registry: &Registry, readiness: &Readine
         *response.status_mut() = StatusCode::INTERNAL_SERVER_ERROR;
     }
     Ok(response)
+}
+
+/// The page `/metrics/slis`: the current result of every check.
+pub fn slis(registry: &Registry, readiness: &Readiness) -> String {
+    let mut page =
+        "# HELP kubernetes_healthcheck 1 if a health check passes.\n# TYPE kubernetes_healthcheck gauge\n".to_owned();
+    for endpoint in ["healthz", "livez", "readyz"] {
+        for (name, passed) in run_checks(endpoint, registry, readiness).0 {
+            // Writing to a string cannot fail.
+            let _ = writeln!(page, "kubernetes_healthcheck{{name={name:?},type={endpoint:?}}} {}", u8::from(passed));
+        }
+    }
+    page
+}
+
+/// Returns the name and the result of each check of `endpoint`, and the names of the failing tasks.
+fn run_checks(endpoint: &str, registry: &Registry, readiness: &Readiness) -> (Vec<(String, bool)>, Vec<String>) {
+    let mut checks = vec![("ping".to_owned(), true), ("store".to_owned(), !registry.store().stats().disk_full)];
+    let mut failing_tasks = Vec::new();
+    if endpoint == "readyz" {
+        checks.push(("namespaces".to_owned(), readiness.namespaces_created(registry.store())));
+        let all = tasks::summaries(&registry.world().tasks).into_iter();
+        failing_tasks.extend(all.filter(|task| task.failing).map(|task| task.name));
+        checks.push((TASKS.to_owned(), failing_tasks.is_empty()));
+    }
+    (checks, failing_tasks)
 }
 
 fn text(

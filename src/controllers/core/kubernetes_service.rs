@@ -1,6 +1,6 @@
-//! The `kubernetes` service in `default`: how pods find the API. Behind it is the API of some nodes that live.
+//! The Service `kubernetes` in `default`. Its endpoints are the live voters.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::Node;
@@ -14,6 +14,7 @@ use shoal_model::{ObjectKey, ResourceId, Timestamp};
 use shoal_plan::cluster::node_order::NodeOrder;
 use shoal_plan::cluster::registration::API_PORT;
 use shoal_plan::select;
+use shoal_plan::snapshot::Input;
 use shoal_plan::{Command, Controller, Follows, Plan, Selection, Snapshot, readiness, write};
 
 const NAMESPACE: &str = "default";
@@ -33,6 +34,15 @@ pub struct KubernetesService {
     /// The service's own address; the API chooses one where not given.
     cluster_ip: Option<IpAddr>,
 }
+
+/// The names of the voters. Other nodes forward API connections to a voter, so a Prometheus that discovers API servers
+/// by these endpoints would scrape that voter twice, under an address that its certificate lacks.
+///
+/// Without this input every live node can be an endpoint.
+#[derive(Debug, PartialEq, Eq)]
+pub struct ApiServers(pub BTreeSet<String>);
+
+impl Input for ApiServers {}
 
 /// Addresses that share a family and a port, in order.
 type Groups = BTreeMap<(bool, u16), Vec<IpAddr>>;
@@ -67,7 +77,9 @@ impl KubernetesService {
     /// `None` where that is nobody and something is known already, which then is the best guess.
     fn live(&self, snapshot: &Snapshot) -> Result<Option<Groups>, DecodeError> {
         let order = snapshot.projection::<NodeOrder>();
-        let nodes = order.all().filter(|node| !snapshot.is_unavailable(&node.key.name));
+        let servers = snapshot.input::<ApiServers>();
+        let is_server = |name: &str| servers.is_none_or(|servers| servers.0.contains(name));
+        let nodes = order.all().filter(|node| is_server(&node.key.name) && !snapshot.is_unavailable(&node.key.name));
         let mut groups = Groups::new();
         let apis = nodes.filter_map(|node| node.view::<Node>().map(|node| api_of(&node)).transpose());
         for api in apis.take(MAX_NODES) {

@@ -27,18 +27,18 @@ pub struct PodDisk {
 }
 
 /// By pod uid.
-pub type Measurement = BTreeMap<String, PodDisk>;
+pub type DiskUsageByPod = BTreeMap<String, PodDisk>;
 
 #[derive(Default)]
 pub struct PodDisks {
     /// Locked during a measurement.
     taken_at: Arc<tokio::sync::Mutex<Option<Instant>>>,
-    last: Arc<Mutex<Arc<Measurement>>>,
+    last: Arc<Mutex<Arc<DiskUsageByPod>>>,
 }
 
 impl PodDisks {
     /// Returns the last measurement. Runs `measure` first if that is too old and no other is running.
-    pub async fn get(&self, measure: BoxFuture<'static, Measurement>) -> Arc<Measurement> {
+    pub async fn get(&self, measure: BoxFuture<'static, DiskUsageByPod>) -> Arc<DiskUsageByPod> {
         let taken_at = Arc::clone(&self.taken_at).try_lock_owned().ok();
         if let Some(mut taken_at) = taken_at.filter(|at| at.is_none_or(|at| at.elapsed() >= MAX_AGE)) {
             let last = Arc::clone(&self.last);

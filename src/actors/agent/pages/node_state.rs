@@ -1,9 +1,10 @@
-//! The pages that describe a node's pods and settings: `pods`, `runningpods` and `configz`.
+//! The pages that describe a node's pods, settings and health: `pods`, `runningpods`, `configz` and `metrics/slis`.
 
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
+use crate::agent::metrics::exposition::{Exposition, labels};
 use crate::agent::own_pods::OwnPods;
 use crate::agent::parts::NodeSettings;
 use crate::agent::spec::{POD_NAME, POD_NAMESPACE};
@@ -60,6 +61,14 @@ pub fn configz(node: &NodeSettings) -> String {
         },
     });
     json!({ "kubeletconfig": config }).to_string()
+}
+
+/// The checks of the page `healthz`, which passes whenever the node process responds. kube-prometheus scrapes them.
+pub fn health_checks() -> String {
+    let mut page = Exposition::default();
+    page.family("kubernetes_healthcheck", "gauge", "1 if a health check passes");
+    page.sample(&labels(&[("name", "ping"), ("type", "healthz")]), 1);
+    page.finish()
 }
 
 fn pod_list(items: &str) -> String {

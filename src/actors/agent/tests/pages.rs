@@ -63,6 +63,7 @@ async fn kubelet_pages_follow_the_life_of_a_pod() {
     assert_eq!(sample(&metrics, "kubelet_node_name", &[r#"node="n1""#]), [1.0]);
     assert_eq!(sample(&metrics, "kubelet_pod_start_duration_seconds_count", &[]), [1.0]);
     assert_eq!(sample(&metrics, "kubelet_runtime_operations_total", &["start_container"]), [1.0]);
+    assert_eq!(sample(&metrics, "kubelet_evictions{", &["memory.available"]), [0.0]);
 
     let ip = bench.pod("web").unwrap()["status"]["podIP"].as_str().unwrap().to_owned();
     let failures = async || sample(&read(&bench, "metrics/probes").await, "prober_probe_total", &["failed"])[0];

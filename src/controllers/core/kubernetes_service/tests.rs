@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use super::KubernetesService;
+use super::{ApiServers, KubernetesService};
 use crate::tests::{TestCluster, node};
 use shoal_kube::resource::id;
 use shoal_model::ObjectKey;
@@ -92,6 +92,21 @@ fn the_api_of_a_suspected_node_is_not_offered_until_the_suspicion_is_refuted() {
     }
     let of_nodes = bench.cluster.writes.iter().filter(|write| write.contains(" nodes")).count();
     assert_eq!(of_nodes, 0, "{:?}", bench.cluster.writes);
+}
+
+#[test]
+fn kubernetes_service_lists_only_voters() {
+    let mut bench = Bench::new();
+    for (name, ip) in [("a", "192.0.2.1"), ("b", "192.0.2.2"), ("c", "192.0.2.3")] {
+        bench.cluster.put(of_node(name, ip, 6443, true));
+    }
+    // The endpoints stay if no voter is known.
+    let steps: [(&[&str], &str); 3] =
+        [(&["a", "c"], "6443: 192.0.2.1 192.0.2.3"), (&["b"], "6443: 192.0.2.2"), (&[], "6443: 192.0.2.2")];
+    for (voters, expected) in steps {
+        bench.cluster.snapshot.set_input(ApiServers(voters.iter().map(|name| (*name).to_owned()).collect()));
+        bench.check(expected);
+    }
 }
 
 #[test]

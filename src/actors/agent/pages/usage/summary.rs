@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 
 use super::{ContainerReading, Reading, UsageServices, pod_object};
-use crate::agent::metrics::pod_disks::{Measurement, PodDisk};
+use crate::agent::metrics::pod_disks::{DiskUsageByPod, PodDisk};
 use crate::agent::mounter::metrics::{ClaimUsage, claim_usages};
 use shoal_kube::json::{set, text};
 use shoal_kube::status::Status;
@@ -23,7 +23,7 @@ struct Summary<'a> {
     report: Arc<UsageReport>,
     /// The `FsStats` of the node's file system, which also holds images, logs and writable layers.
     node_fs: Option<Value>,
-    disks: Arc<Measurement>,
+    disks: Arc<DiskUsageByPod>,
     claims: Vec<ClaimUsage>,
 }
 
@@ -167,8 +167,8 @@ impl Summary<'_> {
 }
 
 /// A pod that cannot be measured is left out.
-async fn measure_disks(parts: UsageServices, pods: Vec<PodStats>) -> Measurement {
-    let mut measurement = Measurement::new();
+async fn measure_disks(parts: UsageServices, pods: Vec<PodStats>) -> DiskUsageByPod {
+    let mut measurement = DiskUsageByPod::new();
     for pod in pods {
         let roots = parts.runtime.disk_usage(&pod.uid).await;
         let volumes = parts.storage.volumes.disk_usage(&pod.uid).await;

@@ -28,6 +28,8 @@ async fn a_task_that_is_down_or_fails_repeatedly_fails_readiness_and_shows_in_th
     check("/readyz", 500, "[-]tasks failed: probe").await;
     check("/readyz?exclude=tasks", 200, "ok").await;
     check("/livez", 200, "ok").await;
+    check("/metrics/slis", 200, "kubernetes_healthcheck{name=\"tasks\",type=\"readyz\"} 0").await;
+    check("/metrics/slis", 200, "kubernetes_healthcheck{name=\"store\",type=\"livez\"} 1").await;
     check("/metrics", 200, "shoal_task_up{task=\"probe\"} 0").await;
 
     task.restarted();
