@@ -192,6 +192,7 @@ impl ContainerRuntime for Embedded {
         let has_shim = client::Connection::open(&pod).await?.is_some();
         if !has_shim {
             self.bury(spec).await?;
+            pod.forget_shim()?;
         }
         let (groups, sandbox) = (Arc::clone(&self.groups), spec.clone());
         let made = move || groups.add(&sandbox).map_err(|error| layout::system("create a pod's cgroup", &error));

@@ -32,8 +32,15 @@ pub(super) fn prepare(
     let mut staged = spec.clone();
     oci::volumes::add(&mut staged.mounts, image, &paths, &scratch.join(IMAGE_VOLUMES))?;
     let destinations = Destinations::resolve_mounts(&mut staged.mounts, &paths);
-    crate::shim::dev_volume::put_aside(&mut staged.mounts);
-    let (volumes, namespaces) = stage(&mut staged, &directory);
+    let (volumes, namespaces) = if pod.has_first_release_shim() {
+        // That shim stages no mounts and installs no seccomp filter. Replacing it would stop the pod's other containers.
+        staged.security.seccomp = false;
+        staged.security.seccomp_profile = None;
+        (Vec::new(), Vec::new())
+    } else {
+        crate::shim::dev_volume::put_aside(&mut staged.mounts);
+        stage(&mut staged, &directory)
+    };
     let mut config = oci::spec(&staged, image, &user, "rootfs", &cgroup.to_string_lossy(), &host)?;
     adapt_to_shim(&mut config.spec, &destinations);
     allow_filter(&mut config.spec);

@@ -27,6 +27,9 @@ const NEVER_STARTED: i32 = 128;
 /// Directory of the volumes that a container's image declares, beside its writable layer.
 pub(super) const IMAGE_VOLUMES: &str = "volumes";
 
+/// An empty file in the directory of a pod whose shim is from commit 6565fc9.
+const FIRST_RELEASE_SHIM: &str = "first-release-shim";
+
 /// The two trees.
 #[derive(Debug, Clone)]
 pub(super) struct Layout {
@@ -45,6 +48,9 @@ impl Layout {
             if !layout.pods.join(&uid).exists() {
                 directory::remove(&layout.scratch.join(&uid)).map_err(|error| system("clean up", &error))?;
             }
+        }
+        for uid in layout.pods()? {
+            mark_first_release_shim(&layout.pods.join(uid)).map_err(|error| system("adopt a pod", &error))?;
         }
         Ok(layout)
     }
@@ -65,13 +71,14 @@ impl Layout {
         Ok(None)
     }
 
-    /// Removes the layers of an image store whose names were not checked, once nothing runs on them: no container is made
-    /// of them any more, and their images are fetched again.
+    /// Removes what the image store did not migrate from commit 6565fc9, once no container of that release is left.
     pub(super) fn retire_layers(&self, images: &Path) -> Result<(), Error> {
         let old = images.join("layers");
+        // The request that commit 6565fc9 stored lacks fields that are required now, so an unreadable one counts as a user.
+        let may_use_old = |prepared: &Prepared| prepared.start_request().map_or(true, |start| start.layers == old);
         for uid in self.pods()? {
             let containers = self.pod(&uid)?.containers()?;
-            if containers.iter().any(|prepared| prepared.start_request().is_ok_and(|start| start.layers == old)) {
+            if containers.iter().any(may_use_old) {
                 return Ok(());
             }
         }
@@ -99,6 +106,15 @@ impl PodDirectory {
         make(&self.directory)
             .and_then(|()| write(&self.directory.join("sandbox.json"), spec))
             .map_err(|error| system("create a pod's directory", &error))
+    }
+
+    pub(super) fn has_first_release_shim(&self) -> bool {
+        self.directory.join(FIRST_RELEASE_SHIM).exists()
+    }
+
+    /// Call before a new shim starts.
+    pub(super) fn forget_shim(&self) -> Result<(), Error> {
+        directory::remove(&self.directory.join(FIRST_RELEASE_SHIM)).map_err(|error| system("replace a shim", &error))
     }
 
     pub(super) fn sandbox(&self) -> Result<Option<PodRuntimeSpec>, Error> {
@@ -195,6 +211,14 @@ impl Prepared {
     }
 }
 
+/// Only commit 6565fc9 stored a sandbox without `resources`. The mark outlasts a later rewrite of the sandbox.
+fn mark_first_release_shim(pod: &Path) -> io::Result<()> {
+    match read::<Value>(&pod.join("sandbox.json")) {
+        Ok(Some(sandbox)) if sandbox.get("resources").is_none() => fs::write(pod.join(FIRST_RELEASE_SHIM), ""),
+        _ => Ok(()),
+    }
+}
+
 /// The name of a container's directories and cgroup: unique in its pod.
 pub(super) fn name_of(id: &ContainerId) -> String {
     format!("{}.{}", id.container, id.attempt)
@@ -239,6 +263,8 @@ fn clear(directory: &Path) -> io::Result<()> {
     match directory::remove(directory) {
         Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {
             mounts::detach_below(directory)?;
+            // A shim of commit 6565fc9 leaves a container's directory mounted on itself.
+            mounts::detach(directory)?;
             directory::remove(directory)
         }
         other => other,
@@ -248,3 +274,6 @@ fn clear(directory: &Path) -> io::Result<()> {
 pub(super) fn system(what: &str, error: &io::Error) -> Error {
     Error::System(format!("cannot {what}: {error}"))
 }
+
+#[cfg(test)]
+mod tests;

@@ -5,6 +5,7 @@
 //! name. Who brings an image must have each of its layers ([`Held`]): naming one that somebody else has brought is not
 //! enough.
 
+mod first_release;
 mod held;
 mod rootfs;
 
@@ -112,6 +113,7 @@ impl ImageStore {
             holds: Holds::default(),
             next_temporary: AtomicU64::new(0),
         };
+        store.migrate()?;
         store.collect_garbage(&mut store.index.lock()).map_err(|error| system("clean the image store", &error))?;
         Ok(store)
     }

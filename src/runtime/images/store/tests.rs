@@ -1,5 +1,6 @@
 //! What gets into the store, under which names, and who may use it.
 
+mod first_release;
 mod rootfs;
 
 use serde_json::json;
