@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::PodStatus;
+use k8s_openapi::api::core::v1::{PodStatus, ResourceRequirements};
 
 use super::PodAction;
 use super::backoff::Backoff;
@@ -227,6 +227,14 @@ impl Observed {
     /// The view of a container, to change.
     pub fn view_mut(&mut self, name: &str) -> &mut ContainerView {
         self.containers.entry(name.to_owned()).or_default()
+    }
+
+    /// The resources of a container if it does not have the allocated ones yet.
+    pub fn actual_resources(&self, name: &str) -> Option<&ResourceRequirements> {
+        let (attempt, resources) = self.resize.actual.get(name)?;
+        let view = self.view(name);
+        let is_current = view.current.as_ref().is_some_and(|current| current.attempt == *attempt);
+        (is_current && (view.exited().is_none() || view.restarts_for_resize)).then_some(resources)
     }
 
     /// Whether any container runs.

@@ -1,5 +1,8 @@
-//! `PodResizeValidator`: rejects a resize that the pod's node can never apply. It includes the checks of Kubernetes'
+//! `PodResizeValidator`: rejects a resize that the pod's node does not support. It includes the checks of Kubernetes'
 //! `NodeDeclaredFeatureValidator`, which concern only resizes.
+//!
+//! Unlike Kubernetes 1.36, it accepts requests above the node's allocatable resources. The node reports them as
+//! `Infeasible` in the pod's conditions, where they are also visible if a controller made the request.
 
 use async_trait::async_trait;
 use serde_json::Value;
@@ -10,8 +13,7 @@ use crate::errors::parse;
 use shoal_kube::json::{at, list, text};
 use shoal_kube::resource::id;
 use shoal_kube::status::{Cause, Status};
-use shoal_model::{ObjectKey, Quantity};
-use shoal_plan::pod::compute::{ComputeResources, Quantities, quantities};
+use shoal_model::ObjectKey;
 use shoal_plan::pod::resize::NODE_FEATURE;
 
 /// The node feature that a resize of `spec.resources` needs. Shoal's nodes do not enforce that field.
@@ -65,22 +67,5 @@ fn refusal(old: &Value, pod: &Value, node: &Value) -> Option<(Option<&'static st
             format!("pod update requires features {POD_LEVEL_FEATURE} which are not available on node {name:?}");
         return Some((None, reason));
     }
-    let short = shortages(pod, &quantities(node.pointer("/status/allocatable")));
-    let reason = format!("node didn't have enough allocatable resources: {}", short.join("; "));
-    (!short.is_empty()).then_some((Some("NodeCapacity"), reason))
-}
-
-/// The requests of the pod that exceed the whole node.
-fn shortages(pod: &Value, allocatable: &Quantities) -> Vec<String> {
-    let mut requests = ComputeResources::of_pod(pod).requests;
-    requests.extend(quantities(pod.pointer("/spec/resources/requests")));
-    let overhead = quantities(pod.pointer("/spec/overhead"));
-    let shortage = |name: &str| {
-        let of = |list: &Quantities| list.get(name).copied().unwrap_or_default();
-        let (requested, available) = (of(&requests) + of(&overhead), of(allocatable));
-        let number = |amount: Quantity| if name == "cpu" { amount.millis() } else { amount.units() };
-        (requested > available)
-            .then(|| format!("{name}, requested: {}, allocatable: {}", number(requested), number(available)))
-    };
-    ["cpu", "memory"].into_iter().filter_map(shortage).collect()
+    None
 }

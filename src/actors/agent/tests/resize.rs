@@ -59,12 +59,15 @@ async fn restart(bench: &mut Bench) {
 #[tokio::test(start_paused = true)]
 async fn resize_applies_in_place_and_survives_restarts() {
     let mut bench = start(&[("a", "100m", json!({}))]).await;
+    let before = bench.api.status_writes("a");
+    restart(&mut bench).await;
+    let writes_of_restart = bench.api.status_writes("a") - before;
     resize(&bench, "a", "200m", "32Mi");
     bench.pass(1).await;
     assert_eq!(state(&bench, "a"), "allocated=200m status=200m/32Mi runtime=200m/32Mi restarts=0");
     let writes = bench.api.status_writes("a");
     restart(&mut bench).await;
-    assert_eq!(bench.api.status_writes("a"), writes);
+    assert_eq!(bench.api.status_writes("a") - writes, writes_of_restart, "verifying the cgroups writes nothing");
     assert_eq!(events(&bench), ["a ResizeStarted", "a ResizeCompleted"]);
 
     bench.halt().await;
@@ -149,5 +152,14 @@ async fn resize_restarts_a_container_once_if_its_policy_requires_it() {
     restart(&mut bench).await;
     assert_eq!(state(&bench, "a"), "allocated=200m status=200m/16Mi runtime=200m/16Mi restarts=2");
     assert_eq!(bench.line("a"), "Running ready=True restarts=2 running");
+    bench.halt().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn resize_status_has_empty_resources_for_a_best_effort_container() {
+    let mut bench = Bench::start().await;
+    bench.api.put(key("a"), pod("a", json!({}), json!({})));
+    bench.pass(2).await;
+    assert_eq!(bench.pod("a").unwrap()["status"]["containerStatuses"][0]["resources"], json!({}));
     bench.halt().await;
 }

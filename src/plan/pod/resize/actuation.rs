@@ -41,14 +41,6 @@ pub fn actions(pod: &Pod, observed: &Observed, now: Timestamp, wake: &mut Wake, 
     }
 }
 
-/// The resources of a container if they differ from the allocated ones.
-pub fn actual<'a>(observed: &'a Observed, name: &str) -> Option<&'a ResourceRequirements> {
-    let (attempt, resources) = observed.resize.actual.get(name)?;
-    let view = observed.view(name);
-    let is_current = view.current.as_ref().is_some_and(|current| current.attempt == *attempt);
-    (is_current && (view.exited().is_none() || view.restarts_for_resize)).then_some(resources)
-}
-
 impl Observed {
     /// Recovers a resize from the stored status, after [`adopt`](crate::pod::adopt::adopt).
     pub fn recover_resize(&mut self, pod: &Pod, pending: Option<PendingResize>) {
@@ -125,7 +117,7 @@ impl Observed {
         let stored = stored_condition(pod, IN_PROGRESS).and_then(|stored| stored.observed_generation);
         let may_stop = stored == Some(progress.generation) && self.ending_since.is_none();
         for slot in containers::slots(pod) {
-            let Some(resources) = actual(self, slot.name()) else { continue };
+            let Some(resources) = self.actual_resources(slot.name()) else { continue };
             let restarts = may_stop && slot.role != Role::Init && needs_restart(slot.container, resources);
             let view = self.view_mut(slot.name());
             view.restarts_for_resize |= restarts && view.is_running();
@@ -195,7 +187,7 @@ fn target(pod: &Pod, observed: &Observed) -> ResizeTarget {
 fn kept<'a>(observed: &'a Observed, container: &Container) -> Option<&'a ResourceRequirements> {
     let view = observed.view(&container.name);
     let is_kept = |resources: &&ResourceRequirements| view.restarts_for_resize || needs_restart(container, resources);
-    actual(observed, &container.name).filter(|_| view.is_running()).filter(is_kept)
+    observed.actual_resources(&container.name).filter(|_| view.is_running()).filter(is_kept)
 }
 
 /// Whether a resource with the policy `RestartContainer` differs from `actual`.

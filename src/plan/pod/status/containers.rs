@@ -9,7 +9,6 @@ use super::super::backoff::go_seconds;
 use super::super::containers::{self, ContainerSlot, Role, StartDecision};
 use super::super::observed::{ActionFailure, ContainerView, IncarnationPhase, Observed, Terminated};
 use super::super::probe::ProbeKind;
-use super::super::resize::actuation::actual;
 use super::{printed_name, time};
 use shoal_model::Timestamp;
 
@@ -43,6 +42,8 @@ fn one(
     let (state, last) = states(pod, slot, view, observed, now);
     let current = view.current.as_ref();
     let resources = container.resources.clone().filter(|resources| *resources != ResourceRequirements::default());
+    // The kubelet sets the field for every container that exists, and clients dereference it.
+    let resources = resources.or_else(|| current.map(|_| ResourceRequirements::default()));
     ContainerStatus {
         name: container.name.clone(),
         image: container.image.clone().unwrap_or_default(),
@@ -54,7 +55,7 @@ fn one(
         state: Some(state),
         last_state: Some(last.map(terminated).unwrap_or_default()),
         allocated_resources: resources.as_ref().and_then(|resources| resources.requests.clone()),
-        resources: actual(observed, slot.name()).cloned().or(resources),
+        resources: observed.actual_resources(slot.name()).cloned().or(resources),
         volume_mounts: volume_mounts(container),
         ..ContainerStatus::default()
     }
