@@ -105,6 +105,8 @@ fn kubernetes_service_lists_only_voters() {
         [(&["a", "c"], "6443: 192.0.2.1 192.0.2.3"), (&["b"], "6443: 192.0.2.2"), (&[], "6443: 192.0.2.2")];
     for (voters, expected) in steps {
         bench.cluster.snapshot.set_input(ApiServers(voters.iter().map(|name| (*name).to_owned()).collect()));
+        // The publisher of the input marks one Node as changed.
+        bench.cluster.put(of_node("a", "192.0.2.1", 6443, true));
         bench.check(expected);
     }
 }
