@@ -11,6 +11,7 @@ mod deleted_logs;
 mod fence;
 mod follow;
 pub mod gateway;
+pub mod history;
 mod image_access;
 pub mod images;
 mod message;

@@ -21,6 +21,7 @@ pub mod reach;
 pub mod refused;
 
 pub mod agent;
+pub mod resizer;
 pub mod service;
 pub mod settings;
 pub mod sleep;

@@ -4,6 +4,7 @@
 //! `joining`, `rejoin` how it gets one, `restart` how it asks for a new beginning.
 
 pub mod boot;
+pub mod history;
 pub mod host_network;
 pub mod joining;
 pub mod rejoin;
@@ -105,6 +106,8 @@ pub struct Core {
     pub sampler: Arc<super::agent::sampler::UsageSampler>,
     /// Writes as this node itself, whether it votes or not.
     pub agent: Arc<dyn Executor>,
+    /// The past usage of this node and its pods.
+    pub history: Arc<super::agent::history::NodeHistory>,
     /// Imports, pulls and prunes images.
     pub images: NodeImages,
     /// The traffic of this node's Ingress proxy.
@@ -203,6 +206,7 @@ impl Node {
             ingress_traffic: Default::default(),
             node_metrics: doors.metrics.clone(),
             local_gateway: Arc::new(doors.gateway()),
+            history: doors.history.clone(),
             issuer: LeaderLease::new(placement::ISSUER),
             placement: LeaderLease::new(placement::PLACEMENT),
             autoscalers: AutoscalerHost::new(parts.mesh.as_ref().map(|_| &*parts.agent.name), &service, &cache, gateway),
@@ -282,6 +286,7 @@ impl Node {
         }
         self.store.close().await;
         self.service.registry.audit().close().await;
+        self.agent.history.close().await;
     }
 }
 
@@ -333,6 +338,7 @@ fn doors(parts: &NodeParts, agent: &Arc<dyn Executor>, tokens: AuthorizedTokens)
             None => Arc::new(parts.store.clone()),
         },
         deadlines: Arc::default(),
+        history: Arc::default(),
         shutdown: Arc::default(),
         tasks: parts.world.tasks.clone(),
     }

@@ -61,6 +61,8 @@ pub struct NodeSettings {
     pub backup: BackupSettings,
     /// The directory of manifests to apply: absolute, or relative to the data directory. Empty for none.
     pub manifests: PathBuf,
+    /// The limit of the usage history. 0 turns it off.
+    pub history_max_bytes: u64,
     /// API server.
     pub api: ApiSettings,
     /// The node as a place to run pods.

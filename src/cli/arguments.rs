@@ -14,6 +14,7 @@ pub mod net;
 mod node;
 pub mod objects;
 pub mod planning;
+pub mod recommend;
 mod sim;
 pub mod tools;
 
@@ -74,6 +75,8 @@ pub enum Command {
     Plan(planning::PlanFlags),
     /// Explain which nodes a pod can be scheduled on, and their scores
     Why(planning::WhyFlags),
+    /// Recommend CPU and memory requests from the usage history
+    Recommend(recommend::RecommendFlags),
     /// List or show resources
     Get(GetFlags),
     /// Show the details and events of resources

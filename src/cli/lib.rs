@@ -37,6 +37,7 @@ mod plan;
 mod preflight;
 mod ranges;
 mod reader;
+mod recommend;
 mod recover;
 pub mod settings;
 mod sim;
@@ -113,6 +114,7 @@ fn dispatch(arguments: Arguments, chaos: RunChaos) -> Result<ExitCode, Failure> 
         Command::Apply(flags) => apply::run(&flags),
         Command::Plan(flags) => plan::run(&flags),
         Command::Why(flags) => why::run(&flags),
+        Command::Recommend(flags) => recommend::run(&flags),
         Command::Get(flags) => get::run(&flags),
         Command::Describe(flags) => describe::run(&flags),
         Command::Logs(flags) => logs::run(&flags),

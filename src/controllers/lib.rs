@@ -27,6 +27,7 @@ pub mod sleep;
 pub mod storage;
 #[cfg(test)]
 mod tests;
+pub mod vertical;
 mod workload;
 
 use std::net::IpAddr;

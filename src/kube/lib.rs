@@ -11,6 +11,7 @@ pub const VERSION: &str = "v1.36.2+shoal";
 
 pub mod address;
 pub mod admission_cel;
+pub mod auto_resize;
 pub mod catalog;
 pub mod cel_types;
 mod conversion;

@@ -20,6 +20,7 @@ pub mod explain;
 pub mod fight;
 pub mod flow;
 mod follows;
+pub mod history;
 pub mod index;
 pub mod net;
 pub mod node_match;

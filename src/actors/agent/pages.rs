@@ -32,6 +32,7 @@ pub struct PageServices {
     pub runtime: Arc<dyn ContainerRuntime>,
     pub sampler: Arc<super::sampler::UsageSampler>,
     pub storage: VolumeServices,
+    pub history: Arc<super::history::NodeHistory>,
     pub usage: UsageServices,
 }
 
@@ -40,6 +41,9 @@ pub struct PageServices {
 /// # Errors
 /// `NotFound` for whatever is not in the table, and for a log that is not there.
 pub async fn read(parts: &PageServices, path: &str) -> Result<Page, Status> {
+    if let Some(query) = path.strip_prefix(shoal_plan::history::query::HISTORY_PAGE) {
+        return parts.history.page(query).await.map(text);
+    }
     match path.split_once('/').unwrap_or((path, "")) {
         ("healthz", _) => Ok(text("ok".to_owned())),
         ("shoal", "usage") => parts.sampler.page().await.map(text),

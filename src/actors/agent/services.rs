@@ -77,6 +77,8 @@ pub struct AgentServices {
     pub sampler: Arc<super::sampler::UsageSampler>,
     /// Keeps the node from acting on an outdated store.
     pub state_guard: Arc<StateGuard>,
+    /// The past usage of this node and its pods.
+    pub history: Arc<super::history::NodeHistory>,
     /// Supervises the agent's loops.
     pub tasks: Tasks,
 }
@@ -239,6 +241,7 @@ impl AgentServices {
             runtime: self.runtime.clone(),
             sampler: self.sampler.clone(),
             storage: self.volume_services(),
+            history: self.history.clone(),
             usage: self.usage_services(),
         }
     }

@@ -80,6 +80,7 @@ impl Bench {
             logs: MemoryLogs::new(Arc::clone(&machine)),
             objects: api.clone(),
             state_guard: stale_state::guard(&api),
+            history: Arc::default(),
             executor: api.clone(),
             tokens: Arc::new(PodTokens::new(api.clone())),
             puller: ImagePuller::new(runtime, 4, None, None),

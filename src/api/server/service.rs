@@ -40,6 +40,7 @@ use crate::handlers::cluster_admin::{self, AdminHandler, ClusterAdmin};
 use crate::handlers::discovery::Documents;
 use crate::handlers::documents::DocumentHandler;
 use crate::handlers::health::Readiness;
+use crate::handlers::history;
 use crate::handlers::node_proxy;
 use crate::handlers::resources::ResourceHandlers;
 use crate::handlers::streams::OpenStreams;
@@ -256,6 +257,11 @@ impl Service {
             context.release_capacity();
             let streams = &self.resources.streams;
             return Box::pin(aggregation::forward(&self.aggregator, streams, api, is_long_running, incoming)).await;
+        }
+        if history::is_history(info) {
+            let Incoming { query, headers, .. } = incoming;
+            let served = history::serve(&self.registry, &*self.resources.gateway, info.clone(), query, headers);
+            return on_slow(served, || context.release_seat()).await;
         }
         let Some(resource) = &info.resource else {
             return on_slow(self.route_non_resource(incoming), || context.release_seat()).await;

@@ -43,6 +43,8 @@ const OWN_ENTRIES: &[&str] = &[
     "runtime.kind",
     "started.json",
     "store",
+    "usage-history",
+    "usage-history.next",
     crate::install::unit::RECORD,
     VOLUMES,
 ];

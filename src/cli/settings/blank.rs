@@ -46,6 +46,7 @@ impl Settings {
             store: StoreSettings::default(),
             backup: BackupSettings::default(),
             manifests: PathBuf::new(),
+            history_max_bytes: 0,
             api: ApiSettings::default(),
             agent: AgentSettings {
                 max_pods: 0,

@@ -6,6 +6,7 @@ mod auth_webhooks;
 mod backup_schedule;
 mod deleted_logs;
 mod failure_policy;
+mod history;
 mod manifests;
 mod network;
 mod oidc;
@@ -43,6 +44,7 @@ pub fn all() -> impl Iterator<Item = &'static Setting> {
         .chain(network::SETTINGS)
         .chain(registration::SETTINGS)
         .chain(manifests::SETTINGS)
+        .chain(history::SETTINGS)
 }
 
 const SETTINGS: &[Setting] = &[

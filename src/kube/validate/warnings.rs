@@ -47,6 +47,7 @@ impl Warnings {
 pub fn on_create(res: &Resource, value: &Value) -> Vec<String> {
     let (object, mut found) = (Field::root(value), Warnings::default());
     res.rules.warn_on_create(&object, &mut found);
+    found.0.extend(crate::auto_resize::warning(res.kind, value));
     found.0
 }
 
@@ -54,6 +55,7 @@ pub fn on_create(res: &Resource, value: &Value) -> Vec<String> {
 pub fn on_update(res: &Resource, old: &Value, new: &Value) -> Vec<String> {
     let (before, after, mut found) = (Field::root(old), Field::root(new), Warnings::default());
     res.rules.warn_on_update(&before, &after, &mut found);
+    found.0.extend(crate::auto_resize::warning(res.kind, new));
     found.0
 }
 
