@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 
-use self::subject::{Stage, Subject};
+use self::subject::{AutoscalerSubject, Stage};
 use crate::client::Client;
 use crate::home::Home;
 use crate::life::{LifeEnd, in_own_runtime};
@@ -27,13 +27,15 @@ pub const PLANTED_FAULTS: &[&str] = &[
     "missing-metric-is-zero",
     "halve-stabilization-window",
     "sleep-without-confirmation",
+    "silent-node-is-idle",
+    "drop-wake-demands",
 ];
 
 const STEP: Duration = Duration::from_secs(1);
 /// The length of the last life, which has no faults.
 const CALM: Duration = Duration::from_mins(3);
 
-fn subjects(seed: u64) -> Vec<Box<dyn Subject>> {
+fn subjects(seed: u64) -> Vec<Box<dyn AutoscalerSubject>> {
     vec![horizontal::subject(seed), sleep::subject(seed)]
 }
 
@@ -53,7 +55,12 @@ pub fn run(options: Options) -> (Result<String, Breach>, String) {
     (outcome.map_err(|what| Breach { what, tail: trace.tail(TAIL) }), trace.text())
 }
 
-async fn life(home: &Home, subjects: &mut [Box<dyn Subject>], trace: &Trace, end: LifeEnd) -> Result<(), String> {
+async fn life(
+    home: &Home,
+    subjects: &mut [Box<dyn AutoscalerSubject>],
+    trace: &Trace,
+    end: LifeEnd,
+) -> Result<(), String> {
     let started = Instant::now();
     let children = |core: &Core| subjects.iter().flat_map(|subject| subject.children(core)).collect();
     let Some(node) = home.start_with(children).await? else { return Ok(()) };

@@ -125,7 +125,7 @@ impl MetricContext<'_> {
     fn after_settling(&self, replicas: i32, reading: &MetricReading) -> Option<i32> {
         let has_settled = self.rescaled.is_none_or(|rescaled| {
             let elapsed = self.now.monotonic.saturating_sub(rescaled.monotonic);
-            elapsed >= SYNC_PERIOD && reading.sampled_at.is_none_or(|at| self.now.wall.since(at) <= elapsed)
+            elapsed >= SYNC_PERIOD && reading.sampled_at.is_none_or(|at| self.now.wall.since(at) < elapsed)
         });
         (has_settled || replicas == self.current || self.current == 0).then_some(replicas)
     }

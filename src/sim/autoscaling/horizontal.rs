@@ -8,7 +8,7 @@ use futures::future::LocalBoxFuture;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
 
-use super::subject::{Stage, Subject};
+use super::subject::{AutoscalerSubject, Stage};
 use crate::judge::is_ready;
 use shoal_kube::json::{list, number, text};
 use shoal_kube::resource::id;
@@ -33,7 +33,7 @@ const STEP_AT_SECONDS: u64 = 70;
 const REACTION_SECONDS: u64 = 5;
 const REST_AT_SECONDS: u64 = 135;
 
-pub fn subject(seed: u64) -> Box<dyn Subject> {
+pub fn subject(seed: u64) -> Box<dyn AutoscalerSubject> {
     Box::new(Horizontal { rng: Rng::seed_from_u64(seed ^ 0x68_70_61), state: LoadState::default() })
 }
 
@@ -58,7 +58,7 @@ struct LoadState {
     rollouts: u64,
 }
 
-impl Subject for Horizontal {
+impl AutoscalerSubject for Horizontal {
     fn manifests(&self) -> Vec<(String, Value)> {
         vec![
             autoscaler("web", "web", MIN_REPLICAS, MAX_REPLICAS),

@@ -27,7 +27,7 @@ pub struct Stage<'a> {
 }
 
 /// It outlives the crashes of the node.
-pub trait Subject: Sync {
+pub trait AutoscalerSubject: Sync {
     /// Additional tasks for each start of the node.
     fn children(&self, _core: &Core) -> Vec<Child> {
         Vec::new()
@@ -42,3 +42,5 @@ pub trait Subject: Sync {
     /// Checks the final state, and summarizes the run.
     fn finish(&self) -> Result<String, String>;
 }
+
+pub use self::AutoscalerSubject as Subject;
