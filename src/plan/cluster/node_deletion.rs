@@ -1,12 +1,14 @@
 //! Decides when the deletion of a Node object removes its member from the cluster.
 //!
-//! A running node registers again, so only a member that stays unreachable is removed.
+//! A running node registers again, so only a member that stays unreachable is removed. A member with bound local
+//! volumes is retained: it may only be partitioned, and a removed machine can join again only after a purge.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::joining::JOINED;
-use crate::{Snapshot, select};
+use crate::command::Regarding;
+use crate::{Command, Snapshot, select};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, Timestamp};
@@ -15,6 +17,8 @@ use shoal_model::{ObjectKey, Timestamp};
 pub const DECLARED_WAIT: Duration = Duration::from_secs(10);
 /// The shortest wait otherwise. The node process may only be restarting, or the machine rebooting.
 pub const UNDECLARED_WAIT: Duration = Duration::from_mins(5);
+/// The additional wait before the volumes of a retained member are checked again.
+const RETAINED_WAIT: Duration = Duration::from_mins(1);
 
 /// What the mesh and the store know about the members.
 pub trait MemberFacts {
@@ -26,6 +30,15 @@ pub trait MemberFacts {
     fn is_reachable(&self, node: &str) -> bool;
     /// Whether the certificates that the node had at `time` are revoked.
     fn is_revoked(&self, node: &str, time: Timestamp) -> bool;
+}
+
+/// The result of an attempt to remove a member.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum MemberRemoval {
+    Removed,
+    /// The member stays, because it has the only copy of these volumes.
+    Retained(Vec<String>),
+    Failed,
 }
 
 /// Tracks the unreachable members that have no Node. Bounded by the number of members.
@@ -74,9 +87,44 @@ impl DeletedNodes {
         self.waiting.clear();
     }
 
-    /// Records an attempt to remove `node`. After a failure, its wait begins again.
-    pub fn record_attempt(&mut self, node: &str, is_removed: bool, now: Duration) {
-        self.waiting.insert(node.to_owned(), (!is_removed).then_some(now));
+    /// Records an attempt to remove `node`. Unless it was removed, its wait begins again.
+    pub fn record_attempt(&mut self, node: &str, result: &MemberRemoval, now: Duration) {
+        let start = match result {
+            MemberRemoval::Removed => None,
+            MemberRemoval::Retained(_) => Some(now + RETAINED_WAIT),
+            MemberRemoval::Failed => Some(now),
+        };
+        self.waiting.insert(node.to_owned(), start);
+    }
+}
+
+impl MemberRemoval {
+    /// The event that reports the result for the deleted Node; `None` after a failure.
+    pub fn event(&self, node: &str) -> Option<Command> {
+        let (warning, reason, message) = match self {
+            Self::Removed => {
+                let message = "Removed from the cluster, because the node is unreachable and its Node was deleted";
+                (false, "MemberRemoved", message.to_owned())
+            }
+            Self::Retained(volumes) => {
+                let message = format!(
+                    "The Node was deleted, but the node stays a member because it has bound local volumes, such as \
+                     {}. If the machine is gone, run `shoal leave {node}`",
+                    volumes.first()?
+                );
+                (true, "MemberRetained", message)
+            }
+            Self::Failed => return None,
+        };
+        // The UID is the node's name, as in a kubelet's events.
+        let regarding = Regarding {
+            key: ObjectKey::new(id::NODES, "", node),
+            api_version: "v1".to_owned(),
+            kind: "Node".to_owned(),
+            uid: node.to_owned(),
+            field_path: String::new(),
+        };
+        Some(Command::Event { regarding: Box::new(regarding), warning, reason: reason.into(), message })
     }
 }
 
@@ -172,9 +220,11 @@ mod tests {
         assert_eq!(due_at(&mut state, &none, SILENT, 2..400), Some(302));
         state.restart_waits();
         assert_eq!(due_at(&mut state, &none, SILENT, 400..800), Some(700));
-        state.record_attempt("a", false, Duration::from_secs(700));
+        state.record_attempt("a", &MemberRemoval::Failed, Duration::from_secs(700));
         assert_eq!(due_at(&mut state, &none, SILENT, 700..1100), Some(1000));
-        state.record_attempt("a", true, Duration::from_secs(1000));
-        assert_eq!(due_at(&mut state, &none, SILENT, 1000..1400), None);
+        state.record_attempt("a", &MemberRemoval::Retained(vec!["data".into()]), Duration::from_secs(1000));
+        assert_eq!(due_at(&mut state, &none, SILENT, 1000..1400), Some(1360));
+        state.record_attempt("a", &MemberRemoval::Removed, Duration::from_secs(1360));
+        assert_eq!(due_at(&mut state, &none, SILENT, 1360..1800), None);
     }
 }

@@ -57,6 +57,8 @@ impl AuthorityService {
         let registered = async {
             if known.is_some() {
                 self.refuse_certificates(&request.name, now).await?;
+            } else {
+                self.revoke_predecessor(&request.name, now).await?;
             }
             let replica = !request.worker && self.has_room();
             let name = &request.name.0;

@@ -93,7 +93,7 @@ impl AuthorityService {
         (refusal.reason != Reason::NotFound).then(|| (name(pod), reason.clone()))
     }
 
-    fn local_volumes(&self, node: &NodeId) -> Result<Vec<String>, Status> {
+    pub(super) fn local_volumes(&self, node: &NodeId) -> Result<Vec<String>, Status> {
         let listed = self.store.list(&Scope::resource(id::PERSISTENT_VOLUMES, None), None, None, 0);
         let records = listed.map_err(|error| Status::internal(error.to_string()))?.records;
         let volumes =

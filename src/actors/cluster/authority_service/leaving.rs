@@ -3,17 +3,17 @@
 
 use std::time::Duration;
 
-use super::deleted_nodes::KnownMembers;
+use super::deleted_nodes::{KnownMembers, has_capacity};
 use super::{AuthorityService, refused};
 use crate::cluster::authority_client::AuthorityResponse;
-use crate::cluster::cluster_config::{Entries, LEAVING, Page, REVOKED};
+use crate::cluster::cluster_config::{Entries, LEAVING, REVOKED};
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
 use shoal_mesh::address::Rejection;
-use shoal_mesh::identity::{PAGE, RETURNS_WITHIN, Revocations};
+use shoal_mesh::identity::{RETURNS_WITHIN, Revocations};
 use shoal_model::{NodeId, ObjectKey, Timestamp};
 use shoal_plan::cluster::joining;
-use shoal_plan::cluster::node_deletion::DeletedNodes;
+use shoal_plan::cluster::node_deletion::{DeletedNodes, MemberRemoval};
 use shoal_plan::cluster::removal::{self, ReplicaLiveness};
 use shoal_store::raft::ReplicaRole;
 
@@ -34,6 +34,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// Maximum number of members without a Node that one pass removes, and the timeout of each. Role changes wait meanwhile.
 const MAX_REMOVALS: usize = 8;
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(10);
+const EVENT_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl AuthorityService {
     /// Takes a node out of the cluster, asked for by `from`.
@@ -80,15 +81,33 @@ impl AuthorityService {
             let node = NodeId(name.as_str().into());
             let result = tokio::time::timeout(REMOVAL_TIMEOUT, self.remove_deleted_node(&node)).await;
             let result = result.unwrap_or_else(|_| Err(Rejection::Failed("timed out".into())));
-            deleted.record_attempt(name, result.is_ok(), began.elapsed());
-            if let Err(error) = result {
+            let result = result.unwrap_or_else(|error| {
                 tracing::warn!(%node, %error, "failed to remove a member whose Node was deleted; will check it again");
-                return;
-            }
+                MemberRemoval::Failed
+            });
+            deleted.record_attempt(name, &result, began.elapsed());
+            let Some(event) = result.event(name) else { return };
+            let recorded = tokio::time::timeout(EVENT_TIMEOUT, self.cluster_config.execute(event)).await;
+            tracing::debug!(%node, ?result, ?recorded, "checked a member whose Node was deleted");
         }
     }
 
-    async fn remove_deleted_node(&self, node: &NodeId) -> Result<(), Rejection> {
+    /// Revokes the certificates of a machine whose Node was deleted, if it is still a member when another takes its name.
+    pub(super) async fn revoke_predecessor(&self, node: &NodeId, now: Timestamp) -> Result<(), Status> {
+        let view = self.view.borrow().clone();
+        let members = KnownMembers { view: &view, store: &self.store, live: &self.live };
+        if members.is_member(node) {
+            self.take_vote(node).await?;
+            self.refuse_certificates(node, now).await?;
+        }
+        Ok(())
+    }
+
+    async fn remove_deleted_node(&self, node: &NodeId) -> Result<MemberRemoval, Rejection> {
+        let volumes = self.local_volumes(node).map_err(refused)?;
+        if !volumes.is_empty() {
+            return Ok(MemberRemoval::Retained(volumes));
+        }
         self.check_removal(node).await?;
         let _turn = self.turn.lock().await;
         self.see_everything().await.map_err(refused)?;
@@ -97,7 +116,7 @@ impl AuthorityService {
         }
         tracing::info!(%node, "removing an unreachable member because its Node was deleted");
         self.note_leaving(node, ASKS_AGAIN_WITHIN).await.map_err(refused)?;
-        self.finish_removal(node).await
+        self.finish_removal(node).await.map(|()| MemberRemoval::Removed)
     }
 
     /// Removes a node that is marked as leaving, or unmarks it if it cannot lose its vote.
@@ -126,7 +145,7 @@ impl AuthorityService {
         removal::check(&node.0, &replicas).map_err(|refusal| Rejection::Forbidden(refusal.to_string()))
     }
 
-    /// Whether the node has a Node object, a replica or a gossip entry. `kubectl delete node` removes only the first.
+    /// Whether the node has a Node object, a replica or a gossip entry. The last two can outlast `kubectl delete node`.
     fn knows(&self, node: &NodeId) -> bool {
         joining::registered(&self.cache.snapshot(), &node.0).is_some()
             || self.store.members().iter().any(|replica| *replica.node == *node.0)
@@ -255,9 +274,8 @@ impl AuthorityService {
     pub(super) async fn refuse_certificates(&self, node: &NodeId, now: Timestamp) -> Result<(), Status> {
         let lifetime = self.terms.lifetimes.node + RETURNS_WITHIN;
         let pages = self.cluster_config.pages(REVOKED)?;
-        let full = |page: &Page| page.entries.len() >= PAGE;
         let known = pages.iter().find(|(_, page)| page.entries.contains_key(&*node.0));
-        let known = known.or_else(|| pages.iter().find(|(_, page)| !full(page)));
+        let known = known.or_else(|| pages.iter().find(|(_, page)| has_capacity(&page.entries, lifetime, now)));
         let name = match known {
             Some((name, _)) => name.clone(),
             None if pages.is_empty() => REVOKED.to_owned(),
