@@ -182,12 +182,11 @@ impl SearchResult {
 
     fn not_found(&self, pod: &str) -> Status {
         let message = format!("no logs of a deleted pod {pod:?} are retained");
-        match self.unreachable.as_slice() {
-            [] => Status::new(Reason::NotFound, message),
-            [first, others @ ..] => Status::new(
-                Reason::ServiceUnavailable,
-                format!("{message} on the reachable nodes; {first} and {} more did not respond", others.len()),
-            ),
-        }
+        let nodes = match self.unreachable.as_slice() {
+            [] => return Status::new(Reason::NotFound, message),
+            [only] => only.clone(),
+            [first, others @ ..] => format!("{first} and {} more", others.len()),
+        };
+        Status::new(Reason::ServiceUnavailable, format!("{message} on the reachable nodes; {nodes} did not respond"))
     }
 }

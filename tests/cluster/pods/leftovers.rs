@@ -38,9 +38,10 @@ fn a_deleted_pod_leaves_nothing_on_the_machine() {
     let once = format!("  restartPolicy: Never\n{volumes}");
     node.apply(&pod("finished", &once, &[container("main", &main.replace("[http-echo]", "[echo, done]"))]));
     super::becomes(&node, "finished", ".status.phase", "Succeeded");
-    assert_eq!(node.kubectl(&["logs", "finished"]), "done\n", "its log stays as long as the pod does");
+    assert_eq!(node.kubectl(&["logs", "finished"]), "done\n", "its log outlasts the container");
     node.kubectl(&["delete", "pod", "finished", "--timeout=60s"]);
     until("what the finished pod left", &before, || marks(&node));
+    assert_eq!(node.shoal(&["logs", "--deleted", "finished"]), "done\n", "only its log is retained");
 }
 
 #[test]
