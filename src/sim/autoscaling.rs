@@ -5,6 +5,7 @@
 mod horizontal;
 mod sleep;
 pub mod subject;
+mod vertical;
 
 use std::time::Duration;
 
@@ -29,6 +30,8 @@ pub const PLANTED_FAULTS: &[&str] = &[
     "sleep-without-confirmation",
     "silent-node-is-idle",
     "drop-wake-demands",
+    "resize-ignores-autoscalers",
+    "resize-ignores-silent-nodes",
 ];
 
 const STEP: Duration = Duration::from_secs(1);
@@ -36,7 +39,7 @@ const STEP: Duration = Duration::from_secs(1);
 const CALM: Duration = Duration::from_mins(3);
 
 fn subjects(seed: u64) -> Vec<Box<dyn AutoscalerSubject>> {
-    vec![horizontal::subject(seed), sleep::subject(seed)]
+    vec![horizontal::subject(seed), sleep::subject(seed), vertical::subject(seed)]
 }
 
 /// Runs one seed. Returns a summary and the trace.
