@@ -14,7 +14,6 @@ pub mod net;
 mod node;
 pub mod objects;
 pub mod planning;
-pub mod recommend;
 mod sim;
 pub mod tools;
 
@@ -76,7 +75,7 @@ pub enum Command {
     /// Explain which nodes a pod can be scheduled on, and their scores
     Why(planning::WhyFlags),
     /// Recommend CPU and memory requests from the usage history
-    Recommend(recommend::RecommendFlags),
+    Recommend(planning::RecommendFlags),
     /// List or show resources
     Get(GetFlags),
     /// Show the details and events of resources

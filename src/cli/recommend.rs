@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use serde_json::Value;
 
-use super::arguments::recommend::RecommendFlags;
+use super::arguments::planning::RecommendFlags;
 use super::client::{self, Session};
 use super::failure::Failure;
 use super::get::table::ObjectTable;

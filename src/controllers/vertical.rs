@@ -141,12 +141,12 @@ impl Planner<'_> {
         for pod in pods {
             let mut last = earlier.get(pod.uid()).map(|last| now.min(*last));
             let is_due = last.is_none_or(|last| now.since(last) >= GROW_INTERVAL);
-            if is_due && resizes.len() < MAX_RESIZES_PER_PLAN {
-                let may_shrink = now.since(last.unwrap_or(since)) >= SHRINK_INTERVAL.min(self.settings.shrink_after);
-                if let Some(resize) = self.resize_pod(pod, may_shrink)? {
-                    resizes.push(resize);
-                    last = Some(now);
-                }
+            let may_shrink = now.since(last.unwrap_or(since)) >= SHRINK_INTERVAL.min(self.settings.shrink_after);
+            // A pod that is not due is planned too, so that its notices persist and are not recorded again.
+            let resize = self.resize_pod(pod, may_shrink)?;
+            if let Some(resize) = resize.filter(|_| is_due && resizes.len() < MAX_RESIZES_PER_PLAN) {
+                resizes.push(resize);
+                last = Some(now);
             }
             memory.resized.extend(last.map(|last| (pod.uid().to_owned(), last)));
         }

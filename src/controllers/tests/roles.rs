@@ -22,7 +22,8 @@ fn every_controller_has_a_role_and_every_role_an_actor() {
     };
     let mut actors = vec!["account-tokens", "client-certificates", "node-lifecycle", "placement", "shoal"];
     actors.extend(crate::controllers(&cluster).iter().map(|controller| controller.name()));
-    actors.push(crate::vertical::NAME);
+    // The autoscalers run on the leader, outside `controllers`.
+    actors.extend(["horizontal-pod-autoscaler", "sleep-controller", crate::vertical::NAME]);
     actors.sort_unstable();
     assert_eq!(names().collect::<Vec<_>>(), actors);
 }
