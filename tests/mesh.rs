@@ -36,6 +36,7 @@ mod passthrough;
 mod policies;
 mod promotion;
 mod quorum;
+mod quorum_metrics;
 mod recover;
 mod registration;
 mod restarts;

@@ -48,8 +48,9 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is cut off from the quorum."
+      # A node that is cut off considers all other voters down, so the minimum counts.
       - alert: ShoalVoterDown
-        expr: max(shoal_quorum_voters - shoal_quorum_voters_alive) > 0
+        expr: min(shoal_quorum_voters - shoal_quorum_voters_alive) > 0
         for: 2m
         labels: {severity: warning}
         annotations:
@@ -90,7 +91,9 @@ groups:
         annotations:
           summary: The newest scheduled backup is older than two intervals.
       - alert: ShoalBackupFailing
-        expr: max(shoal_backup_last_failure_timestamp_seconds) > max(shoal_backup_last_success_timestamp_seconds)
+        expr: >
+          max(shoal_backup_last_failure_timestamp_seconds) > max(shoal_backup_last_success_timestamp_seconds)
+          and max(shoal_backup_interval_seconds) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -132,11 +135,11 @@ groups:
   - name: shoal.node
     rules:
       - alert: ShoalTaskFailing
-        expr: shoal_task_up == 0 or increase(shoal_task_restarts_total[15m]) > 3
+        expr: shoal_tasks_failing > 0 and on (job, instance) kubelet_running_pods
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The task {{ $labels.task }} fails on {{ $labels.instance }}. `shoal status` shows its last error."
+          summary: "{{ $value }} tasks fail on {{ $labels.instance }}. Run `shoal status` there."
       - alert: ShoalEdgeDown
         expr: shoal_edge_up == 0
         for: 2m

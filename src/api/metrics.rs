@@ -121,10 +121,13 @@ impl Metrics {
     }
 
     /// Counts a request that has been answered. `waited` is the part of `took` that was spent in queues and webhooks.
-    pub fn answered(&self, labels: &Labels, code: u16, took: Duration, waited: Duration) {
+    /// It is `None` if a filter rejected the request, which Kubernetes leaves out of its latency indicator.
+    pub fn answered(&self, labels: &Labels, code: u16, took: Duration, waited: Option<Duration>) {
         self.requests.get_or_create(&(*labels, [("code", code)])).inc();
         self.durations.get_or_create(labels).observe(took.as_secs_f64());
-        self.sli_durations.get_or_create(labels).observe(took.saturating_sub(waited).as_secs_f64());
+        if let Some(waited) = waited {
+            self.sli_durations.get_or_create(labels).observe(took.saturating_sub(waited).as_secs_f64());
+        }
     }
 
     /// Counts a request that a limit rejected.

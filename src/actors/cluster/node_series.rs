@@ -1,4 +1,4 @@
-//! The metrics that every node reports about itself: its version, its view of the quorum, and its certificates.
+//! The metrics that every node reports about itself: its version, tasks and certificates, and its view of the quorum.
 
 mod process;
 
@@ -9,12 +9,14 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric as _};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
 
+use shoal_api::handlers::health::tasks;
 use shoal_mesh::handle::Mesh;
 use shoal_mesh::identity::LiveIdentity;
 use shoal_mesh::member::Life;
 use shoal_model::{NodeId, Timestamp};
 use shoal_store::Store;
 use shoal_store::raft::ReplicaRole;
+use shoal_world::task::Tasks;
 
 /// Reads local state at each scrape, and sends no message.
 #[derive(Clone)]
@@ -22,27 +24,33 @@ pub struct NodeSeries {
     pub store: Store,
     pub mesh: Mesh,
     pub identity: LiveIdentity,
+    pub tasks: Tasks,
 }
 
 impl NodeSeries {
     fn encode_quorum(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
-        let has_leader = self.store.lost().is_none() && self.store.leader().is_some();
+        let replicas = self.store.members();
+        let voters = replicas.iter().filter(|replica| replica.standing != ReplicaRole::Learner);
+        let view = self.mesh.view().borrow().clone();
+        let life = |node: &str| view.members.get(&NodeId(node.into())).map(|member| member.life);
+        let is_alive = |node: &str| *node == *self.mesh.me().0 || life(node) == Some(Life::Alive);
+        let alive_count = voters.clone().filter(|voter| is_alive(&voter.node)).count() as u64;
+        let voter_count = voters.count() as u64;
+        // A worker receives no heartbeats. While it is idle, gossip is its only sign of a lost quorum.
+        let is_cut_off = self.store.is_worker() && alive_count * 2 <= voter_count;
+        let has_leader = !is_cut_off && self.store.lost().is_none() && self.store.leader().is_some();
+        let is_leader = has_leader && self.store.leads();
         let help = "1 if this node knows a leader and has not lost contact with the quorum.";
         gauge(encoder, "shoal_quorum_has_leader", help, u64::from(has_leader))?;
-        let is_leader = has_leader && self.store.leads();
         gauge(encoder, "shoal_quorum_is_leader", "1 if this node is the leader.", u64::from(is_leader))?;
+        gauge(encoder, "shoal_quorum_voters", "Number of voters.", voter_count)?;
+        let help = "Number of voters that are alive according to this node's gossip.";
+        gauge(encoder, "shoal_quorum_voters_alive", help, alive_count)?;
         if self.store.is_worker() {
             return Ok(());
         }
-        gauge(encoder, "shoal_quorum_term", "Raft term, which rises with each election.", self.store.stats().term)?;
-        let replicas = self.store.members();
-        let voters = replicas.iter().filter(|replica| replica.standing != ReplicaRole::Learner);
-        gauge(encoder, "shoal_quorum_voters", "Number of voters.", voters.clone().count() as u64)?;
-        let view = self.mesh.view().borrow().clone();
-        let life = |node: &str| view.members.get(&NodeId(node.into())).map(|member| member.life);
-        let alive = voters.filter(|voter| *voter.node == *self.mesh.me().0 || life(&voter.node) == Some(Life::Alive));
-        let help = "Number of voters that are alive according to this node's gossip.";
-        gauge(encoder, "shoal_quorum_voters_alive", help, alive.count() as u64)?;
+        let help = "Raft term, which rises with each election. Workers omit it.";
+        gauge(encoder, "shoal_quorum_term", help, self.store.stats().term)?;
         let help = "Number of log entries that a replica lacks. Only the leader reports it.";
         let mut family =
             encoder.encode_descriptor("shoal_quorum_replica_lag_entries", help, None, MetricType::Gauge)?;
@@ -85,6 +93,9 @@ impl Collector for NodeSeries {
         encode_versions(&mut encoder)?;
         self.encode_quorum(&mut encoder)?;
         self.encode_certificates(&mut encoder)?;
+        let failing = tasks::summaries(&self.tasks).iter().filter(|task| task.failing).count();
+        let help = "Number of supervised tasks that are down or fail repeatedly.";
+        gauge(&mut encoder, "shoal_tasks_failing", help, failing as u64)?;
         process::encode(&mut encoder)
     }
 }

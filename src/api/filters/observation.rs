@@ -48,7 +48,8 @@ impl Filter for Observation {
         let code = outcome.code.as_u16();
         let target = resource_labels(&self.registry.catalog(), &context.info).unwrap_or_default();
         let labels = Labels { verb: context.metric_verb, component: "apiserver", ..target };
-        self.metrics.answered(&labels, code, self.registry.world().clock.now().since(context.started), context.waited);
+        let took = self.registry.world().clock.now().since(context.started);
+        self.metrics.answered(&labels, code, took, context.has_passed_filters.then_some(context.waited));
         if outcome.code == StatusCode::TOO_MANY_REQUESTS && !context.has_passed_filters {
             self.metrics.count_termination(&labels, code);
         }

@@ -12,13 +12,14 @@ const PAGE: &str = "docs/reference/metrics.md";
 const REGENERATE: &str = "BLESS=1 cargo test --test cluster metrics_reference";
 
 /// The title, path and description of each metrics endpoint. `NODE` stands for a node's name.
-const ENDPOINTS: [(&str, &str, &str); 5] = [
+const ENDPOINTS: [(&str, &str, &str); 6] = [
     ("Node process", "/metrics", "The API server, store, controllers, network and tasks of the node that responds."),
     (
         "Kubelet",
         "/api/v1/nodes/NODE/proxy/metrics",
         "The pods, volumes, DNS server and Ingress proxy of any node, and its view of the quorum.",
     ),
+    ("Health checks", "/metrics/slis", "The results of the health checks. The kubelet port has this page too."),
     ("Probes", "/api/v1/nodes/NODE/proxy/metrics/probes", "The results of container probes."),
     ("Resource usage", "/api/v1/nodes/NODE/proxy/metrics/resource", "CPU and memory usage, as a kubelet reports it."),
     ("cAdvisor", "/api/v1/nodes/NODE/proxy/metrics/cadvisor", "A subset of cAdvisor's container metrics."),
@@ -43,7 +44,8 @@ fn families(text: &str) -> BTreeMap<String, Family> {
         if let Some((typed, kind)) = line.strip_prefix("# TYPE ").and_then(|rest| rest.split_once(' ')) {
             assert_eq!(typed, name, "a metric has no HELP line");
             kind.clone_into(&mut family.kind);
-            if kind == "counter" && !name.ends_with("_total") {
+            // The kubelet's counter of evictions has no suffix.
+            if kind == "counter" && !name.ends_with("_total") && name != "kubelet_evictions" {
                 name.push_str("_total");
             }
         } else if let Some((_, labels)) = line.split_once('{') {

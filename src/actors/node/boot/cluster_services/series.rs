@@ -10,7 +10,8 @@ impl ClusterServices<'_> {
     /// Only voters serve the API's `/metrics`. The kubelet's page exists on every node.
     pub(super) fn start_telemetry(&self, core: &Core, body: &MeshStack) {
         let store = core.registry.store().clone();
-        let series = NodeSeries { store, mesh: body.mesh.clone(), identity: body.live.clone() };
+        let series =
+            NodeSeries { store, mesh: body.mesh.clone(), identity: body.live.clone(), tasks: self.world.tasks.clone() };
         core.service.metrics.extend(|registry| registry.register_collector(Box::new(series.clone())));
         core.node_metrics.extend(|registry| registry.register_collector(Box::new(series)));
         if let Some(exporter) = TraceExporter::start(&self.settings.api.tracing, &self.settings.name, &self.world) {

@@ -165,7 +165,8 @@ async fn metric_labels_come_from_the_catalog() {
     }
     let metrics = api.send("GET", "/metrics", Value::Null).await.text;
     assert!(!metrics.to_lowercase().contains("chosen"), "{metrics}");
-    assert!(metrics.contains(r#"{verb="list",group="",resource="secrets",subresource="",code="403"} 1"#), "{metrics}");
+    let labels = r#"verb="LIST",group="",version="v1",resource="secrets",subresource="",scope="cluster""#;
+    assert!(metrics.contains(&format!(r#"{{{labels},component="apiserver",code="403"}} 1"#)), "{metrics}");
 }
 
 #[tokio::test]

@@ -55,3 +55,13 @@ async fn request_metrics_show_the_remaining_validity_of_client_certificates() {
         assert!(text.contains(&format!("apiserver_client_certificate_expiration_seconds_bucket{bucket}")), "{text}");
     }
 }
+
+#[tokio::test]
+async fn request_metrics_leave_rejected_requests_out_of_the_latency_indicator() {
+    let api = TestApi::start().await;
+    let anonymous = Request::get("/api/v1/secrets").body(body::full(Bytes::new())).unwrap();
+    assert!(api.raw(anonymous, None).await.status().is_client_error());
+    let text = api.service.metrics.text(&[]);
+    assert!(text.contains(r#"apiserver_request_total{verb="LIST",group="",version="v1",resource="secrets""#), "{text}");
+    assert!(!text.contains("apiserver_request_sli_duration_seconds_count"), "{text}");
+}
