@@ -45,6 +45,7 @@ mod routing;
 mod services;
 #[cfg(test)]
 mod settings;
+mod sleep;
 mod strangers;
 mod three_nodes;
 mod tokens;

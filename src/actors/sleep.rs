@@ -91,6 +91,7 @@ pub fn child(host: &Arc<AutoscalerHost>, nodes: Arc<dyn ActivitySource>, demands
 
 impl WakeDemands {
     /// Reports Services for which a node holds connections.
+    #[fault("drop-wake-demands", services.into_iter().take(free) => services.into_iter().take(0))]
     pub fn add(&self, services: Vec<ObjectKey>) {
         let mut waiting = self.services.lock();
         let free = MAX_DEMANDS.saturating_sub(waiting.len());
@@ -195,6 +196,11 @@ async fn execute_all(term: &HostTerm, key: &ObjectKey, commands: Vec<Command>) -
 }
 
 #[fault("sleep-without-confirmation", snapshot.revision() => Revision(u64::MAX))]
+#[fault("silent-node-is-idle", answers.insert(node, answer) => {
+    let services = snapshot.list(shoal_kube::resource::id::SERVICES, None);
+    let idle = services.map(|service| (service.key.clone(), Duration::MAX)).collect();
+    answers.insert(node, answer.or(Ok(NodeActivity { idle })))
+})]
 async fn poll(term: Arc<HostTerm>, source: Arc<dyn ActivitySource>) -> ClusterActivity {
     let snapshot = term.snapshot();
     let revision = snapshot.revision();

@@ -44,6 +44,8 @@ const POLL_EVERY: (Duration, Duration) = (Duration::from_millis(250), Duration::
 const ENDPOINTS_LEAVE_WITHIN: Duration = Duration::from_secs(5);
 /// How long connections wait before the workload gets a warning.
 const WAKE_EXPECTED_WITHIN: Duration = Duration::from_secs(30);
+/// How long a changed workload gets no new warning. `kubectl apply` often creates its Service after it.
+const WARN_AFTER: Duration = Duration::from_secs(3);
 
 /// The answers of all nodes to one poll.
 #[derive(Debug, Clone, Default)]
@@ -82,6 +84,8 @@ pub struct SleepPlanner {
 struct Progress {
     /// The workload's uid and generation.
     version: (String, Option<i64>),
+    /// The last change of the version.
+    changed_at: Timestamp,
     /// The last change of the version, demand or rejected write.
     since: Timestamp,
     demanded_since: Option<Timestamp>,
@@ -93,6 +97,8 @@ struct Progress {
 #[derive(Default)]
 struct Decision {
     is_closed: bool,
+    /// Whether something is postponed, so that the decision must be repeated.
+    is_waiting: bool,
     commands: Vec<Command>,
     warnings: BTreeSet<(&'static str, String)>,
 }
@@ -142,9 +148,10 @@ impl SleepPlanner {
             let version = (object.uid().to_owned(), object.meta.generation);
             let mut progress = previous.remove(&object.key).unwrap_or_default();
             if progress.version != version {
-                (progress.version, progress.since) = (version, now);
+                progress = Progress { version, changed_at: now, since: now, ..progress };
             }
-            let Decision { is_closed, mut commands, warnings } = self.decide(&sleeper, &mut progress, snapshot, now);
+            let decision = self.decide(&sleeper, &mut progress, snapshot, now);
+            let Decision { is_closed, is_waiting, mut commands, warnings } = decision;
             let new = warnings.difference(&progress.warnings);
             commands.extend(new.map(|(reason, message)| write::event(object, true, *reason, message)));
             progress.warnings = warnings;
@@ -156,7 +163,7 @@ impl SleepPlanner {
                 let every = if is_unconfirmed { Duration::ZERO } else { (after / 8).clamp(POLL_EVERY.0, POLL_EVERY.1) };
                 plan.poll_every = Some(plan.poll_every.map_or(every, |other| other.min(every)));
             }
-            plan.is_waiting |= is_closed;
+            plan.is_waiting |= is_closed || is_waiting;
             plan.commands.extend((!commands.is_empty()).then(|| (object.key.clone(), commands)));
             self.workloads.insert(object.key.clone(), progress);
         }
@@ -172,6 +179,10 @@ impl SleepPlanner {
 
     fn decide(&self, sleeper: &Sleeper<'_>, progress: &mut Progress, snapshot: &Snapshot, now: Timestamp) -> Decision {
         let mut decision = Decision { warnings: sleeper.warnings.clone(), ..Decision::default() };
+        if now.since(progress.changed_at) < WARN_AFTER {
+            decision.warnings.retain(|warning| progress.warnings.contains(warning));
+            decision.is_waiting = decision.warnings.len() < sleeper.warnings.len();
+        }
         let demanded = sleeper.services.iter().find(|(service, _)| self.demands.contains_key(&service.key));
         let demanded = demanded.map(|(service, _)| &service.key.name);
         progress.demanded_since = demanded.and(progress.demanded_since.or(Some(now)));
@@ -202,6 +213,10 @@ impl SleepPlanner {
             (_, Some(_)) => decision.commands.push(write::annotate(sleeper.object, ASLEEP, None)),
             (_, None) if cause.is_some() => progress.since = now,
             (_, None) => self.decide_awake(sleeper, now.since(progress.since), &mut decision),
+        }
+        if !decision.commands.is_empty() && sleeper.blocking_pod(snapshot).is_some() {
+            decision.commands.clear();
+            decision.is_waiting = true;
         }
         decision
     }

@@ -150,6 +150,42 @@ fn sleep_ends_with_a_connection_and_a_late_pod_is_reported() {
 }
 
 #[test]
+fn sleep_of_a_deployment_with_data_ends_only_after_its_old_pod() {
+    let volumes = json!([{ "name": "data", "persistentVolumeClaim": { "claimName": "data" } }]);
+    for (spec, replicas) in [
+        (json!({}), 2),
+        (json!({ "strategy": { "type": "Recreate" } }), 0),
+        (json!({ "template": { "spec": { "containers": [], "volumes": volumes } } }), 0),
+    ] {
+        let mut cluster = Cluster::asleep();
+        cluster.workload(json!({ "spec": spec }));
+        let metadata = json!({ "labels": { "app": "web" }, "deletionTimestamp": "2026-01-01T00:00:00Z" });
+        cluster.patch(&key(id::PODS, "web-1"), &json!({ "metadata": metadata }));
+        for _ in 0..35 {
+            cluster.second += 1;
+            cluster.connect();
+        }
+        assert_eq!(cluster.state().0, replicas, "{spec}");
+        assert_eq!(cluster.has_event("the previous pod web-1 has not stopped"), replicas == 0, "{spec}");
+        cluster.patch(&key(id::PODS, "web-1"), &json!({ "status": { "phase": "Succeeded" } }));
+        cluster.connect();
+        assert_eq!(cluster.state().0, 2, "{spec}");
+    }
+}
+
+#[test]
+fn sleep_warning_waits_for_the_rest_of_a_manifest() {
+    let mut cluster = Cluster::new();
+    cluster.patch(&key(id::SERVICES, "web"), &json!({ "spec": { "selector": { "app": "other" } } }));
+    let plan = cluster.planner.plan(&cluster.snapshot, cluster.now());
+    assert!(plan.commands.is_empty() && plan.is_waiting, "{plan:?}");
+    cluster.second += 3;
+    cluster.settle();
+    assert!(cluster.has_event("no Service with a cluster IP"));
+    assert!(!cluster.planner.plan(&cluster.snapshot, cluster.now()).is_waiting);
+}
+
+#[test]
 fn sleep_ends_when_the_annotation_is_removed() {
     let mut cluster = Cluster::asleep();
     cluster.workload(json!({ "metadata": { "annotations": { SLEEP_AFTER: null } } }));

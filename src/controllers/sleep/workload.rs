@@ -40,6 +40,7 @@ pub struct Sleeper<'a> {
     /// Event reasons and messages.
     pub warnings: BTreeSet<(&'static str, String)>,
     selector: LabelSelector,
+    is_exclusive: bool,
 }
 
 /// A HorizontalPodAutoscaler with `minReplicas: 0`.
@@ -56,6 +57,8 @@ struct WorkloadSpec {
     selector: LabelSelector,
     template: PodTemplateSpec,
     deletes_claims: bool,
+    /// Whether a new pod must not start beside one that is stopping, although the workload's controller would start it.
+    is_exclusive: bool,
 }
 
 /// All sleepers, in key order.
@@ -82,6 +85,7 @@ impl<'a> Sleeper<'a> {
             services: Vec::new(),
             warnings: BTreeSet::new(),
             selector: spec.selector.clone(),
+            is_exclusive: spec.is_exclusive,
         };
         let (obstacle, headless) = sleeper.find_services(&spec, snapshot);
         if let Some(after) = after {
@@ -116,8 +120,20 @@ impl<'a> Sleeper<'a> {
         slices.flat_map(|slice| &slice.endpoints).any(|endpoint| !endpoint.terminating)
     }
 
+    /// A pod from before the sleep that must stop before the workload wakes.
+    pub fn blocking_pod<'s>(&self, snapshot: &'s Snapshot) -> Option<&'s Arc<Object>> {
+        if !self.is_exclusive || self.replicas > 0 {
+            return None;
+        }
+        let mut pods = snapshot.list(id::PODS, Some(&self.object.key.namespace));
+        pods.find(|pod| !pod.is_ended_pod() && select::matches(&self.selector, pod))
+    }
+
     /// Why no pod serves, from the status of one pod or else of the workload.
     pub fn unready_reason(&self, snapshot: &Snapshot) -> String {
+        if let Some(pod) = self.blocking_pod(snapshot) {
+            return format!("the previous pod {} has not stopped", pod.key.name);
+        }
         let Some(pod) = self.pods(snapshot).find(|pod| select::matches(&self.selector, pod)) else {
             let workload = self.object.value().unwrap_or_default();
             let failure = condition(&workload, "ReplicaFailure", "True");
@@ -191,15 +207,29 @@ impl ZeroAutoscaler {
 
 impl WorkloadSpec {
     fn read(object: &Object) -> Option<Self> {
-        let (replicas, selector, template, claims) = if object.key.is(id::DEPLOYMENTS) {
+        if object.key.is(id::DEPLOYMENTS) {
             let spec = object.view::<Deployment>().ok()?.spec.clone()?;
-            (spec.replicas, spec.selector, spec.template, None)
-        } else {
-            let spec = object.view::<StatefulSet>().ok()?.spec.clone()?;
-            (spec.replicas, spec.selector, spec.template, spec.persistent_volume_claim_retention_policy)
-        };
-        let deletes_claims = claims.is_some_and(|policy| policy.when_scaled.as_deref() == Some("Delete"));
-        Some(Self { replicas: replicas.unwrap_or(1), selector: select::of_object(&selector), template, deletes_claims })
+            // Two database servers on one data directory corrupt it. `Recreate` prevents that only in a rollout.
+            let recreates = spec.strategy.is_some_and(|strategy| strategy.type_.as_deref() == Some("Recreate"));
+            let has_claim = (spec.template.spec.iter().flat_map(|pod| pod.volumes.iter().flatten()))
+                .any(|volume| volume.persistent_volume_claim.is_some());
+            return Some(Self {
+                replicas: spec.replicas.unwrap_or(1),
+                selector: select::of_object(&spec.selector),
+                template: spec.template,
+                deletes_claims: false,
+                is_exclusive: recreates || has_claim,
+            });
+        }
+        let spec = object.view::<StatefulSet>().ok()?.spec.clone()?;
+        let retention = spec.persistent_volume_claim_retention_policy;
+        Some(Self {
+            replicas: spec.replicas.unwrap_or(1),
+            selector: select::of_object(&spec.selector),
+            template: spec.template,
+            deletes_claims: retention.is_some_and(|policy| policy.when_scaled.as_deref() == Some("Delete")),
+            is_exclusive: false,
+        })
     }
 }
 

@@ -11,7 +11,7 @@ use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::subject::{Stage, Subject};
+use super::subject::{AutoscalerSubject, Stage};
 use shoal_actors::node::Core;
 use shoal_actors::sleep::{ActivitySource, WakeDemands, child};
 use shoal_actors::supervisor::Child;
@@ -31,7 +31,7 @@ const SILENCE_SECONDS: u64 = 30;
 const MAX_HELD_SECONDS: u64 = 60;
 const QUIET_FROM: Duration = Duration::from_secs(100);
 
-pub fn subject(seed: u64) -> Box<dyn Subject> {
+pub fn subject(seed: u64) -> Box<dyn AutoscalerSubject> {
     let traffic = Traffic { rng: Rng::seed_from_u64(seed ^ 0x73_6c_65), state: TrafficState::default() };
     Box::new(Sleep { traffic: Arc::new(Mutex::new(traffic)), demands: Mutex::default(), replicas: 1, sleeps: 0 })
 }
@@ -90,7 +90,7 @@ impl ActivitySource for SimulatedNode {
     }
 }
 
-impl Subject for Sleep {
+impl AutoscalerSubject for Sleep {
     fn children(&self, core: &Core) -> Vec<Child> {
         let (traffic, cache) = (Arc::clone(&self.traffic), Arc::clone(&core.cache));
         let node = SimulatedNode { traffic, cache, idle: Mutex::default(), started: Instant::now() };

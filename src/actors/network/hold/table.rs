@@ -79,7 +79,8 @@ impl HoldTable {
     /// Stores a SYN, unless a limit is reached; the client's retransmission then takes the place of the replay.
     /// Returns whether it is the Service's only one.
     pub fn hold(&mut self, service: &ObjectKey, front: Frontend, syn: SynPacket, now: Instant) -> bool {
-        if self.held.values().map(BTreeMap::len).sum::<usize>() >= MAX_HELD {
+        // The first SYN is always stored, or a flood for other Services would keep this one asleep.
+        if self.held.contains_key(service) && self.held.values().map(BTreeMap::len).sum::<usize>() >= MAX_HELD {
             return false;
         }
         let held = self.held.entry(service.clone()).or_default();
@@ -206,5 +207,18 @@ mod tests {
         assert_eq!(table.take_expired(now + HOLD_TIMEOUT / 2), []);
         assert_eq!(table.take_expired(now + HOLD_TIMEOUT).len(), MAX_HELD_PER_SERVICE);
         assert_eq!(table.demanded(), []);
+    }
+
+    #[test]
+    fn held_connections_of_other_services_do_not_prevent_a_wake_up() {
+        let (mut table, now) = (HoldTable::default(), Instant::now());
+        for other in 0..5 {
+            let other = ObjectKey::new(id::SERVICES, "shop", &format!("other-{other}"));
+            for port in 0..4000 {
+                table.hold(&other, FRONT, syn(port), now);
+            }
+        }
+        assert_eq!([1, 2].map(|port| table.hold(&service(), FRONT, syn(port), now)), [true, false]);
+        assert_eq!(table.take_expired(now + HOLD_TIMEOUT).len(), MAX_HELD + 1);
     }
 }
