@@ -58,7 +58,19 @@ fn families(text: &str) -> BTreeMap<String, Family> {
         family.labels.extend(merged.remove(&name).into_iter().flat_map(|earlier| earlier.labels));
         merged.insert(name, family);
     }
+    add_cadvisor_labels(&mut merged);
     merged
+}
+
+/// Whether a cAdvisor series has a sample depends on the kernel, the disk and the pod's limits. The page must not.
+fn add_cadvisor_labels(families: &mut BTreeMap<String, Family>) {
+    let Some(common) = families.get("container_last_seen").map(|family| family.labels.clone()) else { return };
+    for (name, family) in families {
+        if name.starts_with("container_") && family.labels.is_empty() {
+            family.labels.clone_from(&common);
+            family.labels.extend(name.starts_with("container_fs_").then(|| "device".to_owned()));
+        }
+    }
 }
 
 fn section((title, path, description): (&str, &str, &str), text: &str) -> String {

@@ -62,6 +62,8 @@ async fn request_metrics_leave_rejected_requests_out_of_the_latency_indicator() 
     let anonymous = Request::get("/api/v1/secrets").body(body::full(Bytes::new())).unwrap();
     assert!(api.raw(anonymous, None).await.status().is_client_error());
     let text = api.service.metrics.text(&[]);
-    assert!(text.contains(r#"apiserver_request_total{verb="LIST",group="",version="v1",resource="secrets""#), "{text}");
-    assert!(!text.contains("apiserver_request_sli_duration_seconds_count"), "{text}");
+    let has_sample =
+        |name: &str| text.contains(&format!(r#"{name}{{verb="LIST",group="",version="v1",resource="secrets""#));
+    assert!(has_sample("apiserver_request_total"), "{text}");
+    assert!(!has_sample("apiserver_request_sli_duration_seconds_count"), "{text}");
 }
