@@ -174,6 +174,8 @@ pub fn status_to_apply(known: &Map<String, Value>, facts: &NodeFacts, now: Times
     let same = wanted.iter().all(|(name, value)| match name.as_str() {
         "conditions" => same_conditions(value, field(name)),
         "capacity" => holds(field(name), value),
+        // An empty list is not stored.
+        "images" => field(name).unwrap_or(&json!([])) == value,
         _ => field(name) == Some(value),
     });
     if same {
@@ -357,6 +359,10 @@ fn images(facts: &NodeFacts) -> Value {
         .take(MAX_IMAGES)
         .map(|image| {
             let names: Vec<&String> = image.names.iter().take(MAX_IMAGE_NAMES).collect();
+            // An image whose tag has moved has no name. An empty list is not stored, so it would always look like a change.
+            if names.is_empty() {
+                return json!({ "sizeBytes": image.size_bytes });
+            }
             json!({ "names": names, "sizeBytes": image.size_bytes })
         })
         .collect()
@@ -461,6 +467,19 @@ mod tests {
             let status = status_to_apply(node.as_object().unwrap(), &facts, Timestamp(0)).unwrap();
             shoal_kube::managed::merge_own(&mut node["status"], &status);
             assert_eq!(node["status"]["daemonEndpoints"]["kubeletEndpoint"]["Port"], kubelet_port);
+            assert_eq!(status_to_apply(node.as_object().unwrap(), &facts, Timestamp(0)), None);
+        }
+    }
+
+    #[test]
+    fn node_status_is_unchanged_without_the_empty_lists_that_the_api_drops() {
+        let nameless = NodeImage { names: Vec::new(), size_bytes: 7 };
+        for (images, stored) in [(vec![nameless], Some(json!([{ "sizeBytes": 7 }]))), (Vec::new(), None)] {
+            let facts = NodeFacts { images, ..NodeFacts::default() };
+            let mut node = object(&facts, Timestamp(0));
+            let status = node["status"].as_object_mut().unwrap();
+            status.remove("images");
+            status.extend(stored.map(|images| ("images".to_owned(), images)));
             assert_eq!(status_to_apply(node.as_object().unwrap(), &facts, Timestamp(0)), None);
         }
     }
