@@ -3,7 +3,7 @@
 //! Nothing runs until a caller asks. A node of a release without the page returns `NotFound`.
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,6 +17,7 @@ use tokio::time::{Instant, timeout};
 use crate::gateway::NodeGateway;
 use shoal_kube::status::{Reason, Status};
 use shoal_plan::usage::{REPORT_PAGE, UsageReport};
+use shoal_world::pool;
 use shoal_world::task::spawn_bounded;
 
 /// The number of nodes that one fan-out reads at a time.
@@ -151,7 +152,10 @@ impl NodeSlot {
     }
 
     async fn fetch(&self, gateway: &dyn NodeGateway, node: &str) -> Result<Arc<UsageReport>, Status> {
-        let outcome = read_page(gateway, node, REPORT_PAGE, REPORT_LIMITS).await.and_then(|body| decode(node, &body));
+        let outcome = match read_page(gateway, node, REPORT_PAGE, REPORT_LIMITS).await {
+            Ok(body) => pool::run(body.len(), async { decode(node, &body) }).await,
+            Err(status) => Err(status),
+        };
         *self.last.lock() = Some((Instant::now(), outcome.clone()));
         outcome
     }

@@ -13,6 +13,7 @@ pub mod health;
 pub mod history;
 pub mod image_upload;
 pub(crate) mod log;
+pub(crate) mod metrics_api;
 pub(crate) mod node_proxy;
 pub(crate) mod offered;
 pub(crate) mod pod;

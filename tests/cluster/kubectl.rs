@@ -47,7 +47,8 @@ fn kubectl_finds_its_way_about_the_api() {
         get --raw /readyz?verbose => readyz check passed
         get nothing =/> the server doesn't have a resource type \"nothing\"
         get pods --field-selector=spec.nothing=1 =/> field label not supported: spec.nothing
-        top nodes =/> Metrics API not available
+        top nodes => node-a
+        explain podmetrics.containers => usage
         auth whoami => kubernetes-admin
         auth can-i create pods => yes
         auth can-i --list => *.*",

@@ -24,6 +24,7 @@ mod outages;
 mod pressure;
 mod security;
 mod streams;
+mod top;
 mod user_namespaces;
 mod values;
 

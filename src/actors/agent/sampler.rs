@@ -1,7 +1,4 @@
-//! Samples the usage of this node and its pods on demand. It has no task: a node that is not asked reads nothing.
-
-#[cfg(test)]
-mod tests;
+//! Samples the usage of this node and its pods on demand. It has no task of its own.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};

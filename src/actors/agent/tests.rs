@@ -11,6 +11,7 @@ mod pages;
 mod pressure;
 mod resize;
 mod restore;
+mod sampler;
 mod stale_state;
 
 use std::collections::BTreeMap;

@@ -115,7 +115,8 @@ pub async fn write(
     Ok(response)
 }
 
-fn encoded(bytes: Bytes, encoding: Encoding) -> Result<Response<Body>, Status> {
+/// Writes a JSON document in `encoding`. It stays JSON if its kind has no protobuf form.
+pub(crate) fn encoded(bytes: Bytes, encoding: Encoding) -> Result<Response<Body>, Status> {
     let (kind, bytes) = match encoding {
         Encoding::Json => ("application/json", bytes),
         Encoding::Yaml => ("application/yaml", yaml(&bytes)?),

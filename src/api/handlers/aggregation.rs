@@ -4,11 +4,13 @@
 //! - `proxy` forwards requests, with the `headers` that name the user.
 //! - `monitor` checks availability and downloads discovery (`resources`) and `openapi` in the background.
 //! - `merge` adds those downloads to the node's own documents. No discovery request waits for an extension API server.
+//! - `built_in` describes the computed groups in the same form.
 //! - `namespaces` deletes the objects of terminating namespaces.
 //! - `own_requests` reads metrics and scales workloads for the autoscalers.
 
 mod aggregator;
 mod backend;
+mod built_in;
 mod headers;
 mod merge;
 mod monitor;

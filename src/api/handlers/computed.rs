@@ -95,7 +95,10 @@ impl ComputedGroup {
                 let mut operation = operation(reference(returned), is_v3);
                 set(&mut operation, "x-kubernetes-action", action);
                 set(&mut operation, "x-kubernetes-group-version-kind", self.group_version_kind(version, kind));
-                let item = json!({ "get": operation, "parameters": parameters(&path, is_v3) });
+                let mut item = json!({ "get": operation });
+                if path.contains('{') {
+                    set(&mut item, "parameters", parameters(&path, is_v3));
+                }
                 paths.insert(path, item);
             }
             let list = json!({

@@ -41,7 +41,7 @@ pub const GROUP: ComputedGroup =
     ComputedGroup { name: "metrics.k8s.io", versions: &["v1", "v1beta1"], resources: objects::resources };
 
 /// Clients that poll share one request to each node for this long.
-const MAX_REPORT_AGE: Duration = Duration::from_secs(2);
+const MAX_REPORT_AGE: Duration = Duration::from_secs(1);
 /// The number of nodes that a warning names.
 const MAX_NAMED_NODES: usize = 10;
 /// The approximate size of an object, which decides whether a response is built on the CPU pool.

@@ -41,6 +41,7 @@ use crate::handlers::discovery::Documents;
 use crate::handlers::documents::DocumentHandler;
 use crate::handlers::health::Readiness;
 use crate::handlers::history;
+use crate::handlers::metrics_api;
 use crate::handlers::node_proxy;
 use crate::handlers::resources::ResourceHandlers;
 use crate::handlers::streams::OpenStreams;
@@ -258,9 +259,13 @@ impl Service {
             let streams = &self.resources.streams;
             return Box::pin(aggregation::forward(&self.aggregator, streams, api, is_long_running, incoming)).await;
         }
-        if history::is_history(info) {
+        if history::is_history(info) && !self.aggregator.is_replaced(history::resources::GROUP)? {
             let Incoming { query, headers, .. } = incoming;
             let served = history::serve(&self.registry, &*self.resources.gateway, info.clone(), query, headers);
+            return on_slow(served, || context.release_seat()).await;
+        }
+        if metrics_api::GROUP.version_of(info).is_some() && !self.aggregator.is_replaced(metrics_api::GROUP.name)? {
+            let served = metrics_api::serve(&self.registry, &self.usage, info.clone(), incoming);
             return on_slow(served, || context.release_seat()).await;
         }
         let Some(resource) = &info.resource else {

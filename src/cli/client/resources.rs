@@ -60,7 +60,9 @@ impl Resource {
     /// `pod/NAME`, `deployment.apps/NAME`.
     pub fn qualified(&self, name: &str) -> String {
         let dot = if self.group.is_empty() { "" } else { "." };
-        format!("{}{dot}{}/{name}", self.singular, self.group)
+        // The resources of `metrics.k8s.io` have no singular name.
+        let singular = if self.singular.is_empty() { self.kind.to_lowercase() } else { self.singular.clone() };
+        format!("{singular}{dot}{}/{name}", self.group)
     }
 
     fn is_called(&self, word: &str) -> bool {

@@ -1,7 +1,7 @@
 //! Finds the cgroups of pods and containers, and keeps their CPU counters open.
 //!
 //! It asks neither shims nor containerd. A container's cgroup is `NAME.ATTEMPT` below its pod's, and the container runs
-//! if the cgroup has a process.
+//! if that cgroup or one below it has a process.
 
 #[cfg(test)]
 mod tests;
@@ -144,7 +144,8 @@ impl Meter {
         }
         // The order of the keys lets a later attempt replace an earlier one.
         let running = open.containers.iter().filter_map(|((name, attempt), container)| {
-            let group = container.stats.clone().filter(|stats| stats.processes > 0)?;
+            // The threads include those of nested cgroups, into which systemd or Docker in a container move all processes.
+            let group = container.stats.clone().filter(|stats| stats.processes > 0 || stats.threads > 0)?;
             Some((name.clone(), ContainerStats { attempt: *attempt, group }))
         });
         let containers: BTreeMap<_, _> = running.collect();

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::backend::ExtensionBackend;
+use super::built_in::COMPUTED_APIS;
 use super::merge::RemoteDocuments;
 use crate::client::{EndpointResolver, HttpsClient};
 use crate::credentials::front_proxy::FrontProxyIdentity;
@@ -50,11 +51,24 @@ impl Aggregator {
         Ok(apis.iter().map(|(_, api)| api).find(|api| api.group == group && api.version == version).cloned())
     }
 
-    /// What the aggregated APIs contribute to discovery and OpenAPI at this moment.
+    /// Whether an APIService or a CustomResourceDefinition takes the place of a computed group. It replaces all versions,
+    /// so that two versions never have different sources.
+    pub(crate) fn is_replaced(&self, group: &str) -> Result<bool, Status> {
+        let is_registered = self.apis()?.iter().any(|(_, api)| api.group == group);
+        Ok(is_registered || !self.registry.catalog().versions_of(group).is_empty())
+    }
+
+    /// What the aggregated APIs and the computed groups contribute to discovery and OpenAPI at this moment.
     pub(crate) fn documents(&self) -> Result<RemoteDocuments, Status> {
         let apis = self.apis()?;
         let observed = apis.iter().map(|(_, api)| (Arc::clone(api), self.backend(api).observed.lock().clone()));
-        Ok(RemoteDocuments::new(observed.collect()))
+        let mut documents: Vec<_> = observed.collect();
+        for (api, state) in COMPUTED_APIS.iter() {
+            if !self.is_replaced(&api.group)? {
+                documents.push((Arc::clone(api), state.clone()));
+            }
+        }
+        Ok(RemoteDocuments::new(documents))
     }
 
     /// Kubernetes' availability metrics. They are written by hand, because the encoder would give both one name.

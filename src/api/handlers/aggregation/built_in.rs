@@ -6,11 +6,11 @@ use serde_json::Value;
 
 use super::backend::{Download, ServerState};
 use crate::handlers::computed::ComputedGroup;
-use crate::handlers::metrics_api;
+use crate::handlers::{history, metrics_api};
 use shoal_model::Revision;
 use shoal_plan::aggregation::{ExtensionServer, RemoteApi};
 
-const GROUPS: &[ComputedGroup] = &[metrics_api::GROUP];
+const GROUPS: &[ComputedGroup] = &[history::resources::DISCOVERY, metrics_api::GROUP];
 /// The priority of metrics-server's APIService. It is below that of every other group, so `pods` and `nodes` without a
 /// group always mean the core resources.
 const PRIORITY: i64 = 100;

@@ -106,7 +106,10 @@ pub fn resources(_version: &str) -> Vec<ComputedResource> {
 
 /// A Table with metrics-server's columns.
 pub fn table(items: Vec<Value>, options: TableOptions) -> Value {
-    let column = |(name, format): (&str, &str)| json!({ "name": name, "type": "string", "format": format, "description": "", "priority": 0 });
+    let column = |(name, format): (&str, &str)| {
+        // metrics-server gives no descriptions either.
+        json!({ "name": name, "type": "string", "format": format, "description": "", "priority": 0 })
+    };
     let columns = [("Name", "name"), ("cpu", "quantity"), ("memory", "quantity"), ("Window", "duration")].map(column);
     let row = |item: Value| {
         let cpu = total(&item, "/usage/cpu").format(Family::Decimal);

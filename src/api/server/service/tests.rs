@@ -22,6 +22,7 @@ mod filters;
 mod growth;
 mod guards;
 mod lists;
+mod metrics_api;
 mod nodes;
 mod objects;
 mod own_writers;

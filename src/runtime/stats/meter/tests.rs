@@ -74,7 +74,7 @@ fn stats_are_the_same_on_both_cgroup_versions() {
         let files = KernelFiles { cgroups: directory.path().join("c"), proc: directory.path().join("p"), is_v2 };
         for (controller, file, text) in table {
             write(&files.directory(controller, Path::new("pods/podu/app.3")).join(file), text);
-            let exited = if *file == "cgroup.procs" { "" } else { text };
+            let exited = if ["cgroup.procs", "pids.current"].contains(file) { "" } else { text };
             write(&files.directory(controller, Path::new("pods/podu/init.0")).join(file), exited);
         }
         PROC.iter().for_each(|(file, text)| write(&files.proc.join(file), text));
@@ -126,6 +126,18 @@ fn stats_are_the_same_on_both_cgroup_versions() {
         assert_eq!(node.machine.memory.unwrap().working_set_bytes, 40 << 10);
         assert_eq!(node.interfaces.iter().map(|one| &*one.name).collect::<Vec<_>>(), ["enp1s0"]);
     }
+}
+
+#[test]
+fn stats_include_a_container_whose_processes_are_in_nested_cgroups() {
+    let directory = tempfile::tempdir().unwrap();
+    let files = KernelFiles { cgroups: directory.path().join("c"), proc: directory.path().join("p"), is_v2: true };
+    for (controller, file, text) in V2.iter().filter(|(_, file, _)| *file != "cgroup.procs") {
+        write(&files.directory(controller, Path::new("pods/podu/app.0")).join(file), text);
+    }
+    let meter = Meter::new(files, Path::new("pods"), || Duration::ZERO);
+    meter.add(&pod());
+    assert_eq!(meter.read(StatsDetail::Cpu).pods[0].containers["app"].group.cpu_nanos, 3_000_000_000);
 }
 
 #[test]

@@ -317,7 +317,8 @@ async fn aggregation_merges_discovery_by_priority() {
     assert_eq!(fixture.discovered().await["versions"], expected);
     assert_eq!(api.get(BASE).await["kind"], "APIResourceList");
     let before = api.with("GET", "/apis", &[], "").await;
-    assert_eq!(before.body["groups"].as_array().unwrap().last().unwrap()["name"], "wardle.example.com");
+    let last: Vec<_> = before.body["groups"].as_array().unwrap().iter().rev().take(3).map(|one| &one["name"]).collect();
+    assert_eq!(last, ["metrics.k8s.io", "history.shoal.dev", "wardle.example.com"]);
 
     let mut second = api_service("wardle.example.com");
     second["metadata"]["name"] = "v1beta1.wardle.example.com".into();

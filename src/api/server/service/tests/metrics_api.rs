@@ -123,3 +123,28 @@ async fn metrics_api_yields_to_an_api_service() {
     api.ok("DELETE", &format!("{API_SERVICES}/v1beta1.metrics.k8s.io"), Value::Null).await;
     assert_eq!(observe().await, (2, 200, 200, 200));
 }
+
+#[tokio::test]
+async fn metrics_api_is_discovered_after_the_stored_groups_and_cannot_be_watched() {
+    let api = start().await;
+    let accept = [("accept", "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList")];
+    let all = api.with("GET", "/apis", &accept, "").await.body;
+    let group = all["items"].as_array().unwrap().last().unwrap();
+    assert_eq!(
+        (&group["metadata"]["name"], &group["versions"][0]["version"]),
+        (&json!("metrics.k8s.io"), &json!("v1"))
+    );
+    assert_eq!(group["versions"][1]["resources"][1]["verbs"], json!(["get", "list"]));
+    assert_eq!(api.get(BASE).await["resources"][1]["kind"], "PodMetrics");
+    let definition = &api.get("/openapi/v2").await["definitions"]["io.k8s.metrics.v1beta1.PodMetrics"];
+    assert_eq!(definition["properties"]["containers"]["type"], "array");
+}
+
+#[tokio::test]
+async fn metrics_api_writes_nothing_to_the_store() {
+    let api = start().await;
+    let before = api.service.registry.store().stats();
+    assert_eq!(names(&api.get(&format!("{BASE}/pods")).await), "db web");
+    let after = api.service.registry.store().stats();
+    assert_eq!((after.revision, after.log_bytes), (before.revision, before.log_bytes));
+}
