@@ -42,5 +42,3 @@ pub trait AutoscalerSubject: Sync {
     /// Checks the final state, and summarizes the run.
     fn finish(&self) -> Result<String, String>;
 }
-
-pub use self::AutoscalerSubject as Subject;
