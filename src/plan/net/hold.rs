@@ -26,6 +26,9 @@ pub const MAX_HELD_PER_SERVICE: usize = 4096;
 pub const MAX_HELD: usize = 16_384;
 /// The longest gap between two observations that misses no connection: conntrack forgets a reset one after 10 s.
 const MAX_OBSERVATION_GAP: Duration = Duration::from_secs(9);
+/// The simulated pod's addresses on a node without a pod range. They are reserved for documentation (RFC 5737, RFC 3849).
+const FALLBACK_ADDRESSES: [IpAddr; 2] =
+    [IpAddr::V4(Ipv4Addr::new(192, 0, 2, 0)), IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 0))];
 
 /// Makes nodes hold the connections to a Service while it has no endpoint. It describes the pods that do not exist
 /// then, because NetworkPolicies select by their labels and ports, and workers do not see workloads.
@@ -115,7 +118,7 @@ impl WakePolicy {
     /// which no real pod has and which `ipBlock` peers match like a real one.
     pub fn new(snapshot: &Snapshot, node: &str, namespace: &str, hold: &ServiceHold) -> Self {
         let ranges = snapshot.nodes().get(node).map(|entry| entry.pod_cidrs).unwrap_or_default();
-        let pod = [IpAddr::V4(Ipv4Addr::UNSPECIFIED), IpAddr::V6(Ipv6Addr::UNSPECIFIED)].map(|fallback| {
+        let pod = FALLBACK_ADDRESSES.map(|fallback| {
             let mut networks = ranges.iter().flatten().map(|range| range.network());
             networks.find(|network| network.is_ipv4() == fallback.is_ipv4()).unwrap_or(fallback)
         });
