@@ -6,6 +6,7 @@
 
 pub mod apparmor;
 pub mod cgroup;
+mod clock;
 pub mod container;
 pub mod containerd;
 pub mod csi;
@@ -41,19 +42,13 @@ use async_trait::async_trait;
 
 pub use cgroup::Usage;
 pub use cgroup::pods::PodUsage;
+pub use clock::uptime;
 pub use container::{ContainerId, ContainerSpec, ContainerState, ExecSession, ExecSpec, Exit, Phase, PodRuntimeSpec};
 pub use error::Error;
 pub use image::{Image, PullAuth};
 pub use network::{PodAddresses, PodNetwork};
 pub use shoal_plan::cluster::pressure::MachineRoom;
 pub use shoal_plan::pod::resize::state::{CgroupSize, ResizeTarget};
-
-/// Time since the machine started, suspends included.
-pub fn uptime() -> Duration {
-    use nix::time::{ClockId, clock_gettime};
-    // The clock is there since Linux 2.6.39.
-    clock_gettime(ClockId::CLOCK_BOOTTIME).map_or(Duration::ZERO, Duration::from)
-}
 
 /// Runs the commands that this binary gives itself (`shim`, `log-pump`, `pause`), where `args` (without the program's name) ask for
 /// one. To be called first in `main`: they must not find other threads.

@@ -43,7 +43,7 @@ impl PodGroups {
     ) -> io::Result<Self> {
         let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get() as u64);
         set(root, &GroupValues { shares: cores * CORE, memory_bytes, ..GroupValues::default() })?;
-        let meter = Meter::new(KernelFiles::of_host(super::is_v2()), root, crate::uptime);
+        let meter = Meter::new(KernelFiles::of_host(super::is_v2()), root, crate::clock::uptime);
         let pods = pods.inspect(|pod| meter.add(pod));
         let shares = pods.map(|pod| (group_of(&pod), shares_of(&pod.resources))).collect();
         Ok(Self { root: Path::new("/").join(root), processes, shares: Mutex::new(shares), meter })
