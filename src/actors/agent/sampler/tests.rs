@@ -1,1 +1,0 @@
-//! The sampler on a hollow machine, in virtual time.
