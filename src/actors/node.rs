@@ -4,6 +4,7 @@
 //! `joining`, `rejoin` how it gets one, `restart` how it asks for a new beginning.
 
 pub mod boot;
+mod followed;
 pub mod history;
 pub mod host_network;
 pub mod joining;
@@ -22,6 +23,7 @@ use tokio::task::JoinHandle;
 
 use super::agent::images::NodeImages;
 use super::agent::parts::starts;
+use super::agent::sampler::UsageSampler;
 use super::agent::shutdown::MachineShutdown;
 use super::agent::state_guard::StateGuard;
 use super::agent::tokens::{AuthorizedTokens, PodTokens};
@@ -47,7 +49,7 @@ use shoal_mesh::router::Protocol as _;
 use shoal_model::{ObjectKey, Revision};
 use shoal_plan::cluster::failure_policy::FailurePolicy;
 use shoal_plan::cluster::placement;
-use shoal_plan::{self as plan, Follows};
+use shoal_plan as plan;
 use shoal_registry::Registry;
 use shoal_registry::admission::{self, ServiceAddresses};
 use shoal_registry::authz::{self, Authorizer};
@@ -103,7 +105,7 @@ pub struct Core {
     /// The copy of every object.
     pub cache: Arc<ObjectCache>,
     /// Samples the usage of this node and its pods.
-    pub sampler: Arc<super::agent::sampler::UsageSampler>,
+    pub sampler: Arc<UsageSampler>,
     /// Writes as this node itself, whether it votes or not.
     pub agent: Arc<dyn Executor>,
     /// The past usage of this node and its pods.
@@ -125,24 +127,6 @@ pub struct Core {
     /// Runs the autoscalers' loops while this node leads.
     pub autoscalers: Arc<AutoscalerHost>,
 }
-
-/// What every node looks at, whatever is placed on it: who is a member, where control actors are, who may do what, and which
-/// resources there are.
-const FOLLOWED: Follows = Follows::Selected(
-    &[
-        id::NODES,
-        id::PODS,
-        id::NAMESPACES,
-        id::CUSTOM_RESOURCE_DEFINITIONS,
-        id::FLOW_SCHEMAS,
-        id::PRIORITY_LEVELS,
-        id::ROLES,
-        id::CLUSTER_ROLES,
-        id::ROLE_BINDINGS,
-        id::CLUSTER_ROLE_BINDINGS,
-    ],
-    &[placement::LEASES, shoal_plan::cluster::restore::MARK],
-);
 
 /// A node that runs.
 pub struct Node {
@@ -182,7 +166,7 @@ impl Node {
         wrap: impl Fn(Arc<dyn plan::Controller>) -> Arc<dyn plan::Controller> + Send,
         more: impl FnOnce(&Core) -> Vec<Child> + Send,
     ) -> Result<Self, SpawnErr> {
-        let cache = Arc::new(ObjectCache::new(FOLLOWED).with_failure_policy(parts.failure_policy));
+        let cache = Arc::new(ObjectCache::new(followed::FOLLOWED).with_failure_policy(parts.failure_policy));
         let rules = admission::standard(parts.services.clone(), parts.failure_policy, Arc::clone(&cache));
         let catalog = Arc::clone(cache.snapshot().catalog());
         let registry = Registry::new(parts.store.clone(), parts.world.clone(), rules, catalog);
@@ -194,7 +178,6 @@ impl Node {
         let gateway = gateway(&parts, &doors);
         let service = Service::new(registry.clone(), gateway.clone(), authorizer, cache.clone(), &parts.limits);
         let controllers: Vec<_> = control_actors(&parts).into_iter().map(wrap).collect();
-        let actors = Arc::new(controllers.iter().map(|one| one.name()).collect());
         let core = Core {
             service: service.clone(),
             sampler: doors.sampler.clone(),
@@ -202,7 +185,7 @@ impl Node {
             cache: cache.clone(),
             agent,
             images: NodeImages::new(doors.image_services()),
-            actors,
+            actors: Arc::new(controllers.iter().map(|one| one.name()).collect()),
             ingress_traffic: Default::default(),
             node_metrics: doors.metrics.clone(),
             local_gateway: Arc::new(doors.gateway()),
@@ -213,12 +196,10 @@ impl Node {
         };
         let mut children = more(&core);
         core.sampler.set_ingress_traffic(core.ingress_traffic.clone());
-        children.push(replica(&parts.store));
-        children.push(follow(&cache, &parts.store, &doors));
+        children.extend([replica(&parts.store), follow(&cache, &parts.store, &doors)]);
         children.extend(control(&parts, controllers, &core));
         children.extend(super::autoscaling::horizontal::child(&core.autoscalers));
         children.extend(super::aggregation::child(&service, &cache, parts.mesh.as_ref().map(|_| &*parts.agent.name)));
-        let shutdown = Arc::clone(&doors.shutdown);
         children.push(Agent::child(doors.clone()));
         let tasks = parts.world.tasks.clone();
         let (root, tree) = Actor::spawn(None, Supervisor, (tasks.clone(), children)).await?;
@@ -232,7 +213,7 @@ impl Node {
             store: parts.store,
             cache,
             runtime: parts.runtime,
-            shutdown,
+            shutdown: Arc::clone(&doors.shutdown),
             tasks,
             agent: doors,
             root,
@@ -324,11 +305,7 @@ fn doors(parts: &NodeParts, agent: &Arc<dyn Executor>, tokens: AuthorizedTokens)
         executor: agent.clone(),
         tokens: Arc::new(PodTokens::new(tokens)),
         puller: parts.puller.clone(),
-        sampler: super::agent::sampler::UsageSampler::new(
-            &parts.agent.name,
-            parts.world.clock.clone(),
-            parts.runtime.clone(),
-        ),
+        sampler: UsageSampler::new(&parts.agent.name, parts.world.clock.clone(), parts.runtime.clone()),
         mounter: Arc::default(),
         metrics: Arc::default(),
         images: Arc::default(),

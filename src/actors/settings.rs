@@ -2,15 +2,16 @@
 
 mod layers;
 mod live;
+mod secret;
 pub mod sync;
 
-use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
 pub use layers::{LayeredSettings, LocalLayer, LocalValue, SavedSettings, SettingsSchema};
 pub use live::{LiveSettings, LiveSlot};
+pub use secret::Secret;
 use shoal_api::audit::AuditSettings;
 use shoal_api::auth_webhooks::ReviewSettings;
 use shoal_api::credentials::oidc::OidcSettings;
@@ -145,28 +146,6 @@ impl MeshSettings {
             dead_after: usual.dead_after * self.patience,
             ..usual
         }
-    }
-}
-
-/// Text that no log and no `Debug` shows.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Secret(String);
-
-impl Secret {
-    /// Hides a text.
-    pub fn new(text: impl Into<String>) -> Self {
-        Self(text.into())
-    }
-
-    /// The text.
-    pub fn reveal(&self) -> &str {
-        &self.0
-    }
-}
-
-impl fmt::Debug for Secret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Secret(...)")
     }
 }
 
