@@ -13,6 +13,7 @@ pub mod image;
 mod mounts;
 mod processes;
 pub mod registry;
+#[cfg(test)]
 mod resize;
 mod scenarios;
 mod seccomp;

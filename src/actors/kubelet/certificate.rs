@@ -88,7 +88,7 @@ impl ServingRenewal {
 
     /// The node's own addresses, then those that a cloud controller has put into its Node.
     fn wanted_addresses(&self) -> Vec<IpAddr> {
-        let key = ObjectKey::new(id::NODES, "", &*self.live.name().0);
+        let key = ObjectKey::new(id::NODES, "", &self.live.name().0);
         let object = self.client.store.get(&key).map(|record| record.object());
         let node = object.as_ref().and_then(|object| object.view::<Node>().ok());
         let listed = node.iter().flat_map(|node| &node.status).flat_map(|status| status.addresses.iter().flatten());

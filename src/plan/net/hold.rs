@@ -14,7 +14,7 @@ use super::policies::{self, PolicyScope, PolicyTable};
 use crate::{Snapshot, select};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
-use shoal_model::ObjectKey;
+use shoal_model::{Cidr, ObjectKey};
 
 /// The annotation of a Service that has a [`ServiceHold`] as JSON.
 pub const HOLD_ANNOTATION: &str = "shoal.dev/hold";
@@ -119,7 +119,7 @@ impl WakePolicy {
     pub fn new(snapshot: &Snapshot, node: &str, namespace: &str, hold: &ServiceHold) -> Self {
         let ranges = snapshot.nodes().get(node).map(|entry| entry.pod_cidrs).unwrap_or_default();
         let pod = FALLBACK_ADDRESSES.map(|fallback| {
-            let mut networks = ranges.iter().flatten().map(|range| range.network());
+            let mut networks = ranges.iter().flatten().map(Cidr::network);
             networks.find(|network| network.is_ipv4() == fallback.is_ipv4()).unwrap_or(fallback)
         });
         // No Pod can have this name.
