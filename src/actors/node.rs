@@ -196,7 +196,7 @@ impl Node {
         };
         let mut children = more(&core);
         core.sampler.set_ingress_traffic(core.ingress_traffic.clone());
-        children.extend([replica(&parts.store), follow(&cache, &parts.store, &doors)]);
+        children.extend([replica(&parts.store), followed::child(&cache, &parts.store, &doors)]);
         children.extend(control(&parts, controllers, &core));
         children.extend(super::autoscaling::horizontal::child(&core.autoscalers));
         children.extend(super::aggregation::child(&service, &cache, parts.mesh.as_ref().map(|_| &*parts.agent.name)));
@@ -340,18 +340,6 @@ fn replica(store: &Store) -> Child {
     Task::essential("replica", move || {
         let store = store.clone();
         async move { Err(store.failed().await.into()) }
-    })
-}
-
-/// The cache stays unfilled while the store is outdated, so that routes, rules and DNS keep their last state.
-fn follow(cache: &Arc<ObjectCache>, store: &Store, agent: &AgentServices) -> Child {
-    let (cache, store, gate) = (cache.clone(), store.clone(), agent.state_gate());
-    Task::child("cache", move || {
-        let (cache, store, gate) = (cache.clone(), store.clone(), gate.clone());
-        async move {
-            gate.wait().await;
-            Ok(cache.follow(&store).await?)
-        }
     })
 }
 

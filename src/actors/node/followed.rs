@@ -1,8 +1,16 @@
-//! The objects that every node keeps in its cache.
+//! The objects that every node keeps in its cache, and the task that keeps them current.
+
+use std::sync::Arc;
 
 use shoal_kube::resource::id;
 use shoal_plan::Follows;
 use shoal_plan::cluster::placement;
+use shoal_store::Store;
+use shoal_view::ObjectCache;
+
+use crate::agent::AgentServices;
+use crate::service::Service as Task;
+use crate::supervisor::Child;
 
 /// Members, placements, permissions and resource definitions: needed whichever control actors run on the node.
 pub(super) const FOLLOWED: Follows = Follows::Selected(
@@ -20,3 +28,15 @@ pub(super) const FOLLOWED: Follows = Follows::Selected(
     ],
     &[placement::LEASES, shoal_plan::cluster::restore::MARK],
 );
+
+/// The cache stays unfilled while the store is outdated, so that routes, rules and DNS keep their last state.
+pub(super) fn child(cache: &Arc<ObjectCache>, store: &Store, agent: &AgentServices) -> Child {
+    let (cache, store, gate) = (cache.clone(), store.clone(), agent.state_gate());
+    Task::child("cache", move || {
+        let (cache, store, gate) = (cache.clone(), store.clone(), gate.clone());
+        async move {
+            gate.wait().await;
+            Ok(cache.follow(&store).await?)
+        }
+    })
+}
