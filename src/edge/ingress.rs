@@ -5,6 +5,7 @@
 
 mod body;
 mod certificates;
+mod failover;
 mod headers;
 pub mod hold;
 mod listen;
@@ -88,7 +89,7 @@ impl IngressProxy {
     pub fn new(endpoints: EndpointsNow, max_body: u64) -> Arc<Self> {
         let client = |http2: bool| {
             let mut connector = HttpConnector::new();
-            connector.set_connect_timeout(Some(request::CONNECT));
+            connector.set_connect_timeout(Some(failover::CONNECT));
             connector.set_nodelay(true);
             let mut client = Client::builder(TokioExecutor::new());
             client.pool_timer(TokioTimer::new()).pool_max_idle_per_host(MAX_IDLE).http2_only(http2).build(connector)

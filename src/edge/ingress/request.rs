@@ -16,10 +16,11 @@ use http_body_util::{BodyExt as _, Full};
 use hyper::body::{Body, Incoming};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::client::legacy::{Error as ClientError, ResponseFuture};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::IngressProxy;
 use super::body::{BodyError, ForwardedBody};
+use super::failover;
 use super::headers::{self, Client};
 use super::traffic::{MeteredBody, MeteredRequest};
 use crate::drain::Drain;
@@ -27,12 +28,8 @@ use crate::passing::{end_hop, joined};
 use shoal_plan::net::ingress::path::RequestPath;
 use shoal_plan::net::ingress::{RouteTarget, ServicePort};
 
-/// How long an endpoint may take to accept a connection.
-pub const CONNECT: Duration = Duration::from_secs(2);
 /// How long an endpoint may take for the head of its answer, while nothing of the request comes.
 const ANSWER: Duration = Duration::from_mins(1);
-/// Endpoints that are tried for one request.
-const MAX_TRIES: usize = 3;
 /// Target of the access log, at level `debug`.
 const ACCESS_LOG: &str = "shoal::ingress";
 
@@ -106,7 +103,7 @@ impl IngressProxy {
         head.version = if is_h2c { Version::HTTP_2 } else { Version::HTTP_11 };
         headers::forward(&mut head.headers, host, client);
         let endpoints = (self.endpoints)(backend);
-        let answer = match self.ask(&endpoints, &head, &mut body).await {
+        let answer = match self.ask(backend, &endpoints, &head, &mut body).await {
             Err(StatusCode::SERVICE_UNAVAILABLE) => Box::pin(self.ask_when_awake(backend, &head, &mut body)).await?,
             outcome => outcome?,
         };
@@ -123,7 +120,7 @@ impl IngressProxy {
         let held = self.holder.hold(backend).ok_or(StatusCode::SERVICE_UNAVAILABLE)?;
         while body.is_whole() {
             let Some(endpoints) = held.endpoints().await else { break };
-            match self.ask(&endpoints, head, body).await {
+            match self.ask(backend, &endpoints, head, body).await {
                 Err(StatusCode::SERVICE_UNAVAILABLE) => {}
                 outcome => return outcome,
             }
@@ -134,6 +131,7 @@ impl IngressProxy {
     /// Tries endpoints in turn, for as long as repeating the request can do no harm.
     async fn ask(
         &self,
+        backend: &ServicePort,
         endpoints: &[SocketAddr],
         head: &Parts,
         body: &mut ForwardedBody,
@@ -142,39 +140,61 @@ impl IngressProxy {
             return Err(StatusCode::PAYLOAD_TOO_LARGE);
         }
         let client = if head.version == Version::HTTP_2 { &self.http2 } else { &self.http1 };
-        let first = self.turn.fetch_add(1, Ordering::Relaxed) % endpoints.len().max(1);
+        let turn = self.turn.fetch_add(1, Ordering::Relaxed);
         let mut status = StatusCode::SERVICE_UNAVAILABLE;
-        for endpoint in endpoints.iter().cycle().skip(first).take(endpoints.len().min(MAX_TRIES)) {
+        let mut tried = Vec::new();
+        let mut next = failover::choose(endpoints, turn, &tried);
+        while let Some(endpoint) = next {
             let mut request = Request::from_parts(head.clone(), body.again());
-            *request.uri_mut() = target(&head.uri, *endpoint).ok_or(StatusCode::BAD_REQUEST)?;
-            let error = match patiently(client.request(request), body.again()).await? {
-                Ok(answer) => return Ok(answer),
-                Err(_) if body.is_too_large() => return Err(StatusCode::PAYLOAD_TOO_LARGE),
-                Err(error) => error,
+            *request.uri_mut() = target(&head.uri, endpoint).ok_or(StatusCode::BAD_REQUEST)?;
+            let current = head.method.is_safe().then_some(|| (self.endpoints)(backend));
+            let is_connect = match patiently(client.request(request), body.again(), endpoint, current).await? {
+                Some(Ok(answer)) => return Ok(answer),
+                Some(Err(_)) if body.is_too_large() => return Err(StatusCode::PAYLOAD_TOO_LARGE),
+                Some(Err(error)) => {
+                    tell(endpoint, &error);
+                    error.is_connect()
+                }
+                None => false,
             };
-            tell(*endpoint, &error);
-            if !error.is_connect() {
+            if !is_connect {
                 status = StatusCode::BAD_GATEWAY;
             }
-            if !(body.is_whole() && (error.is_connect() || head.method.is_safe())) {
+            if !(body.is_whole() && (is_connect || head.method.is_safe())) {
                 break;
             }
+            tried.push(endpoint);
+            next = failover::choose(&(self.endpoints)(backend), turn, &tried);
         }
         Err(status)
     }
 }
 
 /// Waits for an answer; an upload may take any time as long as it goes on.
+///
+/// `current` lists the backend's endpoints if the request may be repeated. The result is then `None` if `endpoint` is lost.
 async fn patiently(
     mut answer: ResponseFuture,
     body: ForwardedBody,
-) -> Result<Result<Response<Incoming>, ClientError>, StatusCode> {
+    endpoint: SocketAddr,
+    current: Option<impl Fn() -> Vec<SocketAddr>>,
+) -> Result<Option<Result<Response<Incoming>, ClientError>>, StatusCode> {
+    let (mut received, mut deadline) = (body.received(), Instant::now() + ANSWER);
     loop {
-        let before = body.received();
-        match timeout(ANSWER, &mut answer).await {
-            Ok(outcome) => return Ok(outcome),
-            Err(_) if body.received() == before => return Err(StatusCode::GATEWAY_TIMEOUT),
-            Err(_) => {}
+        if let Ok(outcome) = timeout(failover::CHECK_EVERY, &mut answer).await {
+            return Ok(Some(outcome));
+        }
+        if body.received() != received {
+            (received, deadline) = (body.received(), Instant::now() + ANSWER);
+        } else if Instant::now() >= deadline {
+            return Err(StatusCode::GATEWAY_TIMEOUT);
+        }
+        if body.is_whole() && current.as_ref().is_some_and(|current| failover::is_replaced(endpoint, &current())) {
+            tokio::select! {
+                biased;
+                outcome = &mut answer => return Ok(Some(outcome)),
+                is_lost = Box::pin(failover::is_unreachable(endpoint)) => if is_lost { return Ok(None) },
+            }
         }
     }
 }

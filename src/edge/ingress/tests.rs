@@ -15,6 +15,7 @@ use tokio::net::{TcpListener, TcpStream};
 use super::*;
 
 mod access;
+mod failover;
 mod limits;
 mod protocols;
 mod traffic;
