@@ -2,13 +2,14 @@
 import { signal } from "@preact/signals";
 import type { ListMeta, Status } from "kubernetes-types/meta/v1";
 import { type KubeObject, type Loadable, withQuery } from "./objects";
-import { ApiError, hasCode, request, toError } from "./request";
+import { ApiError, hasCode, isRefusal, request, toError } from "./request";
 import { openStream } from "./stream";
 
 const TABLE = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json";
 const PAGE_SIZE = 2000;
-/** Changes are published in batches, so that a burst causes few renders. */
-const BATCH_MS = 30;
+/** The shortest time between two publications, so that a burst causes few renders. A single change does not wait. */
+const BATCH_MS = 80;
+const LIST_TIMEOUT_MS = 120_000;
 const MIN_RETRY_MS = 250;
 const MAX_RETRY_MS = 4000;
 /** The interval for resources without a watch, and for lists that the user may not read. */
@@ -25,6 +26,8 @@ export interface TableColumn {
 /** A row of the API's Table output. */
 export interface TableRow extends KubeObject {
   cells: unknown[];
+  /** When the row arrived, in ms. Cells such as "5m" are relative to this time. */
+  received: number;
 }
 
 export interface CollectionState<T> extends Loadable<readonly T[]> {
@@ -45,6 +48,8 @@ export class Collection {
   private columns?: TableColumn[];
   private revision?: string;
   private batch = 0;
+  private published = -Infinity;
+  private wasWatched = false;
   private readonly stopped = new AbortController();
   private readonly accept?: string;
 
@@ -60,41 +65,71 @@ export class Collection {
 
   stop(): void {
     this.stopped.abort();
+    clearTimeout(this.batch);
   }
 
   private async follow(): Promise<void> {
-    let delay = MIN_RETRY_MS;
+    let backoff = MIN_RETRY_MS;
     while (!this.stopped.signal.aborted) {
-      let isListed = false;
-      try {
-        if (!this.revision) await this.list();
-        isListed = true;
-        await this.watch(() => (delay = MIN_RETRY_MS));
-      } catch (thrown) {
-        const isRefused = [400, 403, 404, 405].some((code) => hasCode(thrown, code));
-        if (isRefused || hasCode(thrown, 410)) this.revision = undefined;
-        if (isRefused) delay = POLL_MS;
-        // Without permission, the old items must disappear. A list without a watch is polled.
-        if (isRefused && !isListed) this.state.value = { loading: false, error: toError(thrown) };
-        else if (!isListed) this.state.value = { ...this.state.peek(), loading: false, error: toError(thrown) };
-      }
-      await new Promise((resolve) => setTimeout(resolve, delay));
-      delay = Math.min(delay * 2, MAX_RETRY_MS);
+      const started = performance.now();
+      const mustPoll = await this.listAndWatch();
+      // A watch that opens and fails at once must not reset the backoff.
+      if (performance.now() - started > MAX_RETRY_MS) backoff = MIN_RETRY_MS;
+      await new Promise((resolve) => setTimeout(resolve, mustPoll ? POLL_MS : backoff));
+      backoff = Math.min(backoff * 2, MAX_RETRY_MS);
     }
+  }
+
+  /** Returns when the watch ends: true if the server does not allow the list or the watch. */
+  private async listAndWatch(): Promise<boolean> {
+    try {
+      if (!this.revision) await this.list();
+    } catch (thrown) {
+      // Without permission, the old items must disappear.
+      if (isRefusal(thrown)) this.items.clear();
+      clearTimeout(this.batch);
+      this.batch = 0;
+      this.state.value = { ...(isRefusal(thrown) ? {} : this.state.peek()), loading: false, error: toError(thrown) };
+      // A node serves a new custom resource shortly after its definition is created.
+      return isRefusal(thrown) && !hasCode(thrown, 404);
+    }
+    if (!this.revision) return true;
+    try {
+      await this.watch(() => (this.wasWatched = true));
+    } catch (thrown) {
+      // 504: this node has not reached the revision, which it never will after a restore.
+      if (isRefusal(thrown) || hasCode(thrown, 410) || hasCode(thrown, 504)) this.revision = undefined;
+      if (!isRefusal(thrown)) return false;
+      // If the watch worked before, a permission or the resource is gone: find out now.
+      const mustPoll = !this.wasWatched;
+      this.wasWatched = false;
+      return mustPoll;
+    }
+    return false;
   }
 
   private async list(): Promise<void> {
     const items = new Map<string, KubeObject>();
-    const signal = AbortSignal.any([this.stopped.signal, AbortSignal.timeout(120_000)]);
+    const signal = AbortSignal.any([this.stopped.signal, AbortSignal.timeout(LIST_TIMEOUT_MS)]);
     let page: Document | undefined;
     do {
+      if (page && this.accept && this.state.peek().loading) {
+        this.state.value = { loading: true, data: [...items.values()], columns: this.columns };
+      }
       const path = withQuery(this.path, { limit: PAGE_SIZE, continue: page?.metadata?.continue });
       page = await request<Document>(path, { accept: this.accept, signal });
-      for (const item of this.itemsOf(page, page.items ?? [])) items.set(keyOf(item), item);
+      for (const item of this.itemsOf(page, page.items ?? [])) items.set(keyOf(item), this.unchanged(item) ?? item);
     } while (page.metadata?.continue);
     this.items = items;
     this.revision = page.metadata?.resourceVersion;
     this.publish();
+  }
+
+  /** The known copy of an object that is listed again. A row can change without its object. */
+  private unchanged(item: KubeObject): KubeObject | undefined {
+    const known = this.items.get(keyOf(item));
+    const version = item.metadata?.resourceVersion;
+    return !this.accept && version && known?.metadata?.resourceVersion === version ? known : undefined;
   }
 
   private watch(onOpen: () => void): Promise<void> {
@@ -130,25 +165,33 @@ export class Collection {
       if (type === "DELETED") this.items.delete(keyOf(item));
       else this.items.set(keyOf(item), item);
     }
-    this.batch ||= window.setTimeout(() => this.publish(), BATCH_MS);
+    this.batch ||= window.setTimeout(() => this.publish(), Math.max(0, this.published + BATCH_MS - performance.now()));
   }
 
   private itemsOf(document: Document, objects: KubeObject[]): KubeObject[] {
     if (!this.accept) return objects.map((object) => ({ ...this.types, ...object }));
+    const received = Date.now();
     if (document.kind !== "Table") {
       this.columns = [{ name: "Name", type: "string", format: "name" }];
-      return objects.map(({ metadata }) => ({ ...this.types, metadata, cells: [metadata?.name] }));
+      return objects.map(({ metadata }) => ({ ...this.types, metadata, cells: [metadata?.name], received }));
     }
     if (document.columnDefinitions?.length) this.columns = document.columnDefinitions;
-    return (document.rows ?? []).map(({ cells, object }) => ({ ...this.types, metadata: object?.metadata, cells }));
+    return (document.rows ?? []).map(({ cells, object }) => ({
+      ...this.types,
+      metadata: object?.metadata,
+      cells,
+      received,
+    }));
   }
 
   private publish(): void {
+    clearTimeout(this.batch);
     this.batch = 0;
+    this.published = performance.now();
     this.state.value = { loading: false, data: [...this.items.values()], columns: this.columns };
   }
 }
 
-function keyOf({ metadata }: KubeObject): string {
+export function keyOf({ metadata }: KubeObject): string {
   return `${metadata?.namespace ?? ""}/${metadata?.name ?? ""}`;
 }

@@ -36,6 +36,10 @@ export function apiVersionOf({ group, version }: Pick<Resource, "group" | "versi
   return group ? `${group}/${version}` : version;
 }
 
+export function groupOf(apiVersion: string): string {
+  return apiVersion.slice(0, Math.max(apiVersion.indexOf("/"), 0));
+}
+
 /** The name that kubectl uses, such as `deployments.apps`. */
 export function qualifiedName({ group, plural }: Pick<Resource, "group" | "plural">): string {
   return group ? `${plural}.${group}` : plural;

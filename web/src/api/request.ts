@@ -38,6 +38,11 @@ export function hasCode(error: unknown, code: number): boolean {
   return error instanceof ApiError && error.code === code;
 }
 
+/** Whether the server rejected the request itself, so that repeating it soon is useless. */
+export function isRefusal(error: unknown): boolean {
+  return [400, 403, 404, 405, 406, 422].some((code) => hasCode(error, code));
+}
+
 export function toError(thrown: unknown): Error {
   return thrown instanceof Error ? thrown : new Error(String(thrown));
 }

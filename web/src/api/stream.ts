@@ -6,7 +6,10 @@ import { ApiError, toError } from "./request";
 /** The server sends a heartbeat every 2 s. A dead machine closes no connection. */
 const SILENCE_LIMIT_MS = 7000;
 
-/** "lost" from the failure of the WebSocket until another one opens. */
+/** Longer than the backoff of a watch. */
+const ABANDONED_MS = 10_000;
+
+/** "lost" from the failure of the WebSocket until another one opens, or no page needs one. */
 export const connection = signal<"idle" | "live" | "lost">("idle");
 
 export interface StreamHandlers {
@@ -69,8 +72,9 @@ class StreamSocket {
   private control({ id = 0, type, code = 500, body = "" }: ServerMessage): void {
     const stream = this.streams.get(id);
     if (type === "opened") stream?.onOpen?.();
-    else if (stream && this.streams.delete(id))
-      stream.onEnd(type === "end" ? undefined : ApiError.fromBody(code, body));
+    if (type !== "end" && type !== "error") return;
+    this.streams.delete(id);
+    stream?.onEnd(type === "end" ? undefined : ApiError.fromBody(code, body));
   }
 
   private async deliver(id: number, bytes: Uint8Array): Promise<void> {
@@ -97,6 +101,9 @@ class StreamSocket {
     this.socket.onopen = this.socket.onmessage = null;
     this.socket.close();
     connection.value = "lost";
+    window.setTimeout(() => {
+      if (current === this) connection.value = "idle";
+    }, ABANDONED_MS);
     const streams = [...this.streams.values()];
     this.streams.clear();
     for (const stream of streams) stream.onEnd(new Error("The connection to the cluster was lost."));
