@@ -1,0 +1,38 @@
+// Resolves the resource in the address of a list page or an object page.
+import { SearchX } from "lucide-preact";
+import type { VNode } from "preact";
+import { useRoute } from "preact-iso";
+import { useEffect } from "preact/hooks";
+import { type DiscoveredResource, refreshResources, resourceNamed, useResources } from "../api/discovery";
+import { links } from "../links";
+import { Async, Button, Card, Empty, Page } from "../ui";
+import "./resources.css";
+
+export function RoutedResource({ children }: { children: (resource: DiscoveredResource) => VNode }): VNode {
+  const name = useRoute().params.resource ?? "";
+  const resources = useResources();
+  const resource = resourceNamed(resources.data, name);
+  const isUnknown = resources.data !== undefined && !resource;
+  // The definition may be newer than the last discovery.
+  useEffect(() => {
+    if (isUnknown) refreshResources();
+  }, [isUnknown, name]);
+  if (resource) return children(resource);
+  return (
+    <Page title={name} breadcrumbs={[{ label: "Resources", href: links.kinds() }]}>
+      <Card>
+        <Async value={resources}>
+          {() => (
+            <Empty
+              icon={SearchX}
+              title="The cluster does not serve this resource"
+              action={<Button href={links.kinds()}>Show all kinds</Button>}
+            >
+              Check the name, or install the CustomResourceDefinition.
+            </Empty>
+          )}
+        </Async>
+      </Card>
+    </Page>
+  );
+}
