@@ -2,7 +2,7 @@
 import type { VNode } from "preact";
 import type { TableRow } from "../api/collection";
 import { Age, Badge, MISSING } from "../ui";
-import { type Column, parseRestarts } from "./columns";
+import { type Column, isStatus, parseRestarts } from "./columns";
 import { healthOfStatus, isShort } from "./status";
 
 export function Cell({ column, row }: { column: Column; row: TableRow }): VNode {
@@ -10,8 +10,7 @@ export function Cell({ column, row }: { column: Column; row: TableRow }): VNode 
   if (time !== undefined) return <Age time={time} />;
   const text = column.text(row);
   if (text === "") return <span class="muted">{MISSING}</span>;
-  const isStatus = column.role === "status" || (row.kind === "Event" && column.id === "type");
-  const health = isStatus ? healthOfStatus(text) : undefined;
+  const health = isStatus(column, row) ? healthOfStatus(text) : undefined;
   if (health)
     return (
       <Badge plain health={health}>
@@ -34,5 +33,6 @@ export function Cell({ column, row }: { column: Column; row: TableRow }): VNode 
         {text}
       </span>
     );
-  return <>{text}</>;
+  // The API joins lists without spaces, at which a line could break.
+  return <>{text.includes(" ") ? text : text.replaceAll(",", ", ")}</>;
 }

@@ -22,7 +22,7 @@ const COLUMNS: Column<Event>[] = [
         reason
       ),
   },
-  { header: "Message", cell: ({ message = "" }) => <LongText text={message} limit={600} />, wrap: true },
+  { header: "Message", cell: (event) => <Message event={event} />, wrap: true },
   { header: "Source", cell: (event) => event.reportingComponent || event.source?.component, wideOnly: true },
   { header: "Count", cell: (event) => event.series?.count ?? event.count ?? 1, align: "right", wideOnly: true },
 ];
@@ -44,6 +44,16 @@ export function Events({ resource, object }: ObjectProps): VNode {
         {(rows) => <Table label="Events" columns={COLUMNS} rows={rows} rowKey={({ metadata }) => metadata.uid} />}
       </Async>
     </Card>
+  );
+}
+
+function Message({ event: { message = "", involvedObject } }: { event: Event }): VNode {
+  const container = /^spec\.\w*[cC]ontainers\{(.+)\}$/.exec(involvedObject.fieldPath ?? "")?.[1];
+  return (
+    <>
+      {container && <span class="muted">{container}: </span>}
+      <LongText text={message} limit={600} />
+    </>
   );
 }
 

@@ -6,8 +6,9 @@ import { type Fields, isEmpty, isFields, isFlat, referenceAt, tableKeys } from "
 import { LongText } from "./LongText";
 import { ObjectLink } from "./ObjectLink";
 
-/** Deeper fields are rendered on request, because a schema can have thousands. */
+/** Deeper fields are rendered on request unless they are few, because a schema can have thousands. */
 const OPEN_DEPTH = 5;
+const SMALL_JSON_LENGTH = 400;
 const ITEMS_PER_PAGE = 50;
 
 interface Position {
@@ -53,7 +54,9 @@ function FlatValue({ record, name, parent, namespace }: Position & { record: Fie
 }
 
 function Nested({ value, ...position }: Position & { value: unknown }): VNode {
-  const [isOpen, setOpen] = useState(position.depth % OPEN_DEPTH !== 0);
+  const [isOpen, setOpen] = useState(
+    () => position.depth % OPEN_DEPTH !== 0 || JSON.stringify(value).length < SMALL_JSON_LENGTH,
+  );
   if (isEmpty(value) || isFlat(value)) return <FlatValue {...position} record={{ value }} name="value" />;
   if (!isOpen)
     return (

@@ -68,6 +68,7 @@ function LiveObject({ resource, namespace, name }: LiveObjectProps): VNode {
 }
 
 interface LoadedProps extends ObjectProps, Pick<PageProps, "breadcrumbs"> {
+  resource: DiscoveredResource;
   isDeleted: boolean;
 }
 

@@ -1,11 +1,12 @@
-// Resolves the resource in the address of a list page or an object page.
+// Resolves the resource in the address of a list page or an object page. An alias such as `deploy` redirects.
 import { SearchX } from "lucide-preact";
 import type { VNode } from "preact";
-import { useRoute } from "preact-iso";
+import { useLocation, useRoute } from "preact-iso";
 import { useEffect } from "preact/hooks";
 import { type DiscoveredResource, refreshResources, resourceNamed, useResources } from "../api/discovery";
+import { qualifiedName } from "../api/objects";
 import { links } from "../links";
-import { Async, Button, Card, Empty, Page } from "../ui";
+import { Async, Button, Card, Empty, Loading, Page } from "../ui";
 import "./resources.css";
 
 export function RoutedResource({ children }: { children: (resource: DiscoveredResource) => VNode }): VNode {
@@ -17,7 +18,14 @@ export function RoutedResource({ children }: { children: (resource: DiscoveredRe
   useEffect(() => {
     if (isUnknown) refreshResources();
   }, [isUnknown, name]);
-  if (resource) return children(resource);
+  const { route } = useLocation();
+  const canonical = resource ? qualifiedName(resource) : name;
+  useEffect(() => {
+    if (canonical === name) return;
+    const path = location.pathname.replace(/(\/resources\/)[^/]+/, `$1${encodeURIComponent(canonical)}`);
+    route(path + location.search, true);
+  }, [canonical, name, route]);
+  if (resource) return canonical === name ? children(resource) : <Loading />;
   return (
     <Page title={name} breadcrumbs={[{ label: "Resources", href: links.kinds() }]}>
       <Card>

@@ -21,8 +21,10 @@ const STATUS_COLUMNS = ["Status", "Phase", "State"];
 const UNIT_SECONDS: Record<string, number> = { s: 1, m: 60, h: 3600, d: 86_400, y: 365 * 86_400 };
 /** The limits of a column's width, in characters. */
 const MIN_WIDTH = 5;
-const MAX_WIDTH = 32;
+const MAX_WIDTH = 28;
 const MAX_NAME_WIDTH = 56;
+const POD_STATUS_WIDTH = 18;
+const ICON_WIDTH = 3;
 const WIDTH_SAMPLES = 200;
 
 const NAMESPACE: Column = {
@@ -98,12 +100,18 @@ export function sortKey(column: Column, row: TableRow): number | string {
 export function columnWidth(column: Column, rows: readonly TableRow[]): number {
   let width = Math.max(MIN_WIDTH, column.label.length + 2);
   if (column.role === "time") return width;
+  // The samples can miss the one pod that is in CrashLoopBackOff.
+  if (column.id === "status" && rows[0]?.kind === "Pod") width = POD_STATUS_WIDTH;
   const step = Math.ceil(rows.length / WIDTH_SAMPLES);
   for (let index = 0; index < rows.length; index += step) {
     const row = rows[index];
-    if (row) width = Math.max(width, column.text(row).length + (column.role === "status" ? 3 : 0));
+    if (row) width = Math.max(width, column.text(row).length + (isStatus(column, row) ? ICON_WIDTH : 0));
   }
   return Math.min(width, column.role === "name" ? MAX_NAME_WIDTH : MAX_WIDTH);
+}
+
+export function isStatus({ id, role }: Column, row: TableRow): boolean {
+  return role === "status" || (row.kind === "Event" && id === "type");
 }
 
 function toColumn({ name, type, description, priority = 0 }: TableColumn, index: number): Column {
