@@ -1,4 +1,8 @@
+// The entry point. The design system comes first, so that the pages' styles follow it in the bundle.
+import "./ui";
 import { render } from "preact";
-import "./ui/theme.css";
+import { App } from "./frame/App";
+import { startSession } from "./frame/session";
 
-render(<p>Shoal</p>, document.body);
+startSession();
+render(<App />, document.getElementById("app") ?? document.body);
