@@ -1,0 +1,56 @@
+// The headline of the overview.
+import type { ClusterHealth } from "../cluster/status";
+import { formatCount } from "../ui/format";
+import { type Health, worstHealth } from "../ui/health";
+import type { Problem } from "./problems";
+
+export interface Headline {
+  health: Health;
+  title: string;
+  detail: string;
+}
+
+export interface Scope {
+  /** "" for all namespaces. */
+  namespace: string;
+  /** Only administrators know it. */
+  cluster?: ClusterHealth;
+  /** False if a request failed or the connection is lost. The absence of problems then proves nothing. */
+  isCurrent: boolean;
+}
+
+export function headlineOf(problems: readonly Problem[], { namespace, cluster, isCurrent }: Scope): Headline {
+  const place = namespace ? ` in ${namespace}` : "";
+  const affected = new Set(problems.flatMap(({ subject }) => (subject?.resource.namespaced ? [subject.object] : [])))
+    .size;
+  const ofWorkloads =
+    affected === 0
+      ? `No workload${place} has a problem`
+      : `${formatCount(affected, "workload")}${place} ${affected === 1 ? "needs" : "need"} attention`;
+  const health = worstHealth(problems.map((problem) => problem.health));
+  if (cluster === "noQuorum") {
+    return {
+      health: "failed",
+      title: "The cluster has no quorum",
+      detail: "Writes are refused. Running pods keep running.",
+    };
+  }
+  if (!isCurrent) {
+    return {
+      health: "unknown",
+      title: "The current state is unknown",
+      detail: "Some data failed to load or is out of date.",
+    };
+  }
+  if (problems.some(({ subject }) => !subject?.resource.namespaced)) {
+    return { health, title: "The cluster is degraded", detail: `${ofWorkloads}.` };
+  }
+  if (affected > 0) {
+    return {
+      health,
+      title: ofWorkloads,
+      detail: cluster ? "The control plane and all nodes are healthy." : "The worst problem is listed first.",
+    };
+  }
+  return { health, title: cluster ? "The cluster is healthy" : "No problems found", detail: `${ofWorkloads}.` };
+}
