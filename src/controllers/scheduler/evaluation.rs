@@ -133,6 +133,16 @@ impl<'s> Evaluation<'s> {
         self.diagnosis.get_or_init(|| self.diagnose(nodes))
     }
 
+    /// Visits the position of each node that a filter rejects, with the first such filter and each of its reasons.
+    /// A pod that names its nodes is not evaluated on the others, so they are not visited.
+    pub fn visit_rejections(&self, nodes: &Nodes<'_>, visit: &mut dyn FnMut(usize, &'static str, &str)) {
+        for (at, node) in nodes.among(&self.asked) {
+            if let Some(active) = self.plugins.iter().find(|active| active.plugin.filter(at, node).is_some()) {
+                active.plugin.reasons(at, node, &mut |reason| visit(at, active.name, reason));
+            }
+        }
+    }
+
     fn diagnose(&self, nodes: &Nodes<'_>) -> Diagnosis {
         let (mut found, mut reasons) = (Diagnosis::default(), Vec::new());
         if let unasked @ 1.. = nodes.count() - self.asked.len() {

@@ -1,10 +1,11 @@
 //! The scheduler's decision for one pod, step by step: what `shoal why` prints.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::demand::Demand;
-use super::evaluation::{Diagnosis, Evaluation};
+use super::evaluation::Evaluation;
 use super::index::SchedulerIndex;
 use super::plugins::{Inputs, Nodes, PLUGINS};
 use super::profile::{Profile, Profiles};
@@ -15,6 +16,8 @@ use shoal_plan::explain::PlacementReport;
 
 /// The number of nodes whose scores are reported.
 const BEST_NODES: usize = 5;
+/// The maximum number of nodes that one reason names.
+const MAX_NAMED_NODES: usize = 10;
 
 /// How a pod would be placed now, if it took no room itself.
 #[derive(Debug)]
@@ -34,7 +37,7 @@ pub struct FilterOutcome {
     pub name: &'static str,
     /// The nodes that it took out, of those that the filters before it left.
     pub refused: usize,
-    /// Its reasons, each with its number of nodes.
+    /// Its reasons, such as `2 Insufficient cpu (nodes: a, b)`. The dashboard parses this form.
     pub reasons: Vec<String>,
 }
 
@@ -64,16 +67,30 @@ pub fn explain(pod: &Arc<Object>, snapshot: &Snapshot) -> Result<Explanation, De
     let evaluation = round.evaluate(Inputs { demand, profile: profile.unwrap_or(&default), snapshot, index });
     Ok(Explanation {
         held: foreign.or_else(|| demand.is_gated().then(|| "the pod has scheduling gates".into())),
-        filters: filters(evaluation.diagnosis(&round.nodes)),
+        filters: filters(&evaluation, &round.nodes),
         feasible: scores(&evaluation, &round.nodes),
     })
 }
 
-fn filters(diagnosis: &Diagnosis) -> Vec<FilterOutcome> {
+fn filters(evaluation: &Evaluation<'_>, nodes: &Nodes<'_>) -> Vec<FilterOutcome> {
+    let diagnosis = evaluation.diagnosis(nodes);
+    let mut rejected: BTreeMap<(&'static str, String), Vec<&str>> = BTreeMap::new();
+    evaluation.visit_rejections(nodes, &mut |at, filter, reason| {
+        let names = rejected.entry((filter, reason.to_owned())).or_default();
+        if names.len() < MAX_NAMED_NODES {
+            names.push(nodes.name(at));
+        }
+    });
+    let describe = |(key, count): &((&'static str, String), usize)| {
+        let reason = &key.1;
+        let Some(names) = rejected.get(key) else { return format!("{count} {reason}") };
+        let more = if names.len() < *count { ", ..." } else { "" };
+        format!("{count} {reason} (nodes: {}{more})", names.join(", "))
+    };
     let outcome = |name| {
         let refused = diagnosis.refused.iter().find(|(by, _)| *by == name).map_or(0, |(_, count)| *count);
         let reasons = diagnosis.reasons.iter().filter(|((by, _), _)| *by == name);
-        FilterOutcome { name, refused, reasons: reasons.map(|((_, why), count)| format!("{count} {why}")).collect() }
+        FilterOutcome { name, refused, reasons: reasons.map(&describe).collect() }
     };
     PLUGINS.iter().filter(|row| row.filters).map(|row| outcome(row.name)).collect()
 }

@@ -84,6 +84,24 @@ fn a_refusal_counts_the_nodes_by_reason() {
 }
 
 #[test]
+fn why_names_the_nodes_that_each_filter_rejected() {
+    let mut cluster = TestCluster::new();
+    cluster.put(with(node("cordoned", "8", "8Gi", 10), json!({ "spec": { "unschedulable": true } })));
+    for name in 'a'..='k' {
+        cluster.put(node(&name.to_string(), "1", if name == 'b' { "1Gi" } else { "8Gi" }, 10));
+    }
+    let key = cluster.put(asking("p", requests("2", "2Gi")));
+    let report = super::explain::report(cluster.snapshot.get(&key).unwrap(), &cluster.snapshot).unwrap();
+    let reasons: Vec<_> = report.filters.into_iter().flat_map(|(_, _, reasons)| reasons).collect();
+    let expected = [
+        "1 node(s) were unschedulable (nodes: cordoned)",
+        "11 Insufficient cpu (nodes: a, b, c, d, e, f, g, h, i, j, ...)",
+        "1 Insufficient memory (nodes: b)",
+    ];
+    assert_eq!(reasons, expected);
+}
+
+#[test]
 fn a_pod_that_claims_devices_waits_and_is_told_why() {
     check(
         &[node("a", "1", "1Gi", 10)],
