@@ -32,6 +32,7 @@ pub mod load;
 pub mod manifests;
 pub mod members;
 pub mod neighbours;
+pub mod node_reports;
 pub mod node_series;
 pub mod quorum;
 pub mod quorum_controller;

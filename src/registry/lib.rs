@@ -3,7 +3,7 @@
 //! - `create`, `update`, `apply`, `delete`, `subresource` and `eviction` are the write verbs. All run the pipeline in `write`.
 //! - `unstored` admits the requests that store nothing: reviews, token requests and connections.
 //! - `execute` runs the commands of controllers with the same verbs.
-//! - `audit` produces the events of the audit log.
+//! - `audit` produces the events of the audit log; `change_log` remembers who changed which fields.
 //! - `barrier` makes responses that no commit produced linearizable.
 //! - `read` and `watch` are the read verbs; `convert` converts objects between versions.
 
@@ -16,6 +16,7 @@ pub mod backup;
 mod barrier;
 pub mod body_type;
 mod caller;
+pub mod change_log;
 mod conversion_failures;
 mod conversion_webhook;
 pub mod convert;
@@ -71,6 +72,7 @@ use crate::admission::AdmissionChain;
 use crate::admission::metrics::AdmissionMetrics;
 use crate::conversion_webhook::WebhookConverter;
 use crate::audit::AuditLog;
+use crate::change_log::ChangeLog;
 use crate::convert::Conversions;
 use crate::webhook_client::WebhookClient;
 use crate::write::pipeline::Pipeline;
@@ -100,6 +102,7 @@ pub struct Registry {
     hub: Arc<hub::WatchHub>,
     selector_index: selector_index::SelectorIndex,
     audit: AuditLog,
+    change_log: ChangeLog,
 }
 
 impl Registry {
@@ -109,6 +112,7 @@ impl Registry {
         let hub = Arc::new(hub::WatchHub::new(world.tasks.clone()));
         let webhook_client = WebhookClient::default();
         let webhook_converter = Arc::new(WebhookConverter::new(webhook_client.clone(), world.clone()));
+        let change_log = ChangeLog::new(world.clock.now());
         Arc::new(Self {
             store,
             world,
@@ -125,6 +129,7 @@ impl Registry {
             hub,
             selector_index: selector_index::SelectorIndex::default(),
             audit: AuditLog::default(),
+            change_log,
         })
     }
 
@@ -146,6 +151,11 @@ impl Registry {
     /// The node's audit log.
     pub fn audit(&self) -> &AuditLog {
         &self.audit
+    }
+
+    /// The changes to workloads, pods and nodes that this node has committed.
+    pub fn change_log(&self) -> &ChangeLog {
+        &self.change_log
     }
 
     /// What is served now.
@@ -209,6 +219,7 @@ impl Registry {
             metrics: &self.admission_metrics,
             webhook_client: &self.webhook_client,
             leases: &self.leases,
+            change_log: &self.change_log,
             queues: Some(&self.queues),
             caller,
             target,

@@ -15,6 +15,7 @@ use super::cluster_config::{ClusterConfig, Entries, TOKEN_TYPE};
 use super::quorum::Quorum;
 use super::recovery::Recovery;
 use shoal_api::handlers::cluster_admin::access::AccessAdmin;
+use shoal_api::handlers::cluster_admin::changes::PeerChangeLogs;
 use shoal_api::handlers::cluster_admin::{self, ClusterAdmin, PodScope};
 use shoal_kube::resource::id;
 use shoal_kube::status::{Reason, Status};
@@ -56,6 +57,8 @@ pub struct Members {
     pub identity: Arc<Mutex<Identity>>,
     /// The current settings, for the API address in kubeconfigs.
     pub settings: crate::settings::LiveSettings,
+    /// The cluster's DNS domain, which is fixed when the cluster is created.
+    pub dns_domain: String,
     /// Clock and randomness.
     pub world: World,
 }
@@ -239,6 +242,18 @@ impl ClusterAdmin for Members {
 
     fn access(&self) -> Option<&dyn AccessAdmin> {
         Some(self)
+    }
+
+    async fn member_report(&self, name: &str) -> Result<Value, Status> {
+        super::node_reports::fetch(&self.mesh, name).await
+    }
+
+    fn peer_change_logs(&self) -> Option<&dyn PeerChangeLogs> {
+        Some(&self.quorum)
+    }
+
+    fn dns_domain(&self) -> Option<String> {
+        Some(self.dns_domain.clone())
     }
 
     fn planner(&self) -> Option<Arc<dyn Planner>> {

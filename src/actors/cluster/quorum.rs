@@ -121,7 +121,7 @@ impl Quorum {
     }
 }
 
-fn replica(one: &Replica) -> ReplicaSummary {
+pub(super) fn replica(one: &Replica) -> ReplicaSummary {
     let standing = match one.standing {
         ReplicaRole::Leader => RaftRole::Leader,
         ReplicaRole::Voter => RaftRole::Voter,

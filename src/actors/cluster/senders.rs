@@ -24,6 +24,8 @@ pub const PODS: Senders = Senders::Voters;
 
 /// Who may follow this replica: it is sent what its own pods need.
 pub const FEED: Senders = Senders::Members;
+/// Readers of this node's tasks and change log. The API of a voter has authorized the request.
+pub const NODE_REPORTS: Senders = Senders::Voters;
 /// Who may tell this node that its role has changed. It asks the authority then.
 pub const ROLE: Senders = Senders::Voters;
 /// Senders of reports about their own manifests and backup files. The handler accepts them only from replicas.

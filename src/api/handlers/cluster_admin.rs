@@ -4,6 +4,7 @@
 
 pub mod access;
 pub mod bypass;
+pub mod changes;
 pub mod explain;
 mod member_list;
 
@@ -114,6 +115,19 @@ pub trait ClusterAdmin: Send + Sync + 'static {
         None
     }
 
+    /// The state that only the member `name` knows: `{"tasks", "replicas"}`, as in its own status response.
+    async fn member_report(&self, name: &str) -> Result<Value, Status>;
+
+    /// The change logs of the other replicas. `None` if this node cannot query them.
+    fn peer_change_logs(&self) -> Option<&dyn changes::PeerChangeLogs> {
+        None
+    }
+
+    /// The cluster's DNS domain. `None` if this node does not know it.
+    fn dns_domain(&self) -> Option<String> {
+        None
+    }
+
     /// The scheduler and the controllers, for the explain endpoints. `None` if this node has none.
     fn planner(&self) -> Option<Arc<dyn Planner>> {
         None
@@ -130,6 +144,7 @@ enum Ask {
     Members,
     Quorum,
     Status,
+    MemberReport(String),
     Drain(String),
     Recovery,
     Recover,
@@ -199,9 +214,14 @@ impl AdminHandler<'_> {
     /// Serves a path of the cluster's own.
     pub async fn serve(self, mut incoming: Incoming) -> Result<Response<Body>, Status> {
         let path = &std::mem::take(&mut incoming.path);
+        if path == changes::PATH {
+            let peers = self.cluster.and_then(|cluster| cluster.peer_change_logs());
+            return Box::pin(changes::serve(self.registry, &**self.authorizer, peers, incoming)).await;
+        }
         if let Some(question) = path.strip_prefix(explain::PREFIX) {
             let planner = self.cluster.and_then(|cluster| cluster.planner());
-            return explain::serve(self.registry, self.authorizer, planner, question, incoming).await;
+            let domain = self.cluster.and_then(|cluster| cluster.dns_domain());
+            return explain::serve(self.registry, self.authorizer, planner, domain, question, incoming).await;
         }
         // A role may let others pass the authorizer, but nothing here is theirs to do.
         if !is_administrator(&incoming.caller.identity) {
@@ -241,6 +261,7 @@ impl AdminHandler<'_> {
 async fn perform(cluster: Arc<dyn ClusterAdmin>, ask: Ask, body: Body) -> Result<Value, Status> {
     match ask {
         Ask::Members => cluster.members().await,
+        Ask::MemberReport(name) => cluster.member_report(&name).await,
         Ask::Quorum => cluster.quorum().await,
         Ask::Status => Ok(json!(cluster.status(PodScope::Cluster).await?)),
         Ask::Drain(name) => Ok(json!(cluster.drain(&name, read(body).await?).await?)),
@@ -319,6 +340,7 @@ fn parse(method: &str, path: &str) -> Result<Ask, Status> {
     }
     match (method, rest) {
         ("GET" | "HEAD", ["members"]) => Ok(Ask::Members),
+        ("GET" | "HEAD", ["members", node, "report"]) => Ok(Ask::MemberReport(name(node)?)),
         ("GET" | "HEAD", ["quorum"]) => Ok(Ask::Quorum),
         ("GET" | "HEAD", ["status"]) => Ok(Ask::Status),
         ("POST", ["members", node, "drain"]) => Ok(Ask::Drain(name(node)?)),
@@ -334,7 +356,7 @@ fn parse(method: &str, path: &str) -> Result<Ask, Status> {
         (
             _,
             ["members" | "tokens" | "quorum" | "status" | "recover" | "backup" | "restore"]
-            | ["members", _, "leave" | "drain"]
+            | ["members", _, "leave" | "drain" | "report"]
             | ["actors", _, "move"]
             | ["tokens", _]
             | ["authority" | "users"]

@@ -20,6 +20,7 @@ use crate::admission::metrics::AdmissionMetrics;
 use crate::admission::{AdmissionChain, AdmissionRequest, Operation, PendingCommit, RequestOptions, Warnings};
 use crate::barrier::{Evaluated, linearized};
 use crate::caller::Caller;
+use crate::change_log::{ChangeLog, ChangeVerb, ObjectChange};
 use crate::convert::Conversions;
 use crate::encode::{self, Encoded, at_revision, encode};
 use crate::errors::{MODIFIED, parse, store_failure};
@@ -58,6 +59,7 @@ pub(crate) struct Pipeline<'a> {
     pub metrics: &'a AdmissionMetrics,
     pub webhook_client: &'a WebhookClient,
     pub leases: &'a NodeLeases,
+    pub change_log: &'a ChangeLog,
     /// `None` if the write does not wait for earlier writes to its key.
     pub queues: Option<&'a WriteQueues>,
     pub caller: &'a Caller,
@@ -179,9 +181,32 @@ impl<'a> Pipeline<'a> {
             let written = Written { value, revision: record.modified, created: false, warnings: admitted.warnings };
             return Ok(Evaluated::Unchanged(written, record.modified));
         }
+        let logged = self.describe_put(old.as_ref(), &admitted.object, options);
         let sealed = self.seal(current, admitted).await?;
         drop(old);
-        self.persist(record.map(|record| record.modified), sealed, options.dry_run).await.map(Evaluated::Decided)
+        let version = record.map(|record| record.modified);
+        self.persist(version, sealed, logged, options.dry_run).await.map(Evaluated::Decided)
+    }
+
+    /// The change log's entry for a create or an update, if it gets one.
+    fn describe_put(&self, old: Option<&Value>, new: &Value, options: &WriteOptions) -> Option<Box<ObjectChange>> {
+        if options.dry_run || !ObjectChange::is_recorded(self.caller, &self.target) {
+            return None;
+        }
+        let verb = if old.is_some() { ChangeVerb::Update } else { ChangeVerb::Create };
+        ObjectChange::describe(self.caller, verb, self.writer("", options).manager, old, new)
+    }
+
+    fn log_deletion(&self, object: &Value, revision: Revision, options: &DeleteOptions) {
+        // A restore's deletions are inner writes too, but only an eviction already has the turn in the pod's queue.
+        let is_eviction = self.is_inner && self.queues.is_none();
+        let verb = if is_eviction { ChangeVerb::Evict } else { ChangeVerb::Delete };
+        if !options.dry_run
+            && ObjectChange::is_recorded(self.caller, &self.target)
+            && let Some(change) = ObjectChange::describe(self.caller, verb, "", None, object)
+        {
+            self.change_log.record(&self.target, *change, revision, self.world.clock.now());
+        }
     }
 
     async fn read(&self, record: &Record, change: Change<'_>) -> Result<Value, Status> {
@@ -368,7 +393,13 @@ impl<'a> Pipeline<'a> {
     }
 
     /// Commits a write that replaces `version`, or creates the object if there is none.
-    async fn persist(&self, version: Option<Revision>, sealed: Sealed, dry_run: bool) -> Result<Written, Failure> {
+    async fn persist(
+        &self,
+        version: Option<Revision>,
+        sealed: Sealed,
+        logged: Option<Box<ObjectChange>>,
+        dry_run: bool,
+    ) -> Result<Written, Failure> {
         let Sealed { name, generate_name, encoded, is_removed, guards, warnings } = sealed;
         let target = ResourceRef { name: &name, ..self.target };
         let key = target.key();
@@ -378,6 +409,9 @@ impl<'a> Pipeline<'a> {
             Err(error) if version.is_some() => return Err(self.commit_failure(&key, &error)),
             Err(error) => return Err(self.create_failure(&target, generate_name.as_deref(), &error)),
         };
+        if let Some(change) = logged {
+            self.change_log.record(&target, *change, revision, self.world.clock.now());
+        }
         let value = self.response(&encoded, revision).await?;
         Ok(Written { value, revision, created: version.is_none(), warnings })
     }
@@ -444,6 +478,7 @@ impl<'a> Pipeline<'a> {
             };
         let committed = self.commit_object(&record.key, Some(record.modified), action, guards, options.dry_run).await;
         let revision = committed.map_err(|error| self.commit_failure(&record.key, &error))?;
+        self.log_deletion(&object, revision, options);
         let value = match &marked {
             Some(encoded) => self.deletion_response(record, encoded.at(revision)).await?,
             None if record.is_readable() => self.deletion_response(record, at_revision(record, revision)).await?,

@@ -130,6 +130,7 @@ fn requests_to_the_authority_and_to_a_node() {
         ("reports", REPORTS, all),
         ("commands", COMMANDS, all),
         ("pods", PODS, "leader voter"),
+        ("node reports", NODE_REPORTS, "leader voter"),
         ("clients", API_CLIENTS, all),
     ] {
         check(what, &senders, expect);

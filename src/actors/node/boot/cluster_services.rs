@@ -99,11 +99,13 @@ impl ClusterServices<'_> {
             authority_client: authority_client.clone(),
             live: body.live.clone(),
             quorum: self.quorum(core, body),
+            dns_domain: self.place.remembered.cluster.cluster_domain.clone(),
             identity: identity.clone(),
             settings: self.settings.live(),
             world: self.world.clone(),
         };
         let _ = core.service.cluster.set(members.shared());
+        crate::cluster::node_reports::serve(&body.mesh, &core.registry);
         let counts = NetworkMetrics { mesh: body.mesh.clone(), endpoint: body.endpoint.clone() };
         core.service.metrics.extend(|registry| registry.register_collector(Box::new(counts)));
         self.start_telemetry(core, body);

@@ -75,7 +75,8 @@ pub struct TraceRequest {
     pub port: u16,
     /// `TCP`, `UDP` or `SCTP`.
     pub protocol: String,
-    /// The cluster's DNS domain.
+    /// The cluster's DNS domain. If it is empty, the server uses its own setting.
+    #[serde(default)]
     pub domain: String,
 }
 
@@ -104,6 +105,7 @@ pub(super) async fn serve(
     registry: &Registry,
     authorizer: &Arc<dyn Authorizer>,
     planner: Option<Arc<dyn Planner>>,
+    dns_domain: Option<String>,
     question: &str,
     incoming: Incoming,
 ) -> Result<Response<Body>, Status> {
@@ -126,7 +128,10 @@ pub(super) async fn serve(
             Box::new(move |explainer| explainer.why(&pod))
         }
         "trace" => {
-            let request: TraceRequest = read(incoming.body).await?;
+            let mut request: TraceRequest = read(incoming.body).await?;
+            if request.domain.is_empty() {
+                request.domain = dns_domain.ok_or_else(|| Status::bad_request("domain must not be empty"))?;
+            }
             let pod = ObjectKey::new(id::PODS, &request.namespace, &request.pod);
             explainer.authorize("get", &pod).await?;
             Box::new(move |explainer| explainer.trace(&pod, &request))

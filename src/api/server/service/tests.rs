@@ -6,6 +6,7 @@ mod answers;
 mod apply;
 mod audit;
 mod auth_webhooks;
+mod changes;
 mod cluster;
 mod continue_tokens;
 mod controllers;

@@ -34,6 +34,10 @@ impl ClusterAdmin for Fake {
         self.done("members".into())
     }
 
+    async fn member_report(&self, name: &str) -> Result<Value, Status> {
+        self.done(format!("report {name}"))
+    }
+
     async fn quorum(&self) -> Result<Value, Status> {
         self.done("quorum".into())
     }
@@ -127,6 +131,7 @@ async fn each_path_asks_the_cluster_for_one_thing() {
         ("GET", "/shoal/v1/members", Value::Null, "members"),
         ("GET", "/shoal/v1/members?timeout=10s", Value::Null, "members"),
         ("POST", "/shoal/v1/members/node-b/leave", Value::Null, "leave node-b"),
+        ("GET", "/shoal/v1/members/node-b/report", Value::Null, "report node-b"),
         ("GET", "/shoal/v1/quorum", Value::Null, "quorum"),
         ("GET", "/shoal/v1/recover", Value::Null, "recovery"),
         ("POST", "/shoal/v1/recover", Value::Null, "recover false"),
