@@ -54,10 +54,10 @@ function Revisions({ revisions, ...props }: ObjectProps & { revisions: Revision[
           <Button
             small
             pressed={revision === selected}
-            label={`Show the changes of revision ${revision.number}`}
+            title="Show its changes"
             onClick={() => select(String(revision.number))}
           >
-            {revision.number}
+            Revision {revision.number}
           </Button>
           {revision.isCurrent && <Badge health="healthy">Current</Badge>}
         </div>
@@ -88,10 +88,12 @@ function Revisions({ revisions, ...props }: ObjectProps & { revisions: Revision[
       cell: (revision) => !revision.isCurrent && <Rollback {...props} revision={revision} small />,
     },
   ];
+  const hasCauses = revisions.some(({ changeCause }) => changeCause);
+  const shown = columns.filter(({ header }) => hasCauses || header !== "Change cause");
   return (
     <>
       <Card title="Revisions" flush>
-        <Table label="Revisions" columns={columns} rows={revisions} rowKey={({ source }) => source.metadata?.uid} />
+        <Table label="Revisions" columns={shown} rows={revisions} rowKey={({ source }) => source.metadata?.uid} />
       </Card>
       {selected && <Comparison key={selected.number} revisions={revisions} revision={selected} />}
     </>
