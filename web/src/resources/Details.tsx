@@ -34,6 +34,7 @@ function Details(props: ObjectProps): VNode {
     <>
       {!hasData && <Summary {...props} />}
       <Conditions {...props} />
+      {selector !== "" && <RelatedPods {...props} selector={selector} />}
       <div class="resources-details">
         <div class="stack">
           {hasData && <DataCard object={object} />}
@@ -45,7 +46,7 @@ function Details(props: ObjectProps): VNode {
         </div>
         <Metadata {...props} />
       </div>
-      {(selector !== "" || USED_BY_PODS.includes(name)) && <RelatedPods {...props} selector={selector} />}
+      {USED_BY_PODS.includes(name) && <RelatedPods {...props} selector="" />}
     </>
   );
 }

@@ -33,7 +33,7 @@ export function KindsPage(): VNode {
     if (key === "Enter" && first) route(links.list(first));
   };
   return (
-    <Page title="Resources" subtitle="Every kind that the cluster serves, including custom resources.">
+    <Page title="All kinds" subtitle="Every kind that the cluster serves, including custom resources.">
       <div class="row resources-toolbar">
         <SearchField label="Filter kinds" value={search} onChange={setSearch} onKeyDown={openFirst} />
         {!isLoading && permitted.length < listable.length && (

@@ -6,7 +6,7 @@ import { useMemo, useRef } from "preact/hooks";
 import { useCan } from "../api/access";
 import type { TableColumn, TableRow } from "../api/collection";
 import { useTable } from "../api/hooks";
-import { apiVersionOf, qualifiedName } from "../api/objects";
+import { apiVersionOf, qualifiedName, type Resource } from "../api/objects";
 import type { DiscoveredResource } from "../api/discovery";
 import { useNamespace } from "../frame/namespace";
 import { links } from "../links";
@@ -40,10 +40,11 @@ interface ScopeProps {
 
 function List({ resource, namespace }: ScopeProps): VNode {
   const [filter, setFilter] = useQueryParameter("filter");
-  const [order, setOrder] = useQueryParameter("sort", resource.kind === "Event" ? "last-seen" : "");
+  const withNamespace = resource.namespaced && !namespace;
+  const [order, setOrder] = useQueryParameter("sort", defaultOrder(resource, withNamespace));
   const [wide, setWide] = useQueryParameter("wide");
   const table = useTable(resource, { namespace });
-  const columns = useColumns(table.columns, resource.namespaced && !namespace);
+  const columns = useColumns(table.columns, withNamespace);
   const shown = useMemo(() => visibleColumns(columns, wide !== "", matchMedia(PHONE).matches), [columns, wide]);
   const all = useMemo(() => sortRows(table.data ?? NO_ROWS, columns, order), [table.data, columns, order]);
   const rows = useMemo(() => filterRows(all, columns, filter), [all, columns, filter]);
@@ -62,7 +63,7 @@ function List({ resource, namespace }: ScopeProps): VNode {
       fill
       title={title}
       badge={<Tag>{apiVersionOf(resource)}</Tag>}
-      breadcrumbs={[{ label: "Resources", href: links.kinds() }]}
+      breadcrumbs={[{ label: "All kinds", href: links.kinds() }]}
     >
       <div class="row resources-toolbar">
         <SearchField
@@ -75,7 +76,7 @@ function List({ resource, namespace }: ScopeProps): VNode {
         {columns.some(({ isWide }) => isWide) && (
           <Checkbox label="All columns" checked={wide !== ""} onChange={(isOn) => setWide(isOn ? "1" : "")} />
         )}
-        {table.data && <Count shown={rows.length} total={all.length} isLoading={table.loading} />}
+        {table.data && <Count resource={resource} shown={rows.length} total={all.length} isLoading={table.loading} />}
       </div>
       <Card flush class="resources-list">
         <Async
@@ -106,11 +107,23 @@ function useColumns(definitions: readonly TableColumn[] | undefined, withNamespa
   return useMemo(() => buildColumns(JSON.parse(text) as TableColumn[], withNamespace), [text, withNamespace]);
 }
 
-function Count({ shown, total, isLoading }: { shown: number; total: number; isLoading: boolean }): VNode {
+function defaultOrder({ kind }: Resource, withNamespace: boolean): string {
+  if (kind === "Event") return "last-seen";
+  return withNamespace ? "namespace" : "name";
+}
+
+interface CountProps {
+  resource: Resource;
+  shown: number;
+  total: number;
+  isLoading: boolean;
+}
+
+function Count({ resource, shown, total, isLoading }: CountProps): VNode {
   const prefix = shown === total ? "" : `${shown.toLocaleString("en-US")} of `;
   return (
     <span class="muted numeric resources-count">
-      {`${prefix}${formatCount(total, "object")}${isLoading ? ", loading more" : ""}`}
+      {`${prefix}${formatCount(total, resource.kind, pluralTitle(resource))}${isLoading ? ", loading more" : ""}`}
     </span>
   );
 }

@@ -13,6 +13,7 @@ import type { ObjectProps } from "./view";
 
 /** Holds a copy of the whole object. */
 const LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration";
+const FIRST_ANNOTATIONS = 4;
 
 export function Metadata({ resource, object }: ObjectProps): VNode {
   const {
@@ -66,13 +67,19 @@ export function Metadata({ resource, object }: ObjectProps): VNode {
 /** Other tools also copy an object into an annotation, so the values on a Secret start hidden. */
 function Annotations({ entries, isSecret }: { entries: [string, string][]; isSecret: boolean }): VNode {
   const [isHidden, setHidden] = useState(isSecret);
+  const [limit, setLimit] = useState(FIRST_ANNOTATIONS);
   return (
     <div class="resources-annotations">
-      {entries.map(([key, value]) => (
+      {entries.slice(0, limit).map(([key, value]) => (
         <div key={key}>
           <span class="muted">{isHidden ? key : `${key}:`}</span> {!isHidden && <LongText text={value} limit={120} />}
         </div>
       ))}
+      {entries.length > limit && (
+        <Button small onClick={() => setLimit(Infinity)}>
+          Show {entries.length - limit} more
+        </Button>
+      )}
       {isHidden && (
         <Button small onClick={() => setHidden(false)}>
           Show annotation values
@@ -106,9 +113,11 @@ const CONDITION_COLUMNS: Column<Condition>[] = [
 export function Conditions({ object }: ObjectProps): VNode | null {
   const conditions = conditionsOf(object);
   if (conditions.length === 0) return null;
+  const unused = (["reason", "message"] as const).filter((field) => conditions.every((each) => each[field] === ""));
+  const columns = CONDITION_COLUMNS.filter(({ header }) => !unused.some((field) => field === header.toLowerCase()));
   return (
     <Card title="Conditions" flush>
-      <Table label="Conditions" columns={CONDITION_COLUMNS} rows={conditions} />
+      <Table label="Conditions" columns={columns} rows={conditions} />
     </Card>
   );
 }

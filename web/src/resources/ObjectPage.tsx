@@ -48,7 +48,7 @@ function LiveObject({ resource, namespace, name }: LiveObjectProps): VNode {
   if (loaded.data || !isMissing) last.current = loaded.data;
   const object = last.current;
   const breadcrumbs = [
-    { label: "Resources", href: links.kinds() },
+    { label: "All kinds", href: links.kinds() },
     { label: pluralTitle(resource), href: links.list(resource) },
     ...(namespace ? [{ label: namespace, href: links.list(resource, { namespace }) }] : []),
   ];

@@ -27,7 +27,7 @@ export function RoutedResource({ children }: { children: (resource: DiscoveredRe
   }, [canonical, name, route]);
   if (resource) return canonical === name ? children(resource) : <Loading />;
   return (
-    <Page title={name} breadcrumbs={[{ label: "Resources", href: links.kinds() }]}>
+    <Page title={name} breadcrumbs={[{ label: "All kinds", href: links.kinds() }]}>
       <Card>
         <Async value={resources}>
           {() => (

@@ -8,7 +8,7 @@ export interface Column {
   label: string;
   description?: string;
   role: "name" | "namespace" | "time" | "status" | "text";
-  /** kubectl shows it only with `-o wide`. */
+  /** kubectl shows it only with `-o wide`. The node of a pod is always shown. */
   isWide: boolean;
   text(row: TableRow): string;
   /** For the role "time": the moment in ms. */
@@ -116,7 +116,13 @@ export function isStatus({ id, role }: Column, row: TableRow): boolean {
 
 function toColumn({ name, type, description, priority = 0 }: TableColumn, index: number): Column {
   const text = (row: TableRow): string => cellText(row.cells[index]);
-  const column = { id: name.toLowerCase().replace(/\W+/g, "-"), label: name, description, isWide: priority > 0, text };
+  const column = {
+    id: name.toLowerCase().replace(/\W+/g, "-"),
+    label: name,
+    description,
+    isWide: priority > 0 && name !== "Node",
+    text,
+  };
   if (type !== "date" && !TIME_COLUMNS.includes(name)) {
     return { ...column, role: STATUS_COLUMNS.includes(name) ? "status" : "text" };
   }

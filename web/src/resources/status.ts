@@ -13,7 +13,7 @@ const STATUSES: [RegExp, Health][] = [
 const PROBLEM = /Pressure$|Unavailable|Fail|Error|Degraded|Stalled|Denied|^NonStructuralSchema$|^Dangling$/;
 /** Conditions that report a problem when they are false. */
 const REQUIREMENT =
-  /(Ready|Available|Established|Accepted|Scheduled|Initialized|Healthy|Synced|Programmed)$|^(Progressing|AbleToScale|ScalingActive|ResolvedRefs)$/;
+  /(Ready|Available|Established|Accepted|Scheduled|Initialized|Healthy|Synced|Programmed)$|^(Progressing|AbleToScale|ScalingActive|ResolvedRefs|PodReadyToStartContainers)$/;
 
 /** `undefined` for a text that has no known meaning. */
 export function healthOfStatus(text: string): Health | undefined {
