@@ -6,6 +6,7 @@ pub mod access;
 pub mod bypass;
 pub mod changes;
 pub mod explain;
+mod input;
 mod member_list;
 
 use std::sync::Arc;
@@ -18,16 +19,16 @@ use serde_json::{Value, json};
 
 pub use self::access::ADMIN_TTL;
 use self::access::{AccessRoute, AdminRequest, check_revocable_name, check_user_name};
+use self::input::{name, read};
 pub use self::member_list::{count_members, members};
 use super::backup;
 pub use super::documents::objects_without_effect;
 use super::image_upload::{self, UploadStep};
 use crate::codec::answer;
 use crate::gateway::NodeGateway;
-use crate::request::body::{self, Body};
+use crate::request::body::Body;
 use crate::request::deadline;
 use crate::request::incoming::Incoming;
-use shoal_kube::decode::{self, Format, Limits};
 use shoal_kube::status::{Reason, Status};
 use shoal_mesh::identity::ADMIN;
 use shoal_model::authority::MAX_OVERLAP;
@@ -46,10 +47,6 @@ pub const MAX_TOKEN_TTL: Duration = Duration::from_hours(365 * 24);
 pub const MAX_TOKEN_USES: u32 = 100_000;
 /// How long an answer may take; the cluster has no quorum then, most likely.
 const PATIENCE: Duration = Duration::from_secs(20);
-/// Longest name of a node or id of a token, in bytes.
-const MAX_NAME_BYTES: usize = 253;
-/// Limits of a request body; the largest holds a certificate signing request.
-const BODY: Limits = Limits { max_bytes: 4096, max_depth: 4, max_nodes: 32 };
 
 /// The pods that a status response counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -368,29 +365,6 @@ fn parse(method: &str, path: &str) -> Result<Ask, Status> {
         )),
         _ => Err(Status::no_such_path()),
     }
-}
-
-/// A name that may be written into messages and logs.
-fn name(text: &str) -> Result<String, Status> {
-    let plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
-    if text.len() <= MAX_NAME_BYTES && text.chars().all(plain) {
-        return Ok(text.to_owned());
-    }
-    Err(Status::bad_request("a name must consist of at most 253 letters, digits, '-', '_' and '.'"))
-}
-
-/// What a body asks for; an empty one asks for the defaults.
-async fn read<T: Default + serde::de::DeserializeOwned>(body: Body) -> Result<T, Status> {
-    let bytes = body::read(body).await?;
-    if bytes.is_empty() {
-        return Ok(T::default());
-    }
-    let value = decode::decode(&bytes, Format::Json, BODY)?.value;
-    // A list would be taken for the fields in their order.
-    if !value.is_object() {
-        return Err(Status::bad_request("the body must be an object"));
-    }
-    serde_json::from_value(value).map_err(|error| Status::bad_request(error.to_string()))
 }
 
 /// Lifetime and uses that a body asks for; an empty body asks for the defaults.

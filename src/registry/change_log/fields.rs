@@ -10,13 +10,16 @@ const MAX_FIELDS: usize = 20;
 /// Maximum length of a path or a value, without the ellipsis.
 const MAX_TEXT_BYTES: usize = 200;
 /// Fields that the server or the client maintains as a side effect of other changes.
-const IGNORED_PATHS: [&str; 6] = [
+const IGNORED_PATHS: [&str; 8] = [
     "status",
     "metadata.generation",
     "metadata.managedFields",
     "metadata.resourceVersion",
     "metadata.annotations[deployment.kubernetes.io/revision]",
     "metadata.annotations[kubectl.kubernetes.io/last-applied-configuration]",
+    // Every node rewrites these regularly, which would displace other changes in a large cluster.
+    "metadata.annotations[shoal.dev/certificate]",
+    "metadata.annotations[shoal.dev/settings]",
 ];
 /// The fields that identify the items of a list: containers, variables and volumes; taints and tolerations.
 const ITEM_KEYS: [&str; 2] = ["name", "key"];
