@@ -1,0 +1,117 @@
+// The schedule of backups, their files on all nodes, and a download of a new backup.
+import type { ConfigMap } from "kubernetes-types/core/v1";
+import { Archive, Download } from "lucide-preact";
+import type { VNode } from "preact";
+import { CONFIG_MAPS } from "../api/builtin";
+import { useList } from "../api/hooks";
+import { send } from "../api/request";
+import { Age, Async, Card, type Column, ConfirmButton, CopyButton, CopyText, Empty, Facts, formatBytes } from "../ui";
+import { formatDuration, formatTime, Notice, Table, type Task } from "../ui";
+import { BACKUP_RECORD, parseBackupFiles } from "./backups";
+import type { BackupFile, BackupStatus, ClusterStatus } from "./status";
+
+const SCHEDULE_COMMAND = "shoal config set backup.directory=/var/backups/shoal backup.every=6h backup.keep=28";
+const DOWNLOAD_TIMEOUT_MS = 10 * 60_000;
+/** The browser needs the object URL until it has begun to save the file. */
+const OBJECT_URL_LIFETIME_MS = 60_000;
+
+const RESTORE_HINT = (
+  <>
+    To restore one, run <code>shoal restore PATH</code> on its node
+  </>
+);
+const COLUMNS: Column<BackupFile>[] = [
+  { header: "Time", cell: ({ time }) => formatTime(time) },
+  { header: "Node", cell: ({ node }) => node },
+  { header: "Size", align: "right", cell: ({ sizeBytes }) => formatBytes(sizeBytes) },
+  { header: "Encrypted", wideOnly: true, cell: ({ encrypted }) => (encrypted ? "Yes" : "No") },
+  { header: "Path", wrap: true, wideOnly: true, cell: ({ path }) => <span class="mono">{path}</span> },
+  { header: "", align: "right", cell: ({ path }) => <CopyButton text={path} label="Copy the path" /> },
+];
+
+const download: Task = async ({ onWarning }) => {
+  const signal = AbortSignal.timeout(DOWNLOAD_TIMEOUT_MS);
+  const response = await send("/shoal/v1/backup", { accept: "*/*", signal, onWarning });
+  const link = document.createElement("a");
+  link.href = URL.createObjectURL(await response.blob());
+  link.download = `shoal-${new Date().toISOString().slice(0, 19).replaceAll(":", "-")}Z.backup`;
+  link.click();
+  setTimeout(() => URL.revokeObjectURL(link.href), OBJECT_URL_LIFETIME_MS);
+};
+
+export function BackupsTab({ status }: { status: ClusterStatus }): VNode {
+  const { namespace, name, key } = BACKUP_RECORD;
+  const record = useList<ConfigMap>(CONFIG_MAPS, { namespace, fieldSelector: `metadata.name=${name}` });
+  const empty = (
+    <Empty icon={Archive} title="No scheduled backup yet">
+      The files of scheduled backups appear here, from all nodes.
+    </Empty>
+  );
+  // The browser cannot encrypt the file, so a cluster with `backup.recipients` gets the command instead.
+  const action =
+    status.backupRecipients.length > 0 ? (
+      <CopyText text="shoal backup cluster.backup" label="Copy the backup command" />
+    ) : (
+      <ConfirmButton
+        icon={Download}
+        title="Download a backup?"
+        confirmLabel="Download"
+        onConfirm={download}
+        body={
+          <p>
+            The file is not encrypted. It holds every object, including Secrets and the ServiceAccount signing keys, but
+            no volume data. To encrypt it, use <code>shoal backup</code> instead.
+          </p>
+        }
+      >
+        Download a backup
+      </ConfirmButton>
+    );
+  return (
+    <>
+      {status.restoring && <Notice health="progressing">A restore is in progress, so scheduled backups wait.</Notice>}
+      <Card title="Schedule" actions={action}>
+        <Schedule backups={status.backups} />
+      </Card>
+      <Card flush title="Files" subtitle={Boolean(status.backups?.files) && RESTORE_HINT}>
+        <Async value={record}>
+          {([found]) => (
+            <Table label="Backups" columns={COLUMNS} rows={parseBackupFiles(found?.data?.[key])} empty={empty} />
+          )}
+        </Async>
+      </Card>
+    </>
+  );
+}
+
+function Schedule({ backups }: { backups: BackupStatus | null }): VNode {
+  if (!backups?.schedule)
+    return (
+      <div class="stack">
+        <p>Scheduled backups are off. This command turns them on:</p>
+        <CopyText block text={SCHEDULE_COMMAND} label="Copy the command" />
+      </div>
+    );
+  const { schedule, lastSuccess, lastFailure, problem } = backups;
+  return (
+    <div class="stack">
+      {problem && <Notice health="degraded">{problem}</Notice>}
+      <Facts
+        inline
+        items={[
+          ["Interval", formatDuration(schedule.everySeconds * 1000)],
+          ["Directory", <span class="mono">{schedule.directory}</span>],
+          ["Last success", lastSuccess ? <Age ago time={lastSuccess.time} /> : "None"],
+          [
+            "Last failure",
+            lastFailure && (
+              <>
+                <Age ago time={lastFailure.time} /> on {lastFailure.node}: {lastFailure.message}
+              </>
+            ),
+          ],
+        ]}
+      />
+    </div>
+  );
+}

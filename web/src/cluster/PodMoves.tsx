@@ -1,0 +1,56 @@
+// The pods that are leaving a dead or drained node, and their replacements.
+import type { Pod } from "kubernetes-types/core/v1";
+import { ArrowRight } from "lucide-preact";
+import type { VNode } from "preact";
+import { useRef } from "preact/hooks";
+import { PODS } from "../api/builtin";
+import { links } from "../links";
+import { podStatus } from "../pods/status";
+import { Badge, Card, type Column, type Health, MISSING, Table } from "../ui";
+import { type PodMove, trackMoves } from "./moves";
+import { controllerOf, type NodeRow, podName } from "./nodes";
+
+function stateOf({ pod, hasLeft, replacement }: PodMove): { health: Health; reason: string } {
+  if (replacement) return podStatus(replacement);
+  if (!hasLeft) return { health: "degraded", reason: "Waiting for eviction" };
+  if (controllerOf(pod)) return { health: "progressing", reason: "Waiting for a replacement" };
+  return { health: "unknown", reason: "Not recreated" };
+}
+
+const COLUMNS: Column<PodMove>[] = [
+  { header: "Pod", cell: ({ pod }) => podName(pod), wrap: true },
+  {
+    header: "Move",
+    cell: ({ pod, replacement }) => (
+      <span class="cluster-move">
+        {pod.spec?.nodeName} <ArrowRight size={13} role="img" aria-label="to" /> {replacement?.spec?.nodeName ?? "…"}
+      </span>
+    ),
+  },
+  {
+    header: "Replacement",
+    wideOnly: true,
+    cell: ({ replacement }) =>
+      replacement ? <a href={links.of(PODS, replacement)}>{replacement.metadata?.name}</a> : MISSING,
+  },
+  {
+    header: "State",
+    cell: (move) => (
+      <Badge plain health={stateOf(move).health}>
+        {stateOf(move).reason}
+      </Badge>
+    ),
+  },
+];
+
+export function PodMoves({ pods, nodes }: { pods: readonly Pod[]; nodes: readonly NodeRow[] }): VNode | null {
+  const last = useRef<{ pods: readonly Pod[]; moves: readonly PodMove[] }>({ pods, moves: [] });
+  const moves = trackMoves(last.current.moves, last.current.pods, pods, nodes);
+  last.current = { pods, moves };
+  if (moves.length === 0) return null;
+  return (
+    <Card flush title="Pod moves" subtitle="Since you opened this page">
+      <Table label="Pod moves" columns={COLUMNS} rows={moves} rowKey={({ pod }) => pod.metadata?.uid} />
+    </Card>
+  );
+}
