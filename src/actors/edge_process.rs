@@ -24,6 +24,7 @@ pub use probe::DnsProbe;
 use shoal_edge::link::EdgeLink;
 pub use shoal_edge::process::main;
 pub use shoal_edge::protocol::LogOptions;
+use shoal_mesh::identity::LiveIdentity;
 use shoal_model::Revision;
 use shoal_store::Store;
 use shoal_view::ObjectCache;
@@ -57,6 +58,8 @@ pub struct EdgeSupervisor {
     pub cache: Arc<ObjectCache>,
     /// Which nodes vote, and whether the cache is current.
     pub store: Store,
+    /// The CAs with which the Ingress proxy verifies API servers.
+    pub identity: LiveIdentity,
     /// What other tasks see.
     pub handle: Arc<EdgeHandle>,
 }
@@ -78,7 +81,8 @@ impl EdgeSupervisor {
     }
 
     async fn run(&self) -> Result<(), TaskError> {
-        let mut source = TableSource::new(&self.launcher.options.node, &self.cache, &self.store, &self.handle);
+        let node = &self.launcher.options.node;
+        let mut source = TableSource::new(node, &self.cache, &self.store, &self.identity, &self.handle);
         let running = self.wait_until_current(&mut source).await?;
         let (mut link, mut fallback) = match running {
             Some(link) if link.greeting.fingerprint == self.launcher.options.fingerprint() => {

@@ -5,6 +5,7 @@
 
 mod body;
 mod certificates;
+mod dashboard;
 mod failover;
 mod headers;
 pub mod hold;
@@ -66,6 +67,8 @@ pub struct IngressProxy {
     endpoints: EndpointsNow,
     http1: Client<HttpConnector, ForwardedBody>,
     http2: Client<HttpConnector, ForwardedBody>,
+    /// `None` until the cluster CA is known.
+    dashboard: RwLock<Option<dashboard::DashboardClient>>,
     /// For names without a certificate of their own; nobody trusts it.
     fallback: Option<Arc<CertifiedKey>>,
     turn: AtomicUsize,
@@ -100,6 +103,7 @@ impl IngressProxy {
             endpoints,
             http1: client(false),
             http2: client(true),
+            dashboard: RwLock::default(),
             fallback: certificates::fallback(),
             turn: AtomicUsize::new(0),
             max_body: if max_body == 0 { u64::MAX } else { max_body },
@@ -115,6 +119,13 @@ impl IngressProxy {
         let IngressConfig { routes, certificates } = config;
         let meters = self.meters.lock().configure(routes.owners());
         *self.config.write() = Arc::new(ActiveConfig { routes, certificates, meters });
+    }
+
+    /// Verifies the API servers behind dashboard routes with these CAs from the next request on.
+    pub fn set_cluster_ca(&self, pem: &str) {
+        let client = dashboard::client(pem);
+        *self.dashboard.write() =
+            client.inspect_err(|error| tracing::warn!(%error, "failed to configure TLS for dashboard routes")).ok();
     }
 
     /// Takes the traffic of each route since the last call.

@@ -118,6 +118,8 @@ pub struct TableUpdate {
     pub namespaces: Option<BTreeSet<Arc<str>>>,
     /// Static DNS records, rewrites and stub domains, if they changed.
     pub dns_config: Option<DnsConfig>,
+    /// The CAs of the API servers in PEM, if they may have changed.
+    pub cluster_ca: Option<String>,
     /// Ingress routes and certificates.
     pub ingress: IngressUpdate,
 }

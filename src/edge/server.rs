@@ -113,6 +113,9 @@ impl EdgeServer {
             *self.tables.write() = Arc::new(tables);
         }
         self.update_dns(&update);
+        if let Some(pem) = &update.cluster_ca {
+            self.proxy.set_cluster_ca(pem);
+        }
         self.revision = update.revision;
         if self.dns_task.is_none() {
             self.dns_task = Some(self.spawn_dns());

@@ -4,12 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::EdgeHandle;
 use super::routes::RouteSource;
 use shoal_edge::protocol::{IngressUpdate, TableUpdate, Topology};
 use shoal_kube::resource::id;
+use shoal_mesh::identity::LiveIdentity;
 use shoal_plan::net::names::{self, DnsConfig};
 use shoal_plan::net::services::Services;
 use shoal_plan::net::services::delta::ServiceDelta;
@@ -33,6 +35,8 @@ pub(super) struct TableSource {
     node: Arc<str>,
     cache: Arc<ObjectCache>,
     store: Store,
+    identity: LiveIdentity,
+    identity_changes: watch::Receiver<u64>,
     inbox: Arc<Subscription>,
     routes: RouteSource,
     routes_due: Instant,
@@ -44,13 +48,21 @@ pub(super) struct TableSource {
 
 impl TableSource {
     /// A source that wakes `handle.applied` when there is something to send.
-    pub fn new(node: &str, cache: &Arc<ObjectCache>, store: &Store, handle: &Arc<EdgeHandle>) -> Self {
+    pub fn new(
+        node: &str,
+        cache: &Arc<ObjectCache>,
+        store: &Store,
+        identity: &LiveIdentity,
+        handle: &Arc<EdgeHandle>,
+    ) -> Self {
         cache.keep::<Services>();
         let wake = Arc::clone(&handle.applied.wake);
         Self {
             node: node.into(),
             cache: Arc::clone(cache),
             store: store.clone(),
+            identity: identity.clone(),
+            identity_changes: identity.changes(),
             inbox: cache.subscribe(FOLLOWS, move || wake.notify_one()),
             routes: RouteSource::new(node, Arc::clone(cache), Arc::clone(handle)),
             routes_due: Instant::now(),
@@ -102,7 +114,9 @@ impl TableSource {
         let previous = self.topology.replace(topology.clone());
         let was_sent = std::mem::replace(&mut self.ingress.1, true);
         let has_changed = |resource| is_full || changes.objects.iter().any(|change| change.object.key.is(resource));
+        let has_identity_changed = self.identity_changes.borrow_and_update().has_changed();
         TableUpdate {
+            cluster_ca: (is_full || has_identity_changed).then(|| self.identity.bundle().pem()),
             namespaces: has_changed(id::NAMESPACES).then(|| names::namespaces(&snapshot)),
             dns_config: has_changed(id::CONFIG_MAPS).then(|| dns_config(&snapshot)).flatten(),
             revision: snapshot.revision(),

@@ -9,7 +9,7 @@ use shoal_kube::ingress_annotations::{self, AnnotationOutcome};
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
 use shoal_model::ObjectKey;
-use shoal_plan::net::ingress::{self, backend};
+use shoal_plan::net::ingress::{self, backend, dashboard};
 use shoal_plan::net::services::Services;
 use shoal_plan::{Command, Plan, Snapshot, write};
 
@@ -20,9 +20,9 @@ const MAX_EVENTS: usize = 8;
 
 /// The Ingresses whose events may depend on `object`.
 pub(super) fn marks(object: &Object, snapshot: &Snapshot) -> Vec<ObjectKey> {
-    if object.key.is(id::INGRESSES) {
+    if object.key.is(id::INGRESSES) && !may_publish_dashboard(object) {
         vec![object.key.clone()]
-    } else if object.key.is(id::INGRESS_CLASSES) {
+    } else if object.key.is(id::INGRESSES) || object.key.is(id::INGRESS_CLASSES) {
         snapshot.list(id::INGRESSES, None).map(|ingress| ingress.key.clone()).collect()
     } else if object.key.is(id::SERVICES) {
         let in_namespace = snapshot.list(id::INGRESSES, Some(&object.key.namespace));
@@ -41,7 +41,8 @@ pub(super) fn plan(key: &ObjectKey, snapshot: &Snapshot) -> Result<Plan, DecodeE
     let view = object.view::<Ingress>()?;
     let Some(spec) = &view.spec else { return Ok(Plan::default()) };
     let commands: Vec<Command> = if ingress::is_ours(object, snapshot) {
-        [blocking_annotations(object), missing_backends(object, spec, &snapshot.projection::<Services>())].concat()
+        let missing = missing_backends(object, spec, &snapshot.projection::<Services>());
+        [blocking_annotations(object), missing, dashboard_conflicts(object, spec, snapshot)].concat()
     } else {
         missing_class(object, spec, snapshot).into_iter().collect()
     };
@@ -60,6 +61,36 @@ fn missing_backends(object: &Object, spec: &IngressSpec, services: &Services) ->
         backend::all(spec).filter_map(|one| backend::resolve(one, &object.key.namespace, services).err()).collect();
     let messages = errors.into_iter().take(MAX_EVENTS).map(|error| format!("{error}; routes to it answer 503"));
     messages.map(|message| write::event(object, true, "BackendUnavailable", message)).collect()
+}
+
+fn dashboard_conflicts(object: &Object, spec: &IngressSpec, snapshot: &Snapshot) -> Vec<Command> {
+    let namespace = &object.key.namespace;
+    let mut events = Vec::new();
+    if dashboard::lacks_exact_host(spec, namespace) {
+        let message = "the dashboard needs a rule with a host without a wildcard; other routes to it answer 503";
+        events.push(write::event(object, true, "BackendUnavailable", message));
+    }
+    let has_other_backend = |host: &str| {
+        let rules = spec.rules.iter().flatten().filter(|rule| rule.host.as_deref() == Some(host));
+        let mut paths = rules.filter_map(|rule| rule.http.as_ref()).flat_map(|http| &http.paths);
+        paths.any(|path| !dashboard::is_backend(&path.backend, namespace))
+    };
+    let candidates = snapshot.list(id::INGRESSES, Some(dashboard::NAMESPACE));
+    let mut hosts = BTreeSet::new();
+    for other in candidates.filter(|other| may_publish_dashboard(other) && ingress::is_ours(other, snapshot)) {
+        let Ok(view) = other.view::<Ingress>() else { continue };
+        let reserved = view.spec.iter().flat_map(|spec| dashboard::reserved_hosts(spec, dashboard::NAMESPACE));
+        hosts.extend(reserved.filter(|(host, _)| has_other_backend(host)).map(|(host, _)| host.to_owned()));
+    }
+    events.extend(hosts.into_iter().take(MAX_EVENTS).map(|host| {
+        let message = format!("host {host} serves only the dashboard; routes to other Services on it are ignored");
+        write::event(object, true, "HostReserved", message)
+    }));
+    events
+}
+
+fn may_publish_dashboard(ingress: &Object) -> bool {
+    *ingress.key.namespace == *dashboard::NAMESPACE && uses_service(ingress, dashboard::SERVICE)
 }
 
 fn missing_class(object: &Object, spec: &IngressSpec, snapshot: &Snapshot) -> Option<Command> {
@@ -129,6 +160,30 @@ mod tests {
         check("shoal", auth(), web(), Some(("UnsupportedAccessControl", "auth-type")));
         check("nginx", auth(), web(), None);
         check("traefik", auth(), web(), Some(("IngressClassNotFound", "traefik")));
+    }
+
+    #[test]
+    fn dashboard_rules_report_displaced_routes_and_missing_hosts() {
+        for (host, expected) in [("a.test", Some("HostReserved")), ("*.test", Some("BackendUnavailable")), ("b", None)]
+        {
+            let mut cluster = TestCluster::new();
+            cluster.settle(&[&OwnIngressClass]);
+            for (namespace, name, host) in [("shop", "web", "a.test"), ("default", "kubernetes", host)] {
+                let metadata = json!({ "name": name, "namespace": namespace });
+                let spec = json!({ "ports": [{ "port": 443 }] });
+                cluster.put(json!({ "apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": spec }));
+                let backend = service(name, json!({ "number": 443 }));
+                let paths = json!([{ "path": "/", "pathType": "Prefix", "backend": backend }]);
+                cluster.put(json!({
+                    "apiVersion": "networking.k8s.io/v1", "kind": "Ingress", "metadata": metadata,
+                    "spec": { "ingressClassName": "shoal", "rules": [{ "host": host, "http": { "paths": paths } }] },
+                }));
+            }
+            cluster.settle(&[&ServiceWarnings]);
+            let is_expected = |event: &String| expected.is_some_and(|reason| event.starts_with(reason));
+            assert!(cluster.events.iter().all(is_expected), "{host}: {:?}", cluster.events);
+            assert_eq!(cluster.events.is_empty(), expected.is_none(), "{host}");
+        }
     }
 
     #[test]

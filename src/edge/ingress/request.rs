@@ -20,6 +20,7 @@ use tokio::time::{Instant, timeout};
 
 use super::IngressProxy;
 use super::body::{BodyError, ForwardedBody};
+use super::dashboard::{self, DashboardClient};
 use super::failover;
 use super::headers::{self, Client};
 use super::traffic::{MeteredBody, MeteredRequest};
@@ -85,7 +86,7 @@ impl IngressProxy {
         headers::check(&request)?;
         let host = headers::host(&request);
         let config = self.config();
-        let (backend, is_h2c) = {
+        let (backend, is_h2c, tls) = {
             let name = headers::host_name(&host).ok_or(StatusCode::BAD_REQUEST)?;
             let path = RequestPath::parse(request.uri().path()).map_err(|_| StatusCode::BAD_REQUEST)?;
             let (route, owner) = config.routes.route_with_owner(name, &path).ok_or(StatusCode::NOT_FOUND)?;
@@ -94,7 +95,17 @@ impl IngressProxy {
                 *metered = Some(meter.begin());
             }
             match route {
-                RouteTarget::Service(to) => (to, to.is_h2c || is_grpc(&request)),
+                RouteTarget::Service(to) => (to, to.is_h2c || is_grpc(&request), None),
+                RouteTarget::Dashboard(to) => {
+                    let host = host.to_str().unwrap_or(name);
+                    if let Some(redirect) = dashboard::screen(client.is_tls, host, request.uri().path())? {
+                        metered.iter_mut().for_each(|metered| metered.respond(redirect.status()));
+                        return Ok(redirect.map(|()| nothing()));
+                    }
+                    // Boxed, so that the future of every other request stays small.
+                    let tls = self.dashboard.read().clone().ok_or(StatusCode::SERVICE_UNAVAILABLE)?;
+                    (to, false, Some(Box::new(tls)))
+                }
                 RouteTarget::Unavailable => return Err(StatusCode::SERVICE_UNAVAILABLE),
             }
         };
@@ -103,8 +114,10 @@ impl IngressProxy {
         head.version = if is_h2c { Version::HTTP_2 } else { Version::HTTP_11 };
         headers::forward(&mut head.headers, host, client);
         let endpoints = (self.endpoints)(backend);
-        let answer = match self.ask(backend, &endpoints, &head, &mut body).await {
-            Err(StatusCode::SERVICE_UNAVAILABLE) => Box::pin(self.ask_when_awake(backend, &head, &mut body)).await?,
+        let answer = match self.ask(backend, &endpoints, &head, &mut body, tls.as_deref()).await {
+            Err(StatusCode::SERVICE_UNAVAILABLE) if tls.is_none() => {
+                Box::pin(self.ask_when_awake(backend, &head, &mut body)).await?
+            }
             outcome => outcome?,
         };
         Ok(answered(answer, upgrade, &self.drain, metered.take()))
@@ -120,7 +133,7 @@ impl IngressProxy {
         let held = self.holder.hold(backend).ok_or(StatusCode::SERVICE_UNAVAILABLE)?;
         while body.is_whole() {
             let Some(endpoints) = held.endpoints().await else { break };
-            match self.ask(backend, &endpoints, head, body).await {
+            match self.ask(backend, &endpoints, head, body, None).await {
                 Err(StatusCode::SERVICE_UNAVAILABLE) => {}
                 outcome => return outcome,
             }
@@ -135,6 +148,7 @@ impl IngressProxy {
         endpoints: &[SocketAddr],
         head: &Parts,
         body: &mut ForwardedBody,
+        tls: Option<&DashboardClient>,
     ) -> Result<Response<Incoming>, StatusCode> {
         if body.is_too_large() {
             return Err(StatusCode::PAYLOAD_TOO_LARGE);
@@ -146,9 +160,14 @@ impl IngressProxy {
         let mut next = failover::choose(endpoints, turn, &tried);
         while let Some(endpoint) = next {
             let mut request = Request::from_parts(head.clone(), body.again());
-            *request.uri_mut() = target(&head.uri, endpoint).ok_or(StatusCode::BAD_REQUEST)?;
+            let scheme = if tls.is_some() { Scheme::HTTPS } else { Scheme::HTTP };
+            *request.uri_mut() = target(scheme, &head.uri, endpoint).ok_or(StatusCode::BAD_REQUEST)?;
+            let response = match tls {
+                Some(tls) => tls.request(request),
+                None => client.request(request),
+            };
             let current = head.method.is_safe().then_some(|| (self.endpoints)(backend));
-            let is_connect = match patiently(client.request(request), body.again(), endpoint, current).await? {
+            let is_connect = match patiently(response, body.again(), endpoint, current).await? {
                 Some(Ok(answer)) => return Ok(answer),
                 Some(Err(_)) if body.is_too_large() => return Err(StatusCode::PAYLOAD_TOO_LARGE),
                 Some(Err(error)) => {
@@ -208,10 +227,10 @@ fn tell(endpoint: SocketAddr, error: &ClientError) {
     tracing::debug!(%endpoint, %error, "request to an Ingress backend failed");
 }
 
-fn target(uri: &Uri, endpoint: SocketAddr) -> Option<Uri> {
+fn target(scheme: Scheme, uri: &Uri, endpoint: SocketAddr) -> Option<Uri> {
     let path = uri.path_and_query().filter(|path| path.as_str().starts_with('/')).cloned();
     let path = path.unwrap_or_else(|| PathAndQuery::from_static("/"));
-    Uri::builder().scheme(Scheme::HTTP).authority(endpoint.to_string()).path_and_query(path).build().ok()
+    Uri::builder().scheme(scheme).authority(endpoint.to_string()).path_and_query(path).build().ok()
 }
 
 fn answered(

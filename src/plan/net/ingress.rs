@@ -1,9 +1,11 @@
 //! Where requests from outside go: hosts and paths of Ingresses as one table. It knows objects only by what is made of them, so that
 //! other kinds can be a source of the same table.
 //!
-//! `path` normalizes and matches paths; `backend` resolves backends to Service ports.
+//! `path` normalizes and matches paths; `backend` resolves backends to Service ports; `dashboard` recognizes the rules
+//! that publish the dashboard.
 
 pub mod backend;
+pub mod dashboard;
 pub mod path;
 
 use std::collections::BTreeMap;
@@ -82,6 +84,8 @@ struct PathRoute {
 pub enum RouteTarget {
     /// To the endpoints of a Service port.
     Service(ServicePort),
+    /// To `/ui/` of the API servers, over TLS.
+    Dashboard(ServicePort),
     /// Nowhere: the backend is missing, or the Ingress has a blocking annotation. The proxy answers 503.
     Unavailable,
 }
@@ -103,11 +107,15 @@ pub fn table(snapshot: &Snapshot, services: &Services) -> Option<RouteTable> {
     // Of two that want the same the older one has it.
     own.sort_by_key(|object| (object.meta.creation_timestamp.as_ref().map(|time| time.0), object.key.clone()));
     let mut table = RouteTable::default();
+    let mut dashboards = BTreeMap::new();
     for object in &own {
         let Some(spec) = object.view::<Ingress>().ok().and_then(|ingress| ingress.spec.clone()) else { continue };
         table.add_routes(object, &spec, services);
         table.add_certificates(&object.key, &spec);
+        table.add_dashboards(object, &spec, services, &mut dashboards);
     }
+    // Replaces the routes of all other Ingresses for these hosts, older ones too.
+    table.hosts.extend(dashboards);
     table.hosts.values_mut().for_each(|routes| routes.paths.sort_by_key(|route| route.path.rank()));
     (!own.is_empty()).then_some(table)
 }
@@ -162,7 +170,9 @@ impl RouteTable {
                 host: host.into(),
             });
             let target = match backend::resolve(backend, &ingress.key.namespace, services) {
-                Ok(port) if !is_blocked => RouteTarget::Service(port),
+                Ok(port) if !is_blocked && !dashboard::is_backend(backend, &ingress.key.namespace) => {
+                    RouteTarget::Service(port)
+                }
                 _ => RouteTarget::Unavailable,
             };
             (target, self.owners.len() - 1)
@@ -189,6 +199,32 @@ impl RouteTable {
                     routes.offer_path(PathRoute { path: matched, to, namespace }, is_blocked);
                 }
             }
+        }
+    }
+
+    /// Adds the hosts that `ingress` reserves to `dashboards`. A blocking annotation closes a host for all Ingresses.
+    fn add_dashboards(
+        &mut self,
+        ingress: &Object,
+        spec: &IngressSpec,
+        services: &Services,
+        dashboards: &mut BTreeMap<String, HostRoutes>,
+    ) {
+        for (host, backend) in dashboard::reserved_hosts(spec, &ingress.key.namespace) {
+            let host = host.to_ascii_lowercase();
+            let is_blocked = ingress_annotations::blocking(ingress.meta.annotations.as_ref()).next().is_some();
+            if dashboards.contains_key(&host) && !is_blocked {
+                continue;
+            }
+            let port = backend::resolve(backend, &ingress.key.namespace, services).ok().filter(|_| !is_blocked);
+            let target = (port.map_or(RouteTarget::Unavailable, RouteTarget::Dashboard), self.owners.len());
+            self.owners.push(RouteOwner {
+                namespace: Arc::clone(&ingress.key.namespace),
+                ingress: Arc::clone(&ingress.key.name),
+                service: dashboard::SERVICE.into(),
+                host: host.as_str().into(),
+            });
+            dashboards.insert(host, HostRoutes { paths: Vec::new(), default: Some(target) });
         }
     }
 

@@ -138,7 +138,7 @@ impl ClusterServices<'_> {
         children.extend(kubelet.into_iter().chain([recovery.child()]));
         children.extend(self.feed(core, body));
         children.extend(self.onlookers(core, body));
-        children.extend(self.service_network(core, &body.mesh));
+        children.extend(self.service_network(core, &body.mesh, &body.live));
         children
     }
 

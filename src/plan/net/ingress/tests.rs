@@ -34,6 +34,10 @@ fn cluster() -> Snapshot {
         let ports = json!([{ "name": "web", "port": 80 }]);
         put(&mut snapshot, id::SERVICES, "shop", name, old, json!({ "spec": { "ports": ports } }));
     }
+    for namespace in ["default", "shop"] {
+        let ports = json!([{ "name": "web", "port": 80 }]);
+        put(&mut snapshot, id::SERVICES, namespace, "kubernetes", old, json!({ "spec": { "ports": ports } }));
+    }
     let rules = [
         rule(
             "Shop.example.com",
@@ -60,6 +64,7 @@ fn routed(table: &RouteTable, host: &str, path: &str) -> String {
             assert_eq!(&*to.port, "web");
             to.service.name.to_string()
         }
+        Some(RouteTarget::Dashboard(_)) => "dashboard".to_owned(),
         Some(RouteTarget::Unavailable) => "503".to_owned(),
         None => "404".to_owned(),
     }
@@ -88,6 +93,18 @@ fn guarded(spec: Value) -> (&'static str, Value) {
 
 fn backend(service: &str) -> Value {
     path("/", "Prefix", service)["backend"].clone()
+}
+
+#[test]
+fn dashboard_rule_reserves_its_exact_host() {
+    let spec = |host: &str| json!({ "rules": [rule(host, &[path("/ui", "Prefix", "kubernetes")])] });
+    let publish = |host: &str| ("default", open(spec(host)).1);
+    let older = open(json!({ "rules": [rule("a.test", &[path("/ui/page", "Exact", "shop")])] }));
+    check(&[older, publish("a.test")], &[("a.test/ui/page", "dashboard"), ("a.test/", "dashboard")]);
+    check(&[publish("a.test"), ("default", guarded(spec("a.test")).1)], &[("a.test/ui/", "503")]);
+    check(&[publish("*.test")], &[("b.test/ui/", "503")]);
+    check(&[publish("")], &[("b.test/ui/", "503"), ("shop.example.com/", "shop")]);
+    check(&[open(spec("a.test"))], &[("a.test/ui/", "kubernetes")]);
 }
 
 #[test]

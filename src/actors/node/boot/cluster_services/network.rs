@@ -23,6 +23,7 @@ use shoal_edge::dns::DnsSockets;
 use shoal_edge::protocol::EdgeOptions;
 use shoal_edge::sockets::SocketSet;
 use shoal_mesh::handle::Mesh;
+use shoal_mesh::identity::LiveIdentity;
 use shoal_mesh::router::Protocol as _;
 
 /// The machine's own list of name servers.
@@ -39,7 +40,7 @@ impl ClusterServices<'_> {
     }
 
     /// The task that runs the edge process, and those that report what it finds.
-    fn edge(&self, core: &Core, sockets: DnsSockets, edge: Arc<EdgeHandle>) -> [Child; 3] {
+    fn edge(&self, core: &Core, sockets: DnsSockets, edge: Arc<EdgeHandle>, identity: LiveIdentity) -> [Child; 3] {
         let (settings, dns) = (self.settings, SocketSet::default());
         let known = settings.network.dns_address(self.place.service_cidr);
         let options = EdgeOptions {
@@ -76,13 +77,13 @@ impl ClusterServices<'_> {
             edge: edge.clone(),
             live: settings.live(),
         };
-        let supervisor = EdgeSupervisor { launcher, cache: cache.clone(), store, handle: edge.clone() };
+        let supervisor = EdgeSupervisor { launcher, cache: cache.clone(), store, identity, handle: edge.clone() };
         let ingress = IngressNode { node: settings.name.as_str().into(), cache, executor, ports, edge };
         [supervisor.child(), checks.child(), ingress.child()]
     }
 
     /// Where services lead from this node, and what they are called.
-    pub(super) fn service_network(&self, core: &Core, mesh: &Mesh) -> Vec<Child> {
+    pub(super) fn service_network(&self, core: &Core, mesh: &Mesh, identity: &LiveIdentity) -> Vec<Child> {
         let (network, sockets) = (&self.settings.network, self.dns.lock().take());
         let edge = sockets.is_some().then(|| Arc::new(EdgeHandle::new(core.ingress_traffic.clone())));
         let applied = Arc::new(AppliedRules::with_edge(edge.as_ref().map(|edge| edge.applied.clone())));
@@ -115,7 +116,7 @@ impl ClusterServices<'_> {
             edge: edge.clone(),
             world: self.world.clone(),
         };
-        let edge = sockets.zip(edge).map(|(sockets, edge)| self.edge(core, sockets, edge));
+        let edge = sockets.zip(edge).map(|(sockets, edge)| self.edge(core, sockets, edge, identity.clone()));
         let policies = self.policies.clone().map(|rules| {
             let policies = PolicyNetwork::new(&self.settings.name, known, core.cache.clone(), rules);
             let exit = ServiceExit {
