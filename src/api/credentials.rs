@@ -4,4 +4,5 @@ mod authenticator;
 pub mod authn;
 pub mod front_proxy;
 pub mod oidc;
+pub mod sessions;
 pub mod tokens;

@@ -12,6 +12,7 @@ pub(crate) mod exec;
 pub mod health;
 pub mod history;
 pub mod image_upload;
+pub(crate) mod isolation;
 pub(crate) mod log;
 pub(crate) mod metrics_api;
 pub(crate) mod node_proxy;

@@ -1,7 +1,7 @@
 //! The HTTP server of the Kubernetes API. It knows no actor, and leaves the verbs on resources to `shoal_registry`.
 //!
 //! Each module uses only those listed before it: `request`, `codec`, `credentials`, `client`, `filters`, `handlers`,
-//! `server`. `gateway` and `metrics` are leaves.
+//! `server`. `gateway` and `metrics` are leaves. `dashboard` sits between the server's listeners and its `Service`.
 
 pub mod audit;
 pub mod auth_webhooks;
@@ -9,6 +9,7 @@ pub mod client;
 pub mod codec;
 pub mod collector;
 pub mod credentials;
+pub mod dashboard;
 mod filters;
 pub mod fuzz;
 pub mod gateway;

@@ -1,6 +1,7 @@
 //! What a request is: its body, its target and its options.
 
 pub mod body;
+pub mod cookies;
 pub(crate) mod deadline;
 pub mod headers;
 pub mod incoming;

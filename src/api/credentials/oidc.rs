@@ -5,6 +5,7 @@
 mod claims;
 mod issuer;
 mod keys;
+pub mod login;
 mod rules;
 mod settings;
 #[cfg(test)]
@@ -43,6 +44,13 @@ impl OidcUsers {
     /// Believes these from now on.
     pub fn trust(&self, issuers: Vec<Issuer>, clock: Arc<dyn Clock>) {
         *self.trusted.write() = Some(Arc::new((issuers, clock)));
+    }
+
+    /// Returns the client for logging in at the issuer with this URL, or else at the first issuer.
+    pub fn login_client(&self, url: Option<&str>) -> Option<Arc<login::LoginClient>> {
+        let trusted = self.trusted.read().clone()?;
+        let issuer = trusted.0.iter().find(|issuer| url.is_none_or(|url| url == issuer.settings.issuer))?;
+        Some(Arc::clone(&issuer.login))
     }
 
     /// Whose a token is. `None` where none of the issuers is said to have made it.

@@ -8,6 +8,7 @@ pub mod changes;
 pub mod explain;
 mod input;
 mod member_list;
+pub(crate) mod sessions;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -101,12 +101,16 @@ impl ResourceHandlers {
         let warnings =
             registry.admit_connect(&incoming.caller, &target.object(), &mut incoming.query, &mut path).await?;
         target.below = (!path.is_empty()).then_some(path);
+        let isolation = (subresource == "proxy").then(|| super::isolation::Isolation::prepare(&mut incoming));
         let mut response = match subresource {
             "proxy" if target.resource.id == id::NODES => self.node_proxy(&target, incoming).await,
             "proxy" => proxy::serve(registry, streams, &self.endpoints, &target, incoming).await,
             "portforward" => portforward::serve(registry, gateway, streams, &target, incoming).await,
             _ => exec::serve(registry, gateway, streams, &target, incoming).await,
         }?;
+        if let Some(isolation) = isolation {
+            response = isolation.apply(response);
+        }
         answer::warn(response.headers_mut(), &warnings);
         Ok(response)
     }

@@ -1,7 +1,9 @@
 //! Accounting for requests that outlive their response headers: watches, logs and upgraded connections.
 
+use std::sync::Arc;
+
 use futures::{Stream, StreamExt as _};
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
 use crate::filters::user_shares::{UserShare, UserShares};
@@ -34,6 +36,7 @@ impl OpenStreams {
             stop: self.stop_token(incoming),
             sessions: self.sessions.clone(),
             audit: incoming.audit.clone(),
+            stop_guard: incoming.peer.until_guard.clone(),
         })
     }
 
@@ -54,14 +57,16 @@ pub struct StreamHold {
     sessions: TaskTracker,
     /// Keeps the audit record open during a session.
     audit: AuditRecord,
+    /// See `Peer::until_guard`.
+    stop_guard: Option<Arc<DropGuard>>,
 }
 
 impl StreamHold {
     /// Runs `work` in the background until it ends or the stream is stopped.
     pub fn run(self, work: impl Future<Output = ()> + Send + 'static) {
-        let Self { share, gauge, stop, sessions, audit } = self;
+        let Self { share, gauge, stop, sessions, audit, stop_guard } = self;
         sessions.spawn(async move {
-            let _held = (share, gauge, audit);
+            let _held = (share, gauge, audit, stop_guard);
             stop.run_until_cancelled(work).await;
         });
     }

@@ -1,8 +1,9 @@
 //! The other end of a connection.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use shoal_model::{NodeId, Timestamp};
 use shoal_registry::identity::Identity;
@@ -27,6 +28,8 @@ pub struct Peer {
     pub client: Option<ConnectionOrigin>,
     /// What ends its connection; `None` where only the end of the process does.
     pub until: Option<CancellationToken>,
+    /// Set if `until` belongs to one request. It cancels `until` once the request and its session have dropped it.
+    pub until_guard: Option<Arc<DropGuard>>,
 }
 
 impl Peer {

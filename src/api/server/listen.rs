@@ -40,6 +40,7 @@ use self::revocable::Revocable;
 use self::route::{Always, Route, Routes};
 use self::share::{Room, place};
 use super::service::Service;
+use crate::dashboard;
 use crate::request::body::Body;
 use crate::request::peer::{ConnectionOrigin, Peer};
 
@@ -246,6 +247,10 @@ impl Face {
     }
 
     async fn answer(&self, request: Request<Body>, peer: &Peer) -> Response<Body> {
+        // No `Alt-Svc`: an Ingress would pass it on to the browser as its own.
+        if dashboard::is_dashboard_path(request.uri().path()) {
+            return dashboard::serve(&self.service, request, peer).await;
+        }
         let mut response = self.service.call(request, peer).await;
         if let Some(alt_svc) = self.alt_svc.as_ref().filter(|_| peer.is_direct()) {
             response.headers_mut().insert(ALT_SVC, alt_svc.clone());

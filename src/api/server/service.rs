@@ -20,6 +20,7 @@ use crate::codec::format::ResponseFormat;
 use crate::codec::protobuf::ProtobufCache;
 use crate::credentials::authn::{self, Authenticators};
 use crate::credentials::oidc::OidcUsers;
+use crate::credentials::sessions::SessionStore;
 use crate::credentials::tokens::ServiceAccountTokens;
 use crate::filters::audit::{AuditFilter, UnauthenticatedAudit};
 use crate::filters::authentication::AuthenticationFilter;
@@ -36,7 +37,7 @@ use crate::filters::shares::Shares;
 use crate::filters::user_shares::UserShares;
 use crate::gateway::NodeGateway;
 use crate::handlers::aggregation::{self, Aggregator};
-use crate::handlers::cluster_admin::{self, AdminHandler, ClusterAdmin};
+use crate::handlers::cluster_admin::{self, AdminHandler, ClusterAdmin, sessions};
 use crate::handlers::discovery::Documents;
 use crate::handlers::documents::DocumentHandler;
 use crate::handlers::health::Readiness;
@@ -62,6 +63,8 @@ use shoal_world::entropy::Entropy;
 
 /// The number of requests that can be queued or executing, per seat.
 const REQUESTS_PER_SEAT: usize = 4;
+/// The number of filters, from the first, that identify the user. The others need a verb and a resource.
+const IDENTITY_FILTERS: usize = 7;
 
 /// Maximum lengths of the method and the path in log lines, in bytes.
 const LOGGED_METHOD_MAX: usize = 16;
@@ -110,6 +113,9 @@ pub struct Service {
     pub oidc: Arc<OidcUsers>,
     /// The authentication and authorization webhooks.
     pub auth_webhooks: Arc<AuthWebhooks>,
+    /// The name of this node, which the dashboard shows.
+    pub node_name: OnceLock<String>,
+    pub(crate) dashboard_sessions: SessionStore,
     pub(crate) refusals: Arc<RefusalLog>,
     filters: Vec<Box<dyn Filter>>,
     resources: ResourceHandlers,
@@ -133,9 +139,7 @@ impl Service {
         registry.webhook_client().install(Arc::new(HttpsTransport::new(webhook_endpoints)));
         let tokens = Arc::new(ServiceAccountTokens::new(Arc::clone(&registry)));
         let oidc = Arc::<OidcUsers>::default();
-        let metrics = Metrics::new();
-        metrics.extend(|metrics| registry.admission_metrics().register(metrics));
-        metrics.extend(|metrics| registry.register_metrics(metrics));
+        let metrics = metrics_with(&registry);
         let streams = OpenStreams {
             shares: UserShares::new(limits.streams),
             metrics: metrics.clone(),
@@ -159,6 +163,8 @@ impl Service {
             tokens: Arc::clone(&tokens),
             oidc: Arc::clone(&oidc),
             auth_webhooks: Arc::clone(&auth_webhooks),
+            node_name: OnceLock::new(),
+            dashboard_sessions: SessionStore::new(Arc::clone(&registry)),
             refusals: Arc::default(),
             filters: Vec::new(),
             resources: ResourceHandlers {
@@ -246,6 +252,33 @@ impl Service {
         serve.instrument(span).await
     }
 
+    /// Authenticates and audits a request that any known user may make, and that the caller serves itself.
+    ///
+    /// # Errors
+    /// 401 for invalid credentials and for an anonymous client, and the other rejections of the first filters.
+    pub(crate) async fn identify(&self, request: Request<Body>, peer: &Peer) -> Result<Incoming, Status> {
+        let (context, body) = RequestContext::new(request, peer, self.next_cause(), self.registry.world().clock.now());
+        let mut run = FilterRun::new(self.filters.get(..IDENTITY_FILTERS).unwrap_or(&self.filters), context);
+        let result = run.enter().await.and_then(|()| {
+            if run.context.user()?.is_unknown() {
+                return Err(authn::unauthorized());
+            }
+            run.context.take_incoming(body)
+        });
+        let error = result.as_ref().err().cloned();
+        let mut response = match &error {
+            Some(status) => answer::failure(status, crate::codec::negotiate::Encoding::Json),
+            None => Response::new(crate::request::body::empty()),
+        };
+        run.finish(&mut response, error);
+        result
+    }
+
+    /// The limit on watches, logs and upgraded connections.
+    pub(crate) fn open_streams(&self) -> &OpenStreams {
+        &self.resources.streams
+    }
+
     /// Selects the handler of an authorized request. This is the first step that looks at the catalog.
     async fn route(&self, context: &mut RequestContext<'_>, body: Body) -> Result<Response<Body>, Status> {
         let incoming = context.take_incoming(body)?;
@@ -279,6 +312,9 @@ impl Service {
 
     fn route_non_resource(&self, incoming: Incoming) -> BoxFuture<'_, Result<Response<Body>, Status>> {
         let ResourceHandlers { registry, gateway, streams, authorizer, .. } = &self.resources;
+        if sessions::is_sessions_path(&incoming.path) {
+            return Box::pin(sessions::serve(&self.dashboard_sessions, incoming));
+        }
         if cluster_admin::is_cluster_path(&incoming.path) {
             let handler = AdminHandler { registry, gateway: &**gateway, authorizer, cluster: self.cluster.get() };
             return Box::pin(handler.serve(incoming));
@@ -303,6 +339,14 @@ impl Service {
             }
         })
     }
+}
+
+/// Creates the API's metrics, and adds those of the registry.
+fn metrics_with(registry: &Registry) -> Metrics {
+    let metrics = Metrics::new();
+    metrics.extend(|metrics| registry.admission_metrics().register(metrics));
+    metrics.extend(|metrics| registry.register_metrics(metrics));
+    metrics
 }
 
 /// Spreads the causal ids of restarted processes apart; never zero, which means "none".

@@ -16,6 +16,8 @@ pub struct OidcLists {
     pub groups_prefixes: Vec<String>,
     pub required_claims: Vec<String>,
     pub ca_files: Vec<String>,
+    pub client_secret_files: Vec<String>,
+    pub login_scopes: Vec<String>,
     pub rules: Vec<ClaimRules>,
 }
 
@@ -31,6 +33,8 @@ impl OidcLists {
         let groups = self.each("groups_claims", &self.groups_claims)?;
         let groups_prefixes = self.each("groups_prefixes", &self.groups_prefixes)?;
         let ca_files = self.each("ca_files", &self.ca_files)?;
+        let client_secret_files = self.each("client_secret_files", &self.client_secret_files)?;
+        let login_scopes = self.each("login_scopes", &self.login_scopes)?;
         let required = self.required()?;
         // A misspelled URL must not leave an issuer without its rules.
         let is_unknown = |url: &&str| !self.issuers.iter().any(|issuer| issuer == url);
@@ -63,6 +67,8 @@ impl OidcLists {
                 groups_prefix: set(&of(&groups_prefixes)).unwrap_or_default(),
                 required_claims: required.clone(),
                 ca_file: set(&of(&ca_files)).map(Into::into),
+                client_secret_file: set(&of(&client_secret_files)).map(Into::into),
+                login_scopes: set(&of(&login_scopes)).unwrap_or_default(),
                 rules: rules_for(Some(issuer)).or_else(|| rules_for(None)).cloned().unwrap_or_default(),
             });
         }

@@ -11,6 +11,7 @@ use serde_json::Value;
 use tokio::sync::Mutex;
 
 use super::keys::{self, PublicKey};
+use super::login::LoginClient;
 use super::rules::CompiledRules;
 use super::settings::OidcSettings;
 use shoal_kube::json::text;
@@ -30,6 +31,7 @@ pub struct Issuer {
     /// What its tokens mean.
     pub settings: OidcSettings,
     pub(super) rules: CompiledRules,
+    pub(super) login: Arc<LoginClient>,
     client: reqwest::Client,
     keys: Mutex<Keys>,
 }
@@ -69,7 +71,8 @@ impl Issuer {
         }
         let client = client.build().map_err(|error| error.to_string())?;
         let rules = CompiledRules::new(&settings.rules).map_err(|error| format!("authn.oidc.rules: {error}"))?;
-        Ok(Self { settings, rules, client, keys: Mutex::default() })
+        let login = Arc::new(LoginClient::new(&settings, client.clone()));
+        Ok(Self { settings, rules, login, client, keys: Mutex::default() })
     }
 
     /// Whether the issuer has signed the token.

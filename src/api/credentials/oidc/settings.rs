@@ -24,6 +24,10 @@ pub struct OidcSettings {
     pub required_claims: BTreeMap<String, String>,
     /// Authorities that its certificate may be of, in PEM; `None`: those that the machine believes.
     pub ca_file: Option<PathBuf>,
+    /// The file with the client secret for the dashboard's log-in. `None` for a public client.
+    pub client_secret_file: Option<PathBuf>,
+    /// The scopes of the dashboard's log-in, separated by spaces. Empty: the usual ones that the issuer supports.
+    pub login_scopes: String,
     /// CEL expressions. A mapping takes precedence over the claim and the prefix above.
     pub rules: ClaimRules,
 }

@@ -13,6 +13,7 @@ use tokio::time::{Instant, timeout_at};
 use super::aggregator::Aggregator;
 use super::headers;
 use crate::filters::user_shares::UserShare;
+use crate::handlers::isolation::Isolation;
 use crate::handlers::streams::OpenStreams;
 use crate::request::body::{self, Body};
 use crate::request::deadline;
@@ -45,6 +46,7 @@ pub async fn forward(
     let upgrade = incoming.upgrade.take().filter(|_| headers::requests_upgrade(&incoming.headers));
     let share = backend.requests.take(&incoming.caller.identity, 1)?;
     let hold = (is_long_running || upgrade.is_some()).then(|| streams.hold(&incoming)).transpose()?;
+    let isolation = Isolation::prepare(&mut incoming);
     let request = outgoing(incoming, upgrade.is_some())?;
     let exchange = async { client.stream(request).await.map_err(|error| unavailable(&api, &error.to_string())) };
     let mut response = deadline::within(timeout, exchange).await?;
@@ -54,20 +56,20 @@ pub async fn forward(
             return Err(bad_gateway("the backend switched protocols without being asked to"));
         };
         hold.run(joined(upgrade, hyper::upgrade::on(&mut response)));
-        return Ok(response.map(|_| body::empty()));
+        return Ok(isolation.apply(response.map(|_| body::empty())));
     }
     // A client that followed the redirect would send its credentials to an address of the backend's choice.
     if response.status().is_redirection() && response.headers().contains_key(LOCATION) {
         return Err(bad_gateway("the backend attempted to redirect this request, which is not permitted"));
     }
     end_hop(response.headers_mut());
-    Ok(response.map(|inner| {
+    Ok(isolation.apply(response.map(|inner| {
         let chunks = BodyDataStream::new(inner).map_err(io::Error::other);
         match hold.filter(|_| is_long_running) {
             Some(hold) => body::stream(hold.attach(chunks)),
             None => body::stream(until(expiry, chunks, share)),
         }
-    }))
+    })))
 }
 
 fn outgoing(incoming: Incoming, is_upgrade: bool) -> Result<Request<Body>, Status> {

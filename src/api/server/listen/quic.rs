@@ -19,6 +19,7 @@ use super::certificate::ConnectedClient;
 use super::limits::{DRAIN_TIMEOUT, MAX_HEAD_BYTES};
 use super::route::Routes;
 use super::share::{self, Room};
+use crate::dashboard;
 use crate::request::body::{self, Body};
 use crate::request::peer::ConnectionOrigin;
 use crate::server::service::Service;
@@ -112,13 +113,18 @@ fn shown(quic: &quinn::Connection) -> Vec<CertificateDer<'static>> {
 
 async fn exchange(
     resolver: RequestResolver<Connection, Bytes>,
-    service: &Service,
+    service: &Arc<Service>,
     client: &ConnectedClient,
 ) -> Result<(), h3::error::StreamError> {
     let (head, stream): (Request<()>, RequestStream<BidiStream<Bytes>, Bytes>) = resolver.resolve_request().await?;
     let (mut send, receive) = stream.split();
     let request = head.map(|()| incoming(receive));
-    let (parts, mut body) = service.call(request, client.peer()).await.into_parts();
+    let response = if dashboard::is_dashboard_path(request.uri().path()) {
+        dashboard::serve(service, request, client.peer()).await
+    } else {
+        service.call(request, client.peer()).await
+    };
+    let (parts, mut body) = response.into_parts();
     send.send_response(http::Response::from_parts(parts, ())).await?;
     while let Some(frame) = body.frame().await {
         let Ok(frame) = frame else {

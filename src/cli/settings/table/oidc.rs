@@ -44,6 +44,18 @@ pub(super) const SETTINGS: &[Setting] = &[
         "PEM CA bundles for verifying the issuers; the files must exist on every voter and standby. Empty or `-`: the system trust store.",
         |s, v| keep(&mut s.oidc.ca_files, v),
     ).live(),
+    many(
+        "authn.oidc.client_secret_files",
+        "list of files",
+        "Files with the client secret for the dashboard's log-in; they must exist on every voter and standby. Empty or `-`: a public client.",
+        |s, v| keep(&mut s.oidc.client_secret_files, v),
+    ).live(),
+    many(
+        "authn.oidc.login_scopes",
+        "list",
+        "Scopes that the dashboard's log-in requests besides `openid`, separated by spaces. Empty or `-`: those of `email`, `profile`, `groups` and `offline_access` that the issuer supports.",
+        |s, v| keep(&mut s.oidc.login_scopes, v),
+    ).live(),
     one(
         "authn.oidc.rules",
         "YAML",

@@ -224,6 +224,15 @@ async fn aggregation_holds_no_seat_while_the_server_hangs() {
 }
 
 #[tokio::test]
+async fn aggregation_is_isolated_from_the_dashboard() {
+    let fixture = Fixture::available().await;
+    let cookies = [("cookie", "a=b; __Host-shoal-session=secret")];
+    let response = fixture.request(Identity::admin(), "GET", "/flunders", &cookies).await;
+    assert_eq!(response.body["headers"]["cookie"], json!(["a=b"]));
+    assert!(response.headers["content-security-policy"].to_str().unwrap().starts_with("sandbox "));
+}
+
+#[tokio::test]
 async fn aggregation_tunnels_an_upgraded_connection() {
     let fixture = Fixture::available().await;
     let (mut client, socket) = tokio::io::duplex(4096);

@@ -1,0 +1,146 @@
+//! Log-in with OIDC, and the renewal of its tokens.
+
+use std::sync::Arc;
+
+use serde_json::json;
+
+use super::browser::{Browser, SESSION};
+use super::issuer::{TOKEN_SECONDS, TestIssuer};
+use crate::credentials::oidc::Issuer;
+use crate::credentials::oidc::login::encode_form;
+use crate::server::service::tests::{TestApi, TestResponse};
+use shoal_registry::query::Query;
+
+struct Fixture {
+    api: TestApi,
+    issuer: TestIssuer,
+}
+
+impl Fixture {
+    async fn start() -> Self {
+        let api = TestApi::start().await;
+        api.set_time(0);
+        let issuer = TestIssuer::start(Arc::clone(&api.service.registry.world().clock)).await;
+        let fixture = Self { api, issuer };
+        fixture.trust_issuer();
+        fixture
+    }
+
+    fn trust_issuer(&self) {
+        let issuer = Issuer::new(self.issuer.settings.clone()).unwrap();
+        self.api.service.oidc.trust(vec![issuer], Arc::clone(&self.api.service.registry.world().clock));
+    }
+
+    /// Returns the browser at the issuer's log-in page, and the query of that page.
+    async fn begin(&self, next: &str) -> (Browser, Query) {
+        let browser = Browser::new(&self.api).with("origin", "");
+        let response = browser.get(&format!("/ui/auth/oidc?{}", encode_form(&[("next", next)]))).await;
+        let prefix = format!("{}/login?", self.issuer.settings.issuer);
+        let query = location(&response).strip_prefix(&prefix).unwrap_or_else(|| panic!("{response:?}"));
+        self.issuer.state.lock().authorization = Some(Query::parse(query));
+        (browser.with_cookie_of(&response), Query::parse(query))
+    }
+
+    async fn log_in(&self, next: &str) -> TestResponse {
+        let (browser, query) = self.begin(next).await;
+        browser.get(&callback("code=a%2Bcode", &query)).await
+    }
+}
+
+fn callback(result: &str, login: &Query) -> String {
+    format!("/ui/auth/oidc/callback?{result}&state={}", login.get("state").unwrap())
+}
+
+fn location(response: &TestResponse) -> &str {
+    response.headers["location"].to_str().unwrap()
+}
+
+fn login_error(response: &TestResponse) -> String {
+    let cookies = response.headers.get_all("set-cookie");
+    assert!(cookies.iter().all(|cookie| !cookie.to_str().unwrap().contains("session")), "{response:?}");
+    Query::parse(location(response).strip_prefix("/ui/?").unwrap()).get("login_error").unwrap().to_owned()
+}
+
+#[tokio::test]
+async fn dashboard_oidc_login_uses_pkce() {
+    let fixture = Fixture::start().await;
+    assert_eq!(Browser::new(&fixture.api).get(SESSION).await.body["methods"], json!(["token", "oidc"]));
+    let (browser, query) = fixture.begin("/ui/applications?namespace=shop").await;
+    assert_eq!(query.get("redirect_uri"), Some("https://ui.example/ui/auth/oidc/callback"));
+    assert_eq!(query.get("scope"), Some("openid offline_access"));
+    let response = browser.get(&callback("code=a%2Bcode", &query)).await;
+    assert_eq!(location(&response), "/ui/applications?namespace=shop");
+    let session = browser.with_cookie_of(&response).get(SESSION).await.body;
+    let summary = json!([session["user"]["username"], session["via"], session["expires"]]);
+    assert_eq!(summary, json!(["jane", "oidc", "2027-01-01T10:00:00Z"]));
+    assert_eq!(fixture.issuer.state.lock().client_authentication, None);
+}
+
+#[tokio::test]
+async fn dashboard_oidc_login_sends_the_configured_secret_and_scopes() {
+    let mut fixture = Fixture::start().await;
+    let file = fixture.issuer.directory.path().join("secret");
+    std::fs::write(&file, "secret\n").unwrap();
+    fixture.issuer.settings.client_secret_file = Some(file);
+    fixture.issuer.settings.login_scopes = "roles email".to_owned();
+    fixture.trust_issuer();
+    assert_eq!(fixture.begin("").await.1.get("scope"), Some("openid roles email"));
+    assert_eq!(location(&fixture.log_in("").await), "/ui/");
+    assert_eq!(fixture.issuer.state.lock().client_authentication.as_deref(), Some("Basic c2hvYWw6c2VjcmV0"));
+}
+
+#[tokio::test]
+async fn dashboard_oidc_login_returns_only_to_the_dashboard() {
+    let fixture = Fixture::start().await;
+    for next in ["https://other.example/ui/", "//other.example", "/ui/../api", "/ui/%2E./api", "/ui/..\\api", "/ui/\n"]
+    {
+        assert_eq!(location(&fixture.log_in(next).await), "/ui/", "{next}");
+    }
+}
+
+#[tokio::test]
+async fn dashboard_oidc_login_reports_failures() {
+    let fixture = Fixture::start().await;
+    let (other_browser, _) = fixture.begin("").await;
+    let (browser, query) = fixture.begin("").await;
+    for (browser, result, expected) in [
+        (&other_browser, "code=a%2Bcode", "another browser"),
+        (&browser.with("cookie", ""), "code=a%2Bcode", "another browser"),
+        (&browser, "code=a%2Bcode&iss=https://other.example", "another browser"),
+        (&browser, "error=access_denied", "access_denied"),
+        (&browser, "code=wrong", "invalid_grant"),
+    ] {
+        let error = login_error(&browser.get(&callback(result, &query)).await);
+        assert!(error.contains(expected), "{result}: {error}");
+    }
+    for (overrides, expected) in [(json!({ "nonce": "old" }), "this log-in"), (json!({ "aud": "other" }), "audience")] {
+        fixture.issuer.state.lock().overrides = overrides;
+        let error = login_error(&fixture.log_in("").await);
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn dashboard_oidc_session_is_renewed_once_until_the_issuer_refuses() {
+    let fixture = Fixture::start().await;
+    let browser = Browser::new(&fixture.api).with_cookie_of(&fixture.log_in("").await);
+    for renewal in 1..=2 {
+        fixture.api.set_time(u64::from(renewal) * TOKEN_SECONDS);
+        let responses = futures::future::join_all((0..4).map(|_| browser.get(SESSION))).await;
+        assert!(responses.iter().all(|response| response.code == 200), "{responses:?}");
+        assert_eq!(fixture.issuer.state.lock().issued, 1 + renewal);
+    }
+    fixture.issuer.state.lock().is_user_disabled = true;
+    fixture.api.set_time(3 * TOKEN_SECONDS);
+    assert_eq!(browser.get(SESSION).await.code, 401);
+    assert_eq!(fixture.api.get("/shoal/v1/sessions").await["items"], json!([]));
+}
+
+#[tokio::test]
+async fn dashboard_oidc_session_cannot_become_another_user() {
+    let fixture = Fixture::start().await;
+    let browser = Browser::new(&fixture.api).with_cookie_of(&fixture.log_in("").await);
+    fixture.issuer.state.lock().overrides = json!({ "sub": "joe" });
+    fixture.api.set_time(TOKEN_SECONDS);
+    assert_eq!(browser.get(SESSION).await.code, 401);
+}
