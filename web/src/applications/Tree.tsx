@@ -15,7 +15,7 @@ import type { Tier, Vertex } from "./vertex";
 import { isKind, templateOf } from "./workload";
 
 /** The relative widths of the columns, and of the gaps in which the edges run. */
-const WIDTHS: Record<Tier, number> = { ingress: 16, service: 18, workload: 24, pod: 28, volume: 16 };
+const WIDTHS: Record<Tier, number> = { ingress: 15, service: 17, workload: 23, pod: 32, volume: 15 };
 const GAP = 2.6;
 const MAX_DOTS = 40;
 
@@ -145,7 +145,7 @@ function BoxContent(props: Pick<TreeProps, "linkTo" | "opened" | "onOpen"> & { b
 function Caption({ vertex: { tier, kind, health, status, detail } }: { vertex: Vertex }): VNode {
   const Icon = kindIcon(kind);
   const isRoutine = health === "healthy" || health === "unknown";
-  const prefix = tier === "workload" ? kind : isRoutine && detail;
+  const prefix = tier === "workload" ? !needsAttention(health) && kind : isRoutine && detail;
   return (
     <div class="app-caption app-line">
       <Icon size={14} />
