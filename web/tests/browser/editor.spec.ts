@@ -57,7 +57,7 @@ spec:
   await button(page, "Apply").click();
   await dialog.getByRole("link", { name: `Deployment ${namespace}/web` }).click();
   await expect(page.getByRole("heading", { level: 1 })).toHaveText("web");
-  await cluster.kubectl(["rollout", "status", "deployment/web", "-n", namespace]);
+  await cluster.kubectl(["rollout", "status", "deployment/web", "-n", namespace, "--timeout=90s"]);
 });
 
 test("an edit survives navigation and keeps concurrent changes", async ({ page, cluster, namespace }) => {
