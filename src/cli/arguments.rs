@@ -44,6 +44,7 @@ pub struct Arguments {
 const EXAMPLES: &str = "Examples:
   sudo shoal up                            start a node on this host
   sudo shoal demo                          run the built-in example
+  sudo shoal dashboard                     open the dashboard in a browser
   sudo shoal get pods -A -o wide           list all pods
   sudo shoal up --join 10.0.0.1:6443 --token-file token
                                            join an existing cluster
@@ -68,6 +69,8 @@ pub enum Command {
     SupportBundle(lifecycle::SupportBundleFlags),
     /// Run the built-in example and print its address
     Demo(objects::DemoFlags),
+    /// Open the dashboard in a browser, logged in as the kubeconfig's user
+    Dashboard(access::DashboardFlags),
     /// Create or update resources from manifests (server-side apply)
     Apply(ApplyFlags),
     /// Preview how applying manifests would change objects and pods

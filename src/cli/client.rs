@@ -56,15 +56,7 @@ impl Session {
     /// # Errors
     /// Where there is no kubeconfig or it cannot be used.
     pub async fn open(flags: &ClientFlags) -> Result<Self, Failure> {
-        let path = find_kubeconfig(flags)?;
-        if let Some(data) = flags.data.as_ref().filter(|_| flags.kubeconfig.is_none() && !path.exists()) {
-            return Err(Failure::new(format!(
-                "{} has no {ADMIN_KUBECONFIG}, which only the first node of a cluster writes; create a kubeconfig with \
-                 `sudo shoal kubeconfig` on a voter and pass it with --kubeconfig",
-                data.display()
-            )));
-        }
-        let (config, path) = config_file::load(flags, path)?;
+        let (config, path) = read_kubeconfig(flags)?;
         let session = Self::connect(config, flags.server.clone(), flags.namespace.clone()).await;
         session.map_err(|failure| failure.context(&format!("cannot use {}", path.display())))
     }
@@ -82,13 +74,8 @@ impl Session {
         server: Option<http::Uri>,
         namespace: Option<String>,
     ) -> Result<Self, Failure> {
-        let mut config = kube::Config::from_custom_kubeconfig(config, &KubeConfigOptions::default()).await?;
-        // A command that made something must not make it twice, and a person rather reads what is wrong than waits.
-        config.default_retry = false;
-        if let Some(server) = server {
-            config.cluster_url = server;
-        }
-        let namespace = namespace.unwrap_or_else(|| config.default_namespace.clone());
+        let config = resolve_config(config, server, namespace).await?;
+        let namespace = config.default_namespace.clone();
         let url = config.cluster_url.to_string();
         let received = Arc::new(ServerWarnings::default());
         let print_warnings = MapResponseLayer::new(move |response: http::Response<_>| {
@@ -161,13 +148,50 @@ impl Session {
     }
 }
 
+/// Returns the connection settings that the flags select, for a command that creates its own clients.
+pub async fn load_config(flags: &ClientFlags) -> Result<kube::Config, Failure> {
+    let (config, path) = read_kubeconfig(flags)?;
+    let config = resolve_config(config, flags.server.clone(), flags.namespace.clone()).await;
+    config.map_err(|failure| failure.context(&format!("cannot use {}", path.display())))
+}
+
+/// Reads the kubeconfig that the flags select. Also returns the file to name in errors.
+fn read_kubeconfig(flags: &ClientFlags) -> Result<(Kubeconfig, PathBuf), Failure> {
+    let path = find_kubeconfig(flags)?;
+    if let Some(data) = flags.data.as_ref().filter(|_| flags.kubeconfig.is_none() && !path.exists()) {
+        return Err(Failure::new(format!(
+            "{} has no {ADMIN_KUBECONFIG}, which only the first node of a cluster writes; create a kubeconfig with \
+             `sudo shoal kubeconfig` on a voter and pass it with --kubeconfig",
+            data.display()
+        )));
+    }
+    config_file::load(flags, path)
+}
+
+async fn resolve_config(
+    config: Kubeconfig,
+    server: Option<http::Uri>,
+    namespace: Option<String>,
+) -> Result<kube::Config, Failure> {
+    let mut config = kube::Config::from_custom_kubeconfig(config, &KubeConfigOptions::default()).await?;
+    // A retry could create an object twice, and would delay the error message.
+    config.default_retry = false;
+    if let Some(server) = server {
+        config.cluster_url = server;
+    }
+    if let Some(namespace) = namespace {
+        config.default_namespace = namespace;
+    }
+    Ok(config)
+}
+
 /// Whether a write was rejected because a new cluster serves its API just before it creates these namespaces.
 fn lacks_system_namespace(failure: &Failure) -> bool {
     ["default", "kube-system"].iter().any(|name| failure.message().ends_with(&format!("namespaces {name:?} not found")))
 }
 
 /// Adds the likely cause and its cure to a failed connection.
-fn connection_failure(failure: Failure, url: &str) -> Failure {
+pub(crate) fn connection_failure(failure: Failure, url: &str) -> Failure {
     let hint = if failure.message().contains("UnknownIssuer") {
         "the kubeconfig is for another cluster or predates a CA rotation; create a new one with `sudo shoal kubeconfig` \
          on a voter, or ask an administrator"

@@ -19,7 +19,7 @@ use crate::failure::Failure;
 /// The sections of `shoal --help` and their commands, in the order shown.
 const GROUPS: [(&str, &[&str]); 7] = [
     ("Node", &["up", "down", "install", "uninstall", "image"]),
-    ("Workloads", &["demo", "apply", "plan", "get", "describe", "logs", "exec", "delete", "recommend"]),
+    ("Workloads", &["demo", "dashboard", "apply", "plan", "get", "describe", "logs", "exec", "delete", "recommend"]),
     ("Cluster", &["status", "members", "token", "leave", "config", "control", "backup", "restore", "recover"]),
     ("Access", &["kubeconfig", "user", "authority"]),
     ("Troubleshooting", &["doctor", "why", "net", "admission", "support-bundle"]),

@@ -14,6 +14,7 @@ pub mod client;
 mod config;
 pub mod confirm;
 mod control;
+mod dashboard;
 mod delete;
 mod demo;
 mod describe;
@@ -111,6 +112,7 @@ fn dispatch(arguments: Arguments, chaos: RunChaos) -> Result<ExitCode, Failure> 
         Command::Uninstall(flags) => uninstall::run(&flags),
         Command::SupportBundle(flags) => support_bundle::run(&flags),
         Command::Demo(flags) => demo::run(&flags),
+        Command::Dashboard(flags) => dashboard::run(&flags),
         Command::Apply(flags) => apply::run(&flags),
         Command::Plan(flags) => plan::run(&flags),
         Command::Why(flags) => why::run(&flags),

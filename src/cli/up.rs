@@ -143,6 +143,7 @@ fn announce(name: &str, url: &str, kubeconfig: &Path) {
     eprintln!("node {name} {IS_READY} {url}");
     if kubeconfig.exists() {
         eprintln!("  run the example:   {}", local_command("demo", kubeconfig));
+        eprintln!("  use a browser:     {}", local_command("dashboard", kubeconfig));
         eprintln!("  use kubectl:       {}kubectl --kubeconfig {} get nodes", sudo(), kubeconfig.display());
     } else {
         eprintln!("  check the cluster: {}", local_command("status", kubeconfig));
