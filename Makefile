@@ -2,9 +2,9 @@
 CARGO ?= cargo
 BIN := $(or $(CARGO_TARGET_DIR),target)
 
-.PHONY: up down dist test bench fuzz soak check lint tools
+.PHONY: up down dist test bench fuzz soak check lint tools web
 
-up: tools ## Build, start a node, apply an example, wait until it serves
+up: web ## Build, start a node, apply an example, wait until it serves
 	$(CARGO) build --release --locked
 	scripts/up $(BIN)/release/shoal
 
@@ -15,16 +15,19 @@ dist: tools ## Build the .deb, .rpm and tarball in target/dist; DIST_ARCH="amd64
 	scripts/dist $(DIST_ARCH)
 
 test: tools ## Run the tests; needs root for containers and network namespaces
+	scripts/tools browser
 	scripts/test
 
-bench: ## Run the benchmarks, each beside a peer
+bench: web ## Run the benchmarks, each beside a peer
 	scripts/tools bench
 	$(CARGO) bench --locked
+	$(CARGO) build --release --locked
+	SHOAL=$(abspath $(BIN))/release/shoal scripts/web run bench
 
 fuzz: ## Every fuzz target, for FUZZ_SECONDS (60) in all
 	scripts/fuzz
 
-soak: tools ## Run the long tests: chaos, fresh seeds and fuzzing (SOAK_SECONDS, 600, each), third-party programs, packages, VMs
+soak: web ## Run the long tests: chaos, fresh seeds and fuzzing (SOAK_SECONDS, 600, each), third-party programs, packages, VMs
 	scripts/soak
 
 check: ## Type-check the workspace
@@ -33,6 +36,9 @@ check: ## Type-check the workspace
 lint: ## Linters on new files; checks that the default features, benches and fuzz targets compile
 	scripts/tools lint
 	scripts/lint
+
+web: tools ## Bundle the dashboard into web/dist; the next Cargo build embeds it
+	scripts/web build
 
 tools: ## Install missing system packages
 	scripts/tools

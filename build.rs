@@ -1,13 +1,53 @@
-//! Passes the git commit to the binary as `SOURCE_COMMIT`. A build from a source archive can set that variable itself.
+//! Passes the git commit and the dashboard's files to the binary.
+//!
+//! The commit is `SOURCE_COMMIT`; a build from a source archive can set that variable itself. The dashboard is embedded
+//! if `make web` has built it, so a build without Node.js works too.
 
-use std::path::Path;
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::UNIX_EPOCH;
 
-fn main() {
+/// The output of web/build.mjs: each file below `/ui/`, with the suffix `.gz`.
+const BUNDLE: &str = "web/dist/gzip";
+
+fn main() -> io::Result<()> {
     println!("cargo::rerun-if-changed=build.rs");
     println!("cargo::rerun-if-env-changed=SOURCE_COMMIT");
     let commit = std::env::var("SOURCE_COMMIT").ok().or_else(checked_out_commit);
     println!("cargo::rustc-env=SOURCE_COMMIT={}", commit.as_deref().unwrap_or("unknown"));
+    let out_dir = std::env::var_os("OUT_DIR").ok_or_else(|| io::Error::other("OUT_DIR is not set"))?;
+    fs::write(Path::new(&out_dir).join("dashboard.rs"), bundle_expression()?)
+}
+
+/// Returns a Rust expression of the type `&[BundleFile]`.
+fn bundle_expression() -> io::Result<String> {
+    let bundle = Path::new(BUNDLE);
+    // Cargo treats a missing path as changed in every run. Creation fails only in a read-only tree, which cannot change.
+    if bundle.exists() || create_old_directory(bundle).is_ok() {
+        println!("cargo::rerun-if-changed={BUNDLE}");
+    }
+    let mut paths = Vec::new();
+    if bundle.join("index.html.gz").exists() {
+        paths.push(PathBuf::from("index.html.gz"));
+        for entry in fs::read_dir(bundle.join("assets"))? {
+            paths.push(Path::new("assets").join(entry?.file_name()));
+        }
+    }
+    paths.sort();
+    let names = paths.iter().filter_map(|path| path.to_str()?.strip_suffix(".gz"));
+    let entries = names.map(|name| {
+        let source = format!("/{BUNDLE}/{name}.gz");
+        format!("BundleFile {{ path: {name:?}, gzip: include_bytes!(concat!(env!(\"CARGO_MANIFEST_DIR\"), {source:?})) }},\n")
+    });
+    Ok(format!("&[\n{}]\n", entries.collect::<String>()))
+}
+
+/// Creates a directory that Cargo does not take for a change during this build.
+fn create_old_directory(path: &Path) -> io::Result<()> {
+    fs::create_dir_all(path)?;
+    File::open(path)?.set_modified(UNIX_EPOCH)
 }
 
 fn checked_out_commit() -> Option<String> {
