@@ -1,0 +1,49 @@
+// A real `shoal dashboard` process.
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { env } from "node:process";
+import { createInterface } from "node:readline";
+import type { BrowserContext } from "@playwright/test";
+import type { Cluster } from "./nodes";
+
+export interface Dashboard {
+  /** Such as `http://127.0.0.1:40123`. */
+  origin: string;
+  /** Returns the next printed link. The command prints one at the start and one after each log-in. */
+  nextLink: () => Promise<string>;
+  /** Gives a browser context its cookie, without loading a page. */
+  logIn: (context: BrowserContext) => Promise<void>;
+  stop: () => Promise<void>;
+}
+
+/** Starts the command as the administrator, unless `args` name another kubeconfig. It opens `browser`, if given. */
+export async function startDashboard(cluster: Cluster, args: string[] = [], browser?: string): Promise<Dashboard> {
+  const flags = ["--port=0", "--server", cluster.server(), ...(browser ? [] : ["--no-open"]), ...args];
+  const child = spawn(cluster.binary, ["dashboard", ...flags], { env: { ...env, BROWSER: browser, SUDO_UID: "" } });
+  const closed = once(child, "close");
+  let messages = "";
+  child.stderr.on("data", (chunk: Buffer) => (messages += chunk.toString()));
+  const lines = createInterface({ input: child.stdout })[Symbol.asyncIterator]();
+  const readLink = async (): Promise<string> => {
+    const line = await lines.next();
+    if (!line.done) return line.value;
+    await closed;
+    throw new Error(`shoal dashboard has exited: ${messages}`);
+  };
+  const unread = [await readLink()];
+  const { origin } = new URL(unread.join());
+  const nextLink = async (): Promise<string> => unread.pop() ?? readLink();
+  return {
+    origin,
+    nextLink,
+    async logIn(context) {
+      const code = new URL(await nextLink()).hash.replace("#code=", "");
+      const headers = { Origin: origin, "X-Shoal-Dashboard": "1" };
+      await context.request.post(`${origin}/ui/auth/session`, { headers, data: { code }, failOnStatusCode: true });
+    },
+    async stop() {
+      child.kill();
+      await closed;
+    },
+  };
+}
