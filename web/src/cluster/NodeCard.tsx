@@ -21,6 +21,7 @@ export function NodeCard({ row, usage, pods }: { row: NodeRow; usage?: Usage; po
           {name}
         </a>
         <Tag>{role}</Tag>
+        {node.spec?.unschedulable && state.health !== "suspended" && <Tag>Cordoned</Tag>}
         <span class="grow" />
         <Badge health={state.health}>{state.label}</Badge>
       </div>

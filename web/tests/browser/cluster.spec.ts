@@ -1,0 +1,128 @@
+// The cluster page against a real cluster: drain, trace, actors, join tokens and backups.
+import { join } from "node:path";
+import { type Cluster, expect, expectAccessible, test } from "../support/fixtures";
+
+const HOSTILE = "<img src=x onerror=alert(1)>";
+const labels = { app: "web" };
+
+/** Runs one pod, on n3 if that node is schedulable. */
+async function deployWeb(cluster: Cluster, namespace: string, ...others: object[]): Promise<void> {
+  const preference = { matchExpressions: [{ key: "kubernetes.io/hostname", operator: "In", values: ["n3"] }] };
+  const spec = {
+    terminationGracePeriodSeconds: 1,
+    affinity: { nodeAffinity: { preferredDuringSchedulingIgnoredDuringExecution: [{ weight: 100, preference }] } },
+    containers: [{ name: "web", image: "shoal.local/toolbox", command: ["http-echo"] }],
+    volumes: [{ name: "cache", emptyDir: {} }],
+  };
+  const template = { metadata: { labels }, spec };
+  const web = { metadata: { name: "web" }, spec: { selector: { matchLabels: labels }, template } };
+  await cluster.apply(namespace, { apiVersion: "apps/v1", kind: "Deployment", ...web }, ...others);
+  await cluster.kubectl(["rollout", "status", "deployment/web", "-n", namespace]);
+}
+
+test("a drain respects a disruption budget and moves the pod", async ({ page, cluster, namespace }) => {
+  const spec = { minAvailable: 1, selector: { matchLabels: labels } };
+  await deployWeb(cluster, namespace, {
+    apiVersion: "policy/v1",
+    kind: "PodDisruptionBudget",
+    metadata: { name: "web" },
+    spec,
+  });
+  try {
+    await page.goto("/ui/cluster");
+    await page.getByRole("button", { name: "Drain n3" }).click();
+    const dialog = page.getByRole("dialog");
+    const row = dialog.getByRole("row", { name: `${namespace}/web` });
+    await expect(row).toContainText("Loses its emptyDir data");
+    await expect(dialog.getByRole("button", { name: "Drain", exact: true })).toBeDisabled();
+    for (const consent of await dialog.getByRole("checkbox").all()) await consent.check();
+    await dialog.getByRole("button", { name: "Drain", exact: true }).click();
+    await expect(row).toContainText(/Blocked.*disruption budget web/);
+    await cluster.kubectl(["delete", "pdb", "web", "-n", namespace]);
+    await expectAccessible(page);
+    await expect(dialog).toContainText("The node is drained");
+    await dialog.getByRole("button", { name: "Done" }).click();
+
+    const card = page.getByRole("article", { name: "Node n3" });
+    await expect(card).toContainText("Cordoned");
+    const move = page.getByRole("table", { name: "Pod moves" }).getByRole("row", { name: `${namespace}/web` });
+    await expect(move).toContainText(/n3\s+n[12].*Running/);
+    await card.getByRole("button", { name: "Uncordon n3" }).click();
+    await expect(card).toContainText("Ready");
+
+    // n1 has committed the writes, so n2 can only know them from n1's change log.
+    const path = "/shoal/v1/explain/changes?resource=nodes&name=n3";
+    const changes: unknown = JSON.parse(
+      await cluster.kubectl(["--server", cluster.server("n2"), "get", "--raw", path]),
+    );
+    const cordon = {
+      manager: "shoal-dashboard",
+      fields: [{ path: "spec.unschedulable", before: null, after: "true" }],
+    };
+    expect(changes).toMatchObject({
+      unavailableNodes: [],
+      items: expect.arrayContaining([expect.objectContaining(cordon)]),
+    });
+  } finally {
+    await cluster.kubectl(["uncordon", "n3"]);
+  }
+});
+
+test("a user with one namespace traces a packet", async ({ cluster, namespace, pageAs }) => {
+  const service = { metadata: { name: "web" }, spec: { selector: labels, ports: [{ port: 80, targetPort: 8080 }] } };
+  await deployWeb(cluster, namespace, { apiVersion: "v1", kind: "Service", ...service });
+  const page = await pageAs("tracer", "view", namespace);
+  await page.goto("/ui/cluster");
+  await expect(page.getByRole("heading", { level: 1 })).toHaveText("Network trace");
+  await page.getByRole("button", { name: "web:80" }).click();
+  await expect(page.getByText("The connection is allowed")).toBeVisible();
+  const stages = page.getByRole("list", { name: "Path of the packet" }).locator("> li");
+  await expect(stages).toHaveText([/Source pod/, /DNS.*svc\.cluster\.local/, /Service/, /:8080.*Ingress: no policy/]);
+
+  const deny = { metadata: { name: "deny" }, spec: { podSelector: {}, policyTypes: ["Ingress"] } };
+  await cluster.apply(namespace, { apiVersion: "networking.k8s.io/v1", kind: "NetworkPolicy", ...deny });
+  await page.getByRole("button", { name: "Trace", exact: true }).click();
+  await expect(page.getByRole("alert")).toContainText("A NetworkPolicy drops the packet");
+  await expect(stages.last()).toContainText("Ingress: dropped");
+
+  await page.getByLabel("To", { exact: true }).fill(HOSTILE);
+  await page.keyboard.press("Enter");
+  await expect(stages.last()).toContainText(HOSTILE);
+  await expect(page.locator("main img")).toHaveCount(0);
+});
+
+test("an administrator sees the actors, creates a join token and downloads a backup", async ({ page, cluster }) => {
+  await page.goto("/ui/cluster?tab=control-plane");
+  await expect(page.getByRole("table", { name: "Replicas" }).getByRole("row", { name: /\d+ entr/ })).toHaveCount(3);
+  await page.getByRole("searchbox", { name: "Filter actors and tasks" }).fill("store/writer");
+  await expect(page.getByRole("row", { name: "store/writer Running 0" })).toHaveCount(3);
+
+  await page.getByRole("button", { name: "Add node" }).click();
+  const dialog = page.getByRole("dialog");
+  await dialog.getByRole("button", { name: "Create join command" }).click();
+  await expect(dialog.locator("code")).toContainText("--join 192.0.2.1:6443,192.0.2.2:6443,192.0.2.3:6443");
+  const id = /shoal1\.[^.]+\.([^.]+)/.exec(await dialog.locator("code").innerText())?.[1] ?? "no token";
+  expect(await cluster.shoal(["token", "list"])).toContain(id);
+  await dialog.getByRole("row", { name: id }).getByRole("button", { name: "Revoke" }).click();
+  await dialog.getByRole("button", { name: "Confirm revocation" }).click();
+  await expect(dialog).not.toContainText(id);
+  expect(await cluster.shoal(["token", "list"])).not.toContain(id);
+  await page.keyboard.press("Escape");
+
+  await page.getByRole("tab", { name: "Backups" }).click();
+  await page.getByRole("button", { name: "Download a backup" }).click();
+  const download = page.waitForEvent("download");
+  await dialog.getByRole("button", { name: "Download" }).click();
+  const file = join(cluster.directory, "downloaded.backup");
+  await (await download).saveAs(file);
+  // The command verifies the file's checksums, and fails if it is damaged.
+  await cluster.shoal(["restore", file, "--dry-run"]);
+
+  const directory = join(cluster.directory, "backups");
+  await cluster.shoal(["config", "set", `backup.directory=${directory}`]);
+  try {
+    await expect(page.getByRole("table", { name: "Backups" })).toContainText(directory);
+  } finally {
+    await cluster.shoal(["config", "unset", "backup.directory"]);
+  }
+});
