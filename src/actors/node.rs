@@ -176,7 +176,7 @@ impl Node {
         let objects = (Arc::clone(&cache), parts.store.clone());
         let doors = doors(&parts, &agent, AuthorizedTokens { tokens, authorizer: Arc::clone(&authorizer), objects });
         let gateway = gateway(&parts, &doors);
-        let service = api_service(&parts, registry.clone(), gateway.clone(), authorizer, cache.clone());
+        let service = Service::new(registry.clone(), gateway.clone(), authorizer, cache.clone(), &parts.limits);
         let controllers: Vec<_> = control_actors(&parts).into_iter().map(wrap).collect();
         let core = Core {
             service: service.clone(),
@@ -332,18 +332,6 @@ fn gateway(parts: &NodeParts, doors: &AgentServices) -> Arc<dyn NodeGateway> {
         PodStreams::new(here.clone()),
     );
     Reach::new(&parts.agent.name, here, mesh.clone())
-}
-
-fn api_service(
-    parts: &NodeParts,
-    registry: Arc<Registry>,
-    gateway: Arc<dyn NodeGateway>,
-    authorizer: Arc<dyn Authorizer>,
-    cache: Arc<ObjectCache>,
-) -> Arc<Service> {
-    let service = Service::new(registry, gateway, authorizer, cache, &parts.limits);
-    service.node_name.get_or_init(|| parts.agent.name.clone());
-    service
 }
 
 /// The store's own tasks are its own; its failure is the node's.

@@ -79,6 +79,11 @@ pub struct ClusterServices<'a> {
     pub restarts: Restarts,
 }
 
+fn register_network_metrics(core: &Core, body: &MeshStack) {
+    let counts = NetworkMetrics { mesh: body.mesh.clone(), endpoint: body.endpoint.clone() };
+    core.service.metrics.extend(|registry| registry.register_collector(Box::new(counts)));
+}
+
 impl ClusterServices<'_> {
     /// The children; the doors to the cluster are open when this returns.
     pub fn children(&self, core: &Core, body: &MeshStack) -> Vec<Child> {
@@ -105,9 +110,9 @@ impl ClusterServices<'_> {
             world: self.world.clone(),
         };
         let _ = core.service.cluster.set(members.shared());
+        core.service.node_name.get_or_init(|| self.settings.name.clone());
         crate::cluster::node_reports::serve(&body.mesh, &core.registry);
-        let counts = NetworkMetrics { mesh: body.mesh.clone(), endpoint: body.endpoint.clone() };
-        core.service.metrics.extend(|registry| registry.register_collector(Box::new(counts)));
+        register_network_metrics(core, body);
         self.start_telemetry(core, body);
         let keys = self.key_ring(body, &identity);
         let quorum_controller = self.quorum_controller(core, body, &cluster_config, Arc::new(keys), holds_key);
