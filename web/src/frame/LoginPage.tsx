@@ -24,7 +24,8 @@ function Entrance({ title, children }: { title: string; children: ComponentChild
 }
 
 export function LoginPage({ methods, hasEnded, message }: Extract<SessionState, { phase: "anonymous" }>): VNode {
-  const failure = loginError.value ?? (hasEnded ? undefined : message);
+  // A node sends a generic message with every 401. Only `shoal dashboard`, which offers no methods, sends a cause.
+  const failure = loginError.value ?? (methods.length === 0 ? message : undefined);
   const hasOidc = methods.includes("oidc");
   const oidcAddress = withQuery("/ui/auth/oidc", { next: location.pathname + location.search });
   return (
