@@ -41,6 +41,7 @@ mod request;
 mod resource_quota;
 mod runtime_class;
 mod service_account;
+mod sleep_state;
 mod storage;
 mod subject_restriction;
 mod toleration;
@@ -83,6 +84,7 @@ pub fn standard(
         .with_plugin(NamespaceLifecycle)
         .with_plugin(service_account::ServiceAccount)
         .with_plugin(node_taint::TaintNodesByCondition)
+        .with_plugin(sleep_state::KeepSleepState)
         .with_plugin(priority::Priority::new())
         .with_plugin(failure_policy::ApplyFailurePolicy {
             initial: failure_policy.into(),

@@ -15,6 +15,7 @@ use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_model::selector::LabelSelector;
 use shoal_model::{ObjectKey, ResourceId};
+pub use shoal_plan::net::hold::ASLEEP_ANNOTATION as ASLEEP;
 use shoal_plan::net::hold::ServiceHold;
 use shoal_plan::net::services::Services;
 use shoal_plan::net::{Protocol, ingress};
@@ -22,8 +23,6 @@ use shoal_plan::{Snapshot, backend, select};
 
 /// The user's annotation: the idle time after which the workload sleeps.
 pub const SLEEP_AFTER: &str = "shoal.dev/sleep-after";
-/// The planner's annotation on a sleeping workload: the replicas to wake up with.
-pub const ASLEEP: &str = "shoal.dev/asleep";
 pub const AUTOSCALERS: ResourceId = ResourceId::new("autoscaling", "horizontalpodautoscalers");
 
 /// A Deployment or StatefulSet that has one of the annotations, or an autoscaler with `minReplicas: 0`.

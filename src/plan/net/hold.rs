@@ -18,6 +18,8 @@ use shoal_model::{Cidr, ObjectKey};
 
 /// The annotation of a Service that has a [`ServiceHold`] as JSON.
 pub const HOLD_ANNOTATION: &str = "shoal.dev/hold";
+/// The planner's annotation on a sleeping workload: the replicas to wake up with.
+pub const ASLEEP_ANNOTATION: &str = "shoal.dev/asleep";
 /// The longest time for which a connection or request is held. A Linux client gives up connecting after 127 s.
 pub const HOLD_TIMEOUT: Duration = Duration::from_secs(120);
 /// The most connections that one node holds for one Service. Ingress requests have a separate limit of the same size.

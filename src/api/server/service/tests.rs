@@ -35,6 +35,7 @@ mod quota;
 mod request_metrics;
 mod rights;
 mod services;
+mod sleep_state;
 mod tasks;
 mod tracing;
 mod unreadable;
