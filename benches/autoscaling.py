@@ -61,7 +61,7 @@ async def get(address: str, host: str) -> None:
 
 
 async def burn_cpu(name: str) -> None:
-    process = await asyncio.create_subprocess_exec("kubectl", "exec", f"deployment/{name}", "--", "cpu", "10")
+    process = await asyncio.create_subprocess_exec("kubectl", "exec", f"deployment/{name}", "--", "cpu", "10", stdout=subprocess.DEVNULL)
     await process.wait()
 
 
