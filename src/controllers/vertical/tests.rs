@@ -138,7 +138,7 @@ fn vertical_never_restarts_a_container_changes_the_qos_class_or_fights_an_autosc
             HIGH,
             |case| {
                 case.container()["resizePolicy"] =
-                    json!([{ "resourceName": "memory", "restartPolicy": "RestartContainer" }])
+                    json!([{ "resourceName": "memory", "restartPolicy": "RestartContainer" }]);
             },
             "920m 400Mi ResizeSkipped",
         ),
