@@ -36,6 +36,7 @@ mod quota;
 mod request_metrics;
 mod rights;
 mod services;
+mod sleep_state;
 mod tasks;
 mod tracing;
 mod unreadable;
