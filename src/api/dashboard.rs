@@ -27,6 +27,7 @@ use http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, HeaderValue, X_CONTEN
 use http::{Method, Request, Response};
 
 pub use self::bundle::{BundleFile, install_bundle, installed_bundle};
+use self::pages::PlainFiles;
 use crate::codec::answer;
 use crate::codec::negotiate::Encoding;
 use crate::request::body::{self, Body};
@@ -37,6 +38,9 @@ use shoal_kube::status::Status;
 
 /// The policy of every response that is not a page.
 const DATA_POLICY: &str = "sandbox; default-src 'none'; frame-ancestors 'none'";
+
+/// Belongs to the installed bundle, which a process sets once.
+static PLAIN_FILES: PlainFiles = PlainFiles::empty();
 
 /// Whether `path` belongs to the dashboard.
 pub fn is_dashboard_path(path: &str) -> bool {
@@ -59,7 +63,7 @@ pub fn serve<'a>(
             oidc::CALLBACK_PATH => oidc::finish(service, request, peer).await,
             path if path.starts_with("/ui/auth/") => Err(Status::no_such_path()),
             path if path.starts_with("/ui/api/") => forward::serve(service, request, peer).await,
-            _ => return pages::serve(installed_bundle(), &request),
+            _ => return pages::serve(installed_bundle(), &PLAIN_FILES, &request),
         };
         let mut response = result.unwrap_or_else(|status| answer::failure(&status, Encoding::Json));
         let headers = response.headers_mut();

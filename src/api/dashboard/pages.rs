@@ -1,13 +1,16 @@
 //! The static files of the dashboard. They need no credentials.
 
+use std::collections::BTreeMap;
 use std::io::Read as _;
 
+use bytes::Bytes;
 use flate2::read::GzDecoder;
 use http::header::{
     ACCEPT_ENCODING, ALLOW, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_SECURITY_POLICY, HeaderName, HeaderValue,
     LOCATION, REFERRER_POLICY, VARY, X_CONTENT_TYPE_OPTIONS,
 };
 use http::{Method, Request, Response, StatusCode};
+use parking_lot::Mutex;
 
 use super::bundle::BundleFile;
 use crate::codec::answer;
@@ -24,9 +27,33 @@ const NO_BUNDLE: &str = "This shoal binary was built without the dashboard.\n\n\
     Install a release binary, or run `make web` in the source tree and build again.\n\
     Then restart the voters with that binary.\n";
 
+/// The decompressed files of one bundle, by path, for clients that do not accept gzip.
+///
+/// All responses share one copy, because an anonymous client can leave any number of them unread.
+pub struct PlainFiles(Mutex<BTreeMap<&'static str, Bytes>>);
+
+impl PlainFiles {
+    pub const fn empty() -> Self {
+        Self(Mutex::new(BTreeMap::new()))
+    }
+
+    /// Returns `None` if the file is damaged.
+    fn content(&self, file: &BundleFile) -> Option<Bytes> {
+        let mut files = self.0.lock();
+        if let Some(content) = files.get(file.path) {
+            return Some(content.clone());
+        }
+        let mut plain = Vec::new();
+        GzDecoder::new(file.gzip).read_to_end(&mut plain).ok()?;
+        let content = Bytes::from(plain);
+        files.insert(file.path, content.clone());
+        Some(content)
+    }
+}
+
 /// Serves a file of `bundle`. A path that names none is a route of the page, and gets `index.html`.
-pub fn serve(bundle: &[BundleFile], request: &Request<Body>) -> Response<Body> {
-    let mut response = select(bundle, request);
+pub fn serve(bundle: &[BundleFile], plain: &PlainFiles, request: &Request<Body>) -> Response<Body> {
+    let mut response = select(bundle, plain, request);
     let headers = response.headers_mut();
     for (name, value) in [
         (CONTENT_SECURITY_POLICY, PAGE_POLICY),
@@ -40,7 +67,7 @@ pub fn serve(bundle: &[BundleFile], request: &Request<Body>) -> Response<Body> {
     if request.method() == Method::HEAD { body::head(response) } else { response }
 }
 
-fn select(bundle: &[BundleFile], request: &Request<Body>) -> Response<Body> {
+fn select(bundle: &[BundleFile], plain: &PlainFiles, request: &Request<Body>) -> Response<Body> {
     if !matches!(*request.method(), Method::GET | Method::HEAD) {
         let mut response = message(StatusCode::METHOD_NOT_ALLOWED, "Pages support only GET and HEAD.\n");
         response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
@@ -56,20 +83,19 @@ fn select(bundle: &[BundleFile], request: &Request<Body>) -> Response<Body> {
     let accepts_gzip = offered(request.headers(), &ACCEPT_ENCODING).contains(&"gzip");
     match find(path) {
         None if path.starts_with(ASSETS) => answer::no_page(),
-        file => send(file.unwrap_or(index), accepts_gzip),
+        file => send(file.unwrap_or(index), plain, accepts_gzip),
     }
 }
 
-fn send(file: &BundleFile, accepts_gzip: bool) -> Response<Body> {
+fn send(file: &BundleFile, plain: &PlainFiles, accepts_gzip: bool) -> Response<Body> {
     let mut response = answer::response(content_type(file.path), file.gzip);
     if accepts_gzip {
         response.headers_mut().insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
     } else {
-        let mut plain = Vec::new();
-        if GzDecoder::new(file.gzip).read_to_end(&mut plain).is_err() {
+        let Some(content) = plain.content(file) else {
             return message(StatusCode::INTERNAL_SERVER_ERROR, "The embedded file is damaged.\n");
-        }
-        *response.body_mut() = body::full(plain);
+        };
+        *response.body_mut() = body::full(content);
     }
     let caching = if file.path.starts_with(ASSETS) { "public, max-age=31536000, immutable" } else { "no-cache" };
     response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static(caching));

@@ -5,9 +5,10 @@ use std::io::Write as _;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use http::{Request, Response};
+use http_body_util::BodyExt as _;
 
 use crate::dashboard::bundle::BundleFile;
-use crate::dashboard::pages::serve;
+use crate::dashboard::pages::{PlainFiles, serve};
 use crate::request::body::{self, Body};
 use crate::server::service::tests::read;
 
@@ -19,7 +20,7 @@ fn file(path: &'static str, content: &str) -> BundleFile {
 
 fn request(bundle: &[BundleFile], method: &str, path: &str, encoding: &str) -> Response<Body> {
     let request = Request::builder().method(method).uri(path).header("accept-encoding", encoding);
-    serve(bundle, &request.body(body::empty()).unwrap())
+    serve(bundle, &PlainFiles::empty(), &request.body(body::empty()).unwrap())
 }
 
 #[tokio::test]
@@ -51,4 +52,18 @@ async fn dashboard_without_a_bundle_says_how_to_get_one() {
     let response = read(request(&[], "GET", "/ui/", "gzip")).await;
     assert_eq!(response.code, 404);
     assert!(response.text.contains("make web"), "{}", response.text);
+}
+
+#[tokio::test]
+async fn dashboard_responses_without_gzip_share_one_buffer() {
+    let bundle = [file("index.html", "page"), file("assets/main-1.js", "script")];
+    let plain = PlainFiles::empty();
+    let mut contents = Vec::new();
+    for path in ["/ui/", "/ui/nodes", "/ui/assets/main-1.js"] {
+        let request = Request::get(path).body(body::empty()).unwrap();
+        let mut content = serve(&bundle, &plain, &request).into_body();
+        contents.push(content.frame().await.unwrap().unwrap().into_data().unwrap());
+    }
+    assert_eq!(contents, ["page", "page", "script"]);
+    assert_eq!(contents[0].as_ptr(), contents[1].as_ptr());
 }
