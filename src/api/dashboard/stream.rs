@@ -32,6 +32,8 @@ use shoal_kube::status::{Reason, Status};
 pub const WINDOW_BYTES: usize = 1 << 20;
 /// Open streams on one socket.
 pub const MAX_STREAMS: usize = 256;
+/// The maximum size of a message from the client. A stream retains its `open` message until it ends.
+pub const MAX_CONTROL_BYTES: usize = 16 << 10;
 /// The maximum payload of a data frame.
 const FRAME_BYTES: usize = 64 << 10;
 /// Messages that wait for the socket.
@@ -81,7 +83,7 @@ pub async fn serve(service: &Arc<Service>, mut request: Request<Body>, peer: &Pe
     let (output, queue) = mpsc::channel(QUEUED_MESSAGES);
     let multiplexer = Multiplexer { service: Arc::clone(service), login, headers, peer, output };
     hold.run(async move {
-        let Some(socket) = handshake.open().await else { return };
+        let Some(socket) = handshake.open_with_limit(MAX_CONTROL_BYTES).await else { return };
         let (sink, source) = socket.split();
         tokio::select! {
             () = multiplexer.dispatch(source) => {}

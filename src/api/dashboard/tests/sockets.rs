@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use tokio_tungstenite::tungstenite::Message;
 
 use super::browser::{Browser, CORE, ClientSocket, SESSION, skip_two_seconds, start_api};
-use crate::dashboard::stream::{MAX_STREAMS, WINDOW_BYTES};
+use crate::dashboard::stream::{MAX_CONTROL_BYTES, MAX_STREAMS, WINDOW_BYTES};
 use crate::server::service::tests::{config_map, pod};
 
 async fn send(socket: &mut ClientSocket, message: Value) {
@@ -117,6 +117,17 @@ async fn dashboard_stream_limits_its_open_streams() {
     send(&mut socket, json!({ "type": "close", "id": 0 })).await;
     open(&mut socket, 1000, &watch).await;
     assert_eq!(next(&mut socket).await["type"], "opened");
+}
+
+#[tokio::test]
+async fn dashboard_stream_closes_on_an_oversized_message() {
+    let api = start_api().await;
+    let mut socket = Browser::log_in(&api).await.connect("/ui/stream").await.unwrap();
+    let watch = |padding: usize| format!("{CORE}/configmaps?watch=1&padding={}", "x".repeat(padding));
+    open(&mut socket, 1, &watch(MAX_CONTROL_BYTES - 200)).await;
+    assert_eq!(next(&mut socket).await["id"], 1);
+    open(&mut socket, 2, &watch(MAX_CONTROL_BYTES)).await;
+    expect_close(&mut socket).await;
 }
 
 #[tokio::test]

@@ -85,10 +85,13 @@ pub fn accept(incoming: &mut Incoming, known: &[Subprotocol]) -> Result<(Handsha
 impl Handshake {
     /// The connection, once the answer has gone out; `None` where the client went first.
     pub async fn open(self) -> Option<Socket> {
+        self.open_with_limit(MAX_MESSAGE_BYTES).await
+    }
+
+    /// Like [`Self::open`]. A message from the client that exceeds `max_bytes` is a read error.
+    pub async fn open_with_limit(self, max_bytes: usize) -> Option<Socket> {
         let upgraded = self.upgrade.await.ok()?;
-        let config = WebSocketConfig::default()
-            .max_message_size(Some(MAX_MESSAGE_BYTES))
-            .max_frame_size(Some(MAX_MESSAGE_BYTES));
+        let config = WebSocketConfig::default().max_message_size(Some(max_bytes)).max_frame_size(Some(max_bytes));
         Some(WebSocketStream::from_raw_socket(TokioIo::new(upgraded), Role::Server, Some(config)).await)
     }
 }
