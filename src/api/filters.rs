@@ -8,6 +8,7 @@ pub(crate) mod context;
 pub(crate) mod fairness;
 pub(crate) mod impersonation;
 pub(crate) mod limits;
+pub(crate) mod login_limits;
 pub(crate) mod observation;
 pub(crate) mod refusals;
 pub(crate) mod seats;

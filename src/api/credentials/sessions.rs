@@ -28,7 +28,7 @@ use shoal_world::pool;
 
 /// The maximum lifetime of a session.
 pub const SESSION_LIFETIME: Duration = Duration::from_hours(10);
-/// The sessions of one user, or of the ServiceAccounts of one namespace. Another log-in replaces the oldest.
+/// The sessions of one user, or of the ServiceAccounts of one namespace. Another log-in replaces one of them.
 pub const MAX_SESSIONS_PER_USER: usize = 32;
 /// The sessions of a cluster.
 const MAX_SESSIONS: usize = 2048;
@@ -137,11 +137,13 @@ pub struct SessionStore {
     registry: Arc<Registry>,
     /// Serializes this node's log-ins, so that they cannot exceed the limits together.
     creating: Mutex<()>,
+    /// Serializes this node's log-outs, so that concurrent requests with one cookie cause one write.
+    ending: Mutex<()>,
 }
 
 impl SessionStore {
     pub fn new(registry: Arc<Registry>) -> Self {
-        Self { registry, creating: Mutex::default() }
+        Self { registry, creating: Mutex::default(), ending: Mutex::default() }
     }
 
     /// Returns `None` if the session has expired, was revoked, or never existed.
@@ -198,6 +200,16 @@ impl SessionStore {
         Ok(sessions)
     }
 
+    /// Deletes a session that [`Self::find`] has returned, unless it is already deleted.
+    pub async fn log_out(&self, session: &DashboardSession) -> Result<(), Status> {
+        let _ending = self.ending.lock().await;
+        let id = session.info.id.as_str();
+        if self.registry.store().get(&key_of(id)).is_none() {
+            return Ok(());
+        }
+        self.revoke(&[id]).await
+    }
+
     /// Deletes sessions by their IDs.
     pub async fn revoke(&self, ids: &[&str]) -> Result<(), Status> {
         for batch in ids.chunks(Txn::MAX_OPS) {
@@ -249,6 +261,8 @@ impl SessionStore {
 fn obsolete<'a>(stored: &'a [SessionInfo], new: &SessionInfo) -> impl Iterator<Item = &'a SessionInfo> + use<'a> {
     let (expired, mut live): (Vec<_>, Vec<_>) = stored.iter().partition(|old| old.expires <= new.created);
     live.retain(|old| holder(&old.user) == holder(&new.user));
+    // A ServiceAccount replaces its own sessions first, so it cannot end all others of its namespace. The sort is stable.
+    live.sort_by_key(|old| old.user != new.user);
     live.truncate((live.len() + 1).saturating_sub(MAX_SESSIONS_PER_USER));
     live.into_iter().chain(expired)
 }

@@ -104,6 +104,7 @@ pub async fn create(
     };
     let store = &service.dashboard_sessions;
     let write = async {
+        let _pending = service.login_limits.admit_user(&caller.identity, created)?;
         // The new cookie replaces the old one, so the user could never log out of that session.
         if let Some(previous) = &previous {
             store.revoke(&[&previous.session_id()]).await?;
@@ -141,7 +142,7 @@ async fn log_out(service: &Service, mut head: Parts, peer: &Peer) -> Result<Resp
         // Only for the audit log: a session whose token has expired must end too.
         set_bearer(&mut head.headers, &session.credential.token)?;
         let audit = identify(service, head, peer).await.map(|incoming| incoming.audit).unwrap_or_default();
-        let result = deadline::within(WRITE_TIMEOUT, Box::pin(store.revoke(&[&session.info.id]))).await;
+        let result = deadline::within(WRITE_TIMEOUT, Box::pin(store.log_out(&session))).await;
         audit.set_result(200, &result);
         result?;
     }

@@ -41,7 +41,8 @@ impl Filter for AddressLimit {
     }
 }
 
-fn host_of(address: IpAddr) -> IpAddr {
+/// Returns the address under which a client is counted: an IPv4 address, or an IPv6 /64.
+pub fn host_of(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> IPV6_HOST_BITS << IPV6_HOST_BITS).into(),
         address @ IpAddr::V4(_) => address,

@@ -30,6 +30,7 @@ use crate::filters::context::{AUDIT_ID, RequestContext};
 use crate::filters::fairness::FairnessFilter;
 use crate::filters::impersonation::ImpersonationFilter;
 use crate::filters::limits::{AddressLimit, BODY_UNIT_BYTES, BodyLimit, UserLimit};
+use crate::filters::login_limits::LoginLimits;
 use crate::filters::observation::Observation;
 use crate::filters::refusals::RefusalLog;
 use crate::filters::seats::ConcurrencyLimit;
@@ -116,6 +117,7 @@ pub struct Service {
     /// The name of this node, which the dashboard shows.
     pub node_name: OnceLock<String>,
     pub(crate) dashboard_sessions: SessionStore,
+    pub(crate) login_limits: LoginLimits,
     pub(crate) refusals: Arc<RefusalLog>,
     filters: Vec<Box<dyn Filter>>,
     resources: ResourceHandlers,
@@ -140,12 +142,7 @@ impl Service {
         let tokens = Arc::new(ServiceAccountTokens::new(Arc::clone(&registry)));
         let oidc = Arc::<OidcUsers>::default();
         let metrics = metrics_with(&registry);
-        let streams = OpenStreams {
-            shares: UserShares::new(limits.streams),
-            metrics: metrics.clone(),
-            stop: CancellationToken::new(),
-            sessions: TaskTracker::new(),
-        };
+        let streams = stream_limit(limits.streams, &metrics);
         let auth_webhooks = Arc::<AuthWebhooks>::default();
         registry.authorization_webhook().install(auth_webhooks.clone());
         let webhook_tokens = WebhookTokens(Arc::clone(&auth_webhooks));
@@ -165,6 +162,7 @@ impl Service {
             auth_webhooks: Arc::clone(&auth_webhooks),
             node_name: OnceLock::new(),
             dashboard_sessions: SessionStore::new(Arc::clone(&registry)),
+            login_limits: LoginLimits::default(),
             refusals: Arc::default(),
             filters: Vec::new(),
             resources: ResourceHandlers {
@@ -347,6 +345,15 @@ fn metrics_with(registry: &Registry) -> Metrics {
     metrics.extend(|metrics| registry.admission_metrics().register(metrics));
     metrics.extend(|metrics| registry.register_metrics(metrics));
     metrics
+}
+
+fn stream_limit(capacity: usize, metrics: &Metrics) -> OpenStreams {
+    OpenStreams {
+        shares: UserShares::new(capacity),
+        metrics: metrics.clone(),
+        stop: CancellationToken::new(),
+        sessions: TaskTracker::new(),
+    }
 }
 
 /// Spreads the causal ids of restarted processes apart; never zero, which means "none".

@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use super::browser::{ACCOUNT, Browser, CORE, SESSION, issue_token, start_api};
 use crate::credentials::sessions::MAX_SESSIONS_PER_USER;
+use crate::filters::login_limits::USER_RATE;
 use crate::request::peer::Peer;
 use shoal_model::{ResourceId, Scope};
 use shoal_registry::identity::Identity;
@@ -116,4 +117,36 @@ async fn dashboard_login_beyond_the_limit_replaces_the_oldest_session() {
     }
     assert_eq!((browsers[0].get(SESSION).await.code, browsers[1].get(SESSION).await.code), (401, 200));
     assert_eq!(api.get(SESSIONS).await["items"].as_array().unwrap().len(), MAX_SESSIONS_PER_USER);
+}
+
+#[tokio::test]
+async fn dashboard_login_replaces_its_own_sessions_before_others_of_the_namespace() {
+    let api = start_api().await;
+    api.set_time(0);
+    api.ok("POST", &format!("{CORE}/serviceaccounts"), json!({ "metadata": { "name": "viewer" } })).await;
+    let request = json!({ "spec": { "expirationSeconds": 3600 } });
+    let issued = api.ok("POST", &format!("{CORE}/serviceaccounts/viewer/token"), request).await;
+    let response = Browser::new(&api).send("POST", SESSION, json!({ "token": issued["status"]["token"] })).await;
+    let viewer = Browser::new(&api).with_cookie_of(&response);
+    for second in 1..=MAX_SESSIONS_PER_USER {
+        api.set_time(second as u64);
+        Browser::log_in(&api).await;
+    }
+    assert_eq!(viewer.get(SESSION).await.code, 200);
+    assert_eq!(api.get(SESSIONS).await["items"].as_array().unwrap().len(), MAX_SESSIONS_PER_USER);
+}
+
+#[tokio::test]
+async fn dashboard_login_beyond_the_rate_is_rejected() {
+    let api = start_api().await;
+    api.set_time(0);
+    let browser = Browser::new(&api);
+    let login = json!({ "token": issue_token(&api, 3600).await });
+    for _ in 0..USER_RATE.burst {
+        assert_eq!(browser.send("POST", SESSION, login.clone()).await.code, 200);
+    }
+    assert_eq!(browser.send("POST", SESSION, login.clone()).await.code, 429);
+    assert_eq!(api.get(SESSIONS).await["items"].as_array().unwrap().len(), USER_RATE.burst as usize);
+    api.set_time(USER_RATE.interval.as_secs());
+    assert_eq!(browser.send("POST", SESSION, login).await.code, 200);
 }
