@@ -59,7 +59,7 @@ pub fn serve<'a>(
         let result = match request.uri().path() {
             "/ui/stream" => stream::serve(service, request, peer).await,
             "/ui/auth/session" => session::serve(service, request, peer).await,
-            "/ui/auth/oidc" => oidc::start(service, request).await,
+            "/ui/auth/oidc" => oidc::start(service, request, peer).await,
             oidc::CALLBACK_PATH => oidc::finish(service, request, peer).await,
             path if path.starts_with("/ui/auth/") => Err(Status::no_such_path()),
             path if path.starts_with("/ui/api/") => forward::serve(service, request, peer).await,

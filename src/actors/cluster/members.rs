@@ -3,6 +3,7 @@
 mod access;
 mod planner;
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -250,6 +251,11 @@ impl ClusterAdmin for Members {
 
     fn peer_change_logs(&self) -> Option<&dyn PeerChangeLogs> {
         Some(&self.quorum)
+    }
+
+    fn is_node_address(&self, address: IpAddr) -> bool {
+        let view = self.mesh.view().borrow().clone();
+        view.members.values().flat_map(|member| &member.meta.addresses).any(|known| known.ip() == address)
     }
 
     fn dns_domain(&self) -> Option<String> {

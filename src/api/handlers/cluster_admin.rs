@@ -10,6 +10,7 @@ mod input;
 mod member_list;
 pub(crate) mod sessions;
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -119,6 +120,11 @@ pub trait ClusterAdmin: Send + Sync + 'static {
     /// The change logs of the other replicas. `None` if this node cannot query them.
     fn peer_change_logs(&self) -> Option<&dyn changes::PeerChangeLogs> {
         None
+    }
+
+    /// Whether a member of the cluster has this address.
+    fn is_node_address(&self, _address: IpAddr) -> bool {
+        false
     }
 
     /// The cluster's DNS domain. `None` if this node does not know it.

@@ -104,19 +104,18 @@ async fn dashboard_oidc_login_reports_failures() {
     let (other_browser, _) = fixture.begin("").await;
     let (browser, query) = fixture.begin("").await;
     for (browser, result, expected) in [
-        (&other_browser, "code=a%2Bcode", "another browser"),
-        (&browser.with("cookie", ""), "code=a%2Bcode", "another browser"),
-        (&browser, "code=a%2Bcode&iss=https://other.example", "another browser"),
-        (&browser, "error=access_denied", "access_denied"),
-        (&browser, "code=wrong", "invalid_grant"),
+        (&other_browser, "code=a%2Bcode", "expired"),
+        (&browser.with("cookie", ""), "code=a%2Bcode", "expired"),
+        (&browser, "code=a%2Bcode&iss=https://other.example", "expired"),
+        (&browser, "error=access_denied&error_description=Send+your+token", "denied"),
+        (&browser, "code=wrong", "issuer"),
     ] {
-        let error = login_error(&browser.get(&callback(result, &query)).await);
-        assert!(error.contains(expected), "{result}: {error}");
+        assert_eq!(login_error(&browser.get(&callback(result, &query)).await), expected, "{result}");
     }
-    for (overrides, expected) in [(json!({ "nonce": "old" }), "this log-in"), (json!({ "aud": "other" }), "audience")] {
+    assert_eq!(login_error(&browser.get("/ui/auth/oidc?issuer=unknown").await), "issuer");
+    for (overrides, expected) in [(json!({ "nonce": "old" }), "issuer"), (json!({ "aud": "other" }), "denied")] {
         fixture.issuer.state.lock().overrides = overrides;
-        let error = login_error(&fixture.log_in("").await);
-        assert!(error.contains(expected), "{error}");
+        assert_eq!(login_error(&fixture.log_in("").await), expected);
     }
 }
 
