@@ -157,7 +157,7 @@ pub async fn finish(service: &Service, request: Request<Body>, peer: &Peer) -> R
     let Some(pending) = PendingLogin::read(&head.headers).filter(is_same_login) else {
         return report(service, address, &LoginFailure::Expired);
     };
-    let mut response = match redeem(service, head, peer, &pending, &query).await {
+    let mut response = match redeem(service, head, peer, address, &pending, &query).await {
         Ok(session) => {
             let mut response = redirect(own_page(&pending.next))?;
             session.set_cookie(response.headers_mut());
@@ -173,6 +173,7 @@ async fn redeem(
     service: &Service,
     mut head: Parts,
     peer: &Peer,
+    address: Option<IpAddr>,
     pending: &PendingLogin,
     query: &Query,
 ) -> Result<NewSession, LoginFailure> {
@@ -183,6 +184,10 @@ async fn redeem(
     let client = service.oidc.login_client(Some(&pending.issuer)).ok_or_else(LoginFailure::unknown_issuer)?;
     let attempt = pending.attempt(&head.headers);
     let now = service.registry.world().clock.now();
+    // An anonymous client can choose its own log-in cookie, so a matching `state` proves nothing about the code.
+    if address.is_some_and(|address| !service.login_limits.admit_address(address, now)) {
+        return Err(LoginFailure::Unavailable("too many log-ins from this address".to_owned()));
+    }
     let tokens = client.exchange_code(&attempt, code, now).await?;
     let token_claims = claims(&tokens.id_token).map_err(LoginFailure::Issuer)?;
     if text(&token_claims, "/iss") != pending.issuer || text(&token_claims, "/nonce") != attempt.nonce {

@@ -25,7 +25,9 @@ const DEFAULT_SCOPES: [&str; 4] = ["email", "profile", "groups", "offline_access
 const DISCOVERY_TTL: Duration = Duration::from_hours(1);
 const DISCOVERY_FAILURE_TTL: Duration = Duration::from_secs(10);
 /// Concurrent code exchanges. A client needs no credentials to cause one.
-const MAX_EXCHANGES: usize = 16;
+pub const MAX_EXCHANGES: usize = 16;
+/// How long a code exchange waits for one of the others to end.
+const EXCHANGE_QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_RESPONSE_BYTES: usize = 1 << 20;
 
 /// Why no tokens were obtained.
@@ -125,8 +127,9 @@ impl LoginClient {
         code: &str,
         now: Timestamp,
     ) -> Result<IssuedTokens, TokenExchangeError> {
-        let busy = |_| TokenExchangeError::Unavailable("too many log-ins are in progress; try again".to_owned());
-        let _permit = self.exchanges.try_acquire().map_err(busy)?;
+        let busy = || TokenExchangeError::Unavailable("too many log-ins are in progress".to_owned());
+        let permit = tokio::time::timeout(EXCHANGE_QUEUE_TIMEOUT, self.exchanges.acquire()).await;
+        let _permit = permit.ok().and_then(Result::ok).ok_or_else(busy)?;
         let form = vec![
             ("grant_type", "authorization_code"),
             ("code", code),

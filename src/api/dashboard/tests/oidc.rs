@@ -7,7 +7,9 @@ use serde_json::json;
 use super::browser::{Browser, SESSION};
 use super::issuer::{TOKEN_SECONDS, TestIssuer};
 use crate::credentials::oidc::Issuer;
-use crate::credentials::oidc::login::encode_form;
+use crate::credentials::oidc::login::{MAX_EXCHANGES, encode_form};
+use crate::filters::login_limits::ADDRESS_RATE;
+use crate::request::peer::ConnectionOrigin;
 use crate::server::service::tests::{TestApi, TestResponse};
 use shoal_registry::query::Query;
 
@@ -116,6 +118,41 @@ async fn dashboard_oidc_login_reports_failures() {
     for (overrides, expected) in [(json!({ "nonce": "old" }), "issuer"), (json!({ "aud": "other" }), "denied")] {
         fixture.issuer.state.lock().overrides = overrides;
         assert_eq!(login_error(&fixture.log_in("").await), expected);
+    }
+}
+
+#[tokio::test]
+async fn dashboard_oidc_exchange_waits_for_its_turn() {
+    let fixture = Fixture::start().await;
+    let (browser, query) = fixture.begin("").await;
+    let path = callback("code=wrong", &query);
+    for response in futures::future::join_all((0..=MAX_EXCHANGES).map(|_| browser.get(&path))).await {
+        assert_eq!(login_error(&response), "issuer", "every code reaches the issuer");
+    }
+}
+
+#[tokio::test]
+async fn dashboard_oidc_exchanges_are_limited_by_client_address() {
+    let fixture = Fixture::start().await;
+    let (browser, query) = fixture.begin("").await;
+    let path = callback("code=wrong", &query);
+    // The addresses only label requests within the process.
+    let from = |sender: &str, named: &str| {
+        let mut client = browser.with("x-real-ip", named);
+        client.peer.client = Some(ConnectionOrigin { address: sender.parse().unwrap(), via: None });
+        client
+    };
+    for _ in 0..ADDRESS_RATE.burst {
+        assert_eq!(login_error(&from("192.0.2.1:1", "").get(&path).await), "issuer");
+    }
+    for (sender, named, expected) in [
+        ("192.0.2.1:2", "", "unavailable"),
+        ("192.0.2.1:2", "192.0.2.2", "unavailable"),
+        ("127.0.0.1:2", "192.0.2.1", "unavailable"),
+        ("127.0.0.1:2", "192.0.2.2", "issuer"),
+        ("192.0.2.3:2", "192.0.2.1", "issuer"),
+    ] {
+        assert_eq!(login_error(&from(sender, named).get(&path).await), expected, "{sender} for {named}");
     }
 }
 
