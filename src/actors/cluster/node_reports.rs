@@ -52,7 +52,8 @@ struct ChangeReports(Arc<Registry>);
 impl Protocol for ChangeReports {
     const ACTOR: &'static str = "changes/reports";
     const VERSION: u16 = 1;
-    const CLASS: Class = Class::Control;
+    /// On `Control`, reports would delay liveness and the controllers. A frame of `Bulk` is too small for a report.
+    const CLASS: Class = Class::Watch;
     type Request = ChangeQuery;
     /// A [`ChangeReport`] in JSON, so that releases can add fields.
     type Answer = String;

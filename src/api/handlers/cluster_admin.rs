@@ -212,6 +212,7 @@ pub(crate) struct AdminHandler<'a> {
     pub authorizer: &'a Arc<dyn Authorizer>,
     /// `None` until the node has joined a cluster.
     pub cluster: Option<&'a Arc<dyn ClusterAdmin>>,
+    pub fan_outs: &'a changes::FanOutLimit,
 }
 
 impl AdminHandler<'_> {
@@ -220,7 +221,7 @@ impl AdminHandler<'_> {
         let path = &std::mem::take(&mut incoming.path);
         if path == changes::PATH {
             let peers = self.cluster.and_then(|cluster| cluster.peer_change_logs());
-            return Box::pin(changes::serve(self.registry, &**self.authorizer, peers, incoming)).await;
+            return Box::pin(changes::serve(self.registry, &**self.authorizer, peers, self.fan_outs, incoming)).await;
         }
         if let Some(question) = path.strip_prefix(explain::PREFIX) {
             let planner = self.cluster.and_then(|cluster| cluster.planner());

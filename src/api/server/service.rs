@@ -38,6 +38,7 @@ use crate::filters::shares::Shares;
 use crate::filters::user_shares::UserShares;
 use crate::gateway::NodeGateway;
 use crate::handlers::aggregation::{self, Aggregator};
+use crate::handlers::cluster_admin::changes::FanOutLimit;
 use crate::handlers::cluster_admin::{self, AdminHandler, ClusterAdmin, sessions};
 use crate::handlers::discovery::Documents;
 use crate::handlers::documents::DocumentHandler;
@@ -122,6 +123,7 @@ pub struct Service {
     filters: Vec<Box<dyn Filter>>,
     resources: ResourceHandlers,
     documents: Documents,
+    fan_outs: FanOutLimit,
     seats: Arc<ConcurrencyLimit>,
     objects: Arc<ObjectCache>,
     causes: AtomicU64,
@@ -178,6 +180,7 @@ impl Service {
                 frames: Arc::default(),
             },
             documents: Documents::default(),
+            fan_outs: FanOutLimit::default(),
             seats: ConcurrencyLimit::new(limits.in_flight),
             objects,
         };
@@ -314,7 +317,8 @@ impl Service {
             return Box::pin(sessions::serve(&self.dashboard_sessions, incoming));
         }
         if cluster_admin::is_cluster_path(&incoming.path) {
-            let handler = AdminHandler { registry, gateway: &**gateway, authorizer, cluster: self.cluster.get() };
+            let cluster = self.cluster.get();
+            let handler = AdminHandler { registry, gateway: &**gateway, authorizer, cluster, fan_outs: &self.fan_outs };
             return Box::pin(handler.serve(incoming));
         }
         if incoming.path.starts_with("/logs") {

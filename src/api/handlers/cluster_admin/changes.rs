@@ -5,8 +5,10 @@ use std::cmp::Reverse;
 use async_trait::async_trait;
 use http::{Method, Response};
 use serde_json::json;
+use tokio::sync::Semaphore;
 
 use crate::codec::answer;
+use crate::filters::user_shares::UserShares;
 use crate::request::body::Body;
 use crate::request::incoming::Incoming;
 use shoal_kube::catalog::Catalog;
@@ -15,6 +17,7 @@ use shoal_kube::status::{Reason, Status};
 use shoal_model::ObjectKey;
 use shoal_registry::authz::{Authorizer, Named, RequestAttributes};
 use shoal_registry::change_log::{ChangeQuery, ChangeReport, RECORDED_RESOURCES};
+use shoal_registry::identity::Identity;
 use shoal_registry::query::Query;
 use shoal_registry::{Registry, slow_calls};
 
@@ -24,6 +27,10 @@ pub(super) const PATH: &str = "/shoal/v1/explain/changes";
 const PARAMETERS: [&str; 5] = ["resource", "namespace", "name", "namePrefix", "timeout"];
 /// Maximum length of a parameter: that of an object's name.
 const MAX_PARAMETER_BYTES: usize = 253;
+/// Queries to the other replicas that run at a time. Each replica responds to one with up to 128 KiB.
+const MAX_FAN_OUTS: usize = 8;
+/// Queries that run or wait. A fan-out ends within a second, so this also limits the wait.
+const MAX_QUERIES: usize = 64;
 
 /// The change logs of the other nodes.
 #[async_trait]
@@ -32,10 +39,33 @@ pub trait PeerChangeLogs: Send + Sync {
     async fn query(&self, query: &ChangeQuery) -> Vec<(String, Option<ChangeReport>)>;
 }
 
+/// Limits the load that one node's queries put on the mesh.
+pub(crate) struct FanOutLimit {
+    queries: UserShares,
+    running: Semaphore,
+}
+
+impl Default for FanOutLimit {
+    fn default() -> Self {
+        Self { queries: UserShares::new(MAX_QUERIES), running: Semaphore::new(MAX_FAN_OUTS) }
+    }
+}
+
+impl FanOutLimit {
+    /// Runs `fan_out` when it is its turn. Returns 429 if `user` has too many queries.
+    async fn run<T>(&self, user: &Identity, fan_out: impl Future<Output = T>) -> Result<T, Status> {
+        let _share = self.queries.take(user, 1)?;
+        // The semaphore is never closed.
+        let _permit = self.running.acquire().await;
+        Ok(fan_out.await)
+    }
+}
+
 pub(super) async fn serve(
     registry: &Registry,
     authorizer: &dyn Authorizer,
     peers: Option<&dyn PeerChangeLogs>,
+    limit: &FanOutLimit,
     incoming: Incoming,
 ) -> Result<Response<Body>, Status> {
     if incoming.method != Method::GET {
@@ -55,7 +85,7 @@ pub(super) async fn serve(
     }
     let reports = match peers {
         // A request that waits for a node releases its seat.
-        Some(peers) => slow_calls::track(peers.query(&query)).await,
+        Some(peers) => slow_calls::track(limit.run(&incoming.caller.identity, peers.query(&query))).await?,
         None => Vec::new(),
     };
     let ChangeReport { mut items, mut since } = registry.change_log().report(&query);
@@ -97,4 +127,37 @@ fn parse(query: &Query) -> Result<(&'static Resource, ChangeQuery), Status> {
     }
     let key = ObjectKey::new(resource.id, namespace, name);
     Ok((&**resource, ChangeQuery { key, name_prefix: name_prefix.to_owned(), first_revision: 0 }))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use futures::future::join_all;
+    use tokio::time::{Instant, sleep};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn change_log_fan_outs_take_turns_and_leave_capacity_for_other_users() {
+        let limit = FanOutLimit::default();
+        let jane = Identity::new("jane", &[]);
+        let john = Identity::new("john", &[]);
+        let start = Instant::now();
+        let fan_out = || async move {
+            let second = start.elapsed().as_secs();
+            sleep(Duration::from_secs(1)).await;
+            second
+        };
+        let of_jane = join_all((0..MAX_QUERIES).map(|_| limit.run(&jane, fan_out())));
+        let of_john = async {
+            sleep(Duration::from_millis(500)).await;
+            limit.run(&john, fan_out()).await
+        };
+        let (of_jane, of_john) = tokio::join!(of_jane, of_john);
+        let started_at_once = of_jane.iter().filter(|result| matches!(result, Ok(0))).count();
+        let rejected = of_jane.iter().filter(|result| matches!(result, Err(status) if status.code == 429)).count();
+        assert_eq!((started_at_once, rejected), (MAX_FAN_OUTS, MAX_QUERIES / 2));
+        assert!(of_john.is_ok());
+    }
 }
