@@ -110,19 +110,24 @@ mod tests {
     #[test]
     fn login_rate_is_limited_for_a_service_account_and_for_its_namespace() {
         let limits = LoginLimits::default();
-        let earlier = Timestamp(0);
         for (namespace, account, now, expected) in [
             ("a", "one", START, 16),
             ("a", "two", START, 16),
             ("a", "three", START, 0),
             ("b", "one", START, 16),
             ("a", "one", START + Duration::from_secs(3), 3),
-            // The clock is set back.
-            ("b", "one", earlier, 0),
-            ("b", "one", earlier + Duration::from_secs(1), 1),
         ] {
             assert_eq!(count_admitted(&limits, namespace, account, now), expected, "{namespace}/{account} at {now}");
         }
+    }
+
+    #[test]
+    fn login_bucket_refills_after_the_clock_is_set_back() {
+        let limits = LoginLimits::default();
+        let client = IpAddr::from([192, 0, 2, 1]);
+        let earlier = Timestamp(0);
+        let admitted = [START, earlier, earlier + ADDRESS_RATE.interval].map(|now| limits.admit_address(client, now));
+        assert_eq!(admitted, [true, false, true]);
     }
 
     #[test]
