@@ -213,4 +213,12 @@ fn why_plan_and_trace_work_in_one_namespace_and_hide_the_others() {
     write("--replicas=2");
     let planned = jane(&["plan", "-f", "web.json"]).unwrap();
     assert!(planned.contains("~ spec.replicas: 0 -> 2") && planned.matches("shop/web-").count() == 2, "{planned}");
+
+    node.kubectl(&["cordon", node.kubectl(&["get", "nodes", "-o", "name"]).trim()]);
+    let why = || jane(&["why", "shop-pod"]).unwrap();
+    let hidden = why();
+    assert!(hidden.contains("were unschedulable") && !hidden.contains("(nodes: "), "{hidden}");
+    node.kubectl(&["create", "clusterrole", "node-lister", "--verb=list", "--resource=nodes"]);
+    node.kubectl(&["create", "clusterrolebinding", "node-lister", "--clusterrole=node-lister", "--user=jane"]);
+    wait_for("the names of the rejected nodes", || why().contains("were unschedulable (nodes: "));
 }

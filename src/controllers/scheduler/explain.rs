@@ -37,7 +37,8 @@ pub struct FilterOutcome {
     pub name: &'static str,
     /// The nodes that it took out, of those that the filters before it left.
     pub refused: usize,
-    /// Its reasons, such as `2 Insufficient cpu (nodes: a, b)`. The dashboard parses this form.
+    /// Its reasons, such as `2 Insufficient cpu (nodes: a, b)`. The dashboard parses this form, and the API server
+    /// removes the names for a user who may not list nodes.
     pub reasons: Vec<String>,
 }
 
