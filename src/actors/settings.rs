@@ -338,6 +338,8 @@ pub struct ApiSettings {
     pub max_in_flight: usize,
     /// Bytes of objects in protobuf that are remembered.
     pub protobuf_cache: usize,
+    /// Whether `/ui` is served, and proxied pages are sandboxed.
+    pub is_dashboard_enabled: bool,
     /// The audit log.
     pub audit: AuditSettings,
     /// The export of traces.

@@ -34,10 +34,11 @@ use crate::request::body::{self, Body};
 use crate::request::peer::Peer;
 use crate::request::route::restore_host;
 use crate::server::service::Service;
-use shoal_kube::status::Status;
+use shoal_kube::status::{Reason, Status};
 
 /// The policy of every response that is not a page.
 const DATA_POLICY: &str = "sandbox; default-src 'none'; frame-ancestors 'none'";
+const DISABLED: &str = "the dashboard is turned off; see the setting dashboard.enabled";
 
 /// Belongs to the installed bundle, which a process sets once.
 static PLAIN_FILES: PlainFiles = PlainFiles::empty();
@@ -57,6 +58,7 @@ pub fn serve<'a>(
         restore_host(&mut request);
         let is_head = request.method() == Method::HEAD;
         let result = match request.uri().path() {
+            _ if !service.is_dashboard_enabled() => Err(Status::new(Reason::NotFound, DISABLED)),
             "/ui/stream" => stream::serve(service, request, peer).await,
             "/ui/auth/session" => session::serve(service, request, peer).await,
             "/ui/auth/oidc" => oidc::start(service, request, peer).await,

@@ -92,7 +92,7 @@ async fn serve(settings: NodeSettings, run: &Path) -> Result<Option<Restart>, Fa
             () = node.ready(), if !announced => {
                 announced = true;
                 install::tell_ready();
-                announce(&name, &node.url(), &kubeconfig);
+                announce(&name, &node.url(), &kubeconfig, node.is_dashboard_enabled());
             }
             () = &mut control => {
                 eprintln!("node {name} has left the cluster");
@@ -139,11 +139,13 @@ fn stop_edge(run: &Path) {
 /// Between a node's name and its address, once it is Ready.
 pub const IS_READY: &str = "is Ready at";
 
-fn announce(name: &str, url: &str, kubeconfig: &Path) {
+fn announce(name: &str, url: &str, kubeconfig: &Path, is_dashboard_enabled: bool) {
     eprintln!("node {name} {IS_READY} {url}");
     if kubeconfig.exists() {
         eprintln!("  run the example:   {}", local_command("demo", kubeconfig));
-        eprintln!("  use a browser:     {}", local_command("dashboard", kubeconfig));
+        if is_dashboard_enabled {
+            eprintln!("  use a browser:     {}", local_command("dashboard", kubeconfig));
+        }
         eprintln!("  use kubectl:       {}kubectl --kubeconfig {} get nodes", sudo(), kubeconfig.display());
     } else {
         eprintln!("  check the cluster: {}", local_command("status", kubeconfig));

@@ -5,6 +5,8 @@
 //! Most web UIs do not work in a sandbox, so requests through `kubectl proxy` are exempt. That is safe because
 //! `kubectl proxy` has its own origin and adds credentials to every request, and the dashboard ignores the cookie of a
 //! request with credentials.
+//!
+//! If the dashboard is turned off, no page is sandboxed. The cookies are still removed, because it may be turned on again.
 
 use http::header::{CONTENT_SECURITY_POLICY, HeaderValue};
 use http::{HeaderMap, Response};
@@ -24,9 +26,10 @@ pub struct Isolation {
 
 impl Isolation {
     /// Removes the dashboard's cookies from a request that is about to be proxied.
-    pub fn prepare(incoming: &mut Incoming) -> Self {
+    pub fn prepare(incoming: &mut Incoming, is_dashboard_enabled: bool) -> Self {
         cookies::remove_from_request(&mut incoming.headers);
-        Self { is_sandboxed: incoming.caller.identity.is_unknown() || !is_from_kubectl_proxy(&incoming.headers) }
+        let is_exempt = !incoming.caller.identity.is_unknown() && is_from_kubectl_proxy(&incoming.headers);
+        Self { is_sandboxed: is_dashboard_enabled && !is_exempt }
     }
 
     /// Adds the sandbox to the response.

@@ -1,11 +1,13 @@
 //! Dispatches a resource request to the handler of its verb or subresource, and encodes the result.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::future::BoxFuture;
 use http::header::ACCEPT;
 use http::{Method, Response};
 
+use super::isolation::Isolation;
 use super::offered::{self, is_offered, not_allowed};
 use super::read::{self, WatchEncoding};
 use super::streaming::messages::Messages;
@@ -56,6 +58,8 @@ pub struct ResourceHandlers {
     pub messages: Arc<ProtobufCache>,
     /// Encoded watch events.
     pub frames: Arc<FrameCache>,
+    /// The setting `dashboard.enabled`, which decides whether proxied pages are sandboxed.
+    pub is_dashboard_enabled: AtomicBool,
 }
 
 impl ResourceHandlers {
@@ -101,7 +105,8 @@ impl ResourceHandlers {
         let warnings =
             registry.admit_connect(&incoming.caller, &target.object(), &mut incoming.query, &mut path).await?;
         target.below = (!path.is_empty()).then_some(path);
-        let isolation = (subresource == "proxy").then(|| super::isolation::Isolation::prepare(&mut incoming));
+        let has_dashboard = self.is_dashboard_enabled.load(Ordering::Relaxed);
+        let isolation = (subresource == "proxy").then(|| Isolation::prepare(&mut incoming, has_dashboard));
         let mut response = match subresource {
             "proxy" if target.resource.id == id::NODES => self.node_proxy(&target, incoming).await,
             "proxy" => proxy::serve(registry, streams, &self.endpoints, &target, incoming).await,

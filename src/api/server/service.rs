@@ -3,7 +3,7 @@
 //! It needs no socket. Listeners, benches and the simulator all use [`Service::call`].
 
 use std::pin::pin;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use futures::future::BoxFuture;
@@ -178,6 +178,7 @@ impl Service {
                 auth_webhooks,
                 messages: Arc::new(ProtobufCache::new(limits.protobuf_cache)),
                 frames: Arc::default(),
+                is_dashboard_enabled: AtomicBool::new(true),
             },
             documents: Documents::default(),
             fan_outs: FanOutLimit::default(),
@@ -213,6 +214,16 @@ impl Service {
             }),
             Box::new(BodyLimit(UserShares::new(limits.body_bytes / BODY_UNIT_BYTES))),
         ]
+    }
+
+    /// Turns `/ui` and the sandbox of proxied pages on or off. Call it before the API serves its first request.
+    pub fn set_dashboard_enabled(&self, is_enabled: bool) {
+        self.resources.is_dashboard_enabled.store(is_enabled, Ordering::Relaxed);
+    }
+
+    /// Whether this node serves `/ui`. It does by default.
+    pub fn is_dashboard_enabled(&self) -> bool {
+        self.resources.is_dashboard_enabled.load(Ordering::Relaxed)
     }
 
     /// Returns a causal ID that this process has not used.
@@ -291,7 +302,9 @@ impl Service {
             let is_long_running = info.is_long_running();
             context.release_capacity();
             let streams = &self.resources.streams;
-            return Box::pin(aggregation::forward(&self.aggregator, streams, api, is_long_running, incoming)).await;
+            let has_dashboard = self.is_dashboard_enabled();
+            let proxy = &self.aggregator;
+            return Box::pin(aggregation::forward(proxy, streams, api, is_long_running, has_dashboard, incoming)).await;
         }
         if history::is_history(info) && !self.aggregator.is_replaced(history::resources::GROUP)? {
             let Incoming { query, headers, .. } = incoming;

@@ -4,6 +4,7 @@ mod api;
 mod audit;
 mod auth_webhooks;
 mod backup_schedule;
+mod dashboard;
 mod deleted_logs;
 mod failure_policy;
 mod history;
@@ -45,6 +46,7 @@ pub fn all() -> impl Iterator<Item = &'static Setting> {
         .chain(registration::SETTINGS)
         .chain(manifests::SETTINGS)
         .chain(history::SETTINGS)
+        .chain(dashboard::SETTINGS)
 }
 
 const SETTINGS: &[Setting] = &[

@@ -281,3 +281,14 @@ fn an_explicit_default_toleration_applies_to_all_pods() {
         (8, 60)
     );
 }
+
+#[test]
+fn dashboard_is_enabled_unless_the_node_or_the_cluster_turns_it_off() {
+    use shoal_actors::settings::SettingsSchema as _;
+
+    let base = load("", &[], &[]).unwrap().node;
+    assert!(base.api.is_dashboard_enabled);
+    assert!(!load("dashboard.enabled = false", &[], &[]).unwrap().node.api.is_dashboard_enabled);
+    let stored = [("dashboard.enabled".to_owned(), "false".to_owned())].into_iter().collect();
+    assert!(!TableSchema.apply(&base, &Default::default(), &stored).unwrap().api.is_dashboard_enabled);
+}

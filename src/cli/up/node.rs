@@ -57,6 +57,11 @@ impl RunningNode {
         self.url.clone()
     }
 
+    /// Whether the dashboard is on. The cluster's setting can override the node's own.
+    pub fn is_dashboard_enabled(&self) -> bool {
+        self.node.service.is_dashboard_enabled()
+    }
+
     /// Waits until the node is Ready. Cancel-safe.
     pub async fn ready(&self) {
         self.node.ready(&self.name).await;

@@ -3,7 +3,7 @@
 use http::{Request, Response};
 use serde_json::json;
 
-use super::browser::Browser;
+use super::browser::{Browser, SESSION};
 use crate::handlers::isolation::Isolation;
 use crate::request::body;
 use crate::request::peer::Peer;
@@ -31,7 +31,7 @@ async fn dashboard_cookies_are_hidden_from_proxied_servers() {
     let cookies = format!("theme=dark; {}; a=b", Browser::log_in(&api).await.cookie());
     let request = Request::get("/").header("cookie", cookies).body(body::empty()).unwrap();
     let mut incoming = api.service.identify(request, &Peer::local(Identity::admin())).await.unwrap();
-    let isolation = Isolation::prepare(&mut incoming);
+    let isolation = Isolation::prepare(&mut incoming, true);
     assert_eq!(incoming.headers["cookie"], "theme=dark; a=b");
 
     let response = Response::builder()
@@ -43,4 +43,18 @@ async fn dashboard_cookies_are_hidden_from_proxied_servers() {
     let values = |name: &str| response.headers().get_all(name).iter().collect::<Vec<_>>();
     assert_eq!(values("set-cookie"), ["theme=light"]);
     assert_eq!((values("service-worker-allowed").len(), values("content-security-policy").len()), (0, 2));
+}
+
+#[tokio::test]
+async fn dashboard_turned_off_serves_no_path_and_sandboxes_no_page() {
+    let api = TestApi::start().await;
+    api.ok("POST", "/api/v1/nodes", json!({ "metadata": { "name": "n1" } })).await;
+    let browser = Browser::log_in(&api).await;
+    api.service.set_dashboard_enabled(false);
+    for path in ["/ui", "/ui/", "/ui/assets/main-1.js", SESSION, "/ui/auth/oidc", "/ui/api/version", "/ui/stream"] {
+        let response = browser.get(path).await;
+        assert_eq!((response.code, response.text.contains("dashboard.enabled")), (404, true), "{path}");
+    }
+    let proxied = api.with("GET", "/api/v1/nodes/n1/proxy/logs/a", &[], "").await;
+    assert_eq!((proxied.code, proxied.headers.get("content-security-policy")), (200, None));
 }

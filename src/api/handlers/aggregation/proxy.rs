@@ -33,6 +33,7 @@ pub async fn forward(
     streams: &OpenStreams,
     api: Arc<RemoteApi>,
     is_long_running: bool,
+    is_dashboard_enabled: bool,
     mut incoming: Incoming,
 ) -> Result<Response<Body>, Status> {
     // As in Kubernetes, only the stored condition counts: a client that has been served can then read it.
@@ -46,7 +47,7 @@ pub async fn forward(
     let upgrade = incoming.upgrade.take().filter(|_| headers::requests_upgrade(&incoming.headers));
     let share = backend.requests.take(&incoming.caller.identity, 1)?;
     let hold = (is_long_running || upgrade.is_some()).then(|| streams.hold(&incoming)).transpose()?;
-    let isolation = Isolation::prepare(&mut incoming);
+    let isolation = Isolation::prepare(&mut incoming, is_dashboard_enabled);
     let request = outgoing(incoming, upgrade.is_some())?;
     let exchange = async { client.stream(request).await.map_err(|error| unavailable(&api, &error.to_string())) };
     let mut response = deadline::within(timeout, exchange).await?;

@@ -230,6 +230,11 @@ async fn aggregation_is_isolated_from_the_dashboard() {
     let response = fixture.request(Identity::admin(), "GET", "/flunders", &cookies).await;
     assert_eq!(response.body["headers"]["cookie"], json!(["a=b"]));
     assert!(response.headers["content-security-policy"].to_str().unwrap().starts_with("sandbox "));
+
+    fixture.api.service.set_dashboard_enabled(false);
+    let response = fixture.request(Identity::admin(), "GET", "/flunders", &cookies).await;
+    assert_eq!(response.body["headers"]["cookie"], json!(["a=b"]));
+    assert!(!response.headers.contains_key("content-security-policy"));
 }
 
 #[tokio::test]
