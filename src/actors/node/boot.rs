@@ -196,8 +196,7 @@ pub async fn start(settings: &NodeSettings, restarts: &Restarts) -> Result<Node,
         restarts: restarts.clone(),
     };
     let node = Node::assemble(parts, |core| {
-        access.install(&core.service);
-        core.service.set_dashboard_enabled(settings.api.is_dashboard_enabled);
+        access.install(&core.service, settings);
         children.push(layers.child(core, &place, &world));
         children.extend(link.map(|link| layers.api_address(core, &body.mesh, link)));
         children.extend(share.children(core, &body));

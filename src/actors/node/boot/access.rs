@@ -23,8 +23,9 @@ impl AccessFiles {
         })
     }
 
-    /// Applies them. Call it before the API serves its first request.
-    pub fn install(self, service: &Service) {
+    /// Applies them, and `dashboard.enabled` of `settings`. Call it before the API serves its first request.
+    pub fn install(self, service: &Service, settings: &NodeSettings) {
+        service.set_dashboard_enabled(settings.api.is_dashboard_enabled);
         self.audit.start(&service.registry, &service.metrics);
         service.auth_webhooks.install(self.authentication, self.authorization, service.registry.store());
     }
