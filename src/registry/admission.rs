@@ -16,6 +16,7 @@ pub mod bypass;
 mod chain;
 mod cluster_settings;
 mod conversion_level;
+mod dashboard_ingress;
 mod default_class;
 mod device_access;
 mod escalation;
@@ -94,6 +95,7 @@ pub fn standard(
         .with_plugin(topology::PodTopologyLabels)
         .with_plugin(default_class::DefaultClass::ingress())
         .with_plugin(default_class::DefaultClass::storage())
+        .with_plugin(dashboard_ingress::ProtectDashboardIngress { objects: Arc::clone(&objects) })
         .with_plugin(storage::StorageProtection)
         .with_plugin(storage::ClaimResize::new())
         .with_plugin(limit_range::LimitRanger::new())

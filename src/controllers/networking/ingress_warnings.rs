@@ -9,7 +9,8 @@ use shoal_kube::ingress_annotations::{self, AnnotationOutcome};
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
 use shoal_model::ObjectKey;
-use shoal_plan::net::ingress::{self, backend, dashboard};
+use shoal_plan::net::ingress::dashboard::{self, DashboardHost};
+use shoal_plan::net::ingress::{self, backend};
 use shoal_plan::net::services::Services;
 use shoal_plan::{Command, Plan, Snapshot, write};
 
@@ -20,8 +21,11 @@ const MAX_EVENTS: usize = 8;
 
 /// The Ingresses whose events may depend on `object`.
 pub(super) fn marks(object: &Object, snapshot: &Snapshot) -> Vec<ObjectKey> {
-    if object.key.is(id::INGRESSES) && !may_publish_dashboard(object) {
-        vec![object.key.clone()]
+    if object.key.is(id::INGRESSES) && !dashboard::is_annotated(object) {
+        // The Ingress may use a host that is requested for the dashboard.
+        let in_default = snapshot.list(id::INGRESSES, Some(dashboard::NAMESPACE));
+        let dashboards = in_default.filter(|ingress| dashboard::is_annotated(ingress));
+        dashboards.map(|ingress| ingress.key.clone()).chain([object.key.clone()]).collect()
     } else if object.key.is(id::INGRESSES) || object.key.is(id::INGRESS_CLASSES) {
         snapshot.list(id::INGRESSES, None).map(|ingress| ingress.key.clone()).collect()
     } else if object.key.is(id::SERVICES) {
@@ -42,7 +46,8 @@ pub(super) fn plan(key: &ObjectKey, snapshot: &Snapshot) -> Result<Plan, DecodeE
     let Some(spec) = &view.spec else { return Ok(Plan::default()) };
     let commands: Vec<Command> = if ingress::is_ours(object, snapshot) {
         let missing = missing_backends(object, spec, &snapshot.projection::<Services>());
-        [blocking_annotations(object), missing, dashboard_conflicts(object, spec, snapshot)].concat()
+        let conflicts = dashboard_conflicts(object, spec, snapshot);
+        [blocking_annotations(object), missing, invalid_dashboard_rules(object, spec), conflicts].concat()
     } else {
         missing_class(object, spec, snapshot).into_iter().collect()
     };
@@ -63,34 +68,45 @@ fn missing_backends(object: &Object, spec: &IngressSpec, services: &Services) ->
     messages.map(|message| write::event(object, true, "BackendUnavailable", message)).collect()
 }
 
-fn dashboard_conflicts(object: &Object, spec: &IngressSpec, snapshot: &Snapshot) -> Vec<Command> {
+fn invalid_dashboard_rules(object: &Object, spec: &IngressSpec) -> Vec<Command> {
     let namespace = &object.key.namespace;
-    let mut events = Vec::new();
-    if dashboard::lacks_exact_host(spec, namespace) {
-        let message = "the dashboard needs a rule with a host without a wildcard; other routes to it answer 503";
-        events.push(write::event(object, true, "BackendUnavailable", message));
-    }
+    let names_api = backend::all(spec).any(|one| dashboard::is_backend(one, namespace));
+    let message = if names_api && !dashboard::is_annotated(object) {
+        format!(
+            "routes to the Service kubernetes answer 503; to publish the dashboard, an administrator must set the \
+             annotation {} to \"true\"",
+            dashboard::ANNOTATION
+        )
+    } else if dashboard::lacks_exact_host(spec, namespace) {
+        "the dashboard needs a rule with a host without a wildcard; other routes to it answer 503".to_owned()
+    } else {
+        return Vec::new();
+    };
+    vec![write::event(object, true, "BackendUnavailable", message)]
+}
+
+fn dashboard_conflicts(object: &Object, spec: &IngressSpec, snapshot: &Snapshot) -> Vec<Command> {
     let has_other_backend = |host: &str| {
         let rules = spec.rules.iter().flatten().filter(|rule| rule.host.as_deref() == Some(host));
         let mut paths = rules.filter_map(|rule| rule.http.as_ref()).flat_map(|http| &http.paths);
-        paths.any(|path| !dashboard::is_backend(&path.backend, namespace))
+        paths.any(|path| !dashboard::is_backend(&path.backend, &object.key.namespace))
     };
-    let candidates = snapshot.list(id::INGRESSES, Some(dashboard::NAMESPACE));
-    let mut hosts = BTreeSet::new();
-    for other in candidates.filter(|other| may_publish_dashboard(other) && ingress::is_ours(other, snapshot)) {
-        let Ok(view) = other.view::<Ingress>() else { continue };
-        let reserved = view.spec.iter().flat_map(|spec| dashboard::reserved_hosts(spec, dashboard::NAMESPACE));
-        hosts.extend(reserved.filter(|(host, _)| has_other_backend(host)).map(|(host, _)| host.to_owned()));
-    }
-    events.extend(hosts.into_iter().take(MAX_EVENTS).map(|host| {
-        let message = format!("host {host} serves only the dashboard; routes to other Services on it are ignored");
-        write::event(object, true, "HostReserved", message)
-    }));
-    events
-}
-
-fn may_publish_dashboard(ingress: &Object) -> bool {
-    *ingress.key.namespace == *dashboard::NAMESPACE && uses_service(ingress, dashboard::SERVICE)
+    let hosts: BTreeSet<&str> = spec.rules.iter().flatten().filter_map(|rule| rule.host.as_deref()).collect();
+    let events = hosts.into_iter().filter_map(|host| match ingress::dashboard_host(snapshot, host)? {
+        DashboardHost::Reserved if has_other_backend(host) => {
+            let message = format!("host {host} serves only the dashboard; routes to other Services on it are ignored");
+            Some(write::event(object, true, "HostReserved", message))
+        }
+        DashboardHost::UsedBy(older) if dashboard::requests_host(object, host) => {
+            let message = format!(
+                "the older Ingress {}/{} uses host {host}, so the dashboard is not published; choose another host",
+                older.namespace, older.name
+            );
+            Some(write::event(object, true, "HostInUse", message))
+        }
+        _ => None,
+    });
+    events.take(MAX_EVENTS).collect()
 }
 
 fn missing_class(object: &Object, spec: &IngressSpec, snapshot: &Snapshot) -> Option<Command> {
@@ -164,12 +180,23 @@ mod tests {
 
     #[test]
     fn dashboard_rules_report_displaced_routes_and_missing_hosts() {
-        for (host, expected) in [("a.test", Some("HostReserved")), ("*.test", Some("BackendUnavailable")), ("b", None)]
-        {
+        // The Ingresses have the same age, so the one in `app` counts as older than the dashboard's.
+        for (other, host, annotation, expected) in [
+            ("shop", "a.test", "true", Some("HostReserved")),
+            ("app", "a.test", "true", Some("HostInUse")),
+            ("shop", "a.test", "false", Some("BackendUnavailable")),
+            ("shop", "*.test", "true", Some("BackendUnavailable")),
+            ("shop", "b", "true", None),
+        ] {
             let mut cluster = TestCluster::new();
             cluster.settle(&[&OwnIngressClass]);
-            for (namespace, name, host) in [("shop", "web", "a.test"), ("default", "kubernetes", host)] {
-                let metadata = json!({ "name": name, "namespace": namespace });
+            for (namespace, name, host, annotation) in
+                [(other, "web", "a.test", "false"), ("default", "kubernetes", host, annotation)]
+            {
+                let metadata = json!({
+                    "name": name, "namespace": namespace, "creationTimestamp": "2026-01-01T00:00:00Z",
+                    "annotations": { "shoal.dev/dashboard": annotation },
+                });
                 let spec = json!({ "ports": [{ "port": 443 }] });
                 cluster.put(json!({ "apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": spec }));
                 let backend = service(name, json!({ "number": 443 }));

@@ -8,12 +8,14 @@ pub mod backend;
 pub mod dashboard;
 pub mod path;
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use k8s_openapi::api::networking::v1::{Ingress, IngressBackend, IngressClass, IngressSpec};
 use serde::{Deserialize, Serialize};
 
+use self::dashboard::DashboardHost;
 use self::path::{PathMatch, RequestPath};
 use super::services::Services;
 use crate::select;
@@ -105,19 +107,33 @@ pub struct ServicePort {
 pub fn table(snapshot: &Snapshot, services: &Services) -> Option<RouteTable> {
     let mut own: Vec<&Arc<Object>> = ingresses(snapshot).collect();
     // Of two that want the same the older one has it.
-    own.sort_by_key(|object| (object.meta.creation_timestamp.as_ref().map(|time| time.0), object.key.clone()));
+    own.sort_by(|left, right| oldest_first(left, right));
     let mut table = RouteTable::default();
     let mut dashboards = BTreeMap::new();
     for object in &own {
         let Some(spec) = object.view::<Ingress>().ok().and_then(|ingress| ingress.spec.clone()) else { continue };
         table.add_routes(object, &spec, services);
         table.add_certificates(&object.key, &spec);
-        table.add_dashboards(object, &spec, services, &mut dashboards);
+        if dashboard::is_annotated(object) {
+            table.add_dashboards(object, &spec, snapshot, services, &mut dashboards);
+        }
     }
-    // Replaces the routes of all other Ingresses for these hosts, older ones too.
+    // Replaces the routes of newer Ingresses for these hosts.
     table.hosts.extend(dashboards);
     table.hosts.values_mut().for_each(|routes| routes.paths.sort_by_key(|route| route.path.rank()));
     (!own.is_empty()).then_some(table)
+}
+
+/// Decides whether `host` serves the dashboard. Returns `None` if no Ingress of the built-in proxy requests that.
+pub fn dashboard_host(snapshot: &Snapshot, host: &str) -> Option<DashboardHost> {
+    let mut candidates = snapshot.list(id::INGRESSES, Some(dashboard::NAMESPACE));
+    if !candidates.any(|object| dashboard::requests_host(object, host) && is_ours(object, snapshot)) {
+        return None;
+    }
+    let users = snapshot.list(id::INGRESSES, None).filter(|object| dashboard::uses_host(object, host));
+    let oldest = users.filter(|object| is_ours(object, snapshot)).min_by(|left, right| oldest_first(left, right))?;
+    let is_reserved = dashboard::requests_host(oldest, host);
+    Some(if is_reserved { DashboardHost::Reserved } else { DashboardHost::UsedBy(oldest.key.clone()) })
 }
 
 /// Says on a node that its proxy has no port.
@@ -207,10 +223,14 @@ impl RouteTable {
         &mut self,
         ingress: &Object,
         spec: &IngressSpec,
+        snapshot: &Snapshot,
         services: &Services,
         dashboards: &mut BTreeMap<String, HostRoutes>,
     ) {
-        for (host, backend) in dashboard::reserved_hosts(spec, &ingress.key.namespace) {
+        for (host, backend) in dashboard::requested_hosts(spec, &ingress.key.namespace) {
+            if dashboard_host(snapshot, host) != Some(DashboardHost::Reserved) {
+                continue;
+            }
             let host = host.to_ascii_lowercase();
             let is_blocked = ingress_annotations::blocking(ingress.meta.annotations.as_ref()).next().is_some();
             if dashboards.contains_key(&host) && !is_blocked {
@@ -298,6 +318,11 @@ impl HostRoutes {
     fn find(&self, path: &str) -> Option<&OwnedTarget> {
         self.paths.iter().find(|route| route.path.covers(path)).map(|route| &route.to).or(self.default.as_ref())
     }
+}
+
+fn oldest_first(left: &Object, right: &Object) -> Ordering {
+    let created = |object: &Object| object.meta.creation_timestamp.as_ref().map(|time| time.0);
+    created(left).cmp(&created(right)).then_with(|| left.key.cmp(&right.key))
 }
 
 #[cfg(test)]

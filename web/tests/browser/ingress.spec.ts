@@ -5,6 +5,8 @@ import { expect, test } from "../support/fixtures";
 import { run } from "../support/nodes";
 import { expectLoggedIn, expectLoggedOut } from "../support/session";
 
+const ANNOTATION = "--annotation=shoal.dev/dashboard=true";
+
 test.beforeAll(async ({ cluster }) => {
   const certificate = join(cluster.directory, "dashboard.crt");
   const key = join(cluster.directory, "dashboard.key");
@@ -12,11 +14,24 @@ test.beforeAll(async ({ cluster }) => {
   await run("openssl", [...options.split(" "), "-keyout", key, "-out", certificate]);
   await cluster.kubectl(["create", "secret", "tls", "dashboard", "--cert", certificate, "--key", key]);
   const rule = `${INGRESS_HOST}/*=kubernetes:443,tls=dashboard`;
-  await cluster.kubectl(["create", "ingress", "dashboard", "--class", "shoal", "--rule", rule]);
+  await cluster.kubectl(["create", "ingress", "dashboard", "--class", "shoal", "--rule", rule, ANNOTATION]);
 });
 
 test.afterAll(async ({ cluster }) => {
   await cluster.kubectl(["delete", "ingress/dashboard", "secret/dashboard"]);
+});
+
+test("only an administrator publishes the dashboard or changes its Ingress", async ({ cluster }) => {
+  await cluster.kubectl(["create", "rolebinding", "editor", "--clusterrole", "edit", "--user", "editor"]);
+  const asEditor = (...args: string[]) => cluster.kubectl([...args, "--as=editor", "--dry-run=server"]);
+  const create = ["create", "ingress", "other", "--class=shoal", "--rule=other.test/*=kubernetes:443"];
+  try {
+    await expect(() => asEditor(...create)).toPass();
+    await expect(asEditor(...create, ANNOTATION)).rejects.toThrow("only cluster administrators");
+    await expect(asEditor("annotate", "ingress/dashboard", "a=b")).rejects.toThrow("only cluster administrators");
+  } finally {
+    await cluster.kubectl(["delete", "rolebinding", "editor"]);
+  }
 });
 
 test("a token logs in through an Ingress until its session is revoked", async ({

@@ -95,16 +95,41 @@ fn backend(service: &str) -> Value {
     path("/", "Prefix", service)["backend"].clone()
 }
 
+fn to_api(host: &str) -> Value {
+    json!({ "rules": [rule(host, &[path("/ui", "Prefix", "kubernetes")])] })
+}
+
+fn publish(host: &str) -> (&'static str, Value) {
+    ("default", json!({ "spec": to_api(host), "annotations": { dashboard::ANNOTATION: "true" } }))
+}
+
 #[test]
 fn dashboard_rule_reserves_its_exact_host() {
-    let spec = |host: &str| json!({ "rules": [rule(host, &[path("/ui", "Prefix", "kubernetes")])] });
-    let publish = |host: &str| ("default", open(spec(host)).1);
-    let older = open(json!({ "rules": [rule("a.test", &[path("/ui/page", "Exact", "shop")])] }));
-    check(&[older, publish("a.test")], &[("a.test/ui/page", "dashboard"), ("a.test/", "dashboard")]);
-    check(&[publish("a.test"), ("default", guarded(spec("a.test")).1)], &[("a.test/ui/", "503")]);
+    // Of Ingresses with the same creation time, the one in `default` sorts before the one in `shop`.
+    let newer = open(json!({ "rules": [rule("a.test", &[path("/ui/page", "Exact", "shop")])] }));
+    check(&[publish("a.test"), newer], &[("a.test/ui/page", "dashboard"), ("a.test/", "dashboard")]);
+    let mut blocked = publish("a.test");
+    blocked.1["annotations"]["nginx.ingress.kubernetes.io/auth-type"] = "basic".into();
+    check(&[publish("a.test"), blocked], &[("a.test/ui/", "503")]);
     check(&[publish("*.test")], &[("b.test/ui/", "503")]);
     check(&[publish("")], &[("b.test/ui/", "503"), ("shop.example.com/", "shop")]);
-    check(&[open(spec("a.test"))], &[("a.test/ui/", "kubernetes")]);
+    check(&[("shop", publish("a.test").1)], &[("a.test/ui/", "kubernetes")]);
+}
+
+#[test]
+fn dashboard_rule_needs_the_annotation() {
+    let newer = open(json!({ "rules": [rule("a.test", &[path("/", "Prefix", "shop")])] }));
+    for leftover in [open(to_api("a.test")).1, guarded(to_api("a.test")).1] {
+        check(&[("default", leftover), newer.clone()], &[("a.test/", "shop"), ("a.test/ui/", "503")]);
+    }
+}
+
+#[test]
+fn dashboard_rule_yields_to_an_older_ingress() {
+    check(&[publish("shop.example.com")], &[("shop.example.com/", "shop"), ("shop.example.com/ui/", "503")]);
+    // An exact host takes precedence over an older wildcard or another class, as for any Ingress.
+    check(&[publish("ui.example.com")], &[("ui.example.com/ui/", "dashboard")]);
+    check(&[publish("other.test")], &[("other.test/ui/", "dashboard")]);
 }
 
 #[test]
