@@ -6,6 +6,7 @@
 mod body;
 mod certificates;
 mod dashboard;
+mod dashboard_limit;
 mod failover;
 mod headers;
 pub mod hold;
@@ -69,6 +70,7 @@ pub struct IngressProxy {
     http2: Client<HttpConnector, ForwardedBody>,
     /// `None` until the cluster CA is known.
     dashboard: RwLock<Option<dashboard::DashboardClient>>,
+    dashboard_limit: dashboard_limit::DashboardLimit,
     /// For names without a certificate of their own; nobody trusts it.
     fallback: Option<Arc<CertifiedKey>>,
     turn: AtomicUsize,
@@ -104,6 +106,7 @@ impl IngressProxy {
             http1: client(false),
             http2: client(true),
             dashboard: RwLock::default(),
+            dashboard_limit: dashboard_limit::DashboardLimit::default(),
             fallback: certificates::fallback(),
             turn: AtomicUsize::new(0),
             max_body: if max_body == 0 { u64::MAX } else { max_body },

@@ -39,6 +39,8 @@ const TRUSTED_NAMES: [&str; 10] = [
 /// Who asks, and how; made once for a connection.
 #[derive(Debug, Clone)]
 pub struct Client {
+    /// The client's address, for limits.
+    pub ip: IpAddr,
     /// The client's address.
     pub address: HeaderValue,
     /// The port that was asked.
@@ -49,9 +51,9 @@ pub struct Client {
 
 impl Client {
     /// The client of a connection to `port`.
-    pub fn new(address: IpAddr, port: u16, is_tls: bool) -> Self {
-        let address = address.to_canonical().to_string().try_into().unwrap_or(HeaderValue::from_static("unknown"));
-        Self { address, port: port.into(), is_tls }
+    pub fn new(ip: IpAddr, port: u16, is_tls: bool) -> Self {
+        let address = ip.to_canonical().to_string().try_into().unwrap_or(HeaderValue::from_static("unknown"));
+        Self { ip, address, port: port.into(), is_tls }
     }
 }
 

@@ -26,8 +26,7 @@ impl OpenConnections {
 
     /// Serves a connection, or drops it where there is no room; gives whether it is served.
     pub fn serve(&mut self, from: IpAddr, connection: impl Future<Output = ()> + Send + 'static) -> bool {
-        let from = from.to_canonical();
-        let client = Cidr::new(from, 64).unwrap_or(Cidr::single(from));
+        let client = client_network(from);
         if self.count() >= self.most || self.counts.get(&client).is_some_and(|open| *open >= self.most / 2) {
             return false;
         }
@@ -53,6 +52,12 @@ impl OpenConnections {
         }
         self.tasks.len()
     }
+}
+
+/// The addresses that count as one client: an IPv4 address, or a /64 of IPv6.
+pub fn client_network(address: IpAddr) -> Cidr {
+    let address = address.to_canonical();
+    Cidr::new(address, 64).unwrap_or(Cidr::single(address))
 }
 
 #[cfg(test)]

@@ -86,7 +86,7 @@ impl IngressProxy {
         headers::check(&request)?;
         let host = headers::host(&request);
         let config = self.config();
-        let (backend, is_h2c, tls) = {
+        let (backend, is_h2c, to_dashboard) = {
             let name = headers::host_name(&host).ok_or(StatusCode::BAD_REQUEST)?;
             let path = RequestPath::parse(request.uri().path()).map_err(|_| StatusCode::BAD_REQUEST)?;
             let (route, owner) = config.routes.route_with_owner(name, &path).ok_or(StatusCode::NOT_FOUND)?;
@@ -102,9 +102,10 @@ impl IngressProxy {
                         metered.iter_mut().for_each(|metered| metered.respond(redirect.status()));
                         return Ok(redirect.map(|()| nothing()));
                     }
-                    // Boxed, so that the future of every other request stays small.
                     let tls = self.dashboard.read().clone().ok_or(StatusCode::SERVICE_UNAVAILABLE)?;
-                    (to, false, Some(Box::new(tls)))
+                    let permit = self.dashboard_limit.acquire(client.ip).ok_or(StatusCode::TOO_MANY_REQUESTS)?;
+                    // Boxed, so that the future of every other request stays small.
+                    (to, false, Some(Box::new((tls, permit))))
                 }
                 RouteTarget::Unavailable => return Err(StatusCode::SERVICE_UNAVAILABLE),
             }
@@ -114,13 +115,16 @@ impl IngressProxy {
         head.version = if is_h2c { Version::HTTP_2 } else { Version::HTTP_11 };
         headers::forward(&mut head.headers, host, client);
         let endpoints = (self.endpoints)(backend);
-        let answer = match self.ask(backend, &endpoints, &head, &mut body, tls.as_deref()).await {
+        let tls = to_dashboard.as_deref().map(|(tls, _)| tls);
+        let answer = match self.ask(backend, &endpoints, &head, &mut body, tls).await {
             Err(StatusCode::SERVICE_UNAVAILABLE) if tls.is_none() => {
                 Box::pin(self.ask_when_awake(backend, &head, &mut body)).await?
             }
             outcome => outcome?,
         };
-        Ok(answered(answer, upgrade, &self.drain, metered.take()))
+        let response = answered(answer, upgrade, &self.drain, metered.take());
+        let Some((_, permit)) = to_dashboard.map(|boxed| *boxed) else { return Ok(response) };
+        Ok(response.map(|body| permit.attach(body)))
     }
 
     /// Holds a request that no endpoint has accepted, if the backend's workload may be asleep.

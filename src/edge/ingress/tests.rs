@@ -15,6 +15,7 @@ use tokio::net::{TcpListener, TcpStream};
 use super::*;
 
 mod access;
+mod dashboard_requests;
 mod failover;
 mod limits;
 mod protocols;
