@@ -2,11 +2,11 @@
 import { signal } from "@preact/signals";
 import { ApiError, DASHBOARD_HEADER, toError, unauthorizedCount } from "../api/request";
 import { connection } from "../api/stream";
+import { describeLoginError } from "./loginErrors";
 
 const SESSION_PATH = "/ui/auth/session";
 const TIMEOUT_MS = 15_000;
 const RETRY_MS = 2000;
-const MAX_MESSAGE_LENGTH = 300;
 
 export interface Session {
   user: { username: string; groups?: string[] };
@@ -102,10 +102,12 @@ function adopt(state: SessionState): void {
 
 async function redeemCode(): Promise<void> {
   const code = takeLoginParameters();
+  if (!code) return;
   try {
-    if (code) await failIfRejected(await send("POST", { code }));
+    const response = await send("POST", { code });
+    await failIfRejected(response);
   } catch (thrown) {
-    // The error stays unseen if the browser still has a valid cookie.
+    // The error stays unseen if the browser still has a valid session.
     loginError.value = toError(thrown).message;
   }
 }
@@ -114,9 +116,10 @@ async function redeemCode(): Promise<void> {
 function takeLoginParameters(): string | null {
   const url = new URL(location.href);
   const code = new URLSearchParams(url.hash.slice(1)).get("code");
-  loginError.value = url.searchParams.get("login_error")?.slice(0, MAX_MESSAGE_LENGTH);
+  const errorCode = url.searchParams.get("login_error");
+  loginError.value = describeLoginError(errorCode);
   url.searchParams.delete("login_error");
-  if (code !== null || loginError.value !== undefined) history.replaceState(null, "", url.pathname + url.search);
+  if (code !== null || errorCode !== null) history.replaceState(null, "", url.pathname + url.search);
   return code;
 }
 

@@ -2,6 +2,7 @@
 import { expect, test } from "@playwright/test";
 import { PODS } from "../../src/api/builtin";
 import { addressInNamespace, canCreateObjects, currentEntry, isNamespaceName } from "../../src/frame/destinations";
+import { describeLoginError } from "../../src/frame/loginErrors";
 import { search } from "../../src/frame/search";
 import { linkNamespace, links } from "../../src/links";
 import { formatAge, formatBytes, formatCores, formatDuration, formatPercent, formatTime } from "../../src/ui/format";
@@ -101,4 +102,10 @@ test("a typed namespace must be a DNS label", () => {
     "a",
     "kube-system",
   ]);
+});
+
+test("only the node's codes have a log-in error text", () => {
+  for (const code of ["expired", "denied", "issuer", "unavailable"])
+    expect(describeLoginError(code), code).toBeTruthy();
+  for (const code of [null, "", "constructor", "Send your token"]) expect(describeLoginError(code)).toBeUndefined();
 });
