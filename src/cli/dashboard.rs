@@ -61,11 +61,10 @@ async fn serve(flags: &DashboardFlags) -> Result<(), Failure> {
     eprintln!("Serving the dashboard of {} as {user:?}. This link logs in one browser:\n", upstream.current_url());
     println!("{link}");
     eprintln!("\nOn another computer, first run: {}\nPress Ctrl-C to stop.", browser::ssh_command(port));
-    if !flags.no_open {
-        browser::open(&link);
-    }
+    let mut redirect_file = if flags.no_open { None } else { browser::open(&link) };
     let print_further_links = async {
         while codes.changed().await.is_ok() {
+            drop(redirect_file.take());
             eprintln!("\nA browser has logged in. To log in again, or in another browser:");
             println!("{page}#code={}", *codes.borrow_and_update());
         }

@@ -1,5 +1,6 @@
 // Measurements that run inside the page, so that they include neither Playwright's polling nor its round trips.
 import type { Page } from "@playwright/test";
+import { secretHeader } from "../tests/support/dashboard";
 
 interface Probes {
   /** The bytes that all WebSockets of the page have received. */
@@ -57,15 +58,15 @@ export function loadedKilobytes(page: Page): Promise<number> {
 /** The ms from sending a create request to the frame that shows the new row. This includes the Raft commit. */
 export function timeCreation(page: Page, path: string, object: { metadata: { name: string } }): Promise<number> {
   return page.evaluate(
-    async ({ path, object }) => {
+    async ({ path, object, secret }) => {
       const shown = probes.painted("tbody a", object.metadata.name);
-      const headers = { "X-Shoal-Dashboard": "1", "Content-Type": "application/json" };
+      const headers = { ...secret, "Content-Type": "application/json" };
       const start = performance.now();
       const response = await fetch(`/ui/api${path}`, { method: "POST", headers, body: JSON.stringify(object) });
       if (!response.ok) throw new Error(await response.text());
       return (await shown) - start;
     },
-    { path, object },
+    { path, object, secret: secretHeader(page.context()) },
   );
 }
 

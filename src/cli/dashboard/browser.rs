@@ -1,21 +1,85 @@
 //! Opens a link in the user's browser, and suggests the SSH command for a browser on another computer.
 
 use std::env;
+use std::fs::{self, OpenOptions};
+use std::io::Write as _;
+use std::os::unix::fs::{OpenOptionsExt as _, fchown};
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use nix::unistd::{Uid, User, gethostname};
 use tokio::process::Command;
 
+use super::logins::generate_secret;
 use crate::client::warnings;
+use crate::failure::Failure;
+
+/// A page that redirects to the link, and that only the browser's user can read. It is deleted when this is dropped.
+///
+/// The link must not be an argument of the browser, because every local user can read `/proc/PID/cmdline`.
+pub(super) struct RedirectFile {
+    path: PathBuf,
+}
+
+impl RedirectFile {
+    fn create(directory: &Path, link: &str, owner: Option<&User>) -> Result<Self, Failure> {
+        let path = directory.join(format!("shoal-dashboard-{}.html", generate_secret()?));
+        // `create_new` follows no symbolic link, so root may write to another user's directory.
+        let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;
+        let created = Self { path };
+        let link = link.replace('&', "&amp;").replace('"', "&quot;");
+        writeln!(file, r#"<!doctype html><meta http-equiv="refresh" content="0;url={link}">"#)?;
+        if let Some(owner) = owner {
+            fchown(&file, Some(owner.uid.as_raw()), Some(owner.gid.as_raw()))?;
+        }
+        Ok(created)
+    }
+}
+
+impl Drop for RedirectFile {
+    fn drop(&mut self) {
+        let _ = fs::remove_file(&self.path);
+    }
+}
 
 /// Starts `$BROWSER`, or `xdg-open` in a graphical session. Does nothing if there is neither.
-pub(super) fn open(link: &str) {
+///
+/// The caller must retain the file until the browser has logged in.
+pub(super) fn open(link: &str) -> Option<RedirectFile> {
     let has_display = variable("DISPLAY").or_else(|| variable("WAYLAND_DISPLAY")).is_some();
-    let Some(program) = variable("BROWSER").or_else(|| has_display.then(|| "xdg-open".to_owned())) else { return };
+    let program = variable("BROWSER").or_else(|| has_display.then(|| "xdg-open".to_owned()))?;
+    let user = sudo_user();
+    let directory = redirect_directory(user.as_ref());
+    match RedirectFile::create(&directory, link, user.as_ref()) {
+        Ok(file) => {
+            start(program, &file.path, user);
+            Some(file)
+        }
+        Err(failure) => {
+            let directory = directory.display();
+            let cause = failure.message();
+            warnings::print(&format!(
+                "failed to write the log-in page to {directory}: {cause}; open the link yourself"
+            ));
+            None
+        }
+    }
+}
+
+/// Returns the command that forwards `port` from another computer to this one.
+pub(super) fn ssh_command(port: u16) -> String {
+    // The variable is "CLIENT_ADDRESS CLIENT_PORT SERVER_ADDRESS SERVER_PORT".
+    let address = variable("SSH_CONNECTION").and_then(|text| text.split(' ').nth(2).map(str::to_owned));
+    let host = address.or_else(|| gethostname().ok()?.into_string().ok()).unwrap_or_else(|| "HOST".to_owned());
+    let user = variable("SUDO_USER").or_else(|| variable("USER")).map(|user| format!("{user}@"));
+    format!("ssh -N -L {port}:127.0.0.1:{port} {}{host}", user.unwrap_or_default())
+}
+
+fn start(program: String, page: &Path, user: Option<User>) {
     let mut command = Command::new(&program);
     // In a process group of its own, the browser survives Ctrl-C.
-    command.arg(link).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).process_group(0);
-    if let Some(user) = sudo_user() {
+    command.arg(page).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).process_group(0);
+    if let Some(user) = user {
         // A browser must not run as root. sudo has removed the variables that locate the user's desktop session.
         let runtime_directory = format!("/run/user/{}", user.uid);
         command.uid(user.uid.as_raw()).gid(user.gid.as_raw());
@@ -33,13 +97,10 @@ pub(super) fn open(link: &str) {
     });
 }
 
-/// Returns the command that forwards `port` from another computer to this one.
-pub(super) fn ssh_command(port: u16) -> String {
-    // The variable is "CLIENT_ADDRESS CLIENT_PORT SERVER_ADDRESS SERVER_PORT".
-    let address = variable("SSH_CONNECTION").and_then(|text| text.split(' ').nth(2).map(str::to_owned));
-    let host = address.or_else(|| gethostname().ok()?.into_string().ok()).unwrap_or_else(|| "HOST".to_owned());
-    let user = variable("SUDO_USER").or_else(|| variable("USER")).map(|user| format!("{user}@"));
-    format!("ssh -N -L {port}:127.0.0.1:{port} {}{host}", user.unwrap_or_default())
+/// A browser that is installed as a snap has a private `/tmp`, and cannot read hidden files of the home directory.
+fn redirect_directory(user: Option<&User>) -> PathBuf {
+    let home = user.map(|user| user.dir.clone()).or_else(|| variable("HOME").map(PathBuf::from));
+    home.filter(|home| home.join("snap").is_dir()).unwrap_or_else(env::temp_dir)
 }
 
 fn sudo_user() -> Option<User> {
@@ -49,4 +110,24 @@ fn sudo_user() -> Option<User> {
 
 fn variable(name: &str) -> Option<String> {
     env::var(name).ok().filter(|value| !value.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    use super::*;
+
+    #[test]
+    fn dashboard_link_is_passed_in_a_private_temporary_file() {
+        let directory = tempfile::tempdir().unwrap();
+        let link = "http://127.0.0.1:9780/ui/?namespace=shop#code=one.time";
+        let file = RedirectFile::create(directory.path(), link, None).unwrap();
+        let path = file.path.clone();
+        assert!(!path.to_string_lossy().contains("one.time"));
+        assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
+        assert!(fs::read_to_string(&path).unwrap().contains(&format!("url={link}\"")));
+        drop(file);
+        assert!(!path.exists());
+    }
 }

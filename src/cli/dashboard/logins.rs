@@ -29,8 +29,12 @@ pub(super) struct Logins {
 /// The log-in of one browser.
 #[derive(Clone)]
 pub(super) struct BrowserSession {
-    /// The value of the cookie.
+    /// The value of the cookie. The browser sends it to every port of the host, so it is not sufficient alone.
     pub secret: String,
+    /// The page stores this in `localStorage`, which other ports cannot read, and sends it with every request.
+    pub page_secret: String,
+    /// The code that was exchanged for this session.
+    code: String,
     expires: Instant,
     revoked: CancellationToken,
 }
@@ -53,6 +57,8 @@ impl Logins {
         }
         let session = BrowserSession {
             secret: generate_secret()?,
+            page_secret: generate_secret()?,
+            code: code.to_owned(),
             expires: Instant::now() + SESSION_LIFETIME,
             revoked: CancellationToken::new(),
         };
@@ -67,10 +73,22 @@ impl Logins {
         Ok(Some(session))
     }
 
-    /// Returns the valid session of a cookie.
-    pub fn find(&self, secret: &str) -> Option<BrowserSession> {
+    /// Revokes the valid session that `code` was exchanged for. Returns whether there was one.
+    pub fn revoke_by_code(&self, code: &str) -> bool {
         let sessions = self.sessions.lock();
-        sessions.iter().find(|session| session.is_valid() && is_same_secret(secret, &session.secret)).cloned()
+        let Some(session) = sessions.iter().find(|session| session.is_valid() && is_same_secret(code, &session.code))
+        else {
+            return false;
+        };
+        session.revoke();
+        true
+    }
+
+    /// Returns the valid session that has both secrets.
+    pub fn find(&self, cookie: &str, page_secret: &str) -> Option<BrowserSession> {
+        let sessions = self.sessions.lock();
+        let session = sessions.iter().find(|session| session.is_valid() && is_same_secret(cookie, &session.secret))?;
+        is_same_secret(page_secret, &session.page_secret).then(|| session.clone())
     }
 }
 
@@ -89,7 +107,7 @@ impl BrowserSession {
     }
 }
 
-fn generate_secret() -> Result<String, Failure> {
+pub(super) fn generate_secret() -> Result<String, Failure> {
     let mut bytes = [0; 24];
     SystemRandom::new().fill(&mut bytes).map_err(|_| Failure::new("failed to read the system's random source"))?;
     Ok(URL_SAFE_NO_PAD.encode(bytes))
@@ -109,15 +127,41 @@ mod tests {
         logins.redeem(&code).unwrap().unwrap()
     }
 
+    fn is_logged_in(logins: &Logins, session: &BrowserSession) -> bool {
+        logins.find(&session.secret, &session.page_secret).is_some()
+    }
+
     #[test]
     fn dashboard_code_works_once() {
         let logins = Logins::new().unwrap();
         let code = logins.watch_code().borrow().clone();
         assert!(logins.redeem("").unwrap().is_none());
-        assert!(logins.find(&code).is_none(), "a code is not a cookie");
+        assert!(logins.find(&code, &code).is_none(), "a code is not a cookie");
         let session = logins.redeem(&code).unwrap().unwrap();
         assert!(logins.redeem(&code).unwrap().is_none());
-        assert!(logins.find(&session.secret).is_some());
+        assert!(is_logged_in(&logins, &session));
+    }
+
+    #[test]
+    fn dashboard_session_needs_both_of_its_secrets() {
+        let logins = Logins::new().unwrap();
+        let session = log_in(&logins);
+        let other = log_in(&logins);
+        for wrong in ["", "1", session.secret.as_str(), other.page_secret.as_str()] {
+            assert!(logins.find(&session.secret, wrong).is_none(), "{wrong}");
+        }
+        assert!(logins.find("", &session.page_secret).is_none());
+    }
+
+    #[test]
+    fn dashboard_code_revokes_only_its_own_session() {
+        let logins = Logins::new().unwrap();
+        let session = log_in(&logins);
+        let other = log_in(&logins);
+        assert!(!logins.revoke_by_code(""));
+        assert!(logins.revoke_by_code(&session.code));
+        assert!(!is_logged_in(&logins, &session));
+        assert!(is_logged_in(&logins, &other));
     }
 
     #[tokio::test(start_paused = true)]
@@ -125,15 +169,15 @@ mod tests {
         let logins = Logins::new().unwrap();
         let revoked = log_in(&logins);
         revoked.revoke();
-        assert!(logins.find(&revoked.secret).is_none());
+        assert!(!is_logged_in(&logins, &revoked));
 
         let sessions: Vec<_> = (0..=MAX_SESSIONS).map(|_| log_in(&logins)).collect();
-        assert!(logins.find(&sessions[0].secret).is_none());
-        assert!(logins.find(&sessions[1].secret).is_some());
+        assert!(!is_logged_in(&logins, &sessions[0]));
+        assert!(is_logged_in(&logins, &sessions[1]));
 
         let start = Instant::now();
         sessions[1].ended().await;
         assert!(start.elapsed() >= SESSION_LIFETIME);
-        assert!(logins.find(&sessions[1].secret).is_none());
+        assert!(!is_logged_in(&logins, &sessions[1]));
     }
 }

@@ -23,6 +23,7 @@ use super::logins::{BrowserSession, Logins, SESSION_LIFETIME};
 use super::route::{self, ProxyRoute};
 use super::upstream::{ApiNode, ApiUpstream};
 use crate::client::resources::text;
+use crate::client::warnings;
 use crate::failure::Failure;
 use shoal_api::request::body::{self, Body};
 use shoal_world::task::spawn_bounded;
@@ -77,7 +78,8 @@ impl LoopbackProxy {
             Ok(route) => route,
             Err((status, message)) => return Ok(error(status, message)),
         };
-        let session = route::cookie_values(&head.headers).iter().find_map(|secret| self.logins.find(secret));
+        let page_secret = route::page_secret(&head).unwrap_or_default();
+        let session = route::cookie_values(&head.headers).iter().find_map(|value| self.logins.find(value, page_secret));
         let content = match (&route, &session) {
             (ProxyRoute::LogIn, _) | (ProxyRoute::Api, Some(_)) => {
                 match body::read(incoming.map_err(io::Error::other).boxed_unsync()).await {
@@ -106,6 +108,7 @@ impl LoopbackProxy {
                 let path = head.uri.path_and_query().map_or("", |path| path.as_str());
                 let (mut response, node) = self.upstream.send(&upstream_request(&head, &route, path, content)?).await?;
                 if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+                    route::select_protocol(&head, response.headers_mut());
                     spawn_bounded(self.tunnel(upgrade, hyper::upgrade::on(&mut response), session, node));
                 }
                 Ok(downstream_response(response))
@@ -125,13 +128,18 @@ impl LoopbackProxy {
         let code = serde_json::from_slice(content).map(|fields: Value| text(&fields, "/code")).unwrap_or_default();
         // A browser that is logged in may open a used link again, for example from its history.
         let Some(session) = self.logins.redeem(&code)?.or(existing) else {
+            // Two clients know the code, and the first may have stolen it.
+            if self.logins.revoke_by_code(&code) {
+                warnings::print("a used link was opened in another browser; the session of that link is revoked");
+            }
             let message =
                 "This link is invalid or was already used. Open the latest link that `shoal dashboard` printed.";
             return Ok(error(StatusCode::UNAUTHORIZED, message));
         };
-        // The code is used up, so the browser gets its cookie even if the cluster is unreachable now.
+        // The code is used up, so the browser gets its secrets even if the cluster is unreachable now.
         let described = self.describe_session().await;
-        let response = described.unwrap_or_else(|failure| error(StatusCode::BAD_GATEWAY, failure.message()));
+        let mut response = described.unwrap_or_else(|failure| error(StatusCode::BAD_GATEWAY, failure.message()));
+        response.headers_mut().insert(route::DASHBOARD_HEADER, HeaderValue::from_str(&session.page_secret)?);
         with_cookie(response, head, &session.secret, SESSION_LIFETIME)
     }
 

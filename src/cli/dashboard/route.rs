@@ -3,26 +3,22 @@
 //! Every forwarded request carries the kubeconfig's credentials, and every local user and every web page can send
 //! requests to the port. Paths and headers are therefore allowed by list.
 
-use http::header::{COOKIE, HOST, ORIGIN, UPGRADE};
+use http::header::{COOKIE, HOST, ORIGIN, SEC_WEBSOCKET_PROTOCOL, UPGRADE};
 use http::request::Parts;
-use http::{HeaderMap, Method, StatusCode};
+use http::{HeaderMap, HeaderValue, Method, StatusCode};
 
 use shoal_plan::net::ingress::path::RequestPath;
 
 pub(super) const SESSION_PATH: &str = "/ui/auth/session";
-/// A page of another origin cannot add this header without a CORS preflight, which the proxy rejects.
+/// A page of another origin cannot add this header without a CORS preflight, which the proxy rejects. Between the
+/// browser and the proxy, its value is the page secret. A node expects `1`.
 pub(super) const DASHBOARD_HEADER: &str = "x-shoal-dashboard";
+/// A browser cannot add a header to a WebSocket, so it offers the page secret as a subprotocol with this prefix.
+const SECRET_PROTOCOL_PREFIX: &str = "shoal-secret.";
 /// Any other name could belong to a site that points its DNS record at loopback (DNS rebinding).
 const LOOPBACK_HOSTS: [&str; 3] = ["127.0.0.1", "localhost", "[::1]"];
 const PAGE_HEADERS: &[&str] = &["accept", "accept-encoding", "if-none-match", "user-agent"];
-const API_HEADERS: &[&str] = &[
-    "content-type",
-    DASHBOARD_HEADER,
-    "upgrade",
-    "sec-websocket-key",
-    "sec-websocket-protocol",
-    "sec-websocket-version",
-];
+const API_HEADERS: &[&str] = &["content-type", "upgrade", "sec-websocket-key", "sec-websocket-version"];
 
 /// What an accepted request is for.
 #[derive(Debug, PartialEq, Eq)]
@@ -82,18 +78,43 @@ pub(super) fn route(request: &Parts) -> Result<ProxyRoute, Rejection> {
     }
 }
 
-/// Returns the headers that the node gets. Cookies, `Origin`, credentials and impersonation are not among them.
+/// Returns the headers that the node gets. Cookies, the page secret, `Origin`, credentials and impersonation are not
+/// among them.
 pub(super) fn upstream_headers(request: &Parts, route: &ProxyRoute) -> HeaderMap {
     let is_allowed =
         |name: &str| PAGE_HEADERS.contains(&name) || (*route == ProxyRoute::Api && API_HEADERS.contains(&name));
     let allowed = request.headers.iter().filter(|(name, _)| is_allowed(name.as_str()));
     let mut headers: HeaderMap = allowed.map(|(name, value)| (name.clone(), value.clone())).collect();
+    if *route == ProxyRoute::Api && request.headers.contains_key(DASHBOARD_HEADER) {
+        headers.insert(DASHBOARD_HEADER, HeaderValue::from_static("1"));
+    }
     if *route == ProxyRoute::Api && is_websocket(request) {
-        headers.insert(http::header::CONNECTION, http::HeaderValue::from_static("upgrade"));
+        headers.insert(http::header::CONNECTION, HeaderValue::from_static("upgrade"));
+        let others: Vec<&str> = protocols(request).filter(|name| !name.starts_with(SECRET_PROTOCOL_PREFIX)).collect();
+        if !others.is_empty()
+            && let Ok(others) = HeaderValue::from_str(&others.join(", "))
+        {
+            headers.insert(SEC_WEBSOCKET_PROTOCOL, others);
+        }
     } else {
         headers.remove(UPGRADE);
     }
     headers
+}
+
+/// Returns the page secret that the request presents.
+pub(super) fn page_secret(request: &Parts) -> Option<&str> {
+    if is_websocket(request) {
+        return secret_protocol(request)?.strip_prefix(SECRET_PROTOCOL_PREFIX);
+    }
+    request.headers.get(DASHBOARD_HEADER)?.to_str().ok()
+}
+
+/// Selects the secret's subprotocol if the node has selected none. A browser fails a handshake that ignores all offers.
+pub(super) fn select_protocol(request: &Parts, response: &mut HeaderMap) {
+    if let Some(name) = secret_protocol(request).and_then(|name| HeaderValue::from_str(name).ok()) {
+        response.entry(SEC_WEBSOCKET_PROTOCOL).or_insert(name);
+    }
 }
 
 /// Cookies ignore ports, so the name has the port that the browser uses. Several proxies can then run at once.
@@ -117,6 +138,15 @@ fn loopback_host(headers: &HeaderMap) -> Option<(&str, u16)> {
         rest => rest.strip_prefix(':')?.parse().ok()?,
     };
     Some((host, port))
+}
+
+fn secret_protocol(request: &Parts) -> Option<&str> {
+    protocols(request).find(|name| name.starts_with(SECRET_PROTOCOL_PREFIX))
+}
+
+fn protocols(request: &Parts) -> impl Iterator<Item = &str> {
+    let lines = request.headers.get_all(SEC_WEBSOCKET_PROTOCOL).into_iter().filter_map(|line| line.to_str().ok());
+    lines.flat_map(|line| line.split(',')).map(str::trim)
 }
 
 fn is_websocket(request: &Parts) -> bool {
@@ -192,6 +222,29 @@ mod tests {
         };
         assert_eq!(names(ProxyRoute::Api), ["accept", "connection", "upgrade"]);
         assert_eq!(names(ProxyRoute::File("/ui/".to_owned())), ["accept"]);
+    }
+
+    #[test]
+    fn dashboard_proxy_replaces_the_secret_in_the_header() {
+        let request = request("GET /ui/api/api", &[(DASHBOARD_HEADER, "abc")]);
+        assert_eq!(page_secret(&request), Some("abc"));
+        assert_eq!(upstream_headers(&request, &ProxyRoute::Api)[DASHBOARD_HEADER], "1");
+    }
+
+    #[test]
+    fn dashboard_proxy_removes_the_secret_from_the_subprotocols() {
+        for (offered, forwarded, selected) in [
+            ("shoal-secret.abc", None, "shoal-secret.abc"),
+            ("v4.channel.k8s.io, shoal-secret.abc", Some("v4.channel.k8s.io"), "v4.channel.k8s.io"),
+        ] {
+            let request = request("GET /ui/stream", &[WEBSOCKET, ("sec-websocket-protocol", offered)]);
+            assert_eq!(page_secret(&request), Some("abc"));
+            let mut headers = upstream_headers(&request, &ProxyRoute::Api);
+            assert_eq!(headers.get(SEC_WEBSOCKET_PROTOCOL).map(|name| name.to_str().unwrap()), forwarded);
+            // The node's response repeats the subprotocol that it was offered.
+            select_protocol(&request, &mut headers);
+            assert_eq!(headers[SEC_WEBSOCKET_PROTOCOL], selected);
+        }
     }
 
     #[test]

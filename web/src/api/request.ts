@@ -1,10 +1,9 @@
 // Requests to the Kubernetes API through the dashboard's prefix, as the user of the session.
 import { signal } from "@preact/signals";
 import type { Status } from "kubernetes-types/meta/v1";
+import { dashboardHeader } from "./secret";
 
 export const API_PREFIX = "/ui/api";
-/** Another origin cannot add this header, so the server requires it. */
-export const DASHBOARD_HEADER = { "X-Shoal-Dashboard": "1" };
 export const FIELD_MANAGER = "shoal-dashboard";
 export const MERGE_PATCH = "application/merge-patch+json";
 export const STRATEGIC_PATCH = "application/strategic-merge-patch+json";
@@ -64,7 +63,7 @@ export async function send(path: string, options: RequestOptions = {}): Promise<
   const { method = "GET", body, contentType = "application/json", accept = "application/json" } = options;
   const response = await fetch(API_PREFIX + path, {
     method,
-    headers: { ...DASHBOARD_HEADER, Accept: accept, ...(body === undefined ? {} : { "Content-Type": contentType }) },
+    headers: { ...dashboardHeader(), Accept: accept, ...(body === undefined ? {} : { "Content-Type": contentType }) },
     body: body === undefined || typeof body === "string" ? body : JSON.stringify(body),
     signal: options.signal ?? AbortSignal.timeout(TIMEOUT_MS),
   });

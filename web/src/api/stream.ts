@@ -2,6 +2,7 @@
 // docs/internals/dashboard.md defines the messages.
 import { signal } from "@preact/signals";
 import { ApiError, toError } from "./request";
+import { socketProtocols } from "./secret";
 
 /** The server sends a heartbeat every 2 s. A dead machine closes no connection. */
 const SILENCE_LIMIT_MS = 7000;
@@ -30,7 +31,7 @@ interface ServerMessage {
 }
 
 class StreamSocket {
-  private readonly socket = new WebSocket(`${location.origin.replace(/^http/, "ws")}/ui/stream`);
+  private readonly socket = new WebSocket(`${location.origin.replace(/^http/, "ws")}/ui/stream`, socketProtocols());
   private readonly streams = new Map<number, StreamHandlers>();
   private unsent: string[] = [];
   private nextId = 1;

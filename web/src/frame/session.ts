@@ -1,6 +1,7 @@
 // The browser's session: log-in, log-out, and the detection of expiry and revocation.
 import { signal } from "@preact/signals";
-import { ApiError, DASHBOARD_HEADER, toError, unauthorizedCount } from "../api/request";
+import { ApiError, toError, unauthorizedCount } from "../api/request";
+import { dashboardHeader, storeSecret } from "../api/secret";
 import { connection } from "../api/stream";
 import { describeLoginError } from "./loginErrors";
 
@@ -105,6 +106,8 @@ async function redeemCode(): Promise<void> {
   if (!code) return;
   try {
     const response = await send("POST", { code });
+    // The proxy issues the secret even if the cluster is unreachable.
+    storeSecret(response.headers);
     await failIfRejected(response);
   } catch (thrown) {
     // The error stays unseen if the browser still has a valid session.
@@ -126,7 +129,7 @@ function takeLoginParameters(): string | null {
 function send(method: string, body?: object): Promise<Response> {
   return fetch(SESSION_PATH, {
     method,
-    headers: { ...DASHBOARD_HEADER, ...(body && { "Content-Type": "application/json" }) },
+    headers: { ...dashboardHeader(), ...(body && { "Content-Type": "application/json" }) },
     body: body && JSON.stringify(body),
     signal: AbortSignal.timeout(TIMEOUT_MS),
   });

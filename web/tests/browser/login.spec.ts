@@ -1,7 +1,9 @@
 // Log-in and log-out through `shoal dashboard`.
-import { readFile, writeFile } from "node:fs/promises";
+import { existsSync } from "node:fs";
+import { readFile, stat, writeFile } from "node:fs/promises";
 import { join } from "node:path";
-import { startDashboard } from "../support/dashboard";
+import { pathToFileURL } from "node:url";
+import { SECRET_KEY, startDashboard } from "../support/dashboard";
 import { expect, test } from "../support/fixtures";
 import { expectLoggedIn, expectLoggedOut } from "../support/session";
 
@@ -16,13 +18,13 @@ test("a printed link logs in one browser, and log-out ends all of its tabs", asy
   const cookies = await page.context().cookies();
   expect(cookies).toMatchObject([{ httpOnly: true, sameSite: "Strict", path: "/ui/" }]);
 
+  // The cookie alone is not a session. With a copy of the page secret too, this browser is like another tab.
   const other = await anonymousPage();
-  await other.goto(link);
-  await expect(other.getByText("already used")).toBeVisible();
-  await expectLoggedOut(other);
-
-  // With a copy of the cookie, this browser is like another tab.
   await other.context().addCookies(cookies);
+  await other.goto(`${dashboard.origin}/ui/`);
+  await expectLoggedOut(other);
+  const secret = await page.evaluate((key) => localStorage.getItem(key) ?? "", SECRET_KEY);
+  await other.evaluate(({ key, secret }) => localStorage.setItem(key, secret), { key: SECRET_KEY, secret });
   const socket = other.waitForEvent("websocket");
   await other.reload();
   await (await socket).waitForEvent("framereceived");
@@ -35,6 +37,22 @@ test("a printed link logs in one browser, and log-out ends all of its tabs", asy
   await expectLoggedIn(page, ADMINISTRATOR);
 });
 
+test("a used link revokes its session if another browser opens it", async ({ dashboard, anonymousPage }) => {
+  const link = await dashboard.nextLink();
+  const page = await anonymousPage();
+  await page.goto(link);
+  await expectLoggedIn(page, ADMINISTRATOR);
+  const tab = await page.context().newPage();
+  await tab.goto(link);
+  await expectLoggedIn(tab, ADMINISTRATOR);
+
+  const other = await anonymousPage();
+  await other.goto(link);
+  await expect(other.getByText("already used")).toBeVisible();
+  await expectLoggedOut(other);
+  await expectLoggedOut(page);
+});
+
 test("revoking the certificate ends an open page", async ({ cluster, pageAs }) => {
   const page = await pageAs("leaver", "view");
   await page.goto("/ui/");
@@ -44,14 +62,23 @@ test("revoking the certificate ends an open page", async ({ cluster, pageAs }) =
   await expect(page.getByText("rejects the kubeconfig")).toBeVisible();
 });
 
-test("the command opens its link with $BROWSER", async ({ cluster }) => {
+test("the command passes its link to $BROWSER in a private file", async ({ cluster, anonymousPage }) => {
   const browser = join(cluster.directory, "browser");
   await writeFile(browser, '#!/bin/sh\necho "$1" >"$0.link"\n', { mode: 0o755 });
   const dashboard = await startDashboard(cluster, ["-n", "shop"], browser);
   try {
     const link = await dashboard.nextLink();
     expect(link).toMatch(/^http:\/\/127\.0\.0\.1:\d+\/ui\/\?namespace=shop#code=[\w-]{32}$/);
-    await expect.poll(() => readFile(`${browser}.link`, "utf8").catch(() => "")).toBe(`${link}\n`);
+    const readArgument = async (): Promise<string> =>
+      (await readFile(`${browser}.link`, "utf8").catch(() => "")).trim();
+    await expect.poll(readArgument).toMatch(/\.html$/);
+    const file = await readArgument();
+    expect(file).not.toContain(link.slice(-32));
+    expect((await stat(file)).mode & 0o777).toBe(0o600);
+    const page = await anonymousPage();
+    await page.goto(pathToFileURL(file).href, { waitUntil: "commit" });
+    await expectLoggedIn(page, ADMINISTRATOR);
+    await expect.poll(() => existsSync(file)).toBe(false);
   } finally {
     await dashboard.stop();
   }

@@ -1,9 +1,10 @@
 // A node dies while it serves the dashboard: the page continues through another node and shows the pods moving.
+import { secretHeader } from "../support/dashboard";
 import { expect, expectAccessible, test } from "../support/fixtures";
 
 test("the page survives the death of its node and shows the pods moving", async ({ page, cluster, namespace }) => {
   await page.goto("/ui/cluster");
-  const session = await page.request.get("/ui/auth/session", { headers: { "X-Shoal-Dashboard": "1" } });
+  const session = await page.request.get("/ui/auth/session", { headers: secretHeader(page.context()) });
   const { node: victim } = (await session.json()) as { node: string };
   const labels = { app: "web" };
   const preference = { matchExpressions: [{ key: "kubernetes.io/hostname", operator: "In", values: [victim] }] };

@@ -1,4 +1,5 @@
 // Pages and controls follow the user's permissions, and the server enforces them.
+import { secretHeader } from "../support/dashboard";
 import { expect, test } from "../support/fixtures";
 
 const labels = { app: "web" };
@@ -25,11 +26,14 @@ test("a read-only user sees a workload and fails to change it", async ({ cluster
     await expect(page.getByRole("button", { name, exact: true })).toBeDisabled();
 
   const path = `/ui/api/apis/apps/v1/namespaces/${namespace}/deployments/web`;
-  const statuses = await page.evaluate(async (path) => {
-    const headers = { "X-Shoal-Dashboard": "1", "Content-Type": "application/merge-patch+json" };
-    const requests = [{ method: "GET" }, { method: "PATCH", body: '{"spec":{"replicas":1}}' }, { method: "DELETE" }];
-    return Promise.all(requests.map(async (request) => (await fetch(path, { ...request, headers })).status));
-  }, path);
+  const statuses = await page.evaluate(
+    async ({ path, secret }) => {
+      const headers = { ...secret, "Content-Type": "application/merge-patch+json" };
+      const requests = [{ method: "GET" }, { method: "PATCH", body: '{"spec":{"replicas":1}}' }, { method: "DELETE" }];
+      return Promise.all(requests.map(async (request) => (await fetch(path, { ...request, headers })).status));
+    },
+    { path, secret: secretHeader(page.context()) },
+  );
   expect(statuses).toEqual([200, 403, 403]);
   expect(await cluster.kubectl(["get", "deployment/web", "-n", namespace, "-o", "jsonpath={.spec.replicas}"])).toBe(
     "0",

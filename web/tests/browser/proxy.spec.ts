@@ -2,18 +2,22 @@
 import { once } from "node:events";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
+import { secretHeader } from "../support/dashboard";
 import { expect, test } from "../support/fixtures";
 import { canOpenWebSocket } from "../support/session";
 
 const MARKER = { "X-Shoal-Dashboard": "1" };
 const NAMESPACES = "/ui/api/api/v1/namespaces";
 
-test("the proxy requires its cookie, a loopback Host and its own Origin", async ({ context, request, dashboard }) => {
+test("the proxy requires both secrets, a loopback Host and its Origin", async ({ context, request, dashboard }) => {
   const cookie = (await context.cookies()).map(({ name, value }) => `${name}=${value}`).join("; ");
-  const valid = { ...MARKER, Cookie: cookie };
+  const valid = { ...secretHeader(context), Cookie: cookie };
   const cases: [string, string, Record<string, string>, number][] = [
     ["GET", NAMESPACES, valid, 200],
-    ["GET", NAMESPACES, MARKER, 401],
+    ["GET", NAMESPACES, secretHeader(context), 401],
+    ["GET", NAMESPACES, { ...MARKER, Cookie: cookie }, 401],
+    ["GET", "/ui/auth/session", { ...MARKER, Cookie: cookie }, 401],
+    ["POST", "/ui/auth/session", { ...MARKER, Cookie: cookie, Origin: dashboard.origin }, 401],
     ["GET", NAMESPACES, { ...valid, Cookie: `${cookie}x` }, 401],
     ["GET", NAMESPACES, { Cookie: cookie }, 403],
     ["GET", NAMESPACES, { ...valid, Host: "other.test" }, 403],
@@ -49,16 +53,18 @@ test("a page on another local port cannot use the cookie", async ({ page, dashbo
           const marked = await fetch(url, { ...options, headers }).catch(() => undefined);
           return [simple, marked].map((response) => (response?.ok ? "accepted" : "rejected"));
         },
-        { url: `${dashboard.origin}${NAMESPACES}/${namespace}/configmaps`, marker: MARKER },
+        { url: `${dashboard.origin}${NAMESPACES}/${namespace}/configmaps`, marker: secretHeader(page.context()) },
       );
     const stream = `${dashboard.origin.replace("http", "ws")}/ui/stream`;
+    const protocols = [`shoal-secret.${secretHeader(page.context())["X-Shoal-Dashboard"]}`];
     expect(await create()).toEqual(["rejected", "rejected"]);
-    expect(await canOpenWebSocket(page, stream)).toBe(false);
+    expect(await canOpenWebSocket(page, stream, protocols)).toBe(false);
     expect(await cluster.kubectl(["get", "configmaps", "-n", namespace])).not.toContain("created");
 
     await page.goto("/ui/");
     expect(await create()).toEqual(["rejected", "accepted"]);
-    expect(await canOpenWebSocket(page, stream)).toBe(true);
+    expect(await canOpenWebSocket(page, stream)).toBe(false);
+    expect(await canOpenWebSocket(page, stream, protocols)).toBe(true);
   } finally {
     server.close();
     server.closeAllConnections();
@@ -66,9 +72,10 @@ test("a page on another local port cannot use the cookie", async ({ page, dashbo
 });
 
 test("the proxy of a user with one namespace fails over without a quorum", async ({ cluster, pageAs, namespace }) => {
-  const { request } = (await pageAs("failover", "view", namespace)).context();
+  const context = (await pageAs("failover", "view", namespace)).context();
+  const options = { headers: secretHeader(context), timeout: 0 };
   const servingNode = async (): Promise<string> =>
-    ((await (await request.get("/ui/auth/session", { timeout: 0 })).json()) as { node: string }).node;
+    ((await (await context.request.get("/ui/auth/session", options)).json()) as { node: string }).node;
   expect(await servingNode()).toBe("n1");
   try {
     await Promise.all([cluster.killNode("n1"), cluster.killNode("n2")]);

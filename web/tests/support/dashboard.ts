@@ -6,14 +6,26 @@ import { createInterface } from "node:readline";
 import type { BrowserContext } from "@playwright/test";
 import type { Cluster } from "./nodes";
 
+/** The key of the page secret in `localStorage`. */
+export const SECRET_KEY = "shoal.proxy-secret";
+
 export interface Dashboard {
   /** Such as `http://127.0.0.1:40123`. */
   origin: string;
   /** Returns the next printed link. The command prints one at the start and one after each log-in. */
   nextLink: () => Promise<string>;
-  /** Gives a browser context its cookie, without loading a page. */
+  /** Gives a browser context its cookie and its page secret, without loading a page. */
   logIn: (context: BrowserContext) => Promise<void>;
   stop: () => Promise<void>;
+}
+
+const secrets = new WeakMap<BrowserContext, string>();
+
+/** The header that a request of the test itself needs beside the cookie, after `logIn`. */
+export function secretHeader(context: BrowserContext): { "X-Shoal-Dashboard": string } {
+  const secret = secrets.get(context);
+  if (!secret) throw new Error("The context has not logged in.");
+  return { "X-Shoal-Dashboard": secret };
 }
 
 /** Starts the command as the administrator, unless `args` name another kubeconfig. It opens `browser`, if given. */
@@ -39,7 +51,17 @@ export async function startDashboard(cluster: Cluster, args: string[] = [], brow
     async logIn(context) {
       const code = new URL(await nextLink()).hash.replace("#code=", "");
       const headers = { Origin: origin, "X-Shoal-Dashboard": "1" };
-      await context.request.post(`${origin}/ui/auth/session`, { headers, data: { code }, failOnStatusCode: true });
+      const options = { headers, data: { code }, failOnStatusCode: true };
+      const response = await context.request.post(`${origin}/ui/auth/session`, options);
+      const secret = response.headers()["x-shoal-dashboard"] ?? "";
+      secrets.set(context, secret);
+      await context.addInitScript(
+        ({ origin, secret, key }) => {
+          // The secret of a later log-in must survive a reload.
+          if (location.origin === origin && !localStorage.getItem(key)) localStorage.setItem(key, secret);
+        },
+        { origin, secret, key: SECRET_KEY },
+      );
     },
     async stop() {
       child.kill();

@@ -10,14 +10,14 @@ export async function expectLoggedOut(page: Page): Promise<void> {
 }
 
 /** Opens a WebSocket in the page, and returns whether the server accepted it. */
-export function canOpenWebSocket(page: Page, url: string): Promise<boolean> {
+export function canOpenWebSocket(page: Page, url: string, protocols: string[] = []): Promise<boolean> {
   return page.evaluate(
-    (address) =>
+    ({ url, protocols }) =>
       new Promise<boolean>((resolve) => {
-        const socket = new WebSocket(address);
+        const socket = new WebSocket(url, protocols);
         socket.onopen = () => resolve(true);
         socket.onclose = () => resolve(false);
       }),
-    url,
+    { url, protocols },
   );
 }

@@ -6,6 +6,7 @@ import { findResource, parseDiscovery, resourceNamed } from "../../src/api/catal
 import { apiPath, groupOf } from "../../src/api/objects";
 import { parseQuantity } from "../../src/api/quantity";
 import { allows } from "../../src/api/rules";
+import { dashboardHeader, socketProtocols, storeSecret } from "../../src/api/secret";
 import { fieldSelectorText, matches, selectorText } from "../../src/api/selector";
 
 test("parseQuantity reads every suffix", () => {
@@ -101,4 +102,13 @@ test("discovery yields each resource once, and finds every served version", () =
   const names = { pods: "Pod", "pods.example.com": "OtherPod", wi: "Widget", Widget: "Widget", gadgets: undefined };
   for (const [name, kind] of Object.entries(names)) expect(resourceNamed(resources, name)?.kind, name).toBe(kind);
   expect(["v1", "apps/v1"].map(groupOf)).toEqual(["", "apps"]);
+});
+
+test("requests present the page secret once a log-in has issued one", () => {
+  storeSecret(new Headers());
+  expect(dashboardHeader()).toEqual({ "X-Shoal-Dashboard": "1" });
+  expect(socketProtocols()).toEqual([]);
+  storeSecret(new Headers({ "X-Shoal-Dashboard": "abc" }));
+  expect(dashboardHeader()).toEqual({ "X-Shoal-Dashboard": "abc" });
+  expect(socketProtocols("v4.channel.k8s.io")).toEqual(["v4.channel.k8s.io", "shoal-secret.abc"]);
 });

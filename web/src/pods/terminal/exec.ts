@@ -3,6 +3,7 @@ import type { Status } from "kubernetes-types/meta/v1";
 import { PODS } from "../../api/builtin";
 import { apiPath } from "../../api/objects";
 import { API_PREFIX } from "../../api/request";
+import { socketProtocols } from "../../api/secret";
 
 const PROTOCOL = "v4.channel.k8s.io";
 const STDIN = 0;
@@ -37,7 +38,8 @@ export class ExecSession {
     const words = new URLSearchParams(
       (command.trim() ? splitWords(command) : DEFAULT_COMMAND).map((word) => ["command", word]),
     );
-    this.socket = new WebSocket(`${location.origin.replace(/^http/, "ws")}${API_PREFIX}${path}&${words}`, PROTOCOL);
+    const address = `${location.origin.replace(/^http/, "ws")}${API_PREFIX}${path}&${words}`;
+    this.socket = new WebSocket(address, socketProtocols(PROTOCOL));
     this.socket.binaryType = "arraybuffer";
     // A browser does not reveal the response to a failed handshake.
     let lost = "Failed to start the command: the request was rejected, or the pod's node is unreachable.";
