@@ -1,5 +1,7 @@
-// Decides which pods a drain evicts, and in which order. The rules are those of `kubectl drain`.
+// Decides which pods a drain evicts, and in which order.
+// Unlike `kubectl drain --ignore-daemonsets`, it leaves finished pods and does not check that a DaemonSet exists.
 import type { Pod } from "kubernetes-types/core/v1";
+import { ApiError, hasCode, toError } from "../api/request";
 import { isFinished } from "../pods/status";
 import { controllerOf, isPinned } from "./nodes";
 
@@ -50,6 +52,15 @@ export function dueEvictions(entries: readonly DrainEntry[], accepted: readonly 
   return remaining.filter(
     ({ pod, state }) => state !== "terminating" && isAccepted(pod, accepted) && (onlyBare || controllerOf(pod)),
   );
+}
+
+/** The entry of a pod whose eviction request has failed. */
+export function afterFailedEviction(pod: Pod, thrown: unknown): DrainEntry {
+  // A proxy can respond with 404 too, so only the next list of pods shows whether the pod is gone.
+  if (hasCode(thrown, 404)) return { pod, state: "waiting" };
+  // The cause names the PodDisruptionBudget.
+  const cause = thrown instanceof ApiError ? thrown.status.details?.causes?.[0]?.message : undefined;
+  return { pod, state: "blocked", message: cause ?? toError(thrown).message };
 }
 
 function isAccepted(pod: Pod, accepted: readonly Risk[]): boolean {

@@ -1,5 +1,6 @@
 // Combines a Node with its gossip state and its role in Raft.
 import type { Node, Pod } from "kubernetes-types/core/v1";
+import type { OwnerReference } from "kubernetes-types/meta/v1";
 import type { Health } from "../ui/health";
 import type { ClusterStatus, Member, Replica } from "./status";
 
@@ -86,13 +87,15 @@ export function failureTolerance(replicas: readonly Replica[]): number {
   return voters.filter(({ reachable }) => reachable !== false).length - (Math.floor(voters.length / 2) + 1);
 }
 
-export function controllerOf({ metadata }: Pod): { kind: string; name: string; uid: string } | undefined {
+export function controllerOf({ metadata }: Pod): OwnerReference | undefined {
   return metadata?.ownerReferences?.find(({ controller }) => controller);
 }
 
 /** DaemonSet pods and mirror pods belong to their node and never move. */
 export function isPinned(pod: Pod): boolean {
-  return controllerOf(pod)?.kind === "DaemonSet" || "kubernetes.io/config.mirror" in (pod.metadata?.annotations ?? {});
+  const controller = controllerOf(pod);
+  const isDaemon = controller?.apiVersion === "apps/v1" && controller.kind === "DaemonSet";
+  return isDaemon || "kubernetes.io/config.mirror" in (pod.metadata?.annotations ?? {});
 }
 
 export function podName({ metadata }: Pod): string {

@@ -2,8 +2,8 @@
 import type { Node, Pod } from "kubernetes-types/core/v1";
 import { NODES, PODS } from "../api/builtin";
 import { apiPath } from "../api/objects";
-import { ApiError, FIELD_MANAGER, hasCode, isRefusal, MERGE_PATCH, request, toError } from "../api/request";
-import { beginDrain, type DrainEntry, dueEvictions, observe, type Risk } from "./drain";
+import { FIELD_MANAGER, isRefusal, MERGE_PATCH, request } from "../api/request";
+import { afterFailedEviction, beginDrain, type DrainEntry, dueEvictions, observe, type Risk } from "./drain";
 
 const ROUND_MS = 1000;
 /** kubectl also retries a refused eviction after 5 seconds. */
@@ -66,9 +66,6 @@ async function evict(pod: Pod): Promise<DrainEntry> {
     await request(apiPath(PODS, { namespace, name, subresource: "eviction" }), { method: "POST", body });
     return { pod, state: "terminating" };
   } catch (thrown) {
-    if (hasCode(thrown, 404)) return { pod, state: "evicted" };
-    // The cause names the PodDisruptionBudget.
-    const cause = thrown instanceof ApiError ? thrown.status.details?.causes?.[0]?.message : undefined;
-    return { pod, state: "blocked", message: cause ?? toError(thrown).message };
+    return afterFailedEviction(pod, thrown);
   }
 }

@@ -1,9 +1,10 @@
 // The decisions of the cluster page.
 import { expect, test } from "@playwright/test";
 import type { Node, Pod } from "kubernetes-types/core/v1";
+import { ApiError } from "../../src/api/request";
 import { actorTree, visibleRows } from "../../src/cluster/actors";
 import { parseBackupFiles } from "../../src/cluster/backups";
-import { beginDrain, dueEvictions, observe, type Risk } from "../../src/cluster/drain";
+import { afterFailedEviction, beginDrain, dueEvictions, observe, type Risk } from "../../src/cluster/drain";
 import { joinCommand } from "../../src/cluster/join";
 import { type PodMove, trackMoves } from "../../src/cluster/moves";
 import { failureTolerance, nodeRows, nodeState } from "../../src/cluster/nodes";
@@ -14,7 +15,7 @@ function node(name: string, ready = "True", unschedulable = false): Node {
 }
 
 function pod(name: string, nodeName: string, kind?: string, uid = name): Pod {
-  const ownerReferences = kind ? [{ apiVersion: "v1", kind, name: "owner", uid: kind, controller: true }] : [];
+  const ownerReferences = kind ? [{ apiVersion: "apps/v1", kind, name: "owner", uid: kind, controller: true }] : [];
   return { metadata: { name, uid, ownerReferences }, spec: { nodeName, containers: [] } };
 }
 
@@ -147,6 +148,19 @@ test("a drain evicts bare pods last, and loses data only with consent", () => {
     const names = dueEvictions(observe(entries, pods, accepted), accepted).map(({ pod }) => pod.metadata?.name);
     expect(names).toEqual(due);
   }
+});
+
+test("after a 404, a drain counts a pod as evicted only if it is no longer listed", () => {
+  const web = pod("web", "a", "ReplicaSet");
+  const entries = [afterFailedEviction(web, new ApiError(404, {}))];
+  expect(dueEvictions(observe(entries, [web], []), [])).toHaveLength(1);
+  expect(observe(entries, [], [])).toMatchObject([{ state: "evicted" }]);
+});
+
+test("a drain evicts the pod of a DaemonSet of another API group", () => {
+  const owner = { apiVersion: "apps.kruise.io/v1alpha1", kind: "DaemonSet", name: "a", uid: "a", controller: true };
+  const custom = { metadata: { name: "custom", ownerReferences: [owner] } };
+  expect(beginDrain([custom, pod("daemon", "a", "DaemonSet")])).toEqual([{ pod: custom, state: "waiting" }]);
 });
 
 test("a trace gets a verdict", () => {
