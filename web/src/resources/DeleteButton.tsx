@@ -4,20 +4,12 @@ import type { VNode } from "preact";
 import { useLocation } from "preact-iso";
 import { useState } from "preact/hooks";
 import { useCan } from "../api/access";
-import { apiPath, qualifiedName } from "../api/objects";
+import { apiPath } from "../api/objects";
 import { request } from "../api/request";
 import { links } from "../links";
 import { Button, ConfirmDialog, type Task, TextField } from "../ui";
+import { wideEffectOf } from "./deletion";
 import type { ObjectProps } from "./view";
-
-/** Deletions that destroy much more than the object. The user must type the name. */
-const WIDE_EFFECTS = new Map([
-  ["namespaces", "All objects in the namespace are deleted, including its PersistentVolumeClaims."],
-  ["customresourcedefinitions.apiextensions.k8s.io", "All objects of this kind are deleted, in all namespaces."],
-  ["persistentvolumeclaims", "If the volume's reclaim policy is Delete, its data is deleted too."],
-  ["persistentvolumes", "If the reclaim policy is Delete, the data is deleted too."],
-  ["nodes", "The node is removed from the cluster, and its pods are deleted. Drain it first."],
-]);
 
 export function DeleteButton(props: ObjectProps): VNode {
   const { namespace, name } = props.object.metadata ?? {};
@@ -38,7 +30,7 @@ function DeleteDialog({ resource, object, onClose }: ObjectProps & { onClose: ()
   const [{ namespace, name = "", uid, ownerReferences }] = useState(object.metadata ?? {});
   const [typed, setTyped] = useState("");
   const { route } = useLocation();
-  const wideEffect = WIDE_EFFECTS.get(qualifiedName(resource));
+  const wideEffect = wideEffectOf(resource, object);
   const controller = ownerReferences?.find((owner) => owner.controller);
   const remove: Task = async (options) => {
     // Without the policy, a Job would orphan its pods.

@@ -4,6 +4,7 @@ import type { Pod } from "kubernetes-types/core/v1";
 import type { TableRow } from "../../src/api/collection";
 import { buildColumns, parseRestarts } from "../../src/resources/columns";
 import { dataEntries, podUses } from "../../src/resources/data";
+import { wideEffectOf } from "../../src/resources/deletion";
 import { conditionsOf, referenceAt, sectionsOf, tableKeys } from "../../src/resources/fields";
 import { groupKinds, pluralTitle } from "../../src/resources/groups";
 import { filterRows, sortRows } from "../../src/resources/rows";
@@ -170,4 +171,17 @@ test("a pod uses the objects in its variables and volumes", () => {
   };
   const used = (kind: string): string => ["a", "b", "c"].filter((name) => podUses(pod, kind, name)).join();
   expect(["ConfigMap", "Secret", "PersistentVolumeClaim", "ServiceAccount"].map(used)).toEqual(["a", "b,c", "c", ""]);
+});
+
+test("deleting a StatefulSet has a wide effect if that deletes its PersistentVolumeClaims", () => {
+  const effect = (whenDeleted: string | undefined, volumeClaimTemplates: object[]): string | undefined => {
+    const spec = { persistentVolumeClaimRetentionPolicy: { whenDeleted }, volumeClaimTemplates };
+    const object = { kind: "StatefulSet", spec };
+    return wideEffectOf({ group: "apps", plural: "statefulsets" }, object);
+  };
+  expect(effect("Delete", [{}])).toContain("PersistentVolumeClaims");
+  expect(effect("Delete", [])).toBeUndefined();
+  expect(effect("Retain", [{}])).toBeUndefined();
+  expect(effect(undefined, [{}])).toBeUndefined();
+  expect(wideEffectOf({ group: "", plural: "namespaces" }, {})).toContain("All objects");
 });
