@@ -9,6 +9,10 @@ export const RESTARTED_AT = "kubectl.kubernetes.io/restartedAt";
 const CHANGE_CAUSE = "kubernetes.io/change-cause";
 const TEMPLATE_HASH = "pod-template-hash";
 const REVISION_HASH = "controller-revision-hash";
+/** The maps of a pod template, and the structs that Kubernetes does not hold by pointer. */
+const EMPTY_IF_ABSENT = new Set(
+  "annotations labels limits matchLabels metadata nodeSelector requests resources".split(" "),
+);
 
 export interface Revision {
   number: number;
@@ -68,23 +72,29 @@ export function summarizeChange(before: PodTemplateSpec | undefined, after: PodT
     ...changes,
     ...removed.map(({ name }) => `container ${name} removed`),
     ...changedKeys(oldSpec, spec),
-    ...(isEqual(before.metadata?.labels, after.metadata?.labels) ? [] : ["labels"]),
+    ...(isEqual(before.metadata?.labels, after.metadata?.labels, "labels") ? [] : ["labels"]),
     ...annotations.map((key) => (key === RESTARTED_AT || key === "shoal.dev/restarted-at" ? "restart" : "annotations")),
   ];
   return [...new Set(all)].join(", ");
 }
 
-/** Deep equality of JSON values. As in Kubernetes' semantic comparison, an empty map or list equals an absent one. */
-export function isEqual(left: unknown, right: unknown): boolean {
-  if (left === right) return true;
-  if (typeof (left ?? {}) !== "object" || typeof (right ?? {}) !== "object") return false;
-  return changedKeys(left ?? {}, right ?? {}).length === 0;
+/**
+ * Deep equality of JSON values, which are those of `field` if it is given. As in Kubernetes' semantic comparison, an
+ * empty list or map equals an absent one. An empty struct does not: `namespaceSelector: {}` selects all namespaces.
+ */
+export function isEqual(left: unknown, right: unknown, field = ""): boolean {
+  const empty = Array.isArray(left ?? right) || EMPTY_IF_ABSENT.has(field) ? {} : undefined;
+  const before = left ?? empty;
+  const after = right ?? empty;
+  if (before === after) return true;
+  return typeof before === "object" && typeof after === "object" && changedKeys(before, after).length === 0;
 }
 
 function changedKeys(left: object, right: object): string[] {
   const before = new Map<string, unknown>(Object.entries(left));
   const after = new Map<string, unknown>(Object.entries(right));
-  return [...new Set([...before.keys(), ...after.keys()])].filter((key) => !isEqual(before.get(key), after.get(key)));
+  const keys = new Set([...before.keys(), ...after.keys()]);
+  return [...keys].filter((key) => !isEqual(before.get(key), after.get(key), key));
 }
 
 function storedTemplate(source: KubeObject): PodTemplateSpec {

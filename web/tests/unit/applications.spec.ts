@@ -364,3 +364,21 @@ test.describe("tree", () => {
     ]);
   });
 });
+
+test("an empty struct distinguishes revisions, and an empty list or map does not", () => {
+  const withTerm = (term: object) => ({ affinity: { podAffinity: { required: [{ topologyKey: "zone", ...term }] } } });
+  const cases: [object, object, boolean][] = [
+    [withTerm({}), withTerm({ namespaceSelector: {} }), false],
+    [withTerm({}), withTerm({ namespaces: [] }), true],
+    [withTerm({ namespaceSelector: {} }), withTerm({ namespaceSelector: { matchLabels: {} } }), true],
+    [{}, { nodeSelector: {}, priority: null }, true],
+    [{ containers: [{ name: "a" }] }, { containers: [{ name: "a", resources: { limits: {} } }] }, true],
+    [{ volumes: [] }, { volumes: [{}] }, false],
+  ];
+  for (const [old, spec, isCurrent] of cases) {
+    const web = object("apps/v1", "Deployment", "web", { spec: { template: { spec } } });
+    const stored = { spec: { template: { metadata: { annotations: {} }, spec: old } } };
+    const source = object("apps/v1", "ReplicaSet", "web-1", stored, ownedBy("Deployment", "web"));
+    expect(revisionsOf(web, [source]), JSON.stringify(spec)).toMatchObject([{ isCurrent }]);
+  }
+});
