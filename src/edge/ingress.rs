@@ -69,6 +69,7 @@ pub struct IngressProxy {
     /// For names without a certificate of their own; nobody trusts it.
     fallback: Option<Arc<CertifiedKey>>,
     turn: AtomicUsize,
+    probes: failover::Probes,
     max_body: u64,
     /// Tells clients of HTTPS where HTTP/3 is served, while it is.
     alt_svc: RwLock<Option<http::HeaderValue>>,
@@ -102,6 +103,7 @@ impl IngressProxy {
             http2: client(true),
             fallback: certificates::fallback(),
             turn: AtomicUsize::new(0),
+            probes: failover::Probes::default(),
             max_body: if max_body == 0 { u64::MAX } else { max_body },
             alt_svc: RwLock::default(),
             counts: Counts::default(),

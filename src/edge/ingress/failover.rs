@@ -1,11 +1,15 @@
 //! Chooses the endpoint for each attempt of a request, and recognizes an endpoint whose machine has died.
 
+use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::sync::OnceCell;
+use tokio::time::{Instant, timeout};
 
 /// How long an endpoint may take to accept a connection.
 pub const CONNECT: Duration = Duration::from_secs(2);
@@ -31,9 +35,34 @@ pub fn is_replaced(endpoint: SocketAddr, current: &[SocketAddr]) -> bool {
     !current.is_empty() && !current.contains(&endpoint)
 }
 
+/// Recent reachability probes. All requests that wait for one endpoint share one probe per [`CHECK_EVERY`].
+#[derive(Default)]
+pub struct Probes(Mutex<BTreeMap<SocketAddr, Arc<Probe>>>);
+
+struct Probe {
+    started: Instant,
+    is_unreachable: OnceCell<bool>,
+}
+
+impl Probes {
+    /// The result of the endpoint's current probe, which is started if there is none.
+    pub async fn is_unreachable(&self, endpoint: SocketAddr) -> bool {
+        let probe = self.current(endpoint);
+        *probe.is_unreachable.get_or_init(|| is_unreachable(endpoint)).await
+    }
+
+    fn current(&self, endpoint: SocketAddr) -> Arc<Probe> {
+        let mut probes = self.0.lock();
+        let is_awaited = |probe: &Arc<Probe>| Arc::strong_count(probe) > 1 && !probe.is_unreachable.initialized();
+        probes.retain(|_, probe| is_awaited(probe) || probe.started.elapsed() < CHECK_EVERY);
+        let start = || Arc::new(Probe { started: Instant::now(), is_unreachable: OnceCell::new() });
+        Arc::clone(probes.entry(endpoint).or_insert_with(start))
+    }
+}
+
 /// Whether the endpoint's network stack no longer responds. A dead machine closes no connection, so a request that was
 /// sent to it would wait for its whole timeout. A terminating pod accepts or refuses, and may finish its requests.
-pub async fn is_unreachable(endpoint: SocketAddr) -> bool {
+async fn is_unreachable(endpoint: SocketAddr) -> bool {
     match timeout(CONNECT, TcpStream::connect(endpoint)).await {
         Ok(Ok(_)) => false,
         Ok(Err(error)) => matches!(error.kind(), ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable),
@@ -52,6 +81,22 @@ mod tests {
             tried.push(endpoint);
         }
         tried.iter().map(SocketAddr::port).collect()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn waiting_requests_share_a_probe_until_its_result_is_stale() {
+        let (probes, endpoint) = (Probes::default(), SocketAddr::from(([127, 0, 0, 1], 1)));
+        let first = probes.current(endpoint);
+        tokio::time::advance(CHECK_EVERY).await;
+        assert!(Arc::ptr_eq(&first, &probes.current(endpoint)), "a probe in progress is shared");
+        first.is_unreachable.set(false).unwrap();
+        let second = probes.current(endpoint);
+        assert!(!Arc::ptr_eq(&first, &second), "a stale result is not used");
+        second.is_unreachable.set(true).unwrap();
+        assert!(probes.is_unreachable(endpoint).await, "a fresh result is used without a connection");
+        tokio::time::advance(CHECK_EVERY).await;
+        probes.current(SocketAddr::from(([127, 0, 0, 1], 2)));
+        assert_eq!(probes.0.lock().len(), 1, "stale probes are removed");
     }
 
     #[test]

@@ -148,7 +148,8 @@ impl IngressProxy {
             let mut request = Request::from_parts(head.clone(), body.again());
             *request.uri_mut() = target(&head.uri, endpoint).ok_or(StatusCode::BAD_REQUEST)?;
             let current = head.method.is_safe().then_some(|| (self.endpoints)(backend));
-            let is_connect = match patiently(client.request(request), body.again(), endpoint, current).await? {
+            let response = client.request(request);
+            let is_connect = match patiently(response, body.again(), endpoint, current, &self.probes).await? {
                 Some(Ok(answer)) => return Ok(answer),
                 Some(Err(_)) if body.is_too_large() => return Err(StatusCode::PAYLOAD_TOO_LARGE),
                 Some(Err(error)) => {
@@ -172,28 +173,32 @@ impl IngressProxy {
 
 /// Waits for an answer; an upload may take any time as long as it goes on.
 ///
+/// The wait ends after a whole period of [`ANSWER`] without progress, so a request with a body gets at least two periods.
+///
 /// `current` lists the backend's endpoints if the request may be repeated. The result is then `None` if `endpoint` is lost.
 async fn patiently(
     mut answer: ResponseFuture,
     body: ForwardedBody,
     endpoint: SocketAddr,
     current: Option<impl Fn() -> Vec<SocketAddr>>,
+    probes: &failover::Probes,
 ) -> Result<Option<Result<Response<Incoming>, ClientError>>, StatusCode> {
     let (mut received, mut deadline) = (body.received(), Instant::now() + ANSWER);
     loop {
         if let Ok(outcome) = timeout(failover::CHECK_EVERY, &mut answer).await {
             return Ok(Some(outcome));
         }
-        if body.received() != received {
+        if Instant::now() >= deadline {
+            if body.received() == received {
+                return Err(StatusCode::GATEWAY_TIMEOUT);
+            }
             (received, deadline) = (body.received(), Instant::now() + ANSWER);
-        } else if Instant::now() >= deadline {
-            return Err(StatusCode::GATEWAY_TIMEOUT);
         }
         if body.is_whole() && current.as_ref().is_some_and(|current| failover::is_replaced(endpoint, &current())) {
             tokio::select! {
                 biased;
                 outcome = &mut answer => return Ok(Some(outcome)),
-                is_lost = Box::pin(failover::is_unreachable(endpoint)) => if is_lost { return Ok(None) },
+                is_lost = Box::pin(probes.is_unreachable(endpoint)) => if is_lost { return Ok(None) },
             }
         }
     }

@@ -1,4 +1,4 @@
-//! A request whose endpoint leaves the Service before it responds.
+//! A request whose endpoint responds late, or leaves the Service before it responds.
 
 use std::time::Duration;
 
@@ -63,5 +63,33 @@ async fn a_terminating_pod_finishes_its_request_and_an_unsafe_request_is_never_r
     };
     for response in <[String; 2]>::from(tokio::join!(terminating, not_repeatable)) {
         assert!(response.starts_with("HTTP/1.1 202 "), "{response}");
+    }
+}
+
+/// Sends a request to an endpoint that responds after `delay` on a simulated clock.
+async fn response_after(request: &'static str, delay: Duration) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let proxy = start(vec![listener.local_addr().unwrap()]).await;
+    let client = tokio::spawn(ask(proxy, request));
+    let (mut stream, _) = listener.accept().await.unwrap();
+    let mut seen = Vec::new();
+    while !seen.ends_with(&request.as_bytes()[request.len() - 4..]) {
+        seen.push(stream.read_u8().await.unwrap());
+    }
+    tokio::time::pause();
+    tokio::time::sleep(delay).await;
+    tokio::time::resume();
+    // The proxy may have closed the connection.
+    let _ = stream.write_all(b"HTTP/1.1 202 Accepted\r\nContent-Length: 0\r\n\r\n").await;
+    client.await.unwrap()
+}
+
+#[tokio::test]
+async fn a_response_may_take_one_minute_and_two_after_a_request_body() {
+    let get = "GET / HTTP/1.1\r\nHost: shop.test\r\nConnection: close\r\n\r\n";
+    let post = "POST / HTTP/1.1\r\nHost: shop.test\r\nConnection: close\r\nContent-Length: 5\r\n\r\nhello";
+    for (request, seconds, status) in [(get, 45, 202), (get, 70, 504), (post, 105, 202), (post, 130, 504)] {
+        let response = response_after(request, Duration::from_secs(seconds)).await;
+        assert!(response.starts_with(&format!("HTTP/1.1 {status} ")), "after {seconds} s: {response}");
     }
 }
