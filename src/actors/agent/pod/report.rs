@@ -23,6 +23,9 @@ const COALESCE: Duration = Duration::from_millis(100);
 const RETRY_AFTER: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_mins(1));
 /// Tries of the last status write, each from the newest version.
 const LAST_WRITE_TRIES: usize = 5;
+/// How long a write that conflicted waits for the local store to show the newer version, and how often it checks.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
+const CATCH_UP_INTERVAL: Duration = Duration::from_millis(10);
 /// Longest event message (Kubernetes' limit).
 const MAX_EVENT_BYTES: usize = 1024;
 
@@ -181,6 +184,7 @@ async fn write_last(site: &PodContext, status: &PodStatus) -> Result<(), String>
             Ok(_) | Err(WriteFailure::Gone) => return Ok(()),
             Err(WriteFailure::Other(reason)) => return Err(reason),
             Err(WriteFailure::Conflict) => {
+                wait_for_newer_version(&site).await;
                 let Some(record) = site.parts.objects.get(&site.object.key) else { return Ok(()) };
                 let newest = record.object();
                 if let Some(fault) = newest.fault() {
@@ -197,6 +201,15 @@ async fn write_last(site: &PodContext, status: &PodStatus) -> Result<(), String>
         }
     }
     Err("too many conflicts while updating the pod's status".to_owned())
+}
+
+/// The local store of a follower or a worker receives the write that caused a conflict after the conflict is reported.
+async fn wait_for_newer_version(site: &PodContext) {
+    let deadline = tokio::time::Instant::now() + CATCH_UP_TIMEOUT;
+    let is_stale = || site.parts.objects.get(&site.object.key).is_some_and(|record| record.modified <= site.revision);
+    while is_stale() && tokio::time::Instant::now() < deadline {
+        tokio::time::sleep(CATCH_UP_INTERVAL).await;
+    }
 }
 
 fn failed(message: String) -> ActionOutcome {

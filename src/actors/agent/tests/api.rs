@@ -10,6 +10,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use crate::agent::parts::Quorum;
 use crate::agent::tokens::TokenSource;
@@ -30,6 +31,8 @@ pub struct FakeApi {
     pub is_sole_voter: AtomicBool,
     /// How long the leader takes to respond, in milliseconds.
     pub response_delay_ms: AtomicU64,
+    /// How long a write takes to reach the node's local store, in milliseconds.
+    pub replication_lag_ms: AtomicU64,
     questions: AtomicUsize,
     /// How many were made; the first lives for an hour, the next until the second has passed.
     tokens: AtomicU64,
@@ -42,6 +45,7 @@ pub struct FakeApi {
 struct State {
     objects: BTreeMap<ObjectKey, Arc<Record>>,
     history: Vec<Arc<Change>>,
+    written_at: BTreeMap<Revision, Instant>,
     revision: u64,
     status_writes: BTreeMap<String, usize>,
     events: Vec<String>,
@@ -103,6 +107,11 @@ impl FakeApi {
         self.changed.notify_waiters();
     }
 
+    /// When the node's local store receives the write with this revision.
+    fn arrival(&self, state: &State, revision: Revision) -> Instant {
+        state.written_at[&revision] + Duration::from_millis(self.replication_lag_ms.load(Ordering::SeqCst))
+    }
+
     fn apply(&self, key: ObjectKey, revision: Option<Revision>, body: &Value) -> Result<Option<Revision>, Status> {
         let known = self.state.lock().objects.get(&key).cloned();
         let Some(known) = known else { return Err(Status::not_found("", "pods", &key.name)) };
@@ -120,6 +129,7 @@ impl State {
     fn write(&mut self, key: ObjectKey, value: Option<Value>) -> Revision {
         self.revision += 1;
         let modified = Revision(self.revision);
+        self.written_at.insert(modified, Instant::now());
         let previous = self.objects.remove(&key);
         let bytes = match &value {
             Some(value) => Bytes::from(value.to_string()),
@@ -206,7 +216,10 @@ impl TokenSource for FakeApi {
 
 impl Objects for FakeApi {
     fn get(&self, key: &ObjectKey) -> Option<Arc<Record>> {
-        self.state.lock().objects.get(key).cloned()
+        let state = self.state.lock();
+        let is_pending = |change: &&Arc<Change>| self.arrival(&state, change.revision()) > Instant::now();
+        let first_pending = state.history.iter().filter(|change| change.record.key == *key).find(is_pending);
+        first_pending.map_or_else(|| state.objects.get(key).cloned(), |change| change.previous.clone())
     }
 
     fn revision(&self) -> Revision {
@@ -237,15 +250,19 @@ impl ChangeStream for Follower {
             let changed = self.api.changed.notified();
             tokio::pin!(changed);
             changed.as_mut().enable();
-            let changes: Vec<_> = {
+            let (changes, pending): (Vec<_>, Vec<_>) = {
                 let state = self.api.state.lock();
-                state.history.iter().filter(|change| change.revision() > self.seen).cloned().collect()
+                let unseen = state.history.iter().filter(|change| change.revision() > self.seen).cloned();
+                unseen.partition(|change| self.api.arrival(&state, change.revision()) <= Instant::now())
             };
             if let Some(last) = changes.last() {
                 self.seen = last.revision();
                 return Ok(Batch { revision: self.seen, changes });
             }
-            changed.await;
+            match pending.first().map(|change| self.api.arrival(&self.api.state.lock(), change.revision())) {
+                Some(arrival) => tokio::time::sleep_until(arrival).await,
+                None => changed.await,
+            }
         }
     }
 }

@@ -1,4 +1,7 @@
-//! Final phases that another client writes.
+//! A pod's last status, when another client also writes the pod.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use serde_json::json;
 
@@ -38,5 +41,21 @@ async fn a_final_phase_written_while_the_node_is_down_stops_the_adopted_pod() {
     bench.pass(60).await;
     assert!(bench.line("web").starts_with("Failed ready=False restarts=0 exit"), "{}", bench.line("web"));
     assert_eq!(bench.running(), 0);
+    bench.halt().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_conflict_with_a_write_that_has_not_reached_the_node_does_not_delay_the_deletion() {
+    let mut bench = Bench::start().await;
+    bench.api.put(key("web"), pod("web", json!({}), json!({})));
+    bench.pass(2).await;
+    bench.api.replication_lag_ms.store(200, Ordering::SeqCst);
+    bench.api.delete(&key("web"), 30);
+    tokio::time::sleep(Duration::from_millis(150)).await;
+    let mut labeled = bench.pod("web").unwrap();
+    labeled["metadata"]["labels"] = json!({ "late": "write" });
+    bench.api.put(key("web"), labeled);
+    bench.pass(2).await;
+    assert_eq!(bench.line("web"), "gone");
     bench.halt().await;
 }
