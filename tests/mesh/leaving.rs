@@ -192,7 +192,8 @@ fn a_worker_drains_itself_within_its_disruption_budgets_and_reports_a_lost_quoru
     assert_eq!(a.kubectl(&["get", "node", "w", "-o=jsonpath={.spec.unschedulable}"]).trim(), "");
 
     a.kubectl(&["delete", "pdb", "web"]);
-    w.leave().unwrap_or_else(|error| panic!("shoal leave: {error}\n{}", w.log()));
+    let state = || a.kubectl(&["get", "pods", "-o=yaml"]);
+    w.leave().unwrap_or_else(|error| panic!("shoal leave: {error}\n{}", state()));
     let nodes = a.kubectl(&["get", "pods", "-o=jsonpath={.items[*].spec.nodeName}"]);
     assert!(!nodes.contains('w'), "its pods ended before it left: {nodes}");
     assert!(w.wait_end(LEAVES).success(), "{}", w.log());

@@ -42,7 +42,10 @@ pub fn bounded(command: &mut Command, bound: Duration) -> Result<String, String>
         outcome(&output.map_err(|error| error.to_string())?)
     } else {
         let _ = kill(pid, Signal::SIGKILL);
-        Err(format!("no end within {bound:?}"))
+        // A process that the command started may keep the pipes open.
+        let printed =
+            wait.recv_timeout(Duration::from_secs(1)).ok().and_then(Result::ok).map(|output| outcome(&output));
+        Err(format!("no end within {bound:?}\n{}", printed.and_then(Result::err).unwrap_or_default()))
     }
 }
 
