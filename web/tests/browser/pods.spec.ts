@@ -12,17 +12,26 @@ function pod(name: string, spec: object): object {
   return { apiVersion: "v1", kind: "Pod", metadata: { name }, spec };
 }
 
-test("a pending pod shows which filter removed which nodes", async ({ cluster, namespace, pageAs }) => {
+test("a pending pod shows which filter removed which nodes", async ({ cluster, namespace, page, pageAs }) => {
   const spec = podSpec("sleep 600", { resources: { requests: { cpu: "4000" } } });
   await cluster.apply(namespace, pod("big", { ...spec, nodeSelector: { "kubernetes.io/hostname": "n2" } }));
-  const page = await pageAs("reader", "view", namespace);
+  const filters = { name: "Filters that removed nodes" };
   await page.goto(`/ui/resources/pods/${namespace}/big`);
-  await expect(page.getByRole("list", { name: "Filters that removed nodes" }).getByRole("listitem")).toHaveText([
+  await expect(page.getByRole("list", filters).getByRole("listitem")).toHaveText([
     /NodeAffinity.*Removed 2 nodes, 1 left.*n1.*n3/,
     /NodeResourcesFit.*Removed 1 node, 0 left.*Insufficient cpu.*n2/,
   ]);
-  await page.getByRole("tab", { name: "Terminal" }).click();
-  await expect(page.getByText("You do not have permission to open a terminal")).toBeVisible();
+
+  // A user who may not list nodes gets the counts without the names.
+  const reader = await pageAs("reader", "view", namespace);
+  await reader.goto(`/ui/resources/pods/${namespace}/big`);
+  await expect(reader.getByRole("list", filters).getByRole("listitem")).toHaveText([
+    /NodeAffinity.*Removed 2 nodes, 1 left/,
+    /NodeResourcesFit.*Removed 1 node, 0 left.*Insufficient cpu/,
+  ]);
+  await expect(reader.getByRole("list", filters)).not.toContainText(/n[123]/);
+  await reader.getByRole("tab", { name: "Terminal" }).click();
+  await expect(reader.getByText("You do not have permission to open a terminal")).toBeVisible();
 });
 
 test("a crashed container's log is one click away and stays text", async ({ cluster, namespace, page }) => {
