@@ -8,26 +8,60 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 /// Views that the process keeps; the oldest goes first, and is decoded again where it is asked for.
 const MOST_VIEWS: usize = 4096;
 
-static KEPT: Mutex<VecDeque<Arc<dyn Any + Send + Sync>>> = Mutex::new(VecDeque::new());
+type View = dyn Any + Send + Sync;
+/// Retains a view until it is evicted. The object owns this, so the view of a replaced version is freed with that version.
+type Retained = Mutex<Option<Arc<View>>>;
+
+static KEPT: Mutex<VecDeque<Weak<Retained>>> = Mutex::new(VecDeque::new());
 
 /// The view of one object, for as long as it is kept or in use.
 #[derive(Default)]
-pub(super) struct ViewSlot(Mutex<Option<Weak<dyn Any + Send + Sync>>>);
+pub(super) struct ViewSlot(Mutex<Option<(Weak<View>, Arc<Retained>)>>);
 
 impl ViewSlot {
     /// The view, where it is of this type and still there.
     pub fn get<T: Send + Sync + 'static>(&self) -> Option<Arc<T>> {
         let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        known.as_ref()?.upgrade()?.downcast().ok()
+        known.as_ref()?.0.upgrade()?.downcast().ok()
     }
 
     /// Keeps a view for a while.
-    pub fn put(&self, view: Arc<dyn Any + Send + Sync>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::downgrade(&view));
+    pub fn put(&self, view: Arc<View>) {
+        let (weak, retained) = (Arc::downgrade(&view), Arc::new(Mutex::new(Some(view))));
+        let entry = Arc::downgrade(&retained);
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some((weak, retained));
         let mut kept = KEPT.lock().unwrap_or_else(PoisonError::into_inner);
-        // Dropped after the lock is free.
-        let _oldest = if kept.len() >= MOST_VIEWS { kept.pop_front() } else { None };
-        kept.push_back(view);
+        let oldest = if kept.len() >= MOST_VIEWS { kept.pop_front() } else { None };
+        kept.push_back(entry);
         drop(kept);
+        if let Some(oldest) = oldest.as_ref().and_then(Weak::upgrade) {
+            *oldest.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_view_is_freed_with_its_object() {
+        let (slot, view) = (ViewSlot::default(), Arc::new(1_u8));
+        slot.put(view.clone());
+        assert_eq!(slot.get::<u8>(), Some(Arc::clone(&view)));
+        drop(slot);
+        assert_eq!(Arc::strong_count(&view), 1);
+    }
+
+    #[test]
+    fn an_evicted_view_remains_only_while_it_is_in_use() {
+        let (slot, view) = (ViewSlot::default(), Arc::new(1_u8));
+        slot.put(view.clone());
+        for _ in 0..MOST_VIEWS {
+            ViewSlot::default().put(Arc::new(()));
+        }
+        assert_eq!(slot.get::<u8>(), Some(Arc::clone(&view)));
+        drop(view);
+        assert_eq!(slot.get::<u8>(), None);
     }
 }
