@@ -1,12 +1,12 @@
 #!/usr/bin/env python3
 """Measure what sampling the usage of real pods costs a node.
 
-    sudo benches/sampling.py BASELINE_BINARY NEW_BINARY
+    sudo benches/sampling.py BINARY
 
-Runs one node with idle containers in a network namespace of its own. The baseline is a binary without the sampler. Each
-binary in turn adopts the same running pods, and is measured while idle, while a client reads the node's usage report every
-second, and with an autoscaler of all pods. CPU time and anonymous memory are those of the node process. BENCH_PODS (250)
-and BENCH_SECONDS (60 for each measurement) change the size.
+Runs one node with idle containers in a network namespace of its own. A node samples on demand, so the baseline is a node
+without a history that nobody queries. The same process is then measured while a client reads its usage report every
+second, and with an autoscaler of all pods. A second process records the history. CPU time and anonymous memory are those
+of the node process. BENCH_PODS (250) and BENCH_SECONDS (60 for each measurement) change the size.
 """
 
 import asyncio
@@ -46,10 +46,10 @@ class Cost:
 
 
 @contextlib.asynccontextmanager
-async def running(binary: str, data: Path) -> AsyncIterator[tuple[Node, Connection]]:
+async def running(binary: str, data: Path, has_history: bool) -> AsyncIterator[tuple[Node, Connection]]:
     """A node process. Its containers outlive it."""
     flags = ["--runtime", "embedded", "--name", "bench", "--data", str(data), "--listen", "0.0.0.0:6443"]
-    settings = os.environ | {"SHOAL_AGENT_MAX_PODS": str(PODS)}
+    settings = os.environ | {"SHOAL_AGENT_MAX_PODS": str(PODS)} | ({} if has_history else {"SHOAL_HISTORY_MAX_BYTES": "0"})
     quiet = subprocess.DEVNULL
     process = await asyncio.create_subprocess_exec(binary, "up", *flags, env=settings, stdout=quiet, stderr=quiet)
     try:
@@ -100,45 +100,44 @@ async def measure(node: Node, polled: Connection | None = None) -> Cost:
     return Cost(percent, int(kilobytes) * 1024 / 1e6, entries_after - entries, size_after - size)
 
 
-async def measure_all(binary: str, data: Path, has_sampler: bool) -> dict[str, Cost]:
-    async with running(binary, data) as (node, _):
-        await asyncio.sleep(WARM_UP)
-        costs = {"idle": await measure(node)}
-        api = await node.connect()
-        costs["report read every second"] = await measure(node, api)
-        target = {"type": "Utilization", "averageUtilization": 80}
-        spec = {
-            "scaleTargetRef": {"apiVersion": "apps/v1", "kind": "Deployment", "name": "idle"},
-            "minReplicas": PODS,
-            "maxReplicas": PODS,
-            "metrics": [{"type": "Resource", "resource": {"name": "cpu", "target": target}}],
-        }
-        await api.expect(201, "POST", AUTOSCALERS, compact({"metadata": {"name": "idle"}, "spec": spec}))
-        if has_sampler:
-            await api.wait_for(f"{AUTOSCALERS}/idle", b"ValidMetricFound")
-            sampled = json.loads(await api.expect(200, "GET", REPORT))["pods"]
-            if len(sampled) != PODS:
-                raise RuntimeError(f"the report has {len(sampled)} of {PODS} pods")
-        await asyncio.sleep(3)
-        costs["autoscaler of all pods"] = await measure(node)
-        await (await node.connect()).expect(200, "DELETE", f"{AUTOSCALERS}/idle")
-    return costs
+async def autoscale(api: Connection) -> None:
+    target = {"type": "Utilization", "averageUtilization": 80}
+    spec = {
+        "scaleTargetRef": {"apiVersion": "apps/v1", "kind": "Deployment", "name": "idle"},
+        "minReplicas": PODS,
+        "maxReplicas": PODS,
+        "metrics": [{"type": "Resource", "resource": {"name": "cpu", "target": target}}],
+    }
+    await api.expect(201, "POST", AUTOSCALERS, compact({"metadata": {"name": "idle"}, "spec": spec}))
+    await api.wait_for(f"{AUTOSCALERS}/idle", b"ValidMetricFound")
+    sampled = json.loads(await api.expect(200, "GET", REPORT))["pods"]
+    if len(sampled) != PODS:
+        raise RuntimeError(f"the report has {len(sampled)} of {PODS} pods")
+    await asyncio.sleep(3)
 
 
-async def compare(baseline: str, new: str, data: Path) -> None:
-    async with running(baseline, data) as (_, api):
+async def compare(binary: str, data: Path) -> None:
+    async with running(binary, data, has_history=False) as (_, api):
         await deploy(api)
-    before = await measure_all(baseline, data, has_sampler=False)
-    after = await measure_all(new, data, has_sampler=True)
-    print(f"{f'{PODS} pods, {SECONDS} s':<26} {'CPU, % of a core':>24} {'anonymous memory, MB':>24} {'Raft log entries':>16}")
-    print(f"{'':<26}" + f" {'baseline':>8} {'new':>7} {'added':>7}" * 2 + f" {'baseline':>8} {'new':>7} {'bytes':>7}")
-    for name, cost in after.items():
-        pairs = [(before[name].cpu_percent, cost.cpu_percent), (before[name].memory_mb, cost.memory_mb)]
-        cells = "".join(f" {old:>8.2f} {now:>7.2f} {now - old:>7.2f}" for old, now in pairs)
-        print(f"{name:<26}{cells} {before[name].log_entries:>8} {cost.log_entries:>7} {cost.log_bytes:>7}")
+    async with running(binary, data, has_history=True) as (node, _):
+        await asyncio.sleep(WARM_UP)
+        history = await measure(node)
+    async with running(binary, data, has_history=False) as (node, _):
+        await asyncio.sleep(WARM_UP)
+        baseline = await measure(node)
+        costs = {"no sampling": baseline, "history": history}
+        costs["report read every second"] = await measure(node, await node.connect())
+        await autoscale(await node.connect())
+        costs["autoscaler of all pods"] = await measure(node)
+    print(f"{f'{PODS} pods, {SECONDS} s':<26} {'CPU, % of a core':>17} {'memory, MB':>17} {'Raft log':>17}")
+    print(f"{'':<26}" + f" {'total':>8} {'added':>8}" * 2 + f" {'entries':>8} {'bytes':>8}")
+    for name, cost in costs.items():
+        pairs = [(baseline.cpu_percent, cost.cpu_percent), (baseline.memory_mb, cost.memory_mb)]
+        cells = "".join(f" {now:>8.2f} {now - before:>8.2f}" for before, now in pairs)
+        print(f"{name:<26}{cells} {cost.log_entries:>8} {cost.log_bytes:>8}")
 
 
-def main(baseline: str, new: str) -> None:
+def main(binary: str) -> None:
     if ctypes.CDLL(None).unshare(CLONE_NEWNET):
         sys.exit("this benchmark needs root")
     links = "link set lo up\nlink add lan up type bridge\naddress add 192.0.2.1/24 dev lan\nroute add default via 192.0.2.254\n"
@@ -146,14 +145,14 @@ def main(baseline: str, new: str) -> None:
     with tempfile.TemporaryDirectory() as directory:
         data = Path(directory) / "data"
         try:
-            asyncio.run(compare(baseline, new, data))
+            asyncio.run(compare(binary, data))
         finally:
-            subprocess.run([new, "down", "--data", str(data)], stdout=subprocess.DEVNULL, check=True, timeout=300)
+            subprocess.run([binary, "down", "--data", str(data)], stdout=subprocess.DEVNULL, check=True, timeout=300)
 
 
 if __name__ == "__main__":
     match sys.argv[1:]:
-        case [baseline_binary, new_binary]:
-            main(baseline_binary, new_binary)
+        case [path]:
+            main(path)
         case _:
             sys.exit(__doc__)
