@@ -53,7 +53,8 @@ export function Usage({ object }: ObjectProps): VNode {
   const markers = useMemo(() => {
     const rollouts = (revisions ?? []).map(({ number, source }) => ({
       time: Date.parse(source.metadata?.creationTimestamp ?? ""),
-      label: `Revision ${number} created`,
+      // A rollback gives an old template a new number.
+      label: `Template of revision ${number} first deployed`,
     }));
     return [...rollouts, ...decisions.map(({ time, label }) => ({ time, label }))];
   }, [decisions, revisions]);

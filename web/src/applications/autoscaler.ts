@@ -2,6 +2,7 @@
 import type { HorizontalPodAutoscaler, MetricSpec, MetricStatus, MetricTarget } from "kubernetes-types/autoscaling/v2";
 import type { Event } from "kubernetes-types/core/v1";
 import type { KubeObject } from "../api/objects";
+import { parseQuantity } from "../api/quantity";
 import { nameOf } from "./workload";
 
 export interface Decision {
@@ -60,7 +61,7 @@ export function readingsOf({ spec, status }: HorizontalPodAutoscaler): MetricRea
     const { target } = metricSource(metric) ?? {};
     const reported = status?.currentMetrics?.find((other) => other.type === metric.type && metricName(other) === name);
     const current = reported && metricSource(reported)?.current;
-    return { name, current: valueText(current, target?.type), target: valueText(target, target?.type) };
+    return { name, current: valueText(current, metric), target: valueText(target, metric) };
   });
 }
 
@@ -92,8 +93,13 @@ function metricName(metric: MetricSpec | MetricStatus): string {
   return source?.container ? `${label} of ${source.container}` : label;
 }
 
-function valueText(value: MetricSource["current"], type: string | undefined): string {
+function valueText(value: MetricSource["current"], metric: MetricSpec): string {
+  const { name, target } = metricSource(metric) ?? {};
+  const type = target?.type;
   if (type === "Utilization")
     return value?.averageUtilization === undefined ? "unknown" : `${value.averageUtilization}%`;
-  return (type === "AverageValue" ? value?.averageValue : value?.value) ?? "unknown";
+  const quantity = type === "AverageValue" ? value?.averageValue : value?.value;
+  // Only CPU is usually read in thousandths. A request rate of "3481m" is 3.481.
+  if (name !== "cpu" && quantity?.endsWith("m")) return String(parseQuantity(quantity));
+  return quantity ?? "unknown";
 }

@@ -5,7 +5,7 @@ import type { Ingress } from "kubernetes-types/networking/v1";
 import type { KubeObject } from "../api/objects";
 import { diagnosePod } from "../pods/diagnose";
 import { conditionOf, containersOf, isFinished } from "../pods/status";
-import { formatCount } from "../ui/format";
+import { formatCount, toSentence } from "../ui/format";
 import { worstHealth } from "../ui/health";
 import { findAutoscaler } from "./autoscaler";
 import { controllerProblem, healthOf, needsAttention, podHealth, workloadHealth } from "./health";
@@ -79,7 +79,7 @@ function diagnoseWorkload(workload: KubeObject): Problem | undefined {
   }
   const condition = controllerProblem(workload);
   if (!condition) return undefined;
-  const cause = condition.message ?? condition.reason ?? condition.type;
+  const cause = toSentence(condition.message ?? condition.reason ?? condition.type);
   if (condition.type === "Progressing") return { cause, nextStep: "Fix the new pods, or roll back.", tab: "history" };
   if (condition.type === "Failed") return { cause, nextStep: "Read the logs of its pods.", tab: "logs" };
   return { cause, nextStep: "Check the namespace's quotas and admission policies.", tab: "events" };

@@ -37,7 +37,7 @@ export function ReviewDialog({ review, changes }: { review: Review; changes: rea
       </Button>
       {pending.length > 0 && (
         <Button variant="primary" busy={isBusy} disabled={!isAccepted || forecast.loading} onClick={apply}>
-          {rejected > 0 ? `Apply only ${formatCount(pending.length, "valid object")}` : "Apply"}
+          {rejected > 0 ? `Apply only ${formatCount(pending.length, "object")}` : "Apply"}
         </Button>
       )}
     </>

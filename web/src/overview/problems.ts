@@ -8,6 +8,7 @@ import type { ClusterStatus } from "../cluster/status";
 import { links } from "../links";
 import { diagnosePod } from "../pods/diagnose";
 import { conditionOf, isFinished, podStatus } from "../pods/status";
+import { toSentence } from "../ui/format";
 import { compareHealth } from "../ui/health";
 import type { Workload } from "./workloads";
 
@@ -78,11 +79,6 @@ export function findProblems(
       (b.pods ?? 0) - (a.pods ?? 0) ||
       a.key.localeCompare(b.key),
   );
-}
-
-/** Starts with a capital letter and ends with a full stop. */
-export function toSentence(text: string): string {
-  return text.charAt(0).toUpperCase() + text.slice(1) + (/[.!?]$/.test(text) ? "" : ".");
 }
 
 function clusterProblems(verdict: Observations["verdict"], hasNodes: boolean): Problem[] {

@@ -90,3 +90,8 @@ export function formatClock(time: string | number | undefined): string {
   const date = new Date(time ?? NaN);
   return Number.isNaN(date.getTime()) ? MISSING : TIME_OF_DAY.format(date);
 }
+
+/** Starts with a capital letter and ends with a full stop. */
+export function toSentence(text: string): string {
+  return text.charAt(0).toUpperCase() + text.slice(1) + (/[.!?]$/.test(text) ? "" : ".");
+}

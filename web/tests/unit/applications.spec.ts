@@ -238,6 +238,18 @@ test("autoscaler events become decisions", () => {
   ]);
 });
 
+test("autoscaler readings use thousandths only for CPU", () => {
+  const values = { target: { type: "AverageValue", averageValue: "500m" }, current: { averageValue: "3481m" } };
+  const metrics = [
+    { type: "Object", object: { metric: { name: "requests" }, ...values } },
+    { type: "Resource", resource: { name: "cpu", ...values } },
+  ];
+  expect(readingsOf({ spec: { metrics }, status: { currentMetrics: metrics } } as never)).toEqual([
+    { name: "requests", current: "3.481", target: "0.5" },
+    { name: "CPU", current: "3481m", target: "500m" },
+  ]);
+});
+
 test("autoscaler readings pair each metric with its status", () => {
   const metrics = [
     { type: "Pods", pods: { metric: { name: "queue" }, target: { type: "AverageValue", averageValue: "5" } } },
