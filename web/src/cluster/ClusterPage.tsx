@@ -6,7 +6,7 @@ import { useState } from "preact/hooks";
 import { useAdministrator, usePermission } from "../api/access";
 import { NODES } from "../api/builtin";
 import { links } from "../links";
-import { Async, Badge, Button, Loading, Notice, Page, Tabs } from "../ui";
+import { Async, Badge, Button, InlineCode, Loading, Notice, Page, Tabs } from "../ui";
 import { BackupsTab } from "./BackupsTab";
 import "./cluster.css";
 import { ControlPlaneTab } from "./ControlPlaneTab";
@@ -76,7 +76,9 @@ function Problems({ status: { verdict } }: { status: ClusterStatus }): VNode | n
     <Notice health={verdict.health === "noQuorum" ? "failed" : "degraded"}>
       <ul class="plain-list cluster-reasons">
         {verdict.reasons.map((reason) => (
-          <li key={reason}>{reason}</li>
+          <li key={reason}>
+            <InlineCode text={reason} />
+          </li>
         ))}
       </ul>
     </Notice>

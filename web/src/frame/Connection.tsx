@@ -1,8 +1,10 @@
 // Shows whether the page is live, and reconnects if it is not.
 import type { VNode } from "preact";
 import { useEffect, useState } from "preact/hooks";
+import { useIsStale } from "../api/quorum";
 import { connection, openStream } from "../api/stream";
 import { formatClock, Notice } from "../ui";
+import { useNamespace } from "./namespace";
 import type { Session } from "./session";
 
 /** A failover to another node usually takes less time, and needs no banner. */
@@ -11,19 +13,22 @@ const RECONNECT_MS = 2000;
 
 export function ConnectionState({ node }: { node: string }): VNode {
   const isLost = connection.value === "lost";
+  const isStale = useIsStale(useNamespace());
+  const problem = isLost ? "Reconnecting" : isStale && "No quorum";
   return (
     <span
       class="connection"
-      data-health={isLost ? "degraded" : "healthy"}
+      data-health={problem ? "degraded" : "healthy"}
       title={isLost ? undefined : `Connected to node ${node}`}
     >
-      <span class="wide-only">{isLost ? "Reconnecting" : `Live from ${node}`}</span>
+      <span class="wide-only">{problem || `Live from ${node}`}</span>
     </span>
   );
 }
 
 export function ConnectionBanner({ session }: { session: Session }): VNode {
   const isLost = connection.value === "lost";
+  const isStale = useIsStale(useNamespace());
   const [lostAt, setLostAt] = useState<number>();
   useEffect(() => {
     if (!isLost) return;
@@ -49,6 +54,11 @@ export function ConnectionBanner({ session }: { session: Session }): VNode {
         <Notice health="degraded">
           <strong>The connection to the cluster was lost.</strong> This page shows the state at {formatClock(lostAt)}{" "}
           and reconnects automatically. If this lasts, {advice}.
+        </Notice>
+      )}
+      {isStale && lostAt === undefined && (
+        <Notice health="degraded">
+          <strong>The cluster has no quorum.</strong> This page shows one node's local copy, which may be out of date.
         </Notice>
       )}
     </div>

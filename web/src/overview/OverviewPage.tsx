@@ -4,6 +4,7 @@ import { Lock } from "lucide-preact";
 import type { VNode } from "preact";
 import { useAdministrator, usePermission } from "../api/access";
 import { CLAIMS, DAEMON_SETS, DEPLOYMENTS, JOBS, NODES, PODS, STATEFUL_SETS } from "../api/builtin";
+import { useIsStale } from "../api/quorum";
 import { hasCode } from "../api/request";
 import { connection } from "../api/stream";
 import { useClusterStatus } from "../cluster/status";
@@ -56,6 +57,7 @@ function Overview({ namespace }: { namespace: string }): VNode {
   const sources = [administrator, status, nodes, pods, claims, ...controllers];
   const error = sources.find(({ error }) => error && !hasCode(error, 403))?.error;
   const isConnected = connection.value !== "lost";
+  const isStale = useIsStale(namespace);
   const verdict = status.data?.verdict;
   const { workloads, unowned } = groupPods(
     controllers.flatMap(({ data }) => data ?? []),
@@ -63,7 +65,7 @@ function Overview({ namespace }: { namespace: string }): VNode {
     now,
   );
   const problems = findProblems({ verdict, nodes: nodes.data, claims: claims.data, workloads, unowned }, now);
-  const isCurrent = isConnected && !error;
+  const isCurrent = isConnected && !error && !isStale;
   const isLoading = sources.some(({ loading }) => loading);
   // A problem is shown at once, but "healthy" requires every response.
   const headline =

@@ -3,7 +3,7 @@ import { ArrowRight, CircleCheck } from "lucide-preact";
 import type { VNode } from "preact";
 import { useState } from "preact/hooks";
 import { links } from "../links";
-import { Age, Badge, Button, Card, Empty, formatCount } from "../ui";
+import { Age, Badge, Button, Card, Empty, formatCount, InlineCode } from "../ui";
 import type { Problem } from "./problems";
 
 const FIRST_PAGE = 6;
@@ -67,11 +67,13 @@ function ProblemItem({ problem }: { problem: Problem }): VNode {
           </span>
         </div>
         <p class="overview-cause" title={cause}>
-          {cause}
+          {subject ? cause : <InlineCode text={cause} />}
         </p>
         <p class="overview-step muted">
           <ArrowRight size={13} role="img" aria-label="Next step" />
-          <span>{nextStep.split("`").map((part, index) => (index % 2 === 1 ? <code>{part}</code> : part))}</span>
+          <span>
+            <InlineCode text={nextStep} />
+          </span>
         </p>
       </div>
       <Button href={action.href}>{action.label}</Button>

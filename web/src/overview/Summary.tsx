@@ -2,13 +2,12 @@
 import type { Node, Pod } from "kubernetes-types/core/v1";
 import type { VNode } from "preact";
 import { PODS } from "../api/builtin";
-import { healthOf } from "../applications/health";
 import { controllerOf } from "../applications/workload";
 import type { ClusterStatus } from "../cluster/status";
 import { links } from "../links";
 import { conditionOf, isFinished, podStatus } from "../pods/status";
 import { type Health, HEALTH_LABELS, HEALTH_WORST_FIRST, HealthIcon, Loading, Stat } from "../ui";
-import type { Headline } from "./verdict";
+import { type Headline, nodeHealths } from "./verdict";
 import type { Workload } from "./workloads";
 
 interface SummaryProps {
@@ -42,7 +41,7 @@ export function Summary({ headline, status, nodes, workloads, pods = [] }: Summa
       </div>
       <div class="overview-tiles">
         {status && <Voters status={status} />}
-        {nodes && <Tile label="Nodes" href={links.cluster()} states={nodes.map((node) => healthOf(node).health)} />}
+        {nodes && <Tile label="Nodes" href={links.cluster()} states={nodeHealths(nodes, status?.replicas)} />}
         <Tile label="Workloads" href={links.applications()} states={lasting.map(({ health }) => health)} />
         <Tile label="Pods" href={links.list(PODS)} states={podStates} />
       </div>

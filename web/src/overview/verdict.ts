@@ -1,5 +1,7 @@
 // The headline of the overview.
-import type { ClusterHealth } from "../cluster/status";
+import type { Node } from "kubernetes-types/core/v1";
+import { healthOf } from "../applications/health";
+import type { ClusterHealth, Replica } from "../cluster/status";
 import { formatCount } from "../ui/format";
 import { type Health, worstHealth } from "../ui/health";
 import type { Problem } from "./problems";
@@ -17,6 +19,12 @@ export interface Scope {
   cluster?: ClusterHealth;
   /** False if a request failed or the connection is lost. The absence of problems then proves nothing. */
   isCurrent: boolean;
+}
+
+/** Without a quorum, the Node of an unreachable replica stays Ready, because no leader can update it. */
+export function nodeHealths(nodes: readonly Node[], replicas: readonly Replica[] = []): Health[] {
+  const unreachable = new Set(replicas.filter(({ reachable }) => reachable === false).map(({ node }) => node));
+  return nodes.map((node) => (unreachable.has(node.metadata?.name ?? "") ? "failed" : healthOf(node).health));
 }
 
 export function headlineOf(problems: readonly Problem[], { namespace, cluster, isCurrent }: Scope): Headline {

@@ -13,6 +13,7 @@ export { type Fact, Facts, Stat } from "./Facts";
 export { Checkbox, SearchField, Select, TextField } from "./fields";
 export * from "./format";
 export * from "./health";
+export { InlineCode } from "./InlineCode";
 export { kindIcon } from "./kindIcon";
 export { Meter } from "./Meter";
 export { Page } from "./Page";

@@ -72,3 +72,14 @@ test("the overview does not claim health after the connection is lost", async ({
   await expect(page.getByText("The connection to the cluster was lost.").first()).toBeVisible();
   await expect(page.getByRole("heading", { name: "The current state is unknown" })).toBeVisible();
 });
+
+test("a stale read shows that the cluster has no quorum", async ({ page, namespace }) => {
+  const headers = { Warning: `299 - "this response is from one node's local copy and may be stale"` };
+  await page.route(
+    ({ searchParams }) => searchParams.get("fieldSelector") === "metadata.name=-",
+    (route) => route.fulfill({ headers, json: { items: [] } }),
+  );
+  await page.goto(`/ui/?namespace=${namespace}`);
+  await expect(page.getByRole("status").filter({ hasText: "The cluster has no quorum" })).toBeVisible();
+  await expect(page.getByRole("heading", { name: "The current state is unknown" })).toBeVisible();
+});

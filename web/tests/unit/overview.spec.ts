@@ -4,7 +4,7 @@ import type { Node, Pod } from "kubernetes-types/core/v1";
 import type { KubeObject } from "../../src/api/objects";
 import { findProblems, type Observations, type Problem } from "../../src/overview/problems";
 import { requestOf } from "../../src/overview/usage";
-import { headlineOf, type Scope } from "../../src/overview/verdict";
+import { headlineOf, nodeHealths, type Scope } from "../../src/overview/verdict";
 import { groupPods } from "../../src/overview/workloads";
 
 const NOW = Date.parse("2026-01-01T12:00:00Z");
@@ -152,4 +152,16 @@ test("a pod's request follows the scheduler's rules", () => {
     [{ containers: [container("1")], resources: { requests: { cpu: "2" } }, overhead: { cpu: "250m" } }, 2.25],
   ];
   for (const [spec, cores] of cases) expect(requestOf({ spec } as Pod, "cpu")).toBe(cores);
+});
+
+test("an unreachable replica counts as failed while its Node is Ready", () => {
+  const status = { conditions: [{ type: "Ready", status: "True" }] };
+  const nodes = ["n1", "n2", "n3"].map((name): Node => ({
+    apiVersion: "v1",
+    kind: "Node",
+    metadata: { name },
+    status,
+  }));
+  const replicas = [{ node: "n1" }, { node: "n2", reachable: false }];
+  expect(nodeHealths(nodes, replicas as never)).toEqual(["healthy", "failed", "healthy"]);
 });
