@@ -58,6 +58,7 @@ pub fn serve<'a>(
         restore_host(&mut request);
         let is_head = request.method() == Method::HEAD;
         let result = match request.uri().path() {
+            _ if !service.is_dashboard_enabled() && pages::is_navigation(&request) => Ok(pages::not_found(DISABLED)),
             _ if !service.is_dashboard_enabled() => Err(Status::new(Reason::NotFound, DISABLED)),
             "/ui/stream" => stream::serve(service, request, peer).await,
             "/ui/auth/session" => session::serve(service, request, peer).await,

@@ -6,7 +6,7 @@ use std::io::Read as _;
 use bytes::Bytes;
 use flate2::read::GzDecoder;
 use http::header::{
-    ACCEPT_ENCODING, ALLOW, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_SECURITY_POLICY, HeaderName, HeaderValue,
+    ACCEPT, ACCEPT_ENCODING, ALLOW, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_SECURITY_POLICY, HeaderName, HeaderValue,
     LOCATION, REFERRER_POLICY, VARY, X_CONTENT_TYPE_OPTIONS,
 };
 use http::{Method, Request, Response, StatusCode};
@@ -67,6 +67,16 @@ pub fn serve(bundle: &[BundleFile], plain: &PlainFiles, request: &Request<Body>)
     if request.method() == Method::HEAD { body::head(response) } else { response }
 }
 
+/// Whether a browser is loading a page. It would show a `Status` as raw JSON.
+pub fn is_navigation(request: &Request<Body>) -> bool {
+    offered(request.headers(), &ACCEPT).contains(&"text/html")
+}
+
+/// A 404 in plain text.
+pub fn not_found(text: &'static str) -> Response<Body> {
+    message(StatusCode::NOT_FOUND, text)
+}
+
 fn select(bundle: &[BundleFile], plain: &PlainFiles, request: &Request<Body>) -> Response<Body> {
     if !matches!(*request.method(), Method::GET | Method::HEAD) {
         let mut response = message(StatusCode::METHOD_NOT_ALLOWED, "Pages support only GET and HEAD.\n");
@@ -79,7 +89,7 @@ fn select(bundle: &[BundleFile], plain: &PlainFiles, request: &Request<Body>) ->
         return response;
     };
     let find = |path: &str| bundle.iter().find(|file| file.path == path);
-    let Some(index) = find("index.html") else { return message(StatusCode::NOT_FOUND, NO_BUNDLE) };
+    let Some(index) = find("index.html") else { return not_found(NO_BUNDLE) };
     let accepts_gzip = offered(request.headers(), &ACCEPT_ENCODING).contains(&"gzip");
     match find(path) {
         None if path.starts_with(ASSETS) => answer::no_page(),

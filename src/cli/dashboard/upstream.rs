@@ -68,9 +68,7 @@ impl ApiUpstream {
             return Err(Failure::new(format!("{url} rejected the kubeconfig's credentials; they may have expired")));
         }
         if user.is_empty() {
-            return Err(Failure::new(format!(
-                "{url} does not serve the dashboard ({status}); it needs Shoal 0.2.0 or later on all voters"
-            )));
+            return Err(Failure::new(format!("{url} does not serve the dashboard ({status}): {}", cause(&session))));
         }
         let upstream = Self {
             config,
@@ -252,6 +250,13 @@ async fn read_json(response: Response<Body>) -> Result<(StatusCode, Value), Fail
     Ok((status, serde_json::from_slice(&body).unwrap_or(Value::Null)))
 }
 
+/// Explains a response to the session request that names no user.
+fn cause(response: &Value) -> &str {
+    let message = response.get("message").and_then(Value::as_str);
+    let turned_off = message.filter(|message| message.contains("dashboard.enabled"));
+    turned_off.unwrap_or("it needs Shoal 0.2.0 or later on all voters")
+}
+
 fn is_connect_error(error: &kube::Error) -> bool {
     let kube::Error::Service(cause) = error else { return false };
     cause.downcast_ref().is_some_and(hyper_util::client::legacy::Error::is_connect)
@@ -259,4 +264,20 @@ fn is_connect_error(error: &kube::Error) -> bool {
 
 fn url_of(config: &kube::Config) -> String {
     config.cluster_url.to_string().trim_end_matches('/').to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_dashboard_that_is_turned_off_is_not_reported_as_an_old_release() {
+        let message = "the dashboard is turned off; see the setting dashboard.enabled";
+        assert_eq!(cause(&json!({ "message": message })), message);
+        for old in [Value::Null, json!({ "message": "the server could not find the requested resource" })] {
+            assert!(cause(&old).contains("0.2.0"), "{old}");
+        }
+    }
 }
