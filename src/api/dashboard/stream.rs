@@ -81,13 +81,14 @@ pub async fn serve(service: &Arc<Service>, mut request: Request<Body>, peer: &Pe
     let ((handshake, response), hold) = accepted?;
 
     let (output, queue) = mpsc::channel(QUEUED_MESSAGES);
+    let heartbeat = json!({ "type": "heartbeat", "node": service.node_name.get() }).to_string();
     let multiplexer = Multiplexer { service: Arc::clone(service), login, headers, peer, output };
     hold.run(async move {
         let Some(socket) = handshake.open_with_limit(MAX_CONTROL_BYTES).await else { return };
         let (sink, source) = socket.split();
         tokio::select! {
             () = multiplexer.dispatch(source) => {}
-            _ = write_messages(sink, queue) => {}
+            _ = write_messages(sink, queue, Message::text(heartbeat)) => {}
         }
     });
     Ok(response)
@@ -199,13 +200,17 @@ impl Multiplexer {
 }
 
 /// Writes the queued messages and the heartbeats until the socket fails.
-async fn write_messages(mut sink: SplitSink<Socket, Message>, mut queue: mpsc::Receiver<Message>) -> Option<()> {
+async fn write_messages(
+    mut sink: SplitSink<Socket, Message>,
+    mut queue: mpsc::Receiver<Message>,
+    heartbeat: Message,
+) -> Option<()> {
     let mut heartbeats = tokio::time::interval_at(tokio::time::Instant::now() + HEARTBEAT_INTERVAL, HEARTBEAT_INTERVAL);
     heartbeats.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         let message = tokio::select! {
             message = queue.recv() => message?,
-            _ = heartbeats.tick() => Message::text(r#"{"type":"heartbeat"}"#),
+            _ = heartbeats.tick() => heartbeat.clone(),
         };
         sink.feed(message).await.ok()?;
         if queue.is_empty() {

@@ -13,6 +13,9 @@ const ABANDONED_MS = 10_000;
 /** "lost" from the failure of the WebSocket until another one opens, or no page needs one. */
 export const connection = signal<"idle" | "live" | "lost">("idle");
 
+/** The node that serves the WebSocket, from its first heartbeat on. */
+export const streamNode = signal<string | undefined>(undefined);
+
 export interface StreamHandlers {
   accept?: string;
   /** The server has accepted the request. */
@@ -28,6 +31,7 @@ interface ServerMessage {
   type: "opened" | "end" | "error" | "heartbeat";
   code?: number;
   body?: string;
+  node?: string;
 }
 
 class StreamSocket {
@@ -70,7 +74,8 @@ class StreamSocket {
     else if (!this.isClosed) this.socket.send(JSON.stringify(message));
   }
 
-  private control({ id = 0, type, code = 500, body = "" }: ServerMessage): void {
+  private control({ id = 0, type, code = 500, body = "", node }: ServerMessage): void {
+    if (node) streamNode.value = node;
     const stream = this.streams.get(id);
     if (type === "opened") stream?.onOpen?.();
     if (type !== "end" && type !== "error") return;
@@ -102,6 +107,7 @@ class StreamSocket {
     this.socket.onopen = this.socket.onmessage = null;
     this.socket.close();
     connection.value = "lost";
+    streamNode.value = undefined;
     window.setTimeout(() => {
       if (current === this) connection.value = "idle";
     }, ABANDONED_MS);

@@ -2,7 +2,7 @@
 import type { VNode } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { useIsStale } from "../api/quorum";
-import { connection, openStream } from "../api/stream";
+import { connection, openStream, streamNode } from "../api/stream";
 import { formatClock, Notice } from "../ui";
 import { useNamespace } from "./namespace";
 import type { Session } from "./session";
@@ -11,7 +11,8 @@ import type { Session } from "./session";
 const BANNER_DELAY_MS = 1500;
 const RECONNECT_MS = 2000;
 
-export function ConnectionState({ node }: { node: string }): VNode {
+export function ConnectionState({ session }: { session: Session }): VNode {
+  const node = streamNode.value ?? session.node;
   const isLost = connection.value === "lost";
   const isStale = useIsStale(useNamespace());
   const problem = isLost ? "Reconnecting" : isStale && "No quorum";

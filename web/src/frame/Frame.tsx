@@ -54,7 +54,7 @@ export function Frame({ session }: { session: Session }): VNode {
             {PALETTE_KEYS}
           </kbd>
         </button>
-        <ConnectionState node={session.node} />
+        <ConnectionState session={session} />
         {rules && canCreateObjects(rules) && (
           <Button icon={Plus} href={links.create()}>
             Create

@@ -52,6 +52,7 @@ async fn expect_close(socket: &mut ClientSocket) {
 #[tokio::test]
 async fn dashboard_stream_carries_watches_and_errors() {
     let api = start_api().await;
+    api.service.node_name.get_or_init(|| "n1".to_owned());
     let mut socket = Browser::log_in(&api).await.connect("/ui/stream").await.unwrap();
     open(&mut socket, 1, &format!("{CORE}/configmaps?watch=1")).await;
     assert_eq!(next(&mut socket).await, json!({ "type": "opened", "id": 1 }));
@@ -72,7 +73,8 @@ async fn dashboard_stream_carries_watches_and_errors() {
     }
     api.ok("POST", &format!("{CORE}/configmaps"), config_map("b", "1")).await;
     skip_two_seconds().await;
-    assert_eq!(receive(&mut socket).await, Some(Message::text(r#"{"type":"heartbeat"}"#)));
+    let heartbeat = json!({ "type": "heartbeat", "node": "n1" });
+    assert_eq!(receive(&mut socket).await, Some(Message::text(heartbeat.to_string())));
     send(&mut socket, json!({ "type": "unknown" })).await;
     expect_close(&mut socket).await;
 }
