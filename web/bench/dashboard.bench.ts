@@ -203,4 +203,12 @@ test("large list", async ({ page, cluster, namespace }) => {
   report("sort by name", await measure.timeSorting(page, "Name"), "ms", RESPONSIVE_MS);
   reportTimes(`create request to visible row among ${PODS}`, await timeChanges(page, namespace), 200);
   report("JavaScript heap", await measure.heapMegabytes(page), "MB");
+  await page.goto("about:blank");
+  const tab = await page.context().newPage();
+  await tab.goto(`/ui/?namespace=${namespace}`);
+  await tab.getByText(`of ${(PODS + 2 * ROUNDS).toLocaleString("en")} healthy`).waitFor();
+  report(`overview of ${PODS} pods`, await tab.evaluate(() => performance.now()), "ms");
+  await tab.goto(`/ui/applications?namespace=${namespace}`);
+  await tab.locator(`main a[href*="pods/${namespace}/many"]`).first().waitFor();
+  report(`applications with ${PODS} pods`, await tab.evaluate(() => performance.now()), "ms");
 });

@@ -71,7 +71,7 @@ function Tile({ label, href, states, caption }: TileProps): VNode {
   );
   const others = shares
     .filter(({ health }) => health !== "healthy")
-    .map(({ health, count }) => `${count} ${HEALTH_LABELS[health].toLowerCase()}`);
+    .map(({ health, count }) => `${count.toLocaleString("en-US")} ${HEALTH_LABELS[health].toLowerCase()}`);
   const value = (
     <>
       {countOf("healthy").toLocaleString("en-US")}{" "}
