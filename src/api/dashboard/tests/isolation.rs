@@ -55,7 +55,7 @@ async fn dashboard_turned_off_serves_no_path_and_sandboxes_no_page() {
         let response = browser.get(path).await;
         assert_eq!((response.code, response.text.contains("dashboard.enabled")), (404, true), "{path}");
     }
-    let page = api.with("GET", "/ui/", &[("accept", "text/html,*/*;q=0.8")], "").await;
+    let page = browser.with("accept", "text/html,*/*;q=0.8").get("/ui/").await;
     assert_eq!((page.code, page.text.starts_with("the dashboard is turned off")), (404, true));
     let proxied = api.with("GET", "/api/v1/nodes/n1/proxy/logs/a", &[], "").await;
     assert_eq!((proxied.code, proxied.headers.get("content-security-policy")), (200, None));
