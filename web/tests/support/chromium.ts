@@ -12,5 +12,11 @@ const candidates = (env.PATH ?? "").split(delimiter).map((directory) => join(dir
 
 export const launchOptions: LaunchOptions = {
   executablePath: env.CHROMIUM ?? candidates.find((path) => existsSync(path)) ?? "chromium",
-  args: ["--disable-gpu", "--disable-quic", `--host-resolver-rules=MAP ${INGRESS_HOST} ${INGRESS_ADDRESS}`],
+  args: [
+    "--disable-gpu",
+    "--disable-quic",
+    // An animation outlasts a test's next steps, and moves the position that the page has set since.
+    "--disable-smooth-scrolling",
+    `--host-resolver-rules=MAP ${INGRESS_HOST} ${INGRESS_ADDRESS}`,
+  ],
 };
