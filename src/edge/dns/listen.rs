@@ -69,9 +69,16 @@ impl DnsSockets {
     /// # Errors
     /// Where somebody else does.
     pub async fn at(address: SocketAddr) -> io::Result<Self> {
-        let datagrams = UdpSocket::bind(address).await?;
-        let address = datagrams.local_addr()?;
-        Ok(Self { datagrams, connections: TcpListener::bind(address).await?, address })
+        // The UDP port that the kernel chooses for port 0 may be in use for TCP.
+        let mut retries = if address.port() == 0 { 16 } else { 0 };
+        loop {
+            let datagrams = UdpSocket::bind(address).await?;
+            let address = datagrams.local_addr()?;
+            match TcpListener::bind(address).await {
+                Err(error) if error.kind() == io::ErrorKind::AddrInUse && retries > 0 => retries -= 1,
+                bound => return Ok(Self { datagrams, connections: bound?, address }),
+            }
+        }
     }
 }
 

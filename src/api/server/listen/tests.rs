@@ -104,9 +104,16 @@ async fn start_with(routes: impl FnOnce(&TestApi) -> Arc<dyn Routes>) -> Running
     let (api, authority) = (TestApi::start().await, Arc::new(Authority::new()));
     let routes = routes(&api);
     let config = ListenConfig { address: ([127, 0, 0, 1], 0).into(), connections: 100 };
-    let listeners = bind(&config, authority.server(TCP_PROTOCOLS)).await.unwrap();
+    // The TCP port that the kernel chooses may be in use for UDP.
+    let mut retries = 0..16;
+    let (listeners, port) = loop {
+        let listeners = bind(&config, authority.server(TCP_PROTOCOLS)).await.unwrap();
+        let port = Endpoint::bind(listeners.address(), Arc::new(Material(authority.clone())), PortLimits::default());
+        if port.is_ok() || retries.next().is_none() {
+            break (listeners, port.unwrap());
+        }
+    };
     let (address, stop) = (listeners.address(), CancellationToken::new());
-    let port = Endpoint::bind(address, Arc::new(Material(authority.clone())), PortLimits::default()).unwrap();
     let listeners = listeners.with_http3(port.http3().unwrap()).with_routes(routes);
     tokio::spawn(async move { port.run(Arc::new(Shut(bytes::Bytes::new()))).await });
     let task = tokio::spawn(listeners.serve(Arc::clone(&api.service), stop.clone()));
