@@ -7,6 +7,7 @@
 #[cfg(test)]
 mod builders;
 pub mod daemon;
+mod devices;
 mod downloads;
 mod frozen;
 pub mod image;

@@ -9,6 +9,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{mpsc, oneshot};
 
 use super::Error;
+use crate::devices::ContainerDevices;
 use shoal_model::Timestamp;
 pub use shoal_plan::pod::resources::Resources;
 pub use shoal_plan::pod::runtime_spec::PodRuntimeSpec;
@@ -68,6 +69,9 @@ pub struct ContainerSpec {
     pub mounts: Vec<Mount>,
     /// Limits and requests as cgroup values.
     pub resources: Resources,
+    /// Its hugetlb limits in bytes, by page size in bytes. Other page sizes have only the pod's limit.
+    #[serde(default)]
+    pub huge_pages: BTreeMap<u64, u64>,
     /// User, privileges, file system.
     pub security: Security,
     /// Whether the first process gets a terminal.
@@ -77,6 +81,12 @@ pub struct ContainerSpec {
     pub stdin: Stdin,
     /// File that output goes to, one line each in the CRI log format; made with its directory.
     pub log_path: PathBuf,
+    /// A running container of the same pod whose PID namespace this one joins.
+    #[serde(default)]
+    pub pid_target: Option<ContainerId>,
+    /// Its devices.
+    #[serde(default, skip_serializing_if = "ContainerDevices::is_empty")]
+    pub devices: ContainerDevices,
     /// Carried back by [`ContainerState`].
     pub labels: BTreeMap<String, String>,
 }
@@ -110,6 +120,24 @@ pub struct Mount {
     /// Whether the source is an `emptyDir`, whose data need not outlive the pod.
     #[serde(default)]
     pub empty_dir: bool,
+    /// Set for an image volume. `source` is empty if [`crate::ContainerRuntime::image_layers`] returned no layers.
+    #[serde(default)]
+    pub image: Option<ImageMount>,
+    /// Whether the source gets the container's SELinux file label.
+    #[serde(default)]
+    pub relabel: bool,
+    /// Whether other pods may use the source at the same time, so that the label must not exclude them.
+    #[serde(default)]
+    pub relabel_shared: bool,
+}
+
+/// The part of an image that a [`Mount`] shows.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ImageMount {
+    /// The ID of an image on the node.
+    pub image_id: String,
+    /// A relative path without `..`; empty for the whole image.
+    pub sub_path: PathBuf,
 }
 
 /// Mount propagation.

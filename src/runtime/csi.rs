@@ -18,13 +18,16 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use crate::Error;
+pub(crate) use client::{GrpcSocket, GrpcStream};
 pub use plugin::{CsiCall, CsiPlugin, was_published, was_staged};
-pub use registration::Registrar;
+pub use registration::{AnnouncedPlugin, IdentifiedPlugin, PluginHandler, Registrar};
 
 /// Where manifests of drivers expect the directories of a node.
 const KUBELET_ROOT: &str = "/var/lib/kubelet";
 /// The directories there that stand for those of the data directory. Its other parts, such as keys, are no driver's business.
-const DIRECTORIES: [&str; 3] = ["pods", "plugins", REGISTRY];
+const DIRECTORIES: [&str; 5] = ["pods", "plugins", DEVICE_PLUGINS, POD_RESOURCES, REGISTRY];
+const DEVICE_PLUGINS: &str = "device-plugins";
+const POD_RESOURCES: &str = "pod-resources";
 const REGISTRY: &str = "plugins_registry";
 /// Most sockets of registrars that are looked at.
 const MAX_SOCKETS: usize = 256;
@@ -51,12 +54,32 @@ impl CsiPlugins {
         Self { root, registered: watch::Sender::default() }
     }
 
+    /// The node's data directory.
+    pub fn root(&self) -> &Path {
+        &self.root
+    }
+
+    /// The directory with the sockets of device plugins.
+    pub fn device_plugins(&self) -> PathBuf {
+        self.root.join(DEVICE_PLUGINS)
+    }
+
+    /// The directory with the socket of the pod resources API.
+    pub fn pod_resources(&self) -> PathBuf {
+        self.root.join(POD_RESOURCES)
+    }
+
+    /// Creates the directories that stand for the kubelet's.
+    pub fn create_directories(&self) -> std::io::Result<()> {
+        let mut all = DIRECTORIES.iter().flat_map(|name| [self.stand_in().join(name), self.root.join(name)]);
+        all.try_for_each(|path| std::fs::DirBuilder::new().recursive(true).mode(0o750).create(path))
+    }
+
     /// The sockets of registrars. Makes the directories where they are missing.
     pub fn sockets(&self) -> std::io::Result<BTreeSet<RegistrarSocket>> {
         let registry = self.root.join(REGISTRY);
         if !registry.exists() {
-            let all = DIRECTORIES.iter().flat_map(|name| [self.stand_in().join(name), self.root.join(name)]);
-            all.into_iter().try_for_each(|path| std::fs::DirBuilder::new().recursive(true).mode(0o750).create(path))?;
+            self.create_directories()?;
         }
         let socket = |entry: std::fs::DirEntry| {
             let meta = entry.metadata().ok().filter(|meta| meta.file_type().is_socket())?;

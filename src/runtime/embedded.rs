@@ -6,9 +6,12 @@
 //! images in, `exec.rs` wires up further processes; this file is the [`ContainerRuntime`].
 
 mod bundle;
+mod cgroup_mounts;
 mod client;
 mod destinations;
+mod devices;
 mod exec;
+mod external;
 mod layout;
 mod pull;
 mod questions;
@@ -23,6 +26,7 @@ use async_trait::async_trait;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use parking_lot::Mutex;
 
+use super::assignment::{Assigner, SandboxSettings};
 use super::cgroup::pods::{PodGroups, PodUsage, usage_of};
 use super::images::registry::{Registries, Resolution};
 use super::images::store::ImageStore;
@@ -51,6 +55,8 @@ pub struct EmbeddedOptions {
     pub memory_bytes: u64,
     /// Registry settings and the state that pulls share.
     pub registries: Arc<Registries>,
+    /// RuntimeClass handlers and SELinux.
+    pub sandboxes: SandboxSettings,
 }
 
 /// The runtime.
@@ -62,6 +68,7 @@ pub struct Embedded {
     cgroup_root: PathBuf,
     groups: Arc<PodGroups>,
     host: HostFacts,
+    assigner: Assigner,
     registries: Arc<Registries>,
     /// When what runs of a pod is killed, by its uid; of pods that must not run twice only.
     held: Mutex<BTreeMap<String, Duration>>,
@@ -88,13 +95,14 @@ impl Embedded {
         let binary = options.shim_binary.clone();
         let zygote = zygote::Zygote::new(options.shim_binary, options.cgroup_root.join("shims"));
         let host = super::oci::host::read(cgroup::is_v2());
-        let EmbeddedOptions { cgroup_root, memory_bytes, registries, .. } = options;
+        let EmbeddedOptions { cgroup_root, memory_bytes, registries, sandboxes, .. } = options;
         let pods = layout.pods()?.into_iter().filter_map(|uid| layout.pod(&uid).ok()?.sandbox().ok()?);
+        let assigner = Assigner::new(sandboxes, false, Box::new(|| Ok(std::process::id().cast_signed())), pods.clone());
         let groups = PodGroups::open(&cgroup_root, memory_bytes, host.processes, pods)
             .map_err(|error| layout::system("create the parent cgroup of all pods", &error))?;
         let groups = Arc::new(groups);
         let held = Mutex::default();
-        Ok(Arc::new(Self { layout, images, binary, zygote, cgroup_root, groups, host, registries, held, world }))
+        Ok(Arc::new(Self { layout, images, binary, zygote, cgroup_root, groups, host, assigner, registries, held, world }))
     }
 
     /// The shim of `sandbox` is gone, but not what it has started: that would run unseen for ever.
@@ -110,6 +118,12 @@ impl Embedded {
 
     fn cgroup_of(&self, spec: &ContainerSpec) -> PathBuf {
         self.pod_cgroup(&spec.sandbox).join(layout::name_of(&spec.id))
+    }
+
+    /// Gives the cgroup of any container of the pod.
+    fn cgroups_in(&self, sandbox: &PodRuntimeSpec) -> impl Fn(&ContainerId) -> PathBuf + use<> {
+        let pod = self.pod_cgroup(sandbox);
+        move |id| pod.join(layout::name_of(id))
     }
 
     fn pod_cgroup(&self, sandbox: &PodRuntimeSpec) -> PathBuf {
@@ -145,6 +159,14 @@ impl ContainerRuntime for Embedded {
 
     async fn version(&self) -> Result<String, Error> {
         Ok(format!("embedded://{}", env!("CARGO_PKG_VERSION")))
+    }
+
+    async fn handlers(&self) -> Vec<shoal_plan::pod::handler::HandlerFeatures> {
+        self.assigner.handlers()
+    }
+
+    fn selinux_problem(&self) -> Option<String> {
+        self.assigner.selinux_problem()
     }
 
     async fn pull(&self, reference: &str, auth: Option<&PullAuth>) -> Result<Image, Error> {
@@ -186,9 +208,18 @@ impl ContainerRuntime for Embedded {
         .await
     }
 
+    async fn image_layers(&self, _: &str, image_id: &str) -> Result<Option<Vec<PathBuf>>, Error> {
+        let record = self.images.find(image_id).ok_or_else(|| Error::NotFound(format!("image {image_id}")))?;
+        let images = Arc::clone(&self.images);
+        let (directory, names) = blocking(move || images.layers(&record)).await?;
+        Ok(Some(names.iter().map(|name| directory.join(name)).collect()))
+    }
+
     async fn create_sandbox(&self, spec: &PodRuntimeSpec) -> Result<(), Error> {
         let pod = self.layout.pod(&spec.pod_uid)?;
+        let spec = &self.assigner.assign(spec, pod.sandbox().unwrap_or_default())?;
         pod.create(spec)?;
+        external::prepare(&pod, spec, &self.pod_cgroup(spec), &self.binary)?;
         let has_shim = client::Connection::open(&pod).await?.is_some();
         if !has_shim {
             self.bury(spec).await?;
@@ -212,6 +243,8 @@ impl ContainerRuntime for Embedded {
         let sandbox = pod.sandbox()?;
         // The shim answers when every container has ended; or it was gone already.
         self.ask_within(ENDS_WITHIN, pod_uid, &Request::Stop).await?;
+        Box::pin(devices::run_all_poststop(&pod.directory)).await;
+        self.assigner.release(pod_uid);
         let sandbox = sandbox.map(|sandbox| (self.pod_cgroup(&sandbox), sandbox));
         let groups = Arc::clone(&self.groups);
         blocking(move || {
@@ -240,6 +273,12 @@ impl ContainerRuntime for Embedded {
         let record =
             self.images.find(&spec.image_id).ok_or_else(|| Error::NotFound(format!("image {}", spec.image_id)))?;
         let pod = self.layout.pod(&spec.id.pod_uid)?;
+        // The volume would be empty if its image was removed before a container used it.
+        let mut volumes = spec.mounts.iter().filter_map(|mount| mount.image.as_ref());
+        if let Some(volume) = volumes.find(|volume| self.images.find(&volume.image_id).is_none()) {
+            let image = &volume.image_id;
+            return Err(Error::Create(format!("the image {image} of a volume was removed; recreate the pod")));
+        }
         if pod.container(&spec.id)?.is_some() {
             return Ok(());
         }
@@ -248,6 +287,9 @@ impl ContainerRuntime for Embedded {
         }
         let images = Arc::clone(&self.images);
         let (mut spec, host, cgroup) = (spec.clone(), self.host.clone(), self.cgroup_of(spec));
+        spec.sandbox.assigned = pod.sandbox()?.ok_or_else(|| Error::SandboxGone(spec.id.pod_uid.clone()))?.assigned;
+        let cgroups = self.cgroups_in(&spec.sandbox);
+        crate::pid_target::resolve(&mut spec, cgroups)?;
         if spec.sandbox.share_processes {
             let shared = pause::namespace(&self.pod_cgroup(&spec.sandbox));
             spec.sandbox.process_namespace = Some(shared.ok_or_else(|| Error::SandboxGone(spec.id.pod_uid.clone()))?);
@@ -261,6 +303,7 @@ impl ContainerRuntime for Embedded {
 
     async fn start(&self, id: &ContainerId) -> Result<(), Error> {
         let prepared = self.prepared(id)?;
+        crate::pid_target::verify(&prepared.spec, self.cgroups_in(&prepared.spec.sandbox))?;
         let mut start = prepared.start_request()?;
         start.until_ms = self.held.lock().get(&id.pod_uid).map(millis);
         match self.ask(&id.pod_uid, &Request::Start(Box::new(start))).await? {
@@ -284,8 +327,11 @@ impl ContainerRuntime for Embedded {
     }
 
     async fn signal(&self, id: &ContainerId, signal: i32) -> Result<(), Error> {
-        let container = self.prepared(id)?.name;
-        let request = Request::Signal { container, signal };
+        let prepared = self.prepared(id)?;
+        if external::signal(&self.layout.pod(&id.pod_uid)?, &prepared, signal).await {
+            return Ok(());
+        }
+        let request = Request::Signal { container: prepared.name, signal };
         match self.ask_within(ANSWERS_WITHIN, &id.pod_uid, &request).await? {
             Some(Reply::Done | Reply::Unknown) | None => Ok(()),
             Some(other) => Err(unexpected(&other)),
@@ -295,7 +341,11 @@ impl ContainerRuntime for Embedded {
     async fn wait(&self, id: &ContainerId) -> Result<Exit, Error> {
         let prepared = self.prepared(id)?;
         match self.ask(&id.pod_uid, &Request::Wait { container: prepared.name.clone() }).await? {
-            Some(Reply::Exited(exit)) => Ok(exit),
+            Some(Reply::Exited(exit)) => {
+                Box::pin(devices::run_poststop(&prepared.directory)).await;
+                external::delete(&self.layout.pod(&id.pod_uid)?, &prepared).await;
+                Ok(exit)
+            }
             Some(Reply::Unknown) => Err(Error::Start(format!("container {id} was never started"))),
             Some(other) => Err(unexpected(&other)),
             None => {
@@ -317,6 +367,8 @@ impl ContainerRuntime for Embedded {
         // The end of the first process takes the others of its PID namespace with it.
         self.ask_within(ENDS_WITHIN, &id.pod_uid, &Request::Wait { container: container.clone() }).await?;
         self.ask_within(ANSWERS_WITHIN, &id.pod_uid, &Request::Forget { container }).await?;
+        Box::pin(devices::run_poststop(&prepared.directory)).await;
+        external::delete(&self.layout.pod(&id.pod_uid)?, &prepared).await;
         let cgroup = self.cgroup_of(&prepared.spec);
         blocking(move || {
             cgroup::remove(&cgroup)

@@ -5,14 +5,17 @@
 //! for the simulator. One contract test runs over all three.
 
 pub mod apparmor;
+pub mod cdi;
 pub mod cgroup;
 mod clock;
 pub mod container;
 pub mod containerd;
 pub mod csi;
+pub mod devices;
 pub mod directory;
 pub mod embedded;
 pub mod error;
+mod grpc;
 pub mod hollow;
 pub mod image;
 pub mod images;

@@ -9,6 +9,7 @@
 
 mod config;
 pub mod defaults;
+mod devices;
 pub mod host;
 pub mod resources;
 pub mod signal;
@@ -123,6 +124,7 @@ pub fn spec(
         .set_root(Some(root))
         .set_mounts(Some(mounts(container)))
         .set_linux(Some(linux));
+    devices::apply(&mut spec, &container.devices, user);
     Ok(OciConfig { spec, localhost_seccomp })
 }
 

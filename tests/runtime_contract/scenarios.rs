@@ -17,41 +17,59 @@ pub const PATIENCE: Duration = Duration::from_secs(20);
 
 /// Runs every scenario, one after the other, in one pod each.
 pub async fn all(mut bed: Bed) {
-    images_are_found_by_name_and_id(&bed).await;
-    exit_codes_and_signals_are_told(&bed).await;
-    what_cannot_start_says_why(&bed).await;
-    a_restarted_runtime_adopts(&mut bed).await;
-    removal_is_complete_and_can_be_repeated(&bed).await;
-    super::resize::changes_limits_in_place(&mut bed).await;
-    what_is_held_ends_in_time_unless_that_is_put_off(&bed).await;
-    if bed.real {
-        frozen::end_and_are_removed(&bed).await;
-        frozen::just_started_are_removed(&bed).await;
-        frozen::a_start_that_hangs_ends_with_its_pod(&bed).await;
-        output_is_logged(&bed).await;
-        the_process_is_as_the_spec_says(&bed).await;
-        mounts_and_read_only_roots_hold(&bed).await;
-        mounts::none_is_left(&bed).await;
-        mounts::they_are_passed_on_as_asked(&bed).await;
-        memory_limits_kill(&bed).await;
-        other_processes_run_beside_it(&bed).await;
-        terminals_are_terminals(&bed).await;
-        registries_are_pulled_from(&bed).await;
-        super::downloads::only_missing_blobs_are_fetched(&bed).await.unwrap();
-        the_toolbox_is_packed_from_the_binary(&bed).await;
-        processes::begin_as_other_runtimes_begin_them(&bed).await;
-        processes::end_by_the_signal_of_their_image(&bed).await;
-        processes::do_not_outlive_their_container(&bed).await;
-        processes::are_counted(&bed).await;
-        processes::hundreds_of_commands_hold_nothing_up(&bed).await;
-        processes::work_where_they_are_told(&bed).await;
-        seccomp::refuses_system_calls(&bed).await;
-        seccomp::changes_nothing_but_the_filter(&bed).await;
-        builders::images_run_as_on_containerd(&bed).await;
-        strangers::get_no_layer_that_they_only_name(&bed).await;
-        strangers::may_have_many_layers(&bed).await;
-        strangers::do_not_start_outside(&bed).await;
+    let mut failed = Vec::new();
+    // A failure does not hide the scenarios after it.
+    macro_rules! run {
+        ($scenario:expr) => {
+            let begun = std::time::Instant::now();
+            if futures::FutureExt::catch_unwind(std::panic::AssertUnwindSafe($scenario)).await.is_err() {
+                failed.push(stringify!($scenario));
+                for uid in bed.runtime.sandboxes().await.unwrap() {
+                    bed.runtime.remove_sandbox(&uid).await.unwrap();
+                }
+            }
+            println!("{:.1?} {}", begun.elapsed(), stringify!($scenario));
+        };
     }
+    run!(images_are_found_by_name_and_id(&bed));
+    run!(exit_codes_and_signals_are_told(&bed));
+    run!(what_cannot_start_says_why(&bed));
+    run!(a_restarted_runtime_adopts(&mut bed));
+    run!(removal_is_complete_and_can_be_repeated(&bed));
+    run!(super::resize::changes_limits_in_place(&mut bed));
+    run!(what_is_held_ends_in_time_unless_that_is_put_off(&bed));
+    if bed.real {
+        run!(frozen::end_and_are_removed(&bed));
+        run!(frozen::just_started_are_removed(&bed));
+        run!(frozen::a_start_that_hangs_ends_with_its_pod(&bed));
+        run!(output_is_logged(&bed));
+        run!(the_process_is_as_the_spec_says(&bed));
+        run!(mounts_and_read_only_roots_hold(&bed));
+        run!(mounts::none_is_left(&bed));
+        run!(mounts::they_are_passed_on_as_asked(&bed));
+        run!(super::devices::cdi_edits_take_effect(&bed));
+        run!(memory_limits_kill(&bed));
+        run!(other_processes_run_beside_it(&bed));
+        run!(terminals_are_terminals(&bed));
+        run!(registries_are_pulled_from(&bed));
+        if bed.has_own_pulls() {
+            super::downloads::only_missing_blobs_are_fetched(&bed).await.unwrap();
+        }
+        run!(the_toolbox_is_packed_from_the_binary(&bed));
+        run!(processes::begin_as_other_runtimes_begin_them(&bed));
+        run!(processes::end_by_the_signal_of_their_image(&bed));
+        run!(processes::do_not_outlive_their_container(&bed));
+        run!(processes::are_counted(&bed));
+        run!(processes::hundreds_of_commands_hold_nothing_up(&bed));
+        run!(processes::work_where_they_are_told(&bed));
+        run!(seccomp::refuses_system_calls(&bed));
+        run!(seccomp::changes_nothing_but_the_filter(&bed));
+        run!(builders::images_run_as_on_containerd(&bed));
+        run!(strangers::get_no_layer_that_they_only_name(&bed));
+        run!(strangers::may_have_many_layers(&bed));
+        run!(strangers::do_not_start_outside(&bed));
+    }
+    assert!(failed.is_empty(), "{}: {failed:#?}", bed.runtime.name());
 }
 
 /// Whoever puts the end off may be gone: nobody but the runtime ends these.
@@ -89,7 +107,7 @@ async fn what_is_held_ends_in_time_unless_that_is_put_off(bed: &Bed) {
     runtime.remove_sandbox("held").await.unwrap();
 }
 
-fn sandbox(uid: &str) -> PodRuntimeSpec {
+pub fn sandbox(uid: &str) -> PodRuntimeSpec {
     PodRuntimeSpec {
         pod_uid: uid.into(),
         namespace: "default".into(),
@@ -102,8 +120,13 @@ fn sandbox(uid: &str) -> PodRuntimeSpec {
         host_pid: false,
         share_processes: false,
         process_namespace: None,
+        security: Default::default(),
+        handler: None,
+        selinux: None,
+        assigned: Default::default(),
         cgroup: format!("burstable/pod{uid}"),
         resources: Resources::default(),
+        huge_pages: Default::default(),
     }
 }
 
@@ -119,10 +142,13 @@ pub fn shell(bed: &Bed, uid: &str, script: &str) -> ContainerSpec {
         working_dir: String::new(),
         mounts: vec![],
         resources: Resources::default(),
+        huge_pages: Default::default(),
         security: Security::default(),
         tty: false,
         stdin: Stdin::Empty,
         log_path: bed.path(&format!("logs/{uid}/main/0.log")),
+        pid_target: None,
+        devices: Default::default(),
         labels: [("app".to_owned(), uid.to_owned())].into(),
     }
 }
@@ -218,6 +244,9 @@ async fn a_restarted_runtime_adopts(bed: &mut Bed) {
         read_only: true,
         read_only_below: false,
         empty_dir: false,
+        image: None,
+        relabel: false,
+        relabel_shared: false,
         propagation: MountPropagation::Private,
     }];
     started(bed, &spec).await;
@@ -304,6 +333,9 @@ async fn mounts_and_read_only_roots_hold(bed: &Bed) {
         read_only,
         read_only_below: false,
         empty_dir: false,
+        image: None,
+        relabel: false,
+        relabel_shared: false,
         propagation: MountPropagation::Private,
     };
     let script = "cat /rw/given; echo; touch /rw/made; touch /ro/x || echo ro; touch /x || echo root; cat /proc/keys 2>/dev/null";

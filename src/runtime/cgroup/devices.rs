@@ -34,6 +34,7 @@ const ATTACH_CGROUP_DEVICE: u32 = 6;
 const F_ALLOW_MULTI: u32 = 2;
 const ACCESS_MKNOD: i32 = 1;
 const ACCESS_READ: i32 = 2;
+const ACCESS_WRITE: i32 = 4;
 const DEVICE_BLOCK: i32 = 1;
 const DEVICE_CHAR: i32 = 2;
 const LOAD_WORD: u8 = 0x61;
@@ -64,7 +65,7 @@ struct Load {
     license: u64,
 }
 
-/// Lets the processes of the group `path` open only the devices that every container has, and the block devices of the
+/// Lets the processes of the group `path` open only the devices that every container has, and the devices of the
 /// OCI `rules`. The filter goes with the group.
 pub fn restrict(path: &Path, rules: &[Value]) -> io::Result<()> {
     let group = File::open(Path::new(super::MOUNT).join(path.strip_prefix("/").unwrap_or(path)))?;
@@ -93,16 +94,28 @@ fn program(rules: &[Value]) -> Vec<Instruction> {
         conditions.extend(minor.map(|minor| (MINOR, minor)));
         program.extend(rule(&conditions, true));
     }
-    program.extend(rules.iter().filter_map(block_rule).flatten());
+    program.extend(rules.iter().filter_map(device_rule).flatten());
     program.extend(rule(&[], false));
     program
 }
 
-fn block_rule(given: &Value) -> Option<Vec<Instruction>> {
+/// `None` unless the OCI rule lets the container open one device.
+fn device_rule(given: &Value) -> Option<Vec<Instruction>> {
     let number = |name: &str| i32::try_from(given.get(name)?.as_i64()?).ok();
-    let mut conditions = vec![(KIND, DEVICE_BLOCK), (MAJOR, number("major")?), (MINOR, number("minor")?)];
-    conditions.extend((given.get("access")? == "r").then_some((ACCESS, ACCESS_READ)));
-    (given.get("type")? == "b" && given.get("allow")? == true).then(|| rule(&conditions, true))
+    let kind = match given.get("type")?.as_str()? {
+        "b" => DEVICE_BLOCK,
+        "c" => DEVICE_CHAR,
+        _ => return None,
+    };
+    let mut conditions = vec![(KIND, kind), (MAJOR, number("major")?), (MINOR, number("minor")?)];
+    let access = given.get("access")?.as_str()?;
+    match (access.contains('r'), access.contains('w')) {
+        (true, true) => {}
+        (true, false) => conditions.push((ACCESS, ACCESS_READ)),
+        (false, true) => conditions.push((ACCESS, ACCESS_WRITE)),
+        (false, false) => return None,
+    }
+    (given.get("allow")? == true).then(|| rule(&conditions, true))
 }
 
 /// Ends the program with `allow` where each register has its value. Built from its end, which the jumps count to.
@@ -118,4 +131,32 @@ fn bpf<T>(command: libc::c_int, attributes: &T) -> io::Result<i32> {
     // SAFETY: for these commands the kernel only reads the attributes and what they point to, and checks the addresses.
     let result = unsafe { libc::syscall(libc::SYS_bpf, command, std::ptr::from_ref(attributes), size_of::<T>()) };
     i32::try_from(Errno::result(result)?).map_err(io::Error::other)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn device_filter_allows_only_the_access_of_each_rule() {
+        let cases = [
+            ("c", "rwm", Some((DEVICE_CHAR, None))),
+            ("b", "rw", Some((DEVICE_BLOCK, None))),
+            ("c", "rm", Some((DEVICE_CHAR, Some(ACCESS_READ)))),
+            ("b", "w", Some((DEVICE_BLOCK, Some(ACCESS_WRITE)))),
+            ("c", "m", None),
+        ];
+        for (kind, access, expected) in cases {
+            let given = serde_json::json!({ "allow": true, "type": kind, "major": 195, "minor": 1, "access": access });
+            let compared = device_rule(&given).map(|rule| {
+                let tests = rule.into_iter().filter(|instruction| instruction.0 == SKIP_UNLESS_EQUAL);
+                tests.map(|instruction| (instruction.1, instruction.3)).collect::<Vec<_>>()
+            });
+            let expected = expected.map(|(kind, access)| {
+                let access = access.map(|access| (ACCESS, access));
+                access.into_iter().chain([(MINOR, 1), (MAJOR, 195), (KIND, kind)]).collect::<Vec<_>>()
+            });
+            assert_eq!(compared, expected, "{given}");
+        }
+    }
 }

@@ -32,7 +32,12 @@ pub(super) fn prepare(
     let mut staged = spec.clone();
     oci::volumes::add(&mut staged.mounts, image, &paths, &scratch.join(IMAGE_VOLUMES))?;
     let destinations = Destinations::resolve_mounts(&mut staged.mounts, &paths);
-    let (volumes, namespaces) = if pod.has_first_release_shim() {
+    super::devices::prepare(&mut staged, &user, &destinations, (&directory, &scratch))?;
+    let labels = crate::selinux::relabel::container(&staged, &pod.directory)?;
+    let external = super::external::of(pod, &spec.sandbox)?;
+    let (volumes, namespaces) = if external.is_some() {
+        (Vec::new(), Vec::new())
+    } else if pod.has_first_release_shim() {
         // That shim stages no mounts and installs no seccomp filter. Replacing it would stop the pod's other containers.
         staged.security.seccomp = false;
         staged.security.seccomp_profile = None;
@@ -41,12 +46,16 @@ pub(super) fn prepare(
         crate::shim::dev_volume::put_aside(&mut staged.mounts);
         stage(&mut staged, &directory)
     };
-    let mut config = oci::spec(&staged, image, &user, "rootfs", &cgroup.to_string_lossy(), &host)?;
-    adapt_to_shim(&mut config.spec, &destinations);
-    allow_filter(&mut config.spec);
-    let config = config.to_json()?;
+    let config = oci::spec(&staged, image, &user, "rootfs", &cgroup.to_string_lossy(), &host)?;
+    let mut config = encode(config, external.is_none().then_some(&destinations), labels.as_ref())?;
+    if external.is_none() && spec.sandbox.process_namespace.is_some() {
+        super::cgroup_mounts::expand(&mut config, cgroup);
+    }
     let start = Start {
+        has_hooks: !staged.devices.cdi_edits.hooks.is_empty(),
         until_ms: None,
+        external,
+        mount_label: labels.map(|labels| labels.file),
         container: name,
         log: spec.log_path.clone(),
         tty: spec.tty,
@@ -59,18 +68,42 @@ pub(super) fn prepare(
         volumes,
         namespaces,
         users: spec.sandbox.user_namespace.clone(),
-        outlived: spec.sandbox.host_pid || spec.sandbox.share_processes,
+        outlived: spec.sandbox.host_pid || spec.sandbox.share_processes || spec.pid_target.is_some(),
     };
-    make(&directory.join("rootfs"))
-        .and_then(|()| make(&start.upper))
-        .and_then(|()| make(&start.work))
-        // The root directory that the container's users see.
-        .and_then(|()| std::fs::set_permissions(&start.upper, std::fs::Permissions::from_mode(0o755)))
+    create_directories(&directory, &start)
         .and_then(|()| admit_users(&start, [&pod.directory, &directory]))
         .and_then(|()| write(&directory.join("config.json"), &config))
         .and_then(|()| write(&directory.join("start.json"), &start))
         .and_then(|()| write(&directory.join("spec.json"), spec))
         .map_err(|error| system("prepare a container", &error))
+}
+
+/// Creates the mount point and the writable directories of the root file system.
+fn create_directories(bundle: &Path, start: &Start) -> std::io::Result<()> {
+    make(&bundle.join("rootfs"))?;
+    make(&start.upper)?;
+    make(&start.work)?;
+    // The root directory that the container's users see.
+    std::fs::set_permissions(&start.upper, std::fs::Permissions::from_mode(0o755))
+}
+
+/// Serializes the spec for `libcontainer` if `destinations` is given, and otherwise for an OCI runtime program.
+fn encode(
+    mut config: oci::OciConfig,
+    destinations: Option<&Destinations>,
+    labels: Option<&crate::selinux::ContainerLabels>,
+) -> Result<serde_json::Value, Error> {
+    if let Some(destinations) = destinations {
+        adapt_to_shim(&mut config.spec, destinations);
+        allow_filter(&mut config.spec);
+    }
+    let mut json = config.to_json()?;
+    match labels {
+        Some(labels) if destinations.is_some() => labels.apply_for_libcontainer(&mut json),
+        Some(labels) => labels.apply(&mut json),
+        None => {}
+    }
+    Ok(json)
 }
 
 fn adapt_to_shim(spec: &mut Spec, destinations: &Destinations) {
@@ -108,9 +141,15 @@ fn stage(spec: &mut ContainerSpec, directory: &Path) -> (Vec<Volume>, Vec<Volume
         count += 1;
         let target = directory.join(format!("volumes/{count}"));
         let (private, tells) = (propagation == MountPropagation::Private, propagation == MountPropagation::Shared);
-        Volume { source: std::mem::replace(path, target.clone()), target, private, tells }
+        Volume { source: std::mem::replace(path, target.clone()), target, private, tells, keeps_ids: false }
     };
-    let volumes = spec.mounts.iter_mut().map(|mount| redirect(&mut mount.source, mount.propagation)).collect();
+    let volumes = spec.mounts.iter_mut().map(|mount| Volume {
+        keeps_ids: mount.image.is_some(),
+        ..redirect(&mut mount.source, mount.propagation)
+    });
+    let mut volumes: Vec<Volume> = volumes.collect();
+    let sources = super::devices::bind_sources(&mut spec.devices.cdi_edits);
+    volumes.extend(sources.map(|(source, propagation)| redirect(source, propagation)));
     let pod = &mut spec.sandbox;
     let pins = [&mut pod.network_namespace, &mut pod.ipc_namespace, &mut pod.uts_namespace, &mut pod.process_namespace];
     let pins = pins.into_iter().flatten().chain(pod.user_namespace.as_mut().map(|users| &mut users.path));

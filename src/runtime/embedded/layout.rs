@@ -163,7 +163,7 @@ impl PodDirectory {
 pub(super) struct Prepared {
     pub(super) name: String,
     pub(super) spec: ContainerSpec,
-    directory: PathBuf,
+    pub(super) directory: PathBuf,
     scratch: PathBuf,
 }
 

@@ -35,8 +35,13 @@ fn sandbox() -> PodRuntimeSpec {
         host_pid: false,
         share_processes: false,
         process_namespace: None,
+        security: Default::default(),
+        handler: None,
+        selinux: None,
+        assigned: Default::default(),
         cgroup: "besteffort/podu1".into(),
         resources: Resources::default(),
+        huge_pages: Default::default(),
     }
 }
 
@@ -53,10 +58,13 @@ async fn created(runtime: &Hollow, args: &str, env: &[(&str, &str)]) -> Containe
         working_dir: String::new(),
         mounts: vec![],
         resources: Resources::default(),
+        huge_pages: Default::default(),
         security: Security::default(),
         tty: false,
         stdin: Stdin::Empty,
         log_path: "/logs/default_p_u1/c/0.log".into(),
+        pid_target: None,
+        devices: Default::default(),
         labels: [("a".to_owned(), "b".to_owned())].into(),
     };
     runtime.create(&spec).await.unwrap();

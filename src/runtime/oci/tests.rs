@@ -35,8 +35,13 @@ fn container() -> ContainerSpec {
             host_pid: false,
             share_processes: false,
             process_namespace: None,
+            security: Default::default(),
+            handler: None,
+            selinux: None,
+            assigned: Default::default(),
             cgroup: "burstable/podu".into(),
             resources: Resources::default(),
+            huge_pages: Default::default(),
         },
         image_id: "sha256:0".into(),
         command: vec![],
@@ -45,10 +50,13 @@ fn container() -> ContainerSpec {
         working_dir: String::new(),
         mounts: vec![],
         resources: Resources::default(),
+        huge_pages: Default::default(),
         security: Security::default(),
         tty: false,
         stdin: Stdin::Empty,
         log_path: "/l".into(),
+        pid_target: None,
+        devices: Default::default(),
         labels: [].into(),
     }
 }
@@ -207,6 +215,9 @@ fn processes_are_shared_and_proc_is_whole_where_that_is_asked_for() {
         read_only: true,
         read_only_below: true,
         empty_dir: false,
+        image: None,
+        relabel: false,
+        relabel_shared: false,
         propagation: MountPropagation::Private,
     };
     let spec = build(|c| c.mounts = vec![below]);
@@ -222,6 +233,9 @@ fn a_mount_of_the_spec_replaces_the_default_one() {
         read_only: false,
         read_only_below: false,
         empty_dir: false,
+        image: None,
+        relabel: false,
+        relabel_shared: false,
         propagation: MountPropagation::Private,
     };
     let spec = build(|c| c.mounts = vec![shm]);

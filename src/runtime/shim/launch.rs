@@ -99,9 +99,11 @@ fn start_here(start: &Start, stdio: Option<Stdio>) -> Result<Started, String> {
     let (reason, report) = pipe2(OFlag::O_CLOEXEC).map_err(|error| error.to_string())?;
     let console = start.tty.then(|| Console::listen(&start.container)).transpose()?;
     let program = Program::new(&report, seccomp(&config)?);
+    let mut hooks = super::hooks::HookErrors::capture(start, stdio.as_ref().map(|[_, _, stderr]| stderr));
     let builder = builder(&start.container, stdio, console.as_ref())?.with_executor(program);
     let built = builder.as_init(&bundle).with_systemd(false).with_detach(true).build();
-    let mut container = built.map_err(|error| explain(&error))?;
+    let mut container = built.map_err(|error| hooks.explain(explain(&error), &config))?;
+    hooks.release_container();
     restrict_devices(&start.cgroup, &config)?;
     let pid = container.pid().ok_or("the container has no process")?.as_raw();
     super::inherited::restrict_device_directories(pid, &config);
@@ -109,7 +111,11 @@ fn start_here(start: &Start, stdio: Option<Stdio>) -> Result<Started, String> {
         cgroup::kill_everything(&start.cgroup);
         format!("cannot mount the volume at /dev: {error}")
     })?;
-    container.start().map_err(|error| explain(&error))?;
+    container.start().map_err(|error| {
+        // After a failed `poststart` hook, the program is already running.
+        cgroup::kill_everything(&start.cgroup);
+        hooks.explain(explain(&error), &config)
+    })?;
     drop(report);
     match read_reason(reason) {
         Some(reason) => Err(reason),

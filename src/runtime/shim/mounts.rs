@@ -40,14 +40,17 @@ pub(super) fn prepare(start: &Start, pod: &Path) -> io::Result<()> {
         attach(&copy(&start.layers, users)?, &start.layers)?;
     }
     overlay::mount(start, &pod.join(&start.container).join("rootfs"))?;
-    leave_the_node(pod)?;
+    if let Some(directories) = super::hooks::host_directories(start, pod) {
+        leave_the_node(pod, directories)?;
+    }
     // Only now: unmounting the old root with a shared volume in it would unmount on the node what is in that volume.
     trees.iter().try_for_each(|(volume, tree)| place(volume, tree).map_err(|error| about(&volume.source, &error)))
 }
 
 /// Changes to an empty root with the kernel's file systems and the pod's directory, each at its usual path.
-fn leave_the_node(pod: &Path) -> io::Result<()> {
-    let kept = KERNEL.map(Path::new).into_iter().chain([pod]).map(|path| Ok((path, copy(path, None)?)));
+fn leave_the_node(pod: &Path, directories: Vec<&Path>) -> io::Result<()> {
+    let kept = KERNEL.map(Path::new).into_iter().chain(directories).chain([pod]);
+    let kept = kept.map(|path| Ok((path, copy(path, None)?)));
     let kept = kept.collect::<io::Result<Vec<_>>>()?;
     mounts::change_to_empty_root(pod)?;
     kept.iter().try_for_each(|(path, tree)| attach(tree, path))?;

@@ -113,6 +113,9 @@ pub struct Start {
     /// Its processes outlive the first one, for they have no namespace of their own: they are ended with it.
     #[serde(default)]
     pub outlived: bool,
+    /// Whether its OCI spec has hooks, which need the host's files.
+    #[serde(default)]
+    pub has_hooks: bool,
     /// As [`Request::Hold`] has it: a container never runs without its end.
     #[serde(default)]
     pub until_ms: Option<u64>,
