@@ -141,6 +141,9 @@ impl Preview {
         }
         let mut body = merged(body, &stamp);
         shoal_kube::default::apply(kind, &mut body);
+        if key.is(id::PODS) {
+            shoal_kube::default::pod_level_resources(&mut body);
+        }
         self.budget = self.budget.saturating_sub(CREATION_COST);
         self.store(key, body);
     }

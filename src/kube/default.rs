@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 
 use super::kinds::Fields;
 use super::resource::Resource;
+pub use pod::pod_level_resources;
 
 /// Brings a decoded body to its stored form: normalized (no nulls, canonical quantities) and with every default.
 /// Idempotent.

@@ -16,18 +16,15 @@ type Rule = (&'static str, fn(&Value) -> bool, &'static str);
 
 const POD: &[Rule] = &[
     ("resourceClaims", any, "dynamic resource allocation is not implemented; the pod will stay Pending"),
-    ("resources", any, "pod-level resource limits are not enforced; set limits on the containers"),
     ("securityContext/seLinuxChangePolicy", any, "SELinux labeling is not implemented; this field has no effect"),
     ("securityContext/seLinuxOptions", any, "SELinux labeling is not implemented; this field has no effect"),
     ("securityContext/windowsOptions", any, "Windows nodes are not supported; this field has no effect"),
     ("volumes", unmade_volume, "this volume type is not supported; the pod will not start"),
-    ("volumes/emptyDir/medium", huge, "huge page volumes are not implemented; the volume is stored on disk"),
 ];
 
 const CONTAINER: &[Rule] = &[
     ("env/valueFrom/fileKeyRef", any, "fileKeyRef is not implemented; the container will not start"),
     ("resources/claims", any, "dynamic resource allocation is not implemented; this field has no effect"),
-    ("resources/limits", huge_pages, "huge page limits count for scheduling but are not enforced"),
     ("securityContext/seLinuxOptions", any, "SELinux labeling is not implemented; this field has no effect"),
     ("securityContext/windowsOptions", any, "Windows nodes are not supported; this field has no effect"),
 ];
@@ -65,14 +62,6 @@ fn any(value: &Value) -> bool {
     }
 }
 
-fn huge(medium: &Value) -> bool {
-    medium.as_str().is_some_and(|medium| medium.starts_with("HugePages"))
-}
-
-fn huge_pages(limits: &Value) -> bool {
-    limits.as_object().is_some_and(|limits| limits.keys().any(|name| name.starts_with("hugepages-")))
-}
-
 /// Whether an object has a field beside these.
 fn beside(value: &Value, known: &[&str]) -> bool {
     value.as_object().is_some_and(|fields| fields.keys().any(|name| !known.contains(&name.as_str())))
@@ -88,6 +77,7 @@ fn unmade_volume(volume: &Value) -> bool {
             "emptyDir",
             "ephemeral",
             "hostPath",
+            "image",
             "name",
             "nfs",
             "persistentVolumeClaim",
@@ -110,7 +100,7 @@ struct Node {
 
 static PODS: LazyLock<Node> = LazyLock::new(|| {
     let mut pod = Node::of(POD);
-    for list in ["containers", "initContainers"] {
+    for list in ["containers", "ephemeralContainers", "initContainers"] {
         pod.inner.insert(list.to_owned(), Node::of(CONTAINER));
     }
     pod
@@ -212,16 +202,23 @@ mod tests {
         let spec = json!({
             "hostUsers": false, "securityContext": { "seccompProfile": { "type": "Unconfined" } },
             "containers": [{ "name": "a" }, { "name": "b", "securityContext": profile }, { "name": "c", "securityContext": profile }],
-            "initContainers": [{ "name": "d", "resources": { "limits": { "hugepages-2Mi": "2Mi", "cpu": "1" } } }],
+            "initContainers": [{ "name": "d", "securityContext": { "windowsOptions": { "hostProcess": false } } }],
         });
         let lines = [
             "containers[1].securityContext.seLinuxOptions: SELinux labeling is not implemented; this field has no effect",
-            "initContainers[0].resources.limits: huge page limits count for scheduling but are not enforced",
+            "initContainers[0].securityContext.windowsOptions: Windows nodes are not supported; this field has no effect",
         ];
         let below = |path: &str| lines.map(|line| format!("{path}.{line}")).to_vec();
         assert_eq!(warned(("v1", "Pod"), json!({ "spec": spec })), below("spec"));
         let template = json!({ "spec": { "template": { "spec": spec } } });
         assert_eq!(warned(("apps/v1", "Deployment"), template), below("spec.template.spec"));
+    }
+
+    #[test]
+    fn ephemeral_containers_get_the_warnings_of_containers() {
+        let added = json!({ "name": "a", "securityContext": { "windowsOptions": { "hostProcess": false } } });
+        let warnings = warned(("v1", "Pod"), json!({ "spec": { "ephemeralContainers": [added] } }));
+        assert!(warnings.concat().starts_with("spec.ephemeralContainers[0].securityContext.windowsOptions: "));
     }
 
     #[test]

@@ -10,6 +10,8 @@ pub(crate) mod resize;
 pub(crate) mod service;
 pub(crate) mod times;
 
+pub use pod::{container_qos_class, has_pod_level_resources};
+
 use serde_json::{Map, Value, json};
 
 pub use deletion::{Deletion, Mark, Propagation, deletion, finished, mark};

@@ -115,6 +115,10 @@ fn of_service(service: &Value) -> Quantities {
 
 /// What containers of a new pod do not say though a quota limits it, in the words of Kubernetes.
 pub fn unsaid(limited: &BTreeSet<&str>, pod: &Value) -> Option<String> {
+    // With pod-level resources, containers need none of their own.
+    if shoal_kube::strategy::has_pod_level_resources(pod) {
+        return None;
+    }
     let required: Vec<&str> = REQUIRED.into_iter().filter(|name| limited.contains(name)).collect();
     let mut missing: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for container in list(pod, "/spec/containers").iter().chain(list(pod, "/spec/initContainers")) {

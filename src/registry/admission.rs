@@ -38,6 +38,7 @@ mod pod_security;
 mod policy;
 mod priority;
 mod projection;
+mod qos_class;
 mod request;
 mod resource_quota;
 mod runtime_class;
@@ -112,6 +113,7 @@ pub fn standard(
         .with_guard(node_restriction::NodeRestriction)
         .with_guard(NamespaceLifecycle)
         .with_guard(failure_policy::KeepFencingRecord)
+        .with_guard(qos_class::CompatibleQosClass)
         .with_guard(event_size::EventSizeLimit)
         .with_guard(allocation::ServiceAllocator::new(addresses))
         .with_guard(resource_quota::ResourceQuota::new())

@@ -131,7 +131,8 @@ fn request(pod: &Pod, metric: &MetricSpec) -> Result<i64, String> {
     let only = metric.container();
     let of_pod = amount(pod.spec.as_ref().and_then(|spec| spec.resources.as_ref()));
     if let Some(request) = of_pod.filter(|_| only.is_none()) {
-        return Ok(request);
+        let overhead = pod.spec.as_ref().and_then(|spec| Quantity::parse(&spec.overhead.as_ref()?.get(resource)?.0));
+        return Ok(request.saturating_add(overhead.map_or(0, Quantity::millis)));
     }
     let mut sum = None;
     for (container, resources) in lasting_containers(pod).filter(|(name, _)| only.is_none_or(|only| only == *name)) {

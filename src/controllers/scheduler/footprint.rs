@@ -65,9 +65,8 @@ impl Footprint {
     /// Replaces the containers' desired CPU and memory by the amounts that they hold during a resize.
     fn count_resize(&mut self, pod: &serde_json::Value, spec: &PodSpec) {
         let held = held_by(pod).requests;
-        let of_pod = spec.resources.as_ref().and_then(|stated| stated.requests.as_ref());
         for ((name, requested), scored) in BASIC.into_iter().zip(&mut self.requests).zip(&mut self.scored) {
-            let Some(held) = held.get(name).filter(|_| amount(of_pod, name).is_none()) else { continue };
+            let Some(held) = held.get(name) else { continue };
             let held = if name == "cpu" { held.millis() } else { held.units() };
             let held = held.saturating_add(amount(spec.overhead.as_ref(), name).unwrap_or(0));
             *scored = scored.saturating_sub(*requested).saturating_add(held);

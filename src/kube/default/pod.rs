@@ -38,7 +38,6 @@ pub(crate) fn pod(object: &mut Fields) {
             }
         }
     }
-    pod_requests(spec);
     if let Some(grace) =
         spec.get_mut("terminationGracePeriodSeconds").filter(|grace| grace.as_i64().is_some_and(i64::is_negative))
     {
@@ -218,21 +217,61 @@ pub(crate) fn volume_source(holder: &mut Fields) {
     }
 }
 
-/// A pod with limits of its own requests what its containers request together, or else its limits.
-fn pod_requests(spec: &mut Fields) {
-    let Some(Value::Object(limits)) = spec.get("resources").and_then(|own| own.get("limits")).cloned() else { return };
-    let whole = Value::Object(spec.clone());
-    let sums = resources::together(&Field::root(&whole), "requests");
-    let Some(requests) = part(spec, "resources").and_then(|own| part(own, "requests")) else { return };
-    for (name, sum) in sums.into_iter().filter(|(name, _)| matches!(*name, "cpu" | "memory")) {
-        let mut containers =
-            ["/containers", "/initContainers"].into_iter().flat_map(|list| crate::json::list(&whole, list));
-        let first = containers
-            .find_map(|one| Quantity::parse_with_family(one.pointer("/resources/requests")?.get(name)?.as_str()?));
-        first.into_iter().for_each(|(_, family)| put(requests, name, sum.format(family)));
+/// Completes the pod-level resources of a pod that has any. As in Kubernetes 1.37, this follows mutating admission, so that
+/// injected containers count.
+///
+/// - Huge pages are limited to the containers' total.
+/// - A request is the containers' total, or else the pod's limit.
+/// - If all containers have a CPU or memory limit, the pod's is their total, or its request if that is larger.
+pub fn pod_level_resources(pod: &mut Value) {
+    if !crate::strategy::has_pod_level_resources(pod) {
+        return;
     }
-    limits
-        .into_iter()
-        .filter(|(name, _)| resources::is_of_pods(name))
-        .for_each(|(name, limit)| put(requests, &name, limit));
+    let spec = crate::json::at(pod, "/spec");
+    let own = |list: &str| crate::json::at(spec, list).as_object().cloned().unwrap_or_default();
+    let mut requests = own("/resources/requests");
+    let mut limits = own("/resources/limits");
+    let total_limits = container_totals(spec, "limits");
+    for (name, total) in &total_limits {
+        if name.starts_with("hugepages-") && !requests.contains_key(name) {
+            put(&mut limits, name, total.clone());
+        }
+    }
+    let total_requests = container_totals(spec, "requests");
+    let total_requests = total_requests.iter().filter(|(name, _)| matches!(name.as_str(), "cpu" | "memory"));
+    for (name, amount) in total_requests.chain(limits.iter().filter(|(name, _)| resources::is_of_pods(name))) {
+        put(&mut requests, name, amount.clone());
+    }
+    let amount = |value: &Value| Quantity::parse(value.as_str()?);
+    for (name, request) in requests.iter().filter(|(name, _)| resources::is_of_pods(name)) {
+        let is_limited = |container: &Value| crate::json::at(container, "/resources/limits").get(name).is_some();
+        if let Some(total) = total_limits.get(name).filter(|_| containers(spec).all(is_limited)) {
+            put(&mut limits, name, if amount(request) > amount(total) { request.clone() } else { total.clone() });
+        }
+    }
+    let Some(own) = pod.pointer_mut("/spec/resources").and_then(Value::as_object_mut) else { return };
+    for (list, amounts) in [("requests", requests), ("limits", limits)] {
+        if !amounts.is_empty() {
+            own.insert(list.to_owned(), amounts.into());
+        }
+    }
+}
+
+/// The containers' totals of the `requests` or `limits`, each with the suffixes of the first container that has it.
+fn container_totals(spec: &Value, list: &str) -> Fields {
+    let totals = resources::together(&Field::root(spec), list);
+    let amounts = containers(spec).filter_map(|container| container.get("resources")?.get(list)?.as_object());
+    let mut formatted = Fields::new();
+    for (name, amount) in amounts.flatten() {
+        let family = amount.as_str().and_then(Quantity::parse_with_family).map(|(_, family)| family);
+        let total = totals.get(name.as_str()).zip(family).map(|(total, family)| total.format(family));
+        if let Some(total) = total.as_deref().and_then(Quantity::canonical) {
+            put(&mut formatted, name, total);
+        }
+    }
+    formatted
+}
+
+fn containers(spec: &Value) -> impl Iterator<Item = &Value> {
+    crate::json::list(spec, "/containers").iter().chain(crate::json::list(spec, "/initContainers"))
 }

@@ -36,7 +36,26 @@ pub(crate) fn hold_by_gates(pod: &mut Value, now: &str) {
 
 /// `Guaranteed`, `Burstable` or `BestEffort`.
 pub(crate) fn qos_class(pod: &Value) -> &'static str {
-    let containers = || ["/spec/initContainers", "/spec/containers"].into_iter().flat_map(|list| json::list(pod, list));
+    if has_pod_level_resources(pod) {
+        return class_of(std::iter::once(json::at(pod, "/spec")));
+    }
+    container_qos_class(pod)
+}
+
+/// The QoS class without regard to pod-level resources, as releases that do not enforce them compute it.
+pub fn container_qos_class(pod: &Value) -> &'static str {
+    class_of(json::list(pod, "/spec/initContainers").iter().chain(json::list(pod, "/spec/containers")))
+}
+
+/// Whether `spec.resources` has a request or a limit.
+pub fn has_pod_level_resources(pod: &Value) -> bool {
+    let lists = ["/spec/resources/requests", "/spec/resources/limits"];
+    lists.into_iter().any(|list| json::at(pod, list).as_object().is_some_and(|list| !list.is_empty()))
+}
+
+/// The class of objects with a field `resources`.
+fn class_of<'a>(holders: impl Iterator<Item = &'a Value> + Clone) -> &'static str {
+    let containers = || holders.clone();
     let stated = |container: &Value, part: &str, name: &str| positive(resource(container, part, name));
     let any = containers().any(|container| {
         ["requests", "limits"].iter().any(|part| ["cpu", "memory"].iter().any(|name| stated(container, part, name)))

@@ -26,6 +26,7 @@ pub(crate) fn keep_only_resize(old: &Value, new: &mut Value) {
     if let Some(spec) = next.get_mut("spec") {
         copy(json::at(new, "/spec"), spec, &["resources"]);
     }
+    keep_pod_level(old, &mut next);
     copy(&next, new, &["spec"]);
     let is_changed = new.get("spec") != old.get("spec");
     let Some(metadata) = new.get_mut("metadata") else { return };
@@ -33,6 +34,13 @@ pub(crate) fn keep_only_resize(old: &Value, new: &mut Value) {
     // Nodes and the scheduler look for resizes from generation 2 on. A restored pod may have no generation.
     if is_changed && json::number(metadata, "/generation") < 1 {
         json::set(metadata, "generation", 1);
+    }
+}
+
+/// Restores pod-level resources that a client has omitted, because it may not know the field.
+pub(crate) fn keep_pod_level(old: &Value, new: &mut Value) {
+    if let Some(spec) = new.get_mut("spec").filter(|spec| spec.get("resources").is_none()) {
+        copy(json::at(old, "/spec"), spec, &["resources"]);
     }
 }
 

@@ -176,6 +176,9 @@ fn zeros_and_defaults_are_stored_as_kubernetes_stores_them() {
         let mut object = valid(kind);
         json_patch::merge(&mut object, asked);
         crate::default::apply(res(kind), &mut object);
+        if kind == "Pod" {
+            crate::default::pod_level_resources(&mut object);
+        }
         vec![crate::json::at(&object, asked["show"].as_str().unwrap()).to_string()]
     });
 }

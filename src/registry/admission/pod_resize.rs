@@ -13,11 +13,9 @@ use crate::errors::parse;
 use shoal_kube::json::{at, list, text};
 use shoal_kube::resource::id;
 use shoal_kube::status::{Cause, Status};
+use shoal_kube::strategy::{container_qos_class, has_pod_level_resources};
 use shoal_model::ObjectKey;
-use shoal_plan::pod::resize::NODE_FEATURE;
-
-/// The node feature that a resize of `spec.resources` needs. Shoal's nodes do not enforce that field.
-const POD_LEVEL_FEATURE: &str = "InPlacePodLevelResourcesVerticalScaling";
+use shoal_plan::pod::resize::{NODE_FEATURE, POD_LEVEL_FEATURE};
 
 /// The admission plugin.
 pub struct PodResizeValidator;
@@ -62,10 +60,19 @@ fn refusal(old: &Value, pod: &Value, node: &Value) -> Option<(Option<&'static st
     if !declares(NODE_FEATURE) {
         return Some((None, format!("Pod running on node without support for resize: upgrade node {name:?} first")));
     }
-    if at(old, "/spec/resources") != at(pod, "/spec/resources") && !declares(POD_LEVEL_FEATURE) {
+    let changes_pod_level = at(old, "/spec/resources") != at(pod, "/spec/resources");
+    if changes_pod_level && !declares(POD_LEVEL_FEATURE) {
         let reason =
             format!("pod update requires features {POD_LEVEL_FEATURE} which are not available on node {name:?}");
         return Some((None, reason));
+    }
+    // Such a pod runs in the cgroup of its containers' QoS class.
+    let is_unenforced = has_pod_level_resources(old)
+        && !at(old, "/status/startTime").is_null()
+        && at(old, "/status/resources").is_null();
+    if is_unenforced && (changes_pod_level || container_qos_class(old) != container_qos_class(pod)) {
+        let reason = "an earlier release started the pod without its pod-level resources: recreate the pod";
+        return Some((None, reason.to_owned()));
     }
     None
 }

@@ -419,6 +419,9 @@ impl<'a> Pipeline<'a> {
     fn add_warnings(&self, old: Option<&Value>, new: &Value, warnings: &mut Vec<String>) {
         let row = self.target.rules_row();
         match old {
+            Some(old) if self.target.subresource == Some("ephemeralcontainers") => {
+                return warnings.extend(no_effect::of_change(row, old, new));
+            }
             Some(_) if self.target.subresource.is_some() => return,
             Some(old) => {
                 warnings.extend(validate::warnings_on_update(row, old, new));

@@ -71,6 +71,7 @@ impl Rules for PodRules {
     }
 
     fn prepare_create(&self, object: &mut Value, stamp: &Stamp) {
+        default::pod_level_resources(object);
         let status = json!({ "phase": "Pending", "qosClass": pod::qos_class(object) });
         if let Some(fields) = object.as_object_mut() {
             fields.insert("status".into(), status);
@@ -79,14 +80,24 @@ impl Rules for PodRules {
     }
 
     fn prepare_update(&self, subresource: Option<&str>, old: &Value, new: &mut Value) {
+        if subresource.is_none() {
+            crate::strategy::resize::keep_pod_level(old, new);
+        }
         if subresource == Some("resize") {
             crate::strategy::resize::keep_only_resize(old, new);
+            // A pod of an earlier release may lack defaults. They must not turn a container's resize into the pod's.
+            if new.pointer("/spec/resources") != old.pointer("/spec/resources") {
+                default::pod_level_resources(new);
+            }
         }
         if subresource != Some("status") {
             return;
         }
         carry_metadata_field(old, new, "ownerReferences");
-        if new.get("status").is_some_and(|status| status.is_object() && status.get("qosClass").is_none()) {
+        // A worker of an earlier release reports the class of the containers alone.
+        let is_outdated = |class: &Value| pod::has_pod_level_resources(old) && class == pod::container_qos_class(old);
+        let lacks_class = |status: &Value| status.is_object() && status.get("qosClass").is_none_or(is_outdated);
+        if new.get("status").is_some_and(lacks_class) {
             carry_field_in(old, new, "status", "qosClass");
         }
     }

@@ -84,6 +84,13 @@ pub fn of_pod(spec: &Field, pod: &Context, found: &mut Causes) {
             found.invalid(&request, &why);
         }
     }
+    for (name, sum) in together(spec, "limits").into_iter().filter(|(name, _)| name.starts_with(HUGE_PAGES)) {
+        let limit = limits.entry(name);
+        if limit.quantity().is_some_and(|most| most < sum) {
+            let sum = sum.format(shoal_model::quantity::Family::Binary);
+            found.invalid(&limit, &format!("must be greater than or equal to aggregate container limits of {sum}"));
+        }
+    }
     for container in spec.get("containers").items() {
         for (name, limit) in container.get("resources").get("limits").entries() {
             let most = limits.entry(name);
