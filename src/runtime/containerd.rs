@@ -141,6 +141,14 @@ impl ContainerRuntime for Containerd {
         images::remove(&self.api, reference).await
     }
 
+    async fn image_layers(&self, pod_uid: &str, image_id: &str) -> Result<Option<Vec<PathBuf>>, Error> {
+        if let Some(layers) = snapshots::viewed_layers(&self.api, pod_uid, image_id).await? {
+            return Ok(Some(layers));
+        }
+        let image = images::unpacked(&self.api, image_id).await?;
+        snapshots::view(&self.api, pod_uid, image_id, &image.snapshot).await.map(Some)
+    }
+
     async fn create_sandbox(&self, spec: &PodRuntimeSpec) -> Result<(), Error> {
         self.pods.put(spec)?;
         let (groups, added) = (Arc::clone(&self.groups), spec.clone());
@@ -158,8 +166,9 @@ impl ContainerRuntime for Containerd {
                 self.remove(&container.spec.id).await?;
             }
         }
+        // A pod without a sandbox may have the views of image volumes.
+        snapshots::remove_of_pod(&self.api, pod_uid).await?;
         if let Some(sandbox) = sandbox {
-            snapshots::remove_of_pod(&self.api, pod_uid).await?;
             let (groups, cgroup) = (Arc::clone(&self.groups), self.pod_cgroup(&sandbox));
             let remove = move || cgroup::remove(&cgroup).and_then(|()| groups.forget(&sandbox));
             on_groups("remove a pod's cgroup", remove).await?;

@@ -89,6 +89,13 @@ pub trait ContainerRuntime: Send + Sync + 'static {
     /// Removes an image's name, and its content where nothing else uses it.
     async fn remove_image(&self, reference: &str) -> Result<(), Error>;
 
+    /// The directories of an image's layers, topmost first, for an image volume of the pod. [`Self::remove_sandbox`] releases
+    /// them, even if no sandbox was created. `None` if the runtime mounts [`container::Mount::image`] itself.
+    async fn image_layers(&self, pod_uid: &str, image_id: &str) -> Result<Option<Vec<std::path::PathBuf>>, Error> {
+        let _ = (pod_uid, image_id);
+        Ok(None)
+    }
+
     /// Makes what the pod's containers share (the network is [`PodNetwork`]'s, and made before this).
     async fn create_sandbox(&self, spec: &PodRuntimeSpec) -> Result<(), Error>;
 

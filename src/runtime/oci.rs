@@ -65,6 +65,8 @@ pub struct HostFacts {
     pub cgroup_v2: bool,
     /// Whether cgroup v2 has the memory controller, and so `memory.oom.group`.
     pub oom_group: bool,
+    /// The huge page sizes in bytes that cgroups can limit; empty without the hugetlb controller.
+    pub huge_page_sizes: BTreeSet<u64>,
     /// Files that a container's process may hold open: as it starts, and the most that it can ask for.
     pub open_files: Option<(u64, u64)>,
     /// Most processes and threads of one container; `None` where the machine cannot hold it to that.
@@ -219,6 +221,9 @@ fn linux(container: &ContainerSpec, cgroup: &str, host: &HostFacts) -> Linux {
         .set_namespaces(Some(namespaces(container, host)))
         .set_resources(Some(resources::resources(&container.resources, security, host)))
         .set_sysctl(Some(security.sysctls.clone().into_iter().collect()));
+    if let Some(limits) = linux.resources_mut() {
+        limits.set_hugepage_limits(resources::huge_pages(&container.huge_pages, host));
+    }
     if security.privileged {
         linux.set_devices(Some(host.devices.iter().map(device).collect()));
         linux.set_masked_paths(None).set_readonly_paths(None);

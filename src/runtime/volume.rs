@@ -15,11 +15,14 @@ mod ephemeral;
 mod file_system;
 pub mod hollow;
 mod host;
+mod huge_pages;
+mod image;
 mod local;
 mod locks;
 mod nfs;
 pub mod payload;
 mod persistent;
+mod pod_files;
 mod program;
 mod record;
 mod sub_path;
@@ -68,6 +71,16 @@ pub enum VolumeKind {
         /// Permission bits of the directory.
         mode: u32,
     },
+    /// An empty directory on hugetlbfs.
+    HugePages {
+        /// The page size and the volume's size in bytes, or why the pod cannot have the volume.
+        sizes: Result<(u64, u64), String>,
+    },
+    /// The file system of an image.
+    Image {
+        /// The directories of its layers, topmost first.
+        layers: Vec<PathBuf>,
+    },
     /// A path of the node.
     Host {
         /// Absolute path.
@@ -87,7 +100,7 @@ pub enum VolumeKind {
 impl VolumeKind {
     /// Whether containers may only read it, whatever they ask for.
     pub fn is_read_only(&self) -> bool {
-        matches!(self, Self::Files { .. })
+        matches!(self, Self::Files { .. } | Self::Image { .. })
     }
 }
 

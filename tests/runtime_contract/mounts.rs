@@ -69,6 +69,7 @@ async fn one_way(bed: &Bed, ways: &[(&str, MountPropagation)]) {
             read_only_below: false,
             propagation,
             empty_dir: false,
+            image: None,
         }
     });
     spec.mounts = mounts.collect();

@@ -63,6 +63,7 @@ impl PodGroups {
             processes: self.processes,
         };
         set(&self.root.join(&group), &values)?;
+        super::hugetlb::set(&self.root.join(&group), &pod.huge_pages)?;
         self.shares.lock().insert(group.clone(), shares);
         self.meter.add(pod);
         self.weigh(&group)

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use containerd_client::services::v1::snapshots::{
     ListSnapshotsRequest, MountsRequest, PrepareSnapshotRequest, RemoveSnapshotRequest, UsageRequest,
+    ViewSnapshotRequest,
 };
 use containerd_client::types::Mount;
 
@@ -22,6 +23,32 @@ pub(super) async fn prepare(api: &Api, id: &str, parent: &str, pod_uid: &str, le
         labels: [(LABEL_POD.to_owned(), pod_uid.to_owned())].into(),
     };
     made(api.snapshots().prepare(leased(prepare, lease)).await, "prepare a root file system")
+}
+
+/// Creates a read-only view of an image's top snapshot `parent`, and returns its layers. The view is a root of the daemon's
+/// garbage collection, so the layers stay until [`remove_of_pod`] even if the image is removed.
+pub(super) async fn view(api: &Api, pod_uid: &str, image_id: &str, parent: &str) -> Result<Vec<PathBuf>, Error> {
+    let key = view_key(pod_uid, image_id);
+    let labels = [(LABEL_POD, pod_uid), ("containerd.io/gc.root", "image volume")];
+    let view = ViewSnapshotRequest {
+        snapshotter: SNAPSHOTTER.to_owned(),
+        key: key.clone(),
+        parent: parent.to_owned(),
+        labels: labels.map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
+    };
+    made(api.snapshots().view(request(view)).await, "create a view of an image")?;
+    Ok(layers(&mounts(api, &key).await?))
+}
+
+/// The layers of the pod's [`view`] of an image; `None` if it has no such view.
+pub(super) async fn viewed_layers(api: &Api, pod_uid: &str, image_id: &str) -> Result<Option<Vec<PathBuf>>, Error> {
+    let mounts = MountsRequest { snapshotter: SNAPSHOTTER.to_owned(), key: view_key(pod_uid, image_id) };
+    let response = found(api.snapshots().mounts(request(mounts)).await, "find a view of an image")?;
+    Ok(response.map(|response| layers(&response.into_inner().mounts)))
+}
+
+fn view_key(pod_uid: &str, image_id: &str) -> String {
+    format!("{pod_uid}.volume.{image_id}")
 }
 
 /// Directories of the layers below a snapshot, topmost first, read from its mount options.

@@ -62,6 +62,7 @@ mod tests {
             read_only_below: false,
             propagation: MountPropagation::Private,
             empty_dir: false,
+            image: None,
         });
         Destinations::resolve_mounts(&mut mounts, &[image.path().to_owned()]);
         let expect = ["/usr/lib", "/dev/shm", "/run/stub", "/usr/lib/x", "/usr/lib/x/z"];

@@ -64,7 +64,11 @@ impl Layout {
     pub(super) fn user_of(&self, image_id: &str) -> Result<Option<ContainerId>, Error> {
         for uid in self.pods()? {
             let containers = self.pod(&uid)?.containers()?;
-            if let Some(found) = containers.into_iter().find(|prepared| prepared.spec.image_id == image_id) {
+            let uses = |prepared: &Prepared| {
+                let mut volumes = prepared.spec.mounts.iter().filter_map(|mount| mount.image.as_ref());
+                prepared.spec.image_id == image_id || volumes.any(|volume| volume.image_id == image_id)
+            };
+            if let Some(found) = containers.into_iter().find(uses) {
                 return Ok(Some(found.spec.id));
             }
         }

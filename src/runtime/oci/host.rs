@@ -78,7 +78,9 @@ pub fn read(cgroup_v2: bool) -> HostFacts {
     let score = fs::read_to_string("/proc/self/oom_score_adj").unwrap_or_default();
     let oom_score_adj = score.trim().parse().unwrap_or(0);
     let (_, most_files) = machine::open_files();
+    let pools = crate::cgroup::has_controller("hugetlb").then(crate::cgroup::hugetlb::pools);
     HostFacts {
+        huge_page_sizes: pools.unwrap_or_default().into_keys().collect(),
         capabilities,
         oom_score_adj,
         cgroup_v2,

@@ -39,6 +39,20 @@ pub fn resources(resources: &Resources, security: &Security, host: &HostFacts) -
     limits
 }
 
+/// The `hugepageLimits` that the host can enforce. OCI runtimes fail on any other.
+pub fn huge_pages(
+    limits: &shoal_plan::pod::huge_pages::HugePages,
+    host: &HostFacts,
+) -> Option<Vec<oci_spec::runtime::LinuxHugepageLimit>> {
+    let mut entries = Vec::new();
+    for (page_bytes, bytes) in limits.iter().filter(|(page_bytes, _)| host.huge_page_sizes.contains(*page_bytes)) {
+        let mut entry = oci_spec::runtime::LinuxHugepageLimit::default();
+        entry.set_page_size(crate::cgroup::hugetlb::size_name(*page_bytes)).set_limit(saturate(*bytes));
+        entries.push(entry);
+    }
+    Some(entries).filter(|entries| !entries.is_empty())
+}
+
 /// What a group gets of the processors beside its siblings.
 pub fn shares_of(resources: &Resources) -> u64 {
     // A limit without a request is a request too (the API server defaults it so).

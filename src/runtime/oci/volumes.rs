@@ -36,6 +36,7 @@ pub fn add(mounts: &mut Vec<Mount>, image: &ImageConfig, layers: &[PathBuf], dir
                 read_only_below: false,
                 propagation,
                 empty_dir: false,
+                image: None,
             });
         }
     }

@@ -29,8 +29,8 @@ const KERNEL: [&str; 3] = ["/proc", "/sys", "/dev"];
 pub(super) fn prepare(start: &Start, pod: &Path) -> io::Result<()> {
     unshare(CloneFlags::CLONE_NEWNS)?;
     let users = start.users.as_ref();
-    let wanted =
-        start.volumes.iter().map(|volume| (volume, users)).chain(start.namespaces.iter().map(|pin| (pin, None)));
+    let wanted = start.volumes.iter().map(|volume| (volume, users.filter(|_| !volume.keeps_ids)));
+    let wanted = wanted.chain(start.namespaces.iter().map(|pin| (pin, None)));
     // Taken before the ties to the node's namespace are cut.
     let trees = wanted.map(|(volume, users)| Ok((volume, copy(&volume.source, users)?)));
     let trees = trees.collect::<io::Result<Vec<_>>>()?;

@@ -133,6 +133,9 @@ pub struct Volume {
     pub private: bool,
     /// Whether the node sees what the container mounts there, too.
     pub tells: bool,
+    /// Whether it is not ID-mapped in a user namespace. An image volume is an overlay, which cannot be.
+    #[serde(default)]
+    pub keeps_ids: bool,
 }
 
 /// Another process. Without a terminal, standard input, output and error come beside the message.

@@ -3,6 +3,8 @@
 //! ```text
 //! <root>/<pod uid>/volumes/<name>    volumes that containers write to
 //! <root>/<pod uid>/objects/<name>    volumes made from API objects; a tmpfs, for Secrets are among them
+//! <root>/<pod uid>/hugepages/<name>  volumes on hugetlbfs
+//! <root>/<pod uid>/empty             the lowest layer of image volumes
 //! <root>/<pod uid>/parts/<mount>     parts of volumes, mounted
 //! <root>/<pod uid>/files/<name>      files of the pod's own
 //! <root>/<pod uid>/mounts/<name>     where drivers publish
@@ -16,14 +18,13 @@
 //! Work that blocks runs on tokio's blocking threads.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File};
-use std::io::{self, Read, Seek, SeekFrom};
-use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, FileTypeExt, MetadataExt as _, PermissionsExt};
+use std::fs;
+use std::io;
+use std::os::unix::fs::{DirBuilderExt as _, FileTypeExt, MetadataExt as _, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use nix::fcntl::OFlag;
 use nix::mount::{MsFlags, mount};
 use nix::sys::stat::{Mode, SFlag, major, minor, mknod};
 use nix::sys::statvfs::statvfs;
@@ -33,6 +34,7 @@ use super::host::{HostPathDriver, StaticLocalDriver, check_host};
 use super::local::LocalDriver;
 use super::nfs::NfsDriver;
 use super::payload::{self, VolumeContent};
+use super::pod_files::{tail, write_in_place};
 use super::{BlockDevice, MountPaths, NamedLocks, VolumeDriver, VolumeRecord, record};
 use super::{DiskSpace, PayloadFile, SubPath, VolumeKind, VolumeSpec, Volumes, persistent, sub_path};
 use crate::container::name_of_pod;
@@ -277,6 +279,23 @@ impl Pod {
                 }
                 Ok(path)
             }
+            VolumeKind::HugePages { sizes } => {
+                // Earlier releases put the volume on the disk. Their pods keep it, with its data.
+                let on_disk = self.path.join("volumes").join(name);
+                if on_disk.exists() {
+                    return Ok(on_disk);
+                }
+                let (page_bytes, limit_bytes) = sizes.clone().map_err(io::Error::other)?;
+                let path = self.path.join("hugepages").join(name);
+                super::huge_pages::mount_at(&path, writable(0o777, *group), page_bytes, limit_bytes)?;
+                Ok(path)
+            }
+            VolumeKind::Image { layers } => {
+                self.directory.make("volumes", PRIVATE)?;
+                let path = self.path.join("volumes").join(name);
+                super::image::mount_at(&path, layers, &self.path.join("empty"))?;
+                Ok(path)
+            }
             VolumeKind::Host { path, check } => {
                 check_host(path, check)?;
                 Ok(path.clone())
@@ -336,37 +355,6 @@ pub(super) fn empty(volumes: &Directory, name: &str, access: Access) -> io::Resu
     let draft = format!("{name}.new");
     volumes.make(&draft, access)?;
     volumes.rename(draft, volumes, name)
-}
-
-/// Keeps the file's inode: it may be mounted in containers, which may have written anything to it.
-fn write_in_place(files: &Directory, name: &str, wanted: &PayloadFile) -> io::Result<()> {
-    let file = files.regular_file(name, OFlag::O_RDWR | OFlag::O_CREAT)?;
-    if !holds(&file, &wanted.bytes)? {
-        file.write_all_at(&wanted.bytes, 0)?;
-        file.set_len(wanted.bytes.len() as u64)?;
-    }
-    file.set_permissions(fs::Permissions::from_mode(wanted.mode))
-}
-
-fn holds(file: &File, bytes: &[u8]) -> io::Result<bool> {
-    if file.metadata()?.len() != bytes.len() as u64 {
-        return Ok(false);
-    }
-    let mut found = vec![0; bytes.len()];
-    Ok(file.read_exact_at(&mut found, 0).is_ok() && found == bytes)
-}
-
-fn tail(files: &Directory, name: &str, limit: usize) -> io::Result<Vec<u8>> {
-    let mut file = match files.regular_file(name, OFlag::O_RDONLY) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        other => other?,
-    };
-    let limit = limit as u64;
-    let length = file.metadata()?.len();
-    file.seek(SeekFrom::Start(length.saturating_sub(limit)))?;
-    let mut out = Vec::new();
-    file.take(limit).read_to_end(&mut out)?;
-    Ok(out)
 }
 
 /// Names of the volumes that are on the disk of their directory, and not mounted there.

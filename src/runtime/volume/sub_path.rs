@@ -42,6 +42,11 @@ fn find(volume: &Directory, path: &Path) -> io::Result<OwnedFd> {
     let mode = root.permissions().mode() & 0o7777;
     // Directories of a group's own volume belong to the group by themselves.
     let group = (mode & 0o2000 != 0).then(|| root.gid());
-    volume.make_all(path, Access { mode, group })?;
+    volume.make_all(path, Access { mode, group }).map_err(|error| match error.kind() {
+        io::ErrorKind::ReadOnlyFilesystem => {
+            io::Error::new(error.kind(), "the path does not exist in the read-only volume")
+        }
+        _ => error,
+    })?;
     volume.resolve(path)
 }

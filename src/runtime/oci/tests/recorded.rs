@@ -92,6 +92,7 @@ fn mount(destination: &str, propagation: MountPropagation) -> Mount {
         read_only: false,
         read_only_below: false,
         empty_dir: false,
+        image: None,
         propagation,
     }
 }

@@ -1,5 +1,6 @@
 //! Files of pods, and who may write them.
 
+use std::fs::File;
 use std::os::unix::fs::{MetadataExt as _, symlink};
 
 use super::*;
