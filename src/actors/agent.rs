@@ -36,6 +36,7 @@ mod spec;
 pub mod state_guard;
 pub mod tokens;
 mod unreadable;
+mod volume_images;
 
 #[cfg(test)]
 mod tests;

@@ -143,13 +143,18 @@ async fn used_images(parts: &ImageServices) -> Result<BTreeSet<String>, Error> {
     let failed = |error: &dyn std::fmt::Display| Error::System(format!("failed to read this node's pods: {error}"));
     let (pods, _) = parts.objects.list(&Scope::resource(id::PODS, None)).map_err(|error| failed(&error))?;
     let mut references = BTreeSet::new();
+    let mut own_pods = Vec::new();
     // A voter stores all pods of the cluster; most need not be decoded.
     let quoted_name = format!("\"{}\"", parts.node.name);
     for record in pods.iter().filter(|record| memchr::memmem::find(&record.value, quoted_name.as_bytes()).is_some()) {
         let pod = record.object().view::<Pod>().map_err(|error| failed(&error))?;
         if pod.spec.as_ref().and_then(|spec| spec.node_name.as_ref()) == Some(&parts.node.name) {
+            own_pods.push(Arc::clone(&pod));
             references.extend(containers::slots(&pod).filter_map(|slot| slot.container.image.clone()));
         }
+    }
+    for pod in own_pods {
+        references.extend(super::volume_images::needed(&*parts.volumes, &pod).await?);
     }
     let containers = parts.runtime.containers().await?;
     let mut used: BTreeSet<String> = containers.into_iter().map(|container| container.image_id).collect();

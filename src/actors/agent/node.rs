@@ -175,6 +175,7 @@ fn facts(parts: &NodeStatusServices, health: Health) -> node::NodeFacts {
         architecture: machine.architecture.clone(),
         cpus: machine.cpus,
         memory_bytes: machine.memory_bytes,
+        huge_pages: machine.huge_pages.clone(),
         disk_bytes: machine.disk_bytes,
         reserved_cpu_millis: reserves.cpu_millis,
         reserved_memory_bytes: reserves.memory_bytes.saturating_add(reserves.least_free_memory),

@@ -80,6 +80,8 @@ pub struct MachineFacts {
     pub cpus: u64,
     /// Bytes of memory.
     pub memory_bytes: u64,
+    /// The bytes of its huge page pools, by page size.
+    pub huge_pages: shoal_plan::pod::huge_pages::HugePages,
     /// Bytes of the file system that pods write to.
     pub disk_bytes: u64,
     /// Of `nodeInfo`.

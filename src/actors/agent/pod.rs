@@ -4,8 +4,10 @@
 
 mod action_span;
 pub mod context;
+mod image_volumes;
 pub mod message;
 mod perform;
+mod pod_level;
 mod report;
 mod state;
 mod volumes;
@@ -26,6 +28,7 @@ impl Actor for PodSupervisor {
     async fn pre_start(&self, myself: ActorRef<PodMessage>, start: Start) -> Result<PodState, ActorProcessingErr> {
         let found = start.found.clone();
         let mut state = PodState::new(myself, start)?;
+        state.recall_pod_level(!found.is_empty()).await;
         state.recall_images(&found).await;
         state.recall_last_words().await;
         state.watch_running();

@@ -175,6 +175,12 @@ async fn remove_images(parts: &PressureServices, pods: &[Supervised]) -> Result<
     let containers = parts.runtime.containers().await?;
     let mut used: BTreeSet<String> = containers.into_iter().map(|container| container.image_id).collect();
     for pod in pods.iter().filter_map(|(pod, _)| pod.view::<Pod>().ok()) {
+        for reference in super::volume_images::needed(&*parts.volumes, &pod).await? {
+            match parts.runtime.image(&reference).await {
+                Err(Error::InvalidReference(_)) => {}
+                found => used.extend(found?.map(|image| image.id)),
+            }
+        }
         for reference in containers::slots(&pod).filter_map(|slot| slot.container.image.as_deref()) {
             used.extend(parts.runtime.image(reference).await?.map(|image| image.id));
         }

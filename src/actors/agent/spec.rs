@@ -22,6 +22,7 @@ use shoal_plan::cluster::registration::RUNTIME_HANDLERS;
 use shoal_plan::pod::containers;
 use shoal_plan::pod::env::Environment;
 use shoal_plan::pod::fields::SpecInputs;
+use shoal_plan::pod::huge_pages;
 use shoal_plan::pod::runtime_spec::PinnedNamespaces;
 use shoal_plan::pod::{ActionFailure, PodEvent, env, etc, files, resources, security};
 use shoal_runtime::container::{Security, Stdin};
@@ -130,6 +131,11 @@ fn volume_kind(volume: &Volume, facts: &SpecInputs<'_>) -> Result<VolumeKind, St
     if let Some(empty) = &volume.empty_dir {
         let limit = empty.size_limit.as_ref().and_then(|limit| Quantity::parse(&limit.0));
         let limit_bytes = limit.and_then(|limit| u64::try_from(limit.units()).ok()).filter(|bytes| *bytes > 0);
+        if let Some(medium) = empty.medium.as_deref().filter(|medium| medium.starts_with(huge_pages::MEDIUM)) {
+            let sizes = huge_pages::of_medium(facts.pod, medium);
+            let sizes = sizes.map(|(page_bytes, bytes)| (page_bytes, bytes.min(limit_bytes.unwrap_or(bytes))));
+            return Ok(VolumeKind::HugePages { sizes });
+        }
         if empty.medium.as_deref() != Some("Memory") {
             return Ok(VolumeKind::Empty);
         }
@@ -176,8 +182,10 @@ pub async fn container(
         let sources = ObjectSources { objects: &*site.parts.objects, tokens: &BTreeMap::new() };
         env::of(slot.container, &facts(site, &sources)).map_err(config)?
     };
-    let (mounts, block_devices) =
-        mounts::of(site, &slot, attempt, &env).await.map_err(|error| config(error.to_string()))?;
+    let (mounts, block_devices) = mounts::of(site, &slot, attempt, &env).await.map_err(|error| match error {
+        Error::Create(message) => ActionFailure { reason: "CreateContainerError", message },
+        error => config(error.to_string()),
+    })?;
     let container = slot.container;
     let memory_bytes = site.parts.node.machine.memory_bytes;
     let spec = ContainerSpec {
@@ -189,6 +197,7 @@ pub async fn container(
         working_dir: container.working_dir.clone().unwrap_or_default(),
         mounts,
         resources: resources::of_container(&site.pod, container, memory_bytes),
+        huge_pages: huge_pages::of_container(&site.pod, container),
         security: Security {
             seccomp_profile: seccomp_profile(site, container).await.map_err(config)?,
             apparmor_profile: apparmor_profile(site, container).await?,

@@ -331,6 +331,10 @@ fn agent(settings: &NodeSettings, place: &NodeMembership, ground: &Platform) -> 
         machine: NodeMachine {
             cpus: facts.cpus,
             memory_bytes: facts.memory_bytes,
+            huge_pages: match settings.runtime {
+                RuntimeKind::Hollow => BTreeMap::new(),
+                _ => shoal_runtime::cgroup::hugetlb::pools(),
+            },
             disk_bytes: facts.disk_bytes,
             machine_id: facts.machine_id,
             system_uuid: facts.system_uuid,

@@ -22,6 +22,12 @@ pub fn describe(out: &mut String, pod: &Value) {
     line(out, "Addresses", &addresses.join(", "));
     line(out, "Restart policy", &text(spec, "/restartPolicy"));
     line(out, "QoS class", &text(status, "/qosClass"));
+    for (name, key) in [("Pod limits", "limits"), ("Pod requests", "requests")] {
+        let value = amounts(spec, key);
+        if !value.is_empty() {
+            line(out, name, &value);
+        }
+    }
     let kinds = [
         ("Init containers", "initContainers", "initContainerStatuses"),
         ("Containers", "containers", "containerStatuses"),
@@ -61,21 +67,21 @@ fn describe_container(out: &mut String, container: &Value, status: &Value) {
     field("Last state", state(status.get("lastState")));
     field("Ready", status.get("ready").map(ToString::to_string).unwrap_or_default());
     field("Restarts", status.get("restartCount").map(ToString::to_string).unwrap_or_default());
-    for key in ["limits", "requests"] {
-        let values = container.pointer(&format!("/resources/{key}")).and_then(Value::as_object);
-        let values: Vec<String> = values
-            .into_iter()
-            .flatten()
-            .map(|(name, value)| format!("{name}={}", value.as_str().unwrap_or_default()))
-            .collect();
-        field(if key == "limits" { "Limits" } else { "Requests" }, values.join(", "));
-    }
+    field("Limits", amounts(container, "limits"));
+    field("Requests", amounts(container, "requests"));
     let mounts: Vec<String> = items(container, "volumeMounts")
         .iter()
         .map(|mount| format!("{} from {}", text(mount, "/mountPath"), text(mount, "/name")))
         .collect();
     field("Mounts", mounts.join(", "));
     let _ = writeln!(out);
+}
+
+/// The `limits` or `requests` of a container or a pod's spec, as in `cpu=1, memory=1Gi`.
+fn amounts(holder: &Value, key: &str) -> String {
+    let values = holder.pointer(&format!("/resources/{key}")).and_then(Value::as_object).into_iter().flatten();
+    let values = values.map(|(name, value)| format!("{name}={}", value.as_str().unwrap_or_default()));
+    values.collect::<Vec<_>>().join(", ")
 }
 
 fn port(port: &Value) -> String {

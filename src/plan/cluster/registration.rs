@@ -64,6 +64,8 @@ pub struct NodeFacts {
     pub cpus: u64,
     /// Bytes of memory.
     pub memory_bytes: u64,
+    /// The bytes of its huge page pools, which are part of `memory_bytes`.
+    pub huge_pages: crate::pod::huge_pages::HugePages,
     /// Bytes of disk.
     pub disk_bytes: u64,
     /// What is scarce.
@@ -262,12 +264,15 @@ fn pod_ranges(pod_cidr: &str) -> Value {
 }
 
 fn status(facts: &NodeFacts) -> Map<String, Value> {
-    let capacity = json!({
+    let mut capacity = json!({
         "cpu": facts.cpus.to_string(),
         "ephemeral-storage": kibibytes(facts.disk_bytes),
         "memory": kibibytes(facts.memory_bytes),
         "pods": facts.max_pods.to_string(),
     });
+    for (page_bytes, bytes) in &facts.huge_pages {
+        shoal_kube::json::set(&mut capacity, &format!("hugepages-{}", kibibytes(*page_bytes)), kibibytes(*bytes));
+    }
     let mut seen = std::collections::BTreeSet::new();
     let addresses = facts
         .ips
@@ -280,7 +285,7 @@ fn status(facts: &NodeFacts) -> Map<String, Value> {
         "capacity": capacity,
         "allocatable": allocatable(facts, &capacity),
         "conditions": conditions(facts),
-        "declaredFeatures": [crate::pod::resize::NODE_FEATURE],
+        "declaredFeatures": [crate::pod::resize::POD_LEVEL_FEATURE, crate::pod::resize::NODE_FEATURE],
         "images": images(facts),
         "nodeInfo": {
             "architecture": facts.architecture, "bootID": facts.boot_id,
@@ -308,6 +313,7 @@ fn allocatable(facts: &NodeFacts, capacity: &Value) -> Value {
     if let Some(offered) = offered.as_object_mut() {
         offered.insert("cpu".into(), json!(Quantity::canonical(&cpu).unwrap_or(cpu)));
         let memory = facts.memory_bytes.saturating_sub(facts.reserved_memory_bytes);
+        let memory = memory.saturating_sub(facts.huge_pages.values().sum());
         offered.insert("memory".into(), json!(kibibytes(memory)));
     }
     offered

@@ -20,6 +20,13 @@ pub enum PodAction {
         /// The generation of its sources when the action began.
         generation: u64,
     },
+    /// Take one step towards mounting an image volume.
+    ImageVolume {
+        /// Its name in the pod.
+        volume: String,
+        /// The step.
+        step: ImageVolumeStep,
+    },
     /// Make the pod's namespaces and address.
     AttachNetwork,
     /// Make what the containers share.
@@ -133,6 +140,25 @@ pub enum PodAction {
     DeletePod,
 }
 
+/// A step of [`PodAction::ImageVolume`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ImageVolumeStep {
+    /// Get the image onto the node, unless the volume already has one.
+    Pull {
+        /// As the pod spells it.
+        reference: String,
+        /// When to pull it.
+        policy: PullPolicy,
+    },
+    /// Note that the next pull waits for its back-off. Done as soon as it has begun.
+    ReportBackoff,
+    /// Mount the image.
+    Mount {
+        /// Its ID in the runtime.
+        image_id: String,
+    },
+}
+
 /// When an image is fetched.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PullPolicy {
@@ -181,6 +207,11 @@ pub enum ActionOutcome {
         size_bytes: u64,
         /// How long the pull took; `None` where it was here.
         pulled_in: Option<Duration>,
+    },
+    /// [`ImageVolumeStep::Pull`]: the volume got its image earlier in the pod's life.
+    Pinned {
+        /// Its ID in the runtime.
+        image_id: String,
     },
     /// `CreateContainer`: as `containerID` prints it.
     Created {
@@ -233,6 +264,9 @@ impl Wake {
 impl PodAction {
     /// Whether it is only a note in the memory of the pod.
     pub fn is_note(&self) -> bool {
+        if let Self::ImageVolume { step, .. } = self {
+            return *step == ImageVolumeStep::ReportBackoff;
+        }
         matches!(self, Self::BeginStop { .. } | Self::BeginEnd | Self::TellBackoff { .. })
     }
 
@@ -241,6 +275,7 @@ impl PodAction {
         matches!(
             self,
             Self::SetUpVolume { .. }
+                | Self::ImageVolume { step: ImageVolumeStep::Mount { .. }, .. }
                 | Self::AttachNetwork
                 | Self::CreateSandbox
                 | Self::CreateContainer { .. }

@@ -27,6 +27,7 @@ pub fn actions(pod: &Pod, observed: &Observed, now: Timestamp, wake: &mut Wake) 
             break;
         }
     }
+    super::image_volumes::actions(pod, observed, now, wake, &mut out);
     super::resize::actuation::actions(pod, observed, now, wake, &mut out);
     for (name, view) in &observed.containers {
         containers::remove_old(name, view, now, wake, &mut out);

@@ -26,14 +26,27 @@ impl ComputeResources {
         Self { requests: read("requests"), limits: read("limits") }
     }
 
-    /// Of a pod at its largest moment, without the overhead of its sandbox.
+    /// Of a pod at its largest moment, without the overhead of its sandbox. Pod-level values take precedence.
     pub fn of_pod(pod: &Value) -> Self {
         let containers =
             |list: &str| pod.pointer(&format!("/spec/{list}")).and_then(Value::as_array).into_iter().flatten();
         let stays = |init: &Value| init.get("restartPolicy").is_some_and(|policy| policy == "Always");
         let init = containers("initContainers");
         let init = init.map(|init| InitAmount { own: Self::of_container(init), stays: stays(init) });
-        peak(containers("containers").map(Self::of_container), init)
+        let mut all = peak(containers("containers").map(Self::of_container), init);
+        all.replace_with(Self::of_pod_level(pod));
+        all
+    }
+
+    /// The pod-level resources alone.
+    pub fn of_pod_level(pod: &Value) -> Self {
+        pod.get("spec").map(Self::of_container).unwrap_or_default()
+    }
+
+    /// Replaces the amounts that `others` has.
+    pub fn replace_with(&mut self, others: Self) {
+        self.requests.extend(others.requests);
+        self.limits.extend(others.limits);
     }
 
     fn merge(&mut self, others: &Self, merged: impl Fn(Quantity, Quantity) -> Quantity) {

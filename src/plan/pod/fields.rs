@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use k8s_openapi::api::core::v1::{ConfigMap, Container, Pod, ResourceFieldSelector, Secret, Service};
 
 use super::containers;
+use super::pod_level::{self, ResourceBound};
 use shoal_model::Quantity;
 
 /// Looks objects up, as they are now. `Err` where an object is there and cannot be read.
@@ -109,8 +110,13 @@ impl SpecInputs<'_> {
         Ok((-(-amount.nano).div_euclid(divisor)).to_string())
     }
 
-    /// A limit that is not set is what the node has; a request that is not set is nothing.
+    /// A limit that is not set is the pod-level one, or else what the node has; a request that is not set is nothing.
     fn fallback(&self, list: &str, resource: &str) -> Quantity {
+        let inherited = pod_level::inherit(None, pod_level::of(self.pod));
+        let inherited = ResourceBound::Limit.amount(Some(&inherited), resource);
+        if let Some(limit) = inherited.filter(|limit| list == "limits" && *limit > Quantity::ZERO) {
+            return limit;
+        }
         let units = match (list, resource) {
             ("limits", "cpu") => self.node_cpus,
             ("limits", "memory") => self.node_memory_bytes,

@@ -34,6 +34,14 @@ pub fn event_reason(failure: &'static str) -> &'static str {
     }
 }
 
+/// The message of the event `Pulled`. `pulled_in` is `None` if the image was on the node.
+pub fn pulled_message(image: &str, size_bytes: u64, pulled_in: Option<std::time::Duration>) -> String {
+    let Some(ms) = pulled_in.map(|took| took.as_millis()) else {
+        return format!("Container image {image:?} already present on machine and can be accessed by the pod");
+    };
+    format!("Successfully pulled image {image:?} in {ms}ms ({ms}ms including waiting). Image size: {size_bytes} bytes.")
+}
+
 /// Tag or digest of a reference; `None` where it has neither.
 fn tag(image: &str) -> Option<&str> {
     if let Some((_, digest)) = image.split_once('@') {

@@ -10,6 +10,7 @@ use super::PodAction;
 use super::backoff::Backoff;
 use super::disk::Measurement;
 use super::fenced::ContainerFence;
+use super::image_volumes::state::VolumeImage;
 use super::probe::{ProbeKind, ProbeTrack};
 use super::resize::state::ResizeState;
 use super::volumes::VolumeView;
@@ -24,6 +25,8 @@ pub struct Observed {
     pub addresses: Vec<IpAddr>,
     /// Its volumes, by name.
     pub volumes: BTreeMap<String, VolumeView>,
+    /// The images of its image volumes that are not mounted yet, by volume name.
+    pub volume_images: BTreeMap<String, VolumeImage>,
     /// The directory with its volumes and files; made with the first of them.
     pub directory: Part,
     /// The pod's namespaces and address.

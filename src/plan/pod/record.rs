@@ -43,6 +43,7 @@ impl Observed {
             }
             PodAction::Signal { container, signal, .. } => self.view_mut(container).note_signal(*signal, now),
             PodAction::MeasureDisk => self.measures(now),
+            PodAction::ImageVolume { volume, step } => return self.image_volume_began(pod, volume, step),
             _ => {}
         }
         Vec::new()
@@ -60,6 +61,7 @@ impl Observed {
             PodAction::SetUpVolume { volume, generation } => {
                 self.volume_mut(volume).set_up_ended(*generation, outcome, now)
             }
+            PodAction::ImageVolume { volume, step } => self.image_volume_ended(volume, step, outcome, now),
             PodAction::TearDownVolume { volume } => self.volume_mut(volume).tear_down_ended(outcome, now),
             PodAction::LeaveServices => {
                 self.left_services = true;

@@ -17,3 +17,5 @@ pub mod state;
 /// The entry of a Node's `status.declaredFeatures` that marks support for resizing. Kubernetes declares it for the resize
 /// of init containers. Nodes of releases without in-place resize declare no feature.
 pub const NODE_FEATURE: &str = "InPlacePodVerticalScalingInitContainers";
+/// The entry that marks support for resizing `spec.resources`.
+pub const POD_LEVEL_FEATURE: &str = "InPlacePodLevelResourcesVerticalScaling";

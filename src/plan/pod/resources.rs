@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::api::core::v1::{Container, Pod};
+use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as ApiQuantity;
 use serde::{Deserialize, Serialize};
 
 use super::containers::{self, Role};
 use super::peak::{InitAmount, peak};
+use super::pod_level::{self, ResourceBound};
 use shoal_model::Quantity;
 
 /// Values of a control group, as runtimes take them. Zero means: not set. Written down by them: fields can be added.
@@ -34,11 +35,22 @@ type List = BTreeMap<String, ApiQuantity>;
 
 /// `Guaranteed`, `Burstable` or `BestEffort`.
 pub fn qos_class(pod: &Pod) -> &'static str {
+    let Some(own) = pod_level::of(pod) else {
+        return class_of(containers::slots(pod).map(|slot| slot.container.resources.as_ref()));
+    };
+    // The stored class is immutable, and earlier releases computed it from the containers alone.
+    let stored = pod.status.as_ref().and_then(|status| status.qos_class.as_deref());
+    let stored = ["Guaranteed", "Burstable", "BestEffort"].into_iter().find(|class| stored == Some(*class));
+    stored.unwrap_or_else(|| class_of(std::iter::once(Some(own))))
+}
+
+fn class_of<'a>(all: impl Iterator<Item = Option<&'a ResourceRequirements>>) -> &'static str {
     let mut any = false;
     let mut guaranteed = true;
-    for slot in containers::slots(pod) {
+    for resources in all {
         for resource in ["cpu", "memory"] {
-            let (request, limit) = (request(slot.container, resource), limit(slot.container, resource));
+            let limit = millis(ResourceBound::Limit.amount(resources, resource)).unwrap_or(0);
+            let request = millis(ResourceBound::Request.amount(resources, resource)).unwrap_or(limit);
             any |= request > 0 || limit > 0;
             guaranteed &= limit > 0 && request == limit;
         }
@@ -59,18 +71,22 @@ pub fn cgroup(pod: &Pod) -> String {
     }
 }
 
-/// The values of one container's cgroup, on a node with `node_memory_bytes`.
+/// The values of one container's cgroup, on a node with `node_memory_bytes`. A limit that it lacks is the pod-level one.
 pub fn of_container(pod: &Pod, container: &Container, node_memory_bytes: u64) -> Resources {
+    let inherited = |resource: &str| match limit(container, resource) {
+        0 => pod_limit(pod, resource).unwrap_or(0),
+        own => own,
+    };
     Resources {
         cpu_request_millis: request(container, "cpu"),
-        cpu_limit_millis: limit(container, "cpu"),
-        memory_limit_bytes: limit(container, "memory").div_ceil(1000),
+        cpu_limit_millis: inherited("cpu"),
+        memory_limit_bytes: inherited("memory").div_ceil(1000),
         oom_score_adj: oom_score_adj(pod, container, node_memory_bytes),
     }
 }
 
 /// The values of the pod's own group: what its containers ask for at its largest moment, so that pods share the machine by what
-/// they have asked for; and limits, where all of its containers have one.
+/// they have asked for; and limits, where all of its containers have one. Pod-level values take precedence.
 pub fn of_pod(pod: &Pod) -> Resources {
     let sum = |amount: fn(&Container, &str) -> u64, resource: &str| {
         let main = containers::main_slots(pod).map(|slot| amount(slot.container, resource));
@@ -82,18 +98,23 @@ pub fn of_pod(pod: &Pod) -> Resources {
     };
     let limits = |resource: &str| {
         let all = containers::slots(pod).all(|slot| limit(slot.container, resource) > 0);
-        if all { sum(limit, resource) + overhead(pod, resource) } else { 0 }
+        let limit = pod_limit(pod, resource).or_else(|| all.then(|| sum(limit, resource)));
+        limit.map_or(0, |limit| limit.saturating_add(overhead(pod, resource)))
     };
+    let cpu_request = pod_request(pod, "cpu").unwrap_or_else(|| sum(request, "cpu"));
     Resources {
-        cpu_request_millis: sum(request, "cpu") + overhead(pod, "cpu"),
+        cpu_request_millis: cpu_request.saturating_add(overhead(pod, "cpu")),
         cpu_limit_millis: limits("cpu"),
         memory_limit_bytes: limits("memory").div_ceil(1000),
         oom_score_adj: 0,
     }
 }
 
-/// Bytes of memory that the pod's containers have asked for.
+/// Bytes of memory that the pod, or else its containers, have asked for.
 pub fn requested_memory(pod: &Pod) -> u64 {
+    if let Some(request) = pod_request(pod, "memory") {
+        return request.div_ceil(1000);
+    }
     containers::main_slots(pod)
         .map(|slot| request(slot.container, "memory").div_ceil(1000))
         .fold(0, u64::saturating_add)
@@ -107,12 +128,42 @@ fn oom_score_adj(pod: &Pod, container: &Container, node_memory_bytes: u64) -> i3
         "Guaranteed" => GUARANTEED_OOM,
         "BestEffort" => BEST_EFFORT_OOM,
         _ => {
-            let asked = i128::from(request(container, "memory").div_ceil(1000));
+            let asked = i128::from(scored_memory(pod, container).saturating_add(shared_memory(pod)).div_ceil(1000));
             let share = asked * 1000 / i128::from(node_memory_bytes.max(1));
             i64::try_from(1000 - share).unwrap_or(0).clamp(3, 999)
         }
     };
     i32::try_from(adjustment).unwrap_or(0)
+}
+
+/// The container's memory request in thousandths. A sidecar counts as at least the smallest main container, so that it
+/// is not killed before the containers that it serves.
+fn scored_memory(pod: &Pod, container: &Container) -> u64 {
+    let own = request(container, "memory");
+    if !containers::find(pod, &container.name).is_some_and(|slot| slot.role == Role::Sidecar) {
+        return own;
+    }
+    containers::main_slots(pod).map(|slot| request(slot.container, "memory")).min().map_or(own, |least| least.max(own))
+}
+
+/// Each container's equal share of the pod-level memory request that no container has requested, in thousandths.
+fn shared_memory(pod: &Pod) -> u64 {
+    let Some(request) = pod_request(pod, "memory") else { return 0 };
+    let of_containers = millis(Some(ResourceBound::Request.of_containers(pod, "memory"))).unwrap_or(0);
+    request.saturating_sub(of_containers) / containers::slots(pod).count().max(1) as u64
+}
+
+fn pod_request(pod: &Pod, resource: &str) -> Option<u64> {
+    millis(ResourceBound::Request.amount(pod_level::of(pod), resource))
+}
+
+/// A limit of zero is no limit.
+fn pod_limit(pod: &Pod, resource: &str) -> Option<u64> {
+    millis(ResourceBound::Limit.amount(pod_level::of(pod), resource)).filter(|limit| *limit > 0)
+}
+
+fn millis(amount: Option<Quantity>) -> Option<u64> {
+    u64::try_from(amount?.millis()).ok()
 }
 
 /// Thousandths of what is requested; a limit without a request is a request.
@@ -159,6 +210,35 @@ mod tests {
         assert_eq!(of(vec![limited(), limited()], vec![]), (200, 400, 2 << 20));
         assert_eq!(of(vec![limited()], vec![one("i", "1", Some("1"))]), (1000, 1000, 1 << 20));
         assert_eq!(of(vec![json!({ "name": "a" })], vec![]), (0, 0, 0));
+    }
+
+    #[test]
+    fn pod_level_resources_decide_class_cgroups_oom_score_and_eviction_rank() {
+        let own = json!({ "requests": { "cpu": "1", "memory": "3Gi" }, "limits": { "cpu": "2", "memory": "3Gi" } });
+        let resources = json!({ "requests": { "cpu": "100m", "memory": "1Gi" }, "limits": { "memory": "2Gi" } });
+        let containers = json!([{ "name": "a", "resources": resources }, { "name": "b" }]);
+        let spec = json!({ "resources": own, "overhead": { "cpu": "10m" }, "containers": containers });
+        let mut pod: Pod = serde_json::from_value(json!({ "spec": spec })).unwrap();
+        let values = |of: Resources| {
+            (of.cpu_request_millis, of.cpu_limit_millis, of.memory_limit_bytes >> 30, of.oom_score_adj)
+        };
+        let container = |nth: usize| values(of_container(&pod, &pod.spec.as_ref().unwrap().containers[nth], 4 << 30));
+        assert_eq!(values(of_pod(&pod)), (1010, 2010, 3, 0));
+        assert_eq!([container(0), container(1)], [(100, 2000, 2, 500), (0, 2000, 3, 750)]);
+        assert_eq!(requested_memory(&pod), 3 << 30);
+        assert_eq!(qos_class(&pod), "Burstable");
+        pod.status = serde_json::from_value(json!({ "qosClass": "BestEffort" })).unwrap();
+        assert_eq!(qos_class(&pod), "BestEffort", "the class that an earlier release stored");
+    }
+
+    #[test]
+    fn oom_score_of_a_sidecar_is_at_most_that_of_the_smallest_main_container() {
+        let main = |name: &str, memory: &str| json!({ "name": name, "resources": { "requests": { "memory": memory } } });
+        let init = json!([{ "name": "sidecar", "restartPolicy": "Always" }, { "name": "init" }]);
+        let spec = json!({ "containers": [main("a", "2Gi"), main("b", "1Gi")], "initContainers": init });
+        let pod: Pod = serde_json::from_value(json!({ "spec": spec })).unwrap();
+        let scores = containers::init_slots(&pod).map(|slot| of_container(&pod, slot.container, 4 << 30).oom_score_adj);
+        assert_eq!(scores.collect::<Vec<_>>(), [750, 999]);
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use k8s_openapi::api::core::v1::{Pod, PodSpec};
 use serde::{Deserialize, Serialize};
 
+use super::huge_pages::{self, HugePages};
 use super::resources::{self, Resources};
 
 /// What the containers of a pod share. Written down by runtimes: fields can be added.
@@ -40,6 +41,9 @@ pub struct PodRuntimeSpec {
     /// Its values.
     #[serde(default)]
     pub resources: Resources,
+    /// Its hugetlb limits. A page size without an entry is not limited.
+    #[serde(default)]
+    pub huge_pages: HugePages,
 }
 
 /// The user namespace of a pod.
@@ -85,6 +89,7 @@ impl PodRuntimeSpec {
             process_namespace: None,
             cgroup: resources::cgroup(pod),
             resources: resources::of_pod(pod),
+            huge_pages: huge_pages::of_pod(pod),
         })
     }
 }

@@ -25,6 +25,7 @@ const DEADLINE_MESSAGE: &str = "Pod was active on the node longer than the speci
 
 /// The fields of a pod's status that its node says, besides conditions.
 const FIELDS: [&str; 12] = [
+    "allocatedResources",
     "containerStatuses",
     "hostIP",
     "hostIPs",
@@ -36,6 +37,7 @@ const FIELDS: [&str; 12] = [
     "podIPs",
     "qosClass",
     "reason",
+    "resources",
     "startTime",
 ];
 
@@ -110,9 +112,12 @@ pub fn report(pod: &Pod, observed: &Observed, now: Timestamp) -> PodStatus {
     let mut status = PodStatus { observed_generation: pod.metadata.generation, ..before };
     addresses(&mut status, observed);
     status.start_time = observed.started_at.map(time).or(status.start_time);
-    status.qos_class = Some(super::resources::qos_class(pod).to_owned());
+    status.qos_class.get_or_insert_with(|| super::resources::qos_class(pod).to_owned());
     let was_final = is_terminal(pod, observed);
     containers::fill(&mut status, pod, observed, now);
+    if !was_final && !observed.resize.ignores_pod_level {
+        super::pod_level::report(&mut status, pod, observed.resize.progress.is_some());
+    }
     if !was_final {
         set_phase(&mut status, pod, observed, now);
     }

@@ -61,6 +61,8 @@ pub struct MountedVolume {
     pub read_only: bool,
     /// When it is set up again although no source has changed: a token in it is due.
     pub refresh_at: Option<Timestamp>,
+    /// The image of an image volume. `path` is empty if the runtime mounts it itself.
+    pub image_id: Option<String>,
 }
 
 /// The volumes of the spec that a container mounts. As with kubelet, others are not set up.
@@ -100,7 +102,9 @@ pub(super) fn set_up(
     out: &mut Vec<PodAction>,
 ) -> bool {
     let mut all_mounted = true;
-    for name in std::iter::once(SHARED_MEMORY).chain(used(pod).map(|volume| volume.name.as_str())) {
+    // `image_volumes` sets up the others.
+    let names = used(pod).filter(|volume| volume.image.is_none()).map(|volume| volume.name.as_str());
+    for name in std::iter::once(SHARED_MEMORY).chain(names) {
         let view = observed.volume(name);
         all_mounted &= view.mounted().is_some();
         let writes = |action: &PodAction| matches!(action, PodAction::SetUpVolume { volume, .. } if volume == name);

@@ -43,6 +43,7 @@ fn sandbox() -> PodRuntimeSpec {
         process_namespace: None,
         cgroup: String::new(),
         resources: Resources::default(),
+        huge_pages: Default::default(),
     }
 }
 
@@ -57,6 +58,7 @@ fn container(image_id: String) -> ContainerSpec {
         working_dir: String::new(),
         mounts: Vec::new(),
         resources: Resources::default(),
+        huge_pages: Default::default(),
         security: Security::default(),
         tty: false,
         stdin: Stdin::Empty,

@@ -13,6 +13,7 @@ use crate::agent::images::folder;
 use crate::agent::{probing, spec};
 use shoal_fault::fault;
 use shoal_model::Timestamp;
+use shoal_plan::pod::action::ImageVolumeStep;
 use shoal_plan::pod::disk::DiskUsage;
 use shoal_plan::pod::{ActionFailure, ActionOutcome, EndSignal, PodAction, PullPolicy, Terminated, etc};
 use shoal_runtime::network::PodAttachment;
@@ -48,6 +49,7 @@ async fn act(site: &PodContext, action: &PodAction, myself: &ActorRef<PodMessage
     let parts = &site.parts;
     match action {
         PodAction::SetUpVolume { volume, .. } => volumes::set_up(site, volume).await,
+        PodAction::ImageVolume { volume, step } => Box::pin(image_volume(site, volume, step)).await,
         PodAction::TearDownVolume { volume } => volumes::tear_down(site, volume).await,
         PodAction::AttachNetwork => attach(site, myself).await,
         PodAction::CreateSandbox => done(create_sandbox(site).await, "FailedCreatePodSandBox"),
@@ -97,7 +99,8 @@ async fn act(site: &PodContext, action: &PodAction, myself: &ActorRef<PodMessage
 async fn create_sandbox(site: &PodContext) -> Result<(), Error> {
     super::report::caveats(site).await;
     register_logs(site).await;
-    site.parts.runtime.create_sandbox(&spec::sandbox(site)?).await
+    let sandbox = super::pod_level::limit_sandbox(site, spec::sandbox(site)?).await?;
+    site.parts.runtime.create_sandbox(&sandbox).await
 }
 
 async fn register_logs(site: &PodContext) {
@@ -199,6 +202,17 @@ async fn attach(site: &PodContext, myself: &ActorRef<PodMessage>) -> ActionOutco
             ActionOutcome::Attached(ips)
         }
         Err(error) => failed(&error),
+    }
+}
+
+async fn image_volume(site: &PodContext, volume: &str, step: &ImageVolumeStep) -> ActionOutcome {
+    match step {
+        ImageVolumeStep::Pull { reference, policy } => match super::image_volumes::pinned(site, volume).await {
+            Some(outcome) => outcome,
+            None => ensure_image(site, "", reference, *policy).await,
+        },
+        ImageVolumeStep::Mount { image_id } => super::image_volumes::mount(site, volume, image_id).await,
+        ImageVolumeStep::ReportBackoff => ActionOutcome::Done,
     }
 }
 

@@ -104,6 +104,17 @@ impl PodState {
         })
     }
 
+    /// Ignores the pod-level resources of a pod that an earlier release started without them.
+    pub async fn recall_pod_level(&mut self, has_containers: bool) {
+        let was_started = has_containers || self.observed.sandbox == pod::observed::Part::Present;
+        let site = self.site();
+        if was_started && super::pod_level::is_unenforced(&site).await {
+            self.observed.resize.ignores_pod_level = true;
+            pod::pod_level::replace(Arc::make_mut(&mut self.pod), None);
+            self.tell(vec![super::pod_level::unenforced_event()]);
+        }
+    }
+
     /// Reads the last words of containers that have ended while nobody was there to hear them.
     pub async fn recall_last_words(&mut self) {
         let site = self.site();
@@ -165,6 +176,9 @@ impl PodState {
         let desired = object.view::<Pod>()?;
         let allocated = with_allocation(Arc::clone(&desired), self.allocation.as_deref());
         let before = std::mem::replace(&mut self.pod, allocated);
+        if self.observed.resize.ignores_pod_level {
+            pod::pod_level::replace(Arc::make_mut(&mut self.pod), None);
+        }
         self.object = object;
         self.reporter.seen(self.object.revision, self.pod.status.as_ref());
         let (old, new) = (&before.metadata, &self.pod.metadata);
@@ -214,7 +228,7 @@ impl PodState {
         let started = matches!((action, &outcome), (PodAction::StartContainer { .. }, ActionOutcome::Done));
         let events = self.observed.finished(&self.pod, action, outcome, self.parts.clock.now());
         self.tell(events);
-        if let PodAction::SetUpVolume { volume, .. } = action
+        if let PodAction::SetUpVolume { volume, .. } | PodAction::ImageVolume { volume, .. } = action
             && let Some(mounted) = self.observed.volume(volume).mounted()
         {
             Arc::make_mut(&mut self.volumes).insert(volume.clone(), mounted.clone());

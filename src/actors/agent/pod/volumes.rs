@@ -58,7 +58,7 @@ async fn ephemeral(site: &PodContext, VolumeSpec { name, kind, group }: VolumeSp
     let publication =
         Publication { at: in_pod(site, &name), read_only, group, content: Some(kind), ..Publication::default() };
     let published = EphemeralDriver(site.parts.volumes.clone()).publish(&NodeVolume::default(), &publication).await?;
-    Ok(MountedVolume { path: published.path, read_only, refresh_at: None })
+    Ok(MountedVolume { path: published.path, read_only, ..MountedVolume::default() })
 }
 
 async fn recorded(site: &PodContext, volume: &Volume, source: &NodeVolume) -> Result<MountedVolume, Error> {
@@ -80,7 +80,7 @@ async fn recorded(site: &PodContext, volume: &Volume, source: &NodeVolume) -> Re
         let always = context.and_then(|context| context.fs_group_change_policy.as_deref()) != Some("OnRootMismatch");
         parts.volumes.share(&publication.at, &published.path, group, always).await?;
     }
-    Ok(MountedVolume { path: published.path, read_only, refresh_at: published.refresh_at })
+    Ok(MountedVolume { path: published.path, read_only, refresh_at: published.refresh_at, image_id: None })
 }
 
 fn in_pod(site: &PodContext, name: &str) -> MountPaths {

@@ -84,8 +84,7 @@ impl Roster {
         if pending.as_ref() == Some(&waiting.allocation.pending) {
             return;
         }
-        let allocation =
-            pending.map(|pending| Arc::new(PodAllocation { resources: waiting.allocation.resources.clone(), pending }));
+        let allocation = pending.map(|pending| Arc::new(PodAllocation { pending, ..(*waiting.allocation).clone() }));
         if let Some(actor) = &entry.actor {
             let _ = actor.cast(PodMessage::Allocated(Arc::clone(&entry.object), allocation.clone()));
         }

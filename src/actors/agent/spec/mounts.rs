@@ -9,7 +9,7 @@ use shoal_plan::pod::containers::ContainerSlot;
 use shoal_plan::pod::volumes::{MountedVolume, SHARED_MEMORY};
 use shoal_plan::pod::{env, etc};
 use shoal_runtime::Error;
-use shoal_runtime::container::{Mount, MountPropagation};
+use shoal_runtime::container::{ImageMount, Mount, MountPropagation};
 use shoal_runtime::volume::{BlockDevice, PayloadFile, SubPath, VolumeKind, VolumeSpec};
 
 /// Size of a pod's `/dev/shm` (what container engines give).
@@ -81,8 +81,11 @@ async fn volume_mount(
     };
     // As under a kubelet, `./config` is `config`, and `.` is the whole volume.
     let path: PathBuf = Path::new(&path).components().filter(|component| *component != Component::CurDir).collect();
+    let image = place.image_id.clone().map(|image_id| ImageMount { image_id, sub_path: path.clone() });
     let (volume, path) = redirect_log_sub_path(site, &place.path, &path);
-    let source = if path.as_os_str().is_empty() {
+    let source = if image.is_some() {
+        image_source(site, SubPath { volume, path, mount: part }).await?
+    } else if path.as_os_str().is_empty() {
         volume
     } else {
         let part = SubPath { volume, path, mount: part };
@@ -92,6 +95,7 @@ async fn volume_mount(
     Ok(Mount {
         source,
         empty_dir: volumes.any(|volume| volume.name == mount.name && volume.empty_dir.is_some()),
+        image,
         destination: PathBuf::from(&mount.mount_path),
         read_only: place.read_only || mount.read_only == Some(true),
         read_only_below: mount.recursive_read_only.as_deref().is_some_and(|below| below != "Disabled"),
@@ -101,6 +105,19 @@ async fn volume_mount(
             _ => MountPropagation::Private,
         },
     })
+}
+
+/// The source of a mount of an image volume; empty if the runtime mounts the image itself.
+async fn image_source(site: &PodContext, part: SubPath) -> Result<PathBuf, Error> {
+    if !part.path.components().all(|component| matches!(component, Component::Normal(_))) {
+        let path = part.path.display();
+        return Err(Error::Create(format!("failed to prepare subPath {path}: the path must stay inside the volume")));
+    }
+    if part.path.as_os_str().is_empty() || part.volume.as_os_str().is_empty() {
+        return Ok(part.volume.clone());
+    }
+    let source = site.parts.volumes.sub_path(site.uid(), &part).await;
+    source.map_err(|error| Error::Create(error.to_string()))
 }
 
 /// Adds what belongs into a mount of the whole of `/var/lib/kubelet`, unless the container mounts something there itself.
@@ -159,6 +176,7 @@ fn own(out: &mut Vec<Mount>, source: PathBuf, destination: &str) {
             read_only_below: false,
             propagation,
             empty_dir: false,
+            image: None,
         });
     }
 }

@@ -70,18 +70,7 @@ impl ContainerView {
                     self.failure = None;
                     self.image_backoff = Backoff::NEW;
                 }
-                let message = match pulled_in {
-                    None => {
-                        format!("Container image {image:?} already present on machine and can be accessed by the pod")
-                    }
-                    Some(took) => {
-                        let ms = took.as_millis();
-                        format!(
-                            "Successfully pulled image {image:?} in {ms}ms ({ms}ms including waiting). \
-                             Image size: {size_bytes} bytes."
-                        )
-                    }
-                };
+                let message = image::pulled_message(image, size_bytes, pulled_in);
                 vec![PodEvent::about(container, false, "Pulled", message)]
             }
             ActionOutcome::Failed(failure) => {

@@ -10,7 +10,7 @@ use crate::pod::compute::{ComputeResources, Quantities, quantities};
 use crate::pod::peak::{Amount as _, InitAmount, peak};
 use shoal_kube::json::{at, list, text};
 
-/// The peak of the pod's containers, without the overhead of its sandbox.
+/// The pod-level resources or else the peak of the pod's containers, without the overhead of its sandbox.
 pub fn held_by(pod: &Value) -> ComputeResources {
     let generation = at(pod, "/metadata/generation");
     if !may_be_resized(generation.as_i64()) {
@@ -37,7 +37,30 @@ pub fn held_by(pod: &Value) -> ComputeResources {
     };
     let init = list(pod, "/spec/initContainers").iter();
     let init = init.map(|init| InitAmount { own: held(init), stays: text(init, "/restartPolicy") == "Always" });
-    peak(list(pod, "/spec/containers").iter().map(held), init)
+    let mut all = peak(list(pod, "/spec/containers").iter().map(held), init);
+    all.replace_with(held_at_pod_level(pod, is_infeasible));
+    all
+}
+
+fn held_at_pod_level(pod: &Value, is_infeasible: bool) -> ComputeResources {
+    let mut held = ComputeResources::of_pod_level(pod);
+    if held == ComputeResources::default() {
+        return held;
+    }
+    let mut granted = ComputeResources::of_container(at(pod, "/status"));
+    let overhead = quantities(pod.pointer("/spec/overhead"));
+    let mut requests = quantities(pod.pointer("/status/allocatedResources"));
+    for (name, amount) in &mut requests {
+        *amount = *amount - overhead.get(name).copied().unwrap_or_default();
+    }
+    granted.raise_to(&ComputeResources { requests, limits: Quantities::new() });
+    for (held, granted) in [(&mut held.requests, &granted.requests), (&mut held.limits, &granted.limits)] {
+        for (name, desired) in held {
+            let Some(granted) = granted.get(name).copied() else { continue };
+            *desired = if is_infeasible { granted } else { granted.max(*desired) };
+        }
+    }
+    held
 }
 
 #[cfg(test)]
@@ -59,6 +82,16 @@ mod tests {
                 "metadata": { "generation": 2 },
                 "spec": { "containers": [{ "name": "a", "resources": { "requests": cpu(desired) } }] },
                 "status": { "containerStatuses": [status], "conditions": [condition] },
+            });
+            assert_eq!(held_by(&pod).requests["cpu"].units(), expected, "{pod}");
+
+            let pod = json!({
+                "metadata": { "generation": 2 },
+                "spec": { "containers": [{ "name": "a" }], "resources": { "requests": cpu(desired) }, "overhead": cpu(1) },
+                "status": {
+                    "allocatedResources": cpu(allocated + 1), "resources": { "requests": cpu(actual) },
+                    "conditions": [condition],
+                },
             });
             assert_eq!(held_by(&pod).requests["cpu"].units(), expected, "{pod}");
         }

@@ -12,6 +12,7 @@ use super::state::{
 use crate::pod::action::{ActionOutcome, PodAction, PodEvent, Wake};
 use crate::pod::containers::{self, Role};
 use crate::pod::observed::{Observed, Part};
+use crate::pod::pod_level::{self, inherit};
 use crate::pod::resources::{self, Resources};
 use shoal_kube::json::set;
 use shoal_model::{Backoff, Timestamp};
@@ -49,18 +50,28 @@ impl Observed {
             return;
         }
         let stored = stored_condition(pod, IN_PROGRESS);
+        let reported = pod_level::reported(pod);
+        // Times in the status have whole seconds.
+        let began = stored.and_then(|stored| stored.last_transition_time.as_ref());
+        let began = began.map(|time| Timestamp::from(time.0) + Duration::from_secs(1));
         for status in allocation::reported(pod).filter(|status| status.container_id.is_some()) {
             let Some(slot) = containers::find(pod, &status.name) else { continue };
             let Ok(attempt) = u32::try_from(status.restart_count) else { continue };
             let resources = status.resources.clone().unwrap_or_default();
             let view = self.view_mut(&status.name);
+            // A container's status lacks inherited limits. A container that started during the resize has the new ones.
+            let is_newer = began.zip(view.running_since()).is_some_and(|(began, since)| since >= began);
+            let inherited_from = reported.as_ref().filter(|_| !is_newer).or(pod_level::of(pod));
+            let actual = inherit(Some(&resources), inherited_from);
             if view.current.as_ref().is_some_and(|current| current.attempt == attempt)
-                && !is_same(Some(&resources), slot.container.resources.as_ref())
+                && (!is_same(Some(&resources), slot.container.resources.as_ref())
+                    || !is_same(Some(&actual), Some(&effective(pod, slot.container))))
             {
                 // The previous process may have stopped the container without creating the next one.
                 view.restarts_for_resize =
-                    stored.is_some() && slot.role != Role::Init && needs_restart(slot.container, &resources);
+                    stored.is_some() && slot.role != Role::Init && needs_restart(pod, slot.container, &actual);
                 self.resize.actual.insert(status.name.clone(), (attempt, resources));
+                self.resize.inherited_from.insert(status.name.clone(), inherited_from.cloned());
             }
         }
         // The previous process may have changed cgroups after its last status update, so they are verified in any case.
@@ -71,9 +82,12 @@ impl Observed {
 
     /// Notes a new version of the pod, whose allocated resources may differ from those of `before`.
     pub fn allocate(&mut self, before: &Pod, pod: &Pod) -> Vec<PodEvent> {
-        let mut is_resized = false;
+        let is_pod_resized = !is_same(pod_level::of(before), pod_level::of(pod));
+        let mut is_resized = is_pod_resized;
         for (old, new) in containers::slots(before).zip(containers::slots(pod)) {
-            if is_same(old.container.resources.as_ref(), new.container.resources.as_ref()) {
+            let inherits_other_limits = is_pod_resized
+                && !is_same(Some(&effective(before, old.container)), Some(&effective(pod, new.container)));
+            if !inherits_other_limits && is_same(old.container.resources.as_ref(), new.container.resources.as_ref()) {
                 continue;
             }
             is_resized = true;
@@ -81,6 +95,7 @@ impl Observed {
             if self.resize.actual.get(old.name()).is_none_or(|(known, _)| *known != attempt) {
                 let resources = old.container.resources.clone().unwrap_or_default();
                 self.resize.actual.insert(old.name().to_owned(), (attempt, resources));
+                self.resize.inherited_from.insert(old.name().to_owned(), pod_level::of(before).cloned());
             }
         }
         if !is_resized {
@@ -117,14 +132,15 @@ impl Observed {
         let stored = stored_condition(pod, IN_PROGRESS).and_then(|stored| stored.observed_generation);
         let may_stop = stored == Some(progress.generation) && self.ending_since.is_none();
         for slot in containers::slots(pod) {
-            let Some(resources) = self.actual_resources(slot.name()) else { continue };
-            let restarts = may_stop && slot.role != Role::Init && needs_restart(slot.container, resources);
+            let Some(actual) = self.effective_resources(slot.name()) else { continue };
+            let restarts = may_stop && slot.role != Role::Init && needs_restart(pod, slot.container, &actual);
             let view = self.view_mut(slot.name());
             view.restarts_for_resize |= restarts && view.is_running();
             is_complete = false;
         }
         let Some(progress) = self.resize.progress.take_if(|_| is_complete) else { return Vec::new() };
         self.resize.actual.clear();
+        self.resize.inherited_from.clear();
         if progress.is_silent {
             return Vec::new();
         }
@@ -153,11 +169,20 @@ impl Observed {
         progress.applied = Some(target.clone());
         progress.error = None;
         for (name, _) in target.containers.keys() {
-            if containers::find(pod, name).is_some_and(|slot| kept(self, slot.container).is_none()) {
+            if containers::find(pod, name).is_some_and(|slot| kept(pod, self, slot.container).is_none()) {
                 self.resize.actual.remove(name);
             }
         }
         Vec::new()
+    }
+
+    /// [`Self::actual_resources`] with the limits that the container has inherited.
+    fn effective_resources(&self, name: &str) -> Option<ResourceRequirements> {
+        Some(inherit(Some(self.actual_resources(name)?), self.inherited_from(name)))
+    }
+
+    fn inherited_from(&self, name: &str) -> Option<&ResourceRequirements> {
+        self.resize.inherited_from.get(name)?.as_ref()
     }
 
     /// The attempt that exists or is being created.
@@ -173,30 +198,46 @@ impl Observed {
 
 /// The allocated sizes. A container that awaits its restart keeps its size, and the pod's cgroup keeps room for it.
 fn target(pod: &Pod, observed: &Observed) -> ResizeTarget {
-    let interim = allocation::with_resources(pod, |name| kept(observed, containers::find(pod, name)?.container));
-    let running = containers::slots(&interim).filter_map(|slot| {
+    let kept = |name: &str| kept(pod, observed, containers::find(pod, name)?.container);
+    let interim = allocation::with_resources(pod, kept);
+    let mut target = ResizeTarget { pod: size(resources::of_pod(pod)), ..ResizeTarget::default() };
+    for slot in containers::slots(&interim) {
         let view = observed.view(slot.name());
-        let attempt = view.current.as_ref().filter(|_| view.is_running())?.attempt;
-        Some(((slot.name().to_owned(), attempt), size(resources::of_container(pod, slot.container, 0))))
-    });
-    let whole = size(resources::of_pod(pod)).covering(size(resources::of_pod(&interim)));
-    ResizeTarget { pod: whole, containers: running.collect() }
+        let Some(current) = view.current.as_ref().filter(|_| view.is_running()) else { continue };
+        let values = if kept(slot.name()).is_some() {
+            let mut earlier = interim.clone();
+            pod_level::replace(&mut earlier, observed.inherited_from(slot.name()));
+            target.pod = target.pod.covering(size(resources::of_pod(&earlier)));
+            resources::of_container(&earlier, slot.container, 0)
+        } else {
+            resources::of_container(pod, slot.container, 0)
+        };
+        target.containers.insert((slot.name().to_owned(), current.attempt), size(values));
+    }
+    target
 }
 
 /// The resources that a running container keeps until it is restarted.
-fn kept<'a>(observed: &'a Observed, container: &Container) -> Option<&'a ResourceRequirements> {
+fn kept<'a>(pod: &Pod, observed: &'a Observed, container: &Container) -> Option<&'a ResourceRequirements> {
     let view = observed.view(&container.name);
-    let is_kept = |resources: &&ResourceRequirements| view.restarts_for_resize || needs_restart(container, resources);
-    observed.actual_resources(&container.name).filter(|_| view.is_running()).filter(is_kept)
+    let actual = observed.effective_resources(&container.name).filter(|_| view.is_running())?;
+    let is_kept = view.restarts_for_resize || needs_restart(pod, container, &actual);
+    observed.actual_resources(&container.name).filter(|_| is_kept)
 }
 
-/// Whether a resource with the policy `RestartContainer` differs from `actual`.
-fn needs_restart(container: &Container, actual: &ResourceRequirements) -> bool {
+/// The allocated resources of a container, with the limits that it inherits.
+fn effective(pod: &Pod, container: &Container) -> ResourceRequirements {
+    inherit(container.resources.as_ref(), pod_level::of(pod))
+}
+
+/// Whether a resource with the policy `RestartContainer` differs from `actual`, which includes inherited limits.
+fn needs_restart(pod: &Pod, container: &Container, actual: &ResourceRequirements) -> bool {
+    let allocated = effective(pod, container);
     container.resize_policy.iter().flatten().any(|policy| {
         let name = policy.resource_name.as_str();
         policy.restart_policy == "RestartContainer"
             && RESIZABLE.contains(&name)
-            && amounts(container.resources.as_ref(), name) != amounts(Some(actual), name)
+            && amounts(Some(&allocated), name) != amounts(Some(actual), name)
     })
 }
 

@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod, ResourceRequir
 use serde_json::Value;
 
 use super::state::{DEFERRED, IN_PROGRESS, INFEASIBLE, PENDING, PendingResize, may_be_resized, stored_condition};
-use crate::pod::{containers, resources};
+use crate::pod::{containers, pod_level, resources};
 use shoal_kube::json;
 use shoal_model::Quantity;
 
@@ -18,6 +18,8 @@ pub const RESIZABLE: [&str; 2] = ["cpu", "memory"];
 pub struct PodAllocation {
     /// By container name.
     pub resources: BTreeMap<String, ResourceRequirements>,
+    /// The pod-level resources, which may be empty. `None` if they are those of the spec.
+    pub pod_level: Option<ResourceRequirements>,
     /// Why the spec is not allocated.
     pub pending: PendingResize,
 }
@@ -26,7 +28,8 @@ impl PodAllocation {
     /// The resources of `granted`, if `desired` has others. The node has yet to evaluate them.
     pub fn before_resize(granted: &Pod, desired: &Pod) -> Option<Self> {
         let own = |container: &Container| (container.name.clone(), container.resources.clone().unwrap_or_default());
-        Self::unless_desired(containers::slots(granted).map(|slot| own(slot.container)).collect(), desired)
+        let resources = containers::slots(granted).map(|slot| own(slot.container)).collect();
+        Self::unless_desired(resources, Some(pod_level::of(granted).cloned().unwrap_or_default()), desired)
     }
 
     /// Recovers the allocation from the status, for a pod that this process sees for the first time.
@@ -40,7 +43,8 @@ impl PodAllocation {
         }
         // `allocatedResources` has no limits, so the actual resources stand in for the allocation.
         let own = |status: &ContainerStatus| (status.name.clone(), status.resources.clone().unwrap_or_default());
-        let mut allocation = Self::unless_desired(reported(pod).map(own).collect(), pod)?;
+        let pod_level = pod_level::reported(pod).filter(|_| may_be_resized(generation));
+        let mut allocation = Self::unless_desired(reported(pod).map(own).collect(), pod_level, pod)?;
         if let Some(stored) = stored_condition(pod, PENDING).filter(|stored| stored.observed_generation == generation) {
             allocation.pending.reason =
                 if stored.reason.as_deref() == Some(INFEASIBLE) { INFEASIBLE } else { DEFERRED };
@@ -51,27 +55,40 @@ impl PodAllocation {
         (resources::qos_class(&allocation.apply(pod)) == resources::qos_class(pod)).then_some(allocation)
     }
 
-    fn unless_desired(resources: BTreeMap<String, ResourceRequirements>, desired: &Pod) -> Option<Self> {
+    fn unless_desired(
+        resources: BTreeMap<String, ResourceRequirements>,
+        pod_level: Option<ResourceRequirements>,
+        desired: &Pod,
+    ) -> Option<Self> {
         let pending =
             PendingResize { reason: DEFERRED, message: "Node is evaluating the resize".into(), generation: 0 };
-        let allocation = Self { resources, pending };
+        let allocation = Self { resources, pod_level, pending };
         (!allocation.is_desired(desired)).then_some(allocation)
     }
 
     /// Whether the spec of `pod` requests exactly this allocation.
     pub fn is_desired(&self, pod: &Pod) -> bool {
-        containers::slots(pod).all(|slot| {
+        let has_containers = containers::slots(pod).all(|slot| {
             self.resources.get(slot.name()).is_none_or(|own| is_same(Some(own), slot.container.resources.as_ref()))
-        })
+        });
+        has_containers && self.pod_level.as_ref().is_none_or(|own| is_same(Some(own), pod_level::of(pod)))
     }
 
     /// The pod with this allocation in its spec.
     pub fn apply(&self, pod: &Pod) -> Pod {
-        with_resources(pod, |name| self.resources.get(name))
+        let mut pod = with_resources(pod, |name| self.resources.get(name));
+        if let Some(own) = &self.pod_level {
+            pod_level::replace(&mut pod, Some(own));
+        }
+        pod
     }
 
     /// Like [`Self::apply`], for a pod as JSON.
     pub fn apply_to_json(&self, pod: &mut Value) {
+        let pod_level = self.pod_level.as_ref().and_then(|own| serde_json::to_value(own).ok());
+        if let Some((spec, own)) = pod.get_mut("spec").zip(pod_level) {
+            json::set(spec, "resources", own);
+        }
         for list in ["/spec/initContainers", "/spec/containers"] {
             for container in pod.pointer_mut(list).and_then(Value::as_array_mut).into_iter().flatten() {
                 let own = self.resources.get(json::text(container, "/name"));

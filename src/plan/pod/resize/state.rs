@@ -24,6 +24,10 @@ pub struct ResizeState {
     pub progress: Option<ResizeProgress>,
     /// The attempt and the actual resources of the containers that were created before the current allocation.
     pub actual: BTreeMap<String, (u32, ResourceRequirements)>,
+    /// For each entry of `actual`, the pod-level resources from which that container has inherited its limits.
+    pub inherited_from: BTreeMap<String, Option<ResourceRequirements>>,
+    /// Set if an earlier release started the pod without its pod-level resources. They are then never allocated.
+    pub ignores_pod_level: bool,
 }
 
 /// A resize that the node has not granted.

@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::{
 
 use super::super::backoff::go_seconds;
 use super::super::containers::{self, ContainerSlot, Role, StartDecision};
+use super::super::image_volumes::state::explain_wait;
 use super::super::observed::{ActionFailure, ContainerView, IncarnationPhase, Observed, Terminated};
 use super::super::probe::ProbeKind;
 use super::{printed_name, time};
@@ -52,7 +53,7 @@ fn one(
         ready: is_ready(slot, view),
         started: Some(containers::is_started(container, view)),
         restart_count: i32::try_from(current.map_or(view.first_attempt, |current| current.attempt)).unwrap_or(i32::MAX),
-        state: Some(state),
+        state: Some(explain_wait(state, container, &observed.volume_images)),
         last_state: Some(last.map(terminated).unwrap_or_default()),
         allocated_resources: resources.as_ref().and_then(|resources| resources.requests.clone()),
         resources: observed.actual_resources(slot.name()).cloned().or(resources),
