@@ -19,6 +19,7 @@ mod cluster {
     pub mod pods;
     pub mod python;
     pub mod scheduling;
+    pub mod storage_migration;
     pub mod tutorial;
     pub mod users;
     pub mod volume_drivers;

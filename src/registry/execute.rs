@@ -65,7 +65,7 @@ impl Registry {
                     self.replace(caller, &self.as_stored(&catalog, &key, subresource)?, body, &options).await.map(Some)
                 }
                 Command::Patch { key, subresource, body } => {
-                    let place = self.as_stored(&catalog, &key, subresource)?;
+                    let place = self.patch_target(caller, &catalog, &key, subresource)?;
                     let written = match subresource {
                         Some("scale") => self.patch_scale(caller, &place, PatchKind::Merge, &body, &options).await?,
                         _ => self.patch(caller, &place, PatchKind::Merge, &body, &options).await?,
@@ -117,6 +117,18 @@ impl Registry {
             custom.versioning.rows().iter().find(|row| row.is_version_of(&record.value))
         });
         Ok(own.map_or(place, |row| ResourceRef { resource: row, ..place }))
+    }
+
+    /// Only the migrator's patches convert an object to its storage version.
+    fn patch_target<'p>(
+        &self,
+        caller: &Caller,
+        catalog: &'p Catalog,
+        key: &'p ObjectKey,
+        subresource: Option<&'p str>,
+    ) -> Result<ResourceRef<'p>, Status> {
+        let is_migrator = caller.identity.manager_name() == shoal_plan::rights::controllers::STORAGE_MIGRATOR;
+        if is_migrator { place(catalog, key, subresource) } else { self.as_stored(catalog, key, subresource) }
     }
 
     fn check_not_paused(&self, caller: &Caller) -> Result<(), Status> {

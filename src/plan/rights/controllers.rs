@@ -19,6 +19,8 @@ const TABLE: &str = include_str!("controllers.txt");
 pub const CONTROLLER_PREFIX: &str = "system:controller:";
 /// The name of the controller of CustomResourceDefinitions.
 pub const CRD_CONTROLLER: &str = "customresourcedefinition-controller";
+/// The name of the controller of StorageVersionMigrations.
+pub const STORAGE_MIGRATOR: &str = "storage-version-migrator-controller";
 
 /// By the actor's name: its rules, each with the namespace that it is limited to, or an empty one.
 static RULES: LazyLock<BTreeMap<String, Vec<(String, PolicyRule)>>> = LazyLock::new(|| {
