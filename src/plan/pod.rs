@@ -12,6 +12,7 @@ pub mod action;
 pub mod adopt;
 pub mod backoff;
 pub mod build;
+pub mod certificate;
 pub mod claims;
 pub mod compute;
 pub mod containers;
@@ -40,6 +41,7 @@ pub mod runtime_spec;
 pub mod security;
 pub mod shutdown;
 pub mod status;
+pub mod trust_bundle;
 
 #[cfg(test)]
 mod tests;

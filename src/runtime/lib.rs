@@ -27,6 +27,7 @@ pub mod network;
 pub mod nft;
 pub mod oci;
 mod pause;
+pub mod pod_key;
 pub mod probe;
 pub mod seccomp;
 pub mod shim;

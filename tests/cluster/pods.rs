@@ -7,6 +7,7 @@
 //! node, its runtime and its machine; `pressure` real scarcity.
 
 mod account;
+mod certificates;
 mod churn;
 mod claims;
 mod confinement;

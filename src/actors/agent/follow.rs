@@ -39,6 +39,7 @@ pub async fn run(gate: StateGate, agent: ActorRef<Message>) {
 /// Whether the agent looks at an object of this kind at all.
 fn concerns(record: &Record) -> bool {
     [id::PODS, id::CONFIG_MAPS, id::SECRETS, id::NODES].iter().any(|one| record.key.is(*one))
+        || shoal_plan::pod::files::is_source(&record.key)
 }
 
 /// Sends, and waits until it is taken in; false where the agent has ended.

@@ -175,8 +175,8 @@ impl Roster {
         if restore::is_mark(key) && change.kind == ChangeKind::Deleted {
             self.sweep();
         }
-        // A batch brings whatever was committed together; pods are made from these two.
-        if !key.is(id::CONFIG_MAPS) && !key.is(id::SECRETS) {
+        // A batch brings whatever was committed together.
+        if !shoal_plan::pod::files::is_source(key) {
             return Ok(());
         }
         self.refresh(Some(key));
@@ -185,7 +185,9 @@ impl Roster {
 
     /// An object that pods of its namespace may be made from has changed; `None`: any may have.
     fn refresh(&self, key: Option<&ObjectKey>) {
-        let concerned = |entry: &&Entry| key.is_none_or(|key| entry.object.key.namespace == key.namespace);
+        let concerned = |entry: &&Entry| {
+            key.is_none_or(|key| key.namespace.is_empty() || entry.object.key.namespace == key.namespace)
+        };
         for actor in self.pods.values().filter(concerned).filter_map(|entry| entry.actor.as_ref()) {
             let _ = actor.cast(pod::PodMessage::Refresh(key.cloned()));
         }

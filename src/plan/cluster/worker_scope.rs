@@ -17,7 +17,8 @@ use shoal_model::{ObjectKey, ResourceId};
 /// Where Ingresses are: on every node for which [`serves_ingress`]. No node has this name.
 pub const INGRESS_NODES: &str = "*";
 /// Shared as they are.
-const WHOLE: [ResourceId; 6] = [
+const WHOLE: [ResourceId; 7] = [
+    id::CLUSTER_TRUST_BUNDLES,
     id::SERVICES,
     id::ENDPOINT_SLICES,
     id::NETWORK_POLICIES,
@@ -58,6 +59,7 @@ pub fn audience(key: &ObjectKey, stored: &[u8]) -> Audience {
         _ if key.is(id::NODES) => (Some(peer_node(key, &read(stored))), None),
         _ if key.is(id::NAMESPACES) => (Some(labelled("Namespace", key, &read(stored), json!({}))), None),
         _ if key.is(id::VOLUME_ATTACHMENTS) => (None, bound(&read(stored))),
+        _ if key.is(id::POD_CERTIFICATE_REQUESTS) => (None, bound(&read(stored))),
         _ if key.is(id::INGRESSES) => (None, Some(INGRESS_NODES.to_owned())),
         _ if key.is(id::PERSISTENT_VOLUMES) => {
             let spec = PersistentVolumeSpec::from_value(at(&read(stored), "/spec")).ok();

@@ -28,16 +28,27 @@ pub struct File {
 /// Files by their path inside the volume.
 pub type Files = BTreeMap<String, File>;
 
-/// Whether `volume` is made from the config map or secret at `key`, which is of its pod's namespace.
+/// Whether `volume` may be made from the object at `key`, which is cluster-scoped or in its pod's namespace.
 pub fn refers_to(volume: &Volume, key: &ObjectKey) -> bool {
     let is_it = |name: &String| *name == *key.name;
     if key.is(shoal_kube::resource::id::CONFIG_MAPS) {
         let projected = projections(volume).filter_map(|source| Some(&source.config_map.as_ref()?.name));
         volume.config_map.iter().map(|source| &source.name).chain(projected).any(is_it)
+    } else if key.is(shoal_kube::resource::id::CLUSTER_TRUST_BUNDLES) {
+        let mut bundles = projections(volume).filter_map(|source| source.cluster_trust_bundle.as_ref());
+        bundles.any(|source| super::trust_bundle::may_select(source, &key.name))
+    } else if key.is(shoal_kube::resource::id::POD_CERTIFICATE_REQUESTS) {
+        projections(volume).any(|source| source.pod_certificate.is_some())
     } else {
         let projected = projections(volume).filter_map(|source| Some(&source.secret.as_ref()?.name));
         volume.secret.iter().filter_map(|source| source.secret_name.as_ref()).chain(projected).any(is_it)
     }
+}
+
+/// Whether volumes can be made from objects of the resource of `key`.
+pub fn is_source(key: &ObjectKey) -> bool {
+    use shoal_kube::resource::id;
+    [id::CONFIG_MAPS, id::SECRETS, id::CLUSTER_TRUST_BUNDLES, id::POD_CERTIFICATE_REQUESTS].iter().any(|one| key.is(*one))
 }
 
 /// Whether the volume is made from objects.
@@ -121,13 +132,13 @@ fn project(
         let seconds = token.expiration_seconds.unwrap_or(TOKEN_SECONDS);
         let text = facts.sources.token(token.audience.as_deref().unwrap_or_default(), seconds)?;
         out.insert(token.path.clone(), token_file(facts.pod, text, mode));
-        return Ok(());
     }
-    Err("this kind of projected source is not supported".to_owned())
+    // The agent adds the files of `clusterTrustBundle` and `podCertificate` sources.
+    Ok(())
 }
 
 /// A token is private where the pod says who reads it: by `fsGroup`, or by one user for all containers.
-fn token_file(pod: &Pod, token: String, mode: Option<i32>) -> File {
+pub fn token_file(pod: &Pod, token: String, mode: Option<i32>) -> File {
     let context = pod.spec.as_ref().and_then(|spec| spec.security_context.as_ref());
     let mut users = containers::slots(pod).map(|slot| {
         let own = slot.container.security_context.as_ref().and_then(|own| own.run_as_user);

@@ -147,6 +147,18 @@ impl Volumes for DiskVolumes {
         self.in_turn(pod_uid, "cannot read a file in the pod's directory".to_owned(), read).await
     }
 
+    async fn write_secret(&self, pod_uid: &str, name: &str, bytes: Vec<u8>) -> Result<(), Error> {
+        let name = name.to_owned();
+        let write = move |path: &Path| super::secret_files::write(&Pod::open(path)?.path, &name, &bytes);
+        self.in_turn(pod_uid, "cannot save the pod's keys".to_owned(), write).await
+    }
+
+    async fn read_secret(&self, pod_uid: &str, name: &str) -> Result<Option<Vec<u8>>, Error> {
+        let name = name.to_owned();
+        let read = move |path: &Path| super::secret_files::read(path, &name);
+        self.in_turn(pod_uid, "cannot read the pod's keys".to_owned(), read).await
+    }
+
     async fn sub_path(&self, pod_uid: &str, part: &SubPath) -> Result<PathBuf, Error> {
         let what = format!("failed to prepare subPath {}", part.path.display());
         let part = part.clone();

@@ -30,6 +30,7 @@ pub struct HollowVolumes {
 struct Pod {
     volumes: BTreeMap<String, VolumeKind>,
     files: BTreeMap<String, PayloadFile>,
+    secrets: BTreeMap<String, Vec<u8>>,
 }
 
 impl HollowVolumes {
@@ -91,6 +92,15 @@ impl Volumes for HollowVolumes {
         let bytes = pods.get(pod_uid).and_then(|pod| pod.files.get(name)).map(|file| file.bytes.as_slice());
         let bytes = bytes.unwrap_or_default();
         Ok(bytes.iter().skip(bytes.len().saturating_sub(limit)).copied().collect())
+    }
+
+    async fn write_secret(&self, pod_uid: &str, name: &str, bytes: Vec<u8>) -> Result<(), Error> {
+        self.pods.lock().entry(pod_uid.to_owned()).or_default().secrets.insert(name.to_owned(), bytes);
+        Ok(())
+    }
+
+    async fn read_secret(&self, pod_uid: &str, name: &str) -> Result<Option<Vec<u8>>, Error> {
+        Ok(self.pods.lock().get(pod_uid).and_then(|pod| pod.secrets.get(name).cloned()))
     }
 
     async fn sub_path(&self, _: &str, part: &SubPath) -> Result<PathBuf, Error> {

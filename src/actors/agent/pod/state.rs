@@ -212,6 +212,9 @@ impl PodState {
     /// A config map or secret has changed (any may have where `key` is `None`): volumes made from it are brought up to
     /// date, and what waited for one is tried again.
     pub fn refresh(&mut self, key: Option<&ObjectKey>) {
+        if key.is_some_and(|key| pod::certificate::is_request_of_another_pod(key, self.object.uid())) {
+            return;
+        }
         let pod = &self.pod;
         if key.is_none_or(|key| pod::env::refers_to(pod, key)) {
             self.observed.environment_changed();

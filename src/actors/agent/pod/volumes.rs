@@ -49,7 +49,12 @@ async fn mount(site: &PodContext, name: &str) -> Result<MountedVolume, Error> {
     let parts = &site.parts;
     let tokens = parts.tokens.of_volume(&parts.node.name, &*parts.clock, &site.pod, volume).await;
     let (tokens, refresh_at) = tokens.map_err(Error::Config)?;
-    let wanted = spec::volume(site, volume, &tokens).map_err(Error::Config)?;
+    let (certificates, check_at) = super::certificates::project(site, volume).await.map_err(Error::Config)?;
+    let refresh_at = refresh_at.into_iter().chain(check_at).min();
+    let mut wanted = spec::volume(site, volume, &tokens).map_err(Error::Config)?;
+    if let shoal_runtime::volume::VolumeKind::Files { files, .. } = &mut wanted.kind {
+        files.extend(certificates);
+    }
     Ok(MountedVolume { refresh_at, ..ephemeral(site, wanted).await? })
 }
 
