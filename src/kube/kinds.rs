@@ -9,9 +9,11 @@ mod apps;
 mod autoscaling;
 mod batch;
 mod certificate_signing_request;
+mod cluster_trust_bundle;
 mod core;
 mod custom;
 mod custom_resource_definition;
+mod definition_columns;
 mod definition_rules;
 mod devices;
 mod endpoint_slice;
@@ -20,12 +22,14 @@ mod flow_control;
 mod lease;
 mod networking;
 mod plain;
+mod pod_certificate_request;
 mod pod_disruption_budget;
 mod priority_class;
 mod rbac;
 mod reviews;
 mod runtime_class;
 mod storage;
+mod storage_version_migration;
 
 use std::sync::Arc;
 
@@ -192,6 +196,8 @@ const KINDS: &[fn() -> Resource] = &[
     batch::cron_job::kind,
     batch::job::kind,
     certificate_signing_request::kind,
+    cluster_trust_bundle::kind,
+    pod_certificate_request::kind,
     networking::ingress_class::kind,
     networking::ingress::kind,
     networking::ip_address::kind,
@@ -225,6 +231,7 @@ const KINDS: &[fn() -> Resource] = &[
     devices::resource_slice::kind,
     flow_control::flow_schema::kind,
     flow_control::priority_level_configuration::kind,
+    storage_version_migration::kind,
 ];
 
 pub(crate) fn built_in() -> Vec<Arc<Resource>> {

@@ -362,6 +362,10 @@ pub mod id {
     pub const CRON_JOBS: ResourceId = ResourceId::new("batch", "cronjobs");
     pub const CERTIFICATE_SIGNING_REQUESTS: ResourceId =
         ResourceId::new("certificates.k8s.io", "certificatesigningrequests");
+    pub const CLUSTER_TRUST_BUNDLES: ResourceId = ResourceId::new("certificates.k8s.io", "clustertrustbundles");
+    pub const POD_CERTIFICATE_REQUESTS: ResourceId = ResourceId::new("certificates.k8s.io", "podcertificaterequests");
+    pub const STORAGE_VERSION_MIGRATIONS: ResourceId =
+        ResourceId::new("storagemigration.k8s.io", "storageversionmigrations");
     pub const RESOURCE_SLICES: ResourceId = ResourceId::new("resource.k8s.io", "resourceslices");
     pub const TOKEN_REVIEWS: ResourceId = ResourceId::new("authentication.k8s.io", "tokenreviews");
     pub const SUBJECT_ACCESS_REVIEWS: ResourceId = ResourceId::new("authorization.k8s.io", "subjectaccessreviews");

@@ -218,6 +218,13 @@ pub(crate) fn carry_metadata_field(old: &Value, new: &mut Value, field: &str) {
     }
 }
 
+/// Keeps the metadata that a status update cannot change, like `ResetObjectMetaForStatus` in Kubernetes.
+pub(crate) fn carry_user_metadata(old: &Value, new: &mut Value) {
+    for field in ["labels", "annotations", "finalizers", "ownerReferences"] {
+        carry_metadata_field(old, new, field);
+    }
+}
+
 /// Gives the next version a field that is below a part of the last one.
 pub(crate) fn carry_field_in(old: &Value, new: &mut Value, part: &str, field: &str) {
     let Some(object) = new.as_object_mut() else { return };

@@ -5,6 +5,7 @@
 
 mod failures;
 mod inputs;
+mod level;
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -23,6 +24,7 @@ use shoal_model::{ObjectKey, ResourceId, ResourceName, Revision};
 
 pub use failures::{DeclaredDead, SilentNodes};
 pub use inputs::Input;
+pub use level::NewResourcesServed;
 
 /// What a worker has in place of objects that are not its own.
 #[derive(Debug, Default, Clone)]

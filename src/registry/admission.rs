@@ -29,6 +29,7 @@ mod lifecycle;
 mod limit_range;
 mod lookup;
 pub mod metrics;
+mod node_certificates;
 mod node_restriction;
 mod node_taint;
 mod own_objects;
@@ -40,9 +41,11 @@ mod priority;
 mod projection;
 mod qos_class;
 mod request;
+mod resource_level;
 mod resource_quota;
 mod runtime_class;
 mod service_account;
+mod signer_access;
 mod sleep_state;
 mod storage;
 mod subject_restriction;
@@ -79,6 +82,7 @@ pub fn standard(
 ) -> AdmissionChain {
     let chain = AdmissionChain::default();
     let webhook = chain.authorization_webhook().clone();
+    let signers = approval::CertificateApproval { objects: Arc::clone(&objects), webhook: webhook.clone() };
     chain
         .with_plugin(node_restriction::NodeRestriction)
         .with_plugin(own_objects::OwnObjects)
@@ -103,7 +107,10 @@ pub fn standard(
         .with_plugin(pod_resize::PodResizeValidator)
         .with_plugin(pod_security::PodSecurity::new(Arc::clone(&objects)))
         .with_plugin(conversion_level::ConversionLevel)
-        .with_plugin(approval::CertificateApproval { objects: Arc::clone(&objects), webhook: webhook.clone() })
+        .with_plugin(resource_level::ResourceLevel)
+        .with_plugin(signers.clone())
+        .with_plugin(signer_access::PodCertificateSigning(signers.clone()))
+        .with_plugin(signer_access::ClusterTrustBundleAttest(signers))
         .with_plugin(subject_restriction::CertificateSubjectRestriction)
         .with_plugin(device_access::DeviceAdminAccess)
         .with_plugin(policy::PolicyParamAccess::new(&objects, webhook.clone()))

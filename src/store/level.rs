@@ -8,7 +8,7 @@ use super::raft::LogCommand;
 use super::{Error, Store};
 
 /// The level of this release; 1 is the first that has one.
-pub const OWN: u32 = CONVERSION_WEBHOOKS;
+pub const OWN: u32 = KUBERNETES_1_37;
 /// From here on the state has a running digest; see [`super::digest`].
 pub const DIGEST: u32 = 2;
 /// From here on transactions may expect [`Expect::NotTerminating`](super::Expect::NotTerminating).
@@ -29,6 +29,9 @@ pub const TOKEN_KEYS: u32 = 8;
 /// From here on a CustomResourceDefinition may serve several versions through a conversion webhook. Older replicas
 /// would not call it, and would store objects without the fields that it renames.
 pub const CONVERSION_WEBHOOKS: u32 = 9;
+/// From here on the store may hold objects of the kinds that Kubernetes 1.37 added. Older replicas would not send them
+/// to workers, or delete them with their namespace.
+pub const KUBERNETES_1_37: u32 = 10;
 
 /// What this process can do. Builds for tests may be told of less: an older release then meets a newer cluster.
 pub fn able() -> u32 {

@@ -10,12 +10,14 @@ pub(super) const IDENTITY: [&str; 8] =
     ["creationTimestamp", "generation", "managedFields", "name", "namespace", "resourceVersion", "selfLink", "uid"];
 
 /// Built-in kinds whose status subresource cannot change metadata. No custom resource's can.
-const STATUS_WITHOUT_METADATA: [&str; 7] = [
+const STATUS_WITHOUT_METADATA: &[&str] = &[
     "APIService",
     "FlowSchema",
+    "PodCertificateRequest",
     "PriorityLevelConfiguration",
     "ResourceClaim",
     "ServiceCIDR",
+    "StorageVersionMigration",
     "ValidatingAdmissionPolicy",
     "VolumeAttachment",
 ];

@@ -9,7 +9,7 @@ use super::authorization_webhook::AuthorizationWebhook;
 use super::plugin::Admission;
 use super::request::{AdmissionRequest, Operation};
 use crate::authz::{ALL_FIELDS, Named, RequestAttributes};
-use crate::identity::MASTERS;
+use crate::identity::{Identity, MASTERS};
 use shoal_kube::json::{at, text};
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
@@ -19,6 +19,7 @@ use shoal_view::ObjectCache;
 const GROUP: &str = "certificates.k8s.io";
 
 /// See the module.
+#[derive(Clone)]
 pub struct CertificateApproval {
     /// The roles and bindings as they are.
     pub objects: Arc<ObjectCache>,
@@ -45,8 +46,19 @@ impl Admission for CertificateApproval {
         // `CertificateSigning` in Kubernetes ignores a status update that changes only metadata.
         let is_unchanged = |old: &Value| at(old, "/status") == at(object, "/status");
         let signs_nothing = verb == "sign" && request.old.is_some_and(is_unchanged);
-        if signs_nothing || identity.is_controller() || identity.is_in(MASTERS) {
+        if signs_nothing || self.allows(identity, verb, signer).await {
             return Ok(());
+        }
+        let why = format!("user not permitted to {verb} requests with signerName {signer:?}");
+        Err(request.forbidden(object, &why))
+    }
+}
+
+impl CertificateApproval {
+    /// Whether `identity` may use `verb` on `signer`, or on all signers of its domain.
+    pub(super) async fn allows(&self, identity: &Identity, verb: &str, signer: &str) -> bool {
+        if identity.is_controller() || identity.is_in(MASTERS) {
+            return true;
         }
         let rights = self.objects.snapshot().projection::<Rights>();
         let domain = format!("{}/*", signer.split('/').next().unwrap_or_default());
@@ -56,14 +68,13 @@ impl Admission for CertificateApproval {
             RequestAttributes { identity, verb, path: "", object: Some(named) }
         });
         if actions.iter().any(|action| rights.allow(&identity.user, identity.each_group(), action.access())) {
-            return Ok(());
+            return true;
         }
         for action in &actions {
             if self.webhook.allows(action).await {
-                return Ok(());
+                return true;
             }
         }
-        let why = format!("user not permitted to {verb} requests with signerName {signer:?}");
-        Err(request.forbidden(object, &why))
+        false
     }
 }

@@ -126,6 +126,9 @@ fn check(node: &str, request: &AdmissionRequest<'_>, object: &Value) -> Result<(
                 .and_then(|()| demand(own, || "a node's Lease must be in the namespace kube-node-lease".into()))
         }
         (id::CSI_NODES, None, Operation::Create | Operation::Update, _) => itself(node, request.name),
+        (id::POD_CERTIFICATE_REQUESTS, None, Operation::Create, _) => {
+            super::node_certificates::check_request(node, request, object)
+        }
         // The token issuer checks that a node's token is bound to one of its pods.
         (id::SERVICE_ACCOUNTS, Some("token"), Operation::Create, _)
         | (id::EVENTS | id::EVENTS_V1, None, Operation::Create | Operation::Update, _) => Ok(()),

@@ -66,6 +66,12 @@ pub fn decide(node: &str, verb: &str, object: &Named<'_>, objects: &Snapshot) ->
             let named = references::is_named(objects, node, resource.id, (object.namespace, object.name));
             (named, "no pod bound to this node uses this ServiceAccount")
         }
+        (id::CLUSTER_TRUST_BUNDLES, "", "get" | "list" | "watch") | (id::POD_CERTIFICATE_REQUESTS, "", "create") => {
+            (true, "")
+        }
+        (id::POD_CERTIFICATE_REQUESTS, "", "get" | "list" | "watch") => {
+            (is_own_request(node, verb, object, objects), "a node can read only its own PodCertificateRequests")
+        }
         (id::CSI_NODES, "", "create") => (true, ""),
         (id::CSI_NODES, "", "get" | "update" | "patch") => (own, "a node can access only its own CSINode"),
         (id::LEASES, "", "create") => {
@@ -78,6 +84,14 @@ pub fn decide(node: &str, verb: &str, object: &Named<'_>, objects: &Snapshot) ->
         _ => (false, ""),
     };
     if may { Ok(()) } else { Err(why.to_owned()) }
+}
+
+fn is_own_request(node: &str, verb: &str, request: &Named<'_>, objects: &Snapshot) -> bool {
+    if verb != "get" {
+        return request.selects("spec.nodeName", node);
+    }
+    let found = objects.get(&ObjectKey::new(id::POD_CERTIFICATE_REQUESTS, request.namespace, request.name));
+    found.and_then(|found| found.value().ok()).is_some_and(|found| shoal_kube::json::text(&found, "/spec/nodeName") == node)
 }
 
 /// Whether a pod is bound to the node.

@@ -10,7 +10,7 @@ use shoal_kube::resource::id;
 use shoal_plan::Snapshot;
 use shoal_plan::cluster::failure_policy::FailurePolicy;
 use shoal_plan::cluster::settings::LiveValues;
-use shoal_plan::snapshot::{Input, SilentNodes};
+use shoal_plan::snapshot::{Input, NewResourcesServed, SilentNodes};
 use shoal_store as store;
 
 impl ObjectCache {
@@ -49,7 +49,12 @@ impl ObjectCache {
 
     /// Enables the failure policy once the cluster has reached its feature level. All Nodes then count as changed.
     pub fn observe_level(&self, level: u32) {
-        if level < store::level::FAILURE_POLICY || self.snapshot().failure_policy().is_some() {
+        let known = self.snapshot();
+        if level >= store::level::KUBERNETES_1_37 && known.input::<NewResourcesServed>().is_none() {
+            // The publisher of the cluster's ClusterTrustBundle watches one of these.
+            self.set_input(NewResourcesServed, |all| all.list(id::CONFIG_MAPS, Some("kube-system")).cloned().collect());
+        }
+        if level < store::level::FAILURE_POLICY || known.failure_policy().is_some() {
             return;
         }
         let nodes: Vec<ChangedObject> = self.change(|snapshot| {

@@ -28,6 +28,7 @@ mod nodes;
 mod objects;
 mod own_writers;
 mod pattern_limits;
+mod pod_certificates;
 mod pod_resize;
 mod pod_security;
 mod policies;

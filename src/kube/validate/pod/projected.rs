@@ -5,13 +5,14 @@ use std::collections::BTreeSet;
 use super::volumes::{downward_api, keys};
 use crate::validate::causes::{Causes, Limit};
 use crate::validate::field::Field;
-use crate::validate::syntax;
+use crate::validate::{pod_certificate, selector, syntax, trust_bundle};
 
 /// A token must live as long, and may not live longer, in seconds.
 const TOKEN_SECONDS_MIN: i64 = 600;
 const TOKEN_SECONDS_MAX: i64 = 1 << 32;
 
-const KINDS: [&str; 4] = ["secret", "configMap", "downwardAPI", "serviceAccountToken"];
+const KINDS: [&str; 6] =
+    ["secret", "configMap", "downwardAPI", "serviceAccountToken", "clusterTrustBundle", "podCertificate"];
 
 /// All sources of a volume.
 pub fn sources(volume: &Field, found: &mut Causes) {
@@ -26,7 +27,18 @@ pub fn sources(volume: &Field, found: &mut Causes) {
                     keys(&projection, found);
                 }
                 "downwardAPI" => downward_api(&projection, found),
+                "clusterTrustBundle" => {
+                    trust_bundle::projection(&projection, found);
+                    selector::selector(&projection.get("labelSelector"), found);
+                }
+                "podCertificate" => pod_certificate::projection(&projection, found),
                 _ => token(volume, &projection, found),
+            }
+            let own = pod_certificate::PATHS.into_iter().chain((*kind == "clusterTrustBundle").then_some("path"));
+            for path in own.map(|name| projection.get(name).text()) {
+                if !path.is_empty() && !paths.insert(path) {
+                    found.invalid_as(volume, path, "conflicting duplicate paths");
+                }
             }
             let named = projection.get("name");
             let items = projection.get("items");

@@ -1,0 +1,9 @@
+//! The feature level as an input of the planners.
+
+use super::inputs::Input;
+
+/// Present once every replica serves the resources of Kubernetes 1.37. Until then, the API rejects their objects.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct NewResourcesServed;
+
+impl Input for NewResourcesServed {}
