@@ -2,6 +2,7 @@
 
 pub(crate) mod answer;
 pub(crate) mod compress;
+pub(crate) mod compress_watch;
 pub(crate) mod format;
 pub(crate) mod media;
 pub mod negotiate;

@@ -10,6 +10,7 @@ use http::header::{ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_LENGTH, HeaderValu
 use http::{HeaderMap, Response};
 use http_body_util::{BodyExt, BodyStream};
 
+use super::compress_watch::{self, StreamingList};
 use crate::request::body::{self, Body};
 use crate::request::headers::header;
 use crate::request::peer::Peer;
@@ -31,18 +32,20 @@ pub fn wanted(headers: &HeaderMap, peer: &Peer) -> bool {
     !peer.is_near() && offers.into_iter().any(|offer| offer == "gzip" || offer.starts_with("gzip;"))
 }
 
-/// Compresses an answer that is large; others, and streams that wait, stay as they are.
+/// Compresses a large response or a streaming list. Other responses and streams are unchanged.
 pub fn compressed(response: Response<Body>) -> Response<Body> {
     let is_finite = response.extensions().get::<Finite>().is_some();
     let large = http_body::Body::size_hint(response.body()).exact().map_or(is_finite, |length| length > MIN_BYTES);
-    if !large || response.headers().contains_key(CONTENT_ENCODING) {
+    let is_streaming_list = response.extensions().get::<StreamingList>().is_some();
+    if !(large || is_streaming_list) || response.headers().contains_key(CONTENT_ENCODING) {
         return response;
     }
     let (mut parts, body) = response.into_parts();
     parts.headers.remove(CONTENT_LENGTH);
     parts.headers.insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
     parts.headers.append(VARY, HeaderValue::from_static("accept-encoding"));
-    Response::from_parts(parts, body::stream(gzip(body)))
+    let body = if is_streaming_list { body::stream(compress_watch::gzip(body)) } else { body::stream(gzip(body)) };
+    Response::from_parts(parts, body)
 }
 
 fn gzip(body: Body) -> impl futures::Stream<Item = std::io::Result<Bytes>> + Send {

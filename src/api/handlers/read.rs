@@ -9,6 +9,7 @@ use bytes::Bytes;
 use super::components;
 use super::streams::{OpenStreams, StreamHold};
 use crate::codec::answer::{self, ApiResponse, Payload};
+use crate::codec::compress_watch::StreamingList;
 use crate::codec::negotiate::{Accepted, Encoding};
 use crate::codec::protobuf::{self, ProtobufCache};
 use crate::codec::shapes::TableOptions;
@@ -107,7 +108,11 @@ pub async fn watch(
         let _held = &share;
         line
     });
-    Ok(ApiResponse::ok(Payload::Whole(answer::typed(media, body::stream(lines)))).warn(stale))
+    let mut response = answer::typed(media, body::stream(lines));
+    if options.initial_events == Some(true) {
+        response.extensions_mut().insert(StreamingList);
+    }
+    Ok(ApiResponse::ok(Payload::Whole(response)).warn(stale))
 }
 
 fn timeout(options: &WatchOptions, entropy: &dyn Entropy) -> Duration {

@@ -91,6 +91,39 @@ async fn large_answers_are_compressed_for_clients_elsewhere_that_ask_for_it() {
     }
 }
 
+#[tokio::test]
+async fn streaming_list_is_compressed_without_delaying_events() {
+    const PATH: &str = "/api/v1/namespaces/default/configmaps";
+    let api = TestApi::start().await;
+    let client = Some(ConnectionOrigin { address: ([192, 0, 2, 1], 1).into(), via: None });
+    let peer = Peer { client, ..Peer::local(Identity::admin()) };
+    let request = |query: &str| {
+        Request::get(format!("{PATH}?watch=1{query}")).header("accept-encoding", "gzip").body(body::empty()).unwrap()
+    };
+    assert!(!api.service.call(request(""), &peer).await.headers().contains_key("content-encoding"));
+    let response = api.service.call(request("&sendInitialEvents=true&resourceVersionMatch=NotOlderThan"), &peer).await;
+    assert_eq!(response.headers()["content-encoding"], "gzip");
+
+    let mut body = response.into_body();
+    let mut decoder = flate2::write::GzDecoder::new(Vec::new());
+    for (name, size) in [("a", 100_000), ("b", 1), ("c", 100_000)] {
+        let data = json!({ "k": "x".repeat(size) });
+        api.ok("POST", PATH, json!({ "metadata": { "name": name }, "data": data })).await;
+        let mut received = 0;
+        while !decoder.get_ref().ends_with(b"\n") {
+            let chunk = body.frame().await.unwrap().unwrap().into_data().unwrap();
+            received += chunk.len();
+            std::io::Write::write_all(&mut decoder, &chunk).unwrap();
+            std::io::Write::flush(&mut decoder).unwrap();
+        }
+        let event: Value = serde_json::from_slice(&std::mem::take(decoder.get_mut())).unwrap();
+        assert!(event["object"]["data"] == data && received < 10_000, "{name}: {received} bytes");
+    }
+    api.service.stop.cancel();
+    std::io::Write::write_all(&mut decoder, &body.collect().await.unwrap().to_bytes()).unwrap();
+    assert_eq!(decoder.finish().expect("the checksum is correct"), b"");
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_long_selector_selects_the_same_objects_on_the_pool() {
     let api = TestApi::start().await;
