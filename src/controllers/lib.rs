@@ -10,6 +10,7 @@ pub mod apiextensions;
 pub mod apiregistration;
 pub mod apps;
 pub mod batch;
+pub mod certificates;
 pub mod core;
 pub mod discovery;
 mod disruption;
@@ -25,6 +26,7 @@ pub mod scheduler;
 pub mod scheduling;
 pub mod sleep;
 pub mod storage;
+pub mod storage_migration;
 #[cfg(test)]
 mod tests;
 pub mod vertical;
@@ -109,6 +111,10 @@ pub fn controllers(cluster: &Cluster) -> Vec<Box<dyn Controller>> {
         Box::new(ServiceRanges { range: cluster.service_range }),
         Box::new(load_balancer::LoadBalancers { pools: cluster.balancer_pools.clone(), cloud: cluster.cloud }),
         Box::new(crate::networking::service_warnings::ServiceWarnings),
+        Box::new(certificates::TrustBundlePublisher),
+        Box::new(certificates::PodCertificateCleaner),
+        Box::new(storage_migration::StorageMigrator),
+        Box::new(storage::unused::UnusedClaims),
     ];
     controllers.extend(workload_controllers());
     controllers.extend(dns);

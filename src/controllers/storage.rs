@@ -9,6 +9,7 @@ mod attributes_class;
 mod claim;
 #[cfg(test)]
 mod tests;
+pub mod unused;
 mod volume;
 
 use std::sync::Arc;

@@ -3,12 +3,14 @@
 //! A plugin is prepared once for a group of equal pods, and is told of every pod that is placed or taken away after that. Nodes are
 //! known by their position in [`Nodes`]. `NodeName` has no row: a pod that names a node is bound already.
 
+mod csi_drivers;
 mod image_locality;
 mod node_rules;
 mod nodes;
 mod pod_affinity;
 mod resources;
 mod topology_spread;
+mod volume_score;
 mod volumes;
 
 pub(super) use self::node_rules::is_taken;
@@ -32,7 +34,7 @@ pub(super) const PLUGINS: &[PluginRow] = &[
     row("NodeResourcesFit", 1, resources::fit),
     row("VolumeRestrictions", 0, volumes::restrictions),
     row("NodeVolumeLimits", 0, volumes::limits),
-    PluginRow { requeue: volumes::requeue, ..row("VolumeBinding", 0, volumes::binding) },
+    PluginRow { requeue: volumes::requeue, ..row("VolumeBinding", 1, volumes::binding) },
     row("VolumeZone", 0, volumes::zone),
     PluginRow { requeue: topology_spread::requeue, ..row("PodTopologySpread", 2, topology_spread::prepare) },
     PluginRow { requeue: pod_affinity::requeue, ..row("InterPodAffinity", 2, pod_affinity::prepare) },

@@ -168,6 +168,43 @@ fn an_external_provisioner_is_asked_for_a_node_with_room_and_a_free_slot() {
 }
 
 #[test]
+fn scheduler_prefers_the_node_with_more_free_storage() {
+    for (large, small) in [("a", "b"), ("b", "a")] {
+        let capacity = |node: &str, size: &str| {
+            let body = json!({
+                "metadata": { "namespace": "default" }, "storageClassName": "c", "capacity": size,
+                "nodeTopology": { "matchLabels": { "kubernetes.io/hostname": node } },
+            });
+            storage("CSIStorageCapacity", node, body)
+        };
+        let cluster = cluster(&[
+            storage("StorageClass", "c", json!({ "provisioner": "d", "volumeBindingMode": "WaitForFirstConsumer" })),
+            storage("CSIDriver", "d", json!({ "spec": { "storageCapacity": true } })),
+            capacity(large, "9Gi"),
+            capacity(small, "3Gi"),
+            claim("x", json!({ "storageClassName": "c" })),
+            user("p", "x"),
+        ]);
+        assert_eq!(all(&cluster, CLAIMS, "/metadata/annotations/volume.kubernetes.io~1selected-node"), [large]);
+    }
+}
+
+#[test]
+fn pod_waits_for_a_csi_driver_that_prevents_scheduling_if_missing() {
+    let mut cluster = cluster(&[
+        storage("StorageClass", "c", json!({ "provisioner": "d", "volumeBindingMode": "WaitForFirstConsumer" })),
+        storage("CSIDriver", "d", json!({ "spec": { "preventPodSchedulingIfMissing": true } })),
+        claim("x", json!({ "storageClassName": "c" })),
+        user("p", "x"),
+    ]);
+    let reason = "2 d CSI driver is not installed on the node";
+    assert!(cluster.events.iter().any(|event| event.contains(reason)), "{:?}", cluster.events);
+    cluster.put(storage("CSINode", "b", json!({ "spec": { "drivers": [{ "name": "d", "nodeID": "b" }] } })));
+    settle(&mut cluster);
+    assert_eq!(all(&cluster, CLAIMS, "/metadata/annotations/volume.kubernetes.io~1selected-node"), ["b"]);
+}
+
+#[test]
 fn an_attributes_class_is_noted_at_the_binding_and_stays_while_it_is_named() {
     let named = json!({ "volumeAttributesClassName": "fast", "storageClassName": "" });
     let class = storage("VolumeAttributesClass", "fast", json!({ "driverName": "d" }));

@@ -64,8 +64,8 @@ fn a_claim_on_an_image_is_bounded_grows_and_has_no_way_out() {
     ];
     node.apply(&pods.concat());
     assert_eq!(says(&node, "in", &format!("cat /data/row; {fill}")), "kept\nfits");
-    node.eventually(&["get", "pvc", "data", "-o=jsonpath={.status.capacity.storage}{.status.conditions}"], |is| {
-        is == "48Mi"
+    node.eventually(&["get", "pvc", "data", "-o=jsonpath={.status.capacity.storage}{.status.conditions[*].type}"], |is| {
+        is == "48MiUnused"
     });
     hears(&node, "Failed", "escapes its base directory");
     ready(&node, "hears");

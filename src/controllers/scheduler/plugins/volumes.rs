@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use k8s_openapi::api::storage::v1::{CSIDriver, CSINode, CSIStorageCapacity, StorageClass, VolumeAttachment};
 
+use super::csi_drivers::RequiredDrivers;
 use super::node_rules::rule;
+use super::volume_score::StorageUsage;
 use super::{Inputs, Nodes, Plugin, Prepared, Reservation, Unfit};
 use crate::scheduler::demand::Demand;
 use crate::scheduler::footprint::Footprint;
@@ -40,8 +42,8 @@ struct Delayed<'s> {
     claim: ClaimRef<'s>,
     class: Arc<StorageClass>,
     candidates: Vec<VolumeRef<'s>>,
-    /// The nodes where its driver has room for it, if the driver tells.
-    room: Option<Vec<LabelSelector>>,
+    /// The nodes where its driver can provision it, with their free capacity, if the driver publishes that.
+    room: Option<Vec<(LabelSelector, Quantity)>>,
 }
 
 /// What a delayed claim needs on one node.
@@ -74,7 +76,8 @@ pub(super) fn limits<'s>(Inputs { demand, snapshot, .. }: Inputs<'s>, _: &Nodes<
     };
     let own = Some(attachments(&demand.pod, &demand.footprint)).filter(|own| !own.is_empty())?;
     let attached = attached(snapshot);
-    Some(Box::new(rule(Unfit::curable("node(s) exceed max volume count"), move |node| {
+    let drivers = own.iter().map(|(driver, _)| driver.clone()).collect();
+    let limits = rule(Unfit::curable("node(s) exceed max volume count"), move |node| {
         let known = snapshot.get(&ObjectKey::new(id::CSI_NODES, "", node.info.name()));
         let Some(known) = known.and_then(|known| known.view::<CSINode>().ok()) else { return true };
         let mut there = attached.get(node.info.name()).cloned().unwrap_or_default();
@@ -88,7 +91,8 @@ pub(super) fn limits<'s>(Inputs { demand, snapshot, .. }: Inputs<'s>, _: &Nodes<
                 .and_then(|one| one.allocatable.as_ref()?.count);
             most.is_none_or(|most| own.union(&there).filter(|(of, _)| of == driver).count() as i64 <= most.into())
         })
-    })))
+    });
+    Some(Box::new(RequiredDrivers::new(drivers, snapshot, limits)))
 }
 
 pub(super) fn binding<'s>(Inputs { demand, snapshot, .. }: Inputs<'s>, _: &Nodes<'s>, _: &[usize]) -> Prepared<'s> {
@@ -165,6 +169,19 @@ impl Plugin for Binding<'_> {
         self.blocked.as_deref().or_else(elsewhere).or_else(lacking).map(Unfit::incurable)
     }
 
+    fn score(&self, node: &NodeState) -> i64 {
+        let node = &node.info.object;
+        let mut usage = StorageUsage::default();
+        for (step, Delayed { claim, room, .. }) in self.steps(node).into_iter().flatten().zip(&self.delayed) {
+            match (step, room.iter().flatten().find(|(nodes, _)| select::matches(nodes, node))) {
+                (Step::Reserve(volume), _) => usage.bind(claim.class_name(), claim.size, volume.size),
+                (Step::SelectNode, Some((_, capacity))) => usage.provision(claim.class_name(), claim.size, *capacity),
+                _ => {}
+            }
+        }
+        usage.score()
+    }
+
     fn before_binding(&self, node: &NodeState) -> Option<Vec<Command>> {
         let steps = self.steps(&node.info.object).ok().filter(|steps| !steps.is_empty())?;
         let commands = steps.into_iter().zip(&self.delayed).filter_map(|(step, Delayed { claim, .. })| match step {
@@ -211,7 +228,7 @@ impl<'s> Binding<'s> {
                 let free = candidates.iter().find(|volume| volume.reaches(node) && !is_chosen(volume));
                 free.map(Step::Reserve).or_else(|| provisions_on(class, node).then_some(Step::SelectNode))
             };
-            let is_full = || room.as_ref().is_some_and(|room| !room.iter().any(|nodes| select::matches(nodes, node)));
+            let is_full = || room.as_ref().is_some_and(|room| !room.iter().any(|one| select::matches(&one.0, node)));
             if matches!(step, Some(Step::SelectNode)) && is_full() {
                 return Err("node(s) did not have enough free storage");
             }
@@ -221,13 +238,14 @@ impl<'s> Binding<'s> {
     }
 }
 
-fn room(claim: &ClaimRef<'_>, class: &StorageClass, snapshot: &Snapshot) -> Option<Vec<LabelSelector>> {
+fn room(claim: &ClaimRef<'_>, class: &StorageClass, snapshot: &Snapshot) -> Option<Vec<(LabelSelector, Quantity)>> {
     let driver = snapshot.get(&ObjectKey::new(id::CSI_DRIVERS, "", &class.provisioner))?.view::<CSIDriver>().ok()?;
     let nodes = |object: &Arc<Object>| {
         let one =
             object.view::<CSIStorageCapacity>().ok().filter(|one| one.storage_class_name == claim.class_name())?;
         let most = Quantity::parse(&one.maximum_volume_size.as_ref().or(one.capacity.as_ref())?.0)?;
-        one.node_topology.as_ref().filter(|_| most >= claim.size).map(select::of_object)
+        let capacity = one.capacity.as_ref().and_then(|capacity| Quantity::parse(&capacity.0)).unwrap_or(most);
+        one.node_topology.as_ref().filter(|_| most >= claim.size).map(|nodes| (select::of_object(nodes), capacity))
     };
     driver.spec.storage_capacity?.then(|| snapshot.list(id::CSI_STORAGE_CAPACITIES, None).filter_map(nodes).collect())
 }
