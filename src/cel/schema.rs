@@ -93,7 +93,7 @@ fn map(schema: &Value, values: &Value, name: &str, depth: usize) -> Option<DeclT
 }
 
 fn object(schema: &Value, name: &str, is_resource: bool, depth: usize) -> DeclType {
-    let implied = if is_resource && !declares_resource_fields(schema) { resource_fields() } else { Map::new() };
+    let implied = if is_resource && !declares_resource_fields(schema) { resource_fields(schema) } else { Map::new() };
     let declared = schema.get("properties").and_then(Value::as_object).into_iter().flatten();
     let mut required: Vec<&str> = strings(schema, "required").collect();
     required.sort_unstable();
@@ -122,9 +122,15 @@ fn declares_resource_fields(schema: &Value) -> bool {
         && has_type("/properties/metadata/properties/generateName/type", "string")
 }
 
-fn resource_fields() -> Map<String, Value> {
+fn resource_fields(schema: &Value) -> Map<String, Value> {
     let string = serde_json::json!({"type": "string"});
-    let metadata = serde_json::json!({"type": "object", "properties": {"name": string, "generateName": string}});
+    // A name is a DNS subdomain, and a generated suffix has at least one character.
+    let [name, prefix] = [("name", 253), ("generateName", 252)].map(|(field, max)| {
+        let declared = schema.pointer(&format!("/properties/metadata/properties/{field}/maxLength"));
+        let max = declared.and_then(Value::as_u64).map_or(max, |declared| declared.min(max));
+        serde_json::json!({"type": "string", "maxLength": max})
+    });
+    let metadata = serde_json::json!({"type": "object", "properties": {"name": name, "generateName": prefix}});
     Map::from_iter([("apiVersion".into(), string.clone()), ("kind".into(), string), ("metadata".into(), metadata)])
 }
 

@@ -185,7 +185,7 @@ impl Controller for FlowSchemas {
             return Ok(Plan::default());
         };
         let schema: FlowSchema = object.typed()?;
-        let level = schema.spec.map(|spec| spec.priority_level_configuration.name).unwrap_or_default();
+        let level = schema.spec.priority_level_configuration.name;
         let is_there = snapshot.get(&ObjectKey::new(id::PRIORITY_LEVELS, "", &level)).is_some();
         let says: Condition = if is_there {
             let why = format!(

@@ -8,8 +8,8 @@ use super::catalog::Catalog;
 use super::json::set;
 use super::resource::{Resource, Subresource, Verb};
 
-/// Groups of Kubernetes 1.36 that have no stable version. They are not listed; whoever asks for one is told that it has no versions.
-pub const UNSTABLE_GROUPS: [&str; 2] = ["internal.apiserver.k8s.io", "storagemigration.k8s.io"];
+/// Groups of Kubernetes 1.37 that have no stable version. They are not listed; whoever asks for one is told that it has no versions.
+pub const UNSTABLE_GROUPS: [&str; 2] = ["internal.apiserver.k8s.io", "lifecycle.k8s.io"];
 
 /// `/api`: versions of the core group. `server_address` is `host:port` as clients reach it.
 pub fn core_versions(server_address: &str) -> Value {

@@ -7,7 +7,7 @@
 //! `dns_config` the ConfigMap of cluster DNS; `discovery` and `openapi` documents; `json` reads untyped objects; `manifest` reads the objects of a file; `fuzz` what must hold of any bytes.
 
 /// The version of Kubernetes that is spoken here, as the server, its nodes and its documents name it.
-pub const VERSION: &str = "v1.36.2+shoal";
+pub const VERSION: &str = "v1.37.2+shoal";
 
 pub mod address;
 pub mod admission_cel;
@@ -34,6 +34,7 @@ pub mod no_effect;
 pub mod object;
 pub mod openapi;
 pub mod patch;
+pub mod pem;
 pub mod print;
 pub mod protobuf;
 pub mod resource;

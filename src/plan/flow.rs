@@ -154,7 +154,7 @@ fn covers(rule: &PolicyRulesWithSubjects, access: Access<'_>) -> bool {
 }
 
 fn schema(object: &Object) -> Option<((i32, Arc<str>), Schema)> {
-    let spec = object.typed::<FlowSchema>().ok()?.spec?;
+    let spec = object.typed::<FlowSchema>().ok()?.spec;
     let method = spec.distinguisher_method.map(|method| match method.type_.as_str() {
         "ByNamespace" => Method::ByNamespace,
         _ => Method::ByUser,
@@ -166,11 +166,11 @@ fn schema(object: &Object) -> Option<((i32, Arc<str>), Schema)> {
 }
 
 fn level(object: &Object) -> Option<Level> {
-    let spec = object.typed::<PriorityLevelConfiguration>().ok()?.spec?;
+    let spec = object.typed::<PriorityLevelConfiguration>().ok()?.spec;
     let number = |value: Option<i32>| value.and_then(|value| u32::try_from(value).ok());
     let level = Level { name: Arc::clone(&object.key.name), uid: object.uid().into(), ..Level::default() };
     let Some(limited) = spec.limited else { return Some(Level { is_exempt: spec.type_ == "Exempt", ..level }) };
-    let queuing = limited.limit_response.and_then(|response| response.queuing);
+    let queuing = limited.limit_response.queuing;
     let waiting =
         queuing.and_then(|queuing| Some(number(queuing.queues)?.saturating_mul(number(queuing.queue_length_limit)?)));
     Some(Level {

@@ -1,6 +1,6 @@
 //! The Pod Security Standards, and the namespace labels that select them.
 //!
-//! Verdicts, messages and their order match `k8s.io/pod-security-admission` 1.36.
+//! Verdicts, messages and their order match `k8s.io/pod-security-admission` 1.37.
 //!
 //! - `standard`: levels and versions.
 //! - `checks`: the checks of each standard, which `baseline` and `restricted` implement.

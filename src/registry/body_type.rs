@@ -76,7 +76,7 @@ impl BodyType<'_> {
                 Fault::Unknown => unknown.push(format!("unknown field {:?}", finding.path)),
                 Fault::SwitchedOff => {
                     dropped.push(format!(
-                        "{}: dropped, because its feature gate is disabled in Kubernetes 1.36",
+                        "{}: dropped, because its feature gate is disabled in Kubernetes 1.37",
                         finding.path
                     ));
                 }

@@ -203,7 +203,13 @@ fn check_allowed(budget: &Value) -> Result<(), Status> {
     let name = text(budget, "/metadata/name");
     if at(budget, "/status/disruptedPods").as_object().is_some_and(|pods| pods.len() > Disruption::MAX_UNCONFIRMED) {
         let why = "DisruptedPods map too big - too many evictions not confirmed by PDB controller";
-        return Err(Status::forbidden("policy", "poddisruptionbudget", name, why));
+        let mut status = Status::forbidden("policy", "poddisruptionbudget", name, why);
+        let message = format!(
+            "The disruption budget {name} does not allow evicting pods currently: too many pending evictions not \
+             confirmed by PDB controller"
+        );
+        status.causes.push(Cause { reason: "DisruptionBudget", message, field: String::new() });
+        return Err(status);
     }
     let is_stale = number(budget, "/status/observedGeneration") < number(budget, "/metadata/generation");
     let (needs, has) = (number(budget, "/status/desiredHealthy"), number(budget, "/status/currentHealthy"));

@@ -35,7 +35,7 @@ fn says(said: &str, wanted: &str) -> bool {
 fn kubectl_finds_its_way_about_the_api() {
     check(
         &Node::start("hollow"),
-        "version => Server Version: v1.36
+        "version => Server Version: v1.37
         api-versions => discovery.k8s.io/v1
         api-resources -o name => deployments.apps
         cluster-info => control plane

@@ -58,7 +58,7 @@ impl Controller for DaemonSets {
     ) -> Result<Plan, DecodeError> {
         let Some(set) = snapshot.get(key).filter(|set| !start_order::holds(set)) else { return Ok(Plan::default()) };
         let view = set.view::<DaemonSet>()?;
-        let Some(spec) = view.spec.as_ref().filter(|_| !set.is_terminating()) else { return Ok(Plan::default()) };
+        let Some(spec) = Some(&view.spec).filter(|_| !set.is_terminating()) else { return Ok(Plan::default()) };
         let selector = select::of_object(&spec.selector);
         let claim = owner::claim(set, &selector, id::PODS, snapshot)?;
         let mut plan = Plan::of(claim.commands);

@@ -62,8 +62,7 @@ impl Controller for Deployments {
             return Ok(Plan::default());
         };
         let view = object.view::<Deployment>()?;
-        let Some(spec) = &view.spec else { return Ok(Plan::default()) };
-        let selector = select::of_object(&spec.selector);
+        let selector = select::of_object(&view.spec.selector);
         if selector.requirements.is_empty() {
             return selecting_everything(object, &view);
         }

@@ -66,7 +66,7 @@ impl Controller for StatefulSets {
     ) -> Result<Plan, DecodeError> {
         let Some(set) = snapshot.get(key).filter(|set| !start_order::holds(set)) else { return Ok(Plan::default()) };
         let view = set.view::<StatefulSet>()?;
-        let Some(spec) = view.spec.as_ref().filter(|_| !set.is_terminating()) else { return Ok(Plan::default()) };
+        let Some(spec) = Some(&view.spec).filter(|_| !set.is_terminating()) else { return Ok(Plan::default()) };
         let selector = select::of_object(&spec.selector);
         let ordinal = |pod: &Object| {
             split_name(&pod.key.name).filter(|(stem, _)| *stem == &*key.name).map(|(_, ordinal)| ordinal)
@@ -207,16 +207,30 @@ impl Members<'_> {
         false
     }
 
-    /// Deletes the highest pod of an old revision, once all above it are available.
+    /// Deletes pods of an old revision, highest first, while fewer than `maxUnavailable` pods are unavailable. An
+    /// unavailable pod is always deleted; an ordered set gets here only if it has none.
     fn roll(&self, plan: &mut Plan) {
         let Some(partition) = self.partition() else { return };
-        for ordinal in (partition..self.wanted().end).rev() {
-            match self.pods.get(&ordinal) {
-                Some(pod) if !self.newest.made(&pod.object) => return self.delete(pod, plan),
-                Some(pod) if self.is_available(pod, plan) => {}
-                _ => return,
+        let wanted = self.wanted();
+        let available = self.pods.range(wanted.clone()).filter(|(_, pod)| self.is_available(pod, plan)).count();
+        let mut budget = self.max_unavailable().saturating_sub(wanted.len() - available);
+        let pods = (partition..wanted.end).rev().filter_map(|ordinal| self.pods.get(&ordinal));
+        for pod in pods.filter(|pod| !self.newest.made(&pod.object)).take(write::BURST) {
+            if !self.is_available(pod, plan) {
+                self.delete(pod, plan);
+            } else if budget > 0 {
+                budget -= 1;
+                self.delete(pod, plan);
             }
         }
+    }
+
+    /// A percentage is rounded down, to at least 1.
+    fn max_unavailable(&self) -> usize {
+        let rolling = self.spec.update_strategy.as_ref().and_then(|strategy| strategy.rolling_update.as_ref());
+        let limit = rolling.and_then(|rolling| rolling.max_unavailable.as_ref());
+        let replicas = self.spec.replicas.unwrap_or(1);
+        limit.map_or(1, |limit| workload::count(workload::share(Some(limit), replicas, false)).max(1))
     }
 
     fn create(&self, ordinal: usize, plan: &mut Plan) -> Result<(), DecodeError> {

@@ -112,8 +112,11 @@ impl StatusPacer {
         now: DecisionTime,
     ) -> Vec<Command> {
         let mut commands = Vec::new();
-        let fields = draft.fields(stored, spec, now);
-        let significance = if draft.rescaled.is_some() { Significance::Urgent } else { compare(stored, &fields, spec) };
+        let mut fields = draft.fields(stored, spec, now);
+        set(&mut fields, "observedGeneration", object.meta.generation);
+        let is_new_spec = object.meta.generation.unwrap_or(0) != number(stored, "/observedGeneration");
+        let is_urgent = draft.rescaled.is_some() || is_new_spec;
+        let significance = if is_urgent { Significance::Urgent } else { compare(stored, &fields, spec) };
         let has_waited = |(at, was_minor): (Duration, bool)| {
             let is_repeated = was_minor && significance == Significance::Minor;
             at + if is_repeated { SLOW_INTERVAL } else { SYNC_PERIOD } <= now.monotonic

@@ -207,7 +207,7 @@ impl ZeroAutoscaler {
 impl WorkloadSpec {
     fn read(object: &Object) -> Option<Self> {
         if object.key.is(id::DEPLOYMENTS) {
-            let spec = object.view::<Deployment>().ok()?.spec.clone()?;
+            let spec = object.view::<Deployment>().ok()?.spec.clone();
             // Two database servers on one data directory corrupt it. `Recreate` prevents that only in a rollout.
             let recreates = spec.strategy.is_some_and(|strategy| strategy.type_.as_deref() == Some("Recreate"));
             let has_claim = (spec.template.spec.iter().flat_map(|pod| pod.volumes.iter().flatten()))
@@ -220,7 +220,7 @@ impl WorkloadSpec {
                 is_exclusive: recreates || has_claim,
             });
         }
-        let spec = object.view::<StatefulSet>().ok()?.spec.clone()?;
+        let spec = object.view::<StatefulSet>().ok()?.spec.clone();
         let retention = spec.persistent_volume_claim_retention_policy;
         Some(Self {
             replicas: spec.replicas.unwrap_or(1),

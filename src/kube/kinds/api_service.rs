@@ -25,7 +25,7 @@ const COLUMNS: &[Column] = &[
 ];
 
 /// The built-in groups, each with the `groupPriorityMinimum` that kube-apiserver gives it.
-const BUILT_IN_GROUPS: [(&str, i64); 21] = [
+const BUILT_IN_GROUPS: [(&str, i64); 22] = [
     ("", 18_000),
     ("apiregistration.k8s.io", 18_000),
     ("apps", 17_800),
@@ -47,6 +47,7 @@ const BUILT_IN_GROUPS: [(&str, i64); 21] = [
     ("discovery.k8s.io", 16_200),
     ("resource.k8s.io", 16_200),
     ("flowcontrol.apiserver.k8s.io", 16_100),
+    ("storagemigration.k8s.io", 15_800),
 ];
 
 /// The priority of a built-in group, which no APIService may delegate to another server. `None` for any other group.

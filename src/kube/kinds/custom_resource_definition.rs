@@ -6,7 +6,7 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomRe
 use serde_json::{Value, json};
 
 use super::custom::{add_causes, custom_storage, is_established, lasting_names};
-use super::{Fields, Rules, definition_rules};
+use super::{Fields, Rules, definition_columns, definition_rules};
 use crate::default::{existing, items, part, put, put_over_zero};
 use crate::resource::{Resource, Strategy, Subresource};
 use crate::strategy::Stamp;
@@ -27,6 +27,7 @@ pub(super) fn kind() -> Resource {
     Resource {
         short_names: vec!["crd", "crds"],
         categories: vec!["api-extensions"],
+        printer: definition_columns::printer(),
         subresources: vec![Subresource::status("CustomResourceDefinition")],
         ..Resource::of::<CustomResourceDefinition>(Strategy::VERSIONED, DefinitionRules)
     }

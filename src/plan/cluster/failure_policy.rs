@@ -139,7 +139,7 @@ impl PodTraits {
             let owner = self.controller.as_ref().filter(|owner| owner.kind == "ReplicaSet")?;
             let replica_set = lookup(&ObjectKey::new(id::REPLICA_SETS, &self.namespace, &owner.name))?;
             let deployment = lookup(&owner::controller_key(&replica_set, id::DEPLOYMENTS)?)?;
-            deployment.view::<Deployment>().ok()?.spec.as_ref()?.strategy.as_ref()?.type_.clone()
+            deployment.view::<Deployment>().ok()?.spec.strategy.as_ref()?.type_.clone()
         };
         strategy().as_deref() == Some("Recreate")
     }

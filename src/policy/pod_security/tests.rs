@@ -45,6 +45,8 @@ restricted | {"os":{"name":"windows"},"securityContext":{"seccompProfile":null}}
 baseline:v1.30 | {"securityContext":{"seLinuxOptions":{"role":"r"}}} | {"securityContext":{"seLinuxOptions":{"type":"container_engine_t"}}} | seLinuxOptions (pod and container "a" set forbidden securityContext.seLinuxOptions: type "container_engine_t"; role may not be set)
 baseline:v1.31 | {} | {"securityContext":{"seLinuxOptions":{"type":"container_engine_t"}}} |
 baseline:v1.31 | {"securityContext":{"sysctls":[{"name":"net.ipv4.tcp_rmem"},{"name":"net.ipv4.tcp_fin_timeout"}]}} | {} | forbidden sysctls (net.ipv4.tcp_rmem)
+baseline:v1.36 | {"securityContext":{"sysctls":[{"name":"net.ipv4.tcp_notsent_lowat"}]}} | {} | forbidden sysctls (net.ipv4.tcp_notsent_lowat)
+baseline:v1.37 | {"securityContext":{"sysctls":[{"name":"net.ipv4.tcp_notsent_lowat"},{"name":"net.ipv4.tcp_slow_start_after_idle"}]}} | {} |
 baseline:v1.99 | {"securityContext":{"sysctls":[{"name":"net.ipv4.tcp_rmem"}]}} | {} |
 baseline | {"securityContext":{"windowsOptions":{"hostProcess":true}}} | {} | hostProcess (pod must not set securityContext.windowsOptions.hostProcess=true)
 restricted | {"hostPID":true} | {"securityContext":{"privileged":true,"allowPrivilegeEscalation":null}} | host namespaces (hostPID=true), privileged (container "a" must not set securityContext.privileged=true), allowPrivilegeEscalation != false (container "a" must set securityContext.allowPrivilegeEscalation=false)

@@ -108,7 +108,7 @@ impl Admission for AdmissionWebhooks {
         let matches = |projection: &&ConfigProjection<Vec<Webhook>>| {
             projection.get(request.store, "").map_or(true, |configurations| may_match(request, &configurations))
         };
-        self.projections().iter().any(matches) && !is_always_exempt(request)
+        !request.is_review() && self.projections().iter().any(matches) && !is_always_exempt(request)
     }
 
     fn is_external(&self) -> bool {

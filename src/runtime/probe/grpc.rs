@@ -21,7 +21,7 @@ pub(super) async fn check(stream: TcpStream, authority: &str, service: &str) -> 
     let request = Request::post(format!("http://{authority}/grpc.health.v1.Health/Check"))
         .header(header::CONTENT_TYPE, "application/grpc")
         .header(header::TE, "trailers")
-        .header(header::USER_AGENT, "kube-probe/1.36")
+        .header(header::USER_AGENT, "kube-probe/1.37")
         .body(Full::new(message(service)))
         .map_err(|error| error.to_string())?;
     let handshake = hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await;

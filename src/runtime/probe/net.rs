@@ -132,7 +132,7 @@ fn request(url: &Url, headers: &[(String, String)]) -> Result<Request<Empty<Byte
     let path = url.query().map_or_else(|| url.path().to_owned(), |query| format!("{}?{query}", url.path()));
     let mut request = Request::get(path)
         .header(header::HOST, authority)
-        .header(header::USER_AGENT, "kube-probe/1.36")
+        .header(header::USER_AGENT, "kube-probe/1.37")
         .header(header::ACCEPT, "*/*")
         .header(header::CONNECTION, "close")
         .body(Empty::new())

@@ -57,9 +57,7 @@ impl<'a> Rollout<'a> {
         owned: &[Arc<Object>],
         now: Timestamp,
     ) -> Result<Self, DecodeError> {
-        let Some(spec) = &view.spec else {
-            return Err(DecodeError { key: object.key.clone(), reason: "no spec".into() });
-        };
+        let spec = &view.spec;
         let mut sets = owned.iter().map(Set::read).collect::<Result<Vec<_>, _>>()?;
         sets.sort_by(|a, b| (a.created, &a.name).cmp(&(b.created, &b.name)));
         let status = view.status.clone().unwrap_or_default();
@@ -155,7 +153,7 @@ impl<'a> Rollout<'a> {
 impl Set {
     fn read(object: &Arc<Object>) -> Result<Self, DecodeError> {
         let view = object.view::<ReplicaSet>()?;
-        let spec = view.spec.clone().unwrap_or_default();
+        let spec = view.spec.clone();
         let created = object.meta.creation_timestamp.as_ref();
         Ok(Self {
             name: object.key.name.to_string(),

@@ -124,9 +124,10 @@ impl Rollout<'_> {
     fn touch_progress(&mut self, current: Option<&DeploymentCondition>, message: &str) {
         self.drop_condition(PROGRESSING);
         self.set_condition(PROGRESSING, "True", "ReplicaSetUpdated", message);
-        let kept = current.filter(|condition| condition.status == "True");
+        let kept = current.filter(|condition| condition.status.as_deref() == Some("True"));
         let conditions = self.status.conditions.iter_mut().flatten();
-        if let Some((condition, kept)) = conditions.filter(|one| one.type_ == PROGRESSING).last().zip(kept) {
+        let progress = conditions.filter(|one| one.type_.as_deref() == Some(PROGRESSING)).last();
+        if let Some((condition, kept)) = progress.zip(kept) {
             condition.last_transition_time.clone_from(&kept.last_transition_time);
         }
     }
@@ -157,23 +158,24 @@ impl Rollout<'_> {
     /// A set that cannot make pods says so; the deployment repeats it (the new set's word first).
     fn copy_failure(&mut self) {
         let sets = self.new_set().into_iter().chain(&self.sets);
-        let failure = sets.flat_map(|set| set.status.conditions.iter().flatten()).find(|one| one.type_ == FAILURE);
+        let mut conditions = sets.flat_map(|set| set.status.conditions.iter().flatten());
+        let failure = conditions.find(|one| one.type_.as_deref() == Some(FAILURE));
         let Some(failure) = failure.cloned() else { return self.drop_condition(FAILURE) };
         let (reason, message) = (failure.reason.unwrap_or_default(), failure.message.unwrap_or_default());
-        self.set_condition(FAILURE, &failure.status, &reason, &message);
+        self.set_condition(FAILURE, &failure.status.unwrap_or_default(), &reason, &message);
     }
 
     /// Sets a condition; nothing changes where status and reason are as they were.
     pub(super) fn set_condition(&mut self, name: &str, status: &str, reason: &str, message: &str) {
         let now = Some(Time(self.now.whole_seconds().jiff()));
-        let current = find(&self.status, name);
-        if current.is_some_and(|one| one.status == status && one.reason.as_deref() == Some(reason)) {
+        let current = find(&self.status, name).filter(|one| one.status.as_deref() == Some(status));
+        if current.is_some_and(|one| one.reason.as_deref() == Some(reason)) {
             return;
         }
-        let kept = current.filter(|one| one.status == status).and_then(|one| one.last_transition_time.clone());
+        let kept = current.and_then(|one| one.last_transition_time.clone());
         let condition = DeploymentCondition {
-            type_: name.to_owned(),
-            status: status.to_owned(),
+            type_: Some(name.to_owned()),
+            status: Some(status.to_owned()),
             reason: Some(reason.to_owned()),
             message: Some(message.to_owned()),
             last_transition_time: kept.or_else(|| now.clone()),
@@ -185,12 +187,12 @@ impl Rollout<'_> {
 
     pub(super) fn drop_condition(&mut self, name: &str) {
         if let Some(conditions) = &mut self.status.conditions {
-            conditions.retain(|one| one.type_ != name);
+            conditions.retain(|one| one.type_.as_deref() != Some(name));
         }
     }
 }
 
 /// One of a deployment's conditions.
 pub(super) fn find<'a>(status: &'a DeploymentStatus, name: &str) -> Option<&'a DeploymentCondition> {
-    status.conditions.iter().flatten().find(|condition| condition.type_ == name)
+    status.conditions.iter().flatten().find(|condition| condition.type_.as_deref() == Some(name))
 }

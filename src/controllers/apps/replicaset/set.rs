@@ -31,7 +31,7 @@ impl Set {
 
     fn read_set(object: &Arc<Object>) -> Result<Self, DecodeError> {
         let view = object.view::<ReplicaSet>()?;
-        let spec = view.spec.clone().unwrap_or_default();
+        let spec = view.spec.clone();
         Ok(Self {
             object: Arc::clone(object),
             replicas: count(spec.replicas.unwrap_or(1)),

@@ -38,7 +38,8 @@ pub(super) fn count(set: &Set, pods: &[SeenPod], now: Timestamp, correcting: boo
 /// Says that pods could not be created or deleted.
 pub(super) fn set_failure(status: &mut ReplicaSetStatus, reason: &str, message: &str, now: Timestamp) {
     let same = |one: &ReplicaSetCondition| {
-        one.type_ == FAILURE && one.status == "True" && one.reason.as_deref() == Some(reason)
+        (one.type_.as_deref(), one.status.as_deref(), one.reason.as_deref())
+            == (Some(FAILURE), Some("True"), Some(reason))
     };
     if status.conditions.iter().flatten().any(same) {
         return;
@@ -48,14 +49,14 @@ pub(super) fn set_failure(status: &mut ReplicaSetStatus, reason: &str, message: 
         last_transition_time: Some(Time(now.whole_seconds().jiff())),
         message: Some(message.to_owned()),
         reason: Some(reason.to_owned()),
-        status: "True".into(),
-        type_: FAILURE.into(),
+        status: Some("True".into()),
+        type_: Some(FAILURE.into()),
     });
 }
 
 fn drop_failure(status: &mut ReplicaSetStatus) {
     if let Some(conditions) = &mut status.conditions {
-        conditions.retain(|one| one.type_ != FAILURE);
+        conditions.retain(|one| one.type_.as_deref() != Some(FAILURE));
         if conditions.is_empty() {
             status.conditions = None;
         }

@@ -54,6 +54,22 @@ fn an_update_stops_at_the_partition_and_pods_below_it_come_back_as_they_were() {
 }
 
 #[test]
+fn update_replaces_up_to_max_unavailable_pods_at_once() {
+    for (policy, limit, first, rest) in [
+        ("Parallel", json!(2), "-db-2 -db-1 +db-1 +db-2", "-db-0 +db-0"),
+        ("OrderedReady", json!("67%"), "-db-2 -db-1 +db-1", "+db-2 -db-0 +db-0"),
+        ("Parallel", json!("1%"), "-db-2 +db-2", "-db-1 +db-1 -db-0 +db-0"),
+    ] {
+        let strategy = json!({ "rollingUpdate": { "maxUnavailable": limit } });
+        let (mut cluster, key) = running(json!({ "podManagementPolicy": policy, "updateStrategy": strategy }));
+        cluster.set_image(&key, "v2");
+        assert_eq!(cluster.pod_writes(), first);
+        cluster.start_all();
+        assert_eq!(cluster.pod_writes(), rest);
+    }
+}
+
+#[test]
 fn on_delete_replaces_nothing_and_history_is_bounded_and_reused() {
     let (mut cluster, key) = running(json!({ "updateStrategy": { "type": "OnDelete" }, "revisionHistoryLimit": 1 }));
     ["v2", "v3", "v4", "v3"].iter().for_each(|image| cluster.set_image(&key, image));

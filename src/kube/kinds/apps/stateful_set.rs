@@ -48,8 +48,12 @@ impl Rules for StatefulSetRules {
                 strategy.insert("type".into(), "RollingUpdate".into());
                 part(strategy, "rollingUpdate");
             }
+            let is_rolling = strategy.get("type").is_some_and(|kind| kind == "RollingUpdate");
             if let Some(rolling) = default::existing(strategy, "rollingUpdate") {
                 put(rolling, "partition", 0);
+                if is_rolling {
+                    put(rolling, "maxUnavailable", 1);
+                }
             }
         }
         if let Some(policy) = part(spec, "persistentVolumeClaimRetentionPolicy") {

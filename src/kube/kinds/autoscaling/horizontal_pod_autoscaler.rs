@@ -32,6 +32,7 @@ pub(in crate::kinds) fn kind() -> Resource {
     let rules = Plain {
         defaults,
         status: Some(|| json!({ "desiredReplicas": 0 })),
+        counted: &["spec"],
         validate: metrics::autoscaler,
         status_change,
         ..Plain::RULES

@@ -36,7 +36,7 @@ pub fn status(spec: &Field, status: &Field, found: &mut Causes) {
 fn container(status: &Field, is_ephemeral: bool, found: &mut Causes) {
     let (user, allocated) = (status.get("user"), status.get("allocatedResourcesStatus"));
     let linux = user.get("linux");
-    found.limits(&linux, &[("uid", ID), ("gid", ID)]);
+    found.limits(&linux, &[("uid", Limit::Between(0, u32::MAX as i64)), ("gid", ID)]);
     linux.get("supplementalGroups").items().for_each(|group| found.limit(&group, ID));
     if is_ephemeral && !allocated.is_empty() {
         return found.forbidden(&allocated, "must not be specified in container status");

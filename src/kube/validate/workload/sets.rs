@@ -88,7 +88,15 @@ fn update_strategy(strategy: &Field, found: &mut Causes) {
     match strategy.get("type").text() {
         "OnDelete" if rolling.is_set() => found.invalid(&rolling, "only allowed for updateStrategy 'RollingUpdate'"),
         "OnDelete" => {}
-        "RollingUpdate" => found.limit(&rolling.get("partition"), Limit::NotNegative),
+        "RollingUpdate" => {
+            found.limit(&rolling.get("partition"), Limit::NotNegative);
+            let unavailable = rolling.get("maxUnavailable");
+            amounts::number_or_percent(&unavailable, found);
+            if unavailable.is_set() && amounts::is_zero(&unavailable) {
+                found.invalid(&unavailable, "cannot be 0");
+            }
+            amounts::at_most_all(&unavailable, found);
+        }
         _ => found.invalid(strategy, "must be 'RollingUpdate' or 'OnDelete'"),
     }
 }

@@ -12,7 +12,7 @@ use shoal_kube::resource::id;
 use shoal_policy::pod_security::{Standard, StandardVersion};
 
 /// The minor version of the served API. Later versions of a standard are counted as `future`.
-const SERVED_MINOR: u64 = 36;
+const SERVED_MINOR: u64 = 37;
 
 #[derive(Default)]
 pub struct PodSecurityMetrics {

@@ -14,6 +14,7 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"os"
+	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
@@ -61,6 +62,7 @@ func main() {
 		var defaulted corev1.Pod
 		check(json.Unmarshal(accepted.body, &defaulted))
 		standard, mode := g.standard(), pick(g, "enforce", "enforce", "warn")
+		removeNewSafeSysctls(standard, &defaulted.Spec)
 		result := policy.AggregateCheckResults(evaluator.EvaluatePod(standard, &defaulted.ObjectMeta, &defaulted.Spec))
 		want := ""
 		if !result.Allowed {
@@ -78,6 +80,16 @@ func main() {
 	if different > 0 || invalid > *count/2 {
 		os.Exit(1)
 	}
+}
+
+// removeNewSafeSysctls hides the two sysctls that are safe from Kubernetes 1.37 on, because the library is that of 1.36.
+func removeNewSafeSysctls(standard api.LevelVersion, spec *corev1.PodSpec) {
+	if spec.SecurityContext == nil || standard.Version.Older(api.MajorMinorVersion(1, 37)) {
+		return
+	}
+	spec.SecurityContext.Sysctls = slices.DeleteFunc(spec.SecurityContext.Sysctls, func(sysctl corev1.Sysctl) bool {
+		return sysctl.Name == "net.ipv4.tcp_slow_start_after_idle" || sysctl.Name == "net.ipv4.tcp_notsent_lowat"
+	})
 }
 
 // newClient reads the first cluster and user of a kubeconfig. client-go would take much longer to build.

@@ -98,8 +98,8 @@ async fn the_keys_of_tokens_are_found_over_http2_too() {
 #[tokio::test]
 async fn a_group_without_a_stable_version_has_none_and_is_not_listed() {
     let api = TestApi::start().await;
-    assert_eq!(api.ok("GET", "/apis/storagemigration.k8s.io", Value::Null).await["versions"], json!([]));
-    assert!(!api.ok("GET", "/apis", Value::Null).await.to_string().contains("storagemigration"));
+    assert_eq!(api.ok("GET", "/apis/lifecycle.k8s.io", Value::Null).await["versions"], json!([]));
+    assert!(!api.ok("GET", "/apis", Value::Null).await.to_string().contains("lifecycle"));
 }
 
 #[tokio::test]

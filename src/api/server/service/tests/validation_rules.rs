@@ -86,6 +86,18 @@ async fn validation_rules_beyond_the_inline_budget_run_to_the_cost_limit() {
 }
 
 #[tokio::test]
+async fn validation_rule_estimate_limits_the_length_of_a_name() {
+    let api = TestApi::start().await;
+    let mut pools = definition(&["true"]);
+    // The cost is the square of the length.
+    let rules = json!([{ "rule": "self.metadata.name.contains(self.metadata.name)" }]);
+    pools["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["x-kubernetes-validations"] = rules;
+    api.ok("POST", DEFINITIONS, pools).await;
+    let table = api.table(DEFINITIONS).await;
+    assert_eq!(table["rows"][0]["cells"].as_array().unwrap()[..3], ["pools.example.com", "Cluster", "v1(storage)"]);
+}
+
+#[tokio::test]
 async fn validation_rules_never_hold_the_finalizers_of_a_deleted_object() {
     let api = with_rules(&["self.size > oldSelf.size"]).await;
     let mut held = pool(json!({ "size": 1 }));

@@ -104,6 +104,16 @@ async fn auth_webhook_that_hangs_holds_no_seat() {
 }
 
 #[tokio::test]
+async fn webhook_is_not_called_for_reviews() {
+    let server = WebhookServer::start(|_, _| Reply::Hang).await;
+    let api = TestApi::start().await;
+    configure(&api, VALIDATING, &[webhook(&server, "hang", json!({ "timeoutSeconds": 1 }))]).await;
+    api.ok("POST", "/apis/authentication.k8s.io/v1/tokenreviews", json!({ "spec": { "token": "unknown" } })).await;
+    let spec = json!({ "user": "jane", "resourceAttributes": { "verb": "list", "resource": "pods" } });
+    api.ok("POST", "/apis/authorization.k8s.io/v1/subjectaccessreviews", json!({ "spec": spec })).await;
+}
+
+#[tokio::test]
 async fn webhook_that_hangs_is_detected_by_the_scheduler_and_never_sees_its_events() {
     let server = WebhookServer::start(|_, _| Reply::Hang).await;
     let api = TestApi::start().await;
