@@ -34,6 +34,7 @@ pub mod shutdown;
 pub mod slots;
 mod spec;
 pub mod state_guard;
+pub mod static_pods;
 pub mod tokens;
 mod unreadable;
 mod volume_images;
@@ -92,6 +93,7 @@ impl Actor for Agent {
                 let _ = reply.send(());
             }
             Message::Revive(uid) => roster.revive(&uid).await?,
+            Message::StaticPods => roster.sync_static_pods().await?,
             Message::SyncNode => roster.sync_node(),
             Message::Scarce(scarce) => roster.scarce(scarce),
             Message::Supervised(reply) => drop(reply.send(roster.supervised())),

@@ -4,6 +4,7 @@
 //! `joining`, `rejoin` how it gets one, `restart` how it asks for a new beginning.
 
 pub mod boot;
+mod folders;
 mod followed;
 pub mod history;
 pub mod host_network;
@@ -112,6 +113,8 @@ pub struct Core {
     pub history: Arc<super::agent::history::NodeHistory>,
     /// Imports, pulls and prunes images.
     pub images: NodeImages,
+    /// The static pods of this node.
+    pub static_pods: super::agent::static_pods::StaticPodServices,
     /// The traffic of this node's Ingress proxy.
     pub ingress_traffic: super::edge_process::traffic::IngressTraffic,
     /// Names of the planners among the control actors.
@@ -185,6 +188,7 @@ impl Node {
             cache: cache.clone(),
             agent,
             images: NodeImages::new(doors.image_services()),
+            static_pods: doors.static_pod_services(),
             actors: Arc::new(controllers.iter().map(|one| one.name()).collect()),
             ingress_traffic: Default::default(),
             node_metrics: doors.metrics.clone(),
@@ -315,6 +319,7 @@ fn doors(parts: &NodeParts, agent: &Arc<dyn Executor>, tokens: AuthorizedTokens)
             None => Arc::new(parts.store.clone()),
         },
         deadlines: Arc::default(),
+        static_pods: Arc::default(),
         history: Arc::default(),
         shutdown: Arc::default(),
         tasks: parts.world.tasks.clone(),

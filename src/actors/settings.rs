@@ -367,6 +367,8 @@ pub struct AgentSettings {
     pub shutdown_grace: Duration,
     /// What pods leave the machine.
     pub reserves: Reserves,
+    /// The directory of static pods: absolute, or relative to the data directory. Empty for none.
+    pub static_pods: PathBuf,
     /// The limits for the logs of deleted pods.
     pub deleted_logs: shoal_plan::pod::deleted_logs::LogRetention,
 }

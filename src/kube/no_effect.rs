@@ -23,7 +23,6 @@ const POD: &[Rule] = &[
 ];
 
 const CONTAINER: &[Rule] = &[
-    ("env/valueFrom/fileKeyRef", any, "fileKeyRef is not implemented; the container will not start"),
     ("resources/claims", any, "dynamic resource allocation is not implemented; this field has no effect"),
     ("securityContext/seLinuxOptions", any, "SELinux labeling is not implemented; this field has no effect"),
     ("securityContext/windowsOptions", any, "Windows nodes are not supported; this field has no effect"),

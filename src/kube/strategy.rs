@@ -4,6 +4,7 @@
 //! and `pod` hold what only those kinds need.
 
 mod deletion;
+pub(crate) mod ephemeral;
 mod pairing;
 pub(crate) mod pod;
 pub(crate) mod resize;

@@ -19,6 +19,7 @@ mod conversion_level;
 mod dashboard_ingress;
 mod default_class;
 mod device_access;
+mod ephemeral_containers;
 mod escalation;
 mod event_size;
 pub mod exemption;
@@ -105,6 +106,7 @@ pub fn standard(
         .with_plugin(storage::ClaimResize::new())
         .with_plugin(limit_range::LimitRanger::new())
         .with_plugin(pod_resize::PodResizeValidator)
+        .with_plugin(ephemeral_containers::EphemeralContainers)
         .with_plugin(pod_security::PodSecurity::new(Arc::clone(&objects)))
         .with_plugin(conversion_level::ConversionLevel)
         .with_plugin(resource_level::ResourceLevel)

@@ -91,7 +91,13 @@ impl Containerd {
     }
 
     fn cgroup_of(&self, spec: &ContainerSpec) -> PathBuf {
-        self.pod_cgroup(&spec.sandbox).join(format!("{}.{}", spec.id.container, spec.id.attempt))
+        self.cgroups_in(&spec.sandbox)(&spec.id)
+    }
+
+    /// Gives the cgroup of any container of the pod.
+    fn cgroups_in(&self, sandbox: &PodRuntimeSpec) -> impl Fn(&ContainerId) -> PathBuf + use<> {
+        let pod = self.pod_cgroup(sandbox);
+        move |id| pod.join(format!("{}.{}", id.container, id.attempt))
     }
 
     /// A directory for a download or an archive, removed when dropped.
@@ -186,6 +192,8 @@ impl ContainerRuntime for Containerd {
         }
         let image = images::unpacked(&self.api, &spec.image_id).await?;
         let mut spec = spec.clone();
+        let cgroups = self.cgroups_in(&spec.sandbox);
+        crate::pid_target::resolve(&mut spec, cgroups)?;
         if spec.sandbox.share_processes {
             let shared = pause::namespace(&self.pod_cgroup(&spec.sandbox));
             spec.sandbox.process_namespace = Some(shared.ok_or_else(|| Error::SandboxGone(spec.id.pod_uid.clone()))?);
@@ -197,6 +205,7 @@ impl ContainerRuntime for Containerd {
     async fn start(&self, id: &ContainerId) -> Result<(), Error> {
         let container = self.container(id).await?;
         let cgroup = self.cgroup_of(&container.spec);
+        crate::pid_target::verify(&container.spec, self.cgroups_in(&container.spec.sandbox))?;
         let output = Pumped {
             log: container.spec.log_path.clone(),
             until: self.pods.held(&id.pod_uid)?,

@@ -121,6 +121,11 @@ impl ContainerRuntime for Hollow {
 
     async fn create(&self, spec: &ContainerSpec) -> Result<(), Error> {
         self.delay(self.machine.options.create_latency).await;
+        if let Some(target) = &spec.pid_target
+            && !matches!(self.machine.phase(target), Ok((Phase::Running { .. }, _)))
+        {
+            return Err(Error::Config(crate::pid_target::not_running(target)));
+        }
         self.machine.create(spec)
     }
 

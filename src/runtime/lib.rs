@@ -27,6 +27,7 @@ pub mod network;
 pub mod nft;
 pub mod oci;
 mod pause;
+mod pid_target;
 pub mod pod_key;
 pub mod probe;
 pub mod seccomp;

@@ -24,6 +24,7 @@ pub mod payload;
 mod persistent;
 mod pod_files;
 mod program;
+mod read_file;
 mod record;
 mod secret_files;
 mod sub_path;
@@ -134,6 +135,10 @@ pub trait Volumes: Send + Sync + 'static {
 
     /// Reads a secret from [`Self::write_secret`].
     async fn read_secret(&self, pod_uid: &str, name: &str) -> Result<Option<Vec<u8>>, Error>;
+
+    /// The first `limit` bytes of the regular file `path` in the volume at `volume`; `None` if it does not exist.
+    /// Symbolic links are followed only inside the volume.
+    async fn read_file(&self, volume: &Path, path: &Path, limit: u64) -> Result<Option<Vec<u8>>, Error>;
 
     /// Mounts a part of a volume where only the node can change what is there, and answers where. A path that does not
     /// exist is made, as directories with the rights of the volume.

@@ -18,11 +18,15 @@ pub async fn run(gate: StateGate, agent: ActorRef<Message>) {
         // The agent stops the pods that a list lacks, so no list may come from an outdated store.
         let is_running = match watcher.next_gated(|| gate.wait()).await {
             WatchEvent::Listed(records) => {
+                records.iter().for_each(|record| own_pods.note_mirror(record));
+                // A mirror pod may have been deleted in the gap.
+                own_pods.static_pods.objects().iter().for_each(|pod| own_pods.static_pods.note_mirror(&pod.key));
                 let pods: Vec<_> = records.into_iter().filter_map(|record| own_pods.decode(&record)).collect();
                 gate.state_guard.advance(pods.iter().map(|pod| pod.revision).max().unwrap_or_default()).await;
                 tell(&agent, |reply| Message::Listed(pods, reply)).await
             }
             WatchEvent::Changed(batch) => {
+                batch.changes.iter().for_each(|change| own_pods.note_mirror(&change.record));
                 if let Some(change) = batch.changes.iter().rfind(|change| state_guard::is_acted_on(own_pods, change)) {
                     gate.state_guard.advance(change.at).await;
                 }
@@ -34,6 +38,12 @@ pub async fn run(gate: StateGate, agent: ActorRef<Message>) {
             return;
         }
     }
+}
+
+/// Notifies the agent of each change of the static pods. It does not wait for the store.
+pub async fn static_pods(pods: std::sync::Arc<super::static_pods::StaticPods>, agent: ActorRef<Message>) {
+    let mut changes = pods.subscribe();
+    while agent.cast(Message::StaticPods).is_ok() && changes.changed().await.is_ok() {}
 }
 
 /// Whether the agent looks at an object of this kind at all.

@@ -22,7 +22,8 @@ use shoal_api::handlers::image_upload::{UploadState, UploadStep};
 use shoal_kube::resource::id;
 use shoal_kube::status::{Reason, Status};
 use shoal_model::ObjectKey;
-use shoal_plan::pod::{containers, log};
+use shoal_plan::pod::static_pod::runtime_uid;
+use shoal_plan::pod::{containers, ephemeral, log};
 use shoal_runtime::logs::{self, LogSource, ReadOptions};
 use shoal_runtime::{ContainerId, ContainerRuntime, ContainerState, Error, ExecSession, ExecSpec, Phase, PodNetwork};
 use shoal_view::{Objects, Stored as _};
@@ -45,16 +46,26 @@ pub struct LocalGateway {
 }
 
 impl LocalGateway {
+    /// A request names a mirror pod, whose containers run under the UID of the static pod.
+    fn resolve(&self, container: &ContainerRef) -> ContainerRef {
+        let record = self.objects.get(&ObjectKey::new(id::PODS, &container.namespace, &container.pod));
+        let object = record.map(|record| record.object()).filter(|object| object.uid() == container.pod_uid);
+        let pod_uid = object.as_ref().map_or(container.pod_uid.as_str(), runtime_uid).to_owned();
+        ContainerRef { pod_uid, ..container.clone() }
+    }
+
     /// The incarnation whose log is meant. The request may come from another node, and the names in it become a path: they are taken
     /// only where there is such a pod.
     fn attempt(&self, container: &ContainerRef, options: &LogOptions) -> Result<u32, Status> {
         let (name, pod) = (&container.container, &container.pod);
         let absent = || Status::bad_request(format!("container {name:?} in pod {pod:?} is not available"));
         let record = self.objects.get(&ObjectKey::new(id::PODS, &container.namespace, pod));
-        let object = record.map(|record| record.object()).filter(|object| object.uid() == container.pod_uid);
+        let object = record.map(|record| record.object()).filter(|object| runtime_uid(object) == container.pod_uid);
         let object = object.ok_or_else(absent)?;
         let view = object.view::<Pod>().map_err(|error| Status::internal(error.to_string()))?;
-        containers::find(&view, name).ok_or_else(absent)?;
+        if containers::find(&view, name).is_none() && ephemeral::find(&view, name).is_none() {
+            return Err(absent());
+        }
         if let Some(attempt) = options.attempt {
             return Ok(attempt);
         }
@@ -66,10 +77,13 @@ impl LocalGateway {
     fn keeps_input(&self, container: &ContainerRef) -> Option<bool> {
         let record = self.objects.get(&ObjectKey::new(id::PODS, &container.namespace, &container.pod))?;
         let pod = record.object().view::<Pod>().ok()?;
-        Some(containers::find(&pod, &container.container)?.container.stdin_once != Some(true))
+        let added = ephemeral::containers(&pod);
+        let slot = containers::all_slots(&pod, &added).find(|slot| slot.name() == container.container)?;
+        Some(slot.container.stdin_once != Some(true))
     }
 
     async fn running(&self, container: &ContainerRef) -> Result<ContainerId, Status> {
+        let container = &self.resolve(container);
         let states = self.runtime.pod_containers(&container.pod_uid).await.map_err(|error| failed(&error))?;
         let runs = |state: &ContainerState| matches!(state.phase, Phase::Running { .. }) && is_of(state, container);
         let mut its = states.into_iter().filter(|state| state.id.container == container.container);
@@ -109,6 +123,7 @@ impl NodeGateway for LocalGateway {
         container: &ContainerRef,
         options: &LogOptions,
     ) -> Result<BoxStream<'static, std::io::Result<Bytes>>, Status> {
+        let container = &self.resolve(container);
         let attempt = self.attempt(container, options)?;
         let (name, pod) = (&container.container, &container.pod);
         let root = &self.node.log_root;
@@ -158,6 +173,7 @@ impl NodeGateway for LocalGateway {
     }
 
     async fn connect(&self, pod: &ContainerRef, port: u16) -> Result<PodConnection, Status> {
+        let pod = &self.resolve(pod);
         let states = self.runtime.pod_containers(&pod.pod_uid).await.map_err(|error| failed(&error))?;
         if !states.iter().any(|state| is_of(state, pod)) {
             return Err(Status::internal(format!("pod {:?} is not running", pod.pod)));

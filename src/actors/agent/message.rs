@@ -22,6 +22,8 @@ pub enum Message {
     Changed(Batch, RpcReplyPort<()>),
     /// Start a pod's supervisor again.
     Revive(String),
+    /// The static pods have changed.
+    StaticPods,
     /// Compare the node object with the node.
     SyncNode,
     /// What is scarce on the node.

@@ -41,6 +41,7 @@ pub struct NodeStatusServices {
     pub objects: Arc<dyn Objects>,
     pub executor: Arc<dyn Executor>,
     pub shutdown: Arc<MachineShutdown>,
+    pub static_pods: Arc<super::static_pods::StaticPods>,
 }
 
 /// What the container runtime has said last, and since when it says nothing.

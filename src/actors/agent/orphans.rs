@@ -80,7 +80,8 @@ fn found(state: ContainerState) -> Found {
     };
     let incarnation =
         Incarnation { attempt: state.id.attempt, printed_id: state.printed_id, image_id: String::new(), phase };
-    Found { name: state.id.container, image: state.image_id, incarnation }
+    let image_reference = state.labels.get(shoal_plan::pod::image_change::IMAGE_LABEL).cloned();
+    Found { name: state.id.container, image: state.image_id, image_reference, incarnation }
 }
 
 /// What Kubernetes calls an end.

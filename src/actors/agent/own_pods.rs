@@ -9,7 +9,7 @@ use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_model::ObjectKey;
 use shoal_plan::cluster::joining;
-use shoal_plan::pod::names;
+use shoal_plan::pod::{names, static_pod};
 use shoal_store::Record;
 use shoal_view::{Objects, Stored as _};
 
@@ -18,9 +18,26 @@ use shoal_view::{Objects, Stored as _};
 pub struct OwnPods {
     pub node: Arc<NodeSettings>,
     pub objects: Arc<dyn Objects>,
+    pub static_pods: Arc<super::static_pods::StaticPods>,
 }
 
 impl OwnPods {
+    /// Whether `record` is a mirror pod of this node. [`Self::decode`] ignores those.
+    pub fn is_mirror(&self, record: &Record) -> bool {
+        if !record.key.is(id::PODS) || memchr::memmem::find(&record.value, static_pod::MIRROR.as_bytes()).is_none() {
+            return false;
+        }
+        let object = record.object();
+        static_pod::is_mirror(&object) && object.pod_node() == Some(&self.node.name)
+    }
+
+    /// Has `record` compared with the static pods if it is a mirror pod of this node, or has the name of one.
+    pub fn note_mirror(&self, record: &Record) {
+        if self.is_mirror(record) || (record.key.is(id::PODS) && self.static_pods.has_key(&record.key)) {
+            self.static_pods.note_mirror(&record.key);
+        }
+    }
+
     /// The pod in `record`, where it is bound to this node, or where it cannot be read and may be. One whose names would be
     /// paths is told of and left alone; one that was bound to the machine that had this node's name before is that one's.
     pub fn decode(&self, record: &Record) -> Option<Arc<Object>> {
@@ -34,7 +51,7 @@ impl OwnPods {
         if !object.is_readable() {
             return Some(Arc::new(object));
         }
-        if object.pod_node() != Some(&self.node.name) {
+        if object.pod_node() != Some(&self.node.name) || static_pod::is_mirror(&object) {
             return None;
         }
         let node = self.objects.get(&ObjectKey::new(id::NODES, "", &self.node.name));

@@ -6,6 +6,7 @@ mod allocation;
 mod loops;
 mod permissions;
 mod resizes;
+mod static_pods;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -33,6 +34,7 @@ use shoal_model::ObjectKey;
 use shoal_plan::cluster::fencing::{self, PodPermission};
 use shoal_plan::cluster::pressure::Scarcity;
 use shoal_plan::cluster::restore;
+use shoal_plan::pod::static_pod::is_static_uid;
 use shoal_store::watch::Batch;
 use shoal_store::{Change, ChangeKind};
 use shoal_world::task::RestartBackoff;
@@ -121,7 +123,7 @@ impl Roster {
         pods.retain(|pod| !self.unreadable.note(pod));
         let present: BTreeSet<String> = pods.iter().map(|pod| pod.uid().to_owned()).collect();
         let is_missing = |uid: &str, entry: &Entry| !present.contains(uid) && !self.unreadable.holds(&entry.object.key);
-        let missing = self.pods.iter().filter(|(uid, entry)| is_missing(uid, entry));
+        let missing = self.pods.iter().filter(|(uid, entry)| !is_static_uid(uid) && is_missing(uid, entry));
         let missing: Vec<String> = missing.map(|(uid, _)| uid.clone()).collect();
         for uid in missing {
             self.gone(&uid);
@@ -231,7 +233,7 @@ impl Roster {
 
     /// A restore may put another pod in the place of one that runs here, or bind it to another node: the former is gone.
     fn replaced(&mut self, key: &ObjectKey, by: Option<&Object>) {
-        let same = |uid: &str| by.is_some_and(|by| !by.is_readable() || by.uid() == uid);
+        let same = |uid: &str| is_static_uid(uid) || by.is_some_and(|by| !by.is_readable() || by.uid() == uid);
         let former = self.pods.iter().find(|(uid, entry)| entry.object.key == *key && !entry.gone && !same(uid));
         if let Some(uid) = former.map(|(uid, _)| uid.clone()) {
             self.gone(&uid);
@@ -251,7 +253,8 @@ impl Roster {
 
     fn gone(&mut self, uid: &str) {
         self.over.remove(uid);
-        let Some(entry) = self.pods.get_mut(uid) else { return };
+        // No stored object stands for a static pod, even if it has the same name.
+        let Some(entry) = self.pods.get_mut(uid).filter(|_| !is_static_uid(uid)) else { return };
         entry.gone = true;
         if let Some(actor) = &entry.actor {
             let _ = actor.cast(pod::PodMessage::Gone);
@@ -267,7 +270,9 @@ impl Roster {
     }
 
     async fn supervise(&mut self, uid: &str) -> Result<(), ActorProcessingErr> {
-        let fresh = self.pods.get(uid).is_some_and(|entry| entry.history.failures() == 0);
+        // A static pod can be adopted at any time, so the runtime is always asked about it.
+        let fresh = !is_static_uid(uid) && self.pods.get(uid).is_some_and(|entry| entry.history.failures() == 0);
+        let parts = self.services_of(uid);
         let taken;
         // A pod that the node has never seen has nothing here: only the first list and a revival take stock.
         let inventory = match &self.inventory {
@@ -287,7 +292,7 @@ impl Roster {
         };
         let Some(entry) = self.pods.get_mut(uid) else { return Ok(()) };
         let start = pod::Start {
-            parts: Arc::clone(&self.pod_services),
+            parts,
             pod: Arc::clone(&entry.object),
             found: inventory.of(uid),
             sandbox: inventory.sandboxes.contains(uid),
@@ -314,7 +319,9 @@ impl Roster {
     pub fn ended(&mut self, actor: ActorId) {
         let Some(uid) = self.by_actor.remove(&actor) else { return };
         let entry = self.pods.remove(&uid);
-        if entry.is_some_and(|entry| !entry.gone) {
+        if is_static_uid(&uid) {
+            self.static_pod_ended(&uid);
+        } else if entry.is_some_and(|entry| !entry.gone) {
             self.over.insert(uid);
         }
         self.allocate();
@@ -371,6 +378,7 @@ impl Roster {
     /// not taken for a stray.
     pub fn present(&mut self, mut here: BTreeSet<String>) {
         here.retain(|uid| !self.pods.contains_key(uid) && !self.unreadable.may_be(uid));
+        here.retain(|uid| !self.parts.static_pods.may_own(uid));
         if self.parts.objects.get(&restore::mark_key()).is_some() {
             self.spared = here;
             return;

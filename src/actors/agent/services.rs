@@ -24,6 +24,7 @@ use super::puller::ImagePuller;
 use super::shutdown::MachineShutdown;
 use super::slots::Slots;
 use super::state_guard::{StateGate, StateGuard};
+use super::static_pods::{StaticPodServices, StaticPods};
 use super::tokens::PodTokens;
 use crate::executor::Executor;
 use shoal_runtime::logs::LogSource;
@@ -79,6 +80,8 @@ pub struct AgentServices {
     pub state_guard: Arc<StateGuard>,
     /// The past usage of this node and its pods.
     pub history: Arc<super::history::NodeHistory>,
+    /// The pods that the node runs from files.
+    pub static_pods: Arc<StaticPods>,
     /// Supervises the agent's loops.
     pub tasks: Tasks,
 }
@@ -112,6 +115,18 @@ impl AgentServices {
             executor: self.executor.clone(),
             puller: self.puller.clone(),
             images: self.images.clone(),
+        }
+    }
+
+    /// The dependencies of the tasks that read static pods and mirror them.
+    pub fn static_pod_services(&self) -> StaticPodServices {
+        StaticPodServices {
+            node: self.node.clone(),
+            clock: self.clock.clone(),
+            runtime: self.runtime.clone(),
+            objects: self.objects.clone(),
+            executor: self.executor.clone(),
+            static_pods: self.static_pods.clone(),
         }
     }
 
@@ -186,11 +201,12 @@ impl AgentServices {
     }
 
     pub(super) fn own_pods(&self) -> OwnPods {
-        OwnPods { node: self.node.clone(), objects: self.objects.clone() }
+        OwnPods { node: self.node.clone(), objects: self.objects.clone(), static_pods: self.static_pods.clone() }
     }
 
     pub(super) fn node_status_services(&self) -> NodeStatusServices {
         NodeStatusServices {
+            static_pods: self.static_pods.clone(),
             node: self.node.clone(),
             clock: self.clock.clone(),
             runtime: self.runtime.clone(),

@@ -2,6 +2,8 @@
 //!
 //! Rooms: `mounts` where things appear in a container; `sources` the objects that values come from.
 
+mod env_files;
+mod ephemeral;
 mod mounts;
 pub mod sources;
 
@@ -177,10 +179,13 @@ pub async fn container(
     image_id: &str,
 ) -> Result<(ContainerSpec, Vec<PodEvent>), ActionFailure> {
     let config = |message: String| ActionFailure { reason: "CreateContainerConfigError", message };
-    let slot = containers::find(&site.pod, name).ok_or_else(|| config(format!("container {name:?} not found")))?;
+    let added = shoal_plan::pod::ephemeral::containers(&site.pod);
+    let slot = containers::all_slots(&site.pod, &added).find(|slot| slot.name() == name);
+    let slot = slot.ok_or_else(|| config(format!("container {name:?} not found")))?;
+    let with_files = env_files::resolve(site, slot.container).await.map_err(config)?;
     let Environment { variables: env, skipped } = {
         let sources = ObjectSources { objects: &*site.parts.objects, tokens: &BTreeMap::new() };
-        env::of(slot.container, &facts(site, &sources)).map_err(config)?
+        env::of(&with_files, &facts(site, &sources)).map_err(config)?
     };
     let (mounts, block_devices) = mounts::of(site, &slot, attempt, &env).await.map_err(|error| match error {
         Error::Create(message) => ActionFailure { reason: "CreateContainerError", message },
@@ -211,7 +216,8 @@ pub async fn container(
             _ => Stdin::Empty,
         },
         log_path: logs::container_path(&log_directory(site), name, attempt),
-        labels: labels(site, name),
+        pid_target: ephemeral::pid_target(site, name).await.map_err(config)?,
+        labels: labels(site, container),
         env,
     };
     let event = |message| PodEvent::about(name, true, "InvalidEnvironmentVariableNames", message);
@@ -242,13 +248,14 @@ async fn apparmor_profile(site: &PodContext, container: &Container) -> Result<Op
     })
 }
 
-fn labels(site: &PodContext, container: &str) -> BTreeMap<String, String> {
+fn labels(site: &PodContext, container: &Container) -> BTreeMap<String, String> {
     let label = |key: &str, value: &str| (key.to_owned(), value.to_owned());
     [
         label(POD_NAME, &site.object.key.name),
         label(POD_NAMESPACE, &site.object.key.namespace),
         label("io.kubernetes.pod.uid", site.uid()),
-        label("io.kubernetes.container.name", container),
+        label("io.kubernetes.container.name", &container.name),
+        label(shoal_plan::pod::image_change::IMAGE_LABEL, container.image.as_deref().unwrap_or_default()),
     ]
     .into()
 }

@@ -175,7 +175,7 @@ async fn matches_node(parts: &OwnPods, host: &OrphanServices) -> bool {
     let pods = own_pods(parts);
     let stored: BTreeSet<&str> = pods.iter().map(|pod| pod.uid()).collect();
     parts.objects.get(&node_key(parts)).is_some()
-        && present.iter().all(|uid| stored.contains(uid.as_str()))
+        && present.iter().all(|uid| stored.contains(uid.as_str()) || shoal_plan::pod::static_pod::is_static_uid(uid))
         && pods.iter().all(|pod| pod.is_ended_pod() || present.contains(pod.uid()))
 }
 

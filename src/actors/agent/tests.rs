@@ -2,9 +2,11 @@
 
 mod admission;
 mod api;
+mod ephemeral;
 mod fencing;
 mod final_phase;
 mod image_volumes;
+mod image_change;
 mod images;
 mod mounter;
 mod outages;
@@ -15,6 +17,7 @@ mod resize;
 mod restore;
 mod sampler;
 mod stale_state;
+mod static_pods;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -90,6 +93,7 @@ impl Bench {
             starts: parts::starts(),
             quorum: api.clone(),
             deadlines: Arc::default(),
+            static_pods: Arc::default(),
             shutdown: Arc::default(),
         };
         let mut bench = Self { api, machine, prober, volumes, parts, agent: None };

@@ -185,7 +185,9 @@ impl PodNetwork for GuardedNetwork {
     async fn attach(&self, pod: &PodAttachment) -> Result<PodAddresses, Error> {
         let attached = self.inner.attach(pod).await?;
         // The namespace of the pod network test has no Pod object for a policy to select.
-        let has_policies = !pod.host_network && !path_test::is_running(&pod.pod_uid);
+        // A static pod cannot wait for the API. Policies apply once its mirror pod has the address.
+        let is_static = shoal_plan::pod::static_pod::is_static_uid(&pod.pod_uid);
+        let has_policies = !pod.host_network && !is_static && !path_test::is_running(&pod.pod_uid);
         if let Some(guards) = self.guards.get().filter(|_| has_policies) {
             guards.policies.protect(&pod.pod_uid, &attached.ips).await?;
         }

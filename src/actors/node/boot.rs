@@ -200,7 +200,7 @@ pub async fn start(settings: &NodeSettings, restarts: &Restarts) -> Result<Node,
         children.push(layers.child(core, &place, &world));
         children.extend(link.map(|link| layers.api_address(core, &body.mesh, link)));
         children.extend(share.children(core, &body));
-        children.push(crate::agent::images::folder::child(&core.images, &settings.data));
+        children.extend(super::folders::children(core, settings));
         children.extend(super::history::children(core, &settings.data, settings.history_max_bytes));
         let store = core.registry.store();
         let ways = PassThrough::new(store.clone(), body.mesh.clone(), body.live.clone(), world, &core.service.stop);

@@ -97,6 +97,10 @@ impl PodView {
         if !init.is_empty() {
             text = format!("{text} or one of the init containers: [{}]", init.join(" "));
         }
+        let added = self.names("/spec/ephemeralContainers");
+        if !added.is_empty() {
+            text = format!("{text} or one of the ephemeral containers: [{}]", added.join(" "));
+        }
         Err(Status::bad_request(text))
     }
 

@@ -31,6 +31,7 @@ pub fn describe(out: &mut String, pod: &Value) {
     let kinds = [
         ("Init containers", "initContainers", "initContainerStatuses"),
         ("Containers", "containers", "containerStatuses"),
+        ("Ephemeral containers", "ephemeralContainers", "ephemeralContainerStatuses"),
     ];
     for (title, key, statuses) in kinds {
         let containers = items(spec, key);

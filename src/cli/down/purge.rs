@@ -42,6 +42,7 @@ const OWN_ENTRIES: &[&str] = &[
     "runtime",
     "runtime.kind",
     "started.json",
+    "static-pods.json",
     "store",
     "usage-history",
     "usage-history.next",
@@ -50,7 +51,7 @@ const OWN_ENTRIES: &[&str] = &[
 ];
 const OWN_PREFIXES: &[&str] = &["store.removed-", "store.next-"];
 /// The directories in which administrators put input for the node.
-const INPUTS: [&str; 3] = ["images", "manifests", "seccomp"];
+const INPUTS: &[&str] = &["images", "manifests", "seccomp", "static-pods"];
 const VOLUMES: &str = "volumes";
 /// A node's directory has all entries of one of these groups. `pki` alone proves nothing: /etc/kubernetes has it too.
 const EVIDENCE: &[&[&str]] = &[&[lock::FILE], &["started.json"], &["member.json"], &["pki", "store"]];

@@ -57,6 +57,7 @@ impl Settings {
                 shutdown_grace: Duration::ZERO,
                 reserves: Reserves::default(),
                 deleted_logs: Default::default(),
+                static_pods: PathBuf::new(),
             },
             registries: RegistrySettings::default(),
             oidc: Vec::new(),

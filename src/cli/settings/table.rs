@@ -13,6 +13,7 @@ mod network;
 mod oidc;
 mod pod_security;
 mod registration;
+mod static_pods;
 mod tracing;
 
 use std::time::Duration;
@@ -45,6 +46,7 @@ pub fn all() -> impl Iterator<Item = &'static Setting> {
         .chain(network::SETTINGS)
         .chain(registration::SETTINGS)
         .chain(manifests::SETTINGS)
+        .chain(static_pods::SETTINGS)
         .chain(history::SETTINGS)
         .chain(dashboard::SETTINGS)
 }

@@ -29,7 +29,7 @@ pub(super) fn is_written(resource: &Resource, subresource: Option<&str>, name: &
             resource.custom().is_none() && !STATUS_WITHOUT_METADATA.contains(&resource.kind)
         }
         (Some("status" | "approval"), _) => matches!(name, "status" | "metadata"),
-        (Some("resize"), _) => name == "spec",
+        (Some("resize" | "ephemeralcontainers"), _) => name == "spec",
         (None | Some("finalize"), "status") => resource.subresource("status").is_none(),
         _ => true,
     }
@@ -49,6 +49,13 @@ pub(super) fn restrict(resource: &Resource, subresource: Option<&str>, mut set: 
         (Some("status"), "CertificateSigningRequest") => remove_below(&mut set, "f:status", &["conditions"]),
         (Some("approval"), _) => remove_below(&mut set, "f:status", &["certificate"]),
         (Some("resize"), _) => return resizable(set),
+        (Some("ephemeralcontainers"), _) => {
+            let (_, mut spec) = set.take("f:spec");
+            spec.0.retain(|step, _| step == "f:ephemeralContainers");
+            if !spec.is_empty() {
+                set.put("f:spec".to_owned(), false, spec);
+            }
+        }
         _ => {}
     }
     set

@@ -7,6 +7,7 @@ mod annotations;
 mod change;
 mod containers;
 mod env;
+pub(crate) mod ephemeral;
 mod legacy_volumes;
 mod mounts;
 mod network;

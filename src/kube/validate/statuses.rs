@@ -147,6 +147,8 @@ pub fn pod(old: &Field, new: &Field, found: &mut Causes) {
     for (statuses, containers) in [("containerStatuses", "containers"), ("initContainerStatuses", "initContainers")] {
         ends_stay(&before.get(statuses), &status.get(statuses), &old.get("spec"), containers, found);
     }
+    let (statuses, never) = ("ephemeralContainerStatuses", serde_json::json!({ "restartPolicy": "Never" }));
+    ends_stay(&before.get(statuses), &status.get(statuses), &Field::root(&never), "ephemeralContainers", found);
     for addresses in ["podIPs", "hostIPs"] {
         let known = before.get(addresses);
         let unchanged: HashSet<&Value> = known.items().map(|address| address.value()).collect();

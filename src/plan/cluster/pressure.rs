@@ -142,7 +142,8 @@ impl Candidate {
 /// one that is over by most. `None` where all are part of the cluster, or none has anything.
 pub fn victim(candidates: &[Candidate]) -> Option<&Candidate> {
     let priority = |one: &Candidate| one.pod.spec.as_ref().and_then(|spec| spec.priority).unwrap_or(0);
-    let may_go = candidates.iter().filter(|one| one.used > 0 && priority(one) < CRITICAL);
+    let is_static = |one: &Candidate| one.pod.metadata.uid.as_deref().is_some_and(crate::pod::static_pod::is_static_uid);
+    let may_go = candidates.iter().filter(|one| one.used > 0 && priority(one) < CRITICAL && !is_static(one));
     may_go.min_by_key(|one| {
         let over = i128::from(one.used) - i128::from(one.asked);
         (over <= 0, priority(one), Reverse(over))

@@ -18,6 +18,8 @@ pub struct Found {
     pub name: String,
     /// Id of its image in the runtime.
     pub image: String,
+    /// Its image as the pod spelled it; `None` if an earlier release created it.
+    pub image_reference: Option<String>,
     /// What it is.
     pub incarnation: Incarnation,
 }
@@ -37,14 +39,19 @@ pub fn adopt(pod: &Pod, mut found: Vec<Found>, sandbox: bool, now: Timestamp) ->
     };
     found.sort_by_key(|one| one.incarnation.attempt);
     for one in found {
-        observed.view_mut(&one.name).take(one.incarnation);
+        let view = observed.view_mut(&one.name);
+        view.take(one.incarnation);
+        view.image_reference = one.image_reference;
     }
     // The one before the newest is kept: its log is `logs --previous`.
     for view in observed.containers.values_mut() {
         view.removable.pop_last();
     }
-    let slots: Vec<_> = containers::slots(pod).collect();
-    for slot in slots {
+    let added = super::ephemeral::containers(pod);
+    for slot in containers::all_slots(pod, &added) {
+        if let Some(view) = observed.containers.get_mut(slot.name()) {
+            view.adopt_image(&slot, reported(pod, slot.name()));
+        }
         let Some(reported) = reported(pod, slot.name()) else { continue };
         let view = observed.view_mut(slot.name());
         if view.current.as_ref().is_none_or(|current| failed_to_start(current, reported)) {
@@ -79,7 +86,8 @@ fn addresses(pod: &Pod) -> Vec<std::net::IpAddr> {
 
 fn reported<'a>(pod: &'a Pod, name: &str) -> Option<&'a ContainerStatus> {
     let status = pod.status.as_ref()?;
-    status.container_statuses.iter().chain(&status.init_container_statuses).flatten().find(|one| one.name == name)
+    let lists = [&status.container_statuses, &status.init_container_statuses, &status.ephemeral_container_statuses];
+    lists.into_iter().flatten().flatten().find(|one| one.name == name)
 }
 
 impl ContainerView {
@@ -184,6 +192,7 @@ mod tests {
         Found {
             name: "a".into(),
             image: String::new(),
+            image_reference: None,
             incarnation: Incarnation { attempt, printed_id, image_id: String::new(), phase },
         }
     }

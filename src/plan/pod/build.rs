@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1::Pod;
 
 use super::action::{PodAction, Wake};
 use super::containers::{self, ContainerSlot, Role};
-use super::observed::{Observed, Part};
+use super::observed::{ContainerView, IncarnationPhase, Observed, Part};
 use super::{disk, volumes};
 use shoal_model::Timestamp;
 
@@ -28,11 +28,43 @@ pub fn actions(pod: &Pod, observed: &Observed, now: Timestamp, wake: &mut Wake) 
         }
     }
     super::image_volumes::actions(pod, observed, now, wake, &mut out);
+    ephemeral(pod, observed, ready, now, wake, &mut out);
+    super::image_change::postpone_pulls(observed, &mut out);
     super::resize::actuation::actions(pod, observed, now, wake, &mut out);
     for (name, view) in &observed.containers {
-        containers::remove_old(name, view, now, wake, &mut out);
+        remove_old(name, view, now, wake, &mut out);
     }
     out
+}
+
+/// Ephemeral containers wait for no other container, so that they can debug an init container.
+fn ephemeral(pod: &Pod, observed: &Observed, ready: bool, now: Timestamp, wake: &mut Wake, out: &mut Vec<PodAction>) {
+    let added = super::ephemeral::containers(pod);
+    for (slot, spec) in containers::ephemeral_slots(&added).zip(super::ephemeral::all(pod)) {
+        let view = observed.view(slot.name());
+        containers::image(pod, &slot, view, now, wake, out);
+        let has_volumes = super::ephemeral::volume_names(spec).all(|name| observed.volume(name).mounted().is_some());
+        if (ready && has_volumes) || view.is_running() {
+            containers::advance(pod, &slot, view, now, wake, out);
+        }
+    }
+}
+
+/// Removes the remains of earlier incarnations, except the one whose log is `logs --previous`. It waits until the next
+/// one has started.
+fn remove_old(name: &str, view: &ContainerView, now: Timestamp, wake: &mut Wake, out: &mut Vec<PodAction>) {
+    let starts = view.current.as_ref().is_some_and(|current| current.phase == IncarnationPhase::Created);
+    if view.removable.is_empty() || starts {
+        return;
+    }
+    match view.removal.wait(now) {
+        Some(at) => wake.at(at),
+        None => out.extend(
+            view.removable
+                .iter()
+                .map(|attempt| PodAction::RemoveContainer { container: name.to_owned(), attempt: *attempt }),
+        ),
+    }
 }
 
 fn foundation(pod: &Pod, observed: &Observed, now: Timestamp, wake: &mut Wake, out: &mut Vec<PodAction>) -> bool {
@@ -74,7 +106,7 @@ fn active_slots<'a>(pod: &'a Pod, observed: &Observed) -> Vec<ContainerSlot<'a>>
                     return active;
                 }
             }
-            Role::Main => active.push(slot),
+            Role::Main | Role::Ephemeral => active.push(slot),
         }
     }
     active

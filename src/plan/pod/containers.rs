@@ -25,6 +25,8 @@ pub enum Role {
     Sidecar,
     /// One of `spec.containers`.
     Main,
+    /// One of `spec.ephemeralContainers`: runs once.
+    Ephemeral,
 }
 
 /// A container of a pod, in starting order.
@@ -65,6 +67,7 @@ impl RestartPolicy {
         let own = Self::parse(slot.container.restart_policy.as_deref());
         match (slot.role, own.unwrap_or_else(|| Self::of_pod(pod))) {
             (Role::Sidecar, _) => Self::Always,
+            (Role::Ephemeral, _) => Self::Never,
             (Role::Init, Self::Always) => Self::OnFailure,
             (_, policy) => policy,
         }
@@ -120,7 +123,23 @@ pub fn main_slots(pod: &Pod) -> impl DoubleEndedIterator<Item = ContainerSlot<'_
     main.iter().map(|container| ContainerSlot { container, role: Role::Main })
 }
 
-/// The container called `name`.
+/// The slots of `added`, the result of [`ephemeral::containers`](super::ephemeral::containers).
+pub fn ephemeral_slots(added: &[Container]) -> impl Iterator<Item = ContainerSlot<'_>> {
+    added.iter().map(|container| ContainerSlot { container, role: Role::Ephemeral })
+}
+
+/// [`slots`], then [`ephemeral_slots`].
+pub fn all_slots<'a>(pod: &'a Pod, added: &'a [Container]) -> impl Iterator<Item = ContainerSlot<'a>> {
+    slots(pod).chain(ephemeral_slots(added))
+}
+
+/// Whether an app container or sidecar was created from another image than the pod names now.
+pub fn has_new_image(slot: &ContainerSlot<'_>, view: &ContainerView) -> bool {
+    matches!(slot.role, Role::Main | Role::Sidecar)
+        && view.image_reference.as_ref().is_some_and(|used| Some(used) != slot.container.image.as_ref())
+}
+
+/// The container called `name`, unless it is ephemeral.
 pub fn find<'a>(pod: &'a Pod, name: &str) -> Option<ContainerSlot<'a>> {
     slots(pod).find(|slot| slot.name() == name)
 }
@@ -144,7 +163,7 @@ pub fn initialized(pod: &Pod, observed: &Observed) -> bool {
             let view = observed.view(slot.name());
             match slot.role {
                 Role::Sidecar => is_started(slot.container, view),
-                Role::Init | Role::Main => succeeded(view),
+                Role::Init | Role::Main | Role::Ephemeral => succeeded(view),
             }
         })
 }
@@ -163,7 +182,7 @@ fn hook_pending(container: &Container, view: &ContainerView) -> bool {
 pub fn wanted(pod: &Pod, slot: &ContainerSlot<'_>, view: &ContainerView) -> StartDecision {
     let Some(current) = &view.current else { return StartDecision::Now };
     let IncarnationPhase::Exited(end) = &current.phase else { return StartDecision::No };
-    if view.restarts_for_resize {
+    if view.is_replaced() {
         return StartDecision::Now;
     }
     if !runs_again(pod, slot, end.code) {
@@ -198,7 +217,7 @@ pub fn image(
         StartDecision::At(at) if at > now => return wait_for_restart(slot, view, at, wake, out),
         StartDecision::Now | StartDecision::At(_) => {}
     }
-    if view.image.as_ref().is_some_and(|image| image.attempt == attempt) {
+    if view.next_image(slot.container).is_some() {
         return;
     }
     if !retry_is_due(slot, view, now, wake, out) {
@@ -279,7 +298,7 @@ fn create(
         StartDecision::At(at) => at <= now,
     };
     let attempt = view.next_attempt();
-    let image = view.image.as_ref().filter(|image| image.attempt == attempt);
+    let image = view.next_image(slot.container);
     let Some(image) = image.filter(|_| due && retry_is_due(slot, view, now, wake, &mut Vec::new())) else { return };
     out.push(PodAction::CreateContainer { container: slot.name().to_owned(), attempt, image_id: image.id.clone() });
 }
@@ -314,23 +333,6 @@ fn tend(
     probes(slot, view, asked, now, wake, out);
 }
 
-/// Removes what is left of earlier incarnations, but for one before the current one: its log is `logs --previous`. Nobody waits
-/// for it, so it comes after whatever makes the next one run.
-pub fn remove_old(name: &str, view: &ContainerView, now: Timestamp, wake: &mut Wake, out: &mut Vec<PodAction>) {
-    let starts = view.current.as_ref().is_some_and(|current| current.phase == IncarnationPhase::Created);
-    if view.removable.is_empty() || starts {
-        return;
-    }
-    match view.removal.wait(now) {
-        Some(at) => wake.at(at),
-        None => out.extend(
-            view.removable
-                .iter()
-                .map(|attempt| PodAction::RemoveContainer { container: name.to_owned(), attempt: *attempt }),
-        ),
-    }
-}
-
 /// Asks the running containers of a pod that ends whether they still serve; nothing else is asked of them any more.
 pub fn readiness(pod: &Pod, observed: &Observed, now: Timestamp, wake: &mut Wake) -> Vec<PodAction> {
     let mut out = Vec::new();
@@ -343,6 +345,9 @@ pub fn readiness(pod: &Pod, observed: &Observed, now: Timestamp, wake: &mut Wake
 /// Why a running container must end, and how long that may take.
 fn verdict(pod: &Pod, slot: &ContainerSlot<'_>, view: &ContainerView) -> Option<(Duration, String)> {
     let name = slot.name();
+    if has_new_image(slot, view) {
+        return Some((grace(pod), format!("Container {name} definition changed, will be restarted")));
+    }
     if view.restarts_for_resize {
         return Some((grace(pod), format!("Container {name} resize requires restart")));
     }

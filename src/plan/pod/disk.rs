@@ -84,6 +84,10 @@ pub(super) fn measure(pod: &Pod, observed: &Observed, now: Timestamp, wake: &mut
 }
 
 fn is_limited(pod: &Pod) -> bool {
+    // As under a kubelet, a static pod is never evicted.
+    if pod.metadata.uid.as_deref().is_some_and(super::static_pod::is_static_uid) {
+        return false;
+    }
     containers::slots(pod).any(|slot| limit(slot.container).is_some()) || volume_limits(pod).next().is_some()
 }
 

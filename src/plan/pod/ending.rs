@@ -109,7 +109,9 @@ fn stop_all(pod: &Pod, observed: &Observed, deadline: Timestamp, now: Timestamp,
     let mut out = Vec::new();
     let main_running = containers::main_slots(pod).any(|slot| observed.view(slot.name()).is_running());
     let mut later_running = main_running;
-    let order = containers::main_slots(pod).chain(containers::init_slots(pod).rev());
+    let added = super::ephemeral::containers(pod);
+    let order =
+        containers::ephemeral_slots(&added).chain(containers::main_slots(pod)).chain(containers::init_slots(pod).rev());
     for slot in order {
         let view = observed.view(slot.name());
         let (Some(current), true) = (&view.current, view.is_running()) else { continue };

@@ -46,7 +46,8 @@ pub fn refers_to(pod: &Pod, key: &ObjectKey) -> bool {
         return false;
     }
     let is_map = key.is(shoal_kube::resource::id::CONFIG_MAPS);
-    containers::slots(pod).any(|slot| {
+    let added = super::ephemeral::containers(pod);
+    containers::all_slots(pod, &added).any(|slot| {
         let sources = slot.container.env_from.iter().flatten();
         let mut whole = sources.filter_map(|source| {
             if is_map {

@@ -103,7 +103,8 @@ fn is_killed(end: &Terminated) -> bool {
 pub fn stop(pod: &Pod, observed: &Observed, since: Timestamp, now: Timestamp, wake: &mut Wake) -> Vec<PodAction> {
     let deadline = since + fencing::GRACE;
     let mut out = Vec::new();
-    for slot in containers::slots(pod) {
+    let added = super::ephemeral::containers(pod);
+    for slot in containers::all_slots(pod, &added) {
         let view = observed.view(slot.name());
         let (Some(current), true) = (&view.current, view.is_running()) else { continue };
         let (container, attempt) = (slot.name().to_owned(), current.attempt);

@@ -12,7 +12,7 @@ use serde_json::Value;
 /// Why there is none, in Kubernetes' words.
 pub fn attempt(pod: &Value, container: &str, previous: bool) -> Result<Option<u32>, String> {
     let status = pod.get("status").map(PodStatus::deserialize).transpose().map_err(|error| error.to_string())?;
-    let lists = status.map(|status| [status.init_container_statuses, status.container_statuses]);
+    let lists = status.map(|all| [all.init_container_statuses, all.container_statuses, all.ephemeral_container_statuses]);
     let status = lists.iter().flatten().flatten().flatten().find(|status| status.name == container);
     let name = pod.pointer("/metadata/name").and_then(Value::as_str).unwrap_or_default();
     status.map(|status| choose(status, &format!("container {container:?} in pod {name:?}"), previous)).transpose()

@@ -14,6 +14,7 @@ pub fn unfit<'a>(object: &'a Object, pod: &'a Pod) -> Option<&'a str> {
     let volumes = spec.and_then(|spec| spec.volumes.as_deref()).unwrap_or_default();
     let own = [object.uid(), &*object.key.namespace, &*object.key.name];
     let containers = super::containers::slots(pod).map(|slot| slot.container.name.as_str());
+    let containers = containers.chain(super::ephemeral::all(pod).iter().map(|added| added.name.as_str()));
     let names = own.into_iter().chain(containers).chain(volumes.iter().map(|volume| volume.name.as_str()));
     names.into_iter().find(|name| !is_fit(name))
 }

@@ -117,6 +117,10 @@ pub struct ContainerView {
     pub stop: Option<Stop>,
     /// A resize replaces the current incarnation, regardless of the restart policy and without back-off.
     pub restarts_for_resize: bool,
+    /// A change of the image replaces the current incarnation in the same way.
+    pub restarts_for_image: bool,
+    /// The image of the current incarnation, as the pod spelled it.
+    pub image_reference: Option<String>,
     /// Incarnations before the last one, whose remains can be removed.
     pub removable: BTreeSet<u32>,
     /// Failures to remove them.
@@ -176,6 +180,8 @@ pub struct Terminated {
 pub struct ImageUse {
     /// For this attempt.
     pub attempt: u32,
+    /// As the pod spells it.
+    pub reference: String,
     /// Id in the runtime.
     pub id: String,
     /// As `imageID` prints it.
@@ -265,6 +271,8 @@ impl ContainerView {
         post_start: Hook::Waiting,
         stop: None,
         restarts_for_resize: false,
+        restarts_for_image: false,
+        image_reference: None,
         removable: BTreeSet::new(),
         removal: Backoff::NEW,
         probes: BTreeMap::new(),
@@ -273,6 +281,17 @@ impl ContainerView {
     /// Attempt number of the next incarnation.
     pub fn next_attempt(&self) -> u32 {
         self.current.as_ref().map_or(self.first_attempt, |current| current.attempt.saturating_add(1))
+    }
+
+    /// The image that is ready for the next incarnation, if `container` still names it.
+    pub fn next_image(&self, container: &k8s_openapi::api::core::v1::Container) -> Option<&ImageUse> {
+        let reference = container.image.as_deref().unwrap_or_default();
+        self.image.as_ref().filter(|image| image.attempt == self.next_attempt() && image.reference == reference)
+    }
+
+    /// Whether the node replaces the current incarnation, regardless of the restart policy and without back-off.
+    pub fn is_replaced(&self) -> bool {
+        self.restarts_for_resize || self.restarts_for_image
     }
 
     /// Since when it has been running.

@@ -22,7 +22,10 @@ impl Observed {
 
             PodAction::BeginStop { container, grace, message, .. } => {
                 let stop = Stop { since: now, grace: *grace, pre_stop: Hook::Waiting, asked_at: None, killed_at: None };
-                self.view_mut(container).stop = Some(stop);
+                let view = self.view_mut(container);
+                view.stop = Some(stop);
+                view.restarts_for_image =
+                    containers::find(pod, container).is_some_and(|slot| containers::has_new_image(&slot, view));
                 return vec![PodEvent::about(container, false, "Killing", message.clone())];
             }
             PodAction::TellBackoff { container, attempt, image } => {
@@ -132,6 +135,11 @@ impl Observed {
         now: Timestamp,
     ) -> Vec<PodEvent> {
         match (action, outcome) {
+            (PodAction::EnsureImage { container, image, .. }, _)
+                if super::image_change::is_superseded(pod, container, image) =>
+            {
+                Vec::new()
+            }
             (PodAction::EnsureImage { container, attempt, image, .. }, outcome) => {
                 self.view_mut(container).image_ready(container, *attempt, image, outcome, now)
             }

@@ -24,9 +24,10 @@ const DEADLINE_REASON: &str = "DeadlineExceeded";
 const DEADLINE_MESSAGE: &str = "Pod was active on the node longer than the specified deadline";
 
 /// The fields of a pod's status that its node says, besides conditions.
-const FIELDS: [&str; 12] = [
+const FIELDS: &[&str] = &[
     "allocatedResources",
     "containerStatuses",
+    "ephemeralContainerStatuses",
     "hostIP",
     "hostIPs",
     "initContainerStatuses",
@@ -48,7 +49,7 @@ const FIELDS: [&str; 12] = [
 pub fn configuration(status: &PodStatus) -> Result<Value, serde_json::Error> {
     let mut all = serde_json::to_value(status)?;
     let mut take = |name: &str| all.get_mut(name).map(Value::take).unwrap_or_default();
-    let mut said: Map<String, Value> = FIELDS.into_iter().map(|name| (name.to_owned(), take(name))).collect();
+    let mut said: Map<String, Value> = FIELDS.iter().map(|&name| (name.to_owned(), take(name))).collect();
     if let Value::Array(mut own) = take("conditions") {
         own.retain(conditions::is_own);
         for name in conditions::RESIZE {
@@ -115,6 +116,7 @@ pub fn report(pod: &Pod, observed: &Observed, now: Timestamp) -> PodStatus {
     status.qos_class.get_or_insert_with(|| super::resources::qos_class(pod).to_owned());
     let was_final = is_terminal(pod, observed);
     containers::fill(&mut status, pod, observed, now);
+    observed.claims.fill_health(&mut status);
     if !was_final && !observed.resize.ignores_pod_level {
         super::pod_level::report(&mut status, pod, observed.resize.progress.is_some());
     }
@@ -158,7 +160,7 @@ fn set_phase(status: &mut PodStatus, pod: &Pod, observed: &Observed, now: Timest
     if matches!(phase, "Succeeded" | "Failed") && observed.any_running() {
         phase = "Running";
     }
-    status.phase = Some(phase.to_owned());
+    status.phase = Some(observed.claims.limit_phase(phase, status.phase.as_deref()).to_owned());
 }
 
 fn addresses(status: &mut PodStatus, observed: &Observed) {

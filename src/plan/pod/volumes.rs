@@ -67,7 +67,7 @@ pub struct MountedVolume {
 
 /// The volumes of the spec that a container mounts. As with kubelet, others are not set up.
 pub fn used(pod: &Pod) -> impl Iterator<Item = &Volume> {
-    let is_used = move |name: &str| is_mount(pod, name) || is_device(pod, name);
+    let is_used = move |name: &str| is_required(pod, name) || super::ephemeral::uses_volume(pod, name);
     pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten()).filter(move |volume| is_used(&volume.name))
 }
 
@@ -89,6 +89,11 @@ pub fn check_mode(pod: &Pod, name: &str, is_block: bool) -> Result<(), String> {
     }
 }
 
+/// Whether the pod's containers wait for the volume. One that only ephemeral containers use delays no other container.
+fn is_required(pod: &Pod, name: &str) -> bool {
+    name == SHARED_MEMORY || is_mount(pod, name) || is_device(pod, name)
+}
+
 fn is_mount(pod: &Pod, name: &str) -> bool {
     containers::slots(pod).any(|slot| slot.container.volume_mounts.iter().flatten().any(|mount| mount.name == name))
 }
@@ -106,7 +111,7 @@ pub(super) fn set_up(
     let names = used(pod).filter(|volume| volume.image.is_none()).map(|volume| volume.name.as_str());
     for name in std::iter::once(SHARED_MEMORY).chain(names) {
         let view = observed.volume(name);
-        all_mounted &= view.mounted().is_some();
+        all_mounted &= view.mounted().is_some() || !is_required(pod, name);
         let writes = |action: &PodAction| matches!(action, PodAction::SetUpVolume { volume, .. } if volume == name);
         match view.due(now) {
             Some(at) if at > now => wake.at(at),

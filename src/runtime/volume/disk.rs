@@ -159,6 +159,10 @@ impl Volumes for DiskVolumes {
         self.in_turn(pod_uid, "cannot read the pod's keys".to_owned(), read).await
     }
 
+    async fn read_file(&self, volume: &Path, path: &Path, limit: u64) -> Result<Option<Vec<u8>>, Error> {
+        super::read_file::read(volume, path, limit).await
+    }
+
     async fn sub_path(&self, pod_uid: &str, part: &SubPath) -> Result<PathBuf, Error> {
         let what = format!("failed to prepare subPath {}", part.path.display());
         let part = part.clone();

@@ -103,6 +103,11 @@ impl Volumes for HollowVolumes {
         Ok(self.pods.lock().get(pod_uid).and_then(|pod| pod.secrets.get(name).cloned()))
     }
 
+    /// Simulated containers write no files.
+    async fn read_file(&self, _: &Path, _: &Path, _: u64) -> Result<Option<Vec<u8>>, Error> {
+        Ok(None)
+    }
+
     async fn sub_path(&self, _: &str, part: &SubPath) -> Result<PathBuf, Error> {
         Ok(part.volume.join(&part.path))
     }

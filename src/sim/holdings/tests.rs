@@ -63,6 +63,7 @@ fn container(image_id: String) -> ContainerSpec {
         tty: false,
         stdin: Stdin::Empty,
         log_path: format!("{LOG_ROOT}/sim_p_{POD}/c/0.log").into(),
+        pid_target: None,
         labels: BTreeMap::new(),
     }
 }

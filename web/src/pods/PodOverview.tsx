@@ -32,7 +32,8 @@ export function PodOverview({ resource, object: pod }: ObjectProps<Pod>): VNode 
   const isScheduled = Boolean(pod.spec?.nodeName);
   const containers = containersOf(pod);
   const mayListEvents = useCan("list", EVENTS, { namespace });
-  const fieldSelector = `involvedObject.uid=${uid}`;
+  // The events of a static pod have its own UID, which its mirror pod holds in an annotation.
+  const fieldSelector = `involvedObject.uid=${pod.metadata?.annotations?.["kubernetes.io/config.mirror"] ?? uid}`;
   const events = useList<Event>(mayListEvents ? EVENTS : null, { namespace, fieldSelector }).data ?? [];
   const isMeasured =
     useCan("get", POD_METRICS, { namespace, name }) && containers.some(({ status }) => status?.state?.running);

@@ -32,8 +32,10 @@ export function Events({ resource, object }: ObjectProps): VNode {
   const fieldSelector = fieldSelectorText({ "involvedObject.kind": resource.kind, "involvedObject.name": name });
   const events = useList<Event>(EVENTS, { namespace, fieldSelector });
   // Events of an earlier object of this name are left out. As in Kubernetes, a node's events can have its name as UID.
+  // Those of a static pod have the UID that its mirror pod holds in an annotation.
+  const uids = [uid, name, object.metadata?.annotations?.["kubernetes.io/config.mirror"]];
   const data = events.data
-    ?.filter(({ involvedObject }) => !uid || !involvedObject.uid || [uid, name].includes(involvedObject.uid))
+    ?.filter(({ involvedObject }) => !uid || !involvedObject.uid || uids.includes(involvedObject.uid))
     .sort((a, b) => lastSeen(b) - lastSeen(a) || revisionOf(b) - revisionOf(a));
   return (
     <Card title="Events" flush>

@@ -140,7 +140,9 @@ export function eventEntry(event: Event): Entry {
 /** Restarts and failures. A pod's status has only the last exit of each container and the one before it. */
 export function exitEntries(pod: Pod): Entry[] {
   const { namespace, name = "", uid = "" } = pod.metadata ?? {};
-  return containersOf(pod).flatMap(({ name: container, status }) => {
+  // The exit code of a debugging shell is no failure of the workload.
+  const containers = containersOf(pod).filter(({ role }) => role !== "ephemeral");
+  return containers.flatMap(({ name: container, status }) => {
     const { state, lastState, restartCount = 0 } = status ?? {};
     const failure = state?.terminated?.exitCode && !pod.metadata?.deletionTimestamp ? state.terminated : undefined;
     const exits = [failure, lastState?.terminated].filter((exit) => exit !== undefined);

@@ -92,7 +92,7 @@ impl ContainerReading<'_> {
 
 fn pod_object(parts: &UsageServices, pod: &PodStats) -> Option<Object> {
     let record = parts.own_pods.objects.get(&ObjectKey::new(id::PODS, &pod.namespace, &pod.name))?;
-    Some(record.object()).filter(|object| object.uid() == pod.uid)
+    Some(record.object()).filter(|object| shoal_plan::pod::static_pod::runtime_uid(object) == pod.uid)
 }
 
 fn seconds(nanos: u64) -> f64 {

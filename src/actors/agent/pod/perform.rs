@@ -371,7 +371,8 @@ pub async fn last_words(site: &PodContext, id: &ContainerId, code: i32) -> Strin
     let name = spec::termination_file(&id.container, id.attempt);
     let bytes = site.parts.volumes.read(site.uid(), &name, MAX_MESSAGE_BYTES).await.unwrap_or_default();
     let text = String::from_utf8_lossy(&bytes).into_owned();
-    let slot = shoal_plan::pod::containers::find(&site.pod, &id.container);
+    let added = shoal_plan::pod::ephemeral::containers(&site.pod);
+    let slot = shoal_plan::pod::containers::all_slots(&site.pod, &added).find(|slot| slot.name() == id.container);
     let policy = slot.and_then(|slot| slot.container.termination_message_policy.as_deref());
     if !text.is_empty() || code == 0 || policy != Some("FallbackToLogsOnError") {
         return text;

@@ -242,6 +242,9 @@ fn field_path(site: &PodContext, container: &str) -> String {
     if container.is_empty() {
         return String::new();
     }
+    if shoal_plan::pod::ephemeral::find(&site.pod, container).is_some() {
+        return format!("spec.ephemeralContainers{{{container}}}");
+    }
     let init = site.pod.spec.as_ref().and_then(|spec| spec.init_containers.as_deref()).unwrap_or_default();
     let list = if init.iter().any(|one| one.name == container) { "initContainers" } else { "containers" };
     format!("spec.{list}{{{container}}}")

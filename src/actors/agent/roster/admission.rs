@@ -13,7 +13,7 @@ impl Roster {
     /// Reason and message where it has none.
     pub(super) fn rejection(&self, pod: &Arc<Object>) -> Option<(String, String)> {
         let is_here = self.inventory.as_ref().is_some_and(|found| found.sandboxes.contains(pod.uid()));
-        if is_here || !admission::is_new(pod) {
+        if is_here || !admission::is_new(pod) || shoal_plan::pod::static_pod::is_static_uid(pod.uid()) {
             return None;
         }
         let node = self.parts.objects.get(&ObjectKey::new(id::NODES, "", &self.parts.node.name))?;

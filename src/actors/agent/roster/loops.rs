@@ -39,6 +39,10 @@ impl Loops {
         let mut loops =
             Self { tasks: parts.tasks.clone(), gate: parts.state_gate(), agent: agent.clone(), handles: Vec::new() };
         loops.spawn("agent/pod-watch", parts.state_gate(), follow::run);
+        loops.spawn("agent/static-pods", parts.static_pods.clone(), follow::static_pods);
+        loops.spawn_guarded("agent/mirror-pods", parts.static_pod_services(), |own, _| {
+            crate::agent::static_pods::mirrors::run(own)
+        });
         loops.spawn_guarded("agent/local-volumes", parts.volume_services(), |own, _| provisioner::run(own));
         loops.spawn_guarded("agent/volumes-in-use", parts.volume_services(), |own, _| mounter::in_use::run(own));
         loops.spawn_guarded("agent/volume-expansion", parts.volume_services(), |own, _| mounter::expansion::run(own));

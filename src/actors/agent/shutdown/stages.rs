@@ -53,6 +53,9 @@ async fn ended(parts: &NodeStatusServices, pods: &[Supervised]) {
 }
 
 fn has_ended(parts: &NodeStatusServices, pod: &Object) -> bool {
+    if let Some(current) = parts.static_pods.get(pod.uid()) {
+        return current.is_ended_pod();
+    }
     let newest = parts.objects.get(&pod.key).map(|record| record.object());
     newest.is_none_or(|newest| newest.uid() != pod.uid() || newest.is_ended_pod())
 }

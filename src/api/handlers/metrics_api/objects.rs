@@ -63,7 +63,7 @@ impl MetricsKind {
             Self::Node => ("usage", usage(report.machine.as_ref()?)?, report.machine?.cpu?),
             Self::Pod => {
                 set(&mut metadata, "namespace", &*object.key.namespace);
-                let pod = report.pod(object.uid())?;
+                let pod = report.pod(shoal_plan::pod::static_pod::runtime_uid(object))?;
                 let container = |one: &ContainerSample| Some(json!({ "name": one.name, "usage": usage(&one.usage)? }));
                 ("containers", pod.containers.iter().map(container).collect::<Option<Value>>()?, pod.cpu()?)
             }

@@ -41,14 +41,10 @@ fn subresources() -> Vec<Subresource> {
         ..Subresource::status(kind)
     };
     let connect: &[Verb] = &[Verb::Create, Verb::Get];
-    let unbuilt = |why, sub: Subresource| Subresource { unbuilt: Some(why), ..sub };
     vec![
         part("attach", "PodAttachOptions", "io.k8s.api.core.v1.PodAttachOptions", connect),
         part("binding", "Binding", "io.k8s.api.core.v1.Binding", &[Verb::Create]),
-        unbuilt(
-            "ephemeral containers are not implemented",
-            Subresource { name: "ephemeralcontainers", ..Subresource::status("Pod") },
-        ),
+        Subresource { name: "ephemeralcontainers", ..Subresource::status("Pod") },
         Subresource {
             group_version: Some(("policy", "v1")),
             ..part("eviction", "Eviction", "io.k8s.api.policy.v1.Eviction", &[Verb::Create])
@@ -90,6 +86,9 @@ impl Rules for PodRules {
                 default::pod_level_resources(new);
             }
         }
+        if subresource == Some("ephemeralcontainers") {
+            crate::strategy::ephemeral::keep_only_ephemeral_containers(old, new);
+        }
         if subresource != Some("status") {
             return;
         }
@@ -117,6 +116,8 @@ impl Rules for PodRules {
     fn validate_update(&self, subresource: Option<&str>, old: &Field, new: &Field, found: &mut Causes) {
         if subresource.is_none() {
             validate::pod::changed_pod(old, new, found);
+        } else if subresource == Some("ephemeralcontainers") {
+            validate::pod::ephemeral::added_containers(old, new, found);
         } else if subresource == Some("resize") {
             validate::pod::resize::resized_pod(old, new, found);
         } else {

@@ -14,7 +14,7 @@ const START_ERROR: i32 = 128;
 impl ContainerView {
     /// A new incarnation is made: the back-off grows where it follows another.
     pub(super) fn note_restart(&mut self, now: Timestamp) {
-        if let Some(failed_at) = self.exited().filter(|_| !self.restarts_for_resize).map(|end| end.finished_at) {
+        if let Some(failed_at) = self.exited().filter(|_| !self.is_replaced()).map(|end| end.finished_at) {
             self.backoff = self.backoff.raised(failed_at, now);
         }
     }
@@ -65,7 +65,7 @@ impl ContainerView {
     ) -> Vec<PodEvent> {
         match outcome {
             ActionOutcome::Image { id, printed, size_bytes, pulled_in } => {
-                self.image = Some(ImageUse { attempt, id, printed });
+                self.image = Some(ImageUse { attempt, reference: image.to_owned(), id, printed });
                 if self.failure.as_ref().is_some_and(|failure| image::is_pull_failure(failure.reason)) {
                     self.failure = None;
                     self.image_backoff = Backoff::NEW;
@@ -114,6 +114,8 @@ impl ContainerView {
         self.post_start = Hook::Waiting;
         self.stop = None;
         self.restarts_for_resize = false;
+        self.restarts_for_image = false;
+        self.image_reference = self.image.as_ref().map(|image| image.reference.clone());
         self.probes.clear();
     }
 

@@ -91,7 +91,7 @@ fn initialized(status: &PodStatus, pod: &Pod, observed: &Observed) -> Verdict {
             let view = observed.view(slot.name());
             match slot.role {
                 Role::Sidecar => !containers::is_started(slot.container, view),
-                Role::Init | Role::Main => !containers::succeeded(view),
+                Role::Init | Role::Main | Role::Ephemeral => !containers::succeeded(view),
             }
         })
         .map(|slot| slot.name())

@@ -28,6 +28,13 @@ pub fn fill(status: &mut PodStatus, pod: &Pod, observed: &Observed, now: Timesta
     let main: Vec<_> = containers::main_slots(pod).map(|slot| make(slot, status.container_statuses.as_ref())).collect();
     let init: Vec<_> =
         containers::init_slots(pod).map(|slot| make(slot, status.init_container_statuses.as_ref())).collect();
+    let added = super::super::ephemeral::containers(pod);
+    let before = status.ephemeral_container_statuses.as_ref();
+    // A kubelet reports an ephemeral container as neither ready nor started.
+    let added: Vec<_> = containers::ephemeral_slots(&added)
+        .map(|slot| ContainerStatus { ready: false, started: None, ..make(slot, before) })
+        .collect();
+    status.ephemeral_container_statuses = Some(added).filter(|added| !added.is_empty());
     status.container_statuses = Some(main);
     status.init_container_statuses = Some(init).filter(|init| !init.is_empty());
 }
@@ -42,12 +49,13 @@ fn one(
     let container = slot.container;
     let (state, last) = states(pod, slot, view, observed, now);
     let current = view.current.as_ref();
+    let used_image = view.image_reference.as_ref().filter(|_| state.waiting.is_none());
     let resources = container.resources.clone().filter(|resources| *resources != ResourceRequirements::default());
     // The kubelet sets the field for every container that exists, and clients dereference it.
     let resources = resources.or_else(|| current.map(|_| ResourceRequirements::default()));
     ContainerStatus {
         name: container.name.clone(),
-        image: container.image.clone().unwrap_or_default(),
+        image: used_image.or(container.image.as_ref()).cloned().unwrap_or_default(),
         image_id: current.map(|current| current.image_id.clone()).unwrap_or_default(),
         container_id: current.map(|current| current.printed_id.clone()).filter(|id| !id.is_empty()),
         ready: is_ready(slot, view),
@@ -111,6 +119,8 @@ fn again(
         return Some(failed(failure, slot, view));
     }
     match wanted {
+        // Under the policy `Never`, the API would take a terminated state as final.
+        _ if view.restarts_for_image => Some(waiting("ContainerCreating", String::new())),
         StartDecision::At(at) if at > now => {
             let delay = go_seconds(view.backoff.delay);
             let (name, pod) = (slot.name(), printed_name(pod));

@@ -55,7 +55,7 @@ impl Counts {
                 &mut self.waiting
             }
             Some(IncarnationPhase::Running { .. }) => &mut self.running,
-            Some(IncarnationPhase::Exited(_)) if view.restarts_for_resize => &mut self.again,
+            Some(IncarnationPhase::Exited(_)) if view.is_replaced() => &mut self.again,
             Some(IncarnationPhase::Exited(end)) if containers::runs_again(pod, slot, end.code) => &mut self.again,
             Some(IncarnationPhase::Exited(end)) if end.code == 0 => &mut self.succeeded,
             Some(IncarnationPhase::Exited(_)) => &mut self.failed,

@@ -1,0 +1,57 @@
+//! A change of a container's `image` in an existing pod.
+//!
+//! As under a kubelet, a running app container or sidecar is stopped and started again with the new image, whatever
+//! its restart policy is. A running init container finishes first, and a completed container stays completed.
+
+use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
+
+use super::action::PodAction;
+use super::backoff::Backoff;
+use super::containers::{self, ContainerSlot};
+use super::observed::{ContainerView, Observed};
+
+/// The label in which a runtime keeps a container's image as the pod spelled it. Earlier releases did not set it.
+pub const IMAGE_LABEL: &str = "shoal.dev/image";
+
+impl Observed {
+    /// Notes a new version of the pod. The failures of the previous image do not delay the new one.
+    pub fn note_images(&mut self, before: &Pod, pod: &Pod) {
+        for (old, new) in containers::slots(before).zip(containers::slots(pod)) {
+            if old.container.image != new.container.image {
+                let view = self.view_mut(new.name());
+                view.failure = None;
+                view.backoff = Backoff::NEW;
+                view.image_backoff = Backoff::NEW;
+                view.backoff_told = None;
+            }
+        }
+    }
+}
+
+impl ContainerView {
+    /// Completes an adopted container. `reported` is its last stored status.
+    pub(super) fn adopt_image(&mut self, slot: &ContainerSlot<'_>, reported: Option<&ContainerStatus>) {
+        // The image of a container without the label is unknown, and an upgrade must not restart it.
+        if self.current.is_some() && self.image_reference.is_none() {
+            self.image_reference.clone_from(&slot.container.image);
+        }
+        // The previous process may have stopped the container without creating the next one.
+        let state = reported.and_then(|reported| reported.state.as_ref());
+        let has_completed = state.is_some_and(|state| state.terminated.is_some());
+        self.restarts_for_image = !has_completed && self.exited().is_some() && containers::has_new_image(slot, self);
+    }
+}
+
+/// Postpones the pull of a new image while its container is being created from the previous one.
+pub(super) fn postpone_pulls(observed: &Observed, out: &mut Vec<PodAction>) {
+    let is_creating = |name: &str| {
+        let mut running = observed.in_flight.iter();
+        running.any(|action| matches!(action, PodAction::CreateContainer { container, .. } if container == name))
+    };
+    out.retain(|action| !matches!(action, PodAction::EnsureImage { container, .. } if is_creating(container)));
+}
+
+/// Whether the pod has changed the image of the container `name` since a pull of `image` began.
+pub(super) fn is_superseded(pod: &Pod, name: &str, image: &str) -> bool {
+    containers::find(pod, name).is_some_and(|slot| slot.container.image.as_deref().unwrap_or_default() != image)
+}
