@@ -44,6 +44,8 @@ pub struct NodeSettings {
     pub runtime: RuntimeKind,
     /// Socket of the containerd daemon.
     pub containerd_socket: PathBuf,
+    /// RuntimeClass handlers and SELinux.
+    pub sandboxes: shoal_runtime::assignment::SandboxSettings,
     /// DNS domain of the cluster.
     pub cluster_domain: String,
     /// Pod network.

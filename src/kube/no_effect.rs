@@ -14,17 +14,17 @@ use shoal_model::ResourceId;
 /// say, and what.
 type Rule = (&'static str, fn(&Value) -> bool, &'static str);
 
+const SELINUX: &str = "SELinux labeling is untested; this field has no effect on nodes without Shoal's policy module";
+
 const POD: &[Rule] = &[
-    ("resourceClaims", any, "dynamic resource allocation is not implemented; the pod will stay Pending"),
-    ("securityContext/seLinuxChangePolicy", any, "SELinux labeling is not implemented; this field has no effect"),
-    ("securityContext/seLinuxOptions", any, "SELinux labeling is not implemented; this field has no effect"),
+    ("securityContext/seLinuxChangePolicy", any, SELINUX),
+    ("securityContext/seLinuxOptions", any, SELINUX),
     ("securityContext/windowsOptions", any, "Windows nodes are not supported; this field has no effect"),
     ("volumes", unmade_volume, "this volume type is not supported; the pod will not start"),
 ];
 
 const CONTAINER: &[Rule] = &[
-    ("resources/claims", any, "dynamic resource allocation is not implemented; this field has no effect"),
-    ("securityContext/seLinuxOptions", any, "SELinux labeling is not implemented; this field has no effect"),
+    ("securityContext/seLinuxOptions", any, SELINUX),
     ("securityContext/windowsOptions", any, "Windows nodes are not supported; this field has no effect"),
 ];
 
@@ -38,14 +38,7 @@ const OTHERS: &[(ResourceId, &[Rule])] = &[
             "only local, hostPath, nfs and csi volumes are supported; pods that use this volume will not start",
         )],
     ),
-    (
-        id::CSI_DRIVERS,
-        &[(
-            "spec/seLinuxMount",
-            |value| *value == true,
-            "SELinux labeling is not implemented; this field has no effect",
-        )],
-    ),
+    (id::CSI_DRIVERS, &[("spec/seLinuxMount", |value| *value == true, SELINUX)]),
 ];
 
 /// Kinds whose objects make pods of `spec.template`.
@@ -204,7 +197,7 @@ mod tests {
             "initContainers": [{ "name": "d", "securityContext": { "windowsOptions": { "hostProcess": false } } }],
         });
         let lines = [
-            "containers[1].securityContext.seLinuxOptions: SELinux labeling is not implemented; this field has no effect",
+            "containers[1].securityContext.seLinuxOptions: SELinux labeling is untested; this field has no effect on nodes without Shoal's policy module",
             "initContainers[0].securityContext.windowsOptions: Windows nodes are not supported; this field has no effect",
         ];
         let below = |path: &str| lines.map(|line| format!("{path}.{line}")).to_vec();
@@ -223,11 +216,12 @@ mod tests {
     #[test]
     fn what_a_client_knows_is_not_said_again() {
         let row = Catalog::built_in().by_kind("v1", "Pod").unwrap();
-        let old = json!({ "spec": { "resources": { "limits": { "cpu": "1" } } } });
-        let new = json!({ "spec": { "resources": { "limits": { "cpu": "1" } }, "resourceClaims": [{ "name": "a" }] } });
+        let context = json!({ "windowsOptions": { "hostProcess": false } });
+        let old = json!({ "spec": { "securityContext": context } });
+        let new = json!({ "spec": { "securityContext": context, "volumes": [{ "name": "a", "rbd": {} }] } });
         assert_eq!(
             of_change(row, &old, &new),
-            ["spec.resourceClaims[0]: dynamic resource allocation is not implemented; the pod will stay Pending"]
+            ["spec.volumes[0]: this volume type is not supported; the pod will not start"]
         );
     }
 
@@ -301,10 +295,10 @@ mod tests {
     #[test]
     fn a_field_that_pods_obey_is_not_warned_of() {
         let whole = POD.iter().chain(CONTAINER).filter(|rule| std::ptr::fn_addr_eq(rule.1, any as fn(&Value) -> bool));
-        let names = whole.map(|rule| rule.0.rsplit('/').next().unwrap());
+        // Nodes read the SELinux fields. Their warning says that this is untested.
+        let names = whole.filter(|rule| rule.2 != SELINUX).map(|rule| rule.0.rsplit('/').next().unwrap());
         let (mut checked, source) = (0, Path::new(env!("CARGO_MANIFEST_DIR")).join(".."));
-        // The scheduler reads `resourceClaims` only to keep such a pod waiting.
-        for name in names.filter(|name| !["grpc", "resources", "claims", "resourceClaims"].contains(name)) {
+        for name in names.filter(|name| !["grpc", "resources"].contains(name)) {
             let field = format!(".{}", spelt(name));
             let read = ["plan", "actors/agent", "runtime"].iter().any(|part| is_read(&source.join(part), &field));
             assert!(!read, "{name} is read somewhere now: it may leave the table");

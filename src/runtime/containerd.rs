@@ -12,9 +12,12 @@ mod exec;
 mod images;
 mod pods;
 mod pull;
+mod sandbox_task;
 mod shims;
 mod snapshots;
 mod streams;
+mod task_setup;
+mod user_namespace;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -23,6 +26,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 
+use super::assignment::{Assigner, SandboxSettings};
 use super::cgroup::pods::{PodGroups, PodUsage, usage_of};
 use super::images::archive;
 use super::images::registry::{Registries, Resolution};
@@ -36,9 +40,6 @@ use crate::logs::pump::Pumped;
 use api::Api;
 use pods::Pods;
 use shoal_world::World;
-
-/// The daemon's namespace for everything of ours.
-const NAMESPACE: &str = "shoal";
 
 /// How to reach containerd.
 #[derive(Debug, Clone)]
@@ -55,6 +56,8 @@ pub struct ContainerdOptions {
     pub memory_bytes: u64,
     /// Registry settings and the state that pulls share.
     pub registries: Arc<Registries>,
+    /// RuntimeClass handlers and SELinux.
+    pub sandboxes: SandboxSettings,
 }
 
 /// The runtime.
@@ -64,6 +67,9 @@ pub struct Containerd {
     pods: Pods,
     groups: Arc<PodGroups>,
     host: HostFacts,
+    assigner: Assigner,
+    /// Held while a pod's first container is started, by its ID.
+    sandbox_locks: crate::volume::NamedLocks,
     world: World,
 }
 
@@ -80,10 +86,18 @@ impl Containerd {
         let pods = Pods::open(&options.root)?;
         let host = oci::host::read(cgroup::is_v2());
         let known = pods.all()?.into_iter().filter_map(|uid| pods.get(&uid).ok()?);
+        let socket = options.socket.clone();
+        let launcher = Box::new(move || task_setup::daemon_pid(&socket));
+        let assigner = Assigner::new(options.sandboxes.clone(), true, launcher, known.clone());
         let groups = PodGroups::open(&options.cgroup_root, options.memory_bytes, host.processes, known)
             .map_err(|error| pods::system("create the parent cgroup of all pods", &error))?;
         let groups = Arc::new(groups);
-        Ok(Arc::new(Self { api, options, pods, groups, host, world }))
+        Ok(Arc::new(Self { api, options, pods, groups, host, assigner, sandbox_locks: Default::default(), world }))
+    }
+
+    async fn ensure_sandbox_task(&self, sandbox: &PodRuntimeSpec) -> Result<(), Error> {
+        let directory = self.pods.directory_of(&sandbox.pod_uid)?;
+        sandbox_task::ensure_running(&self.api, &self.sandbox_locks, sandbox, &directory, &self.pod_cgroup(sandbox)).await
     }
 
     fn pod_cgroup(&self, sandbox: &PodRuntimeSpec) -> PathBuf {
@@ -115,6 +129,14 @@ impl ContainerRuntime for Containerd {
     async fn version(&self) -> Result<String, Error> {
         let version = self.api.version().await?;
         Ok(format!("containerd://{}", version.trim_start_matches('v')))
+    }
+
+    async fn handlers(&self) -> Vec<shoal_plan::pod::handler::HandlerFeatures> {
+        self.assigner.handlers()
+    }
+
+    fn selinux_problem(&self) -> Option<String> {
+        self.assigner.selinux_problem()
     }
 
     async fn pull(&self, reference: &str, auth: Option<&PullAuth>) -> Result<Image, Error> {
@@ -156,17 +178,22 @@ impl ContainerRuntime for Containerd {
     }
 
     async fn create_sandbox(&self, spec: &PodRuntimeSpec) -> Result<(), Error> {
+        let spec = &self.assigner.assign(spec, self.pods.get(&spec.pod_uid).unwrap_or_default())?;
+        let directory = self.pods.directory_of(&spec.pod_uid)?;
+        task_setup::prepare_pod(spec, &directory, &self.pod_cgroup(spec), &self.options.log_binary)
+            .map_err(|error| pods::system("prepare the handler of a pod", &error))?;
         self.pods.put(spec)?;
         let (groups, added) = (Arc::clone(&self.groups), spec.clone());
         on_groups("create a pod's cgroup", move || groups.add(&added)).await?;
         if spec.share_processes {
             pause::hold(&self.options.log_binary, &self.pod_cgroup(spec), spec.user_namespace.as_ref()).await?;
         }
-        Ok(())
+        self.ensure_sandbox_task(spec).await
     }
 
     async fn remove_sandbox(&self, pod_uid: &str) -> Result<(), Error> {
         let sandbox = self.pods.get(pod_uid)?;
+        sandbox.iter().for_each(|sandbox| sandbox_task::kill_gvisor(sandbox, &self.pod_cgroup(sandbox)));
         for container in self.all().await? {
             if container.spec.id.pod_uid == pod_uid {
                 self.remove(&container.spec.id).await?;
@@ -175,10 +202,12 @@ impl ContainerRuntime for Containerd {
         // A pod without a sandbox may have the views of image volumes.
         snapshots::remove_of_pod(&self.api, pod_uid).await?;
         if let Some(sandbox) = sandbox {
+            sandbox_task::remove(&self.api, &sandbox, &self.pod_cgroup(&sandbox)).await?;
             let (groups, cgroup) = (Arc::clone(&self.groups), self.pod_cgroup(&sandbox));
             let remove = move || cgroup::remove(&cgroup).and_then(|()| groups.forget(&sandbox));
             on_groups("remove a pod's cgroup", remove).await?;
         }
+        self.assigner.release(pod_uid);
         self.pods.remove(pod_uid)
     }
 
@@ -192,6 +221,8 @@ impl ContainerRuntime for Containerd {
         }
         let image = images::unpacked(&self.api, &spec.image_id).await?;
         let mut spec = spec.clone();
+        let stored = self.pods.get(&spec.id.pod_uid)?;
+        spec.sandbox.assigned = stored.ok_or_else(|| Error::SandboxGone(spec.id.pod_uid.clone()))?.assigned;
         let cgroups = self.cgroups_in(&spec.sandbox);
         crate::pid_target::resolve(&mut spec, cgroups)?;
         if spec.sandbox.share_processes {
@@ -206,6 +237,10 @@ impl ContainerRuntime for Containerd {
         let container = self.container(id).await?;
         let cgroup = self.cgroup_of(&container.spec);
         crate::pid_target::verify(&container.spec, self.cgroups_in(&container.spec.sandbox))?;
+        let sandbox = &container.spec.sandbox;
+        self.ensure_sandbox_task(sandbox).await?;
+        // The log pump kills this cgroup when the pod is fenced.
+        let cgroup = if task_setup::is_sandboxed(sandbox) { self.pod_cgroup(sandbox) } else { cgroup };
         let output = Pumped {
             log: container.spec.log_path.clone(),
             until: self.pods.held(&id.pod_uid)?,
@@ -243,6 +278,7 @@ impl ContainerRuntime for Containerd {
         let Some(container) = containers::get(&self.api, id).await? else { return Ok(()) };
         let cgroup = self.cgroup_of(&container.spec);
         containers::end(&self.api, &container.id, &cgroup).await?;
+        task_setup::release(&container.spec, &self.pods.streams(id)?).await?;
         directory::remove(&self.pods.streams(id)?)
             .map_err(|error| pods::system("remove a container's streams", &error))?;
         let remove = move || {

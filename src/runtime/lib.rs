@@ -5,6 +5,7 @@
 //! for the simulator. One contract test runs over all three.
 
 pub mod apparmor;
+pub mod assignment;
 pub mod cdi;
 pub mod cgroup;
 mod clock;
@@ -16,6 +17,8 @@ pub mod directory;
 pub mod embedded;
 pub mod error;
 mod grpc;
+mod gvisor;
+pub mod handlers;
 pub mod hollow;
 pub mod image;
 pub mod images;
@@ -31,6 +34,7 @@ mod pid_target;
 pub mod pod_key;
 pub mod probe;
 pub mod seccomp;
+pub mod selinux;
 pub mod shim;
 pub mod stats;
 mod temporary;
@@ -63,6 +67,8 @@ pub fn hidden_command(args: &[OsString]) -> Option<ExitCode> {
         "shim" => Some(shim::main(rest)),
         "log-pump" => Some(logs::pump::main(rest)),
         "pause" => Some(pause::main(rest)),
+        "runsc" => Some(gvisor::main(rest)),
+        "idle" => Some(gvisor::idle()),
         _ => None,
     }
 }
@@ -75,6 +81,16 @@ pub trait ContainerRuntime: Send + Sync + 'static {
 
     /// As `Node.status.nodeInfo.containerRuntimeVersion` prints it, e.g. `containerd://1.6.20`.
     async fn version(&self) -> Result<String, Error>;
+
+    /// The RuntimeClass handlers that it can run.
+    async fn handlers(&self) -> Vec<shoal_plan::pod::handler::HandlerFeatures> {
+        shoal_plan::pod::handler::defaults()
+    }
+
+    /// Why new pods get no SELinux labels although the host enforces SELinux.
+    fn selinux_problem(&self) -> Option<String> {
+        None
+    }
 
     /// Fetches an image, whether or not it is here.
     async fn pull(&self, reference: &str, auth: Option<&PullAuth>) -> Result<Image, Error>;

@@ -9,6 +9,7 @@
 pub(crate) mod attached;
 pub(crate) mod dev_volume;
 mod executor;
+pub(crate) mod external;
 mod hooks;
 mod inherited;
 pub(crate) mod launch;

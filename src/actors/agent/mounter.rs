@@ -87,6 +87,13 @@ pub(super) async fn set_up(
             "volume uses the ReadWriteOncePod access mode and is already in use by another pod".to_owned(),
         ));
     }
+    let volume = &mut volume.clone();
+    if !record.users.is_empty() {
+        let (wanted, mounted) = (volume.selinux_context.as_deref(), record.volume.selinux_context.as_deref());
+        let joined = shoal_plan::pod::selinux::join_mount(wanted, mounted, record.users.contains(&user));
+        volume.selinux_context = joined.map_err(Error::Busy)?;
+    }
+    let volume = &*volume;
     let is_published = known.published.contains(&user);
     if !is_published {
         record.volume = volume.clone();

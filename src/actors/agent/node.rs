@@ -52,19 +52,24 @@ pub struct RuntimeHealth(Mutex<Health>);
 struct Health {
     version: String,
     images: Vec<node::NodeImage>,
+    handlers: Vec<shoal_plan::pod::handler::HandlerFeatures>,
     away_since: Option<Timestamp>,
 }
 
 impl RuntimeHealth {
     /// Asks. Gives what is known, and why no containers can be run, where that has been so for a while.
     async fn ask(&self, parts: &NodeStatusServices) -> Result<(Health, Option<String>), Error> {
-        let asked = async { Ok::<_, Error>((parts.runtime.version().await?, parts.runtime.images().await?)) };
+        let runtime = &parts.runtime;
+        let asked =
+            async { Ok::<_, Error>((runtime.version().await?, runtime.images().await?, runtime.handlers().await)) };
         let late = || Error::System(format!("no response within {}s", ANSWERS_WITHIN.as_secs()));
         let answer = timeout(ANSWERS_WITHIN, asked).await.unwrap_or_else(|_| Err(late()));
         let now = parts.clock.now();
         let mut health = self.0.lock();
         match answer {
-            Ok((version, images)) => *health = Health { version, images: reported(images), away_since: None },
+            Ok((version, images, handlers)) => {
+                *health = Health { version, images: reported(images), handlers, away_since: None };
+            }
             // One that has never answered is no node yet.
             Err(error) if health.version.is_empty() => return Err(error),
             Err(error) => {
@@ -189,6 +194,7 @@ fn facts(parts: &NodeStatusServices, health: Health) -> node::NodeFacts {
         runtime_version: health.version,
         user_namespaces: machine.user_namespaces,
         images: health.images,
+        handlers: health.handlers,
         shutting_down: parts.shutdown.has_begun(),
         ..node::NodeFacts::default()
     }

@@ -98,6 +98,8 @@ pub struct MachineFacts {
     pub architecture: String,
     /// Whether containers can be confined by AppArmor.
     pub apparmor: bool,
+    /// Whether the kernel has loaded an SELinux policy.
+    pub selinux: bool,
     /// Whether kernel and runtime can give pods user namespaces.
     pub user_namespaces: bool,
 }

@@ -2,9 +2,11 @@
 //!
 //! Rooms: `mounts` where things appear in a container; `sources` the objects that values come from.
 
+pub mod class;
 mod env_files;
 mod ephemeral;
 mod mounts;
+pub mod selinux;
 pub mod sources;
 
 use std::collections::BTreeMap;
@@ -12,15 +14,11 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Component, Path, PathBuf};
 
 use k8s_openapi::api::core::v1::{Container, Pod, Volume};
-use k8s_openapi::api::node::v1::RuntimeClass;
 
 use super::pod::context::PodContext;
 use super::tokens::TokenTerms;
 pub use mounts::{shared_memory, termination_file};
-use shoal_kube::Typed;
-use shoal_kube::resource::id;
-use shoal_model::{ObjectKey, Quantity};
-use shoal_plan::cluster::registration::RUNTIME_HANDLERS;
+use shoal_model::Quantity;
 use shoal_plan::pod::containers;
 use shoal_plan::pod::env::Environment;
 use shoal_plan::pod::fields::SpecInputs;
@@ -44,7 +42,6 @@ pub const POD_NAMESPACE: &str = "io.kubernetes.pod.namespace";
 /// # Errors
 /// Where the pod's namespaces are not there: without them its containers would have the node's.
 pub fn sandbox(site: &PodContext) -> Result<PodRuntimeSpec, Error> {
-    has_runtime(site)?;
     let pinned = site.addresses.clone().map(|pins| PinnedNamespaces {
         network: pins.network_namespace,
         ipc: pins.ipc_namespace,
@@ -53,19 +50,6 @@ pub fn sandbox(site: &PodContext) -> Result<PodRuntimeSpec, Error> {
     });
     PodRuntimeSpec::of(&site.pod, hostname(site), pinned.unwrap_or_default())
         .ok_or_else(|| Error::System("the pod's namespaces do not exist".to_owned()))
-}
-
-/// Whether this node has the runtime that the pod's class names.
-fn has_runtime(site: &PodContext) -> Result<(), Error> {
-    let Some(class) = site.pod.spec.as_ref().and_then(|spec| spec.runtime_class_name.as_deref()) else { return Ok(()) };
-    let known = site.parts.objects.get(&ObjectKey::new(id::RUNTIME_CLASSES, "", class));
-    let known = known.ok_or_else(|| Error::Config(format!("RuntimeClass {class:?} not found")))?;
-    let RuntimeClass { handler, .. } =
-        Typed::from_json(&known.value).map_err(|error| Error::Config(format!("RuntimeClass {class:?}: {error}")))?;
-    if RUNTIME_HANDLERS.contains(&handler.as_str()) {
-        return Ok(());
-    }
-    Err(Error::Config(format!("no runtime for {handler:?} is configured")))
 }
 
 /// What `hostname` prints in the pod: with the node's network it has the node's name. One that is too long has no network, and no

@@ -343,7 +343,8 @@ fn agent(settings: &NodeSettings, place: &NodeMembership, ground: &Platform) -> 
             os_image: facts.os_image,
             architecture: facts.architecture,
             apparmor: settings.runtime != RuntimeKind::Hollow && shoal_runtime::apparmor::prepare(),
-            user_namespaces: ground.runtime.name() == "embedded"
+            selinux: settings.runtime != RuntimeKind::Hollow && shoal_runtime::selinux::is_enabled(),
+            user_namespaces: matches!(ground.runtime.name(), "embedded" | "containerd")
                 && shoal_runtime::userns::is_supported(&[&settings.data, &settings.run]),
         },
         log_root: settings.data.join("logs"),

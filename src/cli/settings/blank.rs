@@ -27,6 +27,7 @@ impl Settings {
             other_address: None,
             runtime: RuntimeKind::Auto,
             containerd_socket: PathBuf::new(),
+            sandboxes: Default::default(),
             cluster_domain: String::new(),
             network: blank_network(),
             ingress: IngressSettings { http_port: 0, https_port: 0, max_body: 0 },

@@ -13,6 +13,7 @@ mod network;
 mod oidc;
 mod pod_security;
 mod registration;
+mod runtime_handlers;
 mod static_pods;
 mod tracing;
 
@@ -45,6 +46,7 @@ pub fn all() -> impl Iterator<Item = &'static Setting> {
         .chain(tracing::SETTINGS)
         .chain(network::SETTINGS)
         .chain(registration::SETTINGS)
+        .chain(runtime_handlers::SETTINGS)
         .chain(manifests::SETTINGS)
         .chain(static_pods::SETTINGS)
         .chain(history::SETTINGS)

@@ -94,6 +94,8 @@ pub struct NodeFacts {
     pub runtime_version: String,
     /// Whether it runs pods with `hostUsers: false`.
     pub user_namespaces: bool,
+    /// The RuntimeClass handlers of its runtime.
+    pub handlers: Vec<crate::pod::handler::HandlerFeatures>,
     /// Images that are here.
     pub images: Vec<NodeImage>,
 }
@@ -151,9 +153,6 @@ pub fn metadata_patch(known: &Map<String, Value>, facts: &NodeFacts) -> Option<V
     }
     Some(patch)
 }
-
-/// What a RuntimeClass can call the runtime of a node: nothing, and what the runtimes of others are called that do the same.
-pub const RUNTIME_HANDLERS: [&str; 2] = ["", "runc"];
 
 /// The status to apply; `None` where nothing has changed. Heartbeats alone are no change: they are
 /// gossip. Resources that others have declared in the node's capacity are offered to pods as well.
@@ -293,9 +292,7 @@ fn status(facts: &NodeFacts) -> Map<String, Value> {
             "kubeProxyVersion": "", "kubeletVersion": VERSION, "machineID": facts.machine_id,
             "operatingSystem": "linux", "osImage": facts.os_image, "systemUUID": facts.system_uuid,
         },
-        "runtimeHandlers": RUNTIME_HANDLERS.map(|name| json!({
-            "name": name, "features": { "recursiveReadOnlyMounts": true, "userNamespaces": facts.user_namespaces },
-        })),
+        "runtimeHandlers": crate::pod::handler::status(&facts.handlers, facts.user_namespaces),
     });
     let mut status = body.as_object().cloned().unwrap_or_default();
     status.extend((facts.kubelet_port != 0).then(|| daemon_endpoints(facts)));

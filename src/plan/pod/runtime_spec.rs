@@ -6,7 +6,9 @@ use k8s_openapi::api::core::v1::{Pod, PodSpec};
 use serde::{Deserialize, Serialize};
 
 use super::huge_pages::{self, HugePages};
+use super::handler::Handler;
 use super::resources::{self, Resources};
+use super::selinux::{self, SeLinuxOptions};
 
 /// What the containers of a pod share. Written down by runtimes: fields can be added.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,6 +38,15 @@ pub struct PodRuntimeSpec {
     /// Where that is so, the namespace that they have. For runtimes: whoever asks for a sandbox leaves it empty.
     #[serde(default)]
     pub process_namespace: Option<PathBuf>,
+    /// The handler of the pod's RuntimeClass. It is looked up only to create the sandbox; a container's spec may lack it.
+    #[serde(default)]
+    pub handler: Option<String>,
+    /// The pod's `seLinuxOptions`.
+    #[serde(default)]
+    pub selinux: Option<SeLinuxOptions>,
+    /// Set by the runtime; callers leave it empty.
+    #[serde(default)]
+    pub assigned: SandboxAssignment,
     /// The pod's cgroup, below the node's root for pods, e.g. `burstable/pod<uid>`.
     pub cgroup: String,
     /// Its values.
@@ -44,6 +55,16 @@ pub struct PodRuntimeSpec {
     /// Its hugetlb limits. A page size without an entry is not limited.
     #[serde(default)]
     pub huge_pages: HugePages,
+}
+
+/// What a runtime chooses when it creates a sandbox. Later containers get the same, even if the node's settings change.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SandboxAssignment {
+    /// `None` for the default handler.
+    pub handler: Option<Handler>,
+    /// The pod's MCS level; `None` if its containers get no SELinux labels.
+    pub selinux_level: Option<String>,
 }
 
 /// The user namespace of a pod.
@@ -87,6 +108,9 @@ impl PodRuntimeSpec {
             host_pid: asks(|spec| spec.host_pid),
             share_processes: asks(|spec| spec.share_process_namespace),
             process_namespace: None,
+            handler: None,
+            selinux: selinux::of_pod(pod),
+            assigned: SandboxAssignment::default(),
             cgroup: resources::cgroup(pod),
             resources: resources::of_pod(pod),
             huge_pages: huge_pages::of_pod(pod),

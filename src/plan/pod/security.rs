@@ -59,6 +59,9 @@ pub struct Security {
     /// Name of the AppArmor profile.
     #[serde(default)]
     pub apparmor_profile: Option<String>,
+    /// The container's `seLinuxOptions`, or else the pod's.
+    #[serde(default)]
+    pub selinux: Option<super::selinux::SeLinuxOptions>,
     /// Block volumes that it may open.
     #[serde(default)]
     pub block_devices: Vec<BlockDevice>,
@@ -92,6 +95,7 @@ pub fn of(pod: &Pod, container: &Container, seccomp_default: bool) -> Security {
         seccomp: seccomp && !privileged,
         seccomp_profile: None,
         apparmor_profile: None,
+        selinux: super::selinux::of_container(pod, container),
         block_devices: Vec::new(),
         sysctls: sysctls.into_iter().map(|one| (one.name, one.value)).collect(),
     }

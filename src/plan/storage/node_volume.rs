@@ -30,6 +30,9 @@ pub struct NodeVolume {
     pub fs_type: String,
     /// `mountOptions`.
     pub mount_options: Vec<String>,
+    /// The SELinux label for the mount option `context=`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub selinux_context: Option<String>,
     /// `accessModes`.
     pub access_modes: Vec<String>,
     /// `volumeAttributes`, or the fields of a source that is not CSI.

@@ -19,10 +19,11 @@ use containerd_client::tonic::transport::Channel;
 use containerd_client::tonic::{Code, Request, Status};
 use rand::RngCore as _;
 
-use super::NAMESPACE;
 use crate::Error;
 use shoal_world::World;
 
+/// The daemon's namespace for everything of ours.
+pub(super) const NAMESPACE: &str = "shoal";
 /// The snapshotter whose snapshots are overlayfs mounts.
 pub(super) const SNAPSHOTTER: &str = "overlayfs";
 /// How long a lease protects what is being made, should its owner die.

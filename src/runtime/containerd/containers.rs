@@ -19,6 +19,7 @@ use super::api::{Api, SNAPSHOTTER, found, leased, made, request, system};
 use super::images::Unpacked;
 use super::snapshots::{self, layers, mounts};
 use super::streams::TaskStreams;
+use super::task_setup;
 use crate::logs::pump::Pumped;
 use crate::logs::reader::settled;
 use crate::oci::user::Database;
@@ -32,7 +33,7 @@ const ID_BYTES: usize = 76;
 /// The runtime that the daemon starts.
 const RUNC: &str = "io.containerd.runc.v2";
 /// How the daemon knows a runtime spec.
-const SPEC_TYPE: &str = "types.containerd.io/opencontainers/runtime-spec/1/Spec";
+pub(super) const SPEC_TYPE: &str = "types.containerd.io/opencontainers/runtime-spec/1/Spec";
 /// Extension of a container: what it was asked for with.
 const EXTENSION: &str = "shoal.local/container";
 /// Label: when the container was started, in microseconds since 1970.
@@ -167,6 +168,7 @@ pub(super) async fn create(
         let mounts = mounts(api, &id).await?;
         let spec = with_image_volumes(spec, image, &mounts, volumes).await?;
         let container = describe(&id, &spec, image, &mounts, cgroup, host)?;
+        let container = task_setup::adapt(container, &spec, volumes.parent().unwrap_or(volumes)).await?;
         let create = CreateContainerRequest { container: Some(container) };
         made(api.containers().create(leased(create, &lease)).await, "create a container")
     };
@@ -236,7 +238,8 @@ pub(super) async fn start(
     set_label(api, &container.id, LABEL_STARTED, now.0.to_string()).await?;
     let started = async {
         if task.is_none() {
-            create_task(api, container, &TaskStreams::open(pump, pumped, container.spec.stdin).await?).await?;
+            let streams = TaskStreams::open(pump, pumped, container.spec.stdin).await?;
+            create_task(api, container, &streams, &pumped.streams).await?;
         }
         let start = StartRequest { container_id: container.id.clone(), exec_id: String::new() };
         api.tasks().start(request(start)).await.map(drop).map_err(|status| refused(&status))
@@ -251,10 +254,11 @@ pub(super) async fn start(
     result
 }
 
-async fn create_task(api: &Api, container: &Found, streams: &TaskStreams) -> Result<(), Error> {
+async fn create_task(api: &Api, container: &Found, streams: &TaskStreams, directory: &Path) -> Result<(), Error> {
+    let rootfs = mounts(api, &container.id).await?;
     let create = CreateTaskRequest {
         container_id: container.id.clone(),
-        rootfs: mounts(api, &container.id).await?,
+        rootfs: task_setup::rootfs(rootfs, &container.spec, &container.oci, directory).await?,
         stdin: streams.stdin.clone(),
         stdout: streams.stdout.clone(),
         // A terminal has one output.
@@ -262,7 +266,10 @@ async fn create_task(api: &Api, container: &Found, streams: &TaskStreams) -> Res
         terminal: container.spec.tty,
         ..CreateTaskRequest::default()
     };
-    match api.tasks().create(request(create)).await {
+    let created = api.tasks().create(request(create)).await;
+    let pid = created.as_ref().ok().map(|response| response.get_ref().pid);
+    task_setup::finish(&container.spec, &container.oci, directory, pid).await?;
+    match created {
         Err(status) if status.code() != Code::AlreadyExists => Err(refused(&status)),
         _ => Ok(()),
     }

@@ -65,6 +65,11 @@ impl Pods {
         Ok(self.directory.join(format!("{}.until", name_of_pod(uid)?)))
     }
 
+    /// The directory that holds those of the pod's containers, and the files of its handler.
+    pub(super) fn directory_of(&self, uid: &str) -> Result<PathBuf, Error> {
+        Ok(self.directory.join(name_of_pod(uid)?))
+    }
+
     /// The directory of a container's pipes and of its log pump's socket.
     pub(super) fn streams(&self, id: &ContainerId) -> Result<PathBuf, Error> {
         Ok(self.directory.join(name_of_pod(&id.pod_uid)?).join(format!("{}.{}", id.container, id.attempt)))

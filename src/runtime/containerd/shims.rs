@@ -6,7 +6,7 @@ use std::fs;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use super::NAMESPACE;
+use super::api::NAMESPACE;
 
 /// Ends the shims of a container whose task was removed. Its id holds the pod's uid, so it is no other node's.
 pub(super) fn end_leftovers(id: &str) {

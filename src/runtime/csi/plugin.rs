@@ -198,7 +198,9 @@ fn capability(volume: &NodeVolume, group: Option<u32>, can: &[i32]) -> wire::Vol
     let group = group.filter(|_| can.contains(&wire::VOLUME_MOUNT_GROUP));
     let mount = (!volume.block).then(|| wire::MountVolume {
         fs_type: volume.fs_type.clone(),
-        mount_flags: volume.mount_options.clone(),
+        mount_flags: (volume.mount_options.iter().cloned())
+            .chain(volume.selinux_context.iter().map(|label| format!("context=\"{label}\"")))
+            .collect(),
         volume_mount_group: group.map(|group| group.to_string()).unwrap_or_default(),
     });
     wire::VolumeCapability { block: volume.block.then_some(()), mount, access_mode: Some(wire::Enumerated { value }) }

@@ -62,6 +62,8 @@ mod tests {
             read_only_below: false,
             propagation: MountPropagation::Private,
             empty_dir: false,
+            relabel: false,
+            relabel_shared: false,
             image: None,
         });
         Destinations::resolve_mounts(&mut mounts, &[image.path().to_owned()]);

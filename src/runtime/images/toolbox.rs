@@ -121,7 +121,7 @@ fn write_layer(out: impl Write, binary: &Path, programs: &[String]) -> io::Resul
 
 /// The shared libraries and the loader that this process runs with, by the paths that the loader looks for: where a file
 /// is a link's target, the link's name counts (`/lib64/ld-linux-x86-64.so.2`).
-fn libraries(binary: &Path) -> io::Result<BTreeSet<PathBuf>> {
+pub(crate) fn libraries(binary: &Path) -> io::Result<BTreeSet<PathBuf>> {
     let mut found = BTreeSet::new();
     if let Some(loader) = interpreter(binary)? {
         found.insert(loader);

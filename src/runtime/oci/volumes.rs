@@ -36,6 +36,8 @@ pub fn add(mounts: &mut Vec<Mount>, image: &ImageConfig, layers: &[PathBuf], dir
                 read_only_below: false,
                 propagation,
                 empty_dir: false,
+                relabel: true,
+                relabel_shared: false,
                 image: None,
             });
         }

@@ -58,6 +58,9 @@ fn try_exec(spec: &Spec, filter: &[sock_filter]) -> Result<std::convert::Infalli
     let path = text(&program.to_string_lossy())?;
     // The node turns huge pages off for itself and its children. Any earlier, each fork on the way here would clear some.
     nix::sys::prctl::set_thp_disable(false).map_err(|error| format!("{PREFIX}huge pages: {}", describe(error)))?;
+    if let Some(label) = spec.process().as_ref().and_then(|process| process.selinux_label().as_ref()) {
+        crate::selinux::set_exec_label(label).map_err(|error| format!("{PREFIX}SELinux label {label}: {error}"))?;
+    }
     if !filter.is_empty() {
         // Last, so that the filter need not let through what comes before.
         filter::install(filter).map_err(|error| format!("{PREFIX}seccomp: {}", describe(error)))?;

@@ -21,9 +21,11 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::executor::{PREFIX, Program};
+use super::external::{self, ProcessStreams};
 use super::mounts;
 use super::wire::{Exec, Reply, Start, send};
 use crate::directory::{Access, Directory};
+use crate::handlers::program::OciProgram;
 use crate::oci::defaults::UMASK;
 use crate::oci::process_of_exec;
 use crate::seccomp::filter;
@@ -42,7 +44,10 @@ type Started = (i32, Option<OwnedFd>);
 
 /// Forks; the child makes and starts the container, tells `report`, and ends. Gives its process group.
 pub(super) fn start(start: &Start, stdio: Option<Stdio>, report: &OwnedFd) -> io::Result<Pid> {
-    in_child(report, || start_here(start, stdio))
+    in_child(report, || match &start.external {
+        Some(external) => start_external(&external.program, start, stdio),
+        None => start_here(start, stdio),
+    })
 }
 
 /// Forks; the child starts another process in the container, tells `report`, and ends.
@@ -106,6 +111,7 @@ fn start_here(start: &Start, stdio: Option<Stdio>) -> Result<Started, String> {
     hooks.release_container();
     restrict_devices(&start.cgroup, &config)?;
     let pid = container.pid().ok_or("the container has no process")?.as_raw();
+    start.mount_label.iter().for_each(|label| crate::selinux::relabel::message_queues(pid, &config, label));
     super::inherited::restrict_device_directories(pid, &config);
     super::dev_volume::put_in_place(pid, &config).map_err(|error| {
         cgroup::kill_everything(&start.cgroup);
@@ -123,13 +129,32 @@ fn start_here(start: &Start, stdio: Option<Stdio>) -> Result<Started, String> {
     }
 }
 
+fn start_external(program: &OciProgram, start: &Start, pipes: Option<Stdio>) -> Result<Started, String> {
+    let bundle = here()?.join(&start.container);
+    give_pipes_to_user(pipes.as_ref(), &configuration(&bundle)?, start)?;
+    let console = start.tty.then(|| Console::listen(&start.container)).transpose()?;
+    let streams = ProcessStreams { pipes, console: console.as_ref().map(|console| console.path.as_path()) };
+    let pid = external::start(program, start, &bundle, streams)?;
+    Ok((pid, console.map(Console::accept).transpose()?))
+}
+
+fn exec_external(program: &OciProgram, exec: &Exec, process: &Path, pipes: Option<Stdio>) -> Result<Started, String> {
+    let console = exec.tty.then(|| Console::listen(&exec.container)).transpose()?;
+    let streams = ProcessStreams { pipes, console: console.as_ref().map(|console| console.path.as_path()) };
+    let pid = external::exec(program, &exec.container, &here()?.join(&exec.container), process, streams)?;
+    Ok((pid, console.map(Console::accept).transpose()?))
+}
+
 fn exec_here(exec: &Exec, stdio: Option<Stdio>) -> Result<Started, String> {
     let bundle = here()?.join(&exec.container);
     let config = configuration(&bundle)?;
     let filter = seccomp(&config)?;
-    let start = read(&bundle, "start.json")?;
+    let start: Start = read(&bundle, "start.json")?;
     give_pipes_to_user(stdio.as_ref(), &config, &start)?;
     let process = write_process(exec, &bundle, config)?;
+    if let Some(external) = &start.external {
+        return exec_external(&external.program, exec, &process, stdio);
+    }
     let (reason, report) = pipe2(OFlag::O_CLOEXEC).map_err(|error| error.to_string())?;
     let console = exec.tty.then(|| Console::listen(&exec.container)).transpose()?;
     let program = Program::new(&report, filter);

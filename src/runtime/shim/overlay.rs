@@ -25,6 +25,8 @@ pub(super) fn mount(start: &Start, target: &Path) -> io::Result<()> {
     // `index=off`, as in containerd: the kernel's default varies, and changes how hard links are copied up.
     let options =
         format!("lowerdir={},upperdir={},workdir={},index=off", numbers.join(":"), upper.as_raw_fd(), work.as_raw_fd());
+    let label = start.mount_label.iter().map(|label| format!(",context=\"{label}\""));
+    let options: String = std::iter::once(options).chain(label).collect();
     let overlay = |options: &str| mount_at(Some("overlay"), target, Some("overlay"), MsFlags::empty(), Some(options));
     let back = std::env::current_dir()?;
     std::env::set_current_dir(OPEN)?;

@@ -45,6 +45,8 @@ pub(super) struct Pod {
     stopping: Option<u64>,
     /// Every container is killed then, by [`uptime`], unless that is put off.
     held: Option<Duration>,
+    /// See [`super::wire::External::sandbox_cgroup`].
+    sandbox_cgroup: Option<std::path::PathBuf>,
 }
 
 /// A fork that is at work for a client.
@@ -105,6 +107,7 @@ impl Pod {
             strays: Strays::new(),
             stopping: None,
             held: None,
+            sandbox_cgroup: None,
         })
     }
 
@@ -177,6 +180,7 @@ impl Pod {
 
     fn kill_all(&self) {
         self.launches.iter().for_each(Launch::abort);
+        self.sandbox_cgroup.iter().for_each(|group| cgroup::kill_everything(group));
         self.containers.values().for_each(|container| drop(container.signal(Signal::SIGKILL as i32)));
     }
 
@@ -270,6 +274,7 @@ impl Pod {
             return self.answer(id, &Reply::Done);
         }
         self.held = start.until_ms.map(Duration::from_millis).or(self.held);
+        self.sandbox_cgroup = start.external.as_ref().and_then(|external| external.sandbox_cgroup.clone());
         // A restarted node asks again for what is under way.
         if let Some(launch) = self.launches.iter_mut().find(|launch| launch.starts(&start.container)) {
             self.clients.remove(&std::mem::replace(&mut launch.client, id));

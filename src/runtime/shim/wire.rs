@@ -13,6 +13,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::container::Stdin;
+use crate::handlers::program::OciProgram;
 use crate::userns::UserNamespace;
 use crate::{Exit, Phase};
 
@@ -119,6 +120,21 @@ pub struct Start {
     /// As [`Request::Hold`] has it: a container never runs without its end.
     #[serde(default)]
     pub until_ms: Option<u64>,
+    /// The handler that runs it in place of `libcontainer`.
+    #[serde(default)]
+    pub external: Option<External>,
+    /// The SELinux label of its root file system.
+    #[serde(default)]
+    pub mount_label: Option<String>,
+}
+
+/// The OCI runtime program of a pod's RuntimeClass.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct External {
+    /// How to call it.
+    pub(crate) program: OciProgram,
+    /// The cgroup in which the pod's containers really run, if that is not their own.
+    pub sandbox_cgroup: Option<PathBuf>,
 }
 
 /// A path of the node that is needed to make a container.

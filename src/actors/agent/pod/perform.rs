@@ -99,7 +99,9 @@ async fn act(site: &PodContext, action: &PodAction, myself: &ActorRef<PodMessage
 async fn create_sandbox(site: &PodContext) -> Result<(), Error> {
     super::report::caveats(site).await;
     register_logs(site).await;
-    let sandbox = super::pod_level::limit_sandbox(site, spec::sandbox(site)?).await?;
+    super::report::tell(site, Vec::from_iter(spec::selinux::warning(&*site.parts.runtime, &site.pod))).await;
+    let mut sandbox = super::pod_level::limit_sandbox(site, spec::sandbox(site)?).await?;
+    sandbox.handler = spec::class::handler(&*site.parts.objects, &site.pod)?;
     site.parts.runtime.create_sandbox(&sandbox).await
 }
 

@@ -80,6 +80,11 @@ async fn recorded(site: &PodContext, volume: &Volume, source: &NodeVolume) -> Re
         group: context.and_then(|context| u32::try_from(context.fs_group?).ok()),
         content: None,
     };
+    let mut labelled = source.clone();
+    if parts.node.machine.selinux && parts.runtime.selinux_problem().is_none() {
+        labelled.selinux_context = spec::selinux::mount_context(&*parts.objects, &site.pod, &volume.name, source)?;
+    }
+    let source = &labelled;
     let published = mounter::set_up(&parts.storage, source, claim_name(&key.name, volume), &mut publication).await?;
     if let Some(group) = publication.group.filter(|_| published.takes_group && !read_only && !source.block) {
         let always = context.and_then(|context| context.fs_group_change_policy.as_deref()) != Some("OnRootMismatch");

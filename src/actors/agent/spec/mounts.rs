@@ -6,6 +6,7 @@ use k8s_openapi::api::core::v1::{Pod, VolumeMount};
 
 use crate::agent::pod::context::PodContext;
 use shoal_plan::pod::containers::ContainerSlot;
+use shoal_plan::pod::selinux::Relabel;
 use shoal_plan::pod::volumes::{MountedVolume, SHARED_MEMORY};
 use shoal_plan::pod::{env, etc};
 use shoal_runtime::Error;
@@ -91,12 +92,19 @@ async fn volume_mount(
         let part = SubPath { volume, path, mount: part };
         site.parts.volumes.sub_path(site.uid(), &part).await?
     };
+    let relabel = if site.parts.node.machine.selinux {
+        super::selinux::relabel(&*site.parts.objects, &site.object, &site.pod, &mount.name)
+    } else {
+        Relabel::Never
+    };
     let mut volumes = site.pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
     Ok(Mount {
         source,
         empty_dir: volumes.any(|volume| volume.name == mount.name && volume.empty_dir.is_some()),
         image,
         destination: PathBuf::from(&mount.mount_path),
+        relabel: relabel != Relabel::Never,
+        relabel_shared: relabel == Relabel::Shared,
         read_only: place.read_only || mount.read_only == Some(true),
         read_only_below: mount.recursive_read_only.as_deref().is_some_and(|below| below != "Disabled"),
         propagation: match mount.mount_propagation.as_deref() {
@@ -169,6 +177,9 @@ fn own(out: &mut Vec<Mount>, source: PathBuf, destination: &str) {
     let destination = PathBuf::from(destination);
     if !out.iter().any(|mount| mount.destination == destination) {
         let propagation = MountPropagation::Private;
+        // With `hostIPC`, `/dev/shm` is the host's.
+        let relabel = source != Path::new("/dev/shm");
+        let is_file = destination != Path::new("/dev/shm");
         out.push(Mount {
             source,
             destination,
@@ -176,6 +187,9 @@ fn own(out: &mut Vec<Mount>, source: PathBuf, destination: &str) {
             read_only_below: false,
             propagation,
             empty_dir: false,
+            relabel,
+            // All containers of the pod mount its files, whatever their SELinux levels.
+            relabel_shared: is_file,
             image: None,
         });
     }

@@ -32,7 +32,7 @@ pub fn of_pod(spec: &Field, found: &mut Causes) {
     windows(&context.get("windowsOptions"), found);
     apparmor(&context.get("appArmorProfile"), found);
     found.limit(&context.get("supplementalGroupsPolicy"), Limit::OneOf(&["Merge", "Strict"]));
-    found.limit(&context.get("seLinuxChangePolicy"), Limit::OneOf(&["Recursive"]));
+    found.limit(&context.get("seLinuxChangePolicy"), Limit::OneOf(&["MountOption", "Recursive"]));
 }
 
 /// The rights of one container.

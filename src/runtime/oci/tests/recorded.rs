@@ -92,6 +92,8 @@ fn mount(destination: &str, propagation: MountPropagation) -> Mount {
         read_only: false,
         read_only_below: false,
         empty_dir: false,
+        relabel: false,
+        relabel_shared: false,
         image: None,
         propagation,
     }

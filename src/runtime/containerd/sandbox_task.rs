@@ -1,0 +1,77 @@
+//! The first container of a pod whose handler is a containerd shim.
+//!
+//! As under containerd's CRI plugin, it runs before the pod's containers, whose annotations name it. Kata and gVisor's shim
+//! start their virtual machine or sandbox for it, and add the other containers to that.
+
+use std::path::Path;
+
+use containerd_client::services::v1::container::Runtime;
+use containerd_client::services::v1::{Container, CreateContainerRequest, CreateTaskRequest, StartRequest};
+use containerd_client::types::Mount;
+use containerd_client::types::v1::Status;
+use prost_types::Any;
+use shoal_plan::pod::handler::Handler;
+
+use super::api::{Api, made, request};
+use super::containers::{self, SPEC_TYPE, refused};
+use super::task_setup::PAUSE_BUNDLE;
+use crate::cgroup;
+use crate::container::PodRuntimeSpec;
+use crate::error::Error;
+use crate::handlers::pause;
+use crate::volume::NamedLocks;
+
+/// Starts the first container unless it runs or the pod needs none. The pod's containers call this concurrently.
+pub(super) async fn ensure_running(
+    api: &Api,
+    locks: &NamedLocks,
+    pod: &PodRuntimeSpec,
+    pod_directory: &Path,
+    pod_cgroup: &Path,
+) -> Result<(), Error> {
+    let Some(Handler::Shim(shim)) = &pod.assigned.handler else { return Ok(()) };
+    let id = pause::id(&pod.pod_uid);
+    let _lock = locks.lock(&id).await;
+    if containers::tasks(api).await?.get(&id).is_some_and(|task| task.status() == Status::Running) {
+        return Ok(());
+    }
+    remove(api, pod, pod_cgroup).await?;
+    let bundle = pod_directory.join(PAUSE_BUNDLE);
+    let spec = tokio::fs::read(bundle.join("config.json")).await;
+    let spec = spec.map_err(|error| Error::System(format!("failed to read the spec of a pod's sandbox: {error}")))?;
+    let container = Container {
+        id: id.clone(),
+        runtime: Some(Runtime { name: shim.clone(), options: None }),
+        spec: Some(Any { type_url: SPEC_TYPE.to_owned(), value: spec }),
+        ..Container::default()
+    };
+    let create = CreateContainerRequest { container: Some(container) };
+    made(api.containers().create(request(create)).await, "create a pod's sandbox")?;
+    let rootfs = Mount {
+        r#type: "bind".to_owned(),
+        source: bundle.join("rootfs").to_string_lossy().into_owned(),
+        options: vec!["rbind".to_owned(), "rw".to_owned()],
+        ..Mount::default()
+    };
+    let create = CreateTaskRequest { container_id: id.clone(), rootfs: vec![rootfs], ..CreateTaskRequest::default() };
+    api.tasks().create(request(create)).await.map_err(|status| refused(&status))?;
+    let start = StartRequest { container_id: id, exec_id: String::new() };
+    api.tasks().start(request(start)).await.map(drop).map_err(|status| refused(&status))
+}
+
+/// Removes the first container, if the pod has one.
+pub(super) async fn remove(api: &Api, pod: &PodRuntimeSpec, pod_cgroup: &Path) -> Result<(), Error> {
+    if !matches!(pod.assigned.handler, Some(Handler::Shim(_))) {
+        return Ok(());
+    }
+    let id = pause::id(&pod.pod_uid);
+    containers::end(api, &id, &pause::cgroup(pod_cgroup)).await?;
+    containers::remove(api, &id).await
+}
+
+/// Kills a pod's gVisor sandbox. If it hung, the removal of its containers would wait for it forever.
+pub(super) fn kill_gvisor(pod: &PodRuntimeSpec, pod_cgroup: &Path) {
+    if matches!(pod.assigned.handler, Some(Handler::Gvisor(_))) {
+        cgroup::kill_everything(&pause::cgroup(pod_cgroup));
+    }
+}
