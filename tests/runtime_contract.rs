@@ -10,6 +10,8 @@ pub mod daemon;
 mod devices;
 mod downloads;
 mod frozen;
+#[cfg(test)]
+mod handlers;
 pub mod image;
 mod mounts;
 mod processes;
@@ -103,6 +105,7 @@ fn embedded_options(root: &Path, cgroup: &str) -> EmbeddedOptions {
         root: root.join("data"),
         run: root.join("run"),
         shim_binary: env!("CARGO_BIN_EXE_shoal").into(),
+        sandboxes: Default::default(),
         cgroup_root: cgroup.into(),
         memory_bytes: 0,
         registries: Arc::default(),
@@ -127,6 +130,7 @@ async fn containerd_keeps_the_contract() {
         socket: daemon.socket(),
         root: directory.path().join("data"),
         log_binary: env!("CARGO_BIN_EXE_shoal").into(),
+        sandboxes: Default::default(),
         cgroup_root: cgroup.clone().into(),
         memory_bytes: 0,
         registries: Arc::default(),

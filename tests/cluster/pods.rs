@@ -26,6 +26,8 @@ mod network;
 mod objects;
 mod outages;
 mod pressure;
+#[cfg(test)]
+mod runtime_classes;
 mod security;
 mod static_pods;
 mod streams;

@@ -69,6 +69,8 @@ async fn one_way(bed: &Bed, ways: &[(&str, MountPropagation)]) {
             read_only_below: false,
             propagation,
             empty_dir: false,
+            relabel: false,
+            relabel_shared: false,
             image: None,
         }
     });

@@ -148,6 +148,8 @@ pub async fn work_where_they_are_told(bed: &Bed) {
         read_only: false,
         read_only_below: false,
         empty_dir: false,
+        relabel: false,
+        relabel_shared: false,
         image: None,
         propagation: MountPropagation::Private,
     }];

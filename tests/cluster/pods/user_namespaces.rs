@@ -28,7 +28,7 @@ fn a_pod_gets_users_of_its_own_or_is_refused() {
         if status("runtimeHandlers[0].features.userNamespaces") == "true" {
             return have_their_own_users(node);
         }
-        assert!(!(status("nodeInfo.containerRuntimeVersion").starts_with("embedded") && kernel_allows()));
+        assert!(!kernel_allows());
         node.apply(&pod("users", OWN_USERS, &[shell("sleep 1000", "")]));
         is_refused(node, "users", "UserNamespacesUnsupported");
     });
