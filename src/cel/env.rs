@@ -15,6 +15,7 @@ use crate::types::{DeclType, Type};
 pub struct Env {
     declarations: Declarations,
     composited: Option<String>,
+    has_bindings: bool,
 }
 
 /// An expression that has passed the type check.
@@ -62,6 +63,13 @@ impl Env {
         self
     }
 
+    /// Enables the macro `cel.bind(name, value, body)`, which only device selectors have.
+    #[must_use]
+    pub fn bindings(mut self) -> Self {
+        self.has_bindings = true;
+        self
+    }
+
     /// Parses, checks and plans an expression.
     pub fn compile(&self, source: &str) -> Result<Program, CompileError> {
         self.compile_with(source, &mut Patterns::default())
@@ -74,7 +82,7 @@ impl Env {
 
     /// Compiles without the type check. Every call is dispatched at run time.
     pub fn compile_unchecked(&self, source: &str) -> Result<Program, CompileError> {
-        let ast = parse(source).map_err(|issue| CompileError::from_issues(source, vec![issue]))?;
+        let ast = parse(source, self.has_bindings).map_err(|issue| CompileError::from_issues(source, vec![issue]))?;
         planner::plan(&ast, None, &self.declarations, self.composited.as_deref(), &mut Patterns::default())
     }
 
@@ -84,7 +92,7 @@ impl Env {
 
     pub fn check_with(&self, source: &str, patterns: &mut Patterns) -> Result<CheckedAst, CompileError> {
         let invalid = |issues| CompileError::from_issues(source, issues);
-        let ast = parse(source).map_err(|issue| invalid(vec![issue]))?;
+        let ast = parse(source, self.has_bindings).map_err(|issue| invalid(vec![issue]))?;
         let checked = checker::check(&ast, &self.declarations, patterns).map_err(invalid)?;
         Ok(CheckedAst { ast, checked })
     }

@@ -1,7 +1,8 @@
 //! The function libraries of Kubernetes' base environment (`apiserver/pkg/cel/environment/base.go`).
 //!
 //! Each submodule has one table of overloads with upstream's IDs, costs and error messages. cel-go's `math`, `base64`
-//! and `cel.bind` extensions are absent on purpose, because Kubernetes rejects them.
+//! and `cel.bind` extensions are absent on purpose, because Kubernetes rejects them. Device selectors enable `cel.bind`
+//! with `Env::bindings`.
 
 mod aggregates;
 pub mod authz;
@@ -17,6 +18,8 @@ mod strings;
 mod tests;
 mod urls;
 
+pub use self::quantity::{QUANTITY_TYPE, parse_quantity};
+pub use self::semver::parse_semver;
 pub use self::strings::MUTATION;
 use crate::function::Overload;
 

@@ -26,7 +26,8 @@ const SHALLOW_MAX: usize = 24;
 /// The stack on which deeper expressions are parsed. Only the pages in use take memory.
 const DEEP_STACK_BYTES: usize = 16 << 20;
 
-pub fn parse(source: &str) -> Result<Ast, Issue> {
+/// `has_bindings` enables the macro `cel.bind`.
+pub fn parse(source: &str, has_bindings: bool) -> Result<Ast, Issue> {
     let size = source.chars().count();
     if size > SIZE_MAX {
         return Err(Issue::general(format!(
@@ -35,21 +36,21 @@ pub fn parse(source: &str) -> Result<Ast, Issue> {
     }
     let tokens = outline::normalize(lexer::tokenize(source));
     if outline::depth(&tokens)? <= SHALLOW_MAX {
-        return parse_tokens(&tokens);
+        return parse_tokens(&tokens, has_bindings);
     }
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new().name("cel-parser".into()).stack_size(DEEP_STACK_BYTES);
-        let thread = thread.spawn_scoped(scope, || parse_tokens(&tokens));
+        let thread = thread.spawn_scoped(scope, || parse_tokens(&tokens, has_bindings));
         let thread = thread.map_err(|error| Issue::general(format!("failed to start the parser's thread: {error}")))?;
         thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     })
 }
 
-fn parse_tokens(tokens: &[Lexeme<'_>]) -> Result<Ast, Issue> {
+fn parse_tokens(tokens: &[Lexeme<'_>], has_bindings: bool) -> Result<Ast, Issue> {
     let parser = PrattParser::new().max_recursion_depth(outline::DEPTH_MAX as u16).enable_optional_syntax(true);
     // Recovery from errors could skip the separators that the depth estimate relies on.
     match parser.error_recovery_limit(1).parse(&outline::write(tokens)) {
-        Ok(tree) => convert::convert(&tree, tokens),
+        Ok(tree) => convert::convert(&tree, tokens, has_bindings),
         Err(failure) => {
             let first = failure.errors.iter().find(|error| error.pos.0 > 0);
             Err(first.and_then(|error| syntax_error(error, tokens)).unwrap_or_else(|| Issue::general("Syntax error")))

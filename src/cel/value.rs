@@ -100,6 +100,8 @@ enum MapData<'a> {
 #[derive(Debug)]
 struct Entries<'a> {
     entries: BTreeMap<Key<'a>, Value<'a>>,
+    /// The result of selecting a missing key. `in` and comprehensions do not see it.
+    default: Option<Value<'a>>,
     nesting: usize,
 }
 

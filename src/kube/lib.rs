@@ -18,6 +18,7 @@ mod conversion;
 pub mod cron;
 pub mod decode;
 pub mod default;
+pub mod device_selector;
 pub mod discovery;
 pub mod dns_config;
 pub mod events;

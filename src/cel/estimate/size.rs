@@ -81,6 +81,10 @@ impl<'a> Provenance<'a> {
             Self::Schema(parent) => match (&parent.kind, step) {
                 (DeclKind::List(element, _) | DeclKind::Map(element), PathStep::Element) => Some(&**element),
                 (DeclKind::Map(_), PathStep::Key) => return Self::Key,
+                // The attributes of a device. No schema declares a map of such values.
+                (DeclKind::Map(element), PathStep::Field(_)) if matches!(element.kind, DeclKind::Dyn) => {
+                    Some(&**element)
+                }
                 (DeclKind::Object(object), PathStep::Field(name)) => object.field(name).map(|field| &*field.decl),
                 _ => None,
             },

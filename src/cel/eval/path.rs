@@ -136,7 +136,7 @@ fn select<'a>(container: &Value<'a>, key: &Value<'a>, required: bool) -> Found<'
         return Err(EvalError::new(format!("invalid qualifier type: {}", key.type_name())));
     }
     let found = match container {
-        Value::Map(map) => map.get(key)?,
+        Value::Map(map) => map.get(key)?.or_else(|| map.default_value()),
         Value::Struct(object) => object.fields.get(key)?,
         Value::List(list) => item(list, key)?,
         _ => None,

@@ -10,9 +10,12 @@ use super::operands::{int, one_pass, opaque, text};
 use crate::error::EvalError;
 use crate::function::Param::{Bool, Double, Int};
 use crate::function::{CallContext, EvalResult, Overload, Param};
+use crate::types::Type;
 use crate::value::{Opaque, Value};
 
 const TYPE_NAME: &str = "kubernetes.Quantity";
+/// The static type of a quantity.
+pub const QUANTITY_TYPE: Type = Type::Opaque(TYPE_NAME);
 const QUANTITY: Param = Param::Opaque(TYPE_NAME);
 
 /// The exponent of the smallest unit. Finer amounts are rounded away from zero.
@@ -59,6 +62,11 @@ pub const OVERLOADS: &[Overload] = &[
     Overload::member("sub", "quantity_sub", &[QUANTITY; 2], QUANTITY, subtract),
     Overload::member("sub", "quantity_sub_int", &[QUANTITY, Int], QUANTITY, subtract),
 ];
+
+/// Returns the value of `quantity(text)`.
+pub fn parse_quantity(text: &str) -> Result<Value<'static>, String> {
+    Amount::parse(text).map(Value::opaque).map_err(str::to_owned)
+}
 
 /// `mantissa * 10^exponent`. The mantissa has at most [`DIGITS_MAX`] digits, or is 10^38.
 #[derive(Debug, Clone, Copy)]

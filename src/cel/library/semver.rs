@@ -34,6 +34,11 @@ pub const OVERLOADS: &[Overload] = &[
     Overload::member("patch", "semver_patch", &[SEMVER], Int, |_, operands| number(operands, |version| version.patch)),
 ];
 
+/// Returns the value of `semver(text)`.
+pub fn parse_semver(text: &str) -> Result<Value<'static>, String> {
+    SemanticVersion::parse(text).map(Value::opaque)
+}
+
 /// The derived order is the precedence of <https://semver.org>, which ignores build metadata.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct SemanticVersion {

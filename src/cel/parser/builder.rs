@@ -25,11 +25,13 @@ pub struct Builder {
     pub offset: usize,
     /// The nodes that may still be copied.
     copies_left: usize,
+    /// Whether `cel.bind` is a macro.
+    pub has_bindings: bool,
 }
 
 impl Builder {
-    pub fn new(source_bytes: usize) -> Self {
-        Self { heights: Vec::new(), offset: 0, copies_left: source_bytes.saturating_mul(COPIES_PER_BYTE) }
+    pub fn new(source_bytes: usize, has_bindings: bool) -> Self {
+        Self { heights: Vec::new(), offset: 0, copies_left: source_bytes.saturating_mul(COPIES_PER_BYTE), has_bindings }
     }
 
     pub fn ids(&self) -> usize {

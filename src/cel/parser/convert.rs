@@ -9,9 +9,9 @@ use crate::ast::{Ast, Element, Expr, ExprKind, FieldInit, Literal, MapEntry, Str
 use crate::error::Issue;
 use crate::types::RESERVED_WORDS;
 
-pub fn convert(tree: &IdedExpr, tokens: &[Lexeme<'_>]) -> Result<Ast, Issue> {
+pub fn convert(tree: &IdedExpr, tokens: &[Lexeme<'_>], has_bindings: bool) -> Result<Ast, Issue> {
     let source_bytes = tokens.iter().map(|token| token.text.len()).sum();
-    let mut converter = Converter { tokens: tokens.iter(), builder: Builder::new(source_bytes) };
+    let mut converter = Converter { tokens: tokens.iter(), builder: Builder::new(source_bytes, has_bindings) };
     let root = converter.expr(tree)?;
     Ok(Ast { root, ids: converter.builder.ids() })
 }

@@ -45,6 +45,9 @@ pub fn member_call(builder: &mut Builder, target: Expr, function: &str, args: Ve
         ("transformMapEntry", 3 | 4) => (Fold::MapEntry, 2),
         ("optMap" | "optFlatMap", 2) => return optional_map(builder, target, function, args),
         ("sortBy", 2) => return sort_by(builder, target, args),
+        ("bind", 3) if builder.has_bindings && matches!(&target.kind, ExprKind::Ident(name) if name == "cel") => {
+            return cel_bind(builder, args);
+        }
         _ => {
             let qualified = target.qualified_name().map(|name| format!("{}.{function}", name.trim_start_matches('.')));
             return match qualified.filter(|name| !functions::lookup(name).is_empty()) {
@@ -152,6 +155,16 @@ fn bind(builder: &mut Builder, name: &str, init: Expr, result: Expr) -> Built {
         result,
     };
     builder.node(ExprKind::Comprehension(Box::new(fold)))
+}
+
+fn cel_bind(builder: &mut Builder, mut args: Vec<Expr>) -> Built {
+    let (Some(body), Some(value), Some(Expr { kind: ExprKind::Ident(name), .. })) =
+        (args.pop(), args.pop(), args.first())
+    else {
+        let offset = args.first().map_or(builder.offset, |arg| arg.offset);
+        return Err(Issue::at(offset, "cel.bind() variable names must be simple identifiers"));
+    };
+    bind(builder, name, value, body)
 }
 
 fn optional_map(builder: &mut Builder, target: Expr, function: &str, mut args: Vec<Expr>) -> Built {

@@ -30,11 +30,22 @@ impl<'a> Value<'a> {
 impl<'a> From<BTreeMap<Key<'a>, Value<'a>>> for Map<'a> {
     fn from(entries: BTreeMap<Key<'a>, Value<'a>>) -> Self {
         let nesting = entries.values().map(Value::nesting).max().unwrap_or(0) + 1;
-        Self(MapData::Built(Arc::new(Entries { entries, nesting })))
+        Self(MapData::Built(Arc::new(Entries { entries, default: None, nesting })))
     }
 }
 
 impl<'a> Map<'a> {
+    /// Builds a map in which selecting a missing key yields `default`.
+    pub fn with_default(entries: BTreeMap<Key<'a>, Value<'a>>, default: Value<'a>) -> Self {
+        let nesting = entries.values().chain([&default]).map(Value::nesting).max().unwrap_or(0) + 1;
+        Self(MapData::Built(Arc::new(Entries { entries, default: Some(default), nesting })))
+    }
+
+    /// The result of selecting a missing key.
+    pub(crate) fn default_value(&self) -> Option<Value<'a>> {
+        if let MapData::Built(built) = &self.0 { built.default.clone() } else { None }
+    }
+
     pub fn len(&self) -> usize {
         match &self.0 {
             MapData::Json(fields, _) => fields.len(),
@@ -73,7 +84,7 @@ impl<'a> Map<'a> {
                 read_field(fields, field)
             }
             (MapData::Json(fields, decl), _) => select(fields, *decl, name),
-            (MapData::Built(built), _) => Ok(built.entries.get(&Key(name.into())).cloned()),
+            (MapData::Built(built), _) => Ok(built.entries.get(&Key(name.into())).or(built.default.as_ref()).cloned()),
         }
     }
 
