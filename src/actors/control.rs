@@ -4,6 +4,7 @@
 //! Rooms: `execution` how the commands of one plan are carried out; `host` the controllers that are placed on this node;
 //! `report` what they are doing; `leader_lease` the placements of those that are no planners.
 
+mod allocations;
 mod bindings;
 mod execution;
 pub mod host;
@@ -438,6 +439,9 @@ impl State {
     fn settle(&mut self, carried: Execution) {
         let now = self.control.world.clock.now();
         self.queue.release(&carried.due.key);
+        if matches!(&carried.verdict, CommandResult::Refused(status) if status.code >= 500) {
+            self.bindings.allocations.hold(&carried.due.key);
+        }
         self.bindings.end(&carried.due.key, carried.verdict == CommandResult::Done);
         // The wait for the cache can time out. A pod that is bound but not yet visible must not lose its resources.
         self.behind |=

@@ -5,9 +5,11 @@
 //! keeps these between rounds. How it decides: `plugins` are the rules, `evaluation` their results for one group of equal pods,
 //! `round` a batch of pods, `preemption` which pods make room, `hints` which waiting pods a change may help. What it says:
 //! `report` to pods that fit nowhere, `explain` to `shoal why`. `admission` is the part that a node checks itself.
+//! `devices` allocates the devices of ResourceClaims.
 
 pub mod admission;
 mod demand;
+mod devices;
 mod evaluation;
 pub mod explain;
 mod footprint;
@@ -27,6 +29,7 @@ mod tests;
 
 use rand::RngCore;
 
+pub use self::demand::NAME;
 use self::index::SchedulerIndex;
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
@@ -38,8 +41,6 @@ pub const BATCH_PODS: usize = 512;
 /// When a pod that fits nowhere is tried again though nothing seems to have changed for it: as rarely as kube-scheduler
 /// does, since every change that may make room wakes it.
 pub const RETRY_SECONDS: u64 = 300;
-/// The scheduler that pods ask for unless they name another.
-pub const NAME: &str = "default-scheduler";
 /// What decisions are made from.
 pub const SOURCES: &[ResourceId] = &[
     id::NODES,
@@ -58,6 +59,10 @@ pub const SOURCES: &[ResourceId] = &[
     id::CSI_DRIVERS,
     id::CSI_STORAGE_CAPACITIES,
     id::VOLUME_ATTACHMENTS,
+    id::RESOURCE_CLAIMS,
+    id::RESOURCE_SLICES,
+    id::DEVICE_CLASSES,
+    id::DEVICE_TAINT_RULES,
 ];
 
 /// Places pods on nodes.
@@ -77,7 +82,10 @@ impl Controller for Scheduler {
         snapshot.keep::<SchedulerIndex>();
     }
 
-    fn marks(&self, object: &Object, _: &Snapshot) -> Vec<ObjectKey> {
+    fn marks(&self, object: &Object, snapshot: &Snapshot) -> Vec<ObjectKey> {
+        if object.key.is(id::RESOURCE_CLAIMS) {
+            return snapshot.projection::<SchedulerIndex>().claimants(&object.key);
+        }
         if index::is_waiting(object) || profile::is_source(&object.key) { vec![object.key.clone()] } else { Vec::new() }
     }
 

@@ -26,6 +26,7 @@ pub mod net;
 pub mod node_match;
 pub mod owner;
 pub mod pace;
+pub mod pending_allocations;
 pub mod pending_status;
 pub mod pod;
 pub mod projection;

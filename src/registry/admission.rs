@@ -10,6 +10,7 @@
 
 mod access_checks;
 mod allocation;
+mod allocation_finalizer;
 mod approval;
 mod authorization_webhook;
 pub mod bypass;
@@ -124,6 +125,7 @@ pub fn standard(
         .with_guard(failure_policy::KeepFencingRecord)
         .with_guard(qos_class::CompatibleQosClass)
         .with_guard(event_size::EventSizeLimit)
+        .with_guard(allocation_finalizer::AllocationFinalizer)
         .with_guard(allocation::ServiceAllocator::new(addresses))
         .with_guard(resource_quota::ResourceQuota::new())
 }

@@ -14,6 +14,8 @@ use std::time::Duration;
 use serde_json::Value;
 use tokio::time::Instant;
 
+use super::allocations::Allocations;
+use shoal_kube::resource::id;
 use shoal_model::ObjectKey;
 use shoal_plan::assumed_pods::{AssumedPod, AssumedPods};
 use shoal_plan::pending_status::{PendingStatuses, nominated_node, own_status};
@@ -36,14 +38,20 @@ pub struct Bindings {
     awaited: BTreeMap<ObjectKey, Option<Arc<Value>>>,
     /// Like `awaited`, for the plans that have waited for a slow webhook.
     detached: BTreeMap<ObjectKey, Option<Arc<Value>>>,
-    /// Whether a binding or a pending nomination has failed since the last [`Bindings::take_released`].
+    pub allocations: Allocations,
+    /// Whether a binding, an allocation or a pending nomination has failed since the last [`Bindings::take_released`].
     has_released: bool,
 }
 
 impl Bindings {
     /// Notes the plan of `key`. Returns true for the first binding of a round.
     pub fn begin(&mut self, key: &ObjectKey, plan: &Plan) -> bool {
-        let mut writes = plan.commands.iter().filter(|command| !matches!(command, Command::Event { .. }));
+        self.allocations.begin(key, plan);
+        // The writes of a pod's ResourceClaims are a part of its binding.
+        let mut writes = plan.commands.iter().filter(|command| match command {
+            Command::Apply { key, .. } => !key.is(id::RESOURCE_CLAIMS),
+            other => !matches!(other, Command::Event { .. }),
+        });
         let (Some(Command::Bind { uid, node, .. }), None) = (writes.next(), writes.next()) else {
             self.awaited.insert(key.clone(), own_status(key, plan));
             return false;
@@ -66,11 +74,13 @@ impl Bindings {
         self.awaited.remove(key);
         let is_nomination = self.detached.remove(key).flatten().is_some_and(|status| nominated_node(&status).is_some());
         let binding = self.recent.remove(key).or_else(|| self.assumed.0.remove(key));
-        self.has_released |= (binding.is_some() || is_nomination) && !is_done;
+        let has_allocations = self.allocations.end(key);
+        self.has_released |= (binding.is_some() || is_nomination || has_allocations) && !is_done;
     }
 
     /// Assumes the pods of the last round if their bindings are overdue.
     pub fn assume_overdue(&mut self) {
+        self.has_released |= self.allocations.expire();
         if self.deadline.take_if(|deadline| *deadline <= Instant::now()).is_some() {
             self.assumed.0.append(&mut self.recent);
         }
@@ -87,7 +97,7 @@ impl Bindings {
         std::mem::take(&mut self.has_released)
     }
 
-    /// Returns `snapshot` with the assumed pods and the pending statuses as inputs.
+    /// Returns `snapshot` with the assumed pods, the pending statuses and the pending allocations as inputs.
     pub fn apply(&self, mut snapshot: Arc<Snapshot>) -> Arc<Snapshot> {
         if !self.assumed.0.is_empty() {
             Arc::make_mut(&mut snapshot).set_input(self.assumed.clone());
@@ -95,6 +105,9 @@ impl Bindings {
         if !self.detached.is_empty() {
             let pending = self.detached.iter().filter_map(|(key, status)| Some((key.clone(), status.clone()?)));
             Arc::make_mut(&mut snapshot).set_input(PendingStatuses(pending.collect()));
+        }
+        if let Some(pending) = self.allocations.pending() {
+            Arc::make_mut(&mut snapshot).set_input(pending);
         }
         snapshot
     }

@@ -48,6 +48,8 @@ pub async fn read_if_allowed(
         let path = format!("/{root}/{}/{}", kind.api_version(), kind.id.plural);
         let list: Value = match session.client.request(request(Method::GET, &path, JSON, None)?).await {
             Ok(list) => list,
+            // An older server does not serve every resource.
+            Err(kube::Error::Api(status)) if status.code == 404 && kind.id.group == "resource.k8s.io" => continue,
             Err(kube::Error::Api(status)) if status.code == 403 => {
                 return Ok(Err(session.explain(kube::Error::Api(status))));
             }

@@ -40,6 +40,7 @@ fn shortage(demand: &Demand, node: &NodeState) -> Option<(String, String)> {
         BASIC.into_iter().zip(demand.footprint.requests).zip(node.requested.into_iter().zip(node.info.allocatable));
     // One that the node does not have at all may be the cluster's.
     let extended = demand.footprint.extras().extended.iter().filter(|(name, _)| node.info.extended.contains_key(*name));
+    let extended = extended.filter(|(name, _)| !is_from_claim(&demand.pod, name));
     let (name, requested, (used, capacity)) = std::iter::once(count)
         .chain(basic.map(|((name, requested), has)| (name, requested, has)))
         .chain(extended.map(|(name, requested)| (name.as_str(), *requested, node.extended(name))))
@@ -47,6 +48,12 @@ fn shortage(demand: &Demand, node: &NodeState) -> Option<(String, String)> {
     let why =
         format!("Node didn't have enough resource: {name}, requested: {requested}, used: {used}, capacity: {capacity}");
     Some((format!("OutOf{name}"), why))
+}
+
+/// Whether the pod's generated ResourceClaim provides an extended resource, instead of a device plugin.
+fn is_from_claim(pod: &Object, resource: &str) -> bool {
+    let claim = spec::status(pod).ok().and_then(|status| status.extended_resource_claim_status);
+    claim.is_some_and(|claim| claim.request_mappings.iter().any(|mapping| mapping.resource_name == resource))
 }
 
 fn mismatch(demand: &Demand, node: &NodeState) -> Option<(String, String)> {

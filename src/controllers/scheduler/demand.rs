@@ -8,9 +8,12 @@ use k8s_openapi::api::core::v1::{NodeAffinity, NodeSelectorTerm, PodSpec};
 use super::footprint::Footprint;
 use super::node::{NodeInfo, PlacedPod};
 use super::selection::{LabelBits, PodSelection};
-use super::{NAME, spec};
+use super::spec;
 use shoal_kube::object::{DecodeError, Object};
 use shoal_plan::{Snapshot, node_match};
+
+/// The scheduler that pods ask for unless they name another.
+pub const NAME: &str = "default-scheduler";
 
 pub(super) struct Demand {
     /// One of the pods. All have its namespace, labels and controller.

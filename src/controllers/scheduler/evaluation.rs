@@ -2,14 +2,18 @@
 
 use std::borrow::Cow;
 use std::cell::OnceCell;
+use std::rc::Rc;
 
 use rand::{Rng as _, RngCore};
 
+use super::devices::fit::DeviceFit;
 use super::node::NodeState;
-use super::plugins::{Inputs, Nodes, PLUGINS, Plugin, Reservation};
+use super::plugins::{DYNAMIC_RESOURCES, Inputs, Nodes, PLUGINS, Plugin, Reservation};
 
 pub(super) struct Evaluation<'s> {
     pub inputs: Inputs<'s>,
+    /// Pods of one group share an evaluation only if their claims need the same.
+    pub devices: Option<Rc<DeviceFit<'s>>>,
     plugins: Vec<Active<'s>>,
     /// The nodes that are looked at, in order: all, unless the pod names some.
     asked: Vec<usize>,
@@ -39,19 +43,23 @@ pub(super) struct Diagnosis {
 }
 
 impl<'s> Evaluation<'s> {
-    pub fn new(inputs: Inputs<'s>, nodes: &Nodes<'s>) -> Self {
+    pub fn new(inputs: Inputs<'s>, devices: Option<Rc<DeviceFit<'s>>>, nodes: &Nodes<'s>) -> Self {
         let asked: Vec<usize> = match inputs.demand.named_nodes() {
             Some(names) => names.into_iter().filter_map(|name| nodes.position(name)).collect(),
             None => (0..nodes.count()).collect(),
         };
         let plugins = PLUGINS.iter().filter_map(|row| {
             let weight = inputs.profile.weights.get(row.name).copied().unwrap_or(row.weight).into();
-            Some(Active { name: row.name, weight, plugin: (row.prepare)(inputs, nodes, &asked)? })
+            let plugin: Box<dyn Plugin + 's> = match &devices {
+                Some(fit) if row.name == DYNAMIC_RESOURCES => Box::new(Rc::clone(fit)),
+                _ => (row.prepare)(inputs, nodes, &asked)?,
+            };
+            Some(Active { name: row.name, weight, plugin })
         });
         let plugins: Vec<_> = plugins.collect();
         let (passing, scores) =
             nodes.among(&asked).filter_map(|(at, node)| Some((at, alone(&plugins, at, node)?))).unzip();
-        Self { inputs, plugins, asked, passing, scores, diagnosis: OnceCell::new() }
+        Self { inputs, devices, plugins, asked, passing, scores, diagnosis: OnceCell::new() }
     }
 
     /// Takes note of a change that `nodes` shows already.

@@ -5,11 +5,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::demand::Demand;
+use super::devices::allocator::Allocator;
 use super::evaluation::Evaluation;
 use super::index::SchedulerIndex;
 use super::plugins::{Inputs, Nodes, PLUGINS};
 use super::profile::{Profile, Profiles};
 use super::round::Round;
+use super::spec::PodSummary;
 use shoal_kube::object::{DecodeError, Object};
 use shoal_plan::Snapshot;
 use shoal_plan::explain::PlacementReport;
@@ -65,7 +67,12 @@ pub fn explain(pod: &Arc<Object>, snapshot: &Snapshot) -> Result<Explanation, De
     let profile = profiles.named(demand.scheduler_name());
     let foreign = profile.is_none().then(|| format!("the pod requests the scheduler {:?}", demand.scheduler_name()));
     let mut round = Round::new(index, snapshot)?;
-    let evaluation = round.evaluate(Inputs { demand, profile: profile.unwrap_or(&default), snapshot, index });
+    let claims = PodSummary::read(pod)?.resource_claims;
+    let devices = Allocator::is_needed(claims.as_ref(), demand, &index.devices).then(|| {
+        let allocator = Allocator::new(&index.devices, snapshot, round.nodes.count());
+        allocator.explain(pod, &claims.unwrap_or_default(), demand, &round.nodes.infos())
+    });
+    let evaluation = round.evaluate(Inputs { demand, profile: profile.unwrap_or(&default), snapshot, index }, devices);
     Ok(Explanation {
         held: foreign.or_else(|| demand.is_gated().then(|| "the pod has scheduling gates".into())),
         filters: filters(&evaluation, &round.nodes),

@@ -7,8 +7,9 @@ use std::ops::Bound;
 use std::sync::{Arc, OnceLock};
 
 use super::demand::Demand;
+use super::devices::index::DeviceIndex;
 use super::node::{NodeInfo, NodeState};
-use super::spec::{self, PodSummary};
+use super::spec::{self, ClaimNames, PodSummary};
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
 use shoal_model::ObjectKey;
@@ -30,6 +31,11 @@ pub(super) struct SchedulerIndex {
     /// Waiting pods for which room is held, with the node.
     nominated: Map<ObjectKey, Arc<str>>,
     services: Map<ObjectKey, Arc<Labels>>,
+    /// Of the waiting pods that have ResourceClaims.
+    claim_names: Map<ObjectKey, Arc<ClaimNames>>,
+    /// Waiting pods by the namespace and name of each of their ResourceClaims.
+    claimants: Index,
+    pub devices: DeviceIndex,
 }
 
 struct NodeCell {
@@ -81,6 +87,16 @@ impl SchedulerIndex {
         &self.nominated
     }
 
+    /// The ResourceClaims of a waiting pod.
+    pub fn claim_names(&self, pod: &ObjectKey) -> Option<&ClaimNames> {
+        self.claim_names.get(pod).map(|names| &**names)
+    }
+
+    /// The waiting pods that refer to a ResourceClaim.
+    pub fn claimants(&self, claim: &ObjectKey) -> Vec<ObjectKey> {
+        self.claimants.group(&claim_group(&claim.namespace, &claim.name)).cloned().collect()
+    }
+
     /// The selectors of a namespace's services.
     pub fn service_selectors<'s>(&'s self, namespace: &'s str) -> impl Iterator<Item = &'s Labels> {
         let rest =
@@ -110,14 +126,22 @@ impl SchedulerIndex {
         });
         self.members.insert(Arc::clone(&group.id), &pod.key);
         self.waiting.insert(pod.key.clone(), group);
-        if let Some(node) = summary.and_then(|summary| summary.nominated) {
+        let Some(summary) = summary else { return };
+        if let Some(node) = summary.nominated {
             self.nominated.insert(pod.key.clone(), node.into());
+        }
+        if let Some(names) = summary.resource_claims {
+            names.all().for_each(|name| self.claimants.insert(claim_group(&pod.key.namespace, name), &pod.key));
+            self.claim_names.insert(pod.key.clone(), Arc::new(names));
         }
     }
 
     fn leave(&mut self, pod: &ObjectKey) {
         let Some(group) = self.waiting.remove(pod) else { return };
         self.nominated.remove(pod);
+        if let Some(names) = self.claim_names.remove(pod) {
+            names.all().for_each(|name| self.claimants.remove(claim_group(&pod.namespace, name), pod));
+        }
         self.members.remove(Arc::clone(&group.id), pod);
         if self.members.group(&group.id).next().is_none() {
             self.groups.remove(&group.signature);
@@ -138,6 +162,8 @@ impl Projection for SchedulerIndex {
             && let Some(selector) = spec::selector(object)
         {
             self.services.insert(object.key.clone(), Arc::new(selector));
+        } else {
+            self.devices.change(object, true);
         }
     }
 
@@ -150,6 +176,8 @@ impl Projection for SchedulerIndex {
             self.nodes.remove(&object.key.name);
         } else if object.key.is(id::SERVICES) {
             self.services.remove(&object.key);
+        } else {
+            self.devices.change(object, false);
         }
     }
 }
@@ -171,4 +199,8 @@ fn signature(pod: &Object, summary: Option<&PodSummary>) -> String {
     let Some(summary) = summary.filter(|summary| !summary.has_own_claims) else { return pod.key.to_string() };
     let controller = owner::controller(pod).map(|owner| &owner.uid);
     format!("{} {controller:?} {:?} {}", pod.key.namespace, pod.meta.labels, summary.spec)
+}
+
+fn claim_group(namespace: &str, name: &str) -> Arc<str> {
+    format!("{namespace}/{name}").into()
 }

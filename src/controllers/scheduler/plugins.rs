@@ -4,6 +4,7 @@
 //! known by their position in [`Nodes`]. `NodeName` has no row: a pod that names a node is bound already.
 
 mod csi_drivers;
+mod dynamic_resources;
 mod image_locality;
 mod node_rules;
 mod nodes;
@@ -24,6 +25,8 @@ use shoal_plan::{Command, Snapshot};
 
 /// The best score that a plugin gives.
 const MAX_SCORE: i64 = 100;
+/// This plugin depends on the claims of each pod, so the round prepares it instead of its row.
+pub(super) const DYNAMIC_RESOURCES: &str = "DynamicResources";
 
 /// The first row whose filter refuses a node gives the reason.
 pub(super) const PLUGINS: &[PluginRow] = &[
@@ -38,7 +41,7 @@ pub(super) const PLUGINS: &[PluginRow] = &[
     row("VolumeZone", 0, volumes::zone),
     PluginRow { requeue: topology_spread::requeue, ..row("PodTopologySpread", 2, topology_spread::prepare) },
     PluginRow { requeue: pod_affinity::requeue, ..row("InterPodAffinity", 2, pod_affinity::prepare) },
-    row("DynamicResources", 0, node_rules::devices),
+    PluginRow { requeue: dynamic_resources::requeue, ..row(DYNAMIC_RESOURCES, 2, |_, _, _| None) },
     PluginRow { filters: false, ..row("NodeResourcesBalancedAllocation", 1, resources::balance) },
     PluginRow { filters: false, ..row("ImageLocality", 1, image_locality::prepare) },
     row("NodeDeclaredFeatures", 0, node_rules::features),

@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 use super::evaluation::Diagnosis;
 use super::spec;
 use shoal_kube::object::{DecodeError, Object};
+use shoal_kube::resource::id;
 use shoal_kube::{json, strategy};
 use shoal_model::Timestamp;
 use shoal_plan::{Command, write};
@@ -14,6 +15,21 @@ const NOMINATED: &str = "nominatedNodeName";
 /// The event, the condition and the nominated node, where they would say something new.
 pub(super) fn unschedulable(
     pod: &Object,
+    message: String,
+    nominated: Option<&str>,
+    now: Timestamp,
+) -> Result<Vec<Command>, DecodeError> {
+    failure(pod, "Unschedulable", message, nominated, now)
+}
+
+/// Like [`unschedulable`], for an error that more nodes or resources would not fix.
+pub(super) fn error(pod: &Object, message: String, now: Timestamp) -> Result<Vec<Command>, DecodeError> {
+    failure(pod, "SchedulerError", message, None, now)
+}
+
+fn failure(
+    pod: &Object,
+    reason: &str,
     message: String,
     nominated: Option<&str>,
     now: Timestamp,
@@ -31,7 +47,7 @@ pub(super) fn unschedulable(
     }
     let mut body = json!({ "status": status });
     let condition = json!({
-        "type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": message,
+        "type": "PodScheduled", "status": "False", "reason": reason, "message": message,
         "observedGeneration": pod.meta.generation,
     });
     strategy::set_condition(&mut body, condition, &now.rfc3339());
@@ -39,23 +55,33 @@ pub(super) fn unschedulable(
     Ok(vec![write::event(pod, true, "FailedScheduling", message), status])
 }
 
-/// Holds room on a node for a pod that waits for its volumes.
-pub(super) fn nominate(pod: &Object, node: &str) -> Command {
-    write::status_fields(pod, json!({ NOMINATED: node }))
+/// Holds room on a node for a pod that waits for its volumes or devices, and sets its `extendedResourceClaimStatus`.
+pub(super) fn nominate(pod: &Object, node: &str, extended_status: Option<Value>) -> Command {
+    let mut status = json!({ NOMINATED: node });
+    if let Some(extended) = extended_status {
+        json::set(&mut status, "extendedResourceClaimStatus", extended);
+    }
+    write::status_fields(pod, status)
 }
 
 /// Whether a command writes the condition and nothing else.
 pub(super) fn only_tells(command: &Command) -> bool {
-    matches!(command, Command::Apply { subresource: Some("status"), body, .. } if json::at(body, "/status").get(NOMINATED).is_none())
+    matches!(command, Command::Apply { key, subresource: Some("status"), body, .. } if key.is(id::PODS) && json::at(body, "/status").get(NOMINATED).is_none())
 }
 
 /// `0/3 nodes are available: 1 Insufficient cpu, 2 node(s) were unschedulable. preemption: ...`
-pub(super) fn message(nodes: usize, diagnosis: &Diagnosis, preemption: Option<&str>) -> String {
+/// `claims` is the note about the pod's ResourceClaims.
+pub(super) fn message(nodes: usize, diagnosis: &Diagnosis, claims: Option<&str>, preemption: Option<&str>) -> String {
     if nodes == 0 {
         return "no nodes available to schedule pods".into();
     }
     let filtered = sentence(nodes, diagnosis.reasons.iter().map(|((_, reason), count)| (reason.as_str(), *count)));
-    preemption.map(|why| format!("{filtered} preemption: {why}")).unwrap_or(filtered)
+    match (claims, preemption) {
+        (Some(note), Some(why)) => format!("{filtered} {note}, preemption: {why}"),
+        (Some(note), None) => format!("{filtered} {note}"),
+        (None, Some(why)) => format!("{filtered} preemption: {why}"),
+        (None, None) => filtered,
+    }
 }
 
 /// Why preemption makes room nowhere.

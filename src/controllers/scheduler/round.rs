@@ -2,17 +2,21 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use rand::RngCore;
 
+use super::devices::allocator::{Allocator, ClaimPlan, PodDevices};
+use super::devices::fit::DeviceFit;
 use super::evaluation::Evaluation;
 use super::index::SchedulerIndex;
 use super::node::PlacedPod;
 use super::plugins::{Inputs, Nodes, Reservation};
 use super::preemption::{self, DisruptionAllowances, created};
 use super::profile::{self, Profiles, QueueOrder};
+use super::spec::ClaimNames;
 use super::{RETRY_SECONDS, report};
 use crate::disruption;
 use shoal_kube::object::{DecodeError, Object};
@@ -30,6 +34,8 @@ pub(super) struct Round<'s> {
     /// Nominated pods that hold no room yet, by rising priority: they hold it only against pods of no higher one.
     nominated: Vec<(usize, PlacedPod)>,
     budgets: DisruptionAllowances,
+    /// Created for the first pod that needs devices.
+    allocator: Option<Allocator<'s>>,
 }
 
 /// A plan for each key.
@@ -59,6 +65,9 @@ pub(super) fn plan(
         queue.sort_by_cached_key(|(pod, inputs, _)| order(pod, *inputs));
         let mut round = Round::new(index, snapshot)?;
         queue.into_iter().for_each(|(pod, inputs, plan)| *plan = round.place(pod, inputs, now, rng));
+        if let Some(allocator) = &round.allocator {
+            plans.iter_mut().flatten().for_each(|plan| allocator.complete(plan));
+        }
     }
     Ok(plans)
 }
@@ -86,14 +95,19 @@ impl<'s> Round<'s> {
         };
         let mut nominated: Vec<_> = nominations.into_iter().filter_map(nominee).collect();
         nominated.sort_by_key(|(_, pod)| pod.footprint.priority);
-        Ok(Self { nodes, evaluations: VecDeque::new(), nominated, budgets: DisruptionAllowances::default() })
+        let budgets = DisruptionAllowances::default();
+        Ok(Self { nodes, evaluations: VecDeque::new(), nominated, budgets, allocator: None })
     }
 
     /// The evaluation for the next pod, taken out of the round. Pods must come by falling priority.
-    pub fn evaluate(&mut self, inputs: Inputs<'s>) -> Evaluation<'s> {
+    pub fn evaluate(&mut self, inputs: Inputs<'s>, devices: Option<Rc<DeviceFit<'s>>>) -> Evaluation<'s> {
         self.hold_room(inputs.demand.footprint.priority);
-        let known = self.evaluations.iter().position(|known| std::ptr::eq(known.inputs.demand, inputs.demand));
-        known.and_then(|at| self.evaluations.remove(at)).unwrap_or_else(|| Evaluation::new(inputs, &self.nodes))
+        let known = self.evaluations.iter().position(|known| {
+            std::ptr::eq(known.inputs.demand, inputs.demand)
+                && known.devices.as_ref().map(Rc::as_ptr) == devices.as_ref().map(Rc::as_ptr)
+        });
+        let known = known.and_then(|at| self.evaluations.remove(at));
+        known.unwrap_or_else(|| Evaluation::new(inputs, devices, &self.nodes))
     }
 
     /// Gives an evaluation back, so that it hears of what is reserved.
@@ -128,27 +142,96 @@ impl<'s> Round<'s> {
         now: Timestamp,
         rng: &mut dyn RngCore,
     ) -> Result<Plan, DecodeError> {
+        let devices = match self.prepare_devices(pod, inputs, now) {
+            Ok(devices) => devices,
+            Err(postponed) => return Ok(postponed),
+        };
+        let devices = devices.as_ref();
         let placed = inputs.demand.placed(pod);
         let promised = self.release(&placed, inputs.index);
-        let mut evaluation = self.evaluate(inputs);
+        let mut evaluation = self.evaluate(inputs, devices.map(|devices| Rc::clone(&devices.fit)));
         let ready = promised.filter(|at| self.nodes.get(*at).is_some_and(|node| evaluation.fits(*at, node)));
         let chosen = ready.or_else(|| evaluation.best(&self.nodes, rng));
-        let first = chosen.and_then(|at| evaluation.before_binding(self.nodes.get(at)?));
-        let waits = chosen.is_none() || first.is_some();
-        let (taken, commands) = match chosen {
-            Some(at) if waits => {
-                let hold = (chosen != promised).then(|| report::nominate(pod, self.nodes.name(at)));
-                (chosen, first.into_iter().flatten().chain(hold).collect())
+        let (taken, mut plan) = match (chosen, devices.and_then(PodDevices::take_fault)) {
+            (_, Some(message)) => (None, waiting(report::error(pod, message, now)?)),
+            (Some(at), None) => (chosen, self.assign(pod, (at, chosen == promised), &evaluation, devices, now, rng)?),
+            (None, None) if promised.is_some_and(|at| self.is_being_cleared(at, &evaluation)) => {
+                (promised, waiting(Vec::new()))
             }
-            Some(at) => (chosen, bind(pod, self.nodes.name(at))),
-            None if promised.is_some_and(|at| self.is_being_cleared(at, &evaluation)) => (promised, Vec::new()),
-            None => self.make_room(pod, &mut evaluation, now, rng)?,
+            (None, None) => match self.release_claims(pod, &evaluation, devices, now)? {
+                Some(commands) => (None, waiting(commands)),
+                None => self.make_room(pod, &mut evaluation, now, rng).map(|(at, commands)| (at, waiting(commands)))?,
+            },
         };
         self.keep(evaluation);
         if let Some(at) = taken {
-            self.reserve(Reservation { at, pod: &placed, delta: 1, nominated: waits });
+            self.reserve(Reservation { at, pod: &placed, delta: 1, nominated: plan.again_after.is_some() });
+        } else if let Some(retry) = devices.and_then(PodDevices::retry) {
+            plan.waits(retry);
         }
-        Ok(Plan { commands, again_after: waits.then_some(Duration::from_secs(RETRY_SECONDS)) })
+        Ok(plan)
+    }
+
+    /// `None` if the pod needs no devices. The error is the plan of a pod that is not tried in this round.
+    fn prepare_devices(
+        &mut self,
+        pod: &Arc<Object>,
+        Inputs { demand, snapshot, index, .. }: Inputs<'s>,
+        now: Timestamp,
+    ) -> Result<Option<PodDevices<'s>>, Plan> {
+        let names = index.claim_names(&pod.key);
+        if !Allocator::is_needed(names, demand, &index.devices) {
+            return Ok(None);
+        }
+        let nodes = self.nodes.count();
+        let allocator = self.allocator.get_or_insert_with(|| Allocator::new(&index.devices, snapshot, nodes));
+        allocator.prepare(pod, names.unwrap_or(&ClaimNames::default()), demand, now).map(Some)
+    }
+
+    /// Binds the pod to a node that fits. If its volumes or devices are not ready, the plan nominates the node and waits.
+    fn assign(
+        &mut self,
+        pod: &Object,
+        (at, is_nominated): (usize, bool),
+        evaluation: &Evaluation<'s>,
+        devices: Option<&PodDevices<'s>>,
+        now: Timestamp,
+        rng: &mut dyn RngCore,
+    ) -> Result<Plan, DecodeError> {
+        let Some(node) = self.nodes.get(at) else { return Ok(waiting(Vec::new())) };
+        let ClaimPlan { mut plan, extended_status } = match self.allocator.as_mut().zip(devices) {
+            Some((allocator, devices)) => allocator.assign(devices, (at, &*node.info), now, rng)?,
+            None => ClaimPlan::default(),
+        };
+        if let Some(for_volumes) = evaluation.before_binding(node) {
+            plan.commands.extend(for_volumes);
+            plan.waits(Duration::from_secs(RETRY_SECONDS));
+        }
+        if plan.again_after.is_none() {
+            plan.commands.extend(bind(pod, node.info.name()));
+        } else if !is_nominated || extended_status.is_some() {
+            plan.commands.push(report::nominate(pod, node.info.name(), extended_status));
+        }
+        Ok(plan)
+    }
+
+    /// Gives up the claims that keep a pod from being scheduled. No pod is preempted until that has been tried.
+    fn release_claims(
+        &mut self,
+        pod: &Object,
+        evaluation: &Evaluation<'s>,
+        devices: Option<&PodDevices<'s>>,
+        now: Timestamp,
+    ) -> Result<Option<Vec<Command>>, DecodeError> {
+        let Some((allocator, devices)) = self.allocator.as_mut().zip(devices) else { return Ok(None) };
+        let diagnosis = evaluation.diagnosis(&self.nodes);
+        let reasons: Vec<_> = diagnosis.reasons.iter().map(|((_, reason), _)| reason.as_str()).collect();
+        let Some((releases, note)) = allocator.release(devices, &reasons, &self.nodes.infos()) else { return Ok(None) };
+        let message = report::message(self.nodes.count(), diagnosis, Some(note), None);
+        // The write of the pod comes first: it fails if the pod has been bound and may use the devices.
+        let mut commands = report::unschedulable(pod, message, None, now)?;
+        commands.extend(releases);
+        Ok(Some(commands))
     }
 
     /// Whether victims are still ending on a node that can take the pod: no more are preempted meanwhile.
@@ -170,7 +253,8 @@ impl<'s> Round<'s> {
     ) -> Result<(Option<usize>, Vec<Command>), DecodeError> {
         let found = preemption::choose(evaluation, &self.nodes, &mut self.budgets, rng);
         let why_not = found.as_ref().err().map(String::as_str);
-        let message = report::message(self.nodes.count(), evaluation.diagnosis(&self.nodes), why_not);
+        let claims = evaluation.devices.as_ref().map(|_| "still not schedulable");
+        let message = report::message(self.nodes.count(), evaluation.diagnosis(&self.nodes), claims, why_not);
         let Ok(found) = found else { return Ok((None, report::unschedulable(pod, message, None, now)?)) };
         let node = self.nodes.name(found.at);
         let mut commands = report::unschedulable(pod, message, Some(node), now)?;
@@ -205,6 +289,10 @@ fn reserve_assumed<'s>(
         }
     }
     reserved
+}
+
+fn waiting(commands: Vec<Command>) -> Plan {
+    Plan { commands, again_after: Some(Duration::from_secs(RETRY_SECONDS)) }
 }
 
 fn bind(pod: &Object, node: &str) -> Vec<Command> {

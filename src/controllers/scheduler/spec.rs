@@ -24,12 +24,15 @@ macro_rules! kept {
 
 kept!(Spec {
     active_deadline_seconds, affinity, host_network, host_users, node_selector, os, overhead, preemption_policy, priority,
-    resource_claims, resources, scheduler_name, scheduling_gates, tolerations, topology_spread_constraints;
-    containers: Vec<Container>, init_containers: Vec<Container>, volumes: Vec<Volume>
+    resources, scheduler_name, scheduling_gates, tolerations, topology_spread_constraints;
+    containers: Vec<Container>, init_containers: Vec<Container>, volumes: Vec<Volume>, resource_claims: Vec<ClaimEntry>
 });
 kept!(Container { image, ports, resources, restart_policy, restart_policy_rules; });
 kept!(Volume { name, ephemeral, persistent_volume_claim; });
-kept!(Status { ; nominated_node_name: String });
+kept!(ClaimEntry { ; name: String, resource_claim_name: String });
+kept!(Status {
+    ; nominated_node_name: String, resource_claim_statuses: Vec<ClaimEntry>, extended_resource_claim_status: ClaimEntry
+});
 kept!(Pod { ; spec: Spec, status: Status });
 
 /// What the scheduler reads of one version of a pod.
@@ -40,18 +43,58 @@ pub(super) struct PodSummary {
     pub nominated: Option<String>,
     /// Whether it has claims that are named after it.
     pub has_own_claims: bool,
+    /// `None` if it refers to no ResourceClaim.
+    pub resource_claims: Option<ClaimNames>,
+}
+
+/// The ResourceClaims that a pod refers to.
+#[derive(Default)]
+pub(super) struct ClaimNames {
+    /// For the entries of `spec.resourceClaims`, each with whether it was generated for the pod.
+    pub listed: Vec<(String, bool)>,
+    /// Whether a claim has yet to be generated from its template.
+    pub is_incomplete: bool,
+    /// The claim for extended resources that the status names.
+    pub extended: Option<String>,
+}
+
+impl ClaimNames {
+    fn read(entries: Vec<ClaimEntry>, status: &Status) -> Option<Self> {
+        let extended = status.extended_resource_claim_status.as_ref().and_then(|one| one.resource_claim_name.clone());
+        if entries.is_empty() && extended.is_none() {
+            return None;
+        }
+        let mut names = Self { extended, ..Self::default() };
+        for entry in entries {
+            let generated = status.resource_claim_statuses.iter().flatten().find(|one| one.name == entry.name);
+            match (entry.resource_claim_name, generated) {
+                (Some(name), _) => names.listed.push((name, false)),
+                (None, Some(one)) => names.listed.extend(one.resource_claim_name.clone().map(|name| (name, true))),
+                (None, None) => names.is_incomplete = true,
+            }
+        }
+        Some(names)
+    }
+
+    pub fn all(&self) -> impl Iterator<Item = &String> {
+        self.listed.iter().map(|(name, _)| name).chain(&self.extended)
+    }
 }
 
 impl PodSummary {
     pub fn read(pod: &Object) -> Result<Self, DecodeError> {
         let Pod { spec, status } = pod.decode()?;
         let mut spec = spec.unwrap_or_default();
+        let status = status.unwrap_or_default();
+        // An empty list stays, so that pods that differ only in the names of their claims are one group.
+        let entries = spec.resource_claims.as_mut().map(std::mem::take).unwrap_or_default();
         let volumes = spec.volumes.get_or_insert_default();
         volumes.retain(|volume| volume.ephemeral.is_some() || volume.persistent_volume_claim.is_some());
         Ok(Self {
             has_own_claims: volumes.iter().any(|volume| volume.ephemeral.is_some()),
             spec: serde_json::to_string(&spec).map_err(|error| fault(pod, error))?,
-            nominated: status.and_then(|status| status.nominated_node_name).filter(|node| !node.is_empty()),
+            resource_claims: ClaimNames::read(entries, &status),
+            nominated: status.nominated_node_name.filter(|node| !node.is_empty()),
         })
     }
 }

@@ -102,15 +102,6 @@ fn why_names_the_nodes_that_each_filter_rejected() {
 }
 
 #[test]
-fn a_pod_that_claims_devices_waits_and_is_told_why() {
-    check(
-        &[node("a", "1", "1Gi", 10)],
-        json!({ "resourceClaims": [{ "name": "gpu", "resourceClaimName": "gpu" }] }),
-        "0/1 nodes are available: 1 cannot allocate all claims (dynamic resource allocation is not implemented). preemption: 0/1 nodes are available: 1 Preemption is not helpful for scheduling.",
-    );
-}
-
-#[test]
 fn selectors_taints_and_affinity_choose_the_node() {
     let plain = node("plain", "4", "4Gi", 10);
     let ssd = with(node("ssd", "4", "4Gi", 10), json!({ "metadata": { "labels": { "disk": "ssd", "gen": "7" } } }));

@@ -1,4 +1,4 @@
-//! Plugins that look at one node alone: cordons, taints, node affinity, host ports, devices, declared features.
+//! Plugins that look at one node alone: cordons, taints, node affinity, host ports, declared features.
 
 use k8s_openapi::api::core::v1::Taint;
 
@@ -20,15 +20,6 @@ pub(super) fn unschedulable<'s>(Inputs { demand, .. }: Inputs<'s>, _: &Nodes<'s>
     let cordon = [Taint { key: UNSCHEDULABLE.into(), effect: "NoSchedule".into(), ..Taint::default() }];
     node_match::untolerated(&demand.spec, &cordon, &["NoSchedule"])?;
     Some(Box::new(rule(Unfit::incurable("node(s) were unschedulable"), |node| !node.info.unschedulable)))
-}
-
-/// Nothing allocates devices yet, and a pod must not run without those that it claims.
-pub(super) fn devices<'s>(Inputs { demand, .. }: Inputs<'s>, _: &Nodes<'s>, _: &[usize]) -> Prepared<'s> {
-    demand.spec.resource_claims.as_ref()?.first()?;
-    Some(Box::new(rule(
-        Unfit::incurable("cannot allocate all claims (dynamic resource allocation is not implemented)"),
-        |_| false,
-    )))
 }
 
 pub(super) fn taints<'s>(Inputs { demand, .. }: Inputs<'s>, nodes: &Nodes<'s>, asked: &[usize]) -> Prepared<'s> {

@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::Taint;
 
 use super::Reservation;
 use crate::scheduler::index::SchedulerIndex;
-use crate::scheduler::node::NodeState;
+use crate::scheduler::node::{NodeInfo, NodeState};
 use shoal_kube::object::DecodeError;
 use shoal_plan::Snapshot;
 
@@ -69,6 +69,10 @@ impl<'s> Nodes<'s> {
 
     pub fn iter(&self) -> impl Iterator<Item = (usize, &NodeState)> {
         self.all.iter().map(|node| &**node).enumerate()
+    }
+
+    pub fn infos(&self) -> Vec<&NodeInfo> {
+        self.all.iter().map(|node| &*node.info).collect()
     }
 
     pub fn among<'n>(&'n self, positions: &'n [usize]) -> impl Iterator<Item = (usize, &'n NodeState)> {

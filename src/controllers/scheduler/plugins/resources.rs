@@ -18,15 +18,21 @@ struct Request<'s> {
     /// Its position among the [`BASIC`] ones.
     basic: Option<usize>,
     amount: i64,
+    /// Whether a DeviceClass provides it on nodes that do not offer it themselves.
+    has_class: bool,
 }
 
 /// Holds the requests of CPU and memory.
 struct Balance([i64; 2]);
 
-pub(super) fn fit<'s>(Inputs { demand, profile, .. }: Inputs<'s>, _: &Nodes<'s>, _: &[usize]) -> Prepared<'s> {
+pub(super) fn fit<'s>(Inputs { demand, profile, index, .. }: Inputs<'s>, _: &Nodes<'s>, _: &[usize]) -> Prepared<'s> {
     let pod = &*demand.footprint;
     let names = BASIC.into_iter().chain(pod.extras().extended.keys().map(String::as_str));
-    let requests = names.map(|name| (Request::of(pod, name), format!("Insufficient {name}")));
+    let requests = names.map(|name| {
+        let request = Request::of(pod, name);
+        let has_class = request.basic.is_none() && index.devices.class_for_resource(name).is_some();
+        (Request { has_class, ..request }, format!("Insufficient {name}"))
+    });
     let scored = profile.resources.iter().map(|(name, weight)| {
         let request = Request::of(pod, name);
         let amount = request.entry(&pod.scored).unwrap_or(request.amount);
@@ -48,7 +54,7 @@ impl<'s> Request<'s> {
     fn of(pod: &Footprint, name: &'s str) -> Self {
         let basic = BASIC.iter().position(|basic| *basic == name);
         let amount = basic.and_then(|at| pod.requests.get(at)).or_else(|| pod.extras().extended.get(name));
-        Self { name, basic, amount: amount.copied().unwrap_or(0) }
+        Self { name, basic, amount: amount.copied().unwrap_or(0), has_class: false }
     }
 
     fn entry(&self, basic: &[i64]) -> Option<i64> {
@@ -66,7 +72,8 @@ impl Fit<'_> {
         let full = (node.pods.len() >= node.info.max_pods).then_some(Unfit::curable("Too many pods"));
         full.into_iter().chain(self.requests.iter().filter_map(move |(request, reason)| {
             let (taken, allocatable) = request.on(node);
-            (request.amount > allocatable - taken).then_some(Unfit { reason, curable: request.amount <= allocatable })
+            let is_short = request.amount > allocatable - taken && !(request.has_class && allocatable == 0);
+            is_short.then_some(Unfit { reason, curable: request.amount <= allocatable })
         }))
     }
 

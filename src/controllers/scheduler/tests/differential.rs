@@ -188,7 +188,7 @@ fn compare(seed: u64, met: &mut BTreeSet<(&'static str, &'static str)>) {
     let mut round = Round::new(index, snapshot).unwrap();
     for (key, pod) in new {
         let demand = index.demand(&key).unwrap().unwrap();
-        let evaluation = round.evaluate(Inputs { demand, profile, snapshot, index });
+        let evaluation = round.evaluate(Inputs { demand, profile, snapshot, index }, None);
         let (scores, expected) = (explain::scores(&evaluation, &round.nodes), reference.decide(&pod));
         let totals: BTreeMap<_, _> = scores.iter().map(|score| (score.node.clone(), score.total)).collect();
         // A node without a rival is not scored in full.
@@ -217,7 +217,7 @@ fn the_engine_decides_as_the_reference_does() {
     let decisions: u64 = std::env::var("SCHEDULER_DECISIONS").map_or(2_000, |count| count.parse().unwrap());
     let mut met = BTreeSet::new();
     (0..decisions / ROUND).for_each(|seed| compare(seed, &mut met));
-    // The volume plugins are tested with the volume controller; `DynamicResources` refuses every node.
+    // The volume plugins are tested with the volume controller; `DynamicResources` has its own reference.
     for row in PLUGINS.iter().filter(|row| !row.name.contains("Volume") && row.name != "DynamicResources") {
         assert_eq!(
             ["filter", "score"].map(|part| met.contains(&(row.name, part))),
