@@ -1,4 +1,4 @@
-//! One contract, three runtimes: what every [`ContainerRuntime`] does, whatever is behind it. Needs root, `busybox` and
+//! One contract, four runtimes: what every [`ContainerRuntime`] does, whatever is behind it. Needs root, `busybox` and
 //! (for its part) `containerd`, `runc` and `docker-registry`.
 //!
 //! `image.rs` packs the test image, `scenarios.rs`, `builders.rs`, `frozen.rs`, `mounts.rs`, `processes.rs`, `seccomp.rs` and `strangers.rs` are the contract,
@@ -6,6 +6,8 @@
 
 #[cfg(test)]
 mod builders;
+#[cfg(test)]
+pub mod cri;
 pub mod daemon;
 mod devices;
 mod downloads;
@@ -35,6 +37,9 @@ use shoal::world::World;
 use shoal::world::clock::{SystemClock, VirtualClock};
 use shoal::world::disk::real::RealDisk;
 use shoal::world::entropy::SystemEntropy;
+
+#[cfg(test)]
+pub use scenarios::sandbox;
 
 type Open = Box<dyn Fn() -> BoxFuture<'static, Arc<dyn ContainerRuntime>> + Send + Sync>;
 
@@ -78,6 +83,20 @@ impl Bed {
     /// Removing an image under a running container is refused, or does it no harm (containerd keeps what is used).
     async fn keeps_images_in_use(&self) -> bool {
         self.runtime.name() == "containerd" || self.runtime.remove_image(image::NAME).await.is_err()
+    }
+
+    /// The cgroup of a container that the runtime has. A CRI runtime names it by its own ID.
+    fn cgroup_of(&self, spec: &shoal::runtime::ContainerSpec) -> PathBuf {
+        let pod = self.cgroup.join(&spec.sandbox.cgroup);
+        match self.runtime.name() {
+            "cri" => pod.join(self.runtime.printed_id(&spec.id).split_once("://").unwrap().1),
+            _ => pod.join(format!("{}.{}", spec.id.container, spec.id.attempt)),
+        }
+    }
+
+    /// Whether Shoal downloads and verifies pulled images. A CRI runtime does that itself.
+    fn has_own_pulls(&self) -> bool {
+        self.runtime.name() != "cri"
     }
 
     async fn restart(&mut self) {
@@ -139,6 +158,26 @@ async fn containerd_keeps_the_contract() {
         let options = options.clone();
         async move { Containerd::connect(options, world()).await.unwrap() }
     };
+    let mut bed = Bed::new(directory, &cgroup, true, open).await;
+    bed.daemon = daemon.socket().parent().map(Path::to_owned);
+    scenarios::all(bed).await;
+    drop(daemon);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cri_keeps_the_contract() {
+    let (daemon, settings) = cri::start();
+    let directory = tempfile::tempdir().unwrap();
+    let cgroup = format!("shoal-test-i{}", std::process::id());
+    let options = cri::options(&settings, directory.path(), &cgroup);
+    // The CRI plugin starts after the socket is open.
+    let ready = async {
+        while options.probe().await.is_err() {
+            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(scenarios::PATIENCE, ready).await.unwrap();
+    let open = move || std::future::ready(shoal::runtime::cri::CriRuntime::open(options.clone()).unwrap());
     let mut bed = Bed::new(directory, &cgroup, true, open).await;
     bed.daemon = daemon.socket().parent().map(Path::to_owned);
     scenarios::all(bed).await;

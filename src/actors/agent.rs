@@ -28,6 +28,7 @@ mod probing;
 mod provisioner;
 mod puller;
 mod roster;
+mod runtime_restart;
 pub mod sampler;
 mod services;
 pub mod shutdown;
@@ -84,6 +85,7 @@ impl Actor for Agent {
     ) -> Result<(), ActorProcessingErr> {
         roster.reap()?;
         match message {
+            Message::Listed(_, reply) if roster.lacks_inventory() => roster.defer_list(reply),
             Message::Listed(pods, reply) => {
                 roster.listed(pods).await?;
                 let _ = reply.send(());

@@ -44,6 +44,8 @@ pub struct NodeSettings {
     pub runtime: RuntimeKind,
     /// Socket of the containerd daemon.
     pub containerd_socket: PathBuf,
+    /// The CRI runtime.
+    pub cri: shoal_runtime::cri::CriSettings,
     /// RuntimeClass handlers and SELinux.
     pub sandboxes: shoal_runtime::assignment::SandboxSettings,
     /// DNS domain of the cluster.
@@ -93,6 +95,8 @@ pub enum RuntimeKind {
     Auto,
     /// The containerd daemon.
     Containerd,
+    /// A runtime that serves CRI.
+    Cri,
     /// The built-in OCI runtime.
     Embedded,
     /// Pretended containers.

@@ -67,11 +67,12 @@ pub fn run(flags: &DoctorFlags) -> Result<ExitCode, Failure> {
     let needs = needs.map(|(name, check)| (*name, found(check(&settings))));
     let limits = LIMITS.iter().map(|(name, look)| (*name, look(&settings)));
     let ranges = ("address ranges", network::address_ranges(&settings, &sources));
+    let runtime = (settings.runtime == RuntimeKind::Cri).then(|| ("CRI runtime", cri_runtime(&settings)));
     // Last and lazily: it takes seconds if packets are lost.
     let pod_network = std::iter::once_with(|| network::pod_network(&settings, runs)).flatten();
     let (mut out, mut can_run) = (std::io::stdout().lock(), true);
     let mut items = Vec::new();
-    for (name, finding) in needs.chain(limits).chain([ranges]).chain(pod_network) {
+    for (name, finding) in needs.chain(limits).chain([ranges]).chain(runtime).chain(pod_network) {
         can_run &= !matches!(finding, Finding::Missing(_) | Finding::Failed(_));
         let (state, text) = match finding {
             Finding::Good(text) => ("ok", text),
@@ -101,6 +102,14 @@ pub fn warn(settings: &NodeSettings) {
         if let Finding::Limited(text) = look(settings) {
             tracing::warn!("{name}: {text}");
         }
+    }
+}
+
+fn cri_runtime(settings: &NodeSettings) -> Finding {
+    let options = shoal_actors::node::boot::platform::cri_options(settings);
+    match super::client::run(async { Ok(options.diagnose().await?) }) {
+        Ok(diagnosis) => diagnosis.warning.map_or(Finding::Good(diagnosis.version), Finding::Limited),
+        Err(failure) => Finding::Missing(failure.message().to_owned()),
     }
 }
 

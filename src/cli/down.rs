@@ -166,6 +166,7 @@ async fn end_sandboxes(settings: &NodeSettings, remove_images: bool) -> Result<(
     for outcome in ended {
         outcome?;
     }
+    runtime.release().await?;
     if remove_images {
         shared_state::remove_containerd_images(&*runtime).await;
     }

@@ -11,6 +11,7 @@ pub mod cgroup;
 mod clock;
 pub mod container;
 pub mod containerd;
+pub mod cri;
 pub mod csi;
 pub mod devices;
 pub mod directory;
@@ -67,6 +68,7 @@ pub fn hidden_command(args: &[OsString]) -> Option<ExitCode> {
         "shim" => Some(shim::main(rest)),
         "log-pump" => Some(logs::pump::main(rest)),
         "pause" => Some(pause::main(rest)),
+        "cri" => Some(cri::command::main(rest)),
         "runsc" => Some(gvisor::main(rest)),
         "idle" => Some(gvisor::idle()),
         _ => None,
@@ -76,11 +78,34 @@ pub fn hidden_command(args: &[OsString]) -> Option<ExitCode> {
 /// Runs containers. Every call is idempotent: repeating it after a crash in the middle is safe.
 #[async_trait]
 pub trait ContainerRuntime: Send + Sync + 'static {
-    /// `containerd`, `embedded` or `hollow`.
+    /// `containerd`, `cri`, `embedded` or `hollow`.
     fn name(&self) -> &'static str;
+
+    /// A container's ID as `containerStatuses` shows it.
+    fn printed_id(&self, id: &ContainerId) -> String {
+        format!("{}://{id}", self.name())
+    }
+
+    /// Passes the pod network to a runtime that creates network namespaces itself. A node calls it once, at its start.
+    fn use_network(&self, _network: std::sync::Arc<dyn PodNetwork>) {}
+
+    /// Removes what the node still has in the runtime after its live sandboxes are gone. `shoal down` calls it.
+    async fn release(&self) -> Result<(), Error> {
+        Ok(())
+    }
 
     /// As `Node.status.nodeInfo.containerRuntimeVersion` prints it, e.g. `containerd://1.6.20`.
     async fn version(&self) -> Result<String, Error>;
+
+    /// The process of its daemon, if it can tell. A change means that the daemon has restarted.
+    async fn daemon_pid(&self) -> Option<i32> {
+        None
+    }
+
+    /// Whether its default handler can make a mount read-only with all mounts below it.
+    fn has_recursive_read_only(&self) -> bool {
+        true
+    }
 
     /// The RuntimeClass handlers that it can run.
     async fn handlers(&self) -> Vec<shoal_plan::pod::handler::HandlerFeatures> {

@@ -6,6 +6,7 @@
 
 pub mod archive;
 pub mod cri;
+pub mod external;
 mod links;
 pub mod machine;
 pub mod pump;

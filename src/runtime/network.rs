@@ -39,6 +39,12 @@ pub trait PodNetwork: Send + Sync + 'static {
     /// Where no address is free, a host port is taken, or the kernel refuses.
     async fn attach(&self, pod: &PodAttachment) -> Result<PodAddresses, Error>;
 
+    /// Moves an attached pod's interface into `namespace`, which a CRI runtime has created. Returns the pod's addresses
+    /// with their prefix lengths.
+    async fn move_to(&self, pod_uid: &str, _namespace: &std::path::Path) -> Result<Vec<(IpAddr, u8)>, Error> {
+        Err(Error::System(format!("this pod network cannot move pod {pod_uid} into another namespace")))
+    }
+
     /// Returns when no service leads anybody to the pod any more, as far as can be waited for.
     async fn leave_services(&self, _pod_uid: &str) {}
 

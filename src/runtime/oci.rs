@@ -204,7 +204,7 @@ fn has_ids(sandbox: &PodRuntimeSpec, user: &User) -> Result<(), Error> {
 }
 
 /// Why a container that must not run as root does not run, in the kubelet's words.
-fn runs_as_root(container: &ContainerSpec) -> String {
+pub(crate) fn runs_as_root(container: &ContainerSpec) -> String {
     let why = match container.security.run_as_user {
         Some(_) => "container's runAsUser breaks non-root policy",
         None => "container has runAsNonRoot and image will run as root",
@@ -299,7 +299,7 @@ fn can_be_given(args: &[String], env: &[String], cwd: &str) -> Result<(), Error>
     Ok(())
 }
 
-fn capabilities(container: &ContainerSpec, host: &HostFacts) -> BTreeSet<String> {
+pub(crate) fn capabilities(container: &ContainerSpec, host: &HostFacts) -> BTreeSet<String> {
     let security = &container.security;
     let full = |name: &String| {
         let upper = name.to_ascii_uppercase();

@@ -1,9 +1,11 @@
 //! The counters of a node's pods and of its machine, as [`ContainerRuntime::stats`](crate::ContainerRuntime::stats)
 //! returns them. A counter that the kernel lacks, or that the [`StatsDetail`] leaves out, is zero.
 //!
+//! - `aliases`: maps the names of cgroups to containers.
 //! - `files`: reads and parses the files of cgroup v1, cgroup v2 and procfs.
 //! - `meter`: finds the cgroups of pods and containers, and keeps their CPU counters open.
 
+pub(crate) mod aliases;
 pub(crate) mod files;
 pub(crate) mod meter;
 

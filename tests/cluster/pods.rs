@@ -12,6 +12,8 @@ mod churn;
 mod claims;
 mod confinement;
 mod connections;
+#[cfg(test)]
+mod cri;
 mod debugging;
 mod disk;
 mod drivers;

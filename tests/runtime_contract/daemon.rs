@@ -16,6 +16,11 @@ pub struct Containerd {
 impl Containerd {
     /// Starts one and waits until its socket is there.
     pub fn start() -> Self {
+        Self::start_with(&config)
+    }
+
+    /// Like [`Self::start`], with the configuration that `config` returns for the daemon's directory.
+    pub fn start_with(config: &dyn Fn(&Path) -> String) -> Self {
         let directory = tempfile::tempdir().unwrap();
         std::fs::write(directory.path().join("config.toml"), config(directory.path())).unwrap();
         let daemon = Self { process: launch(directory.path()), directory };
@@ -51,6 +56,11 @@ impl Containerd {
             assert!(begun.elapsed() < PATIENCE, "containerd does not answer: {}", self.log());
             std::thread::sleep(Duration::from_millis(20));
         }
+    }
+
+    /// Its process.
+    pub fn pid(&self) -> nix::unistd::Pid {
+        nix::unistd::Pid::from_raw(self.process.id().try_into().unwrap())
     }
 
     /// Where it listens.

@@ -11,7 +11,7 @@ use super::Bed;
 use super::scenarios::{PATIENCE, log, shell, started, waited};
 
 fn group(bed: &Bed, spec: &ContainerSpec) -> PathBuf {
-    bed.cgroup.join(&spec.sandbox.cgroup).join("main.0")
+    bed.cgroup_of(spec)
 }
 
 fn freeze(group: &Path) {
@@ -46,8 +46,9 @@ pub async fn end_and_are_removed(bed: &Bed) {
     timeout(PATIENCE, bed.runtime.signal(&killed.id, 9)).await.unwrap().unwrap();
     assert_eq!(waited(bed, &killed).await.signal, Some(9));
     for spec in [ended, killed, removed] {
+        let group = group(bed, &spec);
         timeout(PATIENCE, bed.runtime.remove_sandbox(&spec.id.pod_uid)).await.unwrap().unwrap();
-        assert!(!cgroup::directories(&group(bed, &spec)).iter().any(|directory| directory.exists()));
+        assert!(!cgroup::directories(&group).iter().any(|directory| directory.exists()));
     }
 }
 

@@ -17,7 +17,9 @@ pub async fn begin_as_other_runtimes_begin_them(bed: &Bed) {
     umask(before);
     let lines: Vec<&str> = text.lines().collect();
     assert_eq!(lines[0], "0022", "{text}");
-    assert!(lines[1].parse::<u64>().is_ok_and(|files| (1_024..=65_536).contains(&files)), "{text}");
+    // CRI has no field for this limit, so a container inherits the daemon's.
+    let most = if bed.runtime.name() == "cri" { u64::MAX } else { 65_536 };
+    assert!(lines[1].parse::<u64>().is_ok_and(|files| (1_024..=most).contains(&files)), "{text}");
     assert!(lines[2].starts_with("-rw-r--r--"), "{text}");
 
     let spec = shell(bed, "terminals", "sleep 1000");

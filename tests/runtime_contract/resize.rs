@@ -43,7 +43,7 @@ async fn assert_size(bed: &Bed, spec: &ContainerSpec, size: CgroupSize) {
         run(bed, spec, "true").await;
         let pod = bed.cgroup.join(&spec.sandbox.cgroup);
         let expected = [size.cpu_limit_millis * 100, size.memory_limit_bytes];
-        assert_eq!([limits(&pod), limits(&pod.join("main.1"))], [expected; 2]);
+        assert_eq!([limits(&pod), limits(&bed.cgroup_of(spec))], [expected; 2]);
     }
 }
 

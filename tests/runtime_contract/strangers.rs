@@ -40,7 +40,11 @@ impl Door<'_> {
     /// Neither way gives an image, both say why, and nothing is left of it.
     async fn refuses(&self, layers: &[Vec<u8>], diff_ids: &[String], why: &str) {
         let before = self.bed.runtime.images().await.unwrap();
-        for refused in [self.import(layers, diff_ids).await, self.pull(layers, diff_ids).await] {
+        let mut outcomes = vec![self.import(layers, diff_ids).await];
+        if self.bed.has_own_pulls() {
+            outcomes.push(self.pull(layers, diff_ids).await);
+        }
+        for refused in outcomes {
             let error = refused.expect_err(why);
             assert!(error.contains(why), "{error}");
         }

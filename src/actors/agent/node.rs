@@ -10,6 +10,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::parts::NodeSettings;
+use super::runtime_restart::DaemonWatch;
 use super::shutdown::MachineShutdown;
 use crate::executor::Executor;
 use shoal_kube::resource::id;
@@ -20,7 +21,7 @@ use shoal_plan::cluster::pressure::Scarcity;
 use shoal_plan::cluster::registration as node;
 use shoal_plan::write::status_at;
 use shoal_runtime::{ContainerRuntime, Error, Image};
-use shoal_view::Objects;
+use shoal_view::{Objects, Stored as _};
 use shoal_world::clock::Clock;
 
 /// Namespace of nodes' leases.
@@ -46,7 +47,7 @@ pub struct NodeStatusServices {
 
 /// What the container runtime has said last, and since when it says nothing.
 #[derive(Default)]
-pub struct RuntimeHealth(Mutex<Health>);
+pub struct RuntimeHealth(Mutex<Health>, DaemonWatch);
 
 #[derive(Default, Clone)]
 struct Health {
@@ -70,10 +71,12 @@ impl RuntimeHealth {
             Ok((version, images, handlers)) => {
                 *health = Health { version, images: reported(images), handlers, away_since: None };
             }
-            // One that has never answered is no node yet.
-            Err(error) if health.version.is_empty() => return Err(error),
             Err(error) => {
                 let since = *health.away_since.get_or_insert(now);
+                // Without a first response there is no status to report, until the outage itself is one.
+                if health.version.is_empty() && now.since(since) < AWAY_FOR {
+                    return Err(error);
+                }
                 tracing::warn!(%error, "the container runtime does not respond");
                 let fault = (now.since(since) >= AWAY_FOR).then(|| error.to_string());
                 return Ok((health.clone(), fault));
@@ -120,11 +123,18 @@ fn resume_panic(result: Result<(), tokio::task::JoinError>) {
 
 /// Brings node object and lease up to date.
 pub async fn sync(parts: &NodeStatusServices, scarce: Scarcity, health: &RuntimeHealth) -> Result<(), Status> {
+    let daemon = &health.1;
     let (health, runtime_fault) = health.ask(parts).await.map_err(|error| Status::internal(error.to_string()))?;
     let facts = node::NodeFacts { scarce, runtime_fault, ..facts(parts, health) };
     let key = ObjectKey::new(id::NODES, "", &parts.node.name);
     let now = parts.clock.now();
     let record = parts.objects.get(&key);
+    if let Some(pid) = parts.runtime.daemon_pid().await
+        && let Some(event) = record.as_ref().and_then(|record| daemon.observe(pid, &record.object()))
+        && let Err(error) = write(parts, event).await
+    {
+        tracing::warn!(%error, "failed to record the restart of the container runtime");
+    }
     let known = record.as_ref().map(|record| serde_json::from_slice::<Map<String, Value>>(&record.value));
     let Some(known) = known else {
         let body = node::object(&facts, now);

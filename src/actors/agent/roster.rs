@@ -3,6 +3,7 @@
 
 mod admission;
 mod allocation;
+mod deferred_list;
 mod loops;
 mod permissions;
 mod resizes;
@@ -83,7 +84,9 @@ struct Entry {
 impl Roster {
     /// Takes stock of the node and begins to follow.
     pub async fn start(myself: ActorRef<Message>, parts: AgentServices) -> Result<Self, ActorProcessingErr> {
-        let inventory = Inventory::take(&*parts.runtime).await?;
+        let inventory = Inventory::take(&*parts.runtime).await.inspect_err(|error| {
+            tracing::warn!(%error, "failed to list this node's containers; waiting for the container runtime");
+        });
         let fence = NodeFence::new(parts.lease_services());
         let scarce = watch::Sender::default();
         let loops = Loops::start(&parts, &myself, scarce.subscribe());
@@ -97,7 +100,7 @@ impl Roster {
             resizes: BTreeMap::new(),
             over: BTreeSet::new(),
             unreadable: Unreadable::default(),
-            inventory: Some(inventory),
+            inventory: inventory.ok(),
             swept: false,
             spared: BTreeSet::new(),
             tasks: JoinSet::new(),

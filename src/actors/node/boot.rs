@@ -344,7 +344,7 @@ fn agent(settings: &NodeSettings, place: &NodeMembership, ground: &Platform) -> 
             architecture: facts.architecture,
             apparmor: settings.runtime != RuntimeKind::Hollow && shoal_runtime::apparmor::prepare(),
             selinux: settings.runtime != RuntimeKind::Hollow && shoal_runtime::selinux::is_enabled(),
-            user_namespaces: matches!(ground.runtime.name(), "embedded" | "containerd")
+            user_namespaces: matches!(ground.runtime.name(), "embedded" | "containerd" | "cri")
                 && shoal_runtime::userns::is_supported(&[&settings.data, &settings.run]),
         },
         log_root: settings.data.join("logs"),

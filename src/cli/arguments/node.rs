@@ -37,7 +37,7 @@ pub struct UpFlags {
     /// Extra DNS name, wildcard or IP address for the API certificate (repeatable; the cluster setting `api.tls_sans`)
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     pub tls_san: Vec<String>,
-    /// Container runtime: auto, containerd, embedded or hollow (simulated containers)
+    /// Container runtime: auto, containerd, cri, embedded or hollow (simulated containers)
     #[arg(long, value_name = "RUNTIME")]
     pub runtime: Option<String>,
     /// Socket of the containerd daemon

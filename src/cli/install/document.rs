@@ -9,7 +9,7 @@ use crate::failure::Failure;
 /// The list settings that have a flag of their own. Other lists are valid as comma-separated text too.
 const LISTS: [&str; 3] = ["join", "node_labels", "node_taints"];
 /// The path settings whose names do not say so.
-const PATHS: [&str; 4] = ["data", "run", "containerd_socket", "registries.credential_provider_config"];
+const PATHS: [&str; 5] = ["data", "run", "containerd_socket", "cri.socket", "registries.credential_provider_config"];
 const PATH_SUFFIXES: [&str; 4] = ["file", "files", "dir", "directory"];
 /// Resolved against the data directory, not the working directory.
 const DATA_RELATIVE: [&str; 1] = ["store.key_file"];

@@ -27,6 +27,7 @@ impl Settings {
             other_address: None,
             runtime: RuntimeKind::Auto,
             containerd_socket: PathBuf::new(),
+            cri: Default::default(),
             sandboxes: Default::default(),
             cluster_domain: String::new(),
             network: blank_network(),

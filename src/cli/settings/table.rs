@@ -4,6 +4,7 @@ mod api;
 mod audit;
 mod auth_webhooks;
 mod backup_schedule;
+mod cri;
 mod dashboard;
 mod deleted_logs;
 mod failure_policy;
@@ -47,6 +48,7 @@ pub fn all() -> impl Iterator<Item = &'static Setting> {
         .chain(network::SETTINGS)
         .chain(registration::SETTINGS)
         .chain(runtime_handlers::SETTINGS)
+        .chain(cri::SETTINGS)
         .chain(manifests::SETTINGS)
         .chain(static_pods::SETTINGS)
         .chain(history::SETTINGS)
@@ -86,14 +88,15 @@ const SETTINGS: &[Setting] = &[
     ),
     one(
         "runtime",
-        "auto, containerd, embedded or hollow",
-        "Container runtime. `auto` selects containerd if its socket responds at the first start, otherwise the embedded runtime, and keeps that choice until `shoal down`. `hollow` simulates containers.",
+        "auto, containerd, cri, embedded or hollow",
+        "Container runtime. `auto` selects containerd if its socket responds at the first start, otherwise the embedded runtime, and keeps that choice until `shoal down`. `cri` uses the runtime at `cri.socket`. `hollow` simulates containers.",
         |s, v| {
             parse::choice(
                 v,
                 &[
                     ("auto", RuntimeKind::Auto),
                     ("containerd", RuntimeKind::Containerd),
+                    ("cri", RuntimeKind::Cri),
                     ("embedded", RuntimeKind::Embedded),
                     ("hollow", RuntimeKind::Hollow),
                 ],

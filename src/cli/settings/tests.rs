@@ -88,7 +88,7 @@ fn what_is_wrong_is_named_with_its_place() {
         "",
         &[],
         &[("runtime", "docker")],
-        "flag --runtime: runtime takes one of auto, containerd, embedded, hollow, not \"docker\"",
+        "flag --runtime: runtime takes one of auto, containerd, cri, embedded, hollow, not \"docker\"",
     );
     check(
         "[network]\npod_cidr = \"10.100.0.0/24\"",

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::huge_pages::{self, HugePages};
 use super::handler::Handler;
 use super::resources::{self, Resources};
+use super::sandbox_security::SandboxSecurity;
 use super::selinux::{self, SeLinuxOptions};
 
 /// What the containers of a pod share. Written down by runtimes: fields can be added.
@@ -38,6 +39,9 @@ pub struct PodRuntimeSpec {
     /// Where that is so, the namespace that they have. For runtimes: whoever asks for a sandbox leaves it empty.
     #[serde(default)]
     pub process_namespace: Option<PathBuf>,
+    /// For CRI runtimes. The others take these settings from each container.
+    #[serde(default)]
+    pub security: SandboxSecurity,
     /// The handler of the pod's RuntimeClass. It is looked up only to create the sandbox; a container's spec may lack it.
     #[serde(default)]
     pub handler: Option<String>,
@@ -108,6 +112,7 @@ impl PodRuntimeSpec {
             host_pid: asks(|spec| spec.host_pid),
             share_processes: asks(|spec| spec.share_process_namespace),
             process_namespace: None,
+            security: SandboxSecurity::of(pod),
             handler: None,
             selinux: selinux::of_pod(pod),
             assigned: SandboxAssignment::default(),

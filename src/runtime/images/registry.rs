@@ -8,6 +8,7 @@ mod client;
 mod docker_config;
 mod failure;
 mod k3s;
+mod node_credentials;
 mod provider;
 mod registries;
 mod session;

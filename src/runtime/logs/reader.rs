@@ -240,7 +240,10 @@ impl Reader {
 
     /// Takes up the files that rotation has made since; false where there is none.
     fn follow_rotation(&mut self, out: &mut Vec<u8>) -> io::Result<bool> {
-        if !self.options.follow {
+        // A CRI runtime writes to a rotated file until it has reopened the log. The file is locked until then.
+        let is_locked = |file: File| Flock::lock(file, FlockArg::LockSharedNonblock).is_err();
+        if !self.options.follow || self.files.back().is_some_and(|file| file.get_ref().try_clone().is_ok_and(is_locked))
+        {
             return Ok(false);
         }
         let mut newer = match open_all(&self.path) {

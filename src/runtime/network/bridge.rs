@@ -6,6 +6,7 @@
 
 mod adopt;
 mod ports;
+pub(crate) mod relocate;
 mod repair;
 
 use std::collections::BTreeMap;
@@ -249,6 +250,10 @@ impl PodNetwork for BridgeNetwork {
         let lock = self.pod_lock(&pod.pod_uid);
         let _alone = lock.lock().await;
         self.attach_alone(pod).await
+    }
+
+    async fn move_to(&self, pod_uid: &str, namespace: &Path) -> Result<Vec<(IpAddr, u8)>, Error> {
+        self.relocate(pod_uid, namespace).await
     }
 
     async fn detach(&self, pod_uid: &str) -> Result<(), Error> {

@@ -15,9 +15,10 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use super::aliases::CgroupAliases;
 use super::files::KernelFiles;
 use super::{ContainerStats, GroupStats, InterfaceStats, NodeStats, PodStats, StatsDetail};
-use crate::container::PodRuntimeSpec;
+use crate::container::{ContainerId, PodRuntimeSpec};
 use crate::error::Error;
 
 /// Every reading includes the summary of a container for this long after its cgroup appeared: the container may not
@@ -32,6 +33,7 @@ pub(crate) struct Meter {
     /// By uid. The lock is separate from `open`, so that a reading never delays the start of a pod.
     pods: Mutex<BTreeMap<String, Arc<PodIdentity>>>,
     open: Mutex<OpenGroups>,
+    pub(crate) aliases: CgroupAliases,
 }
 
 struct PodIdentity {
@@ -69,7 +71,17 @@ struct OpenContainer {
 impl Meter {
     /// `root` is the parent cgroup of all pods.
     pub(crate) fn new(files: KernelFiles, root: &Path, uptime: fn() -> Duration) -> Arc<Self> {
-        Arc::new(Self { files, root: root.to_owned(), uptime, pods: Mutex::default(), open: Mutex::default() })
+        let aliases = CgroupAliases::default();
+        Arc::new(Self { files, root: root.to_owned(), uptime, pods: Mutex::default(), open: Mutex::default(), aliases })
+    }
+
+    /// Names the container that a CRI runtime knows as `runtime_id`. Its cgroup may have been listed and skipped before.
+    pub(crate) fn add_alias(&self, runtime_id: &str, id: &ContainerId) {
+        if self.aliases.insert(runtime_id, id)
+            && let Some(pod) = self.open.lock().pods.get_mut(&id.pod_uid)
+        {
+            pod.directory = None;
+        }
     }
 
     pub(crate) fn add(&self, pod: &PodRuntimeSpec) {
@@ -166,9 +178,7 @@ impl Meter {
         open.directory = directory.map(|directory| (directory, 2 + children.len() as u64));
         let mut before = std::mem::take(&mut open.containers);
         for child in &children {
-            let Some((name, attempt)) = child.rsplit_once('.') else { continue };
-            let Ok(attempt) = attempt.parse() else { continue };
-            let key = (name.to_owned(), attempt);
+            let Some(key) = self.aliases.container_of(child) else { continue };
             let container = before.remove(&key).or_else(|| {
                 let group = pod.group.join(child);
                 Some(OpenContainer { cpu: self.files.open_cpu(&group)?, group, found_at: (self.uptime)(), stats: None })
@@ -211,9 +221,11 @@ impl Meter {
         for pod in &mut node.pods {
             let Some(identity) = pods.get(&pod.uid) else { continue };
             pod.whole = whole(&identity.group);
-            for (name, container) in &mut pod.containers {
-                let group = identity.group.join(format!("{name}.{}", container.attempt));
-                self.files.complete(&group, &mut container.group, &names);
+            for child in self.files.children(&identity.group).unwrap_or_default() {
+                let Some((name, attempt)) = self.aliases.container_of(&child) else { continue };
+                if let Some(container) = pod.containers.get_mut(&name).filter(|running| running.attempt == attempt) {
+                    self.files.complete(&identity.group.join(child), &mut container.group, &names);
+                }
             }
         }
     }

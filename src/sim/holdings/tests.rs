@@ -41,6 +41,7 @@ fn sandbox() -> PodRuntimeSpec {
         host_pid: false,
         share_processes: false,
         process_namespace: None,
+        security: Default::default(),
         handler: None,
         selinux: None,
         assigned: Default::default(),

@@ -288,10 +288,7 @@ async fn create(site: &PodContext, container: &str, attempt: u32, image_id: &str
     super::report::tell(site, events).await;
     site.parts.puller.note_use(image_id);
     match in_time(site, site.parts.runtime.create(&spec)).await.unwrap_or_else(|| Err(deadline_exceeded())) {
-        Ok(()) => {
-            let runtime = site.parts.runtime.name();
-            ActionOutcome::Created { printed_id: format!("{runtime}://{}", spec.id) }
-        }
+        Ok(()) => ActionOutcome::Created { printed_id: site.parts.runtime.printed_id(&spec.id) },
         Err(Error::SandboxGone(_)) => ActionOutcome::SandboxGone,
         Err(Error::Config(message)) => {
             ActionOutcome::Failed(ActionFailure { reason: "CreateContainerConfigError", message })
@@ -358,7 +355,7 @@ pub async fn wait(site: &PodContext, id: &ContainerId, started_at: Option<Timest
     };
     let reason = crate::agent::orphans::reason(&exit);
     Some(Terminated {
-        printed_id: format!("{}://{id}", site.parts.runtime.name()),
+        printed_id: site.parts.runtime.printed_id(id),
         started_at,
         finished_at: exit.finished_at,
         code: exit.code,

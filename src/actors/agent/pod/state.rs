@@ -72,6 +72,7 @@ impl PodState {
     /// The memory of a pod that was just taken, or found again.
     pub fn new(myself: ActorRef<PodMessage>, start: Start) -> Result<Self, ActorProcessingErr> {
         let pod = with_allocation(start.pod.view::<Pod>()?, start.allocation.as_deref());
+        let pod = pod::recursive_read_only::resolve(pod, start.parts.runtime.has_recursive_read_only());
         let now = start.parts.clock.now();
         let mut observed = pod::adopt::adopt(&pod, start.found, start.sandbox, now);
         observed.recover_resize(&pod, start.allocation.as_ref().map(|allocation| allocation.pending.clone()));
@@ -175,6 +176,7 @@ impl PodState {
     fn update(&mut self, object: Arc<Object>) -> Result<(), ActorProcessingErr> {
         let desired = object.view::<Pod>()?;
         let allocated = with_allocation(Arc::clone(&desired), self.allocation.as_deref());
+        let allocated = pod::recursive_read_only::resolve(allocated, self.parts.runtime.has_recursive_read_only());
         let before = std::mem::replace(&mut self.pod, allocated);
         if self.observed.resize.ignores_pod_level {
             pod::pod_level::replace(Arc::make_mut(&mut self.pod), None);

@@ -18,6 +18,7 @@ pub use choice::{container_runtime, forget_runtime, runtime_of_pods};
 use shoal_edge::dns::DnsSockets;
 use shoal_model::{Cidr, IpFamily, IpRanges};
 use shoal_runtime::containerd::ContainerdOptions;
+use shoal_runtime::cri::CriOptions;
 use shoal_runtime::embedded::EmbeddedOptions;
 use shoal_runtime::hollow::{
     Hollow, HollowMachine, HollowNetwork, HollowRoutes, HollowServices, MachineOptions, MemoryLogs,
@@ -99,14 +100,17 @@ pub async fn ground(settings: &NodeSettings, options: NetworkOptions, world: &Wo
     let (bridge, policies) = (options.bridge.clone(), options.policies());
     let network = BridgeNetwork::start(options).await?;
     let dns = edge_process::dns_sockets(&settings.run, network.gateway()).await?;
+    let network: Arc<dyn PodNetwork> = Arc::new(network);
+    let runtime = container_runtime(settings, world).await?;
+    runtime.use_network(Arc::clone(&network));
     Ok(Platform {
         routes,
         services,
         balancer: Some(Arc::new(balancer)),
         policies: Some(Arc::new(KernelPolicies::new(policies, &bridge, Some(dns.address)))),
         dns: Mutex::new(Some(dns)),
-        runtime: container_runtime(settings, world).await?,
-        network: Arc::new(network),
+        runtime,
+        network,
         volumes: Arc::new(DiskVolumes::shared(settings.data.join("pods"))?),
         prober: NetProber::new()?,
         logs: log_source(settings),
@@ -160,6 +164,20 @@ fn containerd_options(settings: &NodeSettings) -> ContainerdOptions {
         root: settings.data.join("runtime"),
         log_binary: this_binary(),
         sandboxes: settings.sandboxes.clone(),
+        cgroup_root: cgroup_root(settings).into(),
+        memory_bytes: memory_of_pods(settings),
+        registries: registries(settings),
+    }
+}
+
+/// The options of the node's CRI client.
+pub fn cri_options(settings: &NodeSettings) -> CriOptions {
+    CriOptions {
+        settings: settings.cri.clone(),
+        root: settings.data.join("runtime"),
+        run: settings.run.clone(),
+        binary: this_binary(),
+        programs: settings.programs,
         cgroup_root: cgroup_root(settings).into(),
         memory_bytes: memory_of_pods(settings),
         registries: registries(settings),

@@ -7,11 +7,12 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::{Error, containerd_options, embedded_options};
+use super::{Error, containerd_options, cri_options, embedded_options};
 use crate::settings::{NodeSettings, RuntimeKind};
 use shoal_mesh::identity::write_private;
 use shoal_runtime::ContainerRuntime;
 use shoal_runtime::containerd::Containerd;
+use shoal_runtime::cri::CriRuntime;
 use shoal_runtime::embedded::Embedded;
 use shoal_world::World;
 
@@ -24,21 +25,24 @@ const DAEMON_EVERY: Duration = Duration::from_millis(500);
 enum Engine {
     Containerd,
     Embedded,
+    Cri,
 }
 
 impl Engine {
-    const ALL: [Self; 2] = [Self::Containerd, Self::Embedded];
+    const ALL: [Self; 3] = [Self::Containerd, Self::Embedded, Self::Cri];
 
     fn name(self) -> &'static str {
         match self {
             Self::Containerd => "containerd",
             Self::Embedded => "embedded",
+            Self::Cri => "cri",
         }
     }
 
     async fn open(self, settings: &NodeSettings, world: &World) -> Result<Arc<dyn ContainerRuntime>, Error> {
         match self {
             Self::Containerd => Ok(Containerd::connect(containerd_options(settings), world.clone()).await?),
+            Self::Cri => Ok(CriRuntime::open(cri_options(settings))?),
             Self::Embedded => Ok(Embedded::open(embedded_options(settings), world.clone())?),
         }
     }
@@ -70,6 +74,7 @@ pub async fn container_runtime(settings: &NodeSettings, world: &World) -> Result
     let wanted = match settings.runtime {
         RuntimeKind::Containerd => Some(Engine::Containerd),
         RuntimeKind::Embedded | RuntimeKind::Hollow => Some(Engine::Embedded),
+        RuntimeKind::Cri => Some(Engine::Cri),
         RuntimeKind::Auto => former,
     };
     let (engine, runtime) = match wanted {
@@ -77,6 +82,10 @@ pub async fn container_runtime(settings: &NodeSettings, world: &World) -> Result
         Some(engine) => {
             if let Some(former) = former {
                 check_empty(former, engine, settings, world).await?;
+            }
+            // Only the first start needs a CRI runtime to respond: a wrong socket must not be recorded as the choice.
+            if engine == Engine::Cri {
+                cri_options(settings).probe().await?;
             }
             (engine, engine.open(settings, world).await?)
         }
@@ -145,7 +154,7 @@ fn former(settings: &NodeSettings) -> Result<Option<Engine>, Error> {
             known.map(Some).ok_or_else(|| {
                 let path = note(&settings.data);
                 let reason =
-                    format!("{} does not name a runtime; write `containerd` or `embedded` into it", path.display());
+                    format!("{} does not name a runtime; write `containerd`, `cri` or `embedded`", path.display());
                 shoal_runtime::Error::Config(reason).into()
             })
         }
