@@ -9,7 +9,7 @@ mod autoscaling;
 mod backups;
 mod certificates;
 mod cloud;
-mod csi;
+pub mod csi;
 mod cuts;
 mod damage;
 mod death;

@@ -8,6 +8,7 @@
 mod credentials;
 mod csi;
 mod deleted_logs;
+pub mod devices;
 mod fence;
 mod follow;
 pub mod gateway;

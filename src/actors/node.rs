@@ -205,8 +205,7 @@ impl Node {
         children.extend(super::autoscaling::horizontal::child(&core.autoscalers));
         children.extend(super::aggregation::child(&service, &cache, parts.mesh.as_ref().map(|_| &*parts.agent.name)));
         children.push(Agent::child(doors.clone()));
-        let tasks = parts.world.tasks.clone();
-        let (root, tree) = Actor::spawn(None, Supervisor, (tasks.clone(), children)).await?;
+        let (root, tree) = Actor::spawn(None, Supervisor, (parts.world.tasks.clone(), children)).await?;
         let (end, ended) = watch::channel(false);
         let tree = spawn_bounded(async move {
             let _ = tree.await;
@@ -218,7 +217,7 @@ impl Node {
             cache,
             runtime: parts.runtime,
             shutdown: Arc::clone(&doors.shutdown),
-            tasks,
+            tasks: parts.world.tasks.clone(),
             agent: doors,
             root,
             tree: Mutex::new(Some(tree)),
@@ -310,6 +309,7 @@ fn doors(parts: &NodeParts, agent: &Arc<dyn Executor>, tokens: AuthorizedTokens)
         tokens: Arc::new(PodTokens::new(tokens)),
         puller: parts.puller.clone(),
         sampler: UsageSampler::new(&parts.agent.name, parts.world.clock.clone(), parts.runtime.clone()),
+        devices: super::agent::devices::NodeDevices::open(parts.volumes.csi(), &parts.agent, parts.world.clock.now()),
         mounter: Arc::default(),
         metrics: Arc::default(),
         images: Arc::default(),

@@ -369,6 +369,8 @@ pub struct AgentSettings {
     pub seccomp_default: bool,
     /// Kernel parameters that pods may set beside the safe ones; what ends with `*` stands for all that begin so.
     pub allowed_sysctls: Vec<String>,
+    /// Where CDI files are, and which of their devices the node offers.
+    pub devices: shoal_plan::devices::DeviceSettings,
     /// How long all pods together may take to end when the machine shuts down; zero: they are not ended.
     pub shutdown_grace: Duration,
     /// What pods leave the machine.

@@ -43,6 +43,7 @@ pub use shoal_cel::formats::syntax;
 
 use self::causes::Causes;
 use self::field::Field;
+pub use self::pod::resources::is_extended as is_extended_resource;
 pub use self::warnings::{on_create as warnings_on_create, on_update as warnings_on_update};
 use super::resource::Resource;
 use super::status::{Cause, Status};

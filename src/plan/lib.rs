@@ -15,6 +15,7 @@ pub mod backend;
 pub mod cluster;
 pub mod command;
 pub mod controller;
+pub mod devices;
 pub mod disruption_budget;
 pub mod explain;
 pub mod fight;

@@ -215,6 +215,7 @@ fn agent() -> AgentSettings {
         max_pods: 110,
         seccomp_default: true,
         allowed_sysctls: Vec::new(),
+        devices: Default::default(),
         reserves: Reserves { least_free_disk: 5, least_free_memory: 100 << 20, ..Reserves::default() },
         decide_after: Duration::from_millis(1_500),
     }

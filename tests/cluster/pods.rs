@@ -15,6 +15,7 @@ mod connections;
 #[cfg(test)]
 mod cri;
 mod debugging;
+mod devices;
 mod disk;
 mod drivers;
 mod hardened;

@@ -5,7 +5,7 @@ mod driver;
 mod faults;
 mod layout;
 mod sidecars;
-mod wire;
+pub mod wire;
 
 use std::time::Instant;
 
@@ -121,7 +121,7 @@ fn a_volume_is_attached_mounted_grown_and_moved_from_a_killed_node() {
     says(&api, "get --raw /api/v1/nodes/n1/proxy/metrics", r#"persistentvolumeclaim="data"} 300"#);
     grows(&api, &first);
     a_node_writes_only_its_own(&api);
-    says(&api, "logs onlooker", "plugins plugins_registry pods plugins_registry/test.sock .");
+    says(&api, "logs onlooker", "device-plugins plugins plugins_registry pod-resources pods plugins_registry/test.sock .");
 
     moves_from_a_killed_node(&api, &mut other, &first, attach_all);
     says(&api, "get events", "driver name absent.test not found");

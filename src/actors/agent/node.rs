@@ -42,6 +42,7 @@ pub struct NodeStatusServices {
     pub objects: Arc<dyn Objects>,
     pub executor: Arc<dyn Executor>,
     pub shutdown: Arc<MachineShutdown>,
+    pub devices: Arc<super::devices::NodeDevices>,
     pub static_pods: Arc<super::static_pods::StaticPods>,
 }
 
@@ -196,6 +197,7 @@ fn facts(parts: &NodeStatusServices, health: Health) -> node::NodeFacts {
         reserved_cpu_millis: reserves.cpu_millis,
         reserved_memory_bytes: reserves.memory_bytes.saturating_add(reserves.least_free_memory),
         max_pods: settings.max_pods,
+        devices: parts.devices.counts(),
         machine_id: machine.machine_id.clone(),
         system_uuid: machine.system_uuid.clone(),
         boot_id: machine.boot_id.clone(),

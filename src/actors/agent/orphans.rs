@@ -26,6 +26,7 @@ pub struct OrphanServices {
     pub volumes: Arc<dyn Volumes>,
     pub logs: Arc<dyn LogSource>,
     pub storage: VolumeServices,
+    pub devices: Arc<super::devices::NodeDevices>,
 }
 
 /// What a node has.
@@ -131,6 +132,7 @@ pub async fn present(parts: &OrphanServices) -> Result<BTreeSet<String>, Error> 
     here.extend(parts.runtime.containers().await?.into_iter().map(|state| state.id.pod_uid));
     here.extend(parts.network.attached().await?);
     here.extend(parts.volumes.present().await?);
+    here.extend(parts.devices.holders());
     here.extend(mounter::pods(&parts.storage).await?);
     here.extend(log_directories(parts)?.into_iter().map(|(uid, _)| uid));
     Ok(here)
@@ -138,6 +140,7 @@ pub async fn present(parts: &OrphanServices) -> Result<BTreeSet<String>, Error> 
 
 async fn remove_one(parts: &OrphanServices, uid: &str) -> Result<(), Error> {
     parts.runtime.remove_sandbox(uid).await?;
+    parts.devices.release(uid);
     parts.network.detach(uid).await?;
     super::deleted_logs::retain(&*parts.logs, uid, parts.storage.clock.now()).await;
     for (_, directory) in log_directories(parts)?.iter().filter(|(owner, _)| owner == uid) {

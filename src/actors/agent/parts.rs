@@ -67,6 +67,8 @@ pub struct NodeSettings {
     pub seccomp_default: bool,
     /// Kernel parameters that pods may set beside the safe ones.
     pub allowed_sysctls: Vec<String>,
+    /// Where CDI files are, and which of their devices the node offers.
+    pub devices: shoal_plan::devices::DeviceSettings,
     /// What pods leave the machine.
     pub reserves: Reserves,
     /// After how much silence the quorum decides on a node's death (`plan::liveness`); the same on all.

@@ -48,6 +48,7 @@ impl Actor for PodSupervisor {
             PodMessage::Changed(pod) => state.changed(pod)?,
             PodMessage::Allocated(pod, allocation) => state.allocated(pod, allocation)?,
             PodMessage::Gone => state.gone(),
+            PodMessage::DevicesChanged => state.devices_changed(),
             PodMessage::Refresh(key) => state.refresh(key.as_ref()),
             PodMessage::Finished(done) => state.finished(&done.0, done.1),
             PodMessage::Attached(addresses) => state.attached(addresses),

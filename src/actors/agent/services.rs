@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use super::csi::CsiServices;
+use super::devices::{DeviceServices, NodeDevices};
 use super::fence::LeaseServices;
 use super::fence::deadlines::{DeadlineServices, FenceDeadlines};
 use super::gateway::LocalGateway;
@@ -50,6 +51,8 @@ pub struct AgentServices {
     pub volumes: Arc<dyn Volumes>,
     /// What drivers have staged and published.
     pub mounter: Arc<Mounter>,
+    /// The devices of extended resources.
+    pub devices: Arc<NodeDevices>,
     /// The series of the node's own `metrics` page.
     pub metrics: Arc<NodeMetrics>,
     /// Probes over the network.
@@ -145,6 +148,7 @@ impl AgentServices {
 
     pub(super) fn pod_services(&self) -> PodServices {
         PodServices {
+            devices: self.devices.clone(),
             metrics: self.metrics.clone(),
             node: self.node.clone(),
             clock: self.clock.clone(),
@@ -162,6 +166,16 @@ impl AgentServices {
             shutdown: self.shutdown.clone(),
             storage: self.volume_services(),
             imports: self.image_services(),
+        }
+    }
+
+    pub(super) fn device_services(&self) -> DeviceServices {
+        DeviceServices {
+            node: self.node.clone(),
+            clock: self.clock.clone(),
+            objects: self.objects.clone(),
+            executor: self.executor.clone(),
+            devices: self.devices.clone(),
         }
     }
 
@@ -191,6 +205,7 @@ impl AgentServices {
 
     pub(super) fn orphan_services(&self) -> OrphanServices {
         OrphanServices {
+            devices: self.devices.clone(),
             node: self.node.clone(),
             runtime: self.runtime.clone(),
             network: self.network.clone(),
@@ -206,6 +221,7 @@ impl AgentServices {
 
     pub(super) fn node_status_services(&self) -> NodeStatusServices {
         NodeStatusServices {
+            devices: self.devices.clone(),
             static_pods: self.static_pods.clone(),
             node: self.node.clone(),
             clock: self.clock.clone(),

@@ -200,6 +200,7 @@ pub async fn container(
             _ => Stdin::Empty,
         },
         log_path: logs::container_path(&log_directory(site), name, attempt),
+        devices: Default::default(),
         pid_target: ephemeral::pid_target(site, name).await.map_err(config)?,
         labels: labels(site, container),
         env,

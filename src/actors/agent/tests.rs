@@ -87,6 +87,7 @@ impl Bench {
             objects: api.clone(),
             state_guard: stale_state::guard(&api),
             history: Arc::default(),
+            devices: Arc::default(),
             executor: api.clone(),
             tokens: Arc::new(PodTokens::new(api.clone())),
             puller: ImagePuller::new(runtime, 4, None, None),
@@ -176,6 +177,7 @@ fn settings() -> NodeSettings {
         max_pods: 110,
         seccomp_default: true,
         allowed_sysctls: Vec::new(),
+        devices: Default::default(),
         reserves: Reserves { least_free_disk: 5, least_free_memory: 100 << 20, ..Reserves::default() },
         decide_after: Duration::from_millis(1_500),
     }

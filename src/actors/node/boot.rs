@@ -8,6 +8,7 @@ mod addresses;
 mod catch_up;
 mod cluster_services;
 mod cluster_settings;
+mod host;
 mod membership;
 mod mesh_stack;
 pub mod platform;
@@ -23,11 +24,11 @@ use super::remembered::Remembered;
 use super::restart::Restarts;
 use super::{Node, NodeParts, joining, rejoin, remembered};
 use crate::agent::ImagePuller;
-use crate::agent::parts::{MachineFacts as NodeMachine, NodeSettings as AgentSettings};
+use crate::agent::parts::NodeSettings as AgentSettings;
 use crate::network::policies::GuardedNetwork;
 use crate::passthrough::PassThrough;
 use crate::service::Service as Task;
-use crate::settings::{NodeSettings, RuntimeKind};
+use crate::settings::NodeSettings;
 use crate::supervisor::Child;
 use cluster_settings::StartSettings;
 use membership::NodeMembership;
@@ -41,7 +42,7 @@ use shoal_model::Revision;
 use shoal_plan::cluster::liveness::decide_after;
 use shoal_registry::admission::ServiceAddresses;
 use shoal_runtime::images::toolbox;
-use shoal_runtime::machine::{self, MachineNames};
+use shoal_runtime::machine::MachineNames;
 use shoal_runtime::{self as runtime};
 use shoal_store::recovery::Rebuild;
 use shoal_store::side::Retention;
@@ -316,7 +317,6 @@ pub fn renumber(settings: &NodeSettings, raft_id: u64) -> Result<(), Error> {
 }
 
 fn agent(settings: &NodeSettings, place: &NodeMembership, ground: &Platform) -> AgentSettings {
-    let facts = machine::facts(&settings.data);
     AgentSettings {
         name: settings.name.clone(),
         ips: place.addresses.clone(),
@@ -328,25 +328,7 @@ fn agent(settings: &NodeSettings, place: &NodeMembership, ground: &Platform) -> 
         labels: labels(settings),
         barred: !settings.control.eligible,
         initial: settings.registration.clone(),
-        machine: NodeMachine {
-            cpus: facts.cpus,
-            memory_bytes: facts.memory_bytes,
-            huge_pages: match settings.runtime {
-                RuntimeKind::Hollow => BTreeMap::new(),
-                _ => shoal_runtime::cgroup::hugetlb::pools(),
-            },
-            disk_bytes: facts.disk_bytes,
-            machine_id: facts.machine_id,
-            system_uuid: facts.system_uuid,
-            boot_id: facts.boot_id,
-            kernel_version: facts.kernel_version,
-            os_image: facts.os_image,
-            architecture: facts.architecture,
-            apparmor: settings.runtime != RuntimeKind::Hollow && shoal_runtime::apparmor::prepare(),
-            selinux: settings.runtime != RuntimeKind::Hollow && shoal_runtime::selinux::is_enabled(),
-            user_namespaces: matches!(ground.runtime.name(), "embedded" | "containerd" | "cri")
-                && shoal_runtime::userns::is_supported(&[&settings.data, &settings.run]),
-        },
+        machine: host::facts(settings, ground.runtime.name()),
         log_root: settings.data.join("logs"),
         cluster_dns: settings.network.dns_address(place.service_cidr),
         cluster_domain: place.remembered.cluster.cluster_domain.clone(),
@@ -355,6 +337,7 @@ fn agent(settings: &NodeSettings, place: &NodeMembership, ground: &Platform) -> 
         max_pods: settings.agent.max_pods,
         seccomp_default: settings.agent.seccomp_default,
         allowed_sysctls: settings.agent.allowed_sysctls.clone(),
+        devices: settings.agent.devices.clone(),
         reserves: settings.agent.reserves,
         decide_after: decide_after(settings.control.declare_after),
     }

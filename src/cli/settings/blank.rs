@@ -50,17 +50,7 @@ impl Settings {
             manifests: PathBuf::new(),
             history_max_bytes: 0,
             api: ApiSettings::default(),
-            agent: AgentSettings {
-                max_pods: 0,
-                kubelet_port: 0,
-                parallel_pulls: 0,
-                seccomp_default: true,
-                allowed_sysctls: Vec::new(),
-                shutdown_grace: Duration::ZERO,
-                reserves: Reserves::default(),
-                deleted_logs: Default::default(),
-                static_pods: PathBuf::new(),
-            },
+            agent: blank_agent(),
             registries: RegistrySettings::default(),
             oidc: Vec::new(),
             live: LiveSlot::default(),
@@ -74,6 +64,22 @@ impl Settings {
             oidc: OidcLists::default(),
             explicit: Vec::new(),
         }
+    }
+}
+
+/// The agent's part of [`Settings::blank`].
+fn blank_agent() -> AgentSettings {
+    AgentSettings {
+        max_pods: 0,
+        kubelet_port: 0,
+        parallel_pulls: 0,
+        seccomp_default: true,
+        allowed_sysctls: Vec::new(),
+        devices: Default::default(),
+        shutdown_grace: Duration::ZERO,
+        reserves: Reserves::default(),
+        deleted_logs: Default::default(),
+        static_pods: PathBuf::new(),
     }
 }
 

@@ -7,6 +7,7 @@ mod backup_schedule;
 mod cri;
 mod dashboard;
 mod deleted_logs;
+mod devices;
 mod failure_policy;
 mod history;
 mod manifests;
@@ -37,6 +38,7 @@ pub fn all() -> impl Iterator<Item = &'static Setting> {
         .chain(failure_policy::SETTINGS)
         .chain(rest)
         .chain(deleted_logs::SETTINGS)
+        .chain(devices::SETTINGS)
         .chain(super::registries::SETTINGS)
         .chain(backup_schedule::SETTINGS)
         .chain(api::SETTINGS)

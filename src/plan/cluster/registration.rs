@@ -1,6 +1,7 @@
 //! The Node object of a node, from what is true of it; and what must be written where the API has something else.
 
 pub mod initial;
+mod transitions;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -16,6 +17,7 @@ use shoal_kube::VERSION;
 use shoal_kube::object::Object;
 use shoal_model::Quantity;
 use shoal_model::Timestamp;
+use transitions::{same_conditions, with_times};
 
 /// Most images that a node reports (kubelet's `nodeStatusMaxImages`).
 const MAX_IMAGES: usize = 50;
@@ -78,6 +80,8 @@ pub struct NodeFacts {
     pub runtime_fault: Option<String>,
     /// Whether its machine shuts down.
     pub shutting_down: bool,
+    /// The extended resources whose devices the node assigns.
+    pub devices: BTreeMap<String, crate::devices::DeviceCount>,
     /// Most pods.
     pub max_pods: u32,
     /// Of `nodeInfo`.
@@ -296,6 +300,7 @@ fn status(facts: &NodeFacts) -> Map<String, Value> {
     });
     let mut status = body.as_object().cloned().unwrap_or_default();
     status.extend((facts.kubelet_port != 0).then(|| daemon_endpoints(facts)));
+    crate::devices::declare(&mut status, &facts.devices);
     status
 }
 
@@ -369,36 +374,6 @@ fn images(facts: &NodeFacts) -> Value {
             json!({ "names": names, "sizeBytes": image.size_bytes })
         })
         .collect()
-}
-
-fn same_conditions(wanted: &Value, known: Option<&Value>) -> bool {
-    let empty = Vec::new();
-    let wanted = wanted.as_array().unwrap_or(&empty);
-    wanted.iter().all(|wanted| {
-        find(known, wanted).is_some_and(|known| {
-            ["status", "reason", "message"].iter().all(|field| known.get(field) == wanted.get(field))
-        })
-    })
-}
-
-fn find<'a>(conditions: Option<&'a Value>, like: &Value) -> Option<&'a Value> {
-    conditions?.as_array()?.iter().find(|one| one.get("type") == like.get("type"))
-}
-
-/// Gives conditions their times; one that did not change keeps its transition time.
-fn with_times(mut status: Map<String, Value>, known: Option<&Value>, now: Timestamp) -> Value {
-    let known = known.and_then(|known| known.get("conditions"));
-    let mut all: Vec<Value> = status.get("conditions").and_then(Value::as_array).cloned().unwrap_or_default();
-    for one in &mut all {
-        let before = find(known, one).filter(|before| before.get("status") == one.get("status"));
-        let since = before.and_then(|before| before.get("lastTransitionTime")).cloned();
-        if let Some(one) = one.as_object_mut() {
-            one.insert("lastHeartbeatTime".into(), json!(now.rfc3339()));
-            one.insert("lastTransitionTime".into(), since.unwrap_or_else(|| json!(now.rfc3339())));
-        }
-    }
-    status.insert("conditions".into(), Value::Array(all));
-    Value::Object(status)
 }
 
 #[cfg(test)]

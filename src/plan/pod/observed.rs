@@ -57,6 +57,8 @@ pub struct Observed {
     pub refused: Option<(String, String)>,
     /// When its disk usage is measured.
     pub measurement: Measurement,
+    /// The devices of its extended resources, and their health.
+    pub devices: crate::devices::health::PodDeviceHealth,
     /// Its in-place resize.
     pub resize: ResizeState,
     /// The pod object is gone: nothing more can be reported.

@@ -34,14 +34,16 @@ pub struct ContainerEdits {
 pub struct DeviceNode {
     pub path: PathBuf,
     /// Empty if it equals `path`.
+    #[serde(deserialize_with = "nullable")]
     pub host_path: PathBuf,
     /// `b` (block), `c` or `u` (character), or `p` (FIFO).
-    #[serde(rename = "type")]
+    #[serde(rename = "type", deserialize_with = "nullable")]
     pub kind: String,
     pub major: u32,
     pub minor: u32,
     pub file_mode: Option<u32>,
     /// The access that the cgroup allows: some of `rwm`, or `none`. Empty means `rwm`.
+    #[serde(deserialize_with = "nullable")]
     pub permissions: String,
     /// `None` means the container's user.
     pub uid: Option<u32>,
@@ -56,7 +58,7 @@ pub struct CdiMount {
     pub host_path: PathBuf,
     pub container_path: PathBuf,
     /// The file system type; empty for a bind mount.
-    #[serde(rename = "type")]
+    #[serde(rename = "type", deserialize_with = "nullable")]
     pub kind: String,
     #[serde(deserialize_with = "nullable")]
     pub options: Vec<String>,
@@ -152,7 +154,7 @@ impl CdiMount {
     }
 }
 
-/// Reads `null` as the default, because Go writes it for an empty list.
+/// Reads `null` as the default, as Go does. Go also writes it for an empty list.
 pub(super) fn nullable<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(input: D) -> Result<T, D::Error> {
     Ok(Option::deserialize(input)?.unwrap_or_default())
 }

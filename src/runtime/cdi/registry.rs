@@ -196,7 +196,10 @@ fn list(directory: &Path, problems: &mut BTreeSet<String>) -> Vec<(PathBuf, Meta
                 break;
             }
             Some("json" | "yaml") => files.extend(fs::metadata(&path).ok().map(|found| (path, found))),
-            Some("yml") => drop(problems.insert(format!("{}: the name must end in .yaml", path.display()))),
+            // Other runtimes ignore these files without a message.
+            Some(other) if ["json", "yaml", "yml"].contains(&other.to_ascii_lowercase().as_str()) => {
+                problems.insert(format!("{}: the name must end in .json or .yaml", path.display()));
+            }
             _ => {}
         }
     }

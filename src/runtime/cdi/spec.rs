@@ -10,6 +10,8 @@ use super::edits::{ContainerEdits, nullable};
 const VERSIONS: [&str; 10] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "1.0.0", "1.1.0"];
 /// The characters of a parser's message that are reported.
 const MAX_ERROR_CHARS: usize = 300;
+/// A message of the YAML parser that addresses programmers.
+const NULL_FOR_STRING: &str = "cannot deserialize null into string; use Option<String>";
 
 /// A valid specification file.
 #[derive(Debug, Deserialize)]
@@ -47,7 +49,10 @@ impl CdiSpec {
         }
         // Go's YAML library, which other runtimes use, reads `fileMode: 0666` as octal.
         let options = serde_saphyr::options! { legacy_octal_numbers: true, with_snippet: false };
-        let yaml = || serde_saphyr::from_str_with_options::<Self>(text, options).map_err(|error| error.to_string());
+        let yaml = || {
+            let parsed = serde_saphyr::from_str_with_options::<Self>(text, options);
+            parsed.map_err(|error| error.to_string().replace(NULL_FOR_STRING, "the value is missing"))
+        };
         let parsed = if text.trim_start().starts_with('{') {
             serde_json::from_str(text).or_else(|error| yaml().map_err(|_| error.to_string()))
         } else {

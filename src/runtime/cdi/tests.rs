@@ -21,7 +21,7 @@ devices:
 - name: 0
   containerEdits:
     deviceNodes:
-    - {path: /dev/gpu0, hostPath: /dev/null, fileMode: 0660}
+    - {path: /dev/gpu0, hostPath: /dev/null, fileMode: 0660, permissions: null}
     additionalGids: [44]
 - name: \"1\"
   containerEdits:
@@ -69,6 +69,7 @@ fn cdi_files_that_are_invalid_are_rejected_with_the_cause() {
         ("cdiVersion: 0.7.0\n", "", "cdiVersion"),
         ("example.com/gpu", "gpu", "invalid kind"),
         ("name: 0", "name: 1", "defined twice"),
+        ("name: 0", "name:", "the value is missing at line"),
         ("name: 0", "name: a=b", "invalid device name"),
         ("env: [ONE=1]", "env: [ONE]", "expected NAME=value"),
         ("env: [ONE=1]", "env: []", "has no containerEdits"),
@@ -77,7 +78,7 @@ fn cdi_files_that_are_invalid_are_rejected_with_the_cause() {
         ("path: /var/lib", "path: var/lib", "absolute path"),
         ("path: /dev/gpu0", "path: /dev/../gpu0", "absolute path"),
         ("fileMode: 0660", "type: x", "invalid type"),
-        ("fileMode: 0660", "permissions: rx", "invalid permissions"),
+        ("permissions: null", "permissions: rx", "invalid permissions"),
         ("fileMode: 0660", "major: -1", "line 14"),
         (YAML, " \n", "empty"),
         (YAML, "{\"cdiVersion\": \"0.3.0\",\n", "line 2"),
@@ -101,6 +102,7 @@ fn cdi_later_directories_win_and_conflicts_disable_only_their_device() {
         ("dynamic/b2.yaml", json_spec("b", "FROM=two")),
         ("dynamic/broken.json", "{".to_owned()),
         ("dynamic/large.json", " ".repeat(5 << 20)),
+        ("dynamic/upper.JSON", json_spec("a", "FROM=upper")),
         ("dynamic/ignored.txt", "{".to_owned()),
     ];
     let directories = directories(root.path(), &files.each_ref().map(|(name, text)| (*name, text.as_str())));
@@ -110,7 +112,12 @@ fn cdi_later_directories_win_and_conflicts_disable_only_their_device() {
     assert_eq!(resolve(&registry, &["a"]).unwrap().env, ["FROM=dynamic"]);
     let error = resolve(&registry, &["a", "b"]).unwrap_err();
     assert!(error.starts_with("unresolvable CDI devices example.com/gpu=b; ignored "), "{error}");
-    let expected = ["b2.yaml: device example.com/gpu=b conflicts with", "broken.json: EOF", "large.json: the file exc"];
+    let expected = [
+        "b2.yaml: device example.com/gpu=b conflicts with",
+        "broken.json: EOF",
+        "large.json: the file exceeds",
+        "upper.JSON: the name must end in",
+    ];
     assert_eq!(registry.problems().len(), expected.len(), "{:?}", registry.problems());
     for (problem, expected) in registry.problems().iter().zip(expected) {
         assert!(problem.contains(expected), "{problem}");

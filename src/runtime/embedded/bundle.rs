@@ -35,17 +35,8 @@ pub(super) fn prepare(
     super::devices::prepare(&mut staged, &user, &destinations, (&directory, &scratch))?;
     let labels = crate::selinux::relabel::container(&staged, &pod.directory)?;
     let external = super::external::of(pod, &spec.sandbox)?;
-    let (volumes, namespaces) = if external.is_some() {
-        (Vec::new(), Vec::new())
-    } else if pod.has_first_release_shim() {
-        // That shim stages no mounts and installs no seccomp filter. Replacing it would stop the pod's other containers.
-        staged.security.seccomp = false;
-        staged.security.seccomp_profile = None;
-        (Vec::new(), Vec::new())
-    } else {
-        crate::shim::dev_volume::put_aside(&mut staged.mounts);
-        stage(&mut staged, &directory)
-    };
+    let (volumes, namespaces) =
+        if external.is_some() { (Vec::new(), Vec::new()) } else { stage_for_shim(pod, &mut staged, &directory) };
     let config = oci::spec(&staged, image, &user, "rootfs", &cgroup.to_string_lossy(), &host)?;
     let mut config = encode(config, external.is_none().then_some(&destinations), labels.as_ref())?;
     if external.is_none() && spec.sandbox.process_namespace.is_some() {
@@ -76,6 +67,18 @@ pub(super) fn prepare(
         .and_then(|()| write(&directory.join("start.json"), &start))
         .and_then(|()| write(&directory.join("spec.json"), spec))
         .map_err(|error| system("prepare a container", &error))
+}
+
+/// Adapts `spec` to the pod's shim, and returns the volumes and namespaces that the shim must stage.
+fn stage_for_shim(pod: &PodDirectory, spec: &mut ContainerSpec, directory: &Path) -> (Vec<Volume>, Vec<Volume>) {
+    if pod.has_first_release_shim() {
+        // That shim stages no mounts and installs no seccomp filter. Replacing it would stop the pod's other containers.
+        spec.security.seccomp = false;
+        spec.security.seccomp_profile = None;
+        return (Vec::new(), Vec::new());
+    }
+    crate::shim::dev_volume::put_aside(&mut spec.mounts);
+    stage(spec, directory)
 }
 
 /// Creates the mount point and the writable directories of the root file system.

@@ -68,6 +68,7 @@ fn container(image_id: String) -> ContainerSpec {
         stdin: Stdin::Empty,
         log_path: format!("{LOG_ROOT}/sim_p_{POD}/c/0.log").into(),
         pid_target: None,
+        devices: Default::default(),
         labels: BTreeMap::new(),
     }
 }

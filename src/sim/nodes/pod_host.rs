@@ -141,6 +141,7 @@ impl PodHost {
             max_pods: 110,
             seccomp_default: true,
             allowed_sysctls: Vec::new(),
+            devices: Default::default(),
             reserves: Reserves { least_free_disk: 5, least_free_memory: 100 << 20, ..Reserves::default() },
             decide_after: decide_after(DECLARE_AFTER),
         }

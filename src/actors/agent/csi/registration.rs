@@ -17,7 +17,9 @@ use shoal_plan::command::Regarding;
 use shoal_plan::storage::csi_node;
 use shoal_registry::identity::NODE_PREFIX;
 use shoal_runtime::Error;
-use shoal_runtime::csi::{CsiPlugin, CsiPlugins, Registrar, RegistrarSocket};
+use shoal_runtime::csi::{
+    AnnouncedPlugin, CsiPlugin, CsiPlugins, IdentifiedPlugin, PluginHandler, Registrar, RegistrarSocket,
+};
 use shoal_world::task::{RestartPolicy, Tasks};
 
 /// How often the directory is read.
@@ -32,9 +34,15 @@ const COMPARE_EVERY: Duration = Duration::from_secs(10);
 const SETTLES_WITHIN: Duration = Duration::from_secs(30);
 /// Most writes of one announcement, conflicts included.
 const MAX_WRITES: usize = 8;
+/// The event reasons for a CSI driver or a socket of unknown type, and for any other plugin.
+const CSI_FAILURE: &str = "FailedRegisterCSIDriver";
+const OTHER_FAILURE: &str = "FailedRegisterPlugin";
+
+/// The handlers of plugins that are no CSI drivers.
+pub type PluginHandlers = Vec<Arc<dyn PluginHandler>>;
 
 /// Works until the agent ends.
-pub async fn run(parts: CsiServices, plugins: Arc<CsiPlugins>, supervisor: Tasks) {
+pub async fn run(parts: CsiServices, plugins: Arc<CsiPlugins>, supervisor: Tasks, handlers: PluginHandlers) {
     let csi = Arc::new(CsiVolumes { parts, plugins });
     let (mut tasks, mut newest) = (BTreeMap::new(), Instant::now());
     loop {
@@ -48,8 +56,9 @@ pub async fn run(parts: CsiServices, plugins: Arc<CsiPlugins>, supervisor: Tasks
             tasks.entry(socket.clone()).or_insert_with(|| {
                 newest = Instant::now();
                 let driver = csi.clone();
+                let handlers = handlers.clone();
                 supervisor.spawn("agent/csi-driver", RestartPolicy::OnFailure, move || {
-                    driver.clone().serve(socket.clone()).map(Ok)
+                    driver.clone().serve(socket.clone(), handlers.clone()).map(Ok)
                 })
             });
         }
@@ -67,17 +76,23 @@ pub async fn run(parts: CsiServices, plugins: Arc<CsiPlugins>, supervisor: Tasks
 }
 
 impl CsiVolumes {
-    async fn serve(self: Arc<Self>, socket: RegistrarSocket) {
+    async fn serve(self: Arc<Self>, socket: RegistrarSocket, handlers: PluginHandlers) {
         let (registrar, mut wait) = (Registrar::at(socket.path.clone(), CALL_DEADLINE), RETRY.first);
+        let kinds: Vec<&str> = handlers.iter().map(|handler| handler.kind()).collect();
         loop {
-            let Err(error) = self.register(&registrar, &socket).await else {
+            let (reason, result) = match registrar.identify(&self.plugins, &kinds).await {
+                Ok(IdentifiedPlugin::Csi(plugin)) => (CSI_FAILURE, self.register(plugin, &registrar, &socket).await),
+                Ok(IdentifiedPlugin::Other(plugin)) => (OTHER_FAILURE, delegate(plugin, &registrar, &handlers).await),
+                Err(error) => (CSI_FAILURE, Err(error)),
+            };
+            let Err(error) = result else {
                 wait = RETRY.first;
                 continue;
             };
             let message = format!("{}: {error}", socket.path.display());
-            tracing::warn!(message, "failed to register a CSI driver");
+            tracing::warn!(message, reason, "failed to register a plugin");
             if let Ok(node) = self.own(id::NODES) {
-                let _ = self.write(warning(&node, message)).await;
+                let _ = self.write(warning(&node, reason, message)).await;
             }
             // The usual registrar exits when it is told of a failure: it is not told of one that may pass.
             if let Error::Config(refusal) = error {
@@ -89,8 +104,8 @@ impl CsiVolumes {
     }
 
     /// Registers a driver and keeps it known, until it is time to ask it for its limit again.
-    async fn register(&self, registrar: &Registrar, socket: &RegistrarSocket) -> Result<(), Error> {
-        let (plugin, asked) = (Arc::new(registrar.plugin(&self.plugins).await?), Instant::now());
+    async fn register(&self, plugin: CsiPlugin, registrar: &Registrar, socket: &RegistrarSocket) -> Result<(), Error> {
+        let (plugin, asked) = (Arc::new(plugin), Instant::now());
         self.announce(&plugin).await?;
         self.plugins.insert(socket.clone(), plugin.clone());
         registrar.notify(None).await?;
@@ -132,8 +147,17 @@ impl CsiVolumes {
     }
 }
 
-fn warning(node: &Object, message: String) -> Command {
+async fn delegate(plugin: AnnouncedPlugin, registrar: &Registrar, handlers: &PluginHandlers) -> Result<(), Error> {
+    if let Some(handler) = handlers.iter().find(|handler| handler.kind() == plugin.kind) {
+        handler.serve(plugin, registrar).await?;
+    }
+    // The caller repeats the registration at once.
+    sleep(RETRY.first).await;
+    Ok(())
+}
+
+fn warning(node: &Object, reason: &'static str, message: String) -> Command {
     let (key, uid) = (node.key.clone(), node.uid().to_owned());
     let regarding = Regarding { key, uid, api_version: "v1".into(), kind: "Node".into(), field_path: String::new() };
-    Command::Event { regarding: Box::new(regarding), warning: true, reason: "FailedRegisterCSIDriver".into(), message }
+    Command::Event { regarding: Box::new(regarding), warning: true, reason: reason.into(), message }
 }

@@ -45,6 +45,7 @@ pub struct PodServices {
     pub storage: VolumeServices,
     pub imports: ImageServices,
     pub metrics: Arc<NodeMetrics>,
+    pub devices: Arc<crate::agent::devices::NodeDevices>,
 }
 
 /// Where an action is done: one pod at one version. Cheap to clone.

@@ -23,6 +23,8 @@ pub enum PodMessage {
     Gone,
     /// A config map or secret of the pod's namespace has changed; `None`: any may have.
     Refresh(Option<ObjectKey>),
+    /// Devices of the node have appeared, changed their health or become free.
+    DevicesChanged,
     /// An action has ended.
     Finished(Box<(PodAction, ActionOutcome)>),
     /// The network is attached.

@@ -85,7 +85,11 @@ async fn act(site: &PodContext, action: &PodAction, myself: &ActorRef<PodMessage
             ActionOutcome::Done
         }
         PodAction::RemoveSandbox => remove_sandbox(site).await,
-        PodAction::DetachNetwork => done(parts.network.detach(site.uid()).await, "FailedKillPod"),
+        PodAction::DetachNetwork => {
+            // No container of the pod runs again, and its volumes may take long to tear down.
+            parts.devices.release(site.uid());
+            done(parts.network.detach(site.uid()).await, "FailedKillPod")
+        }
         PodAction::RemoveDirectory => {
             parts.tokens.forget(site.uid());
             done(parts.volumes.clean(site.uid()).await, "FailedKillPod")
@@ -281,11 +285,15 @@ fn image_failure(image: &str, error: &Error) -> ActionOutcome {
 }
 
 async fn create(site: &PodContext, container: &str, attempt: u32, image_id: &str) -> ActionOutcome {
-    let (spec, events) = match spec::container(site, container, attempt, image_id).await {
+    let (mut spec, events) = match spec::container(site, container, attempt, image_id).await {
         Ok(made) => made,
         Err(failure) => return ActionOutcome::Failed(failure),
     };
     super::report::tell(site, events).await;
+    let attach_devices = crate::agent::devices::attach::to_container(&site.parts.devices, &site.pod, &mut spec);
+    if let Err(message) = Box::pin(attach_devices).await {
+        return ActionOutcome::Failed(ActionFailure { reason: "CreateContainerConfigError", message });
+    }
     site.parts.puller.note_use(image_id);
     match in_time(site, site.parts.runtime.create(&spec)).await.unwrap_or_else(|| Err(deadline_exceeded())) {
         Ok(()) => ActionOutcome::Created { printed_id: site.parts.runtime.printed_id(&spec.id) },

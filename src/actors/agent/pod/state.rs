@@ -77,6 +77,7 @@ impl PodState {
         let mut observed = pod::adopt::adopt(&pod, start.found, start.sandbox, now);
         observed.recover_resize(&pod, start.allocation.as_ref().map(|allocation| allocation.pending.clone()));
         observed.node_ips.clone_from(&start.parts.node.ips);
+        observed.devices = start.parts.devices.adopt(&start.pod, &pod);
         if fencing::is_fenced(&start.pod) {
             observed.explain_adopted_exits(&pod);
         }
@@ -228,6 +229,12 @@ impl PodState {
         }
     }
 
+    /// Updates the health of the pod's devices, and retries the containers that are waiting for one.
+    pub fn devices_changed(&mut self) {
+        self.parts.devices.refresh_health(self.object.uid(), &mut self.observed.devices);
+        self.observed.environment_changed();
+    }
+
     /// An action has ended.
     pub fn finished(&mut self, action: &PodAction, outcome: ActionOutcome) {
         tracing::debug!(pod = %self.object.key, ?action, ?outcome, "a pod action finished");
@@ -238,6 +245,9 @@ impl PodState {
             && let Some(mounted) = self.observed.volume(volume).mounted()
         {
             Arc::make_mut(&mut self.volumes).insert(volume.clone(), mounted.clone());
+        }
+        if matches!(action, PodAction::CreateContainer { .. }) {
+            self.parts.devices.refresh_health(self.object.uid(), &mut self.observed.devices);
         }
         if let (true, PodAction::StartContainer { container, attempt }) = (started, action) {
             self.watch(container.clone(), *attempt);

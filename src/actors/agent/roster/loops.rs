@@ -12,7 +12,7 @@ use crate::agent::message::Message;
 use crate::agent::node::{self, RuntimeHealth};
 use crate::agent::services::AgentServices;
 use crate::agent::state_guard::StateGate;
-use crate::agent::{csi, follow, mounter, pressure, provisioner, shutdown};
+use crate::agent::{csi, devices, follow, mounter, pressure, provisioner, shutdown};
 use shoal_model::Backoff;
 use shoal_plan::cluster::pressure::Scarcity;
 use shoal_runtime::PodNetwork;
@@ -46,12 +46,7 @@ impl Loops {
         loops.spawn_guarded("agent/local-volumes", parts.volume_services(), |own, _| provisioner::run(own));
         loops.spawn_guarded("agent/volumes-in-use", parts.volume_services(), |own, _| mounter::in_use::run(own));
         loops.spawn_guarded("agent/volume-expansion", parts.volume_services(), |own, _| mounter::expansion::run(own));
-        if let Some(plugins) = parts.volumes.csi() {
-            let tasks = parts.tasks.clone();
-            loops.spawn_guarded("agent/csi-registration", parts.csi_services(), move |own, _| {
-                csi::registration::run(own, Arc::clone(&plugins), tasks.clone())
-            });
-        }
+        loops.start_plugins(parts);
         loops.spawn_guarded("agent/timer", (), |(), agent| tick(agent));
         loops.spawn("agent/network-repair", parts.network.clone(), |network, _| repair(network));
         loops.spawn_guarded("agent/eviction", parts.pressure_services(), pressure::run);
@@ -70,6 +65,20 @@ impl Loops {
             shutdown::stages::run(own, agent, Arc::clone(&health))
         });
         loops
+    }
+
+    /// Starts the loops that serve CSI drivers, device plugins and DRA drivers. A simulated node has none.
+    fn start_plugins(&mut self, parts: &AgentServices) {
+        let Some(plugins) = parts.volumes.csi() else { return };
+        let tasks = parts.tasks.clone();
+        let handlers: csi::registration::PluginHandlers = vec![Arc::new(parts.device_services())];
+        self.spawn_guarded("agent/csi-registration", parts.csi_services(), move |own, _| {
+            csi::registration::run(own, Arc::clone(&plugins), tasks.clone(), handlers.clone())
+        });
+        self.spawn("agent/device-plugins", parts.device_services(), |own, _| devices::plugins::run(own));
+        self.spawn_guarded("agent/devices", parts.device_services(), devices::sync::run);
+        let claims: devices::pod_resources::ClaimLookup = Arc::new(|_, _| Vec::new());
+        self.spawn_guarded("agent/pod-resources", (parts.devices.clone(), claims), devices::pod_resources::run);
     }
 
     /// A loop returns only when its work is done or the agent is gone, so a return is no failure.

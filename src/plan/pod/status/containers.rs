@@ -65,6 +65,7 @@ fn one(
         last_state: Some(last.map(terminated).unwrap_or_default()),
         allocated_resources: resources.as_ref().and_then(|resources| resources.requests.clone()),
         resources: observed.actual_resources(slot.name()).cloned().or(resources),
+        allocated_resources_status: observed.devices.of_container(slot.name()),
         volume_mounts: volume_mounts(container),
         ..ContainerStatus::default()
     }
