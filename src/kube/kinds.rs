@@ -226,6 +226,7 @@ const KINDS: &[fn() -> Resource] = &[
     runtime_class::kind,
     endpoint_slice::kind,
     devices::device_class::kind,
+    devices::device_taint_rule::kind,
     devices::resource_claim::kind,
     devices::resource_claim_template::kind,
     devices::resource_slice::kind,

@@ -366,6 +366,10 @@ pub mod id {
     pub const POD_CERTIFICATE_REQUESTS: ResourceId = ResourceId::new("certificates.k8s.io", "podcertificaterequests");
     pub const STORAGE_VERSION_MIGRATIONS: ResourceId =
         ResourceId::new("storagemigration.k8s.io", "storageversionmigrations");
+    pub const DEVICE_CLASSES: ResourceId = ResourceId::new("resource.k8s.io", "deviceclasses");
+    pub const DEVICE_TAINT_RULES: ResourceId = ResourceId::new("resource.k8s.io", "devicetaintrules");
+    pub const RESOURCE_CLAIMS: ResourceId = ResourceId::new("resource.k8s.io", "resourceclaims");
+    pub const RESOURCE_CLAIM_TEMPLATES: ResourceId = ResourceId::new("resource.k8s.io", "resourceclaimtemplates");
     pub const RESOURCE_SLICES: ResourceId = ResourceId::new("resource.k8s.io", "resourceslices");
     pub const TOKEN_REVIEWS: ResourceId = ResourceId::new("authentication.k8s.io", "tokenreviews");
     pub const SUBJECT_ACCESS_REVIEWS: ResourceId = ResourceId::new("authorization.k8s.io", "subjectaccessreviews");

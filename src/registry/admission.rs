@@ -15,6 +15,7 @@ mod approval;
 mod authorization_webhook;
 pub mod bypass;
 mod chain;
+mod claim_status;
 mod cluster_settings;
 mod conversion_level;
 mod dashboard_ingress;
@@ -24,6 +25,7 @@ mod ephemeral_containers;
 mod escalation;
 mod event_size;
 pub mod exemption;
+mod extended_quota;
 pub mod external;
 mod failure_policy;
 mod guard;
@@ -116,6 +118,7 @@ pub fn standard(
         .with_plugin(signer_access::ClusterTrustBundleAttest(signers))
         .with_plugin(subject_restriction::CertificateSubjectRestriction)
         .with_plugin(device_access::DeviceAdminAccess)
+        .with_plugin(claim_status::ClaimStatusAuthorization { objects: Arc::clone(&objects), webhook: webhook.clone() })
         .with_plugin(policy::PolicyParamAccess::new(&objects, webhook.clone()))
         .with_plugin(policy::AdmissionPolicies::new(&objects, webhook.clone()))
         .with_plugin(escalation::Escalation { objects: Arc::clone(&objects), webhook: webhook.clone() })

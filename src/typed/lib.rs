@@ -5,6 +5,7 @@
 
 use k8s_openapi::api::core::v1 as core;
 use k8s_openapi::api::{apps, batch, coordination, discovery, flowcontrol, networking, node, policy, rbac, storage};
+use k8s_openapi::api::resource::v1 as resource;
 use serde_json::{Result, Value};
 
 /// A type that is decoded here.
@@ -64,6 +65,10 @@ typed![
     rbac::v1::ClusterRoleBinding,
     rbac::v1::Role,
     rbac::v1::RoleBinding,
+    resource::DeviceClass,
+    resource::DeviceTaintRule,
+    resource::ResourceClaim,
+    resource::ResourceSlice,
     storage::v1::CSIDriver,
     storage::v1::CSINode,
     storage::v1::CSIStorageCapacity,

@@ -1,15 +1,23 @@
 //! Kinds of the group `resource.k8s.io`: devices of nodes, and claims to them.
 
 pub(super) mod device_class;
+pub(super) mod device_taint_rule;
 pub(super) mod resource_claim;
 pub(super) mod resource_claim_template;
 pub(super) mod resource_slice;
 
+use serde_json::Value;
+
 use super::Fields;
 use crate::default::{existing, items, put_over_zero};
+use crate::strategy::carry_metadata_field;
 
-/// Why devices do not matter so far.
-const NO_EFFECT: &str = "dynamic resource allocation is not implemented; this object has no effect";
+/// Undoes changes of the metadata in a status update, as Kubernetes' `ResetObjectMetaForStatus` does.
+fn reset_metadata(old: &Value, new: &mut Value) {
+    for field in ["labels", "annotations", "finalizers", "ownerReferences"] {
+        carry_metadata_field(old, new, field);
+    }
+}
 
 /// What a claim leaves out of its requests.
 fn requests(spec: &mut Fields) {

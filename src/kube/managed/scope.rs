@@ -12,6 +12,7 @@ pub(super) const IDENTITY: [&str; 8] =
 /// Built-in kinds whose status subresource cannot change metadata. No custom resource's can.
 const STATUS_WITHOUT_METADATA: &[&str] = &[
     "APIService",
+    "DeviceTaintRule",
     "FlowSchema",
     "PodCertificateRequest",
     "PriorityLevelConfiguration",

@@ -29,6 +29,11 @@ pub(crate) fn settle(res: &Resource, old: &Value, new: &mut Value, now: Timestam
             json::set(taint, "timeAdded", since.unwrap_or_else(|| (now + SECOND).rfc3339().into()));
         }
     }
+    if res.id == id::DEVICE_TAINT_RULES
+        && let Some(taint) = new.pointer_mut("/spec/taint").filter(|taint| json::text(taint, "/timeAdded").is_empty())
+    {
+        json::set(taint, "timeAdded", now.rfc3339());
+    }
     if res.id == id::RESOURCE_SLICES {
         let devices = list(new, "/spec/devices").flat_map(|device| list(device, "/taints"));
         for taint in devices.filter(|taint| json::text(taint, "/timeAdded").is_empty()) {

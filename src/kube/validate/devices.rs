@@ -1,20 +1,35 @@
 //! Devices: what claims ask for, and what drivers say of the devices that they have.
 
 pub(crate) mod allocation;
+mod capacity;
 pub(crate) mod slice;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::causes::{Causes, Limit};
 use super::field::Field;
-use super::{amounts, names, syntax};
+use super::{amounts, meta, names, syntax};
+use crate::device_selector::{self, DeviceSelector, SelectorError};
 
 const REQUESTS_MAX: usize = 32;
 const ALTERNATIVES_MAX: usize = 8;
-const EXPRESSION_MAX: usize = 10 * 1024;
+const TOLERATIONS_MAX: usize = 16;
 const PARAMETERS_MAX: usize = 10 * 1024;
 const POOL_MAX: usize = 253;
 const ID_MAX: usize = 32;
+
+/// The spec of a ResourceClaimTemplate.
+pub fn template(spec: &Field, found: &mut Causes) {
+    let metadata = spec.get("metadata");
+    meta::annotations(&metadata.get("annotations"), found);
+    meta::labels(&metadata.get("labels"), found);
+    for (name, value) in metadata.entries() {
+        if !matches!(name, "annotations" | "labels") && !value.is_empty() && value.int() != Some(0) {
+            found.forbidden(&metadata.get(name), "cannot be set");
+        }
+    }
+    claim(&spec.get("spec"), found);
+}
 
 /// What a claim asks for.
 pub fn claim(spec: &Field, found: &mut Causes) {
@@ -22,7 +37,8 @@ pub fn claim(spec: &Field, found: &mut Causes) {
     let requests = devices.get("requests");
     amounts::distinct(&requests, REQUESTS_MAX, amounts::its_name, found);
     let known = request_names(spec);
-    for request in requests.items() {
+    // As in Kubernetes, the items of an oversized list are not validated: that bounds the selectors to compile.
+    for request in requests.items().filter(|_| requests.len() <= REQUESTS_MAX) {
         let (exactly, alternatives) = (request.get("exactly"), request.get("firstAvailable"));
         found.syntax(&request.get("name"), syntax::label_name);
         let one = "exactly one of `exactly` or `firstAvailable` is required";
@@ -32,7 +48,7 @@ pub fn claim(spec: &Field, found: &mut Causes) {
             (true, true) => self::request(&exactly, found),
             (false, false) => {
                 amounts::distinct(&alternatives, ALTERNATIVES_MAX, amounts::its_name, found);
-                for alternative in alternatives.items() {
+                for alternative in alternatives.items().take(ALTERNATIVES_MAX) {
                     found.syntax(&alternative.get("name"), syntax::label_name);
                     self::request(&alternative, found);
                 }
@@ -71,7 +87,12 @@ fn request(request: &Field, found: &mut Causes) {
         "ExactCount" => {}
         _ => found.not_supported(&mode, &["All", "ExactCount"]),
     }
-    for toleration in request.get("tolerations").items() {
+    tolerations(&request.get("tolerations"), found);
+}
+
+fn tolerations(tolerations: &Field, found: &mut Causes) {
+    found.limit(tolerations, Limit::Items(TOLERATIONS_MAX));
+    for toleration in tolerations.items() {
         let (key, operator, value) = (toleration.get("key"), toleration.get("operator"), toleration.get("value"));
         found.limit(&key, Limit::Text(syntax::qualified_name));
         match operator.text() {
@@ -87,6 +108,12 @@ fn request(request: &Field, found: &mut Causes) {
 
 const DEVICE_EFFECTS: &[&str] = &["NoExecute", "NoSchedule", "None"];
 
+fn taint(taint: &Field, found: &mut Causes) {
+    found.syntax(&taint.get("key"), syntax::qualified_name);
+    found.limit(&taint.get("value"), Limit::Text(syntax::label_value));
+    found.limit(&taint.get("effect"), Limit::Choice(DEVICE_EFFECTS));
+}
+
 fn selectors(selectors: &Field, found: &mut Causes) {
     if selectors.len() > REQUESTS_MAX {
         return found.too_many(selectors, REQUESTS_MAX);
@@ -95,8 +122,14 @@ fn selectors(selectors: &Field, found: &mut Causes) {
         let cel = selector.get("cel");
         found.limit(&cel, Limit::Required);
         let expression = cel.get("expression");
-        if expression.text().len() > EXPRESSION_MAX {
-            found.too_long(&expression, EXPRESSION_MAX);
+        if !cel.is_set() || found.is_full() {
+            continue;
+        }
+        match DeviceSelector::validate(expression.text()) {
+            Ok(()) => {}
+            Err(SelectorError::TooLong) => found.too_long(&expression, device_selector::MAX_LENGTH),
+            Err(SelectorError::Invalid(detail)) => found.invalid(&expression, &detail),
+            Err(error @ SelectorError::TooComplex) => found.forbidden(&expression, &error.to_string()),
         }
     }
 }
@@ -191,6 +224,20 @@ pub fn class(class: &Field, found: &mut Causes) {
     if extended.is_set() && !super::pod::resources::is_extended(extended.text()) {
         found.invalid(&extended, "must be a valid extended resource name");
     }
+}
+
+/// The spec of a DeviceTaintRule.
+pub fn taint_rule(spec: &Field, found: &mut Causes) {
+    let selector = spec.get("deviceSelector");
+    let (driver, pool) = (selector.get("driver"), selector.get("pool"));
+    if driver.is_set() {
+        names::driver(&driver, found);
+    }
+    if pool.is_set() {
+        pool_name(&pool, found);
+    }
+    found.limit(&selector.get("device"), Limit::Given(syntax::label_name));
+    taint(&spec.get("taint"), found);
 }
 
 fn pool_name(name: &Field, found: &mut Causes) {

@@ -129,7 +129,8 @@ const TABLES: [(&str, &str); 8] = [
 ];
 
 /// Tables of several kinds, each block with the name of its own.
-const MIXED: [&str; 10] = [
+const MIXED: &[&str] = &[
+    include_str!("tests/devices.txt"),
     include_str!("tests/certificates.txt"),
     include_str!("tests/fields.txt"),
     include_str!("tests/statuses.txt"),

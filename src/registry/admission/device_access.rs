@@ -14,8 +14,8 @@ use shoal_kube::resource::id;
 use shoal_kube::status::{Cause, Status};
 use shoal_model::{ObjectKey, ResourceId};
 
-const CLAIMS: ResourceId = ResourceId::new("resource.k8s.io", "resourceclaims");
-const TEMPLATES: ResourceId = ResourceId::new("resource.k8s.io", "resourceclaimtemplates");
+const CLAIMS: ResourceId = id::RESOURCE_CLAIMS;
+const TEMPLATES: ResourceId = id::RESOURCE_CLAIM_TEMPLATES;
 const LABEL: &str = "resource.kubernetes.io/admin-access";
 
 /// The admission plugin.

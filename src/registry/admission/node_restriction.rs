@@ -36,6 +36,9 @@ const REGISTERED: &[&str] = &[
     "/metadata/annotations/shoal.dev~1replica",
     "/metadata/annotations/shoal.dev~1role-label",
 ];
+/// What a node may not change with a pod's status. The claims that a status names decide which ones the node can read.
+const BESIDE_POD_STATUS: &[&str] =
+    &["/metadata/labels", "/metadata/finalizers", "/status/resourceClaimStatuses", "/status/extendedResourceClaimStatus"];
 /// What a node leaves alone of a claim whose volume it grows.
 const BESIDE_EXPANSION: &[&str] = &[
     "/metadata/annotations",
@@ -95,7 +98,7 @@ fn check(node: &str, request: &AdmissionRequest<'_>, object: &Value) -> Result<(
         (id::PODS, None, Operation::Delete, Some(old)) => own_pod(node, old),
         (id::PODS, Some("status"), Operation::Update, Some(old)) => {
             own_pod(node, old)?;
-            unchanged(old, object, &["/metadata/labels", "/metadata/finalizers"])
+            unchanged(old, object, BESIDE_POD_STATUS)
         }
         (id::PODS, Some("eviction"), Operation::Create, _) => {
             // If the pod does not exist, the eviction fails with 404.
@@ -125,6 +128,9 @@ fn check(node: &str, request: &AdmissionRequest<'_>, object: &Value) -> Result<(
             itself(node, request.name)
                 .and_then(|()| demand(own, || "a node's Lease must be in the namespace kube-node-lease".into()))
         }
+        (id::RESOURCE_SLICES, None, _, old) => demand(text(old.unwrap_or(object), "/spec/nodeName") == node, || {
+            format!("node {node:?} may only modify ResourceSlices whose spec.nodeName is its own name")
+        }),
         (id::CSI_NODES, None, Operation::Create | Operation::Update, _) => itself(node, request.name),
         (id::POD_CERTIFICATE_REQUESTS, None, Operation::Create, _) => {
             super::node_certificates::check_request(node, request, object)

@@ -58,11 +58,13 @@ impl CommitGuard for ResourceQuota {
         if quotas.iter().next().is_none() {
             return Ok(Vec::new());
         }
+        let limited = quotas.iter().flat_map(|(_, quota)| &quota.limited);
         let write = Write {
             key: commit.resource.key(commit.namespace, commit.name),
             before: commit.old,
             after: (commit.operation != Operation::Delete).then_some(object),
             is_new: commit.operation == Operation::Create,
+            extended: super::extended_quota::charge(commit, object, limited)?,
         };
         let is_quota = write.key.is(id::RESOURCE_QUOTAS);
         if write.is_new && is_quota && quotas.iter().count() >= MAX_QUOTAS {
@@ -87,6 +89,8 @@ struct Write<'a> {
     before: Option<&'a Value>,
     after: Option<&'a Value>,
     is_new: bool,
+    /// What a new ResourceClaim takes as extended resources.
+    extended: Quantities,
 }
 
 impl Write<'_> {
@@ -102,6 +106,9 @@ impl Write<'_> {
         }
         let usage = |object: Option<&Value>| object.map(|object| quota::usage(&self.key.resource, object));
         let mut added = usage(after).unwrap_or_default();
+        if after.is_some() {
+            added.extend(self.extended.clone());
+        }
         for (name, amount) in usage(before).unwrap_or_default() {
             let more = added.entry(name).or_default();
             *more = *more - amount;

@@ -13,6 +13,8 @@ use shoal_view::ObjectCache;
 /// Namespace of the nodes' Leases.
 pub const NODE_LEASES: &str = "kube-node-lease";
 
+const OWN_SLICES: &str = "a node can access only ResourceSlices whose spec.nodeName is its own name";
+
 /// Decides for nodes, and for nobody else.
 pub struct NodeAuthorizer {
     /// Which pods are bound to which node, and what they name.
@@ -72,6 +74,11 @@ pub fn decide(node: &str, verb: &str, object: &Named<'_>, objects: &Snapshot) ->
         (id::POD_CERTIFICATE_REQUESTS, "", "get" | "list" | "watch") => {
             (is_own_request(node, verb, object, objects), "a node can read only its own PodCertificateRequests")
         }
+        (id::RESOURCE_CLAIMS, "", "get") => (
+            references::uses_resource_claim(objects, node, (object.namespace, object.name)),
+            "no pod bound to this node uses this object",
+        ),
+        (id::RESOURCE_SLICES, "", _) => (may_access_slices(node, verb, object, objects), OWN_SLICES),
         (id::CSI_NODES, "", "create") => (true, ""),
         (id::CSI_NODES, "", "get" | "update" | "patch") => (own, "a node can access only its own CSINode"),
         (id::LEASES, "", "create") => {
@@ -92,6 +99,20 @@ fn is_own_request(node: &str, verb: &str, request: &Named<'_>, objects: &Snapsho
     }
     let found = objects.get(&ObjectKey::new(id::POD_CERTIFICATE_REQUESTS, request.namespace, request.name));
     found.and_then(|found| found.value().ok()).is_some_and(|found| shoal_kube::json::text(&found, "/spec/nodeName") == node)
+}
+
+fn may_access_slices(node: &str, verb: &str, slice: &Named<'_>, objects: &Snapshot) -> bool {
+    match verb {
+        // `NodeRestriction` checks these with the slice at hand.
+        "create" | "delete" => true,
+        "list" | "watch" | "deletecollection" => slice.selects("spec.nodeName", node),
+        "get" | "update" | "patch" => {
+            let found = objects.get(&ObjectKey::new(id::RESOURCE_SLICES, "", slice.name));
+            let body = found.and_then(|found| found.value().ok());
+            body.is_some_and(|body| shoal_kube::json::text(&body, "/spec/nodeName") == node)
+        }
+        _ => false,
+    }
 }
 
 /// Whether a pod is bound to the node.

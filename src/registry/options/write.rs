@@ -29,6 +29,8 @@ pub struct WriteOptions {
     pub client: String,
     /// Whether an apply takes fields over from others.
     pub force: bool,
+    /// Whether the request's verb is `patch`.
+    pub is_patch: bool,
     /// Fields that the body had twice, as the decoder found them.
     pub duplicates: Vec<String>,
     /// Set if the caller may not create the object: the response to an update or an apply that finds none.
@@ -55,7 +57,7 @@ impl WriteOptions {
         if query.has("force") {
             causes.push(Cause::forbidden("force", "may not be specified for non-apply patch"));
         }
-        let options = Self::read(query, &mut causes);
+        let options = Self { is_patch: true, ..Self::read(query, &mut causes) };
         refuse("PatchOptions", causes).map(|()| options)
     }
 
@@ -65,7 +67,7 @@ impl WriteOptions {
     /// As [`Self::from_query`].
     pub fn of_apply(query: &Query) -> Result<Self, Status> {
         let mut causes = Vec::new();
-        let options = Self { force: query.flag("force"), ..Self::read(query, &mut causes) };
+        let options = Self { force: query.flag("force"), is_patch: true, ..Self::read(query, &mut causes) };
         if options.field_manager.is_empty() {
             causes.push(Cause::required("fieldManager", "is required for apply patch"));
         }

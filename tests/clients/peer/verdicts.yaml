@@ -2,27 +2,6 @@
 # The comparison fails if another verdict differs, and if one of these no longer differs.
 # docs/reference/kubernetes-differences.md summarizes this list.
 
-- shoal: accepts
-  reason: >-
-    Shoal does not implement dynamic resource allocation, so it does not compile device selectors. These objects have no
-    effect, and each write returns a warning.
-  requests:
-    - "create DeviceClass.spec.selectors[0].cel.expression="
-    - "create DeviceClass.spec.selectors[0].cel.expression=A b/../_!"
-    - "create DeviceClass.spec.selectors[0].cel.expression=a"
-    - "create DeviceClass.spec.selectors[0].cel.expression=aaaaaaaaaaaa"
-    - "create DeviceClass.spec.selectors[0].cel={}"
-    - "create ResourceClaim.spec.devices.requests[0].exactly.selectors[0].cel.expression="
-    - "create ResourceClaim.spec.devices.requests[0].exactly.selectors[0].cel.expression=A b/../_!"
-    - "create ResourceClaim.spec.devices.requests[0].exactly.selectors[0].cel.expression=a"
-    - "create ResourceClaim.spec.devices.requests[0].exactly.selectors[0].cel.expression=aaaaaaaaaaaa"
-    - "create ResourceClaim.spec.devices.requests[0].exactly.selectors[0].cel={}"
-    - "create ResourceClaim.spec.devices.requests[0].firstAvailable[0].selectors[0].cel.expression="
-    - "create ResourceClaim.spec.devices.requests[0].firstAvailable[0].selectors[0].cel.expression=A b/../_!"
-    - "create ResourceClaim.spec.devices.requests[0].firstAvailable[0].selectors[0].cel.expression=a"
-    - "create ResourceClaim.spec.devices.requests[0].firstAvailable[0].selectors[0].cel.expression=aaaaaaaaaaaa"
-    - "create ResourceClaim.spec.devices.requests[0].firstAvailable[0].selectors[0].cel={}"
-
 - shoal: rejects
   reason: >-
     Shoal follows 1.36, which requires a restartPolicy of an init container that has restartPolicyRules

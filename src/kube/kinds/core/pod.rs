@@ -93,6 +93,14 @@ impl Rules for PodRules {
             return;
         }
         carry_metadata_field(old, new, "ownerReferences");
+        // A client that does not know these fields must not detach a pod from its ResourceClaims.
+        // The scheduler removes the claim for extended resources from a pod that it has not bound.
+        let is_bound = old.pointer("/spec/nodeName").is_some();
+        for field in ["resourceClaimStatuses"].into_iter().chain(is_bound.then_some("extendedResourceClaimStatus")) {
+            if new.get("status").is_some_and(|status| status.is_object() && status.get(field).is_none()) {
+                carry_field_in(old, new, "status", field);
+            }
+        }
         // A worker of an earlier release reports the class of the containers alone.
         let is_outdated = |class: &Value| pod::has_pod_level_resources(old) && class == pod::container_qos_class(old);
         let lacks_class = |status: &Value| status.is_object() && status.get("qosClass").is_none_or(is_outdated);

@@ -2,7 +2,6 @@
 
 use k8s_openapi::api::resource::v1::DeviceClass;
 
-use super::NO_EFFECT;
 use crate::kinds::plain::Plain;
 use crate::print::Printer;
 use crate::resource::{Resource, Strategy};
@@ -11,7 +10,6 @@ use crate::validate::devices;
 pub(in crate::kinds) fn kind() -> Resource {
     let rules = Plain { counted: &["spec"], validate: devices::class, ..Plain::RULES };
     Resource {
-        no_effect: Some(NO_EFFECT),
         printer: Printer::with_age(),
         ..Resource::of::<DeviceClass>(Strategy { shows_deleted: true, ..Strategy::PLAIN }, rules)
     }

@@ -1,34 +1,78 @@
 //! ResourceClaim: devices that are asked for, and those that were given.
 
+use std::collections::BTreeSet;
+
 use k8s_openapi::api::resource::v1::ResourceClaim;
 use serde_json::{Value, json};
 
-use super::{NO_EFFECT, requests};
+use super::{requests, reset_metadata};
 use crate::default::{existing, items, part};
-use crate::kinds::Fields;
-use crate::kinds::plain::Plain;
+use crate::kinds::{Fields, Rules};
 use crate::print::Printer;
 use crate::print::column::{AGE, Column, NAME, Shown};
 use crate::print::peek::{joined, list, text};
 use crate::resource::{Resource, Strategy, Subresource};
+use crate::validate::causes::Causes;
+use crate::validate::field::Field;
 use crate::validate::{amounts, devices};
 
 const COLUMNS: &[Column] = &[NAME, Column::text("State", "The allocation state of the claim."), AGE];
 
 pub(in crate::kinds) fn kind() -> Resource {
-    let rules = Plain {
-        defaults,
-        status: Some(|| json!({})),
-        validate: |claim, found| devices::claim(&claim.get("spec"), found),
-        change: |old, new, found| amounts::immutable(&old.get("spec"), &new.get("spec"), found),
-        status_change: devices::allocation::status,
-        ..Plain::RULES
-    };
     Resource {
         subresources: vec![Subresource::status("ResourceClaim")],
-        no_effect: Some(NO_EFFECT),
         printer: Printer::new(COLUMNS, cells),
-        ..Resource::of::<ResourceClaim>(Strategy { shows_deleted: true, ..Strategy::PLAIN }, rules)
+        ..Resource::of::<ResourceClaim>(Strategy { shows_deleted: true, ..Strategy::PLAIN }, ClaimRules)
+    }
+}
+
+struct ClaimRules;
+
+impl Rules for ClaimRules {
+    fn apply_defaults(&self, object: &mut Fields) {
+        defaults(object);
+    }
+
+    fn initial_status(&self) -> Option<Value> {
+        Some(json!({}))
+    }
+
+    fn prepare_update(&self, subresource: Option<&str>, old: &Value, new: &mut Value) {
+        if subresource == Some("status") {
+            reset_metadata(old, new);
+            drop_deallocated_devices(old, new);
+        }
+    }
+
+    // The spec is immutable, so an update does not compile its selectors again.
+    fn validate_create(&self, object: &Field, found: &mut Causes) {
+        devices::claim(&object.get("spec"), found);
+    }
+
+    fn validate_update(&self, _subresource: Option<&str>, old: &Field, new: &Field, found: &mut Causes) {
+        amounts::immutable(&old.get("spec"), &new.get("spec"), found);
+    }
+
+    fn validate_part(&self, _subresource: &str, old: &Field, new: &Field, found: &mut Causes) {
+        devices::allocation::status(old, new, found);
+    }
+}
+
+/// Removes the entries of `status.devices` whose devices leave the allocation. The client that deallocates a claim need
+/// not know that drivers report there.
+fn drop_deallocated_devices(old: &Value, new: &mut Value) {
+    let key = |device: &Value| ["/driver", "/pool", "/device", "/shareID"].map(|name| text(device, name).to_owned());
+    let allocated =
+        |claim: &Value| list(claim, "/status/allocation/devices/results").iter().map(key).collect::<BTreeSet<_>>();
+    if list(new, "/status/devices").is_empty() {
+        return;
+    }
+    let (before, after) = (allocated(old), allocated(new));
+    let Some(status) = new.get_mut("status").and_then(Value::as_object_mut) else { return };
+    let Some(Value::Array(mut devices)) = status.remove("devices") else { return };
+    devices.retain(|device| after.contains(&key(device)) || !before.contains(&key(device)));
+    if !devices.is_empty() {
+        status.insert("devices".into(), devices.into());
     }
 }
 

@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::resource::v1::ResourceClaimTemplate;
 
-use super::{NO_EFFECT, requests};
+use super::requests;
 use crate::default::part;
 use crate::kinds::Fields;
 use crate::kinds::plain::Plain;
@@ -13,12 +13,11 @@ use crate::validate::{amounts, devices};
 pub(in crate::kinds) fn kind() -> Resource {
     let rules = Plain {
         defaults,
-        validate: |template, found| devices::claim(&template.get("spec").get("spec"), found),
+        validate: |template, found| devices::template(&template.get("spec"), found),
         change: |old, new, found| amounts::immutable(&old.get("spec"), &new.get("spec"), found),
         ..Plain::RULES
     };
     Resource {
-        no_effect: Some(NO_EFFECT),
         printer: Printer::with_age(),
         ..Resource::of::<ResourceClaimTemplate>(Strategy { shows_deleted: true, ..Strategy::PLAIN }, rules)
     }

@@ -3,7 +3,6 @@
 use k8s_openapi::api::resource::v1::ResourceSlice;
 use serde_json::Value;
 
-use super::NO_EFFECT;
 use crate::kinds::Rules;
 use crate::print::Printer;
 use crate::print::column::{AGE, Column, NAME, Shown};
@@ -25,8 +24,7 @@ const COLUMNS: &[Column] = &[
 
 pub(in crate::kinds) fn kind() -> Resource {
     Resource {
-        no_effect: Some(NO_EFFECT),
-        selectable: vec!["spec.nodeName", "spec.driver"],
+        selectable: vec!["spec.nodeName", "spec.driver", "spec.pool.name"],
         printer: Printer::new(COLUMNS, cells),
         ..Resource::of::<ResourceSlice>(Strategy { shows_deleted: true, ..Strategy::PLAIN }, SliceRules)
     }

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use super::{
     REQUESTS_MAX, RequestNames, binding, configuration, parameters, pool_name, referred, request_name, request_names,
+    tolerations,
 };
 use crate::validate::causes::{Causes, FieldLimits, Limit};
 use crate::validate::field::Field;
@@ -58,6 +59,7 @@ fn allocation(allocation: &Field, known: &RequestNames, found: &mut Causes) {
         request_name(&result.get("request"), known, found);
         identity(&result, found);
         binding(&result, found);
+        tolerations(&result.get("tolerations"), found);
     }
     for config in devices.get("config").items() {
         found.limit(&config.get("source"), Limit::Choice(&["FromClaim", "FromClass"]));

@@ -2,7 +2,8 @@
 
 use serde_json::Value;
 
-use super::{DEVICE_EFFECTS, binding, pool_name, qualified};
+use super::capacity::request_policy;
+use super::{binding, pool_name, qualified, taint};
 use crate::validate::causes::{Causes, Limit};
 use crate::validate::field::Field;
 use crate::validate::{amounts, names, selector, syntax};
@@ -67,15 +68,12 @@ fn device(device: &Field, found: &mut Causes) {
         let policy = amount.get("requestPolicy");
         if policy.is_set() && !device.get("allowMultipleAllocations").is_true() {
             found.forbidden(&policy, "allowMultipleAllocations must be true");
+        } else {
+            request_policy(&amount, found);
         }
     }
     found.limit(&device.get("taints"), Limit::Items(TAINTS_MAX));
-    for taint in device.get("taints").items() {
-        let effect = taint.get("effect");
-        found.syntax(&taint.get("key"), syntax::qualified_name);
-        found.limit(&taint.get("value"), Limit::Text(syntax::label_value));
-        found.limit(&effect, Limit::Choice(DEVICE_EFFECTS));
-    }
+    device.get("taints").items().for_each(|one| taint(&one, found));
     let consumed = device.get("consumesCounters");
     consumed.items().for_each(|set| counter_set(&set, "counterSet", found));
     amounts::distinct(&consumed, CONSUMED_SETS_MAX, |set| crate::json::text(set, "/counterSet"), found);

@@ -15,6 +15,7 @@ CustomResourceDefinition: {metadata: {name: a.b.c}, spec: {group: b.c, scope: Cl
 DaemonSet: {spec: {selector: {matchLabels: {app: a}}, template: {metadata: {labels: {app: a}}, spec: {containers: [{name: a, image: b}]}}}}
 Deployment: {spec: {selector: {matchLabels: {app: a}}, template: {metadata: {labels: {app: a}}, spec: {containers: [{name: a, image: b}]}}}}
 DeviceClass: {}
+DeviceTaintRule: {spec: {taint: {key: a, effect: NoSchedule}}}
 EndpointSlice: {addressType: IPv4, endpoints: [{addresses: [10.0.0.1]}]}
 Endpoints: {}
 Event: {involvedObject: {namespace: default}}
