@@ -21,6 +21,7 @@ pub mod kept;
 pub mod networking;
 pub mod preview;
 pub mod rbac;
+pub mod resource;
 pub mod scale;
 pub mod scheduler;
 pub mod scheduling;
@@ -126,6 +127,8 @@ fn workload_controllers() -> Vec<Box<dyn Controller>> {
     vec![
         Box::new(scheduler::Scheduler),
         Box::new(crate::storage::PersistentVolumes),
+        Box::new(resource::claim::ResourceClaims),
+        Box::new(resource::taint_eviction::DeviceTaintEviction),
         Box::new(deployment::Deployments),
         Box::new(replicaset::REPLICA_SETS),
         Box::new(replicaset::REPLICATION_CONTROLLERS),

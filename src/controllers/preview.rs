@@ -48,7 +48,7 @@ pub struct Preview {
 /// The resources that a preview is made from.
 pub fn sources() -> BTreeSet<ResourceId> {
     let made = [id::DEPLOYMENTS, id::DAEMON_SETS, id::JOBS, id::PRIORITY_CLASSES, id::CONTROLLER_REVISIONS];
-    scheduler::SOURCES.iter().copied().chain(made).collect()
+    scheduler::SOURCES.iter().copied().chain(made).chain([id::RESOURCE_CLAIM_TEMPLATES]).collect()
 }
 
 impl Preview {

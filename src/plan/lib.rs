@@ -17,6 +17,7 @@ pub mod command;
 pub mod controller;
 pub mod devices;
 pub mod disruption_budget;
+pub mod dra;
 pub mod explain;
 pub mod fight;
 pub mod flow;

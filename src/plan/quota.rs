@@ -3,6 +3,7 @@
 //!
 //! Rooms: `scope` which objects a quota counts, `usage` the sums of each namespace.
 
+pub mod extended;
 mod scope;
 mod usage;
 

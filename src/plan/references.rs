@@ -17,6 +17,8 @@ pub struct References {
     pub config_maps: BTreeSet<String>,
     /// Claims of persistent volumes; an ephemeral one by the name of its volume.
     pub claims: BTreeSet<String>,
+    /// The entries of `spec.resourceClaims`.
+    pub resource_claims: BTreeSet<String>,
     /// The account that it runs as.
     pub service_accounts: BTreeSet<String>,
 }
@@ -26,6 +28,7 @@ impl References {
     pub fn of(pod: &PodSpec) -> Self {
         let mut found = Self::default();
         found.service_accounts.extend(pod.service_account_name.clone());
+        found.resource_claims.extend(pod.resource_claims.iter().flatten().map(|entry| entry.name.clone()));
         found.secrets.extend(pod.image_pull_secrets.iter().flatten().map(|secret| secret.name.clone()));
         let init = pod.init_containers.iter().flatten().map(|one| (&one.env, &one.env_from));
         let main = pod.containers.iter().map(|one| (&one.env, &one.env_from));
@@ -81,6 +84,13 @@ pub fn is_named(snapshot: &Snapshot, node: &str, resource: ResourceId, (namespac
     let pods = snapshot.pods_on(node).filter(|pod| *pod.key.namespace == *namespace);
     let mut specs = pods.filter_map(|pod| pod.view::<Pod>().ok()?.spec.clone());
     specs.any(|spec| References::of(&spec).have(resource, name))
+}
+
+/// Whether a pod that is bound to `node` refers to a ResourceClaim.
+pub fn uses_resource_claim(snapshot: &Snapshot, node: &str, (namespace, name): (&str, &str)) -> bool {
+    let pods = snapshot.pods_on(node).filter(|pod| *pod.key.namespace == *namespace);
+    pods.filter_map(|pod| pod.view::<Pod>().ok())
+        .any(|pod| crate::dra::claims::sources(&pod).any(|source| source.name() == Some(name)))
 }
 
 /// Whether a pod that is bound to `node` uses a claim.

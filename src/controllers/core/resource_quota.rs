@@ -13,7 +13,7 @@ use shoal_kube::resource::id;
 use shoal_model::quantity::Family;
 use shoal_model::{ObjectKey, Quantity, Timestamp};
 use shoal_plan::pod::compute::{Quantities, quantities};
-use shoal_plan::quota::QuotaUsage;
+use shoal_plan::quota::{QuotaUsage, ScopeFacts};
 use shoal_plan::{Command, Controller, Follows, Plan, Projection as _, Snapshot, write};
 
 /// How often a namespace with quotas is counted again; as often as Kubernetes does.
@@ -37,6 +37,9 @@ impl Controller for ResourceQuotas {
     }
 
     fn marks(&self, object: &Object, snapshot: &Snapshot) -> Vec<ObjectKey> {
+        if object.key.is(id::RESOURCE_CLAIMS) || object.key.is(id::DEVICE_CLASSES) {
+            return crate::resource::quota::marks(object, snapshot);
+        }
         let namespace = if object.key.is(id::RESOURCE_QUOTAS) && !is_counted(object) {
             &object.key.namespace
         } else if object.key.is(id::NAMESPACES) {
@@ -63,7 +66,8 @@ impl Controller for ResourceQuotas {
         let mut usage = QuotaUsage::clone(&snapshot.projection());
         // What cannot be read exists all the same.
         snapshot.unreadable().filter(|object| object.key.namespace == key.name).for_each(|object| usage.put(object));
-        quotas.iter_mut().for_each(|quota| quota.count(&usage));
+        let extended = crate::resource::quota::usage(&key.name, snapshot);
+        quotas.iter_mut().for_each(|quota| quota.count(&usage, &extended));
         let commands = quotas.into_iter().flat_map(Count::into_commands).collect();
         Ok(Plan { commands, again_after: Some(RECOUNT) })
     }
@@ -90,8 +94,10 @@ impl<'s> Count<'s> {
         Self { object, quota, used }
     }
 
-    fn count(&mut self, usage: &QuotaUsage) {
-        for (name, amount) in usage.counted_by(&self.object.key.namespace, &self.quota) {
+    fn count(&mut self, usage: &QuotaUsage, extended: &[(String, Quantity)]) {
+        let is_unscoped = ScopeFacts::Unscoped.is_counted_by(&self.quota);
+        let extended = extended.iter().filter(|_| is_unscoped).map(|(name, amount)| (name.as_str(), *amount));
+        for (name, amount) in usage.counted_by(&self.object.key.namespace, &self.quota).chain(extended) {
             if let Some(used) = self.used.get_mut(name) {
                 *used = *used + amount;
             }

@@ -58,7 +58,7 @@ pub fn audience(key: &ObjectKey, stored: &[u8]) -> Audience {
         },
         _ if key.is(id::NODES) => (Some(peer_node(key, &read(stored))), None),
         _ if key.is(id::NAMESPACES) => (Some(labelled("Namespace", key, &read(stored), json!({}))), None),
-        _ if key.is(id::VOLUME_ATTACHMENTS) => (None, bound(&read(stored))),
+        _ if key.is(id::VOLUME_ATTACHMENTS) || key.is(id::RESOURCE_SLICES) => (None, bound(&read(stored))),
         _ if key.is(id::POD_CERTIFICATE_REQUESTS) => (None, bound(&read(stored))),
         _ if key.is(id::INGRESSES) => (None, Some(INGRESS_NODES.to_owned())),
         _ if key.is(id::PERSISTENT_VOLUMES) => {
@@ -113,6 +113,8 @@ pub fn named(key: &ObjectKey, stored: &[u8]) -> Vec<ObjectKey> {
 
 fn named_by_pod(key: &ObjectKey, stored: &[u8]) -> Vec<ObjectKey> {
     let pod = Pod::from_json(&managed_span::strip(stored)).ok();
+    let sources = pod.iter().flat_map(crate::dra::claims::sources);
+    let resource_claims = sources.filter_map(|source| source.name().map(str::to_owned)).collect();
     let spec = pod.and_then(|pod| pod.spec).unwrap_or_default();
     let References { secrets, config_maps, service_accounts, .. } = References::of(&spec);
     let claims = spec.volumes.iter().flatten().filter_map(|volume| claim_name(&key.name, volume)).collect();
@@ -121,6 +123,7 @@ fn named_by_pod(key: &ObjectKey, stored: &[u8]) -> Vec<ObjectKey> {
         (id::CONFIG_MAPS, config_maps),
         (id::SERVICE_ACCOUNTS, service_accounts),
         (id::PERSISTENT_VOLUME_CLAIMS, claims),
+        (id::RESOURCE_CLAIMS, resource_claims),
     ];
     all.iter().flat_map(|(of, names)| names.iter().map(|name| ObjectKey::new(*of, &key.namespace, name))).collect()
 }
