@@ -9,6 +9,7 @@ mod credentials;
 mod csi;
 mod deleted_logs;
 pub mod devices;
+mod dra;
 mod fence;
 mod follow;
 pub mod gateway;

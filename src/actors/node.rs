@@ -311,6 +311,7 @@ fn doors(parts: &NodeParts, agent: &Arc<dyn Executor>, tokens: AuthorizedTokens)
         sampler: UsageSampler::new(&parts.agent.name, parts.world.clock.clone(), parts.runtime.clone()),
         devices: super::agent::devices::NodeDevices::open(parts.volumes.csi(), &parts.agent, parts.world.clock.now()),
         mounter: Arc::default(),
+        claims: Arc::default(),
         metrics: Arc::default(),
         images: Arc::default(),
         starts: starts(),

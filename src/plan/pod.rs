@@ -18,6 +18,7 @@ pub mod compute;
 pub mod containers;
 pub mod deleted_logs;
 pub mod disk;
+pub mod dynamic_resources;
 pub mod ending;
 pub mod env;
 pub mod env_file;

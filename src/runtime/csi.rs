@@ -18,7 +18,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use crate::Error;
-pub(crate) use client::{GrpcSocket, GrpcStream};
+pub(crate) use client::{GrpcFailure, GrpcSocket, GrpcStream};
 pub use plugin::{CsiCall, CsiPlugin, was_published, was_staged};
 pub use registration::{AnnouncedPlugin, IdentifiedPlugin, PluginHandler, Registrar};
 

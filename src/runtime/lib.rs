@@ -15,6 +15,7 @@ pub mod cri;
 pub mod csi;
 pub mod devices;
 pub mod directory;
+pub mod dra;
 pub mod embedded;
 pub mod error;
 mod grpc;

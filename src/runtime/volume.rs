@@ -21,7 +21,7 @@ mod local;
 mod locks;
 mod nfs;
 pub mod payload;
-mod persistent;
+pub(crate) mod persistent;
 mod pod_files;
 mod program;
 mod read_file;

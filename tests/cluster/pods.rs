@@ -17,6 +17,7 @@ mod cri;
 mod debugging;
 mod devices;
 mod disk;
+mod dra;
 mod drivers;
 mod hardened;
 mod hostile;

@@ -26,6 +26,7 @@ pub struct OrphanServices {
     pub volumes: Arc<dyn Volumes>,
     pub logs: Arc<dyn LogSource>,
     pub storage: VolumeServices,
+    pub dra: super::dra::DraServices,
     pub devices: Arc<super::devices::NodeDevices>,
 }
 
@@ -104,7 +105,7 @@ pub async fn remove(parts: OrphanServices, strays: BTreeSet<String>, agent: Acto
     for uid in &strays {
         tracing::info!(uid, "cleaning up an orphaned pod");
         match remove_one(&parts, uid).await {
-            Ok(()) => releases.push(remove_volumes(&parts, uid)),
+            Ok(()) => releases.push(release(&parts, uid)),
             Err(error) => errors.push(error),
         }
     }
@@ -116,6 +117,13 @@ pub async fn remove(parts: OrphanServices, strays: BTreeSet<String>, agent: Acto
             let _ = agent.cast(Message::Sweep);
         }
     }
+}
+
+/// Calls the drivers of a pod's volumes and of its ResourceClaims. Neither waits for the other.
+async fn release(parts: &OrphanServices, uid: &str) -> Result<(), Error> {
+    let claims = Box::pin(super::dra::claims::unprepare(&parts.dra, uid));
+    let (volumes, claims) = futures::future::join(remove_volumes(parts, uid), claims).await;
+    volumes.and(claims)
 }
 
 async fn remove_volumes(parts: &OrphanServices, uid: &str) -> Result<(), Error> {
@@ -133,6 +141,7 @@ pub async fn present(parts: &OrphanServices) -> Result<BTreeSet<String>, Error> 
     here.extend(parts.network.attached().await?);
     here.extend(parts.volumes.present().await?);
     here.extend(parts.devices.holders());
+    here.extend(super::dra::claims::pods(&parts.dra).await?);
     here.extend(mounter::pods(&parts.storage).await?);
     here.extend(log_directories(parts)?.into_iter().map(|(uid, _)| uid));
     Ok(here)

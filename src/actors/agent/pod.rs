@@ -4,6 +4,7 @@
 
 mod action_span;
 mod certificates;
+mod claims;
 pub mod context;
 mod image_volumes;
 pub mod message;
@@ -48,6 +49,7 @@ impl Actor for PodSupervisor {
             PodMessage::Changed(pod) => state.changed(pod)?,
             PodMessage::Allocated(pod, allocation) => state.allocated(pod, allocation)?,
             PodMessage::Gone => state.gone(),
+            PodMessage::ClaimHealth(health) => state.claim_health_changed(health),
             PodMessage::DevicesChanged => state.devices_changed(),
             PodMessage::Refresh(key) => state.refresh(key.as_ref()),
             PodMessage::Finished(done) => state.finished(&done.0, done.1),

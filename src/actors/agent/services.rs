@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use super::csi::CsiServices;
 use super::devices::{DeviceServices, NodeDevices};
+use super::dra::{DraServices, NodeClaims};
 use super::fence::LeaseServices;
 use super::fence::deadlines::{DeadlineServices, FenceDeadlines};
 use super::gateway::LocalGateway;
@@ -53,6 +54,8 @@ pub struct AgentServices {
     pub mounter: Arc<Mounter>,
     /// The devices of extended resources.
     pub devices: Arc<NodeDevices>,
+    /// The DRA drivers, and the ResourceClaims that they have prepared.
+    pub claims: Arc<NodeClaims>,
     /// The series of the node's own `metrics` page.
     pub metrics: Arc<NodeMetrics>,
     /// Probes over the network.
@@ -148,6 +151,7 @@ impl AgentServices {
 
     pub(super) fn pod_services(&self) -> PodServices {
         PodServices {
+            dra: self.dra_services(),
             devices: self.devices.clone(),
             metrics: self.metrics.clone(),
             node: self.node.clone(),
@@ -179,6 +183,17 @@ impl AgentServices {
         }
     }
 
+    pub(super) fn dra_services(&self) -> DraServices {
+        DraServices {
+            node: self.node.clone(),
+            objects: self.objects.clone(),
+            executor: self.executor.clone(),
+            quorum: self.quorum.clone(),
+            claims: self.claims.clone(),
+            checkpoint: self.volumes.csi().map(|plugins| shoal_runtime::dra::ClaimCheckpoint::new(plugins.root())),
+        }
+    }
+
     pub(super) fn csi_services(&self) -> CsiServices {
         CsiServices {
             node: self.node.clone(),
@@ -205,6 +220,7 @@ impl AgentServices {
 
     pub(super) fn orphan_services(&self) -> OrphanServices {
         OrphanServices {
+            dra: self.dra_services(),
             devices: self.devices.clone(),
             node: self.node.clone(),
             runtime: self.runtime.clone(),

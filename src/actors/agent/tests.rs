@@ -80,6 +80,7 @@ impl Bench {
             network: HollowNetwork::new(Arc::clone(&machine)),
             volumes: volumes.clone(),
             mounter: Arc::default(),
+            claims: Arc::default(),
             metrics: Arc::default(),
             images: Arc::default(),
             prober: prober.clone(),

@@ -22,6 +22,7 @@ const OWN_ENTRIES: &[&str] = &[
     "deleted-logs",
     "device-plugins",
     "devices.json",
+    "dra",
     "files.reserve",
     "image-access.json",
     "image-archives.json",

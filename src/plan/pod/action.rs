@@ -29,6 +29,10 @@ pub enum PodAction {
     },
     /// Make the pod's namespaces and address.
     AttachNetwork,
+    /// Have the drivers prepare the pod's ResourceClaims.
+    PrepareClaims,
+    /// Have the drivers unprepare the ResourceClaims that no other pod uses.
+    UnprepareClaims,
     /// Make what the containers share.
     CreateSandbox,
     /// Have the image here, as `policy` says.
@@ -277,6 +281,7 @@ impl PodAction {
             Self::SetUpVolume { .. }
                 | Self::ImageVolume { step: ImageVolumeStep::Mount { .. }, .. }
                 | Self::AttachNetwork
+                | Self::PrepareClaims
                 | Self::CreateSandbox
                 | Self::CreateContainer { .. }
                 | Self::StartContainer { .. }

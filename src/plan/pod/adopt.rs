@@ -34,6 +34,7 @@ pub fn adopt(pod: &Pod, mut found: Vec<Found>, sandbox: bool, now: Timestamp) ->
         sandbox: if sandbox { Part::Present } else { Part::Absent },
         addresses: addresses(pod),
         evicted: evicted(pod),
+        claims: super::dynamic_resources::ClaimsView::of(pod),
         shutdown_by: pod.status.as_ref().filter(|status| status.reason.as_deref() == Some(TERMINATED)).map(|_| now),
         ..Observed::default()
     };

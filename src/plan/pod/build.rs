@@ -70,7 +70,8 @@ fn remove_old(name: &str, view: &ContainerView, now: Timestamp, wake: &mut Wake,
 fn foundation(pod: &Pod, observed: &Observed, now: Timestamp, wake: &mut Wake, out: &mut Vec<PodAction>) -> bool {
     let volumes = volumes::set_up(pod, observed, now, wake, out);
     let network = part(&observed.network, PodAction::AttachNetwork, now, wake, out);
-    volumes && network && part(&observed.sandbox, PodAction::CreateSandbox, now, wake, out)
+    let claims = observed.claims.prepare(pod, now, wake, out);
+    volumes && network && claims && part(&observed.sandbox, PodAction::CreateSandbox, now, wake, out)
 }
 
 fn part(part: &Part, make: PodAction, now: Timestamp, wake: &mut Wake, out: &mut Vec<PodAction>) -> bool {

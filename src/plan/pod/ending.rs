@@ -175,6 +175,7 @@ fn take_away(pod: &Pod, observed: &Observed, cause: Cause, now: Timestamp, wake:
     if observed.network != Part::Gone {
         out.push(PodAction::DetachNetwork);
     }
+    observed.claims.unprepare(now, wake, &mut out);
     if volumes::tear_down(pod, observed, now, wake, &mut out) && observed.directory != Part::Gone {
         out.push(PodAction::RemoveDirectory);
     }

@@ -59,6 +59,8 @@ pub struct Observed {
     pub measurement: Measurement,
     /// The devices of its extended resources, and their health.
     pub devices: crate::devices::health::PodDeviceHealth,
+    /// Its ResourceClaims.
+    pub claims: super::dynamic_resources::ClaimsView,
     /// Its in-place resize.
     pub resize: ResizeState,
     /// The pod object is gone: nothing more can be reported.
@@ -256,7 +258,7 @@ impl Observed {
     /// Whether nothing is left of the pod on the node.
     pub fn is_taken_away(&self) -> bool {
         let parts = [&self.sandbox, &self.network, &self.directory];
-        parts.into_iter().all(|part| *part == Part::Gone) && !self.any_running()
+        parts.into_iter().all(|part| *part == Part::Gone) && !self.any_running() && self.claims.is_released()
     }
 }
 

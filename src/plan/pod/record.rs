@@ -76,6 +76,7 @@ impl Observed {
                 }
                 part_made(&mut self.network, outcome, now)
             }
+            PodAction::PrepareClaims | PodAction::UnprepareClaims => self.claims.finished(action, outcome, now),
             PodAction::CreateSandbox => part_made(&mut self.sandbox, outcome, now),
             PodAction::RemoveSandbox => part_removed(&mut self.sandbox, &mut self.removal, outcome, now),
             PodAction::DetachNetwork => part_removed(&mut self.network, &mut self.removal, outcome, now),

@@ -43,7 +43,7 @@ pub(super) fn delete(root: &Path, name: &str) -> io::Result<()> {
 }
 
 /// Replaces a file: after a crash it has the old content or the new.
-pub(super) fn write_durably(path: &Path, bytes: &[u8]) -> io::Result<()> {
+pub(crate) fn write_durably(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let draft = path.with_extension("draft");
     fs::write(&draft, bytes).and_then(|()| rename_durably(&draft, path)).inspect_err(|_| drop(fs::remove_file(&draft)))
 }
@@ -54,7 +54,7 @@ pub(super) fn rename_durably(draft: &Path, path: &Path) -> io::Result<()> {
     path.parent().map_or(Ok(()), |directory| File::open(directory)?.sync_all())
 }
 
-pub(super) fn unless_missing<T>(found: io::Result<T>) -> io::Result<Option<T>> {
+pub(crate) fn unless_missing<T>(found: io::Result<T>) -> io::Result<Option<T>> {
     match found {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         other => other.map(Some),

@@ -58,6 +58,8 @@ fn families(text: &str) -> BTreeMap<String, Family> {
         family.labels.extend(merged.remove(&name).into_iter().flat_map(|earlier| earlier.labels));
         merged.insert(name, family);
     }
+    // Every built-in kind has an effect, so this has no sample.
+    merged.entry("shoal_objects_without_effect".into()).and_modify(|family| _ = family.labels.insert("resource".into()));
     add_cadvisor_labels(&mut merged);
     merged
 }
@@ -135,10 +137,9 @@ fn metrics_reference_is_current() {
     );
     let node = Node::start_with("embedded", &settings);
     node.busybox();
-    // These objects give the metrics of volumes, and of kinds without effect, a sample that shows their labels.
+    // This object gives the metrics of volumes a sample that shows their labels.
     let objects = "apiVersion: v1\nkind: PersistentVolumeClaim\nmetadata: {name: data}\n\
-        spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 16Mi}}}\n---\n\
-        apiVersion: resource.k8s.io/v1\nkind: DeviceClass\nmetadata: {name: unused}\nspec: {}\n";
+        spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 16Mi}}}\n";
     let volumes = "  volumes: [{name: data, persistentVolumeClaim: {claimName: data}}]\n";
     let probe = "readinessProbe: {exec: {command: [sh, -c, exit]}, periodSeconds: 1}";
     let main = shell("exec sleep 3600", &format!("volumeMounts: [{{name: data, mountPath: /data}}], {probe}"));

@@ -9,6 +9,7 @@ pub fn begin(cause: u64, pod: &ObjectKey, action: &PodAction) -> Option<TraceSpa
     let (name, container): (&str, &str) = match action {
         PodAction::SetUpVolume { .. } => ("set up volume", ""),
         PodAction::AttachNetwork => ("attach network", ""),
+        PodAction::PrepareClaims => ("prepare claims", ""),
         PodAction::CreateSandbox => ("create sandbox", ""),
         PodAction::EnsureImage { container, .. } => ("ensure image", container),
         PodAction::CreateContainer { container, .. } => ("create container", container),

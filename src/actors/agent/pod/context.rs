@@ -45,6 +45,7 @@ pub struct PodServices {
     pub storage: VolumeServices,
     pub imports: ImageServices,
     pub metrics: Arc<NodeMetrics>,
+    pub dra: crate::agent::dra::DraServices,
     pub devices: Arc<crate::agent::devices::NodeDevices>,
 }
 

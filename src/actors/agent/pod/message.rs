@@ -25,6 +25,8 @@ pub enum PodMessage {
     Refresh(Option<ObjectKey>),
     /// Devices of the node have appeared, changed their health or become free.
     DevicesChanged,
+    /// The health of the devices of the pod's ResourceClaims.
+    ClaimHealth(shoal_plan::pod::dynamic_resources::ClaimHealth),
     /// An action has ended.
     Finished(Box<(PodAction, ActionOutcome)>),
     /// The network is attached.

@@ -52,6 +52,8 @@ async fn act(site: &PodContext, action: &PodAction, myself: &ActorRef<PodMessage
         PodAction::ImageVolume { volume, step } => Box::pin(image_volume(site, volume, step)).await,
         PodAction::TearDownVolume { volume } => volumes::tear_down(site, volume).await,
         PodAction::AttachNetwork => attach(site, myself).await,
+        PodAction::PrepareClaims => super::claims::prepare(site).await,
+        PodAction::UnprepareClaims => super::claims::unprepare(site).await,
         PodAction::CreateSandbox => done(create_sandbox(site).await, "FailedCreatePodSandBox"),
         PodAction::EnsureImage { container, image, policy, .. } => ensure_image(site, container, image, *policy).await,
         PodAction::CreateContainer { container, attempt, image_id } => {
@@ -290,6 +292,9 @@ async fn create(site: &PodContext, container: &str, attempt: u32, image_id: &str
         Err(failure) => return ActionOutcome::Failed(failure),
     };
     super::report::tell(site, events).await;
+    if let Err(message) = super::claims::add_devices(site, &mut spec) {
+        return ActionOutcome::Failed(ActionFailure { reason: "CreateContainerConfigError", message });
+    }
     let attach_devices = crate::agent::devices::attach::to_container(&site.parts.devices, &site.pod, &mut spec);
     if let Err(message) = Box::pin(attach_devices).await {
         return ActionOutcome::Failed(ActionFailure { reason: "CreateContainerConfigError", message });

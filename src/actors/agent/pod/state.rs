@@ -235,10 +235,18 @@ impl PodState {
         self.observed.environment_changed();
     }
 
+    /// Records the health of the devices of the pod's ResourceClaims.
+    pub fn claim_health_changed(&mut self, health: pod::dynamic_resources::ClaimHealth) {
+        self.observed.claims.health = health;
+    }
+
     /// An action has ended.
     pub fn finished(&mut self, action: &PodAction, outcome: ActionOutcome) {
         tracing::debug!(pod = %self.object.key, ?action, ?outcome, "a pod action finished");
         let started = matches!((action, &outcome), (PodAction::StartContainer { .. }, ActionOutcome::Done));
+        if matches!((action, &outcome), (PodAction::PrepareClaims, ActionOutcome::Done)) {
+            self.spawn(super::claims::watch_health(self.site(), self.myself.clone()));
+        }
         let events = self.observed.finished(&self.pod, action, outcome, self.parts.clock.now());
         self.tell(events);
         if let PodAction::SetUpVolume { volume, .. } | PodAction::ImageVolume { volume, .. } = action

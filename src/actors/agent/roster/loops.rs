@@ -12,7 +12,7 @@ use crate::agent::message::Message;
 use crate::agent::node::{self, RuntimeHealth};
 use crate::agent::services::AgentServices;
 use crate::agent::state_guard::StateGate;
-use crate::agent::{csi, devices, follow, mounter, pressure, provisioner, shutdown};
+use crate::agent::{csi, devices, dra, follow, mounter, pressure, provisioner, shutdown};
 use shoal_model::Backoff;
 use shoal_plan::cluster::pressure::Scarcity;
 use shoal_runtime::PodNetwork;
@@ -71,13 +71,17 @@ impl Loops {
     fn start_plugins(&mut self, parts: &AgentServices) {
         let Some(plugins) = parts.volumes.csi() else { return };
         let tasks = parts.tasks.clone();
-        let handlers: csi::registration::PluginHandlers = vec![Arc::new(parts.device_services())];
+        let dra = parts.dra_services();
+        let handlers: csi::registration::PluginHandlers =
+            vec![Arc::new(parts.device_services()), Arc::new(dra.clone())];
         self.spawn_guarded("agent/csi-registration", parts.csi_services(), move |own, _| {
             csi::registration::run(own, Arc::clone(&plugins), tasks.clone(), handlers.clone())
         });
         self.spawn("agent/device-plugins", parts.device_services(), |own, _| devices::plugins::run(own));
         self.spawn_guarded("agent/devices", parts.device_services(), devices::sync::run);
-        let claims: devices::pod_resources::ClaimLookup = Arc::new(|_, _| Vec::new());
+        self.spawn_guarded("agent/dra-slices", dra.clone(), |own, _| dra::registration::remove_stale_slices(own));
+        let claims: devices::pod_resources::ClaimLookup =
+            Arc::new(move |pod, container| dra::claims::dynamic_resources(&dra, pod, container));
         self.spawn_guarded("agent/pod-resources", (parts.devices.clone(), claims), devices::pod_resources::run);
     }
 
