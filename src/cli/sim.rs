@@ -13,6 +13,7 @@ use shoal_mesh::mutant as mesh_mutant;
 use shoal_sim::autoscaling;
 use shoal_sim::cluster::run::{self as cluster, ClusterOptions};
 use shoal_sim::controllers::{self, faults};
+use shoal_sim::devices;
 use shoal_sim::gossip;
 use shoal_sim::mesh::run::{self as mesh, MeshOptions};
 use shoal_sim::outages::{self, OutageScenario};
@@ -36,6 +37,7 @@ pub fn run(flags: &SimFlags) -> Result<ExitCode, Failure> {
         Scenario::Node => run_node(flags, seed),
         Scenario::Workloads => run_workloads(flags, seed),
         Scenario::Autoscaling => run_autoscaling(flags, seed),
+        Scenario::Devices => run_devices(flags, seed),
         Scenario::Mesh => run_mesh(flags, seed),
         Scenario::Cluster | Scenario::Nodes | Scenario::Storage | Scenario::Workers | Scenario::Outages => {
             run_cluster(flags, seed)
@@ -49,6 +51,7 @@ fn list_mutants(scenario: Scenario) {
         Scenario::Node => &MUTANTS[..],
         Scenario::Autoscaling => return autoscaling::PLANTED_FAULTS.iter().for_each(|name| println!("{name}")),
         Scenario::Workloads => return faults::ALL.iter().for_each(|fault| println!("{}", fault.name)),
+        Scenario::Devices => return devices::faults::ALL.iter().for_each(|fault| println!("{}", fault.name)),
         Scenario::Storage => return storage::faults::ALL.iter().for_each(|fault| println!("{}", fault.name)),
         Scenario::Outages => {
             let wrapped = outages::faults::ALL.iter().map(|fault| &fault.name);
@@ -95,6 +98,16 @@ fn run_autoscaling(flags: &SimFlags, seed: u64) -> Result<ExitCode, Failure> {
     let replay = format!("--scenario autoscaling --minutes {minutes}");
     let summary = outcome.map_err(|breach| failure(seed, &breach.what, &breach.tail, &replay))?;
     println!("seed {seed}: autoscaling, {minutes} min, {summary}; all invariants hold");
+    Ok(ExitCode::SUCCESS)
+}
+
+fn run_devices(flags: &SimFlags, seed: u64) -> Result<ExitCode, Failure> {
+    let minutes = flags.minutes;
+    let (outcome, trace) = devices::run(Options { seed, minutes }, planted(devices::faults::ALL));
+    keep(flags.trace.as_deref(), trace)?;
+    let replay = format!("--scenario devices --minutes {minutes}");
+    let summary = outcome.map_err(|breach| failure(seed, &breach.what, &breach.tail, &replay))?;
+    println!("seed {seed}: devices, {minutes} min, {summary}; all invariants hold");
     Ok(ExitCode::SUCCESS)
 }
 

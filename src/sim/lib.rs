@@ -2,13 +2,14 @@
 //!
 //! Rooms: `run` lives, crashes and judgement; `life` one life of the node; `home` the machine that outlives it;
 //! `holdings` what that has of pods; `clock` its time; `client`, `workload`, `watcher` the users; `history` what happened, as data; `judge` how things
-//! stand at the end; `trace` every step; `reached` what a run met; `stall` ends runs that do not go on; `mesh` a scenario of its own: many nodes' meshes on a simulated network; `cluster` another: their replicated stores; `nodes` whole nodes on these; `storage` claims and volumes on those; `outages` scripted outages of those; `controllers` every kind of workload on a node that crashes; `mutants` planted faults; `invariants` (one file each).
+//! stand at the end; `trace` every step; `reached` what a run met; `stall` ends runs that do not go on; `mesh` a scenario of its own: many nodes' meshes on a simulated network; `cluster` another: their replicated stores; `nodes` whole nodes on these; `storage` claims and volumes on those; `outages` scripted outages of those; `controllers` every kind of workload on a node that crashes; `devices` ResourceClaims on such a node; `mutants` planted faults; `invariants` (one file each).
 
 pub mod autoscaling;
 pub mod client;
 pub mod clock;
 pub mod cluster;
 pub mod controllers;
+pub mod devices;
 pub mod gossip;
 pub mod history;
 pub mod holdings;

@@ -15,6 +15,8 @@ pub enum Scenario {
     Workloads,
     /// The autoscalers, with simulated load and missing metrics, on a node that crashes
     Autoscaling,
+    /// Dynamic resource allocation on a node that crashes and whose disk stalls
+    Devices,
     /// The mesh of several nodes on an unreliable network
     Mesh,
     /// Replicated stores under network partitions, power loss and disk loss

@@ -106,6 +106,31 @@ impl Controller for Spoilt {
         }
         Ok(plan)
     }
+
+    fn needs_all_in_sight(&self) -> bool {
+        self.real.needs_all_in_sight()
+    }
+
+    fn batch(&self) -> usize {
+        self.real.batch()
+    }
+
+    /// The scheduler's plans must see each other, or the wrapper itself would be a fault.
+    fn reconcile_batch(
+        &self,
+        keys: &[ObjectKey],
+        snapshot: &Snapshot,
+        now: Timestamp,
+        rng: &mut dyn RngCore,
+    ) -> Vec<Result<Plan, DecodeError>> {
+        let mut plans = self.real.reconcile_batch(keys, snapshot, now, rng);
+        for (key, plan) in keys.iter().zip(&mut plans) {
+            if let (Some(object), Ok(plan)) = (snapshot.get(key), plan) {
+                (self.fault.spoil)(&mut plan.commands, object, snapshot);
+            }
+        }
+        plans
+    }
 }
 
 fn overwrite(commands: &mut [Command], pointer: &str, value: &Value) {
