@@ -74,7 +74,7 @@ async def kube_apiserver(binary: str, etcd: str) -> AsyncIterator[Node]:
         try:
             tls = ssl.create_default_context(cafile=ca)
             tls.load_cert_chain(leaf, key)
-            node = Node(processes[1].pid, port, tls)
+            node = Node(processes[1].pid, port, tls, (ca, leaf, key))
             async with asyncio.timeout(120):
                 while True:
                     await asyncio.sleep(0.2)

@@ -82,6 +82,8 @@ class Node:
     pid: int
     port: int
     tls: ssl.SSLContext
+    # For a kube-apiserver: the files of its CA, and of an administrator's certificate and key.
+    credentials: tuple[Path, ...] = ()
 
     async def connect(self) -> Connection:
         return Connection(*await asyncio.open_connection("127.0.0.1", self.port, ssl=self.tls))
