@@ -122,7 +122,7 @@ async fn unknown_handlers_are_rejected(bed: &Bed) {
 }
 
 async fn containers_share_the_pod(bed: &Bed, handler: &str) {
-    let serve = "trap 'exit 7' TERM; busybox hostname; busybox nc -ll -p 80 -e echo served & wait";
+    let serve = "trap 'exit 7' TERM; busybox hostname; busybox nc -l -p 80 -e echo served & sleep 1000 & wait";
     let server = container(bed, handler, "server", 0, serve);
     let fetch = "until busybox nc 127.0.0.1 80 2>&1 | busybox grep served; do sleep 0.1; done; echo failed >&2; exit 3";
     let client = container(bed, handler, "client", 0, fetch);
