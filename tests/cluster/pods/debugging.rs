@@ -1,12 +1,14 @@
 //! `kubectl debug`, image changes and `fileKeyRef` with real containers, on both runtimes.
 
+use serde_json::json;
+
 use super::super::node::Node;
 use super::{becomes, container, field, inside, on_both_runtimes, pod, ready, shell};
 use crate::runtime_contract::image;
 
-/// Writes an env file, and a link that leaves the volume.
-const WRITE_ENV: &str =
-    r#"echo "A='one \$(B) \$\$'" > /v/env; busybox ln -s ../../../../member.json /v/out; exec sleep 1000"#;
+/// Writes an env file, and a link that leaves the volume. Kubernetes expands `$$` to `$` in a command.
+const WRITE_ENV: &str = r"echo A=\''one $$(B) $$$$'\' > /v/env; busybox ln -s ../../../../member.json /v/out";
+const VOLUMES: &str = "  volumes: [{name: v, emptyDir: {}}]\n";
 
 fn debug(node: &Node, name: &str, flags: &[&str], script: &str) -> String {
     let (image, name) = (format!("--image={}", image::NAME), format!("--container={name}"));
@@ -26,7 +28,7 @@ fn joins_the_pid_namespace_of_its_target(node: &Node) {
     }
     assert_eq!(namespace("joined"), namespace("main"));
     assert_ne!(namespace("apart"), namespace("main"));
-    assert!(inside(node, "app", "joined", "ls /proc/1/root/v").contains("env"));
+    assert!(inside(node, "app", "joined", "ls /proc/1/root/v").contains("mark"));
 
     // Its children must not stay in the target's namespace.
     debug(node, "leaves", &["--profile=general", "--target=main"], "sleep 4242 & exit 3");
@@ -36,24 +38,28 @@ fn joins_the_pid_namespace_of_its_target(node: &Node) {
     assert_eq!(field(node, "app", ".status.containerStatuses[0]['ready','restartCount']"), "true 0");
 }
 
-fn reads_variables_from_a_file(node: &Node) {
+/// A pod whose init container writes the files from which its containers take variables.
+fn env_file_pod() -> String {
     let variable = |name: &str, path: &str, optional: bool| {
-        let source = serde_json::json!({ "volumeName": "v", "path": path, "key": "A", "optional": optional });
-        serde_json::json!({ "name": name, "valueFrom": { "fileKeyRef": source } })
+        let source = json!({ "volumeName": "v", "path": path, "key": "A", "optional": optional });
+        json!({ "name": name, "valueFrom": { "fileKeyRef": source } })
     };
-    let literal = serde_json::json!({ "name": "B", "value": "b" });
-    for (name, env) in [
-        ("reads", vec![literal, variable("A", "env", false), variable("C", "absent", true)]),
-        ("escapes", vec![variable("A", "out", true)]),
-    ] {
-        let custom = node.data.path().join("custom.json");
-        std::fs::write(&custom, serde_json::json!({ "env": env }).to_string()).unwrap();
-        let flags = ["--profile=general", &format!("--custom={}", custom.display())];
-        debug(node, name, &flags, r#"echo "$A ${C-unset}""#);
-    }
-    node.eventually(&["logs", "app", "-c", "reads"], |log| log == "one $(B) $$ unset\n");
+    let script =
+        |name: &str, script: &str| json!({ "name": name, "image": image::NAME, "command": ["sh", "-c", script] });
+    let mut init = script("init", WRITE_ENV);
+    init["volumeMounts"] = json!([{ "name": "v", "mountPath": "/v" }]);
+    let mut reads = script("reads", r#"echo "$A ${C-unset}""#);
+    reads["env"] = json!([{ "name": "B", "value": "b" }, variable("A", "env", false), variable("C", "absent", true)]);
+    let mut escapes = script("escapes", "true");
+    escapes["env"] = json!([variable("A", "out", true)]);
+    let spec = format!("  restartPolicy: Never\n{VOLUMES}  initContainers: [{init}]\n");
+    pod("files", &spec, &[reads.to_string(), escapes.to_string()])
+}
+
+fn reads_variables_from_a_file(node: &Node) {
+    node.eventually(&["logs", "files", "-c", "reads"], |log| log == "one $(B) $$ unset\n");
     let refusal = "failed to read env file \"out\" of volume \"v\": the path escapes its base directory";
-    becomes(node, "app", &status("escapes", ".state.waiting.message"), refusal);
+    becomes(node, "files", ".status.containerStatuses[?(@.name=='escapes')].state.waiting.message", refusal);
 }
 
 fn restarts_with_a_new_image(node: &Node) {
@@ -67,10 +73,10 @@ fn restarts_with_a_new_image(node: &Node) {
 #[test]
 fn debug_containers_env_files_and_image_changes_work_on_real_containers() {
     on_both_runtimes(|node| {
-        let volumes = "  volumes: [{name: v, emptyDir: {}}]\n";
-        node.apply(&pod("app", volumes, &[shell(WRITE_ENV, "volumeMounts: [{name: v, mountPath: /v}]")]));
+        let app = shell("echo > /v/mark; exec sleep 1000", "volumeMounts: [{name: v, mountPath: /v}]");
+        node.apply(&(pod("app", VOLUMES, &[app]) + &env_file_pod()));
         node.apply(&pod("once", "  restartPolicy: Never\n", &[container("main", "command: [sleep, '1000']")]));
-        node.eventually(&["exec", "app", "--", "ls", "/v"], |names| names.contains("out"));
+        node.eventually(&["exec", "app", "--", "ls", "/v"], |names| names.contains("mark"));
         joins_the_pid_namespace_of_its_target(node);
         reads_variables_from_a_file(node);
         restarts_with_a_new_image(node);
