@@ -55,7 +55,9 @@ pub async fn end_and_are_removed(bed: &Bed) {
 /// A start returns before the program's `execve` does. Frozen in the middle of that, a group never gets to "frozen"; about one
 /// round in forty meets that moment.
 pub async fn just_started_are_removed(bed: &Bed) {
-    for round in 0..30 {
+    // The test on containerd has all rounds with the same runc, and a CRI sandbox is slow to create.
+    let rounds = if bed.runtime.name() == "cri" { 2 } else { 30 };
+    for round in 0..rounds {
         let spec = shell(bed, &format!("freezing-{round}"), "exec sleep 1000");
         started(bed, &spec).await;
         freeze(&group(bed, &spec));

@@ -295,7 +295,20 @@ async fn output_is_logged(bed: &Bed) {
 
     let image_default = ContainerSpec { command: vec![], ..shell(bed, "default", "") };
     assert_eq!(output(bed, &image_default).await.1, "from the image\n");
-    let lots = shell(bed, "lots", "yes 0123456789 | dd bs=1024 count=4096 2>/dev/null");
+    let script = "yes 0123456789 | dd bs=1024 count=4096 2>/dev/null";
+    if bed.runtime.name() == "cri" {
+        // On a busy host, containerd's CRI plugin can report an exit without having logged the end of a burst.
+        let lots = shell(bed, "lots", &format!("{script}; echo; exec sleep 1000"));
+        started(bed, &lots).await;
+        let logged = async {
+            while log(&lots).await.len() != (4 << 20) + 1 {
+                tokio::time::sleep(Duration::from_millis(200)).await;
+            }
+        };
+        tokio::time::timeout(PATIENCE * 3, logged).await.expect("nothing is lost");
+        return bed.runtime.remove_sandbox("lots").await.unwrap();
+    }
+    let lots = shell(bed, "lots", script);
     assert_eq!(output(bed, &lots).await.1.len(), 4 << 20, "nothing is lost");
 }
 

@@ -95,7 +95,9 @@ pub async fn do_not_start_outside(bed: &Bed) {
         format!("for up in . ../../../../../../../../../..; do cat $up{}; done; echo looked", secret.display());
     let mut spec = shell(bed, "outside", &script);
     bed.runtime.create_sandbox(&spec.sandbox).await.unwrap();
-    for directory in DESCRIPTORS.flat_map(|fd| [format!("/proc/self/fd/{fd}"), format!("/open/{fd}")]) {
+    // The test on containerd covers the whole range with the same runc.
+    let descriptors = if bed.runtime.name() == "cri" { 7..9 } else { DESCRIPTORS };
+    for directory in descriptors.flat_map(|fd| [format!("/proc/self/fd/{fd}"), format!("/open/{fd}")]) {
         spec.working_dir.clone_from(&directory);
         spec.log_path = bed.path(&format!("logs/outside/{}.log", spec.id.attempt));
         if bed.runtime.create(&spec).await.is_ok() && bed.runtime.start(&spec.id).await.is_ok() {
