@@ -115,8 +115,10 @@ fn pod_resources_are_listed(node: &Node) {
     let request = |method: &str, message: &[u8]| call(&socket, &format!("/v1.PodResourcesLister/{method}"), message);
     // Resource, device ID and NUMA node.
     let device = |entry: Wire| format!("{} {} {}", entry.text(1), entry.text(2), entry.field(3).field(1).text(1));
-    let pods = request("List", &[]).unwrap().all(1);
-    assert_eq!(pods.iter().map(|pod| pod.text(1)).collect::<Vec<_>>(), ["first"]);
+    let list = || request("List", &[]).unwrap().all(1);
+    // The agent may see the final phase of the rejected pod later than kubectl does.
+    until("listed pods", &vec!["first".to_owned()], || list().iter().map(|pod| pod.text(1)).collect());
+    let pods = list();
     let containers = pods[0].all(3);
     assert_eq!(containers.iter().map(|container| container.text(1)).collect::<Vec<_>>(), ["main"]);
     let devices: Vec<_> = containers[0].all(2).into_iter().map(device).collect();
