@@ -179,7 +179,6 @@ async def compare(binaries: list[str], nodes: int = 500, claims: int = 1000, rou
             theirs = await claims_per_second(server, process, nodes, claims)
         async with running(shoal) as server:
             pairs.append((theirs, await claims_per_second(server, server, nodes, claims)))
-    print(subprocess.check_output([scheduler, "--version"], text=True).strip())
     print(f"{'Claims allocated and bound per second':<44} {'peer':>10} {'Shoal':>10} {'ratio':>8}  range")
     show(f"{claims} claims, {nodes} nodes", pairs)
 
@@ -187,4 +186,5 @@ async def compare(binaries: list[str], nodes: int = 500, claims: int = 1000, rou
 if __name__ == "__main__":
     if len(sys.argv) not in (5, 8):
         sys.exit(__doc__)
+    subprocess.run([sys.argv[3], "--version"], check=True)
     asyncio.run(compare(sys.argv[1:5], *map(int, sys.argv[5:])))
