@@ -287,6 +287,8 @@ async fn removal_is_complete_and_can_be_repeated(bed: &Bed) {
 async fn output_is_logged(bed: &Bed) {
     let spec = shell(bed, "logged", "echo out; echo err >&2; echo -n unfinished");
     let (_, text) = output(bed, &spec).await;
+    // A CRI runtime logs the two streams independently, so a line of one can follow the unfinished line of the other.
+    let text = if bed.runtime.name() == "cri" { text.replace("unfinished", "unfinished\n") } else { text };
     let mut lines: Vec<_> = text.lines().collect();
     lines.sort_unstable();
     assert_eq!(lines, ["err", "out", "unfinished"]);
