@@ -1,4 +1,5 @@
 //! CDI edits take effect: variables, device nodes with their cgroup rules, mounts, groups and hooks.
+#![cfg(test)]
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;

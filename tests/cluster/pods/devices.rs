@@ -1,4 +1,5 @@
 //! Device plugins, CDI resources and the pod resources API on a real node, through faults of the plugin and the node.
+#![cfg(test)]
 
 mod plugin;
 
