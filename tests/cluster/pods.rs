@@ -21,9 +21,11 @@ mod dra;
 mod drivers;
 mod hardened;
 mod hostile;
+#[cfg(test)]
 mod image_volumes;
 mod leftovers;
 mod life;
+#[cfg(test)]
 mod limits;
 mod metrics_reference;
 mod network;
