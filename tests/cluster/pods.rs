@@ -14,6 +14,7 @@ mod confinement;
 mod connections;
 #[cfg(test)]
 mod cri;
+#[cfg(test)]
 mod debugging;
 mod devices;
 mod disk;
