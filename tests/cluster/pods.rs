@@ -7,6 +7,7 @@
 //! node, its runtime and its machine; `pressure` real scarcity.
 
 mod account;
+#[cfg(test)]
 mod certificates;
 mod churn;
 mod claims;
