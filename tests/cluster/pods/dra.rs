@@ -1,5 +1,6 @@
 //! Dynamic resource allocation on a real node, from a ResourceSlice to a container and back.
 
+#[cfg(test)]
 mod driver;
 
 use std::sync::Arc;
