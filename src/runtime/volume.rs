@@ -130,15 +130,15 @@ pub trait Volumes: Send + Sync + 'static {
     /// The last `limit` bytes of a file of the pod's own; empty where there is none.
     async fn read(&self, pod_uid: &str, name: &str, limit: usize) -> Result<Vec<u8>, Error>;
 
+    /// The first `limit` bytes of the regular file `path` in the volume at `volume`; `None` if it does not exist.
+    /// Symbolic links are followed only inside the volume.
+    async fn read_file(&self, volume: &Path, path: &Path, limit: u64) -> Result<Option<Vec<u8>>, Error>;
+
     /// Replaces a secret of the node about the pod. It is in memory that outlives the node process, until [`Self::clean`].
     async fn write_secret(&self, pod_uid: &str, name: &str, bytes: Vec<u8>) -> Result<(), Error>;
 
     /// Reads a secret from [`Self::write_secret`].
     async fn read_secret(&self, pod_uid: &str, name: &str) -> Result<Option<Vec<u8>>, Error>;
-
-    /// The first `limit` bytes of the regular file `path` in the volume at `volume`; `None` if it does not exist.
-    /// Symbolic links are followed only inside the volume.
-    async fn read_file(&self, volume: &Path, path: &Path, limit: u64) -> Result<Option<Vec<u8>>, Error>;
 
     /// Mounts a part of a volume where only the node can change what is there, and answers where. A path that does not
     /// exist is made, as directories with the rights of the volume.

@@ -69,9 +69,9 @@ async fn one_way(bed: &Bed, ways: &[(&str, MountPropagation)]) {
             read_only_below: false,
             propagation,
             empty_dir: false,
+            image: None,
             relabel: false,
             relabel_shared: false,
-            image: None,
         }
     });
     spec.mounts = mounts.collect();

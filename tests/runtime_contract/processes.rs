@@ -150,9 +150,9 @@ pub async fn work_where_they_are_told(bed: &Bed) {
         read_only: false,
         read_only_below: false,
         empty_dir: false,
+        image: None,
         relabel: false,
         relabel_shared: false,
-        image: None,
         propagation: MountPropagation::Private,
     }];
     spec.working_dir = "/data/deep/er".into();

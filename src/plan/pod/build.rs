@@ -27,9 +27,9 @@ pub fn actions(pod: &Pod, observed: &Observed, now: Timestamp, wake: &mut Wake) 
             break;
         }
     }
-    super::image_volumes::actions(pod, observed, now, wake, &mut out);
     ephemeral(pod, observed, ready, now, wake, &mut out);
     super::image_change::postpone_pulls(observed, &mut out);
+    super::image_volumes::actions(pod, observed, now, wake, &mut out);
     super::resize::actuation::actions(pod, observed, now, wake, &mut out);
     for (name, view) in &observed.containers {
         remove_old(name, view, now, wake, &mut out);

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use k8s_openapi::api::core::v1::{Pod, PodSpec};
 use serde::{Deserialize, Serialize};
 
-use super::huge_pages::{self, HugePages};
 use super::handler::Handler;
+use super::huge_pages::{self, HugePages};
 use super::resources::{self, Resources};
 use super::sandbox_security::SandboxSecurity;
 use super::selinux::{self, SeLinuxOptions};

@@ -62,9 +62,9 @@ mod tests {
             read_only_below: false,
             propagation: MountPropagation::Private,
             empty_dir: false,
+            image: None,
             relabel: false,
             relabel_shared: false,
-            image: None,
         });
         Destinations::resolve_mounts(&mut mounts, &[image.path().to_owned()]);
         let expect = ["/usr/lib", "/dev/shm", "/run/stub", "/usr/lib/x", "/usr/lib/x/z"];

@@ -36,9 +36,9 @@ pub fn add(mounts: &mut Vec<Mount>, image: &ImageConfig, layers: &[PathBuf], dir
                 read_only_below: false,
                 propagation,
                 empty_dir: false,
+                image: None,
                 relabel: true,
                 relabel_shared: false,
-                image: None,
             });
         }
     }

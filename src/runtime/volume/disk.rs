@@ -147,6 +147,10 @@ impl Volumes for DiskVolumes {
         self.in_turn(pod_uid, "cannot read a file in the pod's directory".to_owned(), read).await
     }
 
+    async fn read_file(&self, volume: &Path, path: &Path, limit: u64) -> Result<Option<Vec<u8>>, Error> {
+        super::read_file::read(volume, path, limit).await
+    }
+
     async fn write_secret(&self, pod_uid: &str, name: &str, bytes: Vec<u8>) -> Result<(), Error> {
         let name = name.to_owned();
         let write = move |path: &Path| super::secret_files::write(&Pod::open(path)?.path, &name, &bytes);
@@ -157,10 +161,6 @@ impl Volumes for DiskVolumes {
         let name = name.to_owned();
         let read = move |path: &Path| super::secret_files::read(path, &name);
         self.in_turn(pod_uid, "cannot read the pod's keys".to_owned(), read).await
-    }
-
-    async fn read_file(&self, volume: &Path, path: &Path, limit: u64) -> Result<Option<Vec<u8>>, Error> {
-        super::read_file::read(volume, path, limit).await
     }
 
     async fn sub_path(&self, pod_uid: &str, part: &SubPath) -> Result<PathBuf, Error> {

@@ -94,6 +94,11 @@ impl Volumes for HollowVolumes {
         Ok(bytes.iter().skip(bytes.len().saturating_sub(limit)).copied().collect())
     }
 
+    /// Simulated containers write no files.
+    async fn read_file(&self, _: &Path, _: &Path, _: u64) -> Result<Option<Vec<u8>>, Error> {
+        Ok(None)
+    }
+
     async fn write_secret(&self, pod_uid: &str, name: &str, bytes: Vec<u8>) -> Result<(), Error> {
         self.pods.lock().entry(pod_uid.to_owned()).or_default().secrets.insert(name.to_owned(), bytes);
         Ok(())
@@ -101,11 +106,6 @@ impl Volumes for HollowVolumes {
 
     async fn read_secret(&self, pod_uid: &str, name: &str) -> Result<Option<Vec<u8>>, Error> {
         Ok(self.pods.lock().get(pod_uid).and_then(|pod| pod.secrets.get(name).cloned()))
-    }
-
-    /// Simulated containers write no files.
-    async fn read_file(&self, _: &Path, _: &Path, _: u64) -> Result<Option<Vec<u8>>, Error> {
-        Ok(None)
     }
 
     async fn sub_path(&self, _: &str, part: &SubPath) -> Result<PathBuf, Error> {

@@ -187,10 +187,10 @@ fn own(out: &mut Vec<Mount>, source: PathBuf, destination: &str) {
             read_only_below: false,
             propagation,
             empty_dir: false,
+            image: None,
             relabel,
             // All containers of the pod mount its files, whatever their SELinux levels.
             relabel_shared: is_file,
-            image: None,
         });
     }
 }

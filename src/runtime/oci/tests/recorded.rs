@@ -92,9 +92,9 @@ fn mount(destination: &str, propagation: MountPropagation) -> Mount {
         read_only: false,
         read_only_below: false,
         empty_dir: false,
+        image: None,
         relabel: false,
         relabel_shared: false,
-        image: None,
         propagation,
     }
 }

@@ -30,9 +30,9 @@ fn mounts(root: &Path, volumes: &[&str], pod_mount: Option<(&str, bool)>) -> Vec
         read_only_below: false,
         propagation: MountPropagation::Private,
         empty_dir,
+        image: None,
         relabel: false,
         relabel_shared: false,
-        image: None,
     };
     let mut mounts: Vec<_> = pod_mount.into_iter().map(mount).collect();
     let image = ImageConfig { volumes: volumes.iter().map(|path| (*path).to_owned()).collect(), ..Default::default() };
