@@ -3,11 +3,10 @@
 //! The body is one gzip member (RFC 1952). Each chunk is deflated alone and ends with a sync flush, so the client can read
 //! it at once and an idle watch holds no compressor.
 
-use std::io::{self, Write as _};
+use std::io;
 
 use bytes::Bytes;
-use flate2::write::DeflateEncoder;
-use flate2::{Compression, Crc};
+use flate2::{Compress, Compression, Crc, FlushCompress};
 use futures::{Stream, StreamExt as _};
 use http_body_util::BodyExt as _;
 
@@ -50,8 +49,15 @@ fn deflate(chunk: &[u8]) -> io::Result<Vec<u8>> {
         let parts: [&[u8]; 5] = [&[0], &length.to_le_bytes(), &(!length).to_le_bytes(), chunk, &SYNC_BLOCK];
         return Ok(parts.concat());
     }
-    let mut encoder = DeflateEncoder::new(Vec::new(), Compression::fast());
-    encoder.write_all(chunk)?;
-    encoder.flush()?;
-    Ok(std::mem::take(encoder.get_mut()))
+    // A flush is complete only if it leaves room in the output. `DeflateEncoder::flush` does not check that.
+    let mut deflater = Compress::new(Compression::fast(), false);
+    let mut output = Vec::new();
+    loop {
+        output.reserve(chunk.len() + chunk.len() / 8 + 64);
+        let read = usize::try_from(deflater.total_in()).map_err(io::Error::other)?;
+        deflater.compress_vec(chunk.get(read..).unwrap_or_default(), &mut output, FlushCompress::Sync)?;
+        if output.len() < output.capacity() {
+            return Ok(output);
+        }
+    }
 }

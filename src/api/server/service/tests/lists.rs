@@ -106,8 +106,19 @@ async fn streaming_list_is_compressed_without_delaying_events() {
 
     let mut body = response.into_body();
     let mut decoder = flate2::write::GzDecoder::new(Vec::new());
-    for (name, size) in [("a", 100_000), ("b", 1), ("c", 100_000)] {
-        let data = json!({ "k": "x".repeat(size) });
+    // Text that barely compresses fills the compressor's output buffer.
+    let noise = |size| {
+        let states = std::iter::successors(Some(1_u32), |state| Some(state.wrapping_mul(747_796_405).wrapping_add(1)));
+        states.take(size).map(|state| char::from(b'a' + state.to_be_bytes()[0] % 26)).collect::<String>()
+    };
+    for (name, text, max_bytes) in [
+        ("a", "x".repeat(100_000), 10_000),
+        ("b", "x".to_owned(), 10_000),
+        ("c", noise(50_000), 60_000),
+        ("d", noise(200_000), 230_000),
+        ("e", "x".repeat(100_000), 10_000),
+    ] {
+        let data = json!({ "k": text });
         api.ok("POST", PATH, json!({ "metadata": { "name": name }, "data": data })).await;
         let mut received = 0;
         while !decoder.get_ref().ends_with(b"\n") {
@@ -117,7 +128,7 @@ async fn streaming_list_is_compressed_without_delaying_events() {
             std::io::Write::flush(&mut decoder).unwrap();
         }
         let event: Value = serde_json::from_slice(&std::mem::take(decoder.get_mut())).unwrap();
-        assert!(event["object"]["data"] == data && received < 10_000, "{name}: {received} bytes");
+        assert!(event["object"]["data"] == data && received < max_bytes, "{name}: {received} bytes");
     }
     api.service.stop.cancel();
     std::io::Write::write_all(&mut decoder, &body.collect().await.unwrap().to_bytes()).unwrap();
