@@ -11,6 +11,7 @@ use shoal_kube::json::{list, text};
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
 use shoal_model::ObjectKey;
+use shoal_plan::pod::resize::POD_LEVEL_FEATURE;
 
 /// The admission plugin.
 pub struct EphemeralContainers;
@@ -40,8 +41,9 @@ impl Admission for EphemeralContainers {
         }
         let name = text(pod, "/spec/nodeName");
         let Some(record) = request.store.get(&ObjectKey::new(id::NODES, "", name)) else { return Ok(()) };
-        // The releases that declare no features ignore the container. It would start at the node's upgrade.
-        if list(&parse(&record.value)?, "/status/declaredFeatures").is_empty() {
+        // Both features came in one version. An earlier node ignores the container, which would start at its upgrade.
+        let node = parse(&record.value)?;
+        if !list(&node, "/status/declaredFeatures").iter().any(|feature| feature == POD_LEVEL_FEATURE) {
             let reason = format!("node {name:?} does not support ephemeral containers; upgrade it first");
             return Err(request.forbidden(pod, &reason));
         }
