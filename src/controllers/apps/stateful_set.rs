@@ -207,19 +207,26 @@ impl Members<'_> {
         false
     }
 
-    /// Deletes pods of an old revision, highest first, while fewer than `maxUnavailable` pods are unavailable. An
-    /// unavailable pod is always deleted; an ordered set gets here only if it has none.
+    /// Deletes pods of an old revision, highest first, while fewer than `maxUnavailable` pods are unavailable.
+    ///
+    /// An unavailable pod is replaced even beyond that limit, since the update may be its repair. At most `maxUnavailable`
+    /// replacements are in progress, so a broken revision cannot take over pods that were unavailable only briefly.
     fn roll(&self, plan: &mut Plan) {
         let Some(partition) = self.partition() else { return };
-        let wanted = self.wanted();
+        let (wanted, limit) = (self.wanted(), self.max_unavailable());
         let available = self.pods.range(wanted.clone()).filter(|(_, pod)| self.is_available(pod, plan)).count();
-        let mut budget = self.max_unavailable().saturating_sub(wanted.len() - available);
+        let mut disruptions = limit.saturating_sub(wanted.len() - available);
         let pods = (partition..wanted.end).rev().filter_map(|ordinal| self.pods.get(&ordinal));
-        for pod in pods.filter(|pod| !self.newest.made(&pod.object)).take(write::BURST) {
-            if !self.is_available(pod, plan) {
-                self.delete(pod, plan);
-            } else if budget > 0 {
-                budget -= 1;
+        let (old, others): (Vec<_>, Vec<_>) =
+            pods.partition(|pod| !self.newest.made(&pod.object) && !pod.object.is_terminating());
+        let updated = others.iter().filter(|pod| self.is_available(pod, plan)).count();
+        let in_progress = (partition..wanted.end).len() - old.len() - updated;
+        let mut replacements = limit.saturating_sub(in_progress).min(write::BURST);
+        for pod in old {
+            let is_disruption = self.is_available(pod, plan);
+            if replacements > 0 && (disruptions > 0 || !is_disruption) {
+                disruptions -= usize::from(is_disruption);
+                replacements -= 1;
                 self.delete(pod, plan);
             }
         }

@@ -70,6 +70,22 @@ fn update_replaces_up_to_max_unavailable_pods_at_once() {
 }
 
 #[test]
+fn parallel_update_replaces_unavailable_pods_first_and_one_at_a_time() {
+    let (mut cluster, key) = running(json!({ "podManagementPolicy": "Parallel" }));
+    cluster.set_ready(&pod_key("db-0"), false);
+    cluster.set_image(&key, "v2");
+    assert_eq!(cluster.pod_writes(), "-db-0 +db-0");
+
+    cluster.set_ready(&pod_key("db-1"), false);
+    cluster.set_ready(&pod_key("db-2"), false);
+    cluster.after(0);
+    assert_eq!(cluster.pod_writes(), "", "the new revision is not available yet");
+
+    cluster.start_all();
+    assert_eq!(cluster.pod_writes(), "-db-2 +db-2 -db-1 +db-1");
+}
+
+#[test]
 fn on_delete_replaces_nothing_and_history_is_bounded_and_reused() {
     let (mut cluster, key) = running(json!({ "updateStrategy": { "type": "OnDelete" }, "revisionHistoryLimit": 1 }));
     ["v2", "v3", "v4", "v3"].iter().for_each(|image| cluster.set_image(&key, image));
