@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
 
 use super::action::PodAction;
 use super::backoff::Backoff;
-use super::containers::{self, ContainerSlot};
+use super::containers::{self, ContainerSlot, Role};
 use super::observed::{ContainerView, Observed};
 
 /// The label in which a runtime keeps a container's image as the pod spelled it. Earlier releases did not set it.
@@ -34,11 +34,28 @@ impl ContainerView {
         // The image of a container without the label is unknown, and an upgrade must not restart it.
         if self.current.is_some() && self.image_reference.is_none() {
             self.image_reference.clone_from(&slot.container.image);
+            self.restarts_for_image = reported.is_some_and(|reported| self.shows_image_change(slot, reported));
+            return;
         }
         // The previous process may have stopped the container without creating the next one.
         let state = reported.and_then(|reported| reported.state.as_ref());
         let has_completed = state.is_some_and(|state| state.terminated.is_some());
         self.restarts_for_image = !has_completed && self.exited().is_some() && containers::has_new_image(slot, self);
+    }
+
+    /// Whether the stored status shows that the container has exited to be replaced, and not on its own.
+    fn shows_image_change(&self, slot: &ContainerSlot<'_>, reported: &ContainerStatus) -> bool {
+        let (Some(end), Some(state)) = (self.exited(), &reported.state) else { return false };
+        if !matches!(slot.role, Role::Main | Role::Sidecar) {
+            return false;
+        }
+        let id = Some(&end.printed_id);
+        if state.running.is_some() {
+            return reported.container_id.as_ref() == id && Some(&reported.image) != slot.container.image.as_ref();
+        }
+        let last = reported.last_state.as_ref().and_then(|last| last.terminated.as_ref());
+        state.waiting.as_ref().is_some_and(|waiting| waiting.reason.as_deref() != Some("CrashLoopBackOff"))
+            && last.is_some_and(|last| last.container_id.as_ref() == id)
     }
 }
 

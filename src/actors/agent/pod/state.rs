@@ -112,6 +112,7 @@ impl PodState {
         let site = self.site();
         if was_started && super::pod_level::is_unenforced(&site).await {
             self.observed.resize.ignores_pod_level = true;
+            self.observed.resize.inherited_from.clear();
             pod::pod_level::replace(Arc::make_mut(&mut self.pod), None);
             self.tell(vec![super::pod_level::unenforced_event()]);
         }

@@ -81,9 +81,8 @@ async fn image_change_ends_the_back_off_of_the_previous_image() {
     assert_eq!(bench.line("web"), "Running ready=True restarts=0 running");
 }
 
-#[tokio::test(start_paused = true)]
-async fn image_change_before_an_upgrade_restarts_no_adopted_container() {
-    let mut bench = start(json!({ "image": "app:1" }), json!({})).await;
+/// Stops the node, and replaces its container with one that an earlier release would have created.
+async fn halt_without_label(bench: &mut Bench) {
     bench.halt().await;
     let mut spec = bench.machine.specs().pop().unwrap();
     assert_eq!(spec.labels.remove(IMAGE_LABEL).as_deref(), Some("app:1"));
@@ -91,6 +90,38 @@ async fn image_change_before_an_upgrade_restarts_no_adopted_container() {
     runtime.remove(&spec.id).await.unwrap();
     runtime.create(&spec).await.unwrap();
     runtime.start(&spec.id).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn image_change_of_an_earlier_release_survives_a_restart_of_the_node() {
+    // The node stops while the container terminates, or while the new image is missing.
+    for seconds in [1, 20] {
+        let env = json!([{ "name": "HOLLOW_TERM_MS", "value": "5000" }]);
+        let mut bench = Bench::start().await;
+        bench.parts.runtime.pull("app:1", None).await.unwrap();
+        let container = json!({ "image": "app:1", "imagePullPolicy": "Never", "env": env });
+        bench.api.put(key("web"), pod("web", container, json!({ "restartPolicy": "Never" })));
+        bench.pass(5).await;
+        halt_without_label(&mut bench).await;
+        bench.boot().await;
+        bench.pass(5).await;
+        set_image(&bench, "containers", "app:2");
+        bench.pass(seconds).await;
+        bench.halt().await;
+        bench.pass(10).await;
+        assert_eq!(bench.running(), 0);
+        bench.parts.runtime.pull("app:2", None).await.unwrap();
+        bench.boot().await;
+        bench.pass(5).await;
+        assert_eq!(bench.line("web"), "Running ready=True restarts=1 running", "after {seconds} s");
+        assert_eq!(image(&bench, "containerStatuses"), "app:2 1");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn image_change_before_an_upgrade_restarts_no_adopted_container() {
+    let mut bench = start(json!({ "image": "app:1" }), json!({})).await;
+    halt_without_label(&mut bench).await;
     set_image(&bench, "containers", "app:2");
     bench.boot().await;
     bench.pass(60).await;
