@@ -76,8 +76,10 @@ impl Assigner {
         let selinux_level = match stored {
             _ if !takes_labels => None,
             Some(stored) => stored.assigned.selinux_level,
-            None if self.has_selinux && selinux::is_enforcing() && self.check_selinux().is_ok() => {
-                Some(self.level(spec))
+            None if self.has_selinux && self.settings.selinux && selinux::is_enforcing() && selinux::has_module() => {
+                // The assignment is final, so a runtime that is restarting must not leave the pod unconfined.
+                let launcher = (self.find_launcher)().map_err(Error::System)?;
+                selinux::check_policy(launcher).is_ok().then(|| self.level(spec))
             }
             None => None,
         };

@@ -55,11 +55,18 @@ pub fn contexts() -> Result<ContainerContexts, String> {
     ContainerContexts::parse(&read(&path)?).ok_or_else(|| format!("{} lacks `process` or `file`", path.display()))
 }
 
+/// Whether Shoal's policy module is installed.
+pub(crate) fn has_module() -> bool {
+    transact("context", MODULE_LABEL).is_ok()
+}
+
 /// Checks that the process `launcher` may start confined containers, and that they may write their logs. Otherwise labels
 /// would break pods that run without them.
 pub(crate) fn check_policy(launcher: i32) -> Result<(), String> {
     // Confined pods lose access to most `hostPath` volumes, so an upgrade alone must not turn labels on.
-    transact("context", MODULE_LABEL).map_err(|_| "Shoal's SELinux policy module is not installed".to_owned())?;
+    if !has_module() {
+        return Err("Shoal's SELinux policy module is not installed".to_owned());
+    }
     let container = contexts()?.process.label();
     let launcher = fs::read_to_string(format!("/proc/{launcher}/attr/current"));
     let launcher = launcher.map_err(|error| format!("failed to read the runtime's label: {error}"))?;
