@@ -120,7 +120,8 @@ impl HistoryRecorder {
 
     fn workload_of(&self, pod: &PodSample) -> Option<String> {
         let object = self.objects.get(&ObjectKey::new(id::PODS, &pod.namespace, &pod.name))?.object();
-        (object.is_readable() && shoal_plan::pod::static_pod::runtime_uid(&object) == pod.uid).then(|| workload_name(&object))
+        (object.is_readable() && shoal_plan::pod::static_pod::runtime_uid(&object) == pod.uid)
+            .then(|| workload_name(&object))
     }
 }
 

@@ -59,7 +59,9 @@ fn families(text: &str) -> BTreeMap<String, Family> {
         merged.insert(name, family);
     }
     // Every built-in kind has an effect, so this has no sample.
-    merged.entry("shoal_objects_without_effect".into()).and_modify(|family| _ = family.labels.insert("resource".into()));
+    merged
+        .entry("shoal_objects_without_effect".into())
+        .and_modify(|family| _ = family.labels.insert("resource".into()));
     add_cadvisor_labels(&mut merged);
     merged
 }

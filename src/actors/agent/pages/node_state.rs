@@ -17,8 +17,9 @@ use shoal_runtime::{ContainerState, Phase};
 pub fn pods(own: &OwnPods) -> Result<String, Status> {
     let listed = own.objects.list(&Scope::resource(id::PODS, None));
     let (records, _) = listed.map_err(|error| Status::internal(format!("failed to list pods: {error}")))?;
-    let records =
-        records.iter().filter(|record| own.is_mirror(record) || own.decode(record).is_some_and(|pod| pod.is_readable()));
+    let records = records
+        .iter()
+        .filter(|record| own.is_mirror(record) || own.decode(record).is_some_and(|pod| pod.is_readable()));
     let items: Vec<_> = records.map(|record| String::from_utf8_lossy(&record.value)).collect();
     Ok(pod_list(&items.join(",")))
 }
