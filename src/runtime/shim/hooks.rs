@@ -10,6 +10,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 use nix::sys::memfd::{MFdFlags, memfd_create};
+use nix::sys::signal::{SigHandler, Signal, signal};
 use serde_json::Value;
 
 use super::wire::Start;
@@ -34,6 +35,7 @@ impl HookErrors {
         if !start.has_hooks {
             return Self::default();
         }
+        survive_broken_pipes();
         let runtime = memfd_create(c"hooks", MFdFlags::MFD_CLOEXEC).ok().map(File::from);
         let read_end = |pipe: &OwnedFd| {
             let path = format!("/proc/self/fd/{}", pipe.as_raw_fd());
@@ -69,6 +71,15 @@ impl HookErrors {
         }
         format!("{error}; CDI hooks: {programs}; stderr: {:?}", String::from_utf8_lossy(&bytes).trim())
     }
+}
+
+/// `libcontainer` writes the container's state to each hook, which may exit without reading it.
+///
+/// Unlike an ignored signal, a handler does not survive `execve`, so the container's program still gets the default action.
+fn survive_broken_pipes() {
+    extern "C" fn do_nothing(_: nix::libc::c_int) {}
+    // SAFETY: the handler is empty.
+    let _ = unsafe { signal(Signal::SIGPIPE, SigHandler::Handler(do_nothing)) };
 }
 
 /// The host's directories to add to the empty root, or `None` to stay in the host's root. `pod` is the pod's directory.
