@@ -366,6 +366,11 @@ async fn mounts_and_read_only_roots_hold(bed: &Bed) {
 async fn memory_limits_kill(bed: &Bed) {
     let mut spec = shell(bed, "memory", "dd if=/dev/zero of=/dev/null bs=100M count=1");
     spec.command = ["dd", "if=/dev/zero", "of=/dev/null", "bs=100M", "count=1"].map(str::to_owned).to_vec();
+    if bed.runtime.name() == "cri" {
+        // containerd's CRI plugin misses an OOM kill at the very start or end of a container.
+        let script = "sleep 2; dd if=/dev/zero of=/dev/null bs=100M count=1; code=$?; sleep 2; exit $code";
+        spec = shell(bed, "memory", script);
+    }
     spec.resources = Resources { memory_limit_bytes: 16 << 20, cpu_limit_millis: 500, ..Resources::default() };
     let (exit, _) = output(bed, &spec).await;
     assert_eq!((exit.code, exit.oom_killed), (137, true));

@@ -173,7 +173,8 @@ fn cri_node_runs_pods_and_adopts_them_beside_another_client() {
     until("the NetworkPolicy", &String::new(), || through_service(&node));
 
     node.down();
-    assert_eq!(processes(&node, "/"), [0; 0]);
+    // The edge process is listed until init has reaped it.
+    until("the node's processes", &Vec::new(), || processes(&node, "/"));
     for directory in [&settings.cni_config_dir, &settings.cni_plugin_dir] {
         assert_eq!(fs::read_dir(directory).unwrap().count(), 0, "{}", directory.display());
     }
