@@ -101,19 +101,24 @@ async def kube_scheduler(binary: str, server: Node) -> AsyncIterator[Node]:
             await process.wait()
 
 
-async def create_all(server: Node, path: str, bodies: list[Object]) -> None:
-    async def create(part: list[Object]) -> None:
-        connection = await server.connect()
+async def create_over(connections: list[Connection], path: str, bodies: list[Object]) -> None:
+    async def create(connection: Connection, part: list[Object]) -> None:
         for body in part:
             await connection.expect(201, "POST", path, compact(body))
+
+    await asyncio.gather(*(create(one, bodies[first :: len(connections)]) for first, one in enumerate(connections)))
+
+
+async def create_all(server: Node, path: str, bodies: list[Object]) -> None:
+    connections = [await server.connect() for _ in range(CONNECTIONS)]
+    await create_over(connections, path, bodies)
+    for connection in connections:
         connection.writer.close()
 
-    await asyncio.gather(*(create(bodies[first::CONNECTIONS]) for first in range(CONNECTIONS)))
 
-
-async def watch_bound_pods(server: Node) -> Connection:
+async def watch_pods(server: Node, selector: str) -> Connection:
     watch = await server.connect()
-    query = "watch=1&resourceVersion=0&fieldSelector=spec.nodeName!="
+    query = f"watch=1&resourceVersion=0&fieldSelector={selector}"
     watch.writer.write(f"GET {PODS}?{query} HTTP/1.1\r\nhost: shoal\r\n\r\n".encode())
     head = await watch.reader.readuntil(b"\r\n\r\n")
     if not head.startswith(b"HTTP/1.1 200"):
@@ -127,7 +132,7 @@ async def until_added(watch: Connection, count: int) -> None:
     while count > 0:
         size = int(await watch.reader.readline(), 16)
         if size == 0:
-            raise RuntimeError(f"the watch ended with {count} pods unbound, after {events[-1:]}")
+            raise RuntimeError(f"the watch ended with {count} pods missing, after {events[-1:]}")
         *events, rest = (rest + (await watch.reader.readexactly(size + 2))[:-2]).split(b"\n")
         count -= sum(b'"type":"ADDED"' in event for event in events)
 
@@ -160,7 +165,7 @@ async def claims_per_second(server: Node, scheduler: Node, nodes: int, claims: i
         # kube-scheduler backs off for up to 10 s after a failed attempt.
         await asyncio.sleep(10)
         await scheduler.settled_cpu()
-        watch = await watch_bound_pods(server)
+        watch = await watch_pods(server, "spec.nodeName!=")
         connection = await server.connect()
         spec = {"selectors": [{"cel": {"expression": f'device.driver == "{DRIVER}"'}}]}
         start = time.monotonic()

@@ -19,7 +19,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -137,17 +137,29 @@ async def compare(binary: str, data: Path) -> None:
         print(f"{name:<26}{cells} {cost.log_entries:>8} {cost.log_bytes:>8}")
 
 
-def main(binary: str) -> None:
+def isolate_network() -> None:
+    """Moves this process into a network namespace with one address and no route out."""
     if ctypes.CDLL(None).unshare(CLONE_NEWNET):
         sys.exit("this benchmark needs root")
     links = "link set lo up\nlink add lan up type bridge\naddress add 192.0.2.1/24 dev lan\nroute add default via 192.0.2.254\n"
     subprocess.run(["ip", "-batch", "-"], input=links, text=True, check=True)
+
+
+@contextlib.contextmanager
+def data_directory(binary: str) -> Iterator[Path]:
+    """A temporary data directory. Its containers are removed with it."""
     with tempfile.TemporaryDirectory() as directory:
         data = Path(directory) / "data"
         try:
-            asyncio.run(compare(binary, data))
+            yield data
         finally:
             subprocess.run([binary, "down", "--data", str(data)], stdout=subprocess.DEVNULL, check=True, timeout=300)
+
+
+def main(binary: str) -> None:
+    isolate_network()
+    with data_directory(binary) as data:
+        asyncio.run(compare(binary, data))
 
 
 if __name__ == "__main__":
