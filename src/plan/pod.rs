@@ -43,6 +43,7 @@ pub mod record;
 pub mod recursive_read_only;
 pub mod resize;
 pub mod resources;
+pub mod restart_all;
 pub mod runtime_spec;
 pub mod sandbox_security;
 pub mod security;

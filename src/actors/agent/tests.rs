@@ -14,6 +14,7 @@ mod pages;
 mod pod_level;
 mod pressure;
 mod resize;
+mod restart_rules;
 mod restore;
 mod sampler;
 mod stale_state;

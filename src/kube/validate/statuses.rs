@@ -177,6 +177,11 @@ fn not_negative(number: &Field, found: &mut Causes) {
 
 /// A container that has ended for good has ended.
 fn ends_stay(before: &Field, after: &Field, spec: &Field, containers: &str, found: &mut Causes) {
+    let all = ["/initContainers", "/containers"].into_iter().flat_map(|list| json::list(spec.value(), list));
+    let mut rules = all.flat_map(|container| json::list(container, "/restartPolicyRules"));
+    if rules.any(|rule| json::text(rule, "/action") == "RestartAllContainers") {
+        return;
+    }
     let running = after.items().filter(|new| !new.get("state").get("terminated").is_set());
     let running: BTreeSet<&str> = running.map(|new| new.get("name").text()).collect();
     let specs: BTreeMap<&str, &Value> =

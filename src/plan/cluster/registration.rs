@@ -288,7 +288,9 @@ fn status(facts: &NodeFacts) -> Map<String, Value> {
         "capacity": capacity,
         "allocatable": allocatable(facts, &capacity),
         "conditions": conditions(facts),
-        "declaredFeatures": [crate::pod::resize::POD_LEVEL_FEATURE, crate::pod::resize::NODE_FEATURE],
+        "declaredFeatures": [
+            crate::pod::resize::POD_LEVEL_FEATURE, crate::pod::resize::NODE_FEATURE, crate::pod::restart_all::NODE_FEATURE,
+        ],
         "images": images(facts),
         "nodeInfo": {
             "architecture": facts.architecture, "bootID": facts.boot_id,

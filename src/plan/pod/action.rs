@@ -93,6 +93,8 @@ pub enum PodAction {
     },
     /// Note that the pod's end begins. Done as soon as it has begun.
     BeginEnd,
+    /// Note that all containers restart. Done as soon as it has begun.
+    BeginRestartOfAll,
     /// Wait until no service leads anybody to the pod.
     LeaveServices,
     /// Note that a container waits for its next try. Done as soon as it has begun.
@@ -271,7 +273,7 @@ impl PodAction {
         if let Self::ImageVolume { step, .. } = self {
             return *step == ImageVolumeStep::ReportBackoff;
         }
-        matches!(self, Self::BeginStop { .. } | Self::BeginEnd | Self::TellBackoff { .. })
+        matches!(self, Self::BeginStop { .. } | Self::BeginEnd | Self::BeginRestartOfAll | Self::TellBackoff { .. })
     }
 
     /// Whether it makes something that the pod's end must take away: the end waits for it.

@@ -62,6 +62,7 @@ pub fn adopt(pod: &Pod, mut found: Vec<Found>, sandbox: bool, now: Timestamp) ->
             view.resume(reported);
         }
     }
+    observed.resume_restart_of_all(pod);
     if !sandbox && observed.containers.values().any(|view| view.current.is_some()) {
         observed.sandbox_gone(pod, now);
     }

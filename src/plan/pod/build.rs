@@ -5,7 +5,7 @@ use k8s_openapi::api::core::v1::Pod;
 use super::action::{PodAction, Wake};
 use super::containers::{self, ContainerSlot, Role};
 use super::observed::{ContainerView, IncarnationPhase, Observed, Part};
-use super::{disk, volumes};
+use super::{disk, restart_all, volumes};
 use shoal_model::Timestamp;
 
 /// What a living pod needs next.
@@ -13,7 +13,8 @@ pub fn actions(pod: &Pod, observed: &Observed, now: Timestamp, wake: &mut Wake) 
     let mut out = Vec::new();
     let ready = foundation(pod, observed, now, wake, &mut out);
     disk::measure(pod, observed, now, wake, &mut out);
-    let active = active_slots(pod, observed);
+    let is_stopping = restart_all::stop(pod, observed, now, wake, &mut out);
+    let active = if is_stopping { Vec::new() } else { active_slots(pod, observed) };
     for slot in &active {
         containers::image(pod, slot, observed.view(slot.name()), now, wake, &mut out);
     }

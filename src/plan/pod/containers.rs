@@ -94,13 +94,17 @@ impl RestartPolicy {
 
 /// Whether a container that ended with `code` runs again: its own rules are asked first, then its policy.
 pub fn runs_again(pod: &Pod, slot: &ContainerSlot<'_>, code: i32) -> bool {
+    rule_action(slot, code).is_some() || RestartPolicy::of_slot(pod, slot).restarts(code)
+}
+
+/// The action of the first of the container's `restartPolicyRules` that matches the exit code.
+pub fn rule_action<'a>(slot: &ContainerSlot<'a>, code: i32) -> Option<&'a str> {
     let named = |codes: &ContainerRestartRuleOnExitCodes| {
         let listed = codes.values.as_ref().is_some_and(|values| values.contains(&code));
         listed == (codes.operator == "In")
     };
     let mut rules = slot.container.restart_policy_rules.iter().flatten();
-    let restarts = rules.any(|rule| rule.action == "Restart" && rule.exit_codes.as_ref().is_some_and(named));
-    restarts || RestartPolicy::of_slot(pod, slot).restarts(code)
+    rules.find(|rule| rule.exit_codes.as_ref().is_some_and(named)).map(|rule| rule.action.as_str())
 }
 
 /// Containers in starting order.
@@ -144,9 +148,9 @@ pub fn find<'a>(pod: &'a Pod, name: &str) -> Option<ContainerSlot<'a>> {
     slots(pod).find(|slot| slot.name() == name)
 }
 
-/// Whether the newest incarnation ended with 0.
+/// Whether the newest incarnation ended with 0, and the pod has not restarted since.
 pub fn succeeded(view: &ContainerView) -> bool {
-    view.exited().is_some_and(|end| end.code == 0)
+    !view.restarts_with_pod && view.exited().is_some_and(|end| end.code == 0)
 }
 
 /// Whether it runs, its hook is over and its startup probe has passed.
@@ -185,7 +189,7 @@ pub fn wanted(pod: &Pod, slot: &ContainerSlot<'_>, view: &ContainerView) -> Star
     if view.is_replaced() {
         return StartDecision::Now;
     }
-    if !runs_again(pod, slot, end.code) {
+    if !view.restarts_with_pod && !runs_again(pod, slot, end.code) {
         return StartDecision::No;
     }
     view.backoff.until(end.finished_at).map_or(StartDecision::Now, StartDecision::At)

@@ -35,7 +35,7 @@ pub struct Observed {
     pub sandbox: Part,
     /// Failures to take something away.
     pub removal: Backoff,
-    /// Its containers were lost with their sandbox: init containers run again before any other.
+    /// Its containers were lost with their sandbox, or all restart: init containers run again before any other.
     pub begins_anew: bool,
     /// By name, init containers as well.
     pub containers: BTreeMap<String, ContainerView>,
@@ -123,6 +123,8 @@ pub struct ContainerView {
     pub restarts_for_resize: bool,
     /// A change of the image replaces the current incarnation in the same way.
     pub restarts_for_image: bool,
+    /// A restart of all containers replaces the current incarnation, regardless of the restart policy.
+    pub restarts_with_pod: bool,
     /// The image of the current incarnation, as the pod spelled it.
     pub image_reference: Option<String>,
     /// Incarnations before the last one, whose remains can be removed.
@@ -276,6 +278,7 @@ impl ContainerView {
         stop: None,
         restarts_for_resize: false,
         restarts_for_image: false,
+        restarts_with_pod: false,
         image_reference: None,
         removable: BTreeSet::new(),
         removal: Backoff::NEW,

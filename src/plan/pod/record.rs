@@ -19,7 +19,7 @@ impl Observed {
         }
         match action {
             PodAction::BeginEnd => self.ending_since = Some(now),
-
+            PodAction::BeginRestartOfAll => self.begin_restart_of_all(pod),
             PodAction::BeginStop { container, grace, message, .. } => {
                 let stop = Stop { since: now, grace: *grace, pre_stop: Hook::Waiting, asked_at: None, killed_at: None };
                 let view = self.view_mut(container);
@@ -32,7 +32,7 @@ impl Observed {
                 self.view_mut(container).backoff_told = Some(*attempt);
                 return vec![told_backoff(pod, container, image.as_deref())];
             }
-            PodAction::CreateContainer { container, .. } => {
+            PodAction::CreateContainer { container, .. } | PodAction::StartContainer { container, .. } => {
                 let is_main = containers::find(pod, container).is_some_and(|slot| slot.role == containers::Role::Main);
                 self.begins_anew &= !is_main;
                 self.view_mut(container).note_restart(now);

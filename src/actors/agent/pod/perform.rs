@@ -96,9 +96,11 @@ async fn act(site: &PodContext, action: &PodAction, myself: &ActorRef<PodMessage
             parts.tokens.forget(site.uid());
             done(parts.volumes.clean(site.uid()).await, "FailedKillPod")
         }
-        PodAction::BeginStop { .. } | PodAction::BeginEnd | PodAction::TellBackoff { .. } | PodAction::DeletePod => {
-            ActionOutcome::Done
-        }
+        PodAction::BeginStop { .. }
+        | PodAction::BeginEnd
+        | PodAction::BeginRestartOfAll
+        | PodAction::TellBackoff { .. }
+        | PodAction::DeletePod => ActionOutcome::Done,
     }
 }
 

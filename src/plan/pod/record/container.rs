@@ -115,6 +115,7 @@ impl ContainerView {
         self.stop = None;
         self.restarts_for_resize = false;
         self.restarts_for_image = false;
+        self.restarts_with_pod = false;
         self.image_reference = self.image.as_ref().map(|image| image.reference.clone());
         self.probes.clear();
     }

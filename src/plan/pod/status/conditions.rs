@@ -6,6 +6,7 @@ use serde_json::Value;
 use super::super::containers::{self, Role};
 use super::super::observed::{Observed, Part};
 use super::super::resize::state::{IN_PROGRESS, PENDING};
+use super::super::restart_all;
 use super::super::shutdown::{TERMINATED, TERMINATED_MESSAGE};
 use super::time;
 use shoal_kube::json::text;
@@ -17,6 +18,9 @@ const OWN: [&str; 5] = ["PodReadyToStartContainers", "Initialized", "Ready", "Co
 /// Conditions that the node owns and that exist only during a resize.
 pub const RESIZE: [&str; 2] = [PENDING, IN_PROGRESS];
 
+/// Condition that the node owns, in pods with the restart action `RestartAllContainers`.
+const RESTARTING: &str = "AllContainersRestarting";
+
 /// Condition of a pod that was ended for the sake of others.
 const DISRUPTED: &str = "DisruptionTarget";
 /// Its reason where the node has ended the pod.
@@ -25,7 +29,11 @@ const BY_NODE: &str = "TerminationByKubelet";
 /// Whether the node says this condition.
 pub fn is_own(condition: &Value) -> bool {
     let name = text(condition, "/type");
-    OWN.contains(&name) || RESIZE.contains(&name) || (name == DISRUPTED && text(condition, "/reason") == BY_NODE)
+    is_always_own(name) || (name == DISRUPTED && text(condition, "/reason") == BY_NODE)
+}
+
+fn is_always_own(name: &str) -> bool {
+    OWN.contains(&name) || RESIZE.contains(&name) || name == RESTARTING
 }
 
 struct Verdict {
@@ -62,9 +70,13 @@ pub fn fill(status: &mut PodStatus, pod: &Pod, observed: &Observed, now: Timesta
         let known = before.iter().find(|condition| condition.type_ == name);
         verdict.condition(name, known, Some(generation), now)
     });
-    let is_own = |name: &str| OWN.contains(&name) || RESIZE.contains(&name) || (name == DISRUPTED && evicted.is_some());
+    let restarting = restart_all::is_possible(pod).then(|| {
+        let known = before.iter().find(|condition| condition.type_ == RESTARTING);
+        restarting(status, observed).condition(RESTARTING, known, pod.metadata.generation, now)
+    });
+    let is_own = |name: &str| is_always_own(name) || (name == DISRUPTED && evicted.is_some());
     let foreign: Vec<_> = theirs.iter().filter(|condition| !is_own(&condition.type_)).cloned().collect();
-    status.conditions = Some(own.chain(resize).chain(foreign).chain(evicted).collect());
+    status.conditions = Some(own.chain(restarting).chain(resize).chain(foreign).chain(evicted).collect());
 }
 
 /// The resize conditions that hold, each with the generation that it is about.
@@ -79,11 +91,23 @@ fn resize(observed: &Observed) -> impl Iterator<Item = (&'static str, Verdict, i
     pending.chain(progress)
 }
 
+fn restarting(status: &PodStatus, observed: &Observed) -> Verdict {
+    match status.phase.as_deref() {
+        Some("Succeeded") => Verdict::no("PodCompleted", String::new()),
+        Some("Failed") => Verdict::no("PodFailed", String::new()),
+        _ if observed.containers.values().any(|view| view.restarts_with_pod) => {
+            let message = "container exited with restart policy rule".to_owned();
+            Verdict { holds: true, reason: "RestartAllContainersStarted", message }
+        }
+        _ => Verdict::plain(false),
+    }
+}
+
 fn initialized(status: &PodStatus, pod: &Pod, observed: &Observed) -> Verdict {
     if status.phase.as_deref() == Some("Succeeded") {
         return Verdict { reason: "PodCompleted", ..Verdict::plain(true) };
     }
-    if containers::initialized(pod, observed) {
+    if containers::initialized(pod, observed) || restart_all::has_marked_app_container(pod, observed) {
         return Verdict::plain(true);
     }
     let waiting: Vec<&str> = containers::init_slots(pod)

@@ -128,6 +128,7 @@ fn again(
             let message = format!("back-off {delay} restarting failed container={name} pod={pod}");
             Some(waiting("CrashLoopBackOff", message))
         }
+        _ if view.restarts_with_pod => Some(waiting("RestartingAllContainers", String::new())),
         _ => None,
     }
 }

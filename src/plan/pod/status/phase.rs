@@ -2,16 +2,15 @@
 
 use k8s_openapi::api::core::v1::Pod;
 
-use super::super::containers::{self, ContainerSlot, RestartPolicy, Role};
+use super::super::containers::{self, ContainerSlot, Role, StartDecision};
 use super::super::observed::{ContainerView, IncarnationPhase, Observed};
 
 /// The phase, from the containers alone.
 pub fn compute(pod: &Pod, observed: &Observed) -> &'static str {
-    let policy = RestartPolicy::of_pod(pod);
     let initialized = containers::initialized(pod, observed);
     if !initialized {
-        let failed = containers::init_slots(pod).any(|slot| init_failed(&slot, observed.view(slot.name())));
-        return if failed && policy == RestartPolicy::Never { "Failed" } else { "Pending" };
+        let failed = containers::init_slots(pod).any(|slot| init_failed(pod, &slot, observed.view(slot.name())));
+        return if failed { "Failed" } else { "Pending" };
     }
     let mut counts = Counts::default();
     for slot in containers::main_slots(pod) {
@@ -35,8 +34,10 @@ pub fn of_ended(pod: &Pod, observed: &Observed) -> &'static str {
     }
 }
 
-fn init_failed(slot: &ContainerSlot<'_>, view: &ContainerView) -> bool {
-    slot.role == Role::Init && view.exited().is_some_and(|end| end.code != 0)
+fn init_failed(pod: &Pod, slot: &ContainerSlot<'_>, view: &ContainerView) -> bool {
+    slot.role == Role::Init
+        && view.exited().is_some_and(|end| end.code != 0)
+        && containers::wanted(pod, slot, view) == StartDecision::No
 }
 
 #[derive(Default)]
@@ -55,7 +56,7 @@ impl Counts {
                 &mut self.waiting
             }
             Some(IncarnationPhase::Running { .. }) => &mut self.running,
-            Some(IncarnationPhase::Exited(_)) if view.is_replaced() => &mut self.again,
+            Some(IncarnationPhase::Exited(_)) if view.is_replaced() || view.restarts_with_pod => &mut self.again,
             Some(IncarnationPhase::Exited(end)) if containers::runs_again(pod, slot, end.code) => &mut self.again,
             Some(IncarnationPhase::Exited(end)) if end.code == 0 => &mut self.succeeded,
             Some(IncarnationPhase::Exited(_)) => &mut self.failed,

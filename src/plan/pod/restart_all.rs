@@ -1,0 +1,103 @@
+//! The action `RestartAllContainers` of a container's `restartPolicyRules`.
+//!
+//! A matching exit marks every container that has run. The running ones are killed without a grace period or `preStop`
+//! hook, as under a kubelet. The pod then starts again from its first init container, with its sandbox and volumes.
+
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::Pod;
+
+use super::action::{EndSignal, PodAction, Wake};
+use super::containers::{self, ContainerSlot, Role};
+use super::observed::{ContainerView, Observed, Terminated};
+use shoal_model::Timestamp;
+
+/// The entry of a Node's `status.declaredFeatures` that the scheduler requires for pods with the action.
+pub const NODE_FEATURE: &str = "RestartAllContainersOnContainerExits";
+/// The name of the action.
+pub const ACTION: &str = "RestartAllContainers";
+/// A container that survives SIGKILL is sent another one after this long.
+const KILL_AGAIN_AFTER: Duration = Duration::from_secs(10);
+
+impl Observed {
+    /// Marks the containers that have run.
+    pub(super) fn begin_restart_of_all(&mut self, pod: &Pod) {
+        self.begins_anew = true;
+        for slot in containers::slots(pod) {
+            let view = self.view_mut(slot.name());
+            view.restarts_with_pod = start_time(view).is_some();
+        }
+    }
+
+    /// Continues a restart in which the previous node process had already replaced the container that caused it.
+    ///
+    /// The marks follow from the runtime's times, because a node without a quorum cannot store a status. A running
+    /// container is never marked here.
+    pub(super) fn resume_restart_of_all(&mut self, pod: &Pod) {
+        let cause = |slot: ContainerSlot<'_>| self.view(slot.name()).last.as_ref().filter(|end| is_cause(&slot, end));
+        let Some(since) = containers::slots(pod).filter_map(cause).map(|end| end.finished_at).max() else { return };
+        let (old, new): (Vec<_>, Vec<_>) = containers::slots(pod)
+            .filter_map(|slot| Some((slot, start_time(self.view(slot.name()))?)))
+            .partition(|(_, started_at)| *started_at < since);
+        if old.iter().any(|(slot, _)| self.view(slot.name()).is_running()) {
+            return;
+        }
+        self.begins_anew = new.iter().all(|(slot, _)| slot.role != Role::Main);
+        for (slot, _) in old {
+            self.view_mut(slot.name()).restarts_with_pod = self.begins_anew || slot.role == Role::Main;
+        }
+    }
+}
+
+/// Whether a container of the pod has a rule with the action.
+pub fn is_possible(pod: &Pod) -> bool {
+    let mut rules = containers::slots(pod).flat_map(|slot| slot.container.restart_policy_rules.iter().flatten());
+    rules.any(|rule| rule.action == ACTION)
+}
+
+/// Whether the app containers wait for a restart of all containers. Such a pod stays `Initialized`.
+pub fn has_marked_app_container(pod: &Pod, observed: &Observed) -> bool {
+    containers::main_slots(pod).any(|slot| observed.view(slot.name()).restarts_with_pod)
+}
+
+/// Begins a restart and kills its containers. Returns `true` while no container may start.
+pub(super) fn stop(pod: &Pod, observed: &Observed, now: Timestamp, wake: &mut Wake, out: &mut Vec<PodAction>) -> bool {
+    let is_due = containers::slots(pod).any(|slot| {
+        let view = observed.view(slot.name());
+        !view.restarts_with_pod && !view.is_replaced() && view.exited().is_some_and(|end| is_cause(&slot, end))
+    });
+    if is_due {
+        // A container that is starting now would miss the mark.
+        if !observed.in_flight.iter().any(|action| matches!(action, PodAction::StartContainer { .. })) {
+            out.push(PodAction::BeginRestartOfAll);
+        }
+        return true;
+    }
+    let mut is_stopping = false;
+    for (name, view) in observed.containers.iter().filter(|(_, view)| view.restarts_with_pod && view.is_running()) {
+        is_stopping = true;
+        out.extend(kill(name.clone(), view, now, wake));
+    }
+    is_stopping
+}
+
+fn kill(container: String, view: &ContainerView, now: Timestamp, wake: &mut Wake) -> Option<PodAction> {
+    let attempt = view.current.as_ref()?.attempt;
+    let Some(stop) = &view.stop else {
+        let message = format!("Stopping container {container} to restart all containers");
+        return Some(PodAction::BeginStop { container, attempt, grace: Duration::ZERO, message });
+    };
+    if let Some(at) = stop.killed_at.map(|at| at + KILL_AGAIN_AFTER).filter(|at| *at > now) {
+        wake.at(at);
+        return None;
+    }
+    Some(PodAction::Signal { container, attempt, signal: EndSignal::Kill })
+}
+
+fn is_cause(slot: &ContainerSlot<'_>, end: &Terminated) -> bool {
+    containers::rule_action(slot, end.code) == Some(ACTION)
+}
+
+fn start_time(view: &ContainerView) -> Option<Timestamp> {
+    view.running_since().or_else(|| view.exited().map(|end| end.started_at.unwrap_or(end.finished_at)))
+}
