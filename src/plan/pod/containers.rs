@@ -321,7 +321,9 @@ fn tend(
         out.extend(super::ending::stop(slot.container, view, attempt, None, now, wake));
         return;
     }
-    if let Some((grace, message)) = verdict(pod, slot, view) {
+    if let Some(at) = view.image_settles_at.filter(|at| *at > now) {
+        wake.at(at);
+    } else if let Some((grace, message)) = verdict(pod, slot, view) {
         out.push(PodAction::BeginStop { container, attempt, grace, message });
         return;
     }

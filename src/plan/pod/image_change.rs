@@ -3,22 +3,29 @@
 //! As under a kubelet, a running app container or sidecar is stopped and started again with the new image, whatever
 //! its restart policy is. A running init container finishes first, and a completed container stays completed.
 
+use std::time::Duration;
+
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
 
 use super::action::PodAction;
 use super::backoff::Backoff;
 use super::containers::{self, ContainerSlot, Role};
 use super::observed::{ContainerView, Observed};
+use shoal_model::Timestamp;
 
 /// The label in which a runtime keeps a container's image as the pod spelled it. Earlier releases did not set it.
 pub const IMAGE_LABEL: &str = "shoal.dev/image";
+/// How long a container keeps running after its image has changed. A kubelet needs about this long to report the stop, and
+/// clients that read the status right after their change rely on that, including a conformance test.
+const SETTLE_TIME: Duration = Duration::from_secs(1);
 
 impl Observed {
     /// Notes a new version of the pod. The failures of the previous image do not delay the new one.
-    pub fn note_images(&mut self, before: &Pod, pod: &Pod) {
+    pub fn note_images(&mut self, before: &Pod, pod: &Pod, now: Timestamp) {
         for (old, new) in containers::slots(before).zip(containers::slots(pod)) {
             if old.container.image != new.container.image {
                 let view = self.view_mut(new.name());
+                view.image_settles_at = Some(now + SETTLE_TIME);
                 view.failure = None;
                 view.backoff = Backoff::NEW;
                 view.image_backoff = Backoff::NEW;

@@ -123,6 +123,8 @@ pub struct ContainerView {
     pub restarts_for_resize: bool,
     /// A change of the image replaces the current incarnation in the same way.
     pub restarts_for_image: bool,
+    /// The time before which a changed image does not stop the current incarnation.
+    pub image_settles_at: Option<Timestamp>,
     /// A restart of all containers replaces the current incarnation, regardless of the restart policy.
     pub restarts_with_pod: bool,
     /// The image of the current incarnation, as the pod spelled it.
@@ -278,6 +280,7 @@ impl ContainerView {
         stop: None,
         restarts_for_resize: false,
         restarts_for_image: false,
+        image_settles_at: None,
         restarts_with_pod: false,
         image_reference: None,
         removable: BTreeSet::new(),

@@ -189,7 +189,7 @@ impl PodState {
         if old.labels != new.labels || old.annotations != new.annotations {
             self.observed.volumes_changed(&self.pod, pod::files::is_downward);
         }
-        self.observed.note_images(&before, &self.pod);
+        self.observed.note_images(&before, &self.pod, self.parts.clock.now());
         let mut events = self.observed.allocate(&before, &self.pod);
         let pending = self.allocation.as_ref().map(|allocation| allocation.pending.clone());
         events.extend(self.observed.note_pending(&desired, pending));

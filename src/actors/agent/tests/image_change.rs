@@ -49,11 +49,21 @@ async fn image_change_restarts_containers_and_sidecars_under_any_policy() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn image_change_leaves_the_pod_ready_for_a_second() {
+    let bench = start(json!({}), json!({})).await;
+    set_image(&bench, "containers", "app:2");
+    tokio::time::sleep(std::time::Duration::from_millis(900)).await;
+    assert_eq!(bench.line("web"), "Running ready=True restarts=0 running");
+    bench.pass(2).await;
+    assert_eq!(bench.line("web"), "Running ready=True restarts=1 running");
+}
+
+#[tokio::test(start_paused = true)]
 async fn image_change_survives_a_restart_of_the_node() {
     let slow = json!({ "image": "app:1", "env": [{ "name": "HOLLOW_TERM_MS", "value": "5000" }] });
     let mut bench = start(slow, json!({ "restartPolicy": "Never" })).await;
     set_image(&bench, "containers", "app:2");
-    bench.pass(1).await;
+    bench.pass(2).await;
     assert_eq!(image(&bench, "containerStatuses"), "app:1 0", "the status names the image that runs");
     bench.halt().await;
     bench.pass(10).await;
@@ -95,7 +105,7 @@ async fn halt_without_label(bench: &mut Bench) {
 #[tokio::test(start_paused = true)]
 async fn image_change_of_an_earlier_release_survives_a_restart_of_the_node() {
     // The node stops while the container terminates, or while the new image is missing.
-    for seconds in [1, 20] {
+    for seconds in [2, 20] {
         let env = json!([{ "name": "HOLLOW_TERM_MS", "value": "5000" }]);
         let mut bench = Bench::start().await;
         bench.parts.runtime.pull("app:1", None).await.unwrap();
