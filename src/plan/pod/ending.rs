@@ -162,6 +162,12 @@ pub fn stop(
         return vec![PodAction::Signal { container: name, attempt, signal: EndSignal::Kill }];
     }
     wake.at(kill_at);
+    if let Some(at) = stop.ask_again_at {
+        if now >= at {
+            return vec![PodAction::Signal { container: name, attempt, signal: EndSignal::Ask }];
+        }
+        wake.at(at);
+    }
     Vec::new()
 }
 

@@ -230,6 +230,8 @@ pub struct Stop {
     pub pre_stop: Hook,
     /// When it was asked to end.
     pub asked_at: Option<Timestamp>,
+    /// When the stop signal is sent again, if the runtime has failed to send it.
+    pub ask_again_at: Option<Timestamp>,
     /// When it was made to end.
     pub killed_at: Option<Timestamp>,
 }

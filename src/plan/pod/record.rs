@@ -5,7 +5,7 @@ mod container;
 
 use k8s_openapi::api::core::v1::Pod;
 
-use super::action::{ActionOutcome, PodAction, PodEvent};
+use super::action::{ActionOutcome, EndSignal, PodAction, PodEvent};
 use super::backoff::Backoff;
 use super::containers;
 use super::observed::{Hook, IncarnationPhase, Observed, Part, Stop, Terminated};
@@ -21,7 +21,14 @@ impl Observed {
             PodAction::BeginEnd => self.ending_since = Some(now),
             PodAction::BeginRestartOfAll => self.begin_restart_of_all(pod),
             PodAction::BeginStop { container, grace, message, .. } => {
-                let stop = Stop { since: now, grace: *grace, pre_stop: Hook::Waiting, asked_at: None, killed_at: None };
+                let stop = Stop {
+                    since: now,
+                    grace: *grace,
+                    pre_stop: Hook::Waiting,
+                    asked_at: None,
+                    ask_again_at: None,
+                    killed_at: None,
+                };
                 let view = self.view_mut(container);
                 view.stop = Some(stop);
                 view.restarts_for_image =
@@ -155,6 +162,10 @@ impl Observed {
             }
             (PodAction::Probe { container, attempt, kind }, ActionOutcome::Probed(result)) => {
                 self.view_mut(container).probed(pod, container, (*attempt, *kind), result)
+            }
+            (PodAction::Signal { container, signal: EndSignal::Ask, .. }, ActionOutcome::Failed(failure)) => {
+                self.view_mut(container).note_failed_stop_signal(now);
+                vec![PodEvent::about(container, true, failure.reason, failure.message)]
             }
             (PodAction::RemoveContainer { container, attempt }, outcome) => {
                 self.view_mut(container).removed(container, *attempt, outcome, now)

@@ -2,6 +2,7 @@
 
 mod dynamic_resources;
 mod life;
+mod stop_signal;
 mod volumes;
 
 use serde_json::{Value, json};

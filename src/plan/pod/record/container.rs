@@ -1,5 +1,7 @@
 //! What actions change of one container.
 
+use std::time::Duration;
+
 use k8s_openapi::api::core::v1::Pod;
 
 use crate::pod::action::{ActionOutcome, EndSignal, HookKind, PodEvent};
@@ -10,6 +12,8 @@ use shoal_model::Timestamp;
 
 /// Exit code of a container that could not be started (as containerd reports it).
 const START_ERROR: i32 = 128;
+/// The pause before a stop signal that the runtime failed to send is repeated. The grace period limits the retries.
+const ASK_AGAIN_AFTER: Duration = Duration::from_secs(2);
 
 impl ContainerView {
     /// A new incarnation is made: the back-off grows where it follows another.
@@ -22,8 +26,15 @@ impl ContainerView {
     pub(super) fn note_signal(&mut self, signal: EndSignal, now: Timestamp) {
         let Some(stop) = &mut self.stop else { return };
         stop.asked_at = stop.asked_at.or(Some(now));
+        stop.ask_again_at = None;
         if signal == EndSignal::Kill {
             stop.killed_at = Some(now);
+        }
+    }
+
+    pub(super) fn note_failed_stop_signal(&mut self, now: Timestamp) {
+        if let Some(stop) = self.stop.as_mut().filter(|stop| stop.killed_at.is_none()) {
+            stop.ask_again_at = Some(now + ASK_AGAIN_AFTER);
         }
     }
 
