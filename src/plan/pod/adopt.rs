@@ -1,6 +1,6 @@
 //! What a restarted node finds of a pod: the runtime's containers, and what the API last reported.
 
-use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
+use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::containers;
@@ -71,8 +71,16 @@ pub fn adopt(pod: &Pod, mut found: Vec<Found>, sandbox: bool, now: Timestamp) ->
 
 /// A runtime has a container whose start failed as one that was never started; the report knows of its end.
 fn failed_to_start(found: &Incarnation, reported: &ContainerStatus) -> bool {
-    let ended = reported.state.as_ref().is_some_and(|state| state.terminated.is_some());
+    let ended = reported_end(reported).is_some();
     ended && found.phase == IncarnationPhase::Created && u32::try_from(reported.restart_count) == Ok(found.attempt)
+}
+
+/// How the container of a status has ended. During a back-off, that is in `lastState`.
+fn reported_end(reported: &ContainerStatus) -> Option<&ContainerStateTerminated> {
+    let state = reported.state.as_ref()?;
+    let is_backing_off =
+        state.waiting.as_ref().is_some_and(|waiting| waiting.reason.as_deref() == Some("CrashLoopBackOff"));
+    if is_backing_off { reported.last_state.as_ref()?.terminated.as_ref() } else { state.terminated.as_ref() }
 }
 
 /// An eviction that the process before had begun.
@@ -122,8 +130,7 @@ impl ContainerView {
     fn lose(&mut self, reported: &ContainerStatus, now: Timestamp) {
         let Some(id) = reported.container_id.clone().filter(|id| !id.is_empty()) else { return };
         let attempt = u32::try_from(reported.restart_count).unwrap_or(0);
-        let ended = reported.state.as_ref().and_then(|state| state.terminated.as_ref());
-        let end = match ended {
+        let end = match reported_end(reported) {
             Some(ended) => Terminated {
                 printed_id: id.clone(),
                 started_at: ended.started_at.as_ref().map(|time| Timestamp::from(time.0)),
@@ -240,5 +247,16 @@ mod tests {
             adopt(&pod(status), vec![created], true, Timestamp(9)).view("a").exited().unwrap().reason,
             "StartError"
         );
+    }
+
+    #[test]
+    fn failed_start_in_back_off_stays_failed() {
+        let status = json!({ "name": "a", "containerID": "r://1", "restartCount": 1,
+            "state": { "waiting": { "reason": "CrashLoopBackOff" } },
+            "lastState": { "terminated": { "exitCode": 128, "reason": "StartError" } } });
+        let mut created = found(1, false);
+        created.incarnation.phase = IncarnationPhase::Created;
+        let observed = adopt(&pod(status), vec![created], true, Timestamp(9));
+        assert_eq!(observed.view("a").exited().unwrap().reason, "StartError");
     }
 }
