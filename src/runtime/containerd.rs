@@ -28,6 +28,7 @@ use async_trait::async_trait;
 
 use super::assignment::{Assigner, SandboxSettings};
 use super::cgroup::pods::{PodGroups, PodUsage, usage_of};
+use super::handlers::pause::kill_gvisor;
 use super::images::archive;
 use super::images::registry::{Registries, Resolution};
 use super::oci::HostFacts;
@@ -191,9 +192,15 @@ impl ContainerRuntime for Containerd {
         self.ensure_sandbox_task(spec).await
     }
 
+    async fn stop_sandbox(&self, pod_uid: &str) -> Result<(), Error> {
+        let Some(sandbox) = self.pods.get(pod_uid)? else { return Ok(()) };
+        kill_gvisor(&sandbox, &self.pod_cgroup(&sandbox));
+        sandbox_task::remove(&self.api, &sandbox, &self.pod_cgroup(&sandbox)).await
+    }
+
     async fn remove_sandbox(&self, pod_uid: &str) -> Result<(), Error> {
         let sandbox = self.pods.get(pod_uid)?;
-        sandbox.iter().for_each(|sandbox| sandbox_task::kill_gvisor(sandbox, &self.pod_cgroup(sandbox)));
+        sandbox.iter().for_each(|sandbox| kill_gvisor(sandbox, &self.pod_cgroup(sandbox)));
         for container in self.all().await? {
             if container.spec.id.pod_uid == pod_uid {
                 self.remove(&container.spec.id).await?;

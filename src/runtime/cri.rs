@@ -395,6 +395,10 @@ impl ContainerRuntime for CriRuntime {
         })
     }
 
+    async fn stop_sandbox(&self, pod_uid: &str) -> Result<(), Error> {
+        self.retire(pod_uid, &self.sandboxes.list(Some(pod_uid)).await?).await
+    }
+
     async fn remove_sandbox(&self, pod_uid: &str) -> Result<(), Error> {
         self.sandboxes.remove(pod_uid).await
     }

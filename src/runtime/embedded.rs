@@ -237,6 +237,13 @@ impl ContainerRuntime for Embedded {
         Ok(())
     }
 
+    async fn stop_sandbox(&self, pod_uid: &str) -> Result<(), Error> {
+        if let Some(sandbox) = self.layout.pod(pod_uid)?.sandbox()? {
+            super::handlers::pause::kill_gvisor(&sandbox, &self.pod_cgroup(&sandbox));
+        }
+        Ok(())
+    }
+
     async fn remove_sandbox(&self, pod_uid: &str) -> Result<(), Error> {
         let pod = self.layout.pod(pod_uid)?;
         self.held.lock().remove(pod_uid);

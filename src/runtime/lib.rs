@@ -143,6 +143,12 @@ pub trait ContainerRuntime: Send + Sync + 'static {
     /// Makes what the pod's containers share (the network is [`PodNetwork`]'s, and made before this).
     async fn create_sandbox(&self, spec: &PodRuntimeSpec) -> Result<(), Error>;
 
+    /// Stops the processes that a sandbox has beside its containers, such as a virtual machine, once no container will run
+    /// again. The containers' exit codes and logs stay.
+    async fn stop_sandbox(&self, _pod_uid: &str) -> Result<(), Error> {
+        Ok(())
+    }
+
     /// Removes a sandbox and every container in it, killing what still runs.
     async fn remove_sandbox(&self, pod_uid: &str) -> Result<(), Error>;
 

@@ -86,6 +86,7 @@ async fn run(daemon: Option<&daemon::Containerd>, handlers: &[&str]) {
         bed.runtime = without_table().await;
         adopted_containers_stop_and_restart(&bed, handler).await;
         fencing_kills_the_containers(&bed, handler).await;
+        stopped_sandbox_keeps_exit_codes(&bed, handler).await;
         bed.runtime.remove_sandbox(&uid(&bed, handler)).await.unwrap();
         assert_eq!(bed.runtime.containers().await.unwrap(), []);
         assert!(cgroup::directories(&pod_cgroup(&bed, handler)).iter().all(|group| !group.exists()));
@@ -196,6 +197,21 @@ async fn adopted_containers_stop_and_restart(bed: &Bed, handler: &str) {
 async fn fencing_kills_the_containers(bed: &Bed, handler: &str) {
     bed.runtime.hold(&uid(bed, handler), Some(bed.runtime.uptime())).await.unwrap();
     assert_eq!(waited(bed, &container(bed, handler, "server", 1, "")).await.code, 137);
+    sandbox_ends(bed, handler).await;
+    // The next container gets a new sandbox.
+    bed.runtime.hold(&uid(bed, handler), None).await.unwrap();
+    let successor = container(bed, handler, "server", 2, "busybox ip address | busybox grep -q 192.0.2.2 && exit 6");
+    start(bed, &successor).await.unwrap();
+    assert_eq!(waited(bed, &successor).await.code, 6);
+}
+
+async fn stopped_sandbox_keeps_exit_codes(bed: &Bed, handler: &str) {
+    bed.runtime.stop_sandbox(&uid(bed, handler)).await.unwrap();
+    sandbox_ends(bed, handler).await;
+    assert_eq!(waited(bed, &container(bed, handler, "server", 2, "")).await.code, 6);
+}
+
+async fn sandbox_ends(bed: &Bed, handler: &str) {
     let sandbox = pod_cgroup(bed, handler).join("POD.0");
     let emptied = async {
         while !cgroup::processes(&sandbox).is_empty() {
@@ -203,11 +219,6 @@ async fn fencing_kills_the_containers(bed: &Bed, handler: &str) {
         }
     };
     tokio::time::timeout(PATIENCE, emptied).await.expect("the sandbox is killed too");
-    // The next container gets a new sandbox.
-    bed.runtime.hold(&uid(bed, handler), None).await.unwrap();
-    let successor = container(bed, handler, "server", 2, "busybox ip address | busybox grep -q 192.0.2.2 && exit 6");
-    start(bed, &successor).await.unwrap();
-    assert_eq!(waited(bed, &successor).await.code, 6);
 }
 
 fn namespaces(directory: &Path) -> Namespaces {

@@ -21,7 +21,13 @@ impl Observed {
         let runs_again = |slot: containers::ContainerSlot<'_>| {
             containers::wanted(pod, &slot, self.view(slot.name())) != StartDecision::No
         };
-        if RestartPolicy::of_pod(pod) == RestartPolicy::Never || !containers::main_slots(pod).any(runs_again) {
+        // The node itself stops the sandbox of a pod that has a final phase.
+        let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
+        let is_final = matches!(phase, Some("Succeeded" | "Failed"));
+        if is_final
+            || RestartPolicy::of_pod(pod) == RestartPolicy::Never
+            || !containers::main_slots(pod).any(runs_again)
+        {
             return Vec::new();
         }
         self.begins_anew = true;

@@ -15,7 +15,6 @@ use shoal_plan::pod::handler::Handler;
 use super::api::{Api, made, request};
 use super::containers::{self, SPEC_TYPE, refused};
 use super::task_setup::PAUSE_BUNDLE;
-use crate::cgroup;
 use crate::container::PodRuntimeSpec;
 use crate::error::Error;
 use crate::handlers::pause;
@@ -67,11 +66,4 @@ pub(super) async fn remove(api: &Api, pod: &PodRuntimeSpec, pod_cgroup: &Path) -
     let id = pause::id(&pod.pod_uid);
     containers::end(api, &id, &pause::cgroup(pod_cgroup)).await?;
     containers::remove(api, &id).await
-}
-
-/// Kills a pod's gVisor sandbox. If it hung, the removal of its containers would wait for it forever.
-pub(super) fn kill_gvisor(pod: &PodRuntimeSpec, pod_cgroup: &Path) {
-    if matches!(pod.assigned.handler, Some(Handler::Gvisor(_))) {
-        cgroup::kill_everything(&pause::cgroup(pod_cgroup));
-    }
 }

@@ -62,3 +62,10 @@ pub fn write_bundle(directory: &Path, pod: &PodRuntimeSpec, pod_cgroup: &Path, b
     fs::rename(draft, directory.join("config.json"))?;
     Ok(spec)
 }
+
+/// Kills a pod's gVisor sandbox. If it hung, the removal of its containers would wait for it forever.
+pub(crate) fn kill_gvisor(pod: &PodRuntimeSpec, pod_cgroup: &Path) {
+    if matches!(pod.assigned.handler, Some(shoal_plan::pod::handler::Handler::Gvisor(_))) {
+        crate::cgroup::kill_everything(&cgroup(pod_cgroup));
+    }
+}

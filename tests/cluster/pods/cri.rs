@@ -108,6 +108,7 @@ fn follower_gets_a_rotated_log_and_attached_input(node: &Node) {
     until("the rotation", &true, || logs.join("0.log.1").exists());
     kubectl_with_input(node, &["attach", "-i", "talker"], "typed\n");
     becomes(node, "talker", ".status.phase", "Succeeded");
+    until("the sandbox of the completed pod", &Vec::new(), || processes(node, &uid));
     let followed = outcome(&follower.join().unwrap()).unwrap();
     assert_eq!((followed.lines().count(), followed.lines().last()), (LOG_LINES + 1, Some("got typed")));
 }

@@ -90,7 +90,8 @@ async fn act(site: &PodContext, action: &PodAction, myself: &ActorRef<PodMessage
         PodAction::DetachNetwork => {
             // No container of the pod runs again, and its volumes may take long to tear down.
             parts.devices.release(site.uid());
-            done(parts.network.detach(site.uid()).await, "FailedKillPod")
+            let stopped = parts.runtime.stop_sandbox(site.uid()).await;
+            done(parts.network.detach(site.uid()).await.and(stopped), "FailedKillPod")
         }
         PodAction::RemoveDirectory => {
             parts.tokens.forget(site.uid());
