@@ -230,6 +230,11 @@ impl ContainerRuntime for Containerd {
         let mut spec = spec.clone();
         let stored = self.pods.get(&spec.id.pod_uid)?;
         spec.sandbox.assigned = stored.ok_or_else(|| Error::SandboxGone(spec.id.pod_uid.clone()))?.assigned;
+        // A restarted node adopts a sandbox whose shim has never started. That is not a failure of the container.
+        match self.ensure_sandbox_task(&spec.sandbox).await {
+            Err(Error::Start(_)) => return Err(Error::SandboxGone(spec.id.pod_uid.clone())),
+            outcome => outcome?,
+        }
         let cgroups = self.cgroups_in(&spec.sandbox);
         crate::pid_target::resolve(&mut spec, cgroups)?;
         if spec.sandbox.share_processes {

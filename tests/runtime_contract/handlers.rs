@@ -65,7 +65,8 @@ async fn run(daemon: Option<&daemon::Containerd>, handlers: &[&str]) {
         format!("{handler}={}", file.display())
     };
     let shim = "shim=io.containerd.runc.v2".to_owned();
-    let entries = [entry("external", "crun-script", CRUN), entry("hostinet", "runsc-script", RUNSC), shim];
+    let missing = "missing=io.containerd.missing.v2".to_owned();
+    let entries = [entry("external", "crun-script", CRUN), entry("hostinet", "runsc-script", RUNSC), shim, missing];
     let table = HandlerTable::parse(&entries).unwrap();
     let socket = daemon.map(daemon::Containerd::socket);
     let options = embedded_options(&root, &group);
@@ -76,6 +77,9 @@ async fn run(daemon: Option<&daemon::Containerd>, handlers: &[&str]) {
     };
     let mut bed = Bed::new(directory, &group, true, with_table).await;
     unknown_handlers_are_rejected(&bed).await;
+    if daemon.is_some() {
+        missing_shim_fails_the_sandbox(&bed).await;
+    }
     for handler in handlers {
         println!("handler {handler} on {}", bed.runtime.name());
         assert!(bed.runtime.handlers().await.iter().any(|listed| listed.name == *handler));
@@ -120,6 +124,17 @@ async fn unknown_handlers_are_rejected(bed: &Bed) {
         assert!(matches!(&error, Error::Config(message) if message.contains(cause)), "{error}");
     }
     assert_eq!(bed.runtime.sandboxes().await.unwrap(), Vec::<String>::new());
+}
+
+async fn missing_shim_fails_the_sandbox(bed: &Bed) {
+    let _namespaces = namespaces(&bed.path("missing"));
+    let spec = container(bed, "missing", "main", 0, "");
+    let error = bed.runtime.create_sandbox(&spec.sandbox).await.unwrap_err();
+    assert!(error.to_string().contains("containerd-shim-missing-v2"), "{error}");
+    // A restarted node goes on to the container.
+    let error = bed.runtime.create(&spec).await.unwrap_err();
+    assert!(matches!(error, Error::SandboxGone(_)), "{error}");
+    bed.runtime.remove_sandbox(&spec.id.pod_uid).await.unwrap();
 }
 
 async fn containers_share_the_pod(bed: &Bed, handler: &str) {
