@@ -106,8 +106,9 @@ pub fn warn(settings: &NodeSettings) {
 }
 
 fn cri_runtime(settings: &NodeSettings) -> Finding {
-    let options = shoal_actors::node::boot::platform::cri_options(settings);
-    match super::client::run(async { Ok(options.diagnose().await?) }) {
+    // Building the options needs the async runtime.
+    let diagnose = async { Ok(shoal_actors::node::boot::platform::cri_options(settings).diagnose().await?) };
+    match super::client::run(diagnose) {
         Ok(diagnosis) => diagnosis.warning.map_or(Finding::Good(diagnosis.version), Finding::Limited),
         Err(failure) => Finding::Missing(failure.message().to_owned()),
     }

@@ -136,6 +136,9 @@ pub struct Mount {
 pub struct ImageMount {
     /// The ID of an image on the node.
     pub image_id: String,
+    /// The image as the pod spells it.
+    #[serde(default)]
+    pub reference: String,
     /// A relative path without `..`; empty for the whole image.
     pub sub_path: PathBuf,
 }

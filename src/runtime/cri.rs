@@ -17,6 +17,7 @@ pub(crate) mod command;
 mod config;
 mod containers;
 mod exec;
+mod exec_sync;
 mod guard;
 mod image_names;
 mod images;
@@ -406,7 +407,11 @@ impl ContainerRuntime for CriRuntime {
     async fn sandboxes(&self) -> Result<Vec<String>, Error> {
         let all = self.sandboxes.list(None).await?;
         let ready = all.iter().filter(|sandbox| sandbox.state == SANDBOX_READY);
-        let uids: BTreeSet<&String> = ready.filter_map(sandboxes::pod_uid_of).collect();
+        let mut uids: BTreeSet<&String> = ready.filter_map(sandboxes::pod_uid_of).collect();
+        // Containers outlive the pause process, and the node takes those of an unlisted pod for dead.
+        let containers = self.containers.list(None).await?;
+        let running = containers.iter().filter(|one| ![CREATED, EXITED].contains(&one.listed.state));
+        uids.extend(running.map(|one| &one.id.pod_uid));
         Ok(uids.into_iter().cloned().collect())
     }
 
@@ -523,6 +528,15 @@ impl ContainerRuntime for CriRuntime {
     async fn exec(&self, id: &ContainerId, spec: &ExecSpec) -> Result<ExecSession, Error> {
         let container = self.containers.get(id).await?;
         self.sessions.exec(&container.id, &self.record(&id.pod_uid)?.cgroup, spec).await
+    }
+
+    async fn exec_within(&self, id: &ContainerId, spec: &ExecSpec, timeout: Duration) -> Result<ExecSession, Error> {
+        let container = self.containers.get(id).await?;
+        let pod_cgroup = self.record(&id.pod_uid)?.cgroup;
+        if process::ExecWatch::begin(&pod_cgroup, &container.id).is_none() {
+            return Ok(exec_sync::start(self.client.clone(), container.id, spec.command.clone(), timeout));
+        }
+        self.sessions.exec(&container.id, &pod_cgroup, spec).await
     }
 
     async fn attach(&self, id: &ContainerId, spec: &ExecSpec) -> Result<Option<ExecSession>, Error> {

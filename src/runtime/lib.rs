@@ -214,6 +214,16 @@ pub trait ContainerRuntime: Send + Sync + 'static {
     /// Starts another process in a running container.
     async fn exec(&self, id: &ContainerId, spec: &ExecSpec) -> Result<ExecSession, Error>;
 
+    /// Like [`Self::exec`], for a command without input whose session is dropped after `timeout`, such as a probe.
+    async fn exec_within(
+        &self,
+        id: &ContainerId,
+        spec: &ExecSpec,
+        _timeout: std::time::Duration,
+    ) -> Result<ExecSession, Error> {
+        self.exec(id, spec).await
+    }
+
     /// Joins a running container's first process: its output from now on, and its input. The command is not used. `None` where the
     /// runtime has no way to it; the output is in the log.
     async fn attach(&self, id: &ContainerId, spec: &ExecSpec) -> Result<Option<ExecSession>, Error> {

@@ -107,7 +107,7 @@ async fn handle(
 async fn run(site: &PodContext, id: &ContainerId, command: &[String], timeout: Duration) -> ProbeResult {
     let spec = ExecSpec { command: command.to_vec(), tty: false, stdin: false };
     // A runtime that is slow to start the command says nothing about the container.
-    let session = match tokio::time::timeout(STARTS_WITHIN, site.parts.runtime.exec(id, &spec)).await {
+    let session = match tokio::time::timeout(STARTS_WITHIN, site.parts.runtime.exec_within(id, &spec, timeout)).await {
         Ok(Ok(session)) => session,
         Ok(Err(error)) => return ProbeResult::Unknown(error.to_string()),
         Err(_) => return ProbeResult::Unknown(format!("the runtime did not start command {command:?} in time")),

@@ -5,6 +5,7 @@ use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::Path;
 
 use nix::sys::stat::{major, minor};
+use shoal_plan::pod::image_change::IMAGE_LABEL;
 
 use super::labels::{self, OwnerLabel};
 use super::messages::containers::{
@@ -19,6 +20,7 @@ use super::messages::linux::{
 use super::messages::sandboxes::{PodSandboxConfig, PodSandboxMetadata};
 use super::records::CriPodRecord;
 use crate::container::{Mount, MountPropagation, Resources, Security, Stdin};
+use crate::images::reference::normalize;
 use crate::oci::resources::{quota_of, shares_of};
 use crate::oci::{self, HostFacts, defaults};
 use crate::{ContainerSpec, Error, Image, PodRuntimeSpec, cgroup, userns};
@@ -93,7 +95,7 @@ pub fn container(spec: &ContainerSpec, inputs: &ContainerInputs<'_>) -> Result<C
     }
     Ok(ContainerConfig {
         metadata: Some(ContainerMetadata { name: spec.id.container.clone(), attempt: spec.id.attempt }),
-        image: Some(image_by_id(&inputs.image.id)),
+        image: Some(named_image(&inputs.image.id, spec.labels.get(IMAGE_LABEL).map_or("", String::as_str))),
         command: spec.command.clone(),
         args: spec.args.clone(),
         working_dir: spec.working_dir.clone(),
@@ -130,7 +132,7 @@ pub fn limits(resources: &Resources, forbids_swap: bool) -> LinuxContainerResour
 
 /// CRI-O takes an image ID only without its algorithm; containerd takes both forms.
 pub fn image_by_id(id: &str) -> ImageSpec {
-    ImageSpec { image: id.trim_start_matches("sha256:").to_owned() }
+    ImageSpec::new(id.trim_start_matches("sha256:").to_owned())
 }
 
 fn resources(spec: &ContainerSpec, host: &HostFacts) -> LinuxContainerResources {
@@ -251,7 +253,7 @@ fn mount(mount: &Mount, sandbox: &PodRuntimeSpec) -> CriMount {
         uid_mappings: ids.clone(),
         gid_mappings: ids,
         recursive_read_only: mount.read_only && mount.read_only_below,
-        image: mount.image.as_ref().map(|image| image_by_id(&image.image_id)),
+        image: mount.image.as_ref().map(|image| named_image(&image.image_id, &image.reference)),
         image_sub_path: mount.image.as_ref().map(|image| text(&image.sub_path)).unwrap_or_default(),
     }
 }
@@ -267,6 +269,10 @@ fn block_volume(mount: &Mount, security: &Security) -> Option<CriDevice> {
         host_path: text(&mount.source),
         permissions: if volume.read_only { "r" } else { "rw" }.to_owned(),
     })
+}
+
+fn named_image(id: &str, reference: &str) -> ImageSpec {
+    ImageSpec { user_specified_image: normalize(reference).unwrap_or_default(), ..image_by_id(id) }
 }
 
 fn profile(localhost_ref: Option<String>) -> SecurityProfile {
@@ -296,5 +302,10 @@ mod tests {
         ] {
             assert_eq!(with_dots(name), expected);
         }
+    }
+
+    #[test]
+    fn cri_image_has_its_full_name_for_the_signature_policy() {
+        assert_eq!(named_image("sha256:ab", "nginx:1").user_specified_image, "docker.io/library/nginx:1");
     }
 }

@@ -85,7 +85,7 @@ impl CriImages {
             // Another client of the runtime has removed it.
             self.names.update(|names| names.retain(|_, known| known != id))?;
         }
-        self.status(ImageSpec { image: name }, &self.names.read()?).await
+        self.status(ImageSpec::new(name), &self.names.read()?).await
     }
 
     /// Tries the pod's credentials and then the node's, as a kubelet does.
@@ -97,7 +97,7 @@ impl CriImages {
             match self.request_pull(&name, credentials.map(auth_config), PULL_TIMEOUT).await {
                 Ok(pulled) => {
                     self.names.update(|names| drop(names.remove(&name)))?;
-                    let image = self.status(ImageSpec { image: pulled }, &self.names.read()?).await?;
+                    let image = self.status(ImageSpec::new(pulled), &self.names.read()?).await?;
                     return image.ok_or_else(|| Error::System(format!("image {name} is missing after its pull")));
                 }
                 Err(error) => drop(first_failure.get_or_insert(error.to_string())),
@@ -160,7 +160,7 @@ impl CriImages {
         if self.is_in_use(&image).await? {
             return Err(Error::System(format!("failed to remove image {reference}: a container uses it")));
         }
-        let target = name.map_or_else(|| image_by_id(&image.id), |image| ImageSpec { image });
+        let target = name.map_or_else(|| image_by_id(&image.id), ImageSpec::new);
         self.client.change_if_present("ImageService/RemoveImage", &ImageRequest { image: Some(target) }).await?;
         if self.find(&image.id).await?.is_none() {
             self.names.update(|names| names.retain(|_, id| *id != image.id))?;
@@ -195,7 +195,7 @@ impl CriImages {
 
     /// Returns the runtime's reference to the image.
     async fn request_pull(&self, name: &str, auth: Option<AuthConfig>, timeout: Duration) -> Result<String, CallError> {
-        let request = PullImageRequest { image: Some(ImageSpec { image: name.to_owned() }), auth };
+        let request = PullImageRequest { image: Some(ImageSpec::new(name.to_owned())), auth };
         Ok(self.client.call::<TextResponse>("ImageService/PullImage", &request, timeout).await?.text)
     }
 
@@ -213,7 +213,7 @@ impl CriImages {
 
 /// Whether the runtime has an image of this name.
 pub async fn exists(client: &CriClient, name: &str) -> Result<bool, Error> {
-    let request = ImageRequest { image: Some(ImageSpec { image: name.to_owned() }) };
+    let request = ImageRequest { image: Some(ImageSpec::new(name.to_owned())) };
     Ok(client.query::<ImageStatusResponse>("ImageService/ImageStatus", &request).await?.image.is_some())
 }
 

@@ -7,6 +7,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
+use shoal_plan::pod::handler::Handler;
 
 use crate::container::PodRuntimeSpec;
 use crate::gvisor::annotations::{CONTAINER_TYPE, SANDBOX_ID};
@@ -65,7 +66,7 @@ pub fn write_bundle(directory: &Path, pod: &PodRuntimeSpec, pod_cgroup: &Path, b
 
 /// Kills a pod's gVisor sandbox. If it hung, the removal of its containers would wait for it forever.
 pub(crate) fn kill_gvisor(pod: &PodRuntimeSpec, pod_cgroup: &Path) {
-    if matches!(pod.assigned.handler, Some(shoal_plan::pod::handler::Handler::Gvisor(_))) {
+    if matches!(pod.assigned.handler, Some(Handler::Gvisor(_))) {
         crate::cgroup::kill_everything(&cgroup(pod_cgroup));
     }
 }

@@ -182,6 +182,33 @@ fn cri_node_runs_pods_and_adopts_them_beside_another_client() {
     assert_eq!(other.executor.block_on(other.runtime.sandboxes()).unwrap(), ["foreign"]);
 }
 
+#[test]
+fn cri_node_kills_hung_probes_and_adopts_a_pod_without_its_pause_process() {
+    let (_daemon, settings) = cri::start();
+    let mut node = start(&settings);
+    // The first probe hangs. Later ones pass once it has been killed.
+    let probe = "readinessProbe: {periodSeconds: 1, timeoutSeconds: 3, exec: {command: [sh, -c, \
+        'test -s /tmp/pid || { echo $$$$ >/tmp/pid; exec sleep 1000; }; test ! -e /proc/`cat /tmp/pid`']}}";
+    node.apply(&pod("probed", "  hostPID: true\n", &[shell("exec sleep 10000", probe)]));
+    let script = "until test -e /tmp/done; do sleep 1; done";
+    node.apply(&pod("job", "  restartPolicy: Never\n", &[shell(script, "")]));
+    ready(&node, "job");
+    let id = field(&node, "job", CONTAINER);
+    for pid in processes(&node, &field(&node, "job", ".metadata.uid")) {
+        let groups = fs::read_to_string(format!("/proc/{pid}/cgroup"));
+        if groups.is_ok_and(|groups| !groups.contains(id.strip_prefix("containerd://").unwrap())) {
+            let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
+        }
+    }
+    ready(&node, "probed");
+    assert!(doctor_line(&node).starts_with("ok"), "{}", doctor_line(&node));
+
+    node.kill_node_process();
+    node.launch();
+    inside(&node, "job", "main", "(sleep 1; echo >/tmp/done) >/dev/null 2>&1 &");
+    becomes(&node, "job", ".status.phase", "Succeeded");
+}
+
 fn not_ready_because(node: &Node, cause: &str) {
     let message = "-o=jsonpath={.status.conditions[?(@.type=='Ready')].message}";
     node.eventually(&["get", "node", "node-a", message], |message| message.contains(cause));

@@ -82,7 +82,12 @@ async fn volume_mount(
     };
     // As under a kubelet, `./config` is `config`, and `.` is the whole volume.
     let path: PathBuf = Path::new(&path).components().filter(|component| *component != Component::CurDir).collect();
-    let image = place.image_id.clone().map(|image_id| ImageMount { image_id, sub_path: path.clone() });
+    let image = place.image_id.clone().map(|image_id| {
+        let mut volumes = site.pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
+        let source = volumes.find(|volume| volume.name == mount.name).and_then(|volume| volume.image.as_ref());
+        let reference = source.and_then(|source| source.reference.clone()).unwrap_or_default();
+        ImageMount { image_id, reference, sub_path: path.clone() }
+    });
     let (volume, path) = redirect_log_sub_path(site, &place.path, &path);
     let source = if image.is_some() {
         image_source(site, SubPath { volume, path, mount: part }).await?

@@ -8,6 +8,15 @@ use super::linux::Int64Value;
 pub struct ImageSpec {
     #[prost(string, tag = "1")]
     pub image: String,
+    /// The name by which CRI-O selects a signature policy. It creates no container without one if it has a policy file.
+    #[prost(string, tag = "18")]
+    pub user_specified_image: String,
+}
+
+impl ImageSpec {
+    pub fn new(image: String) -> Self {
+        Self { image, user_specified_image: String::new() }
+    }
 }
 
 /// The request of `ImageStatus` and of `RemoveImage`.
