@@ -84,6 +84,19 @@ pub async fn cdi_edits_take_effect(bed: &Bed) {
         assert!(has_cause, "{} {stage}: {error}", bed.runtime.name());
         bed.runtime.remove_sandbox(uid).await.unwrap();
     }
+    volumes_may_provide_device_nodes(bed).await;
+}
+
+async fn volumes_may_provide_device_nodes(bed: &Bed) {
+    let nodes = ["/dev/host/zero", "/dev/single"].map(|path| json!({ "path": path, "hostPath": "/dev/zero" }));
+    let script = "busybox stat -c %t:%T /dev/host/zero /dev/single";
+    let mut spec = with_edits(bed, "cdi-covered", script, &json!({ "deviceNodes": nodes }));
+    for (source, destination) in [("/dev", "/dev/host"), ("/dev/zero", "/dev/single")] {
+        let mount =
+            json!({ "source": source, "destination": destination, "read_only": true, "propagation": "Private" });
+        spec.mounts.push(serde_json::from_value(mount).unwrap());
+    }
+    assert_eq!(output(bed, &spec).await.1, "1:5\n1:5\n", "{}", bed.runtime.name());
 }
 
 fn with_edits(bed: &Bed, uid: &str, script: &str, edits: &Value) -> ContainerSpec {

@@ -35,9 +35,11 @@ pub(super) fn prepare(
     super::devices::prepare(&mut staged, &user, &destinations, (&directory, &scratch))?;
     let labels = crate::selinux::relabel::container(&staged, &pod.directory)?;
     let external = super::external::of(pod, &spec.sandbox)?;
+    let mounted_nodes = super::devices::MountedNodes::of(&staged);
     let (volumes, namespaces) =
         if external.is_some() { (Vec::new(), Vec::new()) } else { stage_for_shim(pod, &mut staged, &directory) };
-    let config = oci::spec(&staged, image, &user, "rootfs", &cgroup.to_string_lossy(), &host)?;
+    let mut config = oci::spec(&staged, image, &user, "rootfs", &cgroup.to_string_lossy(), &host)?;
+    mounted_nodes.remove_from(&mut config.spec);
     let mut config = encode(config, external.is_none().then_some(&destinations), labels.as_ref())?;
     if external.is_none() && spec.sandbox.process_namespace.is_some() {
         super::cgroup_mounts::expand(&mut config, cgroup);
@@ -152,7 +154,7 @@ fn stage(spec: &mut ContainerSpec, directory: &Path) -> (Vec<Volume>, Vec<Volume
     });
     let mut volumes: Vec<Volume> = volumes.collect();
     let sources = super::devices::bind_sources(&mut spec.devices.cdi_edits);
-    volumes.extend(sources.map(|(source, propagation)| redirect(source, propagation)));
+    volumes.extend(sources.map(|(source, propagation)| Volume { keeps_ids: super::devices::is_kernel_path(source), ..redirect(source, propagation) }));
     let pod = &mut spec.sandbox;
     let pins = [&mut pod.network_namespace, &mut pod.ipc_namespace, &mut pod.uts_namespace, &mut pod.process_namespace];
     let pins = pins.into_iter().flatten().chain(pod.user_namespace.as_mut().map(|users| &mut users.path));

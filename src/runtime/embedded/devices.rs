@@ -30,6 +30,39 @@ struct PendingHook {
     timeout_s: u32,
 }
 
+/// The destinations and sources of a container's bind mounts below `/dev`.
+pub(super) struct MountedNodes(Vec<(PathBuf, PathBuf)>);
+
+impl MountedNodes {
+    pub fn of(spec: &ContainerSpec) -> Self {
+        let volumes = spec.mounts.iter().map(|mount| (&mount.destination, &mount.source));
+        let edits = spec.devices.cdi_edits.mounts.iter().filter(|mount| mount.is_bind());
+        let all = volumes.chain(edits.map(|mount| (&mount.container_path, &mount.host_path)));
+        let below_dev =
+            all.filter(|(destination, _)| destination.parent().is_some_and(|parent| parent.starts_with("/dev")));
+        Self(below_dev.map(|(destination, source)| (destination.clone(), source.clone())).collect())
+    }
+
+    /// Leaves only the cgroup rule of each device node that a mount provides. runc skips a node that exists, but
+    /// `libcontainer` fails.
+    pub fn remove_from(&self, spec: &mut oci_spec::runtime::Spec) {
+        if let Some(nodes) = spec.linux_mut().as_mut().and_then(|linux| linux.devices_mut().as_mut()) {
+            nodes.retain(|node| !self.contains(node.path()));
+        }
+    }
+
+    fn contains(&self, node: &Path) -> bool {
+        self.0.iter().any(|(destination, source)| {
+            node == destination || node.strip_prefix(destination).is_ok_and(|below| source.join(below).exists())
+        })
+    }
+}
+
+/// Whether the path is in sysfs or procfs, which cannot be ID-mapped.
+pub(super) fn is_kernel_path(path: &Path) -> bool {
+    path.starts_with("/sys") || path.starts_with("/proc")
+}
+
 /// Adapts the edits of `spec` to the shim. `directory` becomes the bundle, and `scratch` is on the data disk.
 pub(super) fn prepare(
     spec: &mut ContainerSpec,
