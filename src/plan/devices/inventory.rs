@@ -9,6 +9,7 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::Pod;
 use serde::{Deserialize, Serialize};
 
+use super::offers::{NODES_ALIAS, vendor_of};
 use super::{DeviceCount, DeviceGrant, PoolDevice};
 use shoal_model::Timestamp;
 
@@ -91,7 +92,11 @@ impl DeviceInventory {
         self.pools.values_mut().for_each(|pool| pool.state = PoolState::Restored(now));
         if self.boot_id != boot_id {
             boot_id.clone_into(&mut self.boot_id);
-            self.pods.values_mut().flatten().for_each(|assignment| assignment.grant = None);
+            for assignment in self.pods.values_mut().flatten() {
+                assignment.grant = None;
+                // The kernel may have numbered the device nodes differently.
+                assignment.aliases.retain(|alias| !alias.starts_with(NODES_ALIAS));
+            }
         }
     }
 
@@ -199,6 +204,15 @@ impl DeviceInventory {
         self.assignments(pod_uid).iter().find(|one| one.container == container && one.resource == resource)
     }
 
+    /// Whether the CDI files have stopped listing a device of the assignment by that name.
+    pub fn is_outdated(&self, held: &DeviceAssignment) -> bool {
+        let pool = self
+            .pools
+            .get(&held.resource)
+            .filter(|pool| pool.source == DeviceSource::Cdi && pool.state == PoolState::Live);
+        pool.is_some_and(|pool| held.ids.iter().any(|id| !pool.devices.contains_key(id)))
+    }
+
     /// Records an assignment, in place of the container's earlier one for the resource.
     pub fn assign(&mut self, pod_uid: &str, mut assignment: DeviceAssignment) {
         let devices = assignment.ids.iter().filter_map(|id| self.device(&assignment.resource, id));
@@ -244,6 +258,18 @@ impl DeviceInventory {
                     ));
                 }
             }
+        }
+        if pool.source == DeviceSource::Plugin {
+            // A plugin may offer its vendor's devices under another resource name than the CDI file did.
+            let by_cdi = self.pods.values().flatten().filter(|held| held.source == Some(DeviceSource::Cdi));
+            let related =
+                by_cdi.filter(|held| held.resource != resource && vendor_of(&held.resource) == vendor_of(resource));
+            taken.extend(
+                related
+                    .flat_map(|held| held.ids.iter().chain(&held.aliases))
+                    .map(String::as_str)
+                    .filter(|name| !own.contains(name)),
+            );
         }
         let usable = pool.devices.iter().filter(|(id, device)| device.is_healthy && !is_among(id, device, &taken));
         let (mut required, free): (Vec<_>, Vec<_>) =

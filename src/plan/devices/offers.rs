@@ -16,6 +16,8 @@ const NVIDIA_GPU: &str = "nvidia.com/gpu";
 const ALL: &str = "all";
 /// The names of one kind that are considered. Finding aggregates takes quadratic time.
 const MAX_NAMES: usize = 1_024;
+/// The prefix of the alias that lists the device nodes. It identifies an assigned device after its file renames it.
+pub(super) const NODES_ALIAS: &str = "nodes:";
 
 /// One name in a CDI file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -95,15 +97,18 @@ pub fn distinct_devices(mut names: Vec<DescribedDevice>) -> BTreeMap<String, Poo
             device.aliases.push(name.clone());
             continue;
         }
+        let mut aliases = Vec::new();
         if !nodes.is_empty() {
             ids.insert(nodes, name);
+            let paths: Vec<_> = nodes.iter().map(|node| node.to_string_lossy()).collect();
+            aliases.push(format!("{NODES_ALIAS}{}", paths.join(",")));
         }
-        devices.insert(name.clone(), PoolDevice { is_healthy: fault.is_none(), ..PoolDevice::default() });
+        devices.insert(name.clone(), PoolDevice { is_healthy: fault.is_none(), aliases, ..PoolDevice::default() });
     }
     devices
 }
 
-fn vendor_of(name: &str) -> &str {
+pub(super) fn vendor_of(name: &str) -> &str {
     name.split_once('/').map_or(name, |(vendor, _)| vendor)
 }
 

@@ -254,3 +254,22 @@ fn device_counts_are_declared_in_canonical_form() {
     declare(status.as_object_mut().unwrap(), &counts);
     assert_eq!(status, json!({ "capacity": { "cpu": "1", GPU: "1k" }, "allocatable": { GPU: "999" } }));
 }
+
+#[test]
+fn cdi_device_stays_with_its_pod_under_another_name() {
+    let main = pod(&[("main", 1)]);
+    let mut inventory = DeviceInventory::default();
+    inventory.update(GPU, DeviceSource::Cdi, distinct_devices(vec![described("stick", &["/0"])])).unwrap();
+    start(&mut inventory, "old", &main).unwrap();
+    assert!(!inventory.is_outdated(&inventory.assignments("old")[0]));
+
+    let renamed = vec![described("a", &["/0"]), described("b", &["/1"])];
+    inventory.update(GPU, DeviceSource::Cdi, distinct_devices(renamed)).unwrap();
+    assert_eq!(start(&mut inventory, "new", &main).unwrap(), ["b"]);
+    assert!(inventory.is_outdated(&inventory.assignments("old")[0]));
+    assert_eq!(start(&mut inventory, "old", &main).unwrap(), ["a"]);
+
+    let shared = "example.com/gpu.shared";
+    inventory.update(shared, DeviceSource::Plugin, listed(&["a", "b", "c"])).unwrap();
+    assert_eq!(inventory.candidates(("third", &main), "main", shared, 1).unwrap().free, ["c"]);
+}

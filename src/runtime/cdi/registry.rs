@@ -97,12 +97,13 @@ impl CdiRegistry {
     /// The usable devices of one kind. It checks their nodes on the host.
     pub fn describe(&self, kind: &str) -> Vec<DescribedDevice> {
         let of_kind = self.devices.values().filter(|one| one.spec.kind == kind && one.rival.is_none());
+        let resolve_links = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
         let describe = |definition: &Definition| {
             let SpecDevice { name, container_edits, .. } = definition.device()?;
             let mut needed = container_edits.device_nodes.iter().chain(&definition.spec.container_edits.device_nodes);
             Some(DescribedDevice {
                 name: name.clone(),
-                nodes: container_edits.device_nodes.iter().map(|node| node.source().to_owned()).collect(),
+                nodes: container_edits.device_nodes.iter().map(|node| resolve_links(node.source())).collect(),
                 fault: needed.find_map(|node| host::complete(node).err()),
             })
         };

@@ -155,3 +155,13 @@ fn device_plugin_directories_stand_for_the_devices_in_them() {
     let nodes: Vec<_> = devices.cdi_edits.device_nodes.iter().map(|node| (node.path.to_str(), node.minor)).collect();
     assert_eq!(nodes, [(Some("/dev/x/by-id/link"), 5)]);
 }
+
+#[test]
+fn cdi_device_is_identified_by_the_target_of_its_link() {
+    let root = tempfile::tempdir().unwrap();
+    let link = root.path().join("by-id");
+    std::os::unix::fs::symlink("/dev/null", &link).unwrap();
+    let file = YAML.replace("/dev/null", link.to_str().unwrap());
+    let registry = SpecCache::default().scan(&directories(root.path(), &[("static/gpu.yaml", &file)]));
+    assert_eq!(registry.describe("example.com/gpu")[0].nodes, [PathBuf::from("/dev/null")].into());
+}

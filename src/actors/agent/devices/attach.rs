@@ -70,6 +70,7 @@ pub async fn to_container(devices: &Arc<NodeDevices>, pod: &Pod, spec: &mut Cont
 /// A restarted container keeps its devices, and needs the plugin only for `PreStartContainer`.
 async fn obtain(devices: &Arc<NodeDevices>, request: DeviceRequest<'_>) -> Result<DeviceGrant, String> {
     let known = devices.inventory.lock().assignment(request.pod_uid, request.container, request.resource).cloned();
+    let known = known.filter(|held| !devices.inventory.lock().is_outdated(held));
     let (ids, grant) = match known {
         Some(DeviceAssignment { ids, grant: Some(grant), .. }) => (ids, grant),
         _ => allocate(devices, request).await?,
