@@ -107,6 +107,8 @@ fn floating_api_address_fails_over() {
 
     let mut first = all.remove(holder(&all));
     first.kill_node_process();
+    // A connection that is opened during the failover waits for the next holder.
+    client.run("timeout", &["60", "bash", "-c", &format!("exec 3<>/dev/tcp/{address}/6443")]).unwrap();
     write("after");
     first.local(&["down"]).unwrap();
     assert!(!has_address(&first, &address));

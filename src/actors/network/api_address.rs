@@ -85,6 +85,13 @@ impl ApiAddress {
             }
             if let Some(address) = wanted.filter(|_| Instant::now() >= renew_at) {
                 renew_at = Instant::now() + RENEW_INTERVAL;
+                let port = self.live.current().listen.port();
+                if held.is_none()
+                    && last_error.is_none()
+                    && let Err(error) = self.link.suppress_refusals(address, port).await
+                {
+                    tracing::warn!(%address, %error, "failed to add a rule; connections are refused during a failover");
+                }
                 let error = self.link.renew_floating(address).await.err().map(|error| error.to_string());
                 match &error {
                     None if held.replace(address).is_none() => {

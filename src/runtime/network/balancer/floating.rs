@@ -11,10 +11,13 @@ use super::LinkAddresses;
 use crate::Error;
 use crate::network::link::{self, local};
 use crate::network::{Cidr, IpFamily, host_ranges};
+use crate::nft::{self, NftFamily};
 use shoal_plan::net::ranges::HostRange;
 
 /// Seconds after the last renewal at which the kernel removes the address.
 const LIFETIME_SECONDS: u32 = 5;
+/// The nftables table that exists while this machine may have the address.
+const TABLE: &str = "shoal-api-address";
 
 impl LinkAddresses {
     /// Adds or renews a floating address on the link of the node's address, and announces it. Call it every second.
@@ -48,6 +51,21 @@ impl LinkAddresses {
         renewed.await.map_err(|error| link::failed("add the address", &address.to_string(), &error))
     }
 
+    /// Keeps the kernel from refusing connections to the address while no process listens on `port`.
+    ///
+    /// Between the death of the node process and the next holder's announcement, clients then retransmit their SYN
+    /// instead of failing. Established connections are still reset: only the reset that answers a SYN has the sequence
+    /// number 0 (RFC 9293, section 3.10.7.1).
+    ///
+    /// # Errors
+    /// If `nft` fails.
+    pub async fn suppress_refusals(&self, address: IpAddr, port: u16) -> Result<(), Error> {
+        let NftFamily { family, ip, .. } = NftFamily::at(address);
+        let rule = format!("{ip} saddr {address} tcp sport {port} tcp flags & rst == rst tcp sequence 0 drop");
+        let chain = format!("chain resets {{\ntype filter hook output priority raw; policy accept;\n{rule}\n}}");
+        nft::apply(&format!("{}table {ip} {TABLE} {{\n{chain}\n}}\n", nft::drop_table(*family, TABLE))).await
+    }
+
     /// Removes a floating address if this machine has it.
     ///
     /// # Errors
@@ -57,7 +75,7 @@ impl LinkAddresses {
             link::allow(nix::libc::EADDRNOTAVAIL, self.host.address().del(one).execute().await)
                 .map_err(|error| link::failed("remove the address", &address.to_string(), &error))?;
         }
-        Ok(())
+        nft::apply(&nft::drop_table(IpFamily::of(address), TABLE)).await
     }
 }
 
