@@ -35,19 +35,16 @@ fn init_containers_run_in_order_and_sidecars_outlive_the_main_container() {
          EnsureImage s#0
          CreateSandbox
          Create s#0
-         = Pending s#0=ContainerCreating i#0=PodInitializing a#0=PodInitializing
          Start s#0
          = Pending s#0=ready i#0=PodInitializing a#0=PodInitializing
          EnsureImage i#0
          Create i#0
-         = Pending s#0=ready i#0=ContainerCreating a#0=PodInitializing
          Start i#0
          = Pending s#0=ready i#0=running a#0=PodInitializing
          > exit i 0
          = Pending s#0=ready i#0=Completed(0) a#0=PodInitializing
          EnsureImage a#0
          Create a#0
-         = Pending s#0=ready i#0=Completed(0) a#0=ContainerCreating
          Start a#0
          = Running s#0=ready i#0=Completed(0) a#0=ready READY
          > exit a 0

@@ -89,9 +89,9 @@ fn states<'a>(
 ) -> (ContainerState, Option<&'a Terminated>) {
     match view.current.as_ref().map(|current| &current.phase) {
         None => (waiting_first(pod, slot, view), view.last.as_ref()),
-        Some(IncarnationPhase::Created) => (waiting("ContainerCreating", String::new()), view.last.as_ref()),
+        Some(IncarnationPhase::Created) => (waiting_to_start(pod), view.last.as_ref()),
         Some(IncarnationPhase::Running { .. }) if containers::holds_others(slot, view) => {
-            (waiting("ContainerCreating", String::new()), view.last.as_ref())
+            (waiting_to_start(pod), view.last.as_ref())
         }
         Some(IncarnationPhase::Running { since }) => {
             let running = ContainerStateRunning { started_at: Some(time(*since)) };
@@ -136,9 +136,14 @@ fn again(
 fn waiting_first(pod: &Pod, slot: &ContainerSlot<'_>, view: &ContainerView) -> ContainerState {
     match &view.failure {
         Some(failure) => failed(failure, slot, view),
-        None if containers::init_slots(pod).next().is_some() => waiting("PodInitializing", String::new()),
-        None => waiting("ContainerCreating", String::new()),
+        None => waiting_to_start(pod),
     }
+}
+
+/// As under a kubelet, the reason depends on the pod and stays the same until the container runs.
+fn waiting_to_start(pod: &Pod) -> ContainerState {
+    let has_init_containers = containers::init_slots(pod).next().is_some();
+    waiting(if has_init_containers { "PodInitializing" } else { "ContainerCreating" }, String::new())
 }
 
 /// A failure as it is shown: at first itself, then, while the next try waits, as a back-off.
