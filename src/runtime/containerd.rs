@@ -245,6 +245,10 @@ impl ContainerRuntime for Containerd {
         containers::create(&self.api, &spec, &image, &self.cgroup_of(&spec), &self.host, &volumes).await
     }
 
+    async fn user(&self, id: &ContainerId) -> Option<crate::ProcessUser> {
+        oci::user::of_spec(&serde_json::from_slice(&self.container(id).await.ok()?.oci).ok()?)
+    }
+
     async fn start(&self, id: &ContainerId) -> Result<(), Error> {
         let container = self.container(id).await?;
         let cgroup = self.cgroup_of(&container.spec);

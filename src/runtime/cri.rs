@@ -431,6 +431,17 @@ impl ContainerRuntime for CriRuntime {
         Ok(())
     }
 
+    async fn user(&self, id: &ContainerId) -> Option<crate::ProcessUser> {
+        self.profile().await.ok().filter(|profile| profile.has_strict_groups)?;
+        let container = self.containers.get(id).await.ok()?;
+        let user = self.containers.status(&container.id).await.ok()??.user?.linux?;
+        Some(crate::ProcessUser { uid: user.uid, gid: user.gid, supplemental_groups: user.supplemental_groups })
+    }
+
+    fn has_supplemental_groups_policy(&self) -> bool {
+        self.profile.lock().as_ref().is_some_and(|profile| profile.has_strict_groups)
+    }
+
     async fn start(&self, id: &ContainerId) -> Result<(), Error> {
         let container = self.containers.get(id).await?;
         let mut failure = None;

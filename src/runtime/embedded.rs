@@ -308,6 +308,10 @@ impl ContainerRuntime for Embedded {
         .await
     }
 
+    async fn user(&self, id: &ContainerId) -> Option<crate::ProcessUser> {
+        oci::user::of_spec(&self.prepared(id).ok()?.configuration().ok()?)
+    }
+
     async fn start(&self, id: &ContainerId) -> Result<(), Error> {
         let prepared = self.prepared(id)?;
         crate::pid_target::verify(&prepared.spec, self.cgroups_in(&prepared.spec.sandbox))?;

@@ -59,6 +59,7 @@ pub use error::Error;
 pub use image::{Image, PullAuth};
 pub use network::{PodAddresses, PodNetwork};
 pub use shoal_plan::cluster::pressure::MachineRoom;
+pub use shoal_plan::pod::observed::ProcessUser;
 pub use shoal_plan::pod::resize::state::{CgroupSize, ResizeTarget};
 
 /// Runs the commands that this binary gives itself (`shim`, `log-pump`, `pause`), where `args` (without the program's name) ask for
@@ -158,6 +159,16 @@ pub trait ContainerRuntime: Send + Sync + 'static {
     /// Makes a container, not yet started. Fails with [`Error::SandboxGone`], as what follows does, where the sandbox was
     /// lost; no process of it is left then.
     async fn create(&self, spec: &ContainerSpec) -> Result<(), Error>;
+
+    /// The user of a created container; `None` if the runtime does not report it, or fails.
+    async fn user(&self, _id: &ContainerId) -> Option<ProcessUser> {
+        None
+    }
+
+    /// Whether it obeys `supplementalGroupsPolicy` and reports [`Self::user`].
+    fn has_supplemental_groups_policy(&self) -> bool {
+        true
+    }
 
     /// Starts a created container.
     async fn start(&self, id: &ContainerId) -> Result<(), Error>;

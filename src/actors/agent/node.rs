@@ -207,6 +207,7 @@ fn facts(parts: &NodeStatusServices, health: Health) -> node::NodeFacts {
         user_namespaces: machine.user_namespaces,
         images: health.images,
         handlers: health.handlers,
+        supplemental_groups_policy: parts.runtime.has_supplemental_groups_policy(),
         shutting_down: parts.shutdown.has_begun(),
         ..node::NodeFacts::default()
     }

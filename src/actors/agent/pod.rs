@@ -33,6 +33,7 @@ impl Actor for PodSupervisor {
         state.recall_pod_level(!found.is_empty()).await;
         state.recall_images(&found).await;
         state.recall_last_words().await;
+        state.recall_users().await;
         state.watch_running();
         state.turn()?;
         Ok(state)

@@ -98,6 +98,8 @@ pub struct NodeFacts {
     pub runtime_version: String,
     /// Whether it runs pods with `hostUsers: false`.
     pub user_namespaces: bool,
+    /// Whether its runtime obeys `supplementalGroupsPolicy`.
+    pub supplemental_groups_policy: bool,
     /// The RuntimeClass handlers of its runtime.
     pub handlers: Vec<crate::pod::handler::HandlerFeatures>,
     /// Images that are here.
@@ -291,6 +293,7 @@ fn status(facts: &NodeFacts) -> Map<String, Value> {
         "declaredFeatures": [
             crate::pod::resize::POD_LEVEL_FEATURE, crate::pod::resize::NODE_FEATURE, crate::pod::restart_all::NODE_FEATURE,
         ],
+        "features": { "supplementalGroupsPolicy": facts.supplemental_groups_policy },
         "images": images(facts),
         "nodeInfo": {
             "architecture": facts.architecture, "bootID": facts.boot_id,

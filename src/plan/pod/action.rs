@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use super::disk::DiskUsage;
-use super::observed::{ActionFailure, Terminated};
+use super::observed::{ActionFailure, ProcessUser, Terminated};
 use super::probe::{ProbeKind, ProbeResult};
 use super::resize::state::ResizeTarget;
 use super::volumes::MountedVolume;
@@ -223,6 +223,8 @@ pub enum ActionOutcome {
     Created {
         /// `runtime://id`.
         printed_id: String,
+        /// `None` if the runtime does not report it.
+        user: Option<ProcessUser>,
     },
     /// `Probe`: its result.
     Probed(ProbeResult),

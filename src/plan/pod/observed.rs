@@ -129,6 +129,8 @@ pub struct ContainerView {
     pub restarts_with_pod: bool,
     /// The image of the current incarnation, as the pod spelled it.
     pub image_reference: Option<String>,
+    /// The user of the current incarnation; `None` if the runtime does not report it.
+    pub user: Option<ProcessUser>,
     /// Incarnations before the last one, whose remains can be removed.
     pub removable: BTreeSet<u32>,
     /// Failures to remove them.
@@ -148,6 +150,14 @@ pub struct Incarnation {
     pub image_id: String,
     /// Where it is.
     pub phase: IncarnationPhase,
+}
+
+/// The identity that the first process of a container starts with.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ProcessUser {
+    pub uid: i64,
+    pub gid: i64,
+    pub supplemental_groups: Vec<i64>,
 }
 
 /// Where an incarnation is in its life.
@@ -285,6 +295,7 @@ impl ContainerView {
         image_settles_at: None,
         restarts_with_pod: false,
         image_reference: None,
+        user: None,
         removable: BTreeSet::new(),
         removal: Backoff::NEW,
         probes: BTreeMap::new(),

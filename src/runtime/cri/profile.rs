@@ -24,7 +24,7 @@ pub struct RuntimeProfile {
     pub runtime_fault: Option<String>,
     /// Why it cannot set up the network of a pod.
     pub network_fault: Option<String>,
-    has_strict_groups: bool,
+    pub has_strict_groups: bool,
 }
 
 impl RuntimeProfile {

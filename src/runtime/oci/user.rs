@@ -4,6 +4,9 @@ use std::fs;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
+use serde_json::Value;
+use shoal_plan::pod::observed::ProcessUser;
+
 use crate::Error;
 use crate::container::Security;
 use crate::images::layer::LayerStack;
@@ -98,6 +101,17 @@ impl Database {
         };
         records(&self.group).filter_map(member).collect()
     }
+}
+
+/// The user in an OCI runtime spec.
+pub fn of_spec(spec: &Value) -> Option<ProcessUser> {
+    let user = spec.pointer("/process/user")?;
+    let groups = user.get("additionalGids").and_then(Value::as_array).into_iter().flatten();
+    Some(ProcessUser {
+        uid: user.get("uid")?.as_i64()?,
+        gid: user.get("gid")?.as_i64()?,
+        supplemental_groups: groups.filter_map(Value::as_i64).collect(),
+    })
 }
 
 struct Entry {

@@ -36,6 +36,8 @@ fn a_hardened_chart_runs_as_it_is_written() {
         );
         assert_eq!(main("cat /key/k; pwd; touch /x 2>/dev/null || echo refused"), "secret/app/work/today\nrefused");
         assert_eq!(main("id -G"), "102 1001", "not the group that the image has its user in");
+        let user = format!(r#"{{"gid":102,"supplementalGroups":[102,1001],"uid":{}}}"#, main("id -u"));
+        super::becomes(node, "hard", ".status.containerStatuses[0].user.linux", &user);
         assert_eq!(
             main("stat -Lc %a:%u /var/run/secrets/kubernetes.io/serviceaccount/token"),
             main("echo 640:$(id -u)")

@@ -304,7 +304,10 @@ async fn create(site: &PodContext, container: &str, attempt: u32, image_id: &str
     }
     site.parts.puller.note_use(image_id);
     match in_time(site, site.parts.runtime.create(&spec)).await.unwrap_or_else(|| Err(deadline_exceeded())) {
-        Ok(()) => ActionOutcome::Created { printed_id: site.parts.runtime.printed_id(&spec.id) },
+        Ok(()) => ActionOutcome::Created {
+            printed_id: site.parts.runtime.printed_id(&spec.id),
+            user: site.parts.runtime.user(&spec.id).await,
+        },
         Err(Error::SandboxGone(_)) => ActionOutcome::SandboxGone,
         Err(Error::Config(message)) => {
             ActionOutcome::Failed(ActionFailure { reason: "CreateContainerConfigError", message })

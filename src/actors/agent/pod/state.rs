@@ -142,6 +142,15 @@ impl PodState {
         }
     }
 
+    /// Reads the users of the adopted containers.
+    pub async fn recall_users(&mut self) {
+        let site = self.site();
+        for (name, view) in &mut self.observed.containers {
+            let Some(current) = &view.current else { continue };
+            view.user = site.parts.runtime.user(&site.id(name, current.attempt)).await;
+        }
+    }
+
     /// Waits for the end of every container that was found running.
     pub fn watch_running(&mut self) {
         let running: Vec<(String, u32)> = self

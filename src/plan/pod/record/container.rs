@@ -104,7 +104,8 @@ impl ContainerView {
         now: Timestamp,
     ) -> Vec<PodEvent> {
         match outcome {
-            ActionOutcome::Created { printed_id } => {
+            ActionOutcome::Created { printed_id, user } => {
+                self.user = user;
                 let image_id = self.image.as_ref().map(|image| image.printed.clone()).unwrap_or_default();
                 self.succeed(Incarnation { attempt, printed_id, image_id, phase: IncarnationPhase::Created });
                 vec![PodEvent::about(container, false, "Created", "Container created".into())]

@@ -2,13 +2,13 @@
 
 use k8s_openapi::api::core::v1::{
     Container, ContainerState, ContainerStateRunning, ContainerStateTerminated, ContainerStateWaiting, ContainerStatus,
-    Pod, PodStatus, ResourceRequirements, VolumeMountStatus,
+    ContainerUser, LinuxContainerUser, Pod, PodStatus, ResourceRequirements, VolumeMountStatus,
 };
 
 use super::super::backoff::go_seconds;
 use super::super::containers::{self, ContainerSlot, Role, StartDecision};
 use super::super::image_volumes::state::explain_wait;
-use super::super::observed::{ActionFailure, ContainerView, IncarnationPhase, Observed, Terminated};
+use super::super::observed::{ActionFailure, ContainerView, IncarnationPhase, Observed, ProcessUser, Terminated};
 use super::super::probe::ProbeKind;
 use super::{printed_name, time};
 use shoal_model::Timestamp;
@@ -66,6 +66,7 @@ fn one(
         allocated_resources: resources.as_ref().and_then(|resources| resources.requests.clone()),
         resources: observed.actual_resources(slot.name()).cloned().or(resources),
         allocated_resources_status: observed.devices.of_container(slot.name()),
+        user: view.user.clone().map(user),
         volume_mounts: volume_mounts(container),
         ..ContainerStatus::default()
     }
@@ -173,6 +174,11 @@ fn terminated(end: &Terminated) -> ContainerState {
         signal: end.signal,
     };
     ContainerState { terminated: Some(terminated), ..ContainerState::default() }
+}
+
+fn user(ProcessUser { uid, gid, supplemental_groups }: ProcessUser) -> ContainerUser {
+    let supplemental_groups = Some(supplemental_groups).filter(|groups| !groups.is_empty());
+    ContainerUser { linux: Some(LinuxContainerUser { uid, gid, supplemental_groups }) }
 }
 
 fn volume_mounts(container: &Container) -> Option<Vec<VolumeMountStatus>> {

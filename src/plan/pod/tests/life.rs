@@ -139,7 +139,7 @@ impl Life {
             }
             (None, PodAction::SetUpVolume { .. }) => ActionOutcome::Mounted(MountedVolume::default()),
             (None, PodAction::AttachNetwork) => ActionOutcome::Attached(vec!["10.0.0.2".parse().unwrap()]),
-            (None, PodAction::CreateContainer { .. }) => ActionOutcome::Created { printed_id: "c".into() },
+            (None, PodAction::CreateContainer { .. }) => ActionOutcome::Created { printed_id: "c".into(), user: None },
             (None, PodAction::Probe { .. }) => ActionOutcome::Probed(ProbeResult::Passed),
             (None, PodAction::MeasureDisk) => {
                 let containers = self.observed.containers.keys().map(|name| (name.clone(), self.written)).collect();

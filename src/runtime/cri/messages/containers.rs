@@ -185,6 +185,24 @@ pub struct CriContainerStatus {
     pub message: String,
     #[prost(string, tag = "15")]
     pub log_path: String,
+    #[prost(message, optional, tag = "18")]
+    pub user: Option<CriUser>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub struct CriUser {
+    #[prost(message, optional, tag = "1")]
+    pub linux: Option<CriLinuxUser>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub struct CriLinuxUser {
+    #[prost(int64, tag = "1")]
+    pub uid: i64,
+    #[prost(int64, tag = "2")]
+    pub gid: i64,
+    #[prost(int64, repeated, tag = "3")]
+    pub supplemental_groups: Vec<i64>,
 }
 
 #[derive(Clone, PartialEq, Message)]
