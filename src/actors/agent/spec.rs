@@ -128,7 +128,7 @@ fn volume_kind(volume: &Volume, facts: &SpecInputs<'_>) -> Result<VolumeKind, St
         // What is in it counts as the pod's memory.
         let of_pod = Some(resources::of_pod(facts.pod).memory_limit_bytes).filter(|bytes| *bytes > 0);
         let most = [limit_bytes, of_pod, Some(facts.node_memory_bytes)].into_iter().flatten().min();
-        return Ok(VolumeKind::Memory { limit_bytes: most, mode: 0o777 });
+        return Ok(VolumeKind::Memory { limit_bytes: most, mode: 0o1777 });
     }
     if let Some(host) = &volume.host_path {
         let check = host.type_.clone().unwrap_or_default();

@@ -42,7 +42,7 @@ fn a_hardened_chart_runs_as_it_is_written() {
             main("stat -Lc %a:%u /var/run/secrets/kubernetes.io/serviceaccount/token"),
             main("echo 640:$(id -u)")
         );
-        assert_eq!(main("stat -c %a /dev/shm /tmp"), "1777\n2777");
+        assert_eq!(main("stat -c %a /dev/shm /tmp /memory"), "1777\n2777\n3777");
         assert_eq!(main("echo $(($(stat -fc '%b*%S' /memory) >> 20))"), "64", "as large as the pod's memory");
         assert!(host.is_dir(), "a path of the node that is not there is made");
 
