@@ -58,8 +58,8 @@ pub fn table<'v>(
 ) -> Value {
     let printer = &resource.printer;
     let rows: Vec<Value> = objects.into_iter().map(|object| row(printer, object, now, include)).collect();
-    let definitions = if with_columns { printer.definitions() } else { Vec::new() };
-    let parts = [("columnDefinitions", Value::Array(definitions)), ("rows", Value::Array(rows))];
+    let definitions = if with_columns { printer.definitions().into() } else { Value::Null };
+    let parts = [("columnDefinitions", definitions), ("rows", Value::Array(rows))];
     document("Table", list_meta, parts)
 }
 

@@ -210,6 +210,6 @@ fn rows_carry_as_much_of_the_object_as_is_asked_for() {
     assert_eq!((&row["object"]["spec"], &row["conditions"][0]["type"]), (&Value::Null, &json!("Completed")));
     assert_eq!(of(IncludeObject::Object)["rows"][0]["object"], object);
     let bare = of(IncludeObject::None);
-    assert_eq!((&bare["rows"][0]["object"], &bare["columnDefinitions"]), (&Value::Null, &json!([])));
+    assert_eq!((&bare["rows"][0]["object"], &bare["columnDefinitions"]), (&Value::Null, &Value::Null));
     assert_eq!(bare["metadata"]["resourceVersion"], "7");
 }
