@@ -149,3 +149,16 @@ impl Quorum for Store {
         self.stays_sole_voter()
     }
 }
+
+impl NodeSettings {
+    /// The machine's resources without the reserves, as the Node's status shows them.
+    pub fn allocatable(&self) -> shoal_plan::pod::fields::NodeAllocatable {
+        let Self { machine, reserves, .. } = self;
+        let reserved = [reserves.memory_bytes, reserves.least_free_memory, machine.huge_pages.values().sum()];
+        shoal_plan::pod::fields::NodeAllocatable {
+            cpu_millis: (machine.cpus * 1000).saturating_sub(reserves.cpu_millis),
+            memory_bytes: reserved.into_iter().fold(machine.memory_bytes, u64::saturating_sub),
+            disk_bytes: machine.disk_bytes,
+        }
+    }
+}

@@ -127,7 +127,7 @@ fn volume_kind(volume: &Volume, facts: &SpecInputs<'_>) -> Result<VolumeKind, St
         }
         // What is in it counts as the pod's memory.
         let of_pod = Some(resources::of_pod(facts.pod).memory_limit_bytes).filter(|bytes| *bytes > 0);
-        let most = [limit_bytes, of_pod, Some(facts.node_memory_bytes)].into_iter().flatten().min();
+        let most = [limit_bytes, of_pod, Some(facts.allocatable.memory_bytes)].into_iter().flatten().min();
         return Ok(VolumeKind::Memory { limit_bytes: most, mode: 0o1777 });
     }
     if let Some(host) = &volume.host_path {
@@ -146,8 +146,7 @@ pub fn facts<'a>(site: &'a PodContext, sources: &'a ObjectSources<'a>) -> SpecIn
         pod: &site.pod,
         node_ips: &site.parts.node.ips,
         pod_ips: site.addresses.as_ref().map(|addresses| addresses.ips.as_slice()).unwrap_or_default(),
-        node_cpus: site.parts.node.machine.cpus,
-        node_memory_bytes: site.parts.node.machine.memory_bytes,
+        allocatable: site.parts.node.allocatable(),
         sources,
     }
 }

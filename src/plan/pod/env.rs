@@ -279,7 +279,7 @@ mod tests {
         let pod = json!({ "metadata": { "namespace": "n" }, "spec": { "containers": [container] } });
         let pod: Pod = serde_json::from_value(pod).unwrap();
         let facts =
-            SpecInputs { pod: &pod, node_ips: &[], pod_ips: &[], node_cpus: 1, node_memory_bytes: 1, sources: &Map };
+            SpecInputs { pod: &pod, node_ips: &[], pod_ips: &[], allocatable: Default::default(), sources: &Map };
         let found = of(&pod.spec.as_ref().unwrap().containers[0], &facts).unwrap();
         assert_eq!(found.variables, [("P_GOOD.one".to_owned(), "1".to_owned())]);
         assert_eq!(found.skipped.len(), 1, "{found:?}");

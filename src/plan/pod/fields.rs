@@ -30,12 +30,18 @@ pub struct SpecInputs<'a> {
     pub node_ips: &'a [IpAddr],
     /// Addresses of the pod.
     pub pod_ips: &'a [IpAddr],
-    /// Cores and bytes of memory of the node: the limits of containers that have none.
-    pub node_cpus: u64,
-    /// See `node_cpus`.
-    pub node_memory_bytes: u64,
+    /// The limits of containers that have none.
+    pub allocatable: NodeAllocatable,
     /// Other objects.
     pub sources: &'a dyn Sources,
+}
+
+/// The resources that a node offers to pods.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct NodeAllocatable {
+    pub cpu_millis: u64,
+    pub memory_bytes: u64,
+    pub disk_bytes: u64,
 }
 
 impl SpecInputs<'_> {
@@ -110,19 +116,20 @@ impl SpecInputs<'_> {
         Ok((-(-amount.nano).div_euclid(divisor)).to_string())
     }
 
-    /// A limit that is not set is the pod-level one, or else what the node has; a request that is not set is nothing.
+    /// A limit that is not set is the pod-level one, or else the node's allocatable amount; a request that is not set is nothing.
     fn fallback(&self, list: &str, resource: &str) -> Quantity {
         let inherited = pod_level::inherit(None, pod_level::of(self.pod));
         let inherited = ResourceBound::Limit.amount(Some(&inherited), resource);
         if let Some(limit) = inherited.filter(|limit| list == "limits" && *limit > Quantity::ZERO) {
             return limit;
         }
-        let units = match (list, resource) {
-            ("limits", "cpu") => self.node_cpus,
-            ("limits", "memory") => self.node_memory_bytes,
+        let millis = match (list, resource) {
+            ("limits", "cpu") => i128::from(self.allocatable.cpu_millis),
+            ("limits", "memory") => i128::from(self.allocatable.memory_bytes) * 1000,
+            ("limits", "ephemeral-storage") => i128::from(self.allocatable.disk_bytes) * 1000,
             _ => 0,
         };
-        Quantity { nano: i128::from(units) * 1_000_000_000 }
+        Quantity { nano: millis * 1_000_000 }
     }
 }
 

@@ -142,3 +142,15 @@ async fn huge_pages_are_taken_from_allocatable_memory_and_admitted_by_size() {
     assert_eq!(bench.pod("b").unwrap()["status"]["reason"], "OutOfhugepages-2Mi");
     bench.halt().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn downward_api_defaults_limits_to_the_allocatable_resources() {
+    let bench = Bench::start().await;
+    let names = ["limits.cpu", "limits.memory", "limits.ephemeral-storage"];
+    let env = names.map(|name| json!({ "name": name, "valueFrom": { "resourceFieldRef": { "resource": name } } }));
+    bench.api.put(key("web"), pod("web", json!({ "env": env }), json!({})));
+    bench.pass(5).await;
+    let env = bench.machine.specs().pop().unwrap().env;
+    let value = |name| env.iter().find(|(key, _)| key == name).unwrap().1.parse::<u64>().unwrap();
+    assert_eq!(names.map(value), [2, (4 << 30) - (100 << 20), 64 << 30]);
+}
