@@ -117,3 +117,11 @@ fn floating_api_address_fails_over() {
     all[second].terminate_node_process();
     assert!(!has_address(&all[second], &address), "a stopped node keeps the address");
 }
+
+#[test]
+fn node_tunes_connection_tracking() {
+    let segment = Segment::new();
+    let all = Machine::cluster(&segment, 1, |_| {});
+    let read = |name| all[0].run("cat", &[&format!("/proc/sys/net/netfilter/nf_conntrack_tcp_{name}")]).unwrap();
+    assert_eq!([read("timeout_close_wait").trim(), read("be_liberal").trim()], ["3600", "1"]);
+}

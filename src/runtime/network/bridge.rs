@@ -81,6 +81,7 @@ impl BridgeNetwork {
         }
         let tables = tables(&options);
         write_tables(&tables, NftTable::replace, &ipam.forwards()).await?;
+        super::sysctl::tune_connection_tracking();
         let firewall = HostFirewall::new(&options);
         firewall.reconcile().await;
         Ok(Self {

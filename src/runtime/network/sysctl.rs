@@ -36,6 +36,22 @@ pub fn forward(family: IpFamily) -> Result<(), Error> {
     set("net/ipv6/conf/all/forwarding", "1")
 }
 
+/// Raises the settings of connection tracking that NAT depends on. Call it once a NAT rule has loaded the module.
+pub fn tune_connection_tracking() {
+    for (name, minimum) in [
+        // kube-proxy's value. With the kernel's 60 s, a client that has closed its side loses a slow response.
+        ("net/netfilter/nf_conntrack_tcp_timeout_close_wait", 3600_u32),
+        // A segment outside the window would otherwise bypass NAT, and its receiver would reset the connection.
+        ("net/netfilter/nf_conntrack_tcp_be_liberal", 1),
+    ] {
+        let current = std::fs::read_to_string(Path::new("/proc/sys").join(name)).unwrap_or_default();
+        let value = current.trim().parse().map_or(minimum, |value| minimum.max(value));
+        if let Err(error) = set(name, &value.to_string()) {
+            tracing::info!(%error, "failed to tune connection tracking; long connections through Services may break");
+        }
+    }
+}
+
 /// Enables IPv6 on a link of ours, with static addresses that are usable at once.
 ///
 /// # Errors
