@@ -60,4 +60,17 @@ fn kubelet_port_that_is_taken_does_not_stop_the_node() {
     let port = node.kubectl(&["get", "node/a", "-o=jsonpath={.status.daemonEndpoints..Port}"]);
     assert!(matches!(port.as_str(), "" | "0"), "{port}");
     assert!(node.kubectl(&["get", "--raw", "/api/v1/nodes/a/proxy/metrics"]).contains("kubelet_node_name"));
+    let options = ["-sk", "--noproxy", "*", "-o/dev/null", "-w%{content_type}", "--oauth2-bearer"];
+    node.kubectl(&[
+        "create",
+        "clusterrolebinding",
+        "all",
+        "--clusterrole=cluster-admin",
+        "--serviceaccount=default:default",
+    ]);
+    let token = node.kubectl(&["create", "token", "default"]);
+    let url = format!("https://{}/api/v1/nodes/a/proxy/runningpods", node.at());
+    wait_until("the page is JSON", PATIENCE, || {
+        same(node.run("curl", &[&options[..], &[token.trim(), "--fail", &url]].concat())?.as_str(), "application/json")
+    });
 }

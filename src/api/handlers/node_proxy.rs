@@ -56,7 +56,16 @@ pub async fn read(
     path: &str,
 ) -> Result<Response<Body>, Status> {
     let bytes = gateway.read(node, path).await?;
-    Ok(answer::typed(PLAIN, body::stream(hold.attach(bytes))))
+    Ok(answer::typed(content_type(path), body::stream(hold.attach(bytes))))
+}
+
+/// The media type of a node's page. client-go selects its decoder by it.
+pub fn content_type(path: &str) -> &'static str {
+    match path.split('/').next() {
+        Some("metrics") => "text/plain; version=0.0.4; charset=utf-8",
+        Some("stats" | "pods" | "runningpods" | "configz") => "application/json",
+        _ => PLAIN,
+    }
 }
 
 /// Returns the target and the query that list the pods bound to `node`.

@@ -11,6 +11,7 @@ use tokio::sync::Semaphore;
 use super::access::{ClientCredential, KubeletAccess, KubeletVerdict, NodeSubresource, is_valid_certificate};
 use crate::credentials::authn::bearer;
 use crate::gateway::NodeGateway;
+use crate::handlers::node_proxy::content_type;
 use crate::request::body::{self, Body};
 use shoal_kube::status::{Reason, Status};
 use shoal_mesh::identity::LiveIdentity;
@@ -93,14 +94,6 @@ impl KubeletPages {
         }
         let token = bearer(&request.headers).filter(|token| (1..=MAX_CREDENTIAL_BYTES).contains(&token.len()))?;
         Some(ClientCredential::Token(token.to_owned()))
-    }
-}
-
-fn content_type(path: &str) -> &'static str {
-    match NodeSubresource::of(path) {
-        NodeSubresource::Metrics => "text/plain; version=0.0.4; charset=utf-8",
-        NodeSubresource::Stats | NodeSubresource::Pods | NodeSubresource::Configz => "application/json",
-        NodeSubresource::Log | NodeSubresource::Healthz | NodeSubresource::Proxy => PLAIN,
     }
 }
 
