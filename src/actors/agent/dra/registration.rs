@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use serde_json::Value;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::services::DraServices;
 use shoal_kube::json::text;
@@ -27,6 +27,8 @@ const CALL_DEADLINE: Duration = Duration::from_secs(45);
 const REMOVAL_DELAY: Duration = Duration::from_secs(30);
 /// The interval at which the sockets of known drivers are probed.
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
+/// The least time between probes, however often drivers register or report their health.
+const MIN_PROBE_INTERVAL: Duration = Duration::from_millis(200);
 
 #[async_trait]
 impl PluginHandler for DraServices {
@@ -74,7 +76,9 @@ pub async fn remove_stale_slices(parts: DraServices) {
                 Err(error) => tracing::warn!(driver = name, %error, "failed to remove a DRA driver's ResourceSlices"),
             }
         }
-        sleep(PROBE_INTERVAL).await;
+        sleep(MIN_PROBE_INTERVAL).await;
+        // A driver that crashes may be registered for less than the interval.
+        let _ = timeout(PROBE_INTERVAL, changed).await;
     }
 }
 
