@@ -44,6 +44,7 @@ pub mod recursive_read_only;
 pub mod resize;
 pub mod resources;
 pub mod restart_all;
+pub mod restart_rules;
 pub mod runtime_spec;
 pub mod sandbox_security;
 pub mod security;

@@ -291,7 +291,7 @@ fn status(facts: &NodeFacts) -> Map<String, Value> {
         "allocatable": allocatable(facts, &capacity),
         "conditions": conditions(facts),
         "declaredFeatures": [
-            crate::pod::resize::POD_LEVEL_FEATURE, crate::pod::resize::NODE_FEATURE, crate::pod::restart_all::NODE_FEATURE,
+            crate::pod::resize::POD_LEVEL_FEATURE, crate::pod::resize::NODE_FEATURE, crate::pod::restart_rules::NODE_FEATURE,
         ],
         "features": { "supplementalGroupsPolicy": facts.supplemental_groups_policy },
         "images": images(facts),

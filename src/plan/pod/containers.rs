@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::{Container, ContainerRestartRuleOnExitCodes, Pod};
+use k8s_openapi::api::core::v1::{Container, Pod};
 
 use super::action::{HookKind, PodAction, Wake};
 use super::image;
@@ -94,17 +94,7 @@ impl RestartPolicy {
 
 /// Whether a container that ended with `code` runs again: its own rules are asked first, then its policy.
 pub fn runs_again(pod: &Pod, slot: &ContainerSlot<'_>, code: i32) -> bool {
-    rule_action(slot, code).is_some() || RestartPolicy::of_slot(pod, slot).restarts(code)
-}
-
-/// The action of the first of the container's `restartPolicyRules` that matches the exit code.
-pub fn rule_action<'a>(slot: &ContainerSlot<'a>, code: i32) -> Option<&'a str> {
-    let named = |codes: &ContainerRestartRuleOnExitCodes| {
-        let listed = codes.values.as_ref().is_some_and(|values| values.contains(&code));
-        listed == (codes.operator == "In")
-    };
-    let mut rules = slot.container.restart_policy_rules.iter().flatten();
-    rules.find(|rule| rule.exit_codes.as_ref().is_some_and(named)).map(|rule| rule.action.as_str())
+    super::restart_rules::action(slot.container, code).is_some() || RestartPolicy::of_slot(pod, slot).restarts(code)
 }
 
 /// Containers in starting order.

@@ -10,12 +10,9 @@ use k8s_openapi::api::core::v1::Pod;
 use super::action::{EndSignal, PodAction, Wake};
 use super::containers::{self, ContainerSlot, Role};
 use super::observed::{ContainerView, Observed, Terminated};
+use super::restart_rules;
 use shoal_model::Timestamp;
 
-/// The entry of a Node's `status.declaredFeatures` that the scheduler requires for pods with the action.
-pub const NODE_FEATURE: &str = "RestartAllContainersOnContainerExits";
-/// The name of the action.
-pub const ACTION: &str = "RestartAllContainers";
 /// A container that survives SIGKILL is sent another one after this long.
 const KILL_AGAIN_AFTER: Duration = Duration::from_secs(10);
 
@@ -47,17 +44,6 @@ impl Observed {
             self.view_mut(slot.name()).restarts_with_pod = self.begins_anew || slot.role == Role::Main;
         }
     }
-}
-
-/// Whether a container of the pod has a rule with the action.
-pub fn is_possible(pod: &Pod) -> bool {
-    let mut rules = containers::slots(pod).flat_map(|slot| slot.container.restart_policy_rules.iter().flatten());
-    rules.any(|rule| rule.action == ACTION)
-}
-
-/// Whether the app containers wait for a restart of all containers. Such a pod stays `Initialized`.
-pub fn has_marked_app_container(pod: &Pod, observed: &Observed) -> bool {
-    containers::main_slots(pod).any(|slot| observed.view(slot.name()).restarts_with_pod)
 }
 
 /// Begins a restart and kills its containers. Returns `true` while no container may start.
@@ -95,7 +81,7 @@ fn kill(container: String, view: &ContainerView, now: Timestamp, wake: &mut Wake
 }
 
 fn is_cause(slot: &ContainerSlot<'_>, end: &Terminated) -> bool {
-    containers::rule_action(slot, end.code) == Some(ACTION)
+    restart_rules::action(slot.container, end.code) == Some(restart_rules::RESTART_ALL)
 }
 
 fn start_time(view: &ContainerView) -> Option<Timestamp> {

@@ -6,7 +6,7 @@ use super::{Inputs, MAX_SCORE, Nodes, Plugin, Prepared, Unfit};
 use crate::scheduler::footprint::{HostPort, containers};
 use crate::scheduler::node::{NodeInfo, NodeState};
 use shoal_plan::node_match::{self, UNSCHEDULABLE};
-use shoal_plan::pod::restart_all;
+use shoal_plan::pod::restart_rules;
 
 /// A test of nodes, and perhaps a preference among them.
 pub(super) struct NodeRule<F> {
@@ -57,7 +57,7 @@ pub(super) fn features<'s>(Inputs { demand, .. }: Inputs<'s>, _: &Nodes<'s>, _: 
     let spec = &demand.spec;
     let mut rules = containers(spec).flat_map(|container| container.restart_policy_rules.iter().flatten());
     let needs = [
-        rules.any(|rule| rule.action == restart_all::ACTION).then_some(restart_all::NODE_FEATURE),
+        rules.any(|rule| rule.action == restart_rules::RESTART_ALL).then_some(restart_rules::NODE_FEATURE),
         (spec.host_network == Some(true) && spec.host_users == Some(false))
             .then_some("UserNamespacesHostNetworkSupport"),
     ];

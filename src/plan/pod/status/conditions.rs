@@ -6,7 +6,7 @@ use serde_json::Value;
 use super::super::containers::{self, Role};
 use super::super::observed::{Observed, Part};
 use super::super::resize::state::{IN_PROGRESS, PENDING};
-use super::super::restart_all;
+use super::super::restart_rules;
 use super::super::shutdown::{TERMINATED, TERMINATED_MESSAGE};
 use super::time;
 use shoal_kube::json::text;
@@ -70,7 +70,7 @@ pub fn fill(status: &mut PodStatus, pod: &Pod, observed: &Observed, now: Timesta
         let known = before.iter().find(|condition| condition.type_ == name);
         verdict.condition(name, known, Some(generation), now)
     });
-    let restarting = restart_all::is_possible(pod).then(|| {
+    let restarting = restart_rules::can_restart_all(pod).then(|| {
         let known = before.iter().find(|condition| condition.type_ == RESTARTING);
         restarting(status, observed).condition(RESTARTING, known, pod.metadata.generation, now)
     });
@@ -107,7 +107,8 @@ fn initialized(status: &PodStatus, pod: &Pod, observed: &Observed) -> Verdict {
     if status.phase.as_deref() == Some("Succeeded") {
         return Verdict { reason: "PodCompleted", ..Verdict::plain(true) };
     }
-    if containers::initialized(pod, observed) || restart_all::has_marked_app_container(pod, observed) {
+    let is_restarting = containers::main_slots(pod).any(|slot| observed.view(slot.name()).restarts_with_pod);
+    if is_restarting || containers::initialized(pod, observed) {
         return Verdict::plain(true);
     }
     let waiting: Vec<&str> = containers::init_slots(pod)
