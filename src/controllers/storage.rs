@@ -126,7 +126,7 @@ fn default_class(snapshot: &Snapshot) -> Option<&Arc<Object>> {
     let marked = snapshot
         .list(id::STORAGE_CLASSES, None)
         .filter(|class| select::annotation(class, DEFAULT_CLASS) == Some("true"));
-    marked.max_by_key(|class| &class.meta.creation_timestamp)
+    marked.max_by_key(|class| (&class.meta.creation_timestamp, std::cmp::Reverse(&class.key.name)))
 }
 
 /// A pod's claims, each with its volume. Most pods have none, which their bytes tell.

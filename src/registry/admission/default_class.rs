@@ -67,7 +67,8 @@ impl Admission for DefaultClass {
             return Ok(());
         }
         let defaults = self.defaults.get(request.store, "")?;
-        let newest = defaults.iter().max_by_key(|(name, created)| (*created, *name));
+        // As in Kubernetes, the first name wins among classes of the same second.
+        let newest = defaults.iter().max_by_key(|(name, created)| (*created, std::cmp::Reverse(*name)));
         if let (Some((class, _)), Some(spec)) = (newest, object.get_mut("spec").and_then(Value::as_object_mut)) {
             spec.insert(self.field.into(), class.into());
         }

@@ -11,6 +11,7 @@ mod cluster;
 mod continue_tokens;
 mod controllers;
 mod conversion_webhooks;
+mod default_class;
 mod definitions;
 mod deleted_logs;
 mod device_access;
