@@ -34,15 +34,16 @@ const EDGES: &[(&str, &[&str])] = &[
     ("world", &["fault", "model"]),
     ("typed", &[]),
     ("cel", &[]),
+    ("route", &["model"]),
     ("kube", &["cel", "typed", "model"]),
     ("policy", &["kube", "cel", "model"]),
-    ("plan", &["kube", "model"]),
-    ("controllers", &["plan", "policy", "kube", "model"]),
+    ("plan", &["kube", "route", "model"]),
+    ("controllers", &["plan", "policy", "kube", "route", "model"]),
     ("store", &["fault", "world", "model"]),
     ("mesh", &["fault", "world", "model"]),
     ("runtime", &["plan", "world", "model"]),
     ("view", &["store", "plan", "kube", "world", "model"]),
-    ("edge", &["plan", "kube", "world", "model"]),
+    ("edge", &["plan", "kube", "route", "world", "model"]),
     ("registry", &["fault", "view", "store", "plan", "policy", "kube", "cel", "world", "model"]),
     (
         "api",
@@ -64,6 +65,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "mesh",
             "store",
             "plan",
+            "route",
             "policy",
             "kube",
             "world",
@@ -86,6 +88,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "mesh",
             "store",
             "plan",
+            "route",
             "policy",
             "kube",
             "world",
@@ -99,7 +102,7 @@ const EDGES: &[(&str, &[&str])] = &[
 const ABOVE_CONTROLLERS: &[&str] = &["actors", "sim", "cli", "chaos"];
 
 /// Names that a layer must not contain, because it is pure.
-const PURE: &[&str] = &["model", "typed", "cel", "kube", "policy", "plan", "controllers"];
+const PURE: &[&str] = &["model", "typed", "cel", "route", "kube", "policy", "plan", "controllers"];
 const IMPURE_NAMES: &[&str] = &[
     "tokio",
     "ractor",

@@ -7,7 +7,7 @@ use http::header::{COOKIE, HOST, ORIGIN, SEC_WEBSOCKET_PROTOCOL, UPGRADE};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 
-use shoal_plan::net::ingress::path::RequestPath;
+use shoal_route::path::RequestPath;
 
 pub(super) const SESSION_PATH: &str = "/ui/auth/session";
 /// A page of another origin cannot add this header without a CORS preflight, which the proxy rejects. Between the

@@ -6,7 +6,6 @@
 
 pub mod backend;
 pub mod dashboard;
-pub mod path;
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -16,7 +15,6 @@ use k8s_openapi::api::networking::v1::{Ingress, IngressBackend, IngressClass, In
 use serde::{Deserialize, Serialize};
 
 use self::dashboard::DashboardHost;
-use self::path::{PathMatch, RequestPath};
 use super::services::Services;
 use crate::select;
 use crate::{Command, Snapshot, write};
@@ -24,6 +22,9 @@ use shoal_kube::ingress_annotations;
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_model::ObjectKey;
+pub use shoal_route::backend::{RouteOwner, ServicePort};
+pub use shoal_route::path;
+use shoal_route::path::{PathMatch, RequestPath};
 
 /// What classes say whose Ingresses this cluster's own proxy serves.
 pub const CONTROLLER: &str = "shoal.dev/ingress";
@@ -45,19 +46,6 @@ pub struct RouteTable {
     certificates: BTreeMap<String, ObjectKey>,
     /// One entry for each configured backend. Routes refer to it by position.
     owners: Vec<RouteOwner>,
-}
-
-/// The rule that a route comes from. Its traffic is counted under this key.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct RouteOwner {
-    /// The namespace of the Ingress.
-    pub namespace: Arc<str>,
-    /// The name of the Ingress.
-    pub ingress: Arc<str>,
-    /// The name of the backend Service; empty for a resource backend.
-    pub service: Arc<str>,
-    /// The host of the rule, which may have a wildcard; empty for all hosts.
-    pub host: Arc<str>,
 }
 
 /// The target of a route, with the position of its owner in [`RouteTable::owners`].
@@ -90,17 +78,6 @@ pub enum RouteTarget {
     Dashboard(ServicePort),
     /// Nowhere: the backend is missing, or the Ingress has a blocking annotation. The proxy answers 503.
     Unavailable,
-}
-
-/// A port of a service.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ServicePort {
-    /// The service.
-    pub service: ObjectKey,
-    /// The port's name there; may be empty.
-    pub port: Arc<str>,
-    /// Its endpoints speak HTTP/2 without TLS.
-    pub is_h2c: bool,
 }
 
 /// Whether there is anything to serve, and the table; `services` says what ports are called.

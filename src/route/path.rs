@@ -5,6 +5,8 @@ use std::cmp::Reverse;
 
 use serde::{Deserialize, Serialize};
 
+use crate::pattern::Pattern;
+
 /// Characters that make the path of a rule a regular expression or a glob for other controllers.
 const PATTERN_CHARACTERS: [char; 10] = ['*', '(', '[', '{', '|', '?', '+', '^', '$', '\\'];
 
@@ -28,13 +30,15 @@ pub enum PathError {
 
 /// The request paths that a rule matches.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum PathMatch {
+pub enum PathMatch {
     /// This path only.
     Exact(String),
     /// This path, stored without a trailing slash, and all paths below it.
     Prefix(String),
     /// All paths that start with this text, in any case.
     StartsWith(String),
+    /// The paths that a regular expression matches.
+    Regex(Pattern),
 }
 
 impl<'a> RequestPath<'a> {
@@ -76,7 +80,7 @@ impl<'a> RequestPath<'a> {
     }
 
     /// Other paths that a backend could read from the same request.
-    pub(super) fn alternatives(&self) -> impl Iterator<Item = &str> {
+    pub fn alternatives(&self) -> impl Iterator<Item = &str> {
         self.alternatives.iter().map(String::as_str)
     }
 }
@@ -119,6 +123,7 @@ impl PathMatch {
         match self {
             Self::Exact(path) => (false, Reverse(path.len())),
             Self::Prefix(path) | Self::StartsWith(path) => (true, Reverse(path.len())),
+            Self::Regex(pattern) => (true, Reverse(pattern.source().len())),
         }
     }
 
@@ -131,6 +136,7 @@ impl PathMatch {
                 path.strip_prefix(own.as_str()).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
             }
             Self::StartsWith(own) => path.get(..own.len()).is_some_and(|start| start.eq_ignore_ascii_case(own)),
+            Self::Regex(pattern) => pattern.is_match(path.as_bytes()),
         }
     }
 }

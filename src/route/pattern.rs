@@ -1,0 +1,192 @@
+//! Regular expressions of routes. Matching takes linear time, and an expression has a size limit.
+
+use std::fmt;
+use std::ops::Range;
+use std::sync::{Arc, OnceLock};
+
+use regex_automata::meta::{Config, Regex};
+use regex_syntax::ParserBuilder;
+use regex_syntax::hir::{Hir, HirKind, Look};
+use serde::{Deserialize, Serialize};
+
+/// Maximum length of an expression in bytes.
+const MAX_SOURCE_BYTES: usize = 4096;
+/// Maximum number of characters and classes after counted repetitions are expanded. It limits memory and matching time.
+const MAX_EXPANDED_SIZE: usize = 5000;
+/// Maximum nesting of groups and repetitions. The compiler is recursive.
+const MAX_NESTING: u32 = 40;
+/// Maximum number of groups. The memory for a match grows with the product of groups and size.
+const MAX_GROUPS: usize = 32;
+
+/// A valid regular expression over bytes. It is compiled on first use, so translating many routes stays cheap.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(try_from = "(String, PatternKind)", into = "(String, PatternKind)")]
+pub struct Pattern(Arc<Parsed>);
+
+/// How an expression is applied to a text.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PatternKind {
+    /// It must match the whole text, as in Gateway API.
+    Whole,
+    /// It must match the start of the text, in any case, like a location of ingress-nginx.
+    StartIgnoringCase,
+    /// It may match anywhere.
+    Anywhere,
+}
+
+/// Why an expression is rejected.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum PatternError {
+    /// It is malformed, or uses look-around or back references.
+    #[error("invalid regular expression: {0}")]
+    Syntax(String),
+    /// It exceeds a limit.
+    #[error(
+        "the regular expression is too large (limits: {MAX_SOURCE_BYTES} bytes, {MAX_GROUPS} groups, \
+         {MAX_EXPANDED_SIZE} characters after expanding repetitions)"
+    )]
+    TooLarge,
+}
+
+struct Parsed {
+    source: String,
+    kind: PatternKind,
+    compiled: OnceLock<Option<Regex>>,
+}
+
+impl Pattern {
+    /// Validates an expression in the syntax of RE2.
+    pub fn new(source: &str, kind: PatternKind) -> Result<Self, PatternError> {
+        let hir = parse(source, kind)?;
+        if expanded_size(&hir) > MAX_EXPANDED_SIZE || hir.properties().explicit_captures_len() > MAX_GROUPS {
+            return Err(PatternError::TooLarge);
+        }
+        Ok(Self(Arc::new(Parsed { source: source.to_owned(), kind, compiled: OnceLock::new() })))
+    }
+
+    /// The expression as it was written.
+    pub fn source(&self) -> &str {
+        &self.0.source
+    }
+
+    /// Whether it matches `text`.
+    pub fn is_match(&self, text: &[u8]) -> bool {
+        self.regex().is_some_and(|regex| regex.is_match(text))
+    }
+
+    /// The positions of the groups, starting with the whole match. A group that did not participate is empty.
+    pub fn groups(&self, text: &[u8]) -> Option<Vec<Range<usize>>> {
+        let regex = self.regex()?;
+        let mut captures = regex.create_captures();
+        regex.captures(text, &mut captures);
+        captures.is_match().then(|| captures.iter().map(|span| span.map_or(0..0, |span| span.range())).collect())
+    }
+
+    fn regex(&self) -> Option<&Regex> {
+        let compile = || {
+            let config = Config::new().utf8_empty(false).nfa_size_limit(None).hybrid_cache_capacity(64 << 10);
+            Regex::builder().configure(config).build_from_hir(&parse(&self.0.source, self.0.kind).ok()?).ok()
+        };
+        let regex = self.0.compiled.get_or_init(compile).as_ref();
+        debug_assert!(regex.is_some(), "a validated expression compiles");
+        regex
+    }
+}
+
+impl PartialEq for Pattern {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.source == other.0.source && self.0.kind == other.0.kind
+    }
+}
+
+impl Eq for Pattern {}
+
+impl fmt::Debug for Pattern {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?}({:?})", self.0.kind, self.0.source)
+    }
+}
+
+impl TryFrom<(String, PatternKind)> for Pattern {
+    type Error = PatternError;
+
+    fn try_from((source, kind): (String, PatternKind)) -> Result<Self, PatternError> {
+        Self::new(&source, kind)
+    }
+}
+
+impl From<Pattern> for (String, PatternKind) {
+    fn from(pattern: Pattern) -> Self {
+        (pattern.0.source.clone(), pattern.0.kind)
+    }
+}
+
+fn parse(source: &str, kind: PatternKind) -> Result<Hir, PatternError> {
+    if source.len() > MAX_SOURCE_BYTES {
+        return Err(PatternError::TooLarge);
+    }
+    let mut parser = ParserBuilder::new();
+    parser.unicode(false).utf8(false).nest_limit(MAX_NESTING).case_insensitive(kind == PatternKind::StartIgnoringCase);
+    // Otherwise an encoded line feed would let a path evade a rule such as `/admin/.*`.
+    parser.dot_matches_new_line(true);
+    let hir = parser.build().parse(source).map_err(|error| {
+        PatternError::Syntax(match error {
+            regex_syntax::Error::Parse(error) => error.kind().to_string(),
+            regex_syntax::Error::Translate(error) => error.kind().to_string(),
+            other => other.to_string(),
+        })
+    })?;
+    Ok(match kind {
+        PatternKind::Whole => Hir::concat(vec![Hir::look(Look::Start), hir, Hir::look(Look::End)]),
+        PatternKind::StartIgnoringCase => Hir::concat(vec![Hir::look(Look::Start), hir]),
+        PatternKind::Anywhere => hir,
+    })
+}
+
+fn expanded_size(hir: &Hir) -> usize {
+    match hir.kind() {
+        HirKind::Empty | HirKind::Class(_) | HirKind::Look(_) => 1,
+        HirKind::Literal(literal) => literal.0.len(),
+        HirKind::Capture(group) => expanded_size(&group.sub).saturating_add(1),
+        HirKind::Repetition(repetition) => {
+            let copies = repetition.max.unwrap_or(repetition.min).max(1);
+            expanded_size(&repetition.sub).saturating_mul(copies as usize)
+        }
+        HirKind::Concat(parts) | HirKind::Alternation(parts) => {
+            parts.iter().map(expanded_size).fold(0, usize::saturating_add)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::PatternKind::{Anywhere, StartIgnoringCase, Whole};
+    use super::*;
+
+    #[test]
+    fn pattern_kinds_anchor_and_fold_case() {
+        for (source, kind, text, expected) in [
+            ("/a|/b", Whole, "/b", true),
+            ("/a|/b", Whole, "/a/x", false),
+            ("/a", Whole, "/A", false),
+            ("/a/.*", Whole, "/a/x\ny", true),
+            ("/app(/|$)(.*)", StartIgnoringCase, "/APP/x", true),
+            ("/app(/|$)(.*)", StartIgnoringCase, "/apple", false),
+            ("/a", StartIgnoringCase, "/x/a", false),
+            ("/café/\\w+", StartIgnoringCase, "/café/x", true),
+            ("\\bb\\d", Anywhere, "a b1 c", true),
+        ] {
+            assert_eq!(Pattern::new(source, kind).unwrap().is_match(text.as_bytes()), expected, "{source} {text}");
+        }
+    }
+
+    #[test]
+    fn invalid_and_huge_patterns_are_rejected() {
+        for source in ["(", "/(?!admin)", "(a)\\1", &format!("{}a{}", "(".repeat(100), ")".repeat(100))] {
+            assert!(matches!(Pattern::new(source, Whole), Err(PatternError::Syntax(_))), "{source}");
+        }
+        for source in ["((a{1000}){1000}){1000}", "[a-z]{6000}", &"a".repeat(5000), &"(a)".repeat(33)] {
+            assert_eq!(Pattern::new(source, Whole), Err(PatternError::TooLarge), "{source}");
+        }
+    }
+}

@@ -1,0 +1,196 @@
+//! A rule: the requests that it matches, and how they are forwarded.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::backend::{Backend, RouteOwner, Target};
+use crate::filter::Filter;
+use crate::path::PathMatch;
+use crate::pattern::Pattern;
+
+/// A rule.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rule {
+    /// The paths that it matches. `Prefix("")` matches all.
+    pub path: PathMatch,
+    /// Further conditions, which must all hold.
+    pub conditions: Vec<Condition>,
+    /// Applied in order.
+    pub filters: Vec<Filter>,
+    /// If none has a weight and no filter responds, the request gets 500.
+    pub backends: Vec<Backend>,
+    /// `None`: the defaults.
+    pub policy: Option<Arc<ForwardPolicy>>,
+    /// The key of the metrics of requests without a backend.
+    pub owner: Arc<RouteOwner>,
+}
+
+/// A condition on a request.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Condition {
+    /// The method, in upper case.
+    Method(String),
+    /// A header, by its name in lower case. Repeated headers are joined with commas.
+    Header(String, ValueMatch),
+    /// The first query parameter with this name, decoded.
+    Query(String, ValueMatch),
+    /// The first cookie with this name.
+    Cookie(String, ValueMatch),
+}
+
+/// A condition on a value. An absent value never matches.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ValueMatch {
+    /// This text.
+    Exact(String),
+    /// A regular expression.
+    Regex(Pattern),
+}
+
+/// How requests are sent to backends. `None` selects the proxy's default.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ForwardPolicy {
+    /// For each connection attempt.
+    pub connect_timeout: Option<Duration>,
+    /// How long a backend may send nothing. The default limits only the wait for the response headers.
+    pub read_timeout: Option<Duration>,
+    /// How long the request body may make no progress.
+    pub send_timeout: Option<Duration>,
+    /// For the whole request, including retries and the response body. Zero also removes the default `read_timeout`.
+    pub request_timeout: Option<Duration>,
+    /// The same for each attempt.
+    pub attempt_timeout: Option<Duration>,
+    /// Maximum size of a request body in bytes, instead of `ingress.max_body`; 0 for no limit.
+    pub max_body: Option<u64>,
+    /// By default, only failed connections and safe requests without a response are repeated.
+    pub retry: Option<Retry>,
+    /// Keeps a client with one endpoint.
+    pub affinity: Option<CookieAffinity>,
+}
+
+/// Repetition of requests. A request whose body has been sent is not repeated.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Retry {
+    /// Attempts after the first.
+    pub attempts: u32,
+    /// Response statuses that cause a retry, besides connection errors and timeouts of an attempt.
+    pub statuses: Vec<u16>,
+    /// The pause before each retry.
+    pub backoff: Duration,
+}
+
+/// A cookie that identifies the endpoint of a client's first request. It is valid on every node.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CookieAffinity {
+    /// The cookie's name.
+    pub name: String,
+    /// The attributes after the value, such as `; Path=/; HttpOnly`. `Secure` is added over HTTPS.
+    pub attributes: String,
+}
+
+/// The parts of a request that conditions read.
+pub trait RequestView {
+    /// The method.
+    fn method(&self) -> &str;
+    /// The query, without the `?`.
+    fn query(&self) -> &str;
+    /// All values of a header, joined with `separator`.
+    fn header(&self, name: &str, separator: &str) -> Option<Cow<'_, [u8]>>;
+}
+
+impl Rule {
+    /// A rule with one backend and no filters.
+    pub fn new(path: PathMatch, backend: Backend) -> Self {
+        let owner = Arc::clone(&backend.owner);
+        Self { path, conditions: Vec::new(), filters: Vec::new(), backends: vec![backend], policy: None, owner }
+    }
+
+    /// Whether it matches a request with this normalized path.
+    pub fn matches(&self, path: &str, request: &dyn RequestView) -> bool {
+        self.path.covers(path) && self.conditions.iter().all(|condition| condition.holds(request))
+    }
+
+    /// Whether it denies some or all requests, so that another rule must not serve its paths.
+    pub fn is_restricted(&self) -> bool {
+        let is_unavailable = |backend: &Backend| matches!(backend.target, Target::Unavailable(_));
+        self.access_filters().next().is_some() || !self.backends.is_empty() && self.backends.iter().all(is_unavailable)
+    }
+
+    /// The filters that decide who may send requests.
+    pub fn access_filters(&self) -> impl Iterator<Item = &Filter> {
+        self.filters.iter().filter(|filter| {
+            matches!(
+                filter,
+                Filter::SourceRanges { .. }
+                    | Filter::ClientCertificate(_)
+                    | Filter::BasicAuth(_)
+                    | Filter::ExternalAuth(_)
+            )
+        })
+    }
+}
+
+impl Condition {
+    fn holds(&self, request: &dyn RequestView) -> bool {
+        match self {
+            Self::Method(method) => request.method() == method,
+            Self::Header(name, wanted) => request.header(name, ",").is_some_and(|value| wanted.matches(&value)),
+            Self::Query(name, wanted) => parameter(request.query(), name).is_some_and(|value| wanted.matches(&value)),
+            Self::Cookie(name, wanted) => {
+                let header = request.header("cookie", "; ").unwrap_or_default();
+                cookie(&header, name).is_some_and(|value| wanted.matches(value))
+            }
+        }
+    }
+}
+
+impl ValueMatch {
+    fn matches(&self, value: &[u8]) -> bool {
+        match self {
+            Self::Exact(text) => text.as_bytes() == value,
+            Self::Regex(pattern) => pattern.is_match(value),
+        }
+    }
+}
+
+/// The value of the first cookie called `name` in a `Cookie` header.
+pub fn cookie<'a>(header: &'a [u8], name: &str) -> Option<&'a [u8]> {
+    let mut pairs = header.split(|byte| *byte == b';');
+    pairs.find_map(|pair| pair.trim_ascii().strip_prefix(name.as_bytes())?.strip_prefix(b"="))
+}
+
+fn parameter(query: &str, name: &str) -> Option<Vec<u8>> {
+    let mut pairs = query.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
+    pairs.find(|(key, _)| form_decode(key) == name.as_bytes()).map(|(_, value)| form_decode(value))
+}
+
+/// An invalid escape stays as it is.
+fn form_decode(text: &str) -> Vec<u8> {
+    let text = text.replace('+', " ");
+    let mut pieces = text.split('%');
+    let mut decoded = Vec::from(pieces.next().unwrap_or_default());
+    for piece in pieces {
+        let escape = piece.split_at_checked(2).and_then(|(hex, rest)| Some((u8::from_str_radix(hex, 16).ok()?, rest)));
+        let (byte, rest) = escape.unwrap_or((b'%', piece));
+        decoded.push(byte);
+        decoded.extend(rest.bytes());
+    }
+    decoded
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn query_parameters_and_cookies_use_the_first_value() {
+        assert_eq!(parameter("ab=0&%61=x+y%21%&a=2", "a").unwrap(), b"x y!%");
+        assert_eq!(parameter("a", "a").unwrap(), b"");
+        assert_eq!(parameter("b=a", "a"), None);
+        assert_eq!(cookie(b"ab=0; a=1; a=2", "a").unwrap(), b"1");
+        assert_eq!(cookie(b"b=a=1", "a"), None);
+    }
+}
