@@ -21,6 +21,7 @@ use shoal_model::{Cidr, IpFamily, IpRanges};
 use shoal_plan::cluster::cloud::CloudProvider;
 use shoal_plan::cluster::failure_policy::FailurePolicy;
 use shoal_plan::cluster::quorum::QuorumPolicy;
+pub use shoal_plan::net::proxy_settings::{AcmeSettings, IngressSettings};
 use shoal_plan::net::routes::paths::Routing;
 pub use shoal_runtime::images::registry::RegistrySettings;
 use shoal_runtime::network::bridge::TrafficOptions;
@@ -54,6 +55,8 @@ pub struct NodeSettings {
     pub network: NetworkSettings,
     /// Requests from outside.
     pub ingress: IngressSettings,
+    /// Automatic certificates.
+    pub acme: AcmeSettings,
     /// The `log` settings, for the edge process.
     pub edge_log: crate::edge_process::LogOptions,
     /// Who else there is, and what they are told.
@@ -246,17 +249,6 @@ impl NodePrefixes {
     pub fn of(self, family: IpFamily) -> u8 {
         if family == IpFamily::V4 { self.v4 } else { self.v6 }
     }
-}
-
-/// The proxy for Ingresses.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct IngressSettings {
-    /// Port for HTTP.
-    pub http_port: u16,
-    /// Port for HTTPS.
-    pub https_port: u16,
-    /// Most bytes of a request's body; 0 for any number.
-    pub max_body: u64,
 }
 
 /// The quorum, the control actors, and what follows a node's death. Those of the node that leads count.

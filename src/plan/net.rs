@@ -3,6 +3,7 @@
 //! what they are called, `policies` who may reach whom, `ingress` where requests from
 //! outside go, `trace` all of it for one packet.
 
+pub mod acme;
 pub mod cidr;
 pub mod dns_service;
 pub mod hold;
@@ -11,6 +12,7 @@ pub mod ip_address;
 pub mod labels;
 pub mod names;
 pub mod policies;
+pub mod proxy_settings;
 pub mod ranges;
 pub mod routes;
 pub mod services;

@@ -77,6 +77,8 @@ impl NodeSettings {
         LiveValues {
             failure_policy: control.failure_policy(),
             pools: self.network.load_balancer_pools.clone(),
+            ingress: self.ingress.clone(),
+            acme: self.acme.clone(),
             decide_after: decide_after(control.declare_after),
             quorum: control.quorum(),
             standbys: control.standbys.into(),

@@ -14,6 +14,7 @@ mod manifests;
 mod network;
 mod oidc;
 mod pod_security;
+mod proxy;
 mod registration;
 mod runtime_handlers;
 mod static_pods;
@@ -48,6 +49,7 @@ pub fn all() -> impl Iterator<Item = &'static Setting> {
         .chain(audit::SETTINGS)
         .chain(tracing::SETTINGS)
         .chain(network::SETTINGS)
+        .chain(proxy::SETTINGS)
         .chain(registration::SETTINGS)
         .chain(runtime_handlers::SETTINGS)
         .chain(cri::SETTINGS)

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use super::failure_policy::FailurePolicy;
 use super::quorum::QuorumPolicy;
 use crate::Snapshot;
+use crate::net::proxy_settings::{AcmeSettings, IngressSettings};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_model::{Cidr, ObjectKey};
@@ -53,6 +54,10 @@ pub struct LiveValues {
     pub failure_policy: FailurePolicy,
     /// Addresses for Services of type `LoadBalancer`.
     pub pools: Vec<Cidr>,
+    /// The built-in proxy. Its ports and `max_body` are those of this node.
+    pub ingress: IngressSettings,
+    /// Automatic certificates.
+    pub acme: AcmeSettings,
     /// The silence after which the leader declares a node dead.
     pub decide_after: Duration,
     /// The number of voters, and when one is replaced.

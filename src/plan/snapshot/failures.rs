@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::{Input, Snapshot};
 use crate::cluster::failure_policy::FailurePolicy;
 use crate::cluster::settings::LiveValues;
+use crate::net::proxy_settings::IngressSettings;
 
 static NO_NODES: LazyLock<Arc<BTreeSet<String>>> = LazyLock::new(Arc::default);
 
@@ -88,6 +89,12 @@ impl Snapshot {
     /// The current cluster settings; `None` on a node that only has the values it was assembled with.
     pub fn live_values(&self) -> Option<&LiveValues> {
         self.input()
+    }
+
+    /// The current settings of the built-in proxy, or their defaults.
+    pub fn ingress_settings(&self) -> &IngressSettings {
+        static DEFAULTS: std::sync::LazyLock<IngressSettings> = std::sync::LazyLock::new(IngressSettings::default);
+        self.live_values().map_or(&DEFAULTS, |live| &live.ingress)
     }
 
     /// Enables the failure policy. [`Self::live_values`] take precedence over `policy`.

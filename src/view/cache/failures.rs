@@ -40,10 +40,11 @@ impl ObjectCache {
         self.snapshot().live_values().map_or(self.failure_policy, |live| live.failure_policy)
     }
 
-    /// Publishes the current cluster settings. If they differ, all Nodes and Services count as changed.
+    /// Publishes the current cluster settings. If they differ, the objects that depend on them count as changed.
     pub fn set_live_values(&self, values: LiveValues) {
         self.set_input(values, |snapshot| {
-            snapshot.list(id::NODES, None).chain(snapshot.list(id::SERVICES, None)).cloned().collect()
+            let resources = [id::NODES, id::SERVICES, id::INGRESSES, id::INGRESS_CLASSES];
+            resources.into_iter().flat_map(|resource| snapshot.list(resource, None)).cloned().collect()
         });
     }
 

@@ -1,0 +1,89 @@
+//! The rows of the table `acme`, and the cluster settings of the table `ingress`.
+
+use crate::settings::parse;
+use crate::settings::row::{Setting, many, one};
+use shoal_kube::resource::id;
+use shoal_model::ObjectKey;
+use shoal_plan::net::proxy_settings::AcmeChallenge;
+
+const CHALLENGES: [(&str, AcmeChallenge); 3] =
+    [("auto", AcmeChallenge::Auto), ("http-01", AcmeChallenge::Http01), ("tls-alpn-01", AcmeChallenge::TlsAlpn01)];
+
+pub(super) const SETTINGS: &[Setting] = &[
+    one(
+        "ingress.enabled",
+        "true or false",
+        "Run the built-in proxy. If false, it serves no Ingress or Gateway, opens no port, and its classes can be deleted.",
+        |s, v| parse::truth(v).map(|enabled| s.node.ingress.is_enabled = enabled),
+    )
+    .live(),
+    one(
+        "ingress.serve_nginx_class",
+        "true or false",
+        "Also serve the Ingresses of the class `nginx`, with the defaults of ingress-nginx.",
+        |s, v| parse::truth(v).map(|enabled| s.node.ingress.serves_nginx_class = enabled),
+    )
+    .live(),
+    many(
+        "ingress.trusted_proxies",
+        "list of address ranges",
+        "Load balancers and CDNs whose `X-Forwarded-*` headers the proxy trusts. Source ranges and rate limits then apply to the client that they name.",
+        |s, v| parse::each(v, parse::pool).map(|ranges| s.node.ingress.trusted_proxies = ranges.concat()),
+    )
+    .live(),
+    many(
+        "ingress.proxy_protocol_from",
+        "list of address ranges",
+        "Load balancers that send the PROXY protocol, version 1 or 2. Their TCP connections must start with its header. Other clients connect as usual.",
+        |s, v| parse::each(v, parse::pool).map(|ranges| s.node.ingress.proxy_protocol_from = ranges.concat()),
+    )
+    .live(),
+    one(
+        "ingress.default_certificate",
+        "`namespace/name`",
+        "TLS Secret for hosts without a certificate. Empty: a self-signed certificate.",
+        |s, v| {
+            let secret = parse::optional(v, "the namespace and name of a Secret, such as kube-system/wildcard", secret);
+            secret.map(|secret| s.node.ingress.default_certificate = secret)
+        },
+    )
+    .live(),
+    one(
+        "acme.email",
+        "email address",
+        "Contact of the ACME account. If set, TLS hosts without a Secret get certificates, and you agree to the terms of the server. Empty: no certificates are ordered.",
+        |s, v| parse::optional(v, "an email address", email).map(|email| s.node.acme.email = email),
+    )
+    .live(),
+    one("acme.directory", "URL", "Directory of the ACME server; `https` only.", |s, v| {
+        let is_valid = v.strip_prefix("https://").is_some_and(|rest| !rest.is_empty() && !rest.contains(' '));
+        is_valid.then(|| s.node.acme.directory = v.into()).ok_or_else(|| "a URL that starts with https://".into())
+    })
+    .live(),
+    one(
+        "acme.ca_file",
+        "file",
+        "PEM CA bundle for verifying the ACME server. Every voter needs the file. Empty: the system trust store.",
+        |s, v| parse::optional(v, "a path", parse::path).map(|path| s.node.acme.ca_file = path),
+    )
+    .live(),
+    one(
+        "acme.challenge",
+        "auto, http-01 or tls-alpn-01",
+        "How the server validates a host. `auto` starts with HTTP-01, and alternates after a failure.",
+        |s, v| parse::choice(v, &CHALLENGES).map(|challenge| s.node.acme.challenge = challenge),
+    )
+    .live(),
+];
+
+fn secret(text: &str) -> Result<ObjectKey, String> {
+    let (namespace, name) = text.split_once('/').unwrap_or_default();
+    Ok(ObjectKey::new(id::SECRETS, &parse::dns_name(namespace)?, &parse::dns_name(name)?))
+}
+
+fn email(text: &str) -> Result<String, String> {
+    let (user, domain) = text.split_once('@').unwrap_or_default();
+    parse::dns_name(&domain.to_ascii_lowercase())?;
+    let is_valid = !user.is_empty() && user.bytes().all(|byte| byte.is_ascii_graphic() && !b",?:<>".contains(&byte));
+    is_valid.then(|| text.to_owned()).ok_or_else(String::new)
+}
