@@ -4,6 +4,7 @@
 //! containers do not matter run the hollow runtime, which starts faster.
 
 mod access;
+mod acme;
 mod addresses;
 mod autoscaling;
 mod backups;
@@ -16,11 +17,13 @@ mod death;
 mod dual_stack;
 mod edge;
 mod five_nodes;
+mod gateway;
 mod guestbook;
 mod harness;
 mod host_network;
 mod image_archives;
 mod informers;
+mod ingress_annotations;
 mod kubelet_port;
 mod leaving;
 mod liar;
@@ -35,6 +38,7 @@ mod outside;
 mod passthrough;
 mod policies;
 mod promotion;
+mod proxy_neighbours;
 mod quorum;
 mod quorum_metrics;
 mod recover;
