@@ -21,6 +21,12 @@ use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_model::Cidr;
 
+/// The socket mark (`SO_MARK`) of the proxy's connections and UDP flows to backends.
+///
+/// The bit is outside the masks of kube-proxy (`0xc000`), the CNI plugin portmap (`0x2000`) and
+/// Tailscale (`0xff0000`), and is clear in the default mark of `wg-quick` (`0xca6c`).
+pub const PROXY_MARK: u32 = 0x1000;
+
 /// What a node lets through.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PolicyTable {
