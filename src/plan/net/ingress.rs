@@ -101,6 +101,81 @@ pub fn table(snapshot: &Snapshot, services: &Services) -> Option<RouteTable> {
     (!own.is_empty()).then_some(table)
 }
 
+/// Translates the Ingresses of the built-in proxy. `None` if there is nothing to serve.
+pub fn translate(snapshot: &Snapshot, services: &Services) -> Option<shoal_route::table::RouteTable> {
+    use shoal_route::backend::{Backend, Target};
+    use shoal_route::rule::Rule;
+    use shoal_route::table::{PortKey, PortMode, Router, Termination, TlsListener};
+    let settings = snapshot.ingress_settings();
+    let old = table(snapshot, services).filter(|_| settings.is_enabled)?;
+    let rule = |path: PathMatch, (target, owner): &OwnedTarget| {
+        let target = match target {
+            RouteTarget::Service(port) => Target::Service(port.clone()),
+            RouteTarget::Dashboard(port) => Target::Dashboard(port.clone()),
+            RouteTarget::Unavailable => Target::Unavailable(503),
+        };
+        Rule::new(path, Backend::new(target, Arc::new(old.owners.get(*owner).cloned().unwrap_or_default())))
+    };
+    let hosts = old.hosts.iter().map(|(host, routes)| {
+        let paths = routes.paths.iter().map(|route| rule(route.path.clone(), &route.to));
+        let default = routes.default.iter().map(|to| rule(PathMatch::Prefix(String::new()), to));
+        (host.clone(), paths.chain(default).collect())
+    });
+    let name: Arc<str> = "ingress".into();
+    let patterns = || old.hosts.keys().chain(old.certificates.keys()).cloned().chain([String::new()]);
+    let http = patterns().map(|host| (host, Arc::clone(&name))).collect();
+    let tls = patterns().map(|host| {
+        let certificates = old.certificate(&host).cloned().into_iter().collect();
+        (host, TlsListener::Https(Termination { certificates, client_validation: None }, Arc::clone(&name)))
+    });
+    let port = |number| PortKey { is_udp: false, number, address: None };
+    let mut table = shoal_route::table::RouteTable::default();
+    table.ports.insert(port(settings.http_port), PortMode::Http(http));
+    table.ports.insert(port(settings.https_port), PortMode::Tls(tls.collect()));
+    table.routers.insert(Arc::clone(&name), Router { hosts: hosts.collect(), falls_through: false });
+    Some(table)
+}
+
+/// The namespace that owns each host of the served Ingresses. Hosts are in lower case and may start with `*.`.
+pub fn host_owners(snapshot: &Snapshot) -> BTreeMap<String, Arc<str>> {
+    let mut own: Vec<&Arc<Object>> = ingresses(snapshot).collect();
+    own.sort_by(|left, right| oldest_first(left, right));
+    let mut owners = BTreeMap::new();
+    for object in own {
+        let spec = object.view::<Ingress>().ok().and_then(|ingress| ingress.spec.clone()).unwrap_or_default();
+        for host in spec.rules.iter().flatten().filter_map(|rule| rule.host.as_deref()) {
+            owners.entry(host.to_ascii_lowercase()).or_insert_with(|| Arc::clone(&object.key.namespace));
+        }
+    }
+    owners
+}
+
+/// Each `tls` entry of the served Ingresses: the Ingress, the Secret, and the hosts that its namespace may use.
+pub fn tls_hosts(snapshot: &Snapshot) -> Vec<(Arc<Object>, ObjectKey, Vec<String>)> {
+    let has_acme = snapshot.live_values().is_some_and(|values| values.acme.email.is_some());
+    let mut all = Vec::new();
+    for object in ingresses(snapshot) {
+        let spec = object.view::<Ingress>().ok().and_then(|ingress| ingress.spec.clone()).unwrap_or_default();
+        for tls in spec.tls.into_iter().flatten() {
+            let derived = has_acme.then(|| format!("{}-tls", object.key.name));
+            let Some(name) = tls.secret_name.filter(|name| !name.is_empty()).or(derived) else { continue };
+            let secret = ObjectKey::new(id::SECRETS, &object.key.namespace, &name);
+            all.push((Arc::clone(object), secret, tls.hosts.unwrap_or_default()));
+        }
+    }
+    all
+}
+
+/// The Secrets that the proxy may need for a stored Ingress.
+pub fn referenced_secrets(key: &ObjectKey, ingress: &serde_json::Value) -> Vec<ObjectKey> {
+    let derived = format!("{}-tls", key.name);
+    let names =
+        shoal_kube::json::list(ingress, "/spec/tls").iter().map(|tls| shoal_kube::json::text(tls, "/secretName"));
+    names
+        .map(|name| ObjectKey::new(id::SECRETS, &key.namespace, if name.is_empty() { &derived } else { name }))
+        .collect()
+}
+
 /// Decides whether `host` serves the dashboard. Returns `None` if no Ingress of the built-in proxy requests that.
 pub fn dashboard_host(snapshot: &Snapshot, host: &str) -> Option<DashboardHost> {
     let mut candidates = snapshot.list(id::INGRESSES, Some(dashboard::NAMESPACE));
