@@ -1,9 +1,11 @@
 //! Services and the endpoints behind them, kept up to date object by object: what the service table, DNS and ingress are made of.
 //!
 //! Rooms: `facts` what is read of the objects, `table` where a node answers for services, `topology` which endpoints it leads to,
-//! `announce` which node answers for addresses outside of the cluster, `delta` changes for the edge process.
+//! `announce` which node answers for addresses outside of the cluster, `delta` changes for the edge process,
+//! `balancer` the decisions of the load balancer controller.
 
 pub mod announce;
+pub mod balancer;
 pub mod delta;
 pub mod facts;
 pub mod table;
