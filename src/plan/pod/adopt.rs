@@ -1,5 +1,7 @@
 //! What a restarted node finds of a pod: the runtime's containers, and what the API last reported.
 
+use std::collections::BTreeSet;
+
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
@@ -39,8 +41,14 @@ pub fn adopt(pod: &Pod, mut found: Vec<Found>, sandbox: bool, now: Timestamp) ->
         ..Observed::default()
     };
     found.sort_by_key(|one| one.incarnation.attempt);
+    let mut with_new_image = BTreeSet::new();
     for one in found {
         let view = observed.view_mut(&one.name);
+        if view.image_reference.is_some() && view.image_reference != one.image_reference {
+            with_new_image.insert(one.name);
+        } else {
+            with_new_image.remove(&one.name);
+        }
         view.take(one.incarnation);
         view.image_reference = one.image_reference;
     }
@@ -62,7 +70,7 @@ pub fn adopt(pod: &Pod, mut found: Vec<Found>, sandbox: bool, now: Timestamp) ->
             view.resume(reported);
         }
     }
-    observed.resume_restart_of_all(pod);
+    observed.resume_restart_of_all(pod, &with_new_image);
     if !sandbox && observed.containers.values().any(|view| view.current.is_some()) {
         observed.sandbox_gone(pod, now);
     }
@@ -235,6 +243,51 @@ mod tests {
         assert_eq!(words(view.exited()), ("StartError".into(), "no such program".into()));
         assert_eq!(words(view.last.as_ref()), ("Error".into(), String::new()));
         assert_eq!(view.removable, [0, 3].into());
+    }
+
+    #[test]
+    fn restart_all_is_resumed_only_if_the_stored_status_allows_for_one() {
+        let instance = |name: &str, attempt: u32, image: &str, phase| Found {
+            name: name.into(),
+            image: String::new(),
+            image_reference: Some(image.into()),
+            incarnation: Incarnation {
+                attempt,
+                printed_id: format!("{name}{attempt}"),
+                image_id: String::new(),
+                phase,
+            },
+        };
+        let exited = |code, at| {
+            IncarnationPhase::Exited(Terminated { code, finished_at: Timestamp(at), ..Terminated::default() })
+        };
+        let rule = json!({ "action": "RestartAllContainers", "exitCodes": { "operator": "In", "values": [143] } });
+        // The stored condition, the stored instance of `a`, its new image, and whether `done` runs again.
+        for (restarting, stored, image, expected) in [
+            ("False", "a1", "i", false),
+            ("False", "a0", "new", false),
+            ("False", "a0", "i", true),
+            ("True", "a1", "i", true),
+            ("True", "a0", "new", true),
+        ] {
+            let containers = json!([
+                { "name": "a", "image": image, "restartPolicy": "Never", "restartPolicyRules": [rule] },
+                { "name": "done", "image": "i" },
+            ]);
+            let status = json!({
+                "conditions": [{ "type": "AllContainersRestarting", "status": restarting }],
+                "containerStatuses": [{ "name": "a", "containerID": stored }],
+            });
+            let pod =
+                serde_json::from_value(json!({ "spec": { "containers": containers }, "status": status })).unwrap();
+            let all = vec![
+                instance("done", 0, "i", exited(0, 1)),
+                instance("a", 0, "i", exited(143, 2)),
+                instance("a", 1, image, IncarnationPhase::Running { since: Timestamp(3) }),
+            ];
+            let observed = adopt(&pod, all, true, Timestamp(9));
+            assert_eq!(observed.view("done").restarts_with_pod, expected, "{restarting} {stored} {image}");
+        }
     }
 
     #[test]

@@ -3,6 +3,7 @@
 //! A matching exit marks every container that has run. The running ones are killed without a grace period or `preStop`
 //! hook, as under a kubelet. The pod then starts again from its first init container, with its sandbox and volumes.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
@@ -29,9 +30,15 @@ impl Observed {
     /// Continues a restart in which the previous node process had already replaced the container that caused it.
     ///
     /// The marks follow from the runtime's times, because a node without a quorum cannot store a status. A running
-    /// container is never marked here.
-    pub(super) fn resume_restart_of_all(&mut self, pod: &Pod) {
-        let cause = |slot: ContainerSlot<'_>| self.view(slot.name()).last.as_ref().filter(|end| is_cause(&slot, end));
+    /// container is never marked here. `with_new_image` names the containers whose last two instances differ in image.
+    pub(super) fn resume_restart_of_all(&mut self, pod: &Pod, with_new_image: &BTreeSet<String>) {
+        // A stop for an image change or a resize can end with a matching exit code too, but it restarts no other container.
+        let was_not_restarting = is_reported_as_not_restarting(pod);
+        let cause = |slot: ContainerSlot<'_>| {
+            let view = self.view(slot.name());
+            let is_settled = was_not_restarting && (with_new_image.contains(slot.name()) || is_reported(pod, view));
+            view.last.as_ref().filter(|end| !is_settled && is_cause(&slot, end))
+        };
         let Some(since) = containers::slots(pod).filter_map(cause).map(|end| end.finished_at).max() else { return };
         let (old, new): (Vec<_>, Vec<_>) = containers::slots(pod)
             .filter_map(|slot| Some((slot, start_time(self.view(slot.name()))?)))
@@ -82,6 +89,19 @@ fn kill(container: String, view: &ContainerView, now: Timestamp, wake: &mut Wake
 
 fn is_cause(slot: &ContainerSlot<'_>, end: &Terminated) -> bool {
     restart_rules::action(slot.container, end.code) == Some(restart_rules::RESTART_ALL)
+}
+
+/// Whether the stored status says that no restart was in progress when it was written.
+fn is_reported_as_not_restarting(pod: &Pod) -> bool {
+    let mut conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    conditions.any(|condition| condition.type_ == restart_rules::RESTARTING && condition.status == "False")
+}
+
+/// Whether the stored status was written after the container's newest instance was created.
+fn is_reported(pod: &Pod, view: &ContainerView) -> bool {
+    let (Some(status), Some(current)) = (&pod.status, &view.current) else { return false };
+    let mut statuses = [&status.init_container_statuses, &status.container_statuses].into_iter().flatten().flatten();
+    statuses.any(|reported| reported.container_id.as_ref() == Some(&current.printed_id))
 }
 
 fn start_time(view: &ContainerView) -> Option<Timestamp> {

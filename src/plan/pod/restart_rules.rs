@@ -6,6 +6,8 @@ use k8s_openapi::api::core::v1::{Container, ContainerRestartRuleOnExitCodes, Pod
 pub const RESTART_ALL: &str = "RestartAllContainers";
 /// The entry of a Node's `status.declaredFeatures` that the scheduler requires for pods with that action.
 pub const NODE_FEATURE: &str = "RestartAllContainersOnContainerExits";
+/// The pod condition that is true while a container waits for its turn in such a restart.
+pub const RESTARTING: &str = "AllContainersRestarting";
 
 /// The action of the first rule that matches the exit code.
 pub fn action(container: &Container, code: i32) -> Option<&str> {

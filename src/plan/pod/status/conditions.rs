@@ -6,7 +6,7 @@ use serde_json::Value;
 use super::super::containers::{self, Role};
 use super::super::observed::{Observed, Part};
 use super::super::resize::state::{IN_PROGRESS, PENDING};
-use super::super::restart_rules;
+use super::super::restart_rules::{self, RESTARTING};
 use super::super::shutdown::{TERMINATED, TERMINATED_MESSAGE};
 use super::time;
 use shoal_kube::json::text;
@@ -17,9 +17,6 @@ const OWN: [&str; 5] = ["PodReadyToStartContainers", "Initialized", "Ready", "Co
 
 /// Conditions that the node owns and that exist only during a resize.
 pub const RESIZE: [&str; 2] = [PENDING, IN_PROGRESS];
-
-/// Condition that the node owns, in pods with the restart action `RestartAllContainers`.
-const RESTARTING: &str = "AllContainersRestarting";
 
 /// Condition of a pod that was ended for the sake of others.
 const DISRUPTED: &str = "DisruptionTarget";
