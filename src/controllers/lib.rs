@@ -109,6 +109,7 @@ pub fn controllers(cluster: &Cluster) -> Vec<Box<dyn Controller>> {
         Box::new(AggregatedRoles),
         Box::new(OwnIngressClass),
         Box::new(IngressStatus),
+        Box::new(networking::gateway::Gateways),
         Box::new(ServiceRanges { range: cluster.service_range }),
         Box::new(load_balancer::LoadBalancers { pools: cluster.balancer_pools.clone(), cloud: cluster.cloud }),
         Box::new(crate::networking::service_warnings::ServiceWarnings),

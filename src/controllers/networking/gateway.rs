@@ -1,37 +1,30 @@
-//! Gateway API.
+//! Gateway API: the translation of its objects into the proxy's route table, and the controller that reports their status.
+//!
+//! Every ingress node computes the table from the objects, so traffic does not depend on the controller. Both start from
+//! one `resolve::Resolution`, which validates listeners, attaches routes and settles conflicts.
+//!
+//! - `spec`, `status`: the fields of the objects. `references`: grants, certificates and CA bundles.
+//! - `listener`, `claims`: a valid listener, and the winner of a port and host name.
+//! - `address`: the addresses of a Gateway, and the Service that requests them from a pool.
+//! - `rules`, `matches`, `backend_tls`: the rules and backends of one route.
+//! - `table`, `report`: the two results of a resolution. `controller` writes the second.
 
-use std::sync::Arc;
+mod address;
+mod backend_tls;
+mod claims;
+mod controller;
+mod listener;
+mod matches;
+mod references;
+mod report;
+mod resolve;
+mod rules;
+mod spec;
+mod status;
+mod table;
+#[cfg(test)]
+mod tests;
 
-use shoal_kube::object::Object;
-use shoal_model::{ObjectKey, ResourceId};
-use shoal_plan::Snapshot;
-use shoal_plan::net::services::Services;
-use shoal_route::table::RouteTable;
-
-const GROUP: &str = "gateway.networking.k8s.io";
-/// Gateways.
-pub const GATEWAYS: ResourceId = ResourceId::new(GROUP, "gateways");
-
-/// The kinds of Gateway API that the translation reads.
-pub const RESOURCES: &[ResourceId] = &[
-    ResourceId::new(GROUP, "gatewayclasses"),
-    GATEWAYS,
-    ResourceId::new(GROUP, "listenersets"),
-    ResourceId::new(GROUP, "httproutes"),
-    ResourceId::new(GROUP, "grpcroutes"),
-    ResourceId::new(GROUP, "tlsroutes"),
-    ResourceId::new(GROUP, "tcproutes"),
-    ResourceId::new(GROUP, "udproutes"),
-    ResourceId::new(GROUP, "referencegrants"),
-    ResourceId::new(GROUP, "backendtlspolicies"),
-];
-
-/// The ports and routers of all Gateways of the built-in proxy.
-pub fn table(_snapshot: &Snapshot, _services: &Services) -> RouteTable {
-    RouteTable::default()
-}
-
-/// For each HTTPS listener: its Gateway, its Secret in the same namespace, and its host names without wildcards.
-pub fn tls_hosts(_snapshot: &Snapshot) -> Vec<(Arc<Object>, ObjectKey, Vec<String>)> {
-    Vec::new()
-}
+pub use controller::Gateways;
+pub use shoal_plan::cluster::worker_scope::gateway::{GATEWAYS, RESOURCES};
+pub use table::{table, tls_hosts};

@@ -1,11 +1,14 @@
 //! What a worker gets to see. Some objects are *shared* by all workers, most of them cut down to what the network needs. Its
 //! *own* ones it gets whole: those that say that they are on it, and whatever these name, and so on.
 
+pub mod gateway;
+
 use k8s_openapi::api::core::v1::{PersistentVolumeSpec, Pod};
 use serde_json::{Value, json};
 
+use self::gateway::Reference;
 use super::registration::ADDRESSES;
-use crate::net::ingress::NODE_LABEL;
+use crate::net::ingress::{NODE_LABEL, referenced_secrets};
 use crate::references::References;
 use crate::storage::{claim_name, local};
 use shoal_kube::Typed as _;
@@ -28,6 +31,8 @@ const WHOLE: [ResourceId; 7] = [
 ];
 /// How the ConfigMaps of `kube-system` begin that say whom nodes believe.
 const TRUST: [&str; 2] = ["shoal-authorities", "shoal-revoked"];
+/// The ConfigMap of `kube-system` with the responses to pending ACME challenges.
+const ACME_CHALLENGES: &str = "shoal-acme-challenges";
 
 /// Which workers see a version of an object without another object naming it.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -48,7 +53,9 @@ pub fn audience(key: &ObjectKey, stored: &[u8]) -> Audience {
         || super::restore::is_mark(key)
         || crate::net::names::is_config_map(key);
     if is_shared_config_map || WHOLE.iter().any(|resource| key.is(*resource)) {
-        return Audience { shared: Some(managed_span::strip(stored).into_owned()), node: None };
+        // The settings name the default certificate of the proxy.
+        let node = super::settings::is_config_map(key).then(|| INGRESS_NODES.to_owned());
+        return Audience { shared: Some(managed_span::strip(stored).into_owned()), node };
     }
     let bound = |object: &Value| Some(text(object, "/spec/nodeName").to_owned()).filter(|node| !node.is_empty());
     let (shared, node) = match key {
@@ -60,7 +67,7 @@ pub fn audience(key: &ObjectKey, stored: &[u8]) -> Audience {
         _ if key.is(id::NAMESPACES) => (Some(labelled("Namespace", key, &read(stored), json!({}))), None),
         _ if key.is(id::VOLUME_ATTACHMENTS) || key.is(id::RESOURCE_SLICES) => (None, bound(&read(stored))),
         _ if key.is(id::POD_CERTIFICATE_REQUESTS) => (None, bound(&read(stored))),
-        _ if key.is(id::INGRESSES) => (None, Some(INGRESS_NODES.to_owned())),
+        _ if is_for_proxy(key) => (None, Some(INGRESS_NODES.to_owned())),
         _ if key.is(id::PERSISTENT_VOLUMES) => {
             let spec = PersistentVolumeSpec::from_value(at(&read(stored), "/spec")).ok();
             (None, spec.as_ref().and_then(local::home).map(str::to_owned))
@@ -68,6 +75,22 @@ pub fn audience(key: &ObjectKey, stored: &[u8]) -> Audience {
         _ => (None, None),
     };
     Audience { shared: shared.map(|object| object.to_string().into_bytes()), node }
+}
+
+fn is_for_proxy(key: &ObjectKey) -> bool {
+    let is_acme = key.is(id::CONFIG_MAPS) && &*key.namespace == "kube-system" && &*key.name == ACME_CHALLENGES;
+    is_acme || key.is(id::INGRESSES) || gateway::RESOURCES.iter().any(|resource| key.is(*resource))
+}
+
+/// The Secrets and ConfigMaps that an object of Gateway API refers to. A node gets those that [`gateway::Grants`] permit.
+pub fn requested(key: &ObjectKey, stored: &[u8]) -> Vec<Reference> {
+    let kinds = [gateway::GATEWAYS, gateway::LISTENER_SETS, gateway::BACKEND_TLS_POLICIES];
+    if kinds.iter().any(|kind| key.is(*kind)) { gateway::materials(key, &read(stored)) } else { Vec::new() }
+}
+
+/// The references that an object permits, if it is a `ReferenceGrant`.
+pub fn granted(key: &ObjectKey, stored: &[u8]) -> Vec<Reference> {
+    if key.is(gateway::REFERENCE_GRANTS) { gateway::granted(&key.namespace, &read(stored)) } else { Vec::new() }
 }
 
 /// The objects that have a node's name.
@@ -100,10 +123,11 @@ pub fn named(key: &ObjectKey, stored: &[u8]) -> Vec<ObjectKey> {
             let claim = elsewhere(id::PERSISTENT_VOLUME_CLAIMS, at(&volume, "/spec/claimRef"));
             vec![secret("Stage"), secret("Publish"), secret("Expand"), claim]
         }
-        _ if key.is(id::INGRESSES) => {
-            let secret = |tls| ObjectKey::new(id::SECRETS, &key.namespace, text(tls, "/secretName"));
-            let ingress = read(stored);
-            list(&ingress, "/spec/tls").iter().map(secret).collect()
+        _ if key.is(id::INGRESSES) => referenced_secrets(key, &read(stored)),
+        _ if super::settings::is_config_map(key) => {
+            let settings = read(stored);
+            let secret = text(&settings, "/data/ingress.default_certificate").trim().split_once('/');
+            secret.iter().map(|(namespace, name)| ObjectKey::new(id::SECRETS, namespace, name)).collect()
         }
         _ => Vec::new(),
     };

@@ -10,7 +10,8 @@ use super::index::FeedIndex;
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, Revision};
 use shoal_plan::cluster::directory::DirectoryChanges;
-use shoal_plan::cluster::worker_scope::{INGRESS_NODES, named, namesakes, serves_ingress};
+use shoal_plan::cluster::worker_scope::gateway::{Grants, Reference};
+use shoal_plan::cluster::worker_scope::{INGRESS_NODES, granted, named, namesakes, requested, serves_ingress};
 use shoal_store::{CopyUpdate, Error, Record, Store};
 
 pub(super) struct FollowerState {
@@ -30,6 +31,26 @@ pub(super) struct FollowerState {
 struct OwnObject {
     record: Option<Arc<Record>>,
     names: Arc<[ObjectKey]>,
+    /// The references of an object of Gateway API, which may need a grant.
+    requests: Arc<[Reference]>,
+    grants: Arc<[Reference]>,
+}
+
+impl OwnObject {
+    fn read(key: &ObjectKey, record: Option<Arc<Record>>) -> Self {
+        let stored = || record.iter().map(|record| &record.value);
+        let names = stored().flat_map(|stored| named(key, stored)).collect();
+        let requests = stored().flat_map(|stored| requested(key, stored)).collect();
+        let grants = stored().flat_map(|stored| granted(key, stored)).collect();
+        Self { record, names, requests, grants }
+    }
+}
+
+/// The requested objects that the grants permit, and that are not among `own` yet.
+fn permitted(own: &BTreeMap<ObjectKey, OwnObject>) -> Vec<ObjectKey> {
+    let grants: Grants = own.values().flat_map(|object| object.grants.iter().cloned()).collect();
+    let requests = own.values().flat_map(|object| object.requests.iter());
+    requests.filter(|one| !own.contains_key(&one.to) && grants.permit(one)).map(|one| one.to.clone()).collect()
 }
 
 impl FollowerState {
@@ -58,7 +79,11 @@ impl FollowerState {
         let version = |record: &Option<Arc<Record>>| record.as_ref().map(|record| record.modified);
         let (mut own, mut changed) = (BTreeMap::new(), Vec::new());
         let mut open: Vec<ObjectKey> = index.on(node).chain(namesakes(node)).collect();
-        while let Some(key) = open.pop() {
+        // Requests are decided last, when all grants have been read.
+        while let Some(key) = open.pop().or_else(|| {
+            open = permitted(&own);
+            open.pop()
+        }) {
             if own.contains_key(&key) {
                 continue;
             }
@@ -72,7 +97,7 @@ impl FollowerState {
             }
             let object = known.unwrap_or_else(|| {
                 changed.push(key.clone());
-                OwnObject { names: record.iter().flat_map(|record| named(&key, &record.value)).collect(), record }
+                OwnObject::read(&key, record)
             });
             open.extend(object.names.iter().cloned());
             own.insert(key, object);

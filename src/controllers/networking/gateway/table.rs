@@ -1,0 +1,163 @@
+//! Builds the route table of all Gateways, and lists the certificates that ACME may order for them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::claims::is_foreign;
+use super::listener::{Listener, Protocol};
+use super::resolve::{Gateway, Objects, Route};
+use super::rules::{Context, Translation};
+use shoal_kube::object::Object;
+use shoal_kube::resource::id;
+use shoal_model::ObjectKey;
+use shoal_plan::Snapshot;
+use shoal_plan::cluster::worker_scope::gateway::GATEWAYS;
+use shoal_plan::net::ingress;
+use shoal_plan::net::services::Services;
+use shoal_route::backend::Backend;
+use shoal_route::hosts::HostMap;
+use shoal_route::table::{PortKey, PortMode, RouteTable, Router, TlsListener};
+
+/// The ports and routers of all Gateways of the built-in proxy.
+pub fn table(snapshot: &Snapshot, services: &Services) -> RouteTable {
+    let mut table = RouteTable::default();
+    let Some(objects) = read(snapshot) else { return table };
+    let context = Context::new(&objects.references, services);
+    for gateway in &objects.resolve().gateways {
+        let builder = Builder { context: &context, routes: &objects.routes, gateway };
+        for listener in gateway.listeners().filter(|listener| listener.has_claim && listener.is_valid()) {
+            builder.add(listener, &mut table);
+        }
+        for listener in gateway.listeners().filter(|listener| listener.has_claim && !listener.is_valid()) {
+            builder.block(listener, &mut table);
+        }
+    }
+    table
+}
+
+fn read(snapshot: &Snapshot) -> Option<Objects<'_>> {
+    snapshot.list(GATEWAYS, None).next().and_then(|_| Objects::read(snapshot))
+}
+
+struct Builder<'a> {
+    context: &'a Context<'a>,
+    routes: &'a [Route<'a>],
+    gateway: &'a Gateway<'a>,
+}
+
+impl Builder<'_> {
+    fn add(&self, listener: &Listener<'_>, table: &mut RouteTable) {
+        let Some(protocol) = listener.protocol else { return };
+        let patterns = || listener.claimed_hosts.iter().chain([&listener.pattern]).cloned();
+        let tls = |pattern: String| {
+            let termination = listener.termination.clone();
+            let entry = match protocol {
+                Protocol::Https => TlsListener::Https(termination, Arc::clone(&listener.id)),
+                _ if !listener.routes.contains_key(&pattern) && pattern.is_empty() => return None,
+                Protocol::TlsTerminate if listener.routes.contains_key(&pattern) => {
+                    TlsListener::Terminate(termination, self.stream(listener, &pattern))
+                }
+                _ => TlsListener::Passthrough(self.stream(listener, &pattern)),
+            };
+            Some((pattern, entry))
+        };
+        let mode = match protocol {
+            Protocol::Http => PortMode::Http(patterns().map(|pattern| (pattern, Arc::clone(&listener.id))).collect()),
+            Protocol::Tcp | Protocol::Udp => PortMode::Stream(self.stream(listener, "")),
+            _ => PortMode::Tls(patterns().filter_map(tls).collect()),
+        };
+        for key in self.port_keys(listener) {
+            match (table.ports.get_mut(&key), mode.clone()) {
+                (None, mode) => _ = table.ports.insert(key, mode),
+                (Some(PortMode::Http(hosts)), PortMode::Http(added)) => hosts.0.extend(added.0),
+                (Some(PortMode::Tls(hosts)), PortMode::Tls(added)) => hosts.0.extend(added.0),
+                (Some(_), _) => {}
+            }
+        }
+        if matches!(protocol, Protocol::Http | Protocol::Https) {
+            table.routers.insert(Arc::clone(&listener.id), self.router(listener));
+        }
+    }
+
+    /// Keeps the host name of an invalid listener from reaching a less specific one. It opens no port.
+    fn block(&self, listener: &Listener<'_>, table: &mut RouteTable) {
+        for key in self.port_keys(listener).into_iter().filter(|_| !listener.pattern.is_empty()) {
+            match table.ports.get_mut(&key) {
+                Some(PortMode::Tls(hosts)) => {
+                    hosts.0.insert(listener.pattern.clone(), TlsListener::Passthrough(Vec::new()));
+                }
+                Some(PortMode::Http(hosts)) => {
+                    hosts.0.insert(listener.pattern.clone(), Arc::clone(&listener.id));
+                    table.routers.insert(Arc::clone(&listener.id), Router::default());
+                }
+                _ => {}
+            }
+        }
+    }
+
+    fn port_keys(&self, listener: &Listener<'_>) -> Vec<PortKey> {
+        let (is_udp, number) = listener.port();
+        let key = |address| PortKey { is_udp, number, address };
+        self.gateway
+            .addresses
+            .as_ref()
+            .map_or_else(|| vec![key(None)], |all| all.iter().copied().map(Some).map(key).collect())
+    }
+
+    /// The routes of a host pattern, the oldest first.
+    fn translations(&self, listener: &Listener<'_>, pattern: &str) -> impl Iterator<Item = Translation<'_>> {
+        let obeys_policies = listener.protocol.is_some_and(|one| one == Protocol::Http || one.terminates_tls());
+        let routes =
+            listener.routes.get(pattern).into_iter().flatten().filter_map(|position| self.routes.get(*position));
+        routes.map(move |route| {
+            let mut translation = Translation::new(self.context, route, pattern, obeys_policies);
+            translation.client_certificate = self.gateway.client_certificate.as_ref();
+            translation
+        })
+    }
+
+    /// Only the oldest route gets the connections.
+    fn stream(&self, listener: &Listener<'_>, pattern: &str) -> Vec<Backend> {
+        self.translations(listener, pattern).next().map(|mut oldest| oldest.stream_backends()).unwrap_or_default()
+    }
+
+    fn router(&self, listener: &Listener<'_>) -> Router {
+        let rules = |pattern: &String| {
+            let mut rules: Vec<_> = self.translations(listener, pattern).flat_map(|mut route| route.rules()).collect();
+            rules.sort_by_key(|(rank, _)| *rank);
+            (pattern.clone(), rules.into_iter().map(|(_, rule)| rule).collect())
+        };
+        Router { hosts: listener.routes.keys().map(rules).collect::<HostMap<_>>(), falls_through: true }
+    }
+}
+
+/// For each Secret of the HTTPS listeners in its own namespace: the Gateway or `ListenerSet`, the Secret, and the
+/// listeners' host names without wildcards.
+///
+/// Every proxy answers every ACME challenge. So a host name is left out if an Ingress or an older Gateway of another
+/// namespace uses it, even at another address.
+pub fn tls_hosts(snapshot: &Snapshot) -> Vec<(Arc<Object>, ObjectKey, Vec<String>)> {
+    let Some(objects) = read(snapshot) else { return Vec::new() };
+    let mut owners = ingress::host_owners(snapshot);
+    let mut secrets = BTreeMap::<ObjectKey, (Arc<Object>, BTreeSet<String>)>::new();
+    for parent in objects.resolve().gateways.iter().flat_map(Gateway::parents) {
+        let namespace = &parent.object.key.namespace;
+        for listener in parent.listeners.iter().filter(|listener| listener.has_claim) {
+            let host = &listener.pattern;
+            let is_exact = !host.is_empty() && !host.starts_with('*');
+            let is_wanted = is_exact && listener.protocol == Some(Protocol::Https) && listener.rejection.is_none();
+            let secret = listener.spec.tls.certificate_refs.first().filter(|to| {
+                to.group_kind("", "Secret") == ("", "Secret")
+                    && to.namespace.as_deref().is_none_or(|one| *one == **namespace)
+            });
+            if let Some(secret) = secret.filter(|_| is_wanted && !is_foreign(&owners, host, namespace)) {
+                let entry = secrets.entry(ObjectKey::new(id::SECRETS, namespace, &secret.name));
+                entry.or_insert_with(|| (Arc::clone(parent.object), BTreeSet::new())).1.insert(host.clone());
+            }
+            for pattern in listener.routes.keys().chain([host]) {
+                owners.entry(pattern.clone()).or_insert_with(|| Arc::clone(namespace));
+            }
+        }
+    }
+    secrets.into_iter().map(|(secret, (object, hosts))| (object, secret, hosts.into_iter().collect())).collect()
+}
