@@ -4,6 +4,7 @@
 //! `verdict` derives the cluster's health from it.
 
 pub mod admission;
+pub mod certificates;
 mod verdict;
 
 use std::collections::BTreeMap;
@@ -46,6 +47,9 @@ pub struct StatusReport {
     pub backups: Option<BackupStatus>,
     /// The manifests directories; `None` if all are empty, and on a worker.
     pub manifests: Option<ManifestStatus>,
+    /// The certificates of Ingresses and Gateways; `None` if there are none, and on a worker.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub certificates: Option<certificates::CertificateStatus>,
     /// The URL of the responding node's API.
     pub api: String,
     /// The Kubernetes version that the API serves.

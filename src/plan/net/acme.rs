@@ -1,9 +1,20 @@
-//! Decisions about automatic certificates.
+//! Decisions about automatic certificates (ACME, RFC 8555). The leader's `acme` task carries them out.
+//!
+//! - `wanted` turns the TLS hosts of Ingresses and Gateways into certificates.
+//! - `stored` defines the Secrets, and `published` the ConfigMap from which the proxies answer challenges.
+//! - `planner` plans all certificates. `job` decides about one, in the terms of `protocol`.
+//! - `expiry` reports on all served certificates, including those of users.
+//!
+//! Every write of a Secret is conditional on the version that the decision was made from.
 
-use crate::Snapshot;
-use shoal_route::table::AcmeChallenges;
+pub mod expiry;
+pub mod job;
+pub mod planner;
+pub mod protocol;
+pub mod published;
+pub mod stored;
+#[cfg(test)]
+mod tests;
+pub mod wanted;
 
-/// The challenges that every proxy must answer.
-pub fn challenges(_snapshot: &Snapshot) -> AcmeChallenges {
-    AcmeChallenges::default()
-}
+pub use self::published::challenges;
