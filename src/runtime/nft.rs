@@ -14,6 +14,7 @@ use std::io::ErrorKind;
 use std::net::IpAddr;
 use std::process::Stdio;
 
+use shoal_plan::net::policies::PROXY_MARK;
 use tokio::io::AsyncWriteExt;
 
 use super::Error;
@@ -106,7 +107,7 @@ impl NftTable {
         Ok(listing.is_some_and(|listing| listing.contains("masquerade")))
     }
 
-    /// Host ports, the API's address and masquerading.
+    /// Host ports, the API's address and masquerading. Packets for the proxy's pool addresses are marked, and skip host ports.
     fn translation(&self) -> String {
         let Self { bridge, pods, cluster, api, .. } = self;
         let NftFamily { family, ip, address, .. } = NftFamily::of(pods.family());
@@ -132,7 +133,7 @@ impl NftTable {
   chain prerouting {{
     type nat hook prerouting priority dstnat; policy accept;
     {of_pods}
-    fib daddr type local jump hostports
+    meta mark != {PROXY_MARK} fib daddr type local jump hostports
   }}
   chain output {{
     type nat hook output priority -100; policy accept;

@@ -16,6 +16,7 @@ use shoal_kube::resource::id;
 use shoal_model::ObjectKey;
 use shoal_plan::net::Protocol;
 use shoal_plan::net::services::Services;
+use shoal_plan::net::services::balancer;
 use shoal_plan::net::services::table::outside;
 use shoal_runtime::PodNetwork;
 use shoal_view::ObjectCache;
@@ -99,9 +100,16 @@ impl HostChecks {
 
     fn exposed_ports(&self) -> BTreeSet<ExposedPort> {
         let mut all = BTreeSet::new();
-        for (key, facts) in self.cache.snapshot().projection::<Services>().all() {
+        let snapshot = self.cache.snapshot();
+        let node = snapshot.get(&ObjectKey::new(id::NODES, "", &self.node));
+        let of_proxy = node.map(|node| balancer::proxy_ports(node)).unwrap_or_default();
+        for (key, facts) in snapshot.projection::<Services>().all() {
             for port in &facts.ports {
-                let addresses = outside(facts, port).into_iter().map(|(ip, number, _)| SocketAddr::new(ip, number));
+                // The load balancer controller decides and reports conflicts with the proxy.
+                let is_decided =
+                    |ip: &IpAddr| facts.balancer.contains(ip) && of_proxy.contains(&(port.protocol, port.port));
+                let addresses = outside(facts, port).into_iter().filter(|(ip, ..)| !is_decided(ip));
+                let addresses = addresses.map(|(ip, number, _)| SocketAddr::new(ip, number));
                 all.extend(addresses.map(|address| (key.clone(), address, port.protocol)));
             }
         }

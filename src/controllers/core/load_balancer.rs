@@ -1,33 +1,32 @@
 //! Addresses of services of type `LoadBalancer`, on machines that no cloud has load balancers for: of a pool, where there are pools,
 //! else those of the nodes themselves.
 
+mod nodes;
+mod offer;
+mod pools;
+mod proxy_ports;
+
 use std::borrow::Cow;
-use std::collections::BTreeSet;
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::{Node, Service};
+use k8s_openapi::api::core::v1::Service;
 use rand::RngCore;
-use serde_json::{Value, json};
 
-use shoal_kube::json::{list, text};
+use self::offer::{Assignment, Offer, is_balanced};
+use self::proxy_ports::{GATEWAY_CLASSES, GATEWAYS};
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
-use shoal_model::{Cidr, IpFamily, ObjectKey, Timestamp};
+use shoal_model::{Cidr, ObjectKey, Timestamp};
 use shoal_plan::cluster::cloud::CloudProvider;
-use shoal_plan::cluster::registration::internal_addresses;
 use shoal_plan::net::services::Services;
+use shoal_plan::net::services::balancer::{is_served_by_proxy, reason};
 use shoal_plan::pending_status::{PendingStatuses, own_status};
-use shoal_plan::{Command, Controller, Follows, Plan, Snapshot, readiness, write};
-use shoal_plan::{backend, select};
+use shoal_plan::{Controller, Follows, Plan, Snapshot, write};
 
-/// The class of services that get an address of a pool; those that name no class get one too, unless a cloud serves them.
-pub const POOL_CLASS: &str = "shoal.dev/l2";
-/// The label of nodes that balancers leave out.
-const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
-/// Addresses of a pool that are looked at.
-const MAX_ADDRESSES: u32 = 65_536;
+pub use nodes::address_of;
+pub use shoal_plan::net::services::balancer::POOL_CLASS;
+
 /// A Service without an address is retried after this time if others have reserved one. No object changes if their writes fail.
 const RETRY_RESERVED: Duration = Duration::from_secs(2);
 
@@ -40,21 +39,21 @@ pub struct LoadBalancers {
     pub cloud: CloudProvider,
 }
 
-/// What a service should say of its balancer.
-enum Offer {
-    /// These addresses.
-    Addresses(Vec<IpAddr>),
-    /// None, and why.
-    Nothing(&'static str, String),
-}
-
 impl Controller for LoadBalancers {
     fn name(&self) -> &'static str {
         "service-lb-controller"
     }
 
     fn follows(&self) -> Follows {
-        Follows::Resources(&[id::SERVICES, id::NODES, id::ENDPOINT_SLICES])
+        Follows::Resources(&[
+            id::SERVICES,
+            id::NODES,
+            id::ENDPOINT_SLICES,
+            id::INGRESSES,
+            id::INGRESS_CLASSES,
+            GATEWAYS,
+            GATEWAY_CLASSES,
+        ])
     }
 
     fn prepare(&self, snapshot: &mut Snapshot) {
@@ -64,6 +63,10 @@ impl Controller for LoadBalancers {
     fn marks(&self, object: &Object, snapshot: &Snapshot) -> Vec<ObjectKey> {
         if object.key.is(id::ENDPOINT_SLICES) {
             return Services::key_of(object).into_iter().collect();
+        }
+        // Ingresses and Gateways compete only for ports at the nodes' addresses.
+        if !object.key.is(id::SERVICES) && !object.key.is(id::NODES) && !self.pools(snapshot).is_empty() {
+            return Vec::new();
         }
         let others = snapshot.list(id::SERVICES, None).filter(|service| is_balanced(service));
         let others = others.map(|service| service.key.clone());
@@ -75,7 +78,7 @@ impl Controller for LoadBalancers {
         &self,
         key: &ObjectKey,
         snapshot: &Snapshot,
-        _now: Timestamp,
+        now: Timestamp,
         _rng: &mut dyn RngCore,
     ) -> Result<Plan, DecodeError> {
         let Some(object) = snapshot.get(key).filter(|object| object.is_readable()) else { return Ok(Plan::default()) };
@@ -85,29 +88,10 @@ impl Controller for LoadBalancers {
         if class.map_or(self.cloud.is_external(), |class| class != POOL_CLASS) {
             return Ok(Plan::default());
         }
-        let has = addresses(&service);
-        if !is_balanced(object) {
-            let commands = if has.is_empty() { Vec::new() } else { vec![say(object, &[])] };
-            return Ok(Plan { commands, again_after: None });
-        }
-
-        let offer = if self.pools(snapshot).is_empty() {
-            of_nodes(object, &service, snapshot)?
-        } else {
-            self.of_pools(object, &service, snapshot)?
-        };
+        let offer = if is_balanced(object) { self.offer(object, &service, snapshot)? } else { Offer::default() };
         let has_reservations = snapshot.input::<PendingStatuses>().is_some_and(|pending| !pending.0.is_empty());
-        let again_after = (has_reservations && matches!(offer, Offer::Nothing(..))).then_some(RETRY_RESERVED);
-        let commands = match offer {
-            Offer::Addresses(wanted) if wanted == has => Vec::new(),
-            Offer::Addresses(wanted) => vec![say(object, &wanted)],
-            Offer::Nothing(reason, message) => {
-                let mut commands = vec![write::event(object, true, reason, message)];
-                commands.extend((!has.is_empty()).then(|| say(object, &[])));
-                commands
-            }
-        };
-        Ok(Plan { commands, again_after })
+        let again_after = (has_reservations && !offer.events.is_empty()).then_some(RETRY_RESERVED);
+        Ok(Plan { commands: offer.into_commands(object, &service, now)?, again_after })
     }
 
     fn needs_all_in_sight(&self) -> bool {
@@ -142,105 +126,36 @@ impl LoadBalancers {
         snapshot.live_values().map_or(&self.pools, |live| &live.pools)
     }
 
-    /// For each family with a pool: the address that the service has, or wants, or the first that nobody has.
-    fn of_pools(&self, object: &Object, service: &Service, snapshot: &Snapshot) -> Result<Offer, DecodeError> {
-        let mut taken: BTreeSet<IpAddr> =
-            snapshot.list(id::NODES, None).flat_map(|node| internal_addresses(node)).collect();
-        for other in snapshot.list(id::SERVICES, None).filter(|other| other.key != object.key) {
-            taken.extend(addresses(&*other.view::<Service>()?));
+    fn offer(&self, object: &Object, service: &Service, snapshot: &Snapshot) -> Result<Offer, DecodeError> {
+        let pools = self.pools(snapshot);
+        if pools.is_empty() && is_served_by_proxy(service) {
+            let message = "an address for the built-in proxy needs network.load_balancer_pools".to_owned();
+            return Ok(Offer::refusal(object, "AllocationFailed", message));
         }
-        let pending = snapshot.input::<PendingStatuses>().into_iter().flat_map(|pending| pending.0.values());
-        let pending = pending.flat_map(|status| list(status, "/loadBalancer/ingress"));
-        taken.extend(pending.filter_map(|ingress| text(ingress, "/ip").parse::<IpAddr>().ok()));
-        let is_ours = |address: &IpAddr| self.pools(snapshot).iter().any(|pool| pool.contains(*address));
-        let asked = service.spec.as_ref().and_then(|spec| spec.load_balancer_ip.as_deref()).unwrap_or_default();
-        let (asked, families) = (asked.parse::<IpAddr>().ok(), backend::families(service));
-        let failed = |why: String| Ok(Offer::Nothing("AllocationFailed", why));
-        match asked {
-            Some(ip) if !is_ours(&ip) => {
-                return failed(format!("{ip} is not in any pool of network.load_balancer_pools"));
+        if pools.is_empty() {
+            let mut offer = nodes::offer(object, service, snapshot)?;
+            if pools::requested(object).is_some() {
+                let message = "metallb.io/loadBalancerIPs has no effect without network.load_balancer_pools";
+                offer.events.push(write::event(object, true, "AddressRequestIgnored", message));
             }
-            Some(ip) if taken.contains(&ip) => return failed(format!("{ip} is already allocated")),
-            Some(ip) if !families.contains(&IpFamily::of(ip)) => {
-                return failed(format!("{ip} does not match the Service's ipFamilies"));
-            }
-            _ => {}
+            return Ok(offer);
         }
-        let choose = |family: IpFamily| {
-            let pools = self.pools(snapshot).iter().filter(|pool| pool.family() == family);
-            let all = pools.flat_map(|pool| (0..MAX_ADDRESSES).map_while(|offset| pool.nth(offset)));
-            let mut candidates = asked.into_iter().chain(addresses(service)).chain(all);
-            candidates.find(|ip| family.has(*ip) && is_ours(ip) && !taken.contains(ip))
-        };
-        let chosen: Vec<IpAddr> = families.into_iter().filter_map(choose).collect();
-        if chosen.is_empty() {
-            failed("network.load_balancer_pools has no free address".to_owned())
-        } else {
-            Ok(Offer::Addresses(chosen))
+        let mut offer = pools::Allocation::new(pools, object, snapshot)?.offer();
+        if is_served_by_proxy(service) {
+            let message = nodes::proxy_nodes(snapshot);
+            offer.assignment = offer.assignment.map(|pool| Assignment { reason: reason::PROXY, message, ..pool });
         }
+        Ok(offer)
     }
-}
-
-/// Whether a service asks for a balancer, and stays.
-fn is_balanced(service: &Object) -> bool {
-    let spec = service.view::<Service>().ok().and_then(|service| service.spec.clone());
-    spec.is_some_and(|spec| spec.type_.as_deref() == Some("LoadBalancer")) && !service.is_terminating()
-}
-
-/// Addresses of the nodes that can lead to the service. Of two services with the same port the older one has it.
-fn of_nodes(object: &Object, service: &Service, snapshot: &Snapshot) -> Result<Offer, DecodeError> {
-    let ports = ports(service);
-    let age = |object: &Object| (object.meta.creation_timestamp.as_ref().map(|time| time.0), object.key.clone());
-    for other in snapshot.list(id::SERVICES, None).filter(|other| other.key != object.key && is_balanced(other)) {
-        let theirs = self::ports(&*other.view::<Service>()?);
-        if let Some((protocol, port)) = ports.intersection(&theirs).next().filter(|_| age(other) < age(object)) {
-            let message = format!("port {port}/{protocol} on the nodes is already used by Service {}", other.key);
-            return Ok(Offer::Nothing("PortInUse", message));
-        }
-    }
-    let local = service.spec.as_ref().and_then(|spec| spec.external_traffic_policy.as_deref()) == Some("Local");
-    let services = snapshot.projection::<Services>();
-    let serves = |node: &str| {
-        let endpoints = services.slices(&object.key).flat_map(|slice| &slice.endpoints);
-        endpoints.filter(|one| one.ready).any(|one| one.node.as_deref() == Some(node))
-    };
-    let (mut found, families) = (Vec::new(), backend::families(service));
-    for node in snapshot.list(id::NODES, None) {
-        let leads = select::label(node, EXCLUDED).is_none() && (!local || serves(&node.key.name));
-        let node = node.view::<Node>()?;
-        found.extend(families.iter().filter(|_| leads).filter_map(|family| address_of(&node, *family)));
-    }
-    found.sort_unstable();
-    found.dedup();
-    Ok(Offer::Addresses(found))
-}
-
-fn ports(service: &Service) -> BTreeSet<(String, i32)> {
-    let ports = service.spec.as_ref().and_then(|spec| spec.ports.as_deref()).unwrap_or_default();
-    ports.iter().map(|port| (port.protocol.clone().unwrap_or_else(|| "TCP".into()), port.port)).collect()
-}
-
-/// Where a Ready node is reached, from outside if it says so.
-pub fn address_of(node: &Node, family: IpFamily) -> Option<IpAddr> {
-    let all = node.status.as_ref()?.addresses.as_ref().filter(|_| readiness::is_node_ready(node))?;
-    ["ExternalIP", "InternalIP"].into_iter().find_map(|kind| {
-        all.iter().filter(|one| one.type_ == kind).filter_map(|one| one.address.parse().ok()).find(|ip| family.has(*ip))
-    })
-}
-
-fn addresses(service: &Service) -> Vec<IpAddr> {
-    let balancer = service.status.as_ref().and_then(|status| status.load_balancer.as_ref());
-    let ingress = balancer.and_then(|balancer| balancer.ingress.as_deref()).unwrap_or_default();
-    ingress.iter().filter_map(|one| one.ip.as_deref()?.parse().ok()).collect()
-}
-
-fn say(object: &Object, addresses: &[IpAddr]) -> Command {
-    let ingress: Vec<Value> = addresses.iter().map(|ip| json!({ "ip": ip.to_string(), "ipMode": "VIP" })).collect();
-    write::status_fields(object, json!({ "loadBalancer": { "ingress": (!ingress.is_empty()).then_some(ingress) } }))
 }
 
 #[cfg(test)]
+mod sharing_tests;
+
+#[cfg(test)]
 mod tests {
+    use serde_json::{Value, json};
+
     use super::*;
     use crate::tests::TestCluster;
 

@@ -1,12 +1,14 @@
 //! Which node answers for an address that a load balancer would have: one that lives, chosen by all in the same way.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use super::Services;
+use super::balancer::ProxyRelation;
+use super::facts::ServiceFacts;
 use crate::Snapshot;
 use crate::cluster::directory::NodeEntry;
-use shoal_model::Cidr;
+use shoal_model::{Cidr, ObjectKey};
 
 /// Addresses of services that `node` has to answer for. Only those of the pools count, whatever a service says.
 pub fn announced(snapshot: &Snapshot, services: &Services, pools: &[Cidr], node: &str) -> BTreeSet<IpAddr> {
@@ -15,22 +17,36 @@ pub fn announced(snapshot: &Snapshot, services: &Services, pools: &[Cidr], node:
     }
     let live = snapshot.nodes().all().filter(|(name, node)| node.ready && !snapshot.doubted(name));
     let live: Vec<&str> = live.map(|(name, _)| &**name).collect();
-    let mut mine = BTreeSet::new();
+    // For each address, how many of its Services each node can serve.
+    let mut candidates: BTreeMap<IpAddr, BTreeMap<&str, usize>> = BTreeMap::new();
     for (key, facts) in services.all().filter(|(_, facts)| !facts.balancer.is_empty()) {
-        let serving: BTreeSet<&str> = services
-            .slices(key)
-            .flat_map(|slice| &slice.endpoints)
-            .filter(|one| one.ready)
-            .filter_map(|one| one.node.as_deref())
-            .collect();
+        let able = able_nodes(key, facts, services, &live);
         for address in facts.balancer.iter().filter(|address| pools.iter().any(|pool| pool.contains(**address))) {
-            let may = live.iter().filter(|node| !facts.outside_local || serving.contains(**node));
-            if may.max_by_key(|node| weight(*address, node)).is_some_and(|chosen| *chosen == node) {
-                mine.insert(*address);
-            }
+            let counts = candidates.entry(*address).or_default();
+            able.iter().for_each(|node| *counts.entry(*node).or_default() += 1);
         }
     }
-    mine
+    candidates.retain(|address, counts| {
+        let holder = counts.iter().max_by_key(|(name, count)| (**count, weight(*address, name)));
+        holder.is_some_and(|(name, _)| *name == node)
+    });
+    candidates.into_keys().collect()
+}
+
+/// The nodes of `live` that can serve a Service's addresses.
+fn able_nodes<'a>(key: &ObjectKey, facts: &ServiceFacts, services: &Services, live: &[&'a str]) -> Vec<&'a str> {
+    let among = |names: BTreeSet<&str>| live.iter().copied().filter(|node| names.contains(node)).collect::<Vec<_>>();
+    match &facts.proxy {
+        ProxyRelation::Served { nodes } => {
+            let listed = among(nodes.iter().map(|node| &**node).collect());
+            if listed.is_empty() { live.to_vec() } else { listed }
+        }
+        _ if facts.outside_local => {
+            let endpoints = services.slices(key).flat_map(|slice| &slice.endpoints);
+            among(endpoints.filter(|one| one.ready).filter_map(|one| one.node.as_deref()).collect())
+        }
+        _ => live.to_vec(),
+    }
 }
 
 /// The node that holds the floating API address. `candidates` are the live nodes that can serve the API there.

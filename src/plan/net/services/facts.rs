@@ -5,8 +5,10 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use serde::{Deserialize, Serialize};
 
+use super::balancer::ProxyRelation;
 use crate::net::Protocol;
 use crate::net::hold::ServiceHold;
 use crate::select;
@@ -34,6 +36,9 @@ pub struct ServiceFacts {
     pub headless: bool,
     /// The name elsewhere that it stands for.
     pub external_name: Option<Arc<str>>,
+    /// The ports of an `ExternalName` Service, each with its target port. Only the built-in proxy uses them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub external_ports: Vec<(PortFacts, u16)>,
     /// Addresses outside of the cluster that it is reached at.
     pub external: Vec<IpAddr>,
     /// Addresses that a load balancer leads to nodes as they are.
@@ -54,6 +59,9 @@ pub struct ServiceFacts {
     pub is_delegated: bool,
     /// Set if its workload may scale to zero.
     pub hold: Option<Box<ServiceHold>>,
+    /// How `balancer` relates to the built-in proxy. The edge process does not need it.
+    #[serde(skip)]
+    pub proxy: ProxyRelation,
 }
 
 /// A port of a service.
@@ -67,8 +75,11 @@ pub struct PortFacts {
     pub port: u16,
     /// At every node.
     pub node_port: Option<u16>,
-    /// Its endpoints speak HTTP/2 without TLS (`appProtocol: kubernetes.io/h2c`).
+    /// Its endpoints speak HTTP/2 without TLS (`appProtocol` is `kubernetes.io/h2c`, `h2c` or `grpc`).
     pub is_h2c: bool,
+    /// Its endpoints speak TLS (`appProtocol` is `https` or `kubernetes.io/wss`).
+    #[serde(default)]
+    pub is_tls: bool,
 }
 
 /// Endpoints that share ports.
@@ -128,12 +139,14 @@ impl ServiceFacts {
     /// `None` where the object cannot be decoded.
     pub fn read(object: &Object) -> Option<Self> {
         let service: Service = object.typed().ok()?;
+        let proxy = ProxyRelation::of(&service);
         let spec = service.spec.unwrap_or_default();
         let kind = spec.type_.as_deref().unwrap_or("ClusterIP");
         let created = object.meta.creation_timestamp.as_ref().map_or(0, |time| time.0.as_second());
         if kind == "ExternalName" {
             let external_name = spec.external_name.map(Into::into);
-            return Some(Self { created, external_name, ..Self::default() });
+            let external_ports = spec.ports.iter().flatten().filter_map(external_port).collect();
+            return Some(Self { created, external_name, external_ports, ..Self::default() });
         }
         let balancer = service.status.and_then(|status| status.load_balancer).and_then(|balancer| balancer.ingress);
         // One in mode `Proxy` ends connections itself: its address must not be answered for by nodes.
@@ -146,6 +159,7 @@ impl ServiceFacts {
             addresses: cluster_addresses(&spec),
             headless: spec.cluster_ip.as_deref() == Some("None"),
             external_name: None,
+            external_ports: Vec::new(),
             external: spec.external_ips.iter().flatten().filter_map(|ip| outside(ip)).collect(),
             balancer: led.filter_map(outside).collect(),
             sticky: sticky(&spec),
@@ -155,6 +169,7 @@ impl ServiceFacts {
             sources,
             is_delegated: select::label(object, PROXY_NAME).is_some(),
             hold: ServiceHold::of(object).map(Box::new),
+            proxy,
             ports: spec.ports.iter().flatten().filter_map(port).collect(),
         })
     }
@@ -191,13 +206,23 @@ fn sticky(spec: &ServiceSpec) -> Option<u32> {
 }
 
 fn port(port: &ServicePort) -> Option<PortFacts> {
+    let app_protocol = port.app_protocol.as_deref().unwrap_or_default();
+    let is_one_of = |names: &[&str]| names.iter().any(|name| name.eq_ignore_ascii_case(app_protocol));
     Some(PortFacts {
         name: port.name.as_deref().unwrap_or_default().into(),
         protocol: Protocol::parse(port.protocol.as_deref().unwrap_or("TCP"))?,
         port: number(port.port)?,
         node_port: port.node_port.and_then(number),
-        is_h2c: port.app_protocol.as_deref() == Some("kubernetes.io/h2c"),
+        is_h2c: is_one_of(&["kubernetes.io/h2c", "h2c", "grpc"]),
+        is_tls: is_one_of(&["https", "kubernetes.io/wss"]),
     })
+}
+
+fn external_port(listed: &ServicePort) -> Option<(PortFacts, u16)> {
+    let facts = port(listed)?;
+    let target = if let Some(IntOrString::Int(target)) = listed.target_port { number(target) } else { None };
+    let target = target.unwrap_or(facts.port);
+    Some((facts, target))
 }
 
 fn number(port: i32) -> Option<u16> {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
+use super::balancer::ProxyRelation;
 use super::facts::{PortFacts, ServiceFacts};
 use super::topology::{self, Choice};
 use super::{Reached, Services};
@@ -95,6 +96,20 @@ pub struct Backends {
     pub is_delegated: bool,
     /// Set if new connections wait while there is no target.
     pub hold: Option<HeldPort>,
+    /// How it relates to a listener of the built-in proxy on the same port.
+    pub proxy: ProxyRole,
+}
+
+/// What the built-in proxy does at a frontend.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum ProxyRole {
+    /// It is treated like any other program of the host.
+    #[default]
+    None,
+    /// It receives the packets untranslated. There are no targets.
+    Serves,
+    /// The Service receives the packets even if the proxy listens.
+    Yields,
 }
 
 impl Backends {
@@ -205,7 +220,11 @@ fn fronts(
         let mut add = |clients, address: IpAddr, port_number, local: bool, sources: &[Cidr]| {
             let front = Frontend { clients, address, protocol: port.protocol, port: port_number };
             let backends = lead(&choice, address, local, facts.sticky, sources, most);
-            fronts.insert(front, Backends { hold: hold.clone(), ..backends });
+            let backends = match proxy_role(facts, address) {
+                proxy @ ProxyRole::Serves => Backends { proxy, sources: backends.sources, ..Backends::default() },
+                proxy => Backends { proxy, hold: hold.clone(), ..backends },
+            };
+            fronts.insert(front, backends);
         };
         for address in &facts.addresses {
             add(Clients::Any, *address, port.port, facts.inside_local, &[]);
@@ -227,6 +246,14 @@ fn fronts(
     fronts
 }
 
+fn proxy_role(facts: &ServiceFacts, address: IpAddr) -> ProxyRole {
+    match facts.proxy {
+        ProxyRelation::Served { .. } if facts.balancer.contains(&address) => ProxyRole::Serves,
+        ProxyRelation::Precedes { .. } if facts.balancer.contains(&address) => ProxyRole::Yields,
+        _ => ProxyRole::None,
+    }
+}
+
 /// Exempts the cluster IPs of a Service from the rule that rejects unused addresses of the Service range.
 fn delegated_fronts(facts: &ServiceFacts) -> BTreeMap<Frontend, Backends> {
     let fronts = facts.addresses.iter().flat_map(|&address| {
@@ -244,7 +271,8 @@ fn delegated_fronts(facts: &ServiceFacts) -> BTreeMap<Frontend, Backends> {
 /// Addresses and ports by which a port is reached from outside, and who may come there.
 pub fn outside<'a>(facts: &'a ServiceFacts, port: &PortFacts) -> Vec<(IpAddr, u16, &'a [Cidr])> {
     let mut all: Vec<_> = facts.external.iter().map(|address| (*address, port.port, &[][..])).collect();
-    all.extend(facts.balancer.iter().map(|address| (*address, port.port, &*facts.sources)));
+    let balancer = facts.balancer.iter().filter(|address| !facts.proxy.has_lost(**address, (port.protocol, port.port)));
+    all.extend(balancer.map(|address| (*address, port.port, &*facts.sources)));
     if let Some(number) = port.node_port {
         let is_v6 = |address: &IpAddr| address.is_ipv6();
         let v4 = facts.addresses.is_empty() || !facts.addresses.iter().all(is_v6);
@@ -274,6 +302,7 @@ fn lead(
         targets: targets.into_iter().take(most).collect(),
         is_delegated: false,
         hold: None,
+        proxy: ProxyRole::None,
         sticky,
         sources: if is_open { Vec::new() } else { sources.to_vec() },
     }

@@ -1,5 +1,7 @@
 //! The traffic that a host firewall must accept, in the syntax of iptables and of nftables.
 
+use shoal_plan::net::policies::PROXY_MARK;
+
 use crate::network::options::NetworkOptions;
 use crate::network::{Cidr, IpFamily};
 use crate::nft::NftFamily;
@@ -90,7 +92,7 @@ impl Rules {
     }
 
     /// Pods reach DNS, the API, the kubelet port and Services whose endpoint is on the host network, but nothing else.
-    /// Other nodes probe the bridge address.
+    /// Other nodes probe the bridge address. The Service rules mark new connections to the proxy's pool addresses.
     fn input(&self, pods: Cidr, cluster: Cidr) -> Vec<Rule> {
         let (bridge, ip) = (&self.bridge, NftFamily::of(pods.family()).ip);
         let Some(gateway) = pods.nth(1) else { return Vec::new() };
@@ -105,6 +107,7 @@ impl Rules {
         rules.extend([
             rule(format!("-s {cluster} -p {icmp}"), format!("{ip} saddr {cluster} meta l4proto {icmp}")),
             rule(format!("-s {cluster} -m conntrack --ctstate DNAT"), format!("{ip} saddr {cluster} ct status dnat")),
+            rule(format!("-m mark --mark {PROXY_MARK:#x}"), format!("meta mark {PROXY_MARK:#x}")),
         ]);
         rules.extend(self.kubelet_port.map(|port| {
             rule(format!("-s {cluster} -p tcp -m tcp --dport {port}"), format!("{ip} saddr {cluster} tcp dport {port}"))

@@ -5,7 +5,8 @@ use std::fmt::Write;
 use std::net::{IpAddr, Ipv4Addr};
 
 use shoal_plan::net::Protocol;
-use shoal_plan::net::services::table::{Backends, Clients, Frontend};
+use shoal_plan::net::policies::PROXY_MARK;
+use shoal_plan::net::services::table::{Backends, Clients, Frontend, ProxyRole};
 
 use super::ServiceOptions;
 use super::affinity::Affinity;
@@ -34,18 +35,25 @@ pub fn frame(options: &ServiceOptions) -> String {
                 "    meta l4proto {protocol} {place} @guarded{suffix} {client} != @allowed{suffix}_{protocol} drop"
             );
         }
+        // The mark opens the host's firewall, so no listener but the proxy's may cause it.
+        let _ = writeln!(text, "    {place} @proxied{suffix} socket mark {PROXY_MARK} meta mark set {PROXY_MARK}");
     });
+    text.push_str("  chain ahead_of_proxy {\n");
+    FAMILIES.iter().for_each(|family| leads(&mut text, family, inside(family, options).as_deref(), ""));
+    text.push_str("  }\n");
     hook(&mut text, "prerouting", "nat hook prerouting priority dstnat + 1", |text, family| {
         keep_own(text, family, options);
+        let _ = writeln!(text, "    {} goto ahead_of_proxy", is_ahead_of_proxy(family));
         // Nor does a service take a port from whoever else listens on the machine.
         let _ = writeln!(text, "    {} fib daddr type local socket wildcard 0-1 return", of_machine(family, options));
         cluster_addresses(text, family, options);
-        let inside = options.cluster.of(family.family).map(|cluster| format!("{} saddr {cluster} ", family.ip));
-        leads(text, family, inside.as_deref(), "");
+        skip_proxied(text, family);
+        leads(text, family, inside(family, options).as_deref(), "");
     });
     hook(&mut text, "output", "nat hook output priority -99", |text, family| {
         keep_own(text, family, options);
         cluster_addresses(text, family, options);
+        skip_proxied(text, family);
         let loopback = if family.suffix == '4' { "ip daddr != 127.0.0.0/8 " } else { "ip6 daddr != ::1 " };
         leads(text, family, Some(""), loopback);
     });
@@ -89,6 +97,8 @@ fn sets(text: &mut String, NftFamily { suffix, ip, address, .. }: &NftFamily) {
     declare(format!("map port_none{suffix}"), by_port);
     declare(format!("map sticky{suffix}"), &by_front);
     declare(format!("set guarded{suffix}"), &front);
+    declare(format!("set proxied{suffix}"), &front);
+    declare(format!("set ahead{suffix}"), &front);
     for protocol in PROTOCOLS {
         declare(
             format!("set allowed{suffix}_{protocol}"),
@@ -103,6 +113,21 @@ fn of_machine(family: &NftFamily, options: &ServiceOptions) -> String {
     let pools = options.pools.iter().filter(|pool| pool.family() == family.family);
     let others: String = pools.map(|pool| format!(" {} daddr != {pool}", family.ip)).collect();
     format!("meta nfproto ipv{}{others}", family.suffix)
+}
+
+/// Matches the packets of pods.
+fn inside(family: &NftFamily, options: &ServiceOptions) -> Option<String> {
+    options.cluster.of(family.family).map(|cluster| format!("{} saddr {cluster} ", family.ip))
+}
+
+/// Matches a packet that the built-in proxy would receive, but whose port belongs to a load balancer.
+fn is_ahead_of_proxy(NftFamily { suffix, ip, .. }: &NftFamily) -> String {
+    format!("{ip} daddr . meta l4proto . th dport @ahead{suffix} socket mark {PROXY_MARK}")
+}
+
+/// Keeps node ports from translating packets for the proxy's pool addresses.
+fn skip_proxied(text: &mut String, NftFamily { suffix, ip, .. }: &NftFamily) {
+    let _ = writeln!(text, "    {ip} daddr . meta l4proto . th dport @proxied{suffix} return");
 }
 
 /// Most packets are for services' own addresses: they need none of the lookups that follow. This comes after the guards of
@@ -150,6 +175,10 @@ fn postrouting(text: &mut String, options: &ServiceOptions) {
 fn ends(text: &mut String, family: &NftFamily, options: &ServiceOptions, own: bool) {
     let NftFamily { suffix, ip, .. } = family;
     let _ = writeln!(text, "    ct state established,related accept");
+    if own {
+        let _ =
+            writeln!(text, "    {} {ip} daddr . meta l4proto . th dport vmap @none{suffix}", is_ahead_of_proxy(family));
+    }
     // Whoever may make a service could else have a port of the machine refused, by one without endpoints at the machine's address.
     let listens = if own { "socket wildcard 0-1" } else { "fib daddr type local" };
     let _ = writeln!(text, "    {} {listens} accept", of_machine(family, options));
@@ -244,9 +273,14 @@ pub fn elements(front: &Frontend, lead: &Backends) -> BTreeSet<Element> {
     if front.clients == Clients::Cluster {
         return elements;
     }
+    match lead.proxy {
+        ProxyRole::Serves => add(format!("proxied{suffix}"), key.clone(), String::new()),
+        ProxyRole::Yields => add(format!("ahead{suffix}"), key.clone(), String::new()),
+        ProxyRole::None => {}
+    }
     if count == 0 {
         let verdict = match lead {
-            Backends { is_delegated: true, .. } => "accept",
+            Backends { is_delegated: true, .. } | Backends { proxy: ProxyRole::Serves, .. } => "accept",
             Backends { silent: true, .. } => "drop",
             _ => "goto refuse",
         };
