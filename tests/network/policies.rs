@@ -34,7 +34,7 @@ fn a_connection_that_is_no_longer_allowed_carries_nothing_until_it_is_again() {
         stream.write_all(b"x").unwrap();
         stream.read(&mut [0; 8]).is_ok()
     };
-    let rules = KernelPolicies::new(fixture.options.policies(), &fixture.options.bridge, None);
+    let rules = KernelPolicies::new(&fixture.options, None);
     let obey = |table: &PolicyTable| fixture.runtime.block_on(rules.set(table)).unwrap();
     obey(&PolicyTable::default());
     assert!(answers(PATIENCE));

@@ -32,7 +32,7 @@ const GATHER: Duration = Duration::from_millis(20);
 const PATIENCE: Duration = Duration::from_secs(10);
 const POLICIES: Follows = Follows::Resources(&[id::NETWORK_POLICIES]);
 /// What the rules are made from, where there are policies.
-const ALL: Follows = Follows::Resources(&[id::NETWORK_POLICIES, id::NAMESPACES, id::PODS]);
+const ALL: Follows = Follows::Resources(&[id::NETWORK_POLICIES, id::NAMESPACES, id::PODS, id::NODES]);
 
 /// Keeps the rules.
 pub struct PolicyNetwork {

@@ -1,8 +1,10 @@
 //! Network policies as one node must obey them: who may reach its pods, and whom these may reach.
 //!
-//! Rooms: `rules` from a policy's rules to what lets a packet through, `peers` the pods that rules may name.
+//! Rooms: `rules` from a policy's rules to what lets a packet through, `peers` the pods that rules may name,
+//! `proxy` the identity of the built-in proxy.
 
 pub mod peers;
+pub mod proxy;
 mod rules;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,7 +23,7 @@ use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_model::Cidr;
 
-/// The socket mark (`SO_MARK`) of the proxy's connections and UDP flows to backends.
+/// The socket mark (`SO_MARK`) of the proxy's listeners, and of its connections and UDP flows to backends.
 ///
 /// The bit is outside the masks of kube-proxy (`0xc000`), the CNI plugin portmap (`0x2000`) and
 /// Tailscale (`0xff0000`), and is clear in the default mark of `wg-quick` (`0xca6c`).
@@ -36,6 +38,10 @@ pub struct PolicyTable {
     pub peers: BTreeMap<PeerName, BTreeSet<IpAddr>>,
     /// Ports by name, of pods that rules name.
     pub named: BTreeMap<PeerName, BTreeSet<(IpAddr, Protocol, u16)>>,
+    /// The addresses from which the nodes' proxies connect; empty if no rule needs to recognize them.
+    pub proxy_sources: BTreeSet<IpAddr>,
+    /// Whether a policy anywhere in the cluster admits the proxy by a selector.
+    pub is_proxy_selected: bool,
 }
 
 /// A set of pods, by the selectors that choose them, and the port's name where it is about ports.
@@ -50,6 +56,8 @@ pub struct Isolation {
     pub egress: Option<BTreeSet<Allowed>>,
     /// How the pod may ask the cluster's DNS, which its own node answers for; matters where `egress` is there.
     pub dns: BTreeSet<Protocol>,
+    /// What the built-in proxy may send to the pod in addition to `ingress`. The peers are the proxy's source addresses.
+    pub proxy: BTreeSet<Allowed>,
 }
 
 /// Packets that are let through.
@@ -109,6 +117,13 @@ impl PolicyTable {
         Some(allowed.iter().any(|one| self.allows(one, from, (pod, protocol, port))))
     }
 
+    /// Like [`Self::ingress`], for a connection of the built-in proxy.
+    pub fn proxy_ingress(&self, pod: IpAddr, from: IpAddr, protocol: Protocol, port: u16) -> Option<bool> {
+        let isolation = self.pods.get(&pod)?;
+        let mut allowed = isolation.ingress.as_ref()?.iter().chain(&isolation.proxy);
+        Some(allowed.any(|one| self.allows(one, from, (pod, protocol, port))))
+    }
+
     fn allows(&self, allowed: &Allowed, peer: IpAddr, (at, protocol, port): (IpAddr, Protocol, u16)) -> bool {
         let is_peer = match &allowed.peer {
             PolicyPeer::Anybody => true,
@@ -143,8 +158,15 @@ pub fn table(snapshot: &Snapshot, scope: &PolicyScope<'_>) -> PolicyTable {
             pods.extend(addresses.into_iter().map(|address| (address, isolation.clone())));
         }
     }
+    let is_proxy_selected = policies.iter().any(|(namespace, specs)| {
+        let rules = specs.iter().flat_map(|spec| spec.ingress.iter().flatten());
+        rules.flat_map(|rule| rule.from.iter().flatten()).any(|peer| reader.selects_proxy(namespace, peer))
+    });
+    let is_needed = is_proxy_selected || pods.values().any(|isolation| !isolation.proxy.is_empty());
+    let nodes = snapshot.nodes().all().take_while(|_| is_needed);
+    let proxy_sources = nodes.flat_map(|(_, node)| proxy::source_addresses(node)).collect();
     let (peers, named) = reader.sets();
-    PolicyTable { pods, peers, named }
+    PolicyTable { pods, peers, named, proxy_sources, is_proxy_selected }
 }
 
 /// By namespace. Objects that cannot be decoded are told of where they are read.
@@ -187,6 +209,7 @@ fn isolation(own: &[&NetworkPolicySpec], object: &Object, reader: &mut RuleReade
                 let peers = rule.from.as_deref().unwrap_or_default();
                 let ports = rule.ports.as_deref().unwrap_or_default();
                 allowed.extend(reader.allowed(namespace, peers, ports, Direction::To(&pod)));
+                isolation.proxy.extend(reader.proxy(namespace, peers, ports, &pod));
             }
         }
         if types("Egress") || (unsaid && spec.egress.is_some()) {

@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use super::Protocol;
 use super::names::{DnsZone, Known, NameRecord, RecordKind};
-use super::policies::{PolicyScope, PolicyTable, addresses_of, table};
+use super::policies::{PolicyScope, PolicyTable, addresses_of, proxy, table};
 use super::services::Services;
-use super::services::table::{Backends, Clients, Frontend, NodeLocation, ServiceTable};
+use super::services::balancer;
+use super::services::table::{Backends, Clients, Frontend, NodeLocation, ProxyRole, ServiceTable};
 use crate::Snapshot;
 use crate::net::dns_service;
 use shoal_kube::object::Object;
@@ -28,6 +29,29 @@ pub struct TracedPacket<'a> {
     pub port: u16,
     /// The transport.
     pub protocol: Protocol,
+}
+
+/// The sender of a traced packet.
+struct TracedClient<'a> {
+    node: &'a str,
+    addresses: Vec<IpAddr>,
+    is_proxy: bool,
+}
+
+impl<'a> TracedClient<'a> {
+    /// A scheduled pod. If no pod has the name of the proxy's identity, that name stands for the proxy of the first node
+    /// on which it listens.
+    fn find(snapshot: &'a Snapshot, pod: &ObjectKey) -> Option<Self> {
+        if let Some(object) = snapshot.get(pod) {
+            return Some(Self { node: object.pod_node()?, addresses: addresses_of(object), is_proxy: false });
+        }
+        if *pod != ObjectKey::new(id::PODS, proxy::NAMESPACE, proxy::NAME) {
+            return None;
+        }
+        let node = snapshot.list(id::NODES, None).min_by_key(|node| balancer::proxy_ports(node).is_empty())?;
+        let addresses = proxy::source_addresses(snapshot.nodes().get(&node.key.name)?).collect();
+        Some(Self { node: &node.key.name, addresses, is_proxy: true })
+    }
 }
 
 /// What a node answers for, from the objects alone.
@@ -54,12 +78,16 @@ pub fn trace_visible(
     packet: TracedPacket<'_>,
     is_visible: &dyn Fn(&ObjectKey) -> bool,
 ) -> Vec<String> {
-    let Some((object, node)) = snapshot.get(pod).and_then(|object| Some((object, object.pod_node()?))) else {
+    let Some(client) = TracedClient::find(snapshot, pod) else {
         return vec![format!("pod {} does not exist or is not scheduled to a node", pod.name)];
     };
-    let from = addresses_of(object);
-    let own: Vec<String> = from.iter().map(ToString::to_string).collect();
-    let mut lines = vec![format!("pod {} has {} on node {node}", pod.name, own.join(" "))];
+    let node = client.node;
+    let own: Vec<String> = client.addresses.iter().map(ToString::to_string).collect();
+    let mut lines = vec![if client.is_proxy {
+        format!("the built-in proxy connects from node {node} with the label {}={}", proxy::LABEL, proxy::NAME)
+    } else {
+        format!("pod {} has {} on node {node}", pod.name, own.join(" "))
+    }];
     let Some(address) = resolved(snapshot, domain, &pod.namespace, packet.to, &mut lines) else { return lines };
     let services = service_table(snapshot, node);
     let TracedPacket { port, protocol, .. } = packet;
@@ -69,13 +97,13 @@ pub fn trace_visible(
     let targets = match found {
         Some((service, backends)) => {
             lines.push(led(service, backends, hides_endpoints));
-            backends.targets.clone()
+            if backends.proxy == ProxyRole::Serves { vec![(address, port)] } else { backends.targets.clone() }
         }
         None => vec![(address, port)],
     };
     let sender = table(snapshot, &PolicyScope { node, dns: None, starting: &[] });
     for (target, port) in targets.into_iter().take(MAX_ENDPOINTS) {
-        let (receiver, verdict) = judged(snapshot, &sender, &from, (target, port), protocol);
+        let (receiver, verdict) = judged(snapshot, &sender, &client, (target, port), protocol);
         let name = match receiver {
             None => "no pod".to_owned(),
             Some(key) if is_visible(&key) => format!("pod {}/{}", key.namespace, key.name),
@@ -98,6 +126,9 @@ fn led(service: &ObjectKey, backends: &Backends, is_hidden: bool) -> String {
     };
     if *service == dns_service::key() {
         return format!("{name} is served by the node itself");
+    }
+    if backends.proxy == ProxyRole::Serves {
+        return format!("{name} is served by the built-in proxy on the node that holds the address");
     }
     if backends.is_delegated {
         return format!("{name} is implemented by another service proxy");
@@ -159,17 +190,18 @@ fn resolved(snapshot: &Snapshot, domain: &str, namespace: &str, name: &str, line
 fn judged(
     snapshot: &Snapshot,
     sender: &PolicyTable,
-    from: &[IpAddr],
+    client: &TracedClient<'_>,
     (target, port): (IpAddr, u16),
     protocol: Protocol,
 ) -> (Option<ObjectKey>, String) {
-    let from = from.iter().find(|own| own.is_ipv4() == target.is_ipv4());
+    let from = client.addresses.iter().find(|own| own.is_ipv4() == target.is_ipv4());
     let sent = from.and_then(|own| sender.egress(*own, target, protocol, port));
     let is_there = |object: &&Arc<Object>| addresses_of(object).contains(&target);
     let receiver = snapshot.list(id::PODS, None).find(is_there);
     let taken = receiver.and_then(|pod| {
         let there = table(snapshot, &PolicyScope { node: pod.pod_node()?, dns: None, starting: &[] });
-        from.and_then(|own| there.ingress(target, *own, protocol, port))
+        let ingress = if client.is_proxy { PolicyTable::proxy_ingress } else { PolicyTable::ingress };
+        from.and_then(|own| ingress(&there, target, *own, protocol, port))
     });
     let said = |verdict: Option<bool>| match verdict {
         None => "no policy",

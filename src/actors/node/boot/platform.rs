@@ -97,8 +97,7 @@ pub async fn ground(settings: &NodeSettings, options: NetworkOptions, world: &Wo
     let services = Arc::new(KernelServices::new(services));
     let balancer = LinkAddresses::new(options.node_addresses.clone(), settings.network.load_balancer_pools.clone())?;
     let balancer = balancer.recorded_in(&settings.run);
-    let (bridge, policies) = (options.bridge.clone(), options.policies());
-    let network = BridgeNetwork::start(options).await?;
+    let network = BridgeNetwork::start(options.clone()).await?;
     let dns = edge_process::dns_sockets(&settings.run, network.gateway()).await?;
     let network: Arc<dyn PodNetwork> = Arc::new(network);
     let runtime = container_runtime(settings, world).await?;
@@ -107,7 +106,7 @@ pub async fn ground(settings: &NodeSettings, options: NetworkOptions, world: &Wo
         routes,
         services,
         balancer: Some(Arc::new(balancer)),
-        policies: Some(Arc::new(KernelPolicies::new(policies, &bridge, Some(dns.address)))),
+        policies: Some(Arc::new(KernelPolicies::new(&options, Some(dns.address)))),
         dns: Mutex::new(Some(dns)),
         runtime,
         network,

@@ -7,12 +7,13 @@ use k8s_openapi::api::networking::v1::{IPBlock, NetworkPolicyPeer, NetworkPolicy
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use super::peers::{PeerPod, PodDirectory, PodTraits};
+use super::proxy;
 use super::{Allowed, PeerName, PolicyPeer, Ports};
 use crate::Snapshot;
 use crate::net::Protocol;
 use crate::select;
 use shoal_kube::resource::id;
-use shoal_model::Cidr;
+use shoal_model::{Cidr, ObjectKey};
 
 /// What the cluster's DNS is to policies: a pod in this namespace, with this label, at this port.
 const DNS_NAMESPACE: &str = "kube-system";
@@ -101,6 +102,56 @@ impl<'a> RuleReader<'a> {
             (is_peer && (ports.is_empty() || ports.iter().any(at))).then_some(of)
         };
         DNS_PORTS.into_iter().filter_map(fits).collect()
+    }
+
+    /// What an ingress rule allows the built-in proxy, beyond what it allows by source address.
+    pub fn proxy(
+        &mut self,
+        namespace: &str,
+        peers: &[NetworkPolicyPeer],
+        ports: &[NetworkPolicyPort],
+        pod: &PodTraits,
+    ) -> Vec<Allowed> {
+        let mut allowed = Vec::new();
+        for peer in peers {
+            let side = match &peer.ip_block {
+                Some(block) => self.proxies_in(block),
+                None => self.selects_proxy(namespace, peer).then_some(PolicyPeer::Anybody),
+            };
+            let Some(side) = side else { continue };
+            let at_ports = self.allowed(namespace, &[], ports, Direction::To(pod));
+            allowed.extend(at_ports.into_iter().map(|one| Allowed { peer: side.clone(), ..one }));
+        }
+        allowed
+    }
+
+    /// Whether the selectors of a peer match the identity of the built-in proxy.
+    pub fn selects_proxy(&self, namespace: &str, peer: &NetworkPolicyPeer) -> bool {
+        let is_in_namespace = match &peer.namespace_selector {
+            Some(selector) => {
+                let own = self.snapshot.get(&ObjectKey::new(id::NAMESPACES, "", proxy::NAMESPACE));
+                own.is_some_and(|own| select::matches(&select::of_object(selector), own))
+            }
+            None => peer.pod_selector.is_some() && namespace == proxy::NAMESPACE,
+        };
+        let label = |key: &str| (key == proxy::LABEL).then_some(proxy::NAME);
+        is_in_namespace
+            && peer.pod_selector.as_ref().is_none_or(|selector| select::of_object(selector).matches_with(label))
+    }
+
+    /// A node's source address depends on the route to the pod. A block that contains one of them
+    /// therefore admits that node's proxy from the others of the same family too.
+    fn proxies_in(&mut self, block: &IPBlock) -> Option<PolicyPeer> {
+        let (range, except) = block_of(block)?;
+        let contains = |address: IpAddr| range.contains(address) && !except.iter().any(|part| part.contains(address));
+        let name: PeerName = format!("proxies in {range} except {except:?}").into();
+        let snapshot = self.snapshot;
+        let others = self.peers.entry(name.clone()).or_insert_with(|| {
+            let nodes = snapshot.nodes().all().filter(|(_, node)| proxy::source_addresses(node).any(contains));
+            let addresses = nodes.flat_map(|(_, node)| proxy::source_addresses(node));
+            addresses.filter(|address| range.family().has(*address) && !contains(*address)).collect()
+        });
+        (!others.is_empty()).then_some(PolicyPeer::Pods(name))
     }
 
     fn is_dns(&self, namespace: &str, peer: &NetworkPolicyPeer) -> bool {

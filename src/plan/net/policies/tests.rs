@@ -29,6 +29,11 @@ fn shop(policies: &[Value]) -> PolicyTable {
         let labels = json!({ "kubernetes.io/metadata.name": name, "team": team });
         put(&mut snapshot, id::NAMESPACES, "", name, labels, json!({}));
     }
+    for (name, nth) in [("here", 0), ("other", 1)] {
+        let addresses = json!([{ "type": "InternalIP", "address": format!("192.0.2.{}", nth + 1) }]);
+        let body = json!({ "spec": { "podCIDR": format!("10.244.{nth}.0/24") }, "status": { "addresses": addresses } });
+        put(&mut snapshot, id::NODES, "", name, json!({}), body);
+    }
     pod(&mut snapshot, "shop", "db", "10.244.0.2");
     pod(&mut snapshot, "shop", "web", "10.244.0.3");
     pod(&mut snapshot, "shop", "far", "10.244.1.4");
@@ -126,5 +131,34 @@ fn every_way_to_write_dns_opens_it() {
         let spec = json!({ "podSelector": {}, "policyTypes": ["Egress"], "egress": [{ "to": to, "ports": ports }] });
         let table = shop(std::slice::from_ref(&spec));
         assert_eq!(format!("{:?}", table.pods[&"10.244.0.2".parse::<IpAddr>().unwrap()].dns), expect, "{spec}");
+    }
+}
+
+#[test]
+fn proxy_is_admitted_by_its_identity_or_by_an_address_of_its_node() {
+    let system = json!({ "matchLabels": { "kubernetes.io/metadata.name": "kube-system" } });
+    let named = |name: &str| json!({ "matchLabels": { "app.kubernetes.io/name": name } });
+    // The proxy of this node on the bridge, and that of the other node on a direct route and in the tunnel.
+    let sources = ["10.244.0.1", "192.0.2.2", "10.244.1.0"].map(|address| address.parse::<IpAddr>().unwrap());
+    let pod = "10.244.0.2".parse().unwrap();
+    for (peer, expect) in [
+        (json!({ "namespaceSelector": system, "podSelector": named("shoal-ingress") }), [true; 3]),
+        (json!({ "namespaceSelector": {} }), [true; 3]),
+        (json!({ "namespaceSelector": system, "podSelector": named("other") }), [false; 3]),
+        (json!({ "namespaceSelector": { "matchLabels": { "team": "a" } } }), [false; 3]),
+        (json!({ "podSelector": named("shoal-ingress") }), [false; 3]),
+        (json!({ "ipBlock": { "cidr": "192.0.2.0/24" } }), [true; 3]),
+        (json!({ "ipBlock": { "cidr": "10.244.0.0/16" } }), [true; 3]),
+        (json!({ "ipBlock": { "cidr": "192.0.2.0/24", "except": ["192.0.2.1/32"] } }), [false, true, true]),
+        (json!({ "ipBlock": { "cidr": "198.51.100.0/24" } }), [false; 3]),
+    ] {
+        let table =
+            shop(&[json!({ "podSelector": {}, "ingress": [{ "from": [peer], "ports": [{ "port": "web" }] }] })]);
+        let admits = |port| sources.map(|from| table.proxy_ingress(pod, from, Protocol::Tcp, port) == Some(true));
+        assert_eq!((admits(8080), admits(9090)), (expect, [false; 3]), "{peer}");
+        assert_eq!(sources.iter().all(|from| table.proxy_sources.contains(from)), expect != [false; 3], "{peer}");
+        if peer.get("ipBlock").is_none() {
+            assert_eq!(table.ingress(pod, sources[1], Protocol::Tcp, 8080), Some(false), "the node's other traffic");
+        }
     }
 }
