@@ -17,7 +17,7 @@ use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, Revision};
 use shoal_plan::net::Protocol;
 use shoal_plan::net::dns_service;
-use shoal_plan::net::services::table::{Backends, Clients, Frontend};
+use shoal_plan::net::services::table::{Backends, Clients, Frontend, ProxyRole};
 use shoal_plan::net::trace::{TracedPacket, service_table, trace};
 
 const COLUMNS: [&str; 4] = ["address", "clients", "service", "endpoints"];
@@ -75,6 +75,9 @@ fn clients(front: &Frontend) -> &'static str {
 }
 
 fn targets(backends: &Backends) -> String {
+    if backends.proxy == ProxyRole::Serves {
+        return "the built-in proxy".into();
+    }
     if backends.is_delegated {
         return "another service proxy".into();
     }
