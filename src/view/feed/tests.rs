@@ -11,6 +11,7 @@ use shoal_kube::resource::id;
 use shoal_model::ResourceId;
 use shoal_plan::cluster::directory::NodeDirectory;
 use shoal_plan::cluster::registration::ADDRESSES;
+use shoal_plan::cluster::worker_scope::gateway;
 use shoal_store::{ChangeKind, Driver, Expect, Op, OpAction, Role, StoreOptions, Txn, WORKER};
 use shoal_world::World;
 use shoal_world::clock::SystemClock;
@@ -31,9 +32,12 @@ async fn open(disk: &SimDisk, raft_id: u64) -> Store {
 }
 
 /// Deletes where `body` is null.
-async fn write(store: &Store, resource: ResourceId, name: &str, mut body: Value) {
+async fn write(store: &Store, resource: ResourceId, name: &str, body: Value) {
     let everywhere = [id::NODES, id::PERSISTENT_VOLUMES, id::VOLUME_ATTACHMENTS].contains(&resource);
-    let key = ObjectKey::new(resource, if everywhere { "" } else { "n" }, name);
+    write_at(store, ObjectKey::new(resource, if everywhere { "" } else { "n" }, name), body).await;
+}
+
+async fn write_at(store: &Store, key: ObjectKey, mut body: Value) {
     let action = if body.is_null() {
         OpAction::Delete
     } else {
@@ -252,4 +256,32 @@ async fn many_followers_are_woken_for_a_service_at_once_and_for_nodes_when_it_is
     write(&store, id::SERVICES, "s", json!({})).await;
     feed.apply(&watch.poll().unwrap().unwrap());
     assert_eq!(woken(), cursors.len());
+}
+
+#[tokio::test(start_paused = true)]
+async fn gateway_secrets_of_other_namespaces_reach_ingress_workers_only_with_a_grant() {
+    let store = open(&SimDisk::new(1), 1).await;
+    write(&store, id::NODES, "edge", json!({ "metadata": { "labels": { "shoal.dev/ingress": "true" } } })).await;
+    for name in ["own", "unrelated", "default"] {
+        write(&store, id::SECRETS, name, json!({})).await;
+    }
+    write(&store, id::CONFIG_MAPS, "ca", json!({})).await;
+    let validation = json!({ "caCertificateRefs": [{ "kind": "ConfigMap", "name": "ca" }] });
+    write(&store, gateway::BACKEND_TLS_POLICIES, "p", json!({ "spec": { "validation": validation } })).await;
+    let listeners = json!([{ "tls": { "certificateRefs": [{ "name": "own" }, { "name": "far", "namespace": "m" }] } }]);
+    write(&store, gateway::GATEWAYS, "g", json!({ "kind": "Gateway", "spec": { "listeners": listeners } })).await;
+    write_at(&store, ObjectKey::new(id::SECRETS, "m", "far"), json!({})).await;
+    let settings = json!({ "data": { "ingress.default_certificate": "n/default" } });
+    write_at(&store, shoal_plan::cluster::settings::key(), settings).await;
+    let materials = |keys: Vec<ObjectKey>| {
+        let keys = keys.iter().filter(|key| key.is(id::SECRETS) || &*key.name == "ca");
+        keys.map(|key| &*key.name).collect::<Vec<_>>().join(" ")
+    };
+    for (from_kind, expected) in [("ListenerSet", "ca default own"), ("Gateway", "ca far default own")] {
+        let from = json!([{ "group": gateway::GROUP, "kind": from_kind, "namespace": "n" }]);
+        let grant = json!({ "spec": { "from": from, "to": [{ "group": "", "kind": "Secret" }] } });
+        write_at(&store, ObjectKey::new(gateway::REFERENCE_GRANTS, "m", "grant"), grant).await;
+        assert_eq!(materials(from_scratch(&store, "edge").into_keys().collect()), expected);
+        assert_eq!(materials(from_scratch(&store, "other").into_keys().collect()), "");
+    }
 }

@@ -248,7 +248,9 @@ impl Parent<'_> {
             };
             let mut hosts = listener.intersect(&route.spec().hostnames);
             let intersecting = hosts.len();
-            hosts.retain(|host| !reserved.has_host(host, listener, namespace) || *host == listener.pattern);
+            // The owner of a listener may delegate its host name to the routes of other namespaces.
+            let user = |host: &String| if *host == listener.pattern { listener.namespace } else { &**namespace };
+            hosts.retain(|host| !reserved.has_host(host, listener, user(host)));
             hosts.retain(|host| listener.route_kinds.get(host).is_none_or(|first| first == kind));
             match (intersecting, hosts.len()) {
                 (0, _) => {

@@ -155,6 +155,10 @@ impl<'a> Translation<'a> {
         }
         let from = Referrer { kind: self.route.0.name(), namespace: &self.owner.namespace };
         let service = self.context.references.key(from, id::SERVICES, to)?;
+        // As with Ingresses, the right to write a route must not suffice to publish the API.
+        if (&*service.namespace, &*service.name) == ("default", "kubernetes") {
+            return Err(Problem::new("RefNotPermitted", "the Service default/kubernetes cannot be a backend"));
+        }
         let missing = |text: &str| Problem::new("BackendNotFound", format!("Service {:?} {text}", to.name));
         let facts = self.context.services.get(&service).ok_or_else(|| missing("not found"))?;
         let number = to.port.ok_or_else(|| missing("needs a port in the reference"))?;

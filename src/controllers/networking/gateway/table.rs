@@ -35,6 +35,18 @@ pub fn table(snapshot: &Snapshot, services: &Services) -> RouteTable {
     table
 }
 
+/// The valid certificates of all listeners, each with its Gateway or `ListenerSet`. The snapshot must have the Secrets.
+pub fn served_certificates(snapshot: &Snapshot) -> Vec<(Arc<Object>, ObjectKey)> {
+    let Some(objects) = read(snapshot) else { return Vec::new() };
+    let mut all = Vec::new();
+    for parent in objects.resolve().gateways.iter().flat_map(Gateway::parents) {
+        let listeners = parent.listeners.iter().filter(|listener| listener.has_claim && listener.is_valid());
+        let secrets = listeners.flat_map(|listener| &listener.termination.certificates);
+        all.extend(secrets.map(|secret| (Arc::clone(parent.object), secret.clone())));
+    }
+    all
+}
+
 fn read(snapshot: &Snapshot) -> Option<Objects<'_>> {
     snapshot.list(GATEWAYS, None).next().and_then(|_| Objects::read(snapshot))
 }

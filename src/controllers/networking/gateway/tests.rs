@@ -1,1 +1,5 @@
-//! Tests.
+//! Objects in; the route table and the statuses out.
+
+mod gateways;
+mod rig;
+mod routes;
