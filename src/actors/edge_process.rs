@@ -4,6 +4,7 @@
 //! and passes its status on (`status`). `probe` asks the edge processes of other nodes whether they serve.
 
 mod launch;
+mod materials;
 mod probe;
 mod routes;
 mod source;

@@ -8,6 +8,7 @@ mod cache;
 mod exchange;
 mod forward;
 mod listen;
+mod lookup;
 pub mod probe;
 mod upstreams;
 mod wire;

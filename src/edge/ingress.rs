@@ -1,83 +1,88 @@
-//! The proxy for requests from outside. What it knows is replaced whole: a change of routes or certificates breaks no connection.
+//! The proxy for Ingresses and Gateways. Its configuration is replaced as a whole, so a change breaks no connection.
 //!
-//! Rooms: `request` how one is passed on, `body` a request's body that a second endpoint can still get, `certificates` by host name,
-//! `headers` what is refused and added, `listen` the ports, `quic` HTTP/3, `quota` limits on connections.
+//! - Connections: `listen` accepts TCP, `proxy_protocol` reads its header, `tls` terminates or passes through, `quic`
+//!   serves HTTP/3, `streams` and `datagrams` forward TCP and UDP, and `quota` limits them all.
+//! - Requests: `request` routes one, `filters` may change or answer it, and `forward` sends it to an endpoint through
+//!   `pool` and `dial`. `exchange`, `headers`, `body` and `response` hold its parts.
+//! - Secrets: `materials` parses them into `certificates`, `verify` and `passwords`.
 
 mod body;
 mod certificates;
+mod config;
 mod dashboard;
 mod dashboard_limit;
+mod datagrams;
+mod dial;
+mod exchange;
 mod failover;
+mod filters;
+mod forward;
 mod headers;
 pub mod hold;
 mod listen;
+pub mod materials;
+mod passwords;
+mod pool;
+mod proxy_protocol;
 mod quic;
 mod quota;
-
+mod rate_limit;
 mod request;
+mod response;
+mod streams;
+mod tls;
 pub mod traffic;
+mod verify;
 
-use std::collections::BTreeMap;
-use std::net::SocketAddr;
-use std::sync::Arc;
+use std::net::{IpAddr, SocketAddr};
+use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::{Arc, OnceLock};
 
-use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::{TokioExecutor, TokioTimer};
 use parking_lot::{Mutex, RwLock};
 use prometheus_client::metrics::counter::Counter;
+use rustls::ServerConfig;
 use rustls::sign::CertifiedKey;
+use tokio::sync::Semaphore;
 
 use crate::drain::Drain;
-use body::ForwardedBody;
 pub use certificates::{CertificateError, certified};
-pub use listen::IngressPorts;
-use shoal_model::ObjectKey;
-use shoal_plan::net::ingress::{RouteTable, ServicePort};
-use traffic::{RouteMeter, RouteMeters, TrafficReport};
+use config::ActiveConfig;
+pub use config::{ConfigChange, IngressConfig, PeerSettings};
+pub(crate) use dial::is_permitted;
+use shoal_route::backend::ServicePort;
+use traffic::{RouteMeters, TrafficReport};
 
-/// Idle connections that are kept to one endpoint.
-const MAX_IDLE: usize = 64;
-
-/// What the proxy serves.
-#[derive(Default)]
-pub struct IngressConfig {
-    /// Where requests go.
-    pub routes: RouteTable,
-    /// Certificates by their Secrets; those that are none are not here.
-    pub certificates: BTreeMap<ObjectKey, Arc<CertifiedKey>>,
-}
+/// Mirrored requests in progress. Further requests are not mirrored.
+const MAX_MIRRORED: usize = 256;
 
 /// Gives the endpoints of a service's port as they are now, those first that should be asked.
-pub type EndpointsNow = Arc<dyn Fn(&ServicePort) -> Vec<SocketAddr> + Send + Sync>;
-
-/// An [`IngressConfig`] in use.
-#[derive(Default)]
-struct ActiveConfig {
-    routes: RouteTable,
-    certificates: BTreeMap<ObjectKey, Arc<CertifiedKey>>,
-    /// In the order of [`RouteTable::owners`].
-    meters: Vec<Arc<RouteMeter>>,
-}
+pub type EndpointsNow = Arc<dyn Fn(&ServicePort) -> Arc<[SocketAddr]> + Send + Sync>;
+/// Gives the addresses of a name or an IP literal to which the proxy may connect.
+pub type Resolver = Box<dyn Fn(&str) -> Pin<Box<dyn Future<Output = Vec<IpAddr>> + Send>> + Send + Sync>;
 
 /// The proxy.
 pub struct IngressProxy {
     config: RwLock<Arc<ActiveConfig>>,
     meters: Mutex<RouteMeters>,
     endpoints: EndpointsNow,
-    http1: Client<HttpConnector, ForwardedBody>,
-    http2: Client<HttpConnector, ForwardedBody>,
+    /// No external name resolves until it is set.
+    pub(crate) resolver: OnceLock<Resolver>,
+    pool: Arc<pool::Pool>,
     /// `None` until the cluster CA is known.
-    dashboard: RwLock<Option<dashboard::DashboardClient>>,
+    dashboard: RwLock<Option<Arc<dial::TlsClient>>>,
     dashboard_limit: dashboard_limit::DashboardLimit,
+    rate_limits: Arc<rate_limit::RateLimiter>,
+    mirrors: Arc<Semaphore>,
     /// For names without a certificate of their own; nobody trusts it.
     fallback: Option<Arc<CertifiedKey>>,
+    /// For handshakes without client certificates. Its session cache outlives changes of the routes.
+    server_tls: Option<ServerConfig>,
     turn: AtomicUsize,
     probes: failover::Probes,
     max_body: u64,
-    /// Tells clients of HTTPS where HTTP/3 is served, while it is.
-    alt_svc: RwLock<Option<http::HeaderValue>>,
+    /// The HTTPS port and its `Alt-Svc` header, while HTTP/3 is served.
+    alt_svc: RwLock<Option<(u16, http::HeaderValue)>>,
     counts: Counts,
     pub(crate) drain: Drain,
     pub(crate) holder: hold::RequestHolder,
@@ -93,25 +98,21 @@ struct Counts {
 impl IngressProxy {
     /// A proxy that serves nothing yet. Request bodies may have `max_body` bytes; 0 for any number.
     pub fn new(endpoints: EndpointsNow, max_body: u64) -> Arc<Self> {
-        let client = |http2: bool| {
-            let mut connector = HttpConnector::new();
-            connector.set_connect_timeout(Some(failover::CONNECT));
-            connector.set_nodelay(true);
-            let mut client = Client::builder(TokioExecutor::new());
-            client.pool_timer(TokioTimer::new()).pool_max_idle_per_host(MAX_IDLE).http2_only(http2).build(connector)
-        };
         Arc::new(Self {
             config: RwLock::default(),
             meters: Mutex::default(),
             endpoints,
-            http1: client(false),
-            http2: client(true),
+            resolver: OnceLock::new(),
+            pool: Arc::default(),
             dashboard: RwLock::default(),
             dashboard_limit: dashboard_limit::DashboardLimit::default(),
+            rate_limits: Arc::default(),
+            mirrors: Arc::new(Semaphore::new(MAX_MIRRORED)),
             fallback: certificates::fallback(),
+            server_tls: verify::server_config(rustls::server::WebPkiClientVerifier::no_client_auth()),
             turn: AtomicUsize::new(0),
             probes: failover::Probes::default(),
-            max_body: if max_body == 0 { u64::MAX } else { max_body },
+            max_body,
             alt_svc: RwLock::default(),
             counts: Counts::default(),
             drain: Drain::default(),
@@ -121,14 +122,20 @@ impl IngressProxy {
 
     /// Serves this from the next request on.
     pub fn configure(&self, config: IngressConfig) {
-        let IngressConfig { routes, certificates } = config;
-        let meters = self.meters.lock().configure(routes.owners());
-        *self.config.write() = Arc::new(ActiveConfig { routes, certificates, meters });
+        let previous = self.config();
+        let active = ActiveConfig::new(config, &previous, &mut self.meters.lock());
+        // `previous` is freed after the lock is released.
+        *self.config.write() = Arc::new(active);
+    }
+
+    /// The current configuration with `change` applied.
+    pub(crate) fn changed(&self, change: ConfigChange) -> IngressConfig {
+        change.apply(&self.config())
     }
 
     /// Verifies the API servers behind dashboard routes with these CAs from the next request on.
     pub fn set_cluster_ca(&self, pem: &str) {
-        let client = dashboard::client(pem);
+        let client = dashboard::client(pem).map(Arc::new);
         *self.dashboard.write() =
             client.inspect_err(|error| tracing::warn!(%error, "failed to configure TLS for dashboard routes")).ok();
     }

@@ -15,6 +15,7 @@ pub mod log_buffer;
 pub mod passing;
 pub mod process;
 pub mod protocol;
+pub mod proxy_ports;
 mod server;
 pub mod sockets;
 mod tables;

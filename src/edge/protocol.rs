@@ -11,7 +11,6 @@ use std::os::fd::{AsRawFd as _, FromRawFd as _, OwnedFd, RawFd};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use nix::sys::socket::{ControlMessage, ControlMessageOwned, MsgFlags, recvmsg, sendmsg};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -19,9 +18,10 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, Interest};
 use tokio::net::UnixStream;
 
 use crate::ingress::traffic::TrafficReport;
+use crate::ingress::{ConfigChange, IngressConfig};
+pub use crate::proxy_ports::{IngressState, PortReport};
 use crate::sockets::{NamedSockets, SocketName};
-use shoal_model::{ObjectKey, Revision};
-use shoal_plan::net::ingress::RouteTable;
+use shoal_model::Revision;
 use shoal_plan::net::names::DnsConfig;
 use shoal_plan::net::services::delta::ServiceDelta;
 
@@ -141,17 +141,10 @@ pub enum IngressUpdate {
     Keep,
     /// Close the ports.
     Close,
-    /// Listen, and serve these routes with these certificates, by Secret.
-    Serve(RouteTable, Vec<(ObjectKey, TlsPair)>),
-}
-
-/// The contents of a TLS Secret, in PEM. It has no `Debug`, so that the key cannot be logged.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TlsPair {
-    /// `tls.crt`.
-    pub chain: Bytes,
-    /// `tls.key`.
-    pub key: Bytes,
+    /// Listen, and serve this.
+    Serve(Box<IngressConfig>),
+    /// Change what the previous update of this connection has set.
+    Change(Box<ConfigChange>),
 }
 
 /// What the edge process reports after each update.
@@ -159,6 +152,8 @@ pub struct TlsPair {
 pub struct EdgeStatus {
     /// The Ingress ports.
     pub ingress: IngressState,
+    /// The ports of Ingresses and Gateways, one by one.
+    pub ports: PortReport,
     /// Upstream DNS servers that do not answer.
     pub dead_upstreams: Vec<IpAddr>,
     /// DNS queries since the process started: for cluster names, forwarded, failed.
@@ -172,21 +167,6 @@ pub struct EdgeStatus {
     pub log: String,
     /// Log lines dropped since the last status.
     pub dropped_log_lines: u64,
-}
-
-/// The state of the Ingress ports.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum IngressState {
-    /// There is nothing to serve.
-    #[default]
-    Closed,
-    /// HTTP and HTTPS are served.
-    Listening {
-        /// Why the UDP port could not be bound at first.
-        http3_error: Option<String>,
-    },
-    /// A TCP port cannot be bound; each update tries again.
-    Failed(String),
 }
 
 impl EdgeOptions {

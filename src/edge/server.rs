@@ -1,23 +1,21 @@
 //! DNS, Ingress and health check node ports, served from the tables that the node process sends.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::RwLock;
-use rustls::sign::CertifiedKey;
 
 use crate::dns::{DnsOptions, DnsServer, DnsSockets};
 use crate::health::{self, HealthPorts};
-use crate::ingress::{IngressConfig, IngressPorts, IngressProxy, certified};
+use crate::ingress::{IngressConfig, IngressProxy, is_permitted};
 use crate::log_buffer::LogBuffer;
-use crate::protocol::{EdgeOptions, EdgeStatus, Greeting, IngressState, IngressUpdate, TableUpdate, TlsPair};
+use crate::protocol::{EdgeOptions, EdgeStatus, Greeting, IngressUpdate, TableUpdate};
+use crate::proxy_ports::ProxyPorts;
 use crate::sockets::{NamedSockets, SocketName, SocketSet};
 use crate::tables::ServiceTables;
-use shoal_model::{ObjectKey, Revision};
-use shoal_plan::net::ingress::RouteTable;
+use shoal_model::Revision;
 use shoal_world::World;
 use shoal_world::task::{RestartPolicy, TaskHandle};
 
@@ -29,17 +27,13 @@ pub(crate) struct EdgeServer {
     options: EdgeOptions,
     world: World,
     sockets: SocketSet,
-    http3_lock: PathBuf,
     logs: LogBuffer,
     revision: Revision,
     tables: Arc<RwLock<Arc<ServiceTables>>>,
-    /// Parsed certificates by Secret, so that a change of routes parses none again.
-    certificates: BTreeMap<ObjectKey, (TlsPair, Arc<CertifiedKey>)>,
     dns: Arc<DnsServer>,
     dns_task: Option<TaskHandle>,
     proxy: Arc<IngressProxy>,
-    proxy_task: Option<TaskHandle>,
-    ingress: IngressState,
+    ports: ProxyPorts,
     health: HealthPorts,
 }
 
@@ -72,21 +66,26 @@ impl EdgeServer {
         let proxy = IngressProxy::new(Arc::new(move |backend| for_proxy.read().endpoints(backend)), options.max_body);
         let for_holder = Arc::clone(&tables);
         proxy.holder.lookup.get_or_init(|| Box::new(move |backend| for_holder.read().held_backend(backend)));
+        let for_resolver = Arc::clone(&dns);
+        proxy.resolver.get_or_init(|| {
+            Box::new(move |name| {
+                let (dns, name) = (Arc::clone(&for_resolver), name.to_owned());
+                Box::pin(async move { dns.lookup(&name).await.into_iter().filter(|ip| is_permitted(*ip)).collect() })
+            })
+        });
+        let ports = [options.http_port, options.https_port];
         Ok(Self {
+            ports: ProxyPorts::new(Arc::clone(&proxy), sockets.clone(), world.clone(), ports, http3_lock),
             proxy,
             health: HealthPorts::new(sockets.clone(), world.clone()),
             options,
             world,
             sockets,
-            http3_lock,
             logs,
             revision: Revision(0),
             tables,
-            certificates: BTreeMap::new(),
             dns,
             dns_task: None,
-            proxy_task: None,
-            ingress: IngressState::Closed,
         })
     }
 
@@ -95,7 +94,7 @@ impl EdgeServer {
         Greeting {
             fingerprint: self.options.fingerprint(),
             revision: self.revision,
-            serves_ingress: self.proxy_task.is_some(),
+            serves_ingress: self.ports.is_serving(),
             ..crate::process::greeting()
         }
     }
@@ -121,21 +120,18 @@ impl EdgeServer {
             self.dns_task = Some(self.spawn_dns());
         }
         match update.ingress {
-            IngressUpdate::Keep if self.ingress == IngressState::Closed => {}
-            IngressUpdate::Keep => self.listen(),
-            IngressUpdate::Close => {
-                (self.proxy_task, self.ingress) = (None, IngressState::Closed);
-                self.configure(RouteTable::default(), Vec::new());
-            }
-            IngressUpdate::Serve(routes, certificates) => {
-                self.configure(routes, certificates);
-                self.listen();
-            }
+            IngressUpdate::Keep => {}
+            IngressUpdate::Close => self.configure(IngressConfig::default()),
+            IngressUpdate::Serve(config) => self.configure(*config),
+            IngressUpdate::Change(change) => self.configure(self.proxy.changed(*change)),
         }
+        let (ingress, ports) =
+            self.ports.reconcile(|name| matches!(name, SocketName::Tcp(port) if self.health.has(port)));
         self.sockets.retain(|name| self.uses(name));
         let (log, dropped_log_lines) = self.logs.take();
         EdgeStatus {
-            ingress: self.ingress.clone(),
+            ingress,
+            ports,
             dead_upstreams: self.dns.dead_upstreams(),
             dns_counts: self.dns.counts(),
             ingress_counts: self.proxy.counts(),
@@ -174,23 +170,16 @@ impl EdgeServer {
     }
 
     fn uses(&self, name: SocketName) -> bool {
-        let (EdgeOptions { http_port, https_port, .. }, listens) = (&self.options, self.proxy_task.is_some());
         match name {
             SocketName::DnsUdp | SocketName::DnsTcp => true,
-            SocketName::Tcp(port) => self.health.has(port) || listens && [*http_port, *https_port].contains(&port),
-            SocketName::Udp(port) => listens && port == *https_port,
+            SocketName::Tcp(port) if self.health.has(port) => true,
+            SocketName::Tcp(_) | SocketName::Udp(_) => self.ports.uses(name),
         }
     }
 
-    fn configure(&mut self, routes: RouteTable, pairs: Vec<(ObjectKey, TlsPair)>) {
-        let mut previous = std::mem::take(&mut self.certificates);
-        for (secret, pair) in pairs {
-            let known = previous.remove(&secret).filter(|(known, _)| *known == pair).map(|(_, parsed)| parsed);
-            let parsed = known.or_else(|| certified(&pair.chain, &pair.key).ok().map(Arc::new));
-            self.certificates.extend(parsed.map(|parsed| (secret, (pair, parsed))));
-        }
-        let certificates = self.certificates.iter().map(|(secret, (_, parsed))| (secret.clone(), Arc::clone(parsed)));
-        self.proxy.configure(IngressConfig { routes, certificates: certificates.collect() });
+    fn configure(&mut self, config: IngressConfig) {
+        self.ports.want(&config.routes);
+        self.proxy.configure(config);
     }
 
     fn spawn_dns(&self) -> TaskHandle {
@@ -199,30 +188,5 @@ impl EdgeServer {
             let (server, sockets) = (Arc::clone(&dns), sockets.clone());
             dns.drain.track(async move { Ok(server.serve(DnsSockets::from_set(&sockets)?).await?) })
         })
-    }
-
-    /// Opens the Ingress ports unless they are open.
-    fn listen(&mut self) {
-        if self.proxy_task.is_some() {
-            return;
-        }
-        let (http, https) = (self.options.http_port, self.options.https_port);
-        match IngressPorts::open(&self.sockets, http, https) {
-            Ok(ports) => {
-                self.ingress = IngressState::Listening { http3_error: ports.http3.err().map(|error| error.to_string()) }
-            }
-            Err(error) => {
-                self.ingress = IngressState::Failed(error.to_string());
-                return;
-            }
-        }
-        let (proxy, sockets, lock) = (Arc::clone(&self.proxy), self.sockets.clone(), self.http3_lock.clone());
-        self.proxy_task = Some(self.world.tasks.spawn("edge/ingress", RestartPolicy::OnFailure, move || {
-            let (server, sockets, http3_lock) = (Arc::clone(&proxy), sockets.clone(), Some(lock.clone()));
-            proxy.drain.track(async move {
-                let ports = IngressPorts { http3_lock, ..IngressPorts::open(&sockets, http, https)? };
-                Ok(server.listen(ports).await?)
-            })
-        }));
     }
 }

@@ -8,17 +8,17 @@ use parking_lot::Mutex;
 
 use crate::protocol::{TableUpdate, Topology};
 use shoal_model::ObjectKey;
-use shoal_plan::net::ingress::ServicePort;
 use shoal_plan::net::services::Services;
 use shoal_plan::net::services::table::NodeLocation;
 use shoal_plan::net::services::topology::choose;
+use shoal_route::backend::ServicePort;
 
 /// One version of the tables. An update makes a new one, which shares all unchanged entries.
 pub(crate) struct ServiceTables {
     pub services: Arc<Services>,
     pub location: NodeLocation,
     /// Endpoints chosen so far; at most one entry per Ingress backend.
-    chosen: Mutex<BTreeMap<(ObjectKey, Arc<str>), Vec<SocketAddr>>>,
+    chosen: Mutex<BTreeMap<(ObjectKey, Arc<str>), Arc<[SocketAddr]>>>,
 }
 
 impl ServiceTables {
@@ -47,11 +47,11 @@ impl ServiceTables {
     pub fn held_backend(&self, backend: &ServicePort) -> Option<(SocketAddr, Vec<SocketAddr>)> {
         let facts = self.services.get(&backend.service).filter(|facts| facts.hold.is_some())?;
         let port = facts.ports.iter().find(|port| port.name == backend.port)?;
-        Some((SocketAddr::new(*facts.addresses.first()?, port.port), self.endpoints(backend)))
+        Some((SocketAddr::new(*facts.addresses.first()?, port.port), self.endpoints(backend).to_vec()))
     }
 
     /// The endpoints of an Ingress backend, as this node leads clients to them.
-    pub fn endpoints(&self, backend: &ServicePort) -> Vec<SocketAddr> {
+    pub fn endpoints(&self, backend: &ServicePort) -> Arc<[SocketAddr]> {
         let choose = || {
             let facts = self.services.get(&backend.service);
             let all = choose(&self.services, &backend.service, &backend.port, &self.location).cluster;

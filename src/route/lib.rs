@@ -3,12 +3,14 @@
 //!
 //! A connection selects a port, its host name selects a router, and the first matching rule selects filters and backends.
 //!
-//! - `table`: ports, TLS listeners and routers. `hosts` is the lookup by host name that they share.
+//! - `table`: ports, TLS listeners and routers. `hosts` is the lookup by host name that they share, and `delta`
+//!   the difference of two tables.
 //! - `rule`: matches, timeouts and retries. `filter` and `backend` hold the other parts of a rule.
 //! - `path`: normalizes and matches request paths. `rewrite` changes them.
 //! - `pattern` and `template`: regular expressions, and texts with variables. Both are validated when they are created.
 
 pub mod backend;
+pub mod delta;
 pub mod filter;
 pub mod hosts;
 pub mod path;

@@ -115,11 +115,23 @@ pub enum MaterialKind {
 pub enum Routed<'a> {
     /// This rule serves it.
     Rule(&'a Rule),
+    /// See [`Unrouted::Ambiguous`].
+    Ambiguous,
+    /// No rule matches.
+    NotFound,
+}
+
+/// Why no rule serves a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Unrouted {
     /// A backend could read the path as that of a rule with other access control. The request gets 400.
     Ambiguous,
     /// No rule matches.
     NotFound,
 }
+
+/// The rules of a host, and the position and value of the one that matched.
+pub type Selected<'a> = (&'a Arc<[Rule]>, usize, &'a Rule);
 
 impl RouteTable {
     /// What serves a connection to this destination.
@@ -223,22 +235,38 @@ impl Router {
     ///
     /// Backends differ in how they read `;`, `\` and `%2F`. If one of these readings belongs to an unavailable rule, that
     /// rule is returned. If it belongs to a rule with other access control, the request is ambiguous.
-    pub fn route(&self, host: &str, path: &RequestPath<'_>, request: &dyn RequestView) -> Routed<'_> {
-        let rule = self.find(host, path.normalized(), request);
+    pub fn select(
+        &self,
+        host: &str,
+        path: &RequestPath<'_>,
+        request: &dyn RequestView,
+    ) -> Result<Selected<'_>, Unrouted> {
+        let selected = self.find(host, path.normalized(), request);
         let alternatives = path.alternatives().filter_map(|path| self.find(host, path, request));
-        for other in alternatives.filter(|other| other.is_restricted()) {
+        for alternative @ (_, _, other) in alternatives.filter(|(_, _, other)| other.is_restricted()) {
             if other.access_filters().next().is_none() {
-                return Routed::Rule(other);
+                return Ok(alternative);
             }
-            if rule.is_some_and(|rule| !rule.access_filters().eq(other.access_filters())) {
-                return Routed::Ambiguous;
+            if selected.is_some_and(|(_, _, rule)| !rule.access_filters().eq(other.access_filters())) {
+                return Err(Unrouted::Ambiguous);
             }
         }
-        rule.map_or(Routed::NotFound, Routed::Rule)
+        selected.ok_or(Unrouted::NotFound)
     }
 
-    fn find<'a>(&'a self, host: &str, path: &str, request: &dyn RequestView) -> Option<&'a Rule> {
-        let first = |rules: &'a Arc<[Rule]>| rules.iter().find(|rule| rule.matches(path, request));
+    /// Like [`Self::select`], with only the rule.
+    pub fn route(&self, host: &str, path: &RequestPath<'_>, request: &dyn RequestView) -> Routed<'_> {
+        match self.select(host, path, request) {
+            Ok((_, _, rule)) => Routed::Rule(rule),
+            Err(Unrouted::Ambiguous) => Routed::Ambiguous,
+            Err(Unrouted::NotFound) => Routed::NotFound,
+        }
+    }
+
+    fn find<'a>(&'a self, host: &str, path: &str, request: &dyn RequestView) -> Option<Selected<'a>> {
+        let first = |rules: &'a Arc<[Rule]>| {
+            rules.iter().enumerate().find(|(_, rule)| rule.matches(path, request)).map(|(at, rule)| (rules, at, rule))
+        };
         if self.falls_through { self.hosts.find_map(host, first) } else { self.hosts.get(host).and_then(first) }
     }
 }

@@ -1,21 +1,20 @@
-//! Whether this node serves Ingresses, and with which routes and certificates.
+//! Whether this node serves Ingresses and Gateways, and with which routes and certificates.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use k8s_openapi::api::core::v1::Secret;
 use tokio::time::Instant;
 
 use super::EdgeHandle;
-use shoal_edge::ingress::certified;
-use shoal_edge::protocol::{IngressUpdate, TlsPair};
+use super::materials::MaterialReader;
+use shoal_controllers::networking::gateway;
+use shoal_edge::ingress::{IngressConfig, PeerSettings};
 use shoal_kube::resource::id;
-use shoal_model::{ObjectKey, Revision};
-use shoal_plan::net::ingress::{self, RouteTable};
+use shoal_model::ResourceId;
 use shoal_plan::net::services::Services;
+use shoal_plan::net::{acme, ingress};
 use shoal_plan::{Follows, Snapshot};
+use shoal_route::table::MaterialKind;
 use shoal_view::{ObjectCache, Subscription};
 
 /// How long a node that no longer votes keeps serving, so that clients can follow the status of the Ingresses.
@@ -34,20 +33,41 @@ enum Duty {
     Lingering(Instant),
 }
 
-/// Evaluates routes; follows Secrets only while there are routes.
+/// What the proxy should do.
+pub(super) enum Wanted {
+    /// Continue with what it has.
+    Keep,
+    /// Close its ports.
+    Close,
+    /// Serve this.
+    Serve(IngressConfig),
+}
+
+/// Evaluates routes; follows Secrets only while there are routes, and ConfigMaps only while there are Gateways.
 pub(super) struct RouteSource {
     node: String,
     cache: Arc<ObjectCache>,
     handle: Arc<EdgeHandle>,
     duty: Duty,
+    gateway_objects: Option<Arc<Subscription>>,
     secrets: Option<Arc<Subscription>>,
-    /// The Secrets that routes name, each with the revision that was read; `None` if it is not a valid certificate.
-    certificates: BTreeMap<ObjectKey, (Revision, Option<TlsPair>)>,
+    config_maps: Option<Arc<Subscription>>,
+    materials: MaterialReader,
 }
 
 impl RouteSource {
     pub fn new(node: &str, cache: Arc<ObjectCache>, handle: Arc<EdgeHandle>) -> Self {
-        Self { node: node.to_owned(), cache, handle, duty: Duty::None, secrets: None, certificates: BTreeMap::new() }
+        let (node, materials) = (node.to_owned(), MaterialReader::default());
+        Self {
+            node,
+            cache,
+            handle,
+            duty: Duty::None,
+            gateway_objects: None,
+            secrets: None,
+            config_maps: None,
+            materials,
+        }
     }
 
     /// Takes into account that a running edge process serves Ingresses.
@@ -61,62 +81,87 @@ impl RouteSource {
         matches!(self.duty, Duty::Labelled | Duty::Voter)
     }
 
-    /// Whether a Secret that routes name may have changed since the last call.
-    pub fn take_secret_changes(&self) -> bool {
-        self.secrets.as_ref().map(|secrets| secrets.take()).is_some_and(|changes| {
-            changes.everything
-                || changes.objects.iter().any(|change| self.certificates.contains_key(&change.object.key))
-        })
-    }
-
-    /// What the proxy should serve; `None` until the cache holds the Secrets.
-    pub fn evaluate(&mut self, snapshot: &Snapshot, is_voter: bool) -> Option<IngressUpdate> {
-        self.duty = self.duty.next(label(snapshot, &self.node), is_voter, Instant::now());
-        let table = (self.duty != Duty::None).then(|| ingress::table(snapshot, &snapshot.projection::<Services>()));
-        let Some(table) = table.flatten() else {
-            self.secrets = None;
-            // A worker without the label is not sent Ingresses, so it cannot tell whether they still exist.
-            return Some(if matches!(self.duty, Duty::Lingering(_)) {
-                IngressUpdate::Keep
-            } else {
-                IngressUpdate::Close
-            });
-        };
-        let secrets = self.secrets.get_or_insert_with(|| {
-            let wake = Arc::clone(&self.handle.applied.wake);
-            self.cache.subscribe(Follows::Resources(&[id::SECRETS]), move || wake.notify_one())
+    /// Whether a Secret, a ConfigMap or an object of Gateway API that matters may have changed since the last call.
+    pub fn take_changes(&self) -> bool {
+        // The table does not name the objects that a Gateway lacks, so any object may be one of them.
+        let has_gateways = self.config_maps.is_some();
+        let inboxes = [(&self.gateway_objects, true), (&self.secrets, has_gateways), (&self.config_maps, true)];
+        let has_changed = inboxes.map(|(inbox, is_all_relevant)| {
+            inbox.as_ref().map(|inbox| inbox.take()).is_some_and(|changes| {
+                changes.everything
+                    || changes.objects.iter().any(|change| is_all_relevant || self.materials.uses(&change.object.key))
+            })
         });
-        if !secrets.has_begun() {
-            return None;
-        }
-        self.read_certificates(&table);
-        let valid = self.certificates.iter().filter_map(|(key, (_, pair))| Some((key.clone(), pair.clone()?)));
-        Some(IngressUpdate::Serve(table, valid.collect()))
+        has_changed.contains(&true)
     }
 
-    /// Reads each version of a Secret once, and queues an event if it is not a certificate.
-    fn read_certificates(&mut self, table: &RouteTable) {
-        // A new snapshot: the Secrets may have arrived after the one that the routes were made from.
-        let (snapshot, named) = (self.cache.snapshot(), table.secrets().collect::<BTreeSet<_>>());
-        self.certificates.retain(|key, _| named.contains(key));
-        for key in named {
-            let secret = snapshot.get(key);
-            let revision = secret.map_or(Revision(0), |secret| secret.revision);
-            if self.certificates.get(key).is_some_and(|(read, _)| *read == revision) {
-                continue;
-            }
-            let mut data = secret.and_then(|secret| secret.typed::<Secret>().ok()?.data).unwrap_or_default();
-            let mut part = |name: &str| data.remove(name).map(|part| Bytes::from(part.0)).unwrap_or_default();
-            let pair = TlsPair { chain: part("tls.crt"), key: part("tls.key") };
-            let parsed = certified(&pair.chain, &pair.key);
-            if let Err(error) = &parsed {
-                tracing::warn!(secret = %key, %error, "an Ingress has no usable TLS certificate");
-                let why = if secret.is_some() { error.to_string() } else { "the Secret does not exist".to_owned() };
-                self.handle.queue_events(ingress::no_certificate(&snapshot, key, &why));
-            }
-            self.certificates.insert(key.clone(), (revision, parsed.is_ok().then_some(pair)));
-        }
+    /// What the proxy should serve; `None` until the cache holds the objects that decide it.
+    pub fn evaluate(&mut self, is_voter: bool) -> Option<Wanted> {
+        let snapshot = self.cache.snapshot();
+        self.duty = self.duty.next(label(&snapshot, &self.node), is_voter, Instant::now());
+        let is_on_duty = self.duty != Duty::None && snapshot.ingress_settings().is_enabled;
+        let (cache, handle) = (&self.cache, &self.handle);
+        follow(&mut self.gateway_objects, is_on_duty, gateway::RESOURCES, cache, handle)?;
+        // A new snapshot after each step: its objects may have arrived after the previous one was taken.
+        let snapshot = cache.snapshot();
+        let has_gateways = is_on_duty && snapshot.list(gateway::GATEWAYS, None).next().is_some();
+        let has_routes = has_gateways || is_on_duty && ingress::ingresses(&snapshot).next().is_some();
+        let secrets = follow(&mut self.secrets, has_routes, &[id::SECRETS], cache, handle);
+        follow(&mut self.config_maps, has_gateways, &[id::CONFIG_MAPS], cache, handle).and(secrets)?;
+        let snapshot = if has_gateways { cache.snapshot() } else { snapshot };
+        Some(
+            match has_routes
+                .then(|| self.config(&snapshot, has_gateways))
+                .filter(|config| !config.routes.ports.is_empty())
+            {
+                Some(config) => Wanted::Serve(config),
+                // A worker without the label is not sent Ingresses, so it cannot tell whether they still exist.
+                None if is_on_duty && matches!(self.duty, Duty::Lingering(_)) => Wanted::Keep,
+                None => Wanted::Close,
+            },
+        )
     }
+
+    fn config(&mut self, snapshot: &Snapshot, has_gateways: bool) -> IngressConfig {
+        let services = snapshot.projection::<Services>();
+        let mut routes = ingress::translate(snapshot, &services).unwrap_or_default();
+        if has_gateways {
+            routes.merge(gateway::table(snapshot, &services));
+        }
+        routes.challenges = acme::challenges(snapshot);
+        let settings = snapshot.ingress_settings();
+        let mut wanted = routes.materials();
+        wanted.extend(settings.default_certificate.clone().map(|secret| (secret, MaterialKind::Certificate)));
+        let (materials, events) = self.materials.read(&self.cache.snapshot(), wanted);
+        if !events.is_empty() {
+            self.handle.queue_events(events);
+        }
+        let peers = PeerSettings {
+            trusted_proxies: settings.trusted_proxies.clone(),
+            proxy_protocol_from: settings.proxy_protocol_from.clone(),
+            default_certificate: settings.default_certificate.clone(),
+        };
+        IngressConfig { routes, materials, peers }
+    }
+}
+
+/// Starts or ends a subscription. `None` while it is needed and the cache does not hold its objects.
+fn follow(
+    slot: &mut Option<Arc<Subscription>>,
+    is_needed: bool,
+    resources: &'static [ResourceId],
+    cache: &ObjectCache,
+    handle: &EdgeHandle,
+) -> Option<()> {
+    if !is_needed {
+        *slot = None;
+        return Some(());
+    }
+    let subscribe = || {
+        let wake = Arc::clone(&handle.applied.wake);
+        cache.subscribe(Follows::Resources(resources), move || wake.notify_one())
+    };
+    slot.get_or_insert_with(subscribe).has_begun().then_some(())
 }
 
 impl Duty {

@@ -8,10 +8,12 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::EdgeHandle;
-use super::routes::RouteSource;
+use super::routes::{RouteSource, Wanted};
+use shoal_edge::ingress::{ConfigChange, IngressConfig};
 use shoal_edge::protocol::{IngressUpdate, TableUpdate, Topology};
 use shoal_kube::resource::id;
 use shoal_mesh::identity::LiveIdentity;
+use shoal_plan::net::acme;
 use shoal_plan::net::names::{self, DnsConfig};
 use shoal_plan::net::services::Services;
 use shoal_plan::net::services::delta::ServiceDelta;
@@ -23,7 +25,7 @@ use shoal_view::{Changes, ObjectCache, Subscription};
 
 const FOLLOWS: Follows = Follows::Selected(
     &[id::SERVICES, id::ENDPOINT_SLICES, id::NODES, id::INGRESSES, id::INGRESS_CLASSES, id::NAMESPACES],
-    &[names::CONFIG_MAP],
+    &[names::CONFIG_MAP, acme::published::CONFIG_MAP],
 );
 /// Maximum number of invalid DNS entries that are logged for one version of the ConfigMap.
 const MAX_LOGGED_ENTRIES: usize = 10;
@@ -40,8 +42,10 @@ pub(super) struct TableSource {
     inbox: Arc<Subscription>,
     routes: RouteSource,
     routes_due: Instant,
-    /// The current routes, and whether they were sent.
-    ingress: (IngressUpdate, bool),
+    /// What the proxy should serve; `None` until that is known. An empty configuration closes the ports.
+    wanted: Option<Arc<IngressConfig>>,
+    /// What the edge process has; `None` if the next update must carry all of it.
+    sent: Option<Arc<IngressConfig>>,
     /// What was sent last; `None` if the next update must be a full one.
     topology: Option<Topology>,
 }
@@ -66,7 +70,8 @@ impl TableSource {
             inbox: cache.subscribe(FOLLOWS, move || wake.notify_one()),
             routes: RouteSource::new(node, Arc::clone(cache), Arc::clone(handle)),
             routes_due: Instant::now(),
-            ingress: (IngressUpdate::Keep, false),
+            wanted: None,
+            sent: None,
             topology: None,
         }
     }
@@ -79,7 +84,7 @@ impl TableSource {
     /// Evaluates the routes for a first update. False while the cache does not hold the Secrets that they need.
     pub fn prepare(&mut self, is_serving_ingress: bool) -> bool {
         self.routes.inherit(is_serving_ingress);
-        self.evaluate_routes(&self.cache.snapshot())
+        self.evaluate_routes()
     }
 
     /// Whether the status of Ingresses should list this node.
@@ -89,7 +94,7 @@ impl TableSource {
 
     /// Makes the next update a full one.
     pub fn resend(&mut self) {
-        (self.topology, self.ingress.1) = (None, false);
+        (self.topology, self.sent) = (None, None);
     }
 
     /// All tables.
@@ -101,18 +106,18 @@ impl TableSource {
     /// What has changed since the last update.
     pub fn next(&mut self) -> TableUpdate {
         // In this order, so that the snapshot includes every change that was taken.
-        let (changes, have_secrets_changed) = (self.inbox.take(), self.routes.take_secret_changes());
+        let (changes, have_sources_changed) = (self.inbox.take(), self.routes.take_changes());
         let snapshot = self.cache.snapshot();
         let is_full = changes.everything || self.topology.is_none();
         let may_change_routes = changes.objects.iter().any(|change| !change.object.key.is(id::ENDPOINT_SLICES));
-        if is_full || may_change_routes || have_secrets_changed || self.routes_due <= Instant::now() {
-            self.evaluate_routes(&snapshot);
+        if is_full || may_change_routes || have_sources_changed || self.routes_due <= Instant::now() {
+            self.evaluate_routes();
         }
         let services = snapshot.projection::<Services>();
         let NodeLocation { zone, doubted, .. } = NodeLocation::of(&self.node, &snapshot);
         let topology = Topology { zone, suspected: doubted };
         let previous = self.topology.replace(topology.clone());
-        let was_sent = std::mem::replace(&mut self.ingress.1, true);
+        let ingress = self.ingress_update();
         let has_changed = |resource| is_full || changes.objects.iter().any(|change| change.object.key.is(resource));
         let has_identity_changed = self.identity_changes.borrow_and_update().has_changed();
         TableUpdate {
@@ -123,18 +128,30 @@ impl TableSource {
             is_full,
             services: if is_full { services.deltas() } else { coalesced(&changes, &services) },
             topology: Some(topology).filter(|topology| previous.as_ref() != Some(topology)),
-            ingress: if was_sent { IngressUpdate::Keep } else { self.ingress.0.clone() },
+            ingress,
         }
     }
 
-    fn evaluate_routes(&mut self, snapshot: &Snapshot) -> bool {
+    fn ingress_update(&mut self) -> IngressUpdate {
+        let Some(wanted) = &self.wanted else { return IngressUpdate::Keep };
+        match self.sent.replace(Arc::clone(wanted)) {
+            Some(sent) if Arc::ptr_eq(&sent, wanted) || sent == *wanted => IngressUpdate::Keep,
+            _ if wanted.routes.ports.is_empty() => IngressUpdate::Close,
+            Some(sent) => IngressUpdate::Change(Box::new(ConfigChange::between(&sent, wanted))),
+            None => IngressUpdate::Serve(Box::new(IngressConfig::clone(wanted))),
+        }
+    }
+
+    fn evaluate_routes(&mut self) -> bool {
         let votes = |role| matches!(role, ReplicaRole::Leader | ReplicaRole::Voter);
         let is_voter =
             self.store.members().iter().any(|replica| *replica.node == *self.node && votes(replica.standing));
         self.routes_due = Instant::now() + ROUTES_EVERY;
-        let Some(update) = self.routes.evaluate(snapshot, is_voter) else { return false };
-        if update != IngressUpdate::Keep && update != self.ingress.0 {
-            self.ingress = (update, false);
+        match self.routes.evaluate(is_voter) {
+            None => return false,
+            Some(Wanted::Keep) => {}
+            Some(Wanted::Close) => self.wanted = Some(Arc::default()),
+            Some(Wanted::Serve(config)) => self.wanted = Some(Arc::new(config)),
         }
         true
     }

@@ -11,7 +11,7 @@ use tokio::sync::watch;
 
 use super::traffic::IngressTraffic;
 use crate::network::applied::AppliedRules;
-use shoal_edge::protocol::{EdgeStatus, IngressState};
+use shoal_edge::protocol::{EdgeStatus, IngressState, PortReport};
 use shoal_plan::Command;
 
 /// Names and descriptions of the counters, in the order of `dns_counts` and `ingress_counts`.
@@ -45,6 +45,8 @@ pub struct EdgeHandle {
 pub struct EdgeReport {
     /// The Ingress ports.
     pub ingress: IngressState,
+    /// The ports of Ingresses and Gateways, one by one.
+    pub ports: PortReport,
     /// Whether this node is one of those that the status of Ingresses should list.
     pub is_advertised: bool,
     /// Upstream DNS servers that do not answer.
@@ -108,7 +110,8 @@ impl EdgeHandle {
             // Already filtered and formatted with the node's settings.
             let _ = std::io::stderr().write_all(status.log.as_bytes());
         }
-        let report = Some(EdgeReport { ingress: status.ingress, is_advertised, dead_upstreams: status.dead_upstreams });
+        let EdgeStatus { ingress, ports, dead_upstreams, .. } = status;
+        let report = Some(EdgeReport { ingress, ports, is_advertised, dead_upstreams });
         self.report.send_if_modified(|current| std::mem::replace(current, report.clone()) != report);
     }
 }

@@ -14,7 +14,7 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use tokio::time::Instant;
 
 use shoal_edge::ingress::traffic::{DURATION_BUCKETS, RouteCounts, TrafficReport};
-use shoal_plan::net::ingress::RouteOwner;
+use shoal_route::backend::RouteOwner;
 
 /// Age at which the totals count as missing. The edge process reports every second.
 const STALE_AFTER: Duration = Duration::from_secs(5);

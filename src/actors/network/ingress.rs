@@ -3,11 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde_json::json;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
-use crate::edge_process::EdgeHandle;
+use crate::edge_process::{EdgeHandle, EdgeReport};
 use crate::executor::Executor;
 use crate::service::Service as Task;
 use crate::supervisor::Child;
@@ -16,11 +15,14 @@ use shoal_edge::protocol::IngressState;
 use shoal_kube::resource::id;
 use shoal_model::ObjectKey;
 use shoal_plan::net::ingress;
+use shoal_plan::net::services::balancer::PROXY_PORTS;
 use shoal_plan::write::annotations_at;
-use shoal_plan::{Command, Follows};
+use shoal_plan::{Command, Follows, select};
 use shoal_view::ObjectCache;
 use shoal_world::task::TaskError;
 
+/// The annotation of a Node with the ports that its proxy failed to bind.
+const PORT_ERRORS: &str = "shoal.dev/ingress-port-errors";
 /// How often a failed write is retried, and a port that is still taken is reported again.
 const REPEAT_EVERY: Duration = Duration::from_secs(10);
 
@@ -58,7 +60,7 @@ impl IngressNode {
             }
             nodes.take();
             let Some(report) = reports.borrow_and_update().clone() else { continue };
-            self.annotate(report.is_advertised && matches!(report.ingress, IngressState::Listening { .. })).await;
+            self.annotate(&report).await;
             let is_due = matches!(report.ingress, IngressState::Failed(_)) && reported.1.elapsed() >= REPEAT_EVERY;
             if is_due || report.ingress != reported.0 {
                 self.report_ports(&report.ingress).await;
@@ -70,12 +72,18 @@ impl IngressNode {
         }
     }
 
-    /// Records the ports on the Node; the status of Ingresses follows from that.
-    async fn annotate(&self, is_listening: bool) {
-        let ports = is_listening.then(|| format!("{},{}", self.ports.0, self.ports.1));
+    /// Records the ports on the Node; the status of Ingresses, Gateways and load balancers follows from that.
+    async fn annotate(&self, report: &EdgeReport) {
+        let is_listening = report.is_advertised && matches!(report.ingress, IngressState::Listening { .. });
+        let list = |ports: Vec<&str>| (!ports.is_empty()).then(|| ports.join(","));
+        let wanted = [
+            (LISTENS, is_listening.then(|| format!("{},{}", self.ports.0, self.ports.1))),
+            (PROXY_PORTS, list(report.ports.shared.iter().map(String::as_str).collect())),
+            (PORT_ERRORS, list(report.ports.errors.keys().map(String::as_str).collect())),
+        ];
         let Some(node) = self.cache.snapshot().get(&self.key()).cloned() else { return };
-        if node.meta.annotations.as_ref().and_then(|all| all.get(LISTENS)) != ports.as_ref() {
-            self.write(annotations_at(self.key(), None, json!({ LISTENS: ports }))).await;
+        if wanted.iter().any(|(key, value)| select::annotation(&node, key) != value.as_deref()) {
+            self.write(annotations_at(self.key(), None, wanted.into_iter().collect())).await;
         }
     }
 

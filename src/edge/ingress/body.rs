@@ -1,7 +1,7 @@
 //! A request's body on its way to an endpoint. Until the first byte is asked for it can still go to another one.
 
 use std::pin::Pin;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 
@@ -19,15 +19,22 @@ type ClientBody = UnsyncBoxBody<Bytes, BodyError>;
 
 /// The body.
 pub struct ForwardedBody {
+    handle: BodyHandle,
+    taken: Option<ClientBody>,
+}
+
+/// The state of a body, shared by all attempts to send it.
+#[derive(Clone)]
+pub struct BodyHandle {
     /// `None` where it is empty.
     shared: Option<Arc<Upload>>,
-    taken: Option<ClientBody>,
     size: SizeHint,
 }
 
 struct Upload {
     waiting: Mutex<Option<ClientBody>>,
     received: AtomicU64,
+    is_complete: AtomicBool,
     limit: u64,
     meter: OnceLock<Arc<RouteMeter>>,
 }
@@ -38,21 +45,39 @@ impl ForwardedBody {
         let size = body.size_hint();
         let shared = (!body.is_end_stream()).then(|| {
             let waiting = Mutex::new(Some(body.map_err(Into::into).boxed_unsync()));
-            Arc::new(Upload { waiting, received: AtomicU64::new(0), limit, meter: OnceLock::new() })
+            let (received, is_complete) = (AtomicU64::new(0), AtomicBool::new(false));
+            Arc::new(Upload { waiting, received, is_complete, limit, meter: OnceLock::new() })
         });
-        Self { shared, taken: None, size }
+        BodyHandle { shared, size }.body()
+    }
+
+    /// A body that is already in memory.
+    pub fn buffered(bytes: Bytes) -> Self {
+        Self::new(http_body_util::Full::new(bytes), u64::MAX)
     }
 
     /// Adds the bytes that arrive from now on to the counters of a route.
     pub(super) fn count_in(&self, meter: &Arc<RouteMeter>) {
-        if let Some(upload) = &self.shared {
+        if let Some(upload) = &self.handle.shared {
             upload.meter.get_or_init(|| Arc::clone(meter));
         }
     }
 
+    pub fn handle(&self) -> &BodyHandle {
+        &self.handle
+    }
+
+    /// Whether more than the limit has come, or is announced.
+    pub fn is_too_large(&self) -> bool {
+        let BodyHandle { shared, size } = &self.handle;
+        shared.as_ref().is_some_and(|upload| self.handle.received().max(size.lower()) > upload.limit)
+    }
+}
+
+impl BodyHandle {
     /// The same body for another try.
-    pub fn again(&self) -> Self {
-        Self { shared: self.shared.clone(), taken: None, size: self.size }
+    pub fn body(&self) -> ForwardedBody {
+        ForwardedBody { handle: self.clone(), taken: None }
     }
 
     /// Whether nobody has taken any of it.
@@ -60,14 +85,14 @@ impl ForwardedBody {
         self.shared.as_ref().is_none_or(|upload| upload.waiting.lock().is_some())
     }
 
+    /// Whether all of it has been passed on.
+    pub fn is_complete(&self) -> bool {
+        self.shared.as_ref().is_none_or(|upload| upload.is_complete.load(Ordering::Relaxed))
+    }
+
     /// Bytes that have come so far.
     pub fn received(&self) -> u64 {
         self.shared.as_ref().map_or(0, |upload| upload.received.load(Ordering::Relaxed))
-    }
-
-    /// Whether more than the limit has come, or is announced.
-    pub fn is_too_large(&self) -> bool {
-        self.shared.as_ref().is_some_and(|upload| self.received().max(self.size.lower()) > upload.limit)
     }
 }
 
@@ -77,14 +102,17 @@ impl Body for ForwardedBody {
 
     fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let this = self.get_mut();
-        let Some(upload) = &this.shared else { return Poll::Ready(None) };
+        let Some(upload) = &this.handle.shared else {
+            return Poll::Ready(None);
+        };
         if this.taken.is_none() {
             this.taken = upload.waiting.lock().take();
         }
         let Some(body) = &mut this.taken else {
             return Poll::Ready(Some(Err("the request body was already sent".into())));
         };
-        let mut frame = ready!(Pin::new(body).poll_frame(cx));
+        let mut frame = ready!(Pin::new(&mut *body).poll_frame(cx));
+        upload.is_complete.store(frame.is_none() || body.is_end_stream(), Ordering::Relaxed);
         if let Some(trailers) = frame.iter_mut().flatten().find_map(Frame::trailers_mut) {
             super::headers::remove_forwarding(trailers);
         }
@@ -97,10 +125,10 @@ impl Body for ForwardedBody {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.taken.as_ref().map_or(self.shared.is_none(), Body::is_end_stream)
+        self.taken.as_ref().map_or(self.handle.shared.is_none(), Body::is_end_stream)
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.taken.as_ref().map_or(self.size, Body::size_hint)
+        self.taken.as_ref().map_or(self.handle.size, Body::size_hint)
     }
 }

@@ -6,44 +6,22 @@ use std::sync::Arc;
 
 use http::header::{HeaderValue, LOCATION};
 use http::{Response, StatusCode};
-use hyper_rustls::{FixedServerNameResolver, HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::{TokioExecutor, TokioTimer};
+use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
 
-use super::body::ForwardedBody;
-use super::failover;
+use super::dial::TlsClient;
 
 /// Only API servers have a certificate for this name.
 const API_SERVER_NAME: &str = "kubernetes.default.svc";
-/// Idle connections that are kept to one API server.
-const MAX_IDLE: usize = 8;
-
-/// The client for the API servers.
-pub(super) type DashboardClient = Client<HttpsConnector<HttpConnector>, ForwardedBody>;
 
 /// Returns a client that trusts only the CAs in `ca_pem`.
-pub(super) fn client(ca_pem: &str) -> Result<DashboardClient, rustls::Error> {
+pub(super) fn client(ca_pem: &str) -> Result<TlsClient, rustls::Error> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(CertificateDer::pem_slice_iter(ca_pem.as_bytes()).flatten());
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let tls = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
-    let name = ServerName::try_from(API_SERVER_NAME).map_err(|_| rustls::Error::UnsupportedNameType)?;
-    let mut tcp = HttpConnector::new();
-    tcp.enforce_http(false);
-    tcp.set_connect_timeout(Some(failover::CONNECT));
-    tcp.set_nodelay(true);
-    let connector = HttpsConnectorBuilder::new()
-        .with_tls_config(tls.with_root_certificates(roots).with_no_client_auth())
-        .https_only()
-        .with_server_name_resolver(FixedServerNameResolver::new(name))
-        .enable_http1()
-        .wrap_connector(tcp);
-    let mut builder = Client::builder(TokioExecutor::new());
-    Ok(builder.pool_timer(TokioTimer::new()).pool_max_idle_per_host(MAX_IDLE).build(connector))
+    TlsClient::new(tls.with_root_certificates(roots).with_no_client_auth(), Some(API_SERVER_NAME))
 }
 
 /// Returns `Ok(None)` for a request to forward, and otherwise a redirect or the status that rejects it.
@@ -110,7 +88,9 @@ mod tests {
         let address = listener.local_addr().unwrap();
         tokio::spawn(async move {
             let (stream, _) = listener.accept().await.unwrap();
-            let Ok(stream) = tokio_rustls::TlsAcceptor::from(Arc::new(config)).accept(stream).await else { return };
+            let Ok(stream) = tokio_rustls::TlsAcceptor::from(Arc::new(config)).accept(stream).await else {
+                return;
+            };
             let respond = hyper::service::service_fn(|_| async { Response::builder().body(Empty::<Bytes>::new()) });
             let _ = hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), respond).await;
         });
@@ -125,9 +105,7 @@ mod tests {
         {
             let (address, ca) = serve_tls(name).await;
             let client = client(if is_trusted { &ca } else { &foreign_ca }).unwrap();
-            let body = ForwardedBody::new(Empty::<Bytes>::new(), 1);
-            let outcome =
-                client.request(http::Request::get(format!("https://{address}/ui/")).body(body).unwrap()).await;
+            let outcome = client.connect(tokio::net::TcpStream::connect(address).await.unwrap(), None).await;
             assert_eq!(outcome.is_ok(), is_accepted, "{name} {is_trusted} {outcome:?}");
         }
     }

@@ -8,9 +8,6 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use http_body_util::BodyExt as _;
-use http_body_util::combinators::UnsyncBoxBody;
 use parking_lot::Mutex;
 
 use super::quota::client_network;
@@ -44,17 +41,6 @@ impl DashboardLimit {
     }
 }
 
-impl DashboardPermit {
-    /// Moves the permit into a response body. A client that reads slowly occupies the connection too.
-    pub fn attach(self, body: UnsyncBoxBody<Bytes, hyper::Error>) -> UnsyncBoxBody<Bytes, hyper::Error> {
-        let body = body.map_frame(move |frame| {
-            let _ = &self;
-            frame
-        });
-        body.boxed_unsync()
-    }
-}
-
 impl Drop for DashboardPermit {
     fn drop(&mut self) {
         let mut counts = self.limit.0.lock();
@@ -71,7 +57,8 @@ mod tests {
     #[test]
     fn dashboard_permit_lasts_as_long_as_the_response_body() {
         let limit = DashboardLimit::default();
-        let body = limit.acquire(IpAddr::from([127, 0, 0, 1])).unwrap().attach(UnsyncBoxBody::default());
+        let mut body = crate::ingress::response::ResponseBody::default();
+        body.permits.push(Box::new(limit.acquire(IpAddr::from([127, 0, 0, 1])).unwrap()));
         assert_eq!(limit.0.lock().len(), 1);
         drop(body);
         assert!(limit.0.lock().is_empty());

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::net::TcpStream;
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, timeout};
 
@@ -63,7 +62,7 @@ impl Probes {
 /// Whether the endpoint's network stack no longer responds. A dead machine closes no connection, so a request that was
 /// sent to it would wait for its whole timeout. A terminating pod accepts or refuses, and may finish its requests.
 async fn is_unreachable(endpoint: SocketAddr) -> bool {
-    match timeout(CONNECT, TcpStream::connect(endpoint)).await {
+    match timeout(CONNECT, super::dial::tcp(endpoint)).await {
         Ok(Ok(_)) => false,
         Ok(Err(error)) => matches!(error.kind(), ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable),
         Err(_) => true,

@@ -1,11 +1,15 @@
 //! The head of a request: which ones are refused, and the headers that an endpoint gets.
 
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
 
-use http::header::{CONNECTION, CONTENT_LENGTH, COOKIE, HOST, TE, TRANSFER_ENCODING, UPGRADE};
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode};
+use http::header::{CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, COOKIE, HOST, TE, TRANSFER_ENCODING, UPGRADE};
+use http::request::Parts;
+use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Version};
 
 use crate::passing::end_hop;
+use shoal_model::Cidr;
+use shoal_route::table::ClientValidation;
 
 /// Counts the proxies that a request has passed (RFC 8586).
 const LOOP: HeaderName = HeaderName::from_static("cdn-loop");
@@ -45,34 +49,131 @@ pub struct Client {
     pub address: HeaderValue,
     /// The port that was asked.
     pub port: HeaderValue,
-    /// Whether the connection is encrypted.
-    pub is_tls: bool,
+    /// The destination of the connection.
+    pub local: SocketAddr,
+    /// `None` if the connection is not encrypted.
+    pub tls: Option<Arc<TlsSession>>,
+    /// Whether the client uses HTTPS, to this proxy or to a trusted one before it.
+    pub is_https: bool,
+    /// The values of `X-Forwarded-For` and `X-Forwarded-Host` behind a trusted proxy.
+    forwarded: [Option<HeaderValue>; 2],
+}
+
+/// The outcome of a TLS handshake.
+#[derive(Debug, Default)]
+pub struct TlsSession {
+    /// The SNI name.
+    pub server_name: Option<String>,
+    /// How the client's certificate was requested.
+    pub validation: Option<Arc<ClientValidation>>,
+    /// The certificate that the client presented.
+    pub peer: Option<PeerCertificate>,
+    /// Whether the same host can be reached by HTTP/3.
+    pub offers_http3: bool,
+}
+
+/// A certificate whose key the client has.
+#[derive(Debug)]
+pub struct PeerCertificate {
+    /// Why it is not valid; `None` if it is.
+    pub error: Option<String>,
+    /// In the form of RFC 2253.
+    pub subject: String,
+    /// In the same form.
+    pub issuer: String,
+    /// The encoded certificate.
+    pub der: Vec<u8>,
 }
 
 impl Client {
-    /// The client of a connection to `port`.
-    pub fn new(ip: IpAddr, port: u16, is_tls: bool) -> Self {
-        let address = ip.to_canonical().to_string().try_into().unwrap_or(HeaderValue::from_static("unknown"));
-        Self { ip, address, port: port.into(), is_tls }
+    /// The client of a connection to `local`.
+    pub fn new(ip: IpAddr, local: SocketAddr, tls: Option<TlsSession>) -> Self {
+        let ip = ip.to_canonical();
+        let (is_https, tls) = (tls.is_some(), tls.map(Arc::new));
+        Self {
+            ip,
+            address: address_value(ip),
+            port: local.port().into(),
+            local,
+            tls,
+            is_https,
+            forwarded: [None, None],
+        }
+    }
+
+    pub fn scheme(&self) -> &'static str {
+        if self.is_https { "https" } else { "http" }
+    }
+
+    /// The client that the forwarding headers name; `None` unless the peer is a trusted proxy.
+    ///
+    /// Each proxy appends its peer to `X-Forwarded-For`. The last entry that is no trusted proxy is the client, who may
+    /// have invented those before it.
+    pub fn behind_proxy(&self, headers: &HeaderMap, trusted: &[Cidr]) -> Option<Self> {
+        let is_trusted = |ip: IpAddr| trusted.iter().any(|range| range.contains(ip));
+        if !is_trusted(self.ip) {
+            return None;
+        }
+        let values = |name| headers.get_all(name).iter().map(|value| value.to_str().unwrap_or("?"));
+        let entries = |name| values(name).flat_map(|value| value.split(',')).map(str::trim);
+        let mut chain = vec![self.ip];
+        for entry in entries("x-forwarded-for").rev() {
+            let ip = entry.parse().or_else(|_| entry.parse().map(|with_port: SocketAddr| with_port.ip()));
+            match ip {
+                Ok(ip) if chain.last().is_some_and(|last| is_trusted(*last)) => chain.push(IpAddr::to_canonical(&ip)),
+                _ => break,
+            }
+        }
+        let ip = chain.last().copied().unwrap_or(self.ip);
+        let chain = chain.iter().rev().map(IpAddr::to_string).collect::<Vec<_>>().join(", ");
+        let scheme = entries("x-forwarded-proto").next_back();
+        let is_https = scheme.map_or(self.is_https, |scheme| scheme.eq_ignore_ascii_case("https"));
+        let port = entries("x-forwarded-port").next_back().and_then(|port| port.parse::<u16>().ok());
+        let port = port.or(scheme.map(|_| if is_https { 443 } else { 80 })).map_or(self.port.clone(), Into::into);
+        let host = entries("x-forwarded-host").next_back().and_then(|host| HeaderValue::try_from(host).ok());
+        let forwarded = [chain.try_into().ok(), host.filter(|host| host_name(host).is_some())];
+        Some(Self { ip, address: address_value(ip), port, is_https, forwarded, ..self.clone() })
     }
 }
 
+fn address_value(ip: IpAddr) -> HeaderValue {
+    ip.to_string().try_into().unwrap_or(HeaderValue::from_static("unknown"))
+}
+
 /// Refuses what an endpoint could read differently from the proxy, and loops.
-pub fn check<B>(request: &Request<B>) -> Result<(), StatusCode> {
-    let count = |name| request.headers().get_all(name).iter().count();
+pub fn check(head: &Parts) -> Result<(), StatusCode> {
+    let count = |name| head.headers.get_all(name).iter().count();
     if count(HOST) > 1 || count(CONTENT_LENGTH) + count(TRANSFER_ENCODING) > 1 {
         return Err(StatusCode::BAD_REQUEST);
     }
-    if request.method() == Method::CONNECT {
+    if head.method == Method::CONNECT {
         return Err(StatusCode::METHOD_NOT_ALLOWED);
     }
     if count(LOOP) >= MAX_HOPS { Err(StatusCode::LOOP_DETECTED) } else { Ok(()) }
 }
 
 /// Whom a request is for: HTTP/2 and HTTP/3 say it in the address, HTTP/1.1 in a header.
-pub fn host<B>(request: &Request<B>) -> HeaderValue {
-    let authority = request.uri().authority().and_then(|authority| authority.as_str().try_into().ok());
-    authority.or_else(|| request.headers().get(HOST).cloned()).unwrap_or(HeaderValue::from_static(""))
+pub fn host(head: &Parts) -> HeaderValue {
+    let authority = head.uri.authority().and_then(|authority| authority.as_str().try_into().ok());
+    authority.or_else(|| head.headers.get(HOST).cloned()).unwrap_or(HeaderValue::from_static(""))
+}
+
+pub fn is_grpc(head: &Parts) -> bool {
+    let kind = || head.headers.get(CONTENT_TYPE).and_then(|kind| kind.as_bytes().strip_prefix(b"application/grpc"));
+    head.version >= Version::HTTP_2 && kind().is_some_and(|rest| !rest.starts_with(b"-web"))
+}
+
+/// Whether a header delimits a message. If a filter changed it, the receiver could read the body as a further message.
+pub fn is_framing(name: &HeaderName) -> bool {
+    [CONTENT_LENGTH, TRANSFER_ENCODING, CONNECTION, UPGRADE].contains(name)
+}
+
+/// Removes headers, also those that a backend would read as the same because only their punctuation differs.
+pub fn remove_all_spellings(headers: &mut HeaderMap, names: &[&str]) {
+    let is_named = |name: &&HeaderName| names.iter().any(|one| spelling(one).eq(spelling(name.as_str())));
+    for name in headers.keys().filter(is_named).cloned().collect::<Vec<_>>() {
+        headers.remove(name);
+    }
 }
 
 /// The host without its port; `None` if it is malformed. A backend could read a malformed host as that of another route.
@@ -95,11 +196,14 @@ pub fn remove_forwarding(headers: &mut HeaderMap) {
     }
 }
 
-/// CGI, WSGI and PHP map `X_Real_IP` and `X.Real.IP` to the same variable as `X-Real-IP`, so all punctuation counts as `-`.
 fn is_forwarding(name: &str) -> bool {
-    let spelling = || name.bytes().map(|byte| if byte.is_ascii_alphanumeric() { byte } else { b'-' });
-    TRUSTED_NAMES.iter().any(|trusted| trusted.len() == name.len() && spelling().eq(trusted.bytes()))
-        || TRUSTED_PREFIXES.iter().any(|prefix| spelling().take(prefix.len()).eq(prefix.bytes()))
+    TRUSTED_NAMES.iter().any(|trusted| trusted.len() == name.len() && spelling(name).eq(trusted.bytes()))
+        || TRUSTED_PREFIXES.iter().any(|prefix| spelling(name).take(prefix.len()).eq(prefix.bytes()))
+}
+
+/// CGI, WSGI and PHP map `X_Real_IP` and `X.Real.IP` to the same variable as `X-Real-IP`, so all punctuation counts as `-`.
+fn spelling(name: &str) -> impl Iterator<Item = u8> {
+    name.bytes().map(|byte| if byte.is_ascii_alphanumeric() { byte } else { b'-' })
 }
 
 /// Whether the connection may become another protocol's. Never HTTP/2, whose further requests would bypass the routes.
@@ -109,7 +213,7 @@ pub fn upgrades(headers: &HeaderMap) -> bool {
 }
 
 /// Headers as the endpoint gets them. What a client says of others before it is not believed.
-pub fn forward(headers: &mut HeaderMap, host: HeaderValue, client: Client) {
+pub fn forward(headers: &mut HeaderMap, host: HeaderValue, client: &Client) {
     let upgrade = headers.get(UPGRADE).filter(|_| upgrades(headers)).cloned();
     let trailers = headers.get(TE).filter(|te| *te == "trailers").cloned();
     // Headers that `Connection` names are about this connection, too.
@@ -127,8 +231,12 @@ pub fn forward(headers: &mut HeaderMap, host: HeaderValue, client: Client) {
     if let Some(trailers) = trailers {
         headers.insert(TE, trailers);
     }
-    let scheme = HeaderValue::from_static(if client.is_tls { "https" } else { "http" });
-    let values = [client.address.clone(), client.address, host.clone(), scheme.clone(), scheme, client.port];
+    let scheme = HeaderValue::from_static(client.scheme());
+    let [chain, public_host] = client.forwarded.clone();
+    let chain = chain.unwrap_or_else(|| client.address.clone());
+    let public_host = public_host.unwrap_or_else(|| host.clone());
+    let values = [client.address.clone(), chain, public_host, scheme.clone(), scheme, client.port.clone()];
+    headers.reserve(FORWARDING.len() + 2);
     for (name, value) in FORWARDING.into_iter().zip(values) {
         headers.insert(name, value);
     }

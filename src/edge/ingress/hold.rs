@@ -11,12 +11,11 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use socket2::{Domain, Socket, Type};
-use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use shoal_model::ObjectKey;
 use shoal_plan::net::hold::{HOLD_TIMEOUT, MAX_HELD, MAX_HELD_PER_SERVICE};
-use shoal_plan::net::ingress::ServicePort;
+use shoal_route::backend::ServicePort;
 
 const POLL_EVERY: Duration = Duration::from_millis(10);
 /// A wake-up is repeated because the node process may be restarting.
@@ -104,7 +103,7 @@ impl HeldRequest<'_> {
 
 /// Whether nothing listens at an endpoint. A pod without a readiness probe is Ready before its program listens.
 pub async fn is_refusing(endpoint: SocketAddr) -> bool {
-    let outcome = timeout(PROBE_TIMEOUT, TcpStream::connect(endpoint)).await;
+    let outcome = timeout(PROBE_TIMEOUT, super::dial::tcp(endpoint)).await;
     matches!(outcome, Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused)
 }
 

@@ -1,8 +1,6 @@
 //! The proxy's ports, and the connections that come there.
 
-use std::io;
-use std::net::UdpSocket;
-use std::path::PathBuf;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,15 +9,16 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
-use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
-use super::IngressProxy;
-use super::certificates::ByName;
 use super::headers::Client;
+use super::pool::SWEEP_EVERY;
 use super::quota::{MAX_CONNECTIONS, OpenConnections};
-use crate::sockets::SocketSet;
+use super::tls::Handshaken;
+use super::{IngressProxy, dial, proxy_protocol};
+use shoal_route::table::PortMode;
 
 /// How long a client may take nothing of an answer.
 pub(super) const STALLED: Duration = Duration::from_mins(1);
@@ -33,111 +32,116 @@ pub(super) const MAX_STREAMS: u32 = 250;
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 /// How long a draining proxy leaves idle connections open, so that busy clients get `Connection: close` on an answer instead.
 const IDLE_WHILE_DRAINING: Duration = Duration::from_secs(2);
-
-/// The ports.
-pub struct IngressPorts {
-    /// For HTTP.
-    pub http: TcpListener,
-    /// For HTTPS.
-    pub https: TcpListener,
-    /// For HTTP/3, at the number of the port for HTTPS; the others are served without it.
-    pub http3: io::Result<UdpSocket>,
-    /// A file that is locked while the HTTP/3 socket is read: two readers would take each other's packets.
-    pub http3_lock: Option<PathBuf>,
-}
-
-impl IngressPorts {
-    /// Listens at every address.
-    ///
-    /// # Errors
-    /// Where somebody else does; names the port.
-    pub fn bind(http: u16, https: u16) -> io::Result<Self> {
-        Self::open(&SocketSet::default(), http, https)
-    }
-
-    /// Like [`Self::bind`], but uses the sockets that the set already has.
-    pub fn open(sockets: &SocketSet, http: u16, https: u16) -> io::Result<Self> {
-        let (http, https) = (sockets.tcp(http)?, sockets.tcp(https)?);
-        Ok(Self { http3: sockets.udp(https.local_addr()?.port()), http, https, http3_lock: None })
-    }
-}
+/// How long the connections of a removed port may take to finish.
+const FINISH_WITHIN: Duration = Duration::from_mins(1);
 
 impl IngressProxy {
-    /// Serves at all ports until it has drained. Dropped, it listens no more and its connections end.
-    ///
-    /// # Errors
-    /// Where no TLS can be spoken.
-    pub async fn listen(self: Arc<Self>, ports: IngressPorts) -> io::Result<()> {
-        let resolver = Arc::new(ByName(Arc::clone(&self)));
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let config = rustls::ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-        let mut config = config.map_err(io::Error::other)?.with_no_client_auth().with_cert_resolver(resolver);
-        let http3 = Arc::clone(&self).accept_quic(
-            ports.http3.ok(),
-            ports.http3_lock,
-            ports.https.local_addr()?.port(),
-            super::quic::config(config.clone())?,
-        );
-        config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-        let acceptor = TlsAcceptor::from(Arc::new(config));
-        tokio::join!(http3, Arc::clone(&self).accept(ports.http, None), self.accept(ports.https, Some(acceptor)));
-        Ok(())
-    }
-
-    async fn accept(self: Arc<Self>, listener: TcpListener, acceptor: Option<TlsAcceptor>) {
-        let port = listener.local_addr().map_or(0, |address| address.port());
+    /// Serves the TCP port `number` until `stop` is cancelled or the proxy drains, and then lets its connections finish.
+    /// Dropped, it listens no more and its connections end.
+    pub(crate) async fn accept(self: Arc<Self>, listener: TcpListener, number: u16, stop: CancellationToken) {
         let mut open = OpenConnections::new(MAX_CONNECTIONS);
-        while let Some(accepted) = self.drain.unless_started(listener.accept()).await {
-            match accepted {
-                Ok((stream, address)) => {
-                    let client = Client::new(address.ip(), port, acceptor.is_some());
-                    open.serve(address.ip(), Arc::clone(&self).connection(stream, client, acceptor.clone()));
-                }
-                Err(_) => sleep(ACCEPT_BACKOFF).await,
+        let mut sweeps = tokio::time::interval(SWEEP_EVERY);
+        sweeps.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let closing = CancellationToken::new();
+        loop {
+            tokio::select! {
+                biased;
+                () = stop.cancelled() => break,
+                () = self.drain.started() => break,
+                _ = sweeps.tick() => self.pool.sweep(),
+                accepted = listener.accept() => match accepted {
+                    Ok((stream, peer)) => {
+                        let connection = Arc::clone(&self).connection(stream, peer.ip(), number, closing.child_token());
+                        open.serve(peer.ip(), async move { connection.await.unwrap_or_default() });
+                    }
+                    Err(_) => sleep(ACCEPT_BACKOFF).await,
+                },
             }
         }
         drop(listener);
-        open.ended().await;
+        closing.cancel();
+        let _ = timeout(FINISH_WITHIN, open.ended()).await;
     }
 
-    async fn connection(self: Arc<Self>, stream: TcpStream, client: Client, acceptor: Option<TlsAcceptor>) {
+    async fn connection(
+        self: Arc<Self>,
+        mut stream: TcpStream,
+        peer: IpAddr,
+        number: u16,
+        closing: CancellationToken,
+    ) -> Option<()> {
         let _ = stream.set_nodelay(true);
-        let _ = socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(STALLED));
-        match acceptor {
-            None => self.requests(stream, client).await,
-            Some(acceptor) => {
-                if let Ok(Ok(stream)) = timeout(PATIENCE, acceptor.accept(stream)).await {
-                    self.requests(stream, client).await;
-                }
+        let local = SocketAddr::new(stream.local_addr().ok()?.ip().to_canonical(), number);
+        let mut ip = peer.to_canonical();
+        if self.config().peers.proxy_protocol_from.iter().any(|range| range.contains(ip)) {
+            ip = timeout(PATIENCE, proxy_protocol::read_client(&mut stream, ip)).await.ok()??;
+        }
+        let (is_tls, backends) = match self.config().routes.port(false, number, local.ip())? {
+            PortMode::Http(_) => (false, None),
+            PortMode::Tls(_) => (true, None),
+            PortMode::Stream(backends) => (false, Some(backends.clone())),
+        };
+        // Each branch is boxed, so that a connection holds the memory of only its own.
+        if let Some(backends) = backends {
+            dial::keep_alive(&stream);
+            return Box::pin(self.relay(stream, Vec::new(), backends)).await;
+        }
+        if !is_tls {
+            limit_stalls(&stream);
+            return Box::pin(self.requests(stream, Client::new(ip, local, None), closing)).await;
+        }
+        match Box::pin(timeout(PATIENCE, self.handshake(stream, local))).await.ok()?? {
+            Handshaken::Https(stream, session) => {
+                limit_stalls(stream.get_ref().0);
+                Box::pin(self.requests(stream, Client::new(ip, local, Some(session)), closing)).await
+            }
+            Handshaken::Decrypted(stream, backends) => {
+                dial::keep_alive(stream.get_ref().0);
+                Box::pin(self.relay(stream, Vec::new(), backends)).await
+            }
+            Handshaken::Passthrough(stream, hello, backends) => {
+                dial::keep_alive(&stream);
+                Box::pin(self.relay(stream, hello, backends)).await
             }
         }
     }
 
-    async fn requests(self: Arc<Self>, stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static, client: Client) {
+    async fn requests(
+        self: Arc<Self>,
+        stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        client: Client,
+        closing: CancellationToken,
+    ) -> Option<()> {
         let mut server = Builder::new(TokioExecutor::new());
         server.http1().timer(TokioTimer::new()).header_read_timeout(PATIENCE).max_buf_size(MAX_HEAD);
         let mut http2 = server.http2();
         http2.timer(TokioTimer::new()).max_concurrent_streams(MAX_STREAMS);
         http2.max_header_list_size(u32::try_from(MAX_HEAD).unwrap_or(u32::MAX)).keep_alive_interval(Some(PATIENCE));
-        let has_asked = CancellationToken::new();
+        let (client, has_asked) = (Arc::new(client), Notify::new());
         let answer = service_fn(|request| {
-            has_asked.cancel();
-            Arc::clone(&self).serve(request, client.clone())
+            has_asked.notify_one();
+            Arc::clone(&self).serve(request, Arc::clone(&client))
         });
         let mut served = std::pin::pin!(server.serve_connection_with_upgrades(TokioIo::new(stream), answer));
         // Hyper's timers do not run before it knows the protocol. How a connection ends is the client's affair.
         let drained = async {
-            timeout(PATIENCE, has_asked.cancelled()).await.ok()?;
-            self.drain.started().await;
+            timeout(PATIENCE, has_asked.notified()).await.ok()?;
+            closing.cancelled().await;
             sleep(IDLE_WHILE_DRAINING).await;
             Some(())
         };
         tokio::select! {
-            _ = &mut served => {}
-            drained = drained => if drained.is_some() {
+            biased;
+            outcome = &mut served => outcome.ok(),
+            drained = drained => {
+                drained?;
                 served.as_mut().graceful_shutdown();
-                let _ = served.await;
+                served.await.ok()
             }
         }
     }
+}
+
+fn limit_stalls(stream: &TcpStream) {
+    let _ = socket2::SockRef::from(stream).set_tcp_user_timeout(Some(STALLED));
 }

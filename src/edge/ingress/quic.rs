@@ -1,7 +1,7 @@
 //! HTTP/3 in front of the proxy: QUIC at the HTTPS port's number, with the same certificates and routes.
 
 use std::io;
-use std::net::UdpSocket;
+use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -23,10 +23,11 @@ use tokio::time::timeout;
 
 use super::IngressProxy;
 use super::body::BodyError;
-use super::headers::Client;
+use super::headers::{Client, TlsSession};
 use super::listen::{MAX_HEAD, MAX_STREAMS, PATIENCE, STALLED};
 use super::quota::{MAX_CONNECTIONS, OpenConnections};
-use super::request::AnswerBody;
+use super::response::Reply;
+use super::tls::Http3Certificates;
 use crate::{files, sockets};
 
 /// Connections beyond which a client must first prove its address: datagrams are easy to forge.
@@ -41,7 +42,7 @@ const DRAIN_WITHIN: Duration = Duration::from_secs(5);
 const CLOSE_WITHIN: Duration = Duration::from_millis(200);
 
 /// QUIC with the certificates of HTTPS.
-pub fn config(mut tls: rustls::ServerConfig) -> io::Result<ServerConfig> {
+fn config(mut tls: rustls::ServerConfig) -> io::Result<ServerConfig> {
     tls.alpn_protocols = vec![b"h3".to_vec()];
     let mut transport = TransportConfig::default();
     transport.max_concurrent_bidi_streams(MAX_STREAMS.into()).receive_window(RECEIVE_WINDOW.into());
@@ -52,26 +53,31 @@ pub fn config(mut tls: rustls::ServerConfig) -> io::Result<ServerConfig> {
 }
 
 impl IngressProxy {
-    /// Serves at `socket`, or at `port` as soon as that is free.
-    pub(super) async fn accept_quic(
+    /// Serves at `socket`, or at `port` as soon as that is free. `lock` is a file that is locked while the socket is read:
+    /// two readers would take each other's packets.
+    pub(crate) async fn accept_quic(
         self: Arc<Self>,
         mut socket: Option<UdpSocket>,
         lock: Option<PathBuf>,
         port: u16,
-        config: ServerConfig,
-    ) {
-        *self.alt_svc.write() = None;
-        let Some(_lock) = self.drain.unless_started(files::lock_exclusively(lock.as_deref())).await else { return };
+    ) -> io::Result<()> {
+        self.withdraw_http3();
+        let mut tls = self.server_tls.clone().ok_or_else(|| io::Error::other("TLS is not available"))?;
+        tls.cert_resolver = Arc::new(Http3Certificates(Arc::clone(&self), port));
+        let config = config(tls)?;
+        let locked = self.drain.unless_started(files::lock_exclusively(lock.as_deref())).await;
+        let Some(_lock) = locked else { return Ok(()) };
         let serve =
             |socket| Endpoint::new(EndpointConfig::default(), Some(config.clone()), socket, Arc::new(TokioRuntime));
         let endpoint = loop {
             match socket.take().map_or_else(|| sockets::datagrams(port), Ok).and_then(serve) {
                 Ok(endpoint) => break endpoint,
-                Err(_) if self.drain.has_started() => return,
+                Err(_) if self.drain.has_started() => return Ok(()),
                 Err(_) => tokio::time::sleep(BIND_AGAIN).await,
             }
         };
-        *self.alt_svc.write() = format!("h3=\":{port}\"; ma=3600").try_into().ok();
+        *self.alt_svc.write() =
+            format!("h3=\":{}\"; ma=3600", endpoint.local_addr()?.port()).try_into().ok().map(|value| (port, value));
         let mut open = OpenConnections::new(MAX_CONNECTIONS);
         while let Some(Some(incoming)) = self.drain.unless_started(endpoint.accept()).await {
             if open.count() >= MAX_UNPROVEN && !incoming.remote_address_validated() {
@@ -79,7 +85,7 @@ impl IngressProxy {
                 continue;
             }
             let (from, this) = (incoming.remote_address().ip(), Arc::clone(&self));
-            open.serve(from, async move { drop(this.quic_connection(incoming, Client::new(from, port, true)).await) });
+            open.serve(from, async move { drop(this.quic_connection(incoming, port).await) });
         }
         // Clients retransmit an ignored handshake, and the successor answers it.
         let ignore = async {
@@ -93,10 +99,20 @@ impl IngressProxy {
             let _ = timeout(CLOSE_WITHIN, endpoint.wait_idle()).await;
         };
         tokio::join!(ignore, drained);
+        Ok(())
     }
 
-    async fn quic_connection(self: Arc<Self>, incoming: Incoming, client: Client) -> Result<(), BodyError> {
-        let quic = Connection::new(timeout(PATIENCE, incoming).await??);
+    /// Stops announcing HTTP/3.
+    pub(crate) fn withdraw_http3(&self) {
+        *self.alt_svc.write() = None;
+    }
+
+    async fn quic_connection(self: Arc<Self>, incoming: Incoming, port: u16) -> Result<(), BodyError> {
+        let local = SocketAddr::new(incoming.local_ip().unwrap_or(Ipv4Addr::UNSPECIFIED.into()).to_canonical(), port);
+        let quic = timeout(PATIENCE, incoming).await??;
+        let session = TlsSession { offers_http3: true, ..TlsSession::default() };
+        let client = Arc::new(Client::new(quic.remote_address().ip(), local, Some(session)));
+        let quic = Connection::new(quic);
         let mut builder = h3::server::builder();
         let mut connection = timeout(PATIENCE, builder.max_field_section_size(MAX_HEAD as u64).build(quic)).await??;
         let mut requests = JoinSet::new();
@@ -126,7 +142,7 @@ impl IngressProxy {
     async fn exchange(
         self: Arc<Self>,
         resolver: RequestResolver<Connection, Bytes>,
-        client: Client,
+        client: Arc<Client>,
     ) -> Result<(), BodyError> {
         let (head, stream) = timeout(PATIENCE, resolver.resolve_request()).await??;
         let (mut send, stream) = stream.split();
@@ -149,10 +165,7 @@ fn length(head: &Request<()>) -> Result<Option<u64>, BodyError> {
     }
 }
 
-async fn send_answer(
-    send: &mut RequestStream<SendStream<Bytes>, Bytes>,
-    answer: Response<AnswerBody>,
-) -> Result<(), BodyError> {
+async fn send_answer(send: &mut RequestStream<SendStream<Bytes>, Bytes>, answer: Reply) -> Result<(), BodyError> {
     let (head, mut body) = answer.into_parts();
     timeout(STALLED, send.send_response(Response::from_parts(head, ()))).await??;
     while let Some(frame) = body.frame().await {

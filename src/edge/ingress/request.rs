@@ -1,281 +1,220 @@
-//! How a request is passed on, and its answer back.
+//! Routes a request, applies its filters, and returns the response.
 
 use std::convert::Infallible;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use bytes::Bytes;
-use http::header::{ALT_SVC, CONNECTION, CONTENT_TYPE, HeaderValue};
+use http::header::{ALT_SVC, CONNECTION, HeaderValue, ORIGIN};
 use http::request::Parts;
-use http::uri::{PathAndQuery, Scheme};
-use http::{Request, Response, StatusCode, Uri, Version};
-use http_body_util::combinators::UnsyncBoxBody;
-use http_body_util::{BodyExt as _, Full};
-use hyper::body::{Body, Incoming};
+use http::{Request, StatusCode, Version};
+use hyper::body::Body;
 use hyper::upgrade::OnUpgrade;
-use hyper_util::client::legacy::{Error as ClientError, ResponseFuture};
-use tokio::time::{Instant, timeout};
 
 use super::IngressProxy;
 use super::body::{BodyError, ForwardedBody};
-use super::dashboard::{self, DashboardClient};
-use super::failover;
+use super::config::ActiveConfig;
+use super::exchange::{Exchange, HeadView};
+use super::filters::finish_response;
 use super::headers::{self, Client};
-use super::traffic::{MeteredBody, MeteredRequest};
-use crate::drain::Drain;
-use crate::passing::{end_hop, joined};
-use shoal_plan::net::ingress::path::RequestPath;
-use shoal_plan::net::ingress::{RouteTarget, ServicePort};
+use super::materials::Materials;
+use super::response::{self, Reply, refusal};
+use super::traffic::RouteMeter;
+use crate::passing::joined;
+use shoal_route::backend;
+use shoal_route::path::RequestPath;
+use shoal_route::rule::Rule;
+use shoal_route::table::{PortMode, RouterName, TlsListener, Unrouted};
 
-/// How long an endpoint may take for the head of its answer, while nothing of the request comes.
-const ANSWER: Duration = Duration::from_mins(1);
 /// Target of the access log, at level `debug`.
 const ACCESS_LOG: &str = "shoal::ingress";
+/// The start of the path of an HTTP-01 challenge (RFC 8555, section 8.3).
+const CHALLENGE_PATH: &str = "/.well-known/acme-challenge/";
 
-/// The body of an answer.
-pub type AnswerBody = UnsyncBoxBody<Bytes, hyper::Error>;
+/// What a request needs of the configuration. A slow request thus keeps no old route table in memory.
+struct Selection {
+    /// The rules of the host, and the position of the one that matched.
+    rules: (Arc<[Rule]>, usize),
+    /// The position of the backend in that rule.
+    backend: Option<usize>,
+    host: HeaderValue,
+    client: Arc<Client>,
+    meter: Option<Arc<RouteMeter>>,
+    materials: Arc<Materials>,
+}
 
 impl IngressProxy {
     /// Answers a request: with what an endpoint says, or with why there is none.
-    pub(super) async fn serve<B>(
+    pub(super) fn serve<B>(
         self: Arc<Self>,
         request: Request<B>,
-        client: Client,
-    ) -> Result<Response<AnswerBody>, Infallible>
+        client: Arc<Client>,
+    ) -> impl Future<Output = Result<Reply, Infallible>> + use<B>
     where
         B: Body<Data = Bytes, Error: Into<BodyError>> + Send + 'static,
     {
         self.counts.requests.inc();
+        let (head, body) = request.into_parts();
+        let selection = self.select(&head, &client);
         let line = tracing::enabled!(target: ACCESS_LOG, tracing::Level::DEBUG).then(|| {
-            format!("{:?} {} {:?} {}", client.address, request.method(), headers::host(&request), request.uri().path())
+            let address = &selection.as_ref().map_or(&client, |selection| &selection.client).address;
+            format!("{address:?} {} {:?} {}", head.method, headers::host(&head), head.uri.path())
         });
-        let (is_tls, is_http1) = (client.is_tls, request.version() < Version::HTTP_2);
-        // A stream of gRPC has no size.
-        let limit = if is_grpc(&request) { u64::MAX } else { self.max_body };
-        let request = request.map(|body| ForwardedBody::new(body, limit));
-        let mut metered = None;
-        let mut answer = self.pass_on(request, client, &mut metered).await.unwrap_or_else(|status| {
-            if let Some(metered) = &mut metered {
-                metered.respond(status);
-            }
-            let count = if status == StatusCode::NOT_FOUND { &self.counts.unrouted } else { &self.counts.failed };
-            count.inc();
-            refusal(status)
-        });
-        if is_tls && let Some(http3) = self.alt_svc.read().clone() {
-            answer.headers_mut().insert(ALT_SVC, http3);
-        }
-        // The client's next request then goes to the successor, without racing the close of an idle connection.
-        if is_http1 && self.drain.has_started() && answer.status() != StatusCode::SWITCHING_PROTOCOLS {
-            answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
-        }
-        if let Some(line) = line {
-            tracing::debug!(target: ACCESS_LOG, status = answer.status().as_u16(), "{line}");
-        }
-        Ok(answer)
-    }
-
-    async fn pass_on(
-        &self,
-        mut request: Request<ForwardedBody>,
-        client: Client,
-        metered: &mut Option<MeteredRequest>,
-    ) -> Result<Response<AnswerBody>, StatusCode> {
-        headers::check(&request)?;
-        let host = headers::host(&request);
-        let config = self.config();
-        let (backend, is_h2c, to_dashboard) = {
-            let name = headers::host_name(&host).ok_or(StatusCode::BAD_REQUEST)?;
-            let path = RequestPath::parse(request.uri().path()).map_err(|_| StatusCode::BAD_REQUEST)?;
-            let (route, owner) = config.routes.route_with_owner(name, &path).ok_or(StatusCode::NOT_FOUND)?;
-            if let Some(meter) = config.meters.get(owner) {
-                request.body().count_in(meter);
-                *metered = Some(meter.begin());
-            }
-            match route {
-                RouteTarget::Service(to) => (to, to.is_h2c || is_grpc(&request), None),
-                RouteTarget::Dashboard(to) => {
-                    let host = host.to_str().unwrap_or(name);
-                    if let Some(redirect) = dashboard::screen(client.is_tls, host, request.uri().path())? {
-                        metered.iter_mut().for_each(|metered| metered.respond(redirect.status()));
-                        return Ok(redirect.map(|()| nothing()));
-                    }
-                    let tls = self.dashboard.read().clone().ok_or(StatusCode::SERVICE_UNAVAILABLE)?;
-                    let permit = self.dashboard_limit.acquire(client.ip).ok_or(StatusCode::TOO_MANY_REQUESTS)?;
-                    // Boxed, so that the future of every other request stays small.
-                    (to, false, Some(Box::new((tls, permit))))
-                }
-                RouteTarget::Unavailable => return Err(StatusCode::SERVICE_UNAVAILABLE),
-            }
-        };
-        let upgrade = headers::upgrades(request.headers()).then(|| hyper::upgrade::on(&mut request));
-        let (mut head, mut body) = request.into_parts();
-        head.version = if is_h2c { Version::HTTP_2 } else { Version::HTTP_11 };
-        headers::forward(&mut head.headers, host, client);
-        let endpoints = (self.endpoints)(backend);
-        let tls = to_dashboard.as_deref().map(|(tls, _)| tls);
-        let answer = match self.ask(backend, &endpoints, &head, &mut body, tls).await {
-            Err(StatusCode::SERVICE_UNAVAILABLE) if tls.is_none() => {
-                Box::pin(self.ask_when_awake(backend, &head, &mut body)).await?
-            }
-            outcome => outcome?,
-        };
-        let response = answered(answer, upgrade, &self.drain, metered.take());
-        let Some((_, permit)) = to_dashboard.map(|boxed| *boxed) else { return Ok(response) };
-        Ok(response.map(|body| permit.attach(body)))
-    }
-
-    /// Holds a request that no endpoint has accepted, if the backend's workload may be asleep.
-    async fn ask_when_awake(
-        &self,
-        backend: &ServicePort,
-        head: &Parts,
-        body: &mut ForwardedBody,
-    ) -> Result<Response<Incoming>, StatusCode> {
-        let held = self.holder.hold(backend).ok_or(StatusCode::SERVICE_UNAVAILABLE)?;
-        while body.is_whole() {
-            let Some(endpoints) = held.endpoints().await else { break };
-            match self.ask(backend, &endpoints, head, body, None).await {
-                Err(StatusCode::SERVICE_UNAVAILABLE) => {}
-                outcome => return outcome,
-            }
-        }
-        Err(StatusCode::SERVICE_UNAVAILABLE)
-    }
-
-    /// Tries endpoints in turn, for as long as repeating the request can do no harm.
-    async fn ask(
-        &self,
-        backend: &ServicePort,
-        endpoints: &[SocketAddr],
-        head: &Parts,
-        body: &mut ForwardedBody,
-        tls: Option<&DashboardClient>,
-    ) -> Result<Response<Incoming>, StatusCode> {
-        if body.is_too_large() {
-            return Err(StatusCode::PAYLOAD_TOO_LARGE);
-        }
-        let client = if head.version == Version::HTTP_2 { &self.http2 } else { &self.http1 };
-        let turn = self.turn.fetch_add(1, Ordering::Relaxed);
-        let mut status = StatusCode::SERVICE_UNAVAILABLE;
-        let mut tried = Vec::new();
-        let mut next = failover::choose(endpoints, turn, &tried);
-        while let Some(endpoint) = next {
-            let mut request = Request::from_parts(head.clone(), body.again());
-            let scheme = if tls.is_some() { Scheme::HTTPS } else { Scheme::HTTP };
-            *request.uri_mut() = target(scheme, &head.uri, endpoint).ok_or(StatusCode::BAD_REQUEST)?;
-            let response = match tls {
-                Some(tls) => tls.request(request),
-                None => client.request(request),
+        let is_http1 = head.version < Version::HTTP_2;
+        async move {
+            let mut answer = match selection {
+                Ok(selection) => self.respond(head, body, selection).await,
+                Err(answer) => *answer,
             };
-            let current = head.method.is_safe().then_some(|| (self.endpoints)(backend));
-            let is_connect = match patiently(response, body.again(), endpoint, current, &self.probes).await? {
-                Some(Ok(answer)) => return Ok(answer),
-                Some(Err(_)) if body.is_too_large() => return Err(StatusCode::PAYLOAD_TOO_LARGE),
-                Some(Err(error)) => {
-                    tell(endpoint, &error);
-                    error.is_connect()
-                }
-                None => false,
-            };
-            if !is_connect {
-                status = StatusCode::BAD_GATEWAY;
+            match answer.status() {
+                _ if !answer.body().is_local() => {}
+                StatusCode::NOT_FOUND => drop(self.counts.unrouted.inc()),
+                status if status.as_u16() >= 400 => drop(self.counts.failed.inc()),
+                _ => {}
             }
-            if !(body.is_whole() && (is_connect || head.method.is_safe())) {
-                break;
+            if client.tls.as_ref().is_some_and(|tls| tls.offers_http3)
+                && let Some((_, http3)) = self.alt_svc.read().as_ref().filter(|(port, _)| *port == client.local.port())
+            {
+                answer.headers_mut().insert(ALT_SVC, http3.clone());
             }
-            tried.push(endpoint);
-            next = failover::choose(&(self.endpoints)(backend), turn, &tried);
-        }
-        Err(status)
-    }
-}
-
-/// Waits for an answer; an upload may take any time as long as it goes on.
-///
-/// The wait ends after a whole period of [`ANSWER`] without progress, so a request with a body gets at least two periods.
-///
-/// `current` lists the backend's endpoints if the request may be repeated. The result is then `None` if `endpoint` is lost.
-async fn patiently(
-    mut answer: ResponseFuture,
-    body: ForwardedBody,
-    endpoint: SocketAddr,
-    current: Option<impl Fn() -> Vec<SocketAddr>>,
-    probes: &failover::Probes,
-) -> Result<Option<Result<Response<Incoming>, ClientError>>, StatusCode> {
-    let (mut received, mut deadline) = (body.received(), Instant::now() + ANSWER);
-    loop {
-        if let Ok(outcome) = timeout(failover::CHECK_EVERY, &mut answer).await {
-            return Ok(Some(outcome));
-        }
-        if Instant::now() >= deadline {
-            if body.received() == received {
-                return Err(StatusCode::GATEWAY_TIMEOUT);
+            // The client's next request then goes to the successor, without racing the close of an idle connection.
+            if is_http1 && self.drain.has_started() && answer.status() != StatusCode::SWITCHING_PROTOCOLS {
+                answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }
-            (received, deadline) = (body.received(), Instant::now() + ANSWER);
-        }
-        if body.is_whole() && current.as_ref().is_some_and(|current| failover::is_replaced(endpoint, &current())) {
-            tokio::select! {
-                biased;
-                outcome = &mut answer => return Ok(Some(outcome)),
-                is_lost = Box::pin(probes.is_unreachable(endpoint)) => if is_lost { return Ok(None) },
+            if let Some(line) = line {
+                tracing::debug!(target: ACCESS_LOG, status = answer.status().as_u16(), "{line}");
             }
+            Ok(answer)
         }
     }
-}
 
-fn is_grpc<B>(request: &Request<B>) -> bool {
-    let kind = request.headers().get(CONTENT_TYPE).and_then(|kind| kind.as_bytes().strip_prefix(b"application/grpc"));
-    request.version() >= Version::HTTP_2 && kind.is_some_and(|rest| !rest.starts_with(b"-web"))
-}
-
-fn tell(endpoint: SocketAddr, error: &ClientError) {
-    tracing::debug!(%endpoint, %error, "request to an Ingress backend failed");
-}
-
-fn target(scheme: Scheme, uri: &Uri, endpoint: SocketAddr) -> Option<Uri> {
-    let path = uri.path_and_query().filter(|path| path.as_str().starts_with('/')).cloned();
-    let path = path.unwrap_or_else(|| PathAndQuery::from_static("/"));
-    Uri::builder().scheme(scheme).authority(endpoint.to_string()).path_and_query(path).build().ok()
-}
-
-fn answered(
-    mut answer: Response<Incoming>,
-    upgrade: Option<OnUpgrade>,
-    drain: &Drain,
-    mut metered: Option<MeteredRequest>,
-) -> Response<AnswerBody> {
-    if let Some(metered) = &mut metered {
-        metered.respond(answer.status());
+    /// Selects the rule and the backend. The error is the response.
+    fn select(&self, head: &Parts, client: &Arc<Client>) -> Result<Selection, Box<Reply>> {
+        let refuse = |status| Box::new(refusal(status));
+        headers::check(head).map_err(refuse)?;
+        let host = headers::host(head);
+        let name = headers::host_name(&host).ok_or_else(|| refuse(StatusCode::BAD_REQUEST))?;
+        let path = RequestPath::parse(head.uri.path()).map_err(|_| refuse(StatusCode::BAD_REQUEST))?;
+        let config = self.config.read();
+        let token = path.normalized().strip_prefix(CHALLENGE_PATH);
+        if let Some(proof) = token.and_then(|token| config.routes.challenges.http.get(token)) {
+            return Err(Box::new(response::text(StatusCode::OK, proof.clone())));
+        }
+        let router = config.routes.routers.get(router_of(&config, client, name).map_err(refuse)?);
+        let selected = router.map_or(Err(Unrouted::NotFound), |router| router.select(name, &path, &HeadView(head)));
+        let (rules, index, rule) = selected.map_err(|why| match why {
+            Unrouted::NotFound => refuse(StatusCode::NOT_FOUND),
+            Unrouted::Ambiguous => refuse(StatusCode::BAD_REQUEST),
+        })?;
+        let backend = self.choose_backend(rule, head);
+        let owner = backend.and_then(|at| rule.backends.get(at)).map_or(&rule.owner, |backend| &backend.owner);
+        let forwarded = client.behind_proxy(&head.headers, &config.peers.trusted_proxies);
+        Ok(Selection {
+            rules: (Arc::clone(rules), index),
+            backend,
+            host,
+            client: forwarded.map_or_else(|| Arc::clone(client), Arc::new),
+            meter: config.meter(owner).cloned(),
+            materials: Arc::clone(&config.materials),
+        })
     }
-    if answer.status() == StatusCode::SWITCHING_PROTOCOLS
-        && let Some(own) = upgrade
+
+    /// The backend that has the endpoint of the affinity cookie, or else one by weight.
+    fn choose_backend(&self, rule: &Rule, head: &Parts) -> Option<usize> {
+        if let [only] = rule.backends.as_slice() {
+            return (only.weight > 0).then_some(0);
+        }
+        rule.backends.iter().position(|backend| self.has_pinned_endpoint(rule, backend, head)).or_else(|| {
+            let chosen = backend::choose(&rule.backends, self.next_turn())?;
+            rule.backends.iter().position(|backend| std::ptr::eq(backend, chosen))
+        })
+    }
+
+    async fn respond<B>(self: &Arc<Self>, mut head: Parts, body: B, selection: Selection) -> Reply
+    where
+        B: Body<Data = Bytes, Error: Into<BodyError>> + Send + 'static,
     {
-        let other = hyper::upgrade::on(&mut answer);
-        // Ends with either of the two connections.
-        shoal_world::task::spawn_bounded(drain.track(async move {
-            joined(own, other).await;
-            drop(metered);
-        }));
-        return answer.map(|_| nothing());
+        let Selection { rules: (rules, index), backend, host, client, meter, materials } = selection;
+        let Some(rule) = rules.get(index) else {
+            return refusal(StatusCode::INTERNAL_SERVER_ERROR);
+        };
+        let backend = backend.and_then(|at| rule.backends.get(at));
+        let body = ForwardedBody::new(body, self.body_limit(rule, &head));
+        let mut metered = meter.map(|meter| {
+            body.count_in(&meter);
+            meter.begin()
+        });
+        let upgrade = headers::upgrades(&head.headers).then(|| head.extensions.remove::<OnUpgrade>()).flatten();
+        headers::forward(&mut head.headers, host.clone(), &client);
+        let (original, permits, cookies) = (head.uri.clone(), Vec::new(), Vec::new());
+        let mut exchange = Exchange { head, body, client, host, original, materials, permits, cookies };
+        let filters = [rule.filters.as_slice(), backend.map_or(&[], |backend| &backend.filters)];
+        let has_filters = filters.iter().any(|filters| !filters.is_empty());
+        let origin = has_filters.then(|| exchange.head.headers.get(ORIGIN).cloned()).flatten();
+        // Boxed, so that the future of a request without filters stays small.
+        let early = if has_filters { Box::pin(self.filter(rule, filters, &mut exchange)).await } else { None };
+        let mut answer = match (early, backend) {
+            (Some(answer), _) => answer,
+            (None, Some(backend)) => {
+                self.forward(rule.policy.as_deref(), backend, &mut exchange).await.unwrap_or_else(refusal)
+            }
+            (None, None) => refusal(StatusCode::INTERNAL_SERVER_ERROR),
+        };
+        finish_response(filters, origin.as_ref(), exchange.cookies, &mut answer);
+        metered.iter_mut().for_each(|metered| metered.respond(answer.status()));
+        (answer.body_mut().metered, answer.body_mut().permits) = (metered, exchange.permits);
+        if answer.status() == StatusCode::SWITCHING_PROTOCOLS {
+            return self.join_upgrade(answer, upgrade);
+        }
+        answer
     }
-    let (mut head, body) = answer.into_parts();
-    end_hop(&mut head.headers);
-    head.version = Version::HTTP_11;
-    Response::from_parts(head, MeteredBody { body, request: metered }.boxed_unsync())
+
+    /// Connects the client with the endpoint that has switched protocols.
+    fn join_upgrade(&self, mut answer: Reply, own: Option<OnUpgrade>) -> Reply {
+        let other = hyper::upgrade::on(&mut answer);
+        let mut body = std::mem::take(answer.body_mut());
+        let Some((own, upstream)) = own.zip(body.take_upstream()) else {
+            return refusal(StatusCode::BAD_GATEWAY);
+        };
+        // Ends with either of the two connections.
+        shoal_world::task::spawn_bounded(self.drain.track(async move {
+            tokio::join!(upstream.finish_upgrade(), joined(own, other));
+            drop(body);
+        }));
+        answer
+    }
+
+    fn body_limit(&self, rule: &Rule, head: &Parts) -> u64 {
+        // A stream of gRPC has no size.
+        let limit = rule.policy.as_ref().and_then(|policy| policy.max_body).unwrap_or(self.max_body);
+        if limit == 0 || headers::is_grpc(head) { u64::MAX } else { limit }
+    }
+
+    /// A number for a choice by weight. One counter serves all rules, so it is hashed against regular patterns of traffic.
+    pub(super) fn next_turn(&self) -> u64 {
+        let turn = (self.turn.fetch_add(1, Ordering::Relaxed) as u64).wrapping_mul(0xBF58_476D_1CE4_E5B9);
+        turn ^ (turn >> 31)
+    }
 }
 
-fn nothing() -> AnswerBody {
-    Full::new(Bytes::new()).map_err(|never| match never {}).boxed_unsync()
-}
-
-fn refusal(status: StatusCode) -> Response<AnswerBody> {
-    let text = format!("{} {}\n", status.as_u16(), status.canonical_reason().unwrap_or_default());
-    let body = Full::new(Bytes::from(text)).map_err(|never| match never {}).boxed_unsync();
-    let mut response = Response::new(body);
-    *response.status_mut() = status;
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
-    response
+/// The router for a request to `host` on the client's connection.
+fn router_of<'a>(config: &'a ActiveConfig, client: &Client, host: &str) -> Result<&'a RouterName, StatusCode> {
+    match (config.routes.port(false, client.local.port(), client.local.ip()), &client.tls) {
+        (Some(PortMode::Http(routers)), None) => routers.get(host).ok_or(StatusCode::NOT_FOUND),
+        (Some(PortMode::Tls(listeners)), Some(session)) => {
+            let TlsListener::Https(termination, router) = listeners.get(host).ok_or(StatusCode::NOT_FOUND)? else {
+                return Err(StatusCode::MISDIRECTED_REQUEST);
+            };
+            let of_handshake =
+                session.server_name.as_deref().filter(|name| *name != host).and_then(|name| listeners.get(name));
+            let has_other_router = matches!(of_handshake, Some(TlsListener::Https(_, other)) if other != router);
+            let required = &termination.client_validation;
+            if has_other_router || required.is_some() && *required != session.validation {
+                return Err(StatusCode::MISDIRECTED_REQUEST);
+            }
+            Ok(router)
+        }
+        // The port was removed or has changed its protocol since the connection was opened.
+        _ => Err(StatusCode::NOT_FOUND),
+    }
 }

@@ -1,27 +1,70 @@
 //! The proxy between real connections: who is asked, what of a request arrives, and what happens when an endpoint is gone.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use hyper_util::rt::TokioExecutor;
 use serde_json::{Value, json};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
-use shoal_model::{ResourceId, Revision};
+use shoal_model::{ObjectKey, ResourceId, Revision};
 use shoal_plan::Snapshot;
 use shoal_plan::net::ingress;
 use shoal_plan::net::services::Services;
+use shoal_route::table::{MaterialKind, RouteTable};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::*;
+use crate::sockets::SocketSet;
 
 mod access;
 mod dashboard_requests;
 mod failover;
+mod filters;
 mod limits;
+mod listeners;
+mod policies;
 mod protocols;
+mod site;
 mod traffic;
 
 const MAX_BODY: u64 = 1 << 20;
+
+/// Sockets at free ports, which stand for the ports 80 and 443 of the route table.
+struct IngressPorts {
+    http: TcpListener,
+    https: TcpListener,
+    http3: std::io::Result<std::net::UdpSocket>,
+    http3_lock: Option<std::path::PathBuf>,
+}
+
+impl IngressPorts {
+    fn bind(http: u16, https: u16) -> std::io::Result<Self> {
+        Self::open(&SocketSet::default(), http, https)
+    }
+
+    fn open(sockets: &SocketSet, http: u16, https: u16) -> std::io::Result<Self> {
+        let (http, https) = (sockets.tcp(http)?, sockets.tcp(https)?);
+        Ok(Self { http3: sockets.udp(https.local_addr()?.port()), http, https, http3_lock: None })
+    }
+}
+
+impl IngressProxy {
+    async fn listen(self: Arc<Self>, ports: IngressPorts) {
+        let accept = |listener, number| Arc::clone(&self).accept(listener, number, Default::default());
+        let http3 = async {
+            if let Ok(socket) = ports.http3 {
+                Arc::clone(&self).accept_quic(Some(socket), ports.http3_lock, 443).await.unwrap();
+            }
+        };
+        tokio::join!(http3, accept(ports.http, 80), accept(ports.https, 443));
+    }
+}
+
+fn config(routes: RouteTable) -> IngressConfig {
+    IngressConfig { routes, ..IngressConfig::default() }
+}
 
 fn put(snapshot: &mut Snapshot, kind: ResourceId, namespace: &str, name: &str, mut body: Value) {
     body["metadata"]["name"] = name.into();
@@ -43,7 +86,7 @@ fn routes() -> RouteTable {
     let spec = json!({ "ingressClassName": "own", "rules": [{ "host": "shop.test", "http": { "paths": paths } }] });
     let metadata = json!({ "annotations": { "nginx.ingress.kubernetes.io/auth-type": "basic" } });
     put(&mut snapshot, id::INGRESSES, "shop", "admin", json!({ "metadata": metadata, "spec": spec }));
-    ingress::table(&snapshot, &snapshot.projection::<Services>()).unwrap()
+    ingress::translate(&snapshot, &snapshot.projection::<Services>()).unwrap()
 }
 
 /// An endpoint that answers each connection with all that it was sent before the client fell silent for a moment.
@@ -76,8 +119,8 @@ async fn endpoint() -> SocketAddr {
 }
 
 async fn start(endpoints: Vec<SocketAddr>) -> SocketAddr {
-    let proxy = IngressProxy::new(Arc::new(move |_| endpoints.clone()), MAX_BODY);
-    proxy.configure(IngressConfig { routes: routes(), certificates: BTreeMap::new() });
+    let proxy = IngressProxy::new(Arc::new(move |_| endpoints.as_slice().into()), MAX_BODY);
+    proxy.configure(config(routes()));
     let ports = IngressPorts::bind(0, 0).unwrap();
     let port = ports.http.local_addr().unwrap().port();
     tokio::spawn(proxy.listen(ports));

@@ -4,19 +4,15 @@
 //! continue when the edge process is replaced. No key comes from a request, so clients cannot add entries.
 
 use std::collections::BTreeMap;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use bytes::Bytes;
 use http::StatusCode;
-use hyper::body::{Body, Frame, Incoming, SizeHint};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use shoal_plan::net::ingress::RouteOwner;
+use shoal_route::backend::RouteOwner;
 
 /// Upper bounds of the duration buckets in seconds. They are the defaults of Prometheus' clients, plus 1 ms and 60 s.
 pub const DURATION_BUCKETS: [f64; 13] = [0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 60.0];
@@ -97,13 +93,13 @@ pub(super) struct RouteMeters {
 
 impl RouteMeters {
     /// Returns the meter of each owner, in order, and drops all other meters.
-    pub fn configure(&mut self, owners: &[RouteOwner]) -> Vec<Arc<RouteMeter>> {
+    pub fn configure<'a>(&mut self, owners: impl IntoIterator<Item = &'a RouteOwner>) -> Vec<Arc<RouteMeter>> {
         let mut previous = std::mem::take(&mut self.meters);
         self.has_new_routes = true;
         let meter = |owner: &RouteOwner| {
             Arc::clone(self.meters.entry(owner.clone()).or_insert_with(|| previous.remove(owner).unwrap_or_default()))
         };
-        owners.iter().map(meter).collect()
+        owners.into_iter().map(meter).collect()
     }
 
     /// Takes the counts since the last call.
@@ -166,6 +162,10 @@ pub(super) struct MeteredRequest {
 }
 
 impl MeteredRequest {
+    pub fn count_sent(&self, bytes: usize) {
+        self.meter.0.lock().counts.sent_bytes += bytes as u64;
+    }
+
     /// Counts the response. The request stays in flight.
     pub fn respond(&mut self, status: StatusCode) {
         if let Some(since) = self.waiting_since.take() {
@@ -184,36 +184,6 @@ impl Drop for MeteredRequest {
         if let Some(since) = self.waiting_since {
             state.counts.count_response(CLIENT_CLOSED, now.saturating_duration_since(since));
         }
-    }
-}
-
-/// A response body that keeps its request in flight and counts its bytes.
-pub(super) struct MeteredBody {
-    pub body: Incoming,
-    pub request: Option<MeteredRequest>,
-}
-
-impl Body for MeteredBody {
-    type Data = Bytes;
-    type Error = hyper::Error;
-
-    fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
-        let this = self.get_mut();
-        let frame = ready!(Pin::new(&mut this.body).poll_frame(cx));
-        if let Some(data) = frame.iter().flatten().find_map(Frame::data_ref)
-            && let Some(request) = &this.request
-        {
-            request.meter.0.lock().counts.sent_bytes += data.len() as u64;
-        }
-        Poll::Ready(frame)
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        self.body.size_hint()
     }
 }
 

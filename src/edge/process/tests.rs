@@ -12,6 +12,7 @@ use shoal_model::{ObjectKey, ResourceId, Revision};
 use shoal_plan::Snapshot;
 use shoal_plan::net::ingress;
 use shoal_plan::net::services::Services;
+use shoal_route::table::PortKey;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::task::JoinHandle;
@@ -76,7 +77,13 @@ impl Fixture {
 
     fn tables(&self) -> TableUpdate {
         let services = self.snapshot.projection::<Services>();
-        let ingress = IngressUpdate::Serve(ingress::table(&self.snapshot, &services).unwrap(), Vec::new());
+        let mut routes = ingress::translate(&self.snapshot, &services).unwrap();
+        let free = |number| {
+            if number == 80 { self.options.http_port } else { self.options.https_port }
+        };
+        routes.ports =
+            routes.ports.into_iter().map(|(key, mode)| (PortKey { number: free(key.number), ..key }, mode)).collect();
+        let ingress = IngressUpdate::Serve(Box::new(crate::ingress::IngressConfig { routes, ..Default::default() }));
         TableUpdate {
             revision: Revision(7),
             is_full: true,

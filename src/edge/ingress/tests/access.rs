@@ -28,8 +28,8 @@ const FORGED_HEADERS: [&str; 12] = [
 /// Sends a request with forged headers through a new proxy, and returns the head of the response.
 async fn get(version: Version, path: &str) -> Response<()> {
     let endpoint = echo().await;
-    let proxy = IngressProxy::new(Arc::new(move |_| vec![endpoint]), MAX_BODY);
-    proxy.configure(IngressConfig { routes: routes(), certificates: BTreeMap::new() });
+    let proxy = IngressProxy::new(Arc::new(move |_| [endpoint].into()), MAX_BODY);
+    proxy.configure(config(routes()));
     let ports = std::iter::repeat_with(|| IngressPorts::bind(0, 0).unwrap()).find(|all| all.http3.is_ok()).unwrap();
     let local = |port: u16| SocketAddr::from(([127, 0, 0, 1], port));
     let (plain, tls) =

@@ -1,6 +1,5 @@
 //! The limits on dashboard requests in flight.
 
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
@@ -10,14 +9,15 @@ use http_body_util::Empty;
 use serde_json::json;
 use tokio::net::TcpListener;
 
-use super::{MAX_BODY, put};
+use super::{MAX_BODY, config, put};
+use crate::ingress::IngressProxy;
 use crate::ingress::dashboard_limit::{MAX_REQUESTS, MAX_REQUESTS_PER_CLIENT};
-use crate::ingress::headers::Client;
-use crate::ingress::{IngressConfig, IngressProxy};
+use crate::ingress::headers::{Client, TlsSession};
 use shoal_kube::resource::id;
 use shoal_plan::Snapshot;
-use shoal_plan::net::ingress::{self, RouteTable, dashboard};
+use shoal_plan::net::ingress::{self, dashboard};
 use shoal_plan::net::services::Services;
+use shoal_route::table::RouteTable;
 
 fn dashboard_routes() -> RouteTable {
     let mut snapshot = Snapshot::default();
@@ -28,7 +28,7 @@ fn dashboard_routes() -> RouteTable {
     let spec = json!({ "ingressClassName": "own", "rules": [{ "host": "ui.test", "http": { "paths": paths } }] });
     let metadata = json!({ "annotations": { dashboard::ANNOTATION: "true" } });
     put(&mut snapshot, id::INGRESSES, "default", "dashboard", json!({ "metadata": metadata, "spec": spec }));
-    ingress::table(&snapshot, &snapshot.projection::<Services>()).unwrap()
+    ingress::translate(&snapshot, &snapshot.projection::<Services>()).unwrap()
 }
 
 #[tokio::test]
@@ -36,13 +36,14 @@ async fn dashboard_requests_are_limited_per_client_and_in_total() {
     // The endpoint never responds, so every forwarded request stays in flight.
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let endpoint = silent.local_addr().unwrap();
-    let proxy = IngressProxy::new(Arc::new(move |_| vec![endpoint]), MAX_BODY);
-    proxy.configure(IngressConfig { routes: dashboard_routes(), certificates: BTreeMap::new() });
+    let proxy = IngressProxy::new(Arc::new(move |_| [endpoint].into()), MAX_BODY);
+    proxy.configure(config(dashboard_routes()));
     proxy.set_cluster_ca("");
     // Returns the request in flight, or the status of an immediate response.
     let send = |client: usize| {
         let request = http::Request::get("https://ui.test/ui/").body(Empty::<Bytes>::new()).unwrap();
-        let client = Client::new(IpAddr::from([127, 0, 1, u8::try_from(client).unwrap()]), 443, true);
+        let ip = IpAddr::from([127, 0, 1, u8::try_from(client).unwrap()]);
+        let client = Arc::new(Client::new(ip, ([127, 0, 0, 1], 443).into(), Some(TlsSession::default())));
         let mut response = Box::pin(Arc::clone(&proxy).serve(request, client));
         let polled = response.as_mut().poll(&mut Context::from_waker(Waker::noop()));
         match polled {

@@ -14,8 +14,8 @@ async fn request_to_replaced_endpoint(method: &str) -> (TcpListener, TcpStream, 
     let listener = socket.listen(0).unwrap();
     let endpoints = Arc::new(Mutex::new(vec![listener.local_addr().unwrap()]));
     let current = Arc::clone(&endpoints);
-    let proxy = IngressProxy::new(Arc::new(move |_| current.lock().clone()), MAX_BODY);
-    proxy.configure(IngressConfig { routes: routes(), certificates: BTreeMap::new() });
+    let proxy = IngressProxy::new(Arc::new(move |_| current.lock().as_slice().into()), MAX_BODY);
+    proxy.configure(config(routes()));
     let ports = IngressPorts::bind(0, 0).unwrap();
     let address = SocketAddr::from(([127, 0, 0, 1], ports.http.local_addr().unwrap().port()));
     tokio::spawn(proxy.listen(ports));

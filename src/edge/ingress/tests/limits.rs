@@ -35,8 +35,8 @@ async fn ambiguous_and_oversized_requests_are_refused() {
 async fn a_proxy_that_is_its_own_endpoint_ends_the_loop() {
     let ports = IngressPorts::bind(0, 0).unwrap();
     let own = SocketAddr::from(([127, 0, 0, 1], ports.http.local_addr().unwrap().port()));
-    let proxy = IngressProxy::new(Arc::new(move |_| vec![own]), 0);
-    proxy.configure(IngressConfig { routes: routes(), certificates: BTreeMap::new() });
+    let proxy = IngressProxy::new(Arc::new(move |_| [own].into()), 0);
+    proxy.configure(config(routes()));
     tokio::spawn(proxy.listen(ports));
     assert_eq!(status(own, "GET / HTTP/1.1\r\nHost: shop.test\r\n\r\n".into()).await, "508");
 }

@@ -17,7 +17,7 @@ pub async fn echo() -> SocketAddr {
         let mut answer = Response::builder().header("seen-version", format!("{:?}", request.version()));
         let (head, body) = request.into_parts();
         let body = body.collect().await?;
-        answer = answer.header("seen-path", head.uri.path());
+        answer = answer.header("seen-path", head.uri.path()).header("seen-uri", head.uri.to_string());
         for (name, value) in head.headers.iter().chain(body.trailers().into_iter().flatten()) {
             answer = answer.header(format!("seen-{name}"), value);
         }
@@ -41,9 +41,10 @@ pub async fn echo() -> SocketAddr {
 /// Gives the proxy a new certificate, and connects as a client who trusts only that one.
 pub async fn connect(proxy: &IngressProxy, at: SocketAddr) -> h3::client::SendRequest<h3_quinn::OpenStreams, Bytes> {
     let made = rcgen::generate_simple_self_signed(["shop.test".to_owned()]).unwrap();
-    let key = certified(made.cert.pem().as_bytes(), made.signing_key.serialize_pem().as_bytes()).unwrap();
-    let certificates = [(ObjectKey::new(id::SECRETS, "shop", "tls"), Arc::new(key))].into();
-    proxy.configure(IngressConfig { routes: routes(), certificates });
+    let data =
+        [("tls.crt".into(), made.cert.pem().into()), ("tls.key".into(), made.signing_key.serialize_pem().into())];
+    let materials = [((ObjectKey::new(id::SECRETS, "shop", "tls"), MaterialKind::Certificate), data.into())].into();
+    proxy.configure(IngressConfig { materials, ..config(routes()) });
     let mut roots = rustls::RootCertStore::empty();
     roots.add(made.cert.der().clone()).unwrap();
     let mut tls = rustls::ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
@@ -59,7 +60,7 @@ pub async fn connect(proxy: &IngressProxy, at: SocketAddr) -> h3::client::SendRe
 #[tokio::test]
 async fn http3_carries_bodies_and_trailers_over_a_change_of_the_certificate() {
     let endpoint = echo().await;
-    let proxy = IngressProxy::new(Arc::new(move |_| vec![endpoint]), MAX_BODY);
+    let proxy = IngressProxy::new(Arc::new(move |_| [endpoint].into()), MAX_BODY);
     let ports = std::iter::repeat_with(|| IngressPorts::bind(0, 0).unwrap()).find(|all| all.http3.is_ok()).unwrap();
     let at = SocketAddr::from(([127, 0, 0, 1], ports.https.local_addr().unwrap().port()));
     tokio::spawn(Arc::clone(&proxy).listen(ports));
@@ -94,7 +95,7 @@ async fn http3_requests_finish_in_a_handover_and_the_successor_takes_the_socket(
     let at = SocketAddr::from(([127, 0, 0, 1], free.https.local_addr().unwrap().port()));
     drop(free);
     let start = || {
-        let proxy = IngressProxy::new(Arc::new(move |_| vec![endpoint]), MAX_BODY);
+        let proxy = IngressProxy::new(Arc::new(move |_| [endpoint].into()), MAX_BODY);
         let http3_lock = Some(run.path().join("lock"));
         let ports = IngressPorts { http3_lock, ..IngressPorts::open(&sockets, 0, at.port()).unwrap() };
         tokio::spawn(proxy.drain.track(Arc::clone(&proxy).listen(ports)));

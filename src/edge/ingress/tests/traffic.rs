@@ -6,8 +6,8 @@ use super::*;
 async fn traffic_is_counted_by_configured_route() {
     shoal_world::test_clock::exclude_stalls();
     let endpoint = endpoint().await;
-    let proxy = IngressProxy::new(Arc::new(move |_| vec![endpoint]), MAX_BODY);
-    proxy.configure(IngressConfig { routes: routes(), certificates: BTreeMap::new() });
+    let proxy = IngressProxy::new(Arc::new(move |_| [endpoint].into()), MAX_BODY);
+    proxy.configure(config(routes()));
     let ports = IngressPorts::bind(0, 0).unwrap();
     let address = SocketAddr::from(([127, 0, 0, 1], ports.http.local_addr().unwrap().port()));
     tokio::spawn(Arc::clone(&proxy).listen(ports));

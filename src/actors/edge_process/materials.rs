@@ -1,0 +1,86 @@
+//! Reads the Secrets and ConfigMaps that routes name, and reports those that the proxy cannot use.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use k8s_openapi::api::core::v1::{ConfigMap, Secret};
+
+use shoal_edge::ingress::materials::{self, MaterialSources, ObjectData};
+use shoal_kube::object::Object;
+use shoal_kube::resource::id;
+use shoal_model::{ObjectKey, Revision};
+use shoal_plan::net::ingress;
+use shoal_plan::{Command, Snapshot, write};
+use shoal_route::table::MaterialKind;
+
+/// The objects in use, each with the revision that was read. A missing object has revision 0.
+#[derive(Default)]
+pub(super) struct MaterialReader(BTreeMap<(ObjectKey, MaterialKind), (Revision, ObjectData)>);
+
+impl MaterialReader {
+    /// Whether a route names this object.
+    pub fn uses(&self, object: &ObjectKey) -> bool {
+        let first = self.0.range((object.clone(), MaterialKind::Certificate)..).next();
+        first.is_some_and(|((key, _), _)| key == object)
+    }
+
+    /// Returns the data of `wanted`, and an event for each new version that has a problem.
+    pub fn read(
+        &mut self,
+        snapshot: &Snapshot,
+        wanted: BTreeSet<(ObjectKey, MaterialKind)>,
+    ) -> (MaterialSources, Vec<Command>) {
+        self.0.retain(|key, _| wanted.contains(key));
+        let mut events = Vec::new();
+        for entry @ (key, kind) in &wanted {
+            let object = snapshot.get(key);
+            let revision = object.map_or(Revision(0), |object| object.revision);
+            if self.0.get(entry).is_some_and(|(read, _)| *read == revision) {
+                continue;
+            }
+            let data = materials::select(*kind, object.and_then(|object| data_of(object)).unwrap_or_default());
+            let problem = match object {
+                Some(_) => materials::problem(*kind, &data),
+                None => Some("the Secret does not exist".to_owned()),
+            };
+            if let Some(why) = problem {
+                tracing::warn!(object = %key, ?kind, why, "a route names an object that the proxy cannot use");
+                events.extend(report(snapshot, key, *kind, &why));
+            }
+            self.0.insert(entry.clone(), (revision, data));
+        }
+        (self.0.iter().map(|(key, (_, data))| (key.clone(), data.clone())).collect(), events)
+    }
+}
+
+fn data_of(object: &Object) -> Option<ObjectData> {
+    let binary = |data: Option<BTreeMap<String, k8s_openapi::ByteString>>| {
+        data.into_iter().flatten().map(|(key, value)| (key, Bytes::from(value.0)))
+    };
+    if object.key.is(id::SECRETS) {
+        return Some(binary(object.typed::<Secret>().ok()?.data).collect());
+    }
+    let config_map = object.typed::<ConfigMap>().ok()?;
+    let text = config_map.data.into_iter().flatten().map(|(key, value)| (key, Bytes::from(value)));
+    Some(text.chain(binary(config_map.binary_data)).collect())
+}
+
+/// Events for the Ingresses that name the object. If none does, the object itself gets the event.
+fn report(snapshot: &Snapshot, key: &ObjectKey, kind: MaterialKind, why: &str) -> Vec<Command> {
+    let (reason, purpose) = match kind {
+        MaterialKind::Certificate => ("InvalidCertificate", "a TLS certificate"),
+        MaterialKind::CaBundle => ("InvalidCABundle", "a CA bundle"),
+        MaterialKind::PasswordFile | MaterialKind::PasswordMap => ("InvalidAuthSecret", "a list of users"),
+    };
+    let names_it = |object: &&std::sync::Arc<Object>| {
+        let value = object.value().unwrap_or_default();
+        ingress::referenced_secrets(&object.key, &value).contains(key) && ingress::is_ours(object, snapshot)
+    };
+    let mut objects: Vec<_> = snapshot.list(id::INGRESSES, Some(&key.namespace)).filter(names_it).collect();
+    if objects.is_empty() {
+        objects.extend(snapshot.get(key));
+    }
+    let kind = if key.is(id::SECRETS) { "Secret" } else { "ConfigMap" };
+    let message = format!("{kind} {} cannot be used as {purpose}: {why}", key.name);
+    objects.into_iter().map(|object| write::event(object, true, reason, message.clone())).collect()
+}

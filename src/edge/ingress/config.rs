@@ -1,0 +1,88 @@
+//! The configuration of the proxy, as the node process sends it and as it is used.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::materials::{MaterialSources, Materials, ObjectData};
+use super::traffic::{RouteMeter, RouteMeters};
+use shoal_model::{Cidr, ObjectKey};
+use shoal_route::backend::RouteOwner;
+use shoal_route::delta::{MapDelta, TableDelta};
+use shoal_route::table::{MaterialKind, RouteTable};
+
+/// What the proxy serves. It has no `Debug`, so that no key can be logged.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IngressConfig {
+    /// Ports and rules.
+    pub routes: RouteTable,
+    /// The contents of the Secrets and ConfigMaps that they name.
+    pub materials: MaterialSources,
+    /// Settings for all routes.
+    pub peers: PeerSettings,
+}
+
+/// Turns one [`IngressConfig`] into the next.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConfigChange {
+    routes: TableDelta,
+    materials: MapDelta<(ObjectKey, MaterialKind), ObjectData>,
+    peers: PeerSettings,
+}
+
+/// How the proxy treats clients, whichever route they use.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PeerSettings {
+    /// Peers whose forwarding headers are trusted.
+    pub trusted_proxies: Vec<Cidr>,
+    /// Peers whose connections start with a header of the PROXY protocol.
+    pub proxy_protocol_from: Vec<Cidr>,
+    /// The TLS Secret for hosts without a certificate.
+    pub default_certificate: Option<ObjectKey>,
+}
+
+/// An [`IngressConfig`] in use.
+#[derive(Default)]
+pub(super) struct ActiveConfig {
+    pub routes: RouteTable,
+    pub materials: Arc<Materials>,
+    pub peers: PeerSettings,
+    /// By the address of an owner in `routes`, which saves each request the comparison of names.
+    meters: BTreeMap<usize, Arc<RouteMeter>>,
+}
+
+impl ConfigChange {
+    /// The changes from `old` to `new`.
+    pub fn between(old: &IngressConfig, new: &IngressConfig) -> Self {
+        Self {
+            routes: TableDelta::between(&old.routes, &new.routes),
+            materials: MapDelta::between(Some(&old.materials), &new.materials),
+            peers: new.peers.clone(),
+        }
+    }
+
+    /// The configuration after `old`.
+    pub(super) fn apply(self, old: &ActiveConfig) -> IngressConfig {
+        let materials = self.materials.apply(Some(old.materials.sources()));
+        IngressConfig { routes: self.routes.apply(&old.routes), materials, peers: self.peers }
+    }
+}
+
+impl ActiveConfig {
+    /// Reuses what `previous` has parsed, and the meters of the routes that remain.
+    pub fn new(config: IngressConfig, previous: &Self, meters: &mut RouteMeters) -> Self {
+        let IngressConfig { routes, materials, peers } = config;
+        let meters = routes.owners().map(address).zip(meters.configure(routes.owners().map(AsRef::as_ref))).collect();
+        Self { materials: previous.materials.updated(materials), routes, peers, meters }
+    }
+
+    /// The meter of an owner that is part of `self.routes`.
+    pub fn meter(&self, owner: &Arc<RouteOwner>) -> Option<&Arc<RouteMeter>> {
+        self.meters.get(&address(owner))
+    }
+}
+
+fn address(owner: &Arc<RouteOwner>) -> usize {
+    Arc::as_ptr(owner).addr()
+}

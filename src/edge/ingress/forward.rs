@@ -1,0 +1,341 @@
+//! Sends a request to the endpoints of a backend, with the timeouts, retries and affinity of its rule.
+
+use std::net::SocketAddr;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use http::header::HOST;
+use http::request::Parts;
+use http::uri::{Authority, PathAndQuery, Scheme};
+use http::{HeaderValue, Request, Response, StatusCode, Uri, Version};
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::body::ForwardedBody;
+use super::dial::TlsClient;
+use super::exchange::{Exchange, HeadView};
+use super::materials::Materials;
+use super::pool::{Connector, SendError, UpstreamBody};
+use super::response::{self, Reply, ResponseBody};
+use super::{IngressProxy, dashboard, failover, headers};
+use crate::passing::end_hop;
+use shoal_route::backend::{Backend, BackendTls, ServicePort, Target};
+use shoal_route::rule::{CookieAffinity, ForwardPolicy, RequestView as _, Rule, cookie};
+
+/// How long an endpoint may take for the response headers by default. After a request body it has twice as long.
+const RESPONSE_TIMEOUT: Duration = Duration::from_mins(1);
+/// Maximum number of retries that a rule can request.
+const MAX_RETRIES: u32 = 10;
+static DEFAULT_POLICY: ForwardPolicy = ForwardPolicy {
+    connect_timeout: None,
+    read_timeout: None,
+    send_timeout: None,
+    request_timeout: None,
+    attempt_timeout: None,
+    max_body: None,
+    retry: None,
+    affinity: None,
+};
+
+/// The endpoints of a backend, and how to reach them.
+pub(super) struct Destination<'a> {
+    pub endpoints: Arc<[SocketAddr]>,
+    /// Set if the endpoints are those of a Service, and can change during the request.
+    pub service: Option<&'a ServicePort>,
+    pub tls: Option<Arc<TlsClient>>,
+    pub is_http2: bool,
+}
+
+/// What all attempts of one request share.
+struct Attempts<'a> {
+    to: Destination<'a>,
+    policy: &'a ForwardPolicy,
+    head: &'a mut Parts,
+    body: &'a mut ForwardedBody,
+    deadline: Option<Instant>,
+}
+
+/// A response, its endpoint, and the deadline of its body.
+type Answered = (Response<UpstreamBody>, SocketAddr, Option<Instant>);
+
+/// Why an attempt has no response.
+enum Failure {
+    Send(SendError),
+    /// The endpoint has left the Service and is unreachable.
+    Lost,
+    TimedOut,
+}
+
+impl IngressProxy {
+    /// Returns the backend's response, or the status that explains why there is none.
+    pub(super) async fn forward(
+        &self,
+        policy: Option<&ForwardPolicy>,
+        backend: &Backend,
+        exchange: &mut Exchange,
+    ) -> Result<Reply, StatusCode> {
+        let policy = policy.unwrap_or(&DEFAULT_POLICY);
+        let deadline = deadline_after(policy.request_timeout);
+        if let Target::Dashboard(_) = backend.target
+            && let Some(redirect) = self.admit_to_dashboard(exchange)?
+        {
+            return Ok(redirect);
+        }
+        let mut to = self.destination(backend, &exchange.materials).await?;
+        to.is_http2 |= headers::is_grpc(&exchange.head) && !matches!(backend.target, Target::Dashboard(_));
+        if exchange.body.is_too_large() {
+            return Err(StatusCode::PAYLOAD_TOO_LARGE);
+        }
+        let pinned = policy.affinity.as_ref().and_then(|affinity| pinned(affinity, &exchange.head, &to.endpoints));
+        let mut attempts = Attempts { to, policy, head: &mut exchange.head, body: &mut exchange.body, deadline };
+        let (answer, endpoint, deadline) = match self.try_endpoints(&mut attempts, pinned).await {
+            Err(StatusCode::SERVICE_UNAVAILABLE) if matches!(backend.target, Target::Service(_)) => {
+                Box::pin(self.try_when_awake(&mut attempts)).await?
+            }
+            outcome => outcome?,
+        };
+        if let Some(affinity) = policy.affinity.as_ref().filter(|_| pinned != Some(endpoint)) {
+            let secure =
+                if exchange.client.is_https && !affinity.attributes.contains("; Secure") { "; Secure" } else { "" };
+            let value = format!("{}={}{}{secure}", affinity.name, cookie_value(endpoint), affinity.attributes);
+            exchange.cookies.extend(HeaderValue::try_from(value).ok().map(|value| (value, true)));
+        }
+        let (mut head, body) = answer.into_parts();
+        if head.status != StatusCode::SWITCHING_PROTOCOLS {
+            end_hop(&mut head.headers);
+        }
+        head.version = Version::HTTP_11;
+        Ok(Response::from_parts(head, ResponseBody::upstream(body, deadline, policy.read_timeout)))
+    }
+
+    /// Resolves a backend. A missing certificate or CA bundle gives 503.
+    pub(super) async fn destination<'a>(
+        &self,
+        backend: &'a Backend,
+        materials: &Materials,
+    ) -> Result<Destination<'a>, StatusCode> {
+        let client = |tls: &BackendTls| materials.backend(tls).ok_or(StatusCode::SERVICE_UNAVAILABLE);
+        let of_service =
+            |port, tls| Destination { endpoints: (self.endpoints)(port), service: Some(port), tls, is_http2: false };
+        match &backend.target {
+            Target::Unavailable(code) => Err(response::status(*code)),
+            Target::Service(port) => {
+                let tls = backend.tls.as_deref().map(client).transpose()?;
+                Ok(Destination { is_http2: port.is_h2c, ..of_service(port, tls) })
+            }
+            Target::Dashboard(port) => {
+                Ok(of_service(port, Some(self.dashboard.read().clone().ok_or(StatusCode::SERVICE_UNAVAILABLE)?)))
+            }
+            Target::External(host) => {
+                let resolve = self.resolver.get().ok_or(StatusCode::SERVICE_UNAVAILABLE)?;
+                let endpoints =
+                    resolve(&host.name).await.into_iter().map(|ip| SocketAddr::new(ip, host.port)).collect();
+                let named = |tls: &BackendTls| {
+                    let server_name = tls.server_name.clone().or_else(|| Some(host.name.to_string()));
+                    client(&BackendTls { server_name, ..tls.clone() })
+                };
+                let tls = backend.tls.as_deref().map(named).transpose()?;
+                Ok(Destination { endpoints, service: None, tls, is_http2: host.is_h2c })
+            }
+        }
+    }
+
+    /// Whether the request's affinity cookie names an endpoint of `backend`.
+    pub(super) fn has_pinned_endpoint(&self, rule: &Rule, backend: &Backend, head: &Parts) -> bool {
+        let affinity = rule.policy.as_ref().and_then(|policy| policy.affinity.as_ref());
+        let Some((affinity, Target::Service(port))) = affinity.zip(Some(&backend.target)) else {
+            return false;
+        };
+        backend.weight > 0 && pinned(affinity, head, &(self.endpoints)(port)).is_some()
+    }
+
+    /// Returns a redirect, or `None` if the request may go to an API server.
+    fn admit_to_dashboard(&self, exchange: &mut Exchange) -> Result<Option<Reply>, StatusCode> {
+        let host = exchange.host.to_str().unwrap_or_default();
+        if let Some(redirect) = dashboard::screen(exchange.client.is_https, host, exchange.head.uri.path())? {
+            return Ok(Some(redirect.map(|()| ResponseBody::default())));
+        }
+        let permit = self.dashboard_limit.acquire(exchange.client.ip).ok_or(StatusCode::TOO_MANY_REQUESTS)?;
+        exchange.permits.push(Box::new(permit));
+        Ok(None)
+    }
+
+    /// Holds a request that no endpoint has accepted, if the backend's workload may be asleep.
+    async fn try_when_awake(&self, attempts: &mut Attempts<'_>) -> Result<Answered, StatusCode> {
+        let held =
+            attempts.to.service.and_then(|port| self.holder.hold(port)).ok_or(StatusCode::SERVICE_UNAVAILABLE)?;
+        while attempts.body.handle().is_whole() {
+            let endpoints = match attempts.deadline {
+                Some(at) => timeout_at(at, held.endpoints()).await.map_err(|_| StatusCode::GATEWAY_TIMEOUT)?,
+                None => held.endpoints().await,
+            };
+            let Some(endpoints) = endpoints else { break };
+            attempts.to.endpoints = endpoints.into();
+            match self.try_endpoints(attempts, None).await {
+                Err(StatusCode::SERVICE_UNAVAILABLE) => {}
+                outcome => return outcome,
+            }
+        }
+        Err(StatusCode::SERVICE_UNAVAILABLE)
+    }
+
+    /// Tries endpoints in turn, for as long as repeating the request can do no harm or the rule requests it.
+    async fn try_endpoints(
+        &self,
+        attempts: &mut Attempts<'_>,
+        first: Option<SocketAddr>,
+    ) -> Result<Answered, StatusCode> {
+        let retry = attempts.policy.retry.as_ref();
+        let mut retries_left = retry.map_or(0, |retry| retry.attempts.min(MAX_RETRIES));
+        let turn = self.turn.fetch_add(1, Ordering::Relaxed);
+        let mut status = StatusCode::SERVICE_UNAVAILABLE;
+        let mut tried = Vec::new();
+        let mut next = first.or_else(|| failover::choose(&attempts.to.endpoints, turn, &tried));
+        while let Some(endpoint) = next {
+            let deadline = attempts.deadline.into_iter().chain(deadline_after(attempts.policy.attempt_timeout)).min();
+            let outcome = self.attempt(attempts, endpoint, deadline).await;
+            let may_retry = retries_left > 0 && attempts.body.handle().is_whole();
+            let is_harmless = match outcome {
+                Ok(answer)
+                    if may_retry && retry.is_some_and(|retry| retry.statuses.contains(&answer.status().as_u16())) =>
+                {
+                    status = answer.status();
+                    false
+                }
+                Ok(answer) => return Ok((answer, endpoint, deadline)),
+                Err(_) if attempts.body.is_too_large() => {
+                    return Err(StatusCode::PAYLOAD_TOO_LARGE);
+                }
+                Err(failure) => failure.record(endpoint, attempts.head, &mut status),
+            };
+            tried.push(endpoint);
+            attempts.to.endpoints = attempts.to.service.map_or(Arc::clone(&attempts.to.endpoints), &*self.endpoints);
+            next = failover::choose(&attempts.to.endpoints, turn, &tried);
+            if let Some(retry) = retry.filter(|_| may_retry) {
+                retries_left -= 1;
+                if attempts.deadline.is_some_and(|deadline| deadline <= Instant::now() + retry.backoff) {
+                    return Err(StatusCode::GATEWAY_TIMEOUT);
+                }
+                Box::pin(sleep(retry.backoff)).await;
+                next = next.or_else(|| failover::choose(&attempts.to.endpoints, turn.wrapping_add(tried.len()), &[]));
+            } else if !(is_harmless && attempts.body.handle().is_whole()) {
+                break;
+            }
+        }
+        Err(status)
+    }
+
+    async fn attempt(
+        &self,
+        attempts: &mut Attempts<'_>,
+        endpoint: SocketAddr,
+        deadline: Option<Instant>,
+    ) -> Result<Response<UpstreamBody>, Failure> {
+        let Attempts { to, policy, head, body, .. } = attempts;
+        let timeout = policy.connect_timeout.unwrap_or(failover::CONNECT);
+        let connector = Connector { endpoint, tls: to.tls.as_deref(), is_http2: to.is_http2, timeout };
+        let (head, upload) = (&**head, body.handle());
+        let build = || upstream_request(head, upload.body(), connector);
+        let may_repeat = || head.method.is_safe() && upload.is_whole();
+        let mut answer = pin!(self.pool.send(connector, build, may_repeat));
+        let (mut received, mut progressed_at) = (upload.received(), Instant::now());
+        let mut now = progressed_at;
+        loop {
+            let limit = silence_limit(policy, received, upload.is_complete())
+                .and_then(|limit| progressed_at.checked_add(limit));
+            let limit = deadline.into_iter().chain(limit).min();
+            if limit.is_some_and(|limit| limit <= now) {
+                return Err(Failure::TimedOut);
+            }
+            let check_at = limit.into_iter().fold(now + failover::CHECK_EVERY, Instant::min);
+            if let Ok(outcome) = timeout_at(check_at, &mut answer).await {
+                return outcome.map_err(Failure::Send);
+            }
+            let is_replaced = to.service.is_some_and(|port| failover::is_replaced(endpoint, &(self.endpoints)(port)));
+            if is_replaced
+                && may_repeat()
+                && let Some(outcome) = Box::pin(self.unless_lost(endpoint, answer.as_mut())).await
+            {
+                return outcome;
+            }
+            now = Instant::now();
+            if upload.received() != received {
+                (received, progressed_at) = (upload.received(), now);
+            }
+        }
+    }
+
+    /// Waits for the response during one probe of the endpoint. `None` if the endpoint is still reachable.
+    async fn unless_lost(
+        &self,
+        endpoint: SocketAddr,
+        answer: Pin<&mut impl Future<Output = Result<Response<UpstreamBody>, SendError>>>,
+    ) -> Option<Result<Response<UpstreamBody>, Failure>> {
+        tokio::select! {
+            biased;
+            outcome = answer => Some(outcome.map_err(Failure::Send)),
+            is_lost = self.probes.is_unreachable(endpoint) => is_lost.then_some(Err(Failure::Lost)),
+        }
+    }
+}
+
+impl Failure {
+    /// Sets the status for the client, and returns whether repeating the request can do no harm.
+    fn record(self, endpoint: SocketAddr, head: &Parts, status: &mut StatusCode) -> bool {
+        if let Self::Send(error) = &self {
+            tracing::debug!(%endpoint, %error, "request to an Ingress backend failed");
+        }
+        let (new_status, is_harmless) = match self {
+            Self::Send(SendError::Connect(_)) => (*status, true),
+            Self::Send(SendError::Handshake(_)) => (StatusCode::BAD_GATEWAY, true),
+            Self::Send(SendError::Exchange(_)) | Self::Lost => (StatusCode::BAD_GATEWAY, head.method.is_safe()),
+            Self::TimedOut => (StatusCode::GATEWAY_TIMEOUT, false),
+        };
+        *status = new_status;
+        is_harmless
+    }
+}
+
+/// How long an attempt may last without progress of the request body, of which `received` bytes have arrived.
+fn silence_limit(policy: &ForwardPolicy, received: u64, is_sent: bool) -> Option<Duration> {
+    let has_deadline = policy.request_timeout.is_some() || policy.attempt_timeout.is_some();
+    let default = (!has_deadline).then_some(RESPONSE_TIMEOUT * if received > 0 { 2 } else { 1 });
+    policy.send_timeout.filter(|_| !is_sent).or(policy.read_timeout).or(default)
+}
+
+/// Zero means no deadline.
+fn deadline_after(timeout: Option<Duration>) -> Option<Instant> {
+    timeout.filter(|timeout| !timeout.is_zero()).and_then(|timeout| Instant::now().checked_add(timeout))
+}
+
+/// The request for one attempt. HTTP/2 carries the host as `:authority` (RFC 9113, section 8.3.1).
+fn upstream_request(head: &Parts, body: ForwardedBody, to: Connector<'_>) -> Request<ForwardedBody> {
+    let mut request = Request::new(body);
+    *request.method_mut() = head.method.clone();
+    *request.headers_mut() = head.headers.clone();
+    let mut uri = http::uri::Parts::default();
+    let path = head.uri.path_and_query().filter(|path| path.as_str().starts_with('/')).cloned();
+    uri.path_and_query = Some(path.unwrap_or_else(|| PathAndQuery::from_static("/")));
+    if to.is_http2 {
+        *request.version_mut() = Version::HTTP_2;
+        let host = request.headers_mut().remove(HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok());
+        uri.authority = host.or_else(|| to.endpoint.to_string().parse().ok());
+        uri.scheme = Some(if to.tls.is_some() { Scheme::HTTPS } else { Scheme::HTTP });
+    }
+    *request.uri_mut() = Uri::from_parts(uri).unwrap_or_default();
+    request
+}
+
+fn pinned(affinity: &CookieAffinity, head: &Parts, endpoints: &[SocketAddr]) -> Option<SocketAddr> {
+    let view = HeadView(head);
+    let header = view.header("cookie", "; ")?;
+    let value = cookie(&header, &affinity.name)?;
+    endpoints.iter().copied().find(|endpoint| cookie_value(*endpoint).as_bytes() == value)
+}
+
+/// The same on every node, and not readable as an address.
+fn cookie_value(endpoint: SocketAddr) -> String {
+    let digest = ring::digest::digest(&ring::digest::SHA256, endpoint.to_string().as_bytes());
+    digest.as_ref().iter().take(12).map(|byte| format!("{byte:02x}")).collect()
+}

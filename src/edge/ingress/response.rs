@@ -1,0 +1,156 @@
+//! The responses that clients receive: those of endpoints, and the proxy's own.
+
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::header::{CONTENT_TYPE, HeaderValue, LOCATION};
+use http::{Response, StatusCode};
+use hyper::body::{Body, Frame, SizeHint};
+use tokio::time::{Instant, Sleep, sleep_until};
+
+use super::body::BodyError;
+use super::pool::UpstreamBody;
+use super::traffic::MeteredRequest;
+
+/// A response to a client.
+pub(super) type Reply = Response<ResponseBody>;
+
+/// A response body. Its request counts as in flight until it is dropped.
+#[derive(Default)]
+pub(super) struct ResponseBody {
+    content: Content,
+    pub metered: Option<MeteredRequest>,
+    /// Permits of limits. A client that reads slowly occupies them too.
+    pub permits: Vec<Box<dyn Send>>,
+    timeouts: Option<Box<BodyTimeouts>>,
+}
+
+#[derive(Default)]
+enum Content {
+    #[default]
+    Empty,
+    Text(Bytes),
+    Upstream(UpstreamBody),
+}
+
+struct BodyTimeouts {
+    deadline: Option<Instant>,
+    idle: Option<Duration>,
+    /// Runs while the body waits for the endpoint.
+    timer: Option<Pin<Box<Sleep>>>,
+}
+
+impl ResponseBody {
+    /// An endpoint's body, which fails at `deadline`, or if the endpoint sends nothing for `idle`.
+    pub fn upstream(body: UpstreamBody, deadline: Option<Instant>, idle: Option<Duration>) -> Self {
+        let has_timeouts = deadline.is_some() || idle.is_some();
+        let timeouts = has_timeouts.then(|| Box::new(BodyTimeouts { deadline, idle, timer: None }));
+        Self { content: Content::Upstream(body), timeouts, metered: None, permits: Vec::new() }
+    }
+
+    /// Whether the proxy created the response itself.
+    pub fn is_local(&self) -> bool {
+        !matches!(self.content, Content::Upstream(_))
+    }
+
+    /// Takes the endpoint's body, and leaves an empty one.
+    pub fn take_upstream(&mut self) -> Option<UpstreamBody> {
+        if let Content::Upstream(body) = std::mem::take(&mut self.content) { Some(body) } else { None }
+    }
+}
+
+impl BodyTimeouts {
+    fn poll_expired(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        let idle_until = self.idle.and_then(|idle| Instant::now().checked_add(idle));
+        let Some(until) = self.deadline.into_iter().chain(idle_until).min() else {
+            return Poll::Pending;
+        };
+        self.timer.get_or_insert_with(|| Box::pin(sleep_until(until))).as_mut().poll(context)
+    }
+}
+
+impl Body for ResponseBody {
+    type Data = Bytes;
+    type Error = BodyError;
+
+    fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+        let this = self.get_mut();
+        let Content::Upstream(body) = &mut this.content else {
+            let Content::Text(text) = std::mem::take(&mut this.content) else {
+                return Poll::Ready(None);
+            };
+            return Poll::Ready(Some(Ok(Frame::data(text))));
+        };
+        let polled = body.poll_frame(context);
+        if let Some(timeouts) = &mut this.timeouts {
+            if polled.is_ready() {
+                timeouts.timer = None;
+            } else if timeouts.poll_expired(context).is_ready() {
+                return Poll::Ready(Some(Err("the response body timed out".into())));
+            }
+        }
+        let frame = ready!(polled);
+        if let Some(data) = frame.iter().flatten().find_map(Frame::data_ref)
+            && let Some(metered) = &mut this.metered
+        {
+            metered.count_sent(data.len());
+        }
+        Poll::Ready(frame.map(|frame| frame.map_err(Into::into)))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        match &self.content {
+            Content::Empty => true,
+            Content::Text(_) => false,
+            Content::Upstream(body) => body.incoming.is_end_stream(),
+        }
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match &self.content {
+            Content::Empty => SizeHint::with_exact(0),
+            Content::Text(text) => SizeHint::with_exact(text.len() as u64),
+            Content::Upstream(body) => body.incoming.size_hint(),
+        }
+    }
+}
+
+/// A response without a body.
+pub(super) fn empty(status: StatusCode) -> Reply {
+    let mut response = Reply::default();
+    *response.status_mut() = status;
+    response
+}
+
+/// A response with a plain text.
+pub(super) fn text(status: StatusCode, text: String) -> Reply {
+    let mut response = empty(status);
+    response.body_mut().content = Content::Text(text.into());
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
+    response
+}
+
+/// A response whose body names its status.
+pub(super) fn refusal(status: StatusCode) -> Reply {
+    text(status, format!("{} {}\n", status.as_u16(), status.canonical_reason().unwrap_or_default()))
+}
+
+/// A redirect, or 400 if `location` is not a valid header value.
+pub(super) fn redirect(code: u16, location: String) -> Reply {
+    let Ok(location) = HeaderValue::try_from(location) else {
+        return refusal(StatusCode::BAD_REQUEST);
+    };
+    let mut response = empty(status(code));
+    response.headers_mut().insert(LOCATION, location);
+    response
+}
+
+/// The status with a code from the route table.
+pub(super) fn status(code: u16) -> StatusCode {
+    StatusCode::from_u16(code)
+        .ok()
+        .filter(|status| !status.is_informational())
+        .unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
+}
