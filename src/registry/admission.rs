@@ -29,6 +29,7 @@ mod extended_quota;
 pub mod external;
 mod failure_policy;
 mod guard;
+mod ingress_hosts;
 mod lifecycle;
 mod limit_range;
 mod lookup;
@@ -104,6 +105,7 @@ pub fn standard(
         .with_plugin(topology::PodTopologyLabels)
         .with_plugin(default_class::DefaultClass::ingress())
         .with_plugin(default_class::DefaultClass::storage())
+        .with_plugin(ingress_hosts::IngressHostClaims { objects: Arc::clone(&objects) })
         .with_plugin(dashboard_ingress::ProtectDashboardIngress { objects: Arc::clone(&objects) })
         .with_plugin(storage::StorageProtection)
         .with_plugin(storage::ClaimResize::new())

@@ -12,12 +12,14 @@ use k8s_openapi::api::core::v1::Node;
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
 use shoal_model::{IpFamily, ObjectKey, Timestamp};
-use shoal_plan::net::ingress::ingresses;
+use shoal_plan::net::ingress::{CLASS_ANNOTATION, CONTROLLER, NGINX_CLASS, NGINX_CONTROLLER, has_controller, is_ours};
 use shoal_plan::select;
 use shoal_plan::{Controller, Follows, Plan, Snapshot, write};
 
 /// What a node says of itself while its proxy listens: the ports.
 pub const LISTENS: &str = "shoal.dev/ingress-ports";
+/// Maximum number of Ingresses that share one pass over the Nodes.
+const BATCH: usize = 64;
 
 /// Keeps the status of Ingresses.
 #[derive(Debug, Default)]
@@ -32,9 +34,13 @@ impl Controller for IngressStatus {
         Follows::Resources(&[id::INGRESSES, id::INGRESS_CLASSES, id::NODES])
     }
 
-    fn marks(&self, object: &Object, snapshot: &Snapshot) -> Vec<ObjectKey> {
-        if object.key.is(id::INGRESSES) {
-            return vec![object.key.clone()];
+    fn marks(&self, object: &Object, _snapshot: &Snapshot) -> Vec<ObjectKey> {
+        if object.key.is(id::INGRESSES) { vec![object.key.clone()] } else { Vec::new() }
+    }
+
+    fn wakes(&self, changed: &[&Object], snapshot: &Snapshot) -> Vec<ObjectKey> {
+        if changed.iter().all(|object| object.key.is(id::INGRESSES)) {
+            return Vec::new();
         }
         snapshot.list(id::INGRESSES, None).map(|ingress| ingress.key.clone()).collect()
     }
@@ -46,20 +52,61 @@ impl Controller for IngressStatus {
         _now: Timestamp,
         _rng: &mut dyn RngCore,
     ) -> Result<Plan, DecodeError> {
-        let Some(object) = ingresses(snapshot).find(|object| object.key == *key) else { return Ok(Plan::default()) };
-        let mut wanted = BTreeSet::new();
-        for node in snapshot.list(id::NODES, None).filter(|node| select::annotation(node, LISTENS).is_some()) {
-            let node = node.view::<Node>()?;
-            wanted.extend(IpFamily::ALL.into_iter().filter_map(|family| address_of(&node, family)));
-        }
-        if wanted == shown(&*object.view::<Ingress>()?) {
-            return Ok(Plan::default());
-        }
-        let ingress: Vec<Value> = wanted.iter().map(|ip| json!({ "ip": ip.to_string() })).collect();
-        let balancer = if ingress.is_empty() { json!({}) } else { json!({ "ingress": ingress }) };
-        let command = write::status(object, &json!({ "loadBalancer": balancer }), &[])?;
-        Ok(Plan { commands: vec![command], again_after: None })
+        plan(key, snapshot, &proxy_addresses(snapshot)?)
     }
+
+    fn batch(&self) -> usize {
+        BATCH
+    }
+
+    fn reconcile_batch(
+        &self,
+        keys: &[ObjectKey],
+        snapshot: &Snapshot,
+        _now: Timestamp,
+        _rng: &mut dyn RngCore,
+    ) -> Vec<Result<Plan, DecodeError>> {
+        let addresses = proxy_addresses(snapshot);
+        keys.iter().map(|key| plan(key, snapshot, addresses.as_ref().map_err(Clone::clone)?)).collect()
+    }
+}
+
+fn plan(key: &ObjectKey, snapshot: &Snapshot, addresses: &BTreeSet<IpAddr>) -> Result<Plan, DecodeError> {
+    let Some(object) = snapshot.get(key).filter(|object| object.is_readable()) else { return Ok(Plan::default()) };
+    let view = object.view::<Ingress>()?;
+    let none = BTreeSet::new();
+    let wanted = if snapshot.ingress_settings().is_enabled && is_ours(object, snapshot) {
+        addresses
+    } else if is_abandoned(object, &view, snapshot) {
+        &none
+    } else {
+        return Ok(Plan::default());
+    };
+    if *wanted == shown(&view) {
+        return Ok(Plan::default());
+    }
+    let ingress: Vec<Value> = wanted.iter().map(|ip| json!({ "ip": ip.to_string() })).collect();
+    let balancer = if ingress.is_empty() { json!({}) } else { json!({ "ingress": ingress }) };
+    Ok(Plan::of(vec![write::status(object, &json!({ "loadBalancer": balancer }), &[])?]))
+}
+
+/// Whether an Ingress that the proxy does not serve has a class of Shoal. Another controller's status is never cleared.
+fn is_abandoned(object: &Object, view: &Ingress, snapshot: &Snapshot) -> bool {
+    let class = view.spec.as_ref().and_then(|spec| spec.ingress_class_name.as_deref());
+    if class.or_else(|| select::annotation(object, CLASS_ANNOTATION)) != Some(NGINX_CLASS) {
+        return is_ours(object, snapshot);
+    }
+    let class = snapshot.get(&ObjectKey::new(id::INGRESS_CLASSES, "", NGINX_CLASS));
+    class.is_some_and(|class| has_controller(class, NGINX_CONTROLLER) || has_controller(class, CONTROLLER))
+}
+
+fn proxy_addresses(snapshot: &Snapshot) -> Result<BTreeSet<IpAddr>, DecodeError> {
+    let mut addresses = BTreeSet::new();
+    for node in snapshot.list(id::NODES, None).filter(|node| select::annotation(node, LISTENS).is_some()) {
+        let node = node.view::<Node>()?;
+        addresses.extend(IpFamily::ALL.into_iter().filter_map(|family| address_of(&node, family)));
+    }
+    Ok(addresses)
 }
 
 fn shown(ingress: &Ingress) -> BTreeSet<IpAddr> {
@@ -72,6 +119,7 @@ fn shown(ingress: &Ingress) -> BTreeSet<IpAddr> {
 mod tests {
     use super::*;
     use crate::networking::ingress_class::OwnIngressClass;
+    use crate::networking::ingress_class::tests::configure;
     use crate::tests::TestCluster;
 
     #[test]
@@ -99,5 +147,21 @@ mod tests {
         cluster.writes.clear();
         cluster.settle(&[&OwnIngressClass, &IngressStatus]);
         assert_eq!(cluster.writes, Vec::<String>::new());
+
+        cluster.put(json!({
+            "apiVersion": "networking.k8s.io/v1", "kind": "Ingress", "metadata": { "name": "old", "namespace": "shop" },
+            "spec": { "ingressClassName": "nginx", "defaultBackend": backend },
+        }));
+        for (is_enabled, serves_nginx, expected) in [
+            (true, true, [true, true]),
+            (true, false, [true, false]),
+            (true, true, [true, true]),
+            (false, true, [false, false]),
+        ] {
+            configure(&mut cluster, is_enabled, serves_nginx);
+            cluster.settle(&[&OwnIngressClass, &IngressStatus]);
+            let status = |name| cluster.value(&ObjectKey::new(id::INGRESSES, "shop", name))["status"].clone();
+            assert_eq!(["web", "old"].map(|name| status(name)["loadBalancer"]["ingress"].is_array()), expected);
+        }
     }
 }

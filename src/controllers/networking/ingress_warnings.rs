@@ -1,17 +1,17 @@
 //! Events for Ingresses that are valid but cannot be served as written. The controller in `service_warnings` writes them.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use k8s_openapi::api::networking::v1::{Ingress, IngressSpec};
 
-use shoal_kube::ingress_annotations::{self, AnnotationOutcome};
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
 use shoal_model::ObjectKey;
-use shoal_plan::net::ingress::dashboard::{self, DashboardHost};
-use shoal_plan::net::ingress::{self, backend};
-use shoal_plan::net::services::Services;
+use shoal_plan::net::ingress;
+use shoal_plan::net::ingress::finding::IngressFinding;
+use shoal_plan::net::ingress::index::IngressIndex;
+use shoal_plan::net::ingress::review::IngressReviewer;
 use shoal_plan::{Command, Plan, Snapshot, write};
 
 /// Events expire after an hour, so the events of a lasting problem are repeated.
@@ -19,113 +19,74 @@ const REPEAT_EVERY: Duration = Duration::from_mins(30);
 /// Maximum number of events of one reason for one Ingress.
 const MAX_EVENTS: usize = 8;
 
-/// The Ingresses whose events may depend on `object`.
+/// The Ingresses whose events depend directly on `object`.
 pub(super) fn marks(object: &Object, snapshot: &Snapshot) -> Vec<ObjectKey> {
-    if object.key.is(id::INGRESSES) && !dashboard::is_annotated(object) {
-        // The Ingress may use a host that is requested for the dashboard.
-        let in_default = snapshot.list(id::INGRESSES, Some(dashboard::NAMESPACE));
-        let dashboards = in_default.filter(|ingress| dashboard::is_annotated(ingress));
-        dashboards.map(|ingress| ingress.key.clone()).chain([object.key.clone()]).collect()
-    } else if object.key.is(id::INGRESSES) || object.key.is(id::INGRESS_CLASSES) {
-        snapshot.list(id::INGRESSES, None).map(|ingress| ingress.key.clone()).collect()
+    if object.key.is(id::INGRESSES) {
+        vec![object.key.clone()]
     } else if object.key.is(id::SERVICES) {
-        let in_namespace = snapshot.list(id::INGRESSES, Some(&object.key.namespace));
-        in_namespace
-            .filter(|ingress| uses_service(ingress, &object.key.name))
-            .map(|ingress| ingress.key.clone())
-            .collect()
+        snapshot.projection::<IngressIndex>().users(&object.key).cloned().collect()
     } else {
         Vec::new()
     }
 }
 
+/// The Ingresses whose events depend on the changed IngressClasses, or that share a host with a changed Ingress.
+pub(super) fn wakes(changed: &[&Object], snapshot: &Snapshot) -> Vec<ObjectKey> {
+    if changed.iter().any(|object| object.key.is(id::INGRESS_CLASSES)) {
+        return snapshot.list(id::INGRESSES, None).map(|ingress| ingress.key.clone()).collect();
+    }
+    let mut ingresses = changed.iter().copied().filter(|object| object.key.is(id::INGRESSES)).peekable();
+    if ingresses.peek().is_some() { IngressReviewer::new(snapshot).affected_by(ingresses) } else { Vec::new() }
+}
+
 /// The events of one Ingress.
 pub(super) fn plan(key: &ObjectKey, snapshot: &Snapshot) -> Result<Plan, DecodeError> {
     let Some(object) = snapshot.get(key) else { return Ok(Plan::default()) };
-    let view = object.view::<Ingress>()?;
-    let Some(spec) = &view.spec else { return Ok(Plan::default()) };
-    let commands: Vec<Command> = if ingress::is_ours(object, snapshot) {
-        let missing = missing_backends(object, spec, &snapshot.projection::<Services>());
-        let conflicts = dashboard_conflicts(object, spec, snapshot);
-        [blocking_annotations(object), missing, invalid_dashboard_rules(object, spec), conflicts].concat()
-    } else {
-        missing_class(object, spec, snapshot).into_iter().collect()
+    let is_enabled = snapshot.ingress_settings().is_enabled;
+    let commands = match IngressReviewer::new(snapshot).review(object) {
+        Some(findings) if is_enabled => events(object, &findings),
+        Some(_) => {
+            let message = "the built-in proxy is turned off; set ingress.enabled to true, or use another IngressClass";
+            vec![write::event(object, true, "IngressDisabled", message)]
+        }
+        None => {
+            object.view::<Ingress>()?.spec.iter().filter_map(|spec| missing_class(object, spec, snapshot)).collect()
+        }
     };
     let again_after = (!commands.is_empty()).then_some(REPEAT_EVERY);
     Ok(Plan { commands, again_after })
 }
 
-fn blocking_annotations(object: &Object) -> Vec<Command> {
-    let keys = ingress_annotations::blocking(object.meta.annotations.as_ref()).take(MAX_EVENTS);
-    let messages = keys.filter_map(|key| AnnotationOutcome::Blocking.warning(key));
-    messages.map(|message| write::event(object, true, "UnsupportedAccessControl", message)).collect()
-}
-
-fn missing_backends(object: &Object, spec: &IngressSpec, services: &Services) -> Vec<Command> {
-    let errors: BTreeSet<_> =
-        backend::all(spec).filter_map(|one| backend::resolve(one, &object.key.namespace, services).err()).collect();
-    let messages = errors.into_iter().take(MAX_EVENTS).map(|error| format!("{error}; routes to it answer 503"));
-    messages.map(|message| write::event(object, true, "BackendUnavailable", message)).collect()
-}
-
-fn invalid_dashboard_rules(object: &Object, spec: &IngressSpec) -> Vec<Command> {
-    let namespace = &object.key.namespace;
-    let names_api = backend::all(spec).any(|one| dashboard::is_backend(one, namespace));
-    let message = if names_api && !dashboard::is_annotated(object) {
-        format!(
-            "routes to the Service kubernetes answer 503; to publish the dashboard, an administrator must set the \
-             annotation {} to \"true\"",
-            dashboard::ANNOTATION
-        )
-    } else if dashboard::lacks_exact_host(spec, namespace) {
-        "the dashboard needs a rule with a host without a wildcard; other routes to it answer 503".to_owned()
-    } else {
-        return Vec::new();
-    };
-    vec![write::event(object, true, "BackendUnavailable", message)]
-}
-
-fn dashboard_conflicts(object: &Object, spec: &IngressSpec, snapshot: &Snapshot) -> Vec<Command> {
-    let has_other_backend = |host: &str| {
-        let rules = spec.rules.iter().flatten().filter(|rule| rule.host.as_deref() == Some(host));
-        let mut paths = rules.filter_map(|rule| rule.http.as_ref()).flat_map(|http| &http.paths);
-        paths.any(|path| !dashboard::is_backend(&path.backend, &object.key.namespace))
-    };
-    let hosts: BTreeSet<&str> = spec.rules.iter().flatten().filter_map(|rule| rule.host.as_deref()).collect();
-    let events = hosts.into_iter().filter_map(|host| match ingress::dashboard_host(snapshot, host)? {
-        DashboardHost::Reserved if has_other_backend(host) => {
-            let message = format!("host {host} serves only the dashboard; routes to other Services on it are ignored");
-            Some(write::event(object, true, "HostReserved", message))
-        }
-        DashboardHost::UsedBy(older) if dashboard::requests_host(object, host) => {
-            let message = format!(
-                "the older Ingress {}/{} uses host {host}, so the dashboard is not published; choose another host",
-                older.namespace, older.name
-            );
-            Some(write::event(object, true, "HostInUse", message))
-        }
-        _ => None,
+fn events(object: &Object, findings: &[IngressFinding]) -> Vec<Command> {
+    let mut counts = BTreeMap::new();
+    let events = findings.iter().filter_map(|finding| {
+        let reason = finding.reason?;
+        let count = counts.entry(reason).or_insert(0);
+        *count += 1;
+        let message = if finding.field.starts_with("spec") { finding.message.clone() } else { finding.text() };
+        (*count <= MAX_EVENTS).then(|| write::event(object, true, reason, message))
     });
-    events.take(MAX_EVENTS).collect()
+    events.collect()
 }
 
 fn missing_class(object: &Object, spec: &IngressSpec, snapshot: &Snapshot) -> Option<Command> {
     let name = spec.ingress_class_name.as_deref().filter(|name| *name != ingress::CLASS)?;
-    snapshot.get(&ObjectKey::new(id::INGRESS_CLASSES, "", name)).is_none().then(|| {
-        let message = format!(
+    let message = match snapshot.get(&ObjectKey::new(id::INGRESS_CLASSES, "", name)) {
+        Some(class) if ingress::has_controller(class, ingress::NGINX_CONTROLLER) => {
+            format!("no controller serves IngressClass {name:?}; set ingress.serve_nginx_class to true")
+        }
+        Some(_) => return None,
+        None if name == ingress::NGINX_CLASS => format!(
+            "IngressClass {name:?} not found; install its controller, or set ingress.serve_nginx_class to true to use \
+             the built-in proxy"
+        ),
+        None => format!(
             "IngressClass {name:?} not found; install its controller, or set spec.ingressClassName to {:?} to use the \
              built-in proxy",
             ingress::CLASS
-        );
-        write::event(object, true, "IngressClassNotFound", message)
-    })
-}
-
-fn uses_service(ingress: &Object, service: &str) -> bool {
-    ingress.view::<Ingress>().is_ok_and(|ingress| {
-        let backends = ingress.spec.iter().flat_map(backend::all);
-        backends.filter_map(|one| one.service.as_ref()).any(|one| one.name == service)
-    })
+        ),
+    };
+    Some(write::event(object, true, "IngressClassNotFound", message))
 }
 
 #[cfg(test)]
@@ -174,6 +135,9 @@ mod tests {
         let auth = || json!({ "nginx.ingress.kubernetes.io/auth-type": "basic" });
         check("shoal", json!({ "nginx.ingress.kubernetes.io/rewrite-target": "/" }), web(), None);
         check("shoal", auth(), web(), Some(("UnsupportedAccessControl", "auth-type")));
+        let timeout = json!({ "nginx.ingress.kubernetes.io/proxy-read-timeout": "long" });
+        check("shoal", timeout, web(), Some(("InvalidAnnotation", "proxy-read-timeout")));
+        check("shoal", json!({}), service("alias", json!({ "number": 80 })), None);
         check("nginx", auth(), web(), None);
         check("traefik", auth(), web(), Some(("IngressClassNotFound", "traefik")));
     }
@@ -214,13 +178,42 @@ mod tests {
     }
 
     #[test]
+    fn host_ownership_events_follow_the_owner_and_spare_existing_sharing() {
+        let mut cluster = TestCluster::new();
+        let claim = |cluster: &mut TestCluster, namespace: &str, annotations: Value| {
+            cluster.pass(1);
+            cluster.events.clear();
+            cluster.put(json!({
+                "apiVersion": "networking.k8s.io/v1", "kind": "Ingress",
+                "metadata": { "name": "site", "namespace": namespace, "annotations": annotations },
+                "spec": { "rules": [{ "host": "shop.test" }] },
+            }))
+        };
+        let reasons = |cluster: &mut TestCluster| {
+            cluster.settle(&[&OwnIngressClass, &ServiceWarnings]);
+            let reasons =
+                cluster.events.drain(..).map(|event| event.chars().take_while(char::is_ascii_alphabetic).collect());
+            Vec::from_iter(reasons.collect::<std::collections::BTreeSet<String>>())
+        };
+        let owner = claim(&mut cluster, "shop", json!({}));
+        claim(&mut cluster, "blog", json!({}));
+        assert_eq!(reasons(&mut cluster), ["HostShared"]);
+        claim(&mut cluster, "late", json!({}));
+        assert_eq!(reasons(&mut cluster), ["HostInUse"]);
+        cluster.edit(&owner, |ingress| ingress["metadata"]["annotations"] = json!({ "shoal.dev/share-host": "*" }));
+        assert_eq!(reasons(&mut cluster), [""; 0]);
+        cluster.edit(&owner, |ingress| ingress["metadata"]["annotations"] = json!({ "shoal.dev/share-host": "blog" }));
+        assert_eq!(reasons(&mut cluster), ["HostInUse"]);
+    }
+
+    #[test]
     fn each_kind_of_missing_backend_is_reported() {
         for (backend, text) in [
             (service("gone", json!({ "name": "web" })), "Service \"gone\" not found"),
             (service("web", json!({ "number": 81 })), "no TCP port 81"),
             (service("web", json!({ "number": 53 })), "no TCP port 53"),
             (service("web", json!({ "name": "http" })), "no TCP port \"http\""),
-            (service("alias", json!({ "number": 80 })), "ExternalName"),
+            (service("alias", json!({ "name": "web" })), "no TCP port \"web\""),
             (json!({ "resource": { "kind": "Bucket", "name": "b" } }), "resource backends"),
         ] {
             check("shoal", json!({}), backend, Some(("BackendUnavailable", text)));

@@ -6,6 +6,7 @@ use super::ingress_warnings;
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, Timestamp};
+use shoal_plan::net::ingress::index::IngressIndex;
 use shoal_plan::net::services::Services;
 use shoal_plan::net::services::facts::ServiceFacts;
 use shoal_plan::net::services::table::max_targets;
@@ -29,10 +30,15 @@ impl Controller for ServiceWarnings {
 
     fn prepare(&self, snapshot: &mut Snapshot) {
         snapshot.keep::<Services>();
+        snapshot.keep::<IngressIndex>();
     }
 
     fn marks(&self, object: &Object, snapshot: &Snapshot) -> Vec<ObjectKey> {
         Services::key_of(object).into_iter().chain(ingress_warnings::marks(object, snapshot)).collect()
+    }
+
+    fn wakes(&self, changed: &[&Object], snapshot: &Snapshot) -> Vec<ObjectKey> {
+        ingress_warnings::wakes(changed, snapshot)
     }
 
     fn reconcile(

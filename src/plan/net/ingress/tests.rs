@@ -1,9 +1,71 @@
 //! Hosts and paths of Ingresses, and where requests go.
 
+mod annotations;
+mod hosts;
+mod reports;
+
+use std::borrow::Cow;
+
 use serde_json::{Value, json};
 
 use super::*;
-use shoal_model::{ResourceId, Revision};
+use crate::net::services::Services;
+use shoal_model::{ObjectKey, ResourceId, Revision};
+use shoal_route::backend::Target;
+use shoal_route::path::RequestPath;
+use shoal_route::rule::{RequestView, Rule};
+use shoal_route::table::{PortMode, RouteTable, Routed, TlsListener};
+
+/// A `GET` request with these headers.
+struct Headers<'a>(&'a [(&'a str, &'a str)]);
+
+impl RequestView for Headers<'_> {
+    fn method(&self) -> &'static str {
+        "GET"
+    }
+
+    fn query(&self) -> &'static str {
+        ""
+    }
+
+    fn header(&self, name: &str, _separator: &str) -> Option<Cow<'_, [u8]>> {
+        self.0.iter().find(|(known, _)| *known == name).map(|(_, value)| value.as_bytes().into())
+    }
+}
+
+fn table(snapshot: &Snapshot) -> RouteTable {
+    translate(snapshot, &snapshot.projection::<Services>()).unwrap()
+}
+
+fn port(table: &RouteTable, number: u16) -> &PortMode {
+    table.port(false, number, [192, 0, 2, 1].into()).unwrap()
+}
+
+fn listener<'t>(table: &'t RouteTable, host: &str) -> &'t TlsListener {
+    let PortMode::Tls(listeners) = port(table, 443) else { panic!("port 443 is not TLS") };
+    listeners.get(host).unwrap()
+}
+
+fn certificate(table: &RouteTable, host: &str) -> Option<String> {
+    listener(table, host).termination()?.certificates.first().map(|key| key.name.to_string())
+}
+
+/// Routes a request as the proxy does. A URL without `https://` uses plain HTTP.
+fn route<'t>(table: &'t RouteTable, url: &str, headers: &[(&str, &str)]) -> Routed<'t> {
+    let rest = url.trim_start_matches("https://");
+    let (host, path) = rest.split_at(rest.find('/').unwrap());
+    let router = match (rest == url, port(table, 80), listener(table, host)) {
+        (true, PortMode::Http(routers), _) => routers.get(host).unwrap(),
+        (false, _, TlsListener::Https(_, router)) => router,
+        _ => panic!("{url} has no router"),
+    };
+    table.routers[router].route(host, &RequestPath::parse(path).unwrap(), &Headers(headers))
+}
+
+fn rule_for<'t>(table: &'t RouteTable, url: &str) -> &'t Rule {
+    let Routed::Rule(rule) = route(table, url, &[]) else { panic!("{url} has no rule") };
+    rule
+}
 
 fn put(snapshot: &mut Snapshot, kind: ResourceId, namespace: &str, name: &str, created: &str, mut body: Value) {
     let annotations = body.get("annotations").cloned().unwrap_or(Value::Null);
@@ -57,17 +119,24 @@ fn cluster() -> Snapshot {
     snapshot
 }
 
-/// The name of the Service that gets a request, or the status.
+/// The name of the Service that gets a request, or the status. `+guard` follows if the route has access rules.
 fn routed(table: &RouteTable, host: &str, path: &str) -> String {
-    match table.route(host, &RequestPath::parse(path).unwrap()) {
-        Some(RouteTarget::Service(to)) => {
+    let rule = match route(table, &format!("{host}{path}"), &[]) {
+        Routed::Rule(rule) => rule,
+        Routed::Ambiguous => return "400".to_owned(),
+        Routed::NotFound => return "404".to_owned(),
+    };
+    let name = match rule.backends.first().map(|backend| &backend.target) {
+        Some(Target::Service(to)) => {
             assert_eq!(&*to.port, "web");
             to.service.name.to_string()
         }
-        Some(RouteTarget::Dashboard(_)) => "dashboard".to_owned(),
-        Some(RouteTarget::Unavailable) => "503".to_owned(),
-        None => "404".to_owned(),
-    }
+        Some(Target::External(to)) => format!("{}:{}", to.name, to.port),
+        Some(Target::Dashboard(_)) => "dashboard".to_owned(),
+        Some(Target::Unavailable(status)) => status.to_string(),
+        None => "redirect".to_owned(),
+    };
+    if rule.access_filters().next().is_some() { name + "+guard" } else { name }
 }
 
 /// Adds Ingresses, each with its namespace, to [`cluster`], oldest first. `expect` has URLs without a scheme.
@@ -76,7 +145,7 @@ fn check(ingresses: &[(&str, Value)], expect: &[(&str, &str)]) {
     for (nth, (namespace, body)) in ingresses.iter().enumerate() {
         put(&mut snapshot, id::INGRESSES, namespace, &format!("new-{nth}"), "2026-03-01T00:00:00Z", body.clone());
     }
-    let table = table(&snapshot, &snapshot.projection::<Services>()).unwrap();
+    let table = table(&snapshot);
     for (url, expect) in expect {
         let (host, path) = url.split_at(url.find('/').unwrap());
         assert_eq!(routed(&table, host, path), *expect, "{url}");
@@ -209,7 +278,7 @@ fn a_default_backend_belongs_to_the_hosts_of_its_ingress() {
 #[test]
 fn the_nearest_host_and_the_longest_path_have_the_request() {
     let snapshot = cluster();
-    let table = table(&snapshot, &snapshot.projection::<Services>()).unwrap();
+    let table = table(&snapshot);
     for (host, path, expect) in [
         ("shop.example.com", "/", "shop"),
         ("SHOP.example.com.", "/x?y", "shop"),
@@ -227,7 +296,7 @@ fn the_nearest_host_and_the_longest_path_have_the_request() {
     ] {
         assert_eq!(routed(&table, host, path), expect, "{host}{path}");
     }
-    let secret = |host: &str| table.certificate(host).map(|key| key.name.to_string());
+    let secret = |host: &str| certificate(&table, host);
     assert_eq!(secret("shop.example.com").as_deref(), Some("cert"));
     assert_eq!(secret("blog.example.com").as_deref(), Some("wild"));
     assert_eq!(secret("example.com"), None);

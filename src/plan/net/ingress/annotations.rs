@@ -1,0 +1,58 @@
+//! Parses the annotations of ingress-nginx into the options of an Ingress's routes.
+//!
+//! The route table, write warnings, events and `shoal ingress check` all use this parser. An annotation that it does not
+//! read is classified by `shoal_kube::ingress_annotations`: it closes the routes if it can restrict access, and is
+//! otherwise ignored.
+//!
+//! - `reader` records the finding of each annotation. `values` validates values.
+//! - `access`, `routing` and `upstream` each read one group of annotations.
+
+pub mod access;
+pub mod reader;
+pub mod routing;
+pub mod upstream;
+pub mod values;
+
+use std::collections::BTreeMap;
+
+use self::access::AccessOptions;
+use self::reader::AnnotationReader;
+use self::routing::{CanaryOptions, RoutingOptions};
+use self::upstream::UpstreamOptions;
+use super::finding::{FindingOutcome, IngressFinding};
+use shoal_model::ObjectKey;
+
+/// The effect of all annotations of an Ingress.
+#[derive(Debug, Default)]
+pub struct RouteOptions {
+    /// Whether an annotation is refused, so that all routes answer 503.
+    pub is_blocked: bool,
+    pub access: AccessOptions,
+    pub routing: RoutingOptions,
+    pub upstream: UpstreamOptions,
+    /// `None` if the Ingress is not a canary.
+    pub canary: Option<CanaryOptions>,
+}
+
+impl RouteOptions {
+    /// Parses the annotations of the Ingress `key`. Every annotation of a known controller gets one finding.
+    pub fn parse(key: &ObjectKey, annotations: &BTreeMap<String, String>) -> (Self, Vec<IngressFinding>) {
+        let mut reader = AnnotationReader::new(annotations);
+        let access = AccessOptions::read(&mut reader, key);
+        let routing = RoutingOptions::read(&mut reader);
+        let upstream = UpstreamOptions::read(&mut reader, &key.namespace);
+        let canary = CanaryOptions::read(&mut reader);
+        if upstream.is_passthrough && access.is_restricted() {
+            let why = "the proxy cannot enforce access rules on connections that it does not decrypt";
+            reader.revise(reader::invalid("ssl-passthrough", reader::OnError::Deny, why));
+        }
+        let findings = reader.finish();
+        let is_blocked = findings.iter().any(|finding| finding.outcome == FindingOutcome::Refused);
+        (Self { is_blocked, access, routing, upstream, canary }, findings)
+    }
+
+    /// Whether some or all clients are denied.
+    pub fn is_restricted(&self) -> bool {
+        self.is_blocked || self.access.is_restricted()
+    }
+}

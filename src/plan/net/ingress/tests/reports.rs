@@ -1,0 +1,75 @@
+//! The findings behind warnings, events and `shoal ingress check`.
+
+use super::annotations::ingress;
+use super::*;
+use crate::net::ingress::offline::check_manifests;
+
+fn manifest(namespace: &str, name: &str, body: Value) -> Value {
+    let metadata = json!({ "name": name, "namespace": namespace, "annotations": body["annotations"] });
+    json!({ "apiVersion": "networking.k8s.io/v1", "kind": "Ingress", "metadata": metadata, "spec": body["spec"] })
+}
+
+/// The findings about the last manifest, as `OUTCOME:FIELD`.
+fn findings(manifests: &[Value]) -> String {
+    let findings = check_manifests(manifests, "default").pop().unwrap().findings;
+    assert!(findings.iter().all(|finding| !finding.text().contains(char::is_control)), "{findings:?}");
+    let field = |field: &str| field.rsplit('/').next().unwrap().trim_end_matches(']').to_owned();
+    findings.iter().map(|one| format!("{:?}:{}", one.outcome, field(&one.field))).collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn each_annotation_of_a_known_controller_gets_one_finding() {
+    for (paths, annotations, expected) in [
+        ("/>web", "cert-manager.io/issuer=a", ""),
+        ("/>web", "ssl-redirect=false & proxy-buffering=on", "Ignored:proxy-buffering Obeyed:ssl-redirect"),
+        ("/>web", "proxy-body-size=1\nx & server-snippet=x", "Refused:server-snippet Ignored:proxy-body-size"),
+        ("/>web", "auth-type=basic", "Refused:auth-type"),
+        ("/>web", "auth-type=basic & auth-secret=other/users", "Refused:auth-secret Obeyed:auth-type"),
+        ("/>web", "auth-url=http://a & auth-cache-key=$a", "Ignored:auth-cache-key Obeyed:auth-url"),
+        ("/>web", "auth-url= & enable-global-auth=false", "Ignored:auth-url Ignored:enable-global-auth"),
+        ("/>web", "denylist-source-range=a\r\nb", "Refused:denylist-source-range"),
+        ("/>web", "cors-max-age=1 & satisfy=any", "Ignored:satisfy Ignored:cors-max-age"),
+        ("/>web", "haproxy.org/allow-list=10.0.0.0/8", "Refused:allow-list"),
+        ("/>web", "shoal.dev/share-host=a b", "Ignored:share-host"),
+        ("/>web", "canary=true", "Refused:canary"),
+        ("/app>web", "ssl-passthrough=true", "Ignored:ssl-passthrough"),
+        ("~/(?!a)>web /ok>web", "use-regex=true", "Refused:spec.rules Obeyed:use-regex"),
+        ("~/a/.*>web", "auth-url=http://a", "Refused:spec.rules Obeyed:auth-url"),
+    ] {
+        let body = ingress(CLASS, "a.test", paths, annotations);
+        assert_eq!(findings(&[manifest("shop", "site", body)]), expected, "{annotations}");
+    }
+}
+
+#[test]
+fn conflicts_between_manifests_are_reported_on_the_later_one() {
+    for (first, namespace, second, expected) in [
+        ("", "blog", "", "Refused:spec"),
+        ("shoal.dev/share-host=blog", "blog", "", ""),
+        ("", "shop", "canary=true", "Obeyed:canary"),
+        ("", "shop", "canary=true & auth-url=http://a", "Refused:canary Obeyed:auth-url"),
+        ("auth-url=http://a", "shop", "ssl-passthrough=true", "Refused:ssl-passthrough"),
+        ("auth-tls-secret=a", "shop", "auth-tls-secret=b", "Refused:auth-tls-secret"),
+    ] {
+        let body = |annotations| ingress(NGINX_CLASS, "a.test", "/>web", annotations);
+        let manifests = [manifest("shop", "z", body(first)), manifest(namespace, "a", body(second))];
+        assert_eq!(findings(&manifests), expected, "{first} | {second}");
+    }
+}
+
+#[test]
+fn invalid_manifests_and_other_classes_are_reported() {
+    let valid = || manifest("shop", "site", ingress(CLASS, "a.test", "/>web", ""));
+    for (pointer, value, expected) in [
+        ("/apiVersion", json!("extensions/v1beta1"), "Refused:apiVersion"),
+        ("/metadata/annotations", json!({ "nginx.ingress.kubernetes.io/ssl-redirect": false }), "Refused:manifest"),
+        ("/metadata", json!(7), "Refused:manifest"),
+        ("/spec/rules", json!("all"), "Refused:manifest"),
+        ("/spec/ingressClassName", json!("traefik"), "Ignored:spec.ingressClassName"),
+        ("/spec/rules/0/http/paths/0/backend", json!({ "resource": { "kind": "B", "name": "b" } }), "Refused:spec"),
+    ] {
+        let mut manifest = valid();
+        *manifest.pointer_mut(pointer).unwrap() = value;
+        assert_eq!(findings(&[manifest]), expected, "{pointer}");
+    }
+}

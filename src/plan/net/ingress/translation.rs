@@ -1,0 +1,176 @@
+//! Assembles the hosts of all served Ingresses into a route table, and lists the owners and certificates of the hosts.
+
+use std::borrow::Borrow;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::host::HostRoutes;
+use super::ownership::{SharedHosts, first_claim};
+use super::rules::{REDIRECT_STATUS, responding_rule};
+use super::served::{HostClaim, ServedIngress, by_host, sort_claims};
+use crate::Snapshot;
+use crate::net::proxy_settings::IngressSettings;
+use crate::net::services::Services;
+use shoal_kube::object::Object;
+use shoal_model::ObjectKey;
+use shoal_route::filter::{Filter, Redirect};
+use shoal_route::path::PathMatch;
+use shoal_route::table::{PortKey, PortMode, RouteTable, Router, RouterName, Termination, TlsListener};
+
+/// The router of all Ingresses.
+pub const ROUTER: &str = "ingress";
+/// The router for plain HTTP to those hosts whose rules depend on the scheme. It exists only if there is such a host.
+pub const PLAIN_ROUTER: &str = "ingress/http";
+
+/// The claims to one host.
+struct HostUsers<'a> {
+    /// Oldest first.
+    permitted: Vec<HostClaim<'a>>,
+    /// Whether its oldest Ingress requests it for the dashboard.
+    is_reserved: bool,
+}
+
+impl HostUsers<'_> {
+    fn has_tls(&self) -> bool {
+        self.permitted.iter().any(|claim| claim.host.tls.is_some())
+    }
+}
+
+/// Translates the Ingresses of the built-in proxy. `None` if there is nothing to serve, or the proxy is turned off.
+pub fn translate(snapshot: &Snapshot, services: &Services) -> Option<RouteTable> {
+    let settings = snapshot.ingress_settings();
+    let served = settings.is_enabled.then(|| ServedIngress::all(snapshot)).filter(|served| !served.is_empty())?;
+    let all = host_users(&served, snapshot);
+    let has_acme = has_acme(snapshot);
+    let certificate = |users: &HostUsers<'_>| {
+        users.permitted.iter().find_map(|claim| claim.ingress.certificate(claim.host, has_acme))
+    };
+    let certificates = all.iter().filter_map(|(host, users)| Some((*host, certificate(users)?))).collect();
+    let with_rules = all.iter().filter(|(_, users)| users.permitted.iter().any(|claim| claim.host.has_rules));
+    let hosts = with_rules.map(|(host, users)| {
+        let covers = |pattern: &str| all.get(pattern).is_some_and(HostUsers::has_tls);
+        let has_tls = covers(host) || wildcard_of(host).is_some_and(|wildcard| covers(&wildcard));
+        let dashboard = users.is_reserved.then(|| HostRoutes::dashboard(&users.permitted, has_tls, services)).flatten();
+        ((*host).to_owned(), dashboard.unwrap_or_else(|| HostRoutes::build(&users.permitted, has_tls, services)))
+    });
+    let mut hosts = hosts.collect();
+    add_www_redirects(&mut hosts, &all);
+    Some(assemble(hosts, &certificates, settings))
+}
+
+/// The namespace that owns each host of the served Ingresses. Hosts are in lower case and may start with `*.`.
+pub fn host_owners(snapshot: &Snapshot) -> BTreeMap<String, Arc<str>> {
+    let served = ServedIngress::all(snapshot);
+    let claims = sort_claims(served.iter().flat_map(ServedIngress::claims).filter(|claim| !claim.host.name.is_empty()));
+    let owner = |claims| first_claim(claims).map(|claim| Arc::clone(&claim.ingress.key.namespace));
+    by_host(&claims).filter_map(|(host, claims)| Some((host.to_owned(), owner(claims)?))).collect()
+}
+
+/// Each TLS Secret of each served Ingress, with those of its hosts that the namespace may use. The list of hosts is
+/// never empty.
+pub fn tls_hosts(snapshot: &Snapshot) -> Vec<(Arc<Object>, ObjectKey, Vec<String>)> {
+    if !snapshot.ingress_settings().is_enabled {
+        return Vec::new();
+    }
+    let served = ServedIngress::all(snapshot);
+    let has_acme = has_acme(snapshot);
+    let mut entries: BTreeMap<(&ObjectKey, ObjectKey), Vec<String>> = BTreeMap::new();
+    for (host, users) in host_users(&served, snapshot).into_iter().filter(|(host, _)| !host.is_empty()) {
+        for claim in users.permitted {
+            if let Some(secret) = claim.ingress.certificate(claim.host, has_acme) {
+                entries.entry((&claim.ingress.key, secret)).or_default().push(host.to_owned());
+            }
+        }
+    }
+    let entry = |((key, secret), hosts)| Some((Arc::clone(snapshot.get(key)?), secret, hosts));
+    entries.into_iter().filter_map(entry).collect()
+}
+
+fn has_acme(snapshot: &Snapshot) -> bool {
+    snapshot.live_values().is_some_and(|values| values.acme.email.is_some())
+}
+
+fn host_users<'a>(served: &'a [ServedIngress], snapshot: &Snapshot) -> BTreeMap<&'a str, HostUsers<'a>> {
+    let lists = SharedHosts::of(snapshot);
+    let claims = sort_claims(served.iter().flat_map(ServedIngress::claims));
+    let users = by_host(&claims).map(|(host, claims)| {
+        let oldest = claims.iter().find(|claim| claim.host.has_rules);
+        let is_reserved = oldest.is_some_and(|claim| claim.dashboard().is_some());
+        (host, HostUsers { permitted: lists.permitted(claims), is_reserved })
+    });
+    users.collect()
+}
+
+/// Redirects the name with or without `www.`, unless it has routes of its own or belongs to another namespace.
+fn add_www_redirects(hosts: &mut BTreeMap<String, HostRoutes>, users: &BTreeMap<&str, HostUsers<'_>>) {
+    let mut redirected = BTreeSet::new();
+    for claim in users.values().flat_map(|users| &users.permitted) {
+        let options = claim.options();
+        let is_requested = options.routing.redirects_www && options.canary.is_none() && claim.host.is_exact();
+        let Some(backend) = claim.host.backends().next().filter(|_| is_requested) else { continue };
+        let name = &*claim.host.name;
+        let from = name.strip_prefix("www.").map_or_else(|| format!("www.{name}"), str::to_owned);
+        let is_free =
+            |other: &HostClaim<'_>| other.namespace() == claim.namespace() && other.host.has_only_challenges();
+        if !users.get(from.as_str()).is_none_or(|users| users.permitted.iter().all(is_free))
+            || !redirected.insert(from.clone())
+        {
+            continue;
+        }
+        let redirect = Redirect { host: Some(name.to_owned()), status: REDIRECT_STATUS, ..Redirect::default() };
+        let filters = vec![Filter::Redirect(Arc::new(redirect))];
+        let rule = responding_rule(PathMatch::Prefix(String::new()), filters, &backend.owner);
+        let routes = hosts.entry(from).or_default();
+        routes.plain_rules.iter_mut().for_each(|rules| rules.push(rule.clone()));
+        routes.rules.push(rule);
+    }
+}
+
+fn assemble(
+    hosts: BTreeMap<String, HostRoutes>,
+    certificates: &BTreeMap<&str, ObjectKey>,
+    settings: &IngressSettings,
+) -> RouteTable {
+    let router: RouterName = ROUTER.into();
+    let plain_router: RouterName = PLAIN_ROUTER.into();
+    let patterns: BTreeSet<&str> =
+        hosts.keys().map(String::as_str).chain(certificates.keys().copied()).chain([""]).collect();
+    let mut http = Vec::with_capacity(patterns.len());
+    let mut tls = Vec::with_capacity(patterns.len());
+    for pattern in patterns {
+        // A host that has only a certificate gets the client CA and the passthrough of the rules that serve it.
+        let routes = lookup(&hosts, pattern);
+        let has_plain_rules = routes.is_some_and(|routes| routes.plain_rules.is_some());
+        http.push((pattern.to_owned(), Arc::clone(if has_plain_rules { &plain_router } else { &router })));
+        let termination = Termination {
+            certificates: lookup(certificates, pattern).cloned().into_iter().collect(),
+            client_validation: routes.and_then(|routes| routes.client_validation.clone()),
+        };
+        let listener = match routes.and_then(|routes| routes.passthrough.clone()) {
+            Some(backend) => TlsListener::Passthrough(vec![backend]),
+            None => TlsListener::Https(termination, Arc::clone(&router)),
+        };
+        tls.push((pattern.to_owned(), listener));
+    }
+    let mut table = RouteTable::default();
+    let port = |number| PortKey { is_udp: false, number, address: None };
+    table.ports.insert(port(settings.http_port), PortMode::Http(http.into_iter().collect()));
+    table.ports.insert(port(settings.https_port), PortMode::Tls(tls.into_iter().collect()));
+    let mut plain = Router::default();
+    let rules = hosts.into_iter().map(|(host, routes)| {
+        plain.hosts.0.extend(routes.plain_rules.map(|rules| (host.clone(), rules.into())));
+        (host, routes.rules.into())
+    });
+    table.routers.insert(router, Router { hosts: rules.collect(), falls_through: false });
+    table.routers.extend((!plain.hosts.0.is_empty()).then_some((plain_router, plain)));
+    table
+}
+
+/// The entry of a host pattern, else that of its wildcard, else the one for all hosts.
+fn lookup<'m, K: Borrow<str> + Ord, T>(entries: &'m BTreeMap<K, T>, host: &str) -> Option<&'m T> {
+    entries.get(host).or_else(|| entries.get(wildcard_of(host)?.as_str())).or_else(|| entries.get(""))
+}
+
+fn wildcard_of(host: &str) -> Option<String> {
+    host.split_once('.').map(|(_, parent)| ["*.", parent].concat())
+}
