@@ -142,13 +142,13 @@ impl<'a> Report<'a> {
                 let has_port = |name: &String| {
                     services.get(service).is_some_and(|one| one.ports.iter().any(|port| *port.name == **name))
                 };
-                let problem = if *winners.entry(section).or_insert(policy) != policy {
-                    Some(Problem::new("Conflicted", format!("an older policy targets the Service {}", service.name)))
-                } else {
+                let problem = if *winners.entry(section).or_insert(policy) == policy {
                     let missing = section.as_ref().filter(|name| !has_port(name));
                     missing.map(|name| {
                         Problem::new("TargetNotFound", format!("Service {} has no port {name:?}", service.name))
                     })
+                } else {
+                    Some(Problem::new("Conflicted", format!("an older policy targets the Service {}", service.name)))
                 };
                 let known = ancestors.entry(*policy).or_default().entry(gateway.clone()).or_default();
                 *known = known.take().or(problem);

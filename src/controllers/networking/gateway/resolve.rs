@@ -254,10 +254,10 @@ impl Parent<'_> {
             hosts.retain(|host| listener.route_kinds.get(host).is_none_or(|first| first == kind));
             match (intersecting, hosts.len()) {
                 (0, _) => {
-                    _ = failures.insert((2, "NoMatchingListenerHostname", "no listener has a matching host name"))
+                    _ = failures.insert((2, "NoMatchingListenerHostname", "no listener has a matching host name"));
                 }
                 (_, 0) => {
-                    _ = failures.insert((
+                    _ = failures.insert((;
                         3,
                         "HostnameConflict",
                         "an Ingress or a route of another kind has the host name",

@@ -192,7 +192,7 @@ impl<'a> Translation<'a> {
                 "ResponseHeaderModifier" => all.push(Filter::ResponseHeaders(headers(&spec.response_header_modifier)?)),
                 "RequestMirror" => all.extend(self.mirror(spec.request_mirror.as_ref().ok_or_else(unsupported)?)),
                 "RequestRedirect" => {
-                    all.push(redirect(spec.request_redirect.as_ref().ok_or_else(unsupported)?, matched)?)
+                    all.push(redirect(spec.request_redirect.as_ref().ok_or_else(unsupported)?, matched)?);
                 }
                 "URLRewrite" => all.extend(rewrite(spec.url_rewrite.as_ref().ok_or_else(unsupported)?, matched)?),
                 "CORS" => all.push(cors(spec.cors.as_ref().ok_or_else(unsupported)?)),

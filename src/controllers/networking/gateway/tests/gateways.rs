@@ -197,7 +197,7 @@ fn gateway_gets_a_pool_address_through_its_service() {
     let service = ObjectKey::new(id::SERVICES, "a", &name);
     assert_eq!(rig.cluster.value(&service)["metadata"]["labels"]["team"], "x");
     rig.cluster.edit(&service, |service| {
-        service["status"] = json!({ "loadBalancer": { "ingress": [{ "ip": "192.0.2.64" }] } })
+        service["status"] = json!({ "loadBalancer": { "ingress": [{ "ip": "192.0.2.64" }] } });
     });
     let addresses: Vec<_> = rig.settle().ports.keys().map(|key| key.address.unwrap().to_string()).collect();
     assert_eq!(addresses, ["192.0.2.64"; 2]);

@@ -202,7 +202,7 @@ fn gateway_backend_tls_policy_never_falls_back_to_plain_text() {
     let all =
         [policy("whole", None), policy("port", Some("web")), policy("newer", Some("web")), policy("no", Some("x"))];
     rig.cluster.edit(&gateway, |gateway| {
-        gateway["spec"]["tls"] = json!({ "backend": { "clientCertificateRef": { "name": "tls" } } })
+        gateway["spec"]["tls"] = json!({ "backend": { "clientCertificateRef": { "name": "tls" } } });
     });
     let table = rig.settle();
     let tls = rule(&table, "GET h/").unwrap().backends[0].tls.as_ref().unwrap();
