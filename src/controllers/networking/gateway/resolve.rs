@@ -252,18 +252,12 @@ impl Parent<'_> {
             let user = |host: &String| if *host == listener.pattern { listener.namespace } else { &**namespace };
             hosts.retain(|host| !reserved.has_host(host, listener, user(host)));
             hosts.retain(|host| listener.route_kinds.get(host).is_none_or(|first| first == kind));
-            match (intersecting, hosts.len()) {
-                (0, _) => {
-                    _ = failures.insert((2, "NoMatchingListenerHostname", "no listener has a matching host name"));
-                }
-                (_, 0) => {
-                    _ = failures.insert((;
-                        3,
-                        "HostnameConflict",
-                        "an Ingress or a route of another kind has the host name",
-                    ))
-                }
-                _ => attached.push((Arc::clone(&listener.id), protocol)),
+            if intersecting == 0 {
+                failures.insert((2, "NoMatchingListenerHostname", "no listener has a matching host name"));
+            } else if hosts.is_empty() {
+                failures.insert((3, "HostnameConflict", "an Ingress or a route of another kind has the host name"));
+            } else {
+                attached.push((Arc::clone(&listener.id), protocol));
             }
             for host in hosts {
                 listener.route_kinds.entry(host.clone()).or_insert(*kind);
