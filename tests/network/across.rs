@@ -4,6 +4,8 @@
 #[cfg(test)]
 #[cfg(test)]
 mod paths;
+#[cfg(test)]
+mod proxy;
 
 use std::io::{Read, Write};
 use std::net::{IpAddr, Shutdown, SocketAddr, TcpListener, TcpStream};
