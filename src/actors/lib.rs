@@ -5,6 +5,7 @@
 //! their way to a voter, `liveness` who is declared dead; `network` where services lead; `control` the shell of each controller; `agent` this node as
 //! a place to run pods.
 
+mod acme;
 mod aggregation;
 pub mod autoscaling;
 pub mod cluster;

@@ -79,10 +79,15 @@ impl AutoscalerHost {
     /// The supervised task `autoscaling/NAME`, which runs `run` while this node leads. A worker has no such task: it
     /// restarts to become a replica.
     pub fn child(self: &Arc<Self>, name: &str, run: AutoscalerLoop) -> Option<Child> {
+        self.leader_child(&format!("autoscaling/{name}"), run)
+    }
+
+    /// Like [`Self::child`], with the full name of the task, for a loop that is not an autoscaler.
+    pub fn leader_child(self: &Arc<Self>, name: &str, run: AutoscalerLoop) -> Option<Child> {
         let host = Arc::clone(self);
         let run = Arc::new(run);
         let start = move || Arc::clone(&host).run_terms(Arc::clone(&run));
-        (!self.registry.store().is_worker()).then(|| Task::child(&format!("autoscaling/{name}"), start))
+        (!self.registry.store().is_worker()).then(|| Task::child(name, start))
     }
 
     async fn run_terms(self: Arc<Self>, run: Arc<AutoscalerLoop>) -> Result<(), TaskError> {

@@ -9,6 +9,7 @@ use tokio::time::timeout;
 
 use super::members::Members;
 use super::{admission_status, backups, manifests};
+use crate::acme::inventory::CertificateInventory;
 use shoal_api::handlers::cluster_admin::{self, PodScope};
 use shoal_api::handlers::health::tasks;
 use shoal_kube::resource::id;
@@ -55,6 +56,7 @@ impl Members {
             restoring_namespace: restore.as_ref().and_then(RestoreScope::namespace).map(str::to_owned),
             backups: backups::history(store).status(self.world.clock.now()),
             manifests: manifests::status(store),
+            certificates: CertificateInventory::new(store.clone()).status(&snapshot, self.world.clock.now()),
             api: self.settings.current().api_url_for_others(),
             kubernetes_version: shoal_kube::VERSION.to_owned(),
             nodes: nodes(&snapshot),

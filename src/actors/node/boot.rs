@@ -203,6 +203,7 @@ pub async fn start(settings: &NodeSettings, restarts: &Restarts) -> Result<Node,
         children.extend(share.children(core, &body));
         children.extend(super::folders::children(core, settings));
         children.extend(super::history::children(core, &settings.data, settings.history_max_bytes));
+        children.extend(crate::acme::children(&core.autoscalers, &core.service));
         let store = core.registry.store();
         let ways = PassThrough::new(store.clone(), body.mesh.clone(), body.live.clone(), world, &core.service.stop);
         children.push(ways.clone().child(core.cache.clone()));

@@ -1,15 +1,17 @@
-//! The lines of `shoal status` about scheduled backups and the manifests directories.
+//! The lines of `shoal status` about scheduled backups, the manifests directories and TLS certificates.
 
 use shoal_kube::print::human_duration;
 use shoal_plan::cluster::backups::BackupStatus;
 use shoal_plan::cluster::manifests::ManifestStatus;
 use shoal_plan::cluster::status::StatusReport;
+use shoal_plan::cluster::status::certificates::CertificateStatus;
 
 /// Prints the lines, if the cluster uses these features.
 pub fn print(report: &StatusReport) {
     let backups = report.backups.as_ref().map(backup_lines).unwrap_or_default();
     let manifests = report.manifests.as_ref().map(manifest_lines).unwrap_or_default();
-    for (label, lines) in [("Backups", backups), ("Manifests", manifests)] {
+    let certificates = report.certificates.as_ref().map(CertificateStatus::lines).unwrap_or_default();
+    for (label, lines) in [("Backups", backups), ("Manifests", manifests), ("TLS", certificates)] {
         for (index, line) in lines.iter().enumerate() {
             println!("{:<10}{line}", if index == 0 { label } else { "" });
         }

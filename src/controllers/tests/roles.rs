@@ -24,6 +24,7 @@ fn every_controller_has_a_role_and_every_role_an_actor() {
     actors.extend(crate::controllers(&cluster).iter().map(|controller| controller.name()));
     // The autoscalers run on the leader, outside `controllers`.
     actors.extend(["horizontal-pod-autoscaler", "sleep-controller", crate::vertical::NAME]);
+    actors.push(shoal_plan::net::acme::planner::NAME);
     actors.sort_unstable();
     assert_eq!(names().collect::<Vec<_>>(), actors);
 }
