@@ -162,6 +162,17 @@ groups:
           summary: >-
             {{ $value | humanizePercentage }} of the requests to the Ingress
             {{ $labels.namespace }}/{{ $labels.ingress }} fail with a 5xx status.
+      # As for the event CertificateExpiresSoon: the last sixth of the validity, but at most 14 days.
+      - alert: ShoalIngressCertificateExpiring
+        expr: >
+          min by (namespace, secret) (
+          shoal_ingress_certificate_expiration_timestamp_seconds - time() < clamp_max(
+          (shoal_ingress_certificate_expiration_timestamp_seconds - shoal_ingress_certificate_start_timestamp_seconds) / 6,
+          14 * 86400))
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate in the Secret {{ $labels.namespace }}/{{ $labels.secret }} expires soon or has expired."
       - alert: ShoalFileDescriptorsLow
         expr: process_open_fds / process_max_fds > 0.8 and on (job, instance) kubelet_running_pods
         for: 10m

@@ -38,6 +38,10 @@ tests:
       - {series: 'shoal_tasks_failing{job="node", instance="w"}', values: 0x26 1x3}
       - {series: 'shoal_edge_up{job="node", instance="w"}', values: 1x28 0 0}
       - {series: 'shoal_dns_failed_total{job="node", instance="w"}', values: 0+5x30}
+      - {series: 'shoal_ingress_certificate_start_timestamp_seconds{instance="a", namespace="shop", secret="year"}', values: -30000000x30}
+      - {series: 'shoal_ingress_certificate_expiration_timestamp_seconds{instance="a", namespace="shop", secret="year"}', values: 1213200x30}
+      - {series: 'shoal_ingress_certificate_start_timestamp_seconds{instance="a", namespace="shop", secret="week"}', values: -400000x30}
+      - {series: 'shoal_ingress_certificate_expiration_timestamp_seconds{instance="a", namespace="shop", secret="week"}', values: 118400x30}
       - {series: 'shoal_ingress_responses_total{namespace="shop", ingress="web", code="499"}', values: 0+96x30}
       - {series: 'shoal_ingress_responses_total{namespace="shop", ingress="web", code="503"}', values: 0+4x30}
       - {series: 'process_open_fds{job="node", instance="w"}', values: 79x30}
@@ -112,6 +116,10 @@ tests:
       - {series: 'shoal_edge_up{job="node", instance="a"}', values: 0x30}
       - {series: 'shoal_dns_failed_total{job="node", instance="a"}', values: 0+60x30}
       - {series: 'shoal_dns_failed_total{job="api", instance="a"}', values: 0+60x30}
+      - {series: 'shoal_ingress_certificate_start_timestamp_seconds{instance="a", namespace="shop", secret="web"}', values: -30000000x30}
+      - {series: 'shoal_ingress_certificate_expiration_timestamp_seconds{instance="a", namespace="shop", secret="web"}', values: 1200000x30}
+      - {series: 'shoal_ingress_certificate_start_timestamp_seconds{instance="b", namespace="shop", secret="web"}', values: -30000000x30}
+      - {series: 'shoal_ingress_certificate_expiration_timestamp_seconds{instance="b", namespace="shop", secret="web"}', values: 1200000x30}
       - {series: 'shoal_ingress_responses_total{namespace="shop", ingress="web", code="200"}', values: 0+90x30}
       - {series: 'shoal_ingress_responses_total{namespace="shop", ingress="web", code="503"}', values: 0+10x30}
       - {series: 'process_open_fds{job="node", instance="a"}', values: 81x30}
@@ -141,6 +149,7 @@ tests:
           - {labels: '{alertname="ShoalEdgeDown"}', value: 1}
           - {labels: '{alertname="ShoalDnsUpstreamFailing"}', value: 1}
           - {labels: '{alertname="ShoalIngressErrors"}', value: 1}
+          - {labels: '{alertname="ShoalIngressCertificateExpiring"}', value: 1}
           - {labels: '{alertname="ShoalFileDescriptorsLow"}', value: 1}
           - {labels: '{alertname="VolumeAlmostFull"}', value: 1}
     alert_rule_test:
