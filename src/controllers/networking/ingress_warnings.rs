@@ -91,6 +91,8 @@ fn missing_class(object: &Object, spec: &IngressSpec, snapshot: &Snapshot) -> Op
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use serde_json::{Value, json};
 
     use crate::networking::ingress_class::OwnIngressClass;
@@ -125,6 +127,12 @@ mod tests {
         }
     }
 
+    /// The distinct reasons of the events so far, sorted.
+    fn take_reasons(cluster: &mut TestCluster) -> Vec<String> {
+        let reasons = cluster.events.drain(..).map(|event| event.split(':').next().unwrap().to_owned());
+        Vec::from_iter(reasons.collect::<BTreeSet<_>>())
+    }
+
     fn service(name: &str, port: Value) -> Value {
         json!({ "service": { "name": name, "port": port } })
     }
@@ -146,11 +154,12 @@ mod tests {
     fn dashboard_rules_report_displaced_routes_and_missing_hosts() {
         // The Ingresses have the same age, so the one in `app` counts as older than the dashboard's.
         for (other, host, annotation, expected) in [
-            ("shop", "a.test", "true", Some("HostReserved")),
-            ("app", "a.test", "true", Some("HostInUse")),
-            ("shop", "a.test", "false", Some("BackendUnavailable")),
-            ("shop", "*.test", "true", Some("BackendUnavailable")),
-            ("shop", "b", "true", None),
+            ("shop", "a.test", "true", &["HostReserved"][..]),
+            ("app", "a.test", "true", &["HostInUse"]),
+            // Without the annotation, `default` is an ordinary owner of the host.
+            ("shop", "a.test", "false", &["BackendUnavailable", "HostInUse"]),
+            ("shop", "*.test", "true", &["BackendUnavailable"]),
+            ("shop", "b", "true", &[]),
         ] {
             let mut cluster = TestCluster::new();
             cluster.settle(&[&OwnIngressClass]);
@@ -171,9 +180,7 @@ mod tests {
                 }));
             }
             cluster.settle(&[&ServiceWarnings]);
-            let is_expected = |event: &String| expected.is_some_and(|reason| event.starts_with(reason));
-            assert!(cluster.events.iter().all(is_expected), "{host}: {:?}", cluster.events);
-            assert_eq!(cluster.events.is_empty(), expected.is_none(), "{host}");
+            assert_eq!(take_reasons(&mut cluster), expected, "{host}");
         }
     }
 
@@ -191,9 +198,7 @@ mod tests {
         };
         let reasons = |cluster: &mut TestCluster| {
             cluster.settle(&[&OwnIngressClass, &ServiceWarnings]);
-            let reasons =
-                cluster.events.drain(..).map(|event| event.chars().take_while(char::is_ascii_alphabetic).collect());
-            Vec::from_iter(reasons.collect::<std::collections::BTreeSet<String>>())
+            take_reasons(cluster)
         };
         let owner = claim(&mut cluster, "shop", json!({}));
         claim(&mut cluster, "blog", json!({}));

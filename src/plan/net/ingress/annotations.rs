@@ -46,7 +46,10 @@ impl RouteOptions {
             let why = "the proxy cannot enforce access rules on connections that it does not decrypt";
             reader.revise(reader::invalid("ssl-passthrough", reader::OnError::Deny, why));
         }
-        let findings = reader.finish();
+        let mut findings = reader.finish();
+        if canary.is_some() {
+            findings.iter_mut().for_each(ignore_in_canary);
+        }
         let is_blocked = findings.iter().any(|finding| finding.outcome == FindingOutcome::Refused);
         (Self { is_blocked, access, routing, upstream, canary }, findings)
     }
@@ -54,5 +57,13 @@ impl RouteOptions {
     /// Whether some or all clients are denied.
     pub fn is_restricted(&self) -> bool {
         self.is_blocked || self.access.is_restricted()
+    }
+}
+
+fn ignore_in_canary(finding: &mut IngressFinding) {
+    let name = finding.field.split_once(reader::PREFIX).map(|(_, name)| name);
+    if finding.outcome == FindingOutcome::Obeyed && name.is_some_and(|name| !name.starts_with("canary")) {
+        finding.outcome = FindingOutcome::Ignored;
+        "a canary uses the annotations of its main Ingress".clone_into(&mut finding.message);
     }
 }

@@ -42,6 +42,8 @@ impl AccessOptions {
         let refusals = reader.refusals();
         let client_certificate = client_certificate(reader, &key.namespace);
         let has_invalid_client_certificate = reader.refusals() > refusals;
+        // The valid part of a requirement could admit clients that the whole would deny.
+        let client_certificate = client_certificate.filter(|_| !has_invalid_client_certificate);
         let basic = basic_auth(reader, &key.namespace);
         let external = external_auth(reader);
         let needs_host = match &external {
@@ -164,7 +166,7 @@ fn client_certificate(reader: &mut AnnotationReader<'_>, namespace: &str) -> Opt
         return None;
     }
     let ca = reader.read("auth-tls-secret", OnError::Deny, |value| values::secret(value, namespace));
-    let _is_unverified_accepted =
+    let accepts_unverified =
         reader.peek("auth-tls-verify-client").is_some_and(|mode| mode.eq_ignore_ascii_case("optional_no_ca"));
     let modes = [("on", Some(true)), ("optional", Some(false)), ("optional_no_ca", Some(false)), ("off", None)];
     let mode = reader.read("auth-tls-verify-client", OnError::Deny, |value| values::choice(value, &modes));
@@ -178,6 +180,7 @@ fn client_certificate(reader: &mut AnnotationReader<'_>, namespace: &str) -> Opt
     let error_page = reader.read("auth-tls-error-page", OnError::Ignore, values::location);
     Some(ClientCertificate {
         ca: ca?,
+        accepts_unverified,
         // With a subject, ingress-nginx also denies a client without a certificate.
         is_required: is_required? || subject.is_some(),
         subject,

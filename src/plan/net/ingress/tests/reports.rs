@@ -47,7 +47,7 @@ fn conflicts_between_manifests_are_reported_on_the_later_one() {
         ("", "blog", "", "Refused:spec"),
         ("shoal.dev/share-host=blog", "blog", "", ""),
         ("", "shop", "canary=true", "Obeyed:canary"),
-        ("", "shop", "canary=true & auth-url=http://a", "Refused:canary Obeyed:auth-url"),
+        ("", "shop", "canary=true & auth-url=http://a", "Refused:canary Ignored:auth-url"),
         ("auth-url=http://a", "shop", "ssl-passthrough=true", "Refused:ssl-passthrough"),
         ("auth-tls-secret=a", "shop", "auth-tls-secret=b", "Refused:auth-tls-secret"),
     ] {
