@@ -7,6 +7,7 @@ pub mod chaos;
 pub mod cluster;
 pub mod config;
 pub mod duration;
+pub mod ingress;
 pub mod lifecycle;
 pub mod manifests;
 pub mod membership;
@@ -103,6 +104,8 @@ pub enum Command {
     Members(MembersFlags),
     /// Inspect Service routing and trace packets
     Net(NetFlags),
+    /// Check which Ingress annotations the built-in proxy obeys
+    Ingress(ingress::IngressFlags),
     /// Bypass admission webhooks and policies to repair them
     Admission(AdmissionFlags),
     /// List controllers, or pin one to a voter

@@ -22,7 +22,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
     ("Workloads", &["demo", "dashboard", "apply", "plan", "get", "describe", "logs", "exec", "delete", "recommend"]),
     ("Cluster", &["status", "members", "token", "leave", "config", "control", "backup", "restore", "recover"]),
     ("Access", &["kubeconfig", "user", "authority"]),
-    ("Troubleshooting", &["doctor", "why", "net", "admission", "support-bundle"]),
+    ("Troubleshooting", &["doctor", "why", "net", "ingress", "admission", "support-bundle"]),
     ("Other", &["completion", "version"]),
     ("Development", &["sim", "chaos", "bench", "toolbox"]),
 ];

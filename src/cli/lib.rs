@@ -26,6 +26,7 @@ pub mod failure;
 pub mod get;
 mod help;
 mod image;
+mod ingress;
 mod install;
 mod kubeconfig;
 mod leave;
@@ -138,6 +139,7 @@ fn dispatch(arguments: Arguments, chaos: RunChaos) -> Result<ExitCode, Failure> 
         Command::Control(flags) => actors::run(&flags),
         Command::Members(flags) => members::run(&flags),
         Command::Net(flags) => net::run(&flags),
+        Command::Ingress(flags) => ingress::run(&flags),
         Command::Backup(flags) => backup::run(&flags),
         Command::Restore(flags) => backup::restore(&flags),
         Command::Recover(flags) => recover::run(&flags),
