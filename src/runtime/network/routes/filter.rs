@@ -69,6 +69,7 @@ fn table_name(table: &str) -> String {
 /// Other hosts are refused only this cluster's VXLAN network, so other networks on the same port keep working. Pods are refused
 /// the whole port of a member: with segmentation offload, the rules see only the first of the datagrams that a pod sends at once.
 /// `checked` holds the cluster's network address while `links` is complete.
+/// No chain is named `vxlan`, which is a keyword in later versions of nft than Debian 12's.
 fn frame(options: &RouteOptions) -> String {
     let (bridge, cluster, port) = (&options.bridge, options.ground.cluster, options.ground.port);
     let NftFamily { family, ip, address, .. } = NftFamily::of(cluster.family());
@@ -81,7 +82,7 @@ fn frame(options: &RouteOptions) -> String {
   set ports {{ type inet_service; }}
   set links {{ type ifname; }}
   set checked {{ type {address}; }}
-  chain vxlan {{
+  chain from_peer {{
     iifname \"{bridge}\" drop
     {ip} saddr {cluster} drop
     {ip} saddr @members accept
@@ -89,7 +90,7 @@ fn frame(options: &RouteOptions) -> String {
   }}
   chain input {{
     type filter hook input priority filter - 10; policy accept;
-    udp dport @ports goto vxlan
+    udp dport @ports goto from_peer
   }}
   chain to_member {{
     iifname \"{bridge}\" drop
