@@ -75,6 +75,8 @@ pub struct ClientCertificate {
     pub ca: ObjectKey,
     /// Whether a request without a verified certificate gets 400.
     pub is_required: bool,
+    /// If false, an invalid certificate gets 400 even if none is required.
+    pub accepts_unverified: bool,
     /// If the subject does not match, the request gets 403.
     pub subject: Option<Pattern>,
     /// Whether the backend gets the certificate in `ssl-client-cert`.

@@ -32,6 +32,7 @@ impl MaterialReader {
     ) -> (MaterialSources, Vec<Command>) {
         self.0.retain(|key, _| wanted.contains(key));
         let mut events = Vec::new();
+        let is_bundle = |key: &ObjectKey| wanted.contains(&(key.clone(), MaterialKind::CaBundle));
         for entry @ (key, kind) in &wanted {
             let object = snapshot.get(key);
             let revision = object.map_or(Revision(0), |object| object.revision);
@@ -40,6 +41,7 @@ impl MaterialReader {
             }
             let data = materials::select(*kind, object.and_then(|object| data_of(object)).unwrap_or_default());
             let problem = match object {
+                Some(_) if data.is_empty() && *kind == MaterialKind::Certificate && is_bundle(key) => None,
                 Some(_) => materials::problem(*kind, &data),
                 None => Some("the Secret does not exist".to_owned()),
             };
@@ -49,7 +51,8 @@ impl MaterialReader {
             }
             self.0.insert(entry.clone(), (revision, data));
         }
-        (self.0.iter().map(|(key, (_, data))| (key.clone(), data.clone())).collect(), events)
+        let existing = self.0.iter().filter(|(_, (revision, _))| *revision != Revision(0));
+        (existing.map(|(key, (_, data))| (key.clone(), data.clone())).collect(), events)
     }
 }
 

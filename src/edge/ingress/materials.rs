@@ -101,6 +101,8 @@ impl Materials {
                 Trust::Bundles(objects) => Some(self.bundle(objects)?),
             };
             let own = match &tls.client_certificate {
+                // As in ingress-nginx, the Secret may hold only the CA.
+                Some(secret) if self.sources.get(&(secret.clone(), MaterialKind::Certificate))?.is_empty() => None,
                 Some(secret) => Some(Arc::clone(self.certificate(secret)?)),
                 None => None,
             };

@@ -28,7 +28,7 @@ pub(super) fn check_certificate(required: &ClientCertificate, exchange: &mut Exc
     });
     let peer = session.and_then(|session| session.peer.as_ref());
     let verified = peer.filter(|peer| peer.error.is_none());
-    if required.is_required && verified.is_none() {
+    if verified.is_none() && (required.is_required || peer.is_some() && !required.accepts_unverified) {
         let page = required.error_page.as_ref().map(|page| response::redirect(302, exchange.expand(page)));
         return Some(page.unwrap_or_else(|| refusal(StatusCode::BAD_REQUEST)));
     }

@@ -96,10 +96,18 @@ async fn client_certificates_are_verified_and_cannot_be_avoided() {
     let (ca, foreign) = (Authority::new("ca"), Authority::new("foreign"));
     let bundle = ObjectKey::new(shoal_kube::resource::id::SECRETS, "shop", "ca");
     let subject = Some(Pattern::new("^CN=admin$", PatternKind::Anywhere).unwrap());
-    let required =
-        ClientCertificate { ca: bundle.clone(), is_required: true, subject, is_forwarded: false, error_page: None };
+    let required = ClientCertificate {
+        ca: bundle.clone(),
+        is_required: true,
+        accepts_unverified: false,
+        subject,
+        is_forwarded: false,
+        error_page: None,
+    };
+    let optional = ClientCertificate { is_required: false, subject: None, ..required.clone() };
     let mut config = with_rules(vec![
         rule("/open", vec![], echo().await),
+        rule("/optional", vec![Filter::ClientCertificate(optional.into())], echo().await),
         rule("", vec![Filter::ClientCertificate(required.into())], echo().await),
     ]);
     add_secret(&mut config, "ca", MaterialKind::CaBundle, &[("ca.crt", &ca.pem)]);
@@ -119,6 +127,8 @@ async fn client_certificates_are_verified_and_cannot_be_avoided() {
         ("a.test", "a.test", "/", Some(&tricky), "403 - -"),
         ("a.test", "a.test", "/", Some(&stranger), "400 - -"),
         ("a.test", "a.test", "/", None, "400 - -"),
+        ("a.test", "a.test", "/optional", None, "200 NONE -"),
+        ("a.test", "a.test", "/optional", Some(&stranger), "400 - -"),
         ("b.test", "strict.test", "/open", None, "421 - -"),
         ("strict.test", "strict.test", "/open", Some(&stranger), "closed"),
         ("strict.test", "strict.test", "/open", None, "closed"),
@@ -222,8 +232,9 @@ fn certificates_of_openssl_are_served_or_name_the_reason() {
         ("ed448 -nodes", Some("Ed448 keys are not supported")),
     ] {
         // Without extensions, OpenSSL 3.0 issues X.509 version 1.
-        let script =
-            format!("openssl req -newkey {key} -keyout key -subj /CN=a.test | openssl x509 -req -key key -out crt");
+        let script = format!(
+            "openssl req -newkey {key} -keyout key -subj /CN=a.test -out csr && openssl x509 -req -in csr -key key -out crt"
+        );
         let output = Command::new("sh").args(["-c", &script]).current_dir(&directory).output().unwrap();
         assert!(output.status.success(), "{output:?}");
         let [chain, private_key] = ["crt", "key"].map(|name| std::fs::read(directory.path().join(name)).unwrap());
