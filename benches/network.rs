@@ -1,6 +1,6 @@
-//! Services and names beside what others use: rules of iptables as kube-proxy writes them, dnsmasq, CoreDNS, nginx, HAProxy.
+//! Services and names beside what others use: rules of iptables as kube-proxy writes them, dnsmasq, CoreDNS.
 //!
-//! `cargo bench --bench network`, as root: all of it in a network namespace of its own. `BENCH_PARTS=services,dns,ingress,cluster` chooses.
+//! `cargo bench --bench network`, as root: all of it in a network namespace of its own. `BENCH_PARTS=services,dns,cluster` chooses.
 
 #[path = "network/cluster.rs"]
 mod cluster;
@@ -9,8 +9,6 @@ mod dns;
 #[path = "../tests/edge_process.rs"]
 #[allow(dead_code, reason = "the tests use the rest")]
 mod edge_process;
-#[path = "network/ingress.rs"]
-mod ingress;
 #[path = "network/iptables.rs"]
 mod iptables;
 #[path = "../tests/margin.rs"]
@@ -48,7 +46,7 @@ fn main() {
     for command in ["link set lo up", "address add 10.9.0.1/32 dev lo", "route add 10.96.0.0/12 dev lo"] {
         run("ip", &command.split(' ').collect::<Vec<_>>());
     }
-    let parts = std::env::var("BENCH_PARTS").unwrap_or_else(|_| "services,dns,ingress,cluster".into());
+    let parts = std::env::var("BENCH_PARTS").unwrap_or_else(|_| "services,dns,cluster".into());
     let load = std::fs::read_to_string("/proc/loadavg").unwrap_or_default();
     println!("load of the machine before: {load}");
     if parts.contains("services") {
@@ -56,9 +54,6 @@ fn main() {
     }
     if parts.contains("dns") {
         dns::run();
-    }
-    if parts.contains("ingress") {
-        ingress::run();
     }
     if parts.contains("cluster") {
         cluster::run();
