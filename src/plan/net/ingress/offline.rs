@@ -10,9 +10,11 @@ use super::class::{CLASS, CLASS_ANNOTATION, NGINX_CLASS};
 use super::finding::IngressFinding;
 use super::review::IngressReviewer;
 use crate::{Snapshot, write};
+use shoal_kube::catalog::Catalog;
 use shoal_kube::json::{at, text};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
+use shoal_kube::validate;
 use shoal_model::{ObjectKey, Revision, Timestamp};
 
 /// The creation time of the first manifest that has none, in Unix seconds: the year 2100, after all stored objects.
@@ -40,10 +42,10 @@ pub fn check_manifests(manifests: &[Value], namespace: &str) -> Vec<IngressRepor
     let report = |(manifest, object): (&Value, &Arc<Object>)| {
         let legacy = || at(manifest, "/metadata/annotations").get(CLASS_ANNOTATION)?.as_str();
         let class = at(manifest, "/spec/ingressClassName").as_str().or_else(legacy).unwrap_or_default();
-        let mut findings = match problem(manifest, object) {
-            Some(finding) => vec![finding],
-            None => reviewer.review(object).unwrap_or_default(),
-        };
+        let mut findings = problems(manifest, object);
+        if findings.is_empty() {
+            findings = reviewer.review(object).unwrap_or_default();
+        }
         if !["", CLASS, NGINX_CLASS].contains(&class) {
             let message = format!("the class is not served unless it has Shoal's controller; checked as class {CLASS}");
             findings.push(IngressFinding::ignored("spec.ingressClassName".to_owned(), None, message));
@@ -67,12 +69,18 @@ fn store(manifest: &Value, namespace: &str, position: u32) -> Object {
 }
 
 /// Why the API would not accept the manifest as an Ingress.
-fn problem(manifest: &Value, object: &Object) -> Option<IngressFinding> {
-    let refused =
-        |field: &str, message: String| Some(IngressFinding::refused(field.to_owned(), INVALID_REASON, message));
+fn problems(manifest: &Value, object: &Object) -> Vec<IngressFinding> {
+    let refused = |field: &str, message: &str| IngressFinding::refused(field.to_owned(), INVALID_REASON, message);
     if text(manifest, "/apiVersion") != "networking.k8s.io/v1" {
-        return refused("apiVersion", "must be networking.k8s.io/v1".to_owned());
+        return vec![refused("apiVersion", "must be networking.k8s.io/v1")];
     }
-    let fault = object.fault().or_else(|| object.typed::<Ingress>().err())?;
-    refused("manifest", format!("cannot be decoded: {}", fault.reason))
+    if let Some(fault) = object.fault().or_else(|| object.typed::<Ingress>().err()) {
+        // The position refers to the JSON form, which the user has not seen.
+        let reason = fault.reason.rsplit_once(" at line ").map_or(&*fault.reason, |(reason, _)| reason);
+        return vec![refused("manifest", &format!("cannot be decoded: {reason}"))];
+    }
+    let Some(resource) = Catalog::built_in().of_key(&object.key) else { return Vec::new() };
+    // The metadata of an export or a template is not what the API would get.
+    let causes = validate::create(resource, manifest).into_iter().filter(|cause| cause.field.starts_with("spec"));
+    causes.map(|cause| refused(&cause.field, &cause.message)).collect()
 }

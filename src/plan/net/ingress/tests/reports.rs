@@ -65,6 +65,7 @@ fn invalid_manifests_and_other_classes_are_reported() {
         ("/metadata/annotations", json!({ "nginx.ingress.kubernetes.io/ssl-redirect": false }), "Refused:manifest"),
         ("/metadata", json!(7), "Refused:manifest"),
         ("/spec/rules", json!("all"), "Refused:manifest"),
+        ("/spec/rules/0/host", json!("192.0.2.1"), "Refused:spec.rules[0].host"),
         ("/spec/ingressClassName", json!("traefik"), "Ignored:spec.ingressClassName"),
         ("/spec/rules/0/http/paths/0/backend", json!({ "resource": { "kind": "B", "name": "b" } }), "Refused:spec"),
     ] {
