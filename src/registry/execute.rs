@@ -57,7 +57,12 @@ impl Registry {
             let is_event = writes_event(&command);
             let made = match command {
                 Command::Create { resource, namespace, body } => {
-                    let created = self.create(caller, row(resource)?, &namespace, body, &options).await;
+                    // The current catalog also has the custom resources.
+                    let row = match catalog.by_id(resource) {
+                        Some(known) => &**known,
+                        None => row(resource)?,
+                    };
+                    let created = self.create(caller, row, &namespace, body, &options).await;
                     unless(Reason::AlreadyExists, created.map(|written| written.revision))
                 }
                 Command::Update { key, subresource, revision, mut body } => {
