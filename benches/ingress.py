@@ -111,17 +111,17 @@ def rate(pid: int, url: str) -> float:
 
 
 def compare_rates(directory: Path, edge: int, traefik: str) -> None:
-    flags = ["--entrypoints.a.address=:5080", "--entrypoints.b.address=:5443", "--providers.file.filename=traefik.yaml"]
+    flags = ["--entrypoints.a.address=:5080", "--entrypoints.b.address=:5443", "--providers.file.filename=routes.yaml"]
     with (
         nginx(directory, 0, "nginx", NGINX_PROXY) as nginx_pid,
         peer(directory, 0, ("haproxy", HAPROXY), "haproxy", "-f", "haproxy") as haproxy_pid,
-        peer(directory, 0, ("traefik.yaml", TRAEFIK), traefik, "--global.checknewversion=false", *flags) as traefik_pid,
+        peer(directory, 0, ("routes.yaml", TRAEFIK), traefik, "--global.checknewversion=false", *flags) as traefik_pid,
     ):
         pids = {"nginx": nginx_pid, "HAProxy": haproxy_pid, "Traefik": traefik_pid, "Shoal": edge}
         for scheme, offset in [("http", 0), ("https", 363)]:
             urls = {name: f"{scheme}://127.0.0.1:{port + offset}/" for name, port in PORTS.items()}
             for url in urls.values():
-                subprocess.run(["curl", "-skfo/dev/null", "--noproxy", "*", "--retry", "7", "--retry-all-errors", url], check=True)
+                subprocess.run(["curl", "-skfo/dev/null", "--noproxy", "*", "--retry", "5", "--retry-all-errors", url], check=True)
             rounds = [{name: rate(pids[name], url) for name, url in urls.items()} for _ in range(ROUNDS)]
             for name in PORTS:
                 ratios = sorted(one["Shoal"] / one[name] for one in rounds)

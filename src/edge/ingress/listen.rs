@@ -113,7 +113,8 @@ impl IngressProxy {
         closing: CancellationToken,
     ) -> Option<()> {
         let mut server = Builder::new(TokioExecutor::new());
-        server.http1().timer(TokioTimer::new()).header_read_timeout(PATIENCE).max_buf_size(MAX_HEAD);
+        // Copying into one buffer costs less than a vectored write, which passes through the kernel's file layer.
+        server.http1().timer(TokioTimer::new()).header_read_timeout(PATIENCE).max_buf_size(MAX_HEAD).writev(false);
         let mut http2 = server.http2();
         http2.timer(TokioTimer::new()).max_concurrent_streams(MAX_STREAMS);
         http2.max_header_list_size(u32::try_from(MAX_HEAD).unwrap_or(u32::MAX)).keep_alive_interval(Some(PATIENCE));

@@ -26,6 +26,8 @@ use super::dial::{self, TlsClient};
 
 /// Idle HTTP/1.1 connections to one endpoint.
 const MAX_IDLE: usize = 256;
+/// Each buffer of an HTTP/1.1 connection, and so the largest response head. An idle connection retains its buffers.
+const MAX_BUFFER_BYTES: usize = 128 << 10;
 /// How often [`Pool::sweep`] should be called.
 pub(super) const SWEEP_EVERY: Duration = Duration::from_secs(5);
 /// An idle connection is closed after this many sweeps.
@@ -217,7 +219,8 @@ impl Connector<'_> {
 
     async fn open_http1(&self) -> Result<Http1Connection, SendError> {
         let stream = TokioIo::new(self.open(b"http/1.1").await?);
-        let (sender, driver) = http1::handshake(stream).await.map_err(SendError::Exchange)?;
+        let handshake = http1::Builder::new().max_buf_size(MAX_BUFFER_BYTES).writev(false).handshake(stream);
+        let (sender, driver) = handshake.await.map_err(SendError::Exchange)?;
         Ok(Http1Connection { sender, driver: Some(Box::pin(driver.with_upgrades())), idle_sweeps: 0 })
     }
 }
