@@ -8,6 +8,8 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 
 use super::sources::all_tls_uses;
+use shoal_controllers::networking::gateway::GATEWAYS;
+use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, Revision, Timestamp};
 use shoal_plan::Snapshot;
 use shoal_plan::cluster::status::certificates::CertificateStatus;
@@ -16,6 +18,10 @@ use shoal_plan::net::acme::stored::{CertificateState, ManagedCertificate, Validi
 use shoal_plan::net::acme::wanted::SecretUsers;
 use shoal_store::Store;
 use shoal_view::Stored as _;
+use shoal_world::pool;
+
+/// A chain and its key.
+const TYPICAL_SECRET_BYTES: usize = 4 << 10;
 
 /// Parses each version of a Secret once.
 pub struct CertificateInventory {
@@ -59,8 +65,7 @@ impl CertificateInventory {
         served
     }
 
-    /// The part of `shoal status` about certificates.
-    pub fn status(&self, snapshot: &Snapshot, now: Timestamp) -> Option<CertificateStatus> {
+    fn status(&self, snapshot: &Snapshot, now: Timestamp) -> Option<CertificateStatus> {
         let is_ordering = snapshot.live_values().is_some_and(|values| values.acme.email.is_some());
         let last_error = |secret: &ObjectKey| {
             let record = is_ordering.then(|| self.store.get(&CertificateState::key(secret)))??;
@@ -84,6 +89,13 @@ impl CertificateInventory {
             Some(ParsedSecret { revision: record.modified, validity, is_managed })
         })
     }
+}
+
+/// The part of `shoal status` about certificates.
+pub async fn status(store: &Store, snapshot: &Snapshot, now: Timestamp) -> Option<CertificateStatus> {
+    let users = snapshot.list(id::INGRESSES, None).chain(snapshot.list(GATEWAYS, None)).count();
+    pool::run(users * TYPICAL_SECRET_BYTES, async { CertificateInventory::new(store.clone()).status(snapshot, now) })
+        .await
 }
 
 /// The validity of a certificate in DER.

@@ -9,7 +9,6 @@ use tokio::time::timeout;
 
 use super::members::Members;
 use super::{admission_status, backups, manifests};
-use crate::acme::inventory::CertificateInventory;
 use shoal_api::handlers::cluster_admin::{self, PodScope};
 use shoal_api::handlers::health::tasks;
 use shoal_kube::resource::id;
@@ -47,6 +46,7 @@ impl Members {
             replica.standing = RaftRole::Leader;
         }
         let snapshot = self.cache.snapshot();
+        let certificates = crate::acme::inventory::status(store, &snapshot, self.world.clock.now()).await;
         let restore = RestoreScope::in_progress(&snapshot);
         let events = store.side_stats().into_iter().find(|side| side.resource == id::EVENTS);
         let report = StatusReport {
@@ -56,7 +56,7 @@ impl Members {
             restoring_namespace: restore.as_ref().and_then(RestoreScope::namespace).map(str::to_owned),
             backups: backups::history(store).status(self.world.clock.now()),
             manifests: manifests::status(store),
-            certificates: CertificateInventory::new(store.clone()).status(&snapshot, self.world.clock.now()),
+            certificates,
             api: self.settings.current().api_url_for_others(),
             kubernetes_version: shoal_kube::VERSION.to_owned(),
             nodes: nodes(&snapshot),
