@@ -59,12 +59,7 @@ impl Controller for OwnIngressClass {
                 write::annotations_at(key.clone(), Some(class.revision), Value::Object(lists.collect::<Map<_, _>>()))
             }
             None if &*key.name == NGINX_CLASS => create(NGINX_CLASS, NGINX_CONTROLLER, json!({})),
-            // The lists follow in a second write: only then are the Ingresses of the class known.
-            None => {
-                let mut classes = snapshot.list(id::INGRESS_CLASSES, None);
-                let has_default = classes.any(|class| select::annotation(class, DEFAULT_CLASS) == Some("true"));
-                create(CLASS, CONTROLLER, if has_default { json!({}) } else { json!({ DEFAULT_CLASS: "true" }) })
-            }
+            None => create(CLASS, CONTROLLER, initial_annotations(snapshot)),
         };
         Ok(Plan::of(vec![command]))
     }
@@ -90,6 +85,16 @@ fn missing_lists<'a>(
     let nginx = snapshot.ingress_settings().serves_nginx_class.then_some((SHARED_NGINX_HOSTS, ClassDefaults::Nginx));
     let lists = [(SHARED_HOSTS, ClassDefaults::Shoal)].into_iter().chain(nginx);
     lists.filter(|(name, _)| select::annotation(class, name).is_none())
+}
+
+fn initial_annotations(snapshot: &Snapshot) -> Value {
+    let mut classes = snapshot.list(id::INGRESS_CLASSES, None);
+    let has_default = classes.any(|class| select::annotation(class, DEFAULT_CLASS) == Some("true"));
+    // If there are Ingresses, the list follows in a second write: they are served only once the class exists.
+    let has_ingresses = snapshot.list(id::INGRESSES, None).next().is_some();
+    let annotations =
+        [(!has_default).then_some((DEFAULT_CLASS, "true")), (!has_ingresses).then_some((SHARED_HOSTS, ""))];
+    annotations.into_iter().flatten().collect()
 }
 
 fn create(name: &str, controller: &str, annotations: Value) -> Command {
