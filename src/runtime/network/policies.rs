@@ -1,9 +1,10 @@
 //! Network policies in nftables: a lookup by the pod's address leads to what is let through; whatever else comes or goes is dropped.
 //! Pods that no policy is about cost that one lookup. What the node itself sends to its pods passes, its probes among it.
 //!
-//! The exception is the built-in proxy, whose sockets have a mark. On its own node, the output hook evaluates its packets.
-//! Towards other nodes they get the TTL 255, which a forwarded packet cannot have (RFC 5082) and which the node removes
-//! from its other traffic. The source address does not change, so `ipBlock` peers, backends and older nodes see no difference.
+//! The exception is the built-in proxy, whose sockets have a mark. On its own node, the output
+//! hook evaluates its packets. Towards other nodes they get the TTL 255, which a forwarded packet
+//! cannot have (RFC 5082) and which the node removes from its other traffic. The source address does
+//! not change, so `ipBlock` peers, backends and older nodes see no difference.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;

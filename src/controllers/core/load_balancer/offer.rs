@@ -69,7 +69,7 @@ impl Offer {
 impl Assignment {
     fn is_recorded(&self, service: &Service) -> bool {
         let lost: BTreeSet<_> = match ProxyRelation::of(service) {
-            ProxyRelation::Precedes { except } => except.into_iter().collect(),
+            ProxyRelation::Precedes { except, .. } => except.into_iter().collect(),
             _ => BTreeSet::new(),
         };
         addresses(service) == self.addresses

@@ -1,9 +1,9 @@
 //! Divides the ports at the nodes' addresses between a load balancer and the built-in proxy.
 //!
 //! The older of the Service and the proxy's oldest Ingress or Gateway gets a port; the proxy wins a
-//! tie. Once the proxy has a port, it keeps it for as long as it uses it, so deleting the oldest
-//! Ingress does not take the other sites down. Releases before 0.2.0 always let the proxy win, and
-//! an upgrade does not change that outcome.
+//! tie. Once the proxy has a port, it keeps it for as long as it uses it, so neither deleting the
+//! oldest Ingress nor adding the port to an old Service takes the sites down. Releases before 0.2.0
+//! always let the proxy win, and an upgrade does not change that outcome.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -16,7 +16,7 @@ use shoal_kube::json::{at, list, text};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, ResourceId};
-use shoal_plan::net::services::balancer::{self, TransportPort, reason};
+use shoal_plan::net::services::balancer::{self, PortDivision, TransportPort, reason};
 use shoal_plan::net::{Protocol, ingress};
 use shoal_plan::{Command, Snapshot, write};
 
@@ -60,8 +60,8 @@ pub fn divide(
     }
     if !lost.is_empty() {
         assignment.reason = reason::PORTS_LOST;
-        assignment.message = balancer::format_ports(&lost);
     }
+    assignment.message = PortDivision { service: &ports - &lost, proxy: lost.clone() }.message();
     let (to_proxy, to_service) = contested.into_iter().partition(|port| lost.contains(port));
     let mut events = warn_claimants(object, &to_service, &claims);
     events.extend(warn_service(object, &to_proxy, &claims));
@@ -76,16 +76,16 @@ fn lost_ports(
     snapshot: &Snapshot,
 ) -> BTreeSet<TransportPort> {
     let listening: BTreeSet<_> = snapshot.list(id::NODES, None).flat_map(|node| balancer::proxy_ports(node)).collect();
-    let condition = balancer::condition(service);
-    let recorded = condition.filter(|(reason, _)| *reason == reason::PORTS_LOST);
-    let recorded = recorded.map(|(_, ports)| balancer::parse_ports(ports)).unwrap_or_default();
-    let is_lost = |port: &TransportPort| match claims.iter().find(|claim| claim.ports.contains(port)) {
-        Some(oldest) => {
-            let is_older = offer::created(oldest.object) <= offer::created(object);
-            is_older || recorded.contains(port) || offer::predates_upgrade(service)
-        }
-        // A ListenerSet has opened the port, or the proxy is about to close it. The first one there keeps it.
-        None => listening.contains(port) && (recorded.contains(port) || condition.is_none()),
+    let recorded = PortDivision::of(service).unwrap_or_default();
+    let is_lost = |port: &TransportPort| {
+        let is_taken = listening.contains(port) && !recorded.service.contains(port);
+        let oldest = claims.iter().find(|claim| claim.ports.contains(port));
+        // A claim also counts while the proxy starts or restarts.
+        is_taken
+            || oldest.is_some_and(|oldest| {
+                let is_older = offer::created(oldest.object) <= offer::created(object);
+                is_older || recorded.proxy.contains(port) || offer::predates_upgrade(service)
+            })
     };
     offer::ports(service).into_iter().filter(is_lost).collect()
 }

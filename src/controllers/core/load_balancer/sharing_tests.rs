@@ -315,3 +315,17 @@ fn gateway_listener_claims_its_port_by_age() {
         lab.assert_event("PortInUse", event);
     }
 }
+
+#[test]
+fn edited_older_service_takes_no_port_from_the_proxy() {
+    let (mut lab, none) = (Lab::new(&[]), json!({}));
+    let web = lab.add(service("web", &none, &[22], &none));
+    lab.put(ingress("site"));
+    lab.add(node("a", "192.0.2.1", &listening()));
+    lab.edit(&web, |service| service["spec"]["ports"] = json!([{ "port": 22 }, { "port": 80 }]));
+    assert_eq!(lab.frontends("192.0.2.1"), [(22, ProxyRole::Yields)]);
+    lab.assert_event("PortInUse", "used by the built-in proxy");
+    // The controller of 0.1.0 rewrites the addresses without their ports, and leaves the condition.
+    lab.cluster.edit(&web, |service| service["status"]["loadBalancer"]["ingress"] = json!([{ "ip": "192.0.2.1" }]));
+    assert_eq!(lab.frontends("192.0.2.1"), [(22, ProxyRole::Yields), (80, ProxyRole::None)]);
+}

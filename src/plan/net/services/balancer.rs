@@ -37,14 +37,38 @@ pub mod reason {
     pub const KEPT: &str = "AddressKept";
     /// The addresses are the proxy's. The message is the list of nodes that may hold them.
     pub const PROXY: &str = "HeldByProxyNodes";
-    /// The addresses are those of the nodes.
+    /// The addresses are those of the nodes. The message is a [`PortDivision`](super::PortDivision).
     pub const NODES: &str = "NodeAddresses";
-    /// The addresses are those of the nodes. The message is the list of ports that the proxy has.
+    /// Like [`NODES`], and the proxy has some of the ports.
     pub const PORTS_LOST: &str = "PortsUsedByProxy";
 }
 
 /// A transport protocol and a port number.
 pub type TransportPort = (Protocol, u16);
+
+/// The ports of a Service at the nodes' addresses, by their owner. As text: `service=tcp/22 proxy=tcp/80`.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct PortDivision {
+    /// The ports that the Service has, even if the proxy listens on them.
+    pub service: BTreeSet<TransportPort>,
+    /// The ports that the proxy has on its nodes.
+    pub proxy: BTreeSet<TransportPort>,
+}
+
+impl PortDivision {
+    /// The division that a Service's condition records; `None` unless it has the nodes' addresses.
+    pub fn of(service: &Service) -> Option<Self> {
+        let (_, message) =
+            condition(service).filter(|(found, _)| [reason::NODES, reason::PORTS_LOST].contains(found))?;
+        let (service, proxy) = message.strip_prefix("service=")?.split_once(" proxy=")?;
+        Some(Self { service: parse_ports(service), proxy: parse_ports(proxy) })
+    }
+
+    /// The message of the condition.
+    pub fn message(&self) -> String {
+        format!("service={} proxy={}", format_ports(&self.service), format_ports(&self.proxy))
+    }
+}
 
 /// How the load balancer addresses of a Service relate to the built-in proxy.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -57,9 +81,11 @@ pub enum ProxyRelation {
         /// The nodes that may hold the addresses; empty until the controller has chosen.
         nodes: Vec<Box<str>>,
     },
-    /// They are node addresses, at which the Service takes precedence over the proxy.
+    /// They are node addresses, at which the Service can take precedence over the proxy.
     Precedes {
-        /// The ports that the proxy has instead.
+        /// The ports at which it does.
+        ports: BTreeSet<TransportPort>,
+        /// The addresses and ports that the proxy has instead.
         except: Vec<(IpAddr, TransportPort)>,
     },
 }
@@ -72,9 +98,7 @@ impl ProxyRelation {
             let nodes = message.split_terminator(',').filter(|_| reason == reason::PROXY);
             return Self::Served { nodes: nodes.map(Into::into).collect() };
         }
-        if reason != reason::NODES && reason != reason::PORTS_LOST {
-            return Self::None;
-        }
+        let Some(division) = PortDivision::of(service) else { return Self::None };
         let balancer = service.status.as_ref().and_then(|status| status.load_balancer.as_ref());
         let points = balancer.and_then(|balancer| balancer.ingress.as_deref()).unwrap_or_default();
         let except = points.iter().flat_map(|point| {
@@ -84,12 +108,12 @@ impl ProxyRelation {
                 Some((address, (Protocol::parse(&port.protocol)?, u16::try_from(port.port).ok()?)))
             })
         });
-        Self::Precedes { except: except.collect() }
+        Self::Precedes { ports: division.service, except: except.collect() }
     }
 
     /// Whether the Service lost this port at this address to the proxy.
     pub fn has_lost(&self, address: IpAddr, port: TransportPort) -> bool {
-        matches!(self, Self::Precedes { except } if except.contains(&(address, port)))
+        matches!(self, Self::Precedes { except, .. } if except.contains(&(address, port)))
     }
 }
 
@@ -123,7 +147,7 @@ pub fn ingress_ports(plain: u16, encrypted: u16) -> [TransportPort; 3] {
 }
 
 /// Parses a list such as `tcp/80,udp/443`, and skips malformed entries.
-pub fn parse_ports(list: &str) -> BTreeSet<TransportPort> {
+fn parse_ports(list: &str) -> BTreeSet<TransportPort> {
     let parse = |entry: &str| {
         let (protocol, number) = entry.split_once('/')?;
         Some((Protocol::parse(&protocol.to_ascii_uppercase())?, number.parse().ok()?))
@@ -132,7 +156,7 @@ pub fn parse_ports(list: &str) -> BTreeSet<TransportPort> {
 }
 
 /// The inverse of [`parse_ports`].
-pub fn format_ports<'a>(ports: impl IntoIterator<Item = &'a TransportPort>) -> String {
-    let entries: Vec<_> = ports.into_iter().map(|(protocol, number)| format!("{}/{number}", protocol.name())).collect();
+fn format_ports(ports: &BTreeSet<TransportPort>) -> String {
+    let entries: Vec<_> = ports.iter().map(|(protocol, number)| format!("{}/{number}", protocol.name())).collect();
     entries.join(",")
 }

@@ -220,7 +220,7 @@ fn fronts(
         let mut add = |clients, address: IpAddr, port_number, local: bool, sources: &[Cidr]| {
             let front = Frontend { clients, address, protocol: port.protocol, port: port_number };
             let backends = lead(&choice, address, local, facts.sticky, sources, most);
-            let backends = match proxy_role(facts, address) {
+            let backends = match proxy_role(facts, &front) {
                 proxy @ ProxyRole::Serves => Backends { proxy, sources: backends.sources, ..Backends::default() },
                 proxy => Backends { proxy, hold: hold.clone(), ..backends },
             };
@@ -246,10 +246,11 @@ fn fronts(
     fronts
 }
 
-fn proxy_role(facts: &ServiceFacts, address: IpAddr) -> ProxyRole {
-    match facts.proxy {
-        ProxyRelation::Served { .. } if facts.balancer.contains(&address) => ProxyRole::Serves,
-        ProxyRelation::Precedes { .. } if facts.balancer.contains(&address) => ProxyRole::Yields,
+fn proxy_role(facts: &ServiceFacts, front: &Frontend) -> ProxyRole {
+    match &facts.proxy {
+        _ if !facts.balancer.contains(&front.address) => ProxyRole::None,
+        ProxyRelation::Served { .. } => ProxyRole::Serves,
+        ProxyRelation::Precedes { ports, .. } if ports.contains(&(front.protocol, front.port)) => ProxyRole::Yields,
         _ => ProxyRole::None,
     }
 }
