@@ -1,5 +1,5 @@
-//! The kernel rules for the built-in proxy: its identity in NetworkPolicies, and the addresses that it serves or yields.
-//! Sockets with the proxy's mark stand for the proxy.
+//! The kernel rules for the built-in proxy: its identity in NetworkPolicies, and the addresses that
+//! it serves or yields. Sockets with the proxy's mark stand for the proxy.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read as _, Write as _};
@@ -44,23 +44,31 @@ fn request(from: &Path, mark: u32, target: SocketAddr, is_expected: bool) -> Opt
 }
 
 /// Two nodes on one link. The first has a second address, which the kernel prefers and the cluster does not know.
-fn two_nodes(segment: &Segment, is_ipv6: bool, routing: Routing) -> [Node; 2] {
+fn two_nodes(segment: &Segment, is_ipv6: bool, routing: Option<Routing>) -> [Node; 2] {
     let own = |nth: u8| if is_ipv6 { format!("2001:db8::{nth}") } else { format!("192.0.2.{nth}") };
     let nodes = [1, 2].map(|nth| {
         let pods = if is_ipv6 { format!("fd00:213:0:{nth}::/64") } else { format!("10.213.{nth}.0/24") };
         let cluster = if is_ipv6 { "fd00:213::/48" } else { "10.213.0.0/16" };
-        let mut node = Node::with_ranges("x", nth, [&pods, cluster], |machine| {
+        let mut node = Node::with_ranges("pxi", nth, [&pods, cluster], |machine| {
             machine.set("../ipv6/conf/default/accept_dad", "0");
-            let is_direct = routing == Routing::Direct;
+            let is_direct = routing != Some(Routing::Tunnel);
             segment.connect(machine, &format!("192.0.2.{}/24", if nth == 1 && is_direct { 11 } else { nth }));
             machine.ip(&format!("address replace 192.0.2.{nth}/24 dev eth0"));
             machine.ip(&format!("address add 2001:db8::{nth}/64 dev eth0 nodad"));
         });
         node.options.node_addresses = vec![own(nth).parse().unwrap()];
-        node.options.traffic.routing = Some(routing);
+        node.options.traffic.routing = routing.or(Some(Routing::Direct));
         node.start();
+        node.options.traffic.routing = routing;
         node
     });
+    if routing.is_none() {
+        // The cloud's network has five routers.
+        let chain = "add table inet cloud; add chain inet cloud in { type filter hook prerouting priority raw; }";
+        let rule = "add rule inet cloud in iifname eth0 meta l4proto tcp";
+        let text = format!("{chain}; {rule} ip ttl 255 ip ttl set 250; {rule} ip6 hoplimit 255 ip6 hoplimit set 250");
+        nodes[1].within(shoal::runtime::nft::apply(&text)).unwrap();
+    }
     nodes[0].sync(&[nodes[1].peer(&own(2))]);
     nodes[1].sync(&[nodes[0].peer(&own(1))]);
     nodes
@@ -68,8 +76,10 @@ fn two_nodes(segment: &Segment, is_ipv6: bool, routing: Routing) -> [Node; 2] {
 
 #[test]
 fn proxy_identity_is_the_same_on_every_node_and_only_the_proxy_has_it() {
-    for (is_ipv6, routing) in [false, true].into_iter().flat_map(|v6| [(v6, Routing::Direct), (v6, Routing::Tunnel)]) {
-        let segment = Segment::new("podnet-xs");
+    // `None` stands for routes of the cloud.
+    let routings = [Some(Routing::Direct), Some(Routing::Tunnel), None];
+    for (is_ipv6, routing) in [false, true].into_iter().flat_map(|is_ipv6| routings.map(|one| (is_ipv6, one))) {
+        let segment = Segment::new("podnet-pxis");
         let nodes = two_nodes(&segment, is_ipv6, routing);
         let server = nodes[1].attach("server", &[("0.0.0.0:38080", 80)]);
         let clients = nodes.each_ref().map(|node| netns(&node.attach("client", &[])));
@@ -131,12 +141,12 @@ fn set_frontend(node: &Node, rules: &KernelServices, (protocol, at): (Protocol, 
 }
 
 /// A node at 192.0.2.1 that also holds the pool address 192.0.2.240, and a client.
-fn node_with_pool(segment: &Segment) -> (Node, KernelServices, Space) {
-    let node = Node::new("y", 1, |machine| segment.connect(machine, "192.0.2.1/24"));
+fn node_with_pool(lab: &str, segment: &Segment) -> (Node, KernelServices, Space) {
+    let node = Node::new(lab, 1, |machine| segment.connect(machine, "192.0.2.1/24"));
     node.space.ip("address add 192.0.2.240/32 dev eth0");
     let rules = KernelServices::new(node.options.services("10.212.0.0/24".parse().unwrap()));
     node.within(rules.set_pools(&["192.0.2.240/32".parse().unwrap()])).unwrap();
-    let client = Space::new("podnet-yc");
+    let client = Space::new(&format!("podnet-{lab}c"));
     segment.connect(&client, "192.0.2.99/24");
     (node, rules, client)
 }
@@ -148,8 +158,8 @@ fn proxy_address_passes_the_host_firewall_only_for_the_proxys_listeners() {
                   add rule inet site in ct state established accept'";
     let scripts = [format!("$0 {iptables}"), format!("$0 {iptables}"), native.to_owned()];
     for (script, program) in scripts.into_iter().zip(["iptables-nft", "iptables-legacy", "nft"]) {
-        let segment = Segment::new("podnet-ys");
-        let (mut node, rules, client) = node_with_pool(&segment);
+        let segment = Segment::new("podnet-pxfs");
+        let (mut node, rules, client) = node_with_pool("pxf", &segment);
         inside(&node.space.path(), move || output("sh", &["-ec", &script, program])).join().unwrap();
         node.start();
         let pod = node.attach("pod", &[("0.0.0.0:80", 80)]);
@@ -181,8 +191,8 @@ fn proxy_address_passes_the_host_firewall_only_for_the_proxys_listeners() {
 
 #[test]
 fn load_balancer_takes_a_port_from_the_proxy_but_not_from_another_program() {
-    let segment = Segment::new("podnet-ys");
-    let (node, rules, client) = node_with_pool(&segment);
+    let segment = Segment::new("podnet-pxls");
+    let (node, rules, client) = node_with_pool("pxl", &segment);
     let pod = node.attach("pod", &[]);
     echo_peer(&netns(&pod), 8080);
     listen(&node, 80, PROXY_MARK, "proxy");
