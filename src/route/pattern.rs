@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 
 use regex_automata::meta::{Config, Regex};
 use regex_syntax::ParserBuilder;
-use regex_syntax::hir::{Hir, HirKind, Look};
+use regex_syntax::hir::{Class, ClassBytesRange, Hir, HirKind, Look};
 use serde::{Deserialize, Serialize};
 
 /// Maximum length of an expression in bytes.
@@ -17,6 +17,8 @@ const MAX_EXPANDED_SIZE: usize = 5000;
 const MAX_NESTING: u32 = 40;
 /// Maximum number of groups. The memory for a match grows with the product of groups and size.
 const MAX_GROUPS: usize = 32;
+/// The work of a match beyond its text, in bytes. It covers compiling the expression.
+const FIXED_COST_BYTES: usize = 64;
 
 /// A valid regular expression over bytes. It is compiled on first use, so translating many routes stays cheap.
 #[derive(Clone, Serialize, Deserialize)]
@@ -51,6 +53,9 @@ pub enum PatternError {
 struct Parsed {
     source: String,
     kind: PatternKind,
+    size: usize,
+    /// Every matching text starts with this, in some case. Most expressions of a host are thus never compiled or run.
+    prefix: Vec<u8>,
     compiled: OnceLock<Option<Regex>>,
 }
 
@@ -58,10 +63,12 @@ impl Pattern {
     /// Validates an expression in the syntax of RE2.
     pub fn new(source: &str, kind: PatternKind) -> Result<Self, PatternError> {
         let hir = parse(source, kind)?;
-        if expanded_size(&hir) > MAX_EXPANDED_SIZE || hir.properties().explicit_captures_len() > MAX_GROUPS {
+        let size = expanded_size(&hir);
+        if size > MAX_EXPANDED_SIZE || hir.properties().explicit_captures_len() > MAX_GROUPS {
             return Err(PatternError::TooLarge);
         }
-        Ok(Self(Arc::new(Parsed { source: source.to_owned(), kind, compiled: OnceLock::new() })))
+        let prefix = if kind == PatternKind::Anywhere { Vec::new() } else { literal_prefix(&hir) };
+        Ok(Self(Arc::new(Parsed { source: source.to_owned(), kind, size, prefix, compiled: OnceLock::new() })))
     }
 
     /// The expression as it was written.
@@ -71,7 +78,12 @@ impl Pattern {
 
     /// Whether it matches `text`.
     pub fn is_match(&self, text: &[u8]) -> bool {
-        self.regex().is_some_and(|regex| regex.is_match(text))
+        self.may_match(text) && self.regex().is_some_and(|regex| regex.is_match(text))
+    }
+
+    /// The most steps that [`Self::is_match`] can take.
+    pub fn cost(&self, text: &[u8]) -> usize {
+        if self.may_match(text) { self.0.size.saturating_mul(text.len() + FIXED_COST_BYTES) } else { 0 }
     }
 
     /// The positions of the groups, starting with the whole match. A group that did not participate is empty.
@@ -80,6 +92,10 @@ impl Pattern {
         let mut captures = regex.create_captures();
         regex.captures(text, &mut captures);
         captures.is_match().then(|| captures.iter().map(|span| span.map_or(0..0, |span| span.range())).collect())
+    }
+
+    fn may_match(&self, text: &[u8]) -> bool {
+        text.get(..self.0.prefix.len()).is_some_and(|start| start.eq_ignore_ascii_case(&self.0.prefix))
     }
 
     fn regex(&self) -> Option<&Regex> {
@@ -143,6 +159,22 @@ fn parse(source: &str, kind: PatternKind) -> Result<Hir, PatternError> {
     })
 }
 
+fn literal_prefix(hir: &Hir) -> Vec<u8> {
+    let HirKind::Concat(parts) = hir.kind() else { return Vec::new() };
+    let literals = parts.iter().map_while(|part| match part.kind() {
+        HirKind::Look(Look::Start) => Some(Vec::new()),
+        HirKind::Literal(literal) => Some(literal.0.to_vec()),
+        // A letter that ignores case.
+        HirKind::Class(Class::Bytes(class)) => {
+            let letter = class.ranges().first()?.start();
+            let is_letter = |range: &ClassBytesRange| range.len() == 1 && range.start().eq_ignore_ascii_case(&letter);
+            class.iter().all(is_letter).then(|| vec![letter])
+        }
+        _ => None,
+    });
+    literals.flatten().collect()
+}
+
 fn expanded_size(hir: &Hir) -> usize {
     match hir.kind() {
         HirKind::Empty | HirKind::Class(_) | HirKind::Look(_) => 1,
@@ -169,6 +201,8 @@ mod tests {
             ("/a|/b", Whole, "/b", true),
             ("/a|/b", Whole, "/a/x", false),
             ("/a", Whole, "/A", false),
+            ("/ab?c", StartIgnoringCase, "/AC", true),
+            ("/[ab]c", StartIgnoringCase, "/bc", true),
             ("/a/.*", Whole, "/a/x\ny", true),
             ("/app(/|$)(.*)", StartIgnoringCase, "/APP/x", true),
             ("/app(/|$)(.*)", StartIgnoringCase, "/apple", false),

@@ -69,6 +69,9 @@ pub struct ForwardPolicy {
     pub retry: Option<Retry>,
     /// Keeps a client with one endpoint.
     pub affinity: Option<CookieAffinity>,
+    /// Whether the client's `X-Original-URL` and `X-Original-URI` are forwarded, as by ingress-nginx. An authentication
+    /// service that is reached through the proxy needs them.
+    pub keeps_original_url: bool,
 }
 
 /// Repetition of requests. A request whose body has been sent is not repeated.
@@ -113,6 +116,20 @@ impl Rule {
         self.path.covers(path) && self.conditions.iter().all(|condition| condition.holds(request))
     }
 
+    /// The most steps that the regular expressions of [`Self::matches`] can take.
+    pub fn cost(&self, path: &str, request: &dyn RequestView) -> usize {
+        let of_path = if let PathMatch::Regex(pattern) = &self.path { pattern.cost(path.as_bytes()) } else { 0 };
+        let of_conditions = self.conditions.iter().filter_map(|condition| {
+            let (Condition::Header(_, wanted) | Condition::Query(_, wanted) | Condition::Cookie(_, wanted)) = condition
+            else {
+                return None;
+            };
+            let ValueMatch::Regex(pattern) = wanted else { return None };
+            Some(pattern.cost(&condition.value(request)?))
+        });
+        of_conditions.fold(of_path, usize::saturating_add)
+    }
+
     /// Whether it denies some or all requests, so that another rule must not serve its paths.
     pub fn is_restricted(&self) -> bool {
         let is_unavailable = |backend: &Backend| matches!(backend.target, Target::Unavailable(_));
@@ -137,12 +154,18 @@ impl Condition {
     fn holds(&self, request: &dyn RequestView) -> bool {
         match self {
             Self::Method(method) => request.method() == method,
-            Self::Header(name, wanted) => request.header(name, ",").is_some_and(|value| wanted.matches(&value)),
-            Self::Query(name, wanted) => parameter(request.query(), name).is_some_and(|value| wanted.matches(&value)),
-            Self::Cookie(name, wanted) => {
-                let header = request.header("cookie", "; ").unwrap_or_default();
-                cookie(&header, name).is_some_and(|value| wanted.matches(value))
+            Self::Header(_, wanted) | Self::Query(_, wanted) | Self::Cookie(_, wanted) => {
+                self.value(request).is_some_and(|value| wanted.matches(&value))
             }
+        }
+    }
+
+    fn value<'a>(&self, request: &'a dyn RequestView) -> Option<Cow<'a, [u8]>> {
+        match self {
+            Self::Method(_) => Some(request.method().as_bytes().into()),
+            Self::Header(name, _) => request.header(name, ","),
+            Self::Query(name, _) => parameter(request.query(), name).map(Cow::from),
+            Self::Cookie(name, _) => cookie(&request.header("cookie", "; ")?, name).map(|value| value.to_vec().into()),
         }
     }
 }

@@ -13,6 +13,9 @@ use crate::path::RequestPath;
 use crate::rule::{RequestView, Rule};
 use shoal_model::ObjectKey;
 
+/// Steps that the regular expressions of one request may take: some milliseconds. Other hosts share the thread.
+const MAX_MATCH_COST: usize = 2_000_000;
+
 /// Everything that the proxy serves. It names Secrets and ConfigMaps, but does not hold their contents.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RouteTable {
@@ -115,7 +118,7 @@ pub enum MaterialKind {
 pub enum Routed<'a> {
     /// This rule serves it.
     Rule(&'a Rule),
-    /// See [`Unrouted::Ambiguous`].
+    /// It is rejected; see [`Unrouted`].
     Ambiguous,
     /// No rule matches.
     NotFound,
@@ -126,6 +129,8 @@ pub enum Routed<'a> {
 pub enum Unrouted {
     /// A backend could read the path as that of a rule with other access control. The request gets 400.
     Ambiguous,
+    /// The regular expressions of the host could take too long for this request. It gets 414.
+    TooCostly,
     /// No rule matches.
     NotFound,
 }
@@ -241,9 +246,13 @@ impl Router {
         path: &RequestPath<'_>,
         request: &dyn RequestView,
     ) -> Result<Selected<'_>, Unrouted> {
-        let selected = self.find(host, path.normalized(), request);
-        let alternatives = path.alternatives().filter_map(|path| self.find(host, path, request));
-        for alternative @ (_, _, other) in alternatives.filter(|(_, _, other)| other.is_restricted()) {
+        let mut budget = MAX_MATCH_COST;
+        let selected = self.find(host, path.normalized(), request, &mut budget)?;
+        for other_path in path.alternatives() {
+            let found = self.find(host, other_path, request, &mut budget)?;
+            let Some(alternative @ (_, _, other)) = found.filter(|(_, _, other)| other.is_restricted()) else {
+                continue;
+            };
             if other.access_filters().next().is_none() {
                 return Ok(alternative);
             }
@@ -258,16 +267,29 @@ impl Router {
     pub fn route(&self, host: &str, path: &RequestPath<'_>, request: &dyn RequestView) -> Routed<'_> {
         match self.select(host, path, request) {
             Ok((_, _, rule)) => Routed::Rule(rule),
-            Err(Unrouted::Ambiguous) => Routed::Ambiguous,
+            Err(Unrouted::Ambiguous | Unrouted::TooCostly) => Routed::Ambiguous,
             Err(Unrouted::NotFound) => Routed::NotFound,
         }
     }
 
-    fn find<'a>(&'a self, host: &str, path: &str, request: &dyn RequestView) -> Option<Selected<'a>> {
+    fn find<'a>(
+        &'a self,
+        host: &str,
+        path: &str,
+        request: &dyn RequestView,
+        budget: &mut usize,
+    ) -> Result<Option<Selected<'a>>, Unrouted> {
         let first = |rules: &'a Arc<[Rule]>| {
-            rules.iter().enumerate().find(|(_, rule)| rule.matches(path, request)).map(|(at, rule)| (rules, at, rule))
+            rules.iter().enumerate().find_map(|(at, rule)| {
+                let Some(left) = budget.checked_sub(rule.cost(path, request)) else {
+                    return Some(Err(Unrouted::TooCostly));
+                };
+                *budget = left;
+                rule.matches(path, request).then_some(Ok((rules, at, rule)))
+            })
         };
         if self.falls_through { self.hosts.find_map(host, first) } else { self.hosts.get(host).and_then(first) }
+            .transpose()
     }
 }
 

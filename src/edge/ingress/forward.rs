@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use http::header::HOST;
@@ -36,6 +36,7 @@ static DEFAULT_POLICY: ForwardPolicy = ForwardPolicy {
     max_body: None,
     retry: None,
     affinity: None,
+    keeps_original_url: false,
 };
 
 /// The endpoints of a backend, and how to reach them.
@@ -236,7 +237,11 @@ impl IngressProxy {
         let timeout = policy.connect_timeout.unwrap_or(failover::CONNECT);
         let connector = Connector { endpoint, tls: to.tls.as_deref(), is_http2: to.is_http2, timeout };
         let (head, upload) = (&**head, body.handle());
-        let build = || upstream_request(head, upload.body(), connector);
+        let is_connected = AtomicBool::new(false);
+        let build = || {
+            is_connected.store(true, Ordering::Relaxed);
+            upstream_request(head, upload.body(), connector)
+        };
         let may_repeat = || head.method.is_safe() && upload.is_whole();
         let mut answer = pin!(self.pool.send(connector, build, may_repeat));
         let (mut received, mut progressed_at) = (upload.received(), Instant::now());
@@ -260,7 +265,8 @@ impl IngressProxy {
                 return outcome;
             }
             now = Instant::now();
-            if upload.received() != received {
+            // Connecting has its own timeout, after which another endpoint is tried.
+            if upload.received() != received || !is_connected.load(Ordering::Relaxed) {
                 (received, progressed_at) = (upload.received(), now);
             }
         }

@@ -188,6 +188,11 @@ pub fn host_name(host: &HeaderValue) -> Option<&str> {
     is_valid.then_some(name)
 }
 
+/// The headers in which a proxy tells an authentication service the URL of a request.
+pub fn original_url(headers: &HeaderMap) -> [Option<(HeaderName, HeaderValue)>; 2] {
+    ["x-original-url", "x-original-uri"].map(|name| Some((HeaderName::from_static(name), headers.get(name)?.clone())))
+}
+
 /// Removes the client's forwarding headers from the headers or trailers of a request.
 pub fn remove_forwarding(headers: &mut HeaderMap) {
     let names: Vec<HeaderName> = headers.keys().filter(|name| is_forwarding(name.as_str())).cloned().collect();

@@ -21,7 +21,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::coop::unconstrained;
 use tokio::time::{Instant, timeout};
 
-use super::body::{BodyError, ForwardedBody};
+use super::body::{BodyError, BodyHandle, ForwardedBody};
 use super::dial::{self, TlsClient};
 
 /// Idle HTTP/1.1 connections to one endpoint.
@@ -32,6 +32,8 @@ const MAX_BUFFER_BYTES: usize = 128 << 10;
 pub(super) const SWEEP_EVERY: Duration = Duration::from_secs(5);
 /// An idle connection is closed after this many sweeps.
 const MAX_IDLE_SWEEPS: u8 = 18;
+/// How long a request body may make no progress after its response has ended.
+const UPLOAD_STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a TLS handshake may take beyond the connect timeout.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -90,6 +92,7 @@ struct Lease {
     pool: Arc<Pool>,
     key: PoolKey,
     connection: Option<Http1Connection>,
+    upload: BodyHandle,
 }
 
 trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -115,14 +118,17 @@ impl Pool {
                 Some(connection) => connection,
                 None => Box::pin(to.open_http1()).await?,
             };
-            let mut response = pin!(unconstrained(connection.sender.try_send_request(build())));
+            let request = build();
+            let upload = request.body().handle().clone();
+            let mut response = pin!(unconstrained(connection.sender.try_send_request(request)));
             let outcome = poll_fn(|context| {
                 connection.drive(context);
                 response.as_mut().poll(&mut Context::from_waker(Waker::noop()))
             });
             match outcome.await {
                 Ok(response) => {
-                    let lease = Some(Lease { pool: Arc::clone(self), key: to.key(), connection: Some(connection) });
+                    let lease =
+                        Some(Lease { pool: Arc::clone(self), key: to.key(), connection: Some(connection), upload });
                     return Ok(response.map(|incoming| UpstreamBody { incoming, lease }));
                 }
                 Err(error) if is_reused && (error.message().is_some() || may_repeat()) => {}
@@ -233,6 +239,19 @@ impl Http1Connection {
         }
     }
 
+    /// Sends the rest of a request whose response has ended first, for as long as that makes progress.
+    async fn finish_upload(self, upload: BodyHandle) {
+        let Self { sender, driver: Some(mut driver), .. } = self else { return };
+        // Without a sender, the connection closes once it is idle.
+        drop(sender);
+        let mut received = None;
+        while received.replace(upload.received()) != Some(upload.received()) {
+            if timeout(UPLOAD_STALL_TIMEOUT, &mut driver).await.is_ok() {
+                return;
+            }
+        }
+    }
+
     /// Whether it is open and can take a request.
     fn is_idle(&mut self) -> bool {
         let drive = poll_fn(|context| {
@@ -272,6 +291,10 @@ impl Drop for Lease {
             return;
         };
         if !connection.is_idle() {
+            let has_body = self.upload.received() > 0 || !self.upload.is_complete();
+            if has_body && connection.driver.is_some() && tokio::runtime::Handle::try_current().is_ok() {
+                shoal_world::task::spawn_bounded(connection.finish_upload(self.upload.clone()));
+            }
             return;
         }
         connection.idle_sweeps = 0;

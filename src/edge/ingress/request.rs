@@ -104,6 +104,7 @@ impl IngressProxy {
         let selected = router.map_or(Err(Unrouted::NotFound), |router| router.select(name, &path, &HeadView(head)));
         let (rules, index, rule) = selected.map_err(|why| match why {
             Unrouted::NotFound => refuse(StatusCode::NOT_FOUND),
+            Unrouted::TooCostly => refuse(StatusCode::URI_TOO_LONG),
             Unrouted::Ambiguous => refuse(StatusCode::BAD_REQUEST),
         })?;
         let backend = self.choose_backend(rule, head);
@@ -145,7 +146,13 @@ impl IngressProxy {
             meter.begin()
         });
         let upgrade = headers::upgrades(&head.headers).then(|| head.extensions.remove::<OnUpgrade>()).flatten();
+        let kept = rule
+            .policy
+            .as_ref()
+            .filter(|policy| policy.keeps_original_url)
+            .map(|_| headers::original_url(&head.headers));
         headers::forward(&mut head.headers, host.clone(), &client);
+        head.headers.extend(kept.into_iter().flatten().flatten());
         let (original, permits, cookies) = (head.uri.clone(), Vec::new(), Vec::new());
         let mut exchange = Exchange { head, body, client, host, original, materials, permits, cookies };
         let filters = [rule.filters.as_slice(), backend.map_or(&[], |backend| &backend.filters)];

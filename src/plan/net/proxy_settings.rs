@@ -11,6 +11,8 @@ pub struct IngressSettings {
     pub is_enabled: bool,
     /// Whether the proxy also serves the IngressClass `nginx`, with the defaults of ingress-nginx.
     pub serves_nginx_class: bool,
+    /// Whether an ExternalName Service can be a backend.
+    pub allows_external_names: bool,
     /// The port for HTTP.
     pub http_port: u16,
     /// The port for HTTPS.
@@ -56,6 +58,7 @@ impl Default for IngressSettings {
         Self {
             is_enabled: true,
             serves_nginx_class: false,
+            allows_external_names: true,
             http_port: 80,
             https_port: 443,
             max_body: 1 << 30,

@@ -24,6 +24,13 @@ pub(super) const SETTINGS: &[Setting] = &[
         |s, v| parse::truth(v).map(|enabled| s.node.ingress.serves_nginx_class = enabled),
     )
     .live(),
+    one(
+        "ingress.external_names",
+        "true or false",
+        "Allow ExternalName Services as backends. They let a namespace publish whatever the proxy can reach, including the Services of other namespaces.",
+        |s, v| parse::truth(v).map(|enabled| s.node.ingress.allows_external_names = enabled),
+    )
+    .live(),
     many(
         "ingress.trusted_proxies",
         "list of address ranges",

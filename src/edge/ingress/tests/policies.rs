@@ -15,6 +15,8 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::protocols::echo;
 use super::site::{Site, backend, rule, send, server, summary, with_rules};
+use shoal_route::path::PathMatch;
+use shoal_route::pattern::{Pattern, PatternKind};
 use shoal_route::rule::{CookieAffinity, ForwardPolicy, Retry, Rule};
 
 const SHORT: Option<Duration> = Some(Duration::from_millis(50));
@@ -138,4 +140,41 @@ async fn http2_endpoint_gets_the_host_as_its_authority() {
     let request = Request::post("http://a.test/x").header("content-type", "application/grpc");
     let response = client.send_request(request.body(Empty::<Bytes>::new()).unwrap()).await.unwrap();
     assert_eq!(summary(&response.map(|_| Bytes::new()), &["seen-uri", "seen-host"]), "200 http://a.test/x -");
+}
+
+#[tokio::test]
+async fn upload_continues_after_an_early_response() {
+    const SIZE: usize = 900_000;
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let site = start(ForwardPolicy::default(), &[listener.local_addr().unwrap()]);
+    let mut client = TcpStream::connect(site.http).await.unwrap();
+    client
+        .write_all(format!("PUT / HTTP/1.1\r\nHost: a.test\r\nContent-Length: {SIZE}\r\n\r\n").as_bytes())
+        .await
+        .unwrap();
+    let (mut endpoint, _) = listener.accept().await.unwrap();
+    read_head(&mut endpoint).await;
+    endpoint.write_all(b"HTTP/1.1 202 Accepted\r\nContent-Length: 0\r\n\r\n").await.unwrap();
+    read_head(&mut client).await;
+    let (sent, mut received) = (vec![7; SIZE], vec![0; SIZE]);
+    tokio::try_join!(client.write_all(&sent), endpoint.read_exact(&mut received)).unwrap();
+    assert!(sent == received);
+}
+
+#[tokio::test]
+async fn original_url_is_forwarded_only_if_the_rule_keeps_it() {
+    for (keeps_original_url, expected) in [(false, "200 -"), (true, "200 /a")] {
+        let site = start(ForwardPolicy { keeps_original_url, ..ForwardPolicy::default() }, &[echo().await]);
+        assert_eq!(summary(&site.send("GET /", &[("x-original-url", "/a")]).await, &["seen-x-original-url"]), expected);
+    }
+}
+
+#[tokio::test]
+async fn costly_expressions_reject_only_the_requests_that_would_run_them() {
+    let to = echo().await;
+    let path = PathMatch::Regex(Pattern::new("/slow/.*a[ab]{4000}c", PatternKind::StartIgnoringCase).unwrap());
+    let site = Site::start(with_rules(vec![Rule { path, ..rule("", vec![], to) }, rule("", vec![], to)]));
+    for (prefix, length, status) in [("slow", 10, 200), ("slow", 6000, 414), ("fast", 6000, 200)] {
+        assert_eq!(site.send(&format!("GET /{prefix}/{}", "a".repeat(length)), &[]).await.status(), status);
+    }
 }

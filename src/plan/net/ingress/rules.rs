@@ -28,6 +28,7 @@ static NGINX_POLICY: LazyLock<Arc<ForwardPolicy>> = LazyLock::new(|| {
         read_timeout: Some(Duration::from_secs(60)),
         send_timeout: Some(Duration::from_secs(60)),
         max_body: Some(1 << 20),
+        keeps_original_url: true,
         ..ForwardPolicy::default()
     })
 });
@@ -169,6 +170,7 @@ impl RuleBuilder<'_> {
             send_timeout: own.send_timeout.or_else(|| defaults?.send_timeout),
             max_body: own.max_body.or_else(|| defaults?.max_body),
             affinity,
+            keeps_original_url: defaults.is_some(),
             ..ForwardPolicy::default()
         }))
     }
