@@ -41,6 +41,11 @@ pub fn tls_uses(snapshot: &Snapshot) -> Vec<TlsUse> {
         return Vec::new();
     }
     let mut uses = ingress::tls_hosts(snapshot);
+    let of_gateways = gateway::hosts_before_ingresses(snapshot);
+    uses.retain_mut(|(object, _, hosts)| {
+        hosts.retain(|host| of_gateways.get(host).is_none_or(|owner| *owner == object.key.namespace));
+        !hosts.is_empty()
+    });
     uses.extend(gateway::tls_hosts(snapshot));
     uses.retain(|(object, ..)| !object.is_terminating());
     uses

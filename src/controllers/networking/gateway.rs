@@ -27,4 +27,4 @@ mod tests;
 
 pub use controller::Gateways;
 pub use shoal_plan::cluster::worker_scope::gateway::{GATEWAYS, RESOURCES};
-pub use table::{served_certificates, table, tls_hosts};
+pub use table::{hosts_before_ingresses, served_certificates, table, tls_hosts};

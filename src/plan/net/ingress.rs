@@ -29,6 +29,7 @@ mod served;
 mod translation;
 
 use std::cmp::Ordering;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub use self::class::{
@@ -45,6 +46,16 @@ use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 pub use shoal_route::backend::{RouteOwner, ServicePort};
 pub use shoal_route::path;
+
+/// When a served Ingress first named each host, in Unix seconds.
+pub fn first_claim_times(snapshot: &Snapshot) -> BTreeMap<Arc<str>, i64> {
+    let mut times = BTreeMap::new();
+    for claim in ServedIngress::all(snapshot).iter().flat_map(ServedIngress::claims) {
+        let first = times.entry(Arc::clone(&claim.host.name)).or_insert(i64::MAX);
+        *first = claim.host.claimed.min(*first);
+    }
+    times
+}
 
 /// The label of nodes whose proxies listen; where no node has it, those that vote do.
 pub const NODE_LABEL: &str = "shoal.dev/ingress";

@@ -7,14 +7,14 @@ use std::sync::Arc;
 use super::address::{self, IngressNodes};
 use super::listener::{Listener, Protocol};
 use super::resolve::{Attachment, Gateway, Objects, Parent, Route, unsupported_parameters};
-use super::rules::{Context, Translation};
+use super::rules::{Context, Translation, ports};
 use super::spec::{FrontendValidation, RouteKind};
 use super::status::{
     Address, CONTROLLER, Condition, Feature, GroupKind, ListenerStatus, ObjectRef, ParentStatus, Problem, Status,
 };
 use shoal_kube::object::Object;
 use shoal_model::ObjectKey;
-use shoal_plan::cluster::worker_scope::gateway::GROUP;
+use shoal_plan::cluster::worker_scope::gateway::{GATEWAY_CLASSES, GROUP};
 use shoal_plan::net::services::Services;
 use shoal_plan::{Command, Snapshot, write};
 use shoal_route::hosts::HostMap;
@@ -69,11 +69,15 @@ pub fn changes(snapshot: &Snapshot) -> BTreeMap<ObjectKey, Change> {
     }
     report.policies();
     resolution.gateways.iter().for_each(|gateway| report.gateway(gateway));
-    // The pools were removed, or the Gateway now belongs to another controller.
+    // The pools were removed, or the Gateway now belongs to another controller. While its class is missing or the
+    // settings are unknown, it keeps its address.
     let dedicated = resolution.gateways.iter().filter(|gateway| gateway.addresses.is_some());
     let dedicated: BTreeSet<_> = dedicated.map(|gateway| &gateway.own.object.key).collect();
     for gateway in objects.gateways.iter().filter(|gateway| !dedicated.contains(&gateway.object.key)) {
-        if let Some(service) = address::own_service(gateway.object, snapshot).filter(|one| !one.is_terminating()) {
+        let class = snapshot.get(&ObjectKey::new(GATEWAY_CLASSES, "", &gateway.spec().gateway_class_name));
+        let is_decided = class.is_some() && snapshot.live_values().is_some();
+        let service = address::own_service(gateway.object, snapshot).filter(|one| is_decided && !one.is_terminating());
+        if let Some(service) = service {
             report.changes.entry(gateway.object.key.clone()).or_default().command = Some(write::delete(service));
         }
     }
@@ -140,7 +144,7 @@ impl<'a> Report<'a> {
             let mut winners = BTreeMap::new();
             for (policy, section) in policies.targets.get(service).into_iter().flatten() {
                 let has_port = |name: &String| {
-                    services.get(service).is_some_and(|one| one.ports.iter().any(|port| *port.name == **name))
+                    services.get(service).is_some_and(|one| ports(one).any(|port| *port.name == **name))
                 };
                 let problem = if *winners.entry(section).or_insert(policy) == policy {
                     let missing = section.as_ref().filter(|name| !has_port(name));
@@ -204,9 +208,11 @@ impl<'a> Report<'a> {
             ..Status::default()
         };
         self.set(object, gateway.own.stored, status);
-        let ports = gateway.listeners().filter(|listener| listener.has_claim).map(Listener::port).collect();
-        let command =
-            gateway.addresses.as_ref().and_then(|_| address::sync_service(object, gateway.spec, &ports, self.snapshot));
+        let claimed = gateway.listeners().filter(|listener| listener.has_claim).map(Listener::port).collect();
+        let command = gateway
+            .addresses
+            .as_ref()
+            .and_then(|_| address::sync_service(object, gateway.spec, &claimed, self.snapshot));
         if command.is_some() {
             self.changes.entry(object.key.clone()).or_default().command = command;
         }

@@ -19,6 +19,7 @@ use shoal_kube::resource::id;
 use shoal_model::ObjectKey;
 use shoal_plan::net::Protocol;
 use shoal_plan::net::services::Services;
+use shoal_plan::net::services::facts::{PortFacts, ServiceFacts};
 use shoal_route::backend::{Backend, BackendTls, ExternalHost, RouteOwner, ServicePort, Target};
 use shoal_route::filter::{Cors, Filter, HeaderChanges, Mirror, Redirect};
 use shoal_route::path::PathMatch;
@@ -164,7 +165,7 @@ impl<'a> Translation<'a> {
         let number = to.port.ok_or_else(|| missing("needs a port in the reference"))?;
         let (protocol, name) =
             if self.route.0 == RouteKind::Udp { (Protocol::Udp, "UDP") } else { (Protocol::Tcp, "TCP") };
-        let port = facts.ports.iter().find(|port| port.port == number && port.protocol == protocol);
+        let port = ports(facts).find(|port| port.port == number && port.protocol == protocol);
         let port_name = port.map(|port| Arc::clone(&port.name)).unwrap_or_default();
         let is_h2c = self.route.0 == RouteKind::Grpc || port.is_some_and(|port| port.is_h2c);
         let target = if let Some(name) = &facts.external_name {
@@ -217,6 +218,11 @@ impl<'a> Translation<'a> {
         let backend = self.backend(&spec.backend_ref)?;
         Some(Filter::Mirror(Arc::new(Mirror { backend, numerator, denominator: denominator.max(1) })))
     }
+}
+
+/// The declared ports of a Service of any type.
+pub fn ports(service: &ServiceFacts) -> impl Iterator<Item = &PortFacts> {
+    service.ports.iter().chain(service.external_ports.iter().map(|(port, _)| port))
 }
 
 fn headers(spec: &HeaderModifier) -> Result<Arc<HeaderChanges>, String> {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::claims::is_foreign;
 use super::listener::{Listener, Protocol};
-use super::resolve::{Gateway, Objects, Route};
+use super::resolve::{Gateway, Objects, Parent, Route};
 use super::rules::{Context, Translation};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
@@ -147,12 +147,14 @@ impl Builder<'_> {
 /// listeners' host names without wildcards.
 ///
 /// Every proxy answers every ACME challenge. So a host name is left out if an Ingress or an older Gateway of another
-/// namespace uses it, even at another address.
+/// namespace owns it, even at another address.
 pub fn tls_hosts(snapshot: &Snapshot) -> Vec<(Arc<Object>, ObjectKey, Vec<String>)> {
     let Some(objects) = read(snapshot) else { return Vec::new() };
     let mut owners = ingress::host_owners(snapshot);
+    let resolution = objects.resolve();
+    owners.extend(older_than_ingresses(&resolution.gateways, snapshot));
     let mut secrets = BTreeMap::<ObjectKey, (Arc<Object>, BTreeSet<String>)>::new();
-    for parent in objects.resolve().gateways.iter().flat_map(Gateway::parents) {
+    for parent in resolution.gateways.iter().flat_map(Gateway::parents) {
         let namespace = &parent.object.key.namespace;
         for listener in parent.listeners.iter().filter(|listener| listener.has_claim) {
             let host = &listener.pattern;
@@ -172,4 +174,28 @@ pub fn tls_hosts(snapshot: &Snapshot) -> Vec<(Arc<Object>, ObjectKey, Vec<String
         }
     }
     secrets.into_iter().map(|(secret, (object, hosts))| (object, secret, hosts.into_iter().collect())).collect()
+}
+
+/// The host names of listeners that an Ingress named later, each with the namespace of the Gateway. ACME must not order
+/// them for the Ingresses of other namespaces.
+pub fn hosts_before_ingresses(snapshot: &Snapshot) -> BTreeMap<String, Arc<str>> {
+    read(snapshot).map(|objects| older_than_ingresses(&objects.resolve().gateways, snapshot)).unwrap_or_default()
+}
+
+/// An edit can add a host name to an old object, so only Gateways count: their authors are trusted with the nodes' ports.
+fn older_than_ingresses(gateways: &[Gateway<'_>], snapshot: &Snapshot) -> BTreeMap<String, Arc<str>> {
+    let first_claims = ingress::first_claim_times(snapshot);
+    let mut owners = BTreeMap::new();
+    for Parent { object, listeners, .. } in gateways.iter().map(|gateway| &gateway.own) {
+        let created = object.meta.creation_timestamp.as_ref().map_or(i64::MAX, |time| time.0.as_second());
+        let hosts = listeners.iter().filter(|listener| listener.has_claim).map(|listener| &listener.pattern);
+        for host in hosts.filter(|host| !host.is_empty()) {
+            let wildcard = || first_claims.get(format!("*.{}", host.split_once('.')?.1).as_str());
+            if first_claims.get(host.as_str()).into_iter().chain(wildcard()).min().is_some_and(|first| created < *first)
+            {
+                owners.entry(host.clone()).or_insert_with(|| Arc::clone(&object.key.namespace));
+            }
+        }
+    }
+    owners
 }

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::rig::{NODE, Rig, connect, definitions, get, listener, settings, to, with};
 use crate::networking::gateway::address::PORT_ERRORS;
 use crate::networking::gateway::controller::Gateways;
-use crate::networking::gateway::table::tls_hosts;
+use crate::networking::gateway::table::{hosts_before_ingresses, tls_hosts};
 use crate::tests::TestCluster;
 use shoal_kube::resource::id;
 use shoal_model::ObjectKey;
@@ -158,6 +158,11 @@ fn gateway_does_not_take_the_host_of_an_ingress() {
     let orders: Vec<_> =
         tls_hosts(&rig.cluster.snapshot).into_iter().map(|(_, secret, hosts)| (secret, hosts)).collect();
     assert_eq!(orders, [(ObjectKey::new(id::SECRETS, "a", "tls"), vec!["a.test".to_owned()])]);
+
+    // A newer Ingress neither stops the renewal nor gets a certificate for the host.
+    rig.add("Ingress", "b/newer", json!({ "ingressClassName": "shoal", "rules": [{ "host": "a.test" }] }));
+    assert_eq!(tls_hosts(&rig.cluster.snapshot)[0].2, ["a.test"]);
+    assert_eq!(hosts_before_ingresses(&rig.cluster.snapshot), [("a.test".to_owned(), "a".into())].into());
 }
 
 #[test]
@@ -220,6 +225,9 @@ fn gateway_gets_a_pool_address_through_its_service() {
     assert_eq!(updated["spec"]["ports"], json!([{ "name": "tcp-25", "protocol": "TCP", "port": 25 }]));
 
     rig.cluster.edit(&gateway, |gateway| gateway["spec"]["gatewayClassName"] = "other".into());
+    rig.settle();
+    assert!(rig.cluster.snapshot.get(&service).is_some(), "a missing class must not release the address");
+    rig.add("GatewayClass", "/other", json!({ "controllerName": "example.com/other" }));
     rig.settle();
     assert!(rig.cluster.snapshot.get(&service).is_none());
 }

@@ -211,6 +211,9 @@ fn gateway_backend_tls_policy_never_falls_back_to_plain_text() {
     assert_eq!(tls.client_certificate, Some(ObjectKey::new(id::SECRETS, "a", "tls")));
     let faults = all.each_ref().map(|policy| rig.faults(policy, "/ancestors/0"));
     assert_eq!(faults, ["", "", "Accepted=False/Conflicted", "Accepted=False/TargetNotFound"]);
+    let ports = json!([{ "name": "web", "port": 80 }]);
+    rig.add("Service", "a/one", json!({ "type": "ExternalName", "externalName": "example.com", "ports": ports }));
+    assert_eq!(rule(&rig.settle(), "GET h/").unwrap().backends[0].tls.as_ref(), Some(tls));
     rig.cluster.remove(&bundle);
     assert_eq!(get(&rig.settle(), "GET h/"), "500");
     assert_eq!(
