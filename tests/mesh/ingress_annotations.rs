@@ -22,6 +22,7 @@ const SITES: &[(&str, &str, &str, &str)] = &[
     ("mutual", "/", "web", "auth-tls-secret=default/clients"),
     ("sticky", "/", "web", "affinity=cookie session-cookie-name=route"),
     ("limited", "/", "web", "limit-rpm=1 limit-burst-multiplier=1"),
+    ("alias", "/", "alias", ""),
     ("api", "/", "api", "backend-protocol=HTTPS"),
     ("through", "/", "api", "ssl-passthrough=true"),
     ("plain-snippet", "/admin", "web", "configuration-snippet=deny"),
@@ -86,7 +87,13 @@ fn ingress_nginx_annotations_are_obeyed_and_hosts_have_owners() {
     kubectl(&format!("create secret tls secure --cert={chain} --key={key}"));
     kubectl(&format!("create secret generic clients --from-file=ca.crt={client_chain}"));
     kubectl("create secret generic users --from-literal=auth=ann:{PLAIN}secret");
-    kubectl("create service externalname api --external-name=kubernetes.default.svc.cluster.local");
+    kubectl("create service externalname alias --external-name=next.default.svc.cluster.local");
+    node.apply(&format!(
+        "---\n{{apiVersion: v1, kind: Service, metadata: {{name: api}}, spec: {{ports: [{{port: 443}}]}}}}\n---\n\
+         {{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, addressType: IPv4, ports: [{{name: '', port: 6443}}], \
+         metadata: {{name: api, labels: {{kubernetes.io/service-name: api}}}}, endpoints: [{{addresses: [{}]}}]}}\n",
+        node.ip
+    ));
     let items: Vec<Value> = SITES.iter().map(|row| ingress("default", *row)).collect();
     node.apply(&json!({ "apiVersion": "v1", "kind": "List", "items": items }).to_string());
     requests_follow_the_annotations(&site);
@@ -121,6 +128,7 @@ fn requests_follow_the_annotations(site: &Site) {
         ("http://sticky.test/", &["set-cookie: route=", "; path=/; httponly"]),
         ("http://limited.test/", &["200 ok"]),
         ("http://limited.test/", &["1.1 503"]),
+        ("http://alias.test/", &["200 ok", "\nnext"]),
         // The API server is the only TLS server at hand. It rejects an anonymous request with a Status.
         ("http://api.test/api/v1/pods", &["\"status\""]),
         ("-w %{certs} https://through.test/api/v1/pods", &["\"status\"", "kubernetes.default"]),

@@ -15,6 +15,8 @@ use shoal_route::backend::{Backend, BackendTls, ExternalHost, RouteOwner, Servic
 
 /// The status of a route that is blocked or has no backend.
 const UNAVAILABLE: u16 = 503;
+/// Maximum length of a chain of `ExternalName` Services; cluster DNS follows no more.
+const MAX_ALIASES: usize = 8;
 
 /// Why a backend cannot receive requests. Its routes answer 503.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
@@ -25,9 +27,23 @@ pub enum BackendError {
     /// The Service has no TCP port with this name or number.
     #[error("Service {0:?} has no TCP port {1}")]
     NoPort(String, String),
+    /// The Service is of type `ExternalName`, and `ingress.external_names` is false.
+    #[error("Service {0:?} is of type ExternalName, and the setting ingress.external_names is false")]
+    ExternalNamesDisabled(String),
+    /// The Service is an alias of the API's Service, which only an administrator may publish.
+    #[error("Service {0:?} is an ExternalName for the Kubernetes API, which cannot be a backend")]
+    ApiAlias(String),
     /// The backend is a `resource`.
     #[error("resource backends are not supported")]
     Resource,
+}
+
+/// The Services that backends may name.
+#[derive(Clone, Copy)]
+pub struct BackendServices<'a> {
+    pub all: &'a Services,
+    /// The setting `ingress.external_names`.
+    pub allows_external_names: bool,
 }
 
 /// A backend as an Ingress names it.
@@ -67,9 +83,9 @@ impl BackendRef {
     }
 
     /// The target, and whether the `appProtocol` of its port requires TLS.
-    pub fn resolve(&self, services: &Services) -> Result<(Target, bool), BackendError> {
+    pub fn resolve(&self, services: BackendServices<'_>) -> Result<(Target, bool), BackendError> {
         let service = self.service.as_ref().ok_or(BackendError::Resource)?;
-        let facts = services.get(service).ok_or_else(|| BackendError::NoService(service.name.to_string()))?;
+        let facts = services.all.get(service).ok_or_else(|| BackendError::NoService(service.name.to_string()))?;
         let no_port = || {
             let port = self.port_name.as_ref().map_or_else(|| self.port_number.to_string(), |name| format!("{name:?}"));
             BackendError::NoPort(service.name.to_string(), port)
@@ -79,6 +95,12 @@ impl BackendRef {
             let target = ServicePort { service: service.clone(), port: Arc::clone(&port.name), is_h2c: port.is_h2c };
             return Ok((Target::Service(target), port.is_tls));
         };
+        if !services.allows_external_names {
+            return Err(BackendError::ExternalNamesDisabled(service.name.to_string()));
+        }
+        if resolves_to_api(name, services.all) {
+            return Err(BackendError::ApiAlias(service.name.to_string()));
+        }
         // An ExternalName Service need not list its ports.
         let (port, is_h2c, is_tls) = match facts.external_ports.iter().find(|(port, _)| self.names(port)) {
             Some((port, target)) => (*target, port.is_h2c, port.is_tls),
@@ -88,7 +110,7 @@ impl BackendRef {
     }
 
     /// The backend of a rule. `is_encrypted` is whether the client uses TLS.
-    pub fn backend(&self, services: &Services, options: &UpstreamOptions, is_encrypted: bool) -> Backend {
+    pub fn backend(&self, services: BackendServices<'_>, options: &UpstreamOptions, is_encrypted: bool) -> Backend {
         let Some((mut target, has_tls_port)) = self.resolve(services).ok().filter(|_| !self.is_api) else {
             return self.unavailable();
         };
@@ -116,6 +138,17 @@ impl BackendRef {
         let has_number = i32::from(port.port) == self.port_number;
         port.protocol == Protocol::Tcp && self.port_name.as_ref().map_or(has_number, |name| *port.name == **name)
     }
+}
+
+/// Whether an external name is the API's Service or its cluster IP, directly or through other `ExternalName` Services.
+fn resolves_to_api(name: &str, services: &Services) -> bool {
+    let service_of = |name: &str| match *name.to_ascii_lowercase().split('.').collect::<Vec<_>>() {
+        [service, namespace, "svc", ..] => Some(ObjectKey::new(id::SERVICES, namespace, service)),
+        _ => services.at(name.trim_end_matches('.').parse().ok()?).cloned(),
+    };
+    let next = |key: &ObjectKey| service_of(services.get(key)?.external_name.as_deref()?);
+    let mut chain = std::iter::successors(service_of(name), next).take(MAX_ALIASES + 1);
+    chain.any(|key| &*key.namespace == dashboard::NAMESPACE && &*key.name == dashboard::SERVICE)
 }
 
 fn backend_tls(target: &Target, options: &UpstreamOptions) -> Arc<BackendTls> {

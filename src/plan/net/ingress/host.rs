@@ -6,14 +6,13 @@ use std::sync::Arc;
 use super::annotations::reader::{ACCESS_REASON, INVALID_REASON, field};
 use super::annotations::routing::CanaryOptions;
 use super::annotations::values::quote;
-use super::backend::BackendRef;
+use super::backend::{BackendRef, BackendServices};
 use super::class::ClassDefaults;
 use super::finding::IngressFinding;
 use super::paths::{PathSyntax, RulePath};
 use super::precedence::{self, RouteAction, RouteCandidate};
 use super::rules::{RuleBuilder, push_with_canary};
 use super::served::HostClaim;
-use crate::net::services::Services;
 use shoal_model::ObjectKey;
 use shoal_route::backend::{Backend, Target};
 use shoal_route::path::PathMatch;
@@ -44,7 +43,7 @@ type Canaries<'a> = BTreeMap<RouteKey<'a>, (&'a BackendRef, &'a CanaryOptions)>;
 
 impl HostRoutes {
     /// Builds the routes from the permitted claims, oldest first. `has_tls` is whether a `tls` entry covers the host.
-    pub fn build(claims: &[HostClaim<'_>], has_tls: bool, services: &Services) -> Self {
+    pub fn build(claims: &[HostClaim<'_>], has_tls: bool, services: BackendServices<'_>) -> Self {
         let mut host = Self::default();
         let with_rules = || claims.iter().copied().filter(|claim| claim.host.has_rules);
         let mains: Vec<_> = with_rules().filter(|claim| claim.options().canary.is_none()).collect();
@@ -72,7 +71,7 @@ impl HostRoutes {
     }
 
     /// Builds the only route of a host that is reserved for the dashboard. The best protected request applies.
-    pub fn dashboard(claims: &[HostClaim<'_>], has_tls: bool, services: &Services) -> Option<Self> {
+    pub fn dashboard(claims: &[HostClaim<'_>], has_tls: bool, services: BackendServices<'_>) -> Option<Self> {
         let mut host = Self::default();
         let requests: Vec<_> = claims.iter().copied().filter(|claim| claim.dashboard().is_some()).collect();
         let sources = host.apply_client_certificates(&requests, has_tls, services);
@@ -89,7 +88,7 @@ impl HostRoutes {
         &mut self,
         claims: &[HostClaim<'a>],
         has_tls: bool,
-        services: &'a Services,
+        services: BackendServices<'a>,
     ) -> Vec<RuleBuilder<'a>> {
         let named = || claims.iter().filter(|claim| !claim.host.name.is_empty());
         let of_host = named().find_map(|claim| claim.options().access.client_certificate.as_ref());

@@ -33,6 +33,8 @@ pub struct ParsedIngress {
     pub options: Arc<RouteOptions>,
     /// The hosts of its rules and `tls` entries, sorted by name.
     pub hosts: Vec<ParsedHost>,
+    /// Whether it has a `tls` entry.
+    pub has_tls: bool,
     /// The items of [`SHARE_HOST`].
     pub shared_with: Vec<String>,
     /// Whether it has the annotation that lets it publish the dashboard.
@@ -93,6 +95,7 @@ impl ParsedIngress {
             created,
             class: spec.ingress_class_name.or_else(|| annotation(CLASS_ANNOTATION).map(str::to_owned)),
             options: if findings.is_empty() { Arc::clone(&NO_OPTIONS) } else { Arc::new(options) },
+            has_tls: hosts.iter().any(|host| host.tls.is_some()),
             hosts,
             shared_with: values::items(annotation(SHARE_HOST).unwrap_or_default()).map(str::to_owned).collect(),
             may_publish_dashboard: annotation(dashboard::ANNOTATION) == Some("true"),

@@ -82,7 +82,7 @@ impl RulePath {
         let is_root = matches!(self.text.as_str(), "" | "/");
         match syntax {
             PathSyntax::Plain => Ok(self.plain.clone()),
-            PathSyntax::TextPrefix if is_root || self.text.ends_with('/') => Ok(self.plain.clone()),
+            PathSyntax::TextPrefix if is_root => Ok(self.plain.clone()),
             PathSyntax::TextPrefix => Ok(self.literal().map_or_else(|| self.starts_with(), PathMatch::Regex)),
             _ if is_root => Ok(PathMatch::Prefix(String::new())),
             _ if !self.text.contains(METACHARACTERS) => Ok(self.starts_with()),

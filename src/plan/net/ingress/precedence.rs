@@ -107,6 +107,10 @@ pub fn push_path<'a>(
     };
     let ranked_as = matches!(matcher, PathMatch::Regex(_)).then_some(path.text.as_str());
     routes.push(RouteCandidate { ranked_as, ..route(matcher, forward) });
+    if syntax == PathSyntax::TextPrefix && path.text.len() > 1 && path.text.ends_with('/') {
+        // nginx redirects `/a` to `/a/`. It must not reach a shorter route.
+        routes.push(route(path.plain.clone(), forward));
+    }
     // The manifest may have been written for a controller that reads more into the path. Those paths stay protected.
     let needs_cover = source.is_blocked || source.is_restricted() && source.claim.defaults == ClassDefaults::Shoal;
     if needs_cover && matches!(syntax, PathSyntax::Plain | PathSyntax::TextPrefix) && !path.is_challenge() {

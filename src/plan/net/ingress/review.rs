@@ -7,7 +7,7 @@ use std::sync::Arc;
 use k8s_openapi::api::networking::v1::Ingress;
 
 use super::annotations::values::{has_only, quote};
-use super::backend::BackendError;
+use super::backend::{BackendError, BackendServices};
 use super::class::{ClassDefaults, ServedClasses};
 use super::dashboard;
 use super::finding::{FindingOutcome, IngressFinding};
@@ -44,6 +44,7 @@ pub fn inspect(key: &ObjectKey, ingress: Ingress, defaults: ClassDefaults) -> Ve
     unfit.dedup();
     override_findings(&mut findings, unfit);
     findings.extend(served.claims().flat_map(path_findings));
+    findings.extend(served.claims().filter_map(unlisted_host_finding));
     findings.extend(sharing_finding(&served.parsed));
     findings.sort_by_key(|finding| finding.outcome);
     findings
@@ -107,6 +108,10 @@ impl<'a> IngressReviewer<'a> {
         ServedIngress::of(self.snapshot.get(key)?, &self.classes)
     }
 
+    fn backend_services<'s>(&self, all: &'s Services) -> BackendServices<'s> {
+        BackendServices { all, allows_external_names: self.snapshot.ingress_settings().allows_external_names }
+    }
+
     fn owner(&self, host: &Arc<str>) -> Option<ServedIngress> {
         self.index.claimants(host).find_map(|key| self.served(key))
     }
@@ -117,7 +122,7 @@ impl<'a> IngressReviewer<'a> {
         for claim in served.claims() {
             for backend in claim.host.backends().filter(|_| routing.redirect.is_none()) {
                 let error = match &self.services {
-                    Some(services) => backend.resolve(services).err(),
+                    Some(services) => backend.resolve(self.backend_services(services)).err(),
                     None => backend.service.is_none().then_some(BackendError::Resource),
                 };
                 let effect = if claim.options().canary.is_some() {
@@ -152,7 +157,8 @@ impl<'a> IngressReviewer<'a> {
         if let Some(conflict) = dashboard_conflict(claim, &claims) {
             return vec![conflict];
         }
-        let routes = HostRoutes::build(&self.lists.permitted(&claims), false, &Services::default());
+        let routes =
+            HostRoutes::build(&self.lists.permitted(&claims), false, self.backend_services(&Services::default()));
         let own = routes.conflicts.into_iter().filter(|(key, _)| *key == claim.ingress.key);
         ownership.into_iter().chain(own.map(|(_, finding)| finding)).collect()
     }
@@ -212,6 +218,18 @@ fn path_findings(claim: HostClaim<'_>) -> impl Iterator<Item = IngressFinding> {
         };
         let message = format!("path {}: {why}; the requests that it could match answer 503", quote(&path.text));
         Some(IngressFinding::refused("spec.rules".to_owned(), PATH_REASON, message))
+    })
+}
+
+/// ingress-nginx also uses a Secret for an unlisted host if the certificate names it. The translation reads no Secrets.
+fn unlisted_host_finding(claim: HostClaim<'_>) -> Option<IngressFinding> {
+    let name = &claim.host.name;
+    let (_, parent) =
+        name.split_once('.').filter(|_| claim.defaults == ClassDefaults::Nginx && claim.host.tls.is_none())?;
+    let has_wildcard = claim.ingress.host(&format!("*.{parent}")).is_some_and(|wildcard| wildcard.tls.is_some());
+    (claim.ingress.has_tls && !has_wildcard).then(|| {
+        let message = format!("host {name} is not listed, so it gets no certificate from this Ingress");
+        IngressFinding::ignored("spec.tls".to_owned(), None, message)
     })
 }
 

@@ -6,11 +6,10 @@ use std::time::Duration;
 use super::annotations::routing::CanaryOptions;
 use super::annotations::upstream::BackendProtocol;
 use super::annotations::values;
-use super::backend::BackendRef;
+use super::backend::{BackendRef, BackendServices};
 use super::class::ClassDefaults;
 use super::paths::RulePath;
 use super::served::HostClaim;
-use crate::net::services::Services;
 use shoal_route::backend::{Backend, RouteOwner, Target};
 use shoal_route::filter::{ClientCertificate, Filter, HeaderChanges, RedirectTo};
 use shoal_route::path::PathMatch;
@@ -43,7 +42,7 @@ static EVERY_PATH: LazyLock<Option<Pattern>> = LazyLock::new(|| Pattern::new("",
 #[derive(Clone, Copy)]
 pub struct RuleBuilder<'a> {
     pub claim: HostClaim<'a>,
-    pub services: &'a Services,
+    pub services: BackendServices<'a>,
     /// Whether its routes answer 503.
     pub is_blocked: bool,
     /// Its own requirement, or that of the host.
@@ -137,6 +136,7 @@ impl RuleBuilder<'_> {
         filters.extend((self.has_hsts() && (is_encrypted || redirects)).then(|| HSTS.clone()));
         filters.extend(self.address_filters());
         filters.extend(self.client_certificate.cloned().map(Filter::ClientCertificate));
+        filters.extend(access.header_removal.clone().filter(|_| self.client_certificate.is_none()));
         // Browsers send preflight requests without credentials.
         filters.extend(access.cors.iter().chain(&access.authentication).cloned());
         filters

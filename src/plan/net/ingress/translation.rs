@@ -4,6 +4,7 @@ use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::backend::BackendServices;
 use super::host::HostRoutes;
 use super::ownership::{SharedHosts, first_claim};
 use super::rules::{REDIRECT_STATUS, responding_rule};
@@ -31,8 +32,12 @@ struct HostUsers<'a> {
 }
 
 impl HostUsers<'_> {
-    fn has_tls(&self) -> bool {
-        self.permitted.iter().any(|claim| claim.host.tls.is_some())
+    /// A wildcard counts only in the owner's namespace. Otherwise any namespace could turn on the redirect and HSTS.
+    fn has_tls(&self, wildcard: Option<&Self>) -> bool {
+        let owner = first_claim(&self.permitted).map(|claim| claim.namespace());
+        let of_wildcard = wildcard.iter().flat_map(|users| &users.permitted);
+        let of_owner = of_wildcard.filter(|claim| Some(claim.namespace()) == owner);
+        self.permitted.iter().chain(of_owner).any(|claim| claim.host.tls.is_some())
     }
 }
 
@@ -40,16 +45,18 @@ impl HostUsers<'_> {
 pub fn translate(snapshot: &Snapshot, services: &Services) -> Option<RouteTable> {
     let settings = snapshot.ingress_settings();
     let served = settings.is_enabled.then(|| ServedIngress::all(snapshot)).filter(|served| !served.is_empty())?;
+    let services = BackendServices { all: services, allows_external_names: settings.allows_external_names };
     let all = host_users(&served, snapshot);
     let has_acme = has_acme(snapshot);
     let certificate = |users: &HostUsers<'_>| {
         users.permitted.iter().find_map(|claim| claim.ingress.certificate(claim.host, has_acme))
     };
-    let certificates = all.iter().filter_map(|(host, users)| Some((*host, certificate(users)?))).collect();
+    // A `tls` entry without a host must not replace the administrator's default certificate.
+    let eligible = all.iter().filter(|(host, _)| !host.is_empty() || settings.default_certificate.is_none());
+    let certificates = eligible.filter_map(|(host, users)| Some((*host, certificate(users)?))).collect();
     let with_rules = all.iter().filter(|(_, users)| users.permitted.iter().any(|claim| claim.host.has_rules));
     let hosts = with_rules.map(|(host, users)| {
-        let covers = |pattern: &str| all.get(pattern).is_some_and(HostUsers::has_tls);
-        let has_tls = covers(host) || wildcard_of(host).is_some_and(|wildcard| covers(&wildcard));
+        let has_tls = users.has_tls(wildcard_of(host).and_then(|wildcard| all.get(wildcard.as_str())));
         let dashboard = users.is_reserved.then(|| HostRoutes::dashboard(&users.permitted, has_tls, services)).flatten();
         ((*host).to_owned(), dashboard.unwrap_or_else(|| HostRoutes::build(&users.permitted, has_tls, services)))
     });

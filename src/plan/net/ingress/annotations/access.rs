@@ -6,7 +6,7 @@ use super::reader::{AnnotationReader, INVALID_REASON, OnError, field};
 use super::values;
 use crate::net::ingress::finding::IngressFinding;
 use shoal_model::{Cidr, IpFamily, ObjectKey};
-use shoal_route::filter::{BasicAuth, ClientCertificate, Cors, ExternalAuth, Filter, RateLimit};
+use shoal_route::filter::{BasicAuth, ClientCertificate, Cors, ExternalAuth, Filter, HeaderChanges, RateLimit};
 use shoal_route::template::{Template, Variable};
 
 /// The defaults of ingress-nginx.
@@ -28,6 +28,8 @@ pub struct AccessOptions {
     pub client_certificate: Option<Arc<ClientCertificate>>,
     /// Whether an `auth-tls-*` annotation is refused.
     pub has_invalid_client_certificate: bool,
+    /// Set with `auth-tls-secret`. If verification is off, it stops clients from sending the result themselves.
+    pub header_removal: Option<Filter>,
     /// The CORS policy.
     pub cors: Option<Filter>,
     /// Basic and external authentication. A request must pass both.
@@ -39,6 +41,7 @@ pub struct AccessOptions {
 impl AccessOptions {
     /// Reads the annotations of the Ingress `key`.
     pub fn read(reader: &mut AnnotationReader<'_>, key: &ObjectKey) -> Self {
+        let header_removal = reader.keep_if_enabled("auth-tls-secret").then(certificate_header_removal);
         let refusals = reader.refusals();
         let client_certificate = client_certificate(reader, &key.namespace);
         let has_invalid_client_certificate = reader.refusals() > refusals;
@@ -59,6 +62,7 @@ impl AccessOptions {
             rate_limits: rate_limits(reader, key),
             client_certificate: client_certificate.map(Arc::new),
             has_invalid_client_certificate,
+            header_removal,
             cors: cors(reader).map(|cors| Filter::Cors(Arc::new(cors))),
             authentication: basic.into_iter().chain(external.map(|one| Filter::ExternalAuth(Arc::new(one)))).collect(),
             needs_host,
@@ -187,6 +191,12 @@ fn client_certificate(reader: &mut AnnotationReader<'_>, namespace: &str) -> Opt
         is_forwarded: is_forwarded.unwrap_or(false),
         error_page,
     })
+}
+
+fn certificate_header_removal() -> Filter {
+    let names = ["ssl-client-verify", "ssl-client-subject-dn", "ssl-client-issuer-dn", "ssl-client-cert"];
+    let remove = names.into_iter().flat_map(|name| [name.to_owned(), name.replace('-', "_")]).collect();
+    Filter::RequestHeaders(Arc::new(HeaderChanges { remove, ..HeaderChanges::default() }))
 }
 
 fn rate_limits(reader: &mut AnnotationReader<'_>, key: &ObjectKey) -> Vec<Filter> {

@@ -99,6 +99,10 @@ fn annotations_set_the_fields_of_their_filters() {
         ("auth-tls-secret=shop/ca & auth-tls-pass-certificate-to-upstream=true", "required: true & forwarded: true"),
         ("auth-tls-secret=ca & auth-tls-verify-client=optional & auth-tls-error-page=/e", "required: false & /e"),
         ("auth-tls-secret=ca & auth-tls-match-cn=CN=(a|b)", "Anywhere(\"CN=(a|b)\")"),
+        (
+            "auth-tls-secret=ca & auth-tls-verify-client=off",
+            "[RequestHeaders(HeaderChanges { remove: [\"ssl-client-verify",
+        ),
         ("limit-rps=2", "shop/new-0/rps\", requests_per_minute: 120, burst: 10, concurrent: 0 & status: 503"),
         ("limit-rpm=7 & limit-burst-multiplier=1 & limit-whitelist=10.0.0.0/8", "minute: 7, burst: 7 & 10.0.0.0"),
         ("limit-connections=3", "requests_per_minute: 0, burst: 0, concurrent: 3"),
@@ -175,7 +179,6 @@ fn other_invalid_and_disabled_values_change_nothing() {
         "proxy-body-size=99999999999999g",
         "limit-rps=many & ssl-redirect=yes & app-root=app & affinity=ip",
         "whitelist-source-range=0.0.0.0/0,::/0 & denylist-source-range= & auth-type=none & auth-url=",
-        "auth-tls-secret=ca & auth-tls-verify-client=off",
         "cors-allow-origin=* & canary-weight=100 & session-cookie-name=a",
     ] {
         assert_eq!(single(CLASS, annotations), single(CLASS, ""), "{annotations}");
@@ -343,6 +346,30 @@ fn external_name_services_are_backends() {
         put(&mut snapshot, id::SERVICES, "shop", service, "2026-01-01T00:00:00Z", json!({ "spec": spec }));
         assert_eq!(routed(&table(&snapshot), "a.test", "/"), expected);
     }
+}
+
+#[test]
+fn external_names_cannot_reach_the_api_and_can_be_turned_off() {
+    for (name, allows_external_names, expected) in [
+        ("web.blog.svc.cluster.local", true, "web.blog.svc.cluster.local:80"),
+        ("web.blog.svc.cluster.local", false, "503"),
+        ("kubernetes.default.svc.cluster.local.", true, "503"),
+        ("alias.shop.svc.cluster.local", true, "503"),
+    ] {
+        let mut snapshot = serving(&[ingress(CLASS, "a.test", "/>shop", "")]);
+        configure(&mut snapshot, IngressSettings { allows_external_names, ..IngressSettings::default() }, None);
+        for (service, name) in [("shop", name), ("alias", "kubernetes.default.svc")] {
+            let spec = json!({ "type": "ExternalName", "externalName": name });
+            put(&mut snapshot, id::SERVICES, "shop", service, "2026-01-01T00:00:00Z", json!({ "spec": spec }));
+        }
+        assert_eq!(routed(&table(&snapshot), "a.test", "/"), expected, "{name}");
+    }
+}
+
+#[test]
+fn a_trailing_slash_makes_a_path_of_the_class_nginx_longer() {
+    expect(&[ingress(NGINX_CLASS, "a.test", "~/api>shop ~/api/>deep", "")], "/api/x>deep /api>shop /apis>shop");
+    expect(&[ingress(NGINX_CLASS, "a.test", "/>shop ~/api/>deep", "")], "/api/x>deep /api>deep /apis>shop");
 }
 
 #[test]

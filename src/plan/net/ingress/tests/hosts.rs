@@ -83,6 +83,21 @@ fn the_owner_or_the_ingress_class_shares_a_host() {
 }
 
 #[test]
+fn tls_entries_of_another_namespace_change_neither_redirects_nor_the_default_certificate() {
+    for (namespace, redirects) in [("owner", true), ("late", false)] {
+        let mut snapshot = enforced();
+        claim(&mut snapshot, "owner", "site", 1, ingress(NGINX_CLASS, "a.test", "/>web", ""));
+        claim(&mut snapshot, namespace, "wild", 2, with_tls(ingress(NGINX_CLASS, "*.test", "/>web", ""), "cert"));
+        assert_eq!(!rule_for(&table(&snapshot), "a.test/").filters.is_empty(), redirects);
+    }
+    let mut snapshot = serving(&[with_tls(ingress(CLASS, "", "/>shop", ""), "any")]);
+    assert_eq!(certificate(&table(&snapshot), "a.test").as_deref(), Some("any"));
+    let default_certificate = Some(ObjectKey::new(id::SECRETS, "kube-system", "default"));
+    configure(&mut snapshot, IngressSettings { default_certificate, ..IngressSettings::default() }, None);
+    assert_eq!(certificate(&table(&snapshot), "a.test"), None);
+}
+
+#[test]
 fn rules_without_a_host_have_no_owner() {
     let mut snapshot = enforced();
     claim(&mut snapshot, "owner", "site", 1, ingress(CLASS, "", "/>web", ""));

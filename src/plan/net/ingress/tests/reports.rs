@@ -42,6 +42,15 @@ fn each_annotation_of_a_known_controller_gets_one_finding() {
 }
 
 #[test]
+fn a_host_of_the_class_nginx_that_tls_does_not_list_is_reported() {
+    for (listed, expected) in [("a.test", ""), ("*.test", ""), ("b.test", "Ignored:spec.tls")] {
+        let mut body = ingress(NGINX_CLASS, "a.test", "/>web", "");
+        body["spec"]["tls"] = json!([{ "hosts": [listed], "secretName": "cert" }]);
+        assert_eq!(findings(&[manifest("shop", "site", body)]), expected, "{listed}");
+    }
+}
+
+#[test]
 fn conflicts_between_manifests_are_reported_on_the_later_one() {
     for (first, namespace, second, expected) in [
         ("", "blog", "", "Refused:spec"),
