@@ -14,32 +14,23 @@ use shoal_model::ResourceId;
 /// say, and what.
 type Rule = (&'static str, fn(&Value) -> bool, &'static str);
 
-const SELINUX: &str = "SELinux labeling is untested; this field has no effect on nodes without Shoal's policy module";
-
 const POD: &[Rule] = &[
-    ("securityContext/seLinuxChangePolicy", any, SELINUX),
-    ("securityContext/seLinuxOptions", any, SELINUX),
     ("securityContext/windowsOptions", any, "Windows nodes are not supported; this field has no effect"),
     ("volumes", unmade_volume, "this volume type is not supported; the pod will not start"),
 ];
 
-const CONTAINER: &[Rule] = &[
-    ("securityContext/seLinuxOptions", any, SELINUX),
-    ("securityContext/windowsOptions", any, "Windows nodes are not supported; this field has no effect"),
-];
+const CONTAINER: &[Rule] =
+    &[("securityContext/windowsOptions", any, "Windows nodes are not supported; this field has no effect")];
 
 /// Of kinds without a pod template; the path begins at the object.
-const OTHERS: &[(ResourceId, &[Rule])] = &[
-    (
-        id::PERSISTENT_VOLUMES,
-        &[(
-            "spec",
-            unmounted,
-            "only local, hostPath, nfs and csi volumes are supported; pods that use this volume will not start",
-        )],
-    ),
-    (id::CSI_DRIVERS, &[("spec/seLinuxMount", |value| *value == true, SELINUX)]),
-];
+const OTHERS: &[(ResourceId, &[Rule])] = &[(
+    id::PERSISTENT_VOLUMES,
+    &[(
+        "spec",
+        unmounted,
+        "only local, hostPath, nfs and csi volumes are supported; pods that use this volume will not start",
+    )],
+)];
 
 /// Kinds whose objects make pods of `spec.template`.
 const WORKLOADS: [ResourceId; 6] =
@@ -190,15 +181,15 @@ mod tests {
 
     #[test]
     fn pods_and_templates_are_warned_of_alike_and_each_thing_once() {
-        let profile = json!({ "seLinuxOptions": { "type": "spc_t" } });
+        let profile = json!({ "seLinuxOptions": { "type": "spc_t" }, "windowsOptions": { "runAsUserName": "app" } });
         let spec = json!({
             "hostUsers": false, "securityContext": { "seccompProfile": { "type": "Unconfined" } },
             "containers": [{ "name": "a" }, { "name": "b", "securityContext": profile }, { "name": "c", "securityContext": profile }],
-            "initContainers": [{ "name": "d", "securityContext": { "windowsOptions": { "hostProcess": false } } }],
+            "volumes": [{ "name": "d", "rbd": {} }],
         });
         let lines = [
-            "containers[1].securityContext.seLinuxOptions: SELinux labeling is untested; this field has no effect on nodes without Shoal's policy module",
-            "initContainers[0].securityContext.windowsOptions: Windows nodes are not supported; this field has no effect",
+            "containers[1].securityContext.windowsOptions: Windows nodes are not supported; this field has no effect",
+            "volumes[0]: this volume type is not supported; the pod will not start",
         ];
         let below = |path: &str| lines.map(|line| format!("{path}.{line}")).to_vec();
         assert_eq!(warned(("v1", "Pod"), json!({ "spec": spec })), below("spec"));
@@ -207,10 +198,19 @@ mod tests {
     }
 
     #[test]
-    fn ephemeral_containers_get_the_warnings_of_containers() {
+    fn init_and_ephemeral_containers_get_the_warnings_of_containers() {
         let added = json!({ "name": "a", "securityContext": { "windowsOptions": { "hostProcess": false } } });
-        let warnings = warned(("v1", "Pod"), json!({ "spec": { "ephemeralContainers": [added] } }));
-        assert!(warnings.concat().starts_with("spec.ephemeralContainers[0].securityContext.windowsOptions: "));
+        for list in ["initContainers", "ephemeralContainers"] {
+            let warnings = warned(("v1", "Pod"), json!({ "spec": { list: [added] } }));
+            assert!(warnings.concat().starts_with(&format!("spec.{list}[0].securityContext.windowsOptions: ")));
+        }
+    }
+
+    #[test]
+    fn selinux_fields_cause_no_warning() {
+        let context = json!({ "seLinuxOptions": { "level": "s0:c1,c2" }, "seLinuxChangePolicy": "Recursive" });
+        assert_eq!(warned(("v1", "Pod"), json!({ "spec": { "securityContext": context } })), [""; 0]);
+        assert_eq!(warned(("storage.k8s.io/v1", "CSIDriver"), json!({ "spec": { "seLinuxMount": true } })), [""; 0]);
     }
 
     #[test]
@@ -295,8 +295,7 @@ mod tests {
     #[test]
     fn a_field_that_pods_obey_is_not_warned_of() {
         let whole = POD.iter().chain(CONTAINER).filter(|rule| std::ptr::fn_addr_eq(rule.1, any as fn(&Value) -> bool));
-        // Nodes read the SELinux fields. Their warning says that this is untested.
-        let names = whole.filter(|rule| rule.2 != SELINUX).map(|rule| rule.0.rsplit('/').next().unwrap());
+        let names = whole.map(|rule| rule.0.rsplit('/').next().unwrap());
         let (mut checked, source) = (0, Path::new(env!("CARGO_MANIFEST_DIR")).join(".."));
         for name in names.filter(|name| !["grpc", "resources"].contains(name)) {
             let field = format!(".{}", spelt(name));
