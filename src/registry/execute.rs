@@ -9,9 +9,9 @@ use crate::backup::restore::current_scope;
 use crate::options::{DeleteOptions, FieldValidation, PatchKind, Preconditions, WriteOptions};
 use shoal_kube::catalog::Catalog;
 use shoal_kube::kinds::custom_storage;
-use shoal_kube::resource::id;
+use shoal_kube::resource::{Resource, id};
 use shoal_kube::status::{Reason, Status};
-use shoal_model::{ObjectKey, Revision};
+use shoal_model::{ObjectKey, ResourceId, Revision};
 use shoal_plan::Command;
 use shoal_plan::cluster::restore::scope::RestoreScope;
 use shoal_plan::rights::controllers::CRD_CONTROLLER;
@@ -57,12 +57,7 @@ impl Registry {
             let is_event = writes_event(&command);
             let made = match command {
                 Command::Create { resource, namespace, body } => {
-                    // The current catalog also has the custom resources.
-                    let row = match catalog.by_id(resource) {
-                        Some(known) => &**known,
-                        None => row(resource)?,
-                    };
-                    let created = self.create(caller, row, &namespace, body, &options).await;
+                    let created = self.create(caller, current_row(&catalog, resource)?, &namespace, body, &options).await;
                     unless(Reason::AlreadyExists, created.map(|written| written.revision))
                 }
                 Command::Update { key, subresource, revision, mut body } => {
@@ -185,6 +180,14 @@ pub(super) fn unless(reason: Reason, result: Result<Revision, Status>) -> Result
         Ok(revision) => Ok(Some(revision)),
         Err(status) if status.reason == reason => Ok(None),
         Err(status) => Err(status),
+    }
+}
+
+/// A built-in or custom resource.
+fn current_row(catalog: &Catalog, resource: ResourceId) -> Result<&Resource, Status> {
+    match catalog.by_id(resource) {
+        Some(known) => Ok(known),
+        None => row(resource),
     }
 }
 

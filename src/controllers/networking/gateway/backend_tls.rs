@@ -18,12 +18,12 @@ pub struct Policy<'a> {
 }
 
 /// A policy, as its position in [`Policies::all`], and the port name that it selects.
-pub type Target = (usize, Option<String>);
+pub type PolicyTarget = (usize, Option<String>);
 
 pub struct Policies<'a> {
     pub all: Vec<Policy<'a>>,
     /// By Service, the oldest policy first.
-    pub targets: BTreeMap<ObjectKey, Vec<Target>>,
+    pub targets: BTreeMap<ObjectKey, Vec<PolicyTarget>>,
 }
 
 impl<'a> Policies<'a> {

@@ -4,10 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use super::listener::{Listener, Port, Protocol};
+use super::listener::{Listener, ListenerProtocol, Port};
+use shoal_kube::json::text;
 use shoal_kube::resource::id;
 use shoal_model::ObjectKey;
 use shoal_plan::Snapshot;
+use shoal_plan::cluster::settings;
 use shoal_plan::net::ingress;
 use shoal_plan::net::services::facts::SliceFacts;
 use shoal_route::hosts::HostMap;
@@ -15,31 +17,37 @@ use shoal_route::table::RouterName;
 
 const NODE_PORTS: RangeInclusive<u16> = 30_000..=32_767;
 const KUBELET_PORT: u16 = 10_250;
+const DEFAULT_VXLAN_PORT: u16 = 4789;
 
 /// The ports and host names that no Gateway can have.
 #[derive(Default)]
 pub struct Reserved {
     /// The API uses TCP, and the mesh UDP with the same number.
     api_ports: BTreeSet<u16>,
+    vxlan_port: u16,
     /// The ports of Ingresses, if they share the Gateways' addresses.
-    ingress_ports: BTreeMap<Port, Protocol>,
+    ingress_ports: BTreeMap<Port, ListenerProtocol>,
     /// The namespaces that own the host names of these Ingresses.
     ingress_hosts: BTreeMap<String, Arc<str>>,
 }
 
 /// The listeners of one set of addresses.
 #[derive(Default)]
-pub struct Claims(BTreeMap<Port, (Protocol, HostMap<RouterName>)>);
+pub struct Claims(BTreeMap<Port, (ListenerProtocol, HostMap<RouterName>)>);
 
 impl Reserved {
     pub fn new(snapshot: &Snapshot, is_shared: bool) -> Self {
         let api = snapshot.get(&ObjectKey::new(id::ENDPOINT_SLICES, "default", "kubernetes"));
         let api_ports = api.and_then(|slice| SliceFacts::read(slice)).unwrap_or_default().ports;
         let mut reserved = Self { api_ports: api_ports.iter().map(|port| port.port).collect(), ..Self::default() };
+        let stored = snapshot.get(&settings::key()).and_then(|object| object.value().ok()).unwrap_or_default();
+        reserved.vxlan_port = text(&stored, "/data/network.vxlan_port").trim().parse().unwrap_or(DEFAULT_VXLAN_PORT);
         if is_shared && ingress::ingresses(snapshot).next().is_some() {
             let settings = snapshot.ingress_settings();
-            let ports =
-                [((false, settings.http_port), Protocol::Http), ((false, settings.https_port), Protocol::Https)];
+            let ports = [
+                ((false, settings.http_port), ListenerProtocol::Http),
+                ((false, settings.https_port), ListenerProtocol::Https),
+            ];
             reserved.ingress_ports = ports.into();
             reserved.ingress_hosts = ingress::host_owners(snapshot);
         }
@@ -59,7 +67,7 @@ impl Reserved {
         number == 0
             || self.api_ports.contains(&number)
             || NODE_PORTS.contains(&number)
-            || !is_udp && number == KUBELET_PORT
+            || number == if is_udp { self.vxlan_port } else { KUBELET_PORT }
     }
 }
 

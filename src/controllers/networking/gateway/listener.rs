@@ -10,7 +10,7 @@ use shoal_plan::cluster::worker_scope::gateway::GROUP;
 use shoal_route::table::{ClientValidation, RouterName, Termination};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Protocol {
+pub enum ListenerProtocol {
     Http,
     Https,
     TlsTerminate,
@@ -29,7 +29,7 @@ pub struct Listener<'a> {
     /// The namespace of its Gateway or `ListenerSet`.
     pub namespace: &'a str,
     /// `None` if it is not supported.
-    pub protocol: Option<Protocol>,
+    pub protocol: Option<ListenerProtocol>,
     /// Its host name, as a pattern of the route table.
     pub pattern: String,
     pub kinds: Vec<RouteKind>,
@@ -48,7 +48,7 @@ pub struct Listener<'a> {
     pub claimed_hosts: Vec<String>,
 }
 
-impl Protocol {
+impl ListenerProtocol {
     fn of(spec: &ListenerSpec) -> Option<Self> {
         match (spec.protocol.as_str(), spec.tls.mode.as_deref().unwrap_or("Terminate")) {
             ("HTTP", _) => Some(Self::Http),
@@ -86,8 +86,8 @@ impl Protocol {
 
 impl<'a> Listener<'a> {
     pub fn new(spec: &'a ListenerSpec, owner: Referrer<'a>, owner_name: &str, references: &References<'_>) -> Self {
-        let protocol = Protocol::of(spec);
-        let has_hosts = !matches!(protocol, Some(Protocol::Tcp | Protocol::Udp));
+        let protocol = ListenerProtocol::of(spec);
+        let has_hosts = !matches!(protocol, Some(ListenerProtocol::Tcp | ListenerProtocol::Udp));
         let mut listener = Self {
             spec,
             id: format!("{}/{}/{owner_name}/{}", owner.kind, owner.namespace, spec.name).into(),
@@ -142,7 +142,7 @@ impl<'a> Listener<'a> {
     pub fn validate_clients(&mut self, frontend: &Frontend, gateway: Referrer<'_>, references: &References<'_>) {
         let of_port = frontend.per_port.iter().find(|one| one.port == self.spec.port);
         let validation = of_port.map_or(&frontend.default, |one| &one.tls).validation.as_ref();
-        let Some(validation) = validation.filter(|_| self.protocol == Some(Protocol::Https)) else { return };
+        let Some(validation) = validation.filter(|_| self.protocol == Some(ListenerProtocol::Https)) else { return };
         let (bundles, problem) =
             references.bundles(gateway, &validation.ca_certificate_refs, "InvalidCACertificateKind");
         if bundles.is_empty() {
@@ -159,13 +159,13 @@ impl<'a> Listener<'a> {
     }
 
     pub fn port(&self) -> Port {
-        (self.protocol == Some(Protocol::Udp), self.spec.port)
+        (self.protocol == Some(ListenerProtocol::Udp), self.spec.port)
     }
 
     /// Whether it can serve traffic. One valid certificate and one valid kind of route are enough.
     pub fn is_valid(&self) -> bool {
         let lacks_certificate =
-            self.protocol.is_some_and(Protocol::terminates_tls) && self.termination.certificates.is_empty();
+            self.protocol.is_some_and(ListenerProtocol::terminates_tls) && self.termination.certificates.is_empty();
         self.rejection.is_none() && !lacks_certificate && !self.kinds.is_empty()
     }
 

@@ -5,12 +5,13 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::address::{self, IngressNodes};
-use super::listener::{Listener, Protocol};
+use super::listener::{Listener, ListenerProtocol};
 use super::resolve::{Attachment, Gateway, Objects, Parent, Route, unsupported_parameters};
-use super::rules::{Context, Translation, ports};
+use super::rules::{RouteInputs, Translation, ports};
 use super::spec::{FrontendValidation, RouteKind};
 use super::status::{
-    Address, CONTROLLER, Condition, Feature, GroupKind, ListenerStatus, ObjectRef, ParentStatus, Problem, Status,
+    Address, CONTROLLER, Feature, GroupKind, ListenerStatus, ObjectRef, ObservedCondition, ParentStatus, Problem,
+    Status,
 };
 use shoal_kube::object::Object;
 use shoal_model::ObjectKey;
@@ -38,17 +39,17 @@ const FEATURES: &str = "BackendTLSPolicy BackendTLSPolicySANValidation GRPCRoute
 
 /// The pending changes of one object.
 #[derive(Default)]
-pub struct Change {
+pub struct PendingWrites {
     pub status: Option<Status>,
     /// For the Service of a Gateway.
     pub command: Option<Command>,
 }
 
 /// The objects that are out of date.
-pub fn changes(snapshot: &Snapshot) -> BTreeMap<ObjectKey, Change> {
+pub fn changes(snapshot: &Snapshot) -> BTreeMap<ObjectKey, PendingWrites> {
     let Some(objects) = Objects::read(snapshot) else { return BTreeMap::new() };
     let services = snapshot.projection::<Services>();
-    let context = Context::new(&objects.references, &services);
+    let context = RouteInputs::new(&objects.references, &services);
     let resolution = objects.resolve();
     let mut report = Report {
         snapshot,
@@ -60,7 +61,7 @@ pub fn changes(snapshot: &Snapshot) -> BTreeMap<ObjectKey, Change> {
     };
     for class in &objects.classes {
         let rejection = class.spec().parameters_ref.map(|_| unsupported_parameters());
-        let conditions = vec![Condition::unless(class.object, "Accepted", rejection.as_ref())];
+        let conditions = vec![ObservedCondition::unless(class.object, "Accepted", rejection.as_ref())];
         let supported_features = FEATURES.split(' ').map(|name| Feature { name: name.into() }).collect();
         report.set(class.object, class.status(), Status { conditions, supported_features, ..Status::default() });
     }
@@ -86,12 +87,12 @@ pub fn changes(snapshot: &Snapshot) -> BTreeMap<ObjectKey, Change> {
 
 struct Report<'a> {
     snapshot: &'a Snapshot,
-    context: &'a Context<'a>,
+    context: &'a RouteInputs<'a>,
     nodes: IngressNodes,
     attached_routes: BTreeMap<RouterName, usize>,
     /// Each Service with a `BackendTLSPolicy`, and a Gateway that forwards to it.
     policy_users: BTreeSet<(ObjectKey, ObjectKey)>,
-    changes: BTreeMap<ObjectKey, Change>,
+    changes: BTreeMap<ObjectKey, PendingWrites>,
 }
 
 impl<'a> Report<'a> {
@@ -119,12 +120,12 @@ impl<'a> Report<'a> {
         for attachment in attachments {
             let rejection = attachment.listeners.as_ref().err().or(rejection.as_ref());
             let mut conditions = vec![
-                Condition::unless(object, "Accepted", rejection),
-                Condition::unless(object, "ResolvedRefs", translation.unresolved.as_ref()),
+                ObservedCondition::unless(object, "Accepted", rejection),
+                ObservedCondition::unless(object, "ResolvedRefs", translation.unresolved.as_ref()),
             ];
             if rejection.is_none() && !invalid.is_empty() {
                 let dropped = Problem::new("UnsupportedValue", format!("Dropped Rule: {invalid}"));
-                conditions.push(Condition::new(object, "PartiallyInvalid", true, &dropped));
+                conditions.push(ObservedCondition::new(object, "PartiallyInvalid", true, &dropped));
             }
             let targets = translation.policy_targets.iter().filter(|_| rejection.is_none());
             self.policy_users.extend(targets.map(|service| (service.clone(), attachment.gateway.clone())));
@@ -138,7 +139,7 @@ impl<'a> Report<'a> {
 
     /// The ancestors of a policy are the Gateways that forward to one of its targets.
     fn policies(&mut self) {
-        let Context { policies, services, .. } = self.context;
+        let RouteInputs { policies, services, .. } = self.context;
         let mut ancestors = BTreeMap::<usize, BTreeMap<ObjectKey, Option<Problem>>>::new();
         for (service, gateway) in &self.policy_users {
             let mut winners = BTreeMap::new();
@@ -163,8 +164,8 @@ impl<'a> Report<'a> {
             let ancestor = |(gateway, problem): (ObjectKey, Option<Problem>)| {
                 let namespace = Some(gateway.namespace.to_string());
                 let conditions = vec![
-                    Condition::unless(object, "Accepted", problem.as_ref().or(policy.tls.as_ref().err())),
-                    Condition::unless(object, "ResolvedRefs", policy.unresolved.as_ref()),
+                    ObservedCondition::unless(object, "Accepted", problem.as_ref().or(policy.tls.as_ref().err())),
+                    ObservedCondition::unless(object, "ResolvedRefs", policy.unresolved.as_ref()),
                 ];
                 parent_status(
                     ObjectRef { namespace, name: gateway.name.to_string(), ..ObjectRef::default() },
@@ -187,9 +188,9 @@ impl<'a> Report<'a> {
             let waiting = pending.as_ref().map(|_| Problem::new("Pending", "the Gateway is not programmed"));
             let accepted = self.accepted(set, is_accepted);
             let programmed = if is_accepted {
-                Condition::unless(set.object, "Programmed", waiting.as_ref())
+                ObservedCondition::unless(set.object, "Programmed", waiting.as_ref())
             } else {
-                Condition { r#type: "Programmed".into(), ..accepted.clone() }
+                ObservedCondition { r#type: "Programmed".into(), ..accepted.clone() }
             };
             let listeners = self.listeners(set, pending.as_ref(), &overlapping);
             self.set(
@@ -218,7 +219,7 @@ impl<'a> Report<'a> {
         }
     }
 
-    fn gateway_conditions(&self, gateway: &Gateway<'_>, pending: Option<&Problem>) -> Vec<Condition> {
+    fn gateway_conditions(&self, gateway: &Gateway<'_>, pending: Option<&Problem>) -> Vec<ObservedCondition> {
         let object = gateway.own.object;
         let has_accepted = gateway.listeners().any(|listener| self.rejection(listener).is_none());
         let is_accepted = gateway.own.rejection.is_none() && has_accepted;
@@ -229,20 +230,20 @@ impl<'a> Report<'a> {
         let client_certificate = gateway.client_certificate.as_ref().and_then(|result| result.as_ref().err());
         let mut conditions = vec![
             self.accepted(&gateway.own, is_accepted),
-            Condition::unless(object, "Programmed", invalid.as_ref().or(pending)),
-            Condition::unless(object, "ResolvedRefs", client_certificate.or(unresolved.as_ref())),
+            ObservedCondition::unless(object, "Programmed", invalid.as_ref().or(pending)),
+            ObservedCondition::unless(object, "ResolvedRefs", client_certificate.or(unresolved.as_ref())),
         ];
         let frontend = &gateway.spec.tls.frontend;
         let mut all =
             frontend.per_port.iter().map(|port| &port.tls).chain([&frontend.default]).flat_map(|tls| &tls.validation);
         if all.any(FrontendValidation::is_insecure) {
             let insecure = Problem::new("ConfigurationChanged", "clients without a valid certificate are admitted");
-            conditions.push(Condition::new(object, "InsecureFrontendValidationMode", true, &insecure));
+            conditions.push(ObservedCondition::new(object, "InsecureFrontendValidationMode", true, &insecure));
         }
         conditions
     }
 
-    fn accepted(&self, parent: &Parent<'_>, is_accepted: bool) -> Condition {
+    fn accepted(&self, parent: &Parent<'_>, is_accepted: bool) -> ObservedCondition {
         let invalid = parent.listeners.iter().filter(|listener| !self.is_usable(listener));
         let invalid: Vec<&str> = invalid.map(|listener| listener.spec.name.as_str()).collect();
         let problem = match &parent.rejection {
@@ -250,7 +251,7 @@ impl<'a> Report<'a> {
             None if is_accepted && invalid.is_empty() => Problem::new("Accepted", ""),
             None => Problem::new("ListenersNotValid", format!("invalid listeners: {}", invalid.join(", "))),
         };
-        Condition::new(parent.object, "Accepted", is_accepted, &problem)
+        ObservedCondition::new(parent.object, "Accepted", is_accepted, &problem)
     }
 
     /// The addresses at which the Gateway is reachable, and why it is not programmed.
@@ -314,10 +315,10 @@ impl<'a> Report<'a> {
                 _ => (true, Problem::new("Programmed", format!("failed to bind the port on {}", failed.join(", ")))),
             };
             let mut conditions = vec![
-                Condition::unless(object, "Accepted", rejection.as_ref()),
-                Condition::new(object, "Programmed", is_programmed, &programmed),
-                Condition::unless(object, "ResolvedRefs", listener.unresolved.as_ref()),
-                Condition::new(
+                ObservedCondition::unless(object, "Accepted", rejection.as_ref()),
+                ObservedCondition::new(object, "Programmed", is_programmed, &programmed),
+                ObservedCondition::unless(object, "ResolvedRefs", listener.unresolved.as_ref()),
+                ObservedCondition::new(
                     object,
                     "Conflicted",
                     conflict.is_some(),
@@ -327,7 +328,7 @@ impl<'a> Report<'a> {
             if overlapping.contains(&*listener.id) {
                 let overlap =
                     Problem::new("OverlappingHostnames", "another listener on the port matches the same host names");
-                conditions.push(Condition::new(object, "OverlappingTLSConfig", true, &overlap));
+                conditions.push(ObservedCondition::new(object, "OverlappingTLSConfig", true, &overlap));
             }
             let kind = |kind: &RouteKind| GroupKind { group: Some(GROUP.into()), kind: kind.name().into() };
             ListenerStatus {
@@ -342,7 +343,7 @@ impl<'a> Report<'a> {
 }
 
 /// The CRDs fill in the group and the kind, so the stored status always has them.
-fn parent_status(mut parent_ref: ObjectRef, conditions: Vec<Condition>) -> ParentStatus {
+fn parent_status(mut parent_ref: ObjectRef, conditions: Vec<ObservedCondition>) -> ParentStatus {
     parent_ref.group.get_or_insert_with(|| GROUP.into());
     parent_ref.kind.get_or_insert_with(|| "Gateway".into());
     ParentStatus { parent_ref, controller_name: CONTROLLER.into(), conditions }
@@ -350,7 +351,8 @@ fn parent_status(mut parent_ref: ObjectRef, conditions: Vec<Condition>) -> Paren
 
 /// The listeners with TLS whose host names overlap with those of another on their port.
 fn overlapping<'a>(gateway: &'a Gateway<'_>) -> BTreeSet<&'a str> {
-    let listeners = || gateway.listeners().filter(|one| one.has_claim && one.protocol.is_some_and(Protocol::is_tls));
+    let listeners =
+        || gateway.listeners().filter(|one| one.has_claim && one.protocol.is_some_and(ListenerProtocol::is_tls));
     let mut ports = BTreeMap::<u16, HostMap<&str>>::new();
     for listener in listeners() {
         ports.entry(listener.spec.port).or_default().0.insert(listener.pattern.clone(), &listener.id);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::address;
 use super::claims::{Claims, Reserved, reject_indistinct};
-use super::listener::{Listener, Protocol};
+use super::listener::{Listener, ListenerProtocol};
 use super::references::{References, Referrer};
 use super::spec::{self, ClassSpec, Decoded, GatewaySpec, ListenerSetSpec, ListenerSpec, RouteKind, RouteSpec};
 use super::status::{CONTROLLER, ObjectRef, Problem, Status};
@@ -57,7 +57,7 @@ pub struct Parent<'a> {
 pub struct Attachment<'a> {
     pub parent_ref: &'a ObjectRef,
     pub gateway: &'a ObjectKey,
-    pub listeners: Result<Vec<(RouterName, Protocol)>, Problem>,
+    pub listeners: Result<Vec<(RouterName, ListenerProtocol)>, Problem>,
 }
 
 impl<'a> Objects<'a> {
@@ -225,7 +225,7 @@ impl Parent<'_> {
         to: &ObjectRef,
         references: &References<'_>,
         reserved: &Reserved,
-    ) -> Result<Vec<(RouterName, Protocol)>, Problem> {
+    ) -> Result<Vec<(RouterName, ListenerProtocol)>, Problem> {
         if self.rejection.is_some() {
             return Err(Problem::new("NoMatchingParent", "the parent is not accepted"));
         }

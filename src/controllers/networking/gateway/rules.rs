@@ -31,7 +31,7 @@ use shoal_route::template::Template;
 const MAX_RETRIES: u32 = 10;
 
 /// The inputs that all routes share.
-pub struct Context<'a> {
+pub struct RouteInputs<'a> {
     references: &'a References<'a>,
     pub services: &'a Services,
     pub policies: Policies<'a>,
@@ -40,7 +40,7 @@ pub struct Context<'a> {
 
 /// The translation of a route for one host pattern of one listener.
 pub struct Translation<'a> {
-    context: &'a Context<'a>,
+    context: &'a RouteInputs<'a>,
     route: &'a Route<'a>,
     owner: Arc<RouteOwner>,
     /// Whether the proxy sees plain text, so that a `BackendTLSPolicy` applies.
@@ -54,14 +54,14 @@ pub struct Translation<'a> {
     pub policy_targets: Vec<ObjectKey>,
 }
 
-impl<'a> Context<'a> {
+impl<'a> RouteInputs<'a> {
     pub fn new(references: &'a References<'a>, services: &'a Services) -> Self {
         Self { references, services, policies: Policies::read(references), matcher: Matcher::default() }
     }
 }
 
 impl<'a> Translation<'a> {
-    pub fn new(context: &'a Context<'a>, route: &'a Route<'a>, pattern: &str, obeys_policies: bool) -> Self {
+    pub fn new(context: &'a RouteInputs<'a>, route: &'a Route<'a>, pattern: &str, obeys_policies: bool) -> Self {
         let key = &route.1.object.key;
         let owner = RouteOwner {
             namespace: Arc::clone(&key.namespace),
@@ -156,10 +156,7 @@ impl<'a> Translation<'a> {
         }
         let from = Referrer { kind: self.route.0.name(), namespace: &self.owner.namespace };
         let service = self.context.references.key(from, id::SERVICES, to)?;
-        // As with Ingresses, the right to write a route must not suffice to publish the API.
-        if (&*service.namespace, &*service.name) == ("default", "kubernetes") {
-            return Err(Problem::new("RefNotPermitted", "the Service default/kubernetes cannot be a backend"));
-        }
+        refuse_api(&service.namespace, &service.name)?;
         let missing = |text: &str| Problem::new("BackendNotFound", format!("Service {:?} {text}", to.name));
         let facts = self.context.services.get(&service).ok_or_else(|| missing("not found"))?;
         let number = to.port.ok_or_else(|| missing("needs a port in the reference"))?;
@@ -169,19 +166,30 @@ impl<'a> Translation<'a> {
         let port_name = port.map(|port| Arc::clone(&port.name)).unwrap_or_default();
         let is_h2c = self.route.0 == RouteKind::Grpc || port.is_some_and(|port| port.is_h2c);
         let target = if let Some(name) = &facts.external_name {
-            // The DNS name of a Service in a third namespace must not bypass the grants.
-            if let [name, namespace, "svc", ..] = name.split('.').collect::<Vec<_>>().as_slice()
-                && **namespace != *service.namespace
-            {
-                let alias = ObjectRef { namespace: Some((*namespace).into()), name: (*name).into(), ..to.clone() };
-                self.context.references.key(from, id::SERVICES, &alias)?;
-            }
+            self.check_external_name(from, &service, name)?;
             Target::External(ExternalHost { name: Arc::clone(name), port: number, is_h2c })
         } else {
             port.ok_or_else(|| missing(&format!("has no {name} port {number}")))?;
             Target::Service(ServicePort { service: service.clone(), port: Arc::clone(&port_name), is_h2c })
         };
         Ok((service, port_name, target))
+    }
+
+    /// The DNS name of another Service, or of one of its pods, must not bypass the checks of a direct reference.
+    fn check_external_name(&self, from: Referrer<'_>, service: &ObjectKey, host: &str) -> Result<(), Problem> {
+        let references = self.context.references;
+        if !references.snapshot.ingress_settings().allows_external_names {
+            return Err(Problem::new("RefNotPermitted", "ingress.external_names forbids ExternalName backends"));
+        }
+        for labels in host.split('.').collect::<Vec<_>>().windows(3) {
+            let &[name, namespace, "svc"] = labels else { continue };
+            refuse_api(namespace, name)?;
+            if *namespace != *service.namespace {
+                let alias = ObjectRef { namespace: Some(namespace.into()), name: name.into(), ..ObjectRef::default() };
+                references.key(from, id::SERVICES, &alias)?;
+            }
+        }
+        Ok(())
     }
 
     fn filters(&mut self, specs: &[FilterSpec], matched: &PathMatch) -> Result<Vec<Filter>, String> {
@@ -218,6 +226,14 @@ impl<'a> Translation<'a> {
         let backend = self.backend(&spec.backend_ref)?;
         Some(Filter::Mirror(Arc::new(Mirror { backend, numerator, denominator: denominator.max(1) })))
     }
+}
+
+/// As with Ingresses, the right to write a route must not suffice to publish the API.
+fn refuse_api(namespace: &str, service: &str) -> Result<(), Problem> {
+    if (namespace, service) == ("default", "kubernetes") {
+        return Err(Problem::new("RefNotPermitted", "the Service default/kubernetes cannot be a backend"));
+    }
+    Ok(())
 }
 
 /// The declared ports of a Service of any type.

@@ -31,7 +31,7 @@ pub struct Problem {
 /// A condition without its `lastTransitionTime`, which is added when it is written.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub struct Condition {
+pub struct ObservedCondition {
     pub r#type: Cow<'static, str>,
     pub status: Cow<'static, str>,
     pub reason: Cow<'static, str>,
@@ -44,7 +44,7 @@ pub struct Condition {
 #[serde(default, rename_all = "camelCase")]
 pub struct Status {
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub conditions: Vec<Condition>,
+    pub conditions: Vec<ObservedCondition>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub addresses: Vec<Address>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -77,7 +77,7 @@ pub struct ListenerStatus {
     pub name: String,
     pub supported_kinds: Vec<GroupKind>,
     pub attached_routes: usize,
-    pub conditions: Vec<Condition>,
+    pub conditions: Vec<ObservedCondition>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -93,7 +93,7 @@ pub struct ParentStatus {
     #[serde(alias = "ancestorRef")]
     pub parent_ref: ObjectRef,
     pub controller_name: Cow<'static, str>,
-    pub conditions: Vec<Condition>,
+    pub conditions: Vec<ObservedCondition>,
 }
 
 /// A reference to a parent, a backend, a certificate or the target of a policy. The defaults depend on the field.
@@ -126,7 +126,7 @@ impl ObjectRef {
     }
 }
 
-impl Condition {
+impl ObservedCondition {
     /// A condition about the current generation of `object`.
     pub fn new(object: &Object, name: &'static str, is_true: bool, problem: &Problem) -> Self {
         Self {

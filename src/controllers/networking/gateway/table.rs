@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::claims::is_foreign;
-use super::listener::{Listener, Protocol};
+use super::listener::{Listener, ListenerProtocol};
 use super::resolve::{Gateway, Objects, Parent, Route};
-use super::rules::{Context, Translation};
+use super::rules::{RouteInputs, Translation};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_model::ObjectKey;
@@ -22,7 +22,7 @@ use shoal_route::table::{PortKey, PortMode, RouteTable, Router, TlsListener};
 pub fn table(snapshot: &Snapshot, services: &Services) -> RouteTable {
     let mut table = RouteTable::default();
     let Some(objects) = read(snapshot) else { return table };
-    let context = Context::new(&objects.references, services);
+    let context = RouteInputs::new(&objects.references, services);
     for gateway in &objects.resolve().gateways {
         let builder = Builder { context: &context, routes: &objects.routes, gateway };
         for listener in gateway.listeners().filter(|listener| listener.has_claim && listener.is_valid()) {
@@ -52,7 +52,7 @@ fn read(snapshot: &Snapshot) -> Option<Objects<'_>> {
 }
 
 struct Builder<'a> {
-    context: &'a Context<'a>,
+    context: &'a RouteInputs<'a>,
     routes: &'a [Route<'a>],
     gateway: &'a Gateway<'a>,
 }
@@ -64,9 +64,9 @@ impl Builder<'_> {
         let tls = |pattern: String| {
             let termination = listener.termination.clone();
             let entry = match protocol {
-                Protocol::Https => TlsListener::Https(termination, Arc::clone(&listener.id)),
+                ListenerProtocol::Https => TlsListener::Https(termination, Arc::clone(&listener.id)),
                 _ if !listener.routes.contains_key(&pattern) && pattern.is_empty() => return None,
-                Protocol::TlsTerminate if listener.routes.contains_key(&pattern) => {
+                ListenerProtocol::TlsTerminate if listener.routes.contains_key(&pattern) => {
                     TlsListener::Terminate(termination, self.stream(listener, &pattern))
                 }
                 _ => TlsListener::Passthrough(self.stream(listener, &pattern)),
@@ -74,8 +74,10 @@ impl Builder<'_> {
             Some((pattern, entry))
         };
         let mode = match protocol {
-            Protocol::Http => PortMode::Http(patterns().map(|pattern| (pattern, Arc::clone(&listener.id))).collect()),
-            Protocol::Tcp | Protocol::Udp => PortMode::Stream(self.stream(listener, "")),
+            ListenerProtocol::Http => {
+                PortMode::Http(patterns().map(|pattern| (pattern, Arc::clone(&listener.id))).collect())
+            }
+            ListenerProtocol::Tcp | ListenerProtocol::Udp => PortMode::Stream(self.stream(listener, "")),
             _ => PortMode::Tls(patterns().filter_map(tls).collect()),
         };
         for key in self.port_keys(listener) {
@@ -86,7 +88,7 @@ impl Builder<'_> {
                 (Some(_), _) => {}
             }
         }
-        if matches!(protocol, Protocol::Http | Protocol::Https) {
+        if matches!(protocol, ListenerProtocol::Http | ListenerProtocol::Https) {
             table.routers.insert(Arc::clone(&listener.id), self.router(listener));
         }
     }
@@ -118,7 +120,7 @@ impl Builder<'_> {
 
     /// The routes of a host pattern, the oldest first.
     fn translations(&self, listener: &Listener<'_>, pattern: &str) -> impl Iterator<Item = Translation<'_>> {
-        let obeys_policies = listener.protocol.is_some_and(|one| one == Protocol::Http || one.terminates_tls());
+        let obeys_policies = listener.protocol.is_some_and(|one| one == ListenerProtocol::Http || one.terminates_tls());
         let routes =
             listener.routes.get(pattern).into_iter().flatten().filter_map(|position| self.routes.get(*position));
         routes.map(move |route| {
@@ -153,19 +155,20 @@ pub fn tls_hosts(snapshot: &Snapshot) -> Vec<(Arc<Object>, ObjectKey, Vec<String
     let mut owners = ingress::host_owners(snapshot);
     let resolution = objects.resolve();
     owners.extend(older_than_ingresses(&resolution.gateways, snapshot));
-    let mut secrets = BTreeMap::<ObjectKey, (Arc<Object>, BTreeSet<String>)>::new();
+    let mut secrets = BTreeMap::<(ObjectKey, &ObjectKey), (Arc<Object>, BTreeSet<String>)>::new();
     for parent in resolution.gateways.iter().flat_map(Gateway::parents) {
         let namespace = &parent.object.key.namespace;
         for listener in parent.listeners.iter().filter(|listener| listener.has_claim) {
             let host = &listener.pattern;
             let is_exact = !host.is_empty() && !host.starts_with('*');
-            let is_wanted = is_exact && listener.protocol == Some(Protocol::Https) && listener.rejection.is_none();
+            let is_wanted =
+                is_exact && listener.protocol == Some(ListenerProtocol::Https) && listener.rejection.is_none();
             let secret = listener.spec.tls.certificate_refs.first().filter(|to| {
                 to.group_kind("", "Secret") == ("", "Secret")
                     && to.namespace.as_deref().is_none_or(|one| *one == **namespace)
             });
             if let Some(secret) = secret.filter(|_| is_wanted && !is_foreign(&owners, host, namespace)) {
-                let entry = secrets.entry(ObjectKey::new(id::SECRETS, namespace, &secret.name));
+                let entry = secrets.entry((ObjectKey::new(id::SECRETS, namespace, &secret.name), &parent.object.key));
                 entry.or_insert_with(|| (Arc::clone(parent.object), BTreeSet::new())).1.insert(host.clone());
             }
             for pattern in listener.routes.keys().chain([host]) {
@@ -173,7 +176,7 @@ pub fn tls_hosts(snapshot: &Snapshot) -> Vec<(Arc<Object>, ObjectKey, Vec<String
             }
         }
     }
-    secrets.into_iter().map(|(secret, (object, hosts))| (object, secret, hosts.into_iter().collect())).collect()
+    secrets.into_iter().map(|((secret, _), (object, hosts))| (object, secret, hosts.into_iter().collect())).collect()
 }
 
 /// The host names of listeners that an Ingress named later, each with the namespace of the Gateway. ACME must not order

@@ -53,6 +53,7 @@ fn gateway_listener_reports_why_it_is_invalid() {
         (listener("TCP", 10_250, ""), rejected("PortUnavailable"), 0),
         (listener("TCP", 30_000, ""), rejected("PortUnavailable"), 0),
         (listener("UDP", 6443, ""), rejected("PortUnavailable"), 0),
+        (listener("UDP", 4789, ""), rejected("PortUnavailable"), 0),
         (listener("TCP", 22, ""), rejected("PortUnavailable"), 1),
         (
             with(listener("HTTPS", 443, ""), &json!({ "tls": { "options": { "a": "b" } } })),

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::rig::{NODE, Rig, connect, describe, get, listener, rule, to, with};
+use super::rig::{NODE, Rig, connect, describe, get, listener, rule, settings, to, with};
 use shoal_kube::resource::id;
 use shoal_model::ObjectKey;
+use shoal_plan::net::proxy_settings::IngressSettings;
 use shoal_route::backend::Trust;
 use shoal_route::filter::{Filter, Redirect};
 use shoal_route::rewrite::PathRewrite;
@@ -99,6 +100,7 @@ fn gateway_invalid_backend_fails_only_its_share() {
         (json!({ "namespace": "c" }), "500", "ResolvedRefs=False/RefNotPermitted"),
         (json!({ "namespace": "default", "name": "kubernetes" }), "500", "ResolvedRefs=False/RefNotPermitted"),
         (json!({ "name": "outside" }), "example.com:80", ""),
+        (json!({ "name": "api" }), "500", "ResolvedRefs=False/RefNotPermitted"),
         (json!({ "name": "alias" }), "500", "ResolvedRefs=False/RefNotPermitted"),
     ] {
         let (mut rig, _) = http();
@@ -106,13 +108,25 @@ fn gateway_invalid_backend_fails_only_its_share() {
         rig.grant("default", "HTTPRoute", "a", "Service");
         rig.grant("c", "GRPCRoute", "a", "Service");
         rig.add("Service", "a/outside", json!({ "type": "ExternalName", "externalName": "example.com" }));
-        rig.add("Service", "a/alias", json!({ "type": "ExternalName", "externalName": "db.c.svc.cluster.local" }));
+        rig.add("Service", "a/alias", json!({ "type": "ExternalName", "externalName": "db-0.db.c.svc.cluster.local" }));
+        rig.add("Service", "a/api", json!({ "type": "ExternalName", "externalName": "kubernetes.default.svc" }));
         let valid = json!({ "name": "one", "port": 80 });
         let route =
             rig.route("HTTPRoute", "a/r", &[], &[json!({ "backendRefs": [valid, with(valid.clone(), &backend)] })]);
         assert_eq!(get(&rig.settle(), "GET h/"), format!("a/one {served}"), "{backend}");
         assert_eq!(rig.faults(&route, "/parents/0"), faults, "{backend}");
     }
+}
+
+#[test]
+fn gateway_obeys_the_setting_that_forbids_external_names() {
+    let (mut rig, _) = http();
+    let ingress = IngressSettings { allows_external_names: false, ..IngressSettings::default() };
+    rig.cluster.snapshot.set_input(settings(&[], ingress));
+    rig.add("Service", "a/outside", json!({ "type": "ExternalName", "externalName": "example.com" }));
+    let route = rig.route("HTTPRoute", "a/r", &[], &[to("outside")]);
+    assert_eq!(get(&rig.settle(), "GET h/"), "500");
+    assert_eq!(rig.faults(&route, "/parents/0"), "ResolvedRefs=False/RefNotPermitted");
 }
 
 #[test]
