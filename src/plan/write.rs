@@ -22,11 +22,21 @@ pub fn event(
     reason: impl Into<Cow<'static, str>>,
     message: impl Into<String>,
 ) -> Command {
-    let row = Catalog::built_in().of_key(&object.key);
+    #[derive(Default, Deserialize)]
+    #[serde(rename_all = "camelCase")]
+    struct TypeMeta {
+        api_version: String,
+        kind: String,
+    }
+    // `kubectl describe` selects events by kind, which only a custom resource itself states.
+    let TypeMeta { api_version, kind } = match Catalog::built_in().of_key(&object.key) {
+        Some(row) => TypeMeta { api_version: row.api_version(), kind: row.kind.to_owned() },
+        None => object.decode().unwrap_or_default(),
+    };
     let regarding = Regarding {
         key: object.key.clone(),
-        api_version: row.map(|row| row.api_version()).unwrap_or_default(),
-        kind: row.map(|row| row.kind.to_owned()).unwrap_or_default(),
+        api_version,
+        kind,
         uid: object.uid().to_owned(),
         field_path: String::new(),
     };

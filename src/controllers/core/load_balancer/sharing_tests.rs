@@ -15,6 +15,7 @@ use shoal_plan::net::services::Services;
 use shoal_plan::net::services::announce::announced;
 use shoal_plan::net::services::table::ProxyRole;
 use shoal_plan::net::trace::service_table;
+use shoal_plan::{Command, write};
 
 const REQUEST: &str = "metallb.io/loadBalancerIPs";
 const SHARE: &str = "metallb.io/allow-shared-ip";
@@ -306,10 +307,14 @@ fn gateway_listener_claims_its_port_by_age() {
         let class = json!({ "metadata": { "name": "shoal" }, "spec": { "controllerName": "shoal.dev/gateway" } });
         lab.cluster.plant(&ObjectKey::new(super::GATEWAY_CLASSES, "", "shoal"), &class.to_string());
         let gateway = json!({
+            "apiVersion": "gateway.networking.k8s.io/v1", "kind": "Gateway",
             "metadata": { "name": "edge", "namespace": "shop", "creationTimestamp": created },
             "spec": { "gatewayClassName": "shoal", "listeners": [{ "protocol": "HTTP", "port": 8080 }] },
         });
-        lab.cluster.plant(&ObjectKey::new(super::GATEWAYS, "shop", "edge"), &gateway.to_string());
+        let key = ObjectKey::new(super::GATEWAYS, "shop", "edge");
+        lab.cluster.plant(&key, &gateway.to_string());
+        let sample = write::event(lab.cluster.snapshot.get(&key).unwrap(), true, "PortInUse", "");
+        assert!(matches!(sample, Command::Event { regarding, .. } if regarding.kind == "Gateway"));
         lab.add(node("a", "192.0.2.1", &json!({ "shoal.dev/proxy-ports": "tcp/8080" })));
         assert_eq!(lab.addresses(&web), expect);
         lab.assert_event("PortInUse", event);
