@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::metrics::OrderCounters;
 use super::notices::NoticeLog;
-use super::sources::{Sources, tls_uses};
+use super::sources::{TlsSources, tls_uses};
 use super::turn::TurnRunner;
 use crate::autoscaling::host::HostTerm;
 use shoal_kube::resource::id;
@@ -90,7 +90,7 @@ impl<'a> Issuer<'a> {
 
     /// Returns when the settings change. The stored state lets the next issuer continue the interrupted turns.
     async fn run(mut self) {
-        let sources = Sources::follow(self.term, Some(STORED)).await;
+        let sources = TlsSources::follow(self.term, Some(STORED)).await;
         let mut earliest = Instant::now();
         let mut plan_at = earliest;
         loop {

@@ -7,7 +7,7 @@ use tokio::time::{sleep, timeout};
 
 use super::inventory::CertificateInventory;
 use super::notices::{self, NoticeLog};
-use super::sources::Sources;
+use super::sources::TlsSources;
 use crate::autoscaling::host::HostTerm;
 use shoal_world::pool;
 use shoal_world::task::TaskError;
@@ -18,7 +18,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(60);
 const MIN_INTERVAL: Duration = Duration::from_secs(5);
 
 pub async fn run(term: Arc<HostTerm>, inventory: Arc<CertificateInventory>) -> Result<(), TaskError> {
-    let sources = Sources::follow(&term, None).await;
+    let sources = TlsSources::follow(&term, None).await;
     let mut log = NoticeLog::default();
     loop {
         let served = pool::offload(async { inventory.served(&term.snapshot()) }).await;

@@ -20,11 +20,11 @@ use super::inventory::{from_unix, validity};
 use super::probe;
 use super::transport::{self, ResponseHead};
 use shoal_plan::net::acme::job::CertificateJob;
-use shoal_plan::net::acme::protocol::{Failure, Request, Response};
+use shoal_plan::net::acme::protocol::{AcmeFailure, AcmeRequest, AcmeResponse};
 use shoal_plan::net::acme::stored::{Challenge, ChallengeKind, Order, PrivateKeyPem, Validity};
 use shoal_view::ObjectCache;
 
-/// Limits one [`Request`], which can take several HTTP requests for each host.
+/// Limits one [`AcmeRequest`], which can take several HTTP requests for each host.
 const CALL_TIMEOUT: Duration = Duration::from_secs(180);
 /// The pause after a rate limit without `Retry-After`.
 const RATE_LIMIT_PAUSE: Duration = Duration::from_secs(3600);
@@ -37,7 +37,7 @@ pub struct Session<'a> {
     account: &'a SharedAccount,
     cache: &'a ObjectCache,
     job: &'a CertificateJob,
-    /// The result of the last [`Request::Fetch`].
+    /// The result of the last [`AcmeRequest::Fetch`].
     fetched: Option<instant_acme::Order>,
 }
 
@@ -62,11 +62,11 @@ impl<'a> Session<'a> {
         Self { account, cache, job, fetched: None }
     }
 
-    pub fn call<'s>(&'s mut self, request: &'s Request) -> BoxFuture<'s, Result<Response, Failure>> {
+    pub fn call<'s>(&'s mut self, request: &'s AcmeRequest) -> BoxFuture<'s, Result<AcmeResponse, AcmeFailure>> {
         Box::pin(async move {
             let (result, head) = transport::observe(timeout(CALL_TIMEOUT, self.perform(request))).await;
             match result.unwrap_or(Err(CallError::Timeout)) {
-                Ok(Response::InProgress { .. }) => Ok(Response::InProgress { retry_after: head.retry_after }),
+                Ok(AcmeResponse::InProgress { .. }) => Ok(AcmeResponse::InProgress { retry_after: head.retry_after }),
                 Ok(response) => Ok(response),
                 Err(error) => {
                     // The server may have a new CA certificate or new URLs, or may have lost the account.
@@ -79,35 +79,35 @@ impl<'a> Session<'a> {
         })
     }
 
-    async fn perform(&mut self, request: &Request) -> Result<Response, CallError> {
+    async fn perform(&mut self, request: &AcmeRequest) -> Result<AcmeResponse, CallError> {
         let account = self.account.get().await?;
         match request {
-            Request::Place { hosts, is_replacement } => {
+            AcmeRequest::Place { hosts, is_replacement } => {
                 let key = PrivateKeyPem(KeyPair::generate()?.serialize_pem());
                 let identifiers: Vec<_> = hosts.iter().cloned().map(Identifier::Dns).collect();
                 let mut order = NewOrder::new(&identifiers);
                 if let Some(current) = self.certificate_id().filter(|_| *is_replacement) {
                     order = order.replaces(current);
                 }
-                Ok(Response::Placed { url: account.new_order(&order).await?.url().to_owned(), key })
+                Ok(AcmeResponse::Placed { url: account.new_order(&order).await?.url().to_owned(), key })
             }
-            Request::Fetch(order) => {
+            AcmeRequest::Fetch(order) => {
                 self.fetched = None;
                 inspect(self.open(&account, order).await?, order).await
             }
-            Request::Accept(order) => {
+            AcmeRequest::Accept(order) => {
                 let silent_nodes = probe::wait_for_proxies(self.cache, order).await;
                 accept(self.open(&account, order).await?, order.kind).await?;
-                Ok(Response::Accepted { silent_nodes })
+                Ok(AcmeResponse::Accepted { silent_nodes })
             }
-            Request::Finalize(order) => {
+            AcmeRequest::Finalize(order) => {
                 let mut parameters = CertificateParams::new(order.hosts.iter().cloned().collect::<Vec<_>>())?;
                 parameters.distinguished_name = DistinguishedName::new();
                 let csr = parameters.serialize_request(&KeyPair::from_pem(&order.key.0)?)?;
                 self.open(&account, order).await?.finalize_csr(csr.der()).await?;
-                Ok(Response::InProgress { retry_after: None })
+                Ok(AcmeResponse::InProgress { retry_after: None })
             }
-            Request::RenewalInfo => self.renewal_window(&account).await,
+            AcmeRequest::RenewalInfo => self.renewal_window(&account).await,
         }
     }
 
@@ -119,14 +119,14 @@ impl<'a> Session<'a> {
         Ok(self.fetched.insert(remote))
     }
 
-    async fn renewal_window(&self, account: &Account) -> Result<Response, CallError> {
-        let unknown = Response::RenewalWindow { window: None, retry_after: None };
+    async fn renewal_window(&self, account: &Account) -> Result<AcmeResponse, CallError> {
+        let unknown = AcmeResponse::RenewalWindow { window: None, retry_after: None };
         let Some(id) = self.certificate_id() else { return Ok(unknown) };
         match account.renewal_info(&id).await {
             Ok((info, retry_after)) => {
                 let start = from_unix(info.suggested_window.start.unix_timestamp());
                 let end = from_unix(info.suggested_window.end.unix_timestamp());
-                Ok(Response::RenewalWindow { window: Some((start, end)), retry_after: Some(retry_after) })
+                Ok(AcmeResponse::RenewalWindow { window: Some((start, end)), retry_after: Some(retry_after) })
             }
             Err(Error::Unsupported(_)) => Ok(unknown),
             Err(error) => Err(error.into()),
@@ -142,20 +142,20 @@ impl<'a> Session<'a> {
     }
 }
 
-async fn inspect(remote: &mut instant_acme::Order, order: &Order) -> Result<Response, CallError> {
-    let in_progress = Response::InProgress { retry_after: None };
+async fn inspect(remote: &mut instant_acme::Order, order: &Order) -> Result<AcmeResponse, CallError> {
+    let in_progress = AcmeResponse::InProgress { retry_after: None };
     let status = remote.state().status;
     match status {
-        OrderStatus::Pending if !order.is_accepted => Ok(Response::Challenges(challenges(remote, order).await?)),
+        OrderStatus::Pending if !order.is_accepted => Ok(AcmeResponse::Challenges(challenges(remote, order).await?)),
         OrderStatus::Pending | OrderStatus::Processing => Ok(in_progress),
-        OrderStatus::Ready => Ok(Response::Ready),
+        OrderStatus::Ready => Ok(AcmeResponse::Ready),
         OrderStatus::Invalid => Err(diagnose(remote).await?),
         OrderStatus::Valid => {
             let Some(chain) = remote.certificate().await? else { return Ok(in_progress) };
             let validity = verify_chain(&chain, order);
             let validity =
                 validity.ok_or_else(|| invalid("the certificate does not match the ordered key and hosts"))?;
-            Ok(Response::Issued { chain, validity })
+            Ok(AcmeResponse::Issued { chain, validity })
         }
     }
 }
@@ -231,10 +231,10 @@ fn verify_chain(chain: &str, order: &Order) -> Option<Validity> {
     validity(leaf).filter(|_| has_hosts && has_key)
 }
 
-fn classify(request: &Request, error: CallError, head: ResponseHead) -> Failure {
+fn classify(request: &AcmeRequest, error: CallError, head: ResponseHead) -> AcmeFailure {
     let error = match error {
-        CallError::Invalid(message, hosts) => return Failure { hosts, ..Failure::terminal(message) },
-        CallError::Key(_) => return Failure::terminal(error.to_string()),
+        CallError::Invalid(message, hosts) => return AcmeFailure { hosts, ..AcmeFailure::terminal(message) },
+        CallError::Key(_) => return AcmeFailure::terminal(error.to_string()),
         other => other,
     };
     let problem = match &error {
@@ -247,15 +247,15 @@ fn classify(request: &Request, error: CallError, head: ResponseHead) -> Failure 
     let is_rate_limit = head.status == 429 || kind == "rateLimited";
     let is_repeatable = is_rate_limit || ["badNonce", "orderNotReady", "accountDoesNotExist"].contains(&kind);
     // If accepting a challenge fails, the next read of the order shows whether the order has failed.
-    let concerns_order = matches!(error, CallError::Server(_)) && !matches!(request, Request::Accept(_));
-    Failure {
+    let concerns_order = matches!(error, CallError::Server(_)) && !matches!(request, AcmeRequest::Accept(_));
+    AcmeFailure {
         ends_order: concerns_order && !is_repeatable && (400..500).contains(&head.status) && head.status != 408,
         message: match (&error, problem) {
             (CallError::Server(_), Some(problem)) => describe(problem),
             _ => error.to_string(),
         },
         hosts: match (request, problem) {
-            (Request::Place { hosts, .. }, Some(problem)) => blamed_hosts(problem, hosts),
+            (AcmeRequest::Place { hosts, .. }, Some(problem)) => blamed_hosts(problem, hosts),
             _ => BTreeSet::new(),
         },
         retry_after: head.retry_after.filter(|_| head.status >= 400).or(is_rate_limit.then_some(RATE_LIMIT_PAUSE)),
@@ -299,7 +299,7 @@ mod tests {
 
     #[test]
     fn acme_problems_are_classified() {
-        let request = Request::Place { hosts: ["a.test".into(), "b.a.test".into()].into(), is_replacement: false };
+        let request = AcmeRequest::Place { hosts: ["a.test".into(), "b.a.test".into()].into(), is_replacement: false };
         let minute = Some(Duration::from_secs(60));
         for (status, kind, sent_delay, ends_order, delay) in [
             (429, "rateLimited", minute, false, minute),

@@ -17,9 +17,9 @@ use shoal_plan::{Follows, Snapshot};
 const INGRESSES: Follows = Follows::Resources(&[id::INGRESSES, id::INGRESS_CLASSES, id::NAMESPACES]);
 
 /// Subscriptions to the objects that [`tls_uses`] reads.
-pub struct Sources(Vec<FollowedObjects>);
+pub struct TlsSources(Vec<FollowedObjects>);
 
-impl Sources {
+impl TlsSources {
     /// Returns when the cache has those objects and `more`. Before that, a missing object would look deleted.
     pub async fn follow(term: &HostTerm, more: Option<Follows>) -> Self {
         let all = [INGRESSES, Follows::Resources(gateway::RESOURCES)].into_iter().chain(more);

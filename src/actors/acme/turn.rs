@@ -14,7 +14,7 @@ use shoal_kube::status::{Reason, Status};
 use shoal_plan::Command;
 use shoal_plan::net::acme::job::CertificateJob;
 use shoal_plan::net::acme::planner::NAME;
-use shoal_plan::net::acme::protocol::{Action, Failure};
+use shoal_plan::net::acme::protocol::{AcmeFailure, Action};
 use shoal_plan::net::proxy_settings::AcmeSettings;
 
 /// Includes the calls of admission webhooks.
@@ -46,7 +46,7 @@ impl TurnRunner {
                 Action::Write(commands) => break commands,
                 Action::Call(request) => {
                     let result = session.call(&request).await;
-                    if let Err(Failure { message, .. }) = &result {
+                    if let Err(AcmeFailure { message, .. }) = &result {
                         tracing::warn!(secret = %job.secret, error = message, "an ACME request failed");
                     }
                     job.react(&request, result, self.term.now())
@@ -80,7 +80,7 @@ impl TurnRunner {
     /// A quota or a webhook can reject the Secret. The order stays open, so the certificate is not lost.
     async fn report_write_failure(&self, job: &CertificateJob, status: &Status) -> Duration {
         tracing::warn!(secret = %job.secret, error = status.message, "failed to write a Secret for ACME");
-        let failure = Failure::temporary(format!("failed to write a Secret: {}", status.message));
+        let failure = AcmeFailure::temporary(format!("failed to write a Secret: {}", status.message));
         let Action::Write(commands) = job.fail(&failure, self.term.now()) else { return WRITE_FAILURE_PAUSE };
         if self.write_all(commands.clone()).await.is_ok() {
             return Duration::ZERO;
@@ -119,12 +119,18 @@ impl TurnRunner {
     async fn write_once(&self, command: Command) -> Result<(), Status> {
         let is_create = matches!(command, Command::Create { .. });
         let write = async {
-            match self.term.execute(NAME, command).await? {
-                Some(revision) => self.term.host.cache.reached(revision).await,
-                None if is_create => return Err(Status::new(Reason::Conflict, "the object already exists")),
-                None => {}
+            match self.term.execute(NAME, command).await {
+                Ok(Some(revision)) => {
+                    self.term.host.cache.reached(revision).await;
+                    Ok(())
+                }
+                // A creation or deletion since the plan makes it stale, as any other change does.
+                Ok(None) if is_create => Err(Status::new(Reason::Conflict, "the object already exists")),
+                Err(status) if !is_create && status.reason == Reason::NotFound => {
+                    Err(Status::new(Reason::Conflict, "the object was deleted"))
+                }
+                other => other.map(drop),
             }
-            Ok(())
         };
         timeout(WRITE_TIMEOUT, write).await.map_err(|_| Status::new(Reason::Timeout, "the write timed out"))?
     }

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::protocol::{Action, Failure, Request, Response};
+use super::protocol::{AcmeFailure, AcmeRequest, AcmeResponse, Action};
 use super::stored::{
     CertificateState, ChallengeKind, ManagedCertificate, Order, RenewalAdvice, Validity, chain_digest, join_hosts,
 };
@@ -38,8 +38,11 @@ const MAX_RETRY_AFTER: Duration = HOUR.saturating_mul(7 * 24);
 const PROGRESS_TIMEOUT: Duration = HOUR;
 const MIN_POLL: Duration = Duration::from_millis(500);
 const MAX_POLL: Duration = Duration::from_secs(60);
-/// The pause after an issuance, in case another controller keeps deleting the Secret.
-const REISSUE_PAUSE: Duration = Duration::from_secs(10);
+/// The minimum time between two certificates while the Secret keeps being deleted, for example by a GitOps tool.
+const REISSUE_PAUSES: [Duration; 4] =
+    [Duration::from_secs(10), Duration::from_secs(600), HOUR.saturating_mul(12), HOUR.saturating_mul(72)];
+/// Let's Encrypt issues five certificates for the same hosts in this period.
+const DUPLICATE_PERIOD: Duration = HOUR.saturating_mul(7 * 24);
 /// The default interval of ARI requests, and its limits (RFC 9773, section 4.3).
 const ARI_INTERVAL: Duration = HOUR.saturating_mul(6);
 const MIN_ARI_INTERVAL: Duration = Duration::from_secs(60);
@@ -63,7 +66,7 @@ pub struct CertificateJob {
 impl CertificateJob {
     /// The order to open now, if no order is open.
     pub fn due_order(&self, now: Timestamp) -> Option<Order> {
-        if now < self.state.resume_at {
+        if now < self.state.resume_at || self.reissue_at().is_some_and(|at| now < at) {
             return None;
         }
         let is_due = self.certificate().is_none_or(|current| now >= self.renew_at(current));
@@ -90,15 +93,15 @@ impl CertificateJob {
     }
 
     /// The next request about the open order.
-    pub fn resume(&self, order: &Order) -> Request {
+    pub fn resume(&self, order: &Order) -> AcmeRequest {
         if order.url.is_some() {
-            return Request::Fetch(order.clone());
+            return AcmeRequest::Fetch(order.clone());
         }
         let has_common_host = self.certificate().is_some_and(|current| !current.hosts.is_disjoint(&order.hosts));
         let has_ari = self.advice().is_some_and(|advice| advice.window.is_some());
         // The field `replaces` is optional, and may be the cause of a failure.
         let is_replacement = has_common_host && has_ari && self.state.failed_requests == 0;
-        Request::Place { hosts: order.hosts.clone(), is_replacement }
+        AcmeRequest::Place { hosts: order.hosts.clone(), is_replacement }
     }
 
     /// When to request the renewal window; `None` without a certificate of the configured server.
@@ -107,36 +110,47 @@ impl CertificateJob {
         Some(self.advice().map_or(Timestamp(0), |advice| advice.check_at))
     }
 
+    /// The earliest time of an order that replaces a deleted Secret; `None` if the Secret exists.
+    pub fn reissue_at(&self) -> Option<Timestamp> {
+        let pause = REISSUE_PAUSES.get(self.state.quick_reissues as usize).or(REISSUE_PAUSES.last())?;
+        self.current.is_none().then_some(self.state.issued_at + *pause)
+    }
+
     /// The times at which the decisions change without a change of objects.
     pub fn deadlines(&self) -> impl Iterator<Item = Timestamp> {
         let current = self.certificate().into_iter();
         let of_certificate = current.flat_map(|current| [self.renew_at(current), last_resort_at(current.validity)]);
-        of_certificate.chain([self.state.retry_at, self.state.resume_at]).chain(self.renewal_check_at())
+        of_certificate
+            .chain([self.state.retry_at, self.state.resume_at])
+            .chain(self.renewal_check_at())
+            .chain(self.reissue_at())
     }
 
     /// The action that follows the result of `request`.
-    pub fn react(&self, request: &Request, result: Result<Response, Failure>, now: Timestamp) -> Action {
+    pub fn react(&self, request: &AcmeRequest, result: Result<AcmeResponse, AcmeFailure>, now: Timestamp) -> Action {
         let response = match (request, result) {
             (_, Ok(response)) => response,
             // Without renewal information, the certificate is renewed by the last window or by its lifetime.
-            (Request::RenewalInfo, Err(Failure { retry_after, .. })) => {
-                Response::RenewalWindow { window: None, retry_after }
+            (AcmeRequest::RenewalInfo, Err(AcmeFailure { retry_after, .. })) => {
+                AcmeResponse::RenewalWindow { window: None, retry_after }
             }
             // For example `alreadyReplaced`, after an order whose URL was lost.
-            (Request::Place { hosts, is_replacement: true }, Err(failure)) if failure.ends_order => {
-                return Action::Call(Request::Place { hosts: hosts.clone(), is_replacement: false });
+            (AcmeRequest::Place { hosts, is_replacement: true }, Err(failure)) if failure.ends_order => {
+                return Action::Call(AcmeRequest::Place { hosts: hosts.clone(), is_replacement: false });
             }
             (_, Err(failure)) => return self.fail(&failure, now),
         };
         match (response, self.state.order.clone()) {
-            (Response::RenewalWindow { window, retry_after }, _) => self.store_advice(window, retry_after, now),
+            (AcmeResponse::RenewalWindow { window, retry_after }, _) => self.store_advice(window, retry_after, now),
             (response, Some(order)) => self.advance(order, response, now),
-            (_, None) => self.fail(&Failure::temporary("the server responded about an order that is not open"), now),
+            (_, None) => {
+                self.fail(&AcmeFailure::temporary("the server responded about an order that is not open"), now)
+            }
         }
     }
 
     /// Stores a failure and its back-off, and reports it.
-    pub fn fail(&self, failure: &Failure, now: Timestamp) -> Action {
+    pub fn fail(&self, failure: &AcmeFailure, now: Timestamp) -> Action {
         let message = printable(&failure.message);
         let requested = failure.retry_after.unwrap_or_default().min(MAX_RETRY_AFTER);
         let mut state = CertificateState { last_error: Some(message.clone()), ..self.state.clone() };
@@ -166,39 +180,39 @@ impl CertificateJob {
         self.store(state, self.users.events(true, reason, &message))
     }
 
-    fn advance(&self, order: Order, response: Response, now: Timestamp) -> Action {
+    fn advance(&self, order: Order, response: AcmeResponse, now: Timestamp) -> Action {
         let store = |order: Order, events| {
             let order = Some(Order { advanced_at: now, ..order });
             self.store(CertificateState { order, failed_requests: 0, ..self.state.clone() }, events)
         };
         match response {
-            Response::Placed { url, key } => {
+            AcmeResponse::Placed { url, key } => {
                 let message = format!("Ordered a certificate for {} by {}", describe(&order.hosts), order.kind);
                 store(Order { url: Some(url), key, ..order }, self.users.events(false, reason::ORDER_CREATED, &message))
             }
-            Response::Challenges(challenges) if challenges.iter().all(|one| order.challenges.contains(one)) => {
-                Action::Call(Request::Accept(order))
+            AcmeResponse::Challenges(challenges) if challenges.iter().all(|one| order.challenges.contains(one)) => {
+                Action::Call(AcmeRequest::Accept(order))
             }
-            Response::Challenges(challenges) => store(Order { challenges, ..order }, Vec::new()),
-            Response::Accepted { silent_nodes } => {
+            AcmeResponse::Challenges(challenges) => store(Order { challenges, ..order }, Vec::new()),
+            AcmeResponse::Accepted { silent_nodes } => {
                 let nodes = printable(&silent_nodes.join(", "));
                 let message = format!("These nodes did not answer the {} challenge in time: {nodes}", order.kind);
                 let events = self.users.events(true, reason::CHALLENGE_NOT_SERVED, &message);
                 store(Order { is_accepted: true, ..order }, if silent_nodes.is_empty() { Vec::new() } else { events })
             }
-            Response::Ready => Action::Call(Request::Finalize(order)),
-            Response::InProgress { .. } if now.since(order.advanced_at) > PROGRESS_TIMEOUT => {
-                self.fail(&Failure::terminal("the ACME server did not complete the order within an hour"), now)
+            AcmeResponse::Ready => Action::Call(AcmeRequest::Finalize(order)),
+            AcmeResponse::InProgress { .. } if now.since(order.advanced_at) > PROGRESS_TIMEOUT => {
+                self.fail(&AcmeFailure::terminal("the ACME server did not complete the order within an hour"), now)
             }
-            Response::InProgress { retry_after } => {
+            AcmeResponse::InProgress { retry_after } => {
                 let interval = (now.since(order.advanced_at) / 4).clamp(MIN_POLL, MAX_POLL);
                 Action::Wait(interval.max(retry_after.unwrap_or_default().min(PROGRESS_TIMEOUT)))
             }
-            Response::Issued { validity, .. } if validity.not_after <= now => {
-                self.fail(&Failure::terminal("the issued certificate has expired; check the leader's clock"), now)
+            AcmeResponse::Issued { validity, .. } if validity.not_after <= now => {
+                self.fail(&AcmeFailure::terminal("the issued certificate has expired; check the leader's clock"), now)
             }
-            Response::Issued { chain, validity } => self.store_certificate(order, &chain, validity, now),
-            Response::RenewalWindow { window, retry_after } => self.store_advice(window, retry_after, now),
+            AcmeResponse::Issued { chain, validity } => self.store_certificate(order, &chain, validity, now),
+            AcmeResponse::RenewalWindow { window, retry_after } => self.store_advice(window, retry_after, now),
         }
     }
 
@@ -206,7 +220,9 @@ impl CertificateJob {
     fn store_certificate(&self, order: Order, chain: &str, validity: Validity, now: Timestamp) -> Action {
         let Order { hosts, key, .. } = order;
         let mut state = CertificateState { order: None, failed_requests: 0, issued_at: now, ..self.state.clone() };
-        state.resume_at = now + REISSUE_PAUSE;
+        let is_quick = now.since(self.state.issued_at) < DUPLICATE_PERIOD;
+        state.quick_reissues =
+            if is_quick { state.quick_reissues.saturating_add(self.current.is_none().into()) } else { 0 };
         if hosts == self.hosts {
             state.failed_orders = 0;
             state.retry_at = Timestamp(0);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::job::{CertificateJob, reason};
-use super::protocol::{Action, Request};
+use super::protocol::{AcmeRequest, Action};
 use super::published;
 use super::stored::{CertificateState, ChallengeKind, ManagedCertificate, NAMESPACE, Order, hex_digest, join_hosts};
 use super::wanted::{SecretUsers, TlsUse, has_other_client};
@@ -54,6 +54,7 @@ pub fn plan(snapshot: &Snapshot, settings: &AcmeSettings, uses: Vec<TlsUse>, now
     plan.again_at = jobs.iter().flat_map(CertificateJob::deadlines).filter(|at| *at > now).min();
     let served = published::challenges(snapshot);
     for job in jobs {
+        plan.notices.extend(report_deletions(&job, now));
         let action = match &job.state.order {
             Some(_) if now < job.state.resume_at => None,
             Some(order) if published::contains(&served, order) => Some(Action::Call(job.resume(order))),
@@ -66,7 +67,7 @@ pub fn plan(snapshot: &Snapshot, settings: &AcmeSettings, uses: Vec<TlsUse>, now
                     open.add(&order);
                     Some(job.open(order))
                 }
-                None => job.renewal_check_at().filter(|at| *at <= now).map(|_| Action::Call(Request::RenewalInfo)),
+                None => job.renewal_check_at().filter(|at| *at <= now).map(|_| Action::Call(AcmeRequest::RenewalInfo)),
             },
         };
         plan.actions.extend(action.map(|action| (job, action)));
@@ -144,4 +145,10 @@ fn report_unpublished(job: &CertificateJob, order: &Order, now: Timestamp) -> Ve
     }
     let message = "Failed to write the ConfigMap kube-system/shoal-acme-challenges; the leader's log has the cause";
     job.users.events(true, reason::CHALLENGE_NOT_SERVED, message)
+}
+
+fn report_deletions(job: &CertificateJob, now: Timestamp) -> Vec<Command> {
+    let Some(at) = job.reissue_at().filter(|at| now < *at && job.state.quick_reissues > 0) else { return Vec::new() };
+    let message = format!("Secret {} was deleted repeatedly. Next attempt at {}", job.secret.name, at.rfc3339());
+    job.users.events(true, reason::ORDER_DELAYED, &message)
 }

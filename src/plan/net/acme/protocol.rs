@@ -11,7 +11,7 @@ use shoal_model::Timestamp;
 #[derive(Debug, Clone, PartialEq)]
 pub enum Action {
     /// Send the request, and pass the result to `CertificateJob::react`.
-    Call(Request),
+    Call(AcmeRequest),
     /// Execute the commands in order, stop at the first failure, and plan again. Creating an existing object is a failure.
     Write(Vec<Command>),
     /// Plan again after this time.
@@ -20,7 +20,7 @@ pub enum Action {
 
 /// An operation on the ACME server.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Request {
+pub enum AcmeRequest {
     /// Generates a private key and creates an order. `is_replacement` names the current certificate in it (RFC 9773).
     Place { hosts: BTreeSet<String>, is_replacement: bool },
     /// Reads the order, with its challenges unless they are accepted, and with its certificate if there is one.
@@ -33,9 +33,9 @@ pub enum Request {
     RenewalInfo,
 }
 
-/// The result of a [`Request`] that succeeded.
+/// The result of a [`AcmeRequest`] that succeeded.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Response {
+pub enum AcmeResponse {
     Placed {
         url: String,
         key: PrivateKeyPem,
@@ -64,9 +64,9 @@ pub enum Response {
     },
 }
 
-/// Why a [`Request`] or a write failed.
+/// Why a [`AcmeRequest`] or a write failed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Failure {
+pub struct AcmeFailure {
     /// If true, the order cannot succeed any more. Otherwise the same request may succeed later.
     pub ends_order: bool,
     pub message: String,
@@ -75,7 +75,7 @@ pub struct Failure {
     pub retry_after: Option<Duration>,
 }
 
-impl Failure {
+impl AcmeFailure {
     /// A failure that leaves the order open.
     pub fn temporary(message: impl Into<String>) -> Self {
         Self { message: message.into(), ..Self::default() }

@@ -68,6 +68,8 @@ pub struct CertificateState {
     /// The challenge type of the last order.
     pub last_challenge: ChallengeKind,
     pub issued_at: Timestamp,
+    /// Consecutive certificates that replaced a deleted Secret within a week of the previous one.
+    pub quick_reissues: u32,
     pub renewal: Option<RenewalAdvice>,
 }
 

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use self::world::{DAY, LIFETIME, START, Stage, World, secret, tls_use};
 use super::expiry::{self, ServedCertificate};
-use super::protocol::Failure;
+use super::protocol::AcmeFailure;
 use super::published;
 use super::stored::{CertificateState, ChallengeKind, Validity};
 use super::wanted::SecretUsers;
@@ -151,6 +151,17 @@ fn acme_reissues_after_a_change_of_directory_or_a_deletion() {
 }
 
 #[test]
+fn acme_backs_off_while_the_secret_keeps_being_deleted() {
+    let mut world = issued(&["a.test"]);
+    for _ in 0..6 * 24 {
+        world.snapshot.remove(&secret("web"));
+        world.run(HOUR);
+    }
+    assert_eq!(world.server.orders.len(), 5);
+    assert!(messages(&world.plan().notices)[0].starts_with("OrderDelayed: Secret web-tls was deleted repeatedly"));
+}
+
+#[test]
 fn acme_skips_names_that_cannot_be_validated() {
     let mut world = World::new(&["*.a.test", "192.0.2.1", "A.test", "a.localhost", "a_b.test"]);
     world.run(MINUTE);
@@ -196,7 +207,7 @@ fn acme_backs_off_after_failed_orders() {
 #[test]
 fn acme_honours_retry_after() {
     let mut world = World::new(&["a.test"]);
-    world.server.outage = Some(Failure { retry_after: Some(DAY), ..Failure::temporary("rate limited") });
+    world.server.outage = Some(AcmeFailure { retry_after: Some(DAY), ..AcmeFailure::temporary("rate limited") });
     world.run(HOUR * 23);
     assert_eq!(world.server.requests, 1);
     world.server.outage = None;

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::net::acme::job::CertificateJob;
 use crate::net::acme::planner::{self, AcmePlan};
-use crate::net::acme::protocol::{Action, Failure, Request, Response};
+use crate::net::acme::protocol::{AcmeFailure, AcmeRequest, AcmeResponse, Action};
 use crate::net::acme::published;
 use crate::net::acme::stored::{Challenge, ChallengeKind, Order, PrivateKeyPem, Validity};
 use crate::net::acme::wanted::TlsUse;
@@ -49,7 +49,7 @@ pub struct Server {
     pub unreachable_hosts: BTreeSet<String>,
     pub blocked_kind: Option<ChallengeKind>,
     /// The result of every request, if set.
-    pub outage: Option<Failure>,
+    pub outage: Option<AcmeFailure>,
     pub never_signs: bool,
     pub window: Option<(Timestamp, Timestamp)>,
     pub requests: usize,
@@ -72,18 +72,25 @@ pub struct World {
 }
 
 impl Server {
-    fn call(&mut self, request: &Request, snapshot: &Snapshot, now: Timestamp) -> Result<Response, Failure> {
+    fn call(
+        &mut self,
+        request: &AcmeRequest,
+        snapshot: &Snapshot,
+        now: Timestamp,
+    ) -> Result<AcmeResponse, AcmeFailure> {
         self.requests += 1;
         self.outage.clone().map_or(Ok(()), Err)?;
         let order = match request {
-            Request::RenewalInfo => return Ok(Response::RenewalWindow { window: self.window, retry_after: None }),
-            Request::Place { hosts, is_replacement } => {
+            AcmeRequest::RenewalInfo => {
+                return Ok(AcmeResponse::RenewalWindow { window: self.window, retry_after: None });
+            }
+            AcmeRequest::Place { hosts, is_replacement } => {
                 let (hosts, is_replacement, index) = (hosts.clone(), *is_replacement, self.orders.len());
                 let stage = Stage::Pending;
                 self.orders.push(ServerOrder { hosts, placed_at: now, stage, is_replacement, is_used: false });
-                return Ok(Response::Placed { url: index.to_string(), key: PrivateKeyPem(format!("key {index}")) });
+                return Ok(AcmeResponse::Placed { url: index.to_string(), key: PrivateKeyPem(format!("key {index}")) });
             }
-            Request::Fetch(order) | Request::Accept(order) | Request::Finalize(order) => order,
+            AcmeRequest::Fetch(order) | AcmeRequest::Accept(order) | AcmeRequest::Finalize(order) => order,
         };
         let index: usize = order.url.as_ref().unwrap().parse().unwrap();
         let own = &mut self.orders[index];
@@ -91,30 +98,32 @@ impl Server {
         let unreachable = &own.hosts & &self.unreachable_hosts;
         let failed = if self.blocked_kind == Some(order.kind) { own.hosts.clone() } else { unreachable };
         match (request, own.stage) {
-            (Request::Accept(_), Stage::Pending) => {
+            (AcmeRequest::Accept(_), Stage::Pending) => {
                 assert_served(order, snapshot);
                 own.stage = if failed.is_empty() { Stage::Ready } else { Stage::Invalid };
-                Ok(Response::Accepted { silent_nodes: Vec::new() })
+                Ok(AcmeResponse::Accepted { silent_nodes: Vec::new() })
             }
-            (Request::Finalize(_), Stage::Ready) => {
+            (AcmeRequest::Finalize(_), Stage::Ready) => {
                 own.stage = if self.never_signs { Stage::Ready } else { Stage::Issued(now) };
-                Ok(Response::InProgress { retry_after: None })
+                Ok(AcmeResponse::InProgress { retry_after: None })
             }
-            (Request::Fetch(_), Stage::Pending) => {
+            (AcmeRequest::Fetch(_), Stage::Pending) => {
                 let challenge = |host: &String| Challenge {
                     host: host.clone(),
                     token: format!("{index}-{host}"),
                     key_authorization: format!("{index}-{host}.thumbprint"),
                 };
-                Ok(Response::Challenges(own.hosts.iter().map(challenge).collect()))
+                Ok(AcmeResponse::Challenges(own.hosts.iter().map(challenge).collect()))
             }
-            (Request::Fetch(_), Stage::Ready) => Ok(Response::Ready),
-            (Request::Fetch(_), Stage::Issued(at)) => {
+            (AcmeRequest::Fetch(_), Stage::Ready) => Ok(AcmeResponse::Ready),
+            (AcmeRequest::Fetch(_), Stage::Issued(at)) => {
                 let validity = Validity { not_before: at.whole_seconds(), not_after: at.whole_seconds() + LIFETIME };
                 let hosts: Vec<_> = own.hosts.iter().map(String::as_str).collect();
-                Ok(Response::Issued { chain: format!("{index} {}", hosts.join(" ")), validity })
+                Ok(AcmeResponse::Issued { chain: format!("{index} {}", hosts.join(" ")), validity })
             }
-            (Request::Fetch(_), Stage::Invalid) => Err(Failure { hosts: failed, ..Failure::terminal("no route") }),
+            (AcmeRequest::Fetch(_), Stage::Invalid) => {
+                Err(AcmeFailure { hosts: failed, ..AcmeFailure::terminal("no route") })
+            }
             (request, stage) => panic!("{request:?} for an order that is {stage:?}"),
         }
     }
