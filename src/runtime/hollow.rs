@@ -50,6 +50,11 @@ impl Hollow {
         self.machine.state.lock().away = away;
     }
 
+    /// Simulates a runtime that never responds to a request for a container's user.
+    pub fn hang_user_requests(&self) {
+        self.machine.state.lock().user_hangs = true;
+    }
+
     fn answers(&self) -> Result<(), Error> {
         if self.machine.state.lock().away {
             Err(Error::System("the runtime is unavailable".to_owned()))
@@ -131,6 +136,11 @@ impl ContainerRuntime for Hollow {
             return Err(Error::Config(crate::pid_target::not_running(target)));
         }
         self.machine.create(spec)
+    }
+
+    async fn user(&self, _id: &ContainerId) -> Option<super::ProcessUser> {
+        let hangs = self.machine.state.lock().user_hangs;
+        if hangs { std::future::pending().await } else { None }
     }
 
     async fn start(&self, id: &ContainerId) -> Result<(), Error> {

@@ -12,6 +12,7 @@ mod perform;
 mod pod_level;
 mod report;
 mod state;
+mod user;
 mod volumes;
 
 use ractor::{Actor, ActorProcessingErr, ActorRef};

@@ -80,6 +80,8 @@ pub(super) struct HollowState {
     loads: Loads,
     /// The runtime answers no questions about itself and its containers.
     pub(super) away: bool,
+    /// Requests for a container's user never complete.
+    pub(super) user_hangs: bool,
     pub(super) logs: BTreeMap<PathBuf, VecDeque<(Timestamp, String)>>,
 }
 

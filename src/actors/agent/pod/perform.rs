@@ -306,7 +306,7 @@ async fn create(site: &PodContext, container: &str, attempt: u32, image_id: &str
     match in_time(site, site.parts.runtime.create(&spec)).await.unwrap_or_else(|| Err(deadline_exceeded())) {
         Ok(()) => ActionOutcome::Created {
             printed_id: site.parts.runtime.printed_id(&spec.id),
-            user: site.parts.runtime.user(&spec.id).await,
+            user: super::user::read(site, &spec.id).await,
         },
         Err(Error::SandboxGone(_)) => ActionOutcome::SandboxGone,
         Err(Error::Config(message)) => {

@@ -147,7 +147,7 @@ impl PodState {
         let site = self.site();
         for (name, view) in &mut self.observed.containers {
             let Some(current) = &view.current else { continue };
-            view.user = site.parts.runtime.user(&site.id(name, current.attempt)).await;
+            view.user = super::user::read(&site, &site.id(name, current.attempt)).await;
         }
     }
 

@@ -163,3 +163,17 @@ async fn a_start_that_hangs_fails_after_two_minutes_and_its_container_is_removed
     assert_eq!(bench.parts.runtime.containers().await.unwrap(), []);
     bench.halt().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn container_user_that_the_runtime_withholds_blocks_neither_start_nor_adoption() {
+    let mut bench = Bench::start().await;
+    Hollow::new(Arc::clone(&bench.machine)).hang_user_requests();
+    bench.api.put(key("web"), pod("web", json!({ "env": env("HOLLOW_EXIT_AFTER_MS", "60000") }), json!({})));
+    bench.pass(15).await;
+    assert_eq!(bench.line("web"), "Running ready=True restarts=0 running");
+    bench.halt().await;
+    bench.boot().await;
+    bench.pass(90).await;
+    assert_eq!(bench.line("web"), "Running ready=True restarts=1 running");
+    bench.halt().await;
+}

@@ -85,6 +85,22 @@ async fn restart_all_survives_a_restart_of_the_node() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn restart_all_does_not_follow_an_image_change_and_a_restart_of_the_node() {
+    let changed = exiting("changed", 900, 0, on_failure("Never", &["RestartAllContainers"]));
+    let mut bench = start("Never", &[], &[changed, exiting("done", 1, 0, json!({}))]).await;
+    bench.pass(5).await;
+    let mut pod = bench.pod("web").unwrap();
+    pod["spec"]["containers"][0]["image"] = json!("app:2");
+    bench.api.put(key("web"), pod);
+    bench.pass(60).await;
+    assert_eq!(summary(&bench), "Running 1:running 0:Completed");
+    bench.halt().await;
+    bench.boot().await;
+    bench.pass(30).await;
+    assert_eq!(summary(&bench), "Running 1:running 0:Completed");
+}
+
+#[tokio::test(start_paused = true)]
 async fn restart_all_backs_off() {
     let bench = start("Never", &[], &[exiting("main", 1, 1, on_failure("Never", &["RestartAllContainers"]))]).await;
     bench.pass(60).await;
