@@ -424,7 +424,8 @@ async fn other_processes_run_beside_it(bed: &Bed) {
 }
 
 async fn terminals_are_terminals(bed: &Bed) {
-    let mut spec = shell(bed, "terminal", "echo to a tty; sleep 1000");
+    let mut spec = shell(bed, "terminal", "echo to a tty >/dev/stdout; sleep 1000");
+    spec.security.run_as_user = Some(101);
     spec.tty = true;
     started(bed, &spec).await;
     // The size and the input reach the terminal in any order. Until it has a size, stty prints an error.

@@ -112,6 +112,7 @@ fn start_here(start: &Start, stdio: Option<Stdio>) -> Result<Started, String> {
     restrict_devices(&start.cgroup, &config)?;
     let pid = container.pid().ok_or("the container has no process")?.as_raw();
     start.mount_label.iter().for_each(|label| crate::selinux::relabel::message_queues(pid, &config, label));
+    give_terminal_to_user(pid, &config, start);
     super::inherited::restrict_device_directories(pid, &config);
     super::dev_volume::put_in_place(pid, &config).map_err(|error| {
         cgroup::kill_everything(&start.cgroup);
@@ -187,11 +188,25 @@ fn restrict_devices(group: &Path, config: &Value) -> Result<(), String> {
 
 /// Programs that log to `/dev/stdout` open their pipe again, which only its owner may.
 fn give_pipes_to_user(stdio: Option<&Stdio>, config: &Value, start: &Start) -> Result<(), String> {
-    let uid = config.pointer("/process/user/uid").and_then(Value::as_u64).and_then(|uid| u32::try_from(uid).ok());
-    let uid = uid.map(|uid| uid.saturating_add(start.users.as_ref().map_or(0, |users| users.first_id)));
+    let uid = host_uid(config, start);
     let is_pipe = |fd: &&OwnedFd| fstat(fd).is_ok_and(|found| found.st_mode & S_IFMT == S_IFIFO);
     let given = stdio.into_iter().flatten().filter(is_pipe).try_for_each(|fd| std::os::unix::fs::fchown(fd, uid, None));
     given.map_err(|error| format!("cannot change the owner of the standard streams to the container's user: {error}"))
+}
+
+/// Does the same for the terminal of the created container `pid`, as runc does. Its program must not have started, because
+/// that could put another file in the place of its standard output.
+fn give_terminal_to_user(pid: i32, config: &Value, start: &Start) {
+    if start.tty {
+        // If this fails, the container still writes to the descriptors that it inherits.
+        let _ = std::os::unix::fs::chown(format!("/proc/{pid}/fd/1"), host_uid(config, start), None);
+    }
+}
+
+/// The ID of the container's user outside the pod's user namespace.
+fn host_uid(config: &Value, start: &Start) -> Option<u32> {
+    let uid = u32::try_from(config.pointer("/process/user/uid")?.as_u64()?).ok()?;
+    Some(uid.saturating_add(start.users.as_ref().map_or(0, |users| users.first_id)))
 }
 
 /// The pod's directory, where the shim lives.
