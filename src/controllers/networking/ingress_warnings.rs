@@ -1,8 +1,9 @@
 //! Events for Ingresses that are valid but cannot be served as written. The controller in `service_warnings` writes them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::networking::v1::{Ingress, IngressSpec};
 
 use shoal_kube::object::{DecodeError, Object};
@@ -12,6 +13,7 @@ use shoal_plan::net::ingress;
 use shoal_plan::net::ingress::finding::IngressFinding;
 use shoal_plan::net::ingress::index::IngressIndex;
 use shoal_plan::net::ingress::review::IngressReviewer;
+use shoal_plan::net::policies::proxy;
 use shoal_plan::{Command, Plan, Snapshot, write};
 
 /// Events expire after an hour, so the events of a lasting problem are repeated.
@@ -25,6 +27,8 @@ pub(super) fn marks(object: &Object, snapshot: &Snapshot) -> Vec<ObjectKey> {
         vec![object.key.clone()]
     } else if object.key.is(id::SERVICES) {
         snapshot.projection::<IngressIndex>().users(&object.key).cloned().collect()
+    } else if object.key.is(id::NETWORK_POLICIES) {
+        snapshot.list(id::INGRESSES, Some(&object.key.namespace)).map(|ingress| ingress.key.clone()).collect()
     } else {
         Vec::new()
     }
@@ -44,7 +48,7 @@ pub(super) fn plan(key: &ObjectKey, snapshot: &Snapshot) -> Result<Plan, DecodeE
     let Some(object) = snapshot.get(key) else { return Ok(Plan::default()) };
     let is_enabled = snapshot.ingress_settings().is_enabled;
     let commands = match IngressReviewer::new(snapshot).review(object) {
-        Some(findings) if is_enabled => events(object, &findings),
+        Some(findings) if is_enabled => [events(object, &findings), isolated_backends(object, snapshot)?].concat(),
         Some(_) => {
             let message = "the built-in proxy is turned off; set ingress.enabled to true, or use another IngressClass";
             vec![write::event(object, true, "IngressDisabled", message)]
@@ -67,6 +71,25 @@ fn events(object: &Object, findings: &[IngressFinding]) -> Vec<Command> {
         (*count <= MAX_EVENTS).then(|| write::event(object, true, reason, message))
     });
     events.collect()
+}
+
+fn isolated_backends(object: &Object, snapshot: &Snapshot) -> Result<Vec<Command>, DecodeError> {
+    let (view, namespace) = (object.view::<Ingress>()?, &object.key.namespace);
+    let backends = view.spec.iter().flat_map(ingress::backend::all);
+    let names: BTreeSet<_> = backends.filter_map(|backend| Some(&backend.service.as_ref()?.name)).collect();
+    let events = names.into_iter().filter_map(|name| {
+        let service = snapshot.get(&ObjectKey::new(id::SERVICES, namespace, name))?.view::<Service>().ok()?;
+        let policy = proxy::blocking_policy(snapshot, namespace, service.spec.as_ref()?.selector.as_ref()?)?;
+        let message = format!(
+            "NetworkPolicy {policy} blocks the built-in proxy from the pods of Service {name}; allow ingress from the \
+             pod label {}={} in the namespace {}",
+            proxy::LABEL,
+            proxy::NAME,
+            proxy::NAMESPACE
+        );
+        Some(write::event(object, true, "BackendIsolated", message))
+    });
+    Ok(events.take(MAX_EVENTS).collect())
 }
 
 fn missing_class(object: &Object, spec: &IngressSpec, snapshot: &Snapshot) -> Option<Command> {
@@ -131,6 +154,38 @@ mod tests {
     fn take_reasons(cluster: &mut TestCluster) -> Vec<String> {
         let reasons = cluster.events.drain(..).map(|event| event.split(':').next().unwrap().to_owned());
         Vec::from_iter(reasons.collect::<BTreeSet<_>>())
+    }
+
+    #[test]
+    fn network_policy_that_blocks_the_proxy_is_reported() {
+        let from = |peer: Value| json!({ "ingress": [{ "from": [peer] }] });
+        for (spec, is_reported) in [
+            (json!({ "policyTypes": ["Ingress"] }), true),
+            (from(json!({ "podSelector": {} })), true),
+            (json!({ "podSelector": { "matchLabels": { "app": "web" } } }), true),
+            (json!({ "podSelector": { "matchLabels": { "app": "db" } } }), false),
+            (json!({ "podSelector": { "matchLabels": { "tier": "a" } } }), false),
+            (json!({ "policyTypes": ["Egress"] }), false),
+            (json!({ "ingress": [{}] }), false),
+            (from(json!({ "namespaceSelector": {} })), false),
+            (from(json!({ "ipBlock": { "cidr": "192.0.2.0/24" } })), false),
+        ] {
+            let mut cluster = TestCluster::new();
+            cluster.settle(&[&OwnIngressClass]);
+            cluster.put(json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": { "name": "kube-system" } }));
+            let ingress =
+                json!({ "ingressClassName": "shoal", "defaultBackend": service("web", json!({ "number": 80 })) });
+            for (version, kind, spec) in [
+                ("v1", "Service", &json!({ "selector": { "app": "web" }, "ports": [{ "port": 80 }] })),
+                ("networking.k8s.io/v1", "Ingress", &ingress),
+                ("networking.k8s.io/v1", "NetworkPolicy", &spec),
+            ] {
+                let metadata = json!({ "name": "web", "namespace": "shop" });
+                cluster.put(json!({ "apiVersion": version, "kind": kind, "metadata": metadata, "spec": spec }));
+            }
+            cluster.settle(&[&ServiceWarnings]);
+            assert_eq!(cluster.events.iter().any(|event| event.starts_with("BackendIsolated")), is_reported, "{spec}");
+        }
     }
 
     fn service(name: &str, port: Value) -> Value {

@@ -25,7 +25,14 @@ impl Controller for ServiceWarnings {
     }
 
     fn follows(&self) -> Follows {
-        Follows::Resources(&[id::SERVICES, id::ENDPOINT_SLICES, id::INGRESSES, id::INGRESS_CLASSES])
+        Follows::Resources(&[
+            id::SERVICES,
+            id::ENDPOINT_SLICES,
+            id::INGRESSES,
+            id::INGRESS_CLASSES,
+            id::NETWORK_POLICIES,
+            id::NAMESPACES,
+        ])
     }
 
     fn prepare(&self, snapshot: &mut Snapshot) {

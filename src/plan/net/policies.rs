@@ -160,7 +160,7 @@ pub fn table(snapshot: &Snapshot, scope: &PolicyScope<'_>) -> PolicyTable {
     }
     let is_proxy_selected = policies.iter().any(|(namespace, specs)| {
         let rules = specs.iter().flat_map(|spec| spec.ingress.iter().flatten());
-        rules.flat_map(|rule| rule.from.iter().flatten()).any(|peer| reader.selects_proxy(namespace, peer))
+        rules.flat_map(|rule| rule.from.iter().flatten()).any(|peer| proxy::is_selected(snapshot, namespace, peer))
     });
     let is_needed = is_proxy_selected || pods.values().any(|isolation| !isolation.proxy.is_empty());
     let nodes = snapshot.nodes().all().take_while(|_| is_needed);

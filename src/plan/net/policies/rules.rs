@@ -13,7 +13,7 @@ use crate::Snapshot;
 use crate::net::Protocol;
 use crate::select;
 use shoal_kube::resource::id;
-use shoal_model::{Cidr, ObjectKey};
+use shoal_model::Cidr;
 
 /// What the cluster's DNS is to policies: a pod in this namespace, with this label, at this port.
 const DNS_NAMESPACE: &str = "kube-system";
@@ -116,27 +116,13 @@ impl<'a> RuleReader<'a> {
         for peer in peers {
             let side = match &peer.ip_block {
                 Some(block) => self.proxies_in(block),
-                None => self.selects_proxy(namespace, peer).then_some(PolicyPeer::Anybody),
+                None => proxy::is_selected(self.snapshot, namespace, peer).then_some(PolicyPeer::Anybody),
             };
             let Some(side) = side else { continue };
             let at_ports = self.allowed(namespace, &[], ports, Direction::To(pod));
             allowed.extend(at_ports.into_iter().map(|one| Allowed { peer: side.clone(), ..one }));
         }
         allowed
-    }
-
-    /// Whether the selectors of a peer match the identity of the built-in proxy.
-    pub fn selects_proxy(&self, namespace: &str, peer: &NetworkPolicyPeer) -> bool {
-        let is_in_namespace = match &peer.namespace_selector {
-            Some(selector) => {
-                let own = self.snapshot.get(&ObjectKey::new(id::NAMESPACES, "", proxy::NAMESPACE));
-                own.is_some_and(|own| select::matches(&select::of_object(selector), own))
-            }
-            None => peer.pod_selector.is_some() && namespace == proxy::NAMESPACE,
-        };
-        let label = |key: &str| (key == proxy::LABEL).then_some(proxy::NAME);
-        is_in_namespace
-            && peer.pod_selector.as_ref().is_none_or(|selector| select::of_object(selector).matches_with(label))
     }
 
     /// A node's source address depends on the route to the pod. A block that contains one of them
