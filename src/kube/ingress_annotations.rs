@@ -1,9 +1,6 @@
-//! The table of known Ingress annotations, and how the built-in proxy treats each.
+//! Classifies the Ingress annotations that the built-in proxy does not implement.
 //!
-//! The API's warnings, the events and the route table all read this table. To implement an annotation, add an
-//! [`AnnotationOutcome::Obeyed`] row above the row that matches it now.
-
-use std::collections::BTreeMap;
+//! `shoal_plan::net::ingress` parses those that it implements, and looks up the rest in this table.
 
 use self::AnnotationOutcome::{Blocking, Ignored, Obeyed};
 
@@ -137,27 +134,6 @@ pub fn outcome(key: &str, value: &str) -> Option<AnnotationOutcome> {
     let any = |patterns: &[&str], text: &str| patterns.iter().any(|pattern| matches(pattern, text));
     let mut rows = TABLE.iter().filter(|row| any(row.prefixes, prefix) && any(row.names, name));
     rows.find(|row| (row.applies)(&value.trim().to_ascii_lowercase())).map(|row| row.outcome)
-}
-
-/// The keys of the annotations that make an Ingress answer 503.
-pub fn blocking(annotations: Option<&BTreeMap<String, String>>) -> impl Iterator<Item = &str> {
-    let all = annotations.into_iter().flatten();
-    all.filter(|(key, value)| outcome(key, value) == Some(Blocking)).map(|(key, _)| key.as_str())
-}
-
-impl AnnotationOutcome {
-    /// The text for warnings and events about the annotation `key`; `None` if it is obeyed.
-    pub fn warning(self, key: &str) -> Option<String> {
-        let text = match self {
-            Self::Obeyed => return None,
-            Self::Blocking => {
-                "can restrict access and is not implemented by the built-in proxy, so the routes of this Ingress answer 503; \
-                 remove it to make them public, or use another IngressClass"
-            }
-            Self::Ignored => "the built-in proxy does not implement this annotation; it has no effect",
-        };
-        Some(format!("metadata.annotations[{key}]: {text}"))
-    }
 }
 
 fn matches(pattern: &str, text: &str) -> bool {

@@ -57,7 +57,8 @@ impl Registry {
             let is_event = writes_event(&command);
             let made = match command {
                 Command::Create { resource, namespace, body } => {
-                    let created = self.create(caller, current_row(&catalog, resource)?, &namespace, body, &options).await;
+                    let created =
+                        self.create(caller, current_row(&catalog, resource)?, &namespace, body, &options).await;
                     unless(Reason::AlreadyExists, created.map(|written| written.revision))
                 }
                 Command::Update { key, subresource, revision, mut body } => {

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::backend::Backend;
+use crate::backend::RouteBackend;
 use crate::hosts::HostMap;
-use crate::rule::Rule;
+use crate::rule::RouteRule;
 use crate::table::{AcmeChallenges, PortKey, PortMode, RouteTable, Router, RouterName, TlsListener};
 
 /// The entries of a map that differ. `None` removes one.
@@ -18,7 +18,7 @@ pub struct MapDelta<K, V>(Vec<(K, Option<V>)>);
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TableDelta {
     ports: Vec<(PortKey, PortDelta)>,
-    routers: Vec<(RouterName, bool, MapDelta<String, Arc<[Rule]>>)>,
+    routers: Vec<(RouterName, bool, MapDelta<String, Arc<[RouteRule]>>)>,
     challenges: AcmeChallenges,
 }
 
@@ -26,7 +26,7 @@ pub struct TableDelta {
 enum PortDelta {
     Http(MapDelta<String, RouterName>),
     Tls(MapDelta<String, TlsListener>),
-    Stream(Vec<Backend>),
+    Stream(Vec<RouteBackend>),
 }
 
 impl<K: Ord + Clone, V: PartialEq + Clone> MapDelta<K, V> {
@@ -108,20 +108,23 @@ fn tls_hosts<'a>(table: &'a RouteTable, key: &PortKey) -> Option<&'a BTreeMap<St
     if let PortMode::Tls(hosts) = table.ports.get(key)? { Some(&hosts.0) } else { None }
 }
 
-fn rules<'a>(table: &'a RouteTable, name: &str) -> Option<&'a BTreeMap<String, Arc<[Rule]>>> {
+fn rules<'a>(table: &'a RouteTable, name: &str) -> Option<&'a BTreeMap<String, Arc<[RouteRule]>>> {
     table.routers.get(name).map(|router| &router.hosts.0)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::backend::Target;
+    use crate::backend::BackendTarget;
     use crate::path::PathMatch;
 
     /// Each host has one rule with the given status. The port uses TLS if the number of hosts is odd.
     fn table(hosts: &[(&str, u16)]) -> RouteTable {
         let rule = |status| {
-            Rule::new(PathMatch::Prefix(String::new()), Backend::new(Target::Unavailable(status), Arc::default()))
+            RouteRule::new(
+                PathMatch::Prefix(String::new()),
+                RouteBackend::new(BackendTarget::Unavailable(status), Arc::default()),
+            )
         };
         let names = || hosts.iter().map(|(host, _)| (*host).to_owned());
         let mode = match hosts.len() % 2 {

@@ -4,15 +4,15 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::backend::Backend;
 use crate::pattern::Pattern;
 use crate::rewrite::PathRewrite;
+use crate::target::{BackendTarget, BackendTls};
 use crate::template::Template;
 use shoal_model::{Cidr, ObjectKey};
 
 /// One step. If a Secret that it needs is missing or invalid, the request gets 503.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Filter {
+pub enum RouteFilter {
     /// Redirects a request that arrived without TLS to the same URL with `https`.
     RedirectToHttps {
         /// The HTTP status.
@@ -48,7 +48,7 @@ pub enum Filter {
     /// Replaces the path that the backend receives.
     RewritePath(Arc<PathRewrite>),
     /// Sends a copy of the request to another backend, and ignores the response.
-    Mirror(Arc<Mirror>),
+    Mirror(Arc<ShadowBackend>),
 }
 
 /// The limits of one client address on one node. A request above a limit gets `status`.
@@ -177,9 +177,11 @@ pub struct HeaderChanges {
 
 /// A backend that gets copies of requests.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Mirror {
+pub struct ShadowBackend {
     /// The receiver.
-    pub backend: Backend,
+    pub target: BackendTarget,
+    /// How to connect if it uses TLS.
+    pub tls: Option<Arc<BackendTls>>,
     /// This many of `denominator` requests are copied.
     pub numerator: u32,
     /// See `numerator`.

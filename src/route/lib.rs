@@ -18,4 +18,5 @@ pub mod pattern;
 pub mod rewrite;
 pub mod rule;
 pub mod table;
+mod target;
 pub mod template;

@@ -6,22 +6,22 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::backend::{Backend, RouteOwner, Target};
-use crate::filter::Filter;
+use crate::backend::{BackendTarget, RouteBackend, RouteOwner};
+use crate::filter::RouteFilter;
 use crate::path::PathMatch;
 use crate::pattern::Pattern;
 
 /// A rule.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Rule {
+pub struct RouteRule {
     /// The paths that it matches. `Prefix("")` matches all.
     pub path: PathMatch,
     /// Further conditions, which must all hold.
-    pub conditions: Vec<Condition>,
+    pub conditions: Vec<RequestCondition>,
     /// Applied in order.
-    pub filters: Vec<Filter>,
+    pub filters: Vec<RouteFilter>,
     /// If none has a weight and no filter responds, the request gets 500.
-    pub backends: Vec<Backend>,
+    pub backends: Vec<RouteBackend>,
     /// `None`: the defaults.
     pub policy: Option<Arc<ForwardPolicy>>,
     /// The key of the metrics of requests without a backend.
@@ -30,7 +30,7 @@ pub struct Rule {
 
 /// A condition on a request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Condition {
+pub enum RequestCondition {
     /// The method, in upper case.
     Method(String),
     /// A header, by its name in lower case. Repeated headers are joined with commas.
@@ -104,9 +104,9 @@ pub trait RequestView {
     fn header(&self, name: &str, separator: &str) -> Option<Cow<'_, [u8]>>;
 }
 
-impl Rule {
+impl RouteRule {
     /// A rule with one backend and no filters.
-    pub fn new(path: PathMatch, backend: Backend) -> Self {
+    pub fn new(path: PathMatch, backend: RouteBackend) -> Self {
         let owner = Arc::clone(&backend.owner);
         Self { path, conditions: Vec::new(), filters: Vec::new(), backends: vec![backend], policy: None, owner }
     }
@@ -120,7 +120,9 @@ impl Rule {
     pub fn cost(&self, path: &str, request: &dyn RequestView) -> usize {
         let of_path = if let PathMatch::Regex(pattern) = &self.path { pattern.cost(path.as_bytes()) } else { 0 };
         let of_conditions = self.conditions.iter().filter_map(|condition| {
-            let (Condition::Header(_, wanted) | Condition::Query(_, wanted) | Condition::Cookie(_, wanted)) = condition
+            let (RequestCondition::Header(_, wanted)
+            | RequestCondition::Query(_, wanted)
+            | RequestCondition::Cookie(_, wanted)) = condition
             else {
                 return None;
             };
@@ -132,25 +134,25 @@ impl Rule {
 
     /// Whether it denies some or all requests, so that another rule must not serve its paths.
     pub fn is_restricted(&self) -> bool {
-        let is_unavailable = |backend: &Backend| matches!(backend.target, Target::Unavailable(_));
+        let is_unavailable = |backend: &RouteBackend| matches!(backend.target, BackendTarget::Unavailable(_));
         self.access_filters().next().is_some() || !self.backends.is_empty() && self.backends.iter().all(is_unavailable)
     }
 
     /// The filters that decide who may send requests.
-    pub fn access_filters(&self) -> impl Iterator<Item = &Filter> {
+    pub fn access_filters(&self) -> impl Iterator<Item = &RouteFilter> {
         self.filters.iter().filter(|filter| {
             matches!(
                 filter,
-                Filter::SourceRanges { .. }
-                    | Filter::ClientCertificate(_)
-                    | Filter::BasicAuth(_)
-                    | Filter::ExternalAuth(_)
+                RouteFilter::SourceRanges { .. }
+                    | RouteFilter::ClientCertificate(_)
+                    | RouteFilter::BasicAuth(_)
+                    | RouteFilter::ExternalAuth(_)
             )
         })
     }
 }
 
-impl Condition {
+impl RequestCondition {
     fn holds(&self, request: &dyn RequestView) -> bool {
         match self {
             Self::Method(method) => request.method() == method,

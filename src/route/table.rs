@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::backend::{Backend, RouteOwner, Trust};
-use crate::filter::Filter;
+use crate::backend::{BackendTls, RouteBackend, RouteOwner, Trust};
+use crate::filter::RouteFilter;
 use crate::hosts::HostMap;
 use crate::path::RequestPath;
-use crate::rule::{RequestView, Rule};
+use crate::rule::{RequestView, RouteRule};
 use shoal_model::ObjectKey;
 
 /// Steps that the regular expressions of one request may take: some milliseconds. Other hosts share the thread.
@@ -49,7 +49,7 @@ pub enum PortMode {
     /// TLS. The SNI name selects a listener; without one, the connection is closed.
     Tls(HostMap<TlsListener>),
     /// TCP connections or UDP flows, forwarded unchanged.
-    Stream(Vec<Backend>),
+    Stream(Vec<RouteBackend>),
 }
 
 /// What happens to the TLS connections for one host pattern.
@@ -58,9 +58,9 @@ pub enum TlsListener {
     /// HTTPS. A request gets 421 if its `Host` selects a listener with another router or other client validation.
     Https(Termination, RouterName),
     /// The proxy decrypts, and forwards the bytes.
-    Terminate(Termination, Vec<Backend>),
+    Terminate(Termination, Vec<RouteBackend>),
     /// The proxy forwards the encrypted bytes.
-    Passthrough(Vec<Backend>),
+    Passthrough(Vec<RouteBackend>),
 }
 
 /// The server side of a TLS handshake.
@@ -78,7 +78,7 @@ pub struct Termination {
 pub struct ClientValidation {
     /// Secrets or ConfigMaps with the key `ca.crt`. If one is missing or invalid, every handshake fails.
     pub bundles: Vec<ObjectKey>,
-    /// Whether the handshake fails without a valid certificate. Otherwise [`Filter::ClientCertificate`] decides.
+    /// Whether the handshake fails without a valid certificate. Otherwise [`RouteFilter::ClientCertificate`] decides.
     pub is_enforced: bool,
 }
 
@@ -86,7 +86,7 @@ pub struct ClientValidation {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Router {
     /// The rules of each host pattern, in the order of precedence.
-    pub hosts: HostMap<Arc<[Rule]>>,
+    pub hosts: HostMap<Arc<[RouteRule]>>,
     /// Whether less specific host patterns are tried if no rule matches, as in Gateway API.
     pub falls_through: bool,
 }
@@ -117,7 +117,7 @@ pub enum MaterialKind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Routed<'a> {
     /// This rule serves it.
-    Rule(&'a Rule),
+    Rule(&'a RouteRule),
     /// It is rejected; see [`Unrouted`].
     Ambiguous,
     /// No rule matches.
@@ -136,7 +136,7 @@ pub enum Unrouted {
 }
 
 /// The rules of a host, and the position and value of the one that matched.
-pub type Selected<'a> = (&'a Arc<[Rule]>, usize, &'a Rule);
+pub type Selected<'a> = (&'a Arc<[RouteRule]>, usize, &'a RouteRule);
 
 impl RouteTable {
     /// What serves a connection to this destination.
@@ -167,6 +167,18 @@ impl RouteTable {
         self.routers.extend(other.routers);
     }
 
+    /// Sets the challenges, and adds the ports that they need. A listener that still lacks its certificate has none.
+    pub fn set_challenges(&mut self, challenges: AcmeChallenges, http_port: u16, https_port: u16) {
+        let needed = [
+            (http_port, &challenges.http, PortMode::Http(HostMap::default())),
+            (https_port, &challenges.tls_alpn, PortMode::Tls(HostMap::default())),
+        ];
+        for (number, _, mode) in needed.into_iter().filter(|(_, pending, _)| !pending.is_empty()) {
+            self.ports.entry(PortKey { is_udp: false, number, address: None }).or_insert(mode);
+        }
+        self.challenges = challenges;
+    }
+
     /// The Secrets and ConfigMaps that the table needs.
     pub fn materials(&self) -> BTreeSet<(ObjectKey, MaterialKind)> {
         let mut all = BTreeSet::new();
@@ -175,14 +187,14 @@ impl RouteTable {
             add(&termination.certificates, MaterialKind::Certificate);
             termination.client_validation.iter().for_each(|one| add(&one.bundles, MaterialKind::CaBundle));
         }
-        for tls in self.backends().filter_map(|backend| backend.tls.as_deref()) {
+        for tls in self.backend_tls() {
             add(tls.client_certificate.as_slice(), MaterialKind::Certificate);
             if let Trust::Bundles(bundles) = &tls.trust {
                 add(bundles, MaterialKind::CaBundle);
             }
         }
         for filter in self.rules().flat_map(|rule| &rule.filters) {
-            if let Filter::BasicAuth(auth) = filter {
+            if let RouteFilter::BasicAuth(auth) = filter {
                 let kind = if auth.is_map { MaterialKind::PasswordMap } else { MaterialKind::PasswordFile };
                 add(std::slice::from_ref(&auth.secret), kind);
             }
@@ -198,20 +210,20 @@ impl RouteTable {
         })
     }
 
-    /// The backends of all rules, mirrors and streams.
-    pub fn backends(&self) -> impl Iterator<Item = &Backend> {
-        let of_rules = self.rules().flat_map(|rule| {
+    /// The TLS settings of the backends of all rules, mirrors and streams.
+    fn backend_tls(&self) -> impl Iterator<Item = &BackendTls> {
+        let of_mirrors = self.rules().flat_map(|rule| {
             let filters = rule.filters.iter().chain(rule.backends.iter().flat_map(|backend| &backend.filters));
-            let mirrors = filters.filter_map(|one| if let Filter::Mirror(to) = one { Some(&to.backend) } else { None });
-            rule.backends.iter().chain(mirrors)
+            filters.filter_map(|one| if let RouteFilter::Mirror(to) = one { to.tls.as_deref() } else { None })
         });
+        let of_rules = self.rules().flat_map(|rule| &rule.backends);
         let of_tls = self.tls_listeners().flat_map(|listener| match listener {
             TlsListener::Terminate(_, backends) | TlsListener::Passthrough(backends) => backends.as_slice(),
             TlsListener::Https(..) => &[],
         });
         let streams =
             self.ports.values().filter_map(|mode| if let PortMode::Stream(to) = mode { Some(to) } else { None });
-        of_rules.chain(of_tls).chain(streams.flatten())
+        of_rules.chain(of_tls).chain(streams.flatten()).filter_map(|backend| backend.tls.as_deref()).chain(of_mirrors)
     }
 
     /// The listeners of all TLS ports.
@@ -220,7 +232,7 @@ impl RouteTable {
         ports.flat_map(|listeners| listeners.0.values())
     }
 
-    fn rules(&self) -> impl Iterator<Item = &Rule> {
+    fn rules(&self) -> impl Iterator<Item = &RouteRule> {
         self.routers.values().flat_map(|router| router.hosts.0.values()).flat_map(|rules| rules.iter())
     }
 }
@@ -279,7 +291,7 @@ impl Router {
         request: &dyn RequestView,
         budget: &mut usize,
     ) -> Result<Option<Selected<'a>>, Unrouted> {
-        let first = |rules: &'a Arc<[Rule]>| {
+        let first = |rules: &'a Arc<[RouteRule]>| {
             rules.iter().enumerate().find_map(|(at, rule)| {
                 let Some(left) = budget.checked_sub(rule.cost(path, request)) else {
                     return Some(Err(Unrouted::TooCostly));

@@ -34,7 +34,7 @@ enum Duty {
 }
 
 /// What the proxy should do.
-pub(super) enum Wanted {
+pub(super) enum RouteDecision {
     /// Continue with what it has.
     Keep,
     /// Close its ports.
@@ -96,7 +96,7 @@ impl RouteSource {
     }
 
     /// What the proxy should serve; `None` until the cache holds the objects that decide it.
-    pub fn evaluate(&mut self, is_voter: bool) -> Option<Wanted> {
+    pub fn evaluate(&mut self, is_voter: bool) -> Option<RouteDecision> {
         let snapshot = self.cache.snapshot();
         self.duty = self.duty.next(label(&snapshot, &self.node), is_voter, Instant::now());
         let is_on_duty = self.duty != Duty::None && snapshot.ingress_settings().is_enabled;
@@ -109,17 +109,13 @@ impl RouteSource {
         let secrets = follow(&mut self.secrets, has_routes, &[id::SECRETS], cache, handle);
         follow(&mut self.config_maps, has_gateways, &[id::CONFIG_MAPS], cache, handle).and(secrets)?;
         let snapshot = if has_gateways { cache.snapshot() } else { snapshot };
-        Some(
-            match has_routes
-                .then(|| self.config(&snapshot, has_gateways))
-                .filter(|config| !config.routes.ports.is_empty())
-            {
-                Some(config) => Wanted::Serve(config),
-                // A worker without the label is not sent Ingresses, so it cannot tell whether they still exist.
-                None if is_on_duty && matches!(self.duty, Duty::Lingering(_)) => Wanted::Keep,
-                None => Wanted::Close,
-            },
-        )
+        let config = has_routes.then(|| self.config(&snapshot, has_gateways));
+        Some(match config.filter(|config| !config.routes.ports.is_empty()) {
+            Some(config) => RouteDecision::Serve(config),
+            // A worker without the label is not sent Ingresses, so it cannot tell whether they still exist.
+            None if is_on_duty && matches!(self.duty, Duty::Lingering(_)) => RouteDecision::Keep,
+            None => RouteDecision::Close,
+        })
     }
 
     fn config(&mut self, snapshot: &Snapshot, has_gateways: bool) -> IngressConfig {
@@ -128,8 +124,8 @@ impl RouteSource {
         if has_gateways {
             routes.merge(gateway::table(snapshot, &services));
         }
-        routes.challenges = acme::challenges(snapshot);
         let settings = snapshot.ingress_settings();
+        routes.set_challenges(acme::challenges(snapshot), settings.http_port, settings.https_port);
         let mut wanted = routes.materials();
         wanted.extend(settings.default_certificate.clone().map(|secret| (secret, MaterialKind::Certificate)));
         let (materials, events) = self.materials.read(&self.cache.snapshot(), wanted);

@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::EdgeHandle;
-use super::routes::{RouteSource, Wanted};
+use super::routes::{RouteDecision, RouteSource};
 use shoal_edge::ingress::{ConfigChange, IngressConfig};
 use shoal_edge::protocol::{IngressUpdate, TableUpdate, Topology};
 use shoal_kube::resource::id;
@@ -149,9 +149,9 @@ impl TableSource {
         self.routes_due = Instant::now() + ROUTES_EVERY;
         match self.routes.evaluate(is_voter) {
             None => return false,
-            Some(Wanted::Keep) => {}
-            Some(Wanted::Close) => self.wanted = Some(Arc::default()),
-            Some(Wanted::Serve(config)) => self.wanted = Some(Arc::new(config)),
+            Some(RouteDecision::Keep) => {}
+            Some(RouteDecision::Close) => self.wanted = Some(Arc::default()),
+            Some(RouteDecision::Serve(config)) => self.wanted = Some(Arc::new(config)),
         }
         true
     }

@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::quota::OpenConnections;
 use super::{IngressProxy, dial, failover};
-use shoal_route::backend::{self, Backend};
+use shoal_route::backend::{self, RouteBackend};
 use shoal_route::table::PortMode;
 
 /// Flows at one port. One client may have half of them.
@@ -89,7 +89,7 @@ impl IngressProxy {
         Ok(())
     }
 
-    fn flow_backend(&self, number: u16, local: IpAddr) -> Option<Backend> {
+    fn flow_backend(&self, number: u16, local: IpAddr) -> Option<RouteBackend> {
         let config = self.config();
         let PortMode::Stream(backends) = config.routes.port(true, number, local)? else {
             return None;
@@ -102,7 +102,7 @@ impl IngressProxy {
         self: Arc<Self>,
         listener: Arc<UdpSocket>,
         key: FlowKey,
-        backend: Backend,
+        backend: RouteBackend,
         mut datagrams: mpsc::Receiver<Queued>,
     ) -> Option<()> {
         let materials = self.config().materials.clone();

@@ -2,13 +2,16 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use socket2::{Domain, SockRef, Socket, TcpKeepalive, Type};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpSocket, TcpStream, UdpSocket};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -26,6 +29,11 @@ pub(super) struct TlsClient {
     config: ClientConfig,
 }
 
+/// TLS to a backend. Many servers close without `close_notify`; as in nginx, that counts as the end of the stream. HTTP's
+/// framing still detects a truncated body.
+#[derive(Debug)]
+pub(super) struct BackendStream(TlsStream<TcpStream>);
+
 impl TlsClient {
     /// Without `name`, no SNI is sent and the certificate must be valid for the endpoint's address.
     pub fn new(config: ClientConfig, name: Option<&str>) -> Result<Self, rustls::Error> {
@@ -36,12 +44,39 @@ impl TlsClient {
     }
 
     /// Performs the handshake, offering `protocol` by ALPN.
-    pub async fn connect(&self, stream: TcpStream, protocol: Option<&[u8]>) -> io::Result<TlsStream<TcpStream>> {
+    pub async fn connect(&self, stream: TcpStream, protocol: Option<&[u8]>) -> io::Result<BackendStream> {
         let mut config = self.config.clone();
         config.alpn_protocols = protocol.into_iter().map(Vec::from).collect();
         let address = stream.peer_addr()?.ip();
         let name = self.name.clone().unwrap_or_else(|| address.into());
-        TlsConnector::from(Arc::new(config)).connect(name, stream).await
+        TlsConnector::from(Arc::new(config)).connect(name, stream).await.map(BackendStream)
+    }
+}
+
+impl AsyncRead for BackendStream {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        match Pin::new(&mut self.0).poll_read(context, buffer) {
+            Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => Poll::Ready(Ok(())),
+            other => other,
+        }
+    }
+}
+
+impl AsyncWrite for BackendStream {
+    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.0).poll_write(context, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_shutdown(context)
     }
 }
 

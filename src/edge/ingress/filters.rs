@@ -3,7 +3,7 @@
 mod access;
 mod cors;
 mod external_auth;
-mod mirror;
+mod shadow;
 mod urls;
 
 use std::sync::Arc;
@@ -14,52 +14,52 @@ use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use super::exchange::Exchange;
 use super::response::{self, Reply, refusal};
 use super::{IngressProxy, headers};
-use shoal_route::filter::{Filter, HeaderChanges};
-use shoal_route::rule::Rule;
+use shoal_route::filter::{HeaderChanges, RouteFilter};
+use shoal_route::rule::RouteRule;
 
 /// The filters of a rule, and those of its chosen backend.
-pub(super) type Filters<'a> = [&'a [Filter]; 2];
+pub(super) type Filters<'a> = [&'a [RouteFilter]; 2];
 
 impl IngressProxy {
     /// Returns a response if a filter ends the request.
     pub(super) async fn filter(
         self: &Arc<Self>,
-        rule: &Rule,
+        rule: &RouteRule,
         filters: Filters<'_>,
         exchange: &mut Exchange,
     ) -> Option<Reply> {
         let mut mirrors = Vec::new();
         for filter in filters.into_iter().flatten() {
             let answer = match filter {
-                Filter::RedirectToHttps { status } => urls::redirect_to_https(*status, exchange),
-                Filter::SourceRanges { allow, deny } => access::check_source(allow.as_deref(), deny, exchange),
-                Filter::RateLimit(limit) => match self.rate_limits.admit(limit, exchange.client.ip) {
+                RouteFilter::RedirectToHttps { status } => urls::redirect_to_https(*status, exchange),
+                RouteFilter::SourceRanges { allow, deny } => access::check_source(allow.as_deref(), deny, exchange),
+                RouteFilter::RateLimit(limit) => match self.rate_limits.admit(limit, exchange.client.ip) {
                     Some(permit) => {
                         exchange.permits.push(Box::new(permit));
                         None
                     }
                     None => Some(refusal(response::status(limit.status))),
                 },
-                Filter::ClientCertificate(required) => access::check_certificate(required, exchange),
-                Filter::Cors(cors) => cors::preflight(cors, &exchange.head),
-                Filter::BasicAuth(auth) => access::check_password(auth, exchange).await,
-                Filter::ExternalAuth(auth) => self.authenticate(auth, &rule.owner, exchange).await,
-                Filter::Redirect(redirect) => Some(urls::redirect(redirect, exchange)),
-                Filter::RedirectTo(redirect) => Some(urls::redirect_to(redirect, exchange)),
-                Filter::RewritePath(rewrite) => urls::rewrite_path(rewrite, exchange).err().map(refusal),
-                Filter::RewriteHost(host) => match HeaderValue::try_from(exchange.expand(host)) {
+                RouteFilter::ClientCertificate(required) => access::check_certificate(required, exchange),
+                RouteFilter::Cors(cors) => cors::preflight(cors, &exchange.head),
+                RouteFilter::BasicAuth(auth) => access::check_password(auth, exchange).await,
+                RouteFilter::ExternalAuth(auth) => self.authenticate(auth, &rule.owner, exchange).await,
+                RouteFilter::Redirect(redirect) => Some(urls::redirect(redirect, exchange)),
+                RouteFilter::RedirectTo(redirect) => Some(urls::redirect_to(redirect, exchange)),
+                RouteFilter::RewritePath(rewrite) => urls::rewrite_path(rewrite, exchange).err().map(refusal),
+                RouteFilter::RewriteHost(host) => match HeaderValue::try_from(exchange.expand(host)) {
                     Ok(host) => exchange.head.headers.insert(HOST, host).and(None),
                     Err(_) => Some(refusal(StatusCode::BAD_REQUEST)),
                 },
-                Filter::RequestHeaders(changes) => {
+                RouteFilter::RequestHeaders(changes) => {
                     change_headers(changes, &mut exchange.head.headers);
                     None
                 }
-                Filter::Mirror(mirror) => {
+                RouteFilter::Mirror(mirror) => {
                     mirrors.push(mirror);
                     None
                 }
-                Filter::ResponseHeaders(_) => None,
+                RouteFilter::ResponseHeaders(_) => None,
             };
             if answer.is_some() {
                 return answer;
@@ -79,8 +79,8 @@ pub(super) fn finish_response(
 ) {
     for filter in filters.into_iter().flatten() {
         match filter {
-            Filter::ResponseHeaders(changes) => change_headers(changes, answer.headers_mut()),
-            Filter::Cors(cors) => cors::add_headers(cors, origin, answer.headers_mut()),
+            RouteFilter::ResponseHeaders(changes) => change_headers(changes, answer.headers_mut()),
+            RouteFilter::Cors(cors) => cors::add_headers(cors, origin, answer.headers_mut()),
             _ => {}
         }
     }

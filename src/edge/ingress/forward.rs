@@ -20,8 +20,8 @@ use super::pool::{Connector, SendError, UpstreamBody};
 use super::response::{self, Reply, ResponseBody};
 use super::{IngressProxy, dashboard, failover, headers};
 use crate::passing::end_hop;
-use shoal_route::backend::{Backend, BackendTls, ServicePort, Target};
-use shoal_route::rule::{CookieAffinity, ForwardPolicy, RequestView as _, Rule, cookie};
+use shoal_route::backend::{BackendTarget, BackendTls, RouteBackend, ServicePort};
+use shoal_route::rule::{CookieAffinity, ForwardPolicy, RequestView as _, RouteRule, cookie};
 
 /// How long an endpoint may take for the response headers by default. After a request body it has twice as long.
 const RESPONSE_TIMEOUT: Duration = Duration::from_mins(1);
@@ -73,25 +73,25 @@ impl IngressProxy {
     pub(super) async fn forward(
         &self,
         policy: Option<&ForwardPolicy>,
-        backend: &Backend,
+        backend: &RouteBackend,
         exchange: &mut Exchange,
     ) -> Result<Reply, StatusCode> {
         let policy = policy.unwrap_or(&DEFAULT_POLICY);
         let deadline = deadline_after(policy.request_timeout);
-        if let Target::Dashboard(_) = backend.target
+        if let BackendTarget::Dashboard(_) = backend.target
             && let Some(redirect) = self.admit_to_dashboard(exchange)?
         {
             return Ok(redirect);
         }
         let mut to = self.destination(backend, &exchange.materials).await?;
-        to.is_http2 |= headers::is_grpc(&exchange.head) && !matches!(backend.target, Target::Dashboard(_));
+        to.is_http2 |= headers::is_grpc(&exchange.head) && !matches!(backend.target, BackendTarget::Dashboard(_));
         if exchange.body.is_too_large() {
             return Err(StatusCode::PAYLOAD_TOO_LARGE);
         }
         let pinned = policy.affinity.as_ref().and_then(|affinity| pinned(affinity, &exchange.head, &to.endpoints));
         let mut attempts = Attempts { to, policy, head: &mut exchange.head, body: &mut exchange.body, deadline };
         let (answer, endpoint, deadline) = match self.try_endpoints(&mut attempts, pinned).await {
-            Err(StatusCode::SERVICE_UNAVAILABLE) if matches!(backend.target, Target::Service(_)) => {
+            Err(StatusCode::SERVICE_UNAVAILABLE) if matches!(backend.target, BackendTarget::Service(_)) => {
                 Box::pin(self.try_when_awake(&mut attempts)).await?
             }
             outcome => outcome?,
@@ -113,22 +113,22 @@ impl IngressProxy {
     /// Resolves a backend. A missing certificate or CA bundle gives 503.
     pub(super) async fn destination<'a>(
         &self,
-        backend: &'a Backend,
+        backend: &'a RouteBackend,
         materials: &Materials,
     ) -> Result<Destination<'a>, StatusCode> {
         let client = |tls: &BackendTls| materials.backend(tls).ok_or(StatusCode::SERVICE_UNAVAILABLE);
         let of_service =
             |port, tls| Destination { endpoints: (self.endpoints)(port), service: Some(port), tls, is_http2: false };
         match &backend.target {
-            Target::Unavailable(code) => Err(response::status(*code)),
-            Target::Service(port) => {
+            BackendTarget::Unavailable(code) => Err(response::status(*code)),
+            BackendTarget::Service(port) => {
                 let tls = backend.tls.as_deref().map(client).transpose()?;
                 Ok(Destination { is_http2: port.is_h2c, ..of_service(port, tls) })
             }
-            Target::Dashboard(port) => {
+            BackendTarget::Dashboard(port) => {
                 Ok(of_service(port, Some(self.dashboard.read().clone().ok_or(StatusCode::SERVICE_UNAVAILABLE)?)))
             }
-            Target::External(host) => {
+            BackendTarget::External(host) => {
                 let resolve = self.resolver.get().ok_or(StatusCode::SERVICE_UNAVAILABLE)?;
                 let endpoints =
                     resolve(&host.name).await.into_iter().map(|ip| SocketAddr::new(ip, host.port)).collect();
@@ -143,9 +143,9 @@ impl IngressProxy {
     }
 
     /// Whether the request's affinity cookie names an endpoint of `backend`.
-    pub(super) fn has_pinned_endpoint(&self, rule: &Rule, backend: &Backend, head: &Parts) -> bool {
+    pub(super) fn has_pinned_endpoint(&self, rule: &RouteRule, backend: &RouteBackend, head: &Parts) -> bool {
         let affinity = rule.policy.as_ref().and_then(|policy| policy.affinity.as_ref());
-        let Some((affinity, Target::Service(port))) = affinity.zip(Some(&backend.target)) else {
+        let Some((affinity, BackendTarget::Service(port))) = affinity.zip(Some(&backend.target)) else {
             return false;
         };
         backend.weight > 0 && pinned(affinity, head, &(self.endpoints)(port)).is_some()

@@ -23,7 +23,7 @@ use super::traffic::RouteMeter;
 use crate::passing::joined;
 use shoal_route::backend;
 use shoal_route::path::RequestPath;
-use shoal_route::rule::Rule;
+use shoal_route::rule::RouteRule;
 use shoal_route::table::{PortMode, RouterName, TlsListener, Unrouted};
 
 /// Target of the access log, at level `debug`.
@@ -34,7 +34,7 @@ const CHALLENGE_PATH: &str = "/.well-known/acme-challenge/";
 /// What a request needs of the configuration. A slow request thus keeps no old route table in memory.
 struct Selection {
     /// The rules of the host, and the position of the one that matched.
-    rules: (Arc<[Rule]>, usize),
+    rules: (Arc<[RouteRule]>, usize),
     /// The position of the backend in that rule.
     backend: Option<usize>,
     host: HeaderValue,
@@ -121,7 +121,7 @@ impl IngressProxy {
     }
 
     /// The backend that has the endpoint of the affinity cookie, or else one by weight.
-    fn choose_backend(&self, rule: &Rule, head: &Parts) -> Option<usize> {
+    fn choose_backend(&self, rule: &RouteRule, head: &Parts) -> Option<usize> {
         if let [only] = rule.backends.as_slice() {
             return (only.weight > 0).then_some(0);
         }
@@ -191,7 +191,7 @@ impl IngressProxy {
         answer
     }
 
-    fn body_limit(&self, rule: &Rule, head: &Parts) -> u64 {
+    fn body_limit(&self, rule: &RouteRule, head: &Parts) -> u64 {
         // A stream of gRPC has no size.
         let limit = rule.policy.as_ref().and_then(|policy| policy.max_body).unwrap_or(self.max_body);
         if limit == 0 || headers::is_grpc(head) { u64::MAX } else { limit }

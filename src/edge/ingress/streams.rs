@@ -8,7 +8,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::{IngressProxy, dial, failover};
-use shoal_route::backend::{self, Backend};
+use shoal_route::backend::{self, RouteBackend};
 
 impl IngressProxy {
     /// Sends `received`, and then copies in both directions until both have ended.
@@ -16,7 +16,7 @@ impl IngressProxy {
         &self,
         mut client: impl AsyncRead + AsyncWrite + Unpin,
         received: Vec<u8>,
-        backends: Vec<Backend>,
+        backends: Vec<RouteBackend>,
     ) -> Option<()> {
         let backend = backend::choose(&backends, self.next_turn())?;
         let materials = self.config().materials.clone();

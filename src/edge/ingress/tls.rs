@@ -17,7 +17,7 @@ use super::certificates::{self, FirstFitting};
 use super::config::ActiveConfig;
 use super::headers::{PeerCertificate, TlsSession};
 use super::verify::ClientCheck;
-use shoal_route::backend::Backend;
+use shoal_route::backend::RouteBackend;
 use shoal_route::table::{PortKey, PortMode, Termination, TlsListener};
 
 /// The protocol of TLS-ALPN-01 challenges.
@@ -28,15 +28,20 @@ const MAX_HELLO_BYTES: usize = 32 << 10;
 /// A connection whose handshake is done, as far as the proxy takes part in it.
 pub(super) enum Handshaken {
     Https(Box<TlsStream<TcpStream>>, TlsSession),
-    Decrypted(Box<TlsStream<TcpStream>>, Vec<Backend>),
+    Decrypted(Box<TlsStream<TcpStream>>, Vec<RouteBackend>),
     /// With the bytes that were read from it.
-    Passthrough(TcpStream, Vec<u8>, Vec<Backend>),
+    Passthrough(TcpStream, Vec<u8>, Vec<RouteBackend>),
 }
 
 /// What to do after the ClientHello.
 enum Next {
-    Terminate { config: ServerConfig, check: Option<Arc<ClientCheck>>, session: TlsSession, to: Option<Vec<Backend>> },
-    Passthrough(Vec<Backend>),
+    Terminate {
+        config: ServerConfig,
+        check: Option<Arc<ClientCheck>>,
+        session: TlsSession,
+        to: Option<Vec<RouteBackend>>,
+    },
+    Passthrough(Vec<RouteBackend>),
     Challenge(ServerConfig),
 }
 

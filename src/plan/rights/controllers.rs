@@ -72,10 +72,16 @@ mod tests {
 
     #[test]
     fn every_rule_names_resources_that_are_served() {
+        use crate::cluster::worker_scope::gateway;
         for (_, rule) in RULES.values().flatten() {
             let group = &rule.api_groups.as_ref().unwrap()[0];
             for named in rule.resources.iter().flatten().filter(|named| !named.starts_with('*')) {
                 let (plural, part) = named.split_once('/').unwrap_or((named, ""));
+                // The kinds of Gateway API are served once their CRDs are installed.
+                if gateway::RESOURCES.iter().any(|one| (one.group, one.plural) == (group.as_str(), plural)) {
+                    assert!(["", "status"].contains(&part), "{group}:{named}");
+                    continue;
+                }
                 let row = Catalog::built_in().by_names(group, plural);
                 assert!(row.is_some_and(|row| part.is_empty() || row.subresource(part).is_some()), "{group}:{named}");
             }

@@ -7,14 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::spec::{GrpcMethod, MatchSpec, Method, ValueSpec};
 use shoal_route::path::PathMatch;
 use shoal_route::pattern::{Pattern, PatternKind};
-use shoal_route::rule::{Condition, ValueMatch};
+use shoal_route::rule::{RequestCondition, ValueMatch};
 
 /// The precedence of a match; the lowest wins. Equal matches keep the order of their routes and rules.
 pub type Rank = Reverse<[usize; 5]>;
 
 pub struct Match {
     pub path: PathMatch,
-    pub conditions: Vec<Condition>,
+    pub conditions: Vec<RequestCondition>,
     pub rank: Rank,
 }
 
@@ -25,8 +25,8 @@ pub struct Matcher(RefCell<BTreeMap<String, Result<Pattern, String>>>);
 impl Matcher {
     /// Returns a message if the match is invalid.
     pub fn translate(&self, spec: &MatchSpec) -> Result<Match, String> {
-        let headers = self.values(&spec.headers, str::to_ascii_lowercase, Condition::Header)?;
-        let parameters = self.values(&spec.query_params, str::to_owned, Condition::Query)?;
+        let headers = self.values(&spec.headers, str::to_ascii_lowercase, RequestCondition::Header)?;
+        let parameters = self.values(&spec.query_params, str::to_owned, RequestCondition::Query)?;
         let counts = (headers.len(), parameters.len());
         let mut conditions = [headers, parameters].concat();
         let (path, rank) = if let Some(Method::Grpc(method)) = &spec.method {
@@ -37,7 +37,7 @@ impl Matcher {
             (path, [class, length, usize::from(spec.method.is_some()), counts.0, counts.1])
         };
         if let Some(Method::Http(method)) = &spec.method {
-            conditions.insert(0, Condition::Method(method.clone()));
+            conditions.insert(0, RequestCondition::Method(method.clone()));
         }
         Ok(Match { path, conditions, rank: Reverse(rank) })
     }
@@ -73,8 +73,8 @@ impl Matcher {
         &self,
         specs: &[ValueSpec],
         canonical: fn(&str) -> String,
-        condition: fn(String, ValueMatch) -> Condition,
-    ) -> Result<Vec<Condition>, String> {
+        condition: fn(String, ValueMatch) -> RequestCondition,
+    ) -> Result<Vec<RequestCondition>, String> {
         let mut seen = BTreeSet::new();
         let translate = |spec: &ValueSpec| {
             let value = spec.value.as_deref().unwrap_or_default();

@@ -20,11 +20,11 @@ use shoal_model::ObjectKey;
 use shoal_plan::net::Protocol;
 use shoal_plan::net::services::Services;
 use shoal_plan::net::services::facts::{PortFacts, ServiceFacts};
-use shoal_route::backend::{Backend, BackendTls, ExternalHost, RouteOwner, ServicePort, Target};
-use shoal_route::filter::{Cors, Filter, HeaderChanges, Mirror, Redirect};
+use shoal_route::backend::{BackendTarget, BackendTls, ExternalHost, RouteBackend, RouteOwner, ServicePort};
+use shoal_route::filter::{Cors, HeaderChanges, Redirect, RouteFilter, ShadowBackend};
 use shoal_route::path::PathMatch;
 use shoal_route::rewrite::PathRewrite;
-use shoal_route::rule::{CookieAffinity, ForwardPolicy, Retry, Rule};
+use shoal_route::rule::{CookieAffinity, ForwardPolicy, Retry, RouteRule};
 use shoal_route::template::Template;
 
 /// Limits the load that one request can put on backends.
@@ -82,13 +82,13 @@ impl<'a> Translation<'a> {
     }
 
     /// The backends of a `TLSRoute`, `TCPRoute` or `UDPRoute`.
-    pub fn stream_backends(&mut self) -> Vec<Backend> {
+    pub fn stream_backends(&mut self) -> Vec<RouteBackend> {
         let all = self.route.1.spec().rules.iter().flat_map(|rule| &rule.backend_refs);
         all.map(|spec| self.weighted_backend(spec)).collect()
     }
 
     /// One rule of the table for each match of an `HTTPRoute` or `GRPCRoute`.
-    pub fn rules(&mut self) -> Vec<(Rank, Rule)> {
+    pub fn rules(&mut self) -> Vec<(Rank, RouteRule)> {
         let mut all = Vec::new();
         let every_request = [MatchSpec::default()];
         for (position, spec) in self.route.1.spec().rules.iter().enumerate() {
@@ -96,7 +96,7 @@ impl<'a> Translation<'a> {
             for one in if spec.matches.is_empty() { every_request.as_slice() } else { &spec.matches } {
                 let matched = self.context.matcher.translate(one).map_err(|message| fault = Some(message));
                 let Ok(matched) = matched else { continue };
-                let mut rule = Rule::new(matched.path, self.unavailable());
+                let mut rule = RouteRule::new(matched.path, self.unavailable());
                 rule.conditions = matched.conditions;
                 fault = self.complete(&mut rule, spec).err().or(fault);
                 all.push((matched.rank, rule));
@@ -107,11 +107,11 @@ impl<'a> Translation<'a> {
     }
 
     /// Leaves `rule` unchanged if it returns an error.
-    fn complete(&mut self, rule: &mut Rule, spec: &RuleSpec) -> Result<(), String> {
+    fn complete(&mut self, rule: &mut RouteRule, spec: &RuleSpec) -> Result<(), String> {
         let mut backends = Vec::with_capacity(spec.backend_refs.len());
         for to in &spec.backend_refs {
             let backend = self.weighted_backend(to);
-            backends.push(Backend { filters: self.filters(&to.filters, &rule.path)?, ..backend });
+            backends.push(RouteBackend { filters: self.filters(&to.filters, &rule.path)?, ..backend });
         }
         let filters = self.filters(&spec.filters, &rule.path)?;
         rule.policy = forward_policy(spec)?.map(Arc::new);
@@ -121,21 +121,21 @@ impl<'a> Translation<'a> {
     }
 
     /// gRPC clients read 503 as `UNAVAILABLE`, which the specification requires.
-    fn unavailable(&self) -> Backend {
+    fn unavailable(&self) -> RouteBackend {
         let status = if self.route.0 == RouteKind::Grpc { 503 } else { 500 };
-        Backend::new(Target::Unavailable(status), Arc::clone(&self.owner))
+        RouteBackend::new(BackendTarget::Unavailable(status), Arc::clone(&self.owner))
     }
 
     /// An invalid backend keeps its share of the requests, and fails them.
-    fn weighted_backend(&mut self, spec: &BackendRef) -> Backend {
+    fn weighted_backend(&mut self, spec: &BackendRef) -> RouteBackend {
         let backend = self.backend(&spec.to).unwrap_or_else(|| self.unavailable());
-        Backend { weight: spec.weight.unwrap_or(1), ..backend }
+        RouteBackend { weight: spec.weight.unwrap_or(1), ..backend }
     }
 
-    fn backend(&mut self, to: &ObjectRef) -> Option<Backend> {
+    fn backend(&mut self, to: &ObjectRef) -> Option<RouteBackend> {
         let (service, port, target) = self.target(to).map_err(|found| _ = self.unresolved.get_or_insert(found)).ok()?;
         let owner = RouteOwner { service: Arc::clone(&service.name), ..RouteOwner::clone(&self.owner) };
-        let mut backend = Backend::new(target, Arc::new(owner));
+        let mut backend = RouteBackend::new(target, Arc::new(owner));
         let policies = &self.context.policies;
         if !self.obeys_policies || !policies.targets.contains_key(&service) {
             return Some(backend);
@@ -150,7 +150,7 @@ impl<'a> Translation<'a> {
     }
 
     /// The Service, the name of its port, and the destination.
-    fn target(&self, to: &ObjectRef) -> Result<(ObjectKey, Arc<str>, Target), Problem> {
+    fn target(&self, to: &ObjectRef) -> Result<(ObjectKey, Arc<str>, BackendTarget), Problem> {
         if to.group_kind("", "Service") != ("", "Service") {
             return Err(Problem::new("InvalidKind", format!("the backend {:?} must be a Service", to.name)));
         }
@@ -167,10 +167,10 @@ impl<'a> Translation<'a> {
         let is_h2c = self.route.0 == RouteKind::Grpc || port.is_some_and(|port| port.is_h2c);
         let target = if let Some(name) = &facts.external_name {
             self.check_external_name(from, &service, name)?;
-            Target::External(ExternalHost { name: Arc::clone(name), port: number, is_h2c })
+            BackendTarget::External(ExternalHost { name: Arc::clone(name), port: number, is_h2c })
         } else {
             port.ok_or_else(|| missing(&format!("has no {name} port {number}")))?;
-            Target::Service(ServicePort { service: service.clone(), port: Arc::clone(&port_name), is_h2c })
+            BackendTarget::Service(ServicePort { service: service.clone(), port: Arc::clone(&port_name), is_h2c })
         };
         Ok((service, port_name, target))
     }
@@ -192,13 +192,17 @@ impl<'a> Translation<'a> {
         Ok(())
     }
 
-    fn filters(&mut self, specs: &[FilterSpec], matched: &PathMatch) -> Result<Vec<Filter>, String> {
+    fn filters(&mut self, specs: &[FilterSpec], matched: &PathMatch) -> Result<Vec<RouteFilter>, String> {
         let mut all = Vec::new();
         for spec in specs {
             let unsupported = || format!("the filter {} is not supported", spec.r#type);
             match spec.r#type.as_str() {
-                "RequestHeaderModifier" => all.push(Filter::RequestHeaders(headers(&spec.request_header_modifier)?)),
-                "ResponseHeaderModifier" => all.push(Filter::ResponseHeaders(headers(&spec.response_header_modifier)?)),
+                "RequestHeaderModifier" => {
+                    all.push(RouteFilter::RequestHeaders(headers(&spec.request_header_modifier)?));
+                }
+                "ResponseHeaderModifier" => {
+                    all.push(RouteFilter::ResponseHeaders(headers(&spec.response_header_modifier)?));
+                }
                 "RequestMirror" => all.extend(self.mirror(spec.request_mirror.as_ref().ok_or_else(unsupported)?)),
                 "RequestRedirect" => {
                     all.push(redirect(spec.request_redirect.as_ref().ok_or_else(unsupported)?, matched)?);
@@ -213,18 +217,18 @@ impl<'a> Translation<'a> {
             }
         }
         // A redirect ends the request, and the other filters must still apply to its response.
-        all.sort_by_key(|filter| matches!(filter, Filter::Redirect(_)));
+        all.sort_by_key(|filter| matches!(filter, RouteFilter::Redirect(_)));
         Ok(all)
     }
 
     /// A mirror with an invalid backend is left out.
-    fn mirror(&mut self, spec: &MirrorSpec) -> Option<Filter> {
+    fn mirror(&mut self, spec: &MirrorSpec) -> Option<RouteFilter> {
         let (numerator, denominator) = match &spec.fraction {
             Some(fraction) => (fraction.numerator, fraction.denominator.unwrap_or(100)),
             None => (spec.percent.unwrap_or(100), 100),
         };
-        let backend = self.backend(&spec.backend_ref)?;
-        Some(Filter::Mirror(Arc::new(Mirror { backend, numerator, denominator: denominator.max(1) })))
+        let RouteBackend { target, tls, .. } = self.backend(&spec.backend_ref)?;
+        Some(RouteFilter::Mirror(Arc::new(ShadowBackend { target, tls, numerator, denominator: denominator.max(1) })))
     }
 }
 
@@ -251,8 +255,8 @@ fn headers(spec: &HeaderModifier) -> Result<Arc<HeaderChanges>, String> {
     Ok(Arc::new(HeaderChanges { remove, set: pairs(&spec.set), add: pairs(&spec.add) }))
 }
 
-fn redirect(spec: &UrlSpec, matched: &PathMatch) -> Result<Filter, String> {
-    Ok(Filter::Redirect(Arc::new(Redirect {
+fn redirect(spec: &UrlSpec, matched: &PathMatch) -> Result<RouteFilter, String> {
+    Ok(RouteFilter::Redirect(Arc::new(Redirect {
         scheme: spec.scheme.clone(),
         host: spec.hostname.clone(),
         port: spec.port,
@@ -261,11 +265,11 @@ fn redirect(spec: &UrlSpec, matched: &PathMatch) -> Result<Filter, String> {
     })))
 }
 
-fn rewrite(spec: &UrlSpec, matched: &PathMatch) -> Result<Vec<Filter>, String> {
+fn rewrite(spec: &UrlSpec, matched: &PathMatch) -> Result<Vec<RouteFilter>, String> {
     let host =
         spec.hostname.as_deref().map(Template::parse).transpose().map_err(|error| format!("hostname: {error}"))?;
     let path = spec.path.as_ref().map(|path| path_rewrite(path, matched)).transpose()?;
-    Ok(host.map(Filter::RewriteHost).into_iter().chain(path.map(Arc::new).map(Filter::RewritePath)).collect())
+    Ok(host.map(RouteFilter::RewriteHost).into_iter().chain(path.map(Arc::new).map(RouteFilter::RewritePath)).collect())
 }
 
 fn path_rewrite(spec: &PathModifier, matched: &PathMatch) -> Result<PathRewrite, String> {
@@ -278,8 +282,8 @@ fn path_rewrite(spec: &PathModifier, matched: &PathMatch) -> Result<PathRewrite,
     }
 }
 
-fn cors(spec: &CorsSpec) -> Filter {
-    Filter::Cors(Arc::new(Cors {
+fn cors(spec: &CorsSpec) -> RouteFilter {
+    RouteFilter::Cors(Arc::new(Cors {
         origins: spec.allow_origins.clone(),
         methods: spec.allow_methods.clone(),
         headers: spec.allow_headers.clone(),

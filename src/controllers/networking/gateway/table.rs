@@ -14,7 +14,7 @@ use shoal_plan::Snapshot;
 use shoal_plan::cluster::worker_scope::gateway::GATEWAYS;
 use shoal_plan::net::ingress;
 use shoal_plan::net::services::Services;
-use shoal_route::backend::Backend;
+use shoal_route::backend::RouteBackend;
 use shoal_route::hosts::HostMap;
 use shoal_route::table::{PortKey, PortMode, RouteTable, Router, TlsListener};
 
@@ -131,7 +131,7 @@ impl Builder<'_> {
     }
 
     /// Only the oldest route gets the connections.
-    fn stream(&self, listener: &Listener<'_>, pattern: &str) -> Vec<Backend> {
+    fn stream(&self, listener: &Listener<'_>, pattern: &str) -> Vec<RouteBackend> {
         self.translations(listener, pattern).next().map(|mut oldest| oldest.stream_backends()).unwrap_or_default()
     }
 

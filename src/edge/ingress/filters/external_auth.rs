@@ -10,7 +10,7 @@ use crate::ingress::body::ForwardedBody;
 use crate::ingress::exchange::Exchange;
 use crate::ingress::response::{self, Reply, refusal};
 use crate::ingress::{IngressProxy, headers};
-use shoal_route::backend::{Backend, ExternalHost, RouteOwner, Target};
+use shoal_route::backend::{BackendTarget, ExternalHost, RouteBackend, RouteOwner};
 use shoal_route::filter::ExternalAuth;
 use shoal_route::rule::ForwardPolicy;
 use shoal_route::template::{Variable, append_escaped};
@@ -66,13 +66,13 @@ impl IngressProxy {
     }
 }
 
-fn subrequest(auth: &ExternalAuth, owner: &Arc<RouteOwner>, exchange: &Exchange) -> Option<(Backend, Exchange)> {
+fn subrequest(auth: &ExternalAuth, owner: &Arc<RouteOwner>, exchange: &Exchange) -> Option<(RouteBackend, Exchange)> {
     let url = service_url(auth, owner, exchange)?;
     let is_tls = url.scheme_str()? == "https";
     let name = url.host()?.trim_matches(['[', ']']).into();
     let port = url.port_u16().unwrap_or(if is_tls { 443 } else { 80 });
-    let target = Target::External(ExternalHost { name, port, is_h2c: false });
-    let backend = Backend { tls: is_tls.then(Arc::default), ..Backend::new(target, Arc::clone(owner)) };
+    let target = BackendTarget::External(ExternalHost { name, port, is_h2c: false });
+    let backend = RouteBackend { tls: is_tls.then(Arc::default), ..RouteBackend::new(target, Arc::clone(owner)) };
 
     let (mut head, ()) = Request::new(()).into_parts();
     head.method = auth.method.as_deref().map_or(Some(Method::GET), |method| method.parse().ok())?;

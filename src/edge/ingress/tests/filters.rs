@@ -12,7 +12,7 @@ use super::site::{Site, add_secret, backend, rule, send, server, summary, with_r
 use shoal_kube::resource::id;
 use shoal_model::ObjectKey;
 use shoal_route::filter::{
-    BasicAuth, Cors, ExternalAuth, Filter, HeaderChanges, Mirror, RateLimit, Redirect, RedirectTo,
+    BasicAuth, Cors, ExternalAuth, HeaderChanges, RateLimit, Redirect, RedirectTo, RouteFilter, ShadowBackend,
 };
 use shoal_route::pattern::{Pattern, PatternKind};
 use shoal_route::rewrite::PathRewrite;
@@ -27,8 +27,8 @@ fn pattern(text: &str) -> Pattern {
     Pattern::new(text, PatternKind::StartIgnoringCase).unwrap()
 }
 
-fn external_auth(url: &str, sign_in: Option<&str>) -> Filter {
-    Filter::ExternalAuth(Arc::new(ExternalAuth {
+fn external_auth(url: &str, sign_in: Option<&str>) -> RouteFilter {
+    RouteFilter::ExternalAuth(Arc::new(ExternalAuth {
         url: template(url),
         method: None,
         sign_in: sign_in.map(template),
@@ -49,10 +49,10 @@ async fn redirects_and_rewrites_build_their_urls() {
         RedirectTo { location: template("/$1"), groups: Some(pattern("/go(.*)")), keeps_query: true, status: 302 };
     let rewrite = PathRewrite::Regex { pattern: pattern("/app(.*)"), target: template("/static/$1") };
     let site = Site::start(with_rules(vec![
-        rule("/secure", vec![Filter::RedirectToHttps { status: 308 }], to),
-        rule("/moved", vec![Filter::Redirect(moved.into())], to),
-        rule("/go", vec![Filter::RedirectTo(local.into())], to),
-        rule("", vec![Filter::RewritePath(rewrite.into()), Filter::RewriteHost(template("in.$host"))], to),
+        rule("/secure", vec![RouteFilter::RedirectToHttps { status: 308 }], to),
+        rule("/moved", vec![RouteFilter::Redirect(moved.into())], to),
+        rule("/go", vec![RouteFilter::RedirectTo(local.into())], to),
+        rule("", vec![RouteFilter::RewritePath(rewrite.into()), RouteFilter::RewriteHost(template("in.$host"))], to),
     ]));
     for (target, expected) in [
         ("/secure/a?b", "308 https://a.test/secure/a?b - -"),
@@ -75,7 +75,7 @@ async fn header_filters_cannot_change_framing_or_add_lines() {
         set: pairs(&[("x-set", "new"), ("content-length", "1"), ("x-bad", "a\r\nx-injected: 1")]),
         add: pairs(&[("transfer-encoding", "chunked")]),
     });
-    let filters = vec![Filter::RequestHeaders(Arc::clone(&changes)), Filter::ResponseHeaders(changes)];
+    let filters = vec![RouteFilter::RequestHeaders(Arc::clone(&changes)), RouteFilter::ResponseHeaders(changes)];
     let site = Site::start(with_rules(vec![rule("", filters, echo().await)]));
     let response = site.send("POST /", &[("x-body", "hello"), ("x-gone", "1"), ("x-set", "old")]).await;
     let names = ["seen-x-set", "seen-x-gone", "seen-content-length", "seen-x-injected", "x-set", "x-injected"];
@@ -85,7 +85,7 @@ async fn header_filters_cannot_change_framing_or_add_lines() {
 #[tokio::test]
 async fn source_ranges_use_the_client_that_only_a_trusted_peer_can_name() {
     let ranges = |text: &str| vec![text.parse().unwrap()];
-    let filter = Filter::SourceRanges { allow: Some(ranges("192.0.2.0/24")), deny: ranges("192.0.2.9/32") };
+    let filter = RouteFilter::SourceRanges { allow: Some(ranges("192.0.2.0/24")), deny: ranges("192.0.2.9/32") };
     let mut config = with_rules(vec![rule("", vec![filter], echo().await)]);
     let site = Site::start(config.clone());
     let names = ["seen-x-real-ip", "seen-x-forwarded-for", "seen-x-forwarded-proto", "seen-x-forwarded-port"];
@@ -115,7 +115,7 @@ async fn basic_auth_admits_only_its_users_and_fails_closed() {
     let to = echo().await;
     let auth = |name| {
         let secret = ObjectKey::new(id::SECRETS, "shop", name);
-        vec![Filter::BasicAuth(Arc::new(BasicAuth { secret, is_map: false, realm: "a \"b\"".into() }))]
+        vec![RouteFilter::BasicAuth(Arc::new(BasicAuth { secret, is_map: false, realm: "a \"b\"".into() }))]
     };
     let mut config =
         with_rules(vec![rule("/admin", auth("users"), to), rule("/lost", auth("gone"), to), rule("", vec![], to)]);
@@ -174,7 +174,7 @@ async fn cors_answers_preflights_and_rate_limits_reject() {
     let cors = Cors { origins, methods: vec!["*".into()], allows_credentials: true, ..Cors::default() };
     let limit =
         RateLimit { zone: "z".into(), requests_per_minute: 1, burst: 1, concurrent: 0, exempt: vec![], status: 429 };
-    let filters = vec![Filter::Cors(cors.into()), Filter::RateLimit(limit.into())];
+    let filters = vec![RouteFilter::Cors(cors.into()), RouteFilter::RateLimit(limit.into())];
     let site = Site::start(with_rules(vec![rule("", filters, echo().await)]));
     for (line, origin, expected) in [
         ("OPTIONS /", "https://x.a.test", "204 https://x.a.test PUT true"),
@@ -199,8 +199,8 @@ async fn mirror_gets_a_copy_and_never_delays_the_response() {
             std::future::pending().await
         }
     });
-    let mirror = Mirror { backend: backend(&[silent.await]), numerator: 1, denominator: 1 };
-    let site = Site::start(with_rules(vec![rule("", vec![Filter::Mirror(mirror.into())], echo().await)]));
+    let mirror = ShadowBackend { target: backend(&[silent.await]).target, tls: None, numerator: 1, denominator: 1 };
+    let site = Site::start(with_rules(vec![rule("", vec![RouteFilter::Mirror(mirror.into())], echo().await)]));
     assert_eq!(site.send("POST /", &[("x-body", "hello")]).await.body(), "hello");
     assert_eq!(copies.recv().await.unwrap(), "hello");
 }

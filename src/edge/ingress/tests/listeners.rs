@@ -12,12 +12,13 @@ use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 use super::protocols::echo;
 use super::site::{Authority, Site, add_secret, backend, rule, send, summary, tcp_port, with_rules};
+use crate::ingress::certificates::FirstFitting;
 use crate::ingress::{IngressConfig, certified, verify};
 use shoal_model::ObjectKey;
 use shoal_route::backend::{BackendTls, Trust};
-use shoal_route::filter::{ClientCertificate, Filter};
+use shoal_route::filter::{ClientCertificate, RouteFilter};
 use shoal_route::pattern::{Pattern, PatternKind};
-use shoal_route::table::{ClientValidation, MaterialKind, PortKey, PortMode, Termination, TlsListener};
+use shoal_route::table::{AcmeChallenges, ClientValidation, MaterialKind, PortKey, PortMode, Termination, TlsListener};
 
 /// Connects without verifying the server.
 async fn connect(
@@ -107,8 +108,8 @@ async fn client_certificates_are_verified_and_cannot_be_avoided() {
     let optional = ClientCertificate { is_required: false, subject: None, ..required.clone() };
     let mut config = with_rules(vec![
         rule("/open", vec![], echo().await),
-        rule("/optional", vec![Filter::ClientCertificate(optional.into())], echo().await),
-        rule("", vec![Filter::ClientCertificate(required.into())], echo().await),
+        rule("/optional", vec![RouteFilter::ClientCertificate(optional.into())], echo().await),
+        rule("", vec![RouteFilter::ClientCertificate(required.into())], echo().await),
     ]);
     add_secret(&mut config, "ca", MaterialKind::CaBundle, &[("ca.crt", &ca.pem)]);
     for (host, is_enforced) in [("a.test", false), ("strict.test", true)] {
@@ -173,10 +174,33 @@ async fn backend_tls_verifies_the_ca_and_the_name() {
 }
 
 #[tokio::test]
+async fn backend_may_end_an_unframed_response_without_close_notify() {
+    let [chain, key] = Authority::new("ca").issue("a.test", "a");
+    let mut config = verify::server_config(rustls::server::WebPkiClientVerifier::no_client_auth()).unwrap();
+    config.cert_resolver = Arc::new(FirstFitting(vec![Arc::new(certified(chain.as_bytes(), key.as_bytes()).unwrap())]));
+    let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config));
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut rule = rule("", vec![], listener.local_addr().unwrap());
+    rule.backends[0].tls = Some(Arc::default());
+    let site = Site::start(with_rules(vec![rule]));
+    for (header, expected) in [("A: b", Some("text")), ("Content-Length: 9", None)] {
+        let endpoint = async {
+            let mut stream = acceptor.accept(listener.accept().await.unwrap().0).await.unwrap();
+            assert!(stream.read(&mut [0; 4096]).await.unwrap() > 0);
+            stream.write_all(format!("HTTP/1.0 200 OK\r\n{header}\r\n\r\ntext").as_bytes()).await.unwrap();
+            stream.flush().await.unwrap();
+        };
+        let (response, ()) = tokio::join!(send(TcpStream::connect(site.http).await.unwrap(), "GET /", &[]), endpoint);
+        assert_eq!(response.ok().map(http::Response::into_body), expected.map(Into::into), "{header}");
+    }
+}
+
+#[tokio::test]
 async fn acme_challenges_precede_rules() {
-    let mut config = with_rules(vec![rule("", vec![Filter::RedirectToHttps { status: 308 }], echo().await)]);
-    config.routes.challenges.http.insert("token".into(), "token.key".into());
-    config.routes.challenges.tls_alpn.insert("a.test".into(), "token.key".into());
+    let mut config = with_rules(vec![rule("", vec![RouteFilter::RedirectToHttps { status: 308 }], echo().await)]);
+    config.routes.ports.remove(&tcp_port(443));
+    let [http, tls_alpn] = ["token", "a.test"].map(|key| [(key.into(), "token.key".into())].into());
+    config.routes.set_challenges(AcmeChallenges { http, tls_alpn }, 80, 443);
     let site = Site::start(config);
     assert_eq!(site.send("GET /.well-known/acme-challenge/token", &[]).await.body(), "token.key");
     assert_eq!(site.send("GET /.well-known/acme-challenge/other", &[]).await.status(), 308);

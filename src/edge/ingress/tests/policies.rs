@@ -17,13 +17,16 @@ use super::protocols::echo;
 use super::site::{Site, backend, rule, send, server, summary, with_rules};
 use shoal_route::path::PathMatch;
 use shoal_route::pattern::{Pattern, PatternKind};
-use shoal_route::rule::{CookieAffinity, ForwardPolicy, Retry, Rule};
+use shoal_route::rule::{CookieAffinity, ForwardPolicy, Retry, RouteRule};
 
 const SHORT: Option<Duration> = Some(Duration::from_millis(50));
 
 fn start(policy: ForwardPolicy, endpoints: &[SocketAddr]) -> Site {
-    let rule =
-        Rule { policy: Some(Arc::new(policy)), backends: vec![backend(endpoints)], ..rule("", vec![], endpoints[0]) };
+    let rule = RouteRule {
+        policy: Some(Arc::new(policy)),
+        backends: vec![backend(endpoints)],
+        ..rule("", vec![], endpoints[0])
+    };
     Site::start(with_rules(vec![rule]))
 }
 
@@ -173,7 +176,7 @@ async fn original_url_is_forwarded_only_if_the_rule_keeps_it() {
 async fn costly_expressions_reject_only_the_requests_that_would_run_them() {
     let to = echo().await;
     let path = PathMatch::Regex(Pattern::new("/slow/.*a[ab]{4000}c", PatternKind::StartIgnoringCase).unwrap());
-    let site = Site::start(with_rules(vec![Rule { path, ..rule("", vec![], to) }, rule("", vec![], to)]));
+    let site = Site::start(with_rules(vec![RouteRule { path, ..rule("", vec![], to) }, rule("", vec![], to)]));
     for (prefix, length, status) in [("slow", 10, 200), ("slow", 6000, 414), ("fast", 6000, 200)] {
         assert_eq!(site.send(&format!("GET /{prefix}/{}", "a".repeat(length)), &[]).await.status(), status);
     }

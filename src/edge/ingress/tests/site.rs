@@ -16,10 +16,10 @@ use super::IngressPorts;
 use crate::ingress::{IngressConfig, IngressProxy};
 use shoal_kube::resource::id;
 use shoal_model::ObjectKey;
-use shoal_route::backend::{Backend, RouteOwner, ServicePort, Target};
-use shoal_route::filter::Filter;
+use shoal_route::backend::{BackendTarget, RouteBackend, RouteOwner, ServicePort};
+use shoal_route::filter::RouteFilter;
 use shoal_route::path::PathMatch;
-use shoal_route::rule::Rule;
+use shoal_route::rule::RouteRule;
 use shoal_route::table::{MaterialKind, PortKey, PortMode, RouteTable, Router, Termination, TlsListener};
 
 /// A running proxy.
@@ -117,15 +117,18 @@ pub fn summary(response: &Response<Bytes>, names: &[&str]) -> String {
     std::iter::once(response.status().as_str()).chain(values).collect::<Vec<_>>().join(" ")
 }
 
-pub fn backend(endpoints: &[SocketAddr]) -> Backend {
+pub fn backend(endpoints: &[SocketAddr]) -> RouteBackend {
     let port = endpoints.iter().map(ToString::to_string).collect::<Vec<_>>().join(",").into();
-    let target =
-        Target::Service(ServicePort { service: ObjectKey::new(id::SERVICES, "shop", "web"), port, is_h2c: false });
-    Backend::new(target, Arc::new(RouteOwner { host: "a.test".into(), ..RouteOwner::default() }))
+    let target = BackendTarget::Service(ServicePort {
+        service: ObjectKey::new(id::SERVICES, "shop", "web"),
+        port,
+        is_h2c: false,
+    });
+    RouteBackend::new(target, Arc::new(RouteOwner { host: "a.test".into(), ..RouteOwner::default() }))
 }
 
-pub fn rule(prefix: &str, filters: Vec<Filter>, endpoint: SocketAddr) -> Rule {
-    Rule { filters, ..Rule::new(PathMatch::Prefix(prefix.into()), backend(&[endpoint])) }
+pub fn rule(prefix: &str, filters: Vec<RouteFilter>, endpoint: SocketAddr) -> RouteRule {
+    RouteRule { filters, ..RouteRule::new(PathMatch::Prefix(prefix.into()), backend(&[endpoint])) }
 }
 
 pub fn tcp_port(number: u16) -> PortKey {
@@ -133,7 +136,7 @@ pub fn tcp_port(number: u16) -> PortKey {
 }
 
 /// Serves `rules` for every host at the ports 80 and 443.
-pub fn with_rules(rules: Vec<Rule>) -> IngressConfig {
+pub fn with_rules(rules: Vec<RouteRule>) -> IngressConfig {
     let http = PortMode::Http([(String::new(), "r".into())].into_iter().collect());
     let https =
         PortMode::Tls([(String::new(), TlsListener::Https(Termination::default(), "r".into()))].into_iter().collect());

@@ -1,11 +1,8 @@
 //! Groups the TLS hosts of Ingresses and Gateways by Secret, and selects the hosts that an order can contain.
 
-use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
-
-use serde::Deserialize;
 
 use super::stored::{NAME_PREFIX, NAMESPACE};
 use crate::cluster::status::printable;
@@ -66,7 +63,7 @@ impl SecretUsers {
 
     /// One event for each object.
     pub fn events(&self, is_warning: bool, reason: &'static str, message: &str) -> Vec<Command> {
-        self.objects.iter().take(MAX_NOTIFIED).map(|object| event(object, is_warning, reason.into(), message)).collect()
+        self.objects.iter().take(MAX_NOTIFIED).map(|object| write::event(object, is_warning, reason, message)).collect()
     }
 }
 
@@ -94,23 +91,4 @@ fn obstacle(host: &str) -> Option<&'static str> {
     } else {
         None
     }
-}
-
-/// Like [`write::event`], which knows only built-in kinds.
-fn event(object: &Object, is_warning: bool, reason: Cow<'static, str>, message: &str) -> Command {
-    #[derive(Deserialize)]
-    #[serde(rename_all = "camelCase")]
-    struct TypeMeta {
-        api_version: String,
-        kind: String,
-    }
-    let mut command = write::event(object, is_warning, reason, message);
-    if let Command::Event { regarding, .. } = &mut command
-        && regarding.kind.is_empty()
-        && let Ok(meta) = object.decode::<TypeMeta>()
-    {
-        regarding.api_version = meta.api_version;
-        regarding.kind = meta.kind;
-    }
-    command
 }

@@ -11,7 +11,7 @@ use crate::net::services::Services;
 use crate::net::services::facts::PortFacts;
 use shoal_kube::resource::id;
 use shoal_model::ObjectKey;
-use shoal_route::backend::{Backend, BackendTls, ExternalHost, RouteOwner, ServicePort, Target, Trust};
+use shoal_route::backend::{BackendTarget, BackendTls, ExternalHost, RouteBackend, RouteOwner, ServicePort, Trust};
 
 /// The status of a route that is blocked or has no backend.
 const UNAVAILABLE: u16 = 503;
@@ -83,7 +83,7 @@ impl BackendRef {
     }
 
     /// The target, and whether the `appProtocol` of its port requires TLS.
-    pub fn resolve(&self, services: BackendServices<'_>) -> Result<(Target, bool), BackendError> {
+    pub fn resolve(&self, services: BackendServices<'_>) -> Result<(BackendTarget, bool), BackendError> {
         let service = self.service.as_ref().ok_or(BackendError::Resource)?;
         let facts = services.all.get(service).ok_or_else(|| BackendError::NoService(service.name.to_string()))?;
         let no_port = || {
@@ -93,7 +93,7 @@ impl BackendRef {
         let Some(name) = &facts.external_name else {
             let port = facts.ports.iter().find(|port| self.names(port)).ok_or_else(no_port)?;
             let target = ServicePort { service: service.clone(), port: Arc::clone(&port.name), is_h2c: port.is_h2c };
-            return Ok((Target::Service(target), port.is_tls));
+            return Ok((BackendTarget::Service(target), port.is_tls));
         };
         if !services.allows_external_names {
             return Err(BackendError::ExternalNamesDisabled(service.name.to_string()));
@@ -106,11 +106,16 @@ impl BackendRef {
             Some((port, target)) => (*target, port.is_h2c, port.is_tls),
             None => (u16::try_from(self.port_number).ok().filter(|port| *port > 0).ok_or_else(no_port)?, false, false),
         };
-        Ok((Target::External(ExternalHost { name: name.trim_end_matches('.').into(), port, is_h2c }), is_tls))
+        Ok((BackendTarget::External(ExternalHost { name: name.trim_end_matches('.').into(), port, is_h2c }), is_tls))
     }
 
     /// The backend of a rule. `is_encrypted` is whether the client uses TLS.
-    pub fn backend(&self, services: BackendServices<'_>, options: &UpstreamOptions, is_encrypted: bool) -> Backend {
+    pub fn backend(
+        &self,
+        services: BackendServices<'_>,
+        options: &UpstreamOptions,
+        is_encrypted: bool,
+    ) -> RouteBackend {
         let Some((mut target, has_tls_port)) = self.resolve(services).ok().filter(|_| !self.is_api) else {
             return self.unavailable();
         };
@@ -121,17 +126,18 @@ impl BackendRef {
                 Some(BackendProtocol::Https | BackendProtocol::Grpcs) => true,
                 Some(BackendProtocol::AutoHttp) => is_encrypted,
             };
-        if let Target::Service(ServicePort { is_h2c, .. }) | Target::External(ExternalHost { is_h2c, .. }) = &mut target
+        if let BackendTarget::Service(ServicePort { is_h2c, .. })
+        | BackendTarget::External(ExternalHost { is_h2c, .. }) = &mut target
         {
             *is_h2c |= matches!(options.protocol, Some(BackendProtocol::Grpc | BackendProtocol::Grpcs));
         }
         let tls = is_tls.then(|| backend_tls(&target, options));
-        Backend { tls, ..Backend::new(target, Arc::clone(&self.owner)) }
+        RouteBackend { tls, ..RouteBackend::new(target, Arc::clone(&self.owner)) }
     }
 
     /// A backend that answers 503.
-    pub fn unavailable(&self) -> Backend {
-        Backend::new(Target::Unavailable(UNAVAILABLE), Arc::clone(&self.owner))
+    pub fn unavailable(&self) -> RouteBackend {
+        RouteBackend::new(BackendTarget::Unavailable(UNAVAILABLE), Arc::clone(&self.owner))
     }
 
     fn names(&self, port: &PortFacts) -> bool {
@@ -151,14 +157,14 @@ fn resolves_to_api(name: &str, services: &Services) -> bool {
     chain.any(|key| &*key.namespace == dashboard::NAMESPACE && &*key.name == dashboard::SERVICE)
 }
 
-fn backend_tls(target: &Target, options: &UpstreamOptions) -> Arc<BackendTls> {
+fn backend_tls(target: &BackendTarget, options: &UpstreamOptions) -> Arc<BackendTls> {
     static UNVERIFIED: LazyLock<Arc<BackendTls>> = LazyLock::new(Arc::default);
     let needs_name = options.verifies || options.sends_server_name;
     if !needs_name && options.tls_secret.is_none() {
         return Arc::clone(&UNVERIFIED);
     }
     let service_name = || match target {
-        Target::Service(port) => Some(format!("{}.{}.svc", port.service.name, port.service.namespace)),
+        BackendTarget::Service(port) => Some(format!("{}.{}.svc", port.service.name, port.service.namespace)),
         _ => None,
     };
     Arc::new(BackendTls {

@@ -14,9 +14,9 @@ use super::precedence::{self, RouteAction, RouteCandidate};
 use super::rules::{RuleBuilder, push_with_canary};
 use super::served::HostClaim;
 use shoal_model::ObjectKey;
-use shoal_route::backend::{Backend, Target};
+use shoal_route::backend::{BackendTarget, RouteBackend};
 use shoal_route::path::PathMatch;
-use shoal_route::rule::Rule;
+use shoal_route::rule::RouteRule;
 use shoal_route::table::ClientValidation;
 
 /// The reason of events about annotations that conflict with another Ingress.
@@ -26,13 +26,13 @@ const CONFLICT_REASON: &str = "AnnotationConflict";
 #[derive(Default)]
 pub struct HostRoutes {
     /// In the order of precedence.
-    pub rules: Vec<Rule>,
+    pub rules: Vec<RouteRule>,
     /// The rules for HTTP, if they differ from those for HTTPS.
-    pub plain_rules: Option<Vec<Rule>>,
+    pub plain_rules: Option<Vec<RouteRule>>,
     /// `None` if clients are not asked for a certificate.
     pub client_validation: Option<Arc<ClientValidation>>,
     /// The backend that gets the TLS connections.
-    pub passthrough: Option<Backend>,
+    pub passthrough: Option<RouteBackend>,
     /// Findings that involve more than one Ingress, each with the Ingress that it is about.
     pub conflicts: Vec<(ObjectKey, IngressFinding)>,
 }
@@ -124,7 +124,7 @@ impl HostRoutes {
                     "it would bypass the access rules of another Ingress, so the routes of this Ingress answer 503";
                 self.refuse(source.claim, "ssl-passthrough", ACCESS_REASON, why);
             } else if self.passthrough.is_none() {
-                self.passthrough = Some(Backend { tls: None, ..source.backend(root, true) });
+                self.passthrough = Some(RouteBackend { tls: None, ..source.backend(root, true) });
             } else {
                 let message = format!("host {}: an older Ingress gets the TLS connections", source.claim.host.name);
                 let finding = IngressFinding::ignored(field("ssl-passthrough"), Some(CONFLICT_REASON), message);
@@ -228,12 +228,12 @@ fn canary_targets<'a>(routes: &[RouteCandidate<'a>]) -> BTreeMap<RouteKey<'a>, R
     routes.iter().rev().filter_map(target).collect()
 }
 
-fn build_rules(routes: &[RouteCandidate<'_>], canaries: &Canaries<'_>, is_encrypted: bool) -> Vec<Rule> {
+fn build_rules(routes: &[RouteCandidate<'_>], canaries: &Canaries<'_>, is_encrypted: bool) -> Vec<RouteRule> {
     let mut rules = Vec::with_capacity(routes.len());
     for route in routes {
         let RouteCandidate { source, backend, .. } = route;
         match route.action {
-            RouteAction::Close => rules.push(Rule::new(route.matcher.clone(), backend.unavailable())),
+            RouteAction::Close => rules.push(RouteRule::new(route.matcher.clone(), backend.unavailable())),
             RouteAction::AppRoot => {
                 let redirect = source.claim.options().routing.app_root.as_ref();
                 rules.extend(redirect.map(|redirect| source.app_root(redirect, &backend.owner, is_encrypted)));
@@ -243,7 +243,7 @@ fn build_rules(routes: &[RouteCandidate<'_>], canaries: &Canaries<'_>, is_encryp
                 let canary = canaries.get(&route_key(path)).filter(|_| !rule.backends.is_empty());
                 let canary = canary.map(|(backend, options)| (source.backend(backend, is_encrypted), options));
                 // As in ingress-nginx, a canary without a Service gets no requests.
-                match canary.filter(|(backend, _)| !matches!(backend.target, Target::Unavailable(_))) {
+                match canary.filter(|(backend, _)| !matches!(backend.target, BackendTarget::Unavailable(_))) {
                     Some((backend, options)) => push_with_canary(&mut rules, rule, backend, options),
                     None => rules.push(rule),
                 }

@@ -10,12 +10,12 @@ use super::backend::{BackendRef, BackendServices};
 use super::class::ClassDefaults;
 use super::paths::RulePath;
 use super::served::HostClaim;
-use shoal_route::backend::{Backend, RouteOwner, Target};
-use shoal_route::filter::{ClientCertificate, Filter, HeaderChanges, RedirectTo};
+use shoal_route::backend::{BackendTarget, RouteBackend, RouteOwner};
+use shoal_route::filter::{ClientCertificate, HeaderChanges, RedirectTo, RouteFilter};
 use shoal_route::path::PathMatch;
 use shoal_route::pattern::{Pattern, PatternKind};
 use shoal_route::rewrite::PathRewrite;
-use shoal_route::rule::{CookieAffinity, ForwardPolicy, Rule};
+use shoal_route::rule::{CookieAffinity, ForwardPolicy, RouteRule};
 
 /// The status of the redirects to HTTPS and between hosts, as in ingress-nginx.
 pub const REDIRECT_STATUS: u16 = 308;
@@ -31,9 +31,9 @@ static NGINX_POLICY: LazyLock<Arc<ForwardPolicy>> = LazyLock::new(|| {
         ..ForwardPolicy::default()
     })
 });
-static HSTS: LazyLock<Filter> = LazyLock::new(|| {
+static HSTS: LazyLock<RouteFilter> = LazyLock::new(|| {
     let set = vec![("strict-transport-security".to_owned(), "max-age=31536000; includeSubDomains".to_owned())];
-    Filter::ResponseHeaders(Arc::new(HeaderChanges { set, ..HeaderChanges::default() }))
+    RouteFilter::ResponseHeaders(Arc::new(HeaderChanges { set, ..HeaderChanges::default() }))
 });
 /// Lets a rewrite apply to every request of a rule that has no regular expression.
 static EVERY_PATH: LazyLock<Option<Pattern>> = LazyLock::new(|| Pattern::new("", PatternKind::StartIgnoringCase).ok());
@@ -64,7 +64,13 @@ impl RuleBuilder<'_> {
     }
 
     /// The rule of a path, or of the default backend if `path` is `None`. `is_encrypted` selects the rule for HTTPS.
-    pub fn forward(&self, matcher: PathMatch, path: Option<&RulePath>, to: &BackendRef, is_encrypted: bool) -> Rule {
+    pub fn forward(
+        &self,
+        matcher: PathMatch,
+        path: Option<&RulePath>,
+        to: &BackendRef,
+        is_encrypted: bool,
+    ) -> RouteRule {
         let options = self.claim.options();
         let is_challenge = path.is_some_and(RulePath::is_challenge);
         let mut filters = if is_challenge { self.address_filters() } else { self.entry_filters(is_encrypted) };
@@ -80,39 +86,42 @@ impl RuleBuilder<'_> {
             _ => None,
         };
         if let Some(redirect) = redirect {
-            filters.push(Filter::RedirectTo(Arc::new(RedirectTo { groups, ..redirect })));
+            filters.push(RouteFilter::RedirectTo(Arc::new(RedirectTo { groups, ..redirect })));
             return responding_rule(matcher, filters, &to.owner);
         }
         if let Some(((_, target), pattern)) = rewrite.and_then(|it| Some((it, groups.or_else(|| EVERY_PATH.clone())?)))
         {
-            filters.push(Filter::RewritePath(Arc::new(PathRewrite::Regex { pattern, target: target.clone() })));
+            filters.push(RouteFilter::RewritePath(Arc::new(PathRewrite::Regex { pattern, target: target.clone() })));
         }
         filters.extend(options.upstream.filters.iter().cloned());
         let policy = self.policy(path, &matcher);
-        Rule { filters, policy, ..Rule::new(matcher, self.backend(to, is_encrypted)) }
+        RouteRule { filters, policy, ..RouteRule::new(matcher, self.backend(to, is_encrypted)) }
     }
 
     /// The rule that redirects `/` to the root of the application.
-    pub fn app_root(&self, redirect: &Arc<RedirectTo>, owner: &Arc<RouteOwner>, is_encrypted: bool) -> Rule {
+    pub fn app_root(&self, redirect: &Arc<RedirectTo>, owner: &Arc<RouteOwner>, is_encrypted: bool) -> RouteRule {
         let mut filters = self.entry_filters(is_encrypted);
-        filters.push(Filter::RedirectTo(Arc::clone(redirect)));
+        filters.push(RouteFilter::RedirectTo(Arc::clone(redirect)));
         responding_rule(PathMatch::Exact("/".to_owned()), filters, owner)
     }
 
     /// The only rule of a host that publishes the dashboard. Annotations can restrict it, but cannot change its requests
     /// or open it to other origins.
-    pub fn dashboard(&self, api: &BackendRef, is_encrypted: bool) -> Rule {
+    pub fn dashboard(&self, api: &BackendRef, is_encrypted: bool) -> RouteRule {
         let everything = PathMatch::Prefix(String::new());
-        let (Ok((Target::Service(port), _)), false) = (api.resolve(self.services), self.is_blocked) else {
-            return Rule::new(everything, api.unavailable());
+        let (Ok((BackendTarget::Service(port), _)), false) = (api.resolve(self.services), self.is_blocked) else {
+            return RouteRule::new(everything, api.unavailable());
         };
         let mut filters = self.entry_filters(is_encrypted);
-        filters.retain(|filter| !matches!(filter, Filter::Cors(_)));
-        Rule { filters, ..Rule::new(everything, Backend::new(Target::Dashboard(port), Arc::clone(&api.owner))) }
+        filters.retain(|filter| !matches!(filter, RouteFilter::Cors(_)));
+        RouteRule {
+            filters,
+            ..RouteRule::new(everything, RouteBackend::new(BackendTarget::Dashboard(port), Arc::clone(&api.owner)))
+        }
     }
 
     /// A backend with the protocol of this Ingress.
-    pub fn backend(&self, to: &BackendRef, is_encrypted: bool) -> Backend {
+    pub fn backend(&self, to: &BackendRef, is_encrypted: bool) -> RouteBackend {
         to.backend(self.services, &self.claim.options().upstream, is_encrypted)
     }
 
@@ -129,13 +138,13 @@ impl RuleBuilder<'_> {
     }
 
     /// The filters that a request passes before it is changed or redirected.
-    fn entry_filters(&self, is_encrypted: bool) -> Vec<Filter> {
+    fn entry_filters(&self, is_encrypted: bool) -> Vec<RouteFilter> {
         let access = &self.claim.options().access;
         let redirects = self.redirects_to_https();
-        let mut filters = Vec::from_iter(redirects.then_some(Filter::RedirectToHttps { status: REDIRECT_STATUS }));
+        let mut filters = Vec::from_iter(redirects.then_some(RouteFilter::RedirectToHttps { status: REDIRECT_STATUS }));
         filters.extend((self.has_hsts() && (is_encrypted || redirects)).then(|| HSTS.clone()));
         filters.extend(self.address_filters());
-        filters.extend(self.client_certificate.cloned().map(Filter::ClientCertificate));
+        filters.extend(self.client_certificate.cloned().map(RouteFilter::ClientCertificate));
         filters.extend(access.header_removal.clone().filter(|_| self.client_certificate.is_none()));
         // Browsers send preflight requests without credentials.
         filters.extend(access.cors.iter().chain(&access.authentication).cloned());
@@ -143,7 +152,7 @@ impl RuleBuilder<'_> {
     }
 
     /// The filters that depend only on the client's address. They also apply to HTTP-01 challenges.
-    fn address_filters(&self) -> Vec<Filter> {
+    fn address_filters(&self) -> Vec<RouteFilter> {
         let access = &self.claim.options().access;
         access.source_ranges.iter().chain(&access.rate_limits).cloned().collect()
     }
@@ -177,18 +186,23 @@ impl RuleBuilder<'_> {
 }
 
 /// A rule whose last filter responds.
-pub fn responding_rule(path: PathMatch, filters: Vec<Filter>, owner: &Arc<RouteOwner>) -> Rule {
-    Rule { path, conditions: Vec::new(), filters, backends: Vec::new(), policy: None, owner: Arc::clone(owner) }
+pub fn responding_rule(path: PathMatch, filters: Vec<RouteFilter>, owner: &Arc<RouteOwner>) -> RouteRule {
+    RouteRule { path, conditions: Vec::new(), filters, backends: Vec::new(), policy: None, owner: Arc::clone(owner) }
 }
 
 /// Appends the rules that split the requests of `main` with a canary. All have the filters and policy of `main`.
-pub fn push_with_canary(rules: &mut Vec<Rule>, mut main: Rule, canary: Backend, options: &CanaryOptions) {
+pub fn push_with_canary(
+    rules: &mut Vec<RouteRule>,
+    mut main: RouteRule,
+    canary: RouteBackend,
+    options: &CanaryOptions,
+) {
     for (condition, selects_canary) in &options.conditions {
         let backends = if *selects_canary { vec![canary.clone()] } else { main.backends.clone() };
-        rules.push(Rule { conditions: vec![condition.clone()], backends, ..main.clone() });
+        rules.push(RouteRule { conditions: vec![condition.clone()], backends, ..main.clone() });
     }
     main.backends.iter_mut().for_each(|backend| backend.weight = options.total - options.weight);
-    main.backends.push(Backend { weight: options.weight, ..canary });
+    main.backends.push(RouteBackend { weight: options.weight, ..canary });
     main.backends.retain(|backend| backend.weight > 0);
     rules.push(main);
 }

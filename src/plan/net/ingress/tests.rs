@@ -11,9 +11,9 @@ use serde_json::{Value, json};
 use super::*;
 use crate::net::services::Services;
 use shoal_model::{ObjectKey, ResourceId, Revision};
-use shoal_route::backend::Target;
+use shoal_route::backend::BackendTarget;
 use shoal_route::path::RequestPath;
-use shoal_route::rule::{RequestView, Rule};
+use shoal_route::rule::{RequestView, RouteRule};
 use shoal_route::table::{PortMode, RouteTable, Routed, TlsListener};
 
 /// A `GET` request with these headers.
@@ -62,7 +62,7 @@ fn route<'t>(table: &'t RouteTable, url: &str, headers: &[(&str, &str)]) -> Rout
     table.routers[router].route(host, &RequestPath::parse(path).unwrap(), &Headers(headers))
 }
 
-fn rule_for<'t>(table: &'t RouteTable, url: &str) -> &'t Rule {
+fn rule_for<'t>(table: &'t RouteTable, url: &str) -> &'t RouteRule {
     let Routed::Rule(rule) = route(table, url, &[]) else { panic!("{url} has no rule") };
     rule
 }
@@ -127,13 +127,13 @@ fn routed(table: &RouteTable, host: &str, path: &str) -> String {
         Routed::NotFound => return "404".to_owned(),
     };
     let name = match rule.backends.first().map(|backend| &backend.target) {
-        Some(Target::Service(to)) => {
+        Some(BackendTarget::Service(to)) => {
             assert_eq!(&*to.port, "web");
             to.service.name.to_string()
         }
-        Some(Target::External(to)) => format!("{}:{}", to.name, to.port),
-        Some(Target::Dashboard(_)) => "dashboard".to_owned(),
-        Some(Target::Unavailable(status)) => status.to_string(),
+        Some(BackendTarget::External(to)) => format!("{}:{}", to.name, to.port),
+        Some(BackendTarget::Dashboard(_)) => "dashboard".to_owned(),
+        Some(BackendTarget::Unavailable(status)) => status.to_string(),
         None => "redirect".to_owned(),
     };
     if rule.access_filters().next().is_some() { name + "+guard" } else { name }

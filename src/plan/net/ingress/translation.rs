@@ -14,7 +14,7 @@ use crate::net::proxy_settings::IngressSettings;
 use crate::net::services::Services;
 use shoal_kube::object::Object;
 use shoal_model::ObjectKey;
-use shoal_route::filter::{Filter, Redirect};
+use shoal_route::filter::{Redirect, RouteFilter};
 use shoal_route::path::PathMatch;
 use shoal_route::table::{PortKey, PortMode, RouteTable, Router, RouterName, Termination, TlsListener};
 
@@ -125,7 +125,7 @@ fn add_www_redirects(hosts: &mut BTreeMap<String, HostRoutes>, users: &BTreeMap<
             continue;
         }
         let redirect = Redirect { host: Some(name.to_owned()), status: REDIRECT_STATUS, ..Redirect::default() };
-        let filters = vec![Filter::Redirect(Arc::new(redirect))];
+        let filters = vec![RouteFilter::Redirect(Arc::new(redirect))];
         let rule = responding_rule(PathMatch::Prefix(String::new()), filters, &backend.owner);
         let routes = hosts.entry(from).or_default();
         routes.plain_rules.iter_mut().for_each(|rules| rules.push(rule.clone()));

@@ -17,9 +17,9 @@ use shoal_plan::cluster::settings::LiveValues;
 use shoal_plan::cluster::worker_scope::gateway::{GROUP, RESOURCES};
 use shoal_plan::net::proxy_settings::IngressSettings;
 use shoal_plan::net::services::Services;
-use shoal_route::backend::{Backend, Target};
+use shoal_route::backend::{BackendTarget, RouteBackend};
 use shoal_route::path::RequestPath;
-use shoal_route::rule::{RequestView, Rule};
+use shoal_route::rule::{RequestView, RouteRule};
 use shoal_route::table::{PortMode, RouteTable, Routed, TlsListener};
 
 pub const NODE: &str = "192.0.2.1";
@@ -196,7 +196,7 @@ impl RequestView for Request<'_> {
 }
 
 /// The rule that serves a request to port 80 of the node.
-pub fn rule<'a>(table: &'a RouteTable, request: &str) -> Option<&'a Rule> {
+pub fn rule<'a>(table: &'a RouteTable, request: &str) -> Option<&'a RouteRule> {
     let request = Request(request.split(' ').collect());
     let url = request.0[1].split('?').next().unwrap();
     let (host, path) = url.split_at(url.find('/').unwrap());
@@ -223,12 +223,12 @@ pub fn connect(table: &RouteTable, name: &str) -> String {
     }
 }
 
-pub fn describe(backends: &[Backend]) -> String {
-    let one = |backend: &Backend| match &backend.target {
-        Target::Service(port) => format!("{}/{}", port.service.namespace, port.service.name),
-        Target::External(host) => format!("{}:{}", host.name, host.port),
-        Target::Unavailable(status) => status.to_string(),
-        Target::Dashboard(_) => unreachable!(),
+pub fn describe(backends: &[RouteBackend]) -> String {
+    let one = |backend: &RouteBackend| match &backend.target {
+        BackendTarget::Service(port) => format!("{}/{}", port.service.namespace, port.service.name),
+        BackendTarget::External(host) => format!("{}:{}", host.name, host.port),
+        BackendTarget::Unavailable(status) => status.to_string(),
+        BackendTarget::Dashboard(_) => unreachable!(),
     };
     backends.iter().map(one).collect::<Vec<_>>().join(" ")
 }

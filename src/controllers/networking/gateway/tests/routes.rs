@@ -10,7 +10,7 @@ use shoal_kube::resource::id;
 use shoal_model::ObjectKey;
 use shoal_plan::net::proxy_settings::IngressSettings;
 use shoal_route::backend::Trust;
-use shoal_route::filter::{Filter, Redirect};
+use shoal_route::filter::{Redirect, RouteFilter};
 use shoal_route::rewrite::PathRewrite;
 use shoal_route::table::PortMode;
 
@@ -168,10 +168,11 @@ fn gateway_rule_carries_filters_timeouts_and_retries() {
     rig.route("HTTPRoute", "a/r", &["*.test"], &[with(matching("one", &path("PathPrefix", "/old/")), &more)]);
     let table = rig.settle();
     let rule = rule(&table, "GET x.y.test/old").unwrap();
-    let [Filter::Mirror(mirror), redirect] = &rule.filters[..] else { panic!("{rule:?}") };
-    assert_eq!((mirror.numerator, mirror.denominator, &*mirror.backend.owner.service), (20, 100, "two"));
+    let [RouteFilter::Mirror(mirror), redirect] = &rule.filters[..] else { panic!("{rule:?}") };
+    let shoal_route::backend::BackendTarget::Service(to) = &mirror.target else { panic!("{mirror:?}") };
+    assert_eq!((mirror.numerator, mirror.denominator, &*to.service.name), (20, 100, "two"));
     let path = Some(PathRewrite::Prefix { matched: "/old".into(), replacement: "/new".into() });
-    assert_eq!(*redirect, Filter::Redirect(Arc::new(Redirect { path, status: 302, ..Redirect::default() })));
+    assert_eq!(*redirect, RouteFilter::Redirect(Arc::new(Redirect { path, status: 302, ..Redirect::default() })));
     let policy = rule.policy.as_ref().unwrap();
     assert_eq!(
         policy.request_timeout.zip(policy.attempt_timeout),

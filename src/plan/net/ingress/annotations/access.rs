@@ -6,7 +6,7 @@ use super::reader::{AnnotationReader, INVALID_REASON, OnError, field};
 use super::values;
 use crate::net::ingress::finding::IngressFinding;
 use shoal_model::{Cidr, IpFamily, ObjectKey};
-use shoal_route::filter::{BasicAuth, ClientCertificate, Cors, ExternalAuth, Filter, HeaderChanges, RateLimit};
+use shoal_route::filter::{BasicAuth, ClientCertificate, Cors, ExternalAuth, HeaderChanges, RateLimit, RouteFilter};
 use shoal_route::template::{Template, Variable};
 
 /// The defaults of ingress-nginx.
@@ -21,19 +21,19 @@ const LIMIT_STATUS: u16 = 503;
 #[derive(Debug, Default)]
 pub struct AccessOptions {
     /// `None` if every address is permitted.
-    pub source_ranges: Option<Filter>,
+    pub source_ranges: Option<RouteFilter>,
     /// One filter for each limit.
-    pub rate_limits: Vec<Filter>,
+    pub rate_limits: Vec<RouteFilter>,
     /// It applies to the whole host.
     pub client_certificate: Option<Arc<ClientCertificate>>,
     /// Whether an `auth-tls-*` annotation is refused.
     pub has_invalid_client_certificate: bool,
     /// Set with `auth-tls-secret`. If verification is off, it stops clients from sending the result themselves.
-    pub header_removal: Option<Filter>,
+    pub header_removal: Option<RouteFilter>,
     /// The CORS policy.
-    pub cors: Option<Filter>,
+    pub cors: Option<RouteFilter>,
     /// Basic and external authentication. A request must pass both.
-    pub authentication: Vec<Filter>,
+    pub authentication: Vec<RouteFilter>,
     /// An annotation that cannot be enforced on a rule without a host.
     pub needs_host: Option<&'static str>,
 }
@@ -63,8 +63,11 @@ impl AccessOptions {
             client_certificate: client_certificate.map(Arc::new),
             has_invalid_client_certificate,
             header_removal,
-            cors: cors(reader).map(|cors| Filter::Cors(Arc::new(cors))),
-            authentication: basic.into_iter().chain(external.map(|one| Filter::ExternalAuth(Arc::new(one)))).collect(),
+            cors: cors(reader).map(|cors| RouteFilter::Cors(Arc::new(cors))),
+            authentication: basic
+                .into_iter()
+                .chain(external.map(|one| RouteFilter::ExternalAuth(Arc::new(one))))
+                .collect(),
             needs_host,
         }
     }
@@ -75,7 +78,7 @@ impl AccessOptions {
     }
 }
 
-fn source_ranges(reader: &mut AnnotationReader<'_>) -> Option<Filter> {
+fn source_ranges(reader: &mut AnnotationReader<'_>) -> Option<RouteFilter> {
     let mut read = |name| reader.keep_if_enabled(name).then(|| reader.read(name, OnError::Deny, values::ranges))?;
     let current = read("allowlist-source-range");
     let legacy = read("whitelist-source-range");
@@ -85,7 +88,7 @@ fn source_ranges(reader: &mut AnnotationReader<'_>) -> Option<Filter> {
         reader.revise(IngressFinding::ignored(field("whitelist-source-range"), Some(INVALID_REASON), message));
     }
     let allow = current.or(legacy).filter(|ranges| !is_every_address(ranges));
-    (allow.is_some() || !deny.is_empty()).then_some(Filter::SourceRanges { allow, deny })
+    (allow.is_some() || !deny.is_empty()).then_some(RouteFilter::SourceRanges { allow, deny })
 }
 
 /// `0.0.0.0/0`, with or without `::/0`. cert-manager sets this on the Ingress of every HTTP-01 challenge.
@@ -93,7 +96,7 @@ fn is_every_address(ranges: &[Cidr]) -> bool {
     ranges.iter().all(|range| range.prefix() == 0) && ranges.iter().any(|range| range.family() == IpFamily::V4)
 }
 
-fn basic_auth(reader: &mut AnnotationReader<'_>, namespace: &str) -> Option<Filter> {
+fn basic_auth(reader: &mut AnnotationReader<'_>, namespace: &str) -> Option<RouteFilter> {
     if !reader.keep_if_enabled("auth-type") {
         reader.report_companions("auth-type", &["auth-secret", "auth-realm"]);
         return None;
@@ -108,7 +111,7 @@ fn basic_auth(reader: &mut AnnotationReader<'_>, namespace: &str) -> Option<Filt
     let is_map = reader.read("auth-secret-type", OnError::Deny, |value| values::choice(value, &formats));
     let realm = reader.read("auth-realm", OnError::Ignore, values::header_value);
     let auth = BasicAuth { secret: secret?, is_map: is_map.unwrap_or(false), realm: realm.unwrap_or_default() };
-    Some(Filter::BasicAuth(Arc::new(auth)))
+    Some(RouteFilter::BasicAuth(Arc::new(auth)))
 }
 
 fn external_auth(reader: &mut AnnotationReader<'_>) -> Option<ExternalAuth> {
@@ -193,13 +196,13 @@ fn client_certificate(reader: &mut AnnotationReader<'_>, namespace: &str) -> Opt
     })
 }
 
-fn certificate_header_removal() -> Filter {
+fn certificate_header_removal() -> RouteFilter {
     let names = ["ssl-client-verify", "ssl-client-subject-dn", "ssl-client-issuer-dn", "ssl-client-cert"];
     let remove = names.into_iter().flat_map(|name| [name.to_owned(), name.replace('-', "_")]).collect();
-    Filter::RequestHeaders(Arc::new(HeaderChanges { remove, ..HeaderChanges::default() }))
+    RouteFilter::RequestHeaders(Arc::new(HeaderChanges { remove, ..HeaderChanges::default() }))
 }
 
-fn rate_limits(reader: &mut AnnotationReader<'_>, key: &ObjectKey) -> Vec<Filter> {
+fn rate_limits(reader: &mut AnnotationReader<'_>, key: &ObjectKey) -> Vec<RouteFilter> {
     let mut number = |name| reader.read(name, OnError::Ignore, values::number).filter(|number| *number > 0);
     let per_second = number("limit-rps");
     let per_minute = number("limit-rpm");
@@ -208,7 +211,7 @@ fn rate_limits(reader: &mut AnnotationReader<'_>, key: &ObjectKey) -> Vec<Filter
     let exempt = ["limit-allowlist", "limit-whitelist"].map(|name| reader.read(name, OnError::Ignore, values::ranges));
     let exempt: Vec<Cidr> = exempt.into_iter().flatten().flatten().collect();
     let limit = |zone: &str, requests_per_minute, rate: u32, concurrent| {
-        Filter::RateLimit(Arc::new(RateLimit {
+        RouteFilter::RateLimit(Arc::new(RateLimit {
             zone: format!("{}/{}/{zone}", key.namespace, key.name).into(),
             requests_per_minute,
             burst: rate.saturating_mul(multiplier),

@@ -6,7 +6,7 @@ use super::reader::{AnnotationReader, OnError, field};
 use super::values;
 use crate::net::ingress::finding::IngressFinding;
 use shoal_route::filter::RedirectTo;
-use shoal_route::rule::{Condition, ValueMatch};
+use shoal_route::rule::{RequestCondition, ValueMatch};
 use shoal_route::template::Template;
 
 /// The default of `canary-weight-total`. ingress-nginx also uses it in place of a lower value.
@@ -35,7 +35,7 @@ pub struct RoutingOptions {
 #[derive(Debug)]
 pub struct CanaryOptions {
     /// In the order of precedence, each with whether it selects the canary or the main backend.
-    pub conditions: Vec<(Condition, bool)>,
+    pub conditions: Vec<(RequestCondition, bool)>,
     /// The canary gets this many of `total` other requests.
     pub weight: u32,
     /// At least `weight`.
@@ -69,7 +69,7 @@ impl CanaryOptions {
         }
         let mut conditions = header_conditions(reader);
         if let Some(cookie) = reader.read("canary-by-cookie", OnError::Ignore, values::token) {
-            conditions.extend(always_and_never(|value| Condition::Cookie(cookie.clone(), value)));
+            conditions.extend(always_and_never(|value| RequestCondition::Cookie(cookie.clone(), value)));
         }
         let total = reader.read("canary-weight-total", OnError::Ignore, values::number);
         let total = total.unwrap_or(0).max(MIN_WEIGHT_TOTAL);
@@ -107,14 +107,14 @@ fn app_root(value: &str) -> Result<RedirectTo, String> {
     Ok(RedirectTo { location, groups: None, keeps_query: false, status: 302 })
 }
 
-fn header_conditions(reader: &mut AnnotationReader<'_>) -> Vec<(Condition, bool)> {
+fn header_conditions(reader: &mut AnnotationReader<'_>) -> Vec<(RequestCondition, bool)> {
     const VALUE: &str = "canary-by-header-value";
     const PATTERN: &str = "canary-by-header-pattern";
     let Some(header) = reader.read("canary-by-header", OnError::Ignore, values::token) else {
         reader.report_companions("canary-by-header", &[VALUE, PATTERN]);
         return Vec::new();
     };
-    let condition = |value| Condition::Header(header.to_ascii_lowercase(), value);
+    let condition = |value| RequestCondition::Header(header.to_ascii_lowercase(), value);
     let exact = reader.read(VALUE, OnError::Ignore, |value| Ok(ValueMatch::Exact(value.to_owned())));
     if exact.is_some() {
         reader.ignore(PATTERN, "canary-by-header-value takes precedence");
@@ -126,7 +126,7 @@ fn header_conditions(reader: &mut AnnotationReader<'_>) -> Vec<(Condition, bool)
     }
 }
 
-fn always_and_never(condition: impl Fn(ValueMatch) -> Condition) -> [(Condition, bool); 2] {
+fn always_and_never(condition: impl Fn(ValueMatch) -> RequestCondition) -> [(RequestCondition, bool); 2] {
     [("always", true), ("never", false)]
         .map(|(value, is_canary)| (condition(ValueMatch::Exact(value.into())), is_canary))
 }

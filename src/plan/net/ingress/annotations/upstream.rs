@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::reader::{AnnotationReader, OnError};
 use super::values;
 use shoal_model::ObjectKey;
-use shoal_route::filter::{Filter, HeaderChanges};
+use shoal_route::filter::{HeaderChanges, RouteFilter};
 use shoal_route::rule::ForwardPolicy;
 use shoal_route::template::Template;
 
@@ -25,7 +25,7 @@ pub struct UpstreamOptions {
     /// Whether TLS connections are forwarded without decryption.
     pub is_passthrough: bool,
     /// Changes of the request's headers.
-    pub filters: Vec<Filter>,
+    pub filters: Vec<RouteFilter>,
     /// Timeouts and the body size. Affinity is separate, because its default path depends on the rule.
     pub policy: ForwardPolicy,
     /// The affinity cookie.
@@ -81,11 +81,11 @@ impl UpstreamOptions {
     }
 }
 
-fn header_filters(reader: &mut AnnotationReader<'_>) -> Vec<Filter> {
-    let host = reader.read("upstream-vhost", OnError::Ignore, virtual_host).map(Filter::RewriteHost);
+fn header_filters(reader: &mut AnnotationReader<'_>) -> Vec<RouteFilter> {
+    let host = reader.read("upstream-vhost", OnError::Ignore, virtual_host).map(RouteFilter::RewriteHost);
     let prefix = reader.read("x-forwarded-prefix", OnError::Ignore, values::header_value).map(|prefix| {
         let set = vec![("x-forwarded-prefix".to_owned(), prefix)];
-        Filter::RequestHeaders(Arc::new(HeaderChanges { set, ..HeaderChanges::default() }))
+        RouteFilter::RequestHeaders(Arc::new(HeaderChanges { set, ..HeaderChanges::default() }))
     });
     host.into_iter().chain(prefix).collect()
 }

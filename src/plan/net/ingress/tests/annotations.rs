@@ -7,7 +7,7 @@ use crate::cluster::quorum::QuorumPolicy;
 use crate::cluster::settings::LiveValues;
 use crate::net::proxy_settings::{AcmeSettings, IngressSettings};
 use shoal_route::backend::Trust;
-use shoal_route::filter::Filter;
+use shoal_route::filter::RouteFilter;
 
 /// Builds an Ingress. `annotations` has `NAME=VALUE` of ingress-nginx, separated by ` & `. `paths` has `PATH>SERVICE`,
 /// separated by spaces; a path starts with `=` if it is `Exact`, and with `~` if it is `ImplementationSpecific`.
@@ -62,11 +62,11 @@ fn expect(ingresses: &[Value], expected: &str) {
     }
 }
 
-fn single(class: &str, annotations: &str) -> Rule {
+fn single(class: &str, annotations: &str) -> RouteRule {
     rule_for(&table(&serving(&[ingress(class, "a.test", "/>shop", annotations)])), "a.test/x").clone()
 }
 
-fn filter_names(rule: &Rule) -> String {
+fn filter_names(rule: &RouteRule) -> String {
     let name = |filter| format!("{filter:?}").chars().take_while(char::is_ascii_alphabetic).collect::<String>();
     rule.filters.iter().map(name).collect::<Vec<_>>().join(" ")
 }
@@ -243,7 +243,7 @@ fn rewrite_target_substitutes_the_groups_of_its_path() {
         for class in [CLASS, NGINX_CLASS] {
             let table = table(&serving(&[ingress(class, "a.test", paths, annotations)]));
             let rule = rule_for(&table, &format!("a.test{request}"));
-            let [Filter::RewritePath(rewrite)] = &rule.filters[..] else { panic!("{rule:?}") };
+            let [RouteFilter::RewritePath(rewrite)] = &rule.filters[..] else { panic!("{rule:?}") };
             assert_eq!(rewrite.apply(request, None, |_, _| {}).unwrap(), expected, "{class} {paths}");
         }
     }
@@ -309,7 +309,7 @@ fn backend_protocol_and_app_protocol_select_tls_and_http2() {
         let table = table(&snapshot);
         let protocols = ["b.a.test/", "https://b.a.test/"].map(|url| {
             let backend = &rule_for(&table, url).backends[0];
-            (backend.tls.is_some(), matches!(&backend.target, Target::Service(port) if port.is_h2c))
+            (backend.tls.is_some(), matches!(&backend.target, BackendTarget::Service(port) if port.is_h2c))
         });
         assert_eq!(protocols, [plain, encrypted], "{app_protocol} {annotations}");
     }
@@ -476,7 +476,7 @@ fn www_redirect_yields_to_routes_of_the_other_name() {
     let solver = ingress(CLASS, "a.test", "=/.well-known/acme-challenge/t>late", "");
     expect(&[www(), solver], "/.well-known/acme-challenge/t>late /x>redirect");
     let table = table(&serving(&[ingress(CLASS, "a.test", "/>shop", "from-to-www-redirect=true")]));
-    let [Filter::Redirect(redirect)] = &rule_for(&table, "www.a.test/").filters[..] else { panic!() };
+    let [RouteFilter::Redirect(redirect)] = &rule_for(&table, "www.a.test/").filters[..] else { panic!() };
     assert_eq!((redirect.host.as_deref(), redirect.status), (Some("a.test"), 308));
 }
 

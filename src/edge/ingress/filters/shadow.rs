@@ -11,8 +11,8 @@ use tokio::time::timeout;
 use crate::ingress::IngressProxy;
 use crate::ingress::body::ForwardedBody;
 use crate::ingress::exchange::Exchange;
-use shoal_route::backend::spread;
-use shoal_route::filter::Mirror;
+use shoal_route::backend::{RouteBackend, spread};
+use shoal_route::filter::ShadowBackend;
 
 /// A request with a larger body, or one of unknown length, is not mirrored.
 const MAX_BODY_BYTES: u64 = 256 << 10;
@@ -23,13 +23,15 @@ impl IngressProxy {
     /// Starts the copies. It fails only if the client does not deliver the body.
     pub(super) async fn mirror(
         self: &Arc<Self>,
-        mirrors: &[&Arc<Mirror>],
+        mirrors: &[&Arc<ShadowBackend>],
         exchange: &mut Exchange,
     ) -> Result<(), StatusCode> {
-        let is_chosen =
-            |mirror: &&&Arc<Mirror>| spread(self.next_turn(), mirror.denominator.into()) < mirror.numerator.into();
-        let with_permit =
-            |mirror: &&Arc<Mirror>| Some((Arc::clone(mirror), Arc::clone(&self.mirrors).try_acquire_owned().ok()?));
+        let is_chosen = |mirror: &&&Arc<ShadowBackend>| {
+            spread(self.next_turn(), mirror.denominator.into()) < mirror.numerator.into()
+        };
+        let with_permit = |mirror: &&Arc<ShadowBackend>| {
+            Some((Arc::clone(mirror), Arc::clone(&self.mirrors).try_acquire_owned().ok()?))
+        };
         let chosen: Vec<_> = mirrors.iter().filter(is_chosen).filter_map(with_permit).collect();
         let size = exchange.body.size_hint().exact().or(exchange.body.is_end_stream().then_some(0));
         if chosen.is_empty() || size.is_none_or(|size| size > MAX_BODY_BYTES) || exchange.body.is_too_large() {
@@ -43,7 +45,11 @@ impl IngressProxy {
             let mut copy = exchange.copy(exchange.head.clone(), ForwardedBody::buffered(bytes.clone()));
             let proxy = Arc::clone(self);
             shoal_world::task::spawn_bounded(timeout(TIMEOUT, async move {
-                drop(proxy.forward(None, &mirror.backend, &mut copy).await);
+                let backend = RouteBackend {
+                    tls: mirror.tls.clone(),
+                    ..RouteBackend::new(mirror.target.clone(), Arc::default())
+                };
+                drop(proxy.forward(None, &backend, &mut copy).await);
                 drop(permit);
             }));
         }
