@@ -88,6 +88,11 @@ def find_traefik() -> str:
     return str(prefix / "bin" / "traefik")
 
 
+def edge_pid() -> int:
+    listening = subprocess.check_output(["ss", "-Hltnp", "sport", "=", ":80"], text=True)
+    return int(re.findall(r"pid=(\d+)", listening)[0])
+
+
 def cpu_seconds(pid: int) -> float:
     return time.clock_gettime((~pid << 3) | 2)
 
@@ -198,12 +203,13 @@ async def publish_endpoint(api: Connection, directory: Path) -> None:
     data = {key: base64.b64encode((directory / name).read_bytes()).decode() for key, name in files.items()}
     backend = {"service": {"name": "web", "port": {"number": 80}}}
     endpoints = {"addressType": "IPv4", "endpoints": [{"addresses": [ADDRESS]}], "ports": [{"port": 9000}]}
-    for path, fields in [
+    objects: list[tuple[str, devices.Object]] = [
         ("/api/v1/namespaces/default/secrets", {"type": "kubernetes.io/tls", "data": data}),
         ("/api/v1/namespaces/default/services", {"spec": {"ports": [{"port": 80}]}}),
         ("/apis/discovery.k8s.io/v1/namespaces/default/endpointslices", endpoints),
         (INGRESSES, {"spec": {"tls": [{"secretName": "web"}], "defaultBackend": backend}}),
-    ]:
+    ]
+    for path, fields in objects:
         metadata = {"name": "web", "labels": {"kubernetes.io/service-name": "web"}}
         await api.expect(201, "POST", path, compact({"metadata": metadata, **fields}))
     await wait_for_host("web.test", b"200")
@@ -225,8 +231,7 @@ async def measure(binary: str, data: Path, traefik: str | None) -> None:
     async with sampling.running(binary, data, has_history=True) as (node, api):
         os.sched_setaffinity(0, cores)
         await publish_endpoint(api, data.parent)
-        listening = subprocess.check_output(["ss", "-Hltnp", "sport", "=", ":80"], text=True)
-        edge = int(re.findall(r"pid=(\d+)", listening)[0])
+        edge = edge_pid()
         if traefik:
             compare_rates(data.parent, edge, traefik)
         else:
