@@ -55,6 +55,8 @@ const REMOVE_AGAIN: Duration = Duration::from_millis(100);
 const SHIM_IS_GONE: &str = "ttrpc: closed";
 /// What runc calls a container whose control group is frozen.
 const PAUSED: &str = "paused";
+/// In runsc's error if its sandbox is being killed, as by fencing. Once that process has exited, the removal succeeds.
+const SANDBOX_IS_DYING: &str = "connecting to control server";
 const SIGKILL: u32 = 9;
 
 /// A container that the daemon has.
@@ -371,7 +373,7 @@ pub(super) async fn remove(api: &Api, id: &str) -> Result<(), Error> {
 /// The task's shim may end in the middle of a removal, which the daemon then cannot answer; the next one finds out. And the
 /// log pump may freeze the group at any moment, to kill what is in it. A task that is not there is fine.
 async fn remove_task(api: &Api, id: &str, cgroup: &Path) -> Result<(), Error> {
-    let passes = |message: &str| message.contains(SHIM_IS_GONE) || message.contains(PAUSED);
+    let passes = |message: &str| [SHIM_IS_GONE, PAUSED, SANDBOX_IS_DYING].iter().any(|text| message.contains(text));
     let mut tries = 1;
     loop {
         let delete = DeleteTaskRequest { container_id: id.to_owned() };
