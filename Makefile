@@ -22,8 +22,8 @@ bench: web ## Run the benchmarks, each beside a peer
 	scripts/tools bench
 	$(CARGO) bench --locked
 	$(CARGO) build --release --locked
-	benches/ingress.py $(BIN)/release/shoal
 	SHOAL=$(abspath $(BIN))/release/shoal scripts/web run bench
+	benches/ingress.py $(BIN)/release/shoal
 
 fuzz: ## Every fuzz target, for FUZZ_SECONDS (60) in all
 	scripts/fuzz
