@@ -35,20 +35,23 @@ const EDGES: &[(&str, &[&str])] = &[
     ("typed", &[]),
     ("cel", &[]),
     ("route", &["model"]),
+    ("procedure", &["model"]),
+    ("transfer", &[]),
+    ("archive", &["transfer", "model"]),
     ("kube", &["cel", "typed", "model"]),
     ("policy", &["kube", "cel", "model"]),
     ("plan", &["kube", "route", "model"]),
     ("controllers", &["plan", "policy", "kube", "route", "model"]),
     ("store", &["fault", "world", "model"]),
     ("mesh", &["fault", "world", "model"]),
-    ("runtime", &["plan", "world", "model"]),
+    ("runtime", &["transfer", "plan", "world", "model"]),
     ("view", &["store", "plan", "kube", "world", "model"]),
     ("edge", &["plan", "kube", "route", "world", "model"]),
-    ("registry", &["fault", "view", "store", "plan", "policy", "kube", "cel", "world", "model"]),
+    ("registry", &["fault", "procedure", "view", "store", "plan", "policy", "kube", "cel", "world", "model"]),
     (
         "api",
         &[
-            "fault", "registry", "edge", "view", "runtime", "mesh", "store", "plan", "policy", "kube", "cel", "world",
+            "fault", "procedure", "registry", "edge", "view", "runtime", "mesh", "store", "plan", "policy", "kube", "cel", "world",
             "model",
         ],
     ),
@@ -66,13 +69,16 @@ const EDGES: &[(&str, &[&str])] = &[
             "store",
             "plan",
             "route",
+            "procedure",
+            "transfer",
+            "archive",
             "policy",
             "kube",
             "world",
             "model",
         ],
     ),
-    ("sim", &["actors", "api", "registry", "view", "runtime", "mesh", "store", "plan", "kube", "world", "model"]),
+    ("sim", &["actors", "procedure", "api", "registry", "view", "runtime", "mesh", "store", "plan", "kube", "world", "model"]),
     ("toolbox", &["runtime", "world", "model"]),
     (
         "cli",
@@ -89,6 +95,9 @@ const EDGES: &[(&str, &[&str])] = &[
             "store",
             "plan",
             "route",
+            "procedure",
+            "transfer",
+            "archive",
             "policy",
             "kube",
             "world",
@@ -102,7 +111,7 @@ const EDGES: &[(&str, &[&str])] = &[
 const ABOVE_CONTROLLERS: &[&str] = &["actors", "sim", "cli", "chaos"];
 
 /// Names that a layer must not contain, because it is pure.
-const PURE: &[&str] = &["model", "typed", "cel", "route", "kube", "policy", "plan", "controllers"];
+const PURE: &[&str] = &["model", "typed", "cel", "route", "procedure", "kube", "policy", "plan", "controllers"];
 const IMPURE_NAMES: &[&str] = &[
     "tokio",
     "ractor",

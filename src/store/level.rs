@@ -8,7 +8,7 @@ use super::raft::LogCommand;
 use super::{Error, Store};
 
 /// The level of this release; 1 is the first that has one.
-pub const OWN: u32 = KUBERNETES_1_37;
+pub const OWN: u32 = PROCEDURES;
 /// From here on the state has a running digest; see [`super::digest`].
 pub const DIGEST: u32 = 2;
 /// From here on transactions may expect [`Expect::NotTerminating`](super::Expect::NotTerminating).
@@ -32,6 +32,9 @@ pub const CONVERSION_WEBHOOKS: u32 = 9;
 /// From here on the store may hold objects of the kinds that Kubernetes 1.37 added. Older replicas would not send them
 /// to workers, or delete them with their namespace.
 pub const KUBERNETES_1_37: u32 = 10;
+/// From here on local volumes may be snapshotted, restored and moved, and changes undone. Older replicas would
+/// provision an empty volume in place of a copy, and would not record history.
+pub const PROCEDURES: u32 = 11;
 
 /// What this process can do. Builds for tests may be told of less: an older release then meets a newer cluster.
 pub fn able() -> u32 {

@@ -1,0 +1,1 @@
+//! Pure planners of procedures that take several steps on several nodes.
