@@ -1,1 +1,50 @@
-//! Copies of volume data.
+//! Incremental copies of volume data, for snapshots, backups and moves.
+//!
+//! A volume is a directory or one image file. A [`CopySource`] remembers a hash of each block that it has sent, so each
+//! pass after the first sends only the changes. A pass over data that is being written is safe but not consistent. The
+//! copy is exact after a pass during which nothing writes.
+//!
+//! All functions block. None follows a symbolic link inside a volume, because its pods can write there.
+
+mod attributes;
+mod entry;
+mod frame;
+mod manifest;
+mod source;
+mod survey;
+mod target;
+#[cfg(test)]
+mod tests;
+
+use std::io;
+use std::path::Path;
+
+pub use frame::{CopyFrame, FrameSink, MAX_FRAME_BYTES};
+pub use manifest::TreeDigest;
+pub use source::{CopySource, PassReport};
+pub use survey::{quiet_stamp, used_bytes};
+pub use target::CopyTarget;
+
+/// Copies data that nothing writes to, and makes the copy durable.
+pub fn copy(from: &Path, to: &Path, is_cancelled: &dyn Fn() -> bool) -> io::Result<PassReport> {
+    let mut source = CopySource::open(from)?;
+    let mut target = CopyTarget::create(to)?;
+    let report = source.pass(&mut target, is_cancelled)?;
+    target.sync()?;
+    Ok(report)
+}
+
+/// Reads all data under `path`. The result equals [`CopySource::digest`] if `path` is an exact copy of that source.
+pub fn digest(path: &Path, is_cancelled: &dyn Fn() -> bool) -> io::Result<TreeDigest> {
+    let mut source = CopySource::open(path)?;
+    source.pass(&mut Discard, is_cancelled)?;
+    Ok(source.digest())
+}
+
+struct Discard;
+
+impl FrameSink for Discard {
+    fn send(&mut self, _: CopyFrame) -> io::Result<()> {
+        Ok(())
+    }
+}

@@ -1,0 +1,139 @@
+//! An open file of any type, and the test for whether it has changed.
+
+use std::ffi::{OsStr, OsString};
+use std::fs::{self, File, Metadata, OpenOptions};
+use std::io;
+use std::os::fd::AsRawFd as _;
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use nix::errno::Errno;
+use nix::fcntl::{self, OFlag};
+use nix::libc;
+use nix::sys::stat::Mode;
+use nix::sys::statfs::{self, BTRFS_SUPER_MAGIC, EXT4_SUPER_MAGIC, TMPFS_MAGIC, XFS_SUPER_MAGIC};
+
+/// Each level holds a file descriptor and a stack frame.
+pub const MAX_DEPTH: usize = 256;
+/// A file that changed more recently could change again within the same tick of the file system's clock.
+const SETTLED_AFTER_SECONDS: i64 = 2;
+
+/// Opened with `O_PATH`, so a device or a FIFO that a pod puts in a file's place has no effect.
+pub struct Entry {
+    handle: File,
+    pub metadata: Metadata,
+}
+
+/// The values that every write to a file changes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub struct Stamp {
+    inode: u64,
+    size: u64,
+    modified: (i64, i64),
+    changed: (i64, i64),
+}
+
+impl Entry {
+    /// Opens the root of a volume. The path belongs to the node, so it may be a symbolic link.
+    pub fn root(path: &Path) -> io::Result<Self> {
+        let root = Self::of(OpenOptions::new().read(true).custom_flags(libc::O_PATH).open(path)?)?;
+        if root.metadata.is_dir() || root.metadata.is_file() {
+            return Ok(root);
+        }
+        Err(io::Error::other(format!("{} is neither a directory nor a regular file", path.display())))
+    }
+
+    fn of(handle: File) -> io::Result<Self> {
+        Ok(Self { metadata: handle.metadata()?, handle })
+    }
+
+    /// Returns `None` if the directory has no such entry.
+    pub fn child(&self, name: &OsStr) -> io::Result<Option<Self>> {
+        match fcntl::openat(&self.handle, name, OFlag::O_PATH | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC, Mode::empty()) {
+            Ok(handle) => Self::of(handle.into()).map(Some),
+            Err(Errno::ENOENT) => Ok(None),
+            Err(errno) => Err(errno.into()),
+        }
+    }
+
+    /// As [`Self::child`] for a walk that is `depth` levels below the root. A walk stays on one file system.
+    pub fn descend(&self, name: &OsStr, depth: usize) -> io::Result<Option<Self>> {
+        if depth >= MAX_DEPTH {
+            return Err(io::Error::other(format!("directories are nested more than {MAX_DEPTH} levels deep")));
+        }
+        let child = self.child(name)?;
+        // On overlayfs only directories report the device of the mount.
+        if child.as_ref().is_some_and(|child| child.metadata.is_dir() && child.metadata.dev() != self.metadata.dev()) {
+            return Err(io::Error::other(format!("{} is a mount point or a subvolume", name.display())));
+        }
+        Ok(child)
+    }
+
+    /// The names in a directory, sorted. A directory that was just removed has none.
+    pub fn names(&self) -> io::Result<Vec<OsString>> {
+        let listed = fs::read_dir(self.path()).and_then(|all| all.map(|entry| Ok(entry?.file_name())).collect());
+        let mut names: Vec<OsString> = match listed {
+            Err(error) if error.kind() == io::ErrorKind::NotFound && self.handle.metadata()?.nlink() == 0 => Vec::new(),
+            listed => listed?,
+        };
+        names.sort_unstable();
+        Ok(names)
+    }
+
+    /// A path that names this file whatever happens to its directory.
+    pub fn path(&self) -> PathBuf {
+        PathBuf::from(format!("/proc/self/fd/{}", self.handle.as_raw_fd()))
+    }
+
+    /// Opens a regular file or a directory. `O_NONBLOCK` keeps it from waiting for a frozen process' lease.
+    pub fn open(&self, is_writable: bool) -> io::Result<File> {
+        if !self.metadata.is_file() && !self.metadata.is_dir() {
+            return Err(io::Error::other("not a regular file"));
+        }
+        let open = |flags| OpenOptions::new().read(true).write(is_writable).custom_flags(flags).open(self.path());
+        open(libc::O_NONBLOCK | libc::O_NOATIME).or_else(|_| open(libc::O_NONBLOCK))
+    }
+
+    pub fn link_target(&self) -> io::Result<Vec<u8>> {
+        Ok(fcntl::readlinkat(&self.handle, "")?.as_bytes().to_vec())
+    }
+
+    pub fn stamp(&self) -> Stamp {
+        let metadata = &self.metadata;
+        Stamp {
+            inode: metadata.ino(),
+            size: metadata.size(),
+            modified: (metadata.mtime(), metadata.mtime_nsec()),
+            changed: (metadata.ctime(), metadata.ctime_nsec()),
+        }
+    }
+
+    /// Returns the stamp if every later write is certain to change it.
+    ///
+    /// A write through `mmap` updates the times only if its page was clean, so this writes the dirty pages back.
+    pub fn reliable_stamp(&self) -> io::Result<Option<Stamp>> {
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs() as i64);
+        if self.metadata.ctime() >= now - SETTLED_AFTER_SECONDS {
+            return Ok(None);
+        }
+        if self.metadata.is_file() {
+            let file = self.open(false)?;
+            match statfs::fstatfs(&file)?.filesystem_type() {
+                TMPFS_MAGIC => return Ok(None),
+                EXT4_SUPER_MAGIC | XFS_SUPER_MAGIC | BTRFS_SUPER_MAGIC => write_back(&file)?,
+                _ => file.sync_data()?,
+            }
+        }
+        Ok(Some(self.stamp()))
+    }
+}
+
+/// Unlike `fdatasync`, this does not flush the disk's cache, so it costs nothing for a clean file.
+fn write_back(file: &File) -> io::Result<()> {
+    let flags = libc::SYNC_FILE_RANGE_WAIT_BEFORE | libc::SYNC_FILE_RANGE_WRITE | libc::SYNC_FILE_RANGE_WAIT_AFTER;
+    // SAFETY: the call takes an open descriptor and integers.
+    Errno::result(unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, flags) })?;
+    Ok(())
+}

@@ -1,0 +1,104 @@
+//! What a source knows about the data that it has sent.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::fmt;
+use std::os::unix::ffi::OsStrExt as _;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::{Xxh3, xxh3_64};
+
+use super::attributes::Attributes;
+use super::entry::Stamp;
+
+/// The unit in which changes are sent. Its hash costs 0.5 MiB of memory for each GiB of data.
+pub const BLOCK_BYTES: usize = 16 << 10;
+/// The unit in which files are read.
+pub const CHUNK_BYTES: usize = 256 << 10;
+/// The hashes of a chunk's blocks. A block of zeros has the hash 0.
+pub type Chunk = [u64; CHUNK_BYTES / BLOCK_BYTES];
+
+/// A checksum of a directory tree or an image.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TreeDigest(u64, u64);
+
+pub struct Sent {
+    pub content: Content,
+    /// `None` for a hard link, which shares them.
+    pub attributes: Option<Attributes>,
+    /// While the file has this stamp, it need not be read again.
+    pub stamp: Option<Stamp>,
+}
+
+pub enum Content {
+    Directory(BTreeMap<OsString, Sent>),
+    /// The chunks are indexed by offset. Those with only zeros are absent.
+    File {
+        size: u64,
+        chunks: BTreeMap<u64, Chunk>,
+    },
+    /// A file that the target shares with the source. It was not read.
+    Reflinked,
+    Symlink(Bytes),
+    Special {
+        kind: u32,
+        device: u64,
+    },
+    HardLink(Bytes),
+}
+
+impl TreeDigest {
+    pub(crate) fn of(hasher: &Xxh3) -> Self {
+        let digest = hasher.digest128();
+        Self((digest >> 64) as u64, digest as u64)
+    }
+}
+
+impl fmt::Display for TreeDigest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}{:016x}", self.0, self.1)
+    }
+}
+
+impl Sent {
+    /// Nodes compare the results, so the input does not depend on the compiler or the architecture.
+    pub fn hash_into(&self, hasher: &mut Xxh3) {
+        hash_bytes(hasher, b'a', &rmp_serde::to_vec(&self.attributes).unwrap_or_default());
+        match &self.content {
+            Content::Directory(children) => {
+                hash_numbers(hasher, b'd', &[children.len() as u64]);
+                for (name, child) in children {
+                    hash_bytes(hasher, b'n', name.as_bytes());
+                    child.hash_into(hasher);
+                }
+            }
+            Content::File { size, chunks } => {
+                hash_numbers(hasher, b'f', &[*size, chunks.len() as u64]);
+                for (offset, blocks) in chunks {
+                    hash_numbers(hasher, b'o', &[*offset]);
+                    hash_numbers(hasher, b'b', blocks);
+                }
+            }
+            Content::Reflinked => hash_numbers(hasher, b'r', &[]),
+            Content::Symlink(target) => hash_bytes(hasher, b'l', target),
+            Content::Special { kind, device } => hash_numbers(hasher, b's', &[u64::from(*kind), *device]),
+            Content::HardLink(first) => hash_bytes(hasher, b'h', first),
+        }
+    }
+}
+
+pub fn hash_block(block: &[u8]) -> u64 {
+    static ZEROS: [u8; BLOCK_BYTES] = [0; BLOCK_BYTES];
+    if block == ZEROS { 0 } else { xxh3_64(block).max(1) }
+}
+
+fn hash_numbers(hasher: &mut Xxh3, tag: u8, numbers: &[u64]) {
+    hasher.update(&[tag]);
+    numbers.iter().for_each(|number| hasher.update(&number.to_le_bytes()));
+}
+
+fn hash_bytes(hasher: &mut Xxh3, tag: u8, bytes: &[u8]) {
+    hash_numbers(hasher, tag, &[bytes.len() as u64]);
+    hasher.update(bytes);
+}

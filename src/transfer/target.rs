@@ -1,0 +1,202 @@
+//! Applies frames to a directory or an image. The frames may come from another node, so none can reach outside it.
+
+use std::ffi::{OsStr, OsString};
+use std::fs::{self, File, OpenOptions};
+use std::io;
+use std::os::fd::AsRawFd as _;
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _, symlink};
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use nix::errno::Errno;
+use nix::fcntl::{FallocateFlags, fallocate};
+use nix::libc;
+use nix::sys::stat::{Mode, SFlag, mknod};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::entry::{Entry, MAX_DEPTH};
+use super::frame::{CopyFrame, Edit, FrameSink};
+
+/// Up to this many changed files are synced one by one. `syncfs` also waits for the writes of other volumes.
+const MAX_SYNCED_SINGLY: usize = 128;
+
+/// The receiving side of a copy.
+pub struct CopyTarget {
+    parent: PathBuf,
+    name: OsString,
+    /// The file that the previous frame wrote to.
+    current: Option<(Bytes, File)>,
+    /// What has changed since the last sync; `None` if that is too much to list.
+    changed: Option<Vec<File>>,
+    can_reflink: bool,
+    buffer: Vec<u8>,
+}
+
+/// A name in an open directory.
+struct Location {
+    directory: Entry,
+    name: OsString,
+}
+
+impl CopyTarget {
+    /// `root` must be absent or an empty directory.
+    pub fn create(root: &Path) -> io::Result<Self> {
+        let is_free = match fs::symlink_metadata(root) {
+            Ok(found) => found.is_dir() && fs::read_dir(root)?.next().is_none(),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => true,
+            Err(error) => return Err(error),
+        };
+        let root = std::path::absolute(root)?;
+        let (true, Some(parent), Some(name)) = (is_free, root.parent(), root.file_name()) else {
+            return Err(io::Error::new(io::ErrorKind::AlreadyExists, format!("{} already holds data", root.display())));
+        };
+        Entry::root(parent)?;
+        let (parent, name) = (parent.to_owned(), name.to_owned());
+        Ok(Self { parent, name, current: None, changed: Some(Vec::new()), can_reflink: true, buffer: Vec::new() })
+    }
+
+    /// Makes the completed passes durable.
+    pub fn sync(&mut self) -> io::Result<()> {
+        let parent = File::open(&self.parent)?;
+        match self.changed.take() {
+            Some(changed) => changed.iter().try_for_each(File::sync_all)?,
+            None => nix::unistd::syncfs(&parent)?,
+        }
+        parent.sync_all()?;
+        self.changed = Some(Vec::new());
+        Ok(())
+    }
+
+    fn locate(&self, path: &[u8]) -> io::Result<Location> {
+        let mut at = Location { directory: Entry::root(&self.parent)?, name: self.name.clone() };
+        for (depth, name) in path.split(|byte| *byte == b'/').filter(|_| !path.is_empty()).enumerate() {
+            let directory = at.entry()?;
+            if matches!(name, b"" | b"." | b"..") || depth >= MAX_DEPTH || !directory.metadata.is_dir() {
+                return Err(io::Error::new(io::ErrorKind::InvalidData, "the path is not inside the volume"));
+            }
+            at = Location { directory, name: OsStr::from_bytes(name).to_owned() };
+        }
+        Ok(at)
+    }
+
+    fn apply(&mut self, path: &Bytes, edit: Edit) -> io::Result<()> {
+        if let Edit::Data { offset, bytes, checksum } = &edit {
+            return self.write(path, *offset, bytes, *checksum);
+        }
+        self.current = None;
+        let at = self.locate(path)?;
+        match edit {
+            Edit::Symlink(_) | Edit::Special { .. } | Edit::HardLink(_) if path.is_empty() => {
+                Err(io::Error::new(io::ErrorKind::InvalidData, "a volume is a directory or a regular file"))
+            }
+            Edit::Remove => at.remove(),
+            Edit::Directory if path.is_empty() && at.path().is_dir() => Ok(()),
+            Edit::Directory => fs::DirBuilder::new().mode(0o700).create(at.path()),
+            Edit::File { size } => {
+                let file = at.file()?;
+                file.set_len(size)?;
+                // Writes inside an image must not fail later because the node's disk is full.
+                if path.is_empty() && size > 0 {
+                    allocate(&file, size)?;
+                }
+                self.current = Some((path.clone(), file));
+                Ok(())
+            }
+            Edit::Symlink(target) => symlink(OsStr::from_bytes(&target), at.path()),
+            Edit::Special { kind, device } => {
+                Ok(mknod(&at.path(), SFlag::from_bits_truncate(kind), Mode::empty(), device)?)
+            }
+            Edit::HardLink(first) => {
+                let first = self.locate(&first)?;
+                at.remove()?;
+                fs::hard_link(first.path(), at.path())
+            }
+            Edit::Attributes(attributes) => {
+                let entry = at.entry()?;
+                attributes.apply(&entry, &at.path())?;
+                self.remember(&entry)
+            }
+            Edit::Data { .. } => Ok(()),
+        }
+    }
+
+    fn write(&mut self, path: &Bytes, offset: u64, bytes: &[u8], checksum: u64) -> io::Result<()> {
+        let file = match self.current.take() {
+            Some((current, file)) if current == path => file,
+            _ => self.locate(path)?.entry()?.open(true)?,
+        };
+        file.write_all_at(bytes, offset)?;
+        self.buffer.resize(bytes.len(), 0);
+        file.read_exact_at(&mut self.buffer, offset)?;
+        if xxh3_64(&self.buffer) != checksum {
+            return Err(io::Error::new(io::ErrorKind::InvalidData, format!("wrong checksum at offset {offset}")));
+        }
+        self.current = Some((path.clone(), file));
+        Ok(())
+    }
+
+    /// Other types of file become durable with their directory.
+    fn remember(&mut self, entry: &Entry) -> io::Result<()> {
+        match &mut self.changed {
+            Some(changed) if changed.len() >= MAX_SYNCED_SINGLY => self.changed = None,
+            Some(changed) if entry.metadata.is_file() || entry.metadata.is_dir() => changed.push(entry.open(false)?),
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+impl FrameSink for CopyTarget {
+    fn send(&mut self, frame: CopyFrame) -> io::Result<()> {
+        self.apply(&frame.path, frame.edit)
+    }
+
+    fn reflink(&mut self, path: &[u8], source: &File) -> io::Result<bool> {
+        if !self.can_reflink {
+            return Ok(false);
+        }
+        let at = self.locate(path)?;
+        let file = at.file()?;
+        // SAFETY: the request takes two open descriptors.
+        let cloned = Errno::result(unsafe { libc::ioctl(file.as_raw_fd(), libc::FICLONE, source.as_raw_fd()) });
+        if let Err(errno) = cloned {
+            // Other errors concern one file, such as one that btrfs does not copy on write.
+            self.can_reflink = !matches!(errno, Errno::EOPNOTSUPP | Errno::EXDEV | Errno::ENOTTY);
+            at.remove()?;
+        }
+        Ok(cloned.is_ok())
+    }
+}
+
+impl Location {
+    fn path(&self) -> PathBuf {
+        self.directory.path().join(&self.name)
+    }
+
+    fn entry(&self) -> io::Result<Entry> {
+        self.directory.child(&self.name)?.ok_or_else(|| Errno::ENOENT.into())
+    }
+
+    fn file(&self) -> io::Result<File> {
+        match self.directory.child(&self.name)? {
+            Some(entry) => entry.open(true),
+            None => OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(self.path()),
+        }
+    }
+
+    fn remove(&self) -> io::Result<()> {
+        match self.directory.child(&self.name)? {
+            Some(entry) if entry.metadata.is_dir() => fs::remove_dir_all(self.path()),
+            Some(_) => fs::remove_file(self.path()),
+            None => Ok(()),
+        }
+    }
+}
+
+fn allocate(file: &File, size: u64) -> io::Result<()> {
+    match fallocate(file, FallocateFlags::empty(), 0, size as i64) {
+        Ok(()) | Err(Errno::EOPNOTSUPP) => Ok(()),
+        Err(errno) => Err(errno.into()),
+    }
+}

@@ -1,0 +1,230 @@
+//! Copies on a real file system, compared by `tar` and by digest.
+
+use std::fs::{self, File};
+use std::io;
+use std::num::NonZeroUsize;
+use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _, symlink};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use nix::sys::mman::{MapFlags, ProtFlags, mmap, munmap};
+
+use super::frame::Edit;
+use super::manifest::BLOCK_BYTES;
+use super::*;
+
+/// A target behind the encoding, as on another node.
+struct Remote(CopyTarget);
+
+impl FrameSink for Remote {
+    fn send(&mut self, frame: CopyFrame) -> io::Result<()> {
+        let encoded = frame.encode()?;
+        assert!(encoded.len() <= MAX_FRAME_BYTES);
+        self.0.send(CopyFrame::decode(&encoded)?)
+    }
+}
+
+struct Rig {
+    _directory: tempfile::TempDir,
+    from: PathBuf,
+    to: PathBuf,
+    source: CopySource,
+    target: Remote,
+}
+
+impl Rig {
+    fn new(create: impl FnOnce(&Path)) -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        let (from, to) = (directory.path().join("from"), directory.path().join("to"));
+        create(&from);
+        let (source, target) = (CopySource::open(&from).unwrap(), Remote(CopyTarget::create(&to).unwrap()));
+        Self { _directory: directory, from, to, source, target }
+    }
+
+    fn directory() -> Self {
+        Self::new(|from| fs::create_dir(from).unwrap())
+    }
+
+    fn pass(&mut self) -> PassReport {
+        self.source.pass(&mut self.target, &|| false).unwrap()
+    }
+
+    fn exact_pass(&mut self) -> PassReport {
+        let report = self.pass();
+        self.target.0.sync().unwrap();
+        assert!(archive(&self.from) == archive(&self.to), "the copy differs");
+        assert_eq!(digest(&self.to, &|| false).unwrap(), self.source.digest());
+        report
+    }
+}
+
+fn archive(root: &Path) -> Vec<u8> {
+    if root.is_file() {
+        return fs::read(root).unwrap();
+    }
+    let options = "--pax-option=exthdr.name=%d/%f,delete=atime,delete=ctime";
+    let arguments = ["-c", "--sort=name", "--format=posix", "--xattrs", "--numeric-owner", options, "."];
+    let output = Command::new("tar").current_dir(root).args(arguments).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    output.stdout
+}
+
+fn next(state: &mut u64, below: u64) -> u64 {
+    *state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+    (*state >> 33) % below
+}
+
+/// One random change among a few names, so that they often change their type. Most errors are expected.
+fn scramble(root: &Path, state: &mut u64) -> io::Result<()> {
+    let names = ["a", "b", "c", "a/a", "a/b", "b/a", "a/a/a"];
+    let [one, other] = [(); 2].map(|()| root.join(names[next(state, 7) as usize]));
+    let file = || File::options().create(true).truncate(false).write(true).open(&one);
+    match next(state, 12) {
+        0 => fs::create_dir(&one),
+        1 => fs::remove_file(&one).or_else(|_| fs::remove_dir_all(&one)),
+        2 => fs::rename(&one, &other),
+        3 => fs::hard_link(&one, &other),
+        4 => symlink(format!("missing/{}", next(state, 3)), &one),
+        5 => file()?.set_len(next(state, 600_000)),
+        6 => fs::set_permissions(&one, fs::Permissions::from_mode(0o700 | next(state, 0o7777) as u32)),
+        7 => xattr::set(&one, "user.note", &next(state, 9).to_le_bytes()),
+        8 => xattr::remove(&one, "user.note"),
+        _ => file()?.write_all_at(&vec![next(state, 3) as u8; next(state, 90_000) as usize], next(state, 600_000)),
+    }
+}
+
+#[test]
+fn copy_is_exact_after_random_changes() {
+    for mut state in 0..6 {
+        let mut rig = Rig::directory();
+        for _ in 0..25 {
+            (0..6).for_each(|_| drop(scramble(&rig.from, &mut state)));
+            rig.exact_pass();
+        }
+    }
+}
+
+#[test]
+fn copy_is_exact_after_passes_over_live_data() {
+    let (mut rig, is_done) = (Rig::directory(), AtomicBool::new(false));
+    let from = rig.from.clone();
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            let mut state = 1;
+            (0..5000).for_each(|_| drop(scramble(&from, &mut state)));
+            is_done.store(true, Ordering::Relaxed);
+        });
+        while !is_done.load(Ordering::Relaxed) {
+            rig.pass();
+        }
+    });
+    rig.exact_pass();
+}
+
+#[test]
+fn copy_sends_only_changed_blocks_and_keeps_holes() {
+    let mut rig = Rig::directory();
+    let file = File::create(rig.from.join("data")).unwrap();
+    file.write_all_at(&vec![7; 1 << 20], 0).unwrap();
+    file.write_all_at(b"end", 1 << 40).unwrap();
+    assert_eq!(rig.pass().sent_bytes, (1 << 20) + 3);
+    assert_eq!(rig.pass().sent_bytes, 0);
+    file.write_all_at(b"x", 500_000).unwrap();
+    assert_eq!(rig.pass().sent_bytes, BLOCK_BYTES as u64);
+    assert_eq!(digest(&rig.to, &|| false).unwrap(), digest(&rig.from, &|| false).unwrap());
+    assert!(used_bytes(&rig.to).unwrap() < 2 << 20);
+}
+
+#[test]
+fn copy_keeps_owners_set_id_bits_and_fifos() {
+    let mut rig = Rig::directory();
+    let program = rig.from.join("program");
+    fs::write(&program, "text").unwrap();
+    if nix::unistd::geteuid().is_root() {
+        std::os::unix::fs::chown(&program, Some(70), Some(71)).unwrap();
+    }
+    fs::set_permissions(&program, fs::Permissions::from_mode(0o6755)).unwrap();
+    nix::unistd::mkfifo(&rig.from.join("fifo"), nix::sys::stat::Mode::S_IRWXU).unwrap();
+    rig.exact_pass();
+    assert_eq!(fs::metadata(rig.to.join("program")).unwrap().mode() & 0o7777, 0o6755);
+}
+
+#[test]
+fn image_is_allocated_in_full() {
+    let mut rig = Rig::new(|from| File::create(from).unwrap().set_len(4 << 20).unwrap());
+    assert_eq!(rig.exact_pass().sent_bytes, 0);
+    assert!(used_bytes(&rig.to).unwrap() >= 4 << 20);
+    File::options().write(true).open(&rig.from).unwrap().write_all_at(b"data", 3 << 20).unwrap();
+    rig.exact_pass();
+}
+
+#[test]
+fn write_through_a_dirty_mapping_is_noticed() {
+    let mut rig = Rig::directory();
+    let file = File::options().create_new(true).read(true).write(true).open(rig.from.join("mapped")).unwrap();
+    file.set_len(4096).unwrap();
+    let (length, access) = (NonZeroUsize::new(4096).unwrap(), ProtFlags::PROT_READ | ProtFlags::PROT_WRITE);
+    // SAFETY: the mapping is one page of a file that only this test uses, and is removed at the end.
+    let page = unsafe { mmap(None, length, access, MapFlags::MAP_SHARED, &file, 0) }.unwrap();
+    // SAFETY: as above.
+    let store = |value: u8| unsafe { page.cast::<u8>().write_volatile(value) };
+    store(1);
+    std::thread::sleep(Duration::from_millis(3100));
+    rig.pass();
+    let before = quiet_stamp(&rig.from).unwrap();
+    // A file on tmpfs never has a reliable stamp.
+    if before.is_some() {
+        assert_eq!((rig.pass().read_bytes, quiet_stamp(&rig.from).unwrap()), (0, before));
+    }
+    store(2);
+    assert!(before.is_none() || quiet_stamp(&rig.from).unwrap() != before);
+    rig.exact_pass();
+    // SAFETY: as above.
+    unsafe { munmap(page, 4096) }.unwrap();
+}
+
+#[test]
+fn digest_notices_one_changed_byte() {
+    let mut rig = Rig::directory();
+    fs::write(rig.from.join("data"), [1; 50_000]).unwrap();
+    rig.exact_pass();
+    let file = File::options().write(true).open(rig.to.join("data")).unwrap();
+    let modified = file.metadata().unwrap().modified().unwrap();
+    file.write_all_at(&[2], 40_000).unwrap();
+    file.set_modified(modified).unwrap();
+    assert_ne!(digest(&rig.to, &|| false).unwrap(), rig.source.digest());
+}
+
+#[test]
+fn cancelled_pass_ends_the_copy() {
+    let mut rig = Rig::directory();
+    assert_eq!(rig.source.pass(&mut rig.target, &|| true).unwrap_err().kind(), io::ErrorKind::TimedOut);
+    assert!(rig.source.pass(&mut rig.target, &|| false).is_err());
+}
+
+#[test]
+fn target_rejects_existing_data_bad_paths_and_bad_checksums() {
+    let mut rig = Rig::directory();
+    fs::write(rig.from.join("kept"), "text").unwrap();
+    symlink(&rig.from, rig.from.join("directory")).unwrap();
+    symlink(rig.from.join("kept"), rig.from.join("file")).unwrap();
+    rig.exact_pass();
+    assert_eq!(CopyTarget::create(&rig.to).err().map(|error| error.kind()), Some(io::ErrorKind::AlreadyExists));
+    let data = Edit::Data { offset: 0, bytes: Bytes::from_static(b"more"), checksum: 1 };
+    for (path, edit) in [
+        ("../from/kept", Edit::Remove),
+        ("/kept", Edit::Remove),
+        ("directory/kept", Edit::Remove),
+        ("file", Edit::File { size: 0 }),
+        ("file", data.clone()),
+        ("link", Edit::HardLink(Bytes::from_static(b"directory/kept"))),
+        ("", Edit::Symlink(Bytes::from_static(b"from"))),
+        ("kept", data),
+    ] {
+        assert!(rig.target.send(CopyFrame { path: Bytes::from_static(path.as_bytes()), edit }).is_err(), "{path}");
+    }
+    assert_eq!(fs::read_to_string(rig.from.join("kept")).unwrap(), "text");
+}
