@@ -2,6 +2,7 @@
 //! the groups above those of containers, `devices` the device filter of version 2.
 
 pub(crate) mod devices;
+pub(crate) mod freezer;
 pub mod hugetlb;
 pub mod pods;
 pub mod resize;

@@ -13,10 +13,13 @@ pub mod disk;
 pub mod driver;
 mod ephemeral;
 mod file_system;
+pub(crate) mod freeze;
+mod freeze_gate;
 pub mod hollow;
 mod host;
 mod huge_pages;
 mod image;
+mod kind;
 mod local;
 mod locks;
 mod nfs;
@@ -29,7 +32,7 @@ mod record;
 mod secret_files;
 mod sub_path;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -40,8 +43,13 @@ use super::Error;
 pub use disk::DiskVolumes;
 pub use driver::{MountPaths, Publication, PublishedVolume, VolumeDriver, VolumeUsage};
 pub use ephemeral::EphemeralDriver;
+pub use freeze::FREEZE_LIMIT;
+pub use freeze_gate::{FreezeGate, between_freezes};
 pub use hollow::HollowVolumes;
+pub use kind::VolumeKind;
+pub use local::contents::{ConsistentCopy, CopySettings, LocalVolumes};
 pub use local::detach_images;
+pub use local::snapshots::{LocalSnapshots, SnapshotManifest};
 pub use locks::NamedLocks;
 pub use record::VolumeRecord;
 pub use shoal_plan::cluster::pressure::DiskSpace;
@@ -59,51 +67,6 @@ pub struct VolumeSpec {
     pub kind: VolumeKind,
     /// Group that owns its files (`fsGroup`).
     pub group: Option<u32>,
-}
-
-/// What a volume is.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum VolumeKind {
-    /// An empty directory on the node's disk.
-    Empty,
-    /// An empty directory in memory.
-    Memory {
-        /// Most bytes; the kernel's default (half the memory) where `None`.
-        limit_bytes: Option<u64>,
-        /// Permission bits of the directory.
-        mode: u32,
-    },
-    /// An empty directory on hugetlbfs.
-    HugePages {
-        /// The page size and the volume's size in bytes, or why the pod cannot have the volume.
-        sizes: Result<(u64, u64), String>,
-    },
-    /// The file system of an image.
-    Image {
-        /// The directories of its layers, topmost first.
-        layers: Vec<PathBuf>,
-    },
-    /// A path of the node.
-    Host {
-        /// Absolute path.
-        path: PathBuf,
-        /// `hostPath.type`; empty: no check.
-        check: String,
-    },
-    /// Files with given content, in memory.
-    Files {
-        /// The files.
-        files: Payload,
-        /// Directories in it that other volumes are mounted on: no runtime could make them.
-        mount_points: BTreeSet<String>,
-    },
-}
-
-impl VolumeKind {
-    /// Whether containers may only read it, whatever they ask for.
-    pub fn is_read_only(&self) -> bool {
-        matches!(self, Self::Files { .. } | Self::Image { .. })
-    }
 }
 
 /// A part of a volume that a container mounts.
@@ -172,6 +135,16 @@ pub trait Volumes: Send + Sync + 'static {
 
     /// The node's CSI drivers, where it can have any.
     fn csi(&self) -> Option<Arc<crate::csi::CsiPlugins>> {
+        None
+    }
+
+    /// The data of the node's local volumes; `None` if they are only simulated.
+    fn local(&self) -> Option<Arc<LocalVolumes>> {
+        None
+    }
+
+    /// Separates the freezes of copies from other work on pods; `None` if no pod is ever frozen.
+    fn freeze_gate(&self) -> Option<&FreezeGate> {
         None
     }
 

@@ -32,6 +32,7 @@ use parking_lot::Mutex;
 
 use super::host::{HostPathDriver, StaticLocalDriver, check_host};
 use super::local::LocalDriver;
+use super::local::contents::{CopySettings, LocalVolumes};
 use super::nfs::NfsDriver;
 use super::payload::{self, VolumeContent};
 use super::pod_files::{tail, write_in_place};
@@ -54,6 +55,7 @@ pub struct DiskVolumes {
     /// One job a pod at a time; as many as there are pods.
     turns: Mutex<BTreeMap<String, Arc<Mutex<()>>>>,
     drivers: BTreeMap<&'static str, Arc<dyn VolumeDriver>>,
+    local: Arc<LocalVolumes>,
     records: NamedLocks,
     csi: Arc<CsiPlugins>,
     var_log: VarLog,
@@ -68,23 +70,34 @@ struct Pod {
 impl DiskVolumes {
     /// Volumes below `root`, which is made when needed.
     pub fn new(root: PathBuf) -> Self {
+        Self::with_settings(root, CopySettings::default())
+    }
+
+    fn with_settings(root: PathBuf, settings: CopySettings) -> Self {
+        let local = Arc::new(LocalVolumes::new(root.with_file_name("volumes"), settings));
         let drivers: [(_, Arc<dyn VolumeDriver>); 4] = [
-            (PROVISIONER, Arc::new(LocalDriver::new(root.with_file_name("volumes")))),
+            (PROVISIONER, Arc::new(LocalDriver(local.clone()))),
             (STATIC_LOCAL, Arc::new(StaticLocalDriver::default())),
             (HOST_PATH, Arc::new(HostPathDriver::default())),
             (NFS, Arc::new(NfsDriver)),
         ];
         let csi = Arc::new(CsiPlugins::new(root.with_file_name("")));
         let var_log = VarLog::new(&root.with_file_name(""));
-        Self { csi, var_log, root, turns: Mutex::default(), drivers: drivers.into(), records: NamedLocks::default() }
+        let records = NamedLocks::default();
+        Self { csi, var_log, root, turns: Mutex::default(), drivers: drivers.into(), local, records }
     }
 
     /// The same on shared mounts, so that what a driver's pod or a `Bidirectional` mount puts there reaches the node.
-    pub fn shared(root: PathBuf) -> io::Result<Self> {
+    /// Thaws the pods that an earlier node process has left frozen.
+    pub fn shared(root: PathBuf, settings: CopySettings) -> io::Result<Self> {
         [&root, &root.with_file_name("plugins"), &root.with_file_name("volumes")]
             .into_iter()
             .try_for_each(|path| mounts::share(path))?;
-        Ok(Self::new(root))
+        let volumes = Self::with_settings(root, settings);
+        if let Err(error) = volumes.local.thaw_all() {
+            tracing::warn!(%error, "failed to check for frozen pods");
+        }
+        Ok(volumes)
     }
 
     /// Runs `job` with the pod's path, after those that were asked for before; not at all where the caller has gone by
@@ -217,6 +230,14 @@ impl Volumes for DiskVolumes {
         self.drivers.get(name).cloned()
     }
 
+    fn local(&self) -> Option<Arc<LocalVolumes>> {
+        Some(self.local.clone())
+    }
+
+    fn freeze_gate(&self) -> Option<&super::FreezeGate> {
+        Some(self.local.gate())
+    }
+
     fn csi(&self) -> Option<Arc<CsiPlugins>> {
         Some(self.csi.clone())
     }
@@ -284,7 +305,7 @@ impl Pod {
         let VolumeSpec { name, kind, group } = volume;
         match kind {
             VolumeKind::Empty => {
-                empty(&self.directory.make("volumes", PRIVATE)?, name, writable(0o777, *group))?;
+                persistent::empty(&self.directory.make("volumes", PRIVATE)?, name, writable(0o777, *group))?;
                 Ok(self.path.join("volumes").join(name))
             }
             VolumeKind::Memory { limit_bytes, mode } => {
@@ -360,17 +381,6 @@ impl Pod {
 /// Rights of a directory that containers write to: for everybody, and what is made in it belongs to the group.
 fn writable(mode: u32, group: Option<u32>) -> Access {
     Access { mode: if group.is_some() { mode | 0o2000 } else { mode }, group }
-}
-
-/// Whoever finds it finds it as it should be: containers may have changed its rights since.
-pub(super) fn empty(volumes: &Directory, name: &str, access: Access) -> io::Result<()> {
-    match volumes.enter(name) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-        other => return other.map(drop),
-    }
-    let draft = format!("{name}.new");
-    volumes.make(&draft, access)?;
-    volumes.rename(draft, volumes, name)
 }
 
 /// Names of the volumes that are on the disk of their directory, and not mounted there.

@@ -6,27 +6,30 @@
 //! <root>/<name>.img       or an `image`, which is reached through a `loop_device`
 //! ```
 
+pub(super) mod contents;
 mod image;
 mod loop_device;
+mod passes;
 mod quota;
+pub(super) mod snapshots;
+#[cfg(test)]
+mod tests;
 
 use std::fs;
 use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use async_trait::async_trait;
 
-use super::{Growth, MountPaths, NamedLocks, NodeVolume, Publication, PublishedVolume, VolumeDriver, VolumeUsage};
+use super::{Growth, MountPaths, NodeVolume, Publication, PublishedVolume, VolumeDriver, VolumeUsage};
 use super::{file_system, persistent};
 use crate::container::name_of_pod;
 use crate::{Error, directory};
-use shoal_plan::storage::local::ENFORCE;
+use contents::LocalVolumes;
 
-pub(super) struct LocalDriver {
-    root: PathBuf,
-    locks: NamedLocks,
-}
+pub(super) struct LocalDriver(pub Arc<LocalVolumes>);
 
 /// Detaches the loop devices of a node that is down, by its data directory.
 pub fn detach_images(data: &Path) -> io::Result<()> {
@@ -40,33 +43,28 @@ pub fn detach_images(data: &Path) -> io::Result<()> {
 }
 
 impl LocalDriver {
-    pub fn new(root: PathBuf) -> Self {
-        Self { root, locks: NamedLocks::default() }
-    }
-
     /// Runs `job` with the volume and its directory or image.
     async fn run<T: Send + 'static>(
         &self,
         volume: &NodeVolume,
         job: impl FnOnce(&NodeVolume, &Path) -> io::Result<T> + Send + 'static,
     ) -> Result<T, Error> {
-        let name = name_of_pod(&volume.handle)
-            .map_err(|_| Error::Config(format!("{:?} is not a valid local volume name", volume.handle)))?;
-        let path = self.root.join(name).with_extension(if is_image(volume) { "img" } else { "" });
+        let path = self.0.path(volume)?;
         let own = volume.clone();
-        self.locks.run(name, move || job(&own, &path)).await
+        self.0.locks.run(&volume.handle, move || job(&own, &path)).await
     }
 }
 
 #[async_trait]
 impl VolumeDriver for LocalDriver {
     async fn provision(&self, volume: &NodeVolume) -> Result<bool, Error> {
-        let root = self.root.clone();
+        let root = self.0.root.clone();
         self.run(volume, move |volume, path| provision(volume, &root, path)).await
     }
 
     async fn delete(&self, volume: &NodeVolume) -> Result<(), Error> {
-        let root = self.root.clone();
+        self.0.remove(&self.0.staged_path(volume)?).await?;
+        let root = self.0.root.clone();
         let deleted = self.run(volume, move |volume, path| {
             if is_image(volume) {
                 image::delete(path)
@@ -140,17 +138,7 @@ fn provision(volume: &NodeVolume, root: &Path, path: &Path) -> io::Result<bool> 
     if is_image(volume) {
         return image::provision(volume, path).map(|()| true);
     }
-    let has_quota = volume.attribute(ENFORCE) != "none" && quota::is_enforced(root);
-    if !has_quota && volume.attribute(ENFORCE) == "quota" {
-        return Err(io::Error::other(
-            "the node's data disk does not enforce project quotas; mount it with prjquota, or use enforce: loop",
-        ));
-    }
-    persistent::provision(root, &volume.handle)?;
-    if has_quota {
-        quota::assign(path, volume.size_bytes)?;
-    }
-    Ok(has_quota)
+    contents::provision_directory(volume, root, path)
 }
 
 /// What pods get of a staged volume.
@@ -163,5 +151,5 @@ fn staged(volume: &NodeVolume, path: &Path, staging: &Path) -> io::Result<PathBu
 }
 
 fn is_image(volume: &NodeVolume) -> bool {
-    volume.block || volume.attribute(ENFORCE) == "loop"
+    LocalVolumes::is_image(volume)
 }

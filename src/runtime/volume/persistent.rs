@@ -42,6 +42,17 @@ pub(super) fn delete(root: &Path, name: &str) -> io::Result<()> {
     }
 }
 
+/// Whoever finds it finds it as it should be: containers may have changed its rights since.
+pub(super) fn empty(volumes: &Directory, name: &str, access: Access) -> io::Result<()> {
+    match volumes.enter(name) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+        other => return other.map(drop),
+    }
+    let draft = format!("{name}.new");
+    volumes.make(&draft, access)?;
+    volumes.rename(draft, volumes, name)
+}
+
 /// Replaces a file: after a crash it has the old content or the new.
 pub(crate) fn write_durably(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let draft = path.with_extension("draft");

@@ -15,8 +15,8 @@ use nix::fcntl::{FallocateFlags, fallocate};
 use super::loop_device;
 use crate::directory::{Access, Directory};
 use crate::mounts;
-use crate::volume::persistent::{rename_durably, unless_missing};
-use crate::volume::{Growth, NodeVolume, disk, file_system, program};
+use crate::volume::persistent::{self, rename_durably, unless_missing};
+use crate::volume::{Growth, NodeVolume, file_system, program};
 
 /// The directory of the file system that pods get. It has no `lost+found`, and does not exist where nothing is mounted.
 pub(super) const CONTENT: &str = "data";
@@ -50,6 +50,14 @@ pub(super) fn provision(volume: &NodeVolume, image: &Path) -> io::Result<()> {
     })
 }
 
+/// Brings an image that is not in use, such as the copy of a smaller volume, to the volume's size.
+pub(super) fn fit(volume: &NodeVolume, image: &Path) -> io::Result<()> {
+    if fs::metadata(image)?.len() >= size(volume) {
+        return Ok(());
+    }
+    if volume.block { allocate(image, size(volume)) } else { grow_offline(image, size(volume)) }
+}
+
 pub(super) fn delete(image: &Path) -> io::Result<()> {
     if let Some(device) = loop_device::find(image)? {
         return Err(io::Error::other(format!("it is in use as {}; nothing was deleted", device.display())));
@@ -73,7 +81,7 @@ pub(super) fn stage(volume: &NodeVolume, image: &Path, staging: &Path) -> io::Re
             mount()?;
         }
     }
-    disk::empty(&Directory::open(staging)?, CONTENT, Access { mode: 0o777, group: None })
+    persistent::empty(&Directory::open(staging)?, CONTENT, Access { mode: 0o777, group: None })
 }
 
 pub(super) fn grow(volume: &NodeVolume, image: &Path, staging: &Path) -> io::Result<Growth> {

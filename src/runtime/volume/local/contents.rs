@@ -1,0 +1,457 @@
+//! The data of local volumes as a whole: copies, staging, and moving data into and out of a volume.
+//!
+//! ```text
+//! <root>/.staging/<name>[.img]   a copy that is not a volume yet
+//! <root>/.<area>/...             snapshots, and the files of other features
+//! ```
+//!
+//! Data gets a volume's name by one rename, after it is complete and durable. A crash therefore leaves either no volume or a
+//! whole one.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
+use nix::sys::statvfs::statvfs;
+use tokio::runtime::Handle;
+use tokio::sync::OwnedMutexGuard;
+
+use super::passes::CopyPasses;
+use super::{image, loop_device, quota};
+use crate::cgroup::freezer::PodFreezer;
+use crate::clock::uptime;
+use crate::container::name_of_pod;
+use crate::error::Error;
+use crate::volume::freeze::{self, Freeze, FreezeSet, ImageMount};
+use crate::volume::freeze_gate::FreezeGate;
+use crate::volume::locks::NamedLocks;
+use crate::volume::persistent::{self, unless_missing};
+use crate::volume::record::{self, VolumeRecord};
+use crate::{directory, mounts};
+use shoal_plan::storage::local::{ENFORCE, PROVISIONER};
+use shoal_plan::storage::node_volume::NodeVolume;
+
+const STAGING: &str = "staging";
+/// The share of the disk that copies leave free beyond the eviction threshold, in percent.
+const MARGIN_PERCENT: u64 = 5;
+/// How long a freeze waits for containers that are being started.
+const START_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The node's settings that copies depend on.
+#[derive(Debug, Clone, Default)]
+pub struct CopySettings {
+    /// The parent cgroup of the node's pods. `None`: a volume that is in use cannot be copied.
+    pub cgroup_root: Option<PathBuf>,
+    /// The free share of the disk below which the node evicts pods, in percent.
+    pub eviction_percent: u64,
+}
+
+/// The result of [`LocalVolumes::copy_consistently`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct ConsistentCopy {
+    /// The size of all copied files.
+    pub total_bytes: u64,
+    /// Zero if no pod was running.
+    pub frozen_for: Duration,
+    /// The machine's uptime at the instant whose data the copy has.
+    pub taken_at: Duration,
+}
+
+/// The local volumes on this node's data disk.
+pub struct LocalVolumes {
+    pub(super) root: PathBuf,
+    /// By volume name. The driver holds one for each call, so no pod gets or releases a volume whose lock is held.
+    pub(super) locks: NamedLocks,
+    /// By the path of a copy: a cancelled copy is still cleaning up when its caller tries again. Taken before `locks`.
+    copy_locks: NamedLocks,
+    settings: CopySettings,
+    gate: FreezeGate,
+}
+
+/// Cancels blocking work when the future that waits for it is dropped.
+#[derive(Default)]
+struct CancelOnDrop(Arc<AtomicBool>);
+
+impl Drop for CancelOnDrop {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+impl LocalVolumes {
+    /// The volumes in `root`, which is `DATA/volumes`.
+    pub fn new(root: PathBuf, settings: CopySettings) -> Self {
+        let gate = FreezeGate::default();
+        Self { root, locks: NamedLocks::default(), copy_locks: NamedLocks::default(), settings, gate }
+    }
+
+    /// Whether the volume is one file instead of a directory.
+    pub fn is_image(volume: &NodeVolume) -> bool {
+        volume.block || volume.attribute(ENFORCE) == "loop"
+    }
+
+    /// The volume's directory or image, which may not exist.
+    pub fn path(&self, volume: &NodeVolume) -> Result<PathBuf, Error> {
+        Ok(self.root.join(file_name(volume)?))
+    }
+
+    /// The path that [`Self::stage`] returns.
+    pub fn staged_path(&self, volume: &NodeVolume) -> Result<PathBuf, Error> {
+        Ok(self.area_path(STAGING).join(file_name(volume)?))
+    }
+
+    /// Creates a directory from which data can be renamed or reflinked into volumes.
+    pub fn area(&self, name: &str) -> io::Result<PathBuf> {
+        let path = self.area_path(name);
+        if !path.is_dir() {
+            fs::DirBuilder::new().recursive(true).mode(0o700).create(&path)?;
+            sync_parent(&path)?;
+        }
+        Ok(path)
+    }
+
+    /// The path that [`Self::area`] returns.
+    pub fn area_path(&self, name: &str) -> PathBuf {
+        self.root.join(format!(".{name}"))
+    }
+
+    pub fn gate(&self) -> &FreezeGate {
+        &self.gate
+    }
+
+    /// The size of the volumes' file system.
+    pub fn disk_bytes(&self) -> io::Result<u64> {
+        let disk = statvfs(&self.root)?;
+        Ok(disk.blocks().saturating_mul(disk.fragment_size()))
+    }
+
+    /// The bytes that can be written without bringing the node close to evicting pods. Zero if inodes are that scarce.
+    pub fn spare_bytes(&self) -> io::Result<u64> {
+        let disk = statvfs(self.root.ancestors().find(|path| path.exists()).unwrap_or(&self.root))?;
+        let reserve = |total: u64| total / 100 * self.reserved_percent();
+        if disk.files_available() < reserve(disk.files()) {
+            return Ok(0);
+        }
+        Ok(disk.blocks_available().saturating_sub(reserve(disk.blocks())).saturating_mul(disk.fragment_size()))
+    }
+
+    /// Fails with `StorageFull` unless more than `bytes` are spare.
+    pub fn check_space(&self, bytes: u64) -> io::Result<()> {
+        let spare = self.spare_bytes()?;
+        if bytes < spare {
+            return Ok(());
+        }
+        let message = format!(
+            "the node's data disk has no space for the copy: it needs {} MiB, and {} MiB are free beyond the reserved {}%",
+            bytes.div_ceil(1 << 20).max(1),
+            spare >> 20,
+            self.reserved_percent()
+        );
+        Err(io::Error::new(io::ErrorKind::StorageFull, message))
+    }
+
+    /// The UIDs of the pods that have the volume on this node.
+    pub async fn users(self: &Arc<Self>, volume: &NodeVolume) -> Result<BTreeSet<String>, Error> {
+        let volume = volume.clone();
+        self.run(move |this, _| Ok(pod_uids(&this.records(&[&volume])?))).await
+    }
+
+    /// Copies volumes as they are at one instant. Their pods are frozen together, once, for at most 5 s.
+    ///
+    /// Each target must be absent or an empty directory, and is removed after a failure. [`Error::Busy`] means that a pod
+    /// started or stopped, and that the call can be repeated.
+    pub async fn copy_consistently(
+        self: &Arc<Self>,
+        copies: Vec<(NodeVolume, PathBuf)>,
+    ) -> Result<ConsistentCopy, Error> {
+        let pairs = copies.iter().map(|(volume, target)| Ok((self.path(volume)?, target.clone())));
+        let pairs = pairs.collect::<Result<Vec<_>, Error>>()?;
+        self.run(move |this, is_cancelled| {
+            let volumes: Vec<_> = copies.iter().map(|(volume, _)| volume).collect();
+            this.copy_with(&pairs, is_cancelled, |passes| {
+                passes.copy_ahead(&|| this.flush(&volumes))?;
+                this.last_pass(&volumes, passes)
+            })
+        })
+        .await
+    }
+
+    /// Copies data that nothing writes to, such as a snapshot. The target is as for [`Self::copy_consistently`].
+    pub async fn copy(self: &Arc<Self>, from: &Path, to: &Path) -> Result<(), Error> {
+        let pairs = [(from.to_owned(), to.to_owned())];
+        let one_pass = |passes: &mut CopyPasses<'_>| passes.pass(&|| false).map(drop);
+        self.run(move |this, is_cancelled| this.copy_with(&pairs, is_cancelled, one_pass)).await
+    }
+
+    /// Discards the volume's staged copy and prepares a new one: an empty directory with its quota, or the path for an image.
+    pub async fn stage(self: &Arc<Self>, volume: &NodeVolume) -> Result<PathBuf, Error> {
+        let path = self.staged_path(volume)?;
+        let volume = volume.clone();
+        self.run(move |this, _| {
+            let _copy = this.lock_copies([&path]);
+            let area = this.area(STAGING)?;
+            remove_data(&path)?;
+            if !Self::is_image(&volume) {
+                provision_directory(&volume, &area, &path)?;
+            }
+            Ok(path)
+        })
+        .await
+    }
+
+    /// Makes the data at `from` the volume, atomically and durably. Returns whether its size is enforced.
+    ///
+    /// Existing data is never replaced. The call can be repeated after it has succeeded.
+    pub async fn install(self: &Arc<Self>, volume: &NodeVolume, from: &Path) -> Result<bool, Error> {
+        let path = self.path(volume)?;
+        let volume = volume.clone();
+        let from = from.to_owned();
+        self.run(move |this, _| {
+            let _copy = this.lock_copies([&from]);
+            let _volume = this.lock_volumes(&[&volume]);
+            if from.try_exists()? || !path.try_exists()? {
+                if from.is_dir() == Self::is_image(&volume) {
+                    let message = format!("{} is missing, or is not the volume's kind of data", from.display());
+                    return Err(io::Error::other(message));
+                }
+                if Self::is_image(&volume) {
+                    image::fit(&volume, &from)?;
+                }
+                nix::unistd::syncfs(File::open(&from)?)?;
+                move_data(&from, &path)?;
+            }
+            sync_parent(&path)?;
+            quota::limit(&path, volume.size_bytes)?;
+            Ok(Self::is_image(&volume) || quota::project(&path)?.is_some())
+        })
+        .await
+    }
+
+    /// Moves the volume's data to `to`, atomically and durably. Returns `false` if the volume has no data.
+    pub async fn set_aside(self: &Arc<Self>, volume: &NodeVolume, to: &Path) -> Result<bool, Error> {
+        let path = self.path(volume)?;
+        let volume = volume.clone();
+        let to = to.to_owned();
+        self.run(move |this, _| {
+            let _copy = this.lock_copies([&to]);
+            let _volume = this.lock_volumes(&[&volume]);
+            if !path.try_exists()? {
+                return Ok(false);
+            }
+            let busy = |user: String| io::Error::new(io::ErrorKind::ResourceBusy, format!("{user} uses the volume"));
+            if let Some(uid) = pod_uids(&this.records(&[&volume])?).first() {
+                return Err(busy(format!("pod {uid}")));
+            }
+            let resolved = mounts::resolve(&path)?;
+            let mount = mounts::below(&this.root)?.into_iter().find(|point| point.starts_with(&resolved));
+            if let Some(user) = mount.or(loop_device::find(&path)?) {
+                return Err(busy(user.display().to_string()));
+            }
+            move_data(&path, &to).map(|()| true)
+        })
+        .await
+    }
+
+    /// Deletes data in an area, and frees its quota. A missing path is not an error.
+    pub async fn remove(self: &Arc<Self>, path: &Path) -> Result<(), Error> {
+        let inside = path.strip_prefix(&self.root).ok().and_then(Path::to_str);
+        if !inside.is_some_and(|inside| inside.starts_with('.') && !inside.contains("..")) {
+            return Err(Error::Config(format!("{} is not in an area of the volumes directory", path.display())));
+        }
+        let path = path.to_owned();
+        self.run(move |this, _| {
+            let _copy = this.lock_copies([&path]);
+            remove_data(&path)
+        })
+        .await
+    }
+
+    /// Thaws the pods and file systems of all local volumes, in case a freeze guard was killed with the last node process.
+    pub fn thaw_all(&self) -> io::Result<()> {
+        let mut records = record::load(&self.root.with_file_name("pods"))?;
+        records.retain(|record| record.volume.driver == PROVISIONER);
+        let sets = records.chunks(1).map(|record| self.freeze_set(record));
+        sets.map(|set| set?.thaw()).fold(Ok(()), Result::and)
+    }
+
+    /// Runs `steps` on new copies of `pairs` (source, target), makes them durable, and removes them after a failure.
+    fn copy_with<T>(
+        &self,
+        pairs: &[(PathBuf, PathBuf)],
+        is_cancelled: &dyn Fn() -> bool,
+        steps: impl FnOnce(&mut CopyPasses<'_>) -> io::Result<T>,
+    ) -> io::Result<T> {
+        let _copies = self.lock_copies(pairs.iter().map(|(_, target)| target));
+        let check_space = |bytes| self.check_space(bytes);
+        let mut passes = CopyPasses::open(pairs, &check_space, is_cancelled)?;
+        let copied = steps(&mut passes).and_then(|result| passes.sync().map(|()| result));
+        drop(passes);
+        if copied.is_err() {
+            pairs.iter().try_for_each(|(_, target)| remove_data(target))?;
+        }
+        copied
+    }
+
+    fn last_pass(&self, volumes: &[&NodeVolume], passes: &mut CopyPasses<'_>) -> io::Result<ConsistentCopy> {
+        // A pod is in the record before it is given the volume, which the locks now delay. So the records list every writer.
+        let _volumes = self.lock_volumes(volumes);
+        let records = self.records(volumes)?;
+        let uids = pod_uids(&records);
+        let closed =
+            Handle::current().block_on(async { tokio::time::timeout(START_TIMEOUT, self.gate.close(&uids)).await });
+        let closed = closed.map_err(|_| freeze::interrupted())?;
+        if !passes.has_same_sources()? {
+            return Err(freeze::interrupted());
+        }
+        let set = self.freeze_set(&records)?;
+        let has_pods = !set.pods.is_empty();
+        let began = uptime();
+        let freeze = (!set.is_empty()).then(|| Freeze::begin(set)).transpose()?;
+        let is_expired = || freeze.as_ref().is_some_and(Freeze::is_expired);
+        let copied = self.flush_devices(volumes).and_then(|()| passes.pass(&is_expired));
+        let ended = freeze.map(|freeze| freeze.end().map(|()| uptime().saturating_sub(began))).transpose();
+        drop(closed);
+        // The locks delay the volume's next freeze, so that a series of snapshots leaves its pods time to run.
+        if has_pods {
+            std::thread::sleep(uptime().saturating_sub(began).min(freeze::FREEZE_LIMIT));
+        }
+        let frozen_for = ended?.unwrap_or_default();
+        Ok(ConsistentCopy { total_bytes: copied?, frozen_for, taken_at: began })
+    }
+
+    /// Writes to the images what the kernel has cached above them.
+    fn flush(&self, volumes: &[&NodeVolume]) -> io::Result<()> {
+        self.freeze_set(&self.records(volumes)?)?.file_systems.iter().try_for_each(ImageMount::flush)?;
+        self.flush_devices(volumes)
+    }
+
+    fn flush_devices(&self, volumes: &[&NodeVolume]) -> io::Result<()> {
+        for volume in volumes.iter().filter(|volume| volume.block) {
+            if let Some(device) = loop_device::find(&self.path(volume).map_err(io::Error::other)?)? {
+                File::open(device)?.sync_all()?;
+            }
+        }
+        Ok(())
+    }
+
+    fn freeze_set(&self, records: &[VolumeRecord]) -> io::Result<FreezeSet> {
+        let mut set = FreezeSet::default();
+        for uid in pod_uids(records) {
+            let root = self.settings.cgroup_root.as_ref();
+            let root = root.ok_or_else(|| io::Error::other("this node cannot freeze pods"))?;
+            set.pods.extend(PodFreezer::find(root, &uid)?);
+        }
+        for record in records.iter().filter(|record| Self::is_image(&record.volume) && !record.volume.block) {
+            let path = record::paths(&self.root.with_file_name("pods"), record, "", "").staging;
+            let device = loop_device::find(&self.path(&record.volume).map_err(io::Error::other)?)?;
+            if let Some(device) = device.filter(|_| mounts::is_point(&path).unwrap_or(true)) {
+                set.file_systems.push(ImageMount { path, device: fs::metadata(device)?.rdev() });
+            }
+        }
+        Ok(set)
+    }
+
+    fn records(&self, volumes: &[&NodeVolume]) -> io::Result<Vec<VolumeRecord>> {
+        let mut records = record::load(&self.root.with_file_name("pods"))?;
+        records.retain(|record| volumes.iter().any(|volume| volume.unique_name() == record.volume.unique_name()));
+        Ok(records)
+    }
+
+    fn reserved_percent(&self) -> u64 {
+        self.settings.eviction_percent + MARGIN_PERCENT
+    }
+
+    fn lock_volumes(&self, volumes: &[&NodeVolume]) -> Vec<OwnedMutexGuard<()>> {
+        lock_all(&self.locks, volumes.iter().map(|volume| volume.handle.clone()).collect())
+    }
+
+    fn lock_copies<'a>(&self, paths: impl IntoIterator<Item = &'a PathBuf>) -> Vec<OwnedMutexGuard<()>> {
+        lock_all(&self.copy_locks, paths.into_iter().map(|path| path.display().to_string()).collect())
+    }
+
+    /// Runs `job` on a blocking thread. Its second argument reports whether the caller has gone.
+    async fn run<T: Send + 'static>(
+        self: &Arc<Self>,
+        job: impl FnOnce(&Self, &dyn Fn() -> bool) -> io::Result<T> + Send + 'static,
+    ) -> Result<T, Error> {
+        let this = Arc::clone(self);
+        let cancel = CancelOnDrop::default();
+        let cancelled = Arc::clone(&cancel.0);
+        let done = tokio::task::spawn_blocking(move || job(&this, &|| cancelled.load(Ordering::Relaxed))).await;
+        done.unwrap_or_else(|error| Err(error.into())).map_err(|error| match error.kind() {
+            io::ErrorKind::ResourceBusy => Error::Busy(error.to_string()),
+            io::ErrorKind::AlreadyExists => Error::Config(error.to_string()),
+            _ => Error::System(error.to_string()),
+        })
+    }
+}
+
+/// Creates the directory `path` in `parent`, with a project quota if the volume and the disk allow one. Returns whether it has one.
+pub(super) fn provision_directory(volume: &NodeVolume, parent: &Path, path: &Path) -> io::Result<bool> {
+    let has_quota = volume.attribute(ENFORCE) != "none" && quota::is_enforced(parent);
+    if !has_quota && volume.attribute(ENFORCE) == "quota" {
+        return Err(io::Error::other(
+            "the node's data disk does not enforce project quotas; mount it with prjquota, or use enforce: loop",
+        ));
+    }
+    persistent::provision(parent, &volume.handle)?;
+    if has_quota {
+        quota::assign(path, volume.size_bytes)?;
+    }
+    Ok(has_quota)
+}
+
+/// Deletes a directory or an image that is not a volume, with its quota.
+pub(super) fn remove_data(path: &Path) -> io::Result<()> {
+    let has_data = path.try_exists()?;
+    directory::remove(path)?;
+    unless_missing(fs::remove_file(path.with_extension("draft")))?;
+    // Without data, the note is left from a move, and the project belongs to the moved data.
+    if has_data {
+        quota::release(path)
+    } else {
+        unless_missing(fs::remove_file(path.with_extension("project"))).map(drop)
+    }
+}
+
+/// The quota's note is written first and removed last, so that the data has a note after a crash at any point.
+fn move_data(from: &Path, to: &Path) -> io::Result<()> {
+    if to.try_exists()? {
+        let message = format!("{} already exists and was not replaced", to.display());
+        return Err(io::Error::new(io::ErrorKind::AlreadyExists, message));
+    }
+    let project = quota::project(from)?;
+    // A note without data is left from a crash, and its project may belong to other data by now.
+    unless_missing(fs::remove_file(to.with_extension("project")))?;
+    if let Some(project) = project {
+        persistent::write_durably(&to.with_extension("project"), project.to_string().as_bytes())?;
+    }
+    renameat2(AT_FDCWD, from, AT_FDCWD, to, RenameFlags::RENAME_NOREPLACE)?;
+    unless_missing(fs::remove_file(from.with_extension("project")))?;
+    sync_parent(to).and(sync_parent(from))
+}
+
+/// Locks in the order of the names, so that two callers cannot deadlock.
+fn lock_all(locks: &NamedLocks, names: BTreeSet<String>) -> Vec<OwnedMutexGuard<()>> {
+    names.into_iter().map(|name| Handle::current().block_on(locks.lock(&name))).collect()
+}
+
+fn pod_uids(records: &[VolumeRecord]) -> BTreeSet<String> {
+    records.iter().flat_map(|record| &record.users).map(|(uid, _)| uid.clone()).collect()
+}
+
+fn file_name(volume: &NodeVolume) -> Result<String, Error> {
+    let name = name_of_pod(&volume.handle)
+        .map_err(|_| Error::Config(format!("{:?} is not a valid local volume name", volume.handle)))?;
+    Ok(if LocalVolumes::is_image(volume) { format!("{name}.img") } else { name.to_owned() })
+}
+
+fn sync_parent(path: &Path) -> io::Result<()> {
+    path.parent().map_or(Ok(()), |parent| File::open(parent)?.sync_all())
+}

@@ -1,0 +1,106 @@
+//! The passes of a copy within one node. They stop before the disk is full.
+
+use std::cell::Cell;
+use std::fs;
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use crate::clock::uptime;
+use shoal_transfer::{CopySource, CopyTarget};
+
+/// The most passes before the freeze.
+const MAX_PASSES_AHEAD: u32 = 5;
+/// After a pass this short, another one would not shorten the freeze noticeably.
+const SHORT_PASS: Duration = Duration::from_millis(250);
+/// The interval between checks of the free space during a pass.
+const SPACE_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Copies in progress.
+pub(super) struct CopyPasses<'a> {
+    copies: Vec<OneCopy<'a>>,
+    /// Fails unless the given number of bytes can be written.
+    check_space: &'a dyn Fn(u64) -> io::Result<()>,
+    is_cancelled: &'a dyn Fn() -> bool,
+}
+
+struct OneCopy<'a> {
+    path: &'a Path,
+    inode: u64,
+    source: CopySource,
+    target: CopyTarget,
+}
+
+impl<'a> CopyPasses<'a> {
+    /// Opens each pair of a source and a target, if the disk has space for all.
+    pub fn open(
+        pairs: &'a [(PathBuf, PathBuf)],
+        check_space: &'a dyn Fn(u64) -> io::Result<()>,
+        is_cancelled: &'a dyn Fn() -> bool,
+    ) -> io::Result<Self> {
+        let mut needed_bytes = 0_u64;
+        for (path, _) in pairs {
+            let found = fs::metadata(path)
+                .map_err(|error| io::Error::other(format!("failed to read {}: {error}", path.display())))?;
+            // Reflinks take their space later, as the source changes. It must be there too.
+            let bytes = if found.is_file() { found.len() } else { shoal_transfer::used_bytes(path)? };
+            needed_bytes = needed_bytes.saturating_add(bytes);
+        }
+        check_space(needed_bytes)?;
+        let open = |(path, target): &'a (PathBuf, PathBuf)| {
+            let inode = fs::metadata(path)?.ino();
+            Ok(OneCopy { path, inode, source: CopySource::open(path)?, target: CopyTarget::create(target)? })
+        };
+        Ok(Self { copies: pairs.iter().map(open).collect::<io::Result<_>>()?, check_space, is_cancelled })
+    }
+
+    /// Copies while the sources change, until the passes stop getting shorter. Calls `flush` before each.
+    pub fn copy_ahead(&mut self, flush: &dyn Fn() -> io::Result<()>) -> io::Result<()> {
+        let mut previous = Duration::MAX;
+        for _ in 0..MAX_PASSES_AHEAD {
+            let began = uptime();
+            flush()?;
+            self.pass(&|| false)?;
+            // Otherwise the writeback of this pass would throttle the last one.
+            self.sync()?;
+            let took = uptime().saturating_sub(began);
+            if took < SHORT_PASS || took > previous / 4 * 3 {
+                break;
+            }
+            previous = took;
+        }
+        Ok(())
+    }
+
+    /// Copies the changes since the last pass, unless `is_expired` ends it. Returns the size of all files.
+    pub fn pass(&mut self, is_expired: &dyn Fn() -> bool) -> io::Result<u64> {
+        let checked_at = Cell::new(uptime());
+        let space_error = Cell::new(None);
+        let is_full = Cell::new(false);
+        let must_stop = || {
+            if !is_full.get() && uptime().saturating_sub(checked_at.get()) >= SPACE_INTERVAL {
+                checked_at.set(uptime());
+                let error = (self.check_space)(0).err();
+                is_full.set(error.is_some());
+                space_error.set(error);
+            }
+            is_full.get() || is_expired() || (self.is_cancelled)()
+        };
+        let mut total_bytes = 0;
+        for copy in &mut self.copies {
+            let report = copy.source.pass(&mut copy.target, &must_stop);
+            total_bytes += report.map_err(|error| space_error.take().unwrap_or(error))?.total_bytes;
+        }
+        Ok(total_bytes)
+    }
+
+    /// Whether no source was replaced since the first pass, as an offline expansion replaces an image.
+    pub fn has_same_sources(&self) -> io::Result<bool> {
+        self.copies.iter().try_fold(true, |same, copy| Ok(same && fs::metadata(copy.path)?.ino() == copy.inode))
+    }
+
+    pub fn sync(&mut self) -> io::Result<()> {
+        self.copies.iter_mut().try_for_each(|copy| copy.target.sync())
+    }
+}

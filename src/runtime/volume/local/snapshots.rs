@@ -1,0 +1,152 @@
+//! The snapshots of local volumes on a node's disk.
+//!
+//! ```text
+//! <volumes>/.snapshots/<id>/data[.img]      the copy
+//! <volumes>/.snapshots/<id>/snapshot.json   written last and removed first, so the copy is complete while it exists
+//! ```
+
+use std::fs::{self, File};
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::contents::LocalVolumes;
+use crate::clock::uptime;
+use crate::container::name_of_pod;
+use crate::error::Error;
+use crate::volume::persistent::{unless_missing, write_durably};
+use shoal_model::Timestamp;
+use shoal_plan::storage::node_volume::NodeVolume;
+
+const AREA: &str = "snapshots";
+const MANIFEST: &str = "snapshot.json";
+const VERSION: u32 = 1;
+/// Attempts at a copy that a starting or stopping pod interrupts.
+const MAX_ATTEMPTS: u32 = 3;
+
+/// Takes, restores and deletes snapshots, and clones volumes. The caller makes one call for each ID and target at a time.
+pub struct LocalSnapshots(pub Arc<LocalVolumes>);
+
+/// The description of a complete snapshot.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SnapshotManifest {
+    version: u32,
+    /// The instant whose data the snapshot has.
+    pub created: Timestamp,
+    /// The capacity of the source volume.
+    pub size_bytes: u64,
+    pub is_image: bool,
+    /// How long the pods of the source were frozen.
+    pub frozen_ms: u64,
+}
+
+impl LocalSnapshots {
+    /// `None` if the snapshot does not exist or is incomplete.
+    pub async fn find(&self, id: &str) -> Result<Option<SnapshotManifest>, Error> {
+        let path = self.directory(id)?.join(MANIFEST);
+        let Some(bytes) = blocking(move || unless_missing(fs::read(path))).await? else { return Ok(None) };
+        let manifest = serde_json::from_slice::<SnapshotManifest>(&bytes).ok().filter(|found| found.version == VERSION);
+        manifest.map(Some).ok_or_else(|| Error::Config(format!("snapshot {id} is damaged, or from a newer release")))
+    }
+
+    /// Takes the snapshot, unless it exists. `now` is the time of the call.
+    pub async fn take(&self, id: &str, volume: &NodeVolume, now: Timestamp) -> Result<SnapshotManifest, Error> {
+        let began = uptime();
+        if let Some(manifest) = self.find(id).await? {
+            return Ok(manifest);
+        }
+        self.delete(id).await?;
+        let directory = self.directory(id)?;
+        let (volumes, created) = (Arc::clone(&self.0), directory.clone());
+        blocking(move || {
+            let area = volumes.area(AREA)?;
+            fs::create_dir(created)?;
+            File::open(area)?.sync_all()
+        })
+        .await?;
+        let is_image = LocalVolumes::is_image(volume);
+        let target = directory.join(data_name(is_image));
+        let mut attempts = 1;
+        let copy = loop {
+            match self.0.copy_consistently(vec![(volume.clone(), target.clone())]).await {
+                Err(Error::Busy(_)) if attempts < MAX_ATTEMPTS => attempts += 1,
+                copied => break copied?,
+            }
+        };
+        let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+        let waited = i64::try_from(copy.taken_at.saturating_sub(began).as_micros()).unwrap_or_default();
+        let manifest = SnapshotManifest {
+            version: VERSION,
+            created: Timestamp(now.0.saturating_add(waited)),
+            size_bytes: volume.size_bytes,
+            is_image,
+            frozen_ms: millis(copy.frozen_for),
+        };
+        let written = manifest.clone();
+        blocking(move || write_durably(&directory.join(MANIFEST), &serde_json::to_vec(&written)?)).await?;
+        Ok(manifest)
+    }
+
+    /// Deletes a complete or an incomplete snapshot. One that does not exist is not an error.
+    pub async fn delete(&self, id: &str) -> Result<(), Error> {
+        let directory = self.directory(id)?;
+        let emptied = directory.clone();
+        blocking(move || match unless_missing(fs::remove_file(emptied.join(MANIFEST)))? {
+            Some(()) => File::open(emptied)?.sync_all(),
+            None => Ok(()),
+        })
+        .await?;
+        // This waits for a cancelled copy that is still writing.
+        for is_image in [false, true] {
+            self.0.remove(&directory.join(data_name(is_image))).await?;
+        }
+        self.0.remove(&directory).await
+    }
+
+    /// Copies a snapshot to the staged path of `volume`, and returns that path.
+    pub async fn stage_restore(&self, id: &str, volume: &NodeVolume) -> Result<PathBuf, Error> {
+        let missing = || Error::Config(format!("the data of snapshot {id} is not on this node"));
+        let manifest = self.find(id).await?.ok_or_else(missing)?;
+        check_format(manifest.is_image, volume)?;
+        let staged = self.0.stage(volume).await?;
+        self.0.copy(&self.directory(id)?.join(data_name(manifest.is_image)), &staged).await?;
+        // If the snapshot was deleted during the copy, files may be missing.
+        self.find(id).await?.ok_or_else(missing)?;
+        Ok(staged)
+    }
+
+    /// Copies `source` consistently to the staged path of `volume`, and returns that path.
+    pub async fn stage_clone(&self, source: &NodeVolume, volume: &NodeVolume) -> Result<PathBuf, Error> {
+        check_format(LocalVolumes::is_image(source), volume)?;
+        let staged = self.0.stage(volume).await?;
+        self.0.copy_consistently(vec![(source.clone(), staged.clone())]).await?;
+        Ok(staged)
+    }
+
+    fn directory(&self, id: &str) -> Result<PathBuf, Error> {
+        let id = name_of_pod(id).map_err(|_| Error::Config(format!("{id:?} is not a valid snapshot ID")))?;
+        Ok(self.0.area_path(AREA).join(id))
+    }
+}
+
+fn check_format(is_image: bool, volume: &NodeVolume) -> Result<(), Error> {
+    if is_image == LocalVolumes::is_image(volume) {
+        return Ok(());
+    }
+    let (format, class) = if is_image { ("a disk image", "with") } else { ("a directory", "without") };
+    Err(Error::Config(format!(
+        "the source is {format}; create the claim again with the source's volumeMode and a StorageClass {class} enforce: loop"
+    )))
+}
+
+fn data_name(is_image: bool) -> &'static str {
+    if is_image { "data.img" } else { "data" }
+}
+
+async fn blocking<T: Send + 'static>(job: impl FnOnce() -> io::Result<T> + Send + 'static) -> Result<T, Error> {
+    let done = tokio::task::spawn_blocking(job).await.unwrap_or_else(|error| Err(error.into()));
+    done.map_err(|error| Error::System(format!("failed to access the snapshot: {error}")))
+}
