@@ -1,15 +1,19 @@
 //! The next step for a claim: protection, default class, a volume that is there or a new one, the binding, its size.
 
+use std::sync::Arc;
+
+use k8s_openapi::api::storage::v1::StorageClass;
 use serde_json::json;
 
 use super::{claims_of, default_class, protect};
 use shoal_kube::json::{at, text};
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
-use shoal_model::{Quantity, Timestamp};
+use shoal_model::{ObjectKey, Quantity, Timestamp};
 use shoal_plan::select;
 use shoal_plan::storage::{
-    CLAIM_PROTECTION, ClaimRef, NO_PROVISIONER, SELECTED_NODE, VolumeRef, expansion, local, waits_for_consumer,
+    CLAIM_PROTECTION, ClaimRef, NO_PROVISIONER, SELECTED_NODE, VolumeRef, data_source, disk_size, expansion, local,
+    waits_for_consumer,
 };
 use shoal_plan::write::{annotate, patch};
 use shoal_plan::{Command, Snapshot, write};
@@ -22,7 +26,8 @@ const BETA_PROVISIONER: &str = "volume.beta.kubernetes.io/storage-provisioner";
 const NODE_UNAVAILABLE: &str = "NodeUnavailable";
 
 pub(super) fn step(claim: &ClaimRef<'_>, snapshot: &Snapshot, now: Timestamp) -> Result<Vec<Command>, DecodeError> {
-    if let Some(command) = protect(claim.object, CLAIM_PROTECTION, || is_used(claim.object, snapshot)) {
+    let is_needed = || is_used(claim.object, snapshot) || super::snapshots::is_being_copied(claim, snapshot);
+    if let Some(command) = protect(claim.object, CLAIM_PROTECTION, is_needed) {
         return Ok(vec![command]);
     }
     if claim.object.is_terminating() {
@@ -73,6 +78,13 @@ fn provision(claim: &ClaimRef<'_>, snapshot: &Snapshot) -> Vec<Command> {
         write::event(claim.object, reason == "ProvisioningFailed", reason, message)
     };
     let node = select::annotation(claim.object, SELECTED_NODE);
+    if let Some(class) = claim.class(snapshot).filter(|class| class.provisioner == local::PROVISIONER) {
+        let planned = provision_local(claim, &class, node, snapshot);
+        let refuse = |why| say("ProvisioningFailed", &format!("{} cannot provision this claim: {why}", local::PROVISIONER));
+        if let Some(commands) = planned.unwrap_or_else(|why| Some(vec![refuse(why)])) {
+            return commands;
+        }
+    }
     vec![match claim.class(snapshot) {
         None if claim.class_name().is_empty() => {
             say("FailedBinding", "no persistent volumes available for this claim and no storage class is set")
@@ -84,16 +96,6 @@ fn provision(claim: &ClaimRef<'_>, snapshot: &Snapshot) -> Vec<Command> {
         Some(class) if class.provisioner == NO_PROVISIONER => {
             say("FailedBinding", "no persistent volumes available for this claim")
         }
-        Some(class) if class.provisioner == local::PROVISIONER => match local::volume(claim, &class, node) {
-            // The scheduler chooses anew.
-            Ok(_) if node.is_some_and(|node| super::volume::is_away(node, snapshot)) => {
-                annotate(claim.object, SELECTED_NODE, None)
-            }
-            Ok(body) => Command::Create { resource: id::PERSISTENT_VOLUMES, namespace: String::new(), body },
-            Err(why) => {
-                say("ProvisioningFailed", &format!("{} cannot provision this claim: {why}", local::PROVISIONER))
-            }
-        },
         Some(class) if select::annotation(claim.object, PROVISIONER) == Some(&class.provisioner) => say(
             "ExternalProvisioning",
             &format!("waiting for a volume from the external provisioner {:?}", class.provisioner),
@@ -103,6 +105,33 @@ fn provision(claim: &ClaimRef<'_>, snapshot: &Snapshot) -> Vec<Command> {
             write::annotations_at(claim.object.key.clone(), Some(claim.object.revision), annotations)
         }
     }]
+}
+
+/// `None` while the claim waits for its first pod. An error is the reason why it can get no volume.
+fn provision_local(
+    claim: &ClaimRef<'_>,
+    class: &StorageClass,
+    node: Option<&str>,
+    snapshot: &Snapshot,
+) -> Result<Option<Vec<Command>>, String> {
+    let data = data_source::locate(claim, snapshot)?;
+    let is_possible = |node: &&Arc<Object>| data.as_ref().is_none_or(|data| *node.key.name == *data.node);
+    let mut sizes = snapshot.list(id::NODES, None).filter(is_possible).map(|node| disk_size::check(claim.size, node));
+    if let Some(Err(why)) = sizes.next().filter(|first| first.is_err() && sizes.all(|other| other.is_err())) {
+        return Err(if data.is_some() { why } else { format!("{why}, and of every other node") });
+    }
+    if node.is_none() && waits_for_consumer(class) {
+        return Ok(None);
+    }
+    let body = local::volume(claim, class, node, data.as_ref().map(|data| data.source.as_str()))?;
+    let selected = node.filter(|node| !super::volume::is_away(node, snapshot));
+    let selected = selected.and_then(|node| snapshot.get(&ObjectKey::new(id::NODES, "", node))).filter(is_possible);
+    Ok(Some(vec![if selected.is_some_and(|node| disk_size::check(claim.size, node).is_ok()) {
+        Command::Create { resource: id::PERSISTENT_VOLUMES, namespace: String::new(), body }
+    } else {
+        // The scheduler chooses again.
+        annotate(claim.object, SELECTED_NODE, None)
+    }]))
 }
 
 fn bind(claim: &ClaimRef<'_>, volume: &VolumeRef<'_>) -> Result<Vec<Command>, DecodeError> {
@@ -162,6 +191,10 @@ fn tend_local(
     let is_lowered = is_pending
         && claim.size < volume.size
         && Quantity::parse(text(&asked, "/status/capacity/storage")) < Some(claim.size);
+    let host = snapshot.get(&ObjectKey::new(id::NODES, "", node)).filter(|_| claim.size > volume.size);
+    if let Some(Err(why)) = host.map(|host| disk_size::check(claim.size, host)) {
+        return Ok(vec![write::event(claim.object, true, "VolumeResizeFailed", why)]);
+    }
     if claim.size > volume.size || is_lowered {
         let size = text(&asked, "/spec/resources/requests/storage");
         return Ok(vec![patch(volume.object, json!({ "spec": { "capacity": { "storage": size } } }))]);

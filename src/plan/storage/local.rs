@@ -24,6 +24,10 @@ pub const STATE: &str = "local.shoal.dev/state";
 pub const ENFORCE: &str = "enforce";
 pub const PROVISIONED: &str = "provisioned";
 pub const DELETED: &str = "deleted";
+/// The [`STATE`] of a new volume whose content comes from its [`SOURCE`]. No release creates an empty directory for it.
+pub const POPULATING: &str = "populating";
+/// On a volume: the origin of its content, as `KIND:ID`. The feature that owns `KIND` fills the volume on its node.
+pub const SOURCE: &str = "local.shoal.dev/source";
 
 /// What a node has to do about one of its volumes. The directory has the volume's name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,7 +43,7 @@ impl VolumeTask {
     pub fn of(volume: &Object, node: &str) -> Option<Self> {
         let facts = VolumeFacts::of(volume).ok().filter(|_| is_on(volume, node))?;
         match state(volume) {
-            None | Some(PROVISIONED)
+            None | Some(PROVISIONED | POPULATING)
                 if facts.phase == "Released" && facts.reclaim == "Delete" && facts.claim.is_some() =>
             {
                 Some(Self::Delete)
@@ -96,6 +100,16 @@ pub fn state(volume: &Object) -> Option<&str> {
     select::annotation(volume, STATE)
 }
 
+/// Whether the volume still waits for its content.
+pub fn is_populating(volume: &Object) -> bool {
+    state(volume) == Some(POPULATING)
+}
+
+/// The kind and the ID of the volume's [`SOURCE`].
+pub fn source(volume: &Object) -> Option<(&str, &str)> {
+    select::annotation(volume, SOURCE)?.split_once(':')
+}
+
 pub fn class(is_default: bool) -> Value {
     json!({
         "apiVersion": "storage.k8s.io/v1", "kind": "StorageClass",
@@ -104,15 +118,24 @@ pub fn class(is_default: bool) -> Value {
     })
 }
 
-/// A new volume for a claim, or why there can be none.
-pub fn volume(claim: &ClaimRef<'_>, class: &StorageClass, node: Option<&str>) -> Result<Value, String> {
+/// A new volume for a claim, or why there can be none. With a [`SOURCE`], the volume waits to be filled.
+pub fn volume(
+    claim: &ClaimRef<'_>,
+    class: &StorageClass,
+    node: Option<&str>,
+    source: Option<&str>,
+) -> Result<Value, String> {
     refusal(claim, class).map_or(Ok(()), Err)?;
     let node = node.ok_or("the StorageClass must have volumeBindingMode: WaitForFirstConsumer")?;
     let name = format!("pvc-{}", claim.object.uid());
     let on_node = json!({ "matchFields": [{ "key": "metadata.name", "operator": "In", "values": [node] }] });
     let size = claim.spec.resources.as_ref().and_then(|all| all.requests.as_ref()?.get("storage"));
+    let annotations = match source {
+        Some(source) => json!({ PROVISIONED_BY: PROVISIONER, STATE: POPULATING, SOURCE: source }),
+        None => json!({ PROVISIONED_BY: PROVISIONER }),
+    };
     Ok(json!({
-        "apiVersion": "v1", "kind": "PersistentVolume", "metadata": { "name": name, "annotations": { PROVISIONED_BY: PROVISIONER } },
+        "apiVersion": "v1", "kind": "PersistentVolume", "metadata": { "name": name, "annotations": annotations },
         "spec": {
             "capacity": { "storage": size }, "accessModes": claim.modes(), "claimRef": claim.reference(),
             "storageClassName": claim.class_name(), "persistentVolumeReclaimPolicy": class.reclaim_policy,
@@ -134,7 +157,6 @@ fn refusal(claim: &ClaimRef<'_>, class: &StorageClass) -> Option<String> {
         (claim.is_block() && matches!(enforce(class), "quota" | "none"), "volumeMode: Block without a loop device"),
         (claim.modes().iter().any(|mode| mode.ends_with("Many")), "multi-node access"),
         (claim.spec.selector.is_some(), "a selector"),
-        (claim.spec.data_source.is_some() || claim.spec.data_source_ref.is_some(), "a data source"),
         (claim.spec.volume_attributes_class_name.is_some(), "a VolumeAttributesClass"),
     ];
     unsupported.into_iter().find_map(|(is, what)| is.then(|| format!("{what} is not supported")))
