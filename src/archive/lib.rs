@@ -1,1 +1,48 @@
-//! Backups of volume data.
+//! Backups of a cluster's objects and local volumes: deduplicated and encrypted, in a directory or an S3 bucket.
+//!
+//! ```text
+//! cluster/       a restic repository with one snapshot for each backup: manifest.json and objects.backup
+//! volumes/NAME/  a restic repository for each PersistentVolume, with the same passphrase and a key of its own
+//! locks/         the processes that use the repository
+//! ```
+//!
+//! One process, the command line or the leader, owns the passphrase and the storage. It runs a [`BackupCoordinator`],
+//! which sends a [`VolumeJob`] to each volume's node. The node chunks and encrypts its data and requests files through
+//! the job's connection. It gets only the keys of the job's volumes, and cannot change or delete a file.
+//!
+//! A backup exists once its snapshot in `cluster` is written, which happens last. Pruning holds an exclusive lock, and
+//! deletes that snapshot before the data.
+
+mod backend;
+mod catalog;
+mod coordinator;
+mod directory;
+mod error;
+mod extract;
+mod files;
+mod job;
+mod location;
+mod lock;
+mod manifest;
+mod metadata;
+mod relay;
+mod repository;
+mod s3;
+mod source;
+#[cfg(test)]
+mod tests;
+mod volume;
+mod worker;
+
+pub use catalog::BackupListing;
+pub use coordinator::{BackupCoordinator, BackupOrder, HostedVolume, MAX_PARALLEL_NODES, VolumeHosts};
+pub use error::Error;
+pub use files::{ByteRange, FileStore};
+pub use job::{JOB_VERSION, JobOutcome, JobStream, JobVolume, VolumeJob};
+pub use location::{RepositoryLocation, RepositorySecrets};
+pub use manifest::{BackupManifest, OmittedVolume, SavedContent, SavedVolume, choose, expired, expired_overall};
+pub use repository::{BackupRepository, RepositoryLease};
+pub use s3::S3Location;
+pub use source::{ByteMeter, VolumeCapture};
+pub use volume::{PendingSnapshot, VolumeKey, VolumeRepository};
+pub use worker::{JobLink, serve_job};

@@ -1,0 +1,145 @@
+//! Presents one directory of a [`FileStore`] to rustic as a repository in restic's layout.
+
+use std::collections::VecDeque;
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use rustic_core::{BytesList, ErrorKind, FileType, Id, ReadBackend, RusticError, RusticResult, WriteBackend};
+use rustic_core::{Repository, RepositoryBackends, RepositoryOptions};
+
+use crate::error::Error;
+use crate::files::{ByteRange, FileStore, read_if_present};
+
+/// A read of a chunk fetches this much of its pack, because the following chunks are usually needed next.
+const READ_AHEAD_BYTES: u32 = 2 << 20;
+/// The number of fetched parts that are cached. A volume's chunks alternate between the packs of many backups.
+const MAX_WINDOWS: usize = 32;
+
+/// One restic repository.
+pub(crate) struct ResticBackend {
+    store: Arc<dyn FileStore>,
+    directory: String,
+    windows: Mutex<VecDeque<PackWindow>>,
+    /// rustic skips a file that it cannot read and still writes the snapshot, so the snapshot waits here until the
+    /// caller has checked it.
+    held_snapshot: Mutex<Option<(String, Bytes)>>,
+}
+
+struct PackWindow {
+    pack: Id,
+    offset: u32,
+    content: Bytes,
+}
+
+impl ResticBackend {
+    pub(crate) fn new(store: Arc<dyn FileStore>, directory: String) -> Arc<Self> {
+        Arc::new(Self { store, directory, windows: Mutex::default(), held_snapshot: Mutex::default() })
+    }
+
+    /// The repository, not yet opened. It keeps no cache on disk.
+    pub(crate) fn repository(self: &Arc<Self>) -> Result<Repository<()>, Error> {
+        let options = RepositoryOptions::default().no_cache(true);
+        Ok(Repository::new(&options, &RepositoryBackends::new(self.clone(), None))?)
+    }
+
+    pub(crate) fn exists(&self) -> Result<bool, Error> {
+        Ok(!self.list(FileType::Config)?.is_empty())
+    }
+
+    /// Writes the snapshot file of the last archive operation.
+    pub(crate) fn commit_snapshot(&self) -> io::Result<()> {
+        let (path, content) =
+            self.held_snapshot.lock().take().ok_or_else(|| io::Error::other("no snapshot was taken"))?;
+        self.store.write(&path, content)
+    }
+
+    fn path(&self, kind: FileType, id: &Id) -> String {
+        let hex = id.to_hex();
+        let name = hex.as_str();
+        match kind {
+            FileType::Config => format!("{}/config", self.directory),
+            FileType::Pack => format!("{}/data/{}/{name}", self.directory, name.get(..2).unwrap_or_default()),
+            _ => format!("{}/{}/{name}", self.directory, kind.dirname()),
+        }
+    }
+
+    fn cached(&self, pack: &Id, range: ByteRange) -> Option<Bytes> {
+        let mut windows = self.windows.lock();
+        let position = windows.iter().position(|window| window.pack == *pack && window.slice(range).is_some())?;
+        let window = windows.remove(position)?;
+        let content = window.slice(range);
+        windows.push_front(window);
+        content
+    }
+}
+
+impl PackWindow {
+    fn slice(&self, range: ByteRange) -> Option<Bytes> {
+        let start = range.offset.checked_sub(self.offset)? as usize;
+        let end = start + range.length as usize;
+        (end <= self.content.len()).then(|| self.content.slice(start..end))
+    }
+}
+
+impl ReadBackend for ResticBackend {
+    fn location(&self) -> String {
+        self.directory.clone()
+    }
+
+    fn list_with_size(&self, kind: FileType) -> RusticResult<Vec<(Id, u32)>> {
+        if kind == FileType::Config {
+            let config = read_if_present(&*self.store, &self.path(kind, &Id::default())).map_err(wrap)?;
+            return Ok(config.iter().map(|content| (Id::default(), content.len() as u32)).collect());
+        }
+        let files = self.store.list(&format!("{}/{}", self.directory, kind.dirname())).map_err(wrap)?;
+        let parse = |(path, size): (String, u64)| Some((path.rsplit('/').next()?.parse().ok()?, size.try_into().ok()?));
+        Ok(files.into_iter().filter_map(parse).collect())
+    }
+
+    fn read_full(&self, kind: FileType, id: &Id) -> RusticResult<Bytes> {
+        self.store.read(&self.path(kind, id), None).map_err(wrap)
+    }
+
+    fn read_partial(&self, kind: FileType, id: &Id, _: bool, offset: u32, length: u32) -> RusticResult<Bytes> {
+        let range = ByteRange { offset, length };
+        if let Some(content) = self.cached(id, range) {
+            return Ok(content);
+        }
+        let path = self.path(kind, id);
+        let ahead = ByteRange { offset, length: length.max(READ_AHEAD_BYTES) };
+        let window = PackWindow { pack: *id, offset, content: self.store.read(&path, Some(ahead)).map_err(wrap)? };
+        let content = window.slice(range).ok_or_else(|| wrap(io::Error::other(format!("{path} is truncated"))))?;
+        if length < READ_AHEAD_BYTES {
+            let mut windows = self.windows.lock();
+            windows.truncate(MAX_WINDOWS - 1);
+            windows.push_front(window);
+        }
+        Ok(content)
+    }
+
+    fn warmup_path(&self, kind: FileType, id: &Id) -> String {
+        self.path(kind, id)
+    }
+}
+
+impl WriteBackend for ResticBackend {
+    fn write_bytes(&self, kind: FileType, id: &Id, _: bool, content: BytesList) -> RusticResult<()> {
+        let path = self.path(kind, id);
+        let content = Bytes::from(content.slice().concat());
+        if kind == FileType::Snapshot {
+            *self.held_snapshot.lock() = Some((path, content));
+            return Ok(());
+        }
+        self.store.write(&path, content).map_err(wrap)
+    }
+
+    fn remove(&self, kind: FileType, id: &Id, _: bool) -> RusticResult<()> {
+        self.store.remove(&self.path(kind, id)).map_err(wrap)
+    }
+}
+
+fn wrap(error: io::Error) -> Box<RusticError> {
+    RusticError::with_source(ErrorKind::Backend, error.to_string(), error)
+}

@@ -1,0 +1,212 @@
+//! Runs a backup or a restore on the nodes of a cluster. The command line and the schedule share it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use rustic_core::Id;
+use tokio::task::spawn_blocking;
+
+use crate::error::Error;
+use crate::job::{JobOutcome, JobStream, JobVolume, VolumeJob};
+use crate::manifest::{BackupManifest, FORMAT, OmittedVolume, SavedContent, SavedVolume};
+use crate::relay::{JobError, run_job};
+use crate::repository::{BackupRepository, RepositoryLease};
+use crate::volume::VolumeKey;
+
+/// The number of nodes that transfer data at the same time.
+pub const MAX_PARALLEL_NODES: usize = 4;
+
+/// The coordinator's access to a cluster.
+#[async_trait]
+pub trait VolumeHosts: Sync {
+    /// Opens a connection for one job to `node`.
+    async fn connect(&self, node: &str) -> Result<Box<dyn JobStream>, String>;
+
+    /// The node that has the volume now; `None` if the volume is deleted or being deleted.
+    async fn locate(&self, volume: &str) -> Result<Option<String>, String>;
+
+    /// Receives the number of bytes of volume data that a node has just processed.
+    fn report_progress(&self, _bytes: u64) {}
+}
+
+/// A local volume of the cluster.
+#[derive(Debug, Clone)]
+pub struct HostedVolume {
+    pub name: String,
+    /// `NAMESPACE/NAME` of its PersistentVolumeClaim; empty if it has none.
+    pub claim: String,
+    pub node: String,
+    /// The PersistentVolume in JSON.
+    pub object: Bytes,
+}
+
+/// The input of a backup.
+pub struct BackupOrder {
+    /// The cluster's objects, as an unencrypted backup file.
+    pub objects: Bytes,
+    /// The volumes to save. Those of one group are on one node, and are captured at the same instant.
+    pub groups: Vec<Vec<HostedVolume>>,
+    /// The manifest's `time`, `cluster`, `scheduled` and `skipped`. The backup fills in the rest.
+    pub manifest: BackupManifest,
+}
+
+/// A leased repository and a cluster. End it with [`BackupCoordinator::release`].
+pub struct BackupCoordinator<'a> {
+    hosts: &'a dyn VolumeHosts,
+    repository: Arc<BackupRepository>,
+    lease: Arc<RepositoryLease>,
+}
+
+enum VolumeResult {
+    Saved(SavedVolume),
+    Missing(OmittedVolume),
+    Deleted(OmittedVolume),
+}
+
+impl<'a> BackupCoordinator<'a> {
+    pub fn new(hosts: &'a dyn VolumeHosts, repository: Arc<BackupRepository>, lease: RepositoryLease) -> Self {
+        Self { hosts, repository, lease: Arc::new(lease) }
+    }
+
+    /// Saves the volumes and then the objects. A volume whose node fails is recorded as missing. If the repository
+    /// fails, no backup is recorded.
+    pub async fn back_up(&self, order: BackupOrder) -> Result<BackupManifest, Error> {
+        let id = format!("{:08x}", Id::random().as_u32());
+        let mut by_node: BTreeMap<String, Vec<Vec<HostedVolume>>> = BTreeMap::new();
+        for group in order.groups {
+            let Some(first) = group.first() else { continue };
+            by_node.entry(first.node.clone()).or_default().push(group);
+        }
+        let nodes: Vec<_> = by_node.into_values().map(|groups| self.save_node(&id, groups)).collect();
+        let results: Vec<_> = stream::iter(nodes).buffer_unordered(MAX_PARALLEL_NODES).try_collect().await?;
+        let mut manifest = BackupManifest { format: FORMAT, id, ..order.manifest };
+        for result in results.into_iter().flatten() {
+            match result {
+                VolumeResult::Saved(volume) => manifest.volumes.push(volume),
+                VolumeResult::Missing(volume) => manifest.missing.push(volume),
+                VolumeResult::Deleted(volume) => manifest.skipped.push(volume),
+            }
+        }
+        manifest.volumes.sort_by(|one, other| (&one.claim, &one.name).cmp(&(&other.claim, &other.name)));
+        self.blocking(move |repository, lease| repository.commit(lease, &manifest, order.objects).map(|()| manifest))
+            .await
+    }
+
+    /// Returns the spare disk space of `node`, and the names of the `volumes` that have data on it.
+    pub async fn survey(&self, node: &str, volumes: &[HostedVolume]) -> Result<(u64, BTreeSet<String>), String> {
+        let volumes = volumes.iter().map(|volume| job_volume(volume, VolumeKey::default())).collect();
+        match self.run(node, &VolumeJob::Survey(volumes)).await.map_err(|error| error.to_string())? {
+            JobOutcome::Surveyed { spare_bytes, present } => Ok((spare_bytes, present.into_iter().collect())),
+            _ => Err(UNEXPECTED.into()),
+        }
+    }
+
+    /// Installs `content` as the data of `volume` on its node. Returns false if existing data was kept.
+    pub async fn restore(
+        &self,
+        volume: &HostedVolume,
+        content: &SavedContent,
+        overwrite: bool,
+    ) -> Result<bool, String> {
+        let job = VolumeJob::Restore { volume: self.with_key(volume), content: content.clone(), overwrite };
+        match self.run(&volume.node, &job).await.map_err(|error| error.to_string())? {
+            JobOutcome::Restored => Ok(true),
+            JobOutcome::Kept => Ok(false),
+            _ => Err(UNEXPECTED.into()),
+        }
+    }
+
+    /// Releases the lease without blocking an asynchronous thread.
+    pub async fn release(self) {
+        let lease = self.lease;
+        let _ = spawn_blocking(move || drop(lease)).await;
+    }
+
+    async fn save_node(&self, id: &str, groups: Vec<Vec<HostedVolume>>) -> Result<Vec<VolumeResult>, Error> {
+        let mut results = Vec::new();
+        for group in groups {
+            match self.save_group(id, &group).await? {
+                Ok(saved) => results.extend(saved),
+                Err(reason) => results.extend(self.recover(id, group, &reason).await?),
+            }
+        }
+        Ok(results)
+    }
+
+    /// Handles a failed group, whose volumes may have been moved or deleted since the objects were read.
+    async fn recover(&self, id: &str, group: Vec<HostedVolume>, reason: &str) -> Result<Vec<VolumeResult>, Error> {
+        let mut results = Vec::new();
+        let mut is_changed = false;
+        let mut by_node: BTreeMap<String, Vec<HostedVolume>> = BTreeMap::new();
+        for volume in group {
+            let node = self.hosts.locate(&volume.name).await.unwrap_or_else(|_| Some(volume.node.clone()));
+            is_changed |= node.as_ref() != Some(&volume.node);
+            match node {
+                Some(node) => by_node.entry(node.clone()).or_default().push(HostedVolume { node, ..volume }),
+                None => results.push(VolumeResult::Deleted(omitted(&volume, "it was deleted during the backup"))),
+            }
+        }
+        for group in by_node.into_values() {
+            match if is_changed { self.save_group(id, &group).await? } else { Err(reason.to_owned()) } {
+                Ok(saved) => results.extend(saved),
+                Err(reason) => {
+                    results.extend(group.iter().map(|volume| VolumeResult::Missing(omitted(volume, &reason))))
+                }
+            }
+        }
+        Ok(results)
+    }
+
+    /// The inner error is a failure of the node.
+    async fn save_group(&self, id: &str, group: &[HostedVolume]) -> Result<Result<Vec<VolumeResult>, String>, Error> {
+        let Some(node) = group.first().map(|volume| &volume.node) else { return Ok(Ok(Vec::new())) };
+        for volume in group {
+            let name = volume.name.clone();
+            self.blocking(move |repository, lease| repository.prepare_volume(lease, &name)).await?;
+        }
+        let volumes = group.iter().map(|volume| self.with_key(volume)).collect();
+        let contents = match self.run(node, &VolumeJob::Save { backup_id: id.to_owned(), volumes }).await {
+            Ok(JobOutcome::Saved(contents)) if contents.len() == group.len() => contents,
+            Ok(_) => return Ok(Err(format!("node {node}: {UNEXPECTED}"))),
+            Err(JobError::Node(reason)) => return Ok(Err(format!("node {node}: {reason}"))),
+            Err(JobError::Repository(error)) => return Err(error.into()),
+        };
+        let saved = group.iter().cloned().zip(contents).map(|(HostedVolume { name, claim, node, .. }, content)| {
+            VolumeResult::Saved(SavedVolume { name, claim, node, content })
+        });
+        Ok(Ok(saved.collect()))
+    }
+
+    async fn run(&self, node: &str, job: &VolumeJob) -> Result<JobOutcome, JobError> {
+        let mut stream = self.hosts.connect(node).await.map_err(JobError::Node)?;
+        let store = self.repository.files(&self.lease);
+        run_job(&mut *stream, job, &store, &|bytes| self.hosts.report_progress(bytes)).await
+    }
+
+    async fn blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&BackupRepository, &RepositoryLease) -> Result<T, Error> + Send + 'static,
+    ) -> Result<T, Error> {
+        let repository = self.repository.clone();
+        let lease = self.lease.clone();
+        spawn_blocking(move || work(&repository, &lease)).await.map_err(io::Error::from)?
+    }
+
+    fn with_key(&self, volume: &HostedVolume) -> JobVolume {
+        job_volume(volume, self.repository.volume_key(&volume.name))
+    }
+}
+
+const UNEXPECTED: &str = "the node sent an unexpected result";
+
+fn job_volume(volume: &HostedVolume, key: VolumeKey) -> JobVolume {
+    JobVolume { name: volume.name.clone(), object: volume.object.clone(), key }
+}
+
+fn omitted(volume: &HostedVolume, reason: &str) -> OmittedVolume {
+    OmittedVolume { name: volume.name.clone(), claim: volume.claim.clone(), reason: reason.to_owned() }
+}

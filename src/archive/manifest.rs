@@ -1,0 +1,191 @@
+//! The record of one backup, and the rules that choose backups for a restore and for deletion.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use crate::error::Error;
+
+/// The format of the manifest and of the repository's layout that this release writes and reads.
+pub(crate) const FORMAT: u32 = 1;
+
+/// The last record that a backup writes. Data that no manifest names belongs to no backup.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct BackupManifest {
+    pub format: u32,
+    /// Eight hexadecimal digits.
+    pub id: String,
+    /// When the backup began: RFC 3339 in UTC with microseconds, so the text sorts by time.
+    pub time: String,
+    /// The UID of the namespace `kube-system`. It survives a CA rotation and a restore.
+    pub cluster: String,
+    /// Whether the schedule took the backup.
+    pub scheduled: bool,
+    pub volumes: Vec<SavedVolume>,
+    /// Local volumes that could not be saved. The backup is complete only if there are none.
+    pub missing: Vec<OmittedVolume>,
+    /// Volumes that were not to be saved: those of other drivers, and those deleted during the backup.
+    pub skipped: Vec<OmittedVolume>,
+}
+
+/// One volume of a backup.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct SavedVolume {
+    /// The name of the PersistentVolume.
+    pub name: String,
+    /// `NAMESPACE/NAME` of its PersistentVolumeClaim; empty if it has none.
+    pub claim: String,
+    pub node: String,
+    pub content: SavedContent,
+}
+
+/// A snapshot in a volume's repository.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct SavedContent {
+    /// The ID of the root tree.
+    pub tree: String,
+    /// The sum of the files' lengths.
+    pub size_bytes: u64,
+    /// The disk space that a restore needs.
+    pub disk_bytes: u64,
+    /// The bytes that this snapshot added to the repository, after compression.
+    pub added_bytes: u64,
+}
+
+/// A volume whose data is not in a backup.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OmittedVolume {
+    pub name: String,
+    pub claim: String,
+    pub reason: String,
+}
+
+impl BackupManifest {
+    pub fn is_complete(&self) -> bool {
+        self.missing.is_empty()
+    }
+
+    /// The size of the volumes' data.
+    pub fn size_bytes(&self) -> u64 {
+        self.volumes.iter().fold(0, |sum, volume| sum.saturating_add(volume.content.size_bytes))
+    }
+
+    /// The bytes that the volumes added to the repository.
+    pub fn added_bytes(&self) -> u64 {
+        self.volumes.iter().fold(0, |sum, volume| sum.saturating_add(volume.content.added_bytes))
+    }
+
+    pub(crate) fn parse(json: &[u8]) -> Result<Self, Error> {
+        let invalid = |error| Error::Damaged(format!("the manifest cannot be decoded: {error}"));
+        let value: serde_json::Value = serde_json::from_slice(json).map_err(invalid)?;
+        if value.get("format") != Some(&FORMAT.into()) {
+            return Err(Error::Damaged("a newer release wrote the backup; upgrade shoal".into()));
+        }
+        serde_json::from_value(value).map_err(invalid)
+    }
+}
+
+/// The backup `id`, or else the newest complete backup. `backups` is sorted by time.
+pub fn choose<'a>(backups: &'a [BackupManifest], id: Option<&str>) -> Result<&'a BackupManifest, String> {
+    if let Some(id) = id {
+        return backups
+            .iter()
+            .find(|backup| backup.id == id)
+            .ok_or_else(|| format!("the repository has no backup {id}"));
+    }
+    let mut complete = backups.iter().rev().filter(|backup| backup.is_complete());
+    let newest = complete.next().ok_or("the repository has no complete backup")?;
+    // The newest backup may be one of the new, empty cluster that is about to be restored.
+    if complete.any(|backup| backup.cluster != newest.cluster) {
+        return Err("the repository has backups of several clusters".into());
+    }
+    Ok(newest)
+}
+
+/// The IDs of the backups to delete after `current` was written. `backups` is sorted by time.
+///
+/// Only earlier backups of the same cluster and the same origin, scheduled or manual, expire. The newest `keep`
+/// complete backups stay. Partial backups stay until a complete one follows them, and at most `keep` of them.
+pub fn expired(backups: &[BackupManifest], current: &BackupManifest, keep: usize) -> BTreeSet<String> {
+    let is_peer = |backup: &&BackupManifest| {
+        backup.cluster == current.cluster && backup.scheduled == current.scheduled && backup.time <= current.time
+    };
+    let mut complete = 0;
+    let mut partial = 0;
+    let mut expired = BTreeSet::new();
+    for backup in backups.iter().rev().filter(is_peer) {
+        let is_kept = if backup.is_complete() {
+            complete += 1;
+            complete <= keep
+        } else {
+            partial += 1;
+            complete == 0 && partial <= keep
+        };
+        if !is_kept && backup.id != current.id {
+            expired.insert(backup.id.clone());
+        }
+    }
+    expired
+}
+
+/// Like [`expired`], for every cluster and origin.
+pub fn expired_overall(backups: &[BackupManifest], keep: usize) -> BTreeSet<String> {
+    let mut seen = BTreeSet::new();
+    let newest = backups.iter().rev().filter(|backup| seen.insert((&backup.cluster, backup.scheduled)));
+    newest.flat_map(|current| expired(backups, current, keep)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// One backup for each letter, oldest first: Complete, Partial, Scheduled, or of anOther cluster.
+    fn backups(kinds: &str) -> Vec<BackupManifest> {
+        let backup = |(index, kind): (usize, char)| BackupManifest {
+            id: index.to_string(),
+            time: index.to_string(),
+            cluster: (kind == 'O').to_string(),
+            scheduled: kind == 'S',
+            missing: vec![OmittedVolume::default(); usize::from(kind == 'P')],
+            ..BackupManifest::default()
+        };
+        kinds.chars().enumerate().map(backup).collect()
+    }
+
+    #[test]
+    fn retention_counts_only_complete_backups_of_the_same_origin() {
+        for (kinds, current, deleted) in [
+            ("CCCC", 3, "01"),
+            ("CCPPP", 4, "2"),
+            ("CCPPC", 4, "023"),
+            ("OOSSCCC", 6, "4"),
+            ("CCO", 2, ""),
+            ("CCCCC", 2, "0"),
+        ] {
+            let all = backups(kinds);
+            assert_eq!(expired(&all, &all[current], 2).into_iter().collect::<String>(), deleted, "{kinds}");
+        }
+        assert_eq!(expired_overall(&backups("OOSSCCP"), 1).into_iter().collect::<String>(), "024");
+    }
+
+    #[test]
+    fn restore_chooses_the_newest_complete_backup() {
+        for (kinds, id, chosen) in [
+            ("CSP", None, Some("1")),
+            ("CSP", Some("2"), Some("2")),
+            ("CSP", Some("7"), None),
+            ("PP", None, None),
+            ("CO", None, None),
+        ] {
+            assert_eq!(choose(&backups(kinds), id).ok().map(|backup| &*backup.id), chosen, "{kinds}");
+        }
+    }
+
+    #[test]
+    fn manifest_of_a_newer_format_is_rejected() {
+        assert!(BackupManifest::parse(br#"{"format": 2}"#).unwrap_err().to_string().contains("newer release"));
+    }
+}
