@@ -1,11 +1,15 @@
 //! `shoal backup FILE` and `shoal restore FILE`, while the cluster runs.
 //!
 //! `restore` has the second command and `report` its output; `list` is `shoal backup list`; `progress` serves both.
+//! `repository` has the commands for backups with volume data, `volumes` restores that data, and `access` connects them.
 
+mod access;
 mod list;
 mod progress;
 mod report;
+mod repository;
 mod restore;
+mod volumes;
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -35,11 +39,48 @@ const CHUNK_BYTES: usize = 64 * 1024;
 
 /// Runs `shoal backup`.
 pub fn run(flags: &BackupFlags) -> Result<ExitCode, Failure> {
+    if flags.keep.is_some() && !flags.volumes && (flags.repository.is_none() || flags.file != Path::new("prune")) {
+        return Err(Failure::usage("--keep applies only to --volumes and to `shoal backup prune REPOSITORY`"));
+    }
+    if flags.client.namespace.is_some() {
+        eprintln!("warning: --namespace is ignored: a backup always covers the whole cluster");
+    }
+    // Without a second argument, these words are file names, as they were before repositories existed.
+    match (flags.file.to_str(), &flags.repository) {
+        (_, None) if flags.volumes => client::run(repository::back_up(flags, BACKUP)),
+        (_, None) if access::is_bucket(&flags.file) => Err(Failure::usage("pass --volumes to back up to a bucket")),
+        (_, None) => write_file(flags),
+        (Some("list" | "ls"), Some(location)) => repository::list(flags, location),
+        (Some("verify"), Some(location)) if access::is_repository(location) => repository::verify(flags, location),
+        (Some("verify"), Some(file)) => verify_file(flags, file),
+        (Some("prune"), Some(location)) => repository::prune(flags, location),
+        (_, Some(_)) => Err(Failure::usage("expected one file, or list, verify or prune and a repository")),
+    }
+}
+
+fn verify_file(flags: &BackupFlags, path: &Path) -> Result<ExitCode, Failure> {
+    let keys = keys_to_read(flags.passphrase_file.as_deref(), flags.identity_file.as_deref())?;
+    let (head, objects) = verify(keys.reader(path).map_err(about(path))?).map_err(about(path))?;
+    if flags.output.is_some() {
+        println!("{}", serde_json::to_string_pretty(&json!({ "backups": 1, "problems": [] }))?);
+    } else {
+        println!("the backup is intact: {objects} objects as of revision {}, made {}", head.revision, head.time);
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn keys_to_read(passphrase_file: Option<&Path>, identity_file: Option<&Path>) -> Result<BackupKeys, Failure> {
+    match (passphrase_file, identity_file) {
+        (Some(file), _) => BackupKeys::of_passphrase(file).map_err(about(file)),
+        (_, Some(file)) => BackupKeys::of_identities(file).map_err(about(file)),
+        _ => Ok(BackupKeys::default()),
+    }
+}
+
+/// Writes a backup file, or lists the scheduled backups.
+fn write_file(flags: &BackupFlags) -> Result<ExitCode, Failure> {
     client::run(async {
         let session = Session::open(&flags.client).await?;
-        if flags.client.namespace.is_some() {
-            eprintln!("warning: --namespace is ignored: a backup always covers the whole cluster");
-        }
         if flags.is_list() {
             return list::run(&session, flags).await;
         }

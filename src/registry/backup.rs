@@ -1,5 +1,6 @@
 //! Restore of a backup: a client computes its batches with `plan`, and `restore` has the server's steps.
 
+mod batches;
 mod keys;
 pub mod plan;
 pub mod restore;

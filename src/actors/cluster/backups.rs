@@ -1,10 +1,14 @@
 //! Scheduled backups. The leader writes them and records each result in the cluster; every replica records the backup
 //! files on its own disk.
 //!
-//! `files` names, lists and writes the files; `metrics` exposes the record.
+//! `files` names, lists and writes the files; `record` stores the results and `metrics` exposes them. `repository` is
+//! the second schedule, for the backups with volume data that `volumes` takes.
 
 mod files;
 mod metrics;
+pub(super) mod record;
+mod repository;
+pub mod volumes;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -14,8 +18,9 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 pub use self::metrics::BackupMetrics;
-use super::cluster_config::{ClusterConfig, Entries};
-use super::replica_writes::{ReplicaWrite, ReplicaWriter, read_entries};
+pub use self::record::status;
+use super::cluster_config::ClusterConfig;
+use super::replica_writes::{ReplicaWrite, ReplicaWriter};
 use crate::service::Service as Task;
 use crate::settings::{BackupSettings, LiveSettings};
 use crate::supervisor::Child;
@@ -24,7 +29,7 @@ use shoal_kube::status::Status;
 use shoal_mesh::identity::LiveIdentity;
 use shoal_model::{Backoff, ObjectKey, Timestamp};
 use shoal_plan::cluster::backups::{BackupFailure, BackupHistory, BackupInventory, BackupRecord};
-use shoal_plan::cluster::backups::{CONFIG_MAP, KEY, MAX_FILES};
+use shoal_plan::cluster::backups::{CONFIG_MAP, MAX_FILES};
 use shoal_plan::cluster::restore;
 use shoal_store::Store;
 use shoal_store::backup::Head;
@@ -68,19 +73,25 @@ impl Backups {
                 while this.writer.store().get(&ObjectKey::new(id::NAMESPACES, "", "default")).is_none() {
                     sleep(STARTUP_POLL_INTERVAL).await;
                 }
-                let mut changes = this.settings.subscribe();
-                let mut scheduler = Scheduler::new(this.clone());
-                loop {
-                    if scheduler.settings != this.settings.current().backup {
-                        scheduler = Scheduler::new(this.clone());
-                    }
-                    if let Err(status) = Box::pin(scheduler.step()).await {
-                        tracing::debug!(error = %status.message, "failed to update the record of backups");
-                    }
-                    let _ = timeout(POLL_INTERVAL, changes.changed()).await;
-                }
+                let repository = Box::pin(repository::run(&this.writer, &this.live, &this.settings));
+                futures::future::select(Box::pin(this.write_files()), repository).await;
+                Ok(())
             }
         })
+    }
+
+    async fn write_files(&self) {
+        let mut changes = self.settings.subscribe();
+        let mut scheduler = Scheduler::new(self.clone());
+        loop {
+            if scheduler.settings != self.settings.current().backup {
+                scheduler = Scheduler::new(self.clone());
+            }
+            if let Err(status) = Box::pin(scheduler.step()).await {
+                tracing::debug!(error = %status.message, "failed to update the record of backups");
+            }
+            let _ = timeout(POLL_INTERVAL, changes.changed()).await;
+        }
     }
 }
 
@@ -218,30 +229,14 @@ async fn scan(node: &str, directory: Option<&Path>, recorded: &BackupHistory) ->
 }
 
 /// The record in the local replica.
-pub(super) fn history(store: &Store) -> BackupHistory {
-    parse(&read_entries(store, CONFIG_MAP))
+fn history(store: &Store) -> BackupHistory {
+    record::read(store, CONFIG_MAP)
 }
 
 /// Changes the record with compare-and-swap. A cluster without scheduled backups gets no ConfigMap.
-pub(super) async fn update_history(
+async fn update_history(
     config: &ClusterConfig,
     change: impl Fn(&mut BackupHistory) + Send + Sync,
 ) -> Result<(), Status> {
-    let before = config.read(id::CONFIG_MAPS, CONFIG_MAP)?.map(|page| parse(&page.entries)).unwrap_or_default();
-    let mut after = before.clone();
-    change(&mut after);
-    if after == before {
-        return Ok(());
-    }
-    let update = |entries: Option<&Entries>| {
-        let mut history = entries.map(parse).unwrap_or_default();
-        change(&mut history);
-        let text = serde_json::to_string(&history).map_err(|error| Status::internal(error.to_string()))?;
-        Ok(Entries::from([(KEY.to_owned(), text)]))
-    };
-    config.change(id::CONFIG_MAPS, CONFIG_MAP, update).await
-}
-
-fn parse(entries: &Entries) -> BackupHistory {
-    BackupHistory::parse(entries.get(KEY).map(String::as_str))
+    record::update(config, CONFIG_MAP, change).await
 }

@@ -12,20 +12,26 @@ const BACKUP_EXAMPLES: &str = "Examples:
   shoal backup secret.backup --passphrase-file passphrase.txt
   shoal backup list
   shoal backup list -o json
+  shoal backup --volumes /mnt/backups --passphrase-file passphrase.txt --keep 7
+  shoal backup verify /mnt/backups --passphrase-file passphrase.txt
 
-A backup holds all objects of the cluster, Secrets included, but no volume data.";
+A backup file holds all objects of the cluster, Secrets included, but no volume data. A repository
+also holds the data of local volumes. It is a directory or s3:https://HOST/BUCKET[/PREFIX][?region=NAME].";
 
 const RESTORE_EXAMPLES: &str = "Examples:
   shoal restore cluster.backup --dry-run
   shoal restore cluster.backup
   shoal restore cluster.backup --namespace default
-  shoal restore secret.backup --passphrase-file passphrase.txt";
+  shoal restore secret.backup --passphrase-file passphrase.txt
+  shoal restore /mnt/backups --passphrase-file passphrase.txt --map-node old1=new1";
 
 /// Flags of `shoal backup`.
 #[derive(Debug, Args)]
 #[command(
     after_help = BACKUP_EXAMPLES,
-    override_usage = "shoal backup [OPTIONS] <FILE>\n       shoal backup list [OPTIONS]"
+    override_usage = "shoal backup [OPTIONS] <FILE>\n       shoal backup --volumes [OPTIONS] <REPOSITORY>\n       \
+                      shoal backup list [OPTIONS] [REPOSITORY]\n       shoal backup verify [OPTIONS] <REPOSITORY|FILE>\n       \
+                      shoal backup prune --keep <COUNT> [OPTIONS] <REPOSITORY>"
 )]
 pub struct BackupFlags {
     /// How to reach the API
@@ -40,12 +46,38 @@ pub struct BackupFlags {
     /// Do not encrypt, and do not warn about it
     #[arg(long, group = "keys")]
     pub plain: bool,
+    /// With `verify`: decrypt a backup file with an age private key from this file
+    #[arg(long, value_name = "FILE", group = "keys", requires = "repository")]
+    pub identity_file: Option<PathBuf>,
+    /// Include the data of local volumes, and write to a repository instead of a file
+    #[arg(long, conflicts_with_all = ["plain", "recipient", "repository"])]
+    pub volumes: bool,
+    /// With --volumes or `prune`: retain this many backups and delete older ones [default: delete none]
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=10_000))]
+    pub keep: Option<u16>,
+    /// How to reach a bucket
+    #[command(flatten)]
+    pub s3: S3Flags,
     /// Output format
     #[arg(short, long, value_name = "FORMAT", value_parser = ["json"])]
     pub output: Option<String>,
     /// File to write, with mode 0600; or `list` (`ls`) to list the scheduled backups. Use ./list for a file of that name
     #[arg(value_name = "FILE")]
     pub file: PathBuf,
+    /// The repository to `list`, `verify` or `prune`
+    #[arg(value_name = "REPOSITORY")]
+    pub repository: Option<PathBuf>,
+}
+
+/// Flags for a repository in an S3 bucket.
+#[derive(Debug, Args)]
+pub struct S3Flags {
+    /// File with the lines `aws_access_key_id = ...` and `aws_secret_access_key = ...` [default: $AWS_ACCESS_KEY_ID and $AWS_SECRET_ACCESS_KEY]
+    #[arg(long, value_name = "FILE")]
+    pub s3_credentials_file: Option<PathBuf>,
+    /// PEM file with the CA of the S3 endpoint [default: the system trust store]
+    #[arg(long, value_name = "FILE")]
+    pub s3_ca_file: Option<PathBuf>,
 }
 
 /// Flags of `shoal restore`.
@@ -70,13 +102,25 @@ pub struct RestoreFlags {
     /// Decrypt with an age private key from this file, as written by age-keygen
     #[arg(long, value_name = "FILE", group = "keys")]
     pub identity_file: Option<PathBuf>,
+    /// How to reach a bucket
+    #[command(flatten)]
+    pub s3: S3Flags,
+    /// Restore this backup of the repository [default: the newest complete one]
+    #[arg(long, value_name = "ID")]
+    pub backup: Option<String>,
+    /// Put the volumes of the backup's node OLD on the node NEW (repeatable) [default: chosen by name and free space]
+    #[arg(long, value_name = "OLD=NEW", value_parser = parse_node_pair)]
+    pub map_node: Vec<(String, String)>,
+    /// Replace the data of volumes that still have data. Their pods must be stopped
+    #[arg(long)]
+    pub overwrite_volumes: bool,
     /// Give up an interrupted restore: controllers resume on the objects as they are
-    #[arg(long, conflicts_with_all = ["file", "dry_run", "keys", "output"])]
+    #[arg(long, conflicts_with_all = ["file", "dry_run", "keys", "output", "backup", "map_node", "overwrite_volumes"])]
     pub abandon: bool,
     /// Output format
     #[arg(short, long, value_name = "FORMAT", value_parser = ["json"])]
     pub output: Option<String>,
-    /// Backup file to restore
+    /// Backup file or repository to restore
     #[arg(value_name = "FILE", required_unless_present = "abandon")]
     pub file: Option<PathBuf>,
 }
@@ -87,4 +131,9 @@ impl BackupFlags {
         let has_keys = self.plain || self.passphrase_file.is_some() || !self.recipient.is_empty();
         !has_keys && matches!(self.file.to_str(), Some("list" | "ls"))
     }
+}
+
+fn parse_node_pair(text: &str) -> Result<(String, String), &'static str> {
+    let pair = text.split_once('=').filter(|(old, new)| !old.is_empty() && !new.is_empty());
+    pair.map(|(old, new)| (old.to_owned(), new.to_owned())).ok_or("expected two node names, as in old1=new1")
 }

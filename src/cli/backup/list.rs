@@ -10,30 +10,35 @@ use crate::client::Session;
 use crate::failure::Failure;
 use crate::get::table::ObjectTable;
 use shoal_kube::json::at;
-use shoal_plan::cluster::backups::{BackupHistory, BackupRecord, CONFIG_MAP, KEY, MAX_FILES};
+use shoal_plan::cluster::backups::{BackupHistory, BackupRecord, CONFIG_MAP, KEY, MAX_FILES, REPOSITORY_CONFIG_MAP};
 use shoal_world::clock::{Clock as _, SystemClock};
 
 pub(super) async fn run(session: &Session, flags: &BackupFlags) -> Result<ExitCode, Failure> {
-    let record = session.find(&format!("/api/v1/namespaces/kube-system/configmaps/{CONFIG_MAP}")).await?;
-    if record.is_none() && session.find("/shoal/v1/status").await?.is_none() {
+    let files = read_history(session, CONFIG_MAP).await?;
+    if files.is_none() && session.find("/shoal/v1/status").await?.is_none() {
         return Err(Failure::new(
             "failed to list backups: the server runs an older release, which does not record them; upgrade it, or \
              look in backup.directory on each voter",
         ));
     }
-    let record = record.unwrap_or_default();
-    let history = BackupHistory::parse(at(&record, "/data").get(KEY).and_then(|text| text.as_str()));
+    let mut history = files.unwrap_or_default();
     let status = history.status(SystemClock.now()).unwrap_or_default();
+    let repository = read_history(session, REPOSITORY_CONFIG_MAP).await?.unwrap_or_default();
+    let repository_status = repository.status(SystemClock.now());
+    let is_scheduled = history.schedule.is_some() || repository.schedule.is_some();
+    history.files.extend(repository.files);
+    history.files.sort();
     if flags.output.is_some() {
         let list = json!({
             "items": history.files, "schedule": status.schedule, "lastSuccess": status.last_success,
             "lastFailure": status.last_failure, "failuresTotal": status.failures_total, "problem": status.problem,
+            "repository": repository_status,
         });
         println!("{}", serde_json::to_string_pretty(&list)?);
         return Ok(ExitCode::SUCCESS);
     }
     if history.files.is_empty() {
-        let advice = if history.schedule.is_none() { "; set backup.directory to schedule them" } else { "" };
+        let advice = if is_scheduled { "" } else { "; set backup.directory to schedule them" };
         eprintln!("no scheduled backups found{advice}");
     } else {
         let columns = ["TIME", "NODE", "SIZE", "ENCRYPTED", "PATH"];
@@ -42,10 +47,15 @@ pub(super) async fn run(session: &Session, flags: &BackupFlags) -> Result<ExitCo
     if history.files.len() >= MAX_FILES {
         eprintln!("note: only the newest {MAX_FILES} backups are listed");
     }
-    if let Some(problem) = status.problem {
+    for problem in status.problem.into_iter().chain(repository_status.and_then(|status| status.problem)) {
         eprintln!("warning: {problem}");
     }
     Ok(ExitCode::SUCCESS)
+}
+
+async fn read_history(session: &Session, name: &str) -> Result<Option<BackupHistory>, Failure> {
+    let record = session.find(&format!("/api/v1/namespaces/kube-system/configmaps/{name}")).await?;
+    Ok(record.map(|record| BackupHistory::parse(at(&record, "/data").get(KEY).and_then(|text| text.as_str()))))
 }
 
 fn row(file: &BackupRecord) -> Vec<String> {

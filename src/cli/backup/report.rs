@@ -4,9 +4,12 @@ use std::process::ExitCode;
 
 use serde_json::{Value, json};
 
+use super::volumes::{VolumeAction, VolumeOutcome};
 use crate::arguments::backup::RestoreFlags;
 use crate::failure::{FAILED, Failure};
+use shoal_kube::resource::id;
 use shoal_model::ObjectKey;
+use shoal_plan::cluster::restore::namespace::RECREATED_WITHOUT_DATA;
 use shoal_registry::backup::plan::{RestoreAction, RestorePlan, RestoreTotals};
 use shoal_store::backup::Head;
 
@@ -18,6 +21,7 @@ pub(super) struct RestoreReport {
     totals: RestoreTotals,
     changes: Vec<(RestoreAction, ObjectKey)>,
     notes: Vec<String>,
+    volumes: Vec<VolumeOutcome>,
     /// The objects that are not restored, each with the reason.
     pub(super) left_out: Vec<String>,
 }
@@ -26,12 +30,27 @@ impl RestoreReport {
     pub(super) fn of(plan: &RestorePlan) -> Self {
         let mut changes = plan.changes.clone();
         changes.sort();
-        Self { totals: plan.totals, changes, notes: plan.notes.clone(), left_out: plan.left_out.clone() }
+        Self {
+            totals: plan.totals,
+            changes,
+            notes: plan.notes.clone(),
+            volumes: Vec::new(),
+            left_out: plan.left_out.clone(),
+        }
+    }
+
+    /// Adds the results for volume data, which replace the plan's notes that the data is missing.
+    pub(super) fn with_volumes(mut self, volumes: Vec<VolumeOutcome>) -> Self {
+        for volume in &volumes {
+            let prefix = format!("{}: ", ObjectKey::new(id::PERSISTENT_VOLUMES, "", &volume.name));
+            self.notes.retain(|note| note.strip_prefix(&prefix) != Some(RECREATED_WITHOUT_DATA));
+        }
+        Self { volumes, ..self }
     }
 
     /// Lists the objects that will be lost, and asks whether to continue.
     pub(super) fn confirm(&self, flags: &RestoreFlags, server: &str, head: &Head) -> Result<(), Failure> {
-        let mut effects = Vec::new();
+        let mut effects: Vec<String> = self.volumes.iter().map(|volume| volume.describe(false)).collect();
         for (action, verb) in [(RestoreAction::Delete, "delete"), (RestoreAction::Replace, "overwrite")] {
             let mut keys = self.changes.iter().filter(|(one, _)| *one == action).map(|(_, key)| key);
             effects.extend(keys.by_ref().take(MAX_PROMPTED).map(|key| format!("{verb} {key}")));
@@ -47,14 +66,15 @@ impl RestoreReport {
         flags.confirmation.ask(&format!("Restoring {scope} at {server} to its state of {} will:", head.time), &effects)
     }
 
-    /// Prints the report. The command fails if an object was left out.
+    /// Prints the report. The command fails if an object or a volume's data was left out.
     pub(super) fn print(&self, flags: &RestoreFlags, head: &Head) -> Result<ExitCode, Failure> {
         if flags.output.is_some() {
             println!("{}", serde_json::to_string_pretty(&self.to_json(flags, head))?);
         } else {
             self.print_text(flags.dry_run);
         }
-        Ok(if self.left_out.is_empty() || flags.dry_run { ExitCode::SUCCESS } else { ExitCode::from(FAILED) })
+        let is_whole = self.left_out.is_empty() && !self.has(VolumeAction::Fail);
+        Ok(if is_whole || flags.dry_run { ExitCode::SUCCESS } else { ExitCode::from(FAILED) })
     }
 
     fn print_text(&self, is_dry_run: bool) {
@@ -66,6 +86,9 @@ impl RestoreReport {
             };
             println!("{verb:<7} {key}");
         }
+        for volume in &self.volumes {
+            println!("{}", volume.describe(!is_dry_run));
+        }
         let RestoreTotals { created, updated, deleted, same, own, left_to_controllers } = self.totals;
         println!(
             "{}created {created}, updated {updated}, deleted {deleted}; {same} unchanged, {own} managed by the cluster \
@@ -75,12 +98,24 @@ impl RestoreReport {
         for note in &self.notes {
             eprintln!("note: {note}");
         }
+        if self.has(VolumeAction::Keep) {
+            eprintln!("note: existing volume data is replaced only with --overwrite-volumes");
+        }
+        if self.has(VolumeAction::Fail) && !is_dry_run {
+            eprintln!(
+                "some volumes were not restored, and pods wait for missing data; fix the cause and run this again"
+            );
+        }
         if !self.left_out.is_empty() {
             eprintln!("{} objects {} left out:", self.left_out.len(), if is_dry_run { "would be" } else { "were" });
         }
         for object in &self.left_out {
             eprintln!("  {object}");
         }
+    }
+
+    fn has(&self, action: VolumeAction) -> bool {
+        self.volumes.iter().any(|volume| volume.action == action)
     }
 
     fn to_json(&self, flags: &RestoreFlags, head: &Head) -> Value {
@@ -91,6 +126,7 @@ impl RestoreReport {
             "backup": { "revision": head.revision, "time": head.time, "release": head.release },
             "totals": self.totals,
             "items": self.changes.iter().map(item).collect::<Vec<_>>(),
+            "volumes": self.volumes,
             "notes": self.notes,
             "leftOut": self.left_out,
         })

@@ -1,5 +1,6 @@
 //! `shoal restore`: pauses the controllers, sends the batches of a [`RestorePlan`], and resumes the controllers.
 
+use std::io::{Cursor, Seek as _};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -10,13 +11,17 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::time::Instant;
 
+use super::access::{ApiHosts, is_repository};
 use super::progress::PhaseProgress;
 use super::report::RestoreReport;
-use super::{about, beside, fetch};
+use super::volumes::{ChosenBackup, VolumeRestore, map_nodes};
+use super::{about, beside, fetch, keys_to_read};
 use crate::arguments::backup::RestoreFlags;
 use crate::client::{self, JSON, Session, escape};
 use crate::failure::Failure;
+use shoal_actors::cluster::backups::volumes::VolumeInventory;
 use shoal_kube::resource::id;
+use shoal_plan::cluster::restore::mapping::NodeMapping;
 use shoal_plan::cluster::restore::namespace::ReallocatedService;
 use shoal_plan::cluster::restore::scope::RestoreScope;
 use shoal_plan::cluster::restore::{MARK_NAME, MARK_NAMESPACE};
@@ -39,12 +44,7 @@ pub fn restore(flags: &RestoreFlags) -> Result<ExitCode, Failure> {
     if namespace == Some("") {
         return Err(Failure::usage("--namespace is empty; name a namespace, or omit the flag to restore all"));
     }
-    let keys = match (&flags.passphrase_file, &flags.identity_file) {
-        (Some(file), _) => BackupKeys::of_passphrase(file).map_err(about(file))?,
-        (_, Some(file)) => BackupKeys::of_identities(file).map_err(about(file))?,
-        _ => BackupKeys::default(),
-    };
-    let mut backup = keys.reader(path).map_err(about(path))?;
+    let (mut backup, chosen) = open(flags, path)?;
     let (head, objects) = verify(&mut backup).map_err(about(path))?;
     if objects == 0 {
         let message = "the backup holds no objects, so restoring it would delete everything; use a later backup";
@@ -55,7 +55,7 @@ pub fn restore(flags: &RestoreFlags) -> Result<ExitCode, Failure> {
     }
     client::run(async {
         let session = Session::open(&flags.client).await?;
-        let scratch = scratch_path(path);
+        let scratch = scratch_path(path, chosen.is_some());
         // This also proves that the scratch file can be written before any controller is paused.
         let (current_head, mut current) = fetch_current(&session, &scratch).await?;
         if current_head.cluster != head.cluster {
@@ -63,36 +63,80 @@ pub fn restore(flags: &RestoreFlags) -> Result<ExitCode, Failure> {
                 "note: the backup is from another cluster; certificates and tokens that it issued are not valid here"
             );
         }
+        let hosts = ApiHosts::new(&session);
+        let mut volumes = chosen.map(|chosen| VolumeRestore::new(&hosts, chosen));
+        let mapping = place_volumes(flags, volumes.as_mut(), &mut backup, &mut current).await?;
         // The plan for a namespace may be rejected, and that must happen before anything is paused.
         if flags.dry_run || flags.confirmation.is_needed() || namespace.is_some() {
-            let preview = RestoreReport::of(&make_plan(namespace, &mut backup, &mut current)?);
+            let preview = RestoreReport::of(&make_plan(namespace, &mut backup, &mut current, &mapping)?);
+            let preview = preview.with_volumes(volumes.as_ref().map(VolumeRestore::outcomes).unwrap_or_default());
             if flags.dry_run {
                 return preview.print(flags, &head);
             }
             preview.confirm(flags, session.url(), &head)?;
         }
         drop(current);
+        // The data may take hours, so it is transferred before the controllers are paused.
+        let outcomes = match volumes {
+            Some(volumes) => volumes.run().await,
+            None => Vec::new(),
+        };
         let mut run = RestoreRun::begin(&session, namespace).await?;
-        let report = run.apply(backup, &scratch).await.inspect_err(|_| run.report_interruption())?;
-        report.print(flags, &head)
+        let report = run.apply(backup, &scratch, &mapping).await.inspect_err(|_| run.report_interruption())?;
+        report.with_volumes(outcomes).print(flags, &head)
     })
+}
+
+/// The objects of a backup file or of a backup in a repository.
+fn open(flags: &RestoreFlags, path: &Path) -> Result<(Box<dyn BackupBytes>, Option<ChosenBackup>), Failure> {
+    if is_repository(path) {
+        let (chosen, objects) = ChosenBackup::open(flags, path)?;
+        return Ok((Box::new(Cursor::new(objects)), Some(chosen)));
+    }
+    let keys = keys_to_read(flags.passphrase_file.as_deref(), flags.identity_file.as_deref())?;
+    let backup = keys.reader(path).map_err(about(path))?;
+    if flags.backup.is_some() || flags.overwrite_volumes {
+        return Err(Failure::usage("--backup and --overwrite-volumes need a repository; a file has no volume data"));
+    }
+    Ok((backup, None))
+}
+
+async fn place_volumes(
+    flags: &RestoreFlags,
+    volumes: Option<&mut VolumeRestore<'_>>,
+    backup: &mut Box<dyn BackupBytes>,
+    current: &mut Box<dyn BackupBytes>,
+) -> Result<NodeMapping, Failure> {
+    if volumes.is_none() && flags.map_node.is_empty() {
+        return Ok(NodeMapping::default());
+    }
+    backup.rewind()?;
+    let saved = VolumeInventory::read(backup)?;
+    let current = VolumeInventory::read(current)?;
+    let mut mapping = map_nodes(flags, &saved, &current)?;
+    if let Some(volumes) = volumes {
+        volumes.plan(flags, &saved, &current, &mut mapping).await?;
+    }
+    Ok(mapping)
 }
 
 fn make_plan(
     namespace: Option<&str>,
     backup: &mut Box<dyn BackupBytes>,
     current: &mut Box<dyn BackupBytes>,
+    mapping: &NodeMapping,
 ) -> Result<RestorePlan, Failure> {
     Ok(match namespace {
-        Some(namespace) => RestorePlan::of_namespace(namespace, backup, current)?,
-        None => RestorePlan::new(backup, current)?,
+        Some(namespace) => RestorePlan::of_namespace_with_mapping(namespace, backup, current, mapping)?,
+        None => RestorePlan::with_mapping(backup, current, mapping)?,
     })
 }
 
-/// A file beside the backup, where there is likely to be space; in the temporary directory if that is read-only.
-fn scratch_path(backup: &Path) -> PathBuf {
+/// A file beside the backup, where there is likely to be space; in the temporary directory if that is read-only, or
+/// the backup is in a repository.
+fn scratch_path(backup: &Path, is_in_repository: bool) -> PathBuf {
     let directory = backup.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let is_writable = access(directory, AccessFlags::W_OK).is_ok();
+    let is_writable = !is_in_repository && access(directory, AccessFlags::W_OK).is_ok();
     let base = if is_writable { backup.to_owned() } else { std::env::temp_dir().join("shoal-restore") };
     beside(&base, &format!("{}.now", std::process::id()))
 }
@@ -154,10 +198,15 @@ impl<'a> RestoreRun<'a> {
         Ok(Self { session, id: started.map(|started| started.id), namespace, left_out: Vec::new() })
     }
 
-    async fn apply(&mut self, mut backup: Box<dyn BackupBytes>, scratch: &Path) -> Result<RestoreReport, Failure> {
+    async fn apply(
+        &mut self,
+        mut backup: Box<dyn BackupBytes>,
+        scratch: &Path,
+        mapping: &NodeMapping,
+    ) -> Result<RestoreReport, Failure> {
         // Controllers may have written until the mark was set.
         let (_, mut current) = fetch_current(self.session, scratch).await?;
-        let mut plan = make_plan(self.namespace, &mut backup, &mut current)?;
+        let mut plan = make_plan(self.namespace, &mut backup, &mut current, mapping)?;
         let mut report = RestoreReport::of(&plan);
         let reallocated = std::mem::take(&mut plan.reallocated);
         let total = plan.writes();

@@ -13,6 +13,10 @@ use shoal_model::Timestamp;
 
 /// The ConfigMap of `kube-system` that holds the record.
 pub const CONFIG_MAP: &str = "shoal-backups";
+/// The ConfigMap with the same record for `backup.repository`. An older leader would drop a new field of the first.
+pub const REPOSITORY_CONFIG_MAP: &str = "shoal-repository-backups";
+/// The Secret of `kube-system` that opens `backup.repository`.
+pub const REPOSITORY_SECRET: &str = "shoal-backup-repository";
 /// The key of the record in the ConfigMap.
 pub const KEY: &str = "history.json";
 /// Maximum number of recorded files. The oldest are forgotten first.

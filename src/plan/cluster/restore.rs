@@ -3,9 +3,12 @@
 //! The *mark* is a ConfigMap that exists from before the first write of a restore until after the last. Controllers,
 //! volume deletion and the sweep of pods pause while it exists. `order` sorts the writes; `pods` has the rules for pods.
 //! `scope` limits a restore and its pause to one namespace; `namespace` adapts that namespace's objects to the cluster.
+//! `mapping` ties volumes to nodes, and `placement` chooses nodes for the volumes whose data is restored.
 
+pub mod mapping;
 pub mod namespace;
 pub mod order;
+pub mod placement;
 pub mod pods;
 pub mod scope;
 

@@ -6,29 +6,25 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::{Read, Seek};
 
-use bytes::Bytes;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::{Batch, RestoreWrite, keys};
+pub use super::batches::{BATCH_WRITES, Batches};
+use super::batches::{Planned, reopen};
+use super::{RestoreWrite, keys};
 use crate::token_keys;
 use shoal_kube::json::text;
 use shoal_kube::object::Object as DecodedObject;
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, Revision};
 use shoal_plan::cluster::joining;
+use shoal_plan::cluster::restore::mapping::NodeMapping;
 use shoal_plan::cluster::restore::namespace::{NamespaceError, NamespaceObjects, ReallocatedService};
 use shoal_plan::cluster::restore::order::{Dependencies, Stage};
 use shoal_plan::cluster::restore::pods::{self, PodChange};
 use shoal_plan::cluster::restore::scope::is_allocation;
 use shoal_plan::cluster::restore::{is_builtin_address, is_settings, keeps_service_range, may_touch, same};
-use shoal_store::Txn;
-use shoal_store::backup::{BackupReader, Error, Object};
-
-/// Maximum number of writes in a batch. The check of the mark is one more operation.
-pub const BATCH_WRITES: usize = Txn::MAX_OPS - 1;
-/// A batch with more than one object has at most this many bytes of objects.
-const BATCH_BYTES: usize = 1024 * 1024;
+use shoal_store::backup::{Error, Object};
 
 /// How many objects a restore changes and leaves.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -87,20 +83,13 @@ pub struct RestorePlan {
     stages: BTreeMap<Stage, VecDeque<Planned>>,
 }
 
-#[derive(Debug)]
-enum Planned {
-    /// Write the backup's object at this key.
-    Copy(ObjectKey),
-    /// Send this write.
-    Write(RestoreWrite),
-}
-
 /// What the decisions about single objects need to know of both sides.
 #[derive(Default)]
 struct Context {
     saved: Dependencies,
     current_uids: BTreeSet<String>,
     nodes: BTreeMap<String, DecodedObject>,
+    mapping: NodeMapping,
 }
 
 impl RestorePlan {
@@ -109,7 +98,19 @@ impl RestorePlan {
     /// # Errors
     /// If either stream cannot be read or is damaged.
     pub fn new(backup: &mut (impl Read + Seek), current: &mut (impl Read + Seek)) -> Result<Self, Error> {
-        let context = Context::read(backup, current)?;
+        Self::with_mapping(backup, current, &NodeMapping::default())
+    }
+
+    /// Like [`RestorePlan::new`], with other nodes for the volumes.
+    ///
+    /// # Errors
+    /// If either stream cannot be read or is damaged.
+    pub fn with_mapping(
+        backup: &mut (impl Read + Seek),
+        current: &mut (impl Read + Seek),
+        mapping: &NodeMapping,
+    ) -> Result<Self, Error> {
+        let context = Context { mapping: mapping.clone(), ..Context::read(backup, current)? };
         let mut plan = Self::default();
         if let Some(saved) = keys::find_missing(reopen(&mut *backup)?, reopen(&mut *current)?)? {
             plan.notes.push("the backup's ServiceAccount signing keys are added to the cluster's keys".to_owned());
@@ -142,9 +143,22 @@ impl RestorePlan {
         backup: &mut (impl Read + Seek),
         current: &mut (impl Read + Seek),
     ) -> Result<Self, PlanError> {
+        Self::of_namespace_with_mapping(namespace, backup, current, &NodeMapping::default())
+    }
+
+    /// Like [`RestorePlan::of_namespace`], with other nodes for the volumes.
+    ///
+    /// # Errors
+    /// As [`RestorePlan::of_namespace`].
+    pub fn of_namespace_with_mapping(
+        namespace: &str,
+        backup: &mut (impl Read + Seek),
+        current: &mut (impl Read + Seek),
+        mapping: &NodeMapping,
+    ) -> Result<Self, PlanError> {
         let adapted = read_namespace(namespace, backup)?.adapt(read_namespace(namespace, current)?)?;
         // Without nodes no pod is adoptable: the store was not lost, so the containers of a missing pod are gone.
-        let mut context = Context::default();
+        let mut context = Context { mapping: mapping.clone(), ..Context::default() };
         for (key, object) in &adapted.wanted {
             context.saved.add(key, object);
         }
@@ -169,7 +183,7 @@ impl RestorePlan {
 
     /// The batches to apply, in order. `backup` is the stream that the plan was made from.
     pub fn batches<R: Read + Seek>(self, backup: R) -> Batches<R> {
-        Batches { stages: self.stages, reader: None, source: Some(backup), carried: None }
+        Batches::new(self.stages, backup)
     }
 
     fn add(&mut self, context: &Context, key: ObjectKey, saved: Option<&Object>, current: Option<&Object>) {
@@ -177,7 +191,11 @@ impl RestorePlan {
             self.totals.own += 1;
             return;
         }
-        match (saved, current) {
+        let relocated = saved.filter(|_| key.is(id::PERSISTENT_VOLUMES)).and_then(|saved| {
+            let volume = context.mapping.adapt(&parse(saved), current.map(parse).as_ref())?;
+            Some(Object { key: key.clone(), value: volume.to_string().into() })
+        });
+        match (relocated.as_ref().or(saved), current) {
             (Some(saved), Some(current)) if saved.value == current.value => self.totals.same += 1,
             // If a new cluster does not have the object yet, its controller creates it in the right range.
             (Some(saved), _)
@@ -239,7 +257,7 @@ impl RestorePlan {
             true if is_allocation(&key) => Stage::Write(0),
             _ => context.saved.stage(text(saved, "/metadata/uid")),
         };
-        let planned = if self.holds_objects {
+        let planned = if self.holds_objects || key.is(id::PERSISTENT_VOLUMES) {
             Planned::Write(RestoreWrite { key, value: Some(object.value.clone()) })
         } else {
             Planned::Copy(key)
@@ -291,75 +309,6 @@ impl Context {
     }
 }
 
-/// The batches of a [`RestorePlan`]. No batch spans two stages.
-pub struct Batches<R> {
-    stages: BTreeMap<Stage, VecDeque<Planned>>,
-    /// The backup, while the current stage reads it.
-    reader: Option<BackupReader<R>>,
-    /// The backup, between stages.
-    source: Option<R>,
-    /// The write that did not fit into the previous batch.
-    carried: Option<RestoreWrite>,
-}
-
-impl<R: Read + Seek> Batches<R> {
-    /// The next batch; `None` after the last.
-    ///
-    /// # Errors
-    /// If the backup cannot be read, or has changed since the plan was made.
-    pub fn next_batch(&mut self) -> Result<Option<Batch>, Error> {
-        let mut writes: Vec<RestoreWrite> = self.carried.take().into_iter().collect();
-        let mut bytes: usize = writes.iter().map(size).sum();
-        while writes.len() < BATCH_WRITES && !self.stages.is_empty() {
-            let Some(write) = self.next_of_stage()? else {
-                if writes.is_empty() {
-                    continue;
-                }
-                break;
-            };
-            // The import takes two operations, so it gets a batch of its own. It is the first write of its stage.
-            if token_keys::is_secret(&write.key) {
-                writes.push(write);
-                break;
-            }
-            bytes += size(&write);
-            if bytes > BATCH_BYTES && !writes.is_empty() {
-                self.carried = Some(write);
-                break;
-            }
-            writes.push(write);
-        }
-        Ok((!writes.is_empty()).then_some(Batch(writes)))
-    }
-
-    /// The next write of the current stage. At the end of the stage, moves to the next one and returns `None`.
-    fn next_of_stage(&mut self) -> Result<Option<RestoreWrite>, Error> {
-        match self.stages.values_mut().next().and_then(VecDeque::pop_front) {
-            Some(Planned::Write(write)) => Ok(Some(write)),
-            Some(Planned::Copy(key)) => self.find(&key).map(|value| Some(RestoreWrite { key, value: Some(value) })),
-            None => {
-                self.stages.pop_first();
-                if let Some(reader) = self.reader.take() {
-                    self.source = Some(reader.into_source());
-                }
-                Ok(None)
-            }
-        }
-    }
-
-    fn find(&mut self, key: &ObjectKey) -> Result<Bytes, Error> {
-        if let Some(source) = self.source.take() {
-            self.reader = Some(reopen(source)?);
-        }
-        while let Some(object) = self.reader.as_mut().map(BackupReader::next_object).transpose()?.flatten() {
-            if object.key == *key {
-                return Ok(object.value);
-            }
-        }
-        Err(Error::Damaged("the file changed during the restore"))
-    }
-}
-
 fn read_namespace(namespace: &str, source: &mut (impl Read + Seek)) -> Result<NamespaceObjects, Error> {
     let mut objects = NamespaceObjects::new(namespace);
     let mut reader = reopen(source)?;
@@ -369,16 +318,7 @@ fn read_namespace(namespace: &str, source: &mut (impl Read + Seek)) -> Result<Na
     Ok(objects)
 }
 
-fn reopen<R: Read + Seek>(mut source: R) -> Result<BackupReader<R>, Error> {
-    source.rewind()?;
-    BackupReader::open(source)
-}
-
 /// An object that is not JSON is null here. The server leaves it out and reports it.
 fn parse(object: &Object) -> Value {
     serde_json::from_slice(&object.value).unwrap_or_default()
-}
-
-fn size(write: &RestoreWrite) -> usize {
-    write.value.as_ref().map_or(0, Bytes::len)
 }

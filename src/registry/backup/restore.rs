@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -18,6 +19,7 @@ use shoal_kube::json::{set, text};
 use shoal_kube::resource::id;
 use shoal_kube::status::{Reason, Status};
 use shoal_model::{ObjectKey, Revision, Uid};
+use shoal_plan::cluster::restore::mapping;
 use shoal_plan::cluster::restore::pods::{self, PodChange};
 use shoal_plan::cluster::restore::scope::{RestoreScope, holder, is_allocation};
 use shoal_plan::cluster::restore::{MARK_NAME, MARK_NAMESPACE, is_mark, mark_key};
@@ -216,6 +218,7 @@ impl Applier<'_> {
                 prepared.ops.extend(keys::import(store, self.registry.world(), saved)?);
                 continue;
             }
+            let (value, expect) = keep_volume_node(store, key, value.as_ref(), expect);
             match action(key, value.clone())? {
                 Err(why) => prepared.response.left_out.push(format!("{key}: {why}")),
                 Ok(action) if key.is(id::PODS) => self.prepare_pod(key, value.as_deref(), action, &mut prepared)?,
@@ -270,6 +273,20 @@ impl Applier<'_> {
             _ => Ok(()),
         }
     }
+}
+
+/// Keeps a local volume on the node that has its data. It may have moved since the client made its plan, and an older
+/// client does not know that volumes move.
+fn keep_volume_node(store: &Store, key: &ObjectKey, value: Option<&Bytes>, expect: Expect) -> (Option<Bytes>, Expect) {
+    let record = key.is(id::PERSISTENT_VOLUMES).then(|| store.get(key)).flatten();
+    let Some((value, record)) = value.zip(record) else { return (value.cloned(), expect) };
+    let saved = parse(value).unwrap_or_default();
+    let current = parse(&record.value).unwrap_or_default();
+    let is_member = |node: &&str| store.get(&ObjectKey::new(id::NODES, "", node)).is_some();
+    let node = mapping::node_of(&current).filter(is_member).or(mapping::node_of(&saved));
+    let adapted = node.map(|node| mapping::on_node(&saved, Some(&current), node)).filter(|adapted| *adapted != saved);
+    let expect = if matches!(expect, Expect::Any) { Expect::Revision(record.modified) } else { expect };
+    (Some(adapted.map_or_else(|| value.clone(), |adapted| adapted.to_string().into())), expect)
 }
 
 /// Rejects a write outside `scope`. Returns the precondition that keeps the write inside it until the commit.

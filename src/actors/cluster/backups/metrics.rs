@@ -8,8 +8,23 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 
+use super::record;
 use shoal_model::Timestamp;
+use shoal_plan::cluster::backups::{BackupHistory, CONFIG_MAP, REPOSITORY_CONFIG_MAP};
 use shoal_store::Store;
+
+const FILE_SERIES: [&str; 4] = [
+    "shoal_backup_last_success_timestamp_seconds",
+    "shoal_backup_last_failure_timestamp_seconds",
+    "shoal_backup_interval_seconds",
+    "shoal_backup_failures",
+];
+const REPOSITORY_SERIES: [&str; 4] = [
+    "shoal_volume_backup_last_success_timestamp_seconds",
+    "shoal_volume_backup_last_failure_timestamp_seconds",
+    "shoal_volume_backup_interval_seconds",
+    "shoal_volume_backup_failures",
+];
 
 /// Reads the record from the local replica at each scrape.
 pub struct BackupMetrics(pub Store);
@@ -22,32 +37,42 @@ impl fmt::Debug for BackupMetrics {
 
 impl Collector for BackupMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
-        let history = super::history(&self.0);
-        let seconds = |time: Option<&String>| {
-            time.and_then(|time| Timestamp::parse(time)).map_or(0, |time| time.since(Timestamp(0)).as_secs())
-        };
-        for (name, help, value) in [
-            (
-                "shoal_backup_last_success_timestamp_seconds",
-                "Unix time of the newest scheduled backup; 0 if there is none",
-                seconds(history.newest().map(|file| &file.time)),
-            ),
-            (
-                "shoal_backup_last_failure_timestamp_seconds",
-                "Unix time of the last failed scheduled backup; 0 if none has failed",
-                seconds(history.last_failure.as_ref().map(|failure| &failure.time)),
-            ),
-            (
-                "shoal_backup_interval_seconds",
-                "Interval of scheduled backups; 0 if they are off",
-                history.schedule.as_ref().map_or(0, |schedule| schedule.every_seconds),
-            ),
-        ] {
-            let gauge = ConstGauge::new(i64::try_from(value).unwrap_or(i64::MAX));
-            gauge.encode(encoder.encode_descriptor(name, help, None, MetricType::Gauge)?)?;
-        }
-        let help = "Failed attempts to write a scheduled backup, in the whole cluster";
-        let failures = encoder.encode_descriptor("shoal_backup_failures", help, None, MetricType::Counter)?;
-        ConstCounter::new(history.failures_total).encode(failures)
+        encode(&mut encoder, FILE_SERIES, "backup", &record::read(&self.0, CONFIG_MAP))?;
+        let repository = record::read(&self.0, REPOSITORY_CONFIG_MAP);
+        encode(&mut encoder, REPOSITORY_SERIES, "volume backup", &repository)
     }
+}
+
+fn encode(encoder: &mut DescriptorEncoder<'_>, names: [&str; 4], noun: &str, history: &BackupHistory) -> fmt::Result {
+    let [success, failure, interval, failures] = names;
+    let seconds = |time: Option<&String>| {
+        time.and_then(|time| Timestamp::parse(time)).map_or(0, |time| time.since(Timestamp(0)).as_secs())
+    };
+    for (name, help, value) in [
+        (
+            success,
+            format!("Unix time of the newest scheduled {noun}; 0 if there is none"),
+            seconds(history.newest().map(|file| &file.time)),
+        ),
+        (
+            failure,
+            format!("Unix time of the last failed scheduled {noun}; 0 if none has failed"),
+            seconds(history.last_failure.as_ref().map(|failure| &failure.time)),
+        ),
+        (
+            interval,
+            format!("Interval of scheduled {noun}s; 0 if they are off"),
+            history.schedule.as_ref().map_or(0, |schedule| schedule.every_seconds),
+        ),
+    ] {
+        let gauge = ConstGauge::new(i64::try_from(value).unwrap_or(i64::MAX));
+        gauge.encode(encoder.encode_descriptor(name, &help, None, MetricType::Gauge)?)?;
+    }
+    let help = format!("Failed attempts to write a scheduled {noun}, in the whole cluster");
+    ConstCounter::new(history.failures_total).encode(encoder.encode_descriptor(
+        failures,
+        &help,
+        None,
+        MetricType::Counter,
+    )?)
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::{DAY, keep};
 use crate::settings::parse;
 use crate::settings::row::{Setting, many, one};
+use shoal_archive::RepositoryLocation;
 use shoal_store::backup::encryption::BackupKeys;
 
 pub(super) const SETTINGS: &[Setting] = &[
@@ -26,6 +27,20 @@ pub(super) const SETTINGS: &[Setting] = &[
         "Directory to which the leader writes scheduled backups of all objects, including Secrets. Any voter can be the leader, so prefer shared storage. Empty: no scheduled backups.",
         |s, v| {
             s.node.backup.directory = v.into();
+            Ok(())
+        },
+    ).live(),
+    one(
+        "backup.repository",
+        "directory or URL",
+        "Repository to which the leader writes scheduled backups of all objects and of the data of local volumes: an absolute directory, or `s3:https://HOST/BUCKET[/PREFIX][?region=NAME]`. The Secret `kube-system/shoal-backup-repository` holds its passphrase and keys. Empty: none.",
+        |s, v| {
+            match RepositoryLocation::parse(v) {
+                Ok(RepositoryLocation::S3(_)) => {}
+                _ if v.is_empty() || v.starts_with('/') => {}
+                _ => return Err("an absolute path, or s3:https://HOST/BUCKET[/PREFIX][?region=NAME] without keys".into()),
+            }
+            s.node.backup.repository = v.into();
             Ok(())
         },
     ).live(),

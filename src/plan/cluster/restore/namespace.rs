@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
+pub use self::volumes::RECREATED_WITHOUT_DATA;
 use super::scope::{RestoreScope, is_allocation};
 use super::{is_settings, may_touch, pods::is_terminating};
 use shoal_kube::catalog::Catalog;

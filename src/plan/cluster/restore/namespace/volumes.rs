@@ -12,6 +12,10 @@ use shoal_kube::json::{at, set, text};
 use shoal_kube::resource::id;
 use shoal_model::ObjectKey;
 
+/// The note about a PersistentVolume that the restore of a namespace creates.
+pub const RECREATED_WITHOUT_DATA: &str =
+    "the PersistentVolume is recreated without its data; if the data was deleted, restore it by hand";
+
 /// Replaces the backup's volumes in `adapted` with the changes that its claims need.
 pub(super) fn adapt(adapted: &mut AdaptedNamespace, outside: &Objects) {
     let mut changed = Objects::new();
@@ -31,9 +35,7 @@ pub(super) fn adapt(adapted: &mut AdaptedNamespace, outside: &Objects) {
         let volume = if let Some(current) = adapted.current.get(&key).filter(|current| !is_reclaimed(current)) {
             rebound(current, &saved)
         } else {
-            let note =
-                "the PersistentVolume is recreated without its data; if the data was deleted, restore it by hand";
-            adapted.notes.push(format!("{key}: {note}"));
+            adapted.notes.push(format!("{key}: {RECREATED_WITHOUT_DATA}"));
             saved
         };
         changed.insert(key, volume);

@@ -1,0 +1,217 @@
+//! Scheduled backups of objects and volume data to `backup.repository`. The leader takes them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures::TryStreamExt as _;
+use tokio::time::{Instant, timeout};
+
+use super::{record, volumes};
+use crate::cluster::cluster_config::ClusterConfig;
+use crate::cluster::replica_writes::ReplicaWriter;
+use crate::cluster::volume_jobs;
+use crate::settings::{BackupSettings, LiveSettings};
+use shoal_archive::{BackupManifest, BackupRepository, Error, JobStream};
+use shoal_archive::{RepositoryLocation, RepositorySecrets, VolumeHosts};
+use shoal_kube::resource::id;
+use shoal_kube::status::Status;
+use shoal_mesh::identity::LiveIdentity;
+use shoal_model::{Backoff, ObjectKey, Timestamp};
+use shoal_plan::cluster::backups::{BackupFailure, BackupHistory, BackupRecord};
+use shoal_plan::cluster::backups::{REPOSITORY_CONFIG_MAP, REPOSITORY_SECRET};
+use shoal_plan::cluster::restore;
+use shoal_store::backup::{Head, chunks};
+
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
+/// The delays after the repository could not be opened.
+const OPEN_RETRY: Backoff = Backoff::new(POLL_INTERVAL, Duration::from_mins(1));
+/// The delays after a failed or partial backup, which may have frozen pods. They are at most `backup.every`.
+const BACKUP_RETRY: Backoff = Backoff::new(Duration::from_mins(2), Duration::from_hours(1));
+/// An unchanged failure is logged and recorded as an event at most this often.
+const REPORT_INTERVAL: Duration = Duration::from_mins(10);
+/// Maximum length of a recorded failure message, in characters.
+const MAX_MESSAGE: usize = 500;
+
+/// The state of the schedule. It is reset when the backup settings change.
+struct RepositorySchedule<'a> {
+    writer: &'a ReplicaWriter,
+    live: &'a LiveIdentity,
+    settings: BackupSettings,
+    config: ClusterConfig,
+    /// No attempt is made before this time.
+    next_attempt: Option<Instant>,
+    failures: u32,
+    /// The last reported failure, and when it was reported.
+    reported: Option<(String, Instant)>,
+}
+
+/// Runs until the node stops. While the schedule is off, it starts no timer.
+pub(super) async fn run(writer: &ReplicaWriter, live: &LiveIdentity, settings: &LiveSettings) {
+    let mut changes = settings.subscribe();
+    let start = || RepositorySchedule {
+        writer,
+        live,
+        settings: settings.current().backup.clone(),
+        config: ClusterConfig::new(writer.registry.clone()),
+        next_attempt: None,
+        failures: 0,
+        reported: None,
+    };
+    let mut schedule = start();
+    loop {
+        if schedule.settings != settings.current().backup {
+            schedule = start();
+        }
+        if schedule.settings.repository.is_empty() && schedule.history().schedule.is_none() {
+            if changes.changed().await.is_err() {
+                return;
+            }
+            continue;
+        }
+        if writer.store().leads()
+            && let Err(status) = Box::pin(schedule.step()).await
+        {
+            tracing::debug!(error = %status.message, "failed to update the record of backups");
+        }
+        let _ = timeout(POLL_INTERVAL, changes.changed()).await;
+    }
+}
+
+impl RepositorySchedule<'_> {
+    async fn step(&mut self) -> Result<(), Status> {
+        let now = self.writer.now();
+        // A store that rejects writes, as on a full disk, is no reason to skip the backup.
+        let scheduled =
+            self.record(|history| history.set_schedule(&self.settings.repository, self.settings.every, now)).await;
+        if self.settings.repository.is_empty() || !self.is_due(now) {
+            return scheduled;
+        }
+        let repository = match self.open().await {
+            Ok(repository) => Arc::new(repository),
+            Err(error) => return self.fail(OPEN_RETRY, &error.to_string()).await,
+        };
+        let manifest = match self.back_up(&repository, now).await {
+            Ok(manifest) => manifest,
+            Err(error) => return self.fail(BACKUP_RETRY, &error.to_string()).await,
+        };
+        let recorded = match manifest.missing.first() {
+            None => self.succeed(&manifest, now).await,
+            Some(first) => {
+                let count = manifest.missing.len();
+                self.fail(BACKUP_RETRY, &format!("{count} volumes are missing; {}: {}", first.claim, first.reason))
+                    .await
+            }
+        };
+        self.prune(repository, manifest).await.and(recorded)
+    }
+
+    fn is_due(&self, now: Timestamp) -> bool {
+        let last = self.history().last_success.filter(|last| last.path.starts_with(&self.path_of("")));
+        // A time in the future, after the clock was set back, must not suspend the schedule.
+        let is_recent = |at: Timestamp| now.since(at).max(at.since(now)) < self.settings.every;
+        !last.and_then(|last| Timestamp::parse(&last.time)).is_some_and(is_recent)
+            && self.next_attempt.is_none_or(|at| Instant::now() >= at)
+            && self.writer.store().get(&restore::mark_key()).is_none()
+            && self.writer.store().get(&ObjectKey::new(id::NAMESPACES, "", "default")).is_some()
+    }
+
+    async fn open(&self) -> Result<BackupRepository, Error> {
+        let unusable = |why: &str| Error::Invalid(format!("the Secret kube-system/{REPOSITORY_SECRET} {why}"));
+        let secret = self.config.read(id::SECRETS, REPOSITORY_SECRET).map_err(|_| unusable("is not UTF-8 text"))?;
+        let mut entries = secret.ok_or_else(|| unusable("does not exist"))?.entries;
+        let secrets = RepositorySecrets {
+            passphrase: entries.remove("passphrase").ok_or_else(|| unusable("has no key `passphrase`"))?,
+            s3_credentials: entries.remove("s3-credentials"),
+            s3_ca: entries.remove("ca.crt"),
+        };
+        let location = RepositoryLocation::parse(&self.settings.repository)?;
+        volumes::blocking(move || BackupRepository::open(&location, &secrets, true)).await
+    }
+
+    async fn back_up(&self, repository: &Arc<BackupRepository>, now: Timestamp) -> Result<BackupManifest, Error> {
+        let store = self.writer.store();
+        // A deposed leader would write stale objects.
+        store.barrier().await.map_err(std::io::Error::other)?;
+        let cluster = self.live.bundle().signing().to_string();
+        let release = env!("CARGO_PKG_VERSION").into();
+        let head = Head { cluster, revision: store.revision().0, time: now.rfc3339(), release };
+        let objects = Bytes::from(chunks(store.clone(), &head).try_collect::<Vec<_>>().await?.concat());
+        volumes::back_up(self.writer, repository, objects, now, true).await
+    }
+
+    async fn succeed(&mut self, manifest: &BackupManifest, began: Timestamp) -> Result<(), Status> {
+        tracing::info!(id = %manifest.id, volumes = manifest.volumes.len(), "wrote a scheduled backup to the repository");
+        self.failures = 0;
+        self.reported = None;
+        // The backup is not repeated even if it cannot be recorded.
+        self.next_attempt = Some(Instant::now() + self.settings.every.saturating_sub(self.writer.now().since(began)));
+        let backup = BackupRecord {
+            time: began.rfc3339(),
+            node: self.writer.node(),
+            path: self.path_of(&manifest.id),
+            size_bytes: manifest.size_bytes(),
+            encrypted: true,
+        };
+        self.record(|history| history.add_success(backup.clone(), &Default::default())).await
+    }
+
+    async fn prune(&self, repository: Arc<BackupRepository>, current: BackupManifest) -> Result<(), Status> {
+        match volumes::prune(repository, current, self.settings.keep).await {
+            Ok(deleted) => {
+                let paths: Vec<String> = deleted.iter().map(|id| self.path_of(id)).collect();
+                self.record(|history| history.files.retain(|backup| !paths.contains(&backup.path))).await
+            }
+            Err(error) => {
+                let message = format!("failed to delete old backups from {}: {error}", self.settings.repository);
+                tracing::warn!(error = %message, "pruning is repeated after the next backup");
+                self.writer.record_event(true, "BackupPruneFailed", message).await;
+                Ok(())
+            }
+        }
+    }
+
+    async fn fail(&mut self, retry: Backoff, cause: &str) -> Result<(), Status> {
+        let message = format!("failed to write a backup to {}: {cause}", self.settings.repository);
+        let message: String = message.chars().take(MAX_MESSAGE).collect();
+        self.next_attempt = Some(Instant::now() + retry.delay(self.failures).min(self.settings.every));
+        self.failures = self.failures.saturating_add(1);
+        if self.reported.as_ref().is_none_or(|(last, at)| *last != message || at.elapsed() >= REPORT_INTERVAL) {
+            tracing::error!(error = %message, "scheduled backup failed");
+            if self.writer.record_event(true, "BackupFailed", message.clone()).await {
+                self.reported = Some((message.clone(), Instant::now()));
+            }
+        }
+        let failure = BackupFailure { time: self.writer.now().rfc3339(), node: self.writer.node(), message };
+        self.record(|history| history.add_failure(failure.clone())).await
+    }
+
+    fn history(&self) -> BackupHistory {
+        record::read(self.writer.store(), REPOSITORY_CONFIG_MAP)
+    }
+
+    async fn record(&self, change: impl Fn(&mut BackupHistory) + Send + Sync) -> Result<(), Status> {
+        record::update(&self.config, REPOSITORY_CONFIG_MAP, change).await
+    }
+
+    /// How the record names the backup `id`.
+    fn path_of(&self, id: &str) -> String {
+        format!("{}#{id}", self.settings.repository)
+    }
+}
+
+#[async_trait]
+impl VolumeHosts for ReplicaWriter {
+    async fn connect(&self, node: &str) -> Result<Box<dyn JobStream>, String> {
+        let stream = volume_jobs::open(&self.mesh, node).await.map_err(|status| status.message.to_string())?;
+        Ok(Box::new(tokio::io::join(stream.receive, stream.send)))
+    }
+
+    async fn locate(&self, volume: &str) -> Result<Option<String>, String> {
+        let Some(record) = self.store().get(&ObjectKey::new(id::PERSISTENT_VOLUMES, "", volume)) else {
+            return Ok(None);
+        };
+        Ok(volumes::live_node(&serde_json::from_slice(&record.value).map_err(|error| error.to_string())?))
+    }
+}

@@ -1,0 +1,145 @@
+//! A backup of objects and volume data, as the schedule and the command line take it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, Read};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde_json::Value;
+use tokio::task::spawn_blocking;
+
+use shoal_archive::{BackupCoordinator, BackupManifest, BackupOrder, BackupRepository, Error, HostedVolume};
+use shoal_archive::{OmittedVolume, VolumeHosts, expired};
+use shoal_kube::json::{is_true, list, text};
+use shoal_kube::resource::id;
+use shoal_model::Timestamp;
+use shoal_plan::cluster::restore::{is_mark, mapping};
+use shoal_store::backup::{self, BackupReader};
+
+/// The volumes and nodes in a backup of a cluster's objects.
+#[derive(Default)]
+pub struct VolumeInventory {
+    /// The PersistentVolumes of the `local` provisioner, with their decoded objects, by name.
+    pub local: BTreeMap<String, (HostedVolume, Value)>,
+    /// For each node, whether any pod may run on it.
+    pub nodes: BTreeMap<String, bool>,
+    other: Vec<OmittedVolume>,
+    /// The claims of each pod that has several.
+    claim_sets: BTreeSet<BTreeSet<String>>,
+    cluster: String,
+    is_being_restored: bool,
+}
+
+impl VolumeInventory {
+    /// Reads an unencrypted backup to its end.
+    pub fn read(objects: impl Read) -> Result<Self, backup::Error> {
+        let mut inventory = Self::default();
+        let mut reader = BackupReader::open(objects)?;
+        while let Some(object) = reader.next_object()? {
+            let key = &object.key;
+            let parse = || serde_json::from_slice::<Value>(&object.value).unwrap_or_default();
+            inventory.is_being_restored |= is_mark(key);
+            if key.is(id::PERSISTENT_VOLUMES) {
+                inventory.add_volume(&key.name, parse(), object.value.clone());
+            } else if key.is(id::PODS) {
+                inventory.add_pod(&key.namespace, &parse());
+            } else if key.is(id::NODES) {
+                let node = parse();
+                let is_tainted =
+                    list(&node, "/spec/taints").iter().any(|taint| text(taint, "/effect").starts_with("No"));
+                inventory.nodes.insert(key.name.to_string(), !is_tainted && !is_true(&node, "/spec/unschedulable"));
+            } else if key.is(id::NAMESPACES) && &*key.name == "kube-system" {
+                text(&parse(), "/metadata/uid").clone_into(&mut inventory.cluster);
+            }
+        }
+        Ok(inventory)
+    }
+
+    fn add_volume(&mut self, name: &str, volume: Value, object: Bytes) {
+        let name = name.to_owned();
+        let claim = match text(&volume, "/spec/claimRef/name") {
+            "" => String::new(),
+            claim => format!("{}/{claim}", text(&volume, "/spec/claimRef/namespace")),
+        };
+        match mapping::node_of(&volume).map(str::to_owned) {
+            Some(node) => drop(self.local.insert(name.clone(), (HostedVolume { name, claim, node, object }, volume))),
+            None => self.other.push(OmittedVolume { name, claim, reason: "it is not a local.shoal.dev volume".into() }),
+        }
+    }
+
+    fn add_pod(&mut self, namespace: &str, pod: &Value) {
+        let claims = list(pod, "/spec/volumes").iter().filter_map(|volume| {
+            let ephemeral = || format!("{}-{}", text(pod, "/metadata/name"), text(volume, "/name"));
+            let named = volume.pointer("/persistentVolumeClaim/claimName").and_then(Value::as_str).map(str::to_owned);
+            Some(format!("{namespace}/{}", named.or_else(|| volume.get("ephemeral").map(|_| ephemeral()))?))
+        });
+        let claims: BTreeSet<String> = claims.collect();
+        if claims.len() > 1 {
+            self.claim_sets.insert(claims);
+        }
+    }
+
+    /// The volumes that have data. Those that share a pod are in one group, as a database and its log must be.
+    fn groups(&self) -> Vec<Vec<HostedVolume>> {
+        let mut joined: Vec<BTreeSet<String>> = Vec::new();
+        for claims in &self.claim_sets {
+            let overlapping: Vec<_> = joined.extract_if(.., |set| !set.is_disjoint(claims)).flatten().collect();
+            joined.push(claims.iter().cloned().chain(overlapping).collect());
+        }
+        let mut groups: BTreeMap<_, Vec<HostedVolume>> = BTreeMap::new();
+        for (volume, _) in self.local.values().filter(|(_, object)| mapping::has_data(object)) {
+            let set = joined.iter().position(|set| set.contains(&volume.claim)).ok_or(&volume.name);
+            groups.entry((&volume.node, set)).or_default().push(volume.clone());
+        }
+        groups.into_values().collect()
+    }
+}
+
+/// Writes `objects` and the data of their local volumes to `repository`. The result may be a partial backup.
+pub async fn back_up(
+    hosts: &dyn VolumeHosts,
+    repository: &Arc<BackupRepository>,
+    objects: Bytes,
+    time: Timestamp,
+    scheduled: bool,
+) -> Result<BackupManifest, Error> {
+    let bytes = objects.clone();
+    let inventory = blocking(move || VolumeInventory::read(&*bytes).map_err(|error| Error::Damaged(error.to_string())));
+    let inventory = inventory.await?;
+    // Such a backup would displace a good one.
+    if inventory.is_being_restored {
+        return Err(Error::Invalid("a restore is in progress; finish or abandon it first".into()));
+    }
+    let groups = inventory.groups();
+    let VolumeInventory { cluster, other: skipped, .. } = inventory;
+    let manifest = BackupManifest { time: time.rfc3339_micro(), cluster, scheduled, skipped, ..Default::default() };
+    let shared = repository.clone();
+    let coordinator = BackupCoordinator::new(hosts, repository.clone(), blocking(move || shared.lease()).await?);
+    let result = coordinator.back_up(BackupOrder { objects, groups, manifest }).await;
+    coordinator.release().await;
+    if matches!(&result, Err(Error::Io(error)) if error.kind() == io::ErrorKind::StorageFull) {
+        // The failed backup must not leave the disk full.
+        let repository = repository.clone();
+        let _ = blocking(move || repository.prune(|_| BTreeSet::new())).await;
+    }
+    result
+}
+
+/// Deletes the backups that `current` displaces, and returns their IDs.
+pub async fn prune(
+    repository: Arc<BackupRepository>,
+    current: BackupManifest,
+    keep: usize,
+) -> Result<BTreeSet<String>, Error> {
+    blocking(move || repository.prune(|backups| expired(backups, &current, keep))).await
+}
+
+/// The node of a local PersistentVolume, unless its data is being deleted.
+pub fn live_node(volume: &Value) -> Option<String> {
+    mapping::node_of(volume).filter(|_| !mapping::is_reclaimed(volume)).map(str::to_owned)
+}
+
+/// Runs an operation on a repository on a thread that may block.
+pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, Error> + Send + 'static) -> Result<T, Error> {
+    spawn_blocking(work).await.map_err(io::Error::from)?
+}

@@ -1,0 +1,119 @@
+//! Backups with volume data: taken from a worker, and restored into a cluster with other node names.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use serde_json::Value;
+
+use super::harness::{Machine, PATIENCE, Segment, same, wait_until};
+
+/// A StatefulSet on the node with the label `disk`.
+const DATABASE: &str = r#"
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: { name: db }
+spec:
+  selector: { matchLabels: { app: db } }
+  template:
+    metadata: { labels: { app: db } }
+    spec:
+      nodeSelector: { disk: "yes" }
+      terminationGracePeriodSeconds: 1
+      containers:
+        - name: main
+          image: shoal.local/toolbox:v1
+          command: [sh, -c, "echo started >> /data/starts; sleep"]
+          volumeMounts: [{ name: data, mountPath: /data }]
+  volumeClaimTemplates:
+    - metadata: { name: data }
+      spec: { accessModes: [ReadWriteOnce], resources: { requests: { storage: 16Mi } } }
+"#;
+
+struct Repository {
+    path: String,
+    passphrase: String,
+}
+
+impl Repository {
+    fn run(&self, on: &Machine, command: &[&str], flags: &[&str]) -> Result<String, String> {
+        on.try_shoal(&[command, &[&self.path, "--passphrase-file", &self.passphrase], flags].concat())
+    }
+
+    fn backups(&self, on: &Machine) -> Vec<Value> {
+        let list = self.run(on, &["backup", "list"], &["-o=json"]).expect("a list");
+        serde_json::from_str::<Value>(&list)
+            .ok()
+            .and_then(|list| list.get("items")?.as_array().cloned())
+            .expect("items")
+    }
+}
+
+#[test]
+fn volume_backup_is_restored_onto_a_node_of_another_name() {
+    let segment = Segment::new();
+    let path = |name: &str| segment.dir().join(name).display().to_string();
+    let repository = Repository { path: path("repository"), passphrase: path("passphrase") };
+    fs::write(&repository.passphrase, "secret\n").expect("a file");
+    let mut a = Machine::found(&segment, "a", "hollow");
+    let mut b = Machine::worker(&segment, "b", "embedded", &a);
+    a.kubectl(&["label", "node", "b", "disk=yes"]);
+    a.apply(DATABASE);
+    let volume = a.field("pvc/data-db-0", ".spec.volumeName");
+    let file = |machine: &Machine, name: &str| machine.data.join("volumes").join(&volume).join(name);
+    wait_for_starts(file(&b, "starts"), 1);
+    fs::write(file(&b, "table"), "backed up").expect("a file");
+    schedule_a_backup(&a, &repository, &file(&b, "log"));
+
+    b.kill_9();
+    wait_until("b is down", PATIENCE, || a.sees_ready("b", false));
+    let failure = repository.run(&a, &["backup", "--volumes"], &["--keep=1"]).expect_err("a node is down");
+    assert!(failure.contains("(default/data-db-0) is missing from the backup: node b"), "{failure}");
+    let complete: Vec<_> = repository.backups(&a).iter().map(|backup| backup.get("complete").cloned()).collect();
+    assert_eq!(complete, [Some(true.into()), Some(false.into())]);
+    a.kill_9();
+    repository.run(&a, &["backup", "verify"], &[]).expect("the backups are verified without a cluster");
+
+    let c = Machine::found(&segment, "c", "embedded");
+    c.kubectl(&["label", "node", "c", "disk=yes"]);
+    let refusal = repository.run(&c, &["restore"], &["--map-node=b=d"]).expect_err("there is no such node");
+    assert!(refusal.contains("the cluster has no node d"), "{refusal}");
+    repository.run(&c, &["restore"], &[]).expect("a restore");
+    wait_for_starts(file(&c, "starts"), 2);
+    assert_eq!(fs::read_to_string(file(&c, "table")).expect("the file"), "backed up");
+    existing_data_is_replaced_only_on_request(&c, &repository, &file(&c, "table"));
+
+    // The objects of this backup still name the node b.
+    assert_eq!(c.field(&format!("pv/{volume}"), ".spec.csi.volumeAttributes.node"), "c");
+}
+
+/// Keeps writing to `busy_file`, so that the node must freeze the pod and save a copy.
+fn schedule_a_backup(leader: &Machine, repository: &Repository, busy_file: &Path) {
+    let key = format!("--from-file=passphrase={}", repository.passphrase);
+    leader.kubectl(&["create", "secret", "generic", "shoal-backup-repository", "-n=kube-system", &key]);
+    leader.shoal(&["config", "set", &format!("backup.repository={}", repository.path)]);
+    wait_until("the schedule takes a backup", PATIENCE, || {
+        fs::write(busy_file, "row").expect("a file");
+        let list = leader.try_shoal(&["backup", "list", "-o=json"])?;
+        if list.contains(&format!("{}#", repository.path)) { Ok(()) } else { Err(list) }
+    });
+}
+
+fn existing_data_is_replaced_only_on_request(node: &Machine, repository: &Repository, table: &Path) {
+    let content = || fs::read_to_string(table).expect("the file");
+    fs::write(table, "newer").expect("a file");
+    let report = repository.run(node, &["restore"], &[]).expect("a repeated restore");
+    assert!(report.contains("kept the existing data of volume"), "{report}");
+    repository.run(node, &["restore"], &["--overwrite-volumes"]).expect_err("the pod uses the volume");
+    assert_eq!(content(), "newer");
+    node.kubectl(&["scale", "statefulset", "db", "--replicas=0"]);
+    wait_until("the pod is gone", PATIENCE, || same(node.kubectl(&["get", "pods", "-o=name"]).trim(), ""));
+    repository.run(node, &["restore"], &["--overwrite-volumes", "-n=default"]).expect("an overwrite");
+    assert_eq!(content(), "backed up");
+}
+
+/// The pod appends a line at each start, so a start on an empty volume would show.
+fn wait_for_starts(file: PathBuf, count: usize) {
+    wait_until("the pod starts on its data", PATIENCE, || {
+        same(fs::read_to_string(&file).map_err(|error| error.to_string())?.lines().count(), count)
+    });
+}
