@@ -47,6 +47,9 @@ pub fn run(flags: &BackupFlags) -> Result<ExitCode, Failure> {
     }
     // Without a second argument, these words are file names, as they were before repositories existed.
     match (flags.file.to_str(), &flags.repository) {
+        (Some(word @ ("list" | "ls" | "verify" | "prune")), None) if flags.volumes => Err(Failure::usage(format!(
+            "`shoal backup {word}` takes a repository instead of --volumes; use ./{word} for a directory of that name"
+        ))),
         (_, None) if flags.volumes => client::run(repository::back_up(flags, BACKUP)),
         (_, None) if access::is_bucket(&flags.file) => Err(Failure::usage("pass --volumes to back up to a bucket")),
         (_, None) => write_file(flags),
