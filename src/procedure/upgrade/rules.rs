@@ -1,0 +1,73 @@
+//! When an operation may start, and when the feature level may rise without one.
+
+use std::collections::BTreeSet;
+
+use super::node::{NodeActivity, NodeUpgradeReport, ObservedCluster, UpgradeRole};
+use super::operation::{UpgradeGoal, UpgradeOperation};
+
+/// Checks that an operation with `goal` may replace `latest`.
+///
+/// # Errors
+/// A message for the administrator.
+pub fn admit(goal: &UpgradeGoal, latest: Option<&UpgradeOperation>, cluster: &ObservedCluster) -> Result<(), String> {
+    if let Some(running) = latest.filter(|latest| latest.is_running()) {
+        if matches!((goal, &running.goal), (UpgradeGoal::Rollback, UpgradeGoal::Upgrade(_))) {
+            return Ok(());
+        }
+        let (name, user) = (running.goal.name(), &running.user);
+        return Err(format!("the {name} that {user} started is still running; see `shoal upgrade --status`"));
+    }
+    if *goal == UpgradeGoal::Rollback {
+        let is_repeated = latest.is_some_and(|latest| latest.goal == UpgradeGoal::Rollback);
+        let may_have_switched =
+            cluster.absent().is_some() && latest.is_some_and(|one| one.goal != UpgradeGoal::Finalize);
+        if is_repeated || may_have_switched || cluster.reports().any(|(_, report)| is_reversible(report)) {
+            return Ok(());
+        }
+        return Err("no node has a previous binary: the last upgrade was finalized, did not change any node, or was \
+                    not made with `shoal upgrade`"
+            .to_owned());
+    }
+    if let Some(node) = cluster.absent() {
+        let remedy = if node.unsupported { "upgrade it by hand" } else { "start it, or remove it with `shoal leave`" };
+        return Err(format!("{}; {remedy}", node.absence()));
+    }
+    let refusal = match goal {
+        UpgradeGoal::Upgrade(_) => cluster.reports().find_map(|(node, report)| match &report.problem {
+            _ if !report.enabled => Some(format!("node {} has `upgrade.enabled = false`", node.name)),
+            problem => problem.as_ref().map(|problem| format!("node {} {problem}", node.name)),
+        }),
+        _ => mixed_releases(cluster),
+    };
+    refusal.map_or(Ok(()), Err)
+}
+
+/// Names a node that is behind the others, which prevents a finalization.
+pub fn mixed_releases(cluster: &ObservedCluster) -> Option<String> {
+    let highest = cluster.reports().map(|(_, report)| report.running.feature_level).max()?;
+    let replaced: BTreeSet<_> =
+        cluster.reports().filter_map(|(_, report)| Some(&report.previous.as_ref()?.sha256)).collect();
+    let (node, report) = cluster.reports().find(|(_, report)| {
+        report.running.feature_level < highest
+            || (report.previous.is_none() && replaced.contains(&report.running.sha256))
+    })?;
+    Some(format!("node {} still runs {}; complete the upgrade or roll it back", node.name, report.running))
+}
+
+/// The reason why the feature level must not rise after the delay for upgrades by hand; `None` if it may.
+///
+/// An unreachable worker does not hold the level, because it applies no log entries.
+pub fn level_hold(latest: Option<&UpgradeOperation>, cluster: &ObservedCluster) -> Option<String> {
+    if latest.is_some_and(UpgradeOperation::is_running) || cluster.reports().any(|(_, report)| is_reversible(report)) {
+        return Some("the upgrade is not finalized".to_owned());
+    }
+    let mut absent = cluster.nodes.iter().filter(|node| node.report.is_none());
+    if let Some(node) = absent.find(|node| node.unsupported || node.role != UpgradeRole::Worker) {
+        return Some(node.absence());
+    }
+    mixed_releases(cluster)
+}
+
+fn is_reversible(report: &NodeUpgradeReport) -> bool {
+    report.previous.is_some() || matches!(report.activity, NodeActivity::Restarting | NodeActivity::OnTrial)
+}
