@@ -17,7 +17,7 @@ use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -25,6 +25,7 @@ use super::arguments::InstallFlags;
 use super::failure::Failure;
 use configuration::PlannedConfiguration;
 use layout::{InstallLayout, PACKAGED_BINARY, UNIT, read_if_exists, replace};
+use shoal_actors::upgrade::directory::UpgradeDirectory;
 
 /// How long systemd may take to say whether the machine shuts down.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(10);
@@ -109,9 +110,19 @@ fn write(path: &Path, mode: u32, content: impl std::io::Read) -> Result<(), Fail
     Ok(())
 }
 
+/// Whether `path` is this binary, or the installed one that handed over to it and must stay.
 fn is_own_binary(path: &Path) -> bool {
     let identity = |path: &Path| fs::metadata(path).ok().map(|metadata| (metadata.dev(), metadata.ino()));
-    identity(path).is_some_and(|file| Some(file) == identity(Path::new(OWN_BINARY)))
+    let launcher = kept_launcher();
+    let own = [Some(Path::new(OWN_BINARY)), launcher.as_deref()];
+    identity(path).is_some_and(|file| own.into_iter().flatten().any(|own| identity(own) == Some(file)))
+}
+
+/// The installed binary that handed over to this one, if a package owns it or a rollback needs it.
+fn kept_launcher() -> Option<PathBuf> {
+    let selection = UpgradeDirectory::of_this_process()?.selected().ok()??;
+    let is_packaged = selection.installed.path == Path::new(PACKAGED_BINARY);
+    (is_packaged || selection.previous.is_some()).then_some(selection.installed.path)
 }
 
 /// Tells systemd, where that runs the node, that it is ready.

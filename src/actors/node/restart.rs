@@ -15,6 +15,8 @@ pub enum Restart {
     Rejoin,
     /// The node has received this Raft node ID, and switches to it between the two processes.
     Renumber(u64),
+    /// The node has written a trial of another binary, which a guard starts.
+    Upgrade,
 }
 
 /// Where it is asked for. Clones are the same place; the first wish stays.

@@ -61,7 +61,7 @@ pub fn recorded(data: &Path) -> Option<String> {
 
 fn own_unit() -> Option<String> {
     std::env::var_os("INVOCATION_ID")?;
-    unit_of(std::process::id().cast_signed())
+    unit_of(shoal_actors::upgrade::directory::main_pid().cast_signed())
 }
 
 /// The service whose main process is `pid`.

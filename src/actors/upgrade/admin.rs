@@ -1,0 +1,82 @@
+//! The upgrade paths of the API on a voter: the status, the upload, and the start of an operation.
+
+use async_trait::async_trait;
+use bytes::Bytes;
+
+use super::node::UpgradeNode;
+use super::record::StoredOperation;
+use shoal_api::handlers::cluster_admin::upgrade::{UpgradeAdmin, UpgradeRequest};
+use shoal_kube::status::{Reason, Status};
+use shoal_procedure::upgrade::node::UpgradeStatus;
+use shoal_procedure::upgrade::operation::{Checksum, UpgradeGoal, UpgradeOffer, UpgradeOperation};
+use shoal_procedure::upgrade::planner::{self, UpgradeAction};
+use shoal_procedure::upgrade::rules;
+use shoal_store::level;
+
+#[async_trait]
+impl UpgradeAdmin for UpgradeNode {
+    /// Reads the local replica, so that it responds without a quorum.
+    async fn status(&self) -> Result<UpgradeStatus, Status> {
+        let operation = StoredOperation::read(&self.peers.store).operation?;
+        let cluster = self.peers.observe().await;
+        let waiting_for = match operation.as_ref().and_then(|operation| planner::next(operation, &cluster)) {
+            Some(UpgradeAction::Wait(reason)) => Some(reason),
+            _ => None,
+        };
+        let can_rise = cluster.reports().any(|(_, report)| report.running.feature_level > cluster.feature_level);
+        let level_held_by = rules::level_hold(operation.as_ref(), &cluster).filter(|_| can_rise);
+        Ok(UpgradeStatus {
+            operation,
+            waiting_for,
+            feature_level: cluster.feature_level,
+            level_held_by,
+            nodes: cluster.nodes,
+        })
+    }
+
+    async fn upload(&self, sha256: Checksum, offset: u64, chunk: Bytes) -> Result<(), Status> {
+        let node = self.peers.mesh.me();
+        let failed =
+            |error| Status::new(Reason::Conflict, format!("failed to store the binary on node {node}: {error}"));
+        self.check_enabled().map_err(failed)?;
+        // The pruning below would delete the binary of a running upgrade.
+        if StoredOperation::read(&self.peers.store).operation?.is_some_and(|operation| operation.is_running()) {
+            return Err(Status::new(
+                Reason::Conflict,
+                "another upgrade is still running; see `shoal upgrade --status`",
+            ));
+        }
+        if offset == 0 {
+            self.prune(Some(sha256.clone())).await;
+        }
+        self.with_files(move |directory| directory.write_chunk(&sha256, offset, &chunk)).await.map_err(failed)
+    }
+
+    async fn begin(&self, request: UpgradeRequest) -> Result<UpgradeOperation, Status> {
+        let UpgradeRequest { mut goal, gate, user } = request;
+        let store = &self.peers.store;
+        if let UpgradeGoal::Upgrade(UpgradeOffer { uploaded_to, .. }) = &mut goal {
+            *uploaded_to = self.peers.mesh.me().to_string();
+            if store.level() < level::PROCEDURES {
+                let message = "the cluster's last upgrade is not finalized; run `shoal upgrade --finalize` first";
+                return Err(Status::new(Reason::Conflict, message));
+            }
+        }
+        let stored = StoredOperation::read_current(store).await?;
+        let latest = stored.operation.clone().ok().flatten();
+        if let Some(running) = latest.as_ref().filter(|latest| latest.is_running() && latest.goal.is_same(&goal)) {
+            return Ok(running.clone());
+        }
+        let cluster = self.peers.observe().await;
+        rules::admit(&goal, latest.as_ref(), &cluster).map_err(|reason| {
+            Status::new(Reason::Conflict, format!("the {} was not started: {reason}", goal.name()))
+        })?;
+        // The time keeps IDs unique among nodes that outlive the record, as in a recovery.
+        let now = self.world.clock.now();
+        let id = latest.map_or(0, |latest| latest.id + 1).max(u64::try_from(now.0).unwrap_or(0));
+        let operation = UpgradeOperation::new(id, goal, gate, user, now.rfc3339());
+        stored.replace(store, &operation).await?;
+        tracing::info!(goal = ?operation.goal, user = operation.user, "started an upgrade operation");
+        Ok(operation)
+    }
+}

@@ -1,0 +1,101 @@
+//! Copies a binary from one node to another over a bulk stream of the mesh.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+
+use super::directory::UpgradeDirectory;
+use super::verify::{self, OWN_BINARY};
+use shoal_mesh::address::{Address, Class, Rejection};
+use shoal_mesh::fabric::Duplex;
+use shoal_mesh::handle::Mesh;
+use shoal_mesh::router::{Stream, Streams};
+use shoal_mesh::sender::Senders;
+use shoal_model::NodeId;
+use shoal_procedure::upgrade::operation::{Checksum, UpgradeOffer};
+
+const ACTOR: &str = "upgrade/binaries";
+/// The header of a stream is the checksum as text.
+const VERSION: u16 = 1;
+const CHUNK_BYTES: u64 = 1 << 20;
+/// The time limit of one chunk.
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// The time limit of a transfer at its source.
+const SERVE_TIMEOUT: Duration = Duration::from_mins(30);
+/// The number of transfers that a node serves at once. Further ones wait.
+const MAX_SERVED: usize = 16;
+
+struct BinaryServer {
+    directory: UpgradeDirectory,
+    slots: Arc<Semaphore>,
+}
+
+struct ServedBinary {
+    file: tokio::fs::File,
+    _slot: OwnedSemaphorePermit,
+}
+
+/// Lets members fetch this node's verified binaries and the running one.
+pub(super) fn serve(mesh: &Mesh, directory: UpgradeDirectory) {
+    let server = BinaryServer { directory, slots: Arc::new(Semaphore::new(MAX_SERVED)) };
+    mesh.exports().serve_streams(ACTOR, VERSION..=VERSION, Senders::Members, Arc::new(server));
+}
+
+/// Writes the offered binary to its partial file. The caller verifies it.
+pub(super) async fn fetch(
+    mesh: &Mesh,
+    source: &str,
+    offer: &UpgradeOffer,
+    directory: &UpgradeDirectory,
+) -> io::Result<()> {
+    let address = Address::new(&NodeId(source.into()), ACTOR);
+    let header = Bytes::from(offer.sha256.to_string());
+    let (_, mut duplex) =
+        mesh.open(&address, Class::Bulk, VERSION, header, STALL_TIMEOUT).await.map_err(io::Error::other)?;
+    for offset in (0..offer.size_bytes).step_by(CHUNK_BYTES as usize) {
+        let mut chunk = vec![0; CHUNK_BYTES.min(offer.size_bytes - offset) as usize];
+        timeout(STALL_TIMEOUT, duplex.receive.read_exact(&mut chunk)).await??;
+        let directory = directory.clone();
+        let sha256 = offer.sha256.clone();
+        spawn_blocking(move || directory.write_chunk(&sha256, offset, &chunk)).await??;
+    }
+    Ok(())
+}
+
+#[async_trait]
+impl Streams for BinaryServer {
+    async fn open(&self, _: &NodeId, _: u16, header: Bytes) -> Result<Box<dyn Stream>, Rejection> {
+        let sha256: Checksum = String::from_utf8_lossy(&header).parse().map_err(Rejection::UnknownMessage)?;
+        let slot = Arc::clone(&self.slots).acquire_owned().await.map_err(|_| Rejection::Busy)?;
+        let directory = self.directory.clone();
+        let open = move || {
+            let is_own = !directory.has_binary(&sha256) && verify::own_binary()?.sha256 == sha256;
+            std::fs::File::open(if is_own { PathBuf::from(OWN_BINARY) } else { directory.binary(&sha256) })
+        };
+        let file = spawn_blocking(open).await.map_err(io::Error::from).and_then(|file| file);
+        let file = file.map_err(|error| Rejection::Failed(format!("failed to open the binary: {error}")))?;
+        Ok(Box::new(ServedBinary { file: file.into(), _slot: slot }))
+    }
+}
+
+#[async_trait]
+impl Stream for ServedBinary {
+    async fn serve(mut self: Box<Self>, mut duplex: Duplex) {
+        let mut file = tokio::io::BufReader::with_capacity(CHUNK_BYTES as usize, &mut self.file);
+        let copy = async {
+            tokio::io::copy_buf(&mut file, &mut duplex.send).await?;
+            duplex.send.shutdown().await
+        };
+        if let Ok(Err(error)) = timeout(SERVE_TIMEOUT, copy).await {
+            tracing::debug!(%error, "the transfer of a binary was interrupted");
+        }
+    }
+}

@@ -1,0 +1,12 @@
+//! `shoal upgrade`, and the parts of an upgrade that run outside the node process.
+//!
+//! - `command` uploads a binary and follows the operation that the leader executes; `display` formats its status.
+//! - `launcher` makes the installed binary execute the selected one.
+//! - `guard` runs a binary on trial, and returns to the former one if it fails.
+//! - `check` is the trial run of the preflight.
+
+pub mod check;
+pub mod command;
+mod display;
+pub mod guard;
+pub mod launcher;
