@@ -1,10 +1,14 @@
 //! The eviction API: deletes a pod where its disruption budget allows.
 //!
 //! The store charges the budget before the pod is deleted: evictions at the same time cannot overdraw it, and do not conflict.
+//! An eviction that opts in first waits for the pod's `replacement`.
+
+mod replacement;
 
 use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetStatus};
 use serde_json::{Value, json};
 
+use self::replacement::ReplacingEviction;
 use crate::Registry;
 use crate::admission::readable;
 use crate::caller::Caller;
@@ -23,6 +27,7 @@ use shoal_kube::status::{Cause, Reason, Status};
 use shoal_kube::strategy;
 use shoal_plan::disruption_budget;
 use shoal_store::{self as store, Disruption, Expect, Op, OpAction, Record, level};
+use shoal_view::Stored as _;
 use shoal_world::pool;
 
 impl Registry {
@@ -59,11 +64,13 @@ impl Registry {
         // Read first, so that the pod that is deleted is not newer than the one that admission checked.
         let record = self.stored(place);
         let request = self.pipeline(caller, ResourceRef { subresource: Some("eviction"), ..*place });
-        let warnings = request.admit_unstored(&mut eviction, Some(options)).await?;
+        let mut warnings = request.admit_unstored(&mut eviction, Some(options)).await?;
         let mut deletion = delete_options(&eviction)?;
         deletion.dry_run |= options.dry_run;
         let record = record.ok_or_else(|| place.not_found())?;
-        pool::run(record.value.len(), self.evict_version(caller, place, &record, deletion)).await?;
+        let option = replacement::option_of(&eviction)?;
+        let evicted = self.evict_version(caller, place, &record, deletion, option);
+        warnings.extend(pool::run(record.value.len(), evicted).await?);
         Ok(warnings)
     }
 
@@ -73,7 +80,8 @@ impl Registry {
         place: &ResourceRef<'_>,
         record: &Record,
         mut deletion: DeleteOptions,
-    ) -> Result<(), Failure> {
+        replace_first: Option<bool>,
+    ) -> Result<Vec<String>, Failure> {
         let pod = parse(&record.value)?;
         place.check_preconditions(&pod, &deletion.preconditions)?;
         deletion.preconditions.uid = Some(text(&pod, "/metadata/uid").to_owned());
@@ -84,17 +92,40 @@ impl Registry {
             Reason::Conflict => Failure::Contended(status),
             _ => Failure::Rejected(status),
         };
-        match self.budget_of(&pod)?.filter(|budget| !is_free(&pod, budget)) {
+        // The eviction already has the turn in the pod's queue.
+        let pipeline = self.pipeline(caller, ResourceRef { subresource: None, ..*place }).inner().unqueued();
+        let mut budget = self.budget_of(&pod)?.filter(|budget| !is_free(&pod, budget));
+        let mut warnings = Vec::new();
+        match ReplacingEviction::select(&pipeline, record.object(), replace_first, deletion.dry_run, &mut warnings) {
+            // kubectl would retry a 429 forever, so a dry run assumes one more healthy pod.
+            Some(_) if deletion.dry_run => {
+                warnings.push(format!("pod {} would be evicted when its replacement is available", place.name));
+                budget = budget.filter(|budget| {
+                    number(budget, "/status/currentHealthy") < number(budget, "/status/desiredHealthy")
+                });
+            }
+            Some(replacing) => {
+                let is_written = replacing.request(pipeline).await.map_err(failure)?;
+                replacing.check_ready()?;
+                if is_written {
+                    return Err(Failure::LostRace);
+                }
+                // In a later version of the pod, the controller may have given up the replacement.
+                deletion.preconditions.resource_version = Some(record.modified.to_string());
+                // An attempt that lost the race for that version has already charged the budget.
+                budget = budget.filter(|budget| at(budget, "/status/disruptedPods").get(place.name).is_none());
+            }
+            None => {}
+        }
+        match budget {
             Some(budget) => self.charge(caller, place, &budget, deletion.dry_run).await.map_err(failure)?,
             // A later version of the pod may be one that a budget protects.
             None => deletion.preconditions.resource_version = Some(record.modified.to_string()),
         }
-        // The eviction already has the turn in the pod's queue.
-        let pipeline = self.pipeline(caller, ResourceRef { subresource: None, ..*place }).inner().unqueued();
         if !deletion.dry_run {
             disrupt(pipeline, &mut deletion).await.map_err(failure)?;
         }
-        pipeline.delete(&deletion).await.map(drop).map_err(failure)
+        pipeline.delete(&deletion).await.map(|_| warnings).map_err(failure)
     }
 
     /// The budget that selects a pod; none for one that does not run or is being deleted.

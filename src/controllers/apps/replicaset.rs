@@ -1,10 +1,12 @@
 //! Replica sets and replication controllers: keep a number of pods.
 //!
-//! Rooms: `set` what both kinds have in common, `rank` which pods go first, `status` what is counted.
+//! Rooms: `set` what both kinds have in common, `rank` which pods go first, `status` what is counted, `surge` the
+//! replacements of pods that wait for their eviction.
 
 mod rank;
 mod set;
 mod status;
+mod surge;
 #[cfg(test)]
 mod tests;
 
@@ -15,6 +17,7 @@ use k8s_openapi::api::core::v1::Pod;
 use rand::RngCore;
 
 use self::set::Set;
+use self::surge::Surge;
 use crate::workload::{self, SeenPod};
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
@@ -49,7 +52,11 @@ impl Controller for Replicas {
     }
 
     fn marks(&self, object: &Object, snapshot: &Snapshot) -> Vec<ObjectKey> {
-        workload::marks(object, self.sets, snapshot)
+        let mut marks = workload::marks(object, self.sets, snapshot);
+        if object.key.is(id::NODES) && self.sets == id::REPLICA_SETS {
+            marks.extend(surge::marks_of_node(object, snapshot));
+        }
+        marks
     }
 
     fn reconcile(
@@ -82,19 +89,35 @@ fn reconcile(key: &ObjectKey, snapshot: &Snapshot, now: Timestamp, rng: &mut dyn
         return Ok(Plan { commands: claim.commands, again_after: None });
     }
     let pods = active_pods(&claim.owned)?;
+    let mut plan = Plan::default();
+    surge::withdraw_requests(&pods, snapshot, now, &mut plan);
+    // A request counts until its withdrawal is stored, so its replacement is deleted only by a later plan.
+    let surge = Surge::of(&pods);
+    let is_withdrawing = !plan.commands.is_empty();
+    if !is_withdrawing {
+        surge.report(&set, now, &mut plan);
+    }
     let held = held(&claim.owned, snapshot, now)?;
-    let mut commands =
-        if object.is_terminating() { Vec::new() } else { correct(&set, &pods, held.places, snapshot, now, rng)? };
-    let correcting = !commands.is_empty();
-    let mut counted = status::count(&set, &pods, now, correcting);
+    let corrections = if object.is_terminating() {
+        Vec::new()
+    } else {
+        correct(&set, &surge.originals(), held.places, snapshot, now, rng)?
+    };
+    let correcting = !corrections.is_empty();
+    plan.commands.extend(corrections);
+    let mut counted = status::count(&set, &surge.counted(&set, now), now, correcting);
     if key.is(id::REPLICA_SETS) {
         counted.status.terminating_replicas = Some(workload::terminating(&claim.owned));
     }
     if counted.status != set.status && !correcting {
-        commands.push(write::status(object, &counted.status, &[status::FAILURE])?);
+        plan.commands.push(write::status(object, &counted.status, &[status::FAILURE])?);
     }
-    let again_after = [counted.again_after, held.again_after].into_iter().flatten().min();
-    Ok(Plan { commands, again_after })
+    // Last, so that a quota that refuses a replacement holds up nothing else.
+    if !correcting && !is_withdrawing && !object.is_terminating() {
+        plan.commands.extend(surge.create(&set, BURST_PODS, rng)?);
+    }
+    plan.again_after = [plan.again_after, counted.again_after, held.again_after].into_iter().flatten().min();
+    Ok(plan)
 }
 
 /// Places of pods that are going and must have ended before they are replaced.
@@ -166,9 +189,16 @@ fn refused(
     let Some(object) = snapshot.get(key) else { return Ok(Vec::new()) };
     let set = Set::read(object)?;
     let claim = owner::claim(object, &set.selector, id::PODS, snapshot)?;
-    let mut status = status::count(&set, &active_pods(&claim.owned)?, now, true).status;
-    status::set_failure(&mut status, reason, message, now);
+    let pods = active_pods(&claim.owned)?;
+    let surge = Surge::of(&pods);
     let mut commands = vec![write::event(object, true, event, format!("Error {verb}: {message}"))];
+    if surge::is_creation(command) {
+        // The set has all its replicas, so this is no ReplicaFailure.
+        commands.extend(surge.report_refusal(message, now));
+        return Ok(commands);
+    }
+    let mut status = status::count(&set, &surge.counted(&set, now), now, true).status;
+    status::set_failure(&mut status, reason, message, now);
     if status != set.status {
         commands.push(write::status(object, &status, &[status::FAILURE])?);
     }

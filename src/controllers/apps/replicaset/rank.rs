@@ -1,7 +1,7 @@
 //! Which pods a shrinking set gives up first.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::apps::v1::ReplicaSet;
 
@@ -9,18 +9,21 @@ use super::SeenPod;
 use super::set::Set;
 use shoal_kube::resource::id;
 use shoal_model::Timestamp;
+use shoal_plan::replacement::{REPLACES, ReplacementRequest};
 use shoal_plan::{Snapshot, readiness};
 use shoal_plan::{owner, select};
 
 const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
 
-/// Lower goes first, field by field: unassigned, pending, not ready, cheap, on a crowded node, ready for a shorter
-/// time (in powers of two, so that small differences do not decide), restarted more often, newer; then by name.
+/// Lower goes first, field by field: unassigned, pending, not ready, involved in an eviction, cheap, on a crowded node,
+/// ready for a shorter time (in powers of two, so that small differences do not decide), restarted more often, newer;
+/// then by name.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Rank<'a> {
     assigned: bool,
     phase: u8,
     ready: bool,
+    eviction: EvictionRole,
     cost: i32,
     neighbours: Reverse<usize>,
     ready_log2_seconds: u32,
@@ -28,6 +31,16 @@ struct Rank<'a> {
     age_log2_seconds: u32,
     created: Reverse<Timestamp>,
     name: &'a str,
+}
+
+/// A pod's part in a replacement before an eviction. Lower goes first.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum EvictionRole {
+    /// It was created to replace a pod whose eviction was then abandoned.
+    Surplus,
+    /// It waits for its eviction.
+    Leaving,
+    Uninvolved,
 }
 
 /// The `count` pods to delete, first one first.
@@ -42,7 +55,8 @@ pub(super) fn victims<'a>(
         return Vec::new();
     }
     let crowd = related_per_node(set, pods, snapshot);
-    let mut ranked: Vec<(Rank, &SeenPod)> = pods.iter().map(|seen| (rank(seen, &crowd, now), seen)).collect();
+    let names: BTreeSet<&str> = pods.iter().map(|seen| &*seen.object.key.name).collect();
+    let mut ranked: Vec<(Rank, &SeenPod)> = pods.iter().map(|seen| (rank(seen, &names, &crowd, now), seen)).collect();
     ranked.sort_by(|a, b| a.0.cmp(&b.0));
     ranked.into_iter().take(count).map(|(_, seen)| seen).collect()
 }
@@ -69,7 +83,7 @@ fn related_per_node(set: &Set, pods: &[SeenPod], snapshot: &Snapshot) -> BTreeMa
     crowd
 }
 
-fn rank<'a>(seen: &'a SeenPod, crowd: &BTreeMap<String, usize>, now: Timestamp) -> Rank<'a> {
+fn rank<'a>(seen: &'a SeenPod, names: &BTreeSet<&str>, crowd: &BTreeMap<String, usize>, now: Timestamp) -> Rank<'a> {
     let node = seen.object.pod_node();
     let ready_since = readiness::ready_since(&seen.pod);
     let created = seen.object.meta.creation_timestamp.as_ref().map(|time| Timestamp::from(time.0)).unwrap_or_default();
@@ -81,6 +95,7 @@ fn rank<'a>(seen: &'a SeenPod, crowd: &BTreeMap<String, usize>, now: Timestamp) 
             _ => 0,
         },
         ready: ready_since.is_some(),
+        eviction: eviction_role(seen, names),
         cost: select::annotation(&seen.object, DELETION_COST).and_then(|cost| cost.parse().ok()).unwrap_or(0),
         neighbours: Reverse(node.and_then(|node| crowd.get(node)).copied().unwrap_or(0)),
         ready_log2_seconds: ready_since.map_or(0, |since| log2_seconds(since, now)),
@@ -88,6 +103,16 @@ fn rank<'a>(seen: &'a SeenPod, crowd: &BTreeMap<String, usize>, now: Timestamp) 
         age_log2_seconds: log2_seconds(created, now),
         created: Reverse(created),
         name: &seen.object.key.name,
+    }
+}
+
+fn eviction_role(seen: &SeenPod, names: &BTreeSet<&str>) -> EvictionRole {
+    if select::annotation(&seen.object, REPLACES).is_some_and(|original| names.contains(original)) {
+        EvictionRole::Surplus
+    } else if ReplacementRequest::of(&seen.pod).is_some() {
+        EvictionRole::Leaving
+    } else {
+        EvictionRole::Uninvolved
     }
 }
 
