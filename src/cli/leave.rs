@@ -1,11 +1,12 @@
 //! `shoal leave`: checks the quorum, drains a node and removes it from its cluster. The local node is reached through its
 //! socket and then exits; another node is removed through the API, whether it still runs or not.
 
-mod drain;
+pub(crate) mod drain;
 
 use std::path::Path;
 use std::process::ExitCode;
 
+use self::drain::NodeDrain;
 use super::arguments::membership::LeaveFlags;
 use super::client::{self, Session};
 use super::down::inventory::abbreviate;
@@ -48,18 +49,16 @@ fn leave(flags: &LeaveFlags) -> Result<(), Failure> {
 
 async fn drain_and_remove(endpoint: &NodeEndpoint, node: &str, flags: &LeaveFlags) -> Result<(), Failure> {
     let before = check(endpoint, node).await?;
-    let effects = effects(before.as_ref(), flags.force);
+    let effects = effects(before.as_ref(), flags);
     flags.confirmation.ask(&format!("Node {node} will be permanently removed from the cluster:"), &effects)?;
     let Some(before) = before else {
         endpoint.remove(node).await?;
         eprintln!("warning: node {node} was not drained, because a node of an older release handled the request");
         return Ok(());
     };
-    for volume in &before.local_volumes {
-        eprintln!(
-            "warning: the only copy of volume {volume} is on node {node}; it stays on that disk, pods cannot use it \
-             any more, and `shoal down --purge` deletes it"
-        );
+    let moves_volumes = moves_volumes(&before, flags);
+    if !moves_volumes {
+        warn_of_volumes(&before, node);
     }
     if before.is_away {
         eprintln!(
@@ -70,31 +69,59 @@ async fn drain_and_remove(endpoint: &NodeEndpoint, node: &str, flags: &LeaveFlag
     if flags.force || !before.is_live {
         return endpoint.remove(node).await;
     }
-    let drained = drain::run(endpoint, node, flags.timeout).await;
-    let removed = if drained.is_ok() { endpoint.remove(node).await } else { drained };
-    // Evicted pods that need this node, such as those with a local volume, must be able to return.
-    if removed.is_err() && !before.was_cordoned && endpoint.drain(node, DrainStep::Uncordon).await.is_err() {
-        eprintln!("warning: node {node} may still be cordoned; `kubectl uncordon {node}` undoes that");
+    if !before.can_replace && !flags.options.no_replace && !before.remaining.is_empty() {
+        eprintln!("warning: pods are evicted before they are replaced, because the cluster's upgrade is not finalized");
+    }
+    let replaces_pods = before.can_replace && !flags.options.no_replace;
+    let drain = NodeDrain { endpoint, node, timeout: flags.timeout, replaces_pods, moves_volumes, is_removal: true };
+    let removal = async {
+        drain.run().await?;
+        if moves_volumes {
+            let after = endpoint.drain(node, DrainStep::Inspect).await.ok().flatten();
+            warn_of_volumes(after.as_ref().unwrap_or(&before), node);
+        }
+        endpoint.remove(node).await
+    };
+    let removed = removal.await;
+    if removed.is_err() && !before.was_cordoned {
+        drain.uncordon().await;
     }
     removed
 }
 
+fn moves_volumes(before: &DrainProgress, flags: &LeaveFlags) -> bool {
+    before.is_live && before.can_replace && !flags.force && !flags.options.keep_volumes
+}
+
+fn warn_of_volumes(progress: &DrainProgress, node: &str) {
+    for volume in &progress.local_volumes {
+        eprintln!(
+            "warning: the only copy of volume {volume} is on node {node}; it stays on that disk, pods cannot use it \
+             any more, and `shoal down --purge` deletes it"
+        );
+    }
+}
+
 /// The consequences of the removal, for the prompt. `before` is `None` if an older release handles the request.
-fn effects(before: Option<&DrainProgress>, force: bool) -> Vec<String> {
+fn effects(before: Option<&DrainProgress>, flags: &LeaveFlags) -> Vec<String> {
     let mut effects = vec!["it loses its membership and any replica; to join again it must delete its data".to_owned()];
     let Some(before) = before else {
         effects.push("its pods are deleted without a drain, and its local volumes become unavailable".into());
         return effects;
     };
     if !before.remaining.is_empty() {
-        let action = if force || !before.is_live { "deleted without a drain" } else { "evicted" };
+        let action = if flags.force || !before.is_live { "deleted without a drain" } else { "evicted" };
         effects.push(format!("these pods are {action}: {}", abbreviate(&before.remaining)));
     }
     if !before.bare.is_empty() {
         effects.push(format!("these pods have no controller and are not recreated: {}", abbreviate(&before.bare)));
     }
-    let volumes = before.local_volumes.iter();
-    effects.extend(volumes.map(|volume| format!("local volume {volume} becomes unavailable; it has no other copy")));
+    let fate = if moves_volumes(before, flags) {
+        "moves to another node; if it is static or ephemeral, it becomes unavailable instead"
+    } else {
+        "becomes unavailable; it has no other copy"
+    };
+    effects.extend(before.local_volumes.iter().map(|volume| format!("local volume {volume} {fate}")));
     effects
 }
 

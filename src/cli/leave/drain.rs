@@ -1,69 +1,167 @@
-//! The client side of a drain: repeats the eviction step until the node is empty or the time is up.
+//! The client side of a drain, for `shoal drain` and `shoal leave`: moves the local volumes, and then repeats the
+//! eviction step until the node is empty or the time is up.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::failure::Failure;
 use crate::status::endpoint::NodeEndpoint;
+use crate::volume;
 use shoal_plan::cluster::removal::{DrainProgress, DrainStep};
 
 /// Time between two steps.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
-/// Cordons and drains `node`. Returns early if the node is declared dead.
-///
-/// # Errors
-/// If pods remain after `timeout`. A step that fails, for example during an election, is repeated until then.
-pub async fn run(endpoint: &NodeEndpoint, node: &str, timeout: Duration) -> Result<(), Failure> {
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    let mut terminate = signal(SignalKind::terminate())?;
-    // An interruption is an error, so that the caller uncordons the node.
-    tokio::select! {
-        drained = evict_until_empty(endpoint, node, timeout) => return drained,
-        _ = interrupt.recv() => {}
-        _ = terminate.recv() => {}
-    }
-    Err(Failure::new(format!("the drain was interrupted; node {node} is still a member")))
+/// The drain of one node.
+pub struct NodeDrain<'a> {
+    /// The node that forwards the steps to the leader.
+    pub endpoint: &'a NodeEndpoint,
+    /// The node to drain.
+    pub node: &'a str,
+    /// Maximum time for the volumes and the pods together.
+    pub timeout: Duration,
+    /// Whether Deployment pods are replaced before their eviction.
+    pub replaces_pods: bool,
+    /// Whether local volumes move to other nodes.
+    pub moves_volumes: bool,
+    /// Whether the node is removed afterwards. Such a drain cordons the node again if a user uncordons it.
+    pub is_removal: bool,
 }
 
-async fn evict_until_empty(endpoint: &NodeEndpoint, node: &str, timeout: Duration) -> Result<(), Failure> {
-    let deadline = Instant::now() + timeout;
-    let (mut since, mut printed) = (None, BTreeSet::new());
-    loop {
-        let obstacles = match endpoint.drain(node, DrainStep::Evict { since }).await {
-            Ok(Some(progress)) if progress.is_away => "its node process does not respond".to_owned(),
-            Ok(Some(progress)) if progress.remaining.is_empty() => return Ok(()),
-            Ok(Some(progress)) => {
-                since.get_or_insert(progress.revision);
-                for notice in notices(&progress).filter(|notice| printed.insert(notice.clone())) {
-                    eprintln!("{notice}");
-                }
-                obstacles(&progress)
-            }
-            Ok(None) => "the leader runs an older release that cannot drain".to_owned(),
-            Err(failure) => failure.message().to_owned(),
+/// How a drain ended without an error.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DrainEnd {
+    /// No pod to be drained is left.
+    Empty,
+    /// The node was declared dead or deleted.
+    NodeLost,
+}
+
+impl NodeDrain<'_> {
+    /// Cordons and drains the node. After an error, the caller should call [`Self::uncordon`].
+    ///
+    /// # Errors
+    /// If a volume cannot move, pods remain after the timeout, or the user interrupts the command. A step that fails,
+    /// for example during an election, is repeated until the timeout.
+    pub async fn run(&self) -> Result<DrainEnd, Failure> {
+        let mut interrupt = signal(SignalKind::interrupt())?;
+        let mut terminate = signal(SignalKind::terminate())?;
+        let mut is_moving = false;
+        let drained = tokio::select! {
+            drained = self.drain(&mut is_moving) => Some(drained),
+            _ = interrupt.recv() => None,
+            _ = terminate.recv() => None,
         };
-        if Instant::now() >= deadline {
-            return Err(Failure::new(format!(
-                "node {node} was not drained within {timeout:?} and is still a member: {obstacles}. \
-                 Try again with a longer --timeout, or skip the drain with --force"
-            )));
+        if is_moving && let Err(why) = volume::cancel_evacuation(&async |step| self.send(step).await).await {
+            eprintln!("warning: volumes may still be moving (see `shoal volume list`): {why}");
         }
-        sleep(POLL_INTERVAL).await;
+        let interrupted = || Failure::new(format!("the drain was interrupted; node {} is still a member", self.node));
+        drained.ok_or_else(interrupted)?
+    }
+
+    /// Makes the node schedulable again, which also deletes the replacements of the pods that stay. Evicted pods that
+    /// need this node, such as those with a local volume, can then return.
+    pub async fn uncordon(&self) {
+        let node = self.node;
+        if self.endpoint.drain(node, DrainStep::Uncordon).await.is_err() {
+            eprintln!("warning: node {node} may still be cordoned; `kubectl uncordon {node}` undoes that");
+        }
+    }
+
+    async fn send(&self, step: DrainStep) -> Result<Option<DrainProgress>, String> {
+        self.endpoint.drain(self.node, step).await.map_err(|failure| failure.message().to_owned())
+    }
+
+    async fn drain(&self, is_moving: &mut bool) -> Result<DrainEnd, Failure> {
+        let deadline = Instant::now() + self.timeout;
+        // Volumes go first: a pod that is evicted before its local volume has moved stays Pending.
+        if self.moves_volumes {
+            if !self.cordon(deadline).await?.is_live {
+                return self.evict_until_empty(deadline).await;
+            }
+            *is_moving = true;
+            let moved = timeout_at(deadline, volume::evacuate(&async |step| self.send(step).await, false)).await;
+            let moved = moved.map_err(|_| self.timed_out("its local volumes were still being copied"))?;
+            moved.map_err(|why| {
+                let remedy = "To drain it and leave the volumes on its disk, use --keep-volumes";
+                Failure::new(format!("node {} was not drained: {why}\n{remedy}", self.node))
+            })?;
+            *is_moving = false;
+        }
+        self.evict_until_empty(deadline).await
+    }
+
+    async fn cordon(&self, deadline: Instant) -> Result<DrainProgress, Failure> {
+        loop {
+            match self.step(DrainStep::Cordon).await {
+                Ok(progress) => return Ok(progress),
+                Err(obstacle) if Instant::now() >= deadline => return Err(self.timed_out(&obstacle)),
+                Err(_) => sleep(POLL_INTERVAL).await,
+            }
+        }
+    }
+
+    async fn evict_until_empty(&self, deadline: Instant) -> Result<DrainEnd, Failure> {
+        let (mut since, mut printed) = (None, BTreeSet::new());
+        loop {
+            let step = if self.replaces_pods { DrainStep::Replace { since } } else { DrainStep::Evict { since } };
+            let obstacles = match self.step(step).await {
+                Ok(progress) if !progress.is_live => return Ok(DrainEnd::NodeLost),
+                Ok(progress) if since.is_some() && !progress.was_cordoned && !self.is_removal => {
+                    // The step has cordoned the node again.
+                    self.uncordon().await;
+                    return Err(Failure::new(format!("the drain stopped because node {} was uncordoned", self.node)));
+                }
+                Ok(progress) if progress.remaining.is_empty() => return Ok(DrainEnd::Empty),
+                Ok(progress) => {
+                    since.get_or_insert(progress.revision);
+                    for notice in notices(&progress).filter(|notice| printed.insert(notice.clone())) {
+                        eprintln!("{notice}");
+                    }
+                    obstacles(&progress)
+                }
+                Err(obstacle) => obstacle,
+            };
+            if Instant::now() >= deadline {
+                return Err(self.timed_out(&obstacles));
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Takes one step. The error is an obstacle that may pass.
+    async fn step(&self, step: DrainStep) -> Result<DrainProgress, String> {
+        match self.endpoint.drain(self.node, step).await {
+            Ok(Some(progress)) if progress.is_away => Err("its node process does not respond".to_owned()),
+            Ok(Some(progress)) => Ok(progress),
+            Ok(None) => Err("the leader runs an older release that cannot drain".to_owned()),
+            Err(failure) => Err(failure.message().to_owned()),
+        }
+    }
+
+    fn timed_out(&self, obstacles: &str) -> Failure {
+        let replace = if self.replaces_pods { ", or evict without replacements with --no-replace" } else { "" };
+        let force = if self.is_removal { ", or skip the drain with --force" } else { "" };
+        Failure::new(format!(
+            "node {} was not drained within {:?} and is still a member: {obstacles}. \
+             Try again with a longer --timeout{replace}{force}",
+            self.node, self.timeout
+        ))
     }
 }
 
 /// What the user should know about the remaining pods.
 fn notices(progress: &DrainProgress) -> impl Iterator<Item = String> {
-    progress.remaining.iter().map(|pod| match progress.blocked.get(pod) {
-        Some(why) => format!("waiting to evict pod {pod}: {why}"),
-        None if progress.bare.contains(pod) => {
+    progress.remaining.iter().map(|pod| match (progress.blocked.get(pod), progress.unreplaced.get(pod)) {
+        (Some(why), _) => format!("waiting to evict pod {pod}: {why}"),
+        (None, _) if progress.bare.contains(pod) => {
             format!("warning: pod {pod} has no controller; it is evicted last and will not be recreated")
         }
-        None => format!("evicting pod {pod}"),
+        (None, Some(why)) => format!("evicting pod {pod} before it is replaced: {why}"),
+        (None, None) => format!("evicting pod {pod}"),
     })
 }
 
