@@ -14,19 +14,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::{OnceCell, OwnedMutexGuard};
+use tokio::sync::{Notify, OnceCell, OwnedMutexGuard};
 use tokio::time::{Instant, timeout};
 
 use super::csi::CsiServices;
 use super::parts::{NodeSettings, Quorum};
+use super::volume_move::marker;
 use crate::executor::Executor;
+use shoal_kube::resource::id;
+use shoal_model::ObjectKey;
 use shoal_plan::Command;
+use shoal_plan::storage::local::PROVISIONER;
 use shoal_registry::identity::NODE_PREFIX;
 use shoal_runtime::Error;
 use shoal_runtime::volume::{
     NamedLocks, NodeVolume, Publication, PublishedVolume, VolumeDriver, VolumeRecord, Volumes,
 };
-use shoal_view::Objects;
+use shoal_view::{Objects, Stored as _};
 use shoal_world::clock::Clock;
 
 /// How long a driver may take for a call (kubelet's bound for CSI), and how long an operation waits for the one before it.
@@ -54,6 +58,8 @@ pub struct Mounter {
     locks: NamedLocks,
     in_use: in_use::InUseReport,
     costs: metrics::CallCosts,
+    /// Signals that the last pod has released a volume.
+    released: Notify,
     /// Held by whoever will ask for a sweep, after a driver has failed for an orphan.
     pub(super) next_sweep: tokio::sync::Mutex<()>,
 }
@@ -86,6 +92,10 @@ pub(super) async fn set_up(
         return Err(Error::Busy(
             "volume uses the ReadWriteOncePod access mode and is already in use by another pod".to_owned(),
         ));
+    }
+    if let Some(local) = parts.volumes.local().filter(|_| volume.driver == PROVISIONER) {
+        let object = || Some(parts.objects.get(&ObjectKey::new(id::PERSISTENT_VOLUMES, "", &volume.handle))?.object());
+        marker::admit(&local, volume, record.users.contains(&user), object).await?;
     }
     let volume = &mut volume.clone();
     if !record.users.is_empty() {
@@ -161,6 +171,27 @@ pub(super) async fn delete(parts: &VolumeServices, volume: &NodeVolume) -> Resul
     call(parts, volume, "volume_delete", driver(parts, &volume.driver)?.delete(volume)).await
 }
 
+/// Until the guard is dropped, no pod gets or releases the volume.
+pub(super) async fn exclusive(parts: &VolumeServices, volume: &NodeVolume) -> Result<OwnedMutexGuard<()>, Error> {
+    lock(parts, &volume.unique_name()).await.map(|(held, _)| held)
+}
+
+/// Like [`exclusive`], once no pod has the volume and it is unstaged. It may wait forever.
+pub(super) async fn exclusive_when_unused(
+    parts: &VolumeServices,
+    volume: &NodeVolume,
+) -> Result<OwnedMutexGuard<()>, Error> {
+    loop {
+        let released = parts.mounter.released.notified();
+        let (held, known) = lock(parts, &volume.unique_name()).await?;
+        if known.record.users.is_empty() {
+            return Ok(held);
+        }
+        drop(held);
+        released.await;
+    }
+}
+
 /// Writes as the node, up to the first refusal.
 pub(super) async fn write(parts: &VolumeServices, commands: Vec<Command>) -> Result<(), Error> {
     let identity = format!("{NODE_PREFIX}{}", parts.node.name);
@@ -213,6 +244,7 @@ async fn remember(parts: &VolumeServices, known: &Known) -> Result<(), Error> {
     let (mut all, name) = (volumes(parts).await?.lock(), known.record.volume.unique_name());
     if known.record.users.is_empty() {
         all.remove(&name);
+        parts.mounter.released.notify_waiters();
     } else {
         all.insert(name, known.clone());
     }

@@ -1,18 +1,34 @@
 //! The next step for a persistent volume: its phase, what becomes of it after its claim, its protection.
 
+use rand::RngCore;
 use serde_json::json;
 
-use super::protect;
+use super::{moves, protect};
 use shoal_kube::object::DecodeError;
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, Timestamp};
 use shoal_plan::cluster::fencing;
 use shoal_plan::select;
+use shoal_plan::storage::moves::ActiveMove;
 use shoal_plan::storage::{BOUND_BY_CONTROLLER, ClaimFacts, PROVISIONED_BY, VOLUME_PROTECTION, VolumeRef, local};
 use shoal_plan::write::patch;
-use shoal_plan::{Command, Snapshot, write};
+use shoal_plan::{Command, Plan, Snapshot, write};
 
-pub(super) fn step(volume: &VolumeRef<'_>, snapshot: &Snapshot, now: Timestamp) -> Result<Vec<Command>, DecodeError> {
+/// A volume is not released during a move, so that no node deletes data that the other still has.
+pub(super) fn plan(
+    volume: &VolumeRef<'_>,
+    snapshot: &Snapshot,
+    now: Timestamp,
+    rng: &mut dyn RngCore,
+) -> Result<Plan, DecodeError> {
+    let mut plan = moves::plan(volume.object, snapshot, now, rng)?;
+    if plan.commands.is_empty() && ActiveMove::of(volume.object).is_none() {
+        plan.commands = step(volume, snapshot, now)?;
+    }
+    Ok(plan)
+}
+
+fn step(volume: &VolumeRef<'_>, snapshot: &Snapshot, now: Timestamp) -> Result<Vec<Command>, DecodeError> {
     let object = volume.object;
     let taken = volume.claim.as_ref().filter(|(_, uid)| !uid.is_empty());
     let claim = taken.and_then(|(key, _)| snapshot.get(key));

@@ -17,6 +17,7 @@ const ERROR_MAX: usize = 1024;
 /// Greatest code of such an error.
 const CODE_MAX: i64 = i32::MAX as i64;
 const ATTRIBUTES: &str = "volumeAttributesClassName";
+const MOVE_RECORD: &str = "local.shoal.dev/move";
 /// Seconds that a token lives.
 const TOKEN: std::ops::RangeInclusive<i64> = 600..=1 << 32;
 const SPEC: FieldLimits = &[
@@ -78,7 +79,8 @@ pub fn changed_volume(old: &Field, new: &Field, found: &mut Causes) {
     let (before, after) = (old.get("spec"), new.get("spec"));
     // The secret for expansion may be added later.
     let is_added = |field: &str| field == "controllerExpandSecretRef" && !before.get("csi").get(field).is_set();
-    if sources::PERSISTENT.iter().any(|kind| differs(&before.get(kind), &after.get(kind), is_added)) {
+    let is_moved = is_move_commit(old, new);
+    if !is_moved && sources::PERSISTENT.iter().any(|kind| differs(&before.get(kind), &after.get(kind), is_added)) {
         let told = after.get("persistentvolumesource");
         found.forbidden(&told, "spec.persistentvolumesource is immutable after creation");
     }
@@ -88,13 +90,26 @@ pub fn changed_volume(old: &Field, new: &Field, found: &mut Causes) {
         found,
     );
     let (was, is) = (before.get("nodeAffinity"), after.get("nodeAffinity"));
-    if was.is_set() {
+    if was.is_set() && !is_moved {
         amounts::immutable(&was, &new.get("nodeAffinity").holding(is.value()), found);
     }
     let class = after.get(ATTRIBUTES);
     if before.get(ATTRIBUTES).is_set() && !class.is_set() {
         found.forbidden(&class, "update from non-nil value to nil is forbidden");
     }
+}
+
+/// Whether the update changes the record of a local volume's move and, of its source, at most the node. Admission lets
+/// only the volume controller change that record.
+fn is_move_commit(old: &Field, new: &Field) -> bool {
+    let [was, is] = [old, new].map(|volume| volume.get("metadata").get("annotations").entry(MOVE_RECORD).value());
+    let (before, after) = (old.get("spec"), new.get("spec"));
+    let (before, after) = (before.get("csi"), after.get("csi"));
+    was.is_string()
+        && was != is
+        && before.get("driver").text() == "local.shoal.dev"
+        && !differs(&before, &after, |field| field == "volumeAttributes")
+        && !differs(&before.get("volumeAttributes"), &after.get("volumeAttributes"), |name| name == "node")
 }
 
 /// A claim: once it is made, only its size may grow, and only where it is bound.

@@ -21,7 +21,7 @@ use shoal_model::{IpRanges, ObjectKey, ResourceId};
 use shoal_plan::cluster::registration::initial::is_self_assignable;
 use shoal_plan::cluster::roles::CONTROL;
 use shoal_plan::references::References;
-use shoal_plan::storage::local;
+use shoal_plan::storage::{local, volume_snapshot};
 use shoal_store::Op;
 
 /// Annotation of a pod that only shows what a node runs by itself.
@@ -106,22 +106,14 @@ fn check(node: &str, request: &AdmissionRequest<'_>, object: &Value) -> Result<(
             record.map_or(Ok(()), |record| own_pod(node, &parse(&record.value).unwrap_or_default()))
         }
         (id::NODES, None | Some("status"), Operation::Create | Operation::Update, _) => own_node(node, request, object),
-        (id::PERSISTENT_VOLUMES, None, Operation::Update, Some(old)) => {
-            let spec = old.get("spec").and_then(|spec| Typed::from_value(spec).ok());
-            demand(spec.as_ref().and_then(local::home) == Some(node), || "the volume is not on this node".into())?;
-            unchanged(
-                old,
-                object,
-                &["/metadata/labels", "/metadata/ownerReferences", "/metadata/finalizers", "/spec"],
-            )?;
-            let [before, after] = [old, object].map(|volume| {
-                let all = volume.pointer("/metadata/annotations").and_then(Value::as_object);
-                all.into_iter().flatten().filter(|(name, _)| *name != local::STATE)
-            });
-            demand(before.eq(after), || format!("a node may only change the annotation {}", local::STATE))
-        }
+        (id::PERSISTENT_VOLUMES, None, Operation::Update, Some(old)) => own_volume(node, old, object),
         (id::PERSISTENT_VOLUME_CLAIMS, Some("status"), Operation::Update, Some(old)) => {
             unchanged(old, object, BESIDE_EXPANSION)
+        }
+        (volume_snapshot::SNAPSHOT_CONTENTS, Some("status"), Operation::Update, Some(old)) => {
+            let is_own = volume_snapshot::node_of(old).as_deref() == Some(node);
+            demand(is_own, || "the snapshot is not on this node".into())?;
+            unchanged(old, object, &["/metadata/annotations", "/metadata/finalizers", "/metadata/labels", "/spec"])
         }
         (id::LEASES, None, _, _) => {
             let own = request.namespace == NODE_LEASES;
@@ -144,6 +136,20 @@ fn check(node: &str, request: &AdmissionRequest<'_>, object: &Value) -> Result<(
 
 fn own_pod(node: &str, pod: &Value) -> Result<(), String> {
     demand(text(pod, "/spec/nodeName") == node, || format!("node {node:?} may only modify pods that are bound to it"))
+}
+
+/// A node reports the state of a local volume that is on it, and its own part in a move.
+fn own_volume(node: &str, old: &Value, new: &Value) -> Result<(), String> {
+    let spec = old.get("spec").and_then(|spec| Typed::from_value(spec).ok());
+    let state = (spec.as_ref().and_then(local::home) == Some(node)).then_some(local::STATE);
+    let own: Vec<&str> = state.into_iter().chain(super::volume_move::report_of(node, old)).collect();
+    demand(!own.is_empty(), || "the volume is not on this node".into())?;
+    unchanged(old, new, &["/metadata/labels", "/metadata/ownerReferences", "/metadata/finalizers", "/spec"])?;
+    let [before, after] = [old, new].map(|volume| {
+        let all = volume.pointer("/metadata/annotations").and_then(Value::as_object);
+        all.into_iter().flatten().filter(|(name, _)| !own.contains(&name.as_str()))
+    });
+    demand(before.eq(after), || format!("a node may only change the annotation {}", own.join(" or ")))
 }
 
 fn own_node(node: &str, request: &AdmissionRequest<'_>, object: &Value) -> Result<(), String> {

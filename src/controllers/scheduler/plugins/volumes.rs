@@ -17,6 +17,8 @@ use shoal_kube::resource::id;
 use shoal_model::selector::LabelSelector;
 use shoal_model::{ObjectKey, Quantity};
 use shoal_plan::select;
+use shoal_plan::storage::moves::ActiveMove;
+use shoal_plan::storage::{data_source, disk_size, local, volume_snapshot};
 use shoal_plan::storage::{ClaimRef, NO_PROVISIONER, SELECTED_NODE, VolumeFacts, VolumeRef, waits_for_consumer};
 use shoal_plan::write::annotate;
 use shoal_plan::{Command, Snapshot};
@@ -44,6 +46,8 @@ struct Delayed<'s> {
     candidates: Vec<VolumeRef<'s>>,
     /// The nodes where its driver can provision it, with their free capacity, if the driver publishes that.
     room: Option<Vec<(LabelSelector, Quantity)>>,
+    /// The node that has the data source of a local claim.
+    data_node: Option<String>,
 }
 
 /// What a delayed claim needs on one node.
@@ -122,8 +126,10 @@ pub(super) fn requeue(demand: &Demand, changed: &[&Object], snapshot: &Snapshot)
     let is_own = |claim: &ObjectKey| {
         claim.namespace == demand.pod.key.namespace && names.iter().any(|name| **name == *claim.name)
     };
+    let sources = || claims(&demand.pod, &demand.footprint, snapshot).filter_map(|claim| data_source::key(&claim).ok()?);
     let helps = |one: &&Object| match &one.key {
-        key if key.is(id::PERSISTENT_VOLUME_CLAIMS) => is_own(key),
+        key if key.is(id::PERSISTENT_VOLUME_CLAIMS) => is_own(key) || sources().any(|source| source == *key),
+        key if key.group_plural().0 == volume_snapshot::GROUP => sources().next().is_some(),
         key if key.is(id::PERSISTENT_VOLUMES) => {
             VolumeFacts::of(one).is_ok_and(|volume| volume.claim.as_ref().is_none_or(|(claim, _)| is_own(claim)))
         }
@@ -202,21 +208,29 @@ impl<'s> Binding<'s> {
         }
         if matches!(&*claim.phase, "Bound" | "Lost") {
             let volume = volume(&claim, snapshot).filter(|volume| volume.is_bound_to(claim.object));
-            self.bound.push(volume.ok_or_else(|| fault("has lost its persistentvolume"))?);
+            let volume = volume.ok_or_else(|| fault("has lost its persistentvolume"))?;
+            // The volume may still end up on either node. The commit or the abort requeues the pod.
+            if let Some(active) = ActiveMove::of(volume.object).filter(ActiveMove::holds_pods) {
+                return Err(fault(&format!("is moving to node {}", active.target)));
+            }
+            self.bound.push(volume);
             return Ok(());
         }
         let candidates = claim.candidates(snapshot);
         let is_open = claim.volume().is_none() || candidates.iter().any(|volume| volume.claim.is_some());
         let class = claim.class(snapshot).filter(|class| is_open && waits_for_consumer(class));
         let class = class.ok_or("pod has unbound immediate PersistentVolumeClaims")?;
-        self.delayed.push(Delayed { room: room(&claim, &class, snapshot), class, candidates, claim });
+        let needs_data = class.provisioner == local::PROVISIONER && candidates.is_empty();
+        let data = if needs_data { data_source::locate(&claim, snapshot) } else { Ok(None) };
+        let data_node = data.map_err(|why| fault(&format!("cannot be provisioned: {why}")))?.map(|data| data.node);
+        self.delayed.push(Delayed { room: room(&claim, &class, snapshot), class, candidates, claim, data_node });
         Ok(())
     }
 
     /// One for each delayed claim, or why one of them can get no volume on this node.
     fn steps(&self, node: &Object) -> Result<Vec<Step<'_>>, &'static str> {
         let mut steps = Vec::new();
-        for Delayed { claim, class, candidates, room } in &self.delayed {
+        for Delayed { claim, class, candidates, room, data_node } in &self.delayed {
             let is_chosen = |volume: &VolumeRef<'_>| {
                 steps.iter().any(|step| matches!(step, Step::Reserve(other) if other.object.key == volume.object.key))
             };
@@ -228,6 +242,12 @@ impl<'s> Binding<'s> {
                 let free = candidates.iter().find(|volume| volume.reaches(node) && !is_chosen(volume));
                 free.map(Step::Reserve).or_else(|| provisions_on(class, node).then_some(Step::SelectNode))
             };
+            if matches!(step, Some(Step::SelectNode)) && class.provisioner == local::PROVISIONER {
+                if data_node.as_ref().is_some_and(|name| **name != *node.key.name) {
+                    return Err("node(s) didn't have the data source of the PersistentVolumeClaim");
+                }
+                disk_size::check(claim.size, node).map_err(|_| "node(s) had a disk smaller than the PersistentVolumeClaim")?;
+            }
             let is_full = || room.as_ref().is_some_and(|room| !room.iter().any(|one| select::matches(&one.0, node)));
             if matches!(step, Some(Step::SelectNode)) && is_full() {
                 return Err("node(s) did not have enough free storage");
