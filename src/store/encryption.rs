@@ -23,7 +23,7 @@ const STEP_WITHIN: Duration = Duration::from_secs(30);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 /// The resources that are encrypted on the disk.
-pub(crate) const ENCRYPTED: [&str; 2] = ["secrets", super::record::TOKEN_KEYS];
+pub(crate) const ENCRYPTED: [&str; 3] = ["secrets", super::record::TOKEN_KEYS, super::record::UNDO_SECRETS];
 
 /// Whether objects of a resource are encrypted on the disk.
 pub fn covers(resource: &str) -> bool {

@@ -287,7 +287,7 @@ impl Store {
         Stats {
             revision: state.applied().0,
             compacted: state.compacted().0,
-            objects: state.objects(),
+            objects: state.count(&Scope::ALL).unwrap_or_default(),
             history_changes,
             history_bytes,
             log_bytes: space.bytes,

@@ -25,10 +25,10 @@ pub use self::splice::is_valid;
 use self::splice::spliced;
 use super::dedup::{DedupTable, TxnId};
 use super::persisted::StateTable;
-use super::record::Decoded;
+use super::record::{Decoded, is_undo};
 use super::{Change, ChangeKind, Error, Expect, Op, OpAction, Record, Txn};
 use shoal_fault::fault;
-use shoal_model::{Epoch, ObjectKey, Revision, Scope};
+use shoal_model::{Epoch, ObjectKey, Revision};
 
 /// Bytes that one change is counted with beside its value, for the bound on history.
 const CHANGE_OVERHEAD: u64 = 256;
@@ -149,6 +149,9 @@ impl Mvcc {
         if op.action == OpAction::Check {
             return;
         }
+        if op.action == OpAction::Delete && is_undo(&op.key.resource) {
+            return self.forget(&op.key, revision, cause);
+        }
         let previous = self.get(&op.key);
         let (kind, record) = match (&op.action, &previous) {
             (OpAction::Check, _) | (OpAction::Delete | OpAction::Reserve(_) | OpAction::Disrupt(_), None) => return,
@@ -166,6 +169,15 @@ impl Mvcc {
             }
         };
         self.push(Change { kind, record: Arc::new(record), previous, cause, at: revision });
+    }
+
+    /// Deletes a row of the undo history. Its tombstone is empty, so the value is neither read nor written again.
+    fn forget(&mut self, key: &ObjectKey, revision: Revision, cause: u64) {
+        let Some(last) = self.keys.get(key).and_then(|all| all.at(NEWEST)) else { return };
+        let key = self.keys.shared(key);
+        let previous = Some(Record::copied(key.clone(), last.revision, bytes::Bytes::new()));
+        let record = Record::copied(key, revision, bytes::Bytes::new());
+        self.push(Change { kind: ChangeKind::Deleted, record, previous, cause, at: revision });
     }
 
     /// Takes in a change that is known to follow.
@@ -278,9 +290,9 @@ impl Mvcc {
         self.compacted
     }
 
-    /// Objects that exist now.
+    /// Objects that exist now, and rows of the undo history.
     pub fn objects(&self) -> usize {
-        self.keys.count(&Scope::ALL).unwrap_or_default()
+        self.keys.total()
     }
 
     /// Changes retained, and about how many bytes they hold.

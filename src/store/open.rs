@@ -132,7 +132,8 @@ impl StoreOptions {
 fn is_resident(resource: &str) -> bool {
     let group = resource.split_once('.').map_or("", |(_, group)| group);
     let is_built_in = !group.contains('.') || group.ends_with(".k8s.io");
-    is_built_in && !matches!(resource, "configmaps" | "secrets" | "events" | "controllerrevisions.apps")
+    let is_bulk = matches!(resource, "configmaps" | "secrets" | "events" | "controllerrevisions.apps");
+    is_built_in && !is_bulk && !super::record::is_undo(resource)
 }
 
 impl Store {

@@ -53,6 +53,11 @@ impl Store {
         self.inner.state.read().collection_version(resource, namespace)
     }
 
+    /// The keys in `scope` whose names extend `prefix`, in order, each with its newest revision. Reads no value.
+    pub fn keys(&self, scope: &Scope, prefix: &str) -> Vec<(ObjectKey, Revision)> {
+        self.inner.state.read().keys(scope, prefix)
+    }
+
     /// Objects in key order: of `scope`, `at` a retained revision (now where `None`), after the key `after`, at most
     /// `limit` (all where 0). Who has had the first page here gets the others whatever is compacted meanwhile, for some minutes.
     ///

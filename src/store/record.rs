@@ -13,6 +13,16 @@ use shoal_model::{ObjectKey, Revision};
 
 /// The resource of the ServiceAccount signing keys. The API does not serve it, and no CRD has a name without a dot.
 pub const TOKEN_KEYS: &str = "token-keys";
+/// The resource of the undo history. The API does not serve it, and [`shoal_model::Scope::ALL`] does not cover it, so
+/// it reaches no cache, worker or backup. Only from feature level [`crate::level::PROCEDURES`] on.
+pub const UNDO_HISTORY: &str = "undo-history";
+/// The undo history of Secrets, which is encrypted as they are.
+pub const UNDO_SECRETS: &str = "undo-secrets";
+
+/// Whether `resource` holds undo history.
+pub fn is_undo(resource: &str) -> bool {
+    matches!(resource, UNDO_HISTORY | UNDO_SECRETS)
+}
 
 /// One version of one object. `value` is the JSON that clients read, with its own revision already in it.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -18,6 +18,7 @@ mod supervision;
 pub mod table;
 mod takeover;
 mod transfers;
+mod undo;
 mod voters;
 mod wakes;
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::Mvcc;
+use crate::record::is_undo;
 use crate::{Change, Error};
 use shoal_fault::fault;
 use shoal_model::{ResourceName, Revision, Scope};
@@ -59,7 +60,8 @@ impl Mvcc {
                 return Ok((found, reached));
             }
             reached = change.revision();
-            if scope.covers(&change.record.key) {
+            let key = &change.record.key;
+            if scope.covers(key) && (scope.resource.is_some() || !is_undo(&key.resource)) {
                 found.push(change.clone());
             }
         }

@@ -6,6 +6,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use crate::Record;
+use crate::record::{UNDO_HISTORY, UNDO_SECRETS, is_undo};
 use shoal_model::{ObjectKey, ResourceName, Revision, Scope};
 
 /// A version of one key.
@@ -152,10 +153,18 @@ impl KeyIndex {
         }
     }
 
+    /// How many keys exist now, those of the undo history included.
+    pub fn total(&self) -> usize {
+        self.objects
+    }
+
     /// How many objects `scope` has now; `None` where that must be counted.
     pub fn count(&self, scope: &Scope) -> Option<usize> {
         match (&scope.resource, scope.namespace.as_deref(), &scope.name) {
-            (None, None, None) => Some(self.objects),
+            (None, None, None) => {
+                let undo = [UNDO_HISTORY, UNDO_SECRETS].into_iter().filter_map(|name| self.resources.get(name));
+                Some(self.objects - undo.flat_map(BTreeMap::values).map(|names| names.objects).sum::<usize>())
+            }
             (Some(resource), namespace, None) => {
                 let all =
                     self.resources.get(resource).into_iter().flat_map(|all| within(all, namespace, Bound::Unbounded));
@@ -178,7 +187,9 @@ impl KeyIndex {
         after: Option<&'a ObjectKey>,
     ) -> impl Iterator<Item = (KeyParts<'a>, &'a Versions)> {
         let from = after.map_or(Bound::Unbounded, |after| Bound::Included(&*after.resource));
-        within(&self.resources, scope.resource.as_deref(), from).flat_map(move |(resource, namespaces)| {
+        let resources = within(&self.resources, scope.resource.as_deref(), from);
+        let resources = resources.filter(move |(resource, _)| scope.resource.is_some() || !is_undo(resource));
+        resources.flat_map(move |(resource, namespaces)| {
             let after = after.filter(|after| after.resource == *resource);
             let from = after.map_or(Bound::Unbounded, |after| Bound::Included(&*after.namespace));
             within(namespaces, scope.namespace.as_deref(), from).flat_map(move |(namespace, names)| {

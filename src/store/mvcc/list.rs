@@ -76,6 +76,20 @@ impl Mvcc {
         self.keys.collection_version(resource, namespace)
     }
 
+    /// See [`crate::Store::keys`].
+    pub fn keys(&self, scope: &Scope, prefix: &str) -> Vec<(ObjectKey, Revision)> {
+        let start = scope.resource.clone().zip(scope.namespace.clone());
+        let start = start.map(|(resource, namespace)| ObjectKey { resource, namespace, name: prefix.into() });
+        let all = self.keys.range(scope, start.as_ref());
+        let near = all.take_while(|((_, _, name), _)| start.is_none() || name.starts_with(prefix));
+        near.filter(|((_, _, name), versions)| versions.latest.exists() && name.starts_with(prefix))
+            .map(|((resource, namespace, name), versions)| {
+                let key = ObjectKey { resource: resource.clone(), namespace: namespace.clone(), name: name.clone() };
+                (key, versions.latest.revision)
+            })
+            .collect()
+    }
+
     /// Objects of `scope` at a retained revision; see [`crate::Store::list`].
     ///
     /// # Errors

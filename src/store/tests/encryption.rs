@@ -6,7 +6,7 @@ use super::*;
 use crate::encryption::Keyring;
 
 const SECRETS: ResourceId = ResourceId::new("", "secrets");
-const PASSWORD: &[u8] = b"correct horse battery staple";
+pub const PASSWORD: &[u8] = b"correct horse battery staple";
 
 pub fn secret(name: &str) -> Txn {
     let action = OpAction::Put { value: PASSWORD.into(), splice: 0 };
@@ -19,11 +19,11 @@ pub fn assert_has(store: &Store, names: &[&str]) {
     }
 }
 
-fn options(dir: &Path) -> StoreOptions {
+pub fn options(dir: &Path) -> StoreOptions {
     StoreOptions { segment_bytes: 4096, key_file: Some(dir.join("keys")), ..StoreOptions::new(dir.join("store"), "n1") }
 }
 
-fn is_plain(dir: &Path, part: &str) -> bool {
+pub fn is_plain(dir: &Path, part: &str) -> bool {
     fn has(path: &Path) -> bool {
         match fs::read_dir(path) {
             Ok(mut files) => files.any(|file| has(&file.unwrap().path())),
