@@ -1,0 +1,164 @@
+//! Everything that one deletion removed: the contents of a namespace, the objects of a CRD, and dependents.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::entry::{DeletionCause, HistoryEntry};
+use super::resources::{CLAIMS, DEFINITIONS, NAMESPACES, VOLUMES};
+use super::view::UndoView;
+use shoal_model::Timestamp;
+
+/// One command can delete a StatefulSet's claims first, and then the StatefulSet.
+const SAME_COMMAND: Duration = Duration::from_mins(1);
+/// An undo does not wait longer for a dependent that the garbage collector leaves alone.
+const CASCADE_TIME: Duration = Duration::from_mins(1);
+
+/// A deleted object, and the objects that were deleted with it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DeletedGroup {
+    /// The object whose deletion is undone comes first, and owners come before their dependents.
+    members: Vec<DeletedMember>,
+    /// Indexes of `members`, by UID.
+    by_uid: BTreeMap<String, usize>,
+}
+
+/// One object of a [`DeletedGroup`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DeletedMember {
+    pub entry: HistoryEntry,
+    pub relation: MemberRelation,
+    /// For a claim: the last deletion of the PersistentVolume that was bound to it.
+    pub volume: Option<HistoryEntry>,
+}
+
+/// Why an object is in a [`DeletedGroup`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MemberRelation {
+    Root,
+    Cascade,
+    /// It was restored, and then deleted on purpose.
+    DeletedAgain,
+    /// A claim that was deleted separately, and that the restored StatefulSet would replace with an empty one.
+    Claim,
+}
+
+impl DeletedGroup {
+    /// Finds the members among `deletions`, which must have all deletions in the root's scope and of PersistentVolumes.
+    pub fn collect(root: &HistoryEntry, deletions: &[HistoryEntry]) -> Self {
+        let mut deletions: Vec<&HistoryEntry> = deletions.iter().collect();
+        deletions.sort_unstable_by_key(|entry| entry.revision);
+        let requests = deletions.iter().filter(|entry| entry.facts().cause == DeletionCause::Request);
+        let last_requests: BTreeMap<_, _> = requests.map(|entry| (entry.header.uid.as_str(), entry.revision)).collect();
+        let cascade = sort_owners_first(cascade(root, &deletions)).into_iter().map(|entry| {
+            let last = last_requests.get(entry.restored_uid().as_str());
+            let is_deleted_again = last.is_some_and(|revision| *revision > entry.revision);
+            (entry, if is_deleted_again { MemberRelation::DeletedAgain } else { MemberRelation::Cascade })
+        });
+        let claims =
+            deletions.iter().filter(|entry| is_claim_of(root, entry)).map(|entry| (*entry, MemberRelation::Claim));
+
+        let mut keys = BTreeSet::new();
+        let all = [(root, MemberRelation::Root)].into_iter().chain(cascade).chain(claims);
+        Self::new(with_volumes(all.filter(|(entry, _)| keys.insert(&entry.key)), deletions.iter().copied()))
+    }
+
+    /// A group of members that are already in order.
+    pub fn new(members: Vec<DeletedMember>) -> Self {
+        let by_uid = members.iter().zip(0..).map(|(member, index)| (member.entry.header.uid.clone(), index)).collect();
+        Self { members, by_uid }
+    }
+
+    pub fn members(&self) -> &[DeletedMember] {
+        &self.members
+    }
+
+    /// Whether the garbage collector may still be at work on this deletion at `now`.
+    pub fn is_recent(&self, now: Timestamp) -> bool {
+        self.members.iter().any(|member| now.since(member.entry.time) < CASCADE_TIME)
+    }
+
+    /// Whether the group is still growing. `owners` are the UIDs that objects which are not terminating refer to; they
+    /// must have been read before the group's deletions.
+    pub fn is_cascading(&self, owners: &BTreeSet<String>, view: &dyn UndoView) -> bool {
+        self.members.iter().map(|member| &member.entry).any(|entry| {
+            let is_live =
+                || view.object(&entry.key).is_some_and(|live| live.uid == entry.header.uid && !live.is_terminating);
+            owners.contains(&entry.header.uid) && !is_live()
+        })
+    }
+
+    /// The member that had `uid`, with its index.
+    pub fn find(&self, uid: &str) -> Option<(usize, &DeletedMember)> {
+        let index = *self.by_uid.get(uid)?;
+        Some((index, self.members.get(index)?))
+    }
+}
+
+/// Pairs each claim among `entries` with the last deletion of its PersistentVolume.
+pub fn with_volumes<'a>(
+    entries: impl Iterator<Item = (&'a HistoryEntry, MemberRelation)>,
+    deletions: impl Iterator<Item = &'a HistoryEntry>,
+) -> Vec<DeletedMember> {
+    let mut volumes: Vec<_> = deletions.filter(|entry| entry.is(VOLUMES) && entry.has_body).collect();
+    volumes.sort_unstable_by_key(|entry| entry.revision);
+    let volumes: BTreeMap<_, _> =
+        volumes.into_iter().map(|entry| ((&*entry.key.name, entry.facts().claim_uid.as_str()), entry)).collect();
+    let member = |(entry, relation): (&HistoryEntry, MemberRelation)| {
+        // The UID proves that the volume was this claim's, whatever the claim's spec named.
+        let volume = volumes.get(&(entry.facts().volume_name.as_str(), entry.header.uid.as_str()));
+        DeletedMember { entry: entry.clone(), relation, volume: volume.map(|volume| (*volume).clone()) }
+    };
+    entries.map(member).collect()
+}
+
+/// A depth-first topological sort. A cycle is cut where it is entered.
+fn sort_owners_first(entries: Vec<&HistoryEntry>) -> Vec<&HistoryEntry> {
+    let mut unvisited: BTreeMap<&str, &HistoryEntry> =
+        entries.iter().map(|entry| (entry.header.uid.as_str(), *entry)).collect();
+    let mut sorted = Vec::with_capacity(entries.len());
+    for entry in entries {
+        let mut path: Vec<_> = unvisited.remove(entry.header.uid.as_str()).into_iter().collect();
+        while let Some(last) = path.last() {
+            match last.facts().owners.iter().find_map(|uid| unvisited.remove(uid.as_str())) {
+                Some(owner) => path.push(owner),
+                None => sorted.extend(path.pop()),
+            }
+        }
+    }
+    sorted
+}
+
+/// The deletions that followed from `root`. `deletions` are sorted by revision.
+fn cascade<'a>(root: &HistoryEntry, deletions: &[&'a HistoryEntry]) -> Vec<&'a HistoryEntry> {
+    // A restored root has its old UID, so a second deletion of it starts another cascade.
+    let later = deletions.iter().copied().filter(|entry| entry.revision > root.revision);
+    let window = later.take_while(|entry| entry.header.uid != root.header.uid);
+    let mut found = Vec::new();
+    let mut dependents: BTreeMap<&str, Vec<&HistoryEntry>> = BTreeMap::new();
+    for entry in window {
+        match entry.facts().cause {
+            DeletionCause::Request => {}
+            DeletionCause::Namespace if root.is(NAMESPACES) && entry.header.namespace_uid == root.header.uid => {
+                found.push(entry);
+            }
+            DeletionCause::Definition if root.is(DEFINITIONS) && entry.is(&root.key.name) => found.push(entry),
+            _ => entry.facts().owners.iter().for_each(|owner| dependents.entry(owner).or_default().push(entry)),
+        }
+    }
+    found.extend(dependents.remove(root.header.uid.as_str()).unwrap_or_default());
+    let mut next = 0;
+    while let Some(owner) = found.get(next).copied() {
+        found.extend(dependents.remove(owner.header.uid.as_str()).unwrap_or_default());
+        next += 1;
+    }
+    found
+}
+
+fn is_claim_of(set: &HistoryEntry, claim: &HistoryEntry) -> bool {
+    let has_prefix =
+        |prefix: &String| claim.key.name.strip_prefix(prefix).is_some_and(|rest| rest.parse::<u32>().is_ok());
+    claim.is(CLAIMS)
+        && claim.header.namespace_uid == set.header.namespace_uid
+        && set.time.since(claim.time) <= SAME_COMMAND
+        && set.facts().claim_prefixes.iter().any(has_prefix)
+}

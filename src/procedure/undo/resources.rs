@@ -1,0 +1,48 @@
+//! The resources that undo treats specially, as store keys spell them, and access to their JSON.
+
+use serde_json::Value;
+
+pub const CLAIMS: &str = "persistentvolumeclaims";
+pub const DEFINITIONS: &str = "customresourcedefinitions.apiextensions.k8s.io";
+pub const JOBS: &str = "jobs.batch";
+pub const NAMESPACES: &str = "namespaces";
+pub const PODS: &str = "pods";
+pub const SECRETS: &str = "secrets";
+pub const SERVICES: &str = "services";
+pub const SERVICE_ACCOUNTS: &str = "serviceaccounts";
+pub const STATEFUL_SETS: &str = "statefulsets.apps";
+pub const VOLUMES: &str = "persistentvolumes";
+
+/// The driver of local volumes.
+pub const LOCAL_DRIVER: &str = "local.shoal.dev";
+/// The annotation in which a node reports the state of a local volume.
+pub const VOLUME_STATE: &str = "local.shoal.dev/state";
+/// The annotation that names the origin of a local volume's data, as `KIND:NAME`.
+pub const VOLUME_SOURCE: &str = "local.shoal.dev/source";
+/// The source of a volume whose data is in its node's trash.
+pub const FROM_TRASH: &str = "trash";
+/// The source of a PersistentVolume that only asks its node to remove data from the trash.
+pub const PURGE: &str = "purge";
+/// Marks a restored object whose owner references are still to be restored.
+pub const OWNERS_PENDING: &str = "shoal.dev/undo-owners-pending";
+
+/// The string at a JSON pointer, or the empty string.
+pub(super) fn text<'a>(object: &'a Value, pointer: &str) -> &'a str {
+    object.pointer(pointer).and_then(Value::as_str).unwrap_or_default()
+}
+
+/// The items of the list at a JSON pointer.
+pub(super) fn items<'a>(object: &'a Value, pointer: &str) -> &'a [Value] {
+    object.pointer(pointer).and_then(Value::as_array).map_or(&[], Vec::as_slice)
+}
+
+pub(super) fn annotation<'a>(object: &'a Value, name: &str) -> Option<&'a str> {
+    object.get("metadata")?.get("annotations")?.get(name)?.as_str()
+}
+
+/// Whether a ServiceAccount is as the ServiceAccount controller creates it.
+pub(super) fn is_plain_account(account: &Value) -> bool {
+    let own =
+        ["/metadata/labels", "/metadata/annotations", "/imagePullSecrets", "/secrets", "/automountServiceAccountToken"];
+    text(account, "/metadata/name") == "default" && own.iter().all(|pointer| account.pointer(pointer).is_none())
+}

@@ -1,0 +1,320 @@
+//! Plans the next steps that bring back a [`DeletedGroup`].
+//!
+//! Objects return in stages, and nothing that could start a controller returns before the data that it would otherwise
+//! create anew. Data that such an object owns is therefore created without that owner reference, and gets it afterwards.
+
+use std::collections::BTreeMap;
+
+use super::deletion::{DeletedGroup, DeletedMember, MemberRelation};
+use super::entry::HistoryEntry;
+use super::resources::{CLAIMS, DEFINITIONS, NAMESPACES, SECRETS, SERVICE_ACCOUNTS, SERVICES};
+use super::view::{LiveObject, UndoView, VolumeContent};
+use shoal_model::ObjectKey;
+
+const DATA_GONE: &str = "its data has expired, was purged, or was released for disk space; \
+     --allow-empty-volumes restores the claim with an empty volume";
+
+/// The user's choices.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct RestoreChoices {
+    /// Restore workloads although configuration that they may need has failed.
+    pub force: bool,
+    /// Restore a claim whose data is gone.
+    pub allow_empty_volumes: bool,
+}
+
+/// One write for one member.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RestoreAction {
+    Create,
+    /// Create a claim without its volume.
+    CreateEmptyClaim,
+    /// Fill in the `default` ServiceAccount that its controller has created.
+    FillAccount,
+    /// Add the owner references that the object was created without.
+    AttachOwners,
+    /// Create the claim's PersistentVolume from its node's trash. The user needs no permission for that.
+    CreateVolumeFromTrash,
+    /// Create the claim's PersistentVolume, whose data was retained. The user needs the permission.
+    CreateRetainedVolume,
+    /// Let the node provision an empty volume in place of data that is gone.
+    ProvisionEmptyVolume,
+}
+
+/// The state of one member.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum MemberProgress {
+    Restored,
+    /// The write can be made now.
+    Next(RestoreAction),
+    /// It needs no write, for this reason.
+    Skipped(String),
+    /// The cluster has to do something first.
+    Waiting(String),
+    /// Another object has its name.
+    NameTaken,
+    Failed(String),
+}
+
+/// The order in which objects return.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Stage {
+    Scope,
+    Configuration,
+    Claims,
+    /// After the claims, which may be older than a limit.
+    Limits,
+    Workloads,
+    /// A new quota rejects all creates until its usage is counted.
+    Quotas,
+}
+
+/// The inputs of the planner.
+#[derive(Clone, Copy)]
+pub struct RestorePlanner<'a> {
+    pub group: &'a DeletedGroup,
+    pub view: &'a dyn UndoView,
+    pub choices: RestoreChoices,
+    /// The writes that were rejected in this run, by the index of their member.
+    pub rejected: &'a BTreeMap<usize, String>,
+}
+
+impl RestorePlanner<'_> {
+    /// The state of each member, in the group's order. All [`MemberProgress::Next`] writes can be made in any order.
+    pub fn plan(&self) -> Vec<MemberProgress> {
+        let members = self.group.members();
+        let mut planned = self.preview();
+        let gate = self.first_gate(&planned);
+        for (member, progress) in members.iter().zip(&mut planned) {
+            if !matches!(progress, MemberProgress::Next(_)) {
+                continue;
+            }
+            if let Some((_, held)) = gate.as_ref().filter(|(after, _)| Some(stage(&member.entry)) > *after) {
+                *progress = held.clone();
+            } else if !self.view.is_served(&member.entry) {
+                *progress = waiting("its CustomResourceDefinition is not established yet");
+            }
+        }
+        // Owners come before their dependents in the group. Waiting only for those breaks a cycle of references.
+        self.await_owners(&mut planned, RestoreAction::Create, &|owner, dependent| owner < dependent);
+        self.await_owners(&mut planned, RestoreAction::AttachOwners, &|_, _| true);
+        planned
+    }
+
+    /// Holds back `action` for members whose owners do not exist yet. `is_awaited` gets the indexes of both.
+    fn await_owners(
+        &self,
+        planned: &mut [MemberProgress],
+        action: RestoreAction,
+        is_awaited: &dyn Fn(usize, usize) -> bool,
+    ) {
+        let members = self.group.members();
+        for (index, member) in members.iter().enumerate() {
+            let is_create = action == RestoreAction::Create;
+            if planned.get(index) != Some(&MemberProgress::Next(action))
+                || (is_create && stage(&member.entry) != Stage::Workloads)
+            {
+                continue;
+            }
+            let owners = member.entry.facts().owners.iter().filter_map(|uid| self.group.find(uid));
+            let held = owners
+                .filter(|(at, owner)| is_awaited(*at, index) && !(is_create && stage(&owner.entry) > Stage::Workloads))
+                .find_map(|(at, owner)| self.hold_for_owner(owner, planned.get(at)?));
+            if let Some((held, progress)) = held.zip(planned.get_mut(index)) {
+                *progress = held;
+            }
+        }
+    }
+
+    /// The state of each member regardless of the others, for a dry run.
+    pub fn preview(&self) -> Vec<MemberProgress> {
+        let assess = |(index, member)| match self.rejected.get(&index) {
+            Some(reason) => MemberProgress::Failed(reason.clone()),
+            None => self.assess(member),
+        };
+        self.group.members().iter().enumerate().map(assess).collect()
+    }
+
+    /// The last stage that may proceed, and the state of the members after it. No stage proceeds without the root.
+    fn first_gate(&self, own: &[MemberProgress]) -> Option<(Option<Stage>, MemberProgress)> {
+        let gates = self.group.members().iter().zip(own).filter_map(|(member, progress)| {
+            let entry = &member.entry;
+            let is_root = member.relation == MemberRelation::Root;
+            let blocked = || MemberProgress::Failed(format!("not attempted, because {} was not restored", entry.key));
+            let pending = || MemberProgress::Waiting(format!("waiting for {}", entry.key));
+            let after = Some(stage(entry));
+            match progress {
+                MemberProgress::NameTaken | MemberProgress::Failed(_) if is_root => Some((None, blocked())),
+                MemberProgress::Waiting(_) if is_root && !entry.is(CLAIMS) => Some((None, pending())),
+                MemberProgress::Restored | MemberProgress::Skipped(_) => None,
+                _ if self.lacks_only_owners(member, progress) => None,
+                MemberProgress::Next(_) | MemberProgress::Waiting(_) => Some((after, pending())),
+                // No choice lets a workload start while the name of its claim is free.
+                MemberProgress::Failed(_) if entry.is(CLAIMS) => Some((after, blocked())),
+                _ if self.choices.force || stage(entry) >= Stage::Workloads => None,
+                MemberProgress::NameTaken if !entry.is(CLAIMS) => None,
+                // The claims still return, so that their data does not expire in the trash.
+                _ => Some((after.max(Some(Stage::Claims)), blocked())),
+            }
+        });
+        // Within a stage a failure is reported only when nothing is pending any more.
+        gates.min_by_key(|(after, held)| (*after, matches!(held, MemberProgress::Failed(_))))
+    }
+
+    fn lacks_only_owners(&self, member: &DeletedMember, progress: &MemberProgress) -> bool {
+        let is_attaching = *progress == MemberProgress::Next(RestoreAction::AttachOwners);
+        let was_rejected = matches!(progress, MemberProgress::Failed(_))
+            && self.assess(member) == MemberProgress::Next(RestoreAction::AttachOwners);
+        is_attaching || was_rejected
+    }
+
+    fn hold_for_owner(&self, owner: &DeletedMember, progress: &MemberProgress) -> Option<MemberProgress> {
+        let key = &owner.entry.key;
+        let is_live =
+            self.view.object(key).is_some_and(|live| live.uid == owner.entry.restored_uid() && !live.is_terminating);
+        match progress {
+            _ if is_live => None,
+            MemberProgress::Restored | MemberProgress::Skipped(_) => None,
+            MemberProgress::Next(_) | MemberProgress::Waiting(_) => {
+                Some(MemberProgress::Waiting(format!("waiting for its owner {key}")))
+            }
+            MemberProgress::NameTaken | MemberProgress::Failed(_) => {
+                Some(MemberProgress::Failed(format!("its owner {key} was not restored")))
+            }
+        }
+    }
+
+    fn assess(&self, member: &DeletedMember) -> MemberProgress {
+        let entry = &member.entry;
+        if let Some(reason) = self.reason_to_skip(member) {
+            return MemberProgress::Skipped(reason.to_owned());
+        }
+        let Some(live) = self.view.object(&entry.key) else {
+            let has_definition = self.root().is_some_and(|root| root.is(DEFINITIONS) && entry.is(&root.key.name));
+            return match entry.is(CLAIMS) {
+                true => self.assess_claim(member, None),
+                false if has_definition || self.view.is_served(entry) => MemberProgress::Next(RestoreAction::Create),
+                false => MemberProgress::Failed(format!(
+                    "the API no longer has {} in {}",
+                    entry.header.kind, entry.header.api_version
+                )),
+            };
+        };
+        if live.is_terminating {
+            let reason =
+                if entry.is(CLAIMS) { "it is terminating until no pod uses it" } else { "it is still terminating" };
+            return waiting(reason);
+        }
+        if live.uid != entry.restored_uid() {
+            return self.assess_other_object(member, &live);
+        }
+        match if entry.is(CLAIMS) { self.assess_claim(member, Some(&live)) } else { MemberProgress::Restored } {
+            MemberProgress::Restored if live.awaits_owners => MemberProgress::Next(RestoreAction::AttachOwners),
+            progress => progress,
+        }
+    }
+
+    fn assess_other_object(&self, member: &DeletedMember, live: &LiveObject) -> MemberProgress {
+        let is_default_account = member.entry.is(SERVICE_ACCOUNTS) && &*member.entry.key.name == "default";
+        match member.relation {
+            _ if is_default_account && live.is_plain_account => MemberProgress::Next(RestoreAction::FillAccount),
+            _ if is_default_account => {
+                MemberProgress::Skipped("the namespace has a configured default ServiceAccount".to_owned())
+            }
+            MemberRelation::Claim => MemberProgress::Skipped("another claim has its name".to_owned()),
+            _ => MemberProgress::NameTaken,
+        }
+    }
+
+    fn reason_to_skip(&self, member: &DeletedMember) -> Option<&'static str> {
+        let entry = &member.entry;
+        let root = self.root()?;
+        let is_in_other_namespace = || {
+            let key =
+                ObjectKey { resource: NAMESPACES.into(), namespace: "".into(), name: entry.key.namespace.clone() };
+            !entry.key.namespace.is_empty()
+                && entry.header.namespace_uid != root.header.namespace_uid
+                && self.view.object(&key).is_none_or(|live| live.uid != entry.header.namespace_uid)
+        };
+        match member.relation {
+            MemberRelation::Root => None,
+            MemberRelation::DeletedAgain => Some("it was deleted again later"),
+            _ if !entry.has_body => Some("its controller creates it again"),
+            _ if entry.facts().is_finished => Some("it had finished, and would run again"),
+            _ => is_in_other_namespace().then_some("its namespace was deleted"),
+        }
+    }
+
+    /// The claim is created first and names its volume: a volume without its claim would be released again.
+    fn assess_claim(&self, member: &DeletedMember, live: Option<&LiveObject>) -> MemberProgress {
+        let name = &member.entry.facts().volume_name;
+        let claim_first = |next| if live.is_some() { next } else { MemberProgress::Next(RestoreAction::Create) };
+        if name.is_empty() || live.is_some_and(|live| live.volume_name != *name) {
+            return claim_first(MemberProgress::Restored);
+        }
+        let gone = |reason: &str| match live {
+            None if self.choices.allow_empty_volumes => MemberProgress::Next(RestoreAction::CreateEmptyClaim),
+            None => MemberProgress::Failed(reason.to_owned()),
+            Some(_) => MemberProgress::Failed(format!("its volume {name} cannot be restored; delete the claim")),
+        };
+        let Some(volume) = self.view.volume(name) else {
+            let Some(saved) = member.volume.as_ref().map(HistoryEntry::facts) else { return gone(DATA_GONE) };
+            if !saved.is_reclaimed {
+                return claim_first(MemberProgress::Next(RestoreAction::CreateRetainedVolume));
+            }
+            return match self.view.is_node_ready(&saved.node) {
+                Some(true) => claim_first(MemberProgress::Next(RestoreAction::CreateVolumeFromTrash)),
+                Some(false) => {
+                    MemberProgress::Waiting(format!("its data is on node {}, which is not Ready", saved.node))
+                }
+                None => gone(
+                    "its data was deleted by its provisioner or left with its node; --allow-empty-volumes restores the claim with an empty volume",
+                ),
+            };
+        };
+        if volume.claim_uid.is_empty() {
+            return claim_first(MemberProgress::Restored);
+        }
+        if volume.claim_uid != member.entry.header.uid {
+            return gone(
+                "its volume now belongs to another claim; --allow-empty-volumes restores the claim with an empty volume",
+            );
+        }
+        match volume.content {
+            // Its node may be moving the data at this moment, so the volume must not be bound again.
+            _ if live.is_none() && volume.is_reclaimed => {
+                MemberProgress::Waiting(format!("its volume {name} is still being released"))
+            }
+            VolumeContent::Present => claim_first(MemberProgress::Restored),
+            VolumeContent::Pending => claim_first(waiting("its node has not reported its data yet")),
+            VolumeContent::Gone if self.choices.allow_empty_volumes => {
+                claim_first(MemberProgress::Next(RestoreAction::ProvisionEmptyVolume))
+            }
+            VolumeContent::Gone => MemberProgress::Failed(DATA_GONE.to_owned()),
+        }
+    }
+
+    fn root(&self) -> Option<&HistoryEntry> {
+        self.group.members().first().map(|member| &member.entry)
+    }
+}
+
+fn stage(entry: &HistoryEntry) -> Stage {
+    match &*entry.key.resource {
+        NAMESPACES | DEFINITIONS => Stage::Scope,
+        SECRETS
+        | SERVICES
+        | SERVICE_ACCOUNTS
+        | "configmaps"
+        | "networkpolicies.networking.k8s.io"
+        | "roles.rbac.authorization.k8s.io" => Stage::Configuration,
+        CLAIMS | "rolebindings.rbac.authorization.k8s.io" => Stage::Claims,
+        "limitranges" => Stage::Limits,
+        "resourcequotas" => Stage::Quotas,
+        _ => Stage::Workloads,
+    }
+}
+
+fn waiting(reason: &str) -> MemberProgress {
+    MemberProgress::Waiting(reason.to_owned())
+}

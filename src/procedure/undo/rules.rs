@@ -1,0 +1,91 @@
+//! Which writes enter the history, and which deleted objects can be restored.
+
+use serde_json::Value;
+
+use super::entry::{DeletionCause, DeletionFacts};
+use super::resources::{
+    CLAIMS, JOBS, LOCAL_DRIVER, PODS, PURGE, SERVICE_ACCOUNTS, STATEFUL_SETS, VOLUME_SOURCE, VOLUMES, annotation,
+    is_plain_account, items, text,
+};
+
+/// Resources that only describe the present, and change constantly.
+const UNRECORDED: [&str; 9] = [
+    "events",
+    "leases.coordination.k8s.io",
+    "csinodes.storage.k8s.io",
+    "csistoragecapacities.storage.k8s.io",
+    "volumeattachments.storage.k8s.io",
+    "ipaddresses.networking.k8s.io",
+    "resourceslices.resource.k8s.io",
+    "podcertificaterequests.certificates.k8s.io",
+    "certificatesigningrequests.certificates.k8s.io",
+];
+/// Creating one of these again would not bring back the machine or the data that it stood for.
+const UNRESTORABLE: [&str; 4] = [
+    "nodes",
+    "volumesnapshots.snapshot.storage.k8s.io",
+    "volumesnapshotcontents.snapshot.storage.k8s.io",
+    "storageversionmigrations.storagemigration.k8s.io",
+];
+
+/// Whether any write to `resource` is recorded.
+pub fn is_recorded(resource: &str) -> bool {
+    !UNRECORDED.contains(&resource)
+}
+
+/// Whether the deletion of `object` can be undone. It cannot if a controller creates the object again.
+pub fn is_restorable(resource: &str, object: &Value) -> bool {
+    let owners = items(object, "/metadata/ownerReferences");
+    let controller = owners.iter().find(|owner| owner.get("controller") == Some(&Value::Bool(true)));
+    let name = text(object, "/metadata/name");
+    let is_named_after_owner = controller.is_some_and(|owner| name.starts_with(text(owner, "/name")));
+    let controller = controller.map(|owner| text(owner, "/kind"));
+    let is_generated = match resource {
+        PODS | "controllerrevisions.apps" | "endpointslices.discovery.k8s.io" => controller.is_some(),
+        "replicasets.apps" => controller == Some("Deployment"),
+        JOBS => controller == Some("CronJob"),
+        // A StatefulSet that scales down also gives claims to their pods, but its claims' names end with the pod's.
+        CLAIMS => controller == Some("Pod") && is_named_after_owner,
+        "resourceclaims.resource.k8s.io" => controller == Some("Pod"),
+        "endpoints" => object.pointer("/metadata/labels/endpoints.kubernetes.io~1managed-by").is_some(),
+        "configmaps" => name == "kube-root-ca.crt",
+        SERVICE_ACCOUNTS => is_plain_account(object),
+        VOLUMES => annotation(object, VOLUME_SOURCE).is_some_and(|source| source.split(':').next() == Some(PURGE)),
+        _ => false,
+    };
+    !is_generated && !UNRESTORABLE.contains(&resource)
+}
+
+/// Whether a deletion by a controller or a node is recorded. Their routine deletions are not, unless data goes with them.
+pub fn records_own_deletion(resource: &str, cause: DeletionCause, is_restorable: bool) -> bool {
+    // A purge finds the data of an ephemeral volume by its claim's entry.
+    resource == CLAIMS || (is_restorable && cause != DeletionCause::Request)
+}
+
+/// Extracts what planners need to know about a deleted object.
+pub fn deletion_facts(resource: &str, object: &Value, cause: DeletionCause) -> DeletionFacts {
+    let owners = items(object, "/metadata/ownerReferences").iter().map(|owner| text(owner, "/uid").to_owned());
+    let mut facts = DeletionFacts { cause, owners: owners.collect(), ..DeletionFacts::default() };
+    match resource {
+        PODS => facts.is_finished = matches!(text(object, "/status/phase"), "Succeeded" | "Failed"),
+        JOBS => {
+            let is_final =
+                |one: &Value| matches!(text(one, "/type"), "Complete" | "Failed") && text(one, "/status") == "True";
+            facts.is_finished = items(object, "/status/conditions").iter().any(is_final);
+        }
+        CLAIMS => text(object, "/spec/volumeName").clone_into(&mut facts.volume_name),
+        VOLUMES => {
+            text(object, "/spec/claimRef/uid").clone_into(&mut facts.claim_uid);
+            facts.is_reclaimed = text(object, "/spec/persistentVolumeReclaimPolicy") == "Delete";
+            if text(object, "/spec/csi/driver") == LOCAL_DRIVER {
+                text(object, "/spec/csi/volumeAttributes/node").clone_into(&mut facts.node);
+            }
+        }
+        STATEFUL_SETS => {
+            let prefix = |template| format!("{}-{}-", text(template, "/metadata/name"), text(object, "/metadata/name"));
+            facts.claim_prefixes = items(object, "/spec/volumeClaimTemplates").iter().map(prefix).collect();
+        }
+        _ => {}
+    }
+    facts
+}

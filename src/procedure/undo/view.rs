@@ -1,0 +1,84 @@
+//! The live objects, as the planners see them.
+
+use serde_json::Value;
+
+use super::entry::HistoryEntry;
+use super::resources::{LOCAL_DRIVER, OWNERS_PENDING, VOLUME_STATE, annotation, is_plain_account, text};
+use shoal_model::ObjectKey;
+
+/// Reads the cluster's current state.
+pub trait UndoView {
+    /// An object that exists but cannot be decoded has an empty UID.
+    fn object(&self, key: &ObjectKey) -> Option<LiveObject>;
+
+    fn volume(&self, name: &str) -> Option<LiveVolume>;
+
+    /// Whether the node is Ready. `None` if it has left the cluster.
+    fn is_node_ready(&self, name: &str) -> Option<bool>;
+
+    /// Whether the API has the resource and version of `entry`.
+    fn is_served(&self, entry: &HistoryEntry) -> bool;
+}
+
+/// An object that exists.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct LiveObject {
+    pub uid: String,
+    pub is_terminating: bool,
+    /// Whether it was restored before one of its owners.
+    pub awaits_owners: bool,
+    /// For a ServiceAccount: whether it is as its controller creates it.
+    pub is_plain_account: bool,
+    /// For a PersistentVolumeClaim: the name of its volume, or empty.
+    pub volume_name: String,
+}
+
+/// A PersistentVolume that exists.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LiveVolume {
+    /// Empty if it is not bound.
+    pub claim_uid: String,
+    /// Whether it is deleted when it has no claim.
+    pub is_reclaimed: bool,
+    pub content: VolumeContent,
+}
+
+/// Whether a volume has its data.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum VolumeContent {
+    Present,
+    /// Its node has not reported yet.
+    Pending,
+    Gone,
+}
+
+impl LiveObject {
+    pub fn of(object: &Value) -> Self {
+        Self {
+            uid: text(object, "/metadata/uid").to_owned(),
+            is_terminating: object.pointer("/metadata/deletionTimestamp").is_some(),
+            awaits_owners: annotation(object, OWNERS_PENDING).is_some(),
+            is_plain_account: is_plain_account(object),
+            volume_name: text(object, "/spec/volumeName").to_owned(),
+        }
+    }
+}
+
+impl LiveVolume {
+    pub fn of(volume: &Value) -> Self {
+        let content = match annotation(volume, VOLUME_STATE) {
+            _ if text(volume, "/spec/csi/driver") != LOCAL_DRIVER => VolumeContent::Present,
+            Some("provisioned") => VolumeContent::Present,
+            Some("deleted") => VolumeContent::Gone,
+            _ => VolumeContent::Pending,
+        };
+        // The phase is `Failed` if nothing can carry out the policy.
+        let has_deleter = text(volume, "/spec/persistentVolumeReclaimPolicy") == "Delete"
+            && text(volume, "/status/phase") != "Failed";
+        Self {
+            claim_uid: text(volume, "/spec/claimRef/uid").to_owned(),
+            is_reclaimed: has_deleter || volume.pointer("/metadata/deletionTimestamp").is_some(),
+            content,
+        }
+    }
+}
