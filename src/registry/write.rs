@@ -6,10 +6,12 @@
 //! - `rules` evaluates the validation rules of a custom resource.
 //! - `versions` tracks field managers across the versions of a custom resource.
 //! - `retry` repeats an attempt that lost a race, and `queue` orders the writes to one key so that few do.
+//! - `history` adds the entry of the undo history to the transaction.
 //! - `compare` detects no-ops, and `scale` maps between a workload and its `Scale`.
 
 pub(crate) mod change;
 pub(crate) mod compare;
+pub(crate) mod history;
 pub(crate) mod pipeline;
 pub(crate) mod queue;
 pub(crate) mod retry;

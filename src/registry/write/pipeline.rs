@@ -11,6 +11,7 @@ use serde_json::Value;
 
 use super::change::{Change, require_type};
 use super::compare::{is_unchanged, normalize_numbers};
+use super::history::{HistoryRecorder, Undoing, WriteContext};
 use super::queue::WriteQueues;
 use super::retry::{Failure, until_decided};
 use super::rules;
@@ -44,6 +45,7 @@ use shoal_kube::{default, no_effect, validate};
 use shoal_model::id::name_suffix;
 use shoal_model::{ObjectKey, Revision, Uid};
 use shoal_policy::matching::is_admission_configuration;
+use shoal_store::record::is_undo;
 use shoal_store::{self as store, Expect, Op, OpAction, Record, Store, Txn};
 use shoal_view::Stored as _;
 use shoal_world::{World, pool};
@@ -60,6 +62,9 @@ pub(crate) struct Pipeline<'a> {
     pub webhook_client: &'a WebhookClient,
     pub leases: &'a NodeLeases,
     pub change_log: &'a ChangeLog,
+    pub history: &'a HistoryRecorder,
+    /// Set if the write is a step of an undo.
+    pub undoing: Option<Undoing<'a>>,
     /// `None` if the write does not wait for earlier writes to its key.
     pub queues: Option<&'a WriteQueues>,
     pub caller: &'a Caller,
@@ -182,10 +187,25 @@ impl<'a> Pipeline<'a> {
             return Ok(Evaluated::Unchanged(written, record.modified));
         }
         let logged = self.describe_put(old.as_ref(), &admitted.object, options);
-        let sealed = self.seal(current, admitted).await?;
+        let entry = self.history_context(&admitted.name, options.dry_run).and_then(|context| {
+            context.entry_of_put(record.zip(old.as_ref()), &admitted.object, self.writer("", options).manager)
+        });
+        let mut sealed = self.seal(current, admitted).await?;
+        sealed.guards.extend(entry);
         drop(old);
         let version = record.map(|record| record.modified);
         self.persist(version, sealed, logged, options.dry_run).await.map(Evaluated::Decided)
+    }
+
+    /// `None` if the undo history omits this write.
+    fn history_context<'c>(&'c self, name: &'c str, dry_run: bool) -> Option<WriteContext<'c>> {
+        (!dry_run && self.history.is_recording(self.store)).then(|| WriteContext {
+            store: self.store,
+            identity: &self.caller.identity,
+            target: ResourceRef { name, ..self.target },
+            now: self.world.clock.now(),
+            undoing: self.undoing,
+        })
     }
 
     /// The change log's entry for a create or an update, if it gets one.
@@ -246,7 +266,9 @@ impl<'a> Pipeline<'a> {
         default::apply(row, &mut object);
         normalize_numbers(row, &mut object);
         // As in Kubernetes, the fields that a binding or an eviction sets have no manager.
-        if !self.is_inner && !matches!(change, Change::Apply(_) | Change::ApplyScale(_) | Change::ApplyOwn(_)) {
+        // A restored object keeps the managers that it had.
+        let is_unmanaged = self.is_inner || (old.is_none() && self.undoing.is_some());
+        if !is_unmanaged && !matches!(change, Change::Apply(_) | Change::ApplyScale(_) | Change::ApplyOwn(_)) {
             managed::note_update(row, old, &mut object, &writer);
         }
         if let Some(old) = old.filter(|old| has_other_managers(row, old)) {
@@ -321,7 +343,11 @@ impl<'a> Pipeline<'a> {
     /// A strategy may rebuild the object from the old one, so the field managers stay outside while it runs.
     fn apply_strategy(&self, old: Option<&Value>, object: &mut Value, stamp: &Stamp<'_>) -> Result<(), Status> {
         let row = self.target.rules_row();
-        let Some(old) = old else { return strategy::prepare_create(row, self.target.namespace, object, stamp) };
+        let Some(old) = old else {
+            strategy::prepare_create(row, self.target.namespace, object, stamp)?;
+            self.undoing.iter().for_each(|undoing| undoing.restore_uid(object));
+            return Ok(());
+        };
         let managers = managed::take_managers(object);
         strategy::prepare_update(row, self.written_part(), old, object, stamp)?;
         managed::put_managers(object, managers);
@@ -462,7 +488,9 @@ impl<'a> Pipeline<'a> {
         let warnings = self.admit_deletion(record, &object, options).await?;
 
         let about = target.about(&object);
-        let (action, guards, marked) =
+        let context = self.history_context(target.name, options.dry_run);
+        let entry = context.and_then(|context| context.entry_of_deletion(record, &object));
+        let (action, mut guards, marked) =
             match strategy::deletion(target.resource, &object, options.grace_seconds, options.propagation) {
                 Deletion::Pending => {
                     let value = self.deletion_response(record, record.value.clone()).await?;
@@ -479,6 +507,7 @@ impl<'a> Pipeline<'a> {
                     (encoded.clone().into_action(), Vec::new(), Some(encoded))
                 }
             };
+        guards.extend(entry);
         let committed = self.commit_object(&record.key, Some(record.modified), action, guards, options.dry_run).await;
         let revision = committed.map_err(|error| self.commit_failure(&record.key, &error))?;
         self.log_deletion(&object, revision, options);
@@ -539,7 +568,14 @@ impl<'a> Pipeline<'a> {
             return version.map_or_else(|| taken().map_or(Ok(Revision(0)), conflict), Ok);
         }
         let write = Op { key: key.clone(), expect: version.map_or(Expect::Absent, Expect::Revision), action };
-        self.commit(std::iter::once(write).chain(guards).collect()).await
+        let ops: Vec<Op> = std::iter::once(write).chain(guards).collect();
+        let without_history =
+            ops.split_last().filter(|(last, _)| is_undo(&last.key.resource)).map(|(_, rest)| rest.to_vec());
+        match (self.commit(ops).await, without_history) {
+            // Nothing was written. History must not prevent a write, least of all a deletion that frees a full disk.
+            (Err(store::Error::DiskFull | store::Error::Invalid), Some(ops)) => self.commit(ops).await,
+            (committed, _) => committed,
+        }
     }
 
     /// Commits `ops` in one transaction, under the caller's fence.

@@ -1,0 +1,127 @@
+//! Forgets an object for good: its history, that of the objects that were deleted with it, and their volume data.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::rows::{self, UndoReader};
+use super::session::{UndoBody, UndoSession, UndoWrite};
+use crate::errors::store_failure;
+use crate::target::{ResourceRef, row};
+use crate::write::history::Undoing;
+use shoal_kube::resource::id;
+use shoal_kube::status::{Reason, Status};
+use shoal_model::{ObjectKey, Timestamp};
+use shoal_procedure::undo::body;
+use shoal_procedure::undo::deletion::{DeletedMember, MemberRelation, with_volumes};
+use shoal_procedure::undo::entry::HistoryEntry;
+use shoal_procedure::undo::purge::{PurgeStep, plan_purge};
+use shoal_procedure::undo::report::{ObjectOutcome, ObjectReport, UndoReport, UndoRequest};
+use shoal_procedure::undo::resources::{NAMESPACES, VOLUMES};
+use shoal_store::Txn;
+
+impl UndoSession<'_> {
+    /// Purges an object that exists or was deleted. Repeating an interrupted request is safe.
+    pub async fn purge(&self, request: &UndoRequest) -> Result<UndoReport, Status> {
+        if request.revision.is_some() || request.force || request.allow_empty_volumes {
+            return Err(Status::bad_request("a purge takes no revision, force or allowEmptyVolumes"));
+        }
+        self.catch_up(true).await?;
+        let own = self.authorized_entries("delete", &request.resource, &request.namespace, &request.name).await?;
+        let Some(newest) = own.first() else {
+            return Err(Status::new(
+                Reason::NotFound,
+                format!("{} {:?} has no history", request.resource, request.name),
+            ));
+        };
+        let report = |outcome, message: String| {
+            UndoReport::new(None, request.dry_run, vec![ObjectReport::new(&newest.key, outcome, message)])
+        };
+        let replica = self.replica();
+        let Some((entries, members)) = collect(&replica, &own, self.registry.world().clock.now()).await? else {
+            return Ok(report(ObjectOutcome::Waiting, "its dependents are still being deleted".to_owned()));
+        };
+        let mut volumes = BTreeMap::new();
+        for member in &members {
+            match plan_purge(member, &replica) {
+                PurgeStep::Forget => {}
+                PurgeStep::RemoveData => {
+                    let volume = member.volume.as_ref().unwrap_or(&member.entry);
+                    volumes.insert(&volume.key, volume);
+                }
+                // The user may not be allowed to know the member's name.
+                PurgeStep::Wait(reason) => {
+                    return Ok(report(
+                        ObjectOutcome::Waiting,
+                        format!("a {} is not gone yet: {reason}", member.entry.header.kind),
+                    ));
+                }
+            }
+        }
+        let summary = format!("history entries: {}, volumes: {}", entries.len(), volumes.len());
+        if !request.dry_run {
+            self.audit_access("purge", newest);
+            for volume in volumes.into_values() {
+                Box::pin(self.remove_data(&replica, volume)).await?;
+            }
+            // The object's own entries go last, because a repeated request finds all others by them.
+            let own: BTreeSet<&ObjectKey> = own.iter().map(|entry| &entry.row).collect();
+            let mut keys: Vec<ObjectKey> = entries.into_iter().collect();
+            keys.sort_by_key(|key| own.contains(key));
+            for batch in keys.chunks(Txn::MAX_OPS) {
+                rows::delete(replica.store, batch, self.caller.cause).await.map_err(|error| store_failure(&error))?;
+            }
+        }
+        Ok(report(ObjectOutcome::Purged, summary))
+    }
+
+    async fn remove_data(&self, replica: &UndoReader<'_>, volume: &HistoryEntry) -> Result<(), Status> {
+        let write = UndoWrite {
+            target: ResourceRef::object(row(id::PERSISTENT_VOLUMES)?, "", &volume.key.name),
+            body: UndoBody::Create(body::purging_volume(volume, replica.body(volume)?)),
+            undoing: Undoing { revision: volume.revision, uid: None },
+            dry_run: false,
+        };
+        self.write_volume(write).await
+    }
+}
+
+/// The rows to delete with the entries `own`, and the deleted objects among them. `None` if more are to come.
+async fn collect(
+    replica: &UndoReader<'_>,
+    own: &[HistoryEntry],
+    now: Timestamp,
+) -> Result<Option<(BTreeSet<ObjectKey>, Vec<DeletedMember>)>, Status> {
+    let mut keys: BTreeSet<ObjectKey> = own.iter().map(|entry| entry.row.clone()).collect();
+    let mut members = Vec::new();
+    for root in own.iter().filter(|entry| entry.kind.is_deletion()) {
+        let Some(group) = replica.settled_group(root, now).await? else { return Ok(None) };
+        let is_purged =
+            |member: &&DeletedMember| matches!(member.relation, MemberRelation::Root | MemberRelation::Cascade);
+        members.extend(group.members().iter().filter(is_purged).cloned());
+        if root.is(NAMESPACES) && !replica.has_same_namespace(root) {
+            // Also what had been deleted in the namespace before.
+            let mut inside = replica.read(rows::keys(replica.store, Some(&root.key.name))).await;
+            inside.retain(|entry| entry.header.namespace_uid == root.header.uid);
+            keys.extend(inside.iter().map(|entry| entry.row.clone()));
+            let deletions = replica.deletions_around(root).await;
+            let deleted = inside.iter().filter(|entry| entry.kind.is_deletion());
+            members.extend(with_volumes(deleted.map(|entry| (entry, MemberRelation::Cascade)), deletions.iter()));
+        }
+    }
+    for member in &members {
+        let entry = &member.entry;
+        keys.insert(entry.row.clone());
+        // An object that was restored keeps the rest of its history.
+        if replica.live_uid(&entry.key).as_ref() == Some(&entry.header.uid) {
+            continue;
+        }
+        let earlier = replica.entries_of(&entry.key.resource, &entry.key.namespace, &entry.key.name).await;
+        keys.extend(earlier.into_iter().filter(|other| other.header.uid == entry.header.uid).map(|other| other.row));
+        if let Some(volume) = member.volume.as_ref().filter(|volume| volume.facts().is_reclaimed) {
+            let all = replica.entries_of(VOLUMES, "", &volume.key.name).await;
+            keys.extend(
+                all.into_iter().filter(|other| other.facts().claim_uid == entry.header.uid).map(|other| other.row),
+            );
+        }
+    }
+    Ok(Some((keys, members)))
+}

@@ -1,0 +1,326 @@
+//! Undoes a deletion: plans, writes, and plans again, until nothing is left or the request's time is up.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::future::join_all;
+use serde_json::Value;
+use tokio::time::{Instant, sleep};
+
+use super::rows::UndoReader;
+use super::session::{UndoBody, UndoSession, UndoWrite};
+use crate::target::{ResourceRef, row};
+use crate::write::history::Undoing;
+use shoal_kube::json::text;
+use shoal_kube::resource::id;
+use shoal_kube::status::{Reason, Status};
+use shoal_model::ObjectKey;
+use shoal_procedure::undo::body::{self, OwnerFate};
+use shoal_procedure::undo::deletion::DeletedGroup;
+use shoal_procedure::undo::entry::HistoryEntry;
+use shoal_procedure::undo::report::{ObjectOutcome, ObjectReport, UndoReport, UndoRequest};
+use shoal_procedure::undo::restore::{MemberProgress, RestoreAction, RestoreChoices, RestorePlanner};
+use shoal_world::pool;
+
+/// After this time a request starts no more writes, and tells the client to continue.
+const WORK_TIME: Duration = Duration::from_secs(10);
+/// How long a request waits for controllers and nodes before it tells the client to continue.
+const IDLE_TIME: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const CONCURRENT_WRITES: usize = 16;
+/// Planning reads each member, at about the cost of a body of this size.
+const BYTES_PER_MEMBER: usize = 1024;
+const NAME_TAKEN: &str = "another object has its name; delete that object, and run the undo again";
+
+/// One request's work on a group.
+struct Restoration<'a> {
+    session: UndoSession<'a>,
+    root: &'a HistoryEntry,
+    group: DeletedGroup,
+    choices: RestoreChoices,
+    /// Why a member's write was rejected.
+    rejected: BTreeMap<usize, String>,
+    /// The members that this request has written, each with a note for the user.
+    written: BTreeMap<usize, &'static str>,
+}
+
+pub(super) async fn run(
+    session: UndoSession<'_>,
+    root: &HistoryEntry,
+    request: &UndoRequest,
+) -> Result<UndoReport, Status> {
+    let Some(group) = session.replica().settled_group(root, session.registry.world().clock.now()).await? else {
+        let waiting = ObjectReport::new(&root.key, ObjectOutcome::Waiting, "its dependents are still being deleted");
+        return Ok(UndoReport::new(Some(root), request.dry_run, vec![waiting]));
+    };
+    let (group, mut objects) = readable_members(session, &group, request.force).await?;
+    let choices = RestoreChoices { force: request.force, allow_empty_volumes: request.allow_empty_volumes };
+    let mut work = Restoration { session, root, group, choices, rejected: BTreeMap::new(), written: BTreeMap::new() };
+    let preview = work.plan(true).await;
+    work.check_root(preview.first()).await?;
+    let progress = if request.dry_run { work.authorize(preview).await } else { work.write_all().await };
+    let reports = work.group.members().iter().zip(progress).enumerate().map(|(index, (member, progress))| {
+        let (outcome, message) = work.outcome(index, progress, request.dry_run);
+        ObjectReport::new(&member.entry.key, outcome, message)
+    });
+    objects.splice(..0, reports);
+    Ok(UndoReport::new(Some(root), request.dry_run, objects))
+}
+
+/// Requires the permission to read each member. With `force` the others are left out, and reported without their names.
+async fn readable_members(
+    session: UndoSession<'_>,
+    group: &DeletedGroup,
+    force: bool,
+) -> Result<(DeletedGroup, Vec<ObjectReport>), Status> {
+    let mut decisions: BTreeMap<(&str, &str), Result<(), Status>> = BTreeMap::new();
+    let mut readable = Vec::new();
+    let mut skipped = Vec::new();
+    for member in group.members() {
+        let key = &member.entry.key;
+        let scope = session.scope_of(&member.entry);
+        if !decisions.contains_key(&(&*key.resource, scope)) {
+            let decision = session.authorize("get", &key.resource, scope, "").await;
+            decisions.insert((&key.resource, scope), decision);
+        }
+        match decisions.get(&(&*key.resource, scope)) {
+            Some(Err(denial)) if session.authorize("get", &key.resource, scope, &key.name).await.is_err() => {
+                if !force || readable.is_empty() {
+                    let message = format!(
+                        "{}; the deletion removed such objects, and --force restores only the others",
+                        denial.message
+                    );
+                    return Err(Status { message, ..denial.clone() });
+                }
+                let unnamed = ObjectKey { resource: key.resource.clone(), namespace: "".into(), name: "".into() };
+                skipped.push(ObjectReport::new(&unnamed, ObjectOutcome::Skipped, "you may not read it"));
+            }
+            _ => readable.push(member.clone()),
+        }
+    }
+    Ok((DeletedGroup::new(readable), skipped))
+}
+
+impl Restoration<'_> {
+    async fn plan(&self, is_preview: bool) -> Vec<MemberProgress> {
+        let plan = async {
+            let replica = self.session.replica();
+            let planner =
+                RestorePlanner { group: &self.group, view: &replica, choices: self.choices, rejected: &self.rejected };
+            if is_preview { planner.preview() } else { planner.plan() }
+        };
+        pool::run(self.group.members().len() * BYTES_PER_MEMBER, plan).await
+    }
+
+    /// Fails before any write if the root cannot return.
+    async fn check_root(&self, progress: Option<&MemberProgress>) -> Result<(), Status> {
+        let key = &self.root.key;
+        let refuse =
+            |why: &str| Status::new(Reason::Conflict, format!("cannot restore {key}: {why}. Nothing was changed"));
+        match progress {
+            Some(MemberProgress::NameTaken) => Err(refuse(NAME_TAKEN)),
+            Some(MemberProgress::Next(action @ (RestoreAction::Create | RestoreAction::CreateEmptyClaim))) => {
+                let namespace = self.session.registry.store().get(&ObjectKey::new(id::NAMESPACES, "", &key.namespace));
+                if !key.namespace.is_empty() && namespace.is_none_or(|namespace| namespace.is_terminating()) {
+                    return Err(refuse("its namespace was deleted; undo that first, or create the namespace"));
+                }
+                match self.perform(0, *action, true).await {
+                    Err(status) if status.reason != Reason::AlreadyExists => Err(status),
+                    _ => Ok(()),
+                }
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// For a dry run. Admission cannot check the members, because their namespace or definition may not exist yet.
+    async fn authorize(&self, mut preview: Vec<MemberProgress>) -> Vec<MemberProgress> {
+        for (member, progress) in self.group.members().iter().zip(&mut preview) {
+            let key = &member.entry.key;
+            if matches!(progress, MemberProgress::Next(RestoreAction::Create | RestoreAction::CreateEmptyClaim))
+                && let Err(denial) = self.session.authorize("create", &key.resource, &key.namespace, "").await
+            {
+                *progress = MemberProgress::Failed(denial.message);
+            }
+        }
+        preview
+    }
+
+    async fn write_all(&mut self) -> Vec<MemberProgress> {
+        let deadline = Instant::now() + WORK_TIME;
+        let mut idle_until = Instant::now() + IDLE_TIME;
+        loop {
+            let progress = self.plan(false).await;
+            let next = |(index, one): (usize, &MemberProgress)| match one {
+                MemberProgress::Next(action) => Some((index, *action)),
+                _ => None,
+            };
+            let actions: Vec<_> = progress.iter().enumerate().filter_map(next).collect();
+            let is_waiting = progress.iter().any(|one| matches!(one, MemberProgress::Waiting(_)));
+            let now = Instant::now();
+            if now >= deadline || (actions.is_empty() && (!is_waiting || now >= idle_until)) {
+                return progress;
+            }
+            let mut has_progressed = false;
+            for batch in actions.chunks(CONCURRENT_WRITES) {
+                if Instant::now() < deadline {
+                    has_progressed |= self.write_batch(batch).await;
+                }
+            }
+            if has_progressed {
+                idle_until = Instant::now() + IDLE_TIME;
+            } else {
+                sleep(POLL_INTERVAL).await;
+            }
+        }
+    }
+
+    /// Returns whether any write was decided.
+    async fn write_batch(&mut self, batch: &[(usize, RestoreAction)]) -> bool {
+        let mut writes = Vec::with_capacity(batch.len());
+        for (index, action) in batch {
+            writes.push(self.perform(*index, *action, false));
+        }
+        let results = join_all(writes).await;
+        let mut has_progressed = false;
+        for ((index, _), result) in batch.iter().zip(results) {
+            match result {
+                Ok(note) => {
+                    let noted = self.written.entry(*index).or_default();
+                    *noted = if note.is_empty() { noted } else { note };
+                }
+                // Another write came first, or the server is busy. The next plan decides.
+                Err(status) if matches!(status.code, 409 | 429) => continue,
+                Err(status) => drop(self.rejected.insert(*index, status.message)),
+            }
+            has_progressed = true;
+        }
+        has_progressed
+    }
+
+    /// Returns a note for the user.
+    async fn perform(&self, index: usize, action: RestoreAction, dry_run: bool) -> Result<&'static str, Status> {
+        let replica = self.session.replica();
+        let member = self.group.members().get(index).ok_or_else(|| Status::internal("no such member"))?;
+        let entry = &member.entry;
+        let changed = || Status::new(Reason::Conflict, format!("{} was changed during the undo", entry.key));
+        let resource = replica.resource(entry).ok_or_else(changed)?;
+        let target = ResourceRef::object(resource, &entry.key.namespace, &entry.key.name);
+        let volume = ResourceRef::object(row(id::PERSISTENT_VOLUMES)?, "", &entry.facts().volume_name);
+        let undoing = Undoing { revision: self.root.revision, uid: None };
+        let write = |target, body| UndoWrite { target, body, undoing, dry_run };
+        let live = |target: ResourceRef<'_>| replica.live(&target.key()).ok_or_else(changed)?;
+        let fate = |reference: &Value| self.owner_fate(&replica, entry, reference);
+        let saved_volume = || member.volume.as_ref().ok_or_else(changed);
+        match action {
+            RestoreAction::Create => {
+                return self.create(target, entry, body::new_object(entry, replica.body(entry)?, &fate), dry_run).await;
+            }
+            RestoreAction::CreateEmptyClaim => {
+                let mut claim = body::new_object(entry, replica.body(entry)?, &fate);
+                body::detach_volume(&mut claim);
+                self.create(target, entry, claim, dry_run).await?;
+            }
+            RestoreAction::FillAccount => {
+                let patch = body::account_patch(replica.body(entry)?, &live(target)?);
+                self.session.write(write(target, UndoBody::MergePatch(patch))).await?;
+            }
+            RestoreAction::AttachOwners => {
+                let patch = body::owners_patch(&replica.body(entry)?, &live(target)?, &fate);
+                self.session.write(write(target, UndoBody::MergePatch(patch))).await?;
+            }
+            RestoreAction::CreateRetainedVolume => {
+                let saved = saved_volume()?;
+                self.create(
+                    volume,
+                    saved,
+                    body::new_object(saved, replica.body(saved)?, &|_| OwnerFate::Gone),
+                    dry_run,
+                )
+                .await?;
+            }
+            RestoreAction::CreateVolumeFromTrash => {
+                // The claim may be left from another user's interrupted undo.
+                self.session.authorize("create", &entry.key.resource, &entry.key.namespace, "").await?;
+                let saved = saved_volume()?;
+                let object = body::volume_from_trash(saved, replica.body(saved)?);
+                self.session.write_volume(write(volume, UndoBody::Create(object))).await?;
+            }
+            RestoreAction::ProvisionEmptyVolume => {
+                self.session.authorize("create", &entry.key.resource, &entry.key.namespace, "").await?;
+                let patch = body::empty_volume_patch(&live(volume)?);
+                self.session.write_volume(write(volume, UndoBody::MergePatch(patch))).await?;
+            }
+        }
+        Ok(note(entry, action))
+    }
+
+    async fn create(
+        &self,
+        target: ResourceRef<'_>,
+        entry: &HistoryEntry,
+        object: Value,
+        dry_run: bool,
+    ) -> Result<&'static str, Status> {
+        let uid = entry.restored_uid();
+        let undoing = Undoing { revision: self.root.revision, uid: Some(&uid) };
+        let write = |object| UndoWrite { target, body: UndoBody::Create(object), undoing, dry_run };
+        let fallbacks = body::fallbacks(entry, &object);
+        let rejection = match self.session.write(write(object)).await {
+            Err(status) if status.reason == Reason::Invalid => status,
+            written => return written.map(|()| note(entry, RestoreAction::Create)),
+        };
+        for (object, note) in fallbacks {
+            match self.session.write(write(object)).await {
+                Err(status) if status.reason == Reason::Invalid => {}
+                written => return written.map(|()| note),
+            }
+        }
+        Err(rejection)
+    }
+
+    fn owner_fate(&self, replica: &UndoReader<'_>, dependent: &HistoryEntry, reference: &Value) -> OwnerFate {
+        let member = self.group.find(text(reference, "/uid")).map(|(_, member)| &member.entry);
+        let uid = member.map_or_else(|| text(reference, "/uid").to_owned(), HistoryEntry::restored_uid);
+        let resource = replica.catalog.by_kind(text(reference, "/apiVersion"), text(reference, "/kind"));
+        let key = resource.map(|resource| {
+            resource.key(if resource.namespaced { &dependent.key.namespace } else { "" }, text(reference, "/name"))
+        });
+        let key = member.map(|member| member.key.clone()).or(key);
+        let is_staying = |key: &ObjectKey| replica.store.get(key).is_some_and(|record| !record.is_terminating());
+        match key.filter(is_staying).and_then(|key| replica.live_uid(&key)) {
+            Some(live) if live == uid => OwnerFate::Live(uid),
+            _ if member.is_some() => OwnerFate::Pending,
+            _ => OwnerFate::Gone,
+        }
+    }
+
+    fn outcome(&self, index: usize, progress: MemberProgress, dry_run: bool) -> (ObjectOutcome, String) {
+        let entry = self.group.members().get(index).map_or(self.root, |member| &member.entry);
+        match (progress, self.written.get(&index)) {
+            (MemberProgress::Restored | MemberProgress::Skipped(_), Some(note)) => {
+                (ObjectOutcome::Restored, (*note).to_owned())
+            }
+            (MemberProgress::Restored, None) => (ObjectOutcome::Unchanged, String::new()),
+            (MemberProgress::Next(action), _) if dry_run => (ObjectOutcome::Restored, note(entry, action).to_owned()),
+            (MemberProgress::Next(_), _) => (ObjectOutcome::Waiting, "it is next".to_owned()),
+            (MemberProgress::Skipped(reason), None) => (ObjectOutcome::Skipped, reason),
+            (MemberProgress::Waiting(reason), _) => (ObjectOutcome::Waiting, reason),
+            (MemberProgress::NameTaken, _) => (ObjectOutcome::Failed, NAME_TAKEN.to_owned()),
+            (MemberProgress::Failed(reason), _) => (ObjectOutcome::Failed, reason),
+        }
+    }
+}
+
+fn note(entry: &HistoryEntry, action: RestoreAction) -> &'static str {
+    match action {
+        RestoreAction::CreateEmptyClaim | RestoreAction::ProvisionEmptyVolume => {
+            "its data was gone, so its volume is empty"
+        }
+        RestoreAction::Create if entry.facts().is_finished && entry.key.is(id::JOBS) => {
+            "it had finished, so it is suspended"
+        }
+        RestoreAction::Create if entry.facts().is_finished => "it had finished, and runs again",
+        _ => "",
+    }
+}
