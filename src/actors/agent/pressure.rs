@@ -56,6 +56,9 @@ pub async fn run(parts: PressureServices, agent: ActorRef<Message>) {
     loop {
         sleep(LOOK_EVERY).await;
         let mut lacks = look(&parts).await;
+        if lacks.disk.is_some() && release_trash(&parts).await {
+            lacks = look(&parts).await;
+        }
         if lacks.disk.is_some() && super::deleted_logs::clear(&*parts.logs, parts.clock.now()).await {
             lacks = look(&parts).await;
         }
@@ -97,6 +100,16 @@ pub async fn collect_images(parts: PressureServices, agent: ActorRef<Message>) {
             tracing::warn!(%error, "image garbage collection failed");
         }
     }
+}
+
+/// Deletes the data of deleted volumes until the disk has space. Returns whether there may be more space now.
+async fn release_trash(parts: &PressureServices) -> bool {
+    let Some(volumes) = parts.volumes.local() else { return false };
+    let released = tokio::task::spawn_blocking(move || volumes.release_trash_for(0)).await;
+    if let Err(error) = released.unwrap_or_else(|error| Err(error.into())) {
+        tracing::warn!(%error, "failed to release the data of deleted volumes");
+    }
+    true
 }
 
 async fn disk_lacks(parts: &PressureServices, percent: u64) -> bool {
