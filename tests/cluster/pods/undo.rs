@@ -1,0 +1,79 @@
+//! `shoal undo` with the data of local volumes.
+
+use std::fs;
+
+use super::super::node::{Node, SHOAL, outcome, text};
+use super::{node_on, shell, until};
+
+fn kubectl(node: &Node, line: &str) -> String {
+    node.kubectl(&["-n", "shop"].into_iter().chain(line.split(' ')).collect::<Vec<_>>())
+}
+
+fn undo(node: &Node, line: &str) -> Result<String, String> {
+    outcome(
+        &node
+            .command(SHOAL, &["undo", "-n", "shop"].into_iter().chain(line.split(' ')).collect::<Vec<_>>())
+            .output()
+            .unwrap(),
+    )
+}
+
+/// The number of times that a pod has started on the volume.
+fn starts(node: &Node) -> String {
+    node.eventually(&["-n", "shop", "logs", "db-0"], |log| log.ends_with('\n')).trim().to_owned()
+}
+
+#[test]
+fn undo_restores_a_namespace_and_a_claim_with_their_data() {
+    let node = node_on(None);
+    let container = shell(
+        "echo >>/data/starts; wc -l </data/starts; exec sleep 3600",
+        "volumeMounts: [{name: data, mountPath: /data}]",
+    );
+    node.apply(&format!(
+        "apiVersion: v1\nkind: Namespace\nmetadata: {{name: shop}}\n---\napiVersion: apps/v1\nkind: StatefulSet\n\
+         metadata: {{name: db, namespace: shop}}\nspec: {{selector: {{matchLabels: {{app: db}}}}, \
+         persistentVolumeClaimRetentionPolicy: {{whenDeleted: Delete}}, template: {{metadata: {{labels: {{app: db}}}}, \
+         spec: {{terminationGracePeriodSeconds: 1, containers: [{container}]}}}}, volumeClaimTemplates: [{{metadata: {{name: data}}, \
+         spec: {{accessModes: [ReadWriteOnce], resources: {{requests: {{storage: 32Mi}}}}}}}}]}}\n"
+    ));
+    assert_eq!(starts(&node), "1");
+    kubectl(&node, "create rolebinding jane --clusterrole=edit --user=jane");
+    kubectl(&node, r#"patch serviceaccount default -p {"imagePullSecrets":[{"name":"registry"}]}"#);
+    let trash = node.kubeconfig().with_file_name("volumes").join(".trash");
+    let trashed = trash.join(kubectl(&node, "get pvc data-db-0 -o=jsonpath={.spec.volumeName}"));
+
+    // The undo begins while the namespace is still terminating.
+    kubectl(&node, "delete namespace shop --wait=false");
+    undo(&node, "namespace/shop").unwrap();
+    assert_eq!(starts(&node), "2");
+    assert_eq!(kubectl(&node, "get serviceaccount default -o=jsonpath={.imagePullSecrets[0].name}"), "registry");
+    assert_eq!(kubectl(&node, "get pvc data-db-0 -o=jsonpath={.metadata.ownerReferences[*].name}"), "db");
+
+    // A user without access to PersistentVolumes gets her own back.
+    let jane = node.kubeconfig().with_file_name("jane.kubeconfig");
+    node.shoal(&["user", "create", "jane", "--output", text(&jane)]);
+    let as_jane = |line: &str| undo(&node, &format!("{line} --kubeconfig {}", text(&jane)));
+    let delete = || {
+        kubectl(&node, "delete statefulset db");
+        node.eventually(&["get", "pv", "-o=name"], str::is_empty);
+        assert!(trashed.join("starts").exists());
+    };
+    delete();
+    as_jane("statefulset/db").unwrap();
+    assert_eq!(starts(&node), "3");
+
+    // Without its data the StatefulSet starts only if the user accepts that.
+    delete();
+    fs::remove_file(trashed.with_extension("note")).unwrap();
+    assert!(as_jane("statefulset/db").is_err());
+    assert_eq!(kubectl(&node, "get statefulsets -o=name"), "");
+    assert!(as_jane("statefulset/db --allow-empty-volumes").unwrap().contains("its volume is empty"));
+    assert_eq!(starts(&node), "1");
+
+    delete();
+    assert!(as_jane("--purge statefulset/db").unwrap().contains("volumes: 1"));
+    until("the files in the trash", &0, || fs::read_dir(&trash).unwrap().count());
+    node.eventually(&["get", "pv", "-o=name"], str::is_empty);
+    assert!(as_jane("pvc/data-db-0").is_err_and(|message| message.contains("has no history")));
+}
