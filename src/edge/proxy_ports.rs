@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::os::fd::AsFd;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -10,8 +9,7 @@ use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 
 use crate::ingress::IngressProxy;
-use crate::sockets::{SocketName, SocketSet};
-use shoal_plan::net::policies::PROXY_MARK;
+use crate::sockets::{SocketName, SocketSet, mark_as_proxy};
 use shoal_route::table::{PortMode, RouteTable};
 use shoal_world::World;
 use shoal_world::task::{RestartPolicy, TaskHandle};
@@ -111,8 +109,8 @@ impl ProxyPorts {
             _ if is_reserved(name) => {
                 Err(io::Error::other(format!("port {} is a health check node port", label(name))))
             }
-            SocketName::Tcp(number) => self.sockets.tcp(number).map(|socket| mark(&socket)),
-            SocketName::Udp(number) => self.sockets.udp(number).map(|socket| mark(&socket)),
+            SocketName::Tcp(number) => self.sockets.tcp(number).map(|socket| mark_as_proxy(&socket)),
+            SocketName::Udp(number) => self.sockets.udp(number).map(|socket| mark_as_proxy(&socket)),
             SocketName::DnsUdp | SocketName::DnsTcp => Ok(()),
         };
         let mut errors: BTreeMap<_, _> =
@@ -144,7 +142,7 @@ impl ProxyPorts {
             self.proxy.withdraw_http3();
         } else if self.http3.is_none() {
             let [_, port] = self.ingress_ports;
-            let error = self.sockets.udp(port).map(|socket| mark(&socket)).err().map(|error| error.to_string());
+            let error = self.sockets.udp(port).map(|socket| mark_as_proxy(&socket)).err().map(|error| error.to_string());
             let (proxy, sockets, lock) = (Arc::clone(&self.proxy), self.sockets.clone(), self.http3_lock.clone());
             let task = self.world.tasks.spawn("edge/ingress", RestartPolicy::OnFailure, move || {
                 let served = Arc::clone(&proxy).accept_quic(sockets.udp(port).ok(), Some(lock.clone()), port);
@@ -172,11 +170,6 @@ impl ProxyPorts {
             });
         OpenPort { task, stop }
     }
-}
-
-/// Lets nftables tell the proxy's ports from those of the host's other programs. It needs `CAP_NET_ADMIN`, as nftables does.
-fn mark(socket: &impl AsFd) {
-    let _ = socket2::SockRef::from(socket).set_mark(PROXY_MARK);
 }
 
 fn label(name: SocketName) -> String {

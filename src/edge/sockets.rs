@@ -120,3 +120,8 @@ fn bind(address: SocketAddr, kind: Type) -> io::Result<Socket> {
     socket.bind(&address.into())?;
     Ok(socket)
 }
+
+/// Lets nftables tell the proxy's ports from those of the host's other programs. It needs `CAP_NET_ADMIN`, as nftables does.
+pub(crate) fn mark_as_proxy(socket: &impl std::os::fd::AsFd) {
+    let _ = socket2::SockRef::from(socket).set_mark(shoal_plan::net::policies::PROXY_MARK);
+}

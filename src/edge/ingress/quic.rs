@@ -67,8 +67,10 @@ impl IngressProxy {
         let config = config(tls)?;
         let locked = self.drain.unless_started(files::lock_exclusively(lock.as_deref())).await;
         let Some(_lock) = locked else { return Ok(()) };
-        let serve =
-            |socket| Endpoint::new(EndpointConfig::default(), Some(config.clone()), socket, Arc::new(TokioRuntime));
+        let serve = |socket| {
+            sockets::mark_as_proxy(&socket);
+            Endpoint::new(EndpointConfig::default(), Some(config.clone()), socket, Arc::new(TokioRuntime))
+        };
         let endpoint = loop {
             match socket.take().map_or_else(|| sockets::datagrams(port), Ok).and_then(serve) {
                 Ok(endpoint) => break endpoint,
