@@ -14,7 +14,7 @@ use nix::sys::stat::{UtimensatFlags, utimensat};
 use nix::sys::time::TimeSpec;
 use serde::{Deserialize, Serialize};
 
-use super::entry::Entry;
+use super::entry::OpenEntry;
 
 /// Belongs to the host, and is set again when the volume is mounted.
 const SELINUX_LABEL: &str = "security.selinux";
@@ -32,7 +32,7 @@ pub struct Attributes {
 }
 
 impl Attributes {
-    pub fn read(entry: &Entry) -> io::Result<Self> {
+    pub fn read(entry: &OpenEntry) -> io::Result<Self> {
         let (metadata, path) = (&entry.metadata, entry.path());
         let (mut extended, mut total) = (BTreeMap::new(), 0);
         for name in extended_names(entry)? {
@@ -48,7 +48,7 @@ impl Attributes {
     }
 
     /// Sets them on `entry`, which is at `path`. The owner comes first: changing it clears set-ID bits and capabilities.
-    pub fn apply(&self, entry: &Entry, path: &Path) -> io::Result<()> {
+    pub fn apply(&self, entry: &OpenEntry, path: &Path) -> io::Result<()> {
         lchown(path, Some(self.user), Some(self.group))?;
         // A new file inherits its directory's default ACL, which the original may not have.
         for name in extended_names(entry)?.iter().filter(|name| !self.extended.contains_key(name.as_bytes())) {
@@ -65,7 +65,7 @@ impl Attributes {
     }
 }
 
-fn extended_names(entry: &Entry) -> io::Result<Vec<OsString>> {
+fn extended_names(entry: &OpenEntry) -> io::Result<Vec<OsString>> {
     if entry.metadata.is_symlink() {
         return Ok(Vec::new());
     }

@@ -7,7 +7,6 @@ use std::os::fd::AsRawFd as _;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use nix::errno::Errno;
 use nix::fcntl::{self, OFlag};
@@ -15,13 +14,15 @@ use nix::libc;
 use nix::sys::stat::Mode;
 use nix::sys::statfs::{self, BTRFS_SUPER_MAGIC, EXT4_SUPER_MAGIC, TMPFS_MAGIC, XFS_SUPER_MAGIC};
 
+use shoal_world::clock::{Clock as _, SystemClock};
+
 /// Each level holds a file descriptor and a stack frame.
 pub const MAX_DEPTH: usize = 256;
 /// A file that changed more recently could change again within the same tick of the file system's clock.
 const SETTLED_AFTER_SECONDS: i64 = 2;
 
 /// Opened with `O_PATH`, so a device or a FIFO that a pod puts in a file's place has no effect.
-pub struct Entry {
+pub struct OpenEntry {
     handle: File,
     pub metadata: Metadata,
 }
@@ -35,7 +36,7 @@ pub struct Stamp {
     changed: (i64, i64),
 }
 
-impl Entry {
+impl OpenEntry {
     /// Opens the root of a volume. The path belongs to the node, so it may be a symbolic link.
     pub fn root(path: &Path) -> io::Result<Self> {
         let root = Self::of(OpenOptions::new().read(true).custom_flags(libc::O_PATH).open(path)?)?;
@@ -114,7 +115,7 @@ impl Entry {
     ///
     /// A write through `mmap` updates the times only if its page was clean, so this writes the dirty pages back.
     pub fn reliable_stamp(&self) -> io::Result<Option<Stamp>> {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs() as i64);
+        let now = SystemClock.now().jiff().as_second();
         if self.metadata.ctime() >= now - SETTLED_AFTER_SECONDS {
             return Ok(None);
         }

@@ -17,26 +17,26 @@ pub const BLOCK_BYTES: usize = 16 << 10;
 /// The unit in which files are read.
 pub const CHUNK_BYTES: usize = 256 << 10;
 /// The hashes of a chunk's blocks. A block of zeros has the hash 0.
-pub type Chunk = [u64; CHUNK_BYTES / BLOCK_BYTES];
+pub type ChunkHashes = [u64; CHUNK_BYTES / BLOCK_BYTES];
 
 /// A checksum of a directory tree or an image.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TreeDigest(u64, u64);
 
 pub struct Sent {
-    pub content: Content,
+    pub content: SentContent,
     /// `None` for a hard link, which shares them.
     pub attributes: Option<Attributes>,
     /// While the file has this stamp, it need not be read again.
     pub stamp: Option<Stamp>,
 }
 
-pub enum Content {
+pub enum SentContent {
     Directory(BTreeMap<OsString, Sent>),
     /// The chunks are indexed by offset. Those with only zeros are absent.
     File {
         size: u64,
-        chunks: BTreeMap<u64, Chunk>,
+        chunks: BTreeMap<u64, ChunkHashes>,
     },
     /// A file that the target shares with the source. It was not read.
     Reflinked,
@@ -66,24 +66,24 @@ impl Sent {
     pub fn hash_into(&self, hasher: &mut Xxh3) {
         hash_bytes(hasher, b'a', &rmp_serde::to_vec(&self.attributes).unwrap_or_default());
         match &self.content {
-            Content::Directory(children) => {
+            SentContent::Directory(children) => {
                 hash_numbers(hasher, b'd', &[children.len() as u64]);
                 for (name, child) in children {
                     hash_bytes(hasher, b'n', name.as_bytes());
                     child.hash_into(hasher);
                 }
             }
-            Content::File { size, chunks } => {
+            SentContent::File { size, chunks } => {
                 hash_numbers(hasher, b'f', &[*size, chunks.len() as u64]);
                 for (offset, blocks) in chunks {
                     hash_numbers(hasher, b'o', &[*offset]);
                     hash_numbers(hasher, b'b', blocks);
                 }
             }
-            Content::Reflinked => hash_numbers(hasher, b'r', &[]),
-            Content::Symlink(target) => hash_bytes(hasher, b'l', target),
-            Content::Special { kind, device } => hash_numbers(hasher, b's', &[u64::from(*kind), *device]),
-            Content::HardLink(first) => hash_bytes(hasher, b'h', first),
+            SentContent::Reflinked => hash_numbers(hasher, b'r', &[]),
+            SentContent::Symlink(target) => hash_bytes(hasher, b'l', target),
+            SentContent::Special { kind, device } => hash_numbers(hasher, b's', &[u64::from(*kind), *device]),
+            SentContent::HardLink(first) => hash_bytes(hasher, b'h', first),
         }
     }
 }

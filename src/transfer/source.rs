@@ -15,9 +15,9 @@ use nix::unistd::{Whence, lseek};
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 use super::attributes::Attributes;
-use super::entry::Entry;
+use super::entry::OpenEntry;
 use super::frame::{CopyFrame, Edit, FrameSink};
-use super::manifest::{BLOCK_BYTES, CHUNK_BYTES, Chunk, Content, Sent, TreeDigest, hash_block};
+use super::manifest::{BLOCK_BYTES, CHUNK_BYTES, ChunkHashes, Sent, SentContent, TreeDigest, hash_block};
 
 /// A source holds about 600 bytes for each file.
 const MAX_ENTRIES: u64 = 5_000_000;
@@ -41,7 +41,7 @@ pub struct PassReport {
 
 impl CopySource {
     pub fn open(root: &Path) -> io::Result<Self> {
-        Entry::root(root)?;
+        OpenEntry::root(root)?;
         Ok(Self { root: root.to_owned(), sent: None, has_failed: false })
     }
 
@@ -59,7 +59,7 @@ impl CopySource {
             frames: 0,
             report: PassReport::default(),
         };
-        let sent = pass.entry(&Entry::root(&self.root)?, self.sent.take(), 0).map_err(|error| {
+        let sent = pass.entry(&OpenEntry::root(&self.root)?, self.sent.take(), 0).map_err(|error| {
             let path = if pass.path.is_empty() { "the volume".into() } else { pass.path.escape_ascii().to_string() };
             io::Error::new(error.kind(), format!("failed to copy {path}: {error}"))
         })?;
@@ -88,7 +88,7 @@ struct Pass<'a> {
 }
 
 impl Pass<'_> {
-    fn entry(&mut self, entry: &Entry, old: Option<Sent>, depth: usize) -> io::Result<Sent> {
+    fn entry(&mut self, entry: &OpenEntry, old: Option<Sent>, depth: usize) -> io::Result<Sent> {
         self.check_cancelled()?;
         self.report.entries += 1;
         if self.report.entries > MAX_ENTRIES {
@@ -98,7 +98,7 @@ impl Pass<'_> {
         if let Some(first) = self.first_name(entry) {
             // The file behind the first name may have been replaced, so every pass sends this.
             self.send(Edit::HardLink(first.clone()))?;
-            return Ok(Sent { content: Content::HardLink(first), attributes: None, stamp: None });
+            return Ok(Sent { content: SentContent::HardLink(first), attributes: None, stamp: None });
         }
         self.report.total_bytes += if metadata.is_file() { metadata.size() } else { 0 };
         let (content, known) = match old {
@@ -121,7 +121,7 @@ impl Pass<'_> {
         Ok(Sent { content, attributes: Some(attributes), stamp })
     }
 
-    fn first_name(&mut self, entry: &Entry) -> Option<Bytes> {
+    fn first_name(&mut self, entry: &OpenEntry) -> Option<Bytes> {
         if entry.metadata.is_dir() || entry.metadata.nlink() < 2 {
             return None;
         }
@@ -132,9 +132,9 @@ impl Pass<'_> {
         first
     }
 
-    fn directory(&mut self, entry: &Entry, old: Option<Content>, depth: usize) -> io::Result<Content> {
+    fn directory(&mut self, entry: &OpenEntry, old: Option<SentContent>, depth: usize) -> io::Result<SentContent> {
         let mut known = match old {
-            Some(Content::Directory(children)) => children,
+            Some(SentContent::Directory(children)) => children,
             old => self.replace(old.is_some(), Edit::Directory).map(|()| BTreeMap::new())?,
         };
         let (names, length) = (entry.names()?, self.path.len());
@@ -154,35 +154,35 @@ impl Pass<'_> {
             }
             self.path.truncate(length);
         }
-        Ok(Content::Directory(children))
+        Ok(SentContent::Directory(children))
     }
 
-    fn other(&mut self, entry: &Entry, old: Option<Content>) -> io::Result<Content> {
+    fn other(&mut self, entry: &OpenEntry, old: Option<SentContent>) -> io::Result<SentContent> {
         if entry.metadata.is_symlink() {
             let target = Bytes::from(entry.link_target()?);
-            if !matches!(&old, Some(Content::Symlink(known)) if *known == target) {
+            if !matches!(&old, Some(SentContent::Symlink(known)) if *known == target) {
                 self.replace(old.is_some(), Edit::Symlink(target.clone()))?;
             }
-            return Ok(Content::Symlink(target));
+            return Ok(SentContent::Symlink(target));
         }
         let (kind, device) = (entry.metadata.mode() & S_IFMT, entry.metadata.rdev());
-        if !matches!(old, Some(Content::Special { kind: was, device: had }) if (was, had) == (kind, device)) {
+        if !matches!(old, Some(SentContent::Special { kind: was, device: had }) if (was, had) == (kind, device)) {
             self.replace(old.is_some(), Edit::Special { kind, device })?;
         }
-        Ok(Content::Special { kind, device })
+        Ok(SentContent::Special { kind, device })
     }
 
-    fn file(&mut self, entry: &Entry, old: Option<Content>) -> io::Result<Content> {
+    fn file(&mut self, entry: &OpenEntry, old: Option<SentContent>) -> io::Result<SentContent> {
         let (file, size) = (entry.open(false)?, entry.metadata.size());
         let (known_size, mut chunks) = match old {
-            Some(Content::File { size, chunks }) => (Some(size), chunks),
+            Some(SentContent::File { size, chunks }) => (Some(size), chunks),
             old => {
                 if old.is_some() {
                     self.send(Edit::Remove)?;
                 }
                 if self.sink.reflink(&self.path, &file)? {
                     self.frames += 1;
-                    return Ok(Content::Reflinked);
+                    return Ok(SentContent::Reflinked);
                 }
                 (None, BTreeMap::new())
             }
@@ -197,21 +197,21 @@ impl Pass<'_> {
             self.check_cancelled()?;
             let known = chunks.remove(&next).unwrap_or_default();
             let hashes = self.chunk(&file, next, (size - next).min(CHUNK_BYTES as u64) as usize, &known)?;
-            if hashes != Chunk::default() {
+            if hashes != ChunkHashes::default() {
                 chunks.insert(next, hashes);
             }
             offset = next + CHUNK_BYTES as u64;
         }
-        Ok(Content::File { size, chunks })
+        Ok(SentContent::File { size, chunks })
     }
 
     /// Sends each run of changed blocks in the `length` bytes at `offset`.
-    fn chunk(&mut self, file: &File, offset: u64, length: usize, known: &Chunk) -> io::Result<Chunk> {
+    fn chunk(&mut self, file: &File, offset: u64, length: usize, known: &ChunkHashes) -> io::Result<ChunkHashes> {
         let mut buffer = std::mem::take(&mut self.buffer);
         let (padded, _) = buffer.split_at_mut(length.next_multiple_of(BLOCK_BYTES));
         read_padded(file, offset, length, padded)?;
         self.report.read_bytes += length as u64;
-        let mut hashes = Chunk::default();
+        let mut hashes = ChunkHashes::default();
         hashes.iter_mut().zip(padded.chunks(BLOCK_BYTES)).for_each(|(hash, block)| *hash = hash_block(block));
         let changed: Vec<bool> = hashes.iter().zip(known).map(|(now, before)| now != before).collect();
         let (mut rest, mut at) = (padded.split_at(length).0, offset);
@@ -256,7 +256,7 @@ impl Pass<'_> {
 }
 
 /// The first chunk from `offset` on that has data in the file or in the target.
-fn next_chunk(file: &File, chunks: &BTreeMap<u64, Chunk>, offset: u64) -> io::Result<Option<u64>> {
+fn next_chunk(file: &File, chunks: &BTreeMap<u64, ChunkHashes>, offset: u64) -> io::Result<Option<u64>> {
     let known = chunks.range(offset..).next().map(|(known, _)| *known);
     // On ext4 the seek at offset 0 also waits for a write that is in progress.
     if known == Some(offset) && offset > 0 {

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use xxhash_rust::xxh3::Xxh3;
 
-use super::entry::Entry;
+use super::entry::OpenEntry;
 use super::manifest::TreeDigest;
 
 /// A digest that every later write changes, or `None` if the volume is too recently written to have one.
@@ -16,7 +16,7 @@ use super::manifest::TreeDigest;
 /// If it is the same before and after reading the volume, the read was consistent. Compare it only within one process.
 pub fn quiet_stamp(root: &Path) -> io::Result<Option<TreeDigest>> {
     let mut hasher = Xxh3::new();
-    let is_quiet = all(&Entry::root(root)?, 0, &mut |entry| {
+    let is_quiet = all(&OpenEntry::root(root)?, 0, &mut |entry| {
         let stamp = entry.reliable_stamp()?;
         stamp.hash(&mut hasher);
         Ok(stamp.is_some())
@@ -27,7 +27,7 @@ pub fn quiet_stamp(root: &Path) -> io::Result<Option<TreeDigest>> {
 /// The disk space that a volume takes.
 pub fn used_bytes(root: &Path) -> io::Result<u64> {
     let (mut total, mut linked) = (0, BTreeSet::new());
-    all(&Entry::root(root)?, 0, &mut |entry| {
+    all(&OpenEntry::root(root)?, 0, &mut |entry| {
         let metadata = &entry.metadata;
         if metadata.is_dir() || metadata.nlink() < 2 || linked.insert(metadata.ino()) {
             total += metadata.blocks() * 512;
@@ -38,7 +38,7 @@ pub fn used_bytes(root: &Path) -> io::Result<u64> {
 }
 
 /// Visits the entries until `visit` returns false.
-fn all(entry: &Entry, depth: usize, visit: &mut dyn FnMut(&Entry) -> io::Result<bool>) -> io::Result<bool> {
+fn all(entry: &OpenEntry, depth: usize, visit: &mut dyn FnMut(&OpenEntry) -> io::Result<bool>) -> io::Result<bool> {
     if !visit(entry)? {
         return Ok(false);
     }

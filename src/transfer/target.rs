@@ -15,7 +15,7 @@ use nix::libc;
 use nix::sys::stat::{Mode, SFlag, mknod};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::entry::{Entry, MAX_DEPTH};
+use super::entry::{MAX_DEPTH, OpenEntry};
 use super::frame::{CopyFrame, Edit, FrameSink};
 
 /// Up to this many changed files are synced one by one. `syncfs` also waits for the writes of other volumes.
@@ -35,7 +35,7 @@ pub struct CopyTarget {
 
 /// A name in an open directory.
 struct Location {
-    directory: Entry,
+    directory: OpenEntry,
     name: OsString,
 }
 
@@ -51,7 +51,7 @@ impl CopyTarget {
         let (true, Some(parent), Some(name)) = (is_free, root.parent(), root.file_name()) else {
             return Err(io::Error::new(io::ErrorKind::AlreadyExists, format!("{} already holds data", root.display())));
         };
-        Entry::root(parent)?;
+        OpenEntry::root(parent)?;
         let (parent, name) = (parent.to_owned(), name.to_owned());
         Ok(Self { parent, name, current: None, changed: Some(Vec::new()), can_reflink: true, buffer: Vec::new() })
     }
@@ -69,7 +69,7 @@ impl CopyTarget {
     }
 
     fn locate(&self, path: &[u8]) -> io::Result<Location> {
-        let mut at = Location { directory: Entry::root(&self.parent)?, name: self.name.clone() };
+        let mut at = Location { directory: OpenEntry::root(&self.parent)?, name: self.name.clone() };
         for (depth, name) in path.split(|byte| *byte == b'/').filter(|_| !path.is_empty()).enumerate() {
             let directory = at.entry()?;
             if matches!(name, b"" | b"." | b"..") || depth >= MAX_DEPTH || !directory.metadata.is_dir() {
@@ -137,7 +137,7 @@ impl CopyTarget {
     }
 
     /// Other types of file become durable with their directory.
-    fn remember(&mut self, entry: &Entry) -> io::Result<()> {
+    fn remember(&mut self, entry: &OpenEntry) -> io::Result<()> {
         match &mut self.changed {
             Some(changed) if changed.len() >= MAX_SYNCED_SINGLY => self.changed = None,
             Some(changed) if entry.metadata.is_file() || entry.metadata.is_dir() => changed.push(entry.open(false)?),
@@ -174,7 +174,7 @@ impl Location {
         self.directory.path().join(&self.name)
     }
 
-    fn entry(&self) -> io::Result<Entry> {
+    fn entry(&self) -> io::Result<OpenEntry> {
         self.directory.child(&self.name)?.ok_or_else(|| Errno::ENOENT.into())
     }
 
