@@ -21,6 +21,8 @@ mod cluster {
     pub mod scheduling;
     pub mod storage_migration;
     pub mod tutorial;
+    #[cfg(test)]
+    pub mod undo;
     pub mod users;
     pub mod volume_drivers;
 }

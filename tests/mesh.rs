@@ -14,6 +14,7 @@ pub mod csi;
 mod cuts;
 mod damage;
 mod death;
+mod drain;
 mod dual_stack;
 mod edge;
 mod five_nodes;
@@ -53,8 +54,14 @@ mod sleep;
 mod strangers;
 mod three_nodes;
 mod tokens;
+#[cfg(test)]
+mod undo;
 mod unreadable;
+#[cfg(test)]
+mod upgrade;
 mod versions;
+mod volume_backups;
+mod volume_moves;
 mod voters;
 mod workers;
 mod workloads;

@@ -86,6 +86,8 @@ groups:
         expr: >
           time() - max(shoal_backup_last_success_timestamp_seconds) > 2 * max(shoal_backup_interval_seconds)
           and max(shoal_backup_interval_seconds) > 0
+          or time() - max(shoal_volume_backup_last_success_timestamp_seconds) > 2 * max(shoal_volume_backup_interval_seconds)
+          and max(shoal_volume_backup_interval_seconds) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -94,6 +96,8 @@ groups:
         expr: >
           max(shoal_backup_last_failure_timestamp_seconds) > max(shoal_backup_last_success_timestamp_seconds)
           and max(shoal_backup_interval_seconds) > 0
+          or max(shoal_volume_backup_last_failure_timestamp_seconds) > max(shoal_volume_backup_last_success_timestamp_seconds)
+          and max(shoal_volume_backup_interval_seconds) > 0
         for: 15m
         labels: {severity: warning}
         annotations:

@@ -41,6 +41,9 @@ pub mod static_pods;
 pub mod tokens;
 mod unreadable;
 mod volume_images;
+pub mod volume_move;
+mod volume_snapshots;
+mod volume_trash;
 
 #[cfg(test)]
 mod tests;

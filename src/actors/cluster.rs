@@ -44,3 +44,4 @@ pub mod senders;
 mod status;
 pub mod store_key;
 pub mod trust_sync;
+pub mod volume_jobs;

@@ -27,3 +27,4 @@ pub mod service;
 pub mod settings;
 pub mod sleep;
 pub mod supervisor;
+pub mod upgrade;

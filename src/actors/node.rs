@@ -12,6 +12,7 @@ pub mod joining;
 pub mod rejoin;
 pub mod remembered;
 pub mod restart;
+mod undo;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -204,7 +205,7 @@ impl Node {
         children.extend(control(&parts, controllers, &core));
         children.extend(super::autoscaling::horizontal::child(&core.autoscalers));
         children.extend(super::aggregation::child(&service, &cache, parts.mesh.as_ref().map(|_| &*parts.agent.name)));
-        children.push(Agent::child(doors.clone()));
+        children.extend(agent_children(&doors, parts.mesh.as_ref()));
         let (root, tree) = Actor::spawn(None, Supervisor, (parts.world.tasks.clone(), children)).await?;
         let (end, ended) = watch::channel(false);
         let tree = spawn_bounded(async move {
@@ -338,6 +339,10 @@ fn gateway(parts: &NodeParts, doors: &AgentServices) -> Arc<dyn NodeGateway> {
         PodStreams::new(here.clone()),
     );
     Reach::new(&parts.agent.name, here, mesh.clone())
+}
+
+fn agent_children(agent: &AgentServices, mesh: Option<&Mesh>) -> Vec<Child> {
+    [Agent::child(agent.clone())].into_iter().chain(super::agent::volume_move::child(agent, mesh)).collect()
 }
 
 /// The store's own tasks are its own; its failure is the node's.

@@ -2,6 +2,7 @@
 
 mod layers;
 mod live;
+mod recovery;
 mod secret;
 pub mod sync;
 
@@ -11,6 +12,7 @@ use std::time::Duration;
 
 pub use layers::{LayeredSettings, LocalLayer, LocalValue, SavedSettings, SettingsSchema};
 pub use live::{LiveSettings, LiveSlot};
+pub use recovery::{BackupSettings, UndoSettings};
 pub use secret::Secret;
 use shoal_api::audit::AuditSettings;
 use shoal_api::auth_webhooks::ReviewSettings;
@@ -71,6 +73,10 @@ pub struct NodeSettings {
     pub manifests: PathBuf,
     /// The limit of the usage history. 0 turns it off.
     pub history_max_bytes: u64,
+    /// The undo history and the volume trash.
+    pub undo: UndoSettings,
+    /// `shoal upgrade` and the feature level.
+    pub upgrade: crate::upgrade::settings::UpgradeSettings,
     /// API server.
     pub api: ApiSettings,
     /// The node as a place to run pods.
@@ -274,6 +280,8 @@ pub struct ControlSettings {
     pub restart_grace: Duration,
     /// Whether StatefulSet pods and pods with an attached single-node volume are fenced.
     pub fence_stateful_pods: bool,
+    /// Whether an eviction from a cordoned node waits for the pod's replacement.
+    pub replace_before_eviction: bool,
     /// A leader whose syncs take longer than this (99 of 100) hands over.
     pub slow_disk: Duration,
 }
@@ -308,21 +316,6 @@ pub struct StoreSettings {
     pub events_keep: Duration,
     /// Bytes of all events; beyond them the oldest go.
     pub events_max_bytes: u64,
-}
-
-/// Backups on a schedule. Those of the node that leads count.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct BackupSettings {
-    /// Where to; empty for none.
-    pub directory: PathBuf,
-    /// How often.
-    pub every: Duration,
-    /// How many are kept.
-    pub keep: usize,
-    /// Public keys that they are encrypted for.
-    pub recipients: Vec<String>,
-    /// Whether they may be made without any.
-    pub plain: bool,
 }
 
 /// API server of the node.

@@ -25,5 +25,6 @@ pub(crate) mod resources;
 pub(crate) mod review;
 pub(crate) mod streaming;
 pub(crate) mod streams;
+pub mod volume_job;
 pub(crate) mod write;
 pub(crate) mod write_request;

@@ -116,7 +116,7 @@ fn alarms(quorum: &QuorumReport) {
 /// The feature level of the cluster, and why it is not that of the release.
 fn features(FeatureLevels { cluster, release }: FeatureLevels) -> String {
     let waits = if cluster < release {
-        format!("; rises to {release} once every replica is upgraded and reachable")
+        format!("; this release supports {release}, see `shoal upgrade --status`")
     } else {
         String::new()
     };

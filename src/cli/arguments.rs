@@ -17,6 +17,7 @@ pub mod objects;
 pub mod planning;
 mod sim;
 pub mod tools;
+pub mod volume;
 
 use std::path::PathBuf;
 
@@ -27,7 +28,7 @@ use backup::{BackupFlags, RestoreFlags};
 use chaos::ChaosFlags;
 use cluster::{AdmissionFlags, ControlFlags, RecoverFlags, TokenFlags};
 pub use lifecycle::{DoctorFlags, DownFlags, InstallFlags};
-use membership::{LeaveFlags, MembersFlags};
+use membership::{DrainFlags, LeaveFlags, MembersFlags};
 use net::NetFlags;
 pub use node::{ImageCommand, ImageFlags, NodeFlags, UpFlags};
 pub use objects::{ApplyFlags, DeleteFlags, DescribeFlags, ExecFlags, GetFlags, LogsFlags};
@@ -90,6 +91,10 @@ pub enum Command {
     Exec(ExecFlags),
     /// Delete resources
     Delete(DeleteFlags),
+    /// Show who changed an object and how, or list recent deletions
+    History(objects::HistoryFlags),
+    /// Revert a change, or restore a deleted object with its dependents and volume data
+    Undo(objects::UndoFlags),
     /// Show the health of the cluster and the status of its nodes
     Status(StatusFlags),
     /// Issue an administrator kubeconfig (run on a voter)
@@ -110,14 +115,20 @@ pub enum Command {
     Admission(AdmissionFlags),
     /// List controllers, or pin one to a voter
     Control(ControlFlags),
-    /// Back up the cluster's objects to a file, or list backups
+    /// Back up the cluster's objects and volumes; list or verify backups
     Backup(BackupFlags),
     /// Restore a backup; deletes objects that are not in it
     Restore(RestoreFlags),
+    /// Upgrade all nodes to another binary, or roll the upgrade back
+    Upgrade(cluster::UpgradeFlags),
     /// Rebuild a permanently lost quorum from a surviving node's Raft log
     Recover(RecoverFlags),
+    /// Move a node's pods and local volumes to other nodes, replacing pods before they stop
+    Drain(DrainFlags),
     /// Drain a node and remove it from its cluster permanently
     Leave(LeaveFlags),
+    /// List local volumes, and move them to other nodes
+    Volume(VolumeFlags),
     /// List, pull, import and remove images on the local node
     Image(ImageFlags),
     /// Run a utility of the built-in image (`shoal toolbox` lists them)
@@ -179,6 +190,18 @@ pub struct StatusFlags {
     /// List all controllers; on a terminal, only unhealthy ones are listed by default
     #[arg(long)]
     pub controllers: bool,
+}
+
+/// Flags of `shoal volume`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  shoal volume list -A\n  shoal volume move data-postgres-0 node2 -n shop")]
+pub struct VolumeFlags {
+    /// How to reach the API
+    #[command(flatten)]
+    pub client: ClientFlags,
+    /// What to do
+    #[command(subcommand)]
+    pub command: volume::VolumeCommand,
 }
 
 /// The `--output` flag of a command that prints either text or JSON.

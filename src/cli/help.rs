@@ -17,10 +17,11 @@ use crate::arguments::tools::{CompletionFlags, ManFlags};
 use crate::failure::Failure;
 
 /// The sections of `shoal --help` and their commands, in the order shown.
-const GROUPS: [(&str, &[&str]); 7] = [
+const GROUPS: [(&str, &[&str]); 8] = [
     ("Node", &["up", "down", "install", "uninstall", "image"]),
     ("Workloads", &["demo", "dashboard", "apply", "plan", "get", "describe", "logs", "exec", "delete", "recommend"]),
-    ("Cluster", &["status", "members", "token", "leave", "config", "control", "backup", "restore", "recover"]),
+    ("Undo", &["history", "undo"]),
+    ("Cluster", &["status", "members", "token", "drain", "leave", "volume", "upgrade", "config", "control", "backup", "restore", "recover"]),
     ("Access", &["kubeconfig", "user", "authority"]),
     ("Troubleshooting", &["doctor", "why", "net", "ingress", "admission", "support-bundle"]),
     ("Other", &["completion", "version"]),
@@ -30,11 +31,13 @@ const GROUPS: [(&str, &[&str]); 7] = [
 const FALLBACK_GROUP: &str = "Other";
 
 /// Commands on which `--namespace` has no effect. They accept the flag, but their help does not offer it.
-const CLUSTER_SCOPED: [&str; 12] = [
+const CLUSTER_SCOPED: [&str; 14] = [
+    "upgrade",
     "admission",
     "status",
     "members",
     "token",
+    "drain",
     "leave",
     "config",
     "control",

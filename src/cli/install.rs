@@ -25,7 +25,7 @@ use super::arguments::InstallFlags;
 use super::failure::Failure;
 use configuration::PlannedConfiguration;
 use layout::{InstallLayout, PACKAGED_BINARY, UNIT, read_if_exists, replace};
-use shoal_actors::upgrade::directory::UpgradeDirectory;
+use shoal_actors::upgrade::directory::{UpgradeDirectory, guard_pid};
 
 /// How long systemd may take to say whether the machine shuts down.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(10);
@@ -127,7 +127,8 @@ fn kept_launcher() -> Option<PathBuf> {
 
 /// Tells systemd, where that runs the node, that it is ready.
 pub fn tell_ready() {
-    let Some(socket) = std::env::var_os("NOTIFY_SOCKET") else { return };
+    // systemd accepts notifications only from the main process, which is the upgrade guard if there is one.
+    let Some(socket) = std::env::var_os("NOTIFY_SOCKET").filter(|_| guard_pid().is_none()) else { return };
     if let Err(error) = send(&socket, b"READY=1") {
         tracing::warn!(%error, "failed to notify systemd that the node is ready");
     }

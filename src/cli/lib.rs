@@ -20,6 +20,7 @@ mod demo;
 mod describe;
 mod doctor;
 mod down;
+mod drain;
 mod edge;
 mod exec;
 pub mod failure;
@@ -47,10 +48,14 @@ mod started;
 mod status;
 mod support_bundle;
 pub mod token;
+mod undo;
 mod uninstall;
 mod up;
+mod upgrade;
 mod user;
 mod version;
+mod volume;
+mod volume_snapshots;
 mod why;
 
 use std::ffi::OsString;
@@ -70,6 +75,7 @@ pub fn run(chaos: RunChaos) -> ExitCode {
     if let Some(code) = before_clap(&typed) {
         return code;
     }
+    upgrade::launcher::hand_over(&typed);
     let arguments = match help::parse(typed) {
         Ok(arguments) => arguments,
         Err(error) => {
@@ -90,6 +96,10 @@ fn before_clap(typed: &[OsString]) -> Option<ExitCode> {
     shoal_toolbox::by_name(called, rest).or_else(|| match rest {
         [word, rest @ ..] if word == "toolbox" => Some(shoal_toolbox::run(rest)),
         [word, run] if word == "edge" => Some(edge::run(run.as_ref())),
+        [word, rest @ ..] if word == upgrade::check::COMMAND => Some(upgrade::check::run(rest)),
+        [word, data, line @ ..] if word == upgrade::guard::COMMAND => {
+            Some(upgrade::guard::run(data.as_ref(), line, install::tell_ready))
+        }
         _ => shoal_runtime::hidden_command(rest),
     })
 }
@@ -123,6 +133,8 @@ fn dispatch(arguments: Arguments, chaos: RunChaos) -> Result<ExitCode, Failure> 
         Command::Logs(flags) => logs::run(&flags),
         Command::Exec(flags) => exec::run(&flags),
         Command::Delete(flags) => delete::run(&flags),
+        Command::History(flags) => undo::history(&flags),
+        Command::Undo(flags) => undo::undo(&flags),
         Command::Image(flags) => image::run(&flags),
         Command::Sim(flags) => sim::run(&flags),
         Command::Chaos(flags) => chaos(&flags),
@@ -142,7 +154,10 @@ fn dispatch(arguments: Arguments, chaos: RunChaos) -> Result<ExitCode, Failure> 
         Command::Ingress(flags) => ingress::run(&flags),
         Command::Backup(flags) => backup::run(&flags),
         Command::Restore(flags) => backup::restore(&flags),
+        Command::Upgrade(flags) => upgrade::command::run(&flags),
         Command::Recover(flags) => recover::run(&flags),
+        Command::Drain(flags) => drain::run(&flags),
+        Command::Volume(flags) => volume::run(&flags),
         Command::Leave(flags) => leave::run(&flags),
         // Caught before: the toolbox reads its own arguments.
         Command::Toolbox => Ok(ExitCode::SUCCESS),

@@ -77,12 +77,12 @@ impl NodeLock {
         }
     }
 
-    /// Writes this process's number for others to read.
+    /// Writes the PID of this process, or of its upgrade guard, for others to read.
     ///
     /// # Errors
     /// Where the file system refuses.
     pub fn sign(&mut self) -> std::io::Result<()> {
-        self.write_pid(std::process::id())
+        self.write_pid(shoal_actors::upgrade::directory::main_pid())
     }
 
     /// Overwrites in place, which needs no free space. The lock is valid without a pid, so a full disk is no error.

@@ -42,6 +42,9 @@ pub fn run(flags: &SimFlags) -> Result<ExitCode, Failure> {
         Scenario::Cluster | Scenario::Nodes | Scenario::Storage | Scenario::Workers | Scenario::Outages => {
             run_cluster(flags, seed)
         }
+        Scenario::Upgrade => run_upgrade(flags, seed),
+        Scenario::Undo => run_undo(flags, seed),
+        Scenario::Move => run_move(flags, seed),
         Scenario::Gossip => run_gossip(flags, seed),
     }
 }
@@ -57,6 +60,9 @@ fn list_mutants(scenario: Scenario) {
             let wrapped = outages::faults::ALL.iter().map(|fault| &fault.name);
             return wrapped.chain(outages::faults::IN_PRODUCT).for_each(|name| println!("{name}"));
         }
+        Scenario::Undo => return shoal_sim::undo::faults::ALL.iter().for_each(|name| println!("{name}")),
+        Scenario::Upgrade => return shoal_sim::upgrade::faults::ALL.iter().for_each(|name| println!("{name}")),
+        Scenario::Move => return shoal_sim::volume_move::faults::ALL.iter().for_each(|name| println!("{name}")),
         Scenario::Cluster => CLUSTER_MUTANTS,
         Scenario::Nodes => NODE_MUTANTS,
         Scenario::Workers => WORKER_MUTANTS,
@@ -108,6 +114,30 @@ fn run_devices(flags: &SimFlags, seed: u64) -> Result<ExitCode, Failure> {
     let replay = format!("--scenario devices --minutes {minutes}");
     let summary = outcome.map_err(|breach| failure(seed, &breach.what, &breach.tail, &replay))?;
     println!("seed {seed}: devices, {minutes} min, {summary}; all invariants hold");
+    Ok(ExitCode::SUCCESS)
+}
+
+fn run_undo(flags: &SimFlags, seed: u64) -> Result<ExitCode, Failure> {
+    let (outcome, trace) = shoal_sim::undo::run(seed);
+    keep(flags.trace.as_deref(), trace)?;
+    let summary = outcome.map_err(|breach| failure(seed, &breach.what, &breach.tail, "--scenario undo"))?;
+    println!("seed {seed}: undo, {summary}; all invariants hold");
+    Ok(ExitCode::SUCCESS)
+}
+
+fn run_upgrade(flags: &SimFlags, seed: u64) -> Result<ExitCode, Failure> {
+    let (outcome, trace) = shoal_sim::upgrade::run(seed);
+    keep(flags.trace.as_deref(), trace)?;
+    let summary = outcome.map_err(|breach| failure(seed, &breach.what, &breach.tail, "--scenario upgrade"))?;
+    println!("seed {seed}: upgrade, {summary}; all invariants hold");
+    Ok(ExitCode::SUCCESS)
+}
+
+fn run_move(flags: &SimFlags, seed: u64) -> Result<ExitCode, Failure> {
+    let (outcome, trace) = shoal_sim::volume_move::run(seed);
+    keep(flags.trace.as_deref(), trace)?;
+    let summary = outcome.map_err(|breach| failure(seed, &breach.what, &breach.tail, "--scenario move"))?;
+    println!("seed {seed}: move, {summary}; all invariants hold");
     Ok(ExitCode::SUCCESS)
 }
 

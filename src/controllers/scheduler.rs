@@ -59,6 +59,8 @@ pub const SOURCES: &[ResourceId] = &[
     id::CSI_DRIVERS,
     id::CSI_STORAGE_CAPACITIES,
     id::VOLUME_ATTACHMENTS,
+    shoal_plan::storage::volume_snapshot::VOLUME_SNAPSHOTS,
+    shoal_plan::storage::volume_snapshot::SNAPSHOT_CONTENTS,
     id::RESOURCE_CLAIMS,
     id::RESOURCE_SLICES,
     id::DEVICE_CLASSES,

@@ -7,6 +7,8 @@
 mod attach;
 mod attributes_class;
 mod claim;
+pub mod moves;
+mod snapshots;
 #[cfg(test)]
 mod tests;
 pub mod unused;
@@ -22,6 +24,7 @@ use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id::{self, PERSISTENT_VOLUME_CLAIMS as CLAIMS, PERSISTENT_VOLUMES as VOLUMES};
 use shoal_model::{ObjectKey, Timestamp};
 use shoal_plan::storage::{ClaimFacts, ClaimRef, DEFAULT_CLASS, VolumeFacts, VolumeRef, claim_name, local, volumes};
+use shoal_plan::storage::volume_snapshot;
 use shoal_plan::write::patch;
 use shoal_plan::{Command, Controller, Follows, Plan, Snapshot, write};
 use shoal_plan::{owner, select};
@@ -45,6 +48,17 @@ impl Controller for PersistentVolumes {
             id::CSI_DRIVERS,
             id::VOLUME_ATTACHMENTS,
             id::VOLUME_ATTRIBUTES_CLASSES,
+            // A move checks that the pods can stop, and can run on the target.
+            id::POD_DISRUPTION_BUDGETS,
+            id::REPLICA_SETS,
+            id::REPLICATION_CONTROLLERS,
+            id::STATEFUL_SETS,
+            id::NAMESPACES,
+            id::CSI_NODES,
+            id::CUSTOM_RESOURCE_DEFINITIONS,
+            volume_snapshot::VOLUME_SNAPSHOTS,
+            volume_snapshot::SNAPSHOT_CONTENTS,
+            volume_snapshot::SNAPSHOT_CLASSES,
         ])
     }
 
@@ -58,6 +72,7 @@ impl Controller for PersistentVolumes {
 
     fn marks(&self, object: &Object, snapshot: &Snapshot) -> Vec<ObjectKey> {
         let mut keys = vec![object.key.clone()];
+        let copies = snapshots::marks(object, snapshot);
         if object.key.is(CLAIMS) {
             keys.extend(owner::controller_key(object, id::PODS));
         } else if object.key.is(VOLUMES) {
@@ -74,7 +89,7 @@ impl Controller for PersistentVolumes {
         } else {
             keys.retain(|key| self.initial().contains(key));
         }
-        [keys, attach::marks(object, snapshot), attributes_class::marks(object, snapshot)].concat()
+        [keys, copies, attach::marks(object, snapshot), attributes_class::marks(object, snapshot)].concat()
     }
 
     /// Volumes whose claim or node has changed, the claims of the latter, and unbound claims where there is a new class or a free volume.
@@ -96,6 +111,8 @@ impl Controller for PersistentVolumes {
         let offered = changed.iter().any(|object| object.key.is(id::STORAGE_CLASSES) || is_free(object));
         let claims = snapshot.list(CLAIMS, None).take_while(|_| offered);
         let unbound = claims.filter(|claim| ClaimFacts::of(claim).is_ok_and(|claim| claim.phase != "Bound"));
+        touched.extend(snapshots::wakes(changed, snapshot));
+        touched.extend(moves::wakes(changed, snapshot));
         touched.into_iter().chain(unbound.map(|object| object.key.clone())).collect()
     }
 
@@ -104,11 +121,11 @@ impl Controller for PersistentVolumes {
         key: &ObjectKey,
         snapshot: &Snapshot,
         now: Timestamp,
-        _: &mut dyn RngCore,
+        rng: &mut dyn RngCore,
     ) -> Result<Plan, DecodeError> {
         Ok(Plan::of(match snapshot.get(key) {
             Some(object) if key.is(CLAIMS) => claim::step(&ClaimRef::of(object)?, snapshot, now)?,
-            Some(object) if key.is(VOLUMES) => volume::step(&VolumeRef::of(object)?, snapshot, now)?,
+            Some(object) if key.is(VOLUMES) => return volume::plan(&VolumeRef::of(object)?, snapshot, now, rng),
             Some(pod) if key.is(id::PODS) && !pod.is_terminating() => ephemeral_claims(pod, snapshot),
             Some(class) if key.is(id::VOLUME_ATTRIBUTES_CLASSES) => attributes_class::step(class, snapshot),
             None if key.is(id::VOLUME_ATTACHMENTS) => return attach::plan(key, snapshot, now),
@@ -116,7 +133,7 @@ impl Controller for PersistentVolumes {
                 let body = local::class(default_class(snapshot).is_none());
                 vec![Command::Create { resource: id::STORAGE_CLASSES, namespace: String::new(), body }]
             }
-            _ => Vec::new(),
+            _ => snapshots::step(key, snapshot, now)?,
         }))
     }
 }

@@ -10,6 +10,7 @@ mod flows;
 pub(crate) mod history;
 mod joining;
 mod keeping;
+mod replacement;
 mod roles;
 mod shared_status;
 mod unreadable;
@@ -328,6 +329,10 @@ impl TestCluster {
                 let status = whole["status"].take();
                 whole = body;
                 whole["status"] = status;
+                // As the API server prunes it from a custom resource.
+                if whole["status"].is_null() && key.group_plural().0 == shoal_plan::storage::volume_snapshot::GROUP {
+                    whole.as_object_mut().unwrap().remove("status");
+                }
             }
         }
         if whole == self.value(key) {

@@ -5,7 +5,7 @@
 //! - `command`, `write`: the writes that planners request.
 //! - `controller`, `follows`, `queue`, `pace`, `fight`: the controller trait, its work queue and its rate limits.
 //! - `pod`, `cluster`, `net`, `storage`: pod lifecycle, membership, networking and volumes.
-//! - `rights`, `flow`, `quota`, `disruption_budget`: RBAC, API Priority and Fairness, quotas and evictions.
+//! - `rights`, `flow`, `quota`, `disruption_budget`, `replacement`: RBAC, API Priority and Fairness, quotas, evictions.
 //! - `explain`: the interface through which the API server runs the scheduler and the controllers on a copy.
 //! - `select`, `owner`, `backend`, `node_match`, `readiness`, `references`: queries on objects.
 
@@ -36,6 +36,7 @@ pub mod queue;
 pub mod quota;
 pub mod readiness;
 pub mod references;
+pub mod replacement;
 pub mod rights;
 pub mod select;
 pub mod snapshot;

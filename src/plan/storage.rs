@@ -5,9 +5,13 @@
 pub mod attachment;
 pub mod csi_driver;
 pub mod csi_node;
+pub mod data_source;
+pub mod disk_size;
 pub mod expansion;
 pub mod local;
+pub mod moves;
 pub mod node_volume;
+pub mod volume_snapshot;
 
 use std::sync::Arc;
 

@@ -1,1 +1,5 @@
 //! Pure planners of procedures that take several steps on several nodes.
+
+pub mod undo;
+pub mod upgrade;
+pub mod volume_move;

@@ -57,6 +57,7 @@ mod subject_restriction;
 mod toleration;
 mod topology;
 pub mod user_info;
+mod volume_move;
 mod webhook;
 
 use std::sync::Arc;
@@ -85,7 +86,7 @@ pub fn standard(
     failure_policy: impl Into<FailurePolicy>,
     objects: Arc<ObjectCache>,
 ) -> AdmissionChain {
-    let chain = AdmissionChain::default();
+    let chain = AdmissionChain::default().with_cache(Arc::clone(&objects));
     let webhook = chain.authorization_webhook().clone();
     let signers = approval::CertificateApproval { objects: Arc::clone(&objects), webhook: webhook.clone() };
     chain
@@ -109,6 +110,7 @@ pub fn standard(
         .with_plugin(dashboard_ingress::ProtectDashboardIngress { objects: Arc::clone(&objects) })
         .with_plugin(storage::StorageProtection)
         .with_plugin(storage::ClaimResize::new())
+        .with_plugin(volume_move::VolumeMoveRestriction)
         .with_plugin(limit_range::LimitRanger::new())
         .with_plugin(pod_resize::PodResizeValidator)
         .with_plugin(ephemeral_containers::EphemeralContainers)

@@ -215,10 +215,9 @@ impl Authorizer for BuiltIn {
             let may = controllers::allows(identity.manager_name(), action.access());
             return if may { Decision::Allow(Grant::BuiltIn) } else { Decision::Deny(String::new()) };
         }
-        // The explain endpoints authorize each object themselves.
         let is_open = || {
             (matches!(action.verb, "get" | "head") && is_health_path(action.path))
-                || (action.path.starts_with(EXPLAIN_PREFIX) && !identity.is_anonymous())
+                || (has_own_authorization(action.path) && !identity.is_anonymous())
         };
         let may = is_administrator(identity) || (action.object.is_none() && is_open());
         if may { Decision::Allow(Grant::BuiltIn) } else { Decision::no_opinion() }
@@ -254,6 +253,11 @@ pub fn unauthorized() -> Status {
 
 /// The prefix of the paths that explain scheduling, plans and routes.
 pub const EXPLAIN_PREFIX: &str = "/shoal/v1/explain/";
+
+/// Whether the handler of `path` authorizes each object itself.
+fn has_own_authorization(path: &str) -> bool {
+    path.starts_with(EXPLAIN_PREFIX) || path.starts_with(shoal_procedure::undo::report::PREFIX)
+}
 
 fn forbidden(action: &RequestAttributes<'_>, reason: &str) -> Status {
     let user = &action.identity.user;

@@ -4,6 +4,7 @@
 //! - `unstored` admits the requests that store nothing: reviews, token requests and connections.
 //! - `execute` runs the commands of controllers with the same verbs.
 //! - `audit` produces the events of the audit log; `change_log` remembers who changed which fields.
+//! - `undo` serves the durable history of objects, and reverts its entries.
 //! - `barrier` makes responses that no commit produced linearizable.
 //! - `read` and `watch` are the read verbs; `convert` converts objects between versions.
 
@@ -44,6 +45,7 @@ mod subresource;
 mod target;
 pub mod token_keys;
 pub mod trace;
+pub mod undo;
 pub mod unreadable;
 mod unstored;
 mod update;
@@ -75,6 +77,7 @@ use crate::audit::AuditLog;
 use crate::change_log::ChangeLog;
 use crate::convert::Conversions;
 use crate::webhook_client::WebhookClient;
+use crate::write::history::HistoryRecorder;
 use crate::write::pipeline::Pipeline;
 use crate::write::queue::WriteQueues;
 use shoal_kube::catalog::{Catalog, SharedCatalog};
@@ -103,6 +106,7 @@ pub struct Registry {
     selector_index: selector_index::SelectorIndex,
     audit: AuditLog,
     change_log: ChangeLog,
+    history: HistoryRecorder,
 }
 
 impl Registry {
@@ -130,6 +134,7 @@ impl Registry {
             selector_index: selector_index::SelectorIndex::default(),
             audit: AuditLog::default(),
             change_log,
+            history: HistoryRecorder::default(),
         })
     }
 
@@ -220,6 +225,8 @@ impl Registry {
             webhook_client: &self.webhook_client,
             leases: &self.leases,
             change_log: &self.change_log,
+            history: &self.history,
+            undoing: None,
             queues: Some(&self.queues),
             caller,
             target,

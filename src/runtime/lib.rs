@@ -69,6 +69,7 @@ pub fn hidden_command(args: &[OsString]) -> Option<ExitCode> {
     match command.to_str()? {
         "shim" => Some(shim::main(rest)),
         "log-pump" => Some(logs::pump::main(rest)),
+        "freeze-guard" => Some(volume::freeze::guard_main()),
         "pause" => Some(pause::main(rest)),
         "cri" => Some(cri::command::main(rest)),
         "runsc" => Some(gvisor::main(rest)),

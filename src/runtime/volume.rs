@@ -50,6 +50,7 @@ pub use kind::VolumeKind;
 pub use local::contents::{ConsistentCopy, CopySettings, LocalVolumes};
 pub use local::detach_images;
 pub use local::snapshots::{LocalSnapshots, SnapshotManifest};
+pub use local::trash::{TRASH_AREA, TrashLimits, TrashSlot, VolumeTrash};
 pub use locks::NamedLocks;
 pub use record::VolumeRecord;
 pub use shoal_plan::cluster::pressure::DiskSpace;

@@ -25,5 +25,8 @@ pub mod run;
 pub mod stall;
 pub mod storage;
 pub mod trace;
+pub mod undo;
+pub mod upgrade;
+pub mod volume_move;
 pub mod watcher;
 pub mod workload;

@@ -2,7 +2,11 @@
 //!
 //! A release that writes into the log what older ones do not know, or would take otherwise, has a higher level. The leader
 //! writes the new level into the log once every replica has said that it can; only from that entry on may the new be used.
+//! After an upgrade that happens only at its finalization, so that the upgrade can be rolled back until then.
 //! A replica that meets a level above its own stops before it applies anything that it would misunderstand.
+
+#[cfg(test)]
+mod tests;
 
 use super::raft::LogCommand;
 use super::{Error, Store};

@@ -37,9 +37,13 @@ mod pressure;
 #[cfg(test)]
 mod runtime_classes;
 mod security;
+#[cfg(test)]
+mod snapshots;
 mod static_pods;
 mod streams;
 mod top;
+#[cfg(test)]
+mod undo;
 mod user_namespaces;
 mod values;
 

@@ -192,6 +192,24 @@ async fn paths_and_devices_of_the_node_and_volumes_of_pods_keep_the_contract() {
 }
 
 #[tokio::test]
+#[ignore = "needs project quotas: scripts/soak vm"]
+async fn project_quota_follows_data_that_is_staged_or_set_aside() {
+    for disk in ["/srv/ext4", "/srv/xfs"] {
+        let machine = Machine::on(Path::new(disk), PROVISIONER, &[("enforce", "quota")]);
+        let (volumes, volume) = (machine.volumes().local().unwrap(), &machine.volume);
+        let staged = volumes.stage(volume).await.unwrap();
+        fs::write(staged.join("row"), "kept").unwrap();
+        assert_eq!(volumes.install(volume, &staged).await, Ok(true));
+        let aside = volumes.area("aside").unwrap().join("v");
+        assert_eq!(volumes.set_aside(volume, &aside).await, Ok(true));
+        machine.driver().delete(volume).await.unwrap();
+        assert_eq!(volumes.install(volume, &aside).await, Ok(true));
+        let row = machine.up("a").await.unwrap();
+        assert!(is_kept(&row) && !takes_20_mib(&row));
+    }
+}
+
+#[tokio::test]
 #[ignore = "needs project quotas and xfsprogs: scripts/soak vm"]
 async fn project_quotas_and_xfs_keep_the_contract() {
     for (disk, enforce) in [("/srv/ext4", "quota"), ("/srv/xfs", "auto"), ("/srv/xfs", "none")] {

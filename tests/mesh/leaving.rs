@@ -184,6 +184,7 @@ fn a_worker_drains_itself_within_its_disruption_budgets_and_reports_a_lost_quoru
     a.apply(&[&deployment("web", 1), BUDGET, BARE_POD].join("---\n"));
     wait_until("the pod runs on w", PATIENCE, || available(&a, "web", 1));
     a.kubectl(&["uncordon", "a"]);
+    a.kubectl(&["annotate", "deployment", "web", "shoal.dev/replace-before-eviction=false"]);
     let pods = || a.kubectl(&["get", "pods", "-o=jsonpath={.items[*].metadata['uid','deletionTimestamp']}"]);
     let before = pods();
     let refusal = w.local(&["leave", "--timeout", "1s"]).expect_err("the budget allows no eviction");
@@ -191,7 +192,8 @@ fn a_worker_drains_itself_within_its_disruption_budgets_and_reports_a_lost_quoru
     assert_eq!(pods(), before, "no pod is lost, not even the bare one");
     assert_eq!(a.kubectl(&["get", "node", "w", "-o=jsonpath={.spec.unschedulable}"]).trim(), "");
 
-    a.kubectl(&["delete", "pdb", "web"]);
+    // With a replacement, the budget allows the eviction.
+    a.kubectl(&["annotate", "deployment", "web", "shoal.dev/replace-before-eviction-"]);
     let state = || a.kubectl(&["get", "pods", "-o=yaml"]);
     w.leave().unwrap_or_else(|error| panic!("shoal leave: {error}\n{}", state()));
     let nodes = a.kubectl(&["get", "pods", "-o=jsonpath={.items[*].spec.nodeName}"]);

@@ -18,6 +18,7 @@ export const links = {
   overview: (): string => page([]),
   applications: (query?: Query): string => page(["applications"], query),
   cluster: (tab?: string, query?: Query): string => page(["cluster"], { tab, ...query }),
+  deleted: (): string => page(["deleted"]),
   kinds: (): string => page(["resources"]),
   list: (resource: Named, query?: Query): string => page(["resources", qualifiedName(resource)], query),
   object: (resource: Named, namespace: string | undefined, name: string, query?: Query): string =>

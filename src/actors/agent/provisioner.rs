@@ -74,7 +74,10 @@ async fn tend(parts: &VolumeServices, key: &ObjectKey) -> bool {
             let events = local::claim_events(&volume, &outcome, &|key| Some(parts.objects.get(key)?.object()));
             (outcome.map(drop), events)
         }
-        VolumeTask::Delete => (mounter::delete(parts, &source).await.map_err(|error| error.to_string()), Vec::new()),
+        VolumeTask::Delete => {
+            let deleted = Box::pin(super::volume_trash::delete(parts, &volume, &source)).await;
+            (deleted.map_err(|error| error.to_string()), Vec::new())
+        }
     };
     let (done, report) = (outcome.is_ok(), task.report(&volume, outcome));
     mounter::write(parts, [report].into_iter().chain(events).collect()).await.is_ok() && done

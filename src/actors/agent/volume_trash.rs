@@ -31,7 +31,13 @@ pub(super) async fn delete(parts: &VolumeServices, volume: &Object, source: &Nod
     }
     // A volume without data may have been waiting for a restore, so the trash keeps what it has under that name.
     let has_data = volumes.path(source)?.try_exists().map_err(|error| failed(&error))?;
-    if has_data && volumes.trash().is_enabled() && volumes.spare_bytes().is_ok_and(|bytes| bytes > 0) {
+    let is_kept = has_data && volumes.trash().is_enabled();
+    if is_kept && volumes.spare_bytes().is_ok_and(|bytes| bytes == 0) {
+        tracing::warn!(
+            volume = source.handle,
+            "the disk is almost full, so the deletion of this volume cannot be undone"
+        );
+    } else if is_kept {
         let now = parts.clock.now();
         volumes.area(TRASH_AREA).map_err(|error| failed(&error))?;
         (slot, ()) = on_slot(slot, move |slot| slot.prepare(now)).await?;
@@ -101,7 +107,10 @@ async fn restore(parts: &VolumeServices, volumes: &Arc<LocalVolumes>, key: &Obje
             "the node's trash no longer has the data: it has expired, was purged, or was released for disk space";
         vec![VolumeTask::Delete.report(&volume, Ok(())), write::event(&volume, true, "ProvisioningFailed", message)]
     };
-    if is_released { Ok(()) } else { mounter::write(parts, commands).await }
+    let reported = if is_released { Ok(()) } else { mounter::write(parts, commands).await };
+    // The watch delivers a newer version, which is then reported on.
+    reported
+        .or_else(|error| if waiting().is_some_and(|now| now.revision == volume.revision) { Err(error) } else { Ok(()) })
 }
 
 async fn slot(volumes: &LocalVolumes, source: &NodeVolume) -> Result<TrashSlot, Error> {

@@ -8,6 +8,7 @@
 mod admission;
 mod deleted_nodes;
 mod drain;
+mod evacuation;
 mod leaving;
 pub mod overlap;
 mod renumber;

@@ -185,13 +185,14 @@ impl ClusterConfig {
     ///
     /// # Errors
     /// Those of the API; 429 if a PodDisruptionBudget forbids the eviction.
-    pub async fn evict(&self, pod: &ObjectKey, uid: &str) -> Result<(), Status> {
+    pub async fn evict(&self, pod: &ObjectKey, uid: &str, replace_first: bool) -> Result<(), Status> {
+        let annotations = json!({ shoal_plan::replacement::ANNOTATION: replace_first.to_string() });
         let catalog = self.registry.catalog();
         let resource = catalog.of_key(pod).ok_or_else(Status::no_such_path)?;
         let place = ResourceRef { resource, subresource: Some("eviction"), namespace: &pod.namespace, name: &pod.name };
         let body = json!({
             "apiVersion": "policy/v1", "kind": "Eviction",
-            "metadata": { "name": &*pod.name, "namespace": &*pod.namespace },
+            "metadata": { "name": &*pod.name, "namespace": &*pod.namespace, "annotations": annotations },
             "deleteOptions": { "preconditions": { "uid": uid } },
         });
         Box::pin(self.registry.evict(&self.caller()?, &place, &body, &WriteOptions::default())).await.map(drop)

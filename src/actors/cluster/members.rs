@@ -60,6 +60,8 @@ pub struct Members {
     pub settings: crate::settings::LiveSettings,
     /// The cluster's DNS domain, which is fixed when the cluster is created.
     pub dns_domain: String,
+    /// Serves `shoal upgrade`.
+    pub upgrades: Arc<dyn cluster_admin::upgrade::UpgradeAdmin>,
     /// Clock and randomness.
     pub world: World,
 }
@@ -121,6 +123,10 @@ impl Members {
 
 #[async_trait]
 impl ClusterAdmin for Members {
+    async fn open_volume_job(&self, node: &str) -> Result<shoal_mesh::fabric::Duplex, Status> {
+        super::volume_jobs::open(&self.mesh, node).await
+    }
+
     async fn members(&self) -> Result<Value, Status> {
         let mut view = self.known_members();
         for (node, member) in &mut view.members {
@@ -243,6 +249,10 @@ impl ClusterAdmin for Members {
 
     fn access(&self) -> Option<&dyn AccessAdmin> {
         Some(self)
+    }
+
+    fn upgrades(&self) -> Option<&dyn cluster_admin::upgrade::UpgradeAdmin> {
+        Some(&*self.upgrades)
     }
 
     async fn member_report(&self, name: &str) -> Result<Value, Status> {

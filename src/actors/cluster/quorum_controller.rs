@@ -155,10 +155,11 @@ impl QuorumController {
         placed
     }
 
-    /// What this release can do is used once every node can.
+    /// Gives a new cluster the newest level. Level 0 is also that of 6565fc9, to which no node can return.
+    /// `upgrade::driver` raises any other level.
     async fn raise_level(&self) {
         let recently = |leader_state: &LeaderState| leader_state.asked.is_some_and(|at| at.elapsed() < RAISE_EVERY);
-        if self.store.level() >= level::OWN || recently(&self.leader_state.lock()) {
+        if self.store.level() > 0 || recently(&self.leader_state.lock()) {
             return;
         }
         self.leader_state.lock().asked = Some(Instant::now());

@@ -10,8 +10,9 @@ use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
+use super::backups::record;
 use super::cluster_config::{self, ClusterConfig, Entries};
-use super::{backups, manifests};
+use super::manifests;
 use crate::executor::Executor;
 use crate::refused::RefusedStatus;
 use shoal_kube::resource::id;
@@ -21,7 +22,7 @@ use shoal_mesh::handle::Mesh;
 use shoal_mesh::router::{Handler, Protocol};
 use shoal_mesh::sender::Senders;
 use shoal_model::{NodeId, ObjectKey, Timestamp};
-use shoal_plan::cluster::backups::BackupInventory;
+use shoal_plan::cluster::backups::{BackupInventory, CONFIG_MAP};
 use shoal_plan::cluster::manifests::ManifestReport;
 use shoal_plan::{Command, write};
 use shoal_registry::Registry;
@@ -140,7 +141,7 @@ async fn execute(registry: &Arc<Registry>, node: &str, write: ReplicaWrite) -> R
             manifests::store_report(&config, registry.store(), node, report).await?;
         }
         ReplicaWrite::BackupInventory(found) => {
-            backups::update_history(&config, |history| history.add_inventory(node, &found)).await?;
+            record::update(&config, CONFIG_MAP, |history| history.add_inventory(node, &found)).await?;
         }
     }
     Ok(())

@@ -54,7 +54,7 @@ impl Members {
             removed: self.is_revoked(),
             restoring: restore.is_some(),
             restoring_namespace: restore.as_ref().and_then(RestoreScope::namespace).map(str::to_owned),
-            backups: backups::history(store).status(self.world.clock.now()),
+            backups: backups::status(store, self.world.clock.now()),
             manifests: manifests::status(store),
             certificates,
             api: self.settings.current().api_url_for_others(),

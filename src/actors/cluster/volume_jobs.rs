@@ -112,7 +112,10 @@ impl VolumeWorker {
                 let has_data = |volume: &JobVolume| Some(self.local.path(&decode(volume).ok()?).ok()?.exists());
                 let present = volumes.into_iter().filter(|volume| has_data(volume) == Some(true));
                 let present = present.map(|volume| volume.name).collect();
-                Ok(JobOutcome::Surveyed { spare_bytes: self.local.spare_bytes()? + self.local.trash().bytes()?, present })
+                Ok(JobOutcome::Surveyed {
+                    spare_bytes: self.local.spare_bytes()? + self.local.trash().bytes()?,
+                    present,
+                })
             }
             VolumeJob::Save { backup_id, volumes } => {
                 let _turn = unless_cancelled(&link, self.turn.lock()).await?;

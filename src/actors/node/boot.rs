@@ -43,6 +43,7 @@ use shoal_plan::cluster::liveness::decide_after;
 use shoal_registry::admission::ServiceAddresses;
 use shoal_runtime::images::toolbox;
 use shoal_runtime::machine::MachineNames;
+use shoal_runtime::network::netlink_task;
 use shoal_runtime::{self as runtime};
 use shoal_store::recovery::Rebuild;
 use shoal_store::side::Retention;
@@ -193,6 +194,7 @@ pub async fn start(settings: &NodeSettings, restarts: &Restarts) -> Result<Node,
         balancer: ground.balancer.clone(),
         policies: ground.policies.clone(),
         guards: guards.clone(),
+        local_volumes: ground.volumes.local(),
         dns: ground.dns,
         restarts: restarts.clone(),
     };
@@ -203,18 +205,17 @@ pub async fn start(settings: &NodeSettings, restarts: &Restarts) -> Result<Node,
         children.extend(share.children(core, &body));
         children.extend(super::folders::children(core, settings));
         children.extend(super::history::children(core, &settings.data, settings.history_max_bytes));
+        children.extend(super::undo::children(&core.registry, ground.volumes.local(), &settings.live()));
         children.extend(crate::acme::children(&core.autoscalers, &core.service));
         let store = core.registry.store();
         let ways = PassThrough::new(store.clone(), body.mesh.clone(), body.live.clone(), world, &core.service.stop);
         children.push(ways.clone().child(core.cache.clone()));
         children.push(serve(body.listeners.with_routes(ways), &core.service));
         children.push(relieve(store, settings.control.slow_disk));
+        children.push(Task::essential("netlink", || async { Err(netlink_task::failure().await.into()) }));
         children
-            .push(Task::essential("netlink", || async { Err(runtime::network::netlink_task::failure().await.into()) }));
-        children
-    })
-    .await?;
-    Ok(node)
+    });
+    Ok(node.await?)
 }
 
 fn parts(

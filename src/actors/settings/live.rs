@@ -82,6 +82,7 @@ impl NodeSettings {
             decide_after: decide_after(control.declare_after),
             quorum: control.quorum(),
             standbys: control.standbys.into(),
+            replace_before_eviction: control.replace_before_eviction,
             replace_standby_after: control.replace_standby_after,
         }
     }

@@ -3,12 +3,15 @@
 //! Answers are plain JSON; failures are `Status`, as everywhere.
 
 pub mod access;
+mod bodies;
 pub mod bypass;
 pub mod changes;
 pub mod explain;
 mod input;
 mod member_list;
 pub(crate) mod sessions;
+mod undo;
+pub mod upgrade;
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -16,22 +19,25 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use http::Response;
-use serde::Deserialize;
 use serde_json::{Value, json};
 
 pub use self::access::ADMIN_TTL;
 use self::access::{AccessRoute, AdminRequest, check_revocable_name, check_user_name};
+use self::bodies::{MoveRequest, NoOptions, RecoverRequest, RevokeBody, RotateBody, TokenRequest};
 use self::input::{name, read};
 pub use self::member_list::{count_members, members};
 use super::backup;
 pub use super::documents::objects_without_effect;
 use super::image_upload::{self, UploadStep};
+use super::streams::OpenStreams;
+use super::volume_job;
 use crate::codec::answer;
 use crate::gateway::NodeGateway;
 use crate::request::body::Body;
 use crate::request::deadline;
 use crate::request::incoming::Incoming;
 use shoal_kube::status::{Reason, Status};
+use shoal_mesh::fabric::Duplex;
 use shoal_mesh::identity::ADMIN;
 use shoal_model::authority::MAX_OVERLAP;
 use shoal_plan::cluster::removal::{DrainProgress, DrainStep};
@@ -114,12 +120,22 @@ pub trait ClusterAdmin: Send + Sync + 'static {
         None
     }
 
+    /// `shoal upgrade`. `None` if this node does not serve it.
+    fn upgrades(&self) -> Option<&dyn upgrade::UpgradeAdmin> {
+        None
+    }
+
     /// The state that only the member `name` knows: `{"tasks", "replicas"}`, as in its own status response.
     async fn member_report(&self, name: &str) -> Result<Value, Status>;
 
     /// The change logs of the other replicas. `None` if this node cannot query them.
     fn peer_change_logs(&self) -> Option<&dyn changes::PeerChangeLogs> {
         None
+    }
+
+    /// Opens a stream to `node` for one job of a backup or restore of its volumes. 503 if the node is unreachable.
+    async fn open_volume_job(&self, _node: &str) -> Result<Duplex, Status> {
+        Err(Status::no_such_path())
     }
 
     /// Whether a member of the cluster has this address.
@@ -162,44 +178,6 @@ enum Ask {
     Access(AccessRoute),
 }
 
-#[derive(Default, Deserialize)]
-#[serde(deny_unknown_fields, default)]
-struct TokenRequest {
-    ttl_seconds: Option<u64>,
-    uses: Option<u32>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(deny_unknown_fields, default)]
-struct MoveRequest {
-    node: Option<String>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(deny_unknown_fields, default, rename_all = "camelCase")]
-struct RecoverRequest {
-    dry_run: bool,
-    given_up: Vec<String>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(deny_unknown_fields, default, rename_all = "camelCase")]
-struct RotateBody {
-    overlap_seconds: Option<u64>,
-    request: Option<String>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(deny_unknown_fields, default)]
-struct RevokeBody {
-    name: String,
-}
-
-/// The body of what needs to know nothing more.
-#[derive(Default, Deserialize)]
-#[serde(deny_unknown_fields, default)]
-struct NoOptions {}
-
 /// Whether a path is one of the cluster's own.
 pub fn is_cluster_path(path: &str) -> bool {
     path.split('/').find(|part| !part.is_empty()) == Some("shoal")
@@ -213,6 +191,7 @@ pub(crate) struct AdminHandler<'a> {
     /// `None` until the node has joined a cluster.
     pub cluster: Option<&'a Arc<dyn ClusterAdmin>>,
     pub fan_outs: &'a changes::FanOutLimit,
+    pub streams: &'a OpenStreams,
 }
 
 impl AdminHandler<'_> {
@@ -222,6 +201,9 @@ impl AdminHandler<'_> {
         if path == changes::PATH {
             let peers = self.cluster.and_then(|cluster| cluster.peer_change_logs());
             return Box::pin(changes::serve(self.registry, &**self.authorizer, peers, self.fan_outs, incoming)).await;
+        }
+        if let Some(action) = path.strip_prefix(undo::PREFIX) {
+            return Box::pin(undo::serve(self.registry, &**self.authorizer, action, incoming)).await;
         }
         if let Some(question) = path.strip_prefix(explain::PREFIX) {
             let planner = self.cluster.and_then(|cluster| cluster.planner());
@@ -234,6 +216,15 @@ impl AdminHandler<'_> {
         }
         if let Some((node, step)) = UploadStep::parse(path) {
             return image_upload::serve(self.gateway, &name(node)?, step, incoming).await;
+        }
+        if let Some(node) = volume_job::node_in(path) {
+            let cluster = self.cluster.ok_or_else(unavailable)?;
+            return volume_job::serve(self.streams, cluster.open_volume_job(&name(node)?), incoming).await;
+        }
+        if let Some(rest) = upgrade::strip_prefix(path) {
+            let admin = self.cluster.and_then(|cluster| cluster.upgrades()).ok_or_else(unavailable)?;
+            let served = deadline::within(PATIENCE, Box::pin(upgrade::serve(admin, rest, incoming))).await?;
+            return Ok(answer::response("application/json", served.to_string()));
         }
         if path == bypass::PATH {
             let served = deadline::within(PATIENCE, Box::pin(bypass::serve(self.registry, incoming))).await?;

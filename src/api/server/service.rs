@@ -331,7 +331,8 @@ impl Service {
         }
         if cluster_admin::is_cluster_path(&incoming.path) {
             let cluster = self.cluster.get();
-            let handler = AdminHandler { registry, gateway: &**gateway, authorizer, cluster, fan_outs: &self.fan_outs };
+            let fan_outs = &self.fan_outs;
+            let handler = AdminHandler { registry, gateway: &**gateway, authorizer, cluster, fan_outs, streams };
             return Box::pin(handler.serve(incoming));
         }
         if incoming.path.starts_with("/logs") {

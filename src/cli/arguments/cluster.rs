@@ -1,11 +1,12 @@
-//! Flags of `shoal token`, `shoal control`, `shoal admission` and `shoal recover`.
+//! Flags of `shoal token`, `shoal control`, `shoal admission`, `shoal upgrade` and `shoal recover`.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, Subcommand};
+use clap::{ArgGroup, Args, Subcommand};
 
 use super::{ClientFlags, JsonOutputFlag, duration};
+use shoal_procedure::upgrade::operation::Checksum;
 use shoal_registry::admission::bypass::MAX_DURATION;
 
 /// Flags of `shoal token`.
@@ -113,6 +114,50 @@ pub enum AdmissionCommand {
 fn bypass_length(text: &str) -> Result<Duration, String> {
     let length = duration::with_units(text)?;
     if length.is_zero() || length > MAX_DURATION { Err("expected 1s to 1h".to_owned()) } else { Ok(length) }
+}
+
+/// Flags of `shoal upgrade`.
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("action").required(true).args(["file", "rollback", "finalize", "status"])))]
+#[command(after_help = "Examples:
+  shoal upgrade ./shoal      upgrade every node to this binary, one at a time
+  shoal upgrade --status     show each node's binary and the progress
+  shoal upgrade --rollback   return to the binary from before the upgrade
+  shoal upgrade --finalize   give up the rollback and enable the new features")]
+pub struct UpgradeFlags {
+    /// How to reach the API
+    #[command(flatten)]
+    pub client: ClientFlags,
+    /// The new `shoal` binary
+    #[arg(value_name = "FILE")]
+    pub file: Option<PathBuf>,
+    /// Refuse the file unless it has this SHA-256 checksum
+    #[arg(long, value_name = "HEX", conflicts_with_all = ["rollback", "finalize", "status"])]
+    pub sha256: Option<Checksum>,
+    /// Minisign signature of the file [default: FILE.minisig, if it exists]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["rollback", "finalize", "status"])]
+    pub signature: Option<PathBuf>,
+    /// Return every node to the binary that it ran at the last finalization
+    #[arg(long)]
+    pub rollback: bool,
+    /// With --rollback: change only this host's node, at its next start. Needs no running cluster
+    #[arg(long, conflicts_with_all = ["file", "finalize", "status", "kubeconfig", "context", "server", "output"])]
+    pub local: bool,
+    /// Delete the previous binaries and raise the feature level. This cannot be undone
+    #[arg(long)]
+    pub finalize: bool,
+    /// Show each node's binary, the feature level and the latest operation
+    #[arg(long)]
+    pub status: bool,
+    /// How long each node must stay healthy before the next one restarts
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration::or_seconds)]
+    pub settle: Duration,
+    /// Time after its restart at which a node that is not healthy returns to its former binary, 3s to 4m
+    #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = duration::or_seconds)]
+    pub health_timeout: Duration,
+    /// Output format
+    #[command(flatten)]
+    pub output: JsonOutputFlag,
 }
 
 /// Flags of `shoal recover`.

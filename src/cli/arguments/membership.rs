@@ -1,4 +1,4 @@
-//! Flags for joining a cluster, listing its members and leaving it.
+//! Flags for joining a cluster, listing its members, draining them and leaving it.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -25,6 +25,50 @@ pub struct MembersFlags {
     pub no_headers: bool,
 }
 
+/// Flags of `shoal drain`.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Examples:\n  shoal drain node-c --dry-run         show what would happen to each pod and volume\n  shoal drain node-c                   empty the node; `kubectl uncordon node-c` returns it to service\n  shoal drain node-c --keep-volumes    leave its local volumes in place, for a reboot"
+)]
+#[expect(clippy::struct_excessive_bools, reason = "independent command-line switches")]
+pub struct DrainFlags {
+    /// How to reach the API
+    #[command(flatten)]
+    pub client: ClientFlags,
+    /// The node to drain
+    #[arg(value_name = "NODE")]
+    pub name: String,
+    /// Maximum time for the drain, including volume moves; the pods that remain after it keep running
+    #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = drain_timeout)]
+    pub timeout: Duration,
+    /// Also evict pods that have no controller; they are not recreated
+    #[arg(long)]
+    pub force: bool,
+    /// Also evict pods with emptyDir volumes, whose data is deleted
+    #[arg(long)]
+    pub delete_emptydir_data: bool,
+    /// Accepted as in kubectl; DaemonSet pods always stay
+    #[arg(long, hide = true)]
+    pub ignore_daemonsets: bool,
+    /// Show what would happen, and change nothing
+    #[arg(long)]
+    pub dry_run: bool,
+    /// The parts of the drain to skip
+    #[command(flatten)]
+    pub options: DrainOptions,
+}
+
+/// Flags that `shoal drain` and `shoal leave` share.
+#[derive(Debug, Args)]
+pub struct DrainOptions {
+    /// Evict Deployment pods without starting their replacements first; PodDisruptionBudgets still apply
+    #[arg(long)]
+    pub no_replace: bool,
+    /// Leave local volumes on the node instead of moving them; their pods cannot run elsewhere
+    #[arg(long)]
+    pub keep_volumes: bool,
+}
+
 /// Flags of `shoal leave`.
 #[derive(Debug, Args)]
 #[command(
@@ -46,6 +90,9 @@ pub struct LeaveFlags {
     /// Skip the drain and ignore PodDisruptionBudgets; the quorum is still checked
     #[arg(long)]
     pub force: bool,
+    /// The parts of the drain to skip
+    #[command(flatten)]
+    pub options: DrainOptions,
     /// Whether to ask first
     #[command(flatten)]
     pub confirmation: Confirmation,

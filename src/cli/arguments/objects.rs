@@ -152,6 +152,66 @@ pub struct ExecFlags {
     pub command: Vec<String>,
 }
 
+/// Flags of `shoal history`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  shoal history deployment/web\n  shoal history --deleted -A")]
+pub struct HistoryFlags {
+    /// How to reach the API
+    #[command(flatten)]
+    pub client: ClientFlags,
+    /// Object whose changes are shown; it may have been deleted
+    #[arg(value_name = "KIND/NAME", required_unless_present = "deleted", conflicts_with = "deleted")]
+    pub object: Option<String>,
+    /// List the deletions that can be undone
+    #[arg(long)]
+    pub deleted: bool,
+    /// List the deletions of all namespaces, and of cluster-scoped objects such as Namespaces
+    #[arg(short = 'A', long, conflicts_with = "object")]
+    pub all_namespaces: bool,
+    /// Show the values of a Secret
+    #[arg(long, conflicts_with = "deleted")]
+    pub reveal: bool,
+    /// Maximum number of entries, 1 to 1000
+    #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..=1000))]
+    pub limit: u16,
+    /// Output format
+    #[arg(short, long, value_name = "FORMAT", value_parser = ["json"])]
+    pub output: Option<String>,
+}
+
+/// Flags of `shoal undo`.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Examples:\n  shoal undo deployment/web\n  shoal undo namespace/shop --dry-run\n  shoal undo --purge secret/leaked"
+)]
+#[allow(clippy::struct_excessive_bools, reason = "independent command-line switches")]
+pub struct UndoFlags {
+    /// How to reach the API
+    #[command(flatten)]
+    pub client: ClientFlags,
+    /// Object whose change or deletion is undone
+    #[arg(value_name = "KIND/NAME")]
+    pub object: String,
+    /// Entry to undo, from `shoal history` [default: the newest update or deletion]
+    #[arg(long, value_name = "N")]
+    pub revision: Option<u64>,
+    /// Show the effect, and change nothing
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Overwrite later changes to the same fields, or restore workloads although some of their configuration failed
+    #[arg(long)]
+    pub force: bool,
+    /// Restore a PersistentVolumeClaim with an empty volume if its data is gone
+    #[arg(long)]
+    pub allow_empty_volumes: bool,
+    /// Instead of undoing, forget the object's history, everything that was deleted with it, and their volume data
+    #[arg(long, conflicts_with_all = ["revision", "force", "allow_empty_volumes"])]
+    pub purge: bool,
+    /// How long to wait for terminating objects and for volumes
+    #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = duration::or_seconds)]
+    pub timeout: Duration,
+}
+
 /// Flags of `shoal delete`.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  shoal delete -f app.yaml\n  shoal delete pods -l app=hello")]

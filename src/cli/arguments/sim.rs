@@ -29,6 +29,12 @@ pub enum Scenario {
     Workers,
     /// Complete nodes with a fixed workload and one scripted outage per simulated minute
     Outages,
+    /// The planner of `shoal upgrade`, with a crash of each node at every step
+    Upgrade,
+    /// The planner of `shoal undo`, with a crash at every step
+    Undo,
+    /// A move of local volumes between two modelled nodes, with a fault at every step
+    Move,
     /// SWIM membership only; very fast
     Gossip,
 }

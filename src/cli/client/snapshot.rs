@@ -13,8 +13,10 @@ use crate::failure::Failure;
 use shoal_api::handlers::cluster_admin::explain;
 use shoal_kube::catalog::Catalog;
 use shoal_kube::object::Object;
-use shoal_model::{ResourceId, Revision};
+use shoal_kube::resource::id;
+use shoal_model::{ObjectKey, ResourceId, Revision};
 use shoal_plan::Snapshot;
+use shoal_plan::storage::volume_snapshot;
 
 /// Lists these built-in resources in all namespaces, one after the other.
 pub async fn read(session: &Session, resources: impl IntoIterator<Item = ResourceId>) -> Result<Snapshot, Failure> {
@@ -61,5 +63,31 @@ pub async fn read_if_allowed(
             snapshot.put(Arc::new(Object::read(key, Revision(revision), item.to_string().into())));
         }
     }
+    let needs_volume_snapshots =
+        snapshot.list(id::PERSISTENT_VOLUME_CLAIMS, None).any(|claim| claim.mentions(volume_snapshot::GROUP));
+    if needs_volume_snapshots && let Err(refusal) = read_volume_snapshots(session, &mut snapshot).await? {
+        return Ok(Err(refusal));
+    }
     Ok(Ok(snapshot))
+}
+
+/// Adds the custom resources that decide the node of a claim with a data source. The errors are as for [`read_if_allowed`].
+async fn read_volume_snapshots(session: &Session, snapshot: &mut Snapshot) -> Result<Result<(), Failure>, Failure> {
+    for resource in [volume_snapshot::VOLUME_SNAPSHOTS, volume_snapshot::SNAPSHOT_CONTENTS] {
+        let path = format!("/apis/{}/v1/{}", resource.group, resource.plural);
+        let list: Value = match session.client.request(request(Method::GET, &path, JSON, None)?).await {
+            Ok(list) => list,
+            Err(kube::Error::Api(status)) if status.code == 404 => continue,
+            Err(kube::Error::Api(status)) if status.code == 403 => {
+                return Ok(Err(session.explain(kube::Error::Api(status))));
+            }
+            Err(error) => return Err(session.explain(error)),
+        };
+        for item in items(&list, "items") {
+            let key = ObjectKey::new(resource, &text(item, "/metadata/namespace"), &text(item, "/metadata/name"));
+            let revision = text(item, "/metadata/resourceVersion").parse().unwrap_or_default();
+            snapshot.put(Arc::new(Object::read(key, Revision(revision), item.to_string().into())));
+        }
+    }
+    Ok(Ok(()))
 }

@@ -48,6 +48,7 @@ const OWN_ENTRIES: &[&str] = &[
     "started.json",
     "static-pods.json",
     "store",
+    "upgrade",
     "usage-history",
     "usage-history.next",
     crate::install::unit::RECORD,

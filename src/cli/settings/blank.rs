@@ -50,6 +50,8 @@ impl Settings {
             backup: BackupSettings::default(),
             manifests: PathBuf::new(),
             history_max_bytes: 0,
+            upgrade: Default::default(),
+            undo: shoal_actors::settings::UndoSettings::default(),
             api: ApiSettings::default(),
             agent: blank_agent(),
             registries: RegistrySettings::default(),

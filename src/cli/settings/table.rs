@@ -19,6 +19,8 @@ mod registration;
 mod runtime_handlers;
 mod static_pods;
 mod tracing;
+mod undo;
+mod upgrade;
 
 use std::time::Duration;
 
@@ -56,6 +58,8 @@ pub fn all() -> impl Iterator<Item = &'static Setting> {
         .chain(manifests::SETTINGS)
         .chain(static_pods::SETTINGS)
         .chain(history::SETTINGS)
+        .chain(undo::SETTINGS)
+        .chain(upgrade::SETTINGS)
         .chain(dashboard::SETTINGS)
 }
 

@@ -22,6 +22,7 @@ pub fn run(settings: &NodeSettings, restart: &Restart) -> Result<ExitCode, Failu
             Err(error) => tracing::error!(failure = Failure::from(error).message(), "failed to recover the quorum"),
         },
         Restart::Rejoin => {}
+        Restart::Upgrade => return Ok(crate::upgrade::guard::begin(&settings.data)?),
         Restart::Renumber(raft_id) => {
             // The node then starts with its old ID and requests another.
             if let Err(error) = boot::renumber(settings, *raft_id) {

@@ -125,6 +125,7 @@ pub(super) mod tests {
             decide_after: Duration::ZERO,
             quorum: QuorumPolicy { voters_max: 1, replace_after: Duration::ZERO },
             standbys: 0,
+            replace_before_eviction: false,
             replace_standby_after: Duration::ZERO,
         });
         cluster.put(json!({ "apiVersion": "v1", "kind": "Node", "metadata": { "name": "other" } }));

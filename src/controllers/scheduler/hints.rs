@@ -20,7 +20,7 @@ use shoal_plan::pod::resize::state::may_be_resized;
 const NODES_ASKED: usize = 64;
 
 /// Beside pods and nodes, the changes that plugins are asked about.
-const ASKED_ABOUT: [ResourceId; 12] = [
+const ASKED_ABOUT: [ResourceId; 14] = [
     id::NAMESPACES,
     id::PERSISTENT_VOLUME_CLAIMS,
     id::PERSISTENT_VOLUMES,
@@ -29,6 +29,8 @@ const ASKED_ABOUT: [ResourceId; 12] = [
     id::CSI_DRIVERS,
     id::CSI_STORAGE_CAPACITIES,
     id::VOLUME_ATTACHMENTS,
+    shoal_plan::storage::volume_snapshot::VOLUME_SNAPSHOTS,
+    shoal_plan::storage::volume_snapshot::SNAPSHOT_CONTENTS,
     id::RESOURCE_CLAIMS,
     id::RESOURCE_SLICES,
     id::DEVICE_CLASSES,

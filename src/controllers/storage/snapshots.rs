@@ -24,6 +24,9 @@ use shoal_plan::write::{self, patch};
 use shoal_plan::{Command, Snapshot, select};
 
 const DEFAULT_CLASS: &str = "snapshot.storage.kubernetes.io/is-default-class";
+/// On a VolumeSnapshot that has had a content: its own UID. Unlike the status, this survives `shoal undo`. The UID keeps it
+/// from applying to a copy of the manifest.
+const BOUND_UID: &str = "local.shoal.dev/bound-uid";
 /// Keeps a VolumeSnapshot while a claim is restored from it.
 const SOURCE_PROTECTION: &str = "snapshot.storage.kubernetes.io/volumesnapshot-as-source-protection";
 /// Keeps a VolumeSnapshot until its content is deleted.
@@ -149,8 +152,8 @@ impl Binder<'_> {
     fn create_content(&self) -> Result<Vec<Command>, Problem> {
         let content_key = self.facts.content_key(self.object);
         // A snapshot that had a content is never taken again: that would be another point in time.
-        let claim =
-            source_claim_key(self.object).filter(|_| self.facts.status.bound_volume_snapshot_content_name.is_none());
+        let was_bound = self.facts.status.bound_volume_snapshot_content_name.is_some() || self.is_marked_as_bound();
+        let claim = source_claim_key(self.object).filter(|_| !was_bound);
         let missing =
             || ("SnapshotContentMissing", format!("VolumeSnapshotContent {:?} does not exist", content_key.name));
         let claim = claim.ok_or_else(missing)?;
@@ -228,8 +231,18 @@ impl Binder<'_> {
         if let Some(command) = node.and_then(|node| self.protect(node, &content.spec.deletion_policy)) {
             return Ok(vec![command]);
         }
+        if !self.is_marked_as_bound() {
+            return Ok(vec![patch(
+                self.object,
+                json!({ "metadata": { "annotations": { BOUND_UID: self.object.uid() } } }),
+            )]);
+        }
         let status = &self.facts.status;
         let is_ready = content.status.ready_to_use;
+        // The deletion of a snapshot with a retained content was undone.
+        if is_ready && !stored.is_terminating() && select::annotation(stored, BEING_DELETED).is_some() {
+            return Ok(vec![patch(stored, json!({ "metadata": { "annotations": { BEING_DELETED: null } } }))]);
+        }
         let is_current = status.bound_volume_snapshot_content_name.is_some()
             && status.ready_to_use == Some(is_ready)
             && (status.creation_time.is_some() || content.status.creation_time.is_none());
@@ -300,6 +313,10 @@ impl Binder<'_> {
         vec![status, write::event(self.object, true, reason, message)]
     }
 
+    fn is_marked_as_bound(&self) -> bool {
+        select::annotation(self.object, BOUND_UID) == Some(self.object.uid())
+    }
+
     fn owns_error(&self) -> bool {
         self.facts.status.error.as_ref().is_none_or(|error| error.message.starts_with(PROVISIONER))
     }
@@ -323,7 +340,10 @@ fn content_step(object: &Object, snapshot: &Snapshot, now: Timestamp) -> Result<
         let all: Vec<&str> = finalizers(object).chain([CONTENT_PROTECTION]).collect();
         return Ok(Some(patch(object, json!({ "metadata": { "finalizers": all } }))));
     }
+    let has_not_begun = content.is_in_progress() && content.status.snapshot_handle.is_none();
+    let is_abandoned = has_not_begun && select::annotation(object, BEING_DELETED).is_some();
     let cause = match (&content.handle, &content.spec.source.volume_handle) {
+        (Some(_), _) if is_abandoned => "the snapshot was deleted, and is not taken again".to_owned(),
         (Some(_), _) if has_node => return Ok(None),
         (Some(handle), _) => format!("node {}, which has the snapshot's data, is not in the cluster", handle.node),
         (None, None) => "the snapshotHandle must have the form NODE/ID".to_owned(),

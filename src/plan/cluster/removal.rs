@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::api::core::v1::PersistentVolume;
+use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
 use serde::{Deserialize, Serialize};
 
 use crate::storage::local;
+use crate::storage::moves::{EvacuationStep, LocalVolumeStatus};
 use shoal_kube::object::Object;
 
 /// The annotation of a kubelet's mirror pod, which cannot be evicted.
@@ -74,11 +75,24 @@ pub enum DrainStep {
     },
     /// Makes the node schedulable again after a drain that failed.
     Uncordon,
+    /// Like `Check`, for a node that stays a member: it does not check the quorum.
+    Inspect,
+    /// Requests, reports or cancels the moves of the node's local volumes.
+    Volumes { action: EvacuationStep },
+    /// Cordons the node and evicts nothing.
+    Cordon,
+    /// Like `Evict`, but each Deployment pod is replaced first. Needs [`DrainProgress::can_replace`].
+    Replace {
+        /// As in `Evict`.
+        #[serde(default)]
+        since: Option<u64>,
+    },
 }
 
 /// The state of a node after a [`DrainStep`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts in a released message")]
 pub struct DrainProgress {
     /// False if the node is dead or has no Node object. Such a node is not drained.
     pub is_live: bool,
@@ -92,10 +106,18 @@ pub struct DrainProgress {
     pub remaining: Vec<String>,
     /// Those of the remaining pods that no controller recreates.
     pub bare: Vec<String>,
+    /// Those of the remaining pods that have an `emptyDir` volume.
+    pub empty_dirs: Vec<String>,
+    /// Whether the cluster's feature level allows replacements and volume moves. Older nodes drop the field.
+    pub can_replace: bool,
+    /// Why a pod cannot be replaced before its eviction, by pod.
+    pub unreplaced: BTreeMap<String, String>,
     /// Why the eviction of a pod was refused, by pod.
     pub blocked: BTreeMap<String, String>,
     /// Bound PersistentVolumes whose only copy is on the node, with their claims.
     pub local_volumes: Vec<String>,
+    /// After [`DrainStep::Volumes`]: the local volumes that are on the node or leaving it.
+    pub volumes: Vec<LocalVolumeStatus>,
 }
 
 /// Checks that the cluster has a live majority of voters before and after `node` is removed.
@@ -134,6 +156,12 @@ pub fn is_drained(pod: &Object) -> bool {
 /// Whether no controller recreates this pod.
 pub fn is_bare(pod: &Object) -> bool {
     controller_kind(pod).is_none()
+}
+
+/// Whether the pod's eviction deletes an `emptyDir` volume.
+pub fn has_empty_dir(pod: &Object) -> bool {
+    let Ok(pod) = pod.view::<Pod>() else { return false };
+    pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten()).any(|volume| volume.empty_dir.is_some())
 }
 
 /// The pods to evict now, of those that are [drained](is_drained). Bare pods come last: their

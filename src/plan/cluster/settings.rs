@@ -64,6 +64,8 @@ pub struct LiveValues {
     pub quorum: QuorumPolicy,
     /// Maximum number of standbys.
     pub standbys: usize,
+    /// Whether an eviction from a cordoned node waits for the pod's replacement.
+    pub replace_before_eviction: bool,
     /// The absence after which a standby is replaced.
     pub replace_standby_after: Duration,
 }

@@ -10,7 +10,8 @@ use self::gateway::Reference;
 use super::registration::ADDRESSES;
 use crate::net::ingress::{NODE_LABEL, referenced_secrets};
 use crate::references::References;
-use crate::storage::{claim_name, local};
+use crate::storage::moves::ActiveMove;
+use crate::storage::{claim_name, local, volume_snapshot};
 use shoal_kube::Typed as _;
 use shoal_kube::json::{at, is_true, list, text};
 use shoal_kube::object::managed_span;
@@ -41,6 +42,8 @@ pub struct Audience {
     pub shared: Option<Vec<u8>>,
     /// The one that sees all of it.
     pub node: Option<String>,
+    /// A second worker that sees all of it: the other node of a volume that moves.
+    pub peer: Option<String>,
 }
 
 /// The audience of `stored`. It is read as loose JSON, so that an object that this release cannot decode still reaches its node.
@@ -55,26 +58,30 @@ pub fn audience(key: &ObjectKey, stored: &[u8]) -> Audience {
     if is_shared_config_map || WHOLE.iter().any(|resource| key.is(*resource)) {
         // The settings name the default certificate of the proxy.
         let node = super::settings::is_config_map(key).then(|| INGRESS_NODES.to_owned());
-        return Audience { shared: Some(managed_span::strip(stored).into_owned()), node };
+        return Audience { shared: Some(managed_span::strip(stored).into_owned()), node, peer: None };
     }
     let bound = |object: &Value| Some(text(object, "/spec/nodeName").to_owned()).filter(|node| !node.is_empty());
     let (shared, node) = match key {
         _ if key.is(id::PODS) => match read(stored) {
-            Value::Null => return Audience { shared: Some(Vec::new()), node: None },
+            Value::Null => return Audience { shared: Some(Vec::new()), ..Audience::default() },
             pod => (peer_pod(key, &pod), bound(&pod)),
         },
         _ if key.is(id::NODES) => (Some(peer_node(key, &read(stored))), None),
         _ if key.is(id::NAMESPACES) => (Some(labelled("Namespace", key, &read(stored), json!({}))), None),
         _ if key.is(id::VOLUME_ATTACHMENTS) || key.is(id::RESOURCE_SLICES) => (None, bound(&read(stored))),
         _ if key.is(id::POD_CERTIFICATE_REQUESTS) => (None, bound(&read(stored))),
+        _ if key.is(volume_snapshot::SNAPSHOT_CONTENTS) => (None, volume_snapshot::node_of(&read(stored))),
         _ if is_for_proxy(key) => (None, Some(INGRESS_NODES.to_owned())),
         _ if key.is(id::PERSISTENT_VOLUMES) => {
-            let spec = PersistentVolumeSpec::from_value(at(&read(stored), "/spec")).ok();
-            (None, spec.as_ref().and_then(local::home).map(str::to_owned))
+            let volume = read(stored);
+            let spec = PersistentVolumeSpec::from_value(at(&volume, "/spec")).ok();
+            let home = spec.as_ref().and_then(local::home);
+            let peer = ActiveMove::of_json(&volume).map(|active| active.other_node(home));
+            return Audience { shared: None, node: home.map(str::to_owned), peer };
         }
         _ => (None, None),
     };
-    Audience { shared: shared.map(|object| object.to_string().into_bytes()), node }
+    Audience { shared: shared.map(|object| object.to_string().into_bytes()), node, peer: None }
 }
 
 fn is_for_proxy(key: &ObjectKey) -> bool {

@@ -35,6 +35,9 @@ pub fn source(
     if volume.driver == local::PROVISIONER && facts.home.as_deref() != pod.pod_node() {
         return Err(format!("volume {} is on another node", stored.key.name));
     }
+    if local::is_populating(&stored) {
+        return Err(format!("the data of volume {} is still being copied", stored.key.name));
+    }
     Ok(Some(volume))
 }
 

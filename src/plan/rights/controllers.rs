@@ -77,8 +77,9 @@ mod tests {
             let group = &rule.api_groups.as_ref().unwrap()[0];
             for named in rule.resources.iter().flatten().filter(|named| !named.starts_with('*')) {
                 let (plural, part) = named.split_once('/').unwrap_or((named, ""));
-                // The kinds of Gateway API are served once their CRDs are installed.
-                if gateway::RESOURCES.iter().any(|one| (one.group, one.plural) == (group.as_str(), plural)) {
+                // The kinds of Gateway API and of volume snapshots are served once their CRDs are installed.
+                let mut custom = gateway::RESOURCES.iter().chain(&crate::storage::volume_snapshot::RESOURCES);
+                if custom.any(|one| (one.group, one.plural) == (group.as_str(), plural)) {
                     assert!(["", "status"].contains(&part), "{group}:{named}");
                     continue;
                 }

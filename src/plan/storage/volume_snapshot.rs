@@ -223,11 +223,14 @@ impl ContentTask {
     pub fn of(object: &Object, node: &str) -> Option<(Self, SnapshotHandle)> {
         let content = SnapshotContent::of(object).ok()?;
         let handle = content.handle.clone().filter(|handle| handle.node == node)?;
-        let task = if object.is_terminating() && select::annotation(object, BEING_DELETED).is_some() {
+        let is_abandoned = select::annotation(object, BEING_DELETED).is_some();
+        let task = if object.is_terminating() && is_abandoned {
             content.has_data_to_delete().then_some(Self::Delete)?
         } else {
             match &content.spec.source.volume_handle {
-                Some(_) if content.is_in_progress() && content.status.snapshot_handle.is_none() => Self::Begin,
+                Some(_) if content.is_in_progress() && content.status.snapshot_handle.is_none() => {
+                    (!is_abandoned).then_some(Self::Begin)?
+                }
                 Some(volume) if content.is_in_progress() => Self::Take(volume.clone()),
                 Some(_) if content.status.creation_time.is_none() => return None,
                 _ => Self::Verify,

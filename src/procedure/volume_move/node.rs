@@ -48,7 +48,9 @@ impl NodeMoveView {
         let active = self.record.as_ref().filter(|record| record.phase.is_active());
         let record = match (active, &self.marker) {
             (Some(record), marker) if marker.as_ref().is_none_or(|marker| marker.id == record.id) => record,
-            (_, Some(marker)) if marker.role == MarkerRole::Incoming => return Some(NodeMoveTask::DiscardCopy),
+            (_, Some(marker)) if marker.role == MarkerRole::Incoming => {
+                return Some(if self.is_committed(marker) { NodeMoveTask::Install } else { NodeMoveTask::DiscardCopy });
+            }
             (_, Some(_)) => return Some(NodeMoveTask::Unfence),
             (_, None) => return None,
         };
@@ -64,12 +66,17 @@ impl NodeMoveView {
     /// `has_volume`: whether the pod is already in the node's record of the volume's users.
     pub fn mount_verdict(&self, has_volume: bool) -> MountVerdict {
         let Some(marker) = &self.marker else { return MountVerdict::Allow };
-        let is_committed = |record: &MoveRecord| record.id == marker.id && record.phase == MovePhase::Committed;
         match marker.role {
             MarkerRole::Fenced if has_volume => MountVerdict::Allow,
-            MarkerRole::Incoming if self.record.as_ref().is_some_and(is_committed) => MountVerdict::InstallFirst,
+            MarkerRole::Incoming if self.is_committed(marker) => MountVerdict::InstallFirst,
             _ => MountVerdict::Reject,
         }
+    }
+
+    /// A move can be `Done` before its copy is installed, if the target's Node object was deleted meanwhile.
+    fn is_committed(&self, marker: &MoveMarker) -> bool {
+        let own = self.record.as_ref().filter(|record| record.id == marker.id);
+        own.is_some_and(|record| matches!(record.phase, MovePhase::Committed | MovePhase::Done))
     }
 
     fn source_task(&self, phase: MovePhase) -> Option<NodeMoveTask> {

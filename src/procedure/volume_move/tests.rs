@@ -91,6 +91,8 @@ fn move_keeps_the_source_if_the_target_is_removed_before_it_installs() {
     let marker = Some(MoveMarker::new("m1", MarkerRole::Sealed));
     let source = NodeMoveView { node: "a".into(), record: Some(view.record), marker, ..NodeMoveView::default() };
     assert_eq!(source.next_task(), Some(NodeMoveTask::Unfence));
+    let marker = Some(MoveMarker::new("m1", MarkerRole::Incoming));
+    assert_eq!(NodeMoveView { node: "b".into(), marker, ..source }.next_task(), Some(NodeMoveTask::Install));
 }
 
 #[test]

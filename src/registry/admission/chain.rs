@@ -1,5 +1,7 @@
 //! Runs admission plugins and commit guards in order.
 
+use std::sync::Arc;
+
 use serde_json::Value;
 
 use super::authorization_webhook::AuthorizationWebhook;
@@ -8,7 +10,9 @@ use super::plugin::{Admission, Mutated, Reinvocation};
 use super::request::AdmissionRequest;
 use super::webhook::AdmissionWebhooks;
 use shoal_kube::status::Status;
+use shoal_plan::cluster::settings::LiveValues;
 use shoal_store::Op;
+use shoal_view::ObjectCache;
 
 /// Checks, prunes and defaults an object that an external plugin has changed.
 pub type Normalize<'a> = &'a (dyn Fn(&mut Value, Mutated) -> Result<(), Status> + Sync);
@@ -20,6 +24,7 @@ pub struct AdmissionChain {
     guards: Vec<Box<dyn CommitGuard>>,
     webhooks: Option<AdmissionWebhooks>,
     authorization_webhook: AuthorizationWebhook,
+    objects: Option<Arc<ObjectCache>>,
 }
 
 impl AdmissionChain {
@@ -33,6 +38,16 @@ impl AdmissionChain {
     /// Appends the plugin that calls webhooks, and keeps it for status reports.
     pub(super) fn with_webhooks(self, webhooks: AdmissionWebhooks) -> Self {
         Self { webhooks: Some(webhooks.clone()), ..self }.with_plugin(webhooks)
+    }
+
+    /// Sets the cache that [`Self::live_values`] reads.
+    pub(super) fn with_cache(self, objects: Arc<ObjectCache>) -> Self {
+        Self { objects: Some(objects), ..self }
+    }
+
+    /// Reads the cluster settings. `None` until the node has them.
+    pub(crate) fn live_values<T>(&self, read: impl FnOnce(&LiveValues) -> T) -> Option<T> {
+        self.objects.as_ref()?.snapshot().live_values().map(read)
     }
 
     pub(crate) fn webhooks(&self) -> Option<&AdmissionWebhooks> {

@@ -7,10 +7,11 @@ use super::plugin::{Admission, Reinvocation};
 use super::projection::ConfigProjection;
 use super::request::AdmissionRequest;
 use shoal_kube::json::{at, is_true, list, set, text};
+use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
-use shoal_model::Quantity;
-use shoal_plan::storage::{BETA_CLASS, CLAIM_PROTECTION, VOLUME_PROTECTION};
+use shoal_model::{ObjectKey, Quantity};
+use shoal_plan::storage::{BETA_CLASS, CLAIM_PROTECTION, VOLUME_PROTECTION, VolumeFacts, disk_size};
 
 /// Adds the finalizer that the volume controller takes away.
 pub struct StorageProtection;
@@ -69,14 +70,26 @@ impl Admission for ClaimResize {
             return Err(request.forbidden(claim, "the storage class of a PersistentVolumeClaim cannot be changed"));
         }
         let size = |claim: &Value| Quantity::parse(text(claim, "/spec/resources/requests/storage"));
-        if size(claim) <= request.old.and_then(size)
-            || self.expandable.get(request.store, "")?.get(class_of(claim)) == Some(&true)
-        {
+        if size(claim) <= request.old.and_then(size) {
             return Ok(());
+        }
+        if self.expandable.get(request.store, "")?.get(class_of(claim)) == Some(&true) {
+            let fits = size(claim).zip(local_node(request, claim)).map(|(size, node)| disk_size::check(size, &node));
+            return fits.unwrap_or(Ok(())).map_err(|why| request.forbidden(claim, &why));
         }
         let why = "only dynamically provisioned pvc can be resized and the storageclass that provisions the pvc must support resize";
         Err(request.forbidden(claim, why))
     }
+}
+
+/// The Node that has the claim's volume, if that is a local one.
+fn local_node(request: &AdmissionRequest<'_>, claim: &Value) -> Option<Object> {
+    let get = |resource, name: &str| {
+        let record = request.store.get(&ObjectKey::new(resource, "", name))?;
+        Some(Object::read(record.key.clone(), record.modified, record.value.clone()))
+    };
+    let volume = get(id::PERSISTENT_VOLUMES, text(claim, "/spec/volumeName"))?;
+    get(id::NODES, VolumeFacts::of(&volume).ok()?.home.as_deref()?)
 }
 
 fn class_of(claim: &Value) -> &str {

@@ -38,7 +38,7 @@ pub fn decide(node: &str, verb: &str, object: &Named<'_>, objects: &Snapshot) ->
     // Who lists or watches one object by its name asks for that one.
     let object = &Named { name: object.one_name(), ..object.clone() };
     let own = object.name == node;
-    let Some(resource) = Catalog::built_in().by_names(object.group, object.plural) else { return Err(String::new()) };
+    let Some(resource) = Catalog::built_in().by_names(object.group, object.plural) else { return custom(verb, object) };
     let (may, why) = match (resource.id, object.subresource, verb) {
         (id::NODES, "", "create") => (true, ""),
         (id::NODES, "", "get" | "list" | "watch" | "update" | "patch") | (id::NODES, "status", "update" | "patch") => {
@@ -91,6 +91,13 @@ pub fn decide(node: &str, verb: &str, object: &Named<'_>, objects: &Snapshot) ->
         _ => (false, ""),
     };
     if may { Ok(()) } else { Err(why.to_owned()) }
+}
+
+/// Of custom resources, a node may write the status of a snapshot. `NodeRestriction` checks that it has the data.
+fn custom(verb: &str, object: &Named<'_>) -> Result<(), String> {
+    let contents = shoal_plan::storage::volume_snapshot::SNAPSHOT_CONTENTS;
+    let allowed = (contents.group, contents.plural, "status", "patch");
+    if (object.group, object.plural, object.subresource, verb) == allowed { Ok(()) } else { Err(String::new()) }
 }
 
 fn is_own_request(node: &str, verb: &str, request: &Named<'_>, objects: &Snapshot) -> bool {

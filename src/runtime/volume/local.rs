@@ -14,6 +14,7 @@ mod quota;
 pub(super) mod snapshots;
 #[cfg(test)]
 mod tests;
+pub(super) mod trash;
 
 use std::fs;
 use std::io;
@@ -58,8 +59,12 @@ impl LocalDriver {
 #[async_trait]
 impl VolumeDriver for LocalDriver {
     async fn provision(&self, volume: &NodeVolume) -> Result<bool, Error> {
-        let root = self.0.root.clone();
-        self.run(volume, move |volume, path| provision(volume, &root, path)).await
+        let volumes = Arc::clone(&self.0);
+        let provisioned = self.run(volume, move |volume, path| {
+            release_trash_for_image(&volumes, volume, path);
+            provision(volume, &volumes.root, path)
+        });
+        provisioned.await
     }
 
     async fn delete(&self, volume: &NodeVolume) -> Result<(), Error> {
@@ -106,7 +111,9 @@ impl VolumeDriver for LocalDriver {
 
     async fn grow(&self, volume: &NodeVolume, at: &MountPaths) -> Result<Growth, Error> {
         let staging = at.staging.clone();
+        let volumes = Arc::clone(&self.0);
         let grown = self.run(volume, move |volume, path| {
+            release_trash_for_image(&volumes, volume, path);
             if is_image(volume) {
                 image::grow(volume, path, &staging)
             } else {
@@ -139,6 +146,16 @@ fn provision(volume: &NodeVolume, root: &Path, path: &Path) -> io::Result<bool> 
         return image::provision(volume, path).map(|()| true);
     }
     contents::provision_directory(volume, root, path)
+}
+
+/// An image is allocated in full, and the trash must not be the reason that it does not fit.
+fn release_trash_for_image(volumes: &LocalVolumes, volume: &NodeVolume, path: &Path) {
+    let missing_bytes = || volume.size_bytes.saturating_sub(fs::metadata(path).map_or(0, |image| image.len()));
+    if is_image(volume)
+        && let Err(error) = volumes.release_trash_for(missing_bytes())
+    {
+        tracing::warn!(%error, "failed to release the data of deleted volumes");
+    }
 }
 
 /// What pods get of a staged volume.

@@ -33,7 +33,7 @@ pub(super) struct FeedIndex {
     /// All changes of what is shown after `oldest`.
     changes: VecDeque<(Revision, ObjectKey)>,
     oldest: Revision,
-    node_of: BTreeMap<ObjectKey, Arc<str>>,
+    nodes_of: BTreeMap<ObjectKey, [Option<Arc<str>>; 2]>,
     on_node: BTreeMap<Arc<str>, BTreeSet<ObjectKey>>,
 }
 
@@ -41,9 +41,9 @@ impl FeedIndex {
     pub fn read(store: &Store, at: Revision) -> Result<Self, Error> {
         let mut this = Self::default();
         store.scan(&Scope::ALL, Some(at), |record| {
-            let Audience { shared, node } = audience(&record.key, &record.value);
+            let Audience { shared, node, peer } = audience(&record.key, &record.value);
             this.share(&record, shared);
-            this.place(&record.key, node);
+            this.place(&record.key, [node, peer]);
         })?;
         Ok(Self { revision: at, oldest: at, changes: VecDeque::new(), ..this })
     }
@@ -53,12 +53,12 @@ impl FeedIndex {
         let (before, mut nodes) = (self.changes.len(), BTreeSet::new());
         for change in &batch.changes {
             let record = &change.record;
-            let Audience { shared, node } = match change.kind {
+            let Audience { shared, node, peer } = match change.kind {
                 ChangeKind::Deleted => Audience::default(),
                 _ => audience(&record.key, &record.value),
             };
             self.share(record, shared);
-            nodes.extend(self.place(&record.key, node));
+            nodes.extend(self.place(&record.key, [node, peer]));
         }
         let of = |key: &ObjectKey| if key.is(id::NODES) { SharedChange::OnlyNodes } else { SharedChange::Objects };
         let changed = self.changes.range(before..).map(|(_, key)| of(key)).max().unwrap_or(SharedChange::Nothing);
@@ -94,22 +94,26 @@ impl FeedIndex {
         }
     }
 
-    /// Gives the node that it has left and the one that it has come to.
-    fn place(&mut self, key: &ObjectKey, node: Option<String>) -> Vec<Arc<str>> {
-        if self.node_of.get(key).map(|known| &**known) == node.as_deref() {
+    /// Gives the nodes that it has left and those that it has come to.
+    fn place(&mut self, key: &ObjectKey, nodes: [Option<String>; 2]) -> Vec<Arc<str>> {
+        let known = self.nodes_of.get(key).map(|known| known.each_ref().map(Option::as_deref)).unwrap_or_default();
+        if known == nodes.each_ref().map(Option::as_deref) {
             return Vec::new();
         }
-        let (former, node) = (self.node_of.remove(key), node.map(Arc::<str>::from));
-        if let Some(former) = &former
-            && self.on_node.get_mut(former).is_some_and(|keys| keys.remove(key) && keys.is_empty())
-        {
-            self.on_node.remove(former);
+        let former = self.nodes_of.remove(key).unwrap_or_default();
+        for node in former.iter().flatten() {
+            if self.on_node.get_mut(node).is_some_and(|keys| keys.remove(key) && keys.is_empty()) {
+                self.on_node.remove(node);
+            }
         }
-        if let Some(node) = &node {
-            self.node_of.insert(key.clone(), node.clone());
+        let nodes = nodes.map(|node| node.map(Arc::<str>::from));
+        for node in nodes.iter().flatten() {
             self.on_node.entry(node.clone()).or_default().insert(key.clone());
         }
-        former.into_iter().chain(node).collect()
+        if nodes.iter().any(Option::is_some) {
+            self.nodes_of.insert(key.clone(), nodes.clone());
+        }
+        former.into_iter().chain(nodes).flatten().collect()
     }
 
     fn of(&self, resource: ResourceId) -> impl Iterator<Item = &ObjectKey> {

@@ -1,5 +1,5 @@
 // The links to the main pages and to the most common kinds. It omits the pages that the user may not read.
-import { Boxes, LayoutDashboard, type LucideIcon, Route, Server, Shapes } from "lucide-preact";
+import { ArchiveRestore, Boxes, LayoutDashboard, type LucideIcon, Route, Server, Shapes } from "lucide-preact";
 import type { VNode } from "preact";
 import { useLocation } from "preact-iso";
 import { usePermission, useRules } from "../api/access";
@@ -38,6 +38,7 @@ export function useMainPages(): Destination[] {
     canListNodes === false
       ? { label: "Network trace", icon: Route, href: links.cluster("trace") }
       : { label: "Cluster", icon: Server, href: links.cluster() },
+    { label: "Recently deleted", icon: ArchiveRestore, href: links.deleted() },
   ];
 }
 

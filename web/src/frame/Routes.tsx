@@ -13,6 +13,7 @@ import { KindsPage } from "../resources/KindsPage";
 import { ListPage } from "../resources/ListPage";
 import { ObjectPage } from "../resources/ObjectPage";
 import { Button, Card, Empty, Page, toast } from "../ui";
+import { DeletedPage } from "../undo/DeletedPage";
 
 // After an upgrade, the nodes no longer serve this page's chunks. Browsers report that only in the message.
 addEventListener("unhandledrejection", ({ reason }) => {
@@ -30,6 +31,7 @@ export function Routes(): VNode {
         <Route path="/ui/applications" component={ApplicationsPage} />
         <Route path="/ui/cluster" component={ClusterPage} />
         <Route path="/ui/create" component={CreatePage} />
+        <Route path="/ui/deleted" component={DeletedPage} />
         <Route path="/ui/resources" component={KindsPage} />
         <Route path="/ui/resources/:resource" component={ListPage} />
         <Route path="/ui/resources/:resource/:namespace/:name" component={ObjectPage} />

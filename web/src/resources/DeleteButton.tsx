@@ -4,10 +4,12 @@ import type { VNode } from "preact";
 import { useLocation } from "preact-iso";
 import { useState } from "preact/hooks";
 import { useCan } from "../api/access";
-import { apiPath } from "../api/objects";
+import { useFetch } from "../api/hooks";
+import { apiPath, qualifiedName } from "../api/objects";
 import { request } from "../api/request";
 import { links } from "../links";
 import { Button, ConfirmDialog, type Task, TextField } from "../ui";
+import { type HistoryList, historyPath } from "../undo/api";
 import { wideEffectOf } from "./deletion";
 import type { ObjectProps } from "./view";
 
@@ -32,6 +34,9 @@ function DeleteDialog({ resource, object, onClose }: ObjectProps & { onClose: ()
   const { route } = useLocation();
   const wideEffect = wideEffectOf(resource, object);
   const controller = ownerReferences?.find((owner) => owner.controller);
+  const history = useFetch<HistoryList>(
+    historyPath({ resource: qualifiedName(resource), namespace, name }, { limit: 1 }),
+  );
   const remove: Task = async (options) => {
     // Without the policy, a Job would orphan its pods.
     const body = { apiVersion: "v1", kind: "DeleteOptions", propagationPolicy: "Background", preconditions: { uid } };
@@ -42,7 +47,10 @@ function DeleteDialog({ resource, object, onClose }: ObjectProps & { onClose: ()
     <>
       <p>
         {namespace && `The ${resource.kind} is in the namespace ${namespace}. `}
-        {wideEffect ?? "Objects that it owns are deleted too."} This cannot be undone.
+        {wideEffect ?? "Objects that it owns are deleted too."}{" "}
+        {history.data?.keepSeconds
+          ? "If it then appears under Recently deleted, you can restore it for a limited time."
+          : !history.loading && "This cannot be undone."}
       </p>
       {controller && <p>{`${controller.kind} ${controller.name} controls it and may create a replacement.`}</p>}
       {wideEffect && <TextField label={`Type ${name} to confirm`} value={typed} onChange={setTyped} />}

@@ -12,6 +12,7 @@ import { links, NO_NAMESPACE } from "../links";
 import { MissingPod } from "../pods/DeletedLogs";
 import { Age, Async, Badge, Button, Card, Empty, Notice, Page, Tabs, Tag, useQueryParameter } from "../ui";
 import type { PageProps } from "../ui/Page";
+import { Changes } from "../undo/Changes";
 import { DeleteButton } from "./DeleteButton";
 import { pluralTitle } from "./groups";
 import { RoutedResource } from "./RoutedResource";
@@ -56,7 +57,10 @@ function LiveObject({ resource, namespace, name }: LiveObjectProps): VNode {
     return (
       <Page title={name} breadcrumbs={breadcrumbs}>
         {isMissing ? (
-          <Missing resource={resource} namespace={namespace} name={name} />
+          <>
+            <Missing resource={resource} namespace={namespace} name={name} />
+            <Changes isOptional target={{ resource: qualifiedName(resource), namespace, name }} />
+          </>
         ) : (
           <Card>
             <Async value={loaded}>{() => null}</Async>

@@ -8,7 +8,7 @@ export interface ObjectProps<T = KubeObject> {
 }
 
 export interface ObjectTab<T = KubeObject> {
-  /** The value of `?tab=`. The page itself adds `yaml`, `events` and `timeline`, unless the view has a tab of that ID. */
+  /** The value of `?tab=`. The page itself adds `yaml`, `events`, `changes` and `timeline`, unless the view has that ID. */
   id: string;
   label: string;
   Component: ComponentType<ObjectProps<T>>;

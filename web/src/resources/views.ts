@@ -5,6 +5,7 @@ import { nodeView } from "../cluster/view";
 import { YamlTab } from "../editor/YamlTab";
 import { podView } from "../pods/view";
 import { Timeline } from "../timeline/Timeline";
+import { ChangesTab } from "../undo/Changes";
 import { genericView } from "./Details";
 import { Events } from "./Events";
 import type { ObjectTab, ObjectView } from "./view";
@@ -26,6 +27,7 @@ const VIEWS = new Map([
 const COMMON_TABS: ObjectTab[] = [
   { id: "yaml", label: "YAML", Component: YamlTab },
   { id: "events", label: "Events", Component: Events },
+  { id: "changes", label: "Changes", Component: ChangesTab },
 ];
 const TIMELINE_TAB: ObjectTab = { id: "timeline", label: "Timeline", Component: Timeline };
 

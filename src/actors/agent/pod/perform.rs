@@ -17,7 +17,7 @@ use shoal_plan::pod::action::ImageVolumeStep;
 use shoal_plan::pod::disk::DiskUsage;
 use shoal_plan::pod::{ActionFailure, ActionOutcome, EndSignal, PodAction, PullPolicy, Terminated, etc};
 use shoal_runtime::network::PodAttachment;
-use shoal_runtime::{ContainerId, Error, Image, logs};
+use shoal_runtime::{ContainerId, Error, Image, logs, volume::between_freezes};
 
 /// SIGKILL.
 const KILL: i32 = 9;
@@ -36,7 +36,8 @@ pub async fn perform(site: &PodContext, action: &PodAction, myself: &ActorRef<Po
     let span = tracing::info_span!("pod", cause, pod = %site.object.key);
     let step = super::action_span::begin(site.cause, &site.object.key, action);
     let began = tokio::time::Instant::now();
-    let outcome = act(site, action, myself).instrument(span).await;
+    let gate = site.parts.volumes.freeze_gate();
+    let outcome = between_freezes(gate, site.uid(), action, || act(site, action, myself)).instrument(span).await;
     site.parts.metrics.record_action(&site.object, action, &outcome, began);
     if let Some(step) = step {
         step.end(matches!(outcome, ActionOutcome::Failed(_)));

@@ -46,6 +46,11 @@ impl Loops {
         loops.spawn_guarded("agent/local-volumes", parts.volume_services(), |own, _| provisioner::run(own));
         loops.spawn_guarded("agent/volumes-in-use", parts.volume_services(), |own, _| mounter::in_use::run(own));
         loops.spawn_guarded("agent/volume-expansion", parts.volume_services(), |own, _| mounter::expansion::run(own));
+        if let Some(volumes) = parts.volumes.local() {
+            loops.spawn_guarded("agent/volume-trash", (parts.volume_services(), volumes), |(own, volumes), _| {
+                crate::agent::volume_trash::run(own, volumes)
+            });
+        }
         loops.start_plugins(parts);
         loops.spawn_guarded("agent/timer", (), |(), agent| tick(agent));
         loops.spawn("agent/network-repair", parts.network.clone(), |network, _| repair(network));
@@ -76,6 +81,9 @@ impl Loops {
             vec![Arc::new(parts.device_services()), Arc::new(dra.clone())];
         self.spawn_guarded("agent/csi-registration", parts.csi_services(), move |own, _| {
             csi::registration::run(own, Arc::clone(&plugins), tasks.clone(), handlers.clone())
+        });
+        self.spawn_guarded("agent/volume-snapshots", parts.volume_services(), |own, _| {
+            crate::agent::volume_snapshots::run(own)
         });
         self.spawn("agent/device-plugins", parts.device_services(), |own, _| devices::plugins::run(own));
         self.spawn_guarded("agent/devices", parts.device_services(), devices::sync::run);

@@ -1,4 +1,4 @@
-//! The steps of a drain before a node is removed. They run on the leader, so a node without
+//! The steps of a node's drain. They run on the leader, so a node without
 //! administrator credentials can drain itself. The client repeats them and enforces the timeout.
 
 use std::collections::BTreeMap;
@@ -15,9 +15,10 @@ use shoal_kube::resource::id;
 use shoal_kube::status::{Reason, Status};
 use shoal_mesh::address::Rejection;
 use shoal_model::{NodeId, ObjectKey, Scope};
-use shoal_plan::Command;
 use shoal_plan::cluster::fencing;
 use shoal_plan::cluster::removal::{self, DrainProgress, DrainStep};
+use shoal_plan::{Command, Snapshot, replacement};
+use shoal_store::level;
 
 /// Evictions that are in progress at a time.
 const MAX_CONCURRENT_EVICTIONS: usize = 16;
@@ -43,26 +44,34 @@ impl AuthorityService {
             is_away: !is_reachable && object.as_ref().is_some_and(|object| !fencing::is_declared(object)),
             was_cordoned: object.is_some_and(|object| object.spec.as_ref().is_some_and(is_cordoned)),
             revision: self.store.revision().0,
+            can_replace: self.store.level() >= level::PROCEDURES,
             ..DrainProgress::default()
         };
         match step {
-            DrainStep::Check => {
+            DrainStep::Check | DrainStep::Inspect => {
                 progress.local_volumes = self.local_volumes(node)?;
-                for pod in self.cache.snapshot().pods_on(&node.0).filter(|pod| removal::is_drained(pod)) {
-                    progress.remaining.push(name(pod));
-                    progress.bare.extend(removal::is_bare(pod).then(|| name(pod)));
+                let snapshot = self.cache.snapshot();
+                for pod in snapshot.pods_on(&node.0).filter(|pod| removal::is_drained(pod)) {
+                    describe(pod, Some(&snapshot), &mut progress);
                 }
             }
-            DrainStep::Evict { since } if progress.is_live => {
+            DrainStep::Evict { since } | DrainStep::Replace { since } if progress.is_live => {
                 if !progress.was_cordoned {
                     self.set_unschedulable(key, Some(true)).await?;
                     self.see_everything().await?;
                     progress.revision = self.store.revision().0;
                 }
-                self.evict_pods(node, since.unwrap_or(progress.revision), &mut progress).await;
+                let replace_first = matches!(step, DrainStep::Replace { .. });
+                self.evict_pods(node, since.unwrap_or(progress.revision), replace_first, &mut progress).await;
+            }
+            DrainStep::Cordon if progress.is_live && !progress.was_cordoned => {
+                self.set_unschedulable(key, Some(true)).await?;
+            }
+            DrainStep::Volumes { action } => {
+                progress.volumes = super::evacuation::step(&self.store, &self.cluster_config, &node.0, action).await?;
             }
             DrainStep::Uncordon if progress.was_cordoned => self.set_unschedulable(key, None).await?,
-            DrainStep::Evict { .. } | DrainStep::Uncordon => {}
+            DrainStep::Evict { .. } | DrainStep::Replace { .. } | DrainStep::Cordon | DrainStep::Uncordon => {}
         }
         Ok(progress)
     }
@@ -73,22 +82,24 @@ impl AuthorityService {
     }
 
     /// Requests the evictions that are due among the pods created up to revision `since`.
-    async fn evict_pods(&self, node: &NodeId, since: u64, progress: &mut DrainProgress) {
+    async fn evict_pods(&self, node: &NodeId, since: u64, replace_first: bool, progress: &mut DrainProgress) {
         let pods: Vec<_> = self.cache.snapshot().pods_on(&node.0).cloned().collect();
         let existed = |pod: &Object| self.store.get(&pod.key).is_some_and(|record| record.created.0 <= since);
         let pods: Vec<&Object> =
             pods.iter().map(|pod| &**pod).filter(|pod| removal::is_drained(pod) && existed(pod)).collect();
-        progress.remaining = pods.iter().map(|pod| name(pod)).collect();
-        progress.bare = pods.iter().filter(|pod| removal::is_bare(pod)).map(|pod| name(pod)).collect();
-        let evictions: Vec<_> = removal::due_evictions(&pods).into_iter().map(|pod| self.evict(pod)).collect();
+        for pod in &pods {
+            describe(pod, replace_first.then(|| self.cache.snapshot()).as_deref(), progress);
+        }
+        let due = removal::due_evictions(&pods);
+        let evictions: Vec<_> = due.into_iter().map(|pod| self.evict(pod, replace_first)).collect();
         let refusals = futures::stream::iter(evictions).buffer_unordered(MAX_CONCURRENT_EVICTIONS);
         let refusals: Vec<_> = refusals.take_until(sleep(EVICTION_TIME)).collect().await;
         progress.blocked = refusals.into_iter().flatten().collect::<BTreeMap<_, _>>();
     }
 
     /// Returns the pod's name and the reason if the eviction is refused.
-    async fn evict(&self, pod: &Object) -> Option<(String, String)> {
-        let refusal = self.cluster_config.evict(&pod.key, pod.uid()).await.err()?;
+    async fn evict(&self, pod: &Object, replace_first: bool) -> Option<(String, String)> {
+        let refusal = self.cluster_config.evict(&pod.key, pod.uid(), replace_first).await.err()?;
         let reason = refusal.causes.first().map_or(&refusal.message, |cause| &cause.message);
         (refusal.reason != Reason::NotFound).then(|| (name(pod), reason.clone()))
     }
@@ -99,6 +110,18 @@ impl AuthorityService {
         let volumes =
             records.iter().filter_map(|record| serde_json::from_slice::<PersistentVolume>(&record.value).ok());
         Ok(volumes.filter_map(|volume| removal::bound_local_volume(&volume, &node.0)).collect())
+    }
+}
+
+/// Lists a remaining pod in `progress`. With a snapshot, also reports why the pod cannot be replaced first.
+fn describe(pod: &Object, snapshot: Option<&Snapshot>, progress: &mut DrainProgress) {
+    progress.remaining.push(name(pod));
+    progress.bare.extend(removal::is_bare(pod).then(|| name(pod)));
+    progress.empty_dirs.extend(removal::has_empty_dir(pod).then(|| name(pod)));
+    if let Some(snapshot) = snapshot.filter(|_| !pod.is_terminating())
+        && let Err(obstacle) = replacement::check(pod, &|key| snapshot.get(key).cloned())
+    {
+        progress.unreplaced.insert(name(pod), obstacle.to_string());
     }
 }
 

@@ -40,6 +40,7 @@ use crate::node::restart::Restarts;
 use crate::service::Service as Task;
 use crate::settings::NodeSettings;
 use crate::supervisor::Child;
+use crate::upgrade::{self, node::UpgradeNode};
 use shoal_edge::dns::DnsSockets;
 use shoal_mesh::identity::{Identity, OwnAuthority, Renewal, Signer};
 use shoal_mesh::join::ClusterNetwork;
@@ -75,11 +76,15 @@ pub struct ClusterServices<'a> {
     pub guards: Arc<OnceLock<Guards>>,
     /// Where the cluster's DNS is answered for.
     pub dns: Mutex<Option<DnsSockets>>,
+    /// The data of local volumes; `None` on a hollow node.
+    pub local_volumes: Option<Arc<shoal_runtime::volume::LocalVolumes>>,
     /// Where a new beginning is asked for.
     pub restarts: Restarts,
 }
 
-fn register_network_metrics(core: &Core, body: &MeshStack) {
+fn serve_reports(core: &Core, body: &MeshStack, node: &str) {
+    core.service.node_name.get_or_init(|| node.to_owned());
+    crate::cluster::node_reports::serve(&body.mesh, &core.registry);
     let counts = NetworkMetrics { mesh: body.mesh.clone(), endpoint: body.endpoint.clone() };
     core.service.metrics.extend(|registry| registry.register_collector(Box::new(counts)));
 }
@@ -96,7 +101,9 @@ impl ClusterServices<'_> {
         let authority_service = self.authority_service(core, body, &identity, &cluster_config, &holds_key, &addresses);
         body.door.open(authority_client.clone(), core.registry.audit().clone());
         let recovery = self.recovery(core, body);
+        let upgrades = UpgradeNode::serve(&body.mesh, &store, &core.cache, self.settings, &self.restarts, &self.world);
         let members = Members {
+            upgrades: upgrades.clone(),
             recovery: recovery.clone(),
             mesh: body.mesh.clone(),
             cache: core.cache.clone(),
@@ -110,9 +117,7 @@ impl ClusterServices<'_> {
             world: self.world.clone(),
         };
         let _ = core.service.cluster.set(members.shared());
-        core.service.node_name.get_or_init(|| self.settings.name.clone());
-        crate::cluster::node_reports::serve(&body.mesh, &core.registry);
-        register_network_metrics(core, body);
+        serve_reports(core, body, &self.settings.name);
         self.start_telemetry(core, body);
         let keys = self.key_ring(body, &identity);
         let quorum_controller = self.quorum_controller(core, body, &cluster_config, Arc::new(keys), holds_key);
@@ -134,10 +139,10 @@ impl ClusterServices<'_> {
             kubeconfig: self.kubeconfig(),
         };
         standing.obey();
-        let mut children = vec![renewal, standing.child()];
+        let mut children = vec![renewal, standing.child(), upgrades.clone().child()];
         // A worker that gets a replica starts again.
         if body.follower.is_none() {
-            children.extend([api.child(), quorum_controller.child()]);
+            children.extend([api.child(), quorum_controller.child(), upgrade::driver::child(upgrades)]);
             children.extend(signed);
         }
         children.extend(kubelet.into_iter().chain([recovery.child()]));

@@ -100,6 +100,8 @@ pub async fn ground(settings: &NodeSettings, options: NetworkOptions, world: &Wo
     let network = BridgeNetwork::start(options.clone()).await?;
     let dns = edge_process::dns_sockets(&settings.run, network.gateway()).await?;
     let network: Arc<dyn PodNetwork> = Arc::new(network);
+    // Before the runtime, which may wait for a pod that this thaws.
+    let volumes = Arc::new(DiskVolumes::shared(settings.data.join("pods"), copy_settings(settings))?);
     let runtime = container_runtime(settings, world).await?;
     runtime.use_network(Arc::clone(&network));
     Ok(Platform {
@@ -110,10 +112,17 @@ pub async fn ground(settings: &NodeSettings, options: NetworkOptions, world: &Wo
         dns: Mutex::new(Some(dns)),
         runtime,
         network,
-        volumes: Arc::new(DiskVolumes::shared(settings.data.join("pods"))?),
+        volumes,
         prober: NetProber::new()?,
         logs: log_source(settings),
     })
+}
+
+fn copy_settings(settings: &NodeSettings) -> shoal_runtime::volume::CopySettings {
+    shoal_runtime::volume::CopySettings {
+        cgroup_root: Some(cgroup_root(settings).into()),
+        eviction_percent: settings.agent.reserves.least_free_disk,
+    }
 }
 
 fn log_source(settings: &NodeSettings) -> Arc<dyn LogSource> {

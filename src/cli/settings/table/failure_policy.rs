@@ -32,4 +32,10 @@ pub(super) const SETTINGS: &[Setting] = &[
         "Fence new StatefulSet pods and new pods with an attached single-node CSI volume, as if they had the annotation `shoal.dev/at-most-one`.",
         |s, v| parse::truth(v).map(|enabled| s.node.control.fence_stateful_pods = enabled),
     ).live(),
+    one(
+        "control.replace_before_eviction",
+        "true or false",
+        "Make `kubectl drain` start the replacement of each Deployment pod first: an eviction from a cordoned node returns 429 until the replacement is available.",
+        |s, v| parse::truth(v).map(|enabled| s.node.control.replace_before_eviction = enabled),
+    ).live(),
 ];

@@ -222,6 +222,27 @@ fn snapshot_failures_reach_its_status_and_are_final() {
 }
 
 #[test]
+fn snapshot_whose_deletion_is_undone_is_not_taken_again() {
+    for (policy, is_ready) in [("Delete", false), ("Retain", true)] {
+        let mut cluster = rig();
+        cluster.put(object(KINDS[2], "", "own", json!({ "driver": local::PROVISIONER, "deletionPolicy": policy })));
+        let key = cluster.put(snapshot_of("db", Some("own")));
+        work(&mut cluster);
+        let mut undone = cluster.value(&key);
+        undone.as_object_mut().unwrap().remove("status");
+        cluster.delete(&key, None, None);
+        work(&mut cluster);
+        for one in [undone, from_snapshot(json!({})), user("p", "copy")] {
+            cluster.put(one);
+        }
+        work(&mut cluster);
+        assert_eq!(cluster.value(&key)["status"]["readyToUse"], is_ready);
+        assert_eq!(cluster.names(SNAPSHOT_CONTENTS).len(), usize::from(is_ready));
+        assert_eq!(cluster.names(VOLUMES).len(), 1 + usize::from(is_ready));
+    }
+}
+
+#[test]
 fn snapshot_on_a_removed_node_is_not_ready_and_can_be_deleted() {
     let mut cluster = rig();
     let key = cluster.put(snapshot_of("db", None));

@@ -23,6 +23,7 @@ use tokio::runtime::Handle;
 use tokio::sync::OwnedMutexGuard;
 
 use super::passes::CopyPasses;
+use super::trash::{TRASH_AREA, VolumeTrash};
 use super::{image, loop_device, quota};
 use crate::cgroup::freezer::PodFreezer;
 use crate::clock::uptime;
@@ -72,6 +73,7 @@ pub struct LocalVolumes {
     copy_locks: NamedLocks,
     settings: CopySettings,
     gate: FreezeGate,
+    trash: VolumeTrash,
 }
 
 /// Cancels blocking work when the future that waits for it is dropped.
@@ -88,7 +90,8 @@ impl LocalVolumes {
     /// The volumes in `root`, which is `DATA/volumes`.
     pub fn new(root: PathBuf, settings: CopySettings) -> Self {
         let gate = FreezeGate::default();
-        Self { root, locks: NamedLocks::default(), copy_locks: NamedLocks::default(), settings, gate }
+        let trash = VolumeTrash::new(root.join(format!(".{TRASH_AREA}")));
+        Self { root, locks: NamedLocks::default(), copy_locks: NamedLocks::default(), settings, gate, trash }
     }
 
     /// Whether the volume is one file instead of a directory.
@@ -141,8 +144,28 @@ impl LocalVolumes {
         Ok(disk.blocks_available().saturating_sub(reserve(disk.blocks())).saturating_mul(disk.fragment_size()))
     }
 
-    /// Fails with `StorageFull` unless more than `bytes` are spare.
+    /// The data of deleted volumes.
+    pub fn trash(&self) -> &VolumeTrash {
+        &self.trash
+    }
+
+    /// Releases the trash until more than `bytes` are spare, unless they would not fit anyway. Returns whether it had data.
+    pub fn release_trash_for(&self, bytes: u64) -> io::Result<bool> {
+        let has_space = || !self.spare_bytes().is_ok_and(|spare| spare <= bytes);
+        if has_space() || !self.root.exists() {
+            return Ok(false);
+        }
+        let disk = statvfs(&self.root)?;
+        let free_bytes = disk.blocks_available().saturating_mul(disk.fragment_size());
+        if bytes > free_bytes.saturating_add(self.trash.bytes()?) {
+            return Ok(false);
+        }
+        self.trash.release_until(&has_space)
+    }
+
+    /// Fails with `StorageFull` unless more than `bytes` are spare, after releasing the trash if that helps.
     pub fn check_space(&self, bytes: u64) -> io::Result<()> {
+        self.release_trash_for(bytes)?;
         let spare = self.spare_bytes()?;
         if bytes < spare {
             return Ok(());

@@ -57,6 +57,7 @@ pub fn settings(pools: &[&str], ingress: IngressSettings) -> LiveValues {
         decide_after: Duration::ZERO,
         quorum: QuorumPolicy { voters_max: 3, replace_after: Duration::ZERO },
         standbys: 0,
+        replace_before_eviction: false,
         replace_standby_after: Duration::ZERO,
     }
 }

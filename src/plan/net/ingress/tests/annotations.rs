@@ -39,6 +39,7 @@ pub(super) fn configure(snapshot: &mut Snapshot, ingress: IngressSettings, email
         decide_after: Duration::ZERO,
         quorum: QuorumPolicy { voters_max: 1, replace_after: Duration::ZERO },
         standbys: 0,
+        replace_before_eviction: false,
         replace_standby_after: Duration::ZERO,
     });
 }
