@@ -267,7 +267,7 @@ impl SnapshotAgent {
 
     async fn write(&self, commands: Vec<Command>) -> Result<(), Backoff> {
         mounter::write(&self.parts, commands).await.map_err(|error| {
-            tracing::debug!(%error, "failed to report on a volume snapshot");
+            tracing::info!(%error, "failed to report on a snapshot or a copy of a volume; retrying");
             REPORT_BACKOFF
         })
     }

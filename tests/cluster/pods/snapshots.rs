@@ -7,7 +7,8 @@ use crate::runtime_contract::daemon::Containerd;
 const MOUNT: &str = "volumeMounts: [{name: data, mountPath: /data}]";
 /// Appends to two files in turn, so that their lengths differ by at most one at any instant. A large file is between them
 /// in the order of a copy.
-const WRITER: &str = "cd /data; head -c 4000000 /dev/urandom >m; while :; do echo >>a; echo >>z; usleep 200; done";
+const WRITER: &str =
+    "cd /data; dd if=/dev/urandom of=m bs=1M count=4; while :; do echo >>a; echo >>z; sleep 0.001; done";
 const SNAPSHOT: &str = "apiVersion: snapshot.storage.k8s.io/v1\nkind: VolumeSnapshot\nmetadata: {name: first}\n\
                         spec: {source: {persistentVolumeClaimName: db}}\n";
 
@@ -27,7 +28,7 @@ fn user(name: &str, script: &str, rest: &str) -> String {
 /// Takes a snapshot and a clone while the pod writes, and checks both in new pods.
 fn copy_a_busy_volume(node: &Node, class: &str) {
     let class = format!("storageClassName: {class}");
-    let probes = "readinessProbe: {exec: {command: [test, -s, /data/z]}, periodSeconds: 1}, \
+    let probes = "readinessProbe: {exec: {command: [ls, /data/z]}, periodSeconds: 1}, \
                   livenessProbe: {exec: {command: ['true']}, periodSeconds: 1, timeoutSeconds: 30, failureThreshold: 1}";
     node.apply(&(claim("db", "32Mi", &class) + &user("db", WRITER, probes)));
     assert!(node.shoal(&["volume", "enable-snapshots"]).contains("created"));

@@ -155,6 +155,14 @@ fn data_source_that_does_not_suit_the_claim_gives_no_volume() {
 }
 
 #[test]
+fn claim_for_a_volume_populator_gets_a_selected_node() {
+    let source = json!({ "dataSourceRef": { "apiGroup": "example.com", "kind": "Seed", "name": "s" } });
+    let cluster = cluster(&[claim("x", source), user("p", "x")]);
+    assert_ne!(all(&cluster, CLAIMS, "/metadata/annotations/volume.kubernetes.io~1selected-node"), [""]);
+    assert!(cluster.names(VOLUMES).is_empty());
+}
+
+#[test]
 fn snapshot_of_another_namespace_cannot_be_restored() {
     let mut cluster = rig();
     cluster.put(snapshot_of("db", None));

@@ -41,6 +41,8 @@ use shoal_plan::storage::node_volume::NodeVolume;
 const STAGING: &str = "staging";
 /// The share of the disk that copies leave free beyond the eviction threshold, in percent.
 const MARGIN_PERCENT: u64 = 5;
+/// The limit of that margin on a large disk.
+const MAX_MARGIN_BYTES: u64 = 2 << 30;
 /// How long a freeze waits for containers that are being started.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -136,12 +138,21 @@ impl LocalVolumes {
 
     /// The bytes that can be written without bringing the node close to evicting pods. Zero if inodes are that scarce.
     pub fn spare_bytes(&self) -> io::Result<u64> {
+        self.spare_bytes_with(0)
+    }
+
+    /// The spare bytes if `freed_bytes` were deleted.
+    fn spare_bytes_with(&self, freed_bytes: u64) -> io::Result<u64> {
         let disk = statvfs(self.root.ancestors().find(|path| path.exists()).unwrap_or(&self.root))?;
-        let reserve = |total: u64| total / 100 * self.reserved_percent();
-        if disk.files_available() < reserve(disk.files()) {
+        let reserve = |total: u64, max_margin: u64| {
+            total / 100 * self.settings.eviction_percent + (total / 100 * MARGIN_PERCENT).min(max_margin)
+        };
+        if freed_bytes == 0 && disk.files_available() < reserve(disk.files(), u64::MAX) {
             return Ok(0);
         }
-        Ok(disk.blocks_available().saturating_sub(reserve(disk.blocks())).saturating_mul(disk.fragment_size()))
+        let [total_bytes, free_bytes] =
+            [disk.blocks(), disk.blocks_available()].map(|blocks| blocks.saturating_mul(disk.fragment_size()));
+        Ok(free_bytes.saturating_add(freed_bytes).saturating_sub(reserve(total_bytes, MAX_MARGIN_BYTES)))
     }
 
     /// The data of deleted volumes.
@@ -165,16 +176,18 @@ impl LocalVolumes {
 
     /// Fails with `StorageFull` unless more than `bytes` are spare, after releasing the trash if that helps.
     pub fn check_space(&self, bytes: u64) -> io::Result<()> {
-        self.release_trash_for(bytes)?;
+        // The trash is not given up for a copy that would be refused anyway.
+        if bytes >= self.spare_bytes()? && (bytes == 0 || bytes < self.spare_bytes_with(self.trash.bytes()?)?) {
+            self.release_trash_for(bytes)?;
+        }
         let spare = self.spare_bytes()?;
         if bytes < spare {
             return Ok(());
         }
         let message = format!(
-            "the node's data disk has no space for the copy: it needs {} MiB, and {} MiB are free beyond the reserved {}%",
+            "the node's data disk has no space for the copy: it needs {} MiB, and {} MiB are free beyond the reserve",
             bytes.div_ceil(1 << 20).max(1),
-            spare >> 20,
-            self.reserved_percent()
+            spare >> 20
         );
         Err(io::Error::new(io::ErrorKind::StorageFull, message))
     }
@@ -232,6 +245,20 @@ impl LocalVolumes {
     ///
     /// Existing data is never replaced. The call can be repeated after it has succeeded.
     pub async fn install(self: &Arc<Self>, volume: &NodeVolume, from: &Path) -> Result<bool, Error> {
+        self.install_with(volume, from, true).await
+    }
+
+    /// Like [`Self::install`], for data that is already durable. It does not wait for the writes of other volumes.
+    pub async fn install_synced(self: &Arc<Self>, volume: &NodeVolume, from: &Path) -> Result<bool, Error> {
+        self.install_with(volume, from, false).await
+    }
+
+    /// Whether a project quota limits the directory `path`.
+    pub fn has_quota(path: &Path) -> io::Result<bool> {
+        Ok(quota::project(path)?.is_some())
+    }
+
+    async fn install_with(self: &Arc<Self>, volume: &NodeVolume, from: &Path, syncs: bool) -> Result<bool, Error> {
         let path = self.path(volume)?;
         let volume = volume.clone();
         let from = from.to_owned();
@@ -246,7 +273,9 @@ impl LocalVolumes {
                 if Self::is_image(&volume) {
                     image::fit(&volume, &from)?;
                 }
-                nix::unistd::syncfs(File::open(&from)?)?;
+                if syncs {
+                    nix::unistd::syncfs(File::open(&from)?)?;
+                }
                 move_data(&from, &path)?;
             }
             sync_parent(&path)?;
@@ -384,10 +413,6 @@ impl LocalVolumes {
         let mut records = record::load(&self.root.with_file_name("pods"))?;
         records.retain(|record| volumes.iter().any(|volume| volume.unique_name() == record.volume.unique_name()));
         Ok(records)
-    }
-
-    fn reserved_percent(&self) -> u64 {
-        self.settings.eviction_percent + MARGIN_PERCENT
     }
 
     fn lock_volumes(&self, volumes: &[&NodeVolume]) -> Vec<OwnedMutexGuard<()>> {

@@ -3,9 +3,12 @@
 use std::cell::Cell;
 use std::fs;
 use std::io;
-use std::os::unix::fs::MetadataExt as _;
+use std::os::fd::AsRawFd as _;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+
+use nix::libc;
 
 use crate::clock::uptime;
 use shoal_transfer::{CopySource, CopyTarget};
@@ -40,10 +43,12 @@ impl<'a> CopyPasses<'a> {
         is_cancelled: &'a dyn Fn() -> bool,
     ) -> io::Result<Self> {
         let mut needed_bytes = 0_u64;
-        for (path, _) in pairs {
+        for (path, target) in pairs {
             let found = fs::metadata(path)
                 .map_err(|error| io::Error::other(format!("failed to read {}: {error}", path.display())))?;
-            // Reflinks take their space later, as the source changes. It must be there too.
+            if target.parent().is_some_and(has_reflinks) {
+                continue;
+            }
             let bytes = if found.is_file() { found.len() } else { shoal_transfer::used_bytes(path)? };
             needed_bytes = needed_bytes.saturating_add(bytes);
         }
@@ -103,4 +108,12 @@ impl<'a> CopyPasses<'a> {
     pub fn sync(&mut self) -> io::Result<()> {
         self.copies.iter_mut().try_for_each(|copy| copy.target.sync())
     }
+}
+
+/// Whether files in the file system of `directory` can share blocks.
+fn has_reflinks(directory: &Path) -> bool {
+    let create = || fs::File::options().read(true).write(true).custom_flags(libc::O_TMPFILE).open(directory);
+    let (Ok(source), Ok(target)) = (create(), create()) else { return false };
+    // SAFETY: the request takes two open descriptors.
+    unsafe { libc::ioctl(target.as_raw_fd(), libc::FICLONE, source.as_raw_fd()) == 0 }
 }

@@ -110,6 +110,27 @@ async fn until(holds: impl Fn() -> bool) {
 }
 
 #[tokio::test]
+async fn trash_is_released_before_a_volume_or_a_pod_lacks_space() {
+    let host = Host::new("tmpfs");
+    let fill_trash = |mebibytes: usize| {
+        host.volumes.area(super::trash::TRASH_AREA).unwrap();
+        let slot = host.volumes.trash().slot("deleted").unwrap();
+        slot.prepare(Timestamp(0)).unwrap();
+        fs::write(slot.data_path(true), vec![1; mebibytes << 20]).unwrap();
+        slot.data_path(true)
+    };
+    let trashed = fill_trash(150);
+    assert!(!host.volumes.release_trash_for(0).unwrap());
+    host.driver().provision(&volume("hopeless", "loop", 1024)).await.unwrap_err();
+    assert!(trashed.exists());
+    host.driver().provision(&volume("fits", "loop", 128)).await.unwrap();
+    assert!(!trashed.exists());
+    // Less than the eviction threshold and its margin are left.
+    fill_trash(110);
+    assert!(host.volumes.release_trash_for(0).unwrap() && !trashed.exists());
+}
+
+#[tokio::test]
 async fn snapshot_has_one_instant_of_all_pods_of_a_volume() {
     for (file_system, enforce) in [("tmpfs", "none"), ("tmpfs", "loop"), ("xfs", "none"), ("xfs", "loop")] {
         let mut host = Host::new(file_system);
@@ -151,6 +172,9 @@ async fn snapshot_on_xfs_shares_blocks_with_its_source() {
     host.driver().provision(&source).await.unwrap();
     fs::write(host.volumes.path(&source).unwrap().join("file"), vec![1; 32 << 20]).unwrap();
     nix::unistd::syncfs(fs::File::open(&host.data).unwrap()).unwrap();
+    // A full copy would not fit.
+    let filler_bytes = host.volumes.spare_bytes().unwrap() - 16 * MIB;
+    program::run("fallocate", &[&"-l", &filler_bytes.to_string(), &host.data.join("filler")]).unwrap();
     let spare = host.volumes.spare_bytes().unwrap();
     LocalSnapshots(host.volumes.clone()).take("s", &source, Timestamp(0)).await.unwrap();
     assert_eq!(length(host.volumes.area_path("snapshots").join("s/data/file")), 32 * MIB);
