@@ -16,7 +16,20 @@ use crate::txn::{Disruption, Expect, Fence, Op, OpAction, Reservation, Txn};
 use shoal_model::{Epoch, ObjectKey, ResourceId, Revision};
 
 /// For each level from 0, the CRC-32 of one entry of each form that the log may hold.
-const FINGERPRINTS: [u32; OWN as usize + 1] = [0; 12];
+const FINGERPRINTS: [u32; OWN as usize + 1] = [
+    0x73f9_fc84,
+    0xfde0_1de8,
+    0xfde0_1de8,
+    0xe345_52e9,
+    0xcad8_c032,
+    0xcad8_c032,
+    0xde90_9b1b,
+    0xde90_9b1b,
+    0xde90_9b1b,
+    0xde90_9b1b,
+    0xde90_9b1b,
+    0xde90_9b1b,
+];
 
 fn txn(expect: Expect, action: OpAction) -> Txn {
     let key = ObjectKey::new(ResourceId::new("apps", "deployments"), "shop", "web");
