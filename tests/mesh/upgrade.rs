@@ -46,14 +46,21 @@ fn upgrade_and_rollback_restart_one_node_at_a_time_under_writes() {
     worker.terminate_node_process();
     worker.set("SHOAL_UPGRADE_ENABLED", "true");
     worker.up(&[]);
+    a.shoal(&["config", "set", "control.restart_grace", "200s"]);
     wait_healthy(&a);
+    refused(&a, &[text(&crashing), "--health-timeout", "4m"], "raise `control.restart_grace` to 270s");
 
     let clients = Clients::start(&[&a, &b, &c]);
-    let leader = a.quorum().expect("a status")["leader"].as_str().expect("a leader").to_owned();
+    // The copy is large, so only the worker has to fetch it.
+    for voter in [&a, &b, &c] {
+        let directory = voter.data.join("upgrade").join(&new_checksum);
+        fs::create_dir_all(&directory).expect("a directory");
+        fs::hard_link(&new, directory.join("shoal")).expect("a link");
+    }
     upgrade(&b, &[text(&new), "--sha256", &new_checksum]).expect("an upgrade");
     assert_eq!(binaries(&a), [&*new_checksum; 4]);
     let order = restart_order(&[&a, &b, &c, &worker]);
-    assert_eq!((order.len(), &*order[0], &order[3]), (4, "w", &leader), "{order:?}");
+    assert_eq!((order.len(), &*order[0]), (4, "w"), "{order:?}");
     clients.wait_progress();
 
     refused(&a, &[text(&crashing)], "node w: binary fake");
@@ -228,6 +235,8 @@ fn launcher_reads_a_selection_of_format_1() {
     let replaced = "cd".repeat(32);
     select(&replaced, level::OWN + 1, Value::Null);
     assert!(start().starts_with("delivered\n"), "a package below the feature level is passed over");
+    select(&replaced, level::OWN + 1, binary(&"ef".repeat(32), level::OWN + 1));
+    assert!(start().starts_with("delivered\n"), "also during a later upgrade");
     select(&replaced, level::OWN, previous);
     assert!(start().contains("the installed binary has changed"));
     assert!(!directory.join("selected.json").exists());

@@ -8,7 +8,7 @@ use super::record::StoredOperation;
 use shoal_api::handlers::cluster_admin::upgrade::{UpgradeAdmin, UpgradeRequest};
 use shoal_kube::status::{Reason, Status};
 use shoal_procedure::upgrade::node::UpgradeStatus;
-use shoal_procedure::upgrade::operation::{Checksum, UpgradeGoal, UpgradeOffer, UpgradeOperation};
+use shoal_procedure::upgrade::operation::{Checksum, HealthGate, UpgradeGoal, UpgradeOffer, UpgradeOperation};
 use shoal_procedure::upgrade::planner::{self, UpgradeAction};
 use shoal_procedure::upgrade::rules;
 use shoal_store::level;
@@ -57,10 +57,7 @@ impl UpgradeAdmin for UpgradeNode {
         let store = &self.peers.store;
         if let UpgradeGoal::Upgrade(UpgradeOffer { uploaded_to, .. }) = &mut goal {
             *uploaded_to = self.peers.mesh.me().to_string();
-            if store.level() < level::PROCEDURES {
-                let message = "the cluster's last upgrade is not finalized; run `shoal upgrade --finalize` first";
-                return Err(Status::new(Reason::Conflict, message));
-            }
+            check_cluster(self, gate).map_err(|reason| refusal("upgrade", &reason))?;
         }
         let stored = StoredOperation::read_current(store).await?;
         let latest = stored.operation.clone().ok().flatten();
@@ -68,9 +65,7 @@ impl UpgradeAdmin for UpgradeNode {
             return Ok(running.clone());
         }
         let cluster = self.peers.observe().await;
-        rules::admit(&goal, latest.as_ref(), &cluster).map_err(|reason| {
-            Status::new(Reason::Conflict, format!("the {} was not started: {reason}", goal.name()))
-        })?;
+        rules::admit(&goal, latest.as_ref(), &cluster).map_err(|reason| refusal(goal.name(), &reason))?;
         // The time keeps IDs unique among nodes that outlive the record, as in a recovery.
         let now = self.world.clock.now();
         let id = latest.map_or(0, |latest| latest.id + 1).max(u64::try_from(now.0).unwrap_or(0));
@@ -79,4 +74,24 @@ impl UpgradeAdmin for UpgradeNode {
         tracing::info!(goal = ?operation.goal, user = operation.user, "started an upgrade operation");
         Ok(operation)
     }
+}
+
+/// The conditions for an upgrade that do not depend on the nodes' reports.
+fn check_cluster(node: &UpgradeNode, gate: HealthGate) -> Result<(), String> {
+    if node.peers.store.level() < level::PROCEDURES {
+        return Err("the cluster's last upgrade is not finalized; run `shoal upgrade --finalize` first".to_owned());
+    }
+    let required = gate.longest_absence();
+    if node.peers.cache.snapshot().nodes().count() > 1 && node.peers.cache.failure_policy().restart_grace < required {
+        return Err(format!(
+            "a node could be declared dead during its restart; raise `control.restart_grace` to {}s, or lower \
+             --health-timeout",
+            required.as_secs()
+        ));
+    }
+    Ok(())
+}
+
+fn refusal(name: &str, reason: &str) -> Status {
+    Status::new(Reason::Conflict, format!("the {name} was not started: {reason}"))
 }

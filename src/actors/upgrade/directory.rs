@@ -14,13 +14,11 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use super::verify::{self, OWN_BINARY};
+use super::verify::{self, DIRECTORY, OWN_BINARY};
 use shoal_mesh::identity::write_private;
 use shoal_procedure::upgrade::node::BinaryInfo;
 use shoal_procedure::upgrade::operation::Checksum;
 
-/// The name in the data directory.
-pub const DIRECTORY: &str = "upgrade";
 /// The variable that holds the guard's PID. Variables that start with `SHOAL_` are settings.
 pub const GUARD_VARIABLE: &str = "UPGRADE_GUARD_PID";
 /// The version of a [`BinarySelection`].
@@ -38,6 +36,8 @@ const BINARY: &str = "shoal";
 const PARTIAL_SUFFIX: &str = ".part";
 /// The free space that a transfer leaves for the store and the pods.
 const RESERVE_BYTES: u64 = 256 << 20;
+/// A transfer syncs at this interval, because one large sync would delay those of the Raft log.
+const SYNC_BYTES: u64 = 8 << 20;
 /// The number of deleted binaries whose paths keep working.
 const MAX_RETIRED: usize = 32;
 
@@ -103,10 +103,8 @@ impl UpgradeDirectory {
 
     /// The directory that holds the running binary, if `shoal upgrade` delivered it.
     pub fn of_this_process() -> Option<Self> {
-        let binary = std::env::current_exe().ok()?;
-        let parent = binary.parent()?;
-        checksum_of(parent)?;
-        parent.parent().filter(|directory| directory.ends_with(DIRECTORY)).map(|directory| Self(directory.to_owned()))
+        verify::delivered_checksum()?;
+        Some(Self(std::env::current_exe().ok()?.ancestors().nth(2)?.to_owned()))
     }
 
     pub fn path(&self) -> &Path {
@@ -222,7 +220,10 @@ impl UpgradeDirectory {
         }
         let is_first = offset == 0;
         match File::options().write(true).create(is_first).truncate(is_first).mode(0o755).open(self.partial(sha256)) {
-            Ok(file) if file.metadata()?.len() >= offset => file.write_all_at(chunk, offset),
+            Ok(file) if file.metadata()?.len() >= offset => {
+                file.write_all_at(chunk, offset)?;
+                if offset.is_multiple_of(SYNC_BYTES) { file.sync_data() } else { Ok(()) }
+            }
             Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
             _ => Err(io::Error::other("an earlier part of the file is missing")),
         }
@@ -249,7 +250,7 @@ impl UpgradeDirectory {
         let own = std::env::current_exe()?;
         let selections = [self.trial()?, self.selected()?].into_iter().flatten();
         let selected = selections.flat_map(|one| [Some(one.current), one.previous]).flatten().map(|one| one.sha256);
-        let needed: Vec<Checksum> = selected.chain(wanted.cloned()).chain(own.parent().and_then(checksum_of)).collect();
+        let needed: Vec<Checksum> = selected.chain(wanted.cloned()).chain(verify::delivered_checksum()).collect();
         replace_with_link(&self.0.join(RUNNING), &own)?;
         let mut retired = Vec::new();
         for entry in fs::read_dir(&self.0)? {

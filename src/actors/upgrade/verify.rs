@@ -4,10 +4,10 @@ use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::Path;
 use std::process::Stdio;
-use std::sync::OnceLock;
 use std::time::Duration;
 
 use minisign_verify::{PublicKey, Signature};
+use parking_lot::Mutex;
 use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
 use tokio::process::Command;
@@ -16,6 +16,8 @@ use shoal_procedure::upgrade::elf;
 use shoal_procedure::upgrade::node::BinaryInfo;
 use shoal_procedure::upgrade::operation::{Checksum, UpgradeOffer};
 
+/// The directory of delivered binaries, in the data directory.
+pub(super) const DIRECTORY: &str = "upgrade";
 /// The running binary, even if its file was replaced or removed.
 pub const OWN_BINARY: &str = "/proc/self/exe";
 /// The hidden command of the trial run. The arguments of `shoal up` follow it, and it prints a [`TrialRunReport`].
@@ -40,15 +42,24 @@ impl TrialRunReport {
     }
 }
 
-/// Describes the running binary. The first call reads all of it, and blocks.
+/// Describes the running binary. The first call may read all of it, and blocks the others until it has.
 pub fn own_binary() -> io::Result<BinaryInfo> {
-    static SHA256: OnceLock<Checksum> = OnceLock::new();
-    let sha256 = match SHA256.get() {
-        Some(known) => known.clone(),
+    static SHA256: Mutex<Option<Checksum>> = Mutex::new(None);
+    let mut known = SHA256.lock();
+    let sha256 = match known.clone().or_else(delivered_checksum) {
+        Some(sha256) => sha256,
         None => checksum(Path::new(OWN_BINARY))?,
     };
+    *known = Some(sha256.clone());
     let TrialRunReport { version, feature_level } = TrialRunReport::of_this_binary();
-    Ok(BinaryInfo { sha256: SHA256.get_or_init(|| sha256).clone(), version, feature_level })
+    Ok(BinaryInfo { sha256, version, feature_level })
+}
+
+/// The checksum of the running binary if `shoal upgrade` delivered it, to `upgrade/CHECKSUM/shoal`.
+pub(super) fn delivered_checksum() -> Option<Checksum> {
+    let binary = std::env::current_exe().ok()?;
+    let parent = binary.parent().filter(|parent| parent.parent().is_some_and(|above| above.ends_with(DIRECTORY)))?;
+    parent.file_name()?.to_str()?.parse().ok()
 }
 
 /// The SHA-256 digest of a file. Blocks.

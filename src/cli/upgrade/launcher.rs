@@ -81,10 +81,10 @@ fn valid_selection(directory: &UpgradeDirectory) -> io::Result<Option<BinarySele
         return Ok(Some(selection));
     }
     let installed = InstalledBinary::of_this_process()?;
-    let is_delivered = selection.current.sha256 != selection.installed.sha256;
+    let finalized = selection.previous.as_ref().unwrap_or(&selection.current);
     // A patch release of an older version could not open the store.
     let is_too_old =
-        is_delivered && selection.previous.is_none() && shoal_store::level::able() < selection.current.feature_level;
+        finalized.sha256 != selection.installed.sha256 && shoal_store::level::able() < finalized.feature_level;
     if installed.sha256 != selection.installed.sha256 {
         if !is_too_old {
             eprintln!("the installed binary has changed, and replaces {} from `shoal upgrade`", selection.current);

@@ -159,6 +159,11 @@ impl HealthGate {
         Ok(())
     }
 
+    /// The longest time for which a node process is absent if its binary hangs: the timeout, its stop and a start.
+    pub fn longest_absence(self) -> Duration {
+        self.timeout() + Duration::from_secs(30)
+    }
+
     pub fn settle(self) -> Duration {
         Duration::from_secs(self.settle_seconds)
     }
