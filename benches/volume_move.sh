@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Moves a PostgreSQL volume between two nodes under pgbench's load, and copies the same live data with rsync.
 #   sudo benches/volume_move.sh BINARY [MEBIBYTES] [ROUNDS]
-# The defaults are 5120 MiB and 2 rounds. TMPDIR needs three times that size free, beyond the 15 % that nodes reserve.
+# The defaults are 5120 MiB and 2 rounds. TMPDIR needs three times that size free, beyond 5 % of its disk.
 #   IMAGE    an archive from scripts/postgresql-image (default: built now)
 #   RATE     transactions per second (default: 500)
 #
@@ -27,6 +27,7 @@ fi
 # shellcheck source=scripts/soak-cluster
 . "$(dirname "$0")/../scripts/soak-cluster"
 unset "${!SHOAL@}"
+export SHOAL_AGENT_LEAST_FREE_DISK=0
 helpers=()
 end() {
   local status=$?

@@ -29,7 +29,8 @@ spec:
       terminationGracePeriodSeconds: 120
       containers:
         - name: main
-          image: shoal.local/toolbox:v1
+          image: shoal.local/toolbox:latest
+          imagePullPolicy: IfNotPresent
           command: [sh, -c, "echo x >> /data/starts; echo x >> /image/starts; while [ ! -e /tmp/stop ]; do echo row >> /data/rows; sleep 0.05; done; echo last >> /data/rows"]
           lifecycle:
             preStop: { exec: { command: [sh, -c, "while [ -e /data/hold ]; do sleep 0.05; done; touch /tmp/stop; sleep 5"] } }

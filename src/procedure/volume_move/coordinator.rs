@@ -206,7 +206,7 @@ impl Planner<'_> {
             MovePlan { actions, wake_at: None }
         } else if is_installed && is_deleted {
             self.enter(MovePhase::Done, String::new())
-        } else if (if is_installed { view.source } else { view.target }) == MoveNodeState::Removed {
+        } else if view.target == MoveNodeState::Removed || is_installed && view.source == MoveNodeState::Removed {
             let message = format!("a node was removed during the move; the old copy stays on node {}", record.source);
             self.enter(MovePhase::Done, message)
         } else {

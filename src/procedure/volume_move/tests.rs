@@ -81,12 +81,14 @@ fn move_commits_only_equal_digests_and_aborts_at_its_deadline() {
 }
 
 #[test]
-fn move_keeps_the_source_if_the_target_is_removed_before_it_installs() {
+fn move_keeps_the_source_if_the_target_is_removed() {
     let mut view = view(MovePhase::Committed, None, None);
     view.pods.clear();
     view.source = MoveNodeState::Removed;
     assert_eq!(step(&mut view, &StopClearance::Granted), MovePhase::Committed);
+    view.source = MoveNodeState::NotReady;
     view.target = MoveNodeState::Removed;
+    view.members[0].target = Some(MoveProgress::Installed);
     assert_eq!(step(&mut view, &StopClearance::Granted), MovePhase::Done);
     let marker = Some(MoveMarker::new("m1", MarkerRole::Sealed));
     let source = NodeMoveView { node: "a".into(), record: Some(view.record), marker, ..NodeMoveView::default() };

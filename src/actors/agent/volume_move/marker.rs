@@ -52,7 +52,7 @@ pub async fn admit(
 pub async fn install(local: &Arc<LocalVolumes>, volume: &NodeVolume) -> Result<(), Error> {
     // A pending expansion of an image is left to the mounter: it can fail, and the move no longer can.
     let size_bytes = if LocalVolumes::is_image(volume) { 0 } else { volume.size_bytes };
-    local.install(&NodeVolume { size_bytes, ..volume.clone() }, &local.staged_path(volume)?).await?;
+    local.install_synced(&NodeVolume { size_bytes, ..volume.clone() }, &local.staged_path(volume)?).await?;
     remove(local, &volume.handle).await
 }
 

@@ -131,9 +131,19 @@ impl Receiver {
             let path = local.path(volume)?;
             return Err(Error::Config(format!("{} holds an older copy; move it away or delete it", path.display())));
         }
-        local.check_space(self.offer.needed_bytes).map_err(|error| Error::System(error.to_string()))?;
+        let (disk, needed_bytes) = (local.clone(), self.offer.needed_bytes);
+        blocking(move || disk.check_space(needed_bytes)).await?;
         marker::write(local, MoveMarker::new(&self.offer.id, MarkerRole::Incoming), volume).await?;
-        local.stage(volume).await
+        let path = local.stage(volume).await?;
+        // The source may not enforce the size. Root's copy is exempt from the quota, but the pod's writes would fail.
+        let staged = path.clone();
+        if needed_bytes > volume.size_bytes && blocking(move || LocalVolumes::has_quota(&staged)).await? {
+            return Err(Error::Config(format!(
+                "the volume holds {} MiB, which is more than its size, and this node enforces sizes; expand the claim",
+                needed_bytes.div_ceil(1 << 20)
+            )));
+        }
+        Ok(path)
     }
 
     /// A pull after the commit would lengthen the stop, and a failed one would strand the pod.
@@ -235,4 +245,9 @@ impl FrameSink for Discard {
     fn send(&mut self, _: CopyFrame) -> io::Result<()> {
         Ok(())
     }
+}
+
+async fn blocking<T: Send + 'static>(job: impl FnOnce() -> io::Result<T> + Send + 'static) -> Result<T, Error> {
+    let done = spawn_blocking(job).await.unwrap_or_else(|error| Err(error.into()));
+    done.map_err(|error| Error::System(error.to_string()))
 }

@@ -18,7 +18,7 @@ pub fn status(volume: &Object) -> Option<LocalVolumeStatus> {
     let stored = StoredMove::of(volume);
     let (state, detail) = match (&stored.request, &stored.record) {
         (_, Some(record)) if record.phase.can_fail() => (MoveState::Moving, progress(&stored, record)),
-        (Some(_), _) => (MoveState::Moving, "waiting for another move to end".to_owned()),
+        (Some(_), _) => (MoveState::Moving, "waiting to start".to_owned()),
         (None, Some(record)) => outcome(&stored, record),
         (None, None) => (MoveState::Idle, String::new()),
     };
