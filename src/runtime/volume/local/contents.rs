@@ -185,7 +185,8 @@ impl LocalVolumes {
             return Ok(());
         }
         let message = format!(
-            "the node's data disk has no space for the copy: it needs {} MiB, and {} MiB are free beyond the reserve",
+            "the node's data disk has no space for the copy: it needs {} MiB, and {} MiB are free beyond the \
+             reserve for agent.least_free_disk",
             bytes.div_ceil(1 << 20).max(1),
             spare >> 20
         );
