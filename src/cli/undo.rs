@@ -14,6 +14,7 @@ use crate::client::{self, JSON, Session, escape, request, resources};
 use crate::failure::Failure;
 use crate::get::table::ObjectTable;
 use shoal_procedure::undo::edit::EditedField;
+use shoal_procedure::undo::entry::DeletionCause;
 use shoal_procedure::undo::report::{
     HistoryItem, HistoryList, ObjectOutcome, ObjectReport, PREFIX, UndoReport, UndoRequest, UndoState,
 };
@@ -113,6 +114,7 @@ async fn repeat_until_decided(
                 && (awaited.contains(&qualified(object)) || shown.contains(&qualified(object)))
             {
                 object.outcome = ObjectOutcome::Restored;
+                object.message.clear();
             }
             if object.outcome == ObjectOutcome::Restored && shown.insert(qualified(object)) {
                 println!("{}", outcome_line(object, false));
@@ -173,7 +175,13 @@ fn describe(item: &HistoryItem) -> String {
         (Some(revision), _) => format!("revision {revision} undone"),
         (None, "create") => "created".to_owned(),
         (None, "update") => "updated".to_owned(),
-        (None, _) => "deleted".to_owned(),
+        (None, _) => match item.cause.unwrap_or_default() {
+            DeletionCause::Request => "deleted",
+            DeletionCause::Namespace => "deleted with its namespace",
+            DeletionCause::Definition => "deleted with its CRD",
+            DeletionCause::Owner => "deleted with its owner",
+        }
+        .to_owned(),
     };
     let tool =
         if item.manager.is_empty() || item.undo_of.is_some() { String::new() } else { format!(" ({})", item.manager) };

@@ -124,6 +124,11 @@ impl UndoRun<'_> {
             let (index, action) = self.planned.swap_remove(chosen);
             return self.perform(&group, index, action).and_then(|()| self.cluster.check()).map(|()| false);
         }
+        // The server checks this after each plan.
+        if self.planted != faults::KEEP_OLD_GROUP && self.collect().as_ref() != Some(&group) {
+            self.group = None;
+            return Ok(false);
+        }
         let rejected = BTreeMap::new();
         let planner = RestorePlanner {
             group: &group,
@@ -144,9 +149,13 @@ impl UndoRun<'_> {
         Ok(self.planned.is_empty() && !is_waiting)
     }
 
-    fn start_request(&self) -> Option<DeletedGroup> {
+    fn collect(&self) -> Option<DeletedGroup> {
         let deletions = self.cluster.deletions();
-        let group = DeletedGroup::collect(deletions.iter().find(|entry| entry.key == self.root)?, &deletions);
+        Some(DeletedGroup::collect(deletions.iter().find(|entry| entry.key == self.root)?, &deletions))
+    }
+
+    fn start_request(&self) -> Option<DeletedGroup> {
+        let group = self.collect()?;
         let is_cascading = group.is_cascading(&self.cluster.referenced_owners(), &self.cluster);
         (!is_cascading || self.planted == faults::IGNORE_CASCADE).then_some(group)
     }

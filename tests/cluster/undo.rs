@@ -150,4 +150,15 @@ fn undo_passes_rbac_and_admission_and_keeps_tenants_apart() {
     kubectl(&node, "-n shop delete quota/none");
     shoal(&node, &format!("undo configmap/own {jane}"));
     assert_eq!(items(&node, "configmap/own -n shop")[0]["user"], "jane");
+
+    // The administrator sees the objects of both tenants, and purges only one.
+    kubectl(&node, "-n shop create configmap plans");
+    shoal(
+        &node,
+        &format!(
+            "undo --purge configmap/plans -n shop --revision {}",
+            items(&node, "configmap/plans -n shop")[0]["revision"]
+        ),
+    );
+    assert_eq!(items(&node, "configmap/plans -n shop").len(), 2);
 }

@@ -10,8 +10,8 @@ use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, Scope};
 use shoal_plan::storage::local::{self, VolumeTask};
-use shoal_plan::write;
-use shoal_procedure::undo::resources::{FROM_TRASH, PURGE};
+use shoal_plan::{select, write};
+use shoal_procedure::undo::resources::{EPHEMERAL, FROM_TRASH, PURGE};
 use shoal_runtime::Error;
 use shoal_runtime::volume::{LocalVolumes, NodeVolume, TRASH_AREA, TrashSlot};
 use shoal_view::{Stored as _, WatchEvent, Watcher};
@@ -31,7 +31,11 @@ pub(super) async fn delete(parts: &VolumeServices, volume: &Object, source: &Nod
     }
     // A volume without data may have been waiting for a restore, so the trash keeps what it has under that name.
     let has_data = volumes.path(source)?.try_exists().map_err(|error| failed(&error))?;
-    let is_kept = has_data && volumes.trash().is_enabled();
+    if has_data {
+        // An earlier volume of this name must not be restored in place of this one, even if this one is not kept.
+        (slot, ()) = on_slot(slot, TrashSlot::discard).await?;
+    }
+    let is_kept = has_data && volumes.trash().is_enabled() && select::annotation(volume, EPHEMERAL).is_none();
     if is_kept && volumes.spare_bytes().is_ok_and(|bytes| bytes == 0) {
         tracing::warn!(
             volume = source.handle,

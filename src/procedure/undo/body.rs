@@ -4,7 +4,8 @@ use serde_json::{Map, Value, json};
 
 use super::entry::HistoryEntry;
 use super::resources::{
-    CLAIMS, FROM_TRASH, JOBS, OWNERS_PENDING, PODS, PURGE, SERVICES, VOLUME_SOURCE, VOLUME_STATE, VOLUMES, items, text,
+    CLAIMS, EPHEMERAL, FROM_TRASH, JOBS, OWNERS_PENDING, PODS, PURGE, SERVICES, VOLUME_SOURCE, VOLUME_STATE, VOLUMES,
+    items, text,
 };
 
 const METADATA: &str = "/metadata";
@@ -103,6 +104,10 @@ pub fn account_patch(mut saved: Value, live: &Value) -> Value {
 pub fn volume_from_trash(entry: &HistoryEntry, saved: Value) -> Value {
     debug_assert!(entry.is(VOLUMES));
     let mut volume = new_object(entry, saved, &|_| OwnerFate::Gone);
+    // A saved request would start a move that the user no longer wants.
+    if let Some(annotations) = volume.pointer_mut(ANNOTATIONS).and_then(Value::as_object_mut) {
+        annotations.retain(|name, _| !name.starts_with("local.shoal.dev/move"));
+    }
     annotate(&mut volume, VOLUME_STATE, "populating");
     annotate(&mut volume, VOLUME_SOURCE, &format!("{FROM_TRASH}:{}", entry.key.name));
     volume
@@ -123,6 +128,14 @@ pub fn purging_volume(entry: &HistoryEntry, saved: Value) -> Value {
     annotate(&mut volume, VOLUME_SOURCE, &format!("{PURGE}:{}", entry.key.name));
     // No claim has this UID, so none can bind it.
     set(&mut volume, "/spec/claimRef", "uid", PURGE.into());
+    volume
+}
+
+/// Marks the new PersistentVolume of `claim` if no undo can restore that claim.
+pub fn mark_if_ephemeral(mut volume: Value, claim: &Value) -> Value {
+    if !super::rules::is_restorable(CLAIMS, claim) {
+        annotate(&mut volume, EPHEMERAL, "true");
+    }
     volume
 }
 

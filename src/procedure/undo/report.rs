@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::edit::EditedField;
-use super::entry::HistoryEntry;
+use super::entry::{DeletionCause, HistoryEntry};
 use shoal_model::ObjectKey;
 
 /// The start of all paths. Every authenticated user reaches them; the handlers authorize each object.
@@ -36,6 +36,8 @@ pub struct HistoryItem {
     pub user: String,
     pub manager: String,
     pub undo_of: Option<u64>,
+    /// Set for a deletion.
+    pub cause: Option<DeletionCause>,
     pub undoable: bool,
     pub fields: Vec<EditedField>,
     pub has_more_fields: bool,
@@ -120,6 +122,7 @@ impl HistoryItem {
             user: header.user,
             manager: header.manager,
             undo_of: header.undo_of,
+            cause: header.deletion.map(|facts| facts.cause),
             undoable: entry.obstacle().is_none(),
             ..Self::default()
         }

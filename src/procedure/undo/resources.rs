@@ -23,6 +23,8 @@ pub const VOLUME_SOURCE: &str = "local.shoal.dev/source";
 pub const FROM_TRASH: &str = "trash";
 /// The source of a PersistentVolume that only asks its node to remove data from the trash.
 pub const PURGE: &str = "purge";
+/// Marks the PersistentVolume of a generic ephemeral volume. Its data cannot be restored, and skips the trash.
+pub const EPHEMERAL: &str = "local.shoal.dev/ephemeral";
 /// Marks a restored object whose owner references are still to be restored.
 pub const OWNERS_PENDING: &str = "shoal.dev/undo-owners-pending";
 

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use super::deletion::{DeletedGroup, DeletedMember, MemberRelation};
 use super::entry::HistoryEntry;
-use super::resources::{CLAIMS, DEFINITIONS, NAMESPACES, SECRETS, SERVICE_ACCOUNTS, SERVICES};
+use super::resources::{CLAIMS, DEFINITIONS, NAMESPACES, PODS, SECRETS, SERVICE_ACCOUNTS, SERVICES};
 use super::view::{LiveObject, UndoView, VolumeContent};
 use shoal_model::ObjectKey;
 
@@ -93,6 +93,9 @@ impl RestorePlanner<'_> {
                 *progress = held.clone();
             } else if !self.view.is_served(&member.entry) {
                 *progress = waiting("its CustomResourceDefinition is not established yet");
+            } else if member.entry.is(PODS) && self.view.object(&default_account(&member.entry)).is_none() {
+                // Admission rejects a Pod without its ServiceAccount, and a controller creates this one.
+                *progress = waiting("the default ServiceAccount does not exist yet");
             }
         }
         // Owners come before their dependents in the group. Waiting only for those breaks a cycle of references.
@@ -313,6 +316,10 @@ fn stage(entry: &HistoryEntry) -> Stage {
         "resourcequotas" => Stage::Quotas,
         _ => Stage::Workloads,
     }
+}
+
+fn default_account(entry: &HistoryEntry) -> ObjectKey {
+    ObjectKey { resource: SERVICE_ACCOUNTS.into(), namespace: entry.key.namespace.clone(), name: "default".into() }
 }
 
 fn waiting(reason: &str) -> MemberProgress {

@@ -5,7 +5,8 @@
 use std::collections::{BTreeMap, BinaryHeap};
 use std::time::Duration;
 
-use super::entry::RowName;
+use super::entry::{RowKind, RowName};
+use super::resources::{CLAIMS, DEFINITIONS, NAMESPACES, VOLUMES};
 use shoal_model::{ObjectKey, Revision, Timestamp};
 
 /// The least that a row counts for. Each key takes about 200 bytes of memory, which is thus at most 5 % of the limit.
@@ -23,7 +24,7 @@ pub struct HistoryLimits {
 /// The result of [`plan_expiry`].
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct ExpiredRows {
-    /// Oldest first. A deletion therefore goes before those that followed from it, and is never restored in part.
+    /// Oldest first. A deletion therefore goes before those that followed from it, and is not restored in part.
     pub keys: Vec<ObjectKey>,
     /// When the next row expires.
     pub next: Option<Timestamp>,
@@ -52,43 +53,54 @@ pub fn plan_expiry(rows: &[(ObjectKey, Revision)], limits: HistoryLimits, now: T
     kept.sort_unstable_by_key(|row| row.revision);
     let (deletions, changes): (Vec<_>, Vec<_>) = kept.into_iter().partition(|row| row.name.kind.is_deletion());
 
-    let mut excess = excess_bytes(&deletions, limits);
-    expired.extend(deletions.into_iter().take_while(|row| {
-        let is_over = excess > 0;
-        excess = excess.saturating_sub(row.weight());
-        is_over
-    }));
-    expire_changes(changes, limits, &mut expired);
+    let mut counts: BTreeMap<_, usize> = BTreeMap::new();
+    let (mut changes, surplus): (Vec<_>, Vec<_>) = changes.into_iter().rev().partition(|row| {
+        let count = counts.entry((row.name.name, row.name.resource, &*row.key.namespace)).or_default();
+        *count += 1;
+        *count <= MAX_CHANGES_PER_OBJECT
+    });
+    changes.reverse();
+    expired.extend(surplus);
+    expired.extend(excess(&changes, limits));
+    expired.extend(excess_deletions(deletions, limits));
     expired.sort_unstable_by_key(|row| row.revision);
+    expired.dedup_by_key(|row| row.key);
     ExpiredRows { keys: expired.into_iter().map(|row| row.key.clone()).collect(), next }
 }
 
-/// The namespace that has the most loses its oldest changes first. `changes` are sorted oldest first.
-fn expire_changes<'a>(changes: Vec<Row<'a>>, limits: HistoryLimits, expired: &mut Vec<Row<'a>>) {
-    let mut counts: BTreeMap<_, usize> = BTreeMap::new();
+/// `deletions` are sorted oldest first.
+fn excess_deletions(mut deletions: Vec<Row<'_>>, limits: HistoryLimits) -> Vec<Row<'_>> {
+    // Volume data can be reached only through these rows, so they go last.
+    deletions.sort_by_key(|row| matches!(row.name.resource, CLAIMS | VOLUMES));
+    let mut lost = excess(&deletions, limits);
+    // The objects of a CRD are in other namespaces than its own row, which must not outlast them.
+    let cascades = lost.iter().filter(|row| row.name.kind == RowKind::Cascade);
+    let newest: BTreeMap<&str, Revision> = cascades.map(|row| (row.name.resource, row.revision)).collect();
+    let is_incomplete = |row: &Row<'_>| {
+        row.name.resource == DEFINITIONS && newest.get(row.name.name).is_some_and(|lost| *lost > row.revision)
+    };
+    lost.extend(deletions.into_iter().filter(is_incomplete));
+    lost
+}
+
+/// The rows beyond half of the limit. The namespace that has the most loses its rows first, in the order of `rows`.
+fn excess<'a>(rows: &[Row<'a>], limits: HistoryLimits) -> Vec<Row<'a>> {
+    let mut excess = rows.iter().map(Row::weight).sum::<u64>().saturating_sub(limits.max_bytes / 2);
+    let mut lost = Vec::new();
     let mut namespaces: BTreeMap<&str, Vec<Row<'_>>> = BTreeMap::new();
-    for row in changes.into_iter().rev() {
-        let count = counts.entry((row.name.name, row.name.resource, &*row.key.namespace)).or_default();
-        *count += 1;
-        if *count > MAX_CHANGES_PER_OBJECT {
-            expired.push(row);
-        } else {
-            namespaces.entry(&row.key.namespace).or_default().push(row);
-        }
+    for row in rows.iter().rev().filter(|_| excess > 0) {
+        let namespace = if row.name.resource == NAMESPACES { row.name.name } else { &row.key.namespace };
+        namespaces.entry(namespace).or_default().push(*row);
     }
-    let mut excess = excess_bytes(namespaces.values().flatten(), limits);
     let mut largest: BinaryHeap<(u64, &str)> =
         namespaces.iter().map(|(name, rows)| (rows.iter().map(Row::weight).sum(), *name)).collect();
     while excess > 0
         && let Some((bytes, name)) = largest.pop()
-        && let Some(oldest) = namespaces.get_mut(name).and_then(Vec::pop)
+        && let Some(first) = namespaces.get_mut(name).and_then(Vec::pop)
     {
-        excess = excess.saturating_sub(oldest.weight());
-        largest.push((bytes - oldest.weight(), name));
-        expired.push(oldest);
+        excess = excess.saturating_sub(first.weight());
+        largest.push((bytes - first.weight(), name));
+        lost.push(first);
     }
-}
-
-fn excess_bytes<'r, 'a: 'r>(rows: impl IntoIterator<Item = &'r Row<'a>>, limits: HistoryLimits) -> u64 {
-    rows.into_iter().map(Row::weight).sum::<u64>().saturating_sub(limits.max_bytes / 2)
+    lost
 }

@@ -7,6 +7,7 @@ use super::resources::{
     CLAIMS, JOBS, LOCAL_DRIVER, PODS, PURGE, SERVICE_ACCOUNTS, STATEFUL_SETS, VOLUME_SOURCE, VOLUMES, annotation,
     is_plain_account, items, text,
 };
+use shoal_model::Timestamp;
 
 /// Resources that only describe the present, and change constantly.
 const UNRECORDED: [&str; 9] = [
@@ -68,11 +69,7 @@ pub fn deletion_facts(resource: &str, object: &Value, cause: DeletionCause) -> D
     let mut facts = DeletionFacts { cause, owners: owners.collect(), ..DeletionFacts::default() };
     match resource {
         PODS => facts.is_finished = matches!(text(object, "/status/phase"), "Succeeded" | "Failed"),
-        JOBS => {
-            let is_final =
-                |one: &Value| matches!(text(one, "/type"), "Complete" | "Failed") && text(one, "/status") == "True";
-            facts.is_finished = items(object, "/status/conditions").iter().any(is_final);
-        }
+        JOBS => facts.is_finished = final_condition(object).is_some(),
         CLAIMS => text(object, "/spec/volumeName").clone_into(&mut facts.volume_name),
         VOLUMES => {
             text(object, "/spec/claimRef/uid").clone_into(&mut facts.claim_uid);
@@ -88,4 +85,15 @@ pub fn deletion_facts(resource: &str, object: &Value, cause: DeletionCause) -> D
         _ => {}
     }
     facts
+}
+
+/// Whether `job` had finished in an earlier second than the one in which `namespace` was deleted.
+pub fn has_finished_before(job: &Value, namespace: &Value) -> bool {
+    let finished = final_condition(job).and_then(|condition| Timestamp::parse(text(condition, "/lastTransitionTime")));
+    finished < Timestamp::parse(text(namespace, "/metadata/deletionTimestamp"))
+}
+
+fn final_condition(job: &Value) -> Option<&Value> {
+    let is_final = |one: &&Value| matches!(text(one, "/type"), "Complete" | "Failed") && text(one, "/status") == "True";
+    items(job, "/status/conditions").iter().find(is_final)
 }

@@ -9,7 +9,9 @@ use super::deletion::{DeletedGroup, MemberRelation};
 use super::edit::Edit;
 use super::entry::{DeletionCause, EntryHeader, HistoryEntry, RowKind, RowName};
 use super::purge::{PurgeStep, plan_purge};
-use super::resources::{CLAIMS, LOCAL_DRIVER, NAMESPACES, PODS, SECRETS, STATEFUL_SETS, VOLUME_STATE, VOLUMES};
+use super::resources::{
+    CLAIMS, DEFINITIONS, LOCAL_DRIVER, NAMESPACES, PODS, SECRETS, STATEFUL_SETS, VOLUME_STATE, VOLUMES,
+};
 use super::restore::{MemberProgress, RestoreAction, RestoreChoices, RestorePlanner};
 use super::retention::{HistoryLimits, MIN_ROW_BYTES, plan_expiry};
 use super::rules;
@@ -184,6 +186,32 @@ fn undo_retention_protects_deletions_and_quiet_namespaces() {
     assert_eq!(expired(&rows, 5, 1003), [1, 2, 3]);
     rows.extend((8..105).map(|revision| row(revision, "busy", "d", RowKind::Update)));
     assert_eq!(expired(&rows, 500, 200), [4]);
+}
+
+#[test]
+fn undo_retention_takes_deletions_from_the_largest_namespace_and_claims_last() {
+    let rows = [
+        ("quiet", SECRETS, "password", RowKind::Delete),
+        ("", DEFINITIONS, "widgets.a.io", RowKind::Delete),
+        ("", NAMESPACES, "busy", RowKind::Delete),
+        ("busy", CLAIMS, "data", RowKind::Cascade),
+        ("busy", "widgets.a.io", "a", RowKind::Cascade),
+        ("busy", PODS, "b", RowKind::Cascade),
+    ];
+    let rows = (1..).zip(rows).map(|(revision, (namespace, resource, name, kind))| {
+        let name = RowName { resource, name, kind, time: Timestamp(0), replaced: 0, bytes: 10 }.encode();
+        (
+            ObjectKey { resource: "undo-history".into(), namespace: namespace.into(), name: name.into() },
+            Revision(revision),
+        )
+    });
+    let rows: Vec<_> = rows.collect();
+    for (max_rows, expected) in [(5, "busy"), (4, "widgets.a.io busy a"), (3, "widgets.a.io busy a b")] {
+        let limits = HistoryLimits { keep: Duration::from_secs(1), max_bytes: 2 * max_rows * MIN_ROW_BYTES };
+        let expired = plan_expiry(&rows, limits, Timestamp(0)).keys;
+        let names: Vec<_> = expired.iter().map(|key| RowName::parse(&key.name).unwrap().name).collect();
+        assert_eq!(names.join(" "), expected);
+    }
 }
 
 #[test]

@@ -9,6 +9,7 @@ use shoal_procedure::undo::edit::{Edit, EditedField};
 use shoal_procedure::undo::entry::{HistoryEntry, RowKind, RowName};
 use shoal_procedure::undo::report::{HistoryItem, HistoryList};
 use shoal_procedure::undo::resources::{NAMESPACES, SECRETS};
+use shoal_world::pool;
 
 /// Maximum number of fields that are shown of one update.
 pub(super) const MAX_FIELDS: usize = 200;
@@ -54,9 +55,13 @@ impl UndoSession<'_> {
     pub async fn deletions(&self, namespace: Option<&str>, limit: usize) -> Result<HistoryList, Status> {
         self.catch_up(false).await?;
         let replica = self.replica();
-        let mut keys = rows::keys(replica.store, namespace);
-        keys.retain(|(key, _)| RowName::parse(&key.name).is_some_and(|name| name.kind == RowKind::Delete));
-        keys.sort_unstable_by_key(|(_, revision)| std::cmp::Reverse(*revision));
+        let keys = Box::pin(pool::offload(async {
+            let mut keys = rows::keys(replica.store, namespace);
+            keys.retain(|(key, _)| RowName::parse(&key.name).is_some_and(|name| name.kind == RowKind::Delete));
+            keys.sort_unstable_by_key(|(_, revision)| std::cmp::Reverse(*revision));
+            keys
+        }))
+        .await;
         let mut list = self.empty_list();
         let mut decisions = BTreeMap::new();
         for (key, _) in keys {

@@ -21,24 +21,20 @@ use shoal_store::Txn;
 impl UndoSession<'_> {
     /// Purges an object that exists or was deleted. Repeating an interrupted request is safe.
     pub async fn purge(&self, request: &UndoRequest) -> Result<UndoReport, Status> {
-        if request.revision.is_some() || request.force || request.allow_empty_volumes {
-            return Err(Status::bad_request("a purge takes no revision, force or allowEmptyVolumes"));
-        }
-        self.catch_up(true).await?;
-        let own = self.authorized_entries("delete", &request.resource, &request.namespace, &request.name).await?;
+        let own = self.entries_to_purge(request).await?;
         let Some(newest) = own.first() else {
-            return Err(Status::new(
-                Reason::NotFound,
-                format!("{} {:?} has no history", request.resource, request.name),
-            ));
+            let revision = request.revision.map(|revision| format!(" with revision {revision}")).unwrap_or_default();
+            let message = format!("{} {:?} has no history{revision}", request.resource, request.name);
+            return Err(Status::new(Reason::NotFound, message));
         };
         let report = |outcome, message: String| {
-            UndoReport::new(None, request.dry_run, vec![ObjectReport::new(&newest.key, outcome, message)])
+            let objects = vec![ObjectReport::new(&newest.key, outcome, message)];
+            UndoReport { revision: request.revision, ..UndoReport::new(None, request.dry_run, objects) }
         };
         let replica = self.replica();
-        let Some((entries, members)) = collect(&replica, &own, self.registry.world().clock.now()).await? else {
-            return Ok(report(ObjectOutcome::Waiting, "its dependents are still being deleted".to_owned()));
-        };
+        let now = self.registry.world().clock.now();
+        let in_progress = || Ok(report(ObjectOutcome::Waiting, "the deletion is still in progress".to_owned()));
+        let Some((entries, members)) = collect(&replica, &own, now).await? else { return in_progress() };
         let mut volumes = BTreeMap::new();
         for member in &members {
             match plan_purge(member, &replica) {
@@ -56,6 +52,10 @@ impl UndoSession<'_> {
                 }
             }
         }
+        // The steps are valid only if no volume or dependent was deleted since the entries were read.
+        if collect(&replica, &own, now).await?.is_none_or(|(again, _)| again != entries) {
+            return in_progress();
+        }
         let summary = format!("history entries: {}, volumes: {}", entries.len(), volumes.len());
         if !request.dry_run {
             self.audit_access("purge", newest);
@@ -71,6 +71,20 @@ impl UndoSession<'_> {
             }
         }
         Ok(report(ObjectOutcome::Purged, summary))
+    }
+
+    /// All entries of the name or, with a revision, those of the one object that it belongs to.
+    async fn entries_to_purge(&self, request: &UndoRequest) -> Result<Vec<HistoryEntry>, Status> {
+        if request.force || request.allow_empty_volumes {
+            return Err(Status::bad_request("a purge takes neither force nor allowEmptyVolumes"));
+        }
+        self.catch_up(true).await?;
+        let mut own = self.authorized_entries("delete", &request.resource, &request.namespace, &request.name).await?;
+        if let Some(revision) = request.revision {
+            let uid = own.iter().find(|entry| entry.revision == revision).map(|entry| entry.header.uid.clone());
+            own.retain(|entry| Some(&entry.header.uid) == uid.as_ref());
+        }
+        Ok(own)
     }
 
     async fn remove_data(&self, replica: &UndoReader<'_>, volume: &HistoryEntry) -> Result<(), Status> {

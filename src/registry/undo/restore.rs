@@ -14,7 +14,7 @@ use crate::write::history::Undoing;
 use shoal_kube::json::text;
 use shoal_kube::resource::id;
 use shoal_kube::status::{Reason, Status};
-use shoal_model::ObjectKey;
+use shoal_model::{ObjectKey, Revision};
 use shoal_procedure::undo::body::{self, OwnerFate};
 use shoal_procedure::undo::deletion::DeletedGroup;
 use shoal_procedure::undo::entry::HistoryEntry;
@@ -36,7 +36,11 @@ const NAME_TAKEN: &str = "another object has its name; delete that object, and r
 struct Restoration<'a> {
     session: UndoSession<'a>,
     root: &'a HistoryEntry,
+    /// The members that the user may read.
     group: DeletedGroup,
+    /// All members, as of `collected_at`.
+    collected: DeletedGroup,
+    collected_at: Option<Revision>,
     choices: RestoreChoices,
     /// Why a member's write was rejected.
     rejected: BTreeMap<usize, String>,
@@ -49,13 +53,22 @@ pub(super) async fn run(
     root: &HistoryEntry,
     request: &UndoRequest,
 ) -> Result<UndoReport, Status> {
-    let Some(group) = session.replica().settled_group(root, session.registry.world().clock.now()).await? else {
+    let Some(collected) = session.replica().settled_group(root, session.registry.world().clock.now()).await? else {
         let waiting = ObjectReport::new(&root.key, ObjectOutcome::Waiting, "its dependents are still being deleted");
         return Ok(UndoReport::new(Some(root), request.dry_run, vec![waiting]));
     };
-    let (group, mut objects) = readable_members(session, &group, request.force).await?;
+    let (group, mut objects) = readable_members(session, &collected, request.force).await?;
     let choices = RestoreChoices { force: request.force, allow_empty_volumes: request.allow_empty_volumes };
-    let mut work = Restoration { session, root, group, choices, rejected: BTreeMap::new(), written: BTreeMap::new() };
+    let mut work = Restoration {
+        session,
+        root,
+        group,
+        collected,
+        collected_at: None,
+        choices,
+        rejected: BTreeMap::new(),
+        written: BTreeMap::new(),
+    };
     let preview = work.plan(true).await;
     work.check_root(preview.first()).await?;
     let progress = if request.dry_run { work.authorize(preview).await } else { work.write_all().await };
@@ -151,6 +164,13 @@ impl Restoration<'_> {
         let mut idle_until = Instant::now() + IDLE_TIME;
         loop {
             let progress = self.plan(false).await;
+            if self.has_group_changed().await {
+                let waiting = || MemberProgress::Waiting("the deletion is still in progress".to_owned());
+                return progress
+                    .into_iter()
+                    .map(|one| if one == MemberProgress::Restored { one } else { waiting() })
+                    .collect();
+            }
             let next = |(index, one): (usize, &MemberProgress)| match one {
                 MemberProgress::Next(action) => Some((index, *action)),
                 _ => None,
@@ -173,6 +193,16 @@ impl Restoration<'_> {
                 sleep(POLL_INTERVAL).await;
             }
         }
+    }
+
+    /// A plan is valid only if its group was complete. For example, a volume that was deleted after the group was
+    /// collected is neither live nor saved, and its data would count as gone.
+    async fn has_group_changed(&mut self) -> bool {
+        let replica = self.session.replica();
+        let keys = replica.deletion_keys(self.root);
+        let newest = keys.iter().map(|(_, revision)| *revision).max();
+        let is_known = std::mem::replace(&mut self.collected_at, newest) == newest;
+        !is_known && DeletedGroup::collect(self.root, &replica.read(keys).await) != self.collected
     }
 
     /// Returns whether any write was decided.
@@ -301,7 +331,7 @@ impl Restoration<'_> {
             (MemberProgress::Restored | MemberProgress::Skipped(_), Some(note)) => {
                 (ObjectOutcome::Restored, (*note).to_owned())
             }
-            (MemberProgress::Restored, None) => (ObjectOutcome::Unchanged, String::new()),
+            (MemberProgress::Restored, None) => (ObjectOutcome::Unchanged, "it has already been restored".to_owned()),
             (MemberProgress::Next(action), _) if dry_run => (ObjectOutcome::Restored, note(entry, action).to_owned()),
             (MemberProgress::Next(_), _) => (ObjectOutcome::Waiting, "it is next".to_owned()),
             (MemberProgress::Skipped(reason), None) => (ObjectOutcome::Skipped, reason),

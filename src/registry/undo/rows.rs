@@ -72,6 +72,11 @@ impl UndoReader<'_> {
 
     /// The deletions that can belong to the deletion `root`, and those of PersistentVolumes.
     pub async fn deletions_around(&self, root: &HistoryEntry) -> Vec<HistoryEntry> {
+        self.read(self.deletion_keys(root)).await
+    }
+
+    /// The rows of [`Self::deletions_around`].
+    pub fn deletion_keys(&self, root: &HistoryEntry) -> Vec<(ObjectKey, Revision)> {
         let namespace = Some(home(root)).filter(|namespace| !namespace.is_empty());
         let mut found = keys(self.store, namespace);
         if namespace.is_some() {
@@ -86,7 +91,7 @@ impl UndoReader<'_> {
             name.kind.is_deletion() && (revision.0 > root.revision || name.resource.starts_with("persistentvolume"))
         };
         found.retain(|(key, revision)| RowName::parse(&key.name).is_some_and(|name| is_relevant(name, *revision)));
-        self.read(found).await
+        found
     }
 
     /// Everything that was deleted with `root`. `None` while the garbage collector is still deleting its dependents.

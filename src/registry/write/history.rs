@@ -5,11 +5,12 @@ use parking_lot::RwLock;
 use serde::Deserialize;
 use serde_json::Value;
 
+use crate::errors::parse;
 use crate::identity::Identity;
 use crate::target::ResourceRef;
 use shoal_kube::json::{set, text};
 use shoal_kube::resource::id;
-use shoal_model::{ObjectKey, Timestamp};
+use shoal_model::{ObjectKey, Scope, Timestamp};
 use shoal_plan::cluster::restore::may_touch;
 use shoal_plan::rights::controllers::CRD_CONTROLLER;
 use shoal_procedure::undo::edit::Edit;
@@ -108,11 +109,26 @@ impl WriteContext<'_> {
         if self.is_own_write() && !rules::records_own_deletion(&key.resource, cause, is_restorable) {
             return None;
         }
-        let deletion = Some(Box::new(rules::deletion_facts(&key.resource, object, cause)));
+        let mut facts = rules::deletion_facts(&key.resource, object, cause);
+        if let Some(namespace) = namespace.as_deref().filter(|_| cause == DeletionCause::Namespace && key.is(id::JOBS))
+        {
+            facts.is_finished = facts.is_finished && self.has_finished_before(record, object, namespace);
+        }
+        let deletion = Some(Box::new(facts));
         let header = EntryHeader { deletion, ..self.header(object, namespace.as_deref()) };
         let kind = if cause == DeletionCause::Request { RowKind::Delete } else { RowKind::Cascade };
         let body: &[u8] = if is_restorable { &record.value } else { &[] };
         self.row(&key, kind, record.modified.0, &header, body)
+    }
+
+    /// A terminating namespace loses its pods first, which ends the Jobs that were running. Times have only seconds, so
+    /// the revision of the namespace's deletion decides within one.
+    fn has_finished_before(&self, record: &Record, job: &Value, namespace: &Record) -> bool {
+        let scope = Scope { resource: Some(UNDO_HISTORY.into()), namespace: Some("".into()), name: None };
+        let rows = self.store.keys(&scope, &RowName::prefix(resources::NAMESPACES, &namespace.key.name));
+        let deleted_at = rows.into_iter().map(|(_, revision)| revision).max();
+        deleted_at.is_none_or(|revision| record.modified < revision)
+            || parse(&namespace.value).is_ok_and(|namespace| rules::has_finished_before(job, &namespace))
     }
 
     fn is_own_write(&self) -> bool {

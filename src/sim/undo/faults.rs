@@ -6,12 +6,20 @@ const IGNORE_STAGES: &str = "undo-ignores-stages";
 const REBIND_RELEASED_VOLUME: &str = "undo-rebinds-released-volume";
 const FORGET_OWNERS: &str = "undo-forgets-owners";
 pub(super) const IGNORE_CASCADE: &str = "undo-ignores-cascade";
+pub(super) const KEEP_OLD_GROUP: &str = "undo-keeps-old-group";
 pub(super) const OVERWRITE_NAME: &str = "undo-overwrites-name";
 pub(super) const KEEP_ABSENT_OWNERS: &str = "undo-keeps-absent-owners";
 
 /// The names of all faults.
-pub const ALL: [&str; 6] =
-    [IGNORE_STAGES, REBIND_RELEASED_VOLUME, FORGET_OWNERS, IGNORE_CASCADE, OVERWRITE_NAME, KEEP_ABSENT_OWNERS];
+pub const ALL: [&str; 7] = [
+    IGNORE_STAGES,
+    REBIND_RELEASED_VOLUME,
+    FORGET_OWNERS,
+    IGNORE_CASCADE,
+    KEEP_OLD_GROUP,
+    OVERWRITE_NAME,
+    KEEP_ABSENT_OWNERS,
+];
 
 /// The planner's result, as the fault `planted` changes it.
 pub(super) fn plan(planted: &str, planner: &RestorePlanner<'_>) -> Vec<MemberProgress> {

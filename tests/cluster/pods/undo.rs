@@ -40,6 +40,19 @@ fn undo_restores_a_namespace_and_a_claim_with_their_data() {
     assert_eq!(starts(&node), "1");
     kubectl(&node, "create rolebinding jane --clusterrole=edit --user=jane");
     kubectl(&node, r#"patch serviceaccount default -p {"imagePullSecrets":[{"name":"registry"}]}"#);
+    let job = |name: &str, script: &str| {
+        format!(
+            "---\napiVersion: batch/v1\nkind: Job\nmetadata: {{name: {name}, namespace: shop}}\nspec: {{backoffLimit: 0, template: \
+             {{spec: {{restartPolicy: Never, terminationGracePeriodSeconds: 1, containers: [{}]}}}}}}\n",
+            shell(script, "")
+        )
+    };
+    node.apply(&(job("running", "exec sleep 3600") + &job("finished", "true")));
+    kubectl(&node, "wait --for=condition=Complete job/finished --timeout=90s");
+    kubectl(
+        &node,
+        "run bare --image=shoal.local/toolbox:latest --image-pull-policy=Never --overrides={\"spec\":{\"schedulerName\":\"none\"}}",
+    );
     let trash = node.kubeconfig().with_file_name("volumes").join(".trash");
     let trashed = trash.join(kubectl(&node, "get pvc data-db-0 -o=jsonpath={.spec.volumeName}"));
 
@@ -47,6 +60,8 @@ fn undo_restores_a_namespace_and_a_claim_with_their_data() {
     kubectl(&node, "delete namespace shop --wait=false");
     undo(&node, "namespace/shop").unwrap();
     assert_eq!(starts(&node), "2");
+    assert_eq!(kubectl(&node, "get jobs -o=name").trim(), "job.batch/running");
+    kubectl(&node, "get pod/bare");
     assert_eq!(kubectl(&node, "get serviceaccount default -o=jsonpath={.imagePullSecrets[0].name}"), "registry");
     assert_eq!(kubectl(&node, "get pvc data-db-0 -o=jsonpath={.metadata.ownerReferences[*].name}"), "db");
 
