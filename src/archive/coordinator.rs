@@ -1,6 +1,6 @@
 //! Runs a backup or a restore on the nodes of a cluster. The command line and the schedule share it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use rustic_core::Id;
 use tokio::task::spawn_blocking;
 
 use crate::error::Error;
-use crate::job::{JobOutcome, JobStream, JobVolume, VolumeJob};
+use crate::job::{JobOutcome, JobStream, JobVolume, NodeSurvey, VolumeJob};
 use crate::manifest::{BackupManifest, FORMAT, OmittedVolume, SavedContent, SavedVolume};
 use crate::relay::{JobError, run_job};
 use crate::repository::{BackupRepository, RepositoryLease};
@@ -97,10 +97,10 @@ impl<'a> BackupCoordinator<'a> {
     }
 
     /// Returns the spare disk space of `node`, and the names of the `volumes` that have data on it.
-    pub async fn survey(&self, node: &str, volumes: &[HostedVolume]) -> Result<(u64, BTreeSet<String>), String> {
+    pub async fn survey(&self, node: &str, volumes: &[HostedVolume]) -> Result<NodeSurvey, String> {
         let volumes = volumes.iter().map(|volume| job_volume(volume, VolumeKey::default())).collect();
         match self.run(node, &VolumeJob::Survey(volumes)).await.map_err(|error| error.to_string())? {
-            JobOutcome::Surveyed { spare_bytes, present } => Ok((spare_bytes, present.into_iter().collect())),
+            JobOutcome::Surveyed(survey) => Ok(survey),
             _ => Err(UNEXPECTED.into()),
         }
     }

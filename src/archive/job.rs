@@ -3,6 +3,7 @@
 //! The owner sends one [`VolumeJob`]. The node then sends progress, requests for files and at last its result; the
 //! owner replies to each request. A message is a 32-bit length and named MessagePack.
 
+use std::collections::BTreeSet;
 use std::io;
 
 use bytes::Bytes;
@@ -45,15 +46,22 @@ pub struct JobVolume {
 /// The result of a job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum JobOutcome {
-    Surveyed {
-        spare_bytes: u64,
-        present: Vec<String>,
-    },
+    Surveyed(NodeSurvey),
     /// In the order of the job's volumes.
     Saved(Vec<SavedContent>),
     Restored,
     /// The volume has data, which was left unchanged.
     Kept,
+}
+
+/// The state of a node's disk.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeSurvey {
+    pub spare_bytes: u64,
+    /// The job's volumes that have data on the node.
+    pub present: BTreeSet<String>,
+    /// The present volumes that a pod has mounted.
+    pub in_use: BTreeSet<String>,
 }
 
 #[derive(Serialize, Deserialize)]

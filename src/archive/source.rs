@@ -35,6 +35,8 @@ pub struct VolumeCapture {
     pub is_copy: bool,
     /// A time no later than the first read of the volume.
     pub began: shoal_model::Timestamp,
+    /// The limit for the bytes that are read but take no space: holes, and further names of a file.
+    pub max_excess_bytes: u64,
     pub meter: ByteMeter,
 }
 
@@ -54,6 +56,7 @@ pub(crate) struct WalkShared {
 pub(crate) struct VolumeWalk {
     shared: Arc<WalkShared>,
     is_started: bool,
+    excess_bytes: u64,
     levels: Vec<WalkLevel>,
     /// Numbers the files that have several names. Unlike inodes, the numbers are the same in a copy.
     links: BTreeMap<(u64, u64), u64>,
@@ -91,7 +94,13 @@ impl ReadSource for VolumeSource {
     }
 
     fn entries(&self) -> VolumeWalk {
-        VolumeWalk { shared: self.0.clone(), is_started: false, levels: Vec::new(), links: BTreeMap::new() }
+        VolumeWalk {
+            shared: self.0.clone(),
+            is_started: false,
+            excess_bytes: 0,
+            levels: Vec::new(),
+            links: BTreeMap::new(),
+        }
     }
 }
 
@@ -141,11 +150,9 @@ impl VolumeWalk {
         let status = fs::symlink_metadata(&real_path)?;
         let mut node = describe(&real_path, path.file_name().unwrap_or(OsStr::new(ROOT_NAME)), &status)?;
         let is_first_name = status.is_dir() || self.number_link(&mut node, &status);
-        if is_first_name {
-            // An image is restored without holes.
-            let bytes = if directory.is_none() { status.len() } else { status.blocks() * 512 };
-            self.shared.disk_bytes.fetch_add(bytes, Ordering::Relaxed);
-        }
+        // An image is restored without holes.
+        let allocated = if directory.is_none() { status.len() } else { status.blocks() * 512 };
+        self.count(node.meta.size, if is_first_name { allocated } else { 0 })?;
         if status.is_dir() {
             self.enter(&real_path, path)?;
         }
@@ -161,6 +168,17 @@ impl VolumeWalk {
             }
         });
         Ok(ReadSourceEntry { path: path.to_owned(), node, open })
+    }
+
+    /// Without the limit, a container could occupy the node for days with one huge sparse file.
+    fn count(&mut self, length: u64, allocated: u64) -> io::Result<()> {
+        self.shared.disk_bytes.fetch_add(allocated, Ordering::Relaxed);
+        self.excess_bytes = self.excess_bytes.saturating_add(length.saturating_sub(allocated));
+        if self.excess_bytes > self.shared.capture.max_excess_bytes {
+            let limit = self.shared.capture.max_excess_bytes >> 30;
+            return Err(io::Error::other(format!("the volume has more than {limit} GiB of holes and hard links")));
+        }
+        Ok(())
     }
 
     /// Returns whether this is the file's first name.

@@ -91,6 +91,16 @@ fn failed_volume_makes_the_backup_partial() {
 }
 
 #[test]
+fn huge_sparse_file_fails_its_volume_without_being_read() {
+    let rig = Rig::new();
+    fs::create_dir(rig.path("data")).unwrap();
+    File::create(rig.path("data/sparse")).unwrap().set_len(2 << 30).unwrap();
+    let backup = rig.back_up(&["data"]).unwrap();
+    assert!(backup.missing[0].reason.contains("more than 1 GiB of holes"), "{backup:?}");
+    assert_eq!(rig.read_bytes.load(Ordering::Relaxed), 0);
+}
+
+#[test]
 fn full_disk_at_any_write_records_no_backup() {
     let (rig, store) = filling();
     fill(&rig.path("data"));

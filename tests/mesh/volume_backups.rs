@@ -21,7 +21,8 @@ spec:
       terminationGracePeriodSeconds: 1
       containers:
         - name: main
-          image: shoal.local/toolbox:v1
+          image: shoal.local/toolbox:latest
+          imagePullPolicy: IfNotPresent
           command: [sh, -c, "echo started >> /data/starts; sleep"]
           volumeMounts: [{ name: data, mountPath: /data }]
   volumeClaimTemplates:
@@ -103,11 +104,12 @@ fn existing_data_is_replaced_only_on_request(node: &Machine, repository: &Reposi
     fs::write(table, "newer").expect("a file");
     let report = repository.run(node, &["restore"], &[]).expect("a repeated restore");
     assert!(report.contains("kept the existing data of volume"), "{report}");
-    repository.run(node, &["restore"], &["--overwrite-volumes"]).expect_err("the pod uses the volume");
+    let refusal = repository.run(node, &["restore"], &["--overwrite-volumes"]).expect_err("the pod runs");
+    assert!(refusal.contains("a pod uses the volume") && refusal.contains("nothing was changed"), "{refusal}");
     assert_eq!(content(), "newer");
     node.kubectl(&["scale", "statefulset", "db", "--replicas=0"]);
     wait_until("the pod is gone", PATIENCE, || same(node.kubectl(&["get", "pods", "-o=name"]).trim(), ""));
-    repository.run(node, &["restore"], &["--overwrite-volumes", "-n=default"]).expect("an overwrite");
+    repository.run(node, &["restore"], &["--overwrite-volumes=data-db-0", "-n=default"]).expect("an overwrite");
     assert_eq!(content(), "backed up");
 }
 

@@ -11,7 +11,7 @@ use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 
 use shoal_archive::{ByteMeter, JOB_VERSION, JobLink, JobOutcome, JobVolume, PendingSnapshot, VolumeCapture};
-use shoal_archive::{SavedContent, VolumeJob, VolumeRepository, serve_job};
+use shoal_archive::{NodeSurvey, SavedContent, VolumeJob, VolumeRepository, serve_job};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_kube::status::{Reason, Status};
@@ -20,7 +20,7 @@ use shoal_mesh::fabric::Duplex;
 use shoal_mesh::handle::Mesh;
 use shoal_mesh::router::{Stream, Streams};
 use shoal_mesh::sender::Senders;
-use shoal_model::{NodeId, ObjectKey, Revision};
+use shoal_model::{NodeId, ObjectKey, Revision, Timestamp};
 use shoal_plan::storage::local::PROVISIONER;
 use shoal_runtime::volume::{LocalVolumes, NodeVolume};
 use shoal_transfer::{TreeDigest, quiet_stamp};
@@ -35,6 +35,12 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 const COPIES: &str = "backup";
 /// The area for data that a restore replaces, until the new data is installed.
 const REPLACED: &str = "replaced";
+/// The area in which a running move keeps a file with the volume's name.
+const MOVES: &str = "moves";
+/// Holes and further names of a file take no space but must be read. A volume may have this many bytes of them, or
+/// [`EXCESS_FACTOR`] times its size.
+const MIN_EXCESS_BYTES: u64 = 256 << 30;
+const EXCESS_FACTOR: u64 = 4;
 /// A copy fails if a pod starts or stops during it.
 const COPY_ATTEMPTS: usize = 3;
 
@@ -108,15 +114,7 @@ impl Stream for VolumeJobs {
 impl VolumeWorker {
     async fn run(&self, job: VolumeJob, link: JobLink) -> JobResult<JobOutcome> {
         match job {
-            VolumeJob::Survey(volumes) => {
-                let has_data = |volume: &JobVolume| Some(self.local.path(&decode(volume).ok()?).ok()?.exists());
-                let present = volumes.into_iter().filter(|volume| has_data(volume) == Some(true));
-                let present = present.map(|volume| volume.name).collect();
-                Ok(JobOutcome::Surveyed {
-                    spare_bytes: self.local.spare_bytes()? + self.local.trash().bytes()?,
-                    present,
-                })
-            }
+            VolumeJob::Survey(volumes) => self.survey(volumes).await.map(JobOutcome::Surveyed),
             VolumeJob::Save { backup_id, volumes } => {
                 let _turn = unless_cancelled(&link, self.turn.lock()).await?;
                 let saved = self.save(&backup_id, &volumes, &link).await;
@@ -128,6 +126,21 @@ impl VolumeWorker {
                 self.restore(&volume, content, overwrite, &link).await
             }
         }
+    }
+
+    async fn survey(&self, volumes: Vec<JobVolume>) -> JobResult<NodeSurvey> {
+        let local = self.local.clone();
+        let measure = move || -> io::Result<u64> { Ok(local.spare_bytes()? + local.trash().bytes()?) };
+        let mut survey = NodeSurvey { spare_bytes: spawn_blocking(measure).await??, ..NodeSurvey::default() };
+        for job_volume in volumes {
+            let has_data = |volume: &NodeVolume| self.local.path(volume).is_ok_and(|path| path.exists());
+            let Some(volume) = decode(&job_volume).ok().filter(has_data) else { continue };
+            if !self.local.users(&volume).await?.is_empty() {
+                survey.in_use.insert(job_volume.name.clone());
+            }
+            survey.present.insert(job_volume.name);
+        }
+        Ok(survey)
     }
 
     async fn save(&self, backup_id: &str, volumes: &[JobVolume], link: &JobLink) -> JobResult<Vec<SavedContent>> {
@@ -163,7 +176,7 @@ impl VolumeWorker {
         let before = stamps(sources).await?;
         let mut snapshots = Vec::new();
         for source in sources {
-            let capture = VolumeCapture { path: source.path.clone(), is_copy: false, began, meter: link.meter() };
+            let capture = source.capture(source.path.clone(), began, link);
             snapshots.push(source.save(backup_id, capture).await.ok()?);
         }
         (stamps(sources).await? == before).then_some(snapshots)
@@ -189,7 +202,7 @@ impl VolumeWorker {
         }
         let mut snapshots = Vec::new();
         for source in sources {
-            let capture = VolumeCapture { path: copy_of(source), is_copy: true, began, meter: link.meter() };
+            let capture = source.capture(copy_of(source), began, link);
             snapshots.push(source.save(backup_id, capture).await?);
         }
         Ok(snapshots)
@@ -204,19 +217,25 @@ impl VolumeWorker {
     ) -> JobResult<JobOutcome> {
         let volume = decode(job_volume)?;
         let path = self.local.path(&volume)?;
-        if !overwrite && path.try_exists()? {
-            return Ok(JobOutcome::Kept);
+        match (path.try_exists()?, overwrite) {
+            (true, false) => return Ok(JobOutcome::Kept),
+            (false, true) => return Err("the volume has left the node since the restore began".into()),
+            _ => {}
         }
-        if path.try_exists()? && !self.local.users(&volume).await?.is_empty() {
+        self.check_not_moving(&volume)?;
+        if overwrite && !self.local.users(&volume).await?.is_empty() {
             return Err("a pod uses the volume; stop it before you overwrite the data".into());
         }
-        self.local.check_space(content.disk_bytes)?;
+        let local = self.local.clone();
+        // This may delete data from the trash.
+        spawn_blocking(move || local.check_space(content.disk_bytes)).await??;
         let repository = repository(job_volume, link)?;
         let staged = self.local.stage(&volume).await?;
         let destination = staged.clone();
         let meter = self.space_meter(link);
         let restored = async {
             spawn_blocking(move || repository.restore(&content, &destination, &meter)).await??;
+            self.check_not_moving(&volume)?;
             self.install(&volume, &staged, overwrite).await
         };
         let restored = restored.await;
@@ -245,6 +264,14 @@ impl VolumeWorker {
         Ok(())
     }
 
+    /// A move stages its copy at the same path as a restore, and then deletes the source.
+    fn check_not_moving(&self, volume: &NodeVolume) -> JobResult<()> {
+        if self.local.area_path(MOVES).join(&volume.handle).try_exists()? {
+            return Err("the volume is moving".into());
+        }
+        Ok(())
+    }
+
     /// Stops a restore before it brings the node into disk pressure.
     fn space_meter(&self, link: &JobLink) -> ByteMeter {
         let meter = link.meter();
@@ -260,6 +287,11 @@ impl VolumeWorker {
 }
 
 impl SavedSource {
+    fn capture(&self, path: PathBuf, began: Timestamp, link: &JobLink) -> VolumeCapture {
+        let max_excess_bytes = self.volume.size_bytes.saturating_mul(EXCESS_FACTOR).max(MIN_EXCESS_BYTES);
+        VolumeCapture { is_copy: path != self.path, path, began, max_excess_bytes, meter: link.meter() }
+    }
+
     async fn save(&self, backup_id: &str, capture: VolumeCapture) -> JobResult<PendingSnapshot> {
         let repository = self.repository.clone();
         let backup_id = backup_id.to_owned();

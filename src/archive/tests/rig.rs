@@ -142,7 +142,8 @@ fn work(job: VolumeJob, link: &JobLink, began: Timestamp, read_bytes: Arc<Atomic
                 read_bytes.fetch_add(bytes, Ordering::Relaxed);
                 Ok(())
             });
-            let capture = VolumeCapture { path: path(&volumes[0]), is_copy: false, began, meter };
+            let capture =
+                VolumeCapture { path: path(&volumes[0]), is_copy: false, began, max_excess_bytes: 1 << 30, meter };
             Ok(JobOutcome::Saved(vec![open(&volumes[0])?.save(&backup_id, capture)?.commit()?]))
         }
         VolumeJob::Restore { volume, content, .. } => {

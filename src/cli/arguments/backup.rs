@@ -111,9 +111,9 @@ pub struct RestoreFlags {
     /// Put the volumes of the backup's node OLD on the node NEW (repeatable) [default: chosen by name and free space]
     #[arg(long, value_name = "OLD=NEW", value_parser = parse_node_pair)]
     pub map_node: Vec<(String, String)>,
-    /// Replace the data of volumes that still have data. Their pods must be stopped
-    #[arg(long)]
-    pub overwrite_volumes: bool,
+    /// Replace existing volume data: of these PersistentVolumeClaims ([NAMESPACE/]NAME), or of all. Their pods must be stopped
+    #[arg(long, value_name = "PVC,...", num_args = 0..=1, require_equals = true, value_delimiter = ',')]
+    pub overwrite_volumes: Option<Vec<String>>,
     /// Give up an interrupted restore: controllers resume on the objects as they are
     #[arg(long, conflicts_with_all = ["file", "dry_run", "keys", "output", "backup", "map_node", "overwrite_volumes"])]
     pub abandon: bool,

@@ -70,7 +70,7 @@ pub(super) fn verify(flags: &BackupFlags, location: &Path) -> Result<ExitCode, F
     let _lease = repository.lease_for_reading();
     let listing = repository.list()?;
     let count = listing.backups.len();
-    eprintln!("reading all data of {count} backups");
+    eprintln!("reading all data of {}", counted(count, "backup"));
     let mut problems = repository.verify(&listing);
     if !listing.backups.iter().any(BackupManifest::is_complete) {
         problems.push("the repository has no complete backup".into());
@@ -78,7 +78,7 @@ pub(super) fn verify(flags: &BackupFlags, location: &Path) -> Result<ExitCode, F
     if flags.output.is_some() {
         println!("{}", serde_json::to_string_pretty(&json!({ "backups": count, "problems": problems }))?);
     } else if problems.is_empty() {
-        println!("{count} backups are intact");
+        println!("no damage was found in {}", counted(count, "backup"));
     }
     problems.iter().for_each(|problem| eprintln!("error: {problem}"));
     Ok(exit_code(!problems.is_empty()))
@@ -90,7 +90,7 @@ pub(super) fn prune(flags: &BackupFlags, location: &Path) -> Result<ExitCode, Fa
     if flags.output.is_some() {
         println!("{}", serde_json::to_string_pretty(&json!({ "deleted": deleted }))?);
     } else {
-        println!("deleted {} backups and the data that no backup needs", deleted.len());
+        println!("deleted {} and the data that no backup needs", counted(deleted.len(), "backup"));
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -105,10 +105,10 @@ fn print_backup(flags: &BackupFlags, manifest: &BackupManifest, location: &str) 
         println!("{}", serde_json::to_string_pretty(&to_json(manifest))?);
     } else {
         println!(
-            "{} backup {} is in {location}: all objects and {} volumes of {}, {} added",
+            "{} backup {} is in {location}: all objects and {} of {}, {} added",
             state(manifest),
             manifest.id,
-            manifest.volumes.len(),
+            counted(manifest.volumes.len(), "volume"),
             format_size(manifest.size_bytes()),
             format_size(manifest.added_bytes())
         );
@@ -145,6 +145,10 @@ fn row(manifest: &BackupManifest) -> Vec<String> {
 
 fn state(manifest: &BackupManifest) -> &'static str {
     if manifest.is_complete() { "complete" } else { "partial" }
+}
+
+fn counted(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 fn exit_code(is_failed: bool) -> ExitCode {

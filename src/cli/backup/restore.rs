@@ -78,7 +78,7 @@ pub fn restore(flags: &RestoreFlags) -> Result<ExitCode, Failure> {
         drop(current);
         // The data may take hours, so it is transferred before the controllers are paused.
         let outcomes = match volumes {
-            Some(volumes) => volumes.run().await,
+            Some(volumes) => volumes.run(flags).await?,
             None => Vec::new(),
         };
         let mut run = RestoreRun::begin(&session, namespace).await?;
@@ -95,7 +95,7 @@ fn open(flags: &RestoreFlags, path: &Path) -> Result<(Box<dyn BackupBytes>, Opti
     }
     let keys = keys_to_read(flags.passphrase_file.as_deref(), flags.identity_file.as_deref())?;
     let backup = keys.reader(path).map_err(about(path))?;
-    if flags.backup.is_some() || flags.overwrite_volumes {
+    if flags.backup.is_some() || flags.overwrite_volumes.is_some() {
         return Err(Failure::usage("--backup and --overwrite-volumes need a repository; a file has no volume data"));
     }
     Ok((backup, None))

@@ -16,7 +16,7 @@ use crate::arguments::backup::RestoreFlags;
 use crate::failure::Failure;
 use shoal_actors::cluster::backups::volumes::VolumeInventory;
 use shoal_archive::{BackupCoordinator, BackupManifest, BackupRepository, HostedVolume, MAX_PARALLEL_NODES};
-use shoal_archive::{RepositoryLease, SavedContent, choose};
+use shoal_archive::{NodeSurvey, RepositoryLease, SavedContent, choose};
 use shoal_plan::cluster::restore::mapping::{self, NodeMapping};
 use shoal_plan::cluster::restore::placement::{SurveyedNode, UnplacedVolume, place};
 use shoal_plan::storage::moves::ActiveMove;
@@ -132,16 +132,27 @@ impl<'a> VolumeRestore<'a> {
             disk_bytes: contents.get(&volume.name).map_or(0, |content| content.disk_bytes),
         });
         let unplaced: Vec<_> = unplaced.collect();
-        let nodes = self.survey(&volumes, current).await;
+        let is_unknown = |name: &&String| !volumes.iter().any(|volume| is_named(flags, name, volume));
+        if let Some(name) = flags.overwrite_volumes.iter().flatten().find(is_unknown) {
+            return Err(Failure::usage(format!(
+                "--overwrite-volumes: the restore includes no local volume of the claim {name:?}; without --namespace, \
+                 write NAMESPACE/NAME"
+            )));
+        }
+        let surveys = self.survey(&volumes, current).await;
+        let nodes = surveys.iter().map(|(name, NodeSurvey { spare_bytes, present, .. })| {
+            let is_schedulable = current.nodes.get(name) == Some(&true);
+            (name.clone(), SurveyedNode { spare_bytes: *spare_bytes, present: present.clone(), is_schedulable })
+        });
+        let nodes: BTreeMap<_, _> = nodes.collect();
         mapping.placed = place(&unplaced, mapping, &nodes).map_err(Failure::new)?;
         for volume in volumes {
             // A volume that was not provisioned yet has no data to restore.
             let had_data = saved.local.get(&volume.name).is_some_and(|(_, object)| mapping::has_data(object));
             let Some(node) = mapping.placed.get(&volume.name).filter(|_| had_data).cloned() else { continue };
-            let is_present = nodes.get(&node).map(|node| node.present.contains(&volume.name));
             let content = contents.get(&volume.name);
             let volume = HostedVolume { node, ..volume };
-            let decision = decide(flags, &volume, is_present, content.is_some(), current);
+            let decision = decide(flags, &volume, surveys.get(&volume.node), content.is_some(), current);
             let is_written = matches!(decision, Ok(VolumeAction::Restore | VolumeAction::Overwrite));
             self.outcomes.insert(volume.name.clone(), VolumeOutcome::new(&volume, decision));
             if let Some(content) = content.filter(|_| is_written) {
@@ -156,7 +167,25 @@ impl<'a> VolumeRestore<'a> {
     }
 
     /// Transfers the data. A volume that fails does not stop the others.
-    pub(super) async fn run(mut self) -> Vec<VolumeOutcome> {
+    ///
+    /// With `--overwrite-volumes`, any failure is an error. The objects must then not be restored: a volume that kept its
+    /// data does not hold its pod back, so the pod would start on volumes of different times.
+    pub(super) async fn run(self, flags: &RestoreFlags) -> Result<Vec<VolumeOutcome>, Failure> {
+        let check = |outcomes: Vec<VolumeOutcome>, is_done: bool, consequence: &str| {
+            if flags.overwrite_volumes.is_none() || outcomes.iter().all(|outcome| outcome.action != VolumeAction::Fail)
+            {
+                return Ok(outcomes);
+            }
+            let shown = outcomes.iter().filter(|outcome| is_done || outcome.action == VolumeAction::Fail);
+            shown.for_each(|outcome| eprintln!("{}", outcome.describe(true)));
+            Err(Failure::new(format!("not all volumes can be overwritten; {consequence}")))
+        };
+        check(self.outcomes(), false, "nothing was changed")?;
+        let consequence = "no object was restored. Keep the pods stopped, fix the cause and run the command again";
+        check(self.transfer().await, true, consequence)
+    }
+
+    async fn transfer(mut self) -> Vec<VolumeOutcome> {
         let nodes: Vec<_> = self.transfers.values().map(|volumes| self.restore_on_node(volumes)).collect();
         let finished: Vec<_> = stream::iter(nodes).buffer_unordered(MAX_PARALLEL_NODES).concat().await;
         self.outcomes.extend(finished.into_iter().map(|outcome| (outcome.name.clone(), outcome)));
@@ -179,44 +208,54 @@ impl<'a> VolumeRestore<'a> {
     }
 
     /// Surveys all nodes, or only those of the volumes if none of them needs a node.
-    async fn survey(&self, volumes: &[HostedVolume], current: &VolumeInventory) -> BTreeMap<String, SurveyedNode> {
+    async fn survey(&self, volumes: &[HostedVolume], current: &VolumeInventory) -> BTreeMap<String, NodeSurvey> {
         let home = |volume: &HostedVolume| current.local.get(&volume.name).map(|(volume, _)| &volume.node);
         let homes: Option<BTreeSet<_>> =
             volumes.iter().map(|volume| home(volume).filter(|node| current.nodes.contains_key(*node))).collect();
         let nodes = current.nodes.iter().filter(|(node, _)| homes.as_ref().is_none_or(|homes| homes.contains(node)));
-        let surveys = nodes.map(|(node, &is_schedulable)| async move {
+        let surveys = nodes.map(|(node, _)| async move {
             let report = self.coordinator.survey(node, volumes).await;
             let report = report.inspect_err(|error| eprintln!("warning: node {node} cannot receive volumes: {error}"));
-            let (spare_bytes, present) = report.ok()?;
-            Some((node.clone(), SurveyedNode { spare_bytes, present, is_schedulable }))
+            Some((node.clone(), report.ok()?))
         });
         let reports: Vec<_> = stream::iter(surveys).buffer_unordered(MAX_PARALLEL_SURVEYS).collect().await;
         reports.into_iter().flatten().collect()
     }
 }
 
-/// `is_present` tells whether the volume's node has data for it; `None` if the node did not respond.
+/// Whether `name`, a value of `--overwrite-volumes`, is the claim of `volume`.
+fn is_named(flags: &RestoreFlags, name: &str, volume: &HostedVolume) -> bool {
+    let in_namespace = flags.client.namespace.as_ref().map(|namespace| format!("{namespace}/{name}"));
+    !name.is_empty() && (volume.claim == name || in_namespace.as_ref() == Some(&volume.claim))
+}
+
+/// `survey` is that of the volume's node; `None` if the node did not respond.
 fn decide(
     flags: &RestoreFlags,
     volume: &HostedVolume,
-    is_present: Option<bool>,
+    survey: Option<&NodeSurvey>,
     is_in_backup: bool,
     current: &VolumeInventory,
 ) -> Result<VolumeAction, String> {
     let live = current.local.get(&volume.name);
     let stays = live.is_some_and(|(live, _)| live.node == volume.node);
-    let problem = match is_present {
+    let is_selected = |names: &Vec<String>| names.is_empty() || names.iter().any(|name| is_named(flags, name, volume));
+    let may_overwrite = flags.overwrite_volumes.as_ref().is_some_and(is_selected);
+    let problem = match survey.map(|survey| survey.present.contains(&volume.name)) {
         None => "the node did not respond",
         Some(_) if stays && live.is_some_and(|(_, object)| mapping::is_reclaimed(object)) => {
             "the volume is being deleted"
         }
-        Some(true) if !flags.overwrite_volumes => return Ok(VolumeAction::Keep),
+        Some(true) if !may_overwrite => return Ok(VolumeAction::Keep),
+        Some(_) if stays && live.is_some_and(|(_, object)| ActiveMove::of_json(object).is_some()) => {
+            "the volume is moving"
+        }
         Some(_) if !is_in_backup => "the backup has no data for it",
         Some(false) => return Ok(VolumeAction::Restore),
         Some(true) if live.is_some_and(|(live, _)| !live.claim.is_empty() && live.claim != volume.claim) => {
             "the volume now belongs to another PersistentVolumeClaim"
         }
-        Some(true) if live.is_some_and(|(_, object)| ActiveMove::of_json(object).is_some()) => "the volume is moving",
+        Some(true) if survey.is_some_and(|survey| survey.in_use.contains(&volume.name)) => "a pod uses the volume",
         Some(true) => return Ok(VolumeAction::Overwrite),
     };
     Err(problem.to_owned())

@@ -303,7 +303,9 @@ impl Context {
     /// See [`pods::is_left_to_controller`].
     fn is_adoptable(&self, object: &Object, pod: &Value) -> bool {
         let decoded = DecodedObject::read(object.key.clone(), Revision(0), object.value.clone());
-        let node = self.nodes.get(text(pod, "/spec/nodeName"));
+        // The volumes of a mapped node are elsewhere, so its pods could never start there.
+        let name = text(pod, "/spec/nodeName");
+        let node = self.nodes.get(name).filter(|_| self.mapping.renamed.get(name).is_none_or(|new| new == name));
         node.is_some_and(|node| joining::joined_after(&decoded, node).is_none())
             && pods::controller(pod).is_some_and(|uid| !self.current_uids.contains(uid))
     }

@@ -100,8 +100,11 @@ impl RepositorySchedule<'_> {
             None => self.succeed(&manifest, now).await,
             Some(first) => {
                 let count = manifest.missing.len();
-                self.fail(BACKUP_RETRY, &format!("{count} volumes are missing; {}: {}", first.claim, first.reason))
-                    .await
+                self.fail(
+                    BACKUP_RETRY,
+                    &format!("it lacks {count} of the volumes, such as {}: {}", first.claim, first.reason),
+                )
+                .await
             }
         };
         self.prune(repository, manifest).await.and(recorded)
