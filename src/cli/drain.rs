@@ -42,7 +42,11 @@ async fn drain(flags: &DrainFlags) -> Result<(), Failure> {
     if end? == DrainEnd::NodeLost {
         return Err(Failure::new(format!("node {node} was declared dead during the drain; it stays cordoned")));
     }
-    for volume in inspect(&endpoint, node).await.map(|after| after.local_volumes).unwrap_or_default() {
+    let after = inspect(&endpoint, node).await.unwrap_or_default();
+    for pod in &after.remaining {
+        eprintln!("warning: pod {pod} was created after the cordon, ignores it, and runs on node {node}");
+    }
+    for volume in &after.local_volumes {
         eprintln!("warning: volume {volume} stays on node {node}; its pods cannot run until the node is uncordoned");
     }
     println!("node {node} is drained and cordoned; `kubectl uncordon {node}` returns it to service");
@@ -83,8 +87,11 @@ fn check(before: &DrainProgress, flags: &DrainFlags) -> Result<(), Failure> {
 }
 
 fn preview(before: &DrainProgress, flags: &DrainFlags) -> Vec<String> {
-    let action =
-        if flags.options.keep_volumes { "would stay" } else { "would be moved, unless it is static or ephemeral" };
+    let action = if flags.options.keep_volumes {
+        "would stay"
+    } else {
+        "would move with its pods, unless it is static or ephemeral"
+    };
     let volumes = before.local_volumes.iter().map(|volume| format!("volume {volume} {action}"));
     let pods = before.remaining.iter().map(|pod| match before.unreplaced.get(pod) {
         _ if before.bare.contains(pod) => format!("pod {pod} would be evicted and not recreated"),

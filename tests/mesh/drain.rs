@@ -13,6 +13,11 @@ const BUDGET: &str = "apiVersion: policy/v1\nkind: PodDisruptionBudget\nmetadata
                       spec: { maxUnavailable: 0, selector: { matchLabels: { app: web } } }\n";
 const BARE_POD: &str = "apiVersion: v1\nkind: Pod\nmetadata: { name: bare }\nspec: { nodeName: a, \
                         volumes: [{ name: v, emptyDir: {} }], containers: [{ name: main, image: shoal.local/toolbox:v1 }] }\n";
+/// Its pods also unpack the image on both nodes before the first drain.
+const DAEMON_SET: &str = "apiVersion: apps/v1\nkind: DaemonSet\nmetadata: { name: agent }\nspec:\n  \
+                          selector: { matchLabels: { app: agent } }\n  template:\n    \
+                          metadata: { labels: { app: agent } }\n    spec:\n      containers: [{ name: main, \
+                          image: shoal.local/toolbox:latest, imagePullPolicy: IfNotPresent, args: [http-echo] }]\n";
 const ANNOTATION: &str = "shoal.dev/replace-before-eviction";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const REQUEST_INTERVAL: Duration = Duration::from_millis(10);
@@ -21,12 +26,18 @@ const REQUEST_INTERVAL: Duration = Duration::from_millis(10);
 fn drain_of_a_single_replica_fails_no_request() {
     let segment = Segment::new();
     let a = Machine::found(&segment, "a", "embedded");
-    a.apply(&[&web("web", 1, "served"), BUDGET].join("---\n"));
+    let b = Machine::joined(&segment, "b", "embedded", &a, &a.token(&[]));
+    a.kubectl(&["cordon", "b"]);
+    a.apply(&[&web("web", 1, "served"), BUDGET, DAEMON_SET].join("---\n"));
     a.kubectl(&["expose", "deployment", "web", "--port=80", "--target-port=8080"]);
     a.rolled_out("web");
-    let b = Machine::joined(&segment, "b", "embedded", &a, &a.token(&[]));
-    let service: SocketAddr =
-        format!("{}:80", a.field("service/web", ".spec.clusterIP")).parse().expect("an address");
+    wait_until("both daemons run", 2 * PATIENCE, || {
+        same(a.field("daemonset/agent", ".status.numberReady").as_str(), "2")
+    });
+    a.kubectl(&["uncordon", "b"]);
+    let daemons = || a.kubectl(&["get", "pods", "-l", "app=agent", "-o=name"]);
+    let daemons_before = daemons();
+    let service: SocketAddr = format!("{}:80", a.field("service/web", ".spec.clusterIP")).parse().expect("an address");
     for machine in [&a, &b] {
         wait_until("the Service responds", PATIENCE, || get(machine, service));
     }
@@ -41,19 +52,25 @@ fn drain_of_a_single_replica_fails_no_request() {
     };
     let results = std::thread::scope(|scope| {
         let clients = [&a, &b].map(|from| scope.spawn(|| send_requests(from)));
-        a.shoal(&["drain", "a"]);
-        assert_eq!(pod_nodes(&a), "b");
-        a.kubectl(&["uncordon", "a"]);
-        a.kubectl(&["annotate", "deployment", "web", &format!("{ANNOTATION}=true")]);
-        a.kubectl(&["drain", "b"]);
-        assert_eq!(pod_nodes(&a), "a");
+        let drained = scope.spawn(|| drain_both_nodes(&a)).join();
         is_done.store(true, Ordering::Relaxed);
+        drained.expect("both drains succeed");
         clients.map(|client| client.join().expect("a client")).concat()
     });
     let failures: Vec<_> = results.iter().filter(|result| result.is_err()).collect();
     println!("{} requests over two drains, {} failed", results.len(), failures.len());
     assert!(results.len() > 20 && failures.is_empty(), "of {} requests: {failures:?}", results.len());
     assert_eq!(a.field("deployment/web", ".spec.replicas"), "1");
+    assert_eq!(daemons(), daemons_before);
+}
+
+fn drain_both_nodes(a: &Machine) {
+    a.shoal(&["drain", "a"]);
+    assert_eq!(pod_nodes(a), "b");
+    a.kubectl(&["uncordon", "a"]);
+    a.kubectl(&["annotate", "deployment", "web", &format!("{ANNOTATION}=true")]);
+    a.kubectl(&["drain", "b", "--ignore-daemonsets"]);
+    assert_eq!(pod_nodes(a), "a");
 }
 
 #[test]
@@ -108,7 +125,7 @@ fn pod_names(api: &Machine) -> String {
 }
 
 fn pod_nodes(api: &Machine) -> String {
-    api.kubectl(&["get", "pods", "-o=jsonpath={.items[*].spec.nodeName}"]).trim().to_owned()
+    api.kubectl(&["get", "pods", "-l", "app=web", "-o=jsonpath={.items[*].spec.nodeName}"]).trim().to_owned()
 }
 
 /// Sends one request over a new connection.

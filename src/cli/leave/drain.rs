@@ -58,7 +58,9 @@ impl NodeDrain<'_> {
         if is_moving && let Err(why) = volume::cancel_evacuation(&async |step| self.send(step).await).await {
             eprintln!("warning: volumes may still be moving (see `shoal volume list`): {why}");
         }
-        let interrupted = || Failure::new(format!("the drain was interrupted; node {} is still a member", self.node));
+        let interrupted = || {
+            Failure::new(format!("the drain was interrupted; node {} is not drained{}", self.node, self.membership()))
+        };
         drained.ok_or_else(interrupted)?
     }
 
@@ -66,8 +68,10 @@ impl NodeDrain<'_> {
     /// need this node, such as those with a local volume, can then return.
     pub async fn uncordon(&self) {
         let node = self.node;
-        if self.endpoint.drain(node, DrainStep::Uncordon).await.is_err() {
-            eprintln!("warning: node {node} may still be cordoned; `kubectl uncordon {node}` undoes that");
+        match self.endpoint.drain(node, DrainStep::Uncordon).await {
+            Ok(Some(before)) if before.was_cordoned => eprintln!("node {node} was uncordoned"),
+            Ok(_) => {}
+            Err(_) => eprintln!("warning: node {node} may still be cordoned; `kubectl uncordon {node}` undoes that"),
         }
     }
 
@@ -118,7 +122,7 @@ impl NodeDrain<'_> {
                 Ok(progress) if progress.remaining.is_empty() => return Ok(DrainEnd::Empty),
                 Ok(progress) => {
                     since.get_or_insert(progress.revision);
-                    for notice in notices(&progress).filter(|notice| printed.insert(notice.clone())) {
+                    for (_, notice) in notices(&progress).filter(|(key, _)| printed.insert(key.clone())) {
                         eprintln!("{notice}");
                     }
                     obstacles(&progress)
@@ -142,26 +146,37 @@ impl NodeDrain<'_> {
         }
     }
 
+    fn membership(&self) -> &'static str {
+        if self.is_removal { " and is still a member" } else { "" }
+    }
+
     fn timed_out(&self, obstacles: &str) -> Failure {
         let replace = if self.replaces_pods { ", or evict without replacements with --no-replace" } else { "" };
+        let membership = self.membership();
         let force = if self.is_removal { ", or skip the drain with --force" } else { "" };
         Failure::new(format!(
-            "node {} was not drained within {:?} and is still a member: {obstacles}. \
+            "node {} was not drained within {:?}{membership}: {obstacles}. \
              Try again with a longer --timeout{replace}{force}",
             self.node, self.timeout
         ))
     }
 }
 
-/// What the user should know about the remaining pods.
-fn notices(progress: &DrainProgress) -> impl Iterator<Item = String> {
-    progress.remaining.iter().map(|pod| match (progress.blocked.get(pod), progress.unreplaced.get(pod)) {
-        (Some(why), _) => format!("waiting to evict pod {pod}: {why}"),
-        (None, _) if progress.bare.contains(pod) => {
-            format!("warning: pod {pod} has no controller; it is evicted last and will not be recreated")
+/// What the user should know about the remaining pods, each with a key under which it is printed only once.
+fn notices(progress: &DrainProgress) -> impl Iterator<Item = (String, String)> {
+    progress.remaining.iter().map(|pod| {
+        if let Some(why) = progress.blocked.get(pod) {
+            let notice = format!("waiting to evict pod {pod}: {why}");
+            return (notice.clone(), notice);
         }
-        (None, Some(why)) => format!("evicting pod {pod} before it is replaced: {why}"),
-        (None, None) => format!("evicting pod {pod}"),
+        let notice = match progress.unreplaced.get(pod) {
+            _ if progress.bare.contains(pod) => {
+                format!("warning: pod {pod} has no controller; it is evicted last and will not be recreated")
+            }
+            Some(why) => format!("evicting pod {pod} before it is replaced: {why}"),
+            None => format!("evicting pod {pod}"),
+        };
+        (pod.clone(), notice)
     })
 }
 
