@@ -82,7 +82,8 @@ function RevertDialog({ entry, onChange, onClose }: UndoDialogProps): VNode {
 
 function PurgeDialog({ entry, onChange, onClose }: UndoDialogProps): VNode {
   const [typed, setTyped] = useState("");
-  const { preview, progress, task } = useUndo("purge", targetOf(entry), onChange);
+  // The revision limits the purge to this object. Other objects may have had the same name.
+  const { preview, progress, task } = useUndo("purge", { ...targetOf(entry), revision: entry.revision }, onChange);
   return (
     <ConfirmDialog
       wide
@@ -97,7 +98,7 @@ function PurgeDialog({ entry, onChange, onClose }: UndoDialogProps): VNode {
         <>
           <p>
             This erases its earlier versions. If it was deleted, this also erases the objects that were deleted with it,
-            and their volume data. A purge cannot be undone.
+            and their volume data. Other objects that had the same name keep their history. A purge cannot be undone.
           </p>
           <Outcome preview={preview} progress={progress} />
           <TextField label={`Type ${entry.name} to confirm`} value={typed} onChange={setTyped} />

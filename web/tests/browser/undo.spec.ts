@@ -32,12 +32,15 @@ test("a change is undone, and a deleted object is restored and purged", async ({
   await expect.poll(mode).toBe("safe");
   await expect(dialog).toHaveCount(0);
 
+  // The purge of a second object with that name leaves the first one restorable.
   await kubectl("delete", "configmap", "settings");
+  await kubectl("create", "configmap", "settings", "--from-literal=mode=other");
+  await kubectl("delete", "configmap", "settings");
+  await page.reload();
   await rows.first().getByRole("button", { name: "Purge" }).click();
   await dialog.getByLabel("Type settings to confirm").fill("settings");
   await dialog.getByRole("button", { name: "Purge" }).click();
   await expect(dialog).toHaveCount(0);
-  await page.reload();
-  await expect(page.getByText("No deleted objects")).toBeVisible();
-  await expect(cluster.shoal(["undo", "configmap/settings", "-n", namespace])).rejects.toThrow();
+  await cluster.shoal(["undo", "configmap/settings", "-n", namespace]);
+  expect(await mode()).toBe("safe");
 });
