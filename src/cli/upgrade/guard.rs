@@ -71,6 +71,8 @@ fn guard(data: &Path, line: &[OsString], tell_ready: fn()) -> io::Result<ExitCod
     // The lock file names the guard, and `lock::is_held` expects that process to have it open.
     let _lock_file = File::open(data.join(lock::FILE));
     awaited_signals().thread_block()?;
+    // Children of the former node process may have ended before SIGCHLD was blocked.
+    let _ = reap(Pid::this());
     let mut installed = None;
     while let Ok(Some(trial)) = directory.trial() {
         installed = Some(trial.installed.path.clone());
