@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Moves a PostgreSQL volume between two nodes under pgbench's load, and copies the same live data with rsync.
 #   sudo benches/volume_move.sh BINARY [MEBIBYTES] [ROUNDS]
-# The defaults are 5120 MiB and 2 rounds. TMPDIR needs three times that size free, beyond 5 % of its disk.
+# The defaults are 5120 MiB and 2 rounds. TMPDIR needs three times that size free, and 2 GiB.
 #   IMAGE    an archive from scripts/postgresql-image (default: built now)
 #   RATE     transactions per second (default: 500)
 #

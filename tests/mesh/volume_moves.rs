@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use serde_json::{Value, json};
 
+use super::harness::process::bounded;
 use super::harness::{Machine, PATIENCE, Segment, same, wait_until};
 
 /// The pod counts its starts in a directory and in an image. It takes until the file `hold` is gone to stop.
@@ -130,7 +131,9 @@ fn volume_moves_with_its_pod_and_survives_failures() {
     fs::remove_file(database.path(&w, "hold")).expect("the file");
     database.runs_on(&w, 5);
 
-    w.local(&["leave", "--yes"]).expect("the worker hands its volumes over, without credentials");
+    let mut leave = w.command(env!("CARGO_BIN_EXE_shoal"));
+    leave.env_remove("KUBECONFIG").args(["leave", "--yes", "--data"]).arg(&w.data);
+    bounded(&mut leave, 2 * PATIENCE).expect("the worker hands its volumes over, without credentials");
     database.runs_on(&a, 6);
     has_no_volume_data(&w);
     let moved = fs::metadata(database.path(&a, "table")).expect("the table");

@@ -123,7 +123,9 @@ impl VolumeMover {
         tracing::warn!(volume = state.volume.handle, error = message, "failed to move a volume");
         let mut message = message.to_owned();
         message.truncate(message.floor_char_boundary(MAX_MESSAGE_BYTES));
-        self.report(state, MoveProgress::Failed { message }).await
+        let reported = self.report(state, MoveProgress::Failed { message }).await;
+        // Admission rejects the report if the other node's failure has ended the move meanwhile.
+        if self.phase(state).is_some_and(MovePhase::can_fail) { reported } else { Ok(()) }
     }
 
     pub fn record(&self, name: &str) -> Option<MoveRecord> {
