@@ -47,6 +47,7 @@ pub struct FreezeSet {
 
 /// The mounted file system of a disk image.
 #[derive(Debug, Clone, Serialize, Deserialize)]
+#[expect(clippy::unsafe_derive_deserialize, reason = "the ioctls are sound for any path and device")]
 pub struct ImageMount {
     pub path: PathBuf,
     /// The number of its loop device.
