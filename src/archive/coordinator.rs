@@ -154,7 +154,7 @@ impl<'a> BackupCoordinator<'a> {
             match if is_changed { self.save_group(id, &group).await? } else { Err(reason.to_owned()) } {
                 Ok(saved) => results.extend(saved),
                 Err(reason) => {
-                    results.extend(group.iter().map(|volume| VolumeResult::Missing(omitted(volume, &reason))))
+                    results.extend(group.iter().map(|volume| VolumeResult::Missing(omitted(volume, &reason))));
                 }
             }
         }
