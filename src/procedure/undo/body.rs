@@ -44,7 +44,11 @@ pub fn new_object(entry: &HistoryEntry, mut object: Value, fate: &dyn Fn(&Value)
         }
         JOBS if entry.facts().is_finished => set(&mut object, "/spec", "suspend", true.into()),
         CLAIMS => {
-            remove(&mut object, ANNOTATIONS, &["pv.kubernetes.io/bind-completed", "volume.kubernetes.io/selected-node"])
+            remove(
+                &mut object,
+                ANNOTATIONS,
+                &["pv.kubernetes.io/bind-completed", "volume.kubernetes.io/selected-node"],
+            );
         }
         // The finalizer belongs to the allocation, which is not restored.
         "resourceclaims.resource.k8s.io" => remove(&mut object, METADATA, &["finalizers"]),

@@ -22,9 +22,10 @@ pub fn plan_purge(member: &DeletedMember, view: &dyn UndoView) -> PurgeStep {
         Some(_) => return PurgeStep::Forget,
         None => {}
     }
-    let (name, saved) = match entry.is(VOLUMES) {
-        true => (&*entry.key.name, Some(entry)),
-        false => (entry.facts().volume_name.as_str(), member.volume.as_ref()),
+    let (name, saved) = if entry.is(VOLUMES) {
+        (&*entry.key.name, Some(entry))
+    } else {
+        (entry.facts().volume_name.as_str(), member.volume.as_ref())
     };
     match view.volume(name) {
         Some(live) if live.claim_uid == entry.header.uid && live.is_reclaimed => {

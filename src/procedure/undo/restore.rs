@@ -194,13 +194,13 @@ impl RestorePlanner<'_> {
         }
         let Some(live) = self.view.object(&entry.key) else {
             let has_definition = self.root().is_some_and(|root| root.is(DEFINITIONS) && entry.is(&root.key.name));
-            return match entry.is(CLAIMS) {
-                true => self.assess_claim(member, None),
-                false if has_definition || self.view.is_served(entry) => MemberProgress::Next(RestoreAction::Create),
-                false => MemberProgress::Failed(format!(
-                    "the API no longer has {} in {}",
-                    entry.header.kind, entry.header.api_version
-                )),
+            return if entry.is(CLAIMS) {
+                self.assess_claim(member, None)
+            } else if has_definition || self.view.is_served(entry) {
+                MemberProgress::Next(RestoreAction::Create)
+            } else {
+                let header = &entry.header;
+                MemberProgress::Failed(format!("the API no longer has {} in {}", header.kind, header.api_version))
             };
         };
         if live.is_terminating {

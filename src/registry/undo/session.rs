@@ -4,6 +4,7 @@ use serde_json::Value;
 
 use super::rows::{UndoReader, home};
 use crate::Registry;
+use crate::audit::AuditRecord;
 use crate::authz::{ALL_FIELDS, Authorizer, Named, RequestAttributes};
 use crate::body_type::check_object;
 use crate::caller::Caller;
@@ -149,8 +150,11 @@ impl<'a> UndoSession<'a> {
             UndoBody::MergePatch(body) => ("patch", 200, body),
         };
         // The audit log has the user's own request. A dry run must not look like a write there.
-        let record =
-            (!write.dry_run).then(|| self.registry.audit_write(&caller, verb, &write.target)).unwrap_or_default();
+        let record = if write.dry_run {
+            AuditRecord::default()
+        } else {
+            self.registry.audit_write(&caller, verb, &write.target)
+        };
         record.set_request_body(body);
         let caller = Caller { audit: record.annotations(), ..caller };
         let result = match allowed {
