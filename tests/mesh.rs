@@ -60,6 +60,7 @@ mod unreadable;
 #[cfg(test)]
 mod upgrade;
 mod versions;
+#[cfg(test)]
 mod volume_backups;
 mod volume_moves;
 mod voters;

@@ -21,7 +21,13 @@ const GROUPS: [(&str, &[&str]); 8] = [
     ("Node", &["up", "down", "install", "uninstall", "image"]),
     ("Workloads", &["demo", "dashboard", "apply", "plan", "get", "describe", "logs", "exec", "delete", "recommend"]),
     ("Undo", &["history", "undo"]),
-    ("Cluster", &["status", "members", "token", "drain", "leave", "volume", "upgrade", "config", "control", "backup", "restore", "recover"]),
+    (
+        "Cluster",
+        &[
+            "status", "members", "token", "drain", "leave", "volume", "upgrade", "config", "control", "backup",
+            "restore", "recover",
+        ],
+    ),
     ("Access", &["kubeconfig", "user", "authority"]),
     ("Troubleshooting", &["doctor", "why", "net", "ingress", "admission", "support-bundle"]),
     ("Other", &["completion", "version"]),

@@ -60,6 +60,11 @@ async fn drain_and_remove(endpoint: &NodeEndpoint, node: &str, flags: &LeaveFlag
     if !moves_volumes {
         warn_of_volumes(&before, node);
     }
+    for snapshot in &before.volume_snapshots {
+        eprintln!(
+            "warning: the data of VolumeSnapshot {snapshot} stays on node {node}, and cannot be restored any more"
+        );
+    }
     if before.is_away {
         eprintln!(
             "warning: node {node} is not drained, because its node process does not respond. Its containers may still \
@@ -122,6 +127,9 @@ fn effects(before: Option<&DrainProgress>, flags: &LeaveFlags) -> Vec<String> {
         "becomes unavailable; it has no other copy"
     };
     effects.extend(before.local_volumes.iter().map(|volume| format!("local volume {volume} {fate}")));
+    if !before.volume_snapshots.is_empty() {
+        effects.push(format!("these VolumeSnapshots are lost: {}", abbreviate(&before.volume_snapshots)));
+    }
     effects
 }
 

@@ -142,7 +142,8 @@ impl ProxyPorts {
             self.proxy.withdraw_http3();
         } else if self.http3.is_none() {
             let [_, port] = self.ingress_ports;
-            let error = self.sockets.udp(port).map(|socket| mark_as_proxy(&socket)).err().map(|error| error.to_string());
+            let error =
+                self.sockets.udp(port).map(|socket| mark_as_proxy(&socket)).err().map(|error| error.to_string());
             let (proxy, sockets, lock) = (Arc::clone(&self.proxy), self.sockets.clone(), self.http3_lock.clone());
             let task = self.world.tasks.spawn("edge/ingress", RestartPolicy::OnFailure, move || {
                 let served = Arc::clone(&proxy).accept_quic(sockets.udp(port).ok(), Some(lock.clone()), port);

@@ -72,9 +72,9 @@ pub use write::retry::MAX_ATTEMPTS;
 
 use crate::admission::AdmissionChain;
 use crate::admission::metrics::AdmissionMetrics;
-use crate::conversion_webhook::WebhookConverter;
 use crate::audit::AuditLog;
 use crate::change_log::ChangeLog;
+use crate::conversion_webhook::WebhookConverter;
 use crate::convert::Conversions;
 use crate::webhook_client::WebhookClient;
 use crate::write::history::HistoryRecorder;

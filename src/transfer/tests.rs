@@ -189,7 +189,7 @@ fn write_through_a_dirty_mapping_is_noticed() {
 #[test]
 fn digest_notices_one_changed_byte() {
     let mut rig = Rig::directory();
-    fs::write(rig.from.join("data"), [1; 50_000]).unwrap();
+    fs::write(rig.from.join("data"), vec![1; 50_000]).unwrap();
     rig.exact_pass();
     let file = File::options().write(true).open(rig.to.join("data")).unwrap();
     let modified = file.metadata().unwrap().modified().unwrap();

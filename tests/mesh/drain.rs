@@ -1,4 +1,5 @@
 //! `shoal drain` and `kubectl drain` replace a Deployment's only pod first, while clients use its Service.
+#![cfg(test)]
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
@@ -43,6 +44,7 @@ fn drain_of_a_single_replica_fails_no_request() {
     }
     let is_done = AtomicBool::new(false);
     let send_requests = |from: &Machine| {
+        #[allow(clippy::disallowed_methods, reason = "it only bounds the loop")]
         let (began, mut results) = (Instant::now(), Vec::new());
         while !is_done.load(Ordering::Relaxed) && began.elapsed() < 3 * PATIENCE {
             results.push(get(from, service));

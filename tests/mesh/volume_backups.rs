@@ -1,4 +1,5 @@
 //! Backups with volume data: taken from a worker, and restored into a cluster with other node names.
+#![cfg(test)]
 
 use std::fs;
 use std::path::{Path, PathBuf};

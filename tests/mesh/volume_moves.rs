@@ -1,4 +1,5 @@
 //! Local volumes move between a voter and a worker while a pod writes to them.
+#![cfg(test)]
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt as _, symlink};

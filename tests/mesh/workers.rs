@@ -85,6 +85,29 @@ fn a_worker_runs_pods_with_what_they_name_and_keeps_them_without_any_replica() {
     assert_eq!(a.field("pod/app", container), before);
 }
 
+#[test]
+fn snapshot_on_a_worker_is_taken_restored_there_and_deleted() {
+    let segment = Segment::new();
+    let a = Machine::found(&segment, "a", "embedded");
+    let w = Machine::worker(&segment, "w", "embedded", &a);
+    a.shoal(&["volume", "enable-snapshots"]);
+    a.apply(POD);
+    let row = |claim: &str| w.data.join("volumes").join(a.field(claim, ".spec.volumeName")).join("row");
+    std::fs::write(row("pvc/data"), "kept").expect("a row");
+    a.apply(
+        "apiVersion: snapshot.storage.k8s.io/v1\nkind: VolumeSnapshot\nmetadata: { name: first }\n\
+         spec: { source: { persistentVolumeClaimName: data } }\n",
+    );
+    let source = "spec: { dataSource: { apiGroup: snapshot.storage.k8s.io, kind: VolumeSnapshot, name: first }, access";
+    let copy = POD.replace("{ name: data }", "{ name: copy }").replace("claimName: data", "claimName: copy");
+    let copy = copy.replace("name: app", "name: reader").replace("{ kubernetes.io/hostname: w }", "{}");
+    a.apply(&copy.replace("spec: { access", source));
+    assert_eq!(a.field("pod/reader", ".spec.nodeName"), "w");
+    assert_eq!(std::fs::read_to_string(row("pvc/copy")).ok().as_deref(), Some("kept"));
+    a.kubectl(&["delete", "volumesnapshot", "first"]);
+    assert_eq!(std::fs::read_dir(w.data.join("volumes/.snapshots")).map(Iterator::count).ok(), Some(0));
+}
+
 /// Hollow nodes that join one after the other. The administrator's kubeconfig outlives the founder's role.
 fn cluster(segment: &Segment, count: usize, control: &str, prepare: impl Fn(&mut Machine)) -> Vec<Machine> {
     let mut all: Vec<Machine> = Vec::new();

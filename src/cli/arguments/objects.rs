@@ -192,7 +192,7 @@ pub struct UndoFlags {
     /// Object whose change or deletion is undone
     #[arg(value_name = "KIND/NAME")]
     pub object: String,
-    /// Entry to undo, from `shoal history` [default: the newest update or deletion]
+    /// Entry to undo, from `shoal history`; with --purge, only its object is purged [default: the newest update or deletion]
     #[arg(long, value_name = "N")]
     pub revision: Option<u64>,
     /// Show the effect, and change nothing
@@ -205,7 +205,7 @@ pub struct UndoFlags {
     #[arg(long)]
     pub allow_empty_volumes: bool,
     /// Instead of undoing, forget the object's history, everything that was deleted with it, and their volume data
-    #[arg(long, conflicts_with_all = ["revision", "force", "allow_empty_volumes"])]
+    #[arg(long, conflicts_with_all = ["force", "allow_empty_volumes"])]
     pub purge: bool,
     /// How long to wait for terminating objects and for volumes
     #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = duration::or_seconds)]

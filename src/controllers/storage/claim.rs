@@ -17,6 +17,7 @@ use shoal_plan::storage::{
 };
 use shoal_plan::write::{annotate, patch};
 use shoal_plan::{Command, Snapshot, write};
+use shoal_procedure::undo::body::mark_if_ephemeral;
 
 const BIND_COMPLETED: &str = "pv.kubernetes.io/bind-completed";
 /// Tells an external provisioner that the claim is for it.
@@ -80,7 +81,8 @@ fn provision(claim: &ClaimRef<'_>, snapshot: &Snapshot) -> Vec<Command> {
     let node = select::annotation(claim.object, SELECTED_NODE);
     if let Some(class) = claim.class(snapshot).filter(|class| class.provisioner == local::PROVISIONER) {
         let planned = provision_local(claim, &class, node, snapshot);
-        let refuse = |why| say("ProvisioningFailed", &format!("{} cannot provision this claim: {why}", local::PROVISIONER));
+        let refuse =
+            |why| say("ProvisioningFailed", &format!("{} cannot provision this claim: {why}", local::PROVISIONER));
         if let Some(commands) = planned.unwrap_or_else(|why| Some(vec![refuse(why)])) {
             return commands;
         }
@@ -124,6 +126,7 @@ fn provision_local(
         return Ok(None);
     }
     let body = local::volume(claim, class, node, data.as_ref().map(|data| data.source.as_str()))?;
+    let body = mark_if_ephemeral(body, &claim.object.value().map_err(|error| error.to_string())?);
     let selected = node.filter(|node| !super::volume::is_away(node, snapshot));
     let selected = selected.and_then(|node| snapshot.get(&ObjectKey::new(id::NODES, "", node))).filter(is_possible);
     Ok(Some(vec![if selected.is_some_and(|node| disk_size::check(claim.size, node).is_ok()) {

@@ -130,9 +130,9 @@ fn replacement_is_deleted_when_the_drain_is_abandoned() {
         assert_eq!(drain.cluster.live().len(), 4);
         drain.cluster.writes.clear();
         if is_uncordoned {
-            drain.cordon(false)
+            drain.cordon(false);
         } else {
-            drain.cluster.after(1)
+            drain.cluster.after(1);
         }
         assert_eq!(drain.cluster.live(), drain.pods);
         assert_eq!(drain.cluster.condition(&old, REQUESTED) + &drain.verdict(&old), "");

@@ -116,6 +116,8 @@ pub struct DrainProgress {
     pub blocked: BTreeMap<String, String>,
     /// Bound PersistentVolumes whose only copy is on the node, with their claims.
     pub local_volumes: Vec<String>,
+    /// The VolumeSnapshots whose data is on the node, as `namespace/name`.
+    pub volume_snapshots: Vec<String>,
     /// After [`DrainStep::Volumes`]: the local volumes that are on the node or leaving it.
     pub volumes: Vec<LocalVolumeStatus>,
 }

@@ -37,8 +37,12 @@ const REGISTERED: &[&str] = &[
     "/metadata/annotations/shoal.dev~1role-label",
 ];
 /// What a node may not change with a pod's status. The claims that a status names decide which ones the node can read.
-const BESIDE_POD_STATUS: &[&str] =
-    &["/metadata/labels", "/metadata/finalizers", "/status/resourceClaimStatuses", "/status/extendedResourceClaimStatus"];
+const BESIDE_POD_STATUS: &[&str] = &[
+    "/metadata/labels",
+    "/metadata/finalizers",
+    "/status/resourceClaimStatuses",
+    "/status/extendedResourceClaimStatus",
+];
 /// What a node leaves alone of a claim whose volume it grows.
 const BESIDE_EXPANSION: &[&str] = &[
     "/metadata/annotations",
@@ -113,7 +117,7 @@ fn check(node: &str, request: &AdmissionRequest<'_>, object: &Value) -> Result<(
         (volume_snapshot::SNAPSHOT_CONTENTS, Some("status"), Operation::Update, Some(old)) => {
             let is_own = volume_snapshot::node_of(old).as_deref() == Some(node);
             demand(is_own, || "the snapshot is not on this node".into())?;
-            unchanged(old, object, &["/metadata/annotations", "/metadata/finalizers", "/metadata/labels", "/spec"])
+            unchanged(old, object, &["/metadata/annotations", "/metadata/finalizers", "/metadata/labels"])
         }
         (id::LEASES, None, _, _) => {
             let own = request.namespace == NODE_LEASES;

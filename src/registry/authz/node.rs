@@ -39,57 +39,56 @@ pub fn decide(node: &str, verb: &str, object: &Named<'_>, objects: &Snapshot) ->
     let object = &Named { name: object.one_name(), ..object.clone() };
     let own = object.name == node;
     let Some(resource) = Catalog::built_in().by_names(object.group, object.plural) else { return custom(verb, object) };
-    let (may, why) = match (resource.id, object.subresource, verb) {
-        (id::NODES, "", "create") => (true, ""),
-        (id::NODES, "", "get" | "list" | "watch" | "update" | "patch") | (id::NODES, "status", "update" | "patch") => {
-            (own, "a node can access only its own Node")
-        }
-        (id::PODS, "", "get") => (runs(node, object, objects), "the pod is not bound to this node"),
-        (id::PODS, "", "list" | "watch") => (
-            object.selects("spec.nodeName", node) || runs(node, object, objects),
-            "a node can list and watch pods only with a spec.nodeName field selector for its own name",
-        ),
-        // Of which pod is checked with the pod at hand.
-        (id::PODS, "", "create" | "delete") | (id::PODS, "status", "update" | "patch") => (true, ""),
-        (id::PODS, "eviction", "create") => (true, ""),
-        (id::SECRETS | id::CONFIG_MAPS, "", "get" | "list" | "watch") | (id::SERVICE_ACCOUNTS, "", "get") => {
-            let named = references::is_named(objects, node, resource.id, (object.namespace, object.name));
-            (named, "no pod bound to this node references this object")
-        }
-        // Of which volume is checked with the volume at hand.
-        (id::PERSISTENT_VOLUMES, "", "patch") => (true, ""),
-        (id::PERSISTENT_VOLUME_CLAIMS, "status", "update" | "patch") => (
-            references::is_claimed(objects, node, (object.namespace, object.name)),
-            "no pod bound to this node uses this object",
-        ),
-        (id::SERVICES, "", "get" | "list" | "watch") | (id::ENDPOINTS, "", "get") => (true, ""),
-        // For which pod is checked where the token is made.
-        (id::SERVICE_ACCOUNTS, "token", "create") => {
-            let named = references::is_named(objects, node, resource.id, (object.namespace, object.name));
-            (named, "no pod bound to this node uses this ServiceAccount")
-        }
-        (id::CLUSTER_TRUST_BUNDLES, "", "get" | "list" | "watch") | (id::POD_CERTIFICATE_REQUESTS, "", "create") => {
-            (true, "")
-        }
-        (id::POD_CERTIFICATE_REQUESTS, "", "get" | "list" | "watch") => {
-            (is_own_request(node, verb, object, objects), "a node can read only its own PodCertificateRequests")
-        }
-        (id::RESOURCE_CLAIMS, "", "get") => (
-            references::uses_resource_claim(objects, node, (object.namespace, object.name)),
-            "no pod bound to this node uses this object",
-        ),
-        (id::RESOURCE_SLICES, "", _) => (may_access_slices(node, verb, object, objects), OWN_SLICES),
-        (id::CSI_NODES, "", "create") => (true, ""),
-        (id::CSI_NODES, "", "get" | "update" | "patch") => (own, "a node can access only its own CSINode"),
-        (id::LEASES, "", "create") => {
-            (object.namespace == NODE_LEASES, "a node can access Leases only in the namespace kube-node-lease")
-        }
-        (id::LEASES, "", "get" | "update" | "patch" | "delete") => {
-            (own && object.namespace == NODE_LEASES, "a node can access only its own Lease")
-        }
-        (id::EVENTS | id::EVENTS_V1, "", "create" | "update" | "patch") => (true, ""),
-        _ => (false, ""),
-    };
+    let (may, why) =
+        match (resource.id, object.subresource, verb) {
+            (id::NODES, "", "create") => (true, ""),
+            (id::NODES, "", "get" | "list" | "watch" | "update" | "patch")
+            | (id::NODES, "status", "update" | "patch") => (own, "a node can access only its own Node"),
+            (id::PODS, "", "get") => (runs(node, object, objects), "the pod is not bound to this node"),
+            (id::PODS, "", "list" | "watch") => (
+                object.selects("spec.nodeName", node) || runs(node, object, objects),
+                "a node can list and watch pods only with a spec.nodeName field selector for its own name",
+            ),
+            // Of which pod is checked with the pod at hand.
+            (id::PODS, "", "create" | "delete") | (id::PODS, "status", "update" | "patch") => (true, ""),
+            (id::PODS, "eviction", "create") => (true, ""),
+            (id::SECRETS | id::CONFIG_MAPS, "", "get" | "list" | "watch") | (id::SERVICE_ACCOUNTS, "", "get") => {
+                let named = references::is_named(objects, node, resource.id, (object.namespace, object.name));
+                (named, "no pod bound to this node references this object")
+            }
+            // Of which volume is checked with the volume at hand.
+            (id::PERSISTENT_VOLUMES, "", "patch") => (true, ""),
+            (id::PERSISTENT_VOLUME_CLAIMS, "status", "update" | "patch") => (
+                references::is_claimed(objects, node, (object.namespace, object.name)),
+                "no pod bound to this node uses this object",
+            ),
+            (id::SERVICES, "", "get" | "list" | "watch") | (id::ENDPOINTS, "", "get") => (true, ""),
+            // For which pod is checked where the token is made.
+            (id::SERVICE_ACCOUNTS, "token", "create") => {
+                let named = references::is_named(objects, node, resource.id, (object.namespace, object.name));
+                (named, "no pod bound to this node uses this ServiceAccount")
+            }
+            (id::CLUSTER_TRUST_BUNDLES, "", "get" | "list" | "watch")
+            | (id::POD_CERTIFICATE_REQUESTS, "", "create") => (true, ""),
+            (id::POD_CERTIFICATE_REQUESTS, "", "get" | "list" | "watch") => {
+                (is_own_request(node, verb, object, objects), "a node can read only its own PodCertificateRequests")
+            }
+            (id::RESOURCE_CLAIMS, "", "get") => (
+                references::uses_resource_claim(objects, node, (object.namespace, object.name)),
+                "no pod bound to this node uses this object",
+            ),
+            (id::RESOURCE_SLICES, "", _) => (may_access_slices(node, verb, object, objects), OWN_SLICES),
+            (id::CSI_NODES, "", "create") => (true, ""),
+            (id::CSI_NODES, "", "get" | "update" | "patch") => (own, "a node can access only its own CSINode"),
+            (id::LEASES, "", "create") => {
+                (object.namespace == NODE_LEASES, "a node can access Leases only in the namespace kube-node-lease")
+            }
+            (id::LEASES, "", "get" | "update" | "patch" | "delete") => {
+                (own && object.namespace == NODE_LEASES, "a node can access only its own Lease")
+            }
+            (id::EVENTS | id::EVENTS_V1, "", "create" | "update" | "patch") => (true, ""),
+            _ => (false, ""),
+        };
     if may { Ok(()) } else { Err(why.to_owned()) }
 }
 
@@ -105,7 +104,9 @@ fn is_own_request(node: &str, verb: &str, request: &Named<'_>, objects: &Snapsho
         return request.selects("spec.nodeName", node);
     }
     let found = objects.get(&ObjectKey::new(id::POD_CERTIFICATE_REQUESTS, request.namespace, request.name));
-    found.and_then(|found| found.value().ok()).is_some_and(|found| shoal_kube::json::text(&found, "/spec/nodeName") == node)
+    found
+        .and_then(|found| found.value().ok())
+        .is_some_and(|found| shoal_kube::json::text(&found, "/spec/nodeName") == node)
 }
 
 fn may_access_slices(node: &str, verb: &str, slice: &Named<'_>, objects: &Snapshot) -> bool {

@@ -252,7 +252,7 @@ impl VolumeDisk {
             (Operation::AwaitAcceptance, ModelStream::Accepted) => {}
             (Operation::AwaitStopping, _) => return phase == Some(MovePhase::Stopping),
             (Operation::Seal, _) if self.user.is_none() => {
-                self.marker = Some(MoveMarker::new(&self.id, MarkerRole::Sealed))
+                self.marker = Some(MoveMarker::new(&self.id, MarkerRole::Sealed));
             }
             (Operation::SendLastPass, _) => {
                 self.content = self.data.unwrap_or_default();

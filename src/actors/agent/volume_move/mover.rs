@@ -45,7 +45,7 @@ impl VolumeMover {
     pub async fn read(&self, name: &str) -> Result<Option<MovingVolume>, Error> {
         let (marker, marked) = marker::read(&self.local, name).await?.map(|file| (file.marker, file.volume)).unzip();
         let object = self.parts.objects.get(&key(name)).map(|record| record.object());
-        if let Some(fault) = object.as_ref().and_then(|object| object.fault()) {
+        if let Some(fault) = object.as_ref().and_then(shoal_kube::object::Object::fault) {
             return Err(Error::Config(fault.to_string()));
         }
         let view = marker::view(&self.parts.node.name, object.as_ref(), marker)?;

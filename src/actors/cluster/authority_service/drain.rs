@@ -17,6 +17,7 @@ use shoal_mesh::address::Rejection;
 use shoal_model::{NodeId, ObjectKey, Scope};
 use shoal_plan::cluster::fencing;
 use shoal_plan::cluster::removal::{self, DrainProgress, DrainStep};
+use shoal_plan::storage::volume_snapshot::{SNAPSHOT_CONTENTS, SnapshotContent};
 use shoal_plan::{Command, Snapshot, replacement};
 use shoal_store::level;
 
@@ -50,6 +51,7 @@ impl AuthorityService {
         match step {
             DrainStep::Check | DrainStep::Inspect => {
                 progress.local_volumes = self.local_volumes(node)?;
+                progress.volume_snapshots = self.volume_snapshots(node)?;
                 let snapshot = self.cache.snapshot();
                 for pod in snapshot.pods_on(&node.0).filter(|pod| removal::is_drained(pod)) {
                     describe(pod, Some(&snapshot), &mut progress);
@@ -102,6 +104,15 @@ impl AuthorityService {
         let refusal = self.cluster_config.evict(&pod.key, pod.uid(), replace_first).await.err()?;
         let reason = refusal.causes.first().map_or(&refusal.message, |cause| &cause.message);
         (refusal.reason != Reason::NotFound).then(|| (name(pod), reason.clone()))
+    }
+
+    fn volume_snapshots(&self, node: &NodeId) -> Result<Vec<String>, Status> {
+        let listed = self.store.list(&Scope::resource(SNAPSHOT_CONTENTS, None), None, None, 0);
+        let records = listed.map_err(|error| Status::internal(error.to_string()))?.records;
+        let objects = records.iter().map(|one| Object::read(one.key.clone(), one.modified, one.value.clone()));
+        let contents = objects.filter_map(|object| SnapshotContent::of(&object).ok());
+        let own = contents.filter(|content| content.handle.as_ref().is_some_and(|handle| *handle.node == *node.0));
+        Ok(own.map(|content| content.snapshot_key()).map(|key| format!("{}/{}", key.namespace, key.name)).collect())
     }
 
     pub(super) fn local_volumes(&self, node: &NodeId) -> Result<Vec<String>, Status> {

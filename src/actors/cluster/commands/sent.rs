@@ -12,6 +12,7 @@ use shoal_kube::resource::Resource;
 use shoal_kube::status::Status;
 use shoal_model::{ObjectKey, Revision};
 use shoal_plan::command::{Propagation, Regarding};
+use shoal_plan::storage::volume_snapshot::SNAPSHOT_CONTENTS;
 use shoal_plan::{Command, write};
 
 const CONDITIONS: &str = "/status/conditions";
@@ -141,7 +142,10 @@ impl Sent {
                 Command::Update { key, subresource, revision, body: value(&body)? }
             }
             Self::Patch { key, subresource, body, applied } => {
-                let (subresource, body) = (part_of(row_of(&key)?, subresource)?, value(&body)?);
+                // The only custom resource that a node writes.
+                let is_snapshot = key.is(SNAPSHOT_CONTENTS) && subresource.as_deref() == Some("status");
+                let subresource = if is_snapshot { Some("status") } else { part_of(row_of(&key)?, subresource)? };
+                let body = value(&body)?;
                 match applied {
                     Some(types) => apply(key, subresource, body, &types)?,
                     None => Command::Patch { key, subresource, body },

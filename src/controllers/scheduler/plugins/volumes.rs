@@ -18,8 +18,8 @@ use shoal_model::selector::LabelSelector;
 use shoal_model::{ObjectKey, Quantity};
 use shoal_plan::select;
 use shoal_plan::storage::moves::ActiveMove;
-use shoal_plan::storage::{data_source, disk_size, local, volume_snapshot};
 use shoal_plan::storage::{ClaimRef, NO_PROVISIONER, SELECTED_NODE, VolumeFacts, VolumeRef, waits_for_consumer};
+use shoal_plan::storage::{data_source, disk_size, local, volume_snapshot};
 use shoal_plan::write::annotate;
 use shoal_plan::{Command, Snapshot};
 
@@ -126,7 +126,8 @@ pub(super) fn requeue(demand: &Demand, changed: &[&Object], snapshot: &Snapshot)
     let is_own = |claim: &ObjectKey| {
         claim.namespace == demand.pod.key.namespace && names.iter().any(|name| **name == *claim.name)
     };
-    let sources = || claims(&demand.pod, &demand.footprint, snapshot).filter_map(|claim| data_source::key(&claim).ok()?);
+    let sources =
+        || claims(&demand.pod, &demand.footprint, snapshot).filter_map(|claim| data_source::key(&claim).ok()?);
     let helps = |one: &&Object| match &one.key {
         key if key.is(id::PERSISTENT_VOLUME_CLAIMS) => is_own(key) || sources().any(|source| source == *key),
         key if key.group_plural().0 == volume_snapshot::GROUP => sources().next().is_some(),
@@ -220,7 +221,9 @@ impl<'s> Binding<'s> {
         let is_open = claim.volume().is_none() || candidates.iter().any(|volume| volume.claim.is_some());
         let class = claim.class(snapshot).filter(|class| is_open && waits_for_consumer(class));
         let class = class.ok_or("pod has unbound immediate PersistentVolumeClaims")?;
-        let needs_data = class.provisioner == local::PROVISIONER && candidates.is_empty();
+        // A source of another kind is for a volume populator, which waits for the selected node.
+        let needs_data =
+            class.provisioner == local::PROVISIONER && candidates.is_empty() && data_source::key(&claim).is_ok();
         let data = if needs_data { data_source::locate(&claim, snapshot) } else { Ok(None) };
         let data_node = data.map_err(|why| fault(&format!("cannot be provisioned: {why}")))?.map(|data| data.node);
         self.delayed.push(Delayed { room: room(&claim, &class, snapshot), class, candidates, claim, data_node });
@@ -246,7 +249,8 @@ impl<'s> Binding<'s> {
                 if data_node.as_ref().is_some_and(|name| **name != *node.key.name) {
                     return Err("node(s) didn't have the data source of the PersistentVolumeClaim");
                 }
-                disk_size::check(claim.size, node).map_err(|_| "node(s) had a disk smaller than the PersistentVolumeClaim")?;
+                disk_size::check(claim.size, node)
+                    .map_err(|_| "node(s) had a disk smaller than the PersistentVolumeClaim")?;
             }
             let is_full = || room.as_ref().is_some_and(|room| !room.iter().any(|one| select::matches(&one.0, node)));
             if matches!(step, Some(Step::SelectNode)) && is_full() {

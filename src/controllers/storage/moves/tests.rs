@@ -175,7 +175,7 @@ fn move_fails_if_the_claim_is_resized_or_deleted_or_the_move_is_cancelled() {
         request(&mut cluster, "x", None);
         match expected {
             "was resized" => {
-                cluster.edit(&claim, |claim| claim["spec"]["resources"]["requests"]["storage"] = "2Gi".into())
+                cluster.edit(&claim, |claim| claim["spec"]["resources"]["requests"]["storage"] = "2Gi".into());
             }
             "is being deleted" => cluster.delete(&claim, None, None),
             _ => annotate(&mut cluster, "y", moves::REQUEST, &json!({ "action": "cancel" })),
