@@ -6,6 +6,9 @@
 #include <sys/resource.h>
 #include <unistd.h>
 
+#ifndef ACTION
+#define ACTION abort()
+#endif
 #ifndef LEVEL
 #define LEVEL 1000
 #endif
