@@ -30,7 +30,8 @@ spec:
   terminationGracePeriodSeconds: 1
   containers:
     - name: main
-      image: shoal.local/toolbox:v1
+      image: shoal.local/toolbox:latest
+      imagePullPolicy: IfNotPresent
       command: [sh, -c, "echo x >> /data/starts; sleep 3600"]
       volumeMounts: [{ name: data, mountPath: /data }]
   volumes: [{ name: data, persistentVolumeClaim: { claimName: data } }]
