@@ -6,6 +6,7 @@ use clap::{Args, Subcommand};
 #[derive(Debug, Subcommand)]
 pub enum VolumeCommand {
     /// List local volumes with their nodes and moves
+    #[command(visible_alias = "ls")]
     #[command(after_help = "Examples:\n  shoal volume list -A\n  shoal volume list -A --node node1 -o json")]
     List(VolumeListFlags),
     /// Move a volume to another node; its pods stop only for the last changes

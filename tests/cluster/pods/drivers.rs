@@ -72,8 +72,11 @@ fn a_claim_on_an_image_is_bounded_grows_and_has_no_way_out() {
     says(&node, "tells", "mkdir /data/m; mount -t tmpfs none /data/m && echo passed >/data/m/on");
     assert_eq!(says(&node, "hears", "cat /data/m/on"), "passed");
     node.kubectl(&["delete", "pods,pvc", "--all", "--timeout=90s"]);
+    node.eventually(&["get", "pv", "-o=name"], str::is_empty);
+    node.shoal(&["undo", "--purge", "pvc/data"]);
     let left = |name| std::fs::read_dir(node.kubeconfig().with_file_name(name)).unwrap().count();
-    until("what is left", &[0; 3], || ["volumes", "mounted", "plugins/staging"].map(left));
+    // The one entry is the empty trash.
+    until("what is left", &[1, 0, 0, 0], || ["volumes", "volumes/.trash", "mounted", "plugins/staging"].map(left));
 }
 
 #[test]
