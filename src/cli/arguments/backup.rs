@@ -72,7 +72,7 @@ pub struct BackupFlags {
 /// Flags for a repository in an S3 bucket.
 #[derive(Debug, Args)]
 pub struct S3Flags {
-    /// File with the lines `aws_access_key_id = ...` and `aws_secret_access_key = ...` [default: $AWS_ACCESS_KEY_ID and $AWS_SECRET_ACCESS_KEY]
+    /// File with the keys, in the format of AWS credentials files [default: $AWS_ACCESS_KEY_ID and $AWS_SECRET_ACCESS_KEY]
     #[arg(long, value_name = "FILE")]
     pub s3_credentials_file: Option<PathBuf>,
     /// PEM file with the CA of the S3 endpoint [default: the system trust store]
