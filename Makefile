@@ -23,10 +23,8 @@ bench: web ## Run the benchmarks, each beside a peer
 	$(CARGO) bench --locked
 	$(CARGO) build --release --locked
 	SHOAL=$(abspath $(BIN))/release/shoal scripts/web run bench
-	benches/volume_move.sh $(BIN)/release/shoal
-	benches/backup.py $(BIN)/release/shoal
-	benches/undo.py $(BIN)/release/shoal
-	benches/ingress.py $(BIN)/release/shoal
+	status=0; for bench in ingress.py volume_move.sh backup.py undo.py; do \
+	  benches/$$bench $(BIN)/release/shoal || status=1; done; exit $$status
 
 fuzz: ## Every fuzz target, for FUZZ_SECONDS (60) in all
 	scripts/fuzz

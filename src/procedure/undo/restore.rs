@@ -1,7 +1,7 @@
 //! Plans the next steps that bring back a [`DeletedGroup`].
 //!
 //! Objects return in stages, and nothing that could start a controller returns before the data that it would otherwise
-//! create anew. Data that such an object owns is therefore created without that owner reference, and gets it afterwards.
+//! recreate. Data that such an object owns is therefore created without that owner reference, and gets it afterwards.
 
 use std::collections::BTreeMap;
 

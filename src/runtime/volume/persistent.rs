@@ -42,7 +42,7 @@ pub(super) fn delete(root: &Path, name: &str) -> io::Result<()> {
     }
 }
 
-/// Whoever finds it finds it as it should be: containers may have changed its rights since.
+/// Creates the directory atomically. An existing one is left alone, because containers may have changed its mode.
 pub(super) fn empty(volumes: &Directory, name: &str, access: Access) -> io::Result<()> {
     match volumes.enter(name) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
