@@ -1,0 +1,85 @@
+"""What the measurements need of a side, be it Shoal or Kubernetes."""
+
+import asyncio
+import contextlib
+import ssl
+import tempfile
+from collections.abc import AsyncIterator, Iterator
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Protocol
+
+from request_path import Connection, compact
+
+from .profilers import Profiler
+from .sandbox import Processes, unmount_below
+
+DEFAULT_ACCOUNT = "/api/v1/namespaces/default/serviceaccounts/default"
+
+
+@dataclass
+class Cluster:
+    """A running control plane. Its methods are for the requests that are not timed."""
+
+    processes: Processes
+    port: int
+    ca: Path
+    # An administrator's certificate and key.
+    identity: Path
+    profiler: Profiler = field(default_factory=Profiler)
+    # Processes that serve only the control plane, and so do not count for the memory of a pod.
+    control_plane: set[int] = field(default_factory=set)
+
+    @contextlib.asynccontextmanager
+    async def connection(self) -> AsyncIterator[Connection]:
+        tls = ssl.create_default_context(cafile=self.ca)
+        tls.load_cert_chain(self.identity)
+        connection = Connection(*await asyncio.open_connection("127.0.0.1", self.port, ssl=tls))
+        try:
+            yield connection
+        finally:
+            connection.writer.transport.abort()
+
+    async def get(self, path: str) -> bytes:
+        async with self.connection() as connection:
+            return await connection.expect(200, "GET", path)
+
+    async def create(self, path: str, body: object) -> None:
+        async with self.connection() as connection:
+            await connection.expect(201, "POST", path, compact(body))
+
+    async def wait_for(self, path: str, text: str = "", interval: float = 0.1) -> None:
+        """Polls until the server is up and its response contains `text`."""
+        while True:
+            with contextlib.suppress(OSError, asyncio.IncompleteReadError):
+                async with self.connection() as connection:
+                    while True:
+                        code, body = await connection.send("GET", path)
+                        if code == 200 and text.encode() in body:
+                            return
+                        self.processes.check()
+                        await asyncio.sleep(interval)
+            self.processes.check()
+            await asyncio.sleep(interval)
+
+
+class Side(Protocol):
+    """A system under test."""
+
+    def version(self) -> str: ...
+
+    def start(self, logs: Path, has_containers: bool) -> contextlib.AbstractAsyncContextManager[Cluster]:
+        """Starts a fresh cluster with one Node, which runs real containers if `has_containers` is set."""
+
+
+@contextlib.contextmanager
+def workspace(logs: Path) -> Iterator[tuple[Processes, Path]]:
+    """The processes and the data directory of one cluster, which are removed afterwards."""
+    logs.mkdir(parents=True, exist_ok=True)
+    processes = Processes(logs)
+    with tempfile.TemporaryDirectory() as directory:
+        try:
+            yield processes, Path(directory)
+        finally:
+            processes.kill()
+            unmount_below(Path(directory))

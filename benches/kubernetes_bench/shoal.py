@@ -1,0 +1,59 @@
+"""The Shoal side: one node with default settings."""
+
+import asyncio
+import base64
+import contextlib
+import re
+import subprocess
+from collections.abc import AsyncIterator
+from dataclasses import dataclass
+from pathlib import Path
+
+from .cluster import DEFAULT_ACCOUNT, Cluster, workspace
+from .profilers import Profiler
+from .sandbox import STOP_SECONDS
+
+PORT = 6443
+
+
+async def extract_credentials(kubeconfig: Path, cluster: Cluster) -> None:
+    fields: dict[str, str] = {}
+    while len(fields) < 3:
+        cluster.processes.check()
+        await asyncio.sleep(0.02)
+        with contextlib.suppress(FileNotFoundError):
+            fields = dict(re.findall(r"([\w-]+)-data\W+([\w+/=]+)", kubeconfig.read_text()))
+    pem = {name: base64.b64decode(value) for name, value in fields.items()}
+    cluster.ca.write_bytes(pem["certificate-authority"])
+    cluster.identity.write_bytes(pem["client-certificate"] + pem["client-key"])
+
+
+@dataclass
+class Shoal:
+    """A binary. It inherits the SHOAL_* settings of the environment."""
+
+    binary: str
+    wrapper: list[str]
+    profiler: Profiler
+
+    def version(self) -> str:
+        return subprocess.check_output([self.binary, "--version"], text=True).strip()
+
+    @contextlib.asynccontextmanager
+    async def start(self, logs: Path, has_containers: bool) -> AsyncIterator[Cluster]:
+        with workspace(logs) as (processes, directory):
+            data = ["--data", str(directory / "data")]
+            runtime = "embedded" if has_containers else "hollow"
+            node = [self.binary, "up", *data, "--runtime", runtime, "--name", "bench", "--listen", f"0.0.0.0:{PORT}"]
+            processes.start("shoal", [*self.wrapper, *self.profiler.wrapper(), *node])
+            cluster = Cluster(processes, PORT, directory / "ca.crt", directory / "admin.pem", self.profiler)
+            try:
+                await extract_credentials(directory / "data/admin.kubeconfig", cluster)
+                await cluster.wait_for(DEFAULT_ACCOUNT)
+                await cluster.wait_for("/api/v1/nodes/bench")
+                yield cluster
+            finally:
+                if self.wrapper:
+                    processes.terminate("shoal")
+                if has_containers:
+                    subprocess.run([self.binary, "down", *data], capture_output=True, timeout=STOP_SECONDS, check=False)
