@@ -10,11 +10,15 @@ from pathlib import Path
 from typing import Protocol
 
 from request_path import Connection, compact
+from sampling import isolate_network
 
 from .profilers import Profiler
 from .sandbox import Processes, unmount_below
 
+# The address that `isolate_network` assigns. Its default route leads to a bridge without ports.
+ADDRESS = "192.0.2.1"
 DEFAULT_ACCOUNT = "/api/v1/namespaces/default/serviceaccounts/default"
+POLL_SECONDS = 0.1
 
 
 @dataclass
@@ -48,7 +52,7 @@ class Cluster:
         async with self.connection() as connection:
             await connection.expect(201, "POST", path, compact(body))
 
-    async def wait_for(self, path: str, text: str = "", interval: float = 0.1) -> None:
+    async def wait_for(self, path: str, text: str = "") -> None:
         """Polls until the server is up and its response contains `text`."""
         while True:
             with contextlib.suppress(OSError, asyncio.IncompleteReadError):
@@ -58,9 +62,9 @@ class Cluster:
                         if code == 200 and text.encode() in body:
                             return
                         self.processes.check()
-                        await asyncio.sleep(interval)
+                        await asyncio.sleep(POLL_SECONDS)
             self.processes.check()
-            await asyncio.sleep(interval)
+            await asyncio.sleep(POLL_SECONDS)
 
 
 class Side(Protocol):
@@ -68,13 +72,15 @@ class Side(Protocol):
 
     def version(self) -> str: ...
 
-    def start(self, logs: Path, has_containers: bool) -> contextlib.AbstractAsyncContextManager[Cluster]:
-        """Starts a fresh cluster with one Node, which runs real containers if `has_containers` is set."""
+    def start(self, logs: Path, image: Path | None) -> contextlib.AbstractAsyncContextManager[Cluster]:
+        """Starts a fresh cluster with one Node, which runs real containers only if it is given an image archive."""
 
 
 @contextlib.contextmanager
 def workspace(logs: Path) -> Iterator[tuple[Processes, Path]]:
     """The processes and the data directory of one cluster, which are removed afterwards."""
+    # In a new network namespace, no cluster pays for the packet filter rules of an earlier one.
+    isolate_network()
     logs.mkdir(parents=True, exist_ok=True)
     processes = Processes(logs)
     with tempfile.TemporaryDirectory() as directory:

@@ -17,7 +17,6 @@ from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-ADDRESS = "192.0.2.1"
 # Servers are idle below this share of one core. An idle Kubernetes control plane uses about half of it.
 IDLE_SHARE = 0.1
 IDLE_SECONDS = 1.0
@@ -41,10 +40,7 @@ def enter() -> None:
 
 @contextlib.contextmanager
 def prepared() -> Iterator[None]:
-    """Sets up the network, and keeps all temporary files in one directory."""
-    # Nodes choose their address by the default route. Its gateway does not exist, and the bridge has no ports.
-    links = ["link set lo up", "link add lan up type bridge", f"address add {ADDRESS}/24 dev lan"]
-    subprocess.run(["ip", "-batch", "-"], input="\n".join([*links, "route add default via 192.0.2.254"]), text=True, check=True)
+    """Keeps all temporary files in one directory, and lets SIGTERM clean up like Ctrl-C."""
     # The mounts are already private to this namespace. Container runtimes need them shared within it.
     subprocess.run(["mount", "--make-rshared", "/"], check=True)
     signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))
@@ -69,6 +65,7 @@ class Memory:
 
     resident: float
     anonymous: float
+    page_tables: float
 
 
 class Processes:
@@ -87,6 +84,11 @@ class Processes:
             # In a session of its own, a server survives Ctrl-C until the bench has removed its containers.
             self.servers[name] = subprocess.Popen(command, env=environment, stdout=log, stderr=log, start_new_session=True)
         return self.servers[name].pid
+
+    def run(self, name: str, command: list[str], settings: dict[str, str] | None = None) -> None:
+        """Runs a command to its end."""
+        with (self.logs / f"{name}.log").open("wb") as log:
+            subprocess.run(command, env=os.environ | (settings or {}), stdout=log, stderr=log, timeout=STOP_SECONDS, check=True)
 
     def ignore(self, pid: int) -> None:
         """Leaves a client or a profiler out of the accounts."""
@@ -118,13 +120,15 @@ class Processes:
                 return before
 
     def memory(self, without: Collection[int] = ()) -> Memory:
-        resident = anonymous = 0
+        resident = anonymous = page_tables = 0
         for pid in all_pids() - self.ignored - set(without):
             with contextlib.suppress(OSError):
-                sizes = dict(re.findall(r"(\w+):\s+(\d+) kB", Path(f"/proc/{pid}/smaps_rollup").read_text()))
+                text = Path(f"/proc/{pid}/smaps_rollup").read_text() + Path(f"/proc/{pid}/status").read_text()
+                sizes = dict(re.findall(r"(\w+):\s+(\d+) kB", text))
                 resident += int(sizes.get("Pss", 0))
                 anonymous += int(sizes.get("Pss_Anon", 0))
-        return Memory(resident * 1024 / 1e6, anonymous * 1024 / 1e6)
+                page_tables += int(sizes.get("VmPTE", 0))
+        return Memory(*(kilobytes * 1024 / 1e6 for kilobytes in (resident, anonymous, page_tables)))
 
     def with_argument(self, argument: str) -> set[int]:
         """The processes whose last argument is `argument`."""

@@ -1,4 +1,4 @@
-"""The Shoal side: one node with default settings."""
+"""The Shoal side: one node with its default controllers and audit log."""
 
 import asyncio
 import base64
@@ -11,9 +11,12 @@ from pathlib import Path
 
 from .cluster import DEFAULT_ACCOUNT, Cluster, workspace
 from .profilers import Profiler
-from .sandbox import STOP_SECONDS
 
 PORT = 6443
+# Node objects without a process must stay Ready.
+HOLLOW_SETTINGS = {"SHOAL_CONTROL_DECLARE_AFTER": "1h"}
+# The bridge also names the node's cgroup, which must not be that of another node on this host.
+CONTAINER_SETTINGS = {"SHOAL_NETWORK_BRIDGE": "peers"}
 
 
 async def extract_credentials(kubeconfig: Path, cluster: Cluster) -> None:
@@ -37,23 +40,26 @@ class Shoal:
     profiler: Profiler
 
     def version(self) -> str:
-        return subprocess.check_output([self.binary, "--version"], text=True).strip()
+        return subprocess.check_output([self.binary, "version"], text=True).splitlines()[0]
 
     @contextlib.asynccontextmanager
-    async def start(self, logs: Path, has_containers: bool) -> AsyncIterator[Cluster]:
+    async def start(self, logs: Path, image: Path | None) -> AsyncIterator[Cluster]:
         with workspace(logs) as (processes, directory):
             data = ["--data", str(directory / "data")]
-            runtime = "embedded" if has_containers else "hollow"
+            runtime = "embedded" if image else "hollow"
             node = [self.binary, "up", *data, "--runtime", runtime, "--name", "bench", "--listen", f"0.0.0.0:{PORT}"]
-            processes.start("shoal", [*self.wrapper, *self.profiler.wrapper(), *node])
+            settings = CONTAINER_SETTINGS if image else HOLLOW_SETTINGS
+            processes.start("shoal", [*self.wrapper, *self.profiler.wrapper(), *node], settings)
             cluster = Cluster(processes, PORT, directory / "ca.crt", directory / "admin.pem", self.profiler)
             try:
                 await extract_credentials(directory / "data/admin.kubeconfig", cluster)
                 await cluster.wait_for(DEFAULT_ACCOUNT)
                 await cluster.wait_for("/api/v1/nodes/bench")
+                if image:
+                    processes.run("import", [self.binary, "image", "import", *data, str(image)], settings)
                 yield cluster
             finally:
                 if self.wrapper:
                     processes.terminate("shoal")
-                if has_containers:
-                    subprocess.run([self.binary, "down", *data], capture_output=True, timeout=STOP_SECONDS, check=False)
+                if image:
+                    processes.run("down", [self.binary, "down", *data], settings)
