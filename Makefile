@@ -18,13 +18,8 @@ test: tools ## Run the tests; needs root for containers and network namespaces
 	scripts/tools browser
 	scripts/test
 
-bench: web ## Run the benchmarks, each beside a peer
-	scripts/tools bench
-	$(CARGO) bench --locked
-	$(CARGO) build --release --locked
-	SHOAL=$(abspath $(BIN))/release/shoal scripts/web run bench
-	status=0; for bench in ingress.py volume_move.sh backup.py undo.py; do \
-	  benches/$$bench $(BIN)/release/shoal || status=1; done; exit $$status
+bench: web ## Measure Shoal beside Kubernetes, then volumes; BENCH="NAME..." or BENCH=all selects others
+	scripts/bench $(BENCH)
 
 fuzz: ## Every fuzz target, for FUZZ_SECONDS (60) in all
 	scripts/fuzz
