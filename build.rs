@@ -1,4 +1,4 @@
-//! Passes the git commit and the dashboard's files to the binary.
+//! Passes the git commit and the dashboard's files to the binary, and selects how it is linked.
 //!
 //! The commit is `SOURCE_COMMIT`; a build from a source archive can set that variable itself. The dashboard is embedded
 //! if `make web` has built it, so a build without Node.js works too.
@@ -11,14 +11,32 @@ use std::time::UNIX_EPOCH;
 
 /// The output of web/build.mjs: each file below `/ui/`, with the suffix `.gz`.
 const BUNDLE: &str = "web/dist/gzip";
+/// The target for which Rust's own linker, which can pack relocations, is the default.
+const PACKING_TARGET: &str = "x86_64-unknown-linux-gnu";
 
 fn main() -> io::Result<()> {
     println!("cargo::rerun-if-changed=build.rs");
     println!("cargo::rerun-if-env-changed=SOURCE_COMMIT");
     let commit = std::env::var("SOURCE_COMMIT").ok().or_else(checked_out_commit);
     println!("cargo::rustc-env=SOURCE_COMMIT={}", commit.as_deref().unwrap_or("unknown"));
+    if supports_packed_relocations() {
+        println!("cargo::rustc-link-arg-bins=-Wl,-z,pack-relative-relocs");
+    }
     let out_dir = std::env::var_os("OUT_DIR").ok_or_else(|| io::Error::other("OUT_DIR is not set"))?;
     fs::write(Path::new(&out_dir).join("dashboard.rs"), bundle_expression()?)
+}
+
+/// Packing removes megabytes of relocations that every start would read. The loader must be glibc 2.36 or later, which is
+/// known only for a native build.
+fn supports_packed_relocations() -> bool {
+    let is_native = ["HOST", "TARGET"].map(std::env::var).iter().all(|name| name.as_deref() == Ok(PACKING_TARGET));
+    let version = || {
+        let output = Command::new("getconf").arg("GNU_LIBC_VERSION").output().ok()?;
+        let text = String::from_utf8(output.stdout).ok()?;
+        let mut numbers = text.trim().strip_prefix("glibc ")?.split('.').map(|number| number.parse::<u32>().ok());
+        Some((numbers.next()??, numbers.next()??))
+    };
+    is_native && version().is_some_and(|version| version >= (2, 36))
 }
 
 /// Returns a Rust expression of the type `&[BundleFile]`.
