@@ -6,8 +6,8 @@
 One node in a network namespace of its own runs a pod with a local volume (1024 MiB by default, in files of 32 MiB that do
 not compress). Both programs write to a directory beside it, and take turns in going first. "Transferred" is the growth of
 the repository. Each change rewrites 1 % of the data at random offsets; its figures are the medians of three rounds. While
-the volume is written to, Shoal takes a consistent copy first, and restic reads the live files. The run needs about five
-times the volume's size in TMPDIR. It fails if the backup of the idle volume after a change in runs of 1 MiB transfers more
+the volume is written to, Shoal takes a consistent copy first, and restic reads the live files. The run needs about eight
+times the volume's size in TMPDIR. It fails if the backup of the idle volume after either kind of change transfers more
 than 3 %, or is slower than restic.
 """
 
@@ -16,7 +16,6 @@ import contextlib
 import json
 import os
 import random
-import shutil
 import statistics
 import subprocess
 import sys
@@ -90,7 +89,7 @@ def change(files: list[Path], run_bytes: int, rng: random.Random) -> None:
         with file.open("r+b") as stream:
             stream.seek(rng.randrange((FILE_BYTES - run_bytes) // 8192) * 8192)
             stream.write(os.urandom(run_bytes))
-    age(chosen)
+    age(list(set(chosen)))
 
 
 @contextlib.contextmanager
@@ -146,18 +145,10 @@ def compare(binary: str, data: Path, size: int) -> bool:
             rounds.append({tool: tools[tool].back_up() for tool in (nth % 2, 1 - nth % 2)})
         return show(name, size, rounds)
 
-    share, ratio = measure("1 % in runs of 1 MiB", MIB)
+    idle = [measure("1 % in runs of 1 MiB", MIB), measure("1 % in pages of 8 KiB", 8192)]
     with writing(volume / "log"):
-        measure("the same, while it is written to", MIB)
-    for tool in tools:
-        shutil.rmtree(tool.repository)
-    timed([*restic, "init"])
-    age([volume / "log"])
-    for tool in tools:
-        tool.back_up()
-    change(files, 8192, rng)
-    show("1 % in pages of 8 KiB, once", size, [{tool: tools[tool].back_up() for tool in (0, 1)}])
-    return share <= 3 and ratio <= 1
+        measure("runs, while it is written to", MIB)
+    return all(share <= 3 and ratio <= 1 for share, ratio in idle)
 
 
 async def run(binary: str, data: Path, size: int) -> bool:

@@ -14,7 +14,9 @@ use crate::files::{ByteRange, FileStore, read_if_present};
 
 /// A read of a chunk fetches this much of its pack, because the following chunks are usually needed next.
 const READ_AHEAD_BYTES: u32 = 2 << 20;
-/// The number of fetched parts that are cached. A volume's chunks alternate between the packs of many backups.
+/// The same for the first read of a pack. A later backup's pack often holds only a few chunks of a file.
+const FIRST_READ_BYTES: u32 = 256 << 10;
+/// The number of fetched parts that are cached. A volume's small files alternate between the packs of many backups.
 const MAX_WINDOWS: usize = 32;
 
 /// One restic repository.
@@ -108,7 +110,9 @@ impl ReadBackend for ResticBackend {
             return Ok(content);
         }
         let path = self.path(kind, id);
-        let ahead = ByteRange { offset, length: length.max(READ_AHEAD_BYTES) };
+        let is_first = !self.windows.lock().iter().any(|window| window.pack == *id);
+        let ahead =
+            ByteRange { offset, length: length.max(if is_first { FIRST_READ_BYTES } else { READ_AHEAD_BYTES }) };
         let window = PackWindow { pack: *id, offset, content: self.store.read(&path, Some(ahead)).map_err(wrap)? };
         let content = window.slice(range).ok_or_else(|| wrap(io::Error::other(format!("{path} is truncated"))))?;
         if length < READ_AHEAD_BYTES {
@@ -130,6 +134,10 @@ impl WriteBackend for ResticBackend {
         let content = Bytes::from(content.slice().concat());
         if kind == FileType::Snapshot {
             *self.held_snapshot.lock() = Some((path, content));
+            return Ok(());
+        }
+        // The configuration is written once. A change, such as one backup's chunk size, lasts only in memory.
+        if kind == FileType::Config && read_if_present(&*self.store, &path).map_err(wrap)?.is_some() {
             return Ok(());
         }
         self.store.write(&path, content).map_err(wrap)

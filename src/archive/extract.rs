@@ -21,6 +21,8 @@ use crate::source::ByteMeter;
 
 /// Blocks of zeros of this size become holes.
 const ZEROS: [u8; 16 * 1024] = [0; 16 * 1024];
+/// The chunks that are sorted at a time.
+const BATCH_CHUNKS: usize = 16 << 10;
 
 struct Extraction<'a> {
     repository: &'a Repository<IndexedFullStatus>,
@@ -96,15 +98,28 @@ impl Extraction<'_> {
     fn write_file(&self, node: &Node, path: &Path, is_sparse: bool) -> Result<(), Error> {
         let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
         let mut offset = 0;
-        for id in node.content.iter().flatten() {
-            let chunk = self.repository.get_blob_cached(&BlobId::from(**id), BlobType::Data)?;
-            if is_sparse {
-                write_sparse(&file, &chunk, offset)?;
-            } else {
-                file.write_all_at(&chunk, offset)?;
+        for batch in node.content.as_deref().unwrap_or_default().chunks(BATCH_CHUNKS) {
+            // Neighbouring chunks are in the packs of many backups. In this order, each pack is read once.
+            let mut reads = Vec::new();
+            for id in batch {
+                let entry = self.repository.get_index_entry(id)?;
+                let length = entry.data_length();
+                reads.push((entry.pack, entry.location.offset, offset, length, id));
+                offset += u64::from(length);
             }
-            offset += chunk.len() as u64;
-            (self.meter)(chunk.len() as u64)?;
+            reads.sort_unstable();
+            for (.., at, length, id) in reads {
+                let chunk = self.repository.get_blob_cached(&BlobId::from(**id), BlobType::Data)?;
+                if chunk.len() != length as usize {
+                    return Err(Error::Damaged("a chunk's length differs from that in the index".into()));
+                }
+                if is_sparse {
+                    write_sparse(&file, &chunk, at)?;
+                } else {
+                    file.write_all_at(&chunk, at)?;
+                }
+                (self.meter)(length.into())?;
+            }
         }
         if offset != node.meta.size {
             return Err(Error::Damaged(format!("the content has {offset} bytes instead of {}", node.meta.size)));

@@ -19,8 +19,7 @@ use crate::lock::{LockMode, RepositoryLock};
 use crate::manifest::BackupManifest;
 use crate::volume::{HOST, VOLUMES, VolumeKey, VolumeRepository, tree_id};
 
-/// Volumes hold mostly databases and disk images, which change in place. Small chunks of a fixed size store less of
-/// such a change than restic's chunks of about 1 MiB, and need no rolling hash.
+/// The chunk size in a volume's stored configuration. Each backup chooses its own: see `volume::chunk_options`.
 const VOLUME_CHUNK_SIZE: &str = "256 KiB";
 /// Objects shift when one is added, so their chunks are defined by content.
 const OBJECT_CHUNK_SIZE: &str = "64 KiB";
@@ -161,6 +160,8 @@ impl BackupRepository {
         if !volume.backend.exists()? {
             let mut options = config_options(VOLUME_CHUNK_SIZE);
             options.set_chunker = Some(Chunker::FixedSize);
+            // rustic sets up a compressor for each chunk, which at the default level doubles the cost of a small one.
+            options.set_compression = Some(1);
             volume.backend.repository()?.init(&volume.credentials, &KeyOptions::default(), &options)?;
         }
         // Only restic needs the key file.

@@ -18,7 +18,7 @@ use crate::directory::DirectoryStore;
 use crate::error::Error;
 use crate::manifest::{BackupManifest, expired_overall};
 use crate::repository::BackupRepository;
-use crate::volume::{VolumeRepository, new_snapshot};
+use crate::volume::{VolumeRepository, chunk_options, new_snapshot};
 
 fn filling() -> (Rig, Arc<FillingStore>) {
     let mut kept = None;
@@ -67,7 +67,7 @@ fn incremental_backup_reads_and_stores_only_changes() {
     file.set_modified(modified).unwrap();
     let (read, second) = read_by_backup(&rig);
     assert_eq!(read, 4 << 20);
-    assert!(second.added_bytes() < 300_000, "{second:?}");
+    assert!(second.added_bytes() < 40_000, "{second:?}");
     assert_eq!(digest(&rig.restore(&second, "restored").unwrap()), digest(&rig.path("data")));
 
     // Recently modified files may still change through mmap, so the backup after such a one reads them too.
@@ -76,6 +76,32 @@ fn incremental_backup_reads_and_stores_only_changes() {
     rig.clock_offset = jiff::SignedDuration::from_hours(1);
     assert_eq!(read_by_backup(&rig).0, 5 << 20);
     assert_eq!(read_by_backup(&rig).0, 0);
+}
+
+#[test]
+fn scattered_pages_store_at_most_three_times_their_size_and_are_restored() {
+    let rig = Rig::new();
+    fs::write(rig.path("image"), noise(1, 800 * 8192)).unwrap();
+    let mut backup = rig.back_up(&["image"]).unwrap();
+    let config = fs::read(rig.path("repo/volumes/image/config")).unwrap();
+    let file = File::options().write(true).open(rig.path("image")).unwrap();
+    for round in 0..3 {
+        for page in (round * 7..800).step_by(100) {
+            file.write_all_at(&noise(page + 2, 8192), page * 8192).unwrap();
+        }
+        backup = rig.back_up(&["image"]).unwrap();
+        assert!(backup.added_bytes() <= 3 * 8 * 8192, "{backup:?}");
+    }
+    assert_eq!(digest(&rig.restore(&backup, "restored").unwrap()), digest(&rig.path("image")));
+    assert_eq!(fs::read(rig.path("repo/volumes/image/config")).unwrap(), config);
+}
+
+#[test]
+fn chunks_grow_with_the_volume() {
+    for (gibibytes, kibibytes) in [(0, 16), (8, 16), (9, 64), (32, 64), (33, 256), (usize::MAX, 256)] {
+        let options = chunk_options(std::iter::repeat_n(1 << 30, gibibytes));
+        assert_eq!(options.set_chunk_size.unwrap().as_u64(), kibibytes << 10, "{gibibytes} GiB");
+    }
 }
 
 #[test]
@@ -129,7 +155,7 @@ fn pruning_interrupted_at_any_step_keeps_the_retained_backup() {
         fs::write(rig.path(name).join("large"), noise(1, 1 << 20)).unwrap();
     }
     rig.back_up(&["data", "gone"]).unwrap();
-    fs::write(rig.path("data/large"), noise(1, 300_000)).unwrap();
+    fs::write(rig.path("data/large"), noise(1, 200_000)).unwrap();
     let last = rig.back_up(&["data"]).unwrap();
     let draft = rig.path("repo/volumes/data/index/x.part");
     fs::write(&draft, "left by a killed process").unwrap();
@@ -144,7 +170,7 @@ fn pruning_interrupted_at_any_step_keeps_the_retained_backup() {
     }
     assert_eq!(rig.ids(), [&*last.id]);
     assert!(!rig.path("repo/volumes/gone").exists() && !draft.exists());
-    assert!(rig.files("volumes").iter().map(|(_, size)| size).sum::<u64>() < 400_000);
+    assert!(rig.files("volumes").iter().map(|(_, size)| size).sum::<u64>() < 300_000);
     assert_eq!(digest(&rig.restore(&last, "restored").unwrap()), digest(&rig.path("data")));
 }
 

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use ring::hmac;
 use rustic_core::repofile::{MasterKey, SnapshotFile};
-use rustic_core::{BackupOptions, Credentials, OpenStatus, Repository, TreeId};
+use rustic_core::{BackupOptions, ConfigOptions, Credentials, OpenStatus, ReadSource as _, Repository, TreeId};
 use serde::{Deserialize, Serialize};
 
 use crate::backend::ResticBackend;
@@ -22,6 +22,11 @@ use crate::source::{ByteMeter, VolumeCapture, VolumeSource};
 pub(crate) const VOLUMES: &str = "volumes";
 /// Snapshots with another host name were not written by Shoal, and are never deleted.
 pub(crate) const HOST: &str = "shoal";
+/// Volumes hold mostly databases and disk images, which change in place, so their chunks have a fixed size. With the
+/// smallest size, a changed database page of 8 KiB costs twice its size. A change of the size stores all data again.
+const CHUNK_SIZES: [u64; 3] = [16 << 10, 64 << 10, 256 << 10];
+/// A backup needs about 200 bytes of memory for each chunk. Only the largest chunk size may exceed this count.
+const MAX_CHUNKS: u64 = 512 << 10;
 
 /// The master key of one volume's repository. It opens no other data.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -69,7 +74,11 @@ impl VolumeRepository {
 
     /// Stores the chunks of `capture` that the repository lacks, for the backup `backup_id`.
     pub fn save(&self, backup_id: &str, capture: VolumeCapture) -> Result<PendingSnapshot, Error> {
-        let repository = self.open()?.to_indexed_ids()?;
+        let mut repository = self.open()?;
+        // The walk that stores the files reports any error.
+        let sizes = VolumeSource::new(capture.clone()).entries().flatten().map(|entry| entry.node.meta.size);
+        repository.apply_config(&chunk_options(sizes))?;
+        let repository = repository.to_indexed_ids()?;
         let mut options = BackupOptions::default().no_scan(true);
         options.parent_opts.force = capture.is_copy;
         let source = VolumeSource::new(capture);
@@ -114,6 +123,24 @@ impl PendingSnapshot {
         self.backend.commit_snapshot()?;
         Ok(self.content)
     }
+}
+
+/// The options for a volume whose files have these sizes.
+pub(crate) fn chunk_options(file_sizes: impl Iterator<Item = u64>) -> ConfigOptions {
+    let [small, medium, large] = CHUNK_SIZES;
+    let (mut chunk_bytes, mut total) = (small, 0_u64);
+    for size in file_sizes {
+        total = total.saturating_add(size);
+        if total > medium * MAX_CHUNKS {
+            chunk_bytes = large;
+            break;
+        } else if total > small * MAX_CHUNKS {
+            chunk_bytes = medium;
+        }
+    }
+    let mut options = ConfigOptions::default();
+    options.set_chunk_size = format!("{chunk_bytes} B").parse().ok();
+    options
 }
 
 /// A snapshot that has the backup's ID as its tag.
