@@ -1,7 +1,8 @@
 //! Bodies in: bytes to a JSON value, with bounds on size, depth and node count, and every duplicate key found.
 //!
-//! `build` creates the value of a JSON body in one pass. `stream` reads YAML and JSON documents as kubectl does, with
-//! `yaml`. `bounds` checks existing values, and `text` repairs invalid Unicode in JSON.
+//! `json::read` takes ordinary JSON, and `build` any other, with its errors and duplicates.
+//! `stream` reads YAML and JSON documents as kubectl does, with `yaml`. `bounds` checks existing values, and
+//! `text` repairs invalid Unicode in JSON.
 
 pub(crate) mod bounds;
 mod build;
@@ -48,6 +49,13 @@ pub struct Decoded {
 pub fn decode(bytes: &[u8], format: Format, limits: Limits) -> Result<Decoded, Status> {
     if bytes.len() > limits.max_bytes {
         return Err(too_large(limits.max_bytes));
+    }
+    // A text has no more values than bytes.
+    if format == Format::Json
+        && bytes.len() <= limits.max_nodes
+        && let Some(value) = crate::json::read(bytes, limits.max_depth)
+    {
+        return Ok(Decoded { value, duplicates: Vec::new() });
     }
     let mut seen = DecodeState::new(limits);
     let value = match format {

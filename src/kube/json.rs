@@ -1,18 +1,46 @@
 //! Reads fields of untyped objects, by JSON pointer; what is missing or of another type reads as empty.
+//!
+//! `read` and `write` convert between values and text on the write path. `scan` is their search in strings.
+
+mod read;
+mod scan;
+#[cfg(test)]
+mod tests;
+mod write;
+
+use std::cmp::Ordering;
 
 use serde_json::Value;
+
+pub(crate) use self::read::Reader;
+pub use self::read::read;
+pub(crate) use self::scan::is_plain;
+pub(crate) use self::write::write_escaped;
+pub use self::write::{TooDeep, close, write_key, write_string, write_value};
 
 /// Whatever is there; null where nothing is.
 pub fn at<'v>(value: &'v Value, pointer: &str) -> &'v Value {
     // `Value::pointer` allocates twice for each step, to undo escapes that few pointers have.
-    let found = match pointer.strip_prefix('/').filter(|path| !path.contains('~')) {
-        Some(path) => path.split('/').try_fold(value, |value, step| match value {
-            Value::Array(items) => items.get(step.parse::<usize>().ok()?),
-            _ => field(value, step),
-        }),
-        None => value.pointer(pointer),
-    };
-    found.unwrap_or(&Value::Null)
+    let Some(mut path) = pointer.strip_prefix('/') else { return value.pointer(pointer).unwrap_or(&Value::Null) };
+    let mut found = value;
+    loop {
+        let length = path.bytes().position(|byte| matches!(byte, b'/' | b'~')).unwrap_or(path.len());
+        let (step, rest) = path.split_at(length);
+        let next = match found {
+            _ if rest.starts_with('~') => return value.pointer(pointer).unwrap_or(&Value::Null),
+            Value::Array(items) => step.parse::<usize>().ok().and_then(|index| items.get(index)),
+            _ => field(found, step),
+        };
+        match (next, rest.strip_prefix('/')) {
+            (Some(next), Some(rest)) => (found, path) = (next, rest),
+            (last, _) => return last.unwrap_or(&Value::Null),
+        }
+    }
+}
+
+/// The value at a path of field names, to change it. Unlike `Value::pointer_mut`, it allocates nothing.
+pub fn nested_mut<'v>(value: &'v mut Value, path: &[&str]) -> Option<&'v mut Value> {
+    path.iter().try_fold(value, |value, name| value.as_object_mut()?.get_mut(*name))
 }
 
 /// A field of an object.
@@ -24,8 +52,30 @@ pub fn field<'v>(object: &'v Value, name: &str) -> Option<&'v Value> {
         return fields.get(name);
     }
     let first = name.as_bytes().first();
-    let is_it = |key: &str| key.len() == name.len() && key.as_bytes().first() == first && key == name;
-    fields.iter().find_map(|(key, value)| is_it(key).then_some(value))
+    for (key, value) in fields {
+        // The keys are sorted.
+        match key.as_bytes().first().cmp(&first) {
+            Ordering::Equal if is_same(key, name) => return Some(value),
+            Ordering::Greater => break,
+            _ => {}
+        }
+    }
+    None
+}
+
+/// Compares two names. For the usual lengths, two overlapping loads are cheaper than a call of `memcmp`.
+#[inline]
+pub(crate) fn is_same(one: &str, other: &str) -> bool {
+    fn has_same_ends<const N: usize>(one: &[u8], other: &[u8]) -> bool {
+        one.first_chunk::<N>() == other.first_chunk() && one.last_chunk::<N>() == other.last_chunk()
+    }
+    let (one, other) = (one.as_bytes(), other.as_bytes());
+    match one.len() {
+        length if length != other.len() => false,
+        4..=8 => has_same_ends::<4>(one, other),
+        9..=16 => has_same_ends::<8>(one, other),
+        _ => one == other,
+    }
 }
 
 /// A text.

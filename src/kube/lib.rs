@@ -9,6 +9,7 @@
 /// The version of Kubernetes that is spoken here, as the server, its nodes and its documents name it.
 pub const VERSION: &str = "v1.37.2+shoal";
 
+pub mod abridged;
 pub mod address;
 pub mod admission_cel;
 pub mod auto_resize;

@@ -4,6 +4,8 @@
 //!
 //! - `place`: how the schema merges the value at a position.
 //! - `field_set`, `entries`: sets of fields, and `metadata.managedFields`.
+//! - `managers`, `encoded`, `stored`: managers outside their object, whose fields stay text unless a write changes them.
+//! - `update`: creates, updates and patches.
 //! - `compare`, `merge`: the fields of a value or of a change; merging and pruning.
 //! - `keys`, `nulls`, `conflict`, `path`: checks of a configuration, and their errors.
 //! - `scope`, `scale`: what a write to a subresource manages.
@@ -17,9 +19,13 @@
 mod compare;
 mod configuration;
 mod conflict;
+#[cfg(test)]
+mod differential;
+mod encoded;
 mod entries;
 mod field_set;
 mod keys;
+mod managers;
 mod merge;
 mod nulls;
 mod own;
@@ -28,21 +34,27 @@ mod place;
 mod reconcile;
 mod scale;
 mod scope;
+mod stored;
 #[cfg(test)]
 mod tests;
+mod update;
 pub mod versions;
 
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 use self::compare::{Difference, fields};
 pub use self::configuration::merge_configuration;
 use self::entries::{Entry, ManagerOperation, give_way, take};
 pub use self::entries::{Writer, put_managers, take_managers};
 use self::field_set::FieldSet;
+pub use self::managers::Managers;
 pub use self::own::{merge_conditions, merge_own, note_own};
 use self::path::FieldPath;
 use self::place::Place;
 pub use self::scale::apply_scale;
+pub use self::stored::MAX_ENCODED_DEPTH;
+pub use self::update::note_update;
+use self::update::{from_nothing, restrict};
 use crate::resource::Resource;
 use crate::status::{Reason, Status};
 
@@ -50,61 +62,6 @@ use crate::status::{Reason, Status};
 pub const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 /// Managers whose tools wrote [`LAST_APPLIED`] before they applied on the server.
 const FORMERLY_CLIENT_SIDE: [&str; 2] = ["kubectl", "shoal"];
-
-/// Structures that built-in types have even where nobody has written them.
-const ALWAYS_THERE: [&str; 9] = [
-    "containers",
-    "jobTemplate",
-    "metadata",
-    "scaleTargetRef",
-    "spec",
-    "status",
-    "strategy",
-    "template",
-    "updateStrategy",
-];
-
-/// Records the manager of the fields that a create, an update or a patch changes.
-///
-/// `new` is the client's object with its defaults, before admission and the strategy. For the scale subresource, `old` and `new`
-/// are the parent object.
-pub fn note_update(resource: &Resource, old: Option<&Value>, new: &mut Value, by: &Writer<'_>) {
-    if let (Some("scale"), Some(old)) = (by.subresource, old) {
-        return scale::note_update(resource, old, new, by);
-    }
-    // A write to a subresource cannot set the managers.
-    let sent = take_managers(new).filter(|_| by.subresource.is_none());
-    let mut entries = entries::read(sent.or_else(|| old.map(entries::managers_of)).unwrap_or_default());
-    if entries.is_empty() && (old.is_some() || !by.is_named) {
-        return;
-    }
-    reconcile::with_own_schemas(resource, &mut entries);
-    let place = Place::root(resource);
-    let changes = old.map_or_else(|| from_nothing(new, place), |old| Difference::between(old, new, place));
-    let Difference { set, removed } = restrict(resource, by, changes);
-    let mut own = take(&mut entries, &by.manager(ManagerOperation::Update));
-    give_way(&mut entries, &set, &removed);
-    if !set.is_empty() {
-        own.time = by.now.rfc3339();
-    }
-    own.fields.remove(&removed);
-    own.fields.add(set);
-    entries.push(own);
-    entries::write(new, entries);
-}
-
-/// What whoever has created an object has set.
-fn from_nothing(object: &Value, place: Place<'_>) -> Difference {
-    fn blank(value: &Value) -> Value {
-        let kept = |name: &str| Some((name.to_owned(), blank(value.get(name).filter(|one| !one.is_string())?)));
-        ALWAYS_THERE.into_iter().filter_map(kept).collect::<Map<_, _>>().into()
-    }
-    Difference::between(
-        &if matches!(place, Place::BuiltIn { .. }) { blank(object) } else { Value::Null },
-        object,
-        place,
-    )
-}
 
 /// Applies `config` to `live`, which is `None` if the object does not exist. The result still needs defaults and normalization.
 ///
@@ -171,7 +128,7 @@ fn unmanaged_fields(resource: &Resource, live: &Value, entries: &[Entry], by: &W
     }
     let all = scope::restrict(resource, by.subresource, from_nothing(live, Place::root(resource)).set);
     let fields = entries.iter().fold(all, |all, entry| all.without(&entry.fields));
-    Some(Entry { manager: by.before_first_apply(), time: by.now.rfc3339(), fields })
+    Some(Entry::new(by.before_first_apply(), by.now.rfc3339(), fields))
 }
 
 /// The fields that pruning must not remove: those of other managers, the applied ones, and `metadata` itself.
@@ -195,14 +152,6 @@ fn restore_identity(object: &mut Value, live: Option<&Value>) {
                 None => metadata.remove(name),
             };
         }
-    }
-}
-
-/// Reduces a change to the fields that the request can manage.
-fn restrict(resource: &Resource, by: &Writer<'_>, changes: Difference) -> Difference {
-    Difference {
-        set: scope::restrict(resource, by.subresource, changes.set),
-        removed: scope::restrict(resource, by.subresource, changes.removed),
     }
 }
 

@@ -48,16 +48,20 @@ pub struct Field {
 
 /// A field of a type, by the type's full schema name; `None` where the type or the field is unknown.
 pub fn field(type_name: &str, field: &str) -> Option<Field> {
-    let graph = graph::graph();
-    let entry = graph.by_name(type_name)?.field(field)?;
+    let entry = type_of(type_name)?.field(field)?;
+    let (shape, kind) = shape_of(entry);
+    Some(Field { type_name: kind.map(|kind| &*kind.name), shape, required: entry.required, facts: entry.facts })
+}
+
+/// What a field holds, and its object type, or that of its items or values.
+pub(crate) fn shape_of(entry: &SchemaField) -> (Shape, Option<&'static Type>) {
     let (shape, inner) = match &entry.node {
         Node::Object(_) => (Shape::Object, &entry.node),
         Node::List(item) => (Shape::List, &**item),
         Node::Map(value) => (Shape::Map, &**value),
         Node::Leaf(_) => (Shape::Leaf, &entry.node),
     };
-    let type_name = if let Node::Object(id) = inner { graph.by_id(*id).map(|found| &*found.name) } else { None };
-    Some(Field { type_name, shape, required: entry.required, facts: entry.facts })
+    (shape, if let Node::Object(id) = inner { type_by_id(*id) } else { None })
 }
 
 /// A type by its full schema name.
@@ -73,6 +77,11 @@ pub(crate) fn stored_under(resource: &str) -> Option<(&'static Resource, &'stati
 /// A type by the number that a [`Node`] holds.
 pub(crate) fn type_by_id(id: u16) -> Option<&'static Type> {
     graph::graph().by_id(id)
+}
+
+/// Whether every reader can decode `text` as a time.
+pub(crate) fn is_time(text: &str) -> bool {
+    check::text_fault(Leaf::Time, text).is_none()
 }
 
 /// Whether the type is known here.

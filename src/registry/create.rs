@@ -1,5 +1,6 @@
 //! Create.
 
+use bytes::Bytes;
 use serde_json::Value;
 
 use crate::Registry;
@@ -23,12 +24,27 @@ impl Registry {
         body: Value,
         options: &WriteOptions,
     ) -> Result<Written, Status> {
+        self.create_from(caller, ResourceRef::object(resource, namespace, ""), body, None, options).await
+    }
+
+    /// Like [`Self::create`]. `json` is the text that `body` was decoded from, which saves encoding it for a retry.
+    pub async fn create_from(
+        &self,
+        caller: &Caller,
+        target: ResourceRef<'_>,
+        body: Value,
+        json: Option<Bytes>,
+        options: &WriteOptions,
+    ) -> Result<Written, Status> {
+        let resource = target.resource;
         let mut warnings = check_object(resource, &body, options.field_validation, &options.duplicates)?;
         if resource.conversion.is_some() {
             validate::as_written(resource, None, &body)?;
         }
-        let target = ResourceRef::object(resource, namespace, "");
-        let body = NewObject::new(target.to_rules_form(body))?;
+        let body = match json.filter(|_| resource.conversion.is_none()) {
+            Some(json) => NewObject::with_json(body, json),
+            None => NewObject::new(target.to_rules_form(body))?,
+        };
         let mut written = self.pipeline(caller, target).put(Change::Create(&body), options).await?;
         warnings.append(&mut written.warnings);
         Ok(Written { warnings, ..written })

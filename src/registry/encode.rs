@@ -4,7 +4,10 @@
 use bytes::{Bytes, BytesMut};
 use serde_json::{Map, Value};
 
+use crate::detached::Detached;
 use shoal_kube::decode::Limits;
+use shoal_kube::json::{TooDeep, close, write_key, write_value};
+use shoal_kube::managed::{MAX_ENCODED_DEPTH, Managers};
 use shoal_kube::object::{self, managed_span};
 use shoal_model::Revision;
 use shoal_store::{OpAction, Record};
@@ -43,48 +46,85 @@ pub enum Error {
 
 /// Encodes an object for a key of `resource` (as keys spell it); whatever `metadata.resourceVersion` it has is left out.
 pub fn encode(resource: &str, object: &Value) -> Result<Encoded, Error> {
-    Limits::REQUEST.check(object).map_err(Error::Unbounded)?;
-    let encoded = write(object)?;
+    encode_with(resource, object, &Detached::default())
+}
+
+/// Like [`encode`], for an object with detached parts.
+pub(crate) fn encode_with(resource: &str, object: &Value, detached: &Detached) -> Result<Encoded, Error> {
+    // An object that is shallow, and has fewer bytes than it may have values, needs no walk to check its limits.
+    let encoded = match write(object, detached, MAX_ENCODED_DEPTH) {
+        Ok(encoded) if encoded.value.len() <= Limits::REQUEST.max_nodes => encoded,
+        first => {
+            check_limits(object, detached).map_err(Error::Unbounded)?;
+            match first {
+                Err(Error::Unbounded(_)) => write(object, detached, Limits::REQUEST.max_depth)?,
+                first => first?,
+            }
+        }
+    };
     object::check(resource, object).map_err(Error::Unreadable)?;
     Ok(encoded)
 }
 
-fn write(object: &Value) -> Result<Encoded, Error> {
+fn check_limits(object: &Value, detached: &Detached) -> Result<(), String> {
+    Limits::REQUEST.check(object)?;
+    if detached.managers.is_empty() && detached.spec.is_none() {
+        return Ok(());
+    }
+    let mut whole = object.clone();
+    detached.clone().attach(&mut whole).map_err(|status| status.message)?;
+    Limits::REQUEST.check(&whole)
+}
+
+/// Fails if a field of the object or of its metadata has more than `levels` nested objects and lists.
+fn write(object: &Value, detached: &Detached, levels: usize) -> Result<Encoded, Error> {
+    let Detached { managers, spec } = detached;
     let fields = object.as_object().ok_or(Error::Shape)?;
     let metadata = fields.get("metadata").and_then(Value::as_object).ok_or(Error::Shape)?;
-    let mut out = Vec::with_capacity(USUAL_BYTES);
+    let mut out = Vec::with_capacity(USUAL_BYTES + managers.encoded_bytes());
     let mut splice = 0;
-    let mut separator = b'{';
+    out.push(b'{');
     for (name, value) in fields {
-        out.push(std::mem::replace(&mut separator, b','));
-        write_json(&mut out, name)?;
-        out.push(b':');
-        if name == "metadata" {
-            splice = write_metadata(&mut out, metadata)?;
-        } else {
-            write_json(&mut out, value)?;
+        write_key(&mut out, name);
+        match (name.as_str(), spec) {
+            ("metadata", _) => splice = write_metadata(&mut out, metadata, managers, levels)?,
+            ("spec", Some(text)) => out.extend_from_slice(text),
+            _ => write_value(&mut out, value, levels)?,
         }
+        out.push(b',');
     }
-    out.push(b'}');
+    close(&mut out, b'}');
     if out.len() > MAX_OBJECT_BYTES {
         return Err(Error::TooLarge(out.len()));
     }
     Ok(Encoded { value: out.into(), splice: u32::try_from(splice).map_err(|_| Error::Shape)? })
 }
 
-fn write_metadata(out: &mut Vec<u8>, metadata: &Map<String, Value>) -> Result<usize, Error> {
+fn write_metadata(
+    out: &mut Vec<u8>,
+    metadata: &Map<String, Value>,
+    managers: &Managers,
+    levels: usize,
+) -> Result<usize, Error> {
     out.push(b'{');
-    for (name, value) in
-        metadata.iter().filter(|(name, _)| !matches!(name.as_str(), "resourceVersion" | "managedFields"))
-    {
-        write_json(out, name)?;
-        out.push(b':');
-        write_json(out, value)?;
-        out.push(b',');
+    let mut attached = None;
+    for (name, value) in metadata {
+        match name.as_str() {
+            "resourceVersion" => {}
+            "managedFields" => attached = Some(value).filter(|_| !managers.is_detached()),
+            _ => {
+                write_key(out, name);
+                write_value(out, value, levels)?;
+                out.push(b',');
+            }
+        }
     }
-    if let Some(managed) = metadata.get("managedFields") {
+    if attached.is_some() || !managers.is_empty() {
         out.extend_from_slice(managed_span::BEGIN);
-        write_json(out, managed)?;
+        match attached {
+            Some(list) => write_value(out, list, levels)?,
+            None => managers.write(out, levels)?,
+        }
         out.extend_from_slice(managed_span::END);
     }
     out.extend_from_slice(b"\"resourceVersion\":\"");
@@ -93,8 +133,10 @@ fn write_metadata(out: &mut Vec<u8>, metadata: &Map<String, Value>) -> Result<us
     Ok(splice)
 }
 
-fn write_json(out: &mut Vec<u8>, value: &(impl serde::Serialize + ?Sized)) -> Result<(), Error> {
-    serde_json::to_writer(out, value).map_err(|_| Error::Shape)
+impl From<TooDeep> for Error {
+    fn from(_: TooDeep) -> Self {
+        Self::Unbounded("the object is nested too deeply".to_owned())
+    }
 }
 
 impl Encoded {
@@ -129,6 +171,8 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use shoal_kube::managed::{Writer, note_update};
+    use shoal_model::Timestamp;
 
     #[test]
     fn the_splice_lies_between_the_quotes_of_the_revision() {
@@ -156,6 +200,26 @@ mod tests {
         }
         let older = managed.to_string();
         assert_eq!(read(&managed_span::strip(older.as_bytes())), managed);
+    }
+
+    #[test]
+    fn limits_count_detached_managers() {
+        let row = crate::row(shoal_kube::resource::id::CONFIG_MAPS).unwrap();
+        let by = Writer { manager: "m", is_named: true, api_version: "v1", subresource: None, now: Timestamp(0) };
+        let nested = |depth| (0..depth).fold(json!(1), |inner, _| json!({ "a": inner }));
+        let wide: Value = (0..130_000).map(|at| (format!("{at:x}"), json!(0))).collect();
+        let mut accepted = Vec::new();
+        for value in [nested(88), nested(93), nested(94), nested(200), wide] {
+            let mut detached = json!({ "metadata": { "unknown": value } });
+            let (mut attached, mut managers) = (detached.clone(), Managers::detached());
+            note_update(row, None, &mut attached, &by);
+            managers.note_update(row, None, &mut detached, &by);
+            let encoded = encode_with("x", &detached, &Detached { managers, spec: None });
+            assert_eq!(encoded, encode("x", &attached));
+            assert_eq!(Limits::REQUEST.check(&attached).err().map(Error::Unbounded), encoded.clone().err());
+            accepted.push(encoded.is_ok());
+        }
+        assert_eq!(accepted, [true, true, false, false, false]);
     }
 
     #[test]

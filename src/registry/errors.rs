@@ -2,11 +2,16 @@
 
 use serde_json::Value;
 
+use shoal_kube::decode::Limits;
+use shoal_kube::json;
 use shoal_kube::status::{Reason, Status};
 use shoal_store as store;
 
 /// Reads stored bytes.
 pub fn parse(bytes: &[u8]) -> Result<Value, Status> {
+    if let Some(value) = json::read(bytes, Limits::REQUEST.max_depth) {
+        return Ok(value);
+    }
     serde_json::from_slice(bytes).map_err(|error| {
         let message = format!("the stored object cannot be decoded: {error}; it can be deleted");
         Status::new(Reason::StorageReadError, message)

@@ -24,6 +24,7 @@ pub mod convert;
 mod create;
 mod definition;
 mod delete;
+mod detached;
 pub mod encode;
 mod errors;
 mod event;
@@ -103,7 +104,7 @@ pub struct Registry {
     leases: Arc<renewal::NodeLeases>,
     catalog: Arc<SharedCatalog>,
     hub: Arc<hub::WatchHub>,
-    selector_index: selector_index::SelectorIndex,
+    selector_index: Arc<selector_index::SelectorIndex>,
     audit: AuditLog,
     change_log: ChangeLog,
     history: HistoryRecorder,
@@ -131,7 +132,7 @@ impl Registry {
             leases,
             catalog,
             hub,
-            selector_index: selector_index::SelectorIndex::default(),
+            selector_index: shoal_world::memory::swept(selector_index::SelectorIndex::default()),
             audit: AuditLog::default(),
             change_log,
             history: HistoryRecorder::default(),

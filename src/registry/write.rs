@@ -18,4 +18,6 @@ pub(crate) mod retry;
 mod rules;
 pub(crate) mod scale;
 pub(crate) mod subject;
+#[cfg(test)]
+mod tests;
 mod versions;

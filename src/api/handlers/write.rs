@@ -68,7 +68,8 @@ impl WriteHandler<'_> {
     async fn create(&self, request: &WriteRequest) -> Result<ApiResponse, Status> {
         let (object, options) = request.object("CreateOptions")?;
         let RequestTarget { resource, namespace, .. } = self.target;
-        let written = self.registry.create(&request.caller, resource, namespace, object, &options).await?;
+        let target = ResourceRef::object(resource, namespace, "");
+        let written = self.registry.create_from(&request.caller, target, object, request.json(), &options).await?;
         Ok(self.written(written))
     }
 

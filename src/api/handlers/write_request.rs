@@ -84,6 +84,11 @@ impl WriteRequest {
         Ok((value, self.complete(WriteOptions::from_query(options_kind, &self.query)?, duplicates)))
     }
 
+    /// The body, if it is an object in JSON.
+    pub fn json(&self) -> Option<Bytes> {
+        matches!(self.content, Content::Typed(BodyKind::Object(Format::Json))).then(|| self.bytes.clone())
+    }
+
     /// Decodes a patch or an apply configuration.
     pub fn patch(&self) -> Result<(PatchBody, WriteOptions), Status> {
         if let Content::Typed(BodyKind::Patch(kind, _)) = self.content {

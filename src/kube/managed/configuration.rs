@@ -5,9 +5,7 @@ use serde_json::Value;
 use super::path::FieldPath;
 use super::place::{Merge, Place};
 use super::{keys, merge};
-use crate::facts;
 use crate::resource::Resource;
-use crate::schema::Shape;
 
 /// Maximum number of atomic fields that an error names.
 const MAX_REPORTED: usize = 20;
@@ -23,10 +21,7 @@ pub fn merge_configuration(
     object: &mut Value,
     configuration: &Value,
 ) -> Result<(), String> {
-    let place = match type_name {
-        Some(_) => Place::BuiltIn { shape: Shape::Object, type_name, facts: &facts::NONE },
-        None => Place::root(resource),
-    };
+    let place = type_name.map_or_else(|| Place::root(resource), Place::object);
     keys::check(configuration, place, &FieldPath::Root)
         .map_err(|cause| format!("failed to convert patch object to typed object: {cause}"))?;
     let mut atomic = Vec::new();

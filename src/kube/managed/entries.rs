@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 
+use super::encoded::EncodedSteps;
 use super::field_set::FieldSet;
 use crate::json::{self, text};
 use shoal_model::Timestamp;
@@ -50,7 +51,7 @@ pub(super) enum ManagerOperation {
 }
 
 /// Who manages fields. One that writes in two ways is two of them.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Manager {
     pub name: String,
     pub operation: ManagerOperation,
@@ -66,10 +67,27 @@ pub(super) struct Entry {
     /// When the fields last changed; empty where nobody knows.
     pub time: String,
     pub fields: FieldSet,
+    /// Top-level steps that are not in `fields` until [`decode_for`] moves them there. Only detached managers have any.
+    pub encoded: EncodedSteps,
+}
+
+impl Entry {
+    pub fn new(manager: Manager, time: String, fields: FieldSet) -> Self {
+        Self { manager, time, fields, encoded: EncodedSteps::default() }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.fields.is_empty() && self.encoded.0.is_empty()
+    }
+
+    /// Moves all steps to `fields`.
+    pub fn decode(&mut self) {
+        self.encoded.decode_into(&mut self.fields, |_| true);
+    }
 }
 
 impl ManagerOperation {
-    fn as_str(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Apply => "Apply",
             Self::Update => "Update",
@@ -119,8 +137,15 @@ pub(super) fn managers_of(object: &Value) -> Value {
 /// The manager's entry, taken out; an empty one where it has none.
 pub(super) fn take(entries: &mut Vec<Entry>, manager: &Manager) -> Entry {
     let known = entries.iter().position(|entry| entry.manager.is(manager));
-    let none = || Entry { manager: manager.clone(), time: String::new(), fields: FieldSet::default() };
+    let none = || Entry::new(manager.clone(), String::new(), FieldSet::default());
     known.map_or_else(none, |at| Entry { manager: manager.clone(), ..entries.remove(at) })
+}
+
+/// Decodes the top-level steps that one of `sets` has, so that those sets can be added to or removed from `fields`.
+pub(super) fn decode_for(entries: &mut [Entry], sets: &[&FieldSet]) {
+    for entry in entries {
+        entry.encoded.decode_into(&mut entry.fields, |step| sets.iter().any(|set| set.0.contains_key(step)));
+    }
 }
 
 /// Others manage no more what somebody else has changed or removed.
@@ -144,7 +169,7 @@ pub(super) fn read(entries: Value) -> Vec<Entry> {
         let said = |pointer: &str| text(entry, pointer).to_owned();
         let (name, api_version, subresource) = (said("/manager"), said("/apiVersion"), said("/subresource"));
         let manager = Manager { name, operation, api_version, subresource };
-        Some(Entry { manager, time: said("/time"), fields })
+        Some(Entry::new(manager, said("/time"), fields))
     };
     let Value::Array(entries) = entries else { return Vec::new() };
     entries.into_iter().filter_map(entry).collect()
@@ -152,17 +177,27 @@ pub(super) fn read(entries: Value) -> Vec<Entry> {
 
 /// Writes the managers into an object, in Kubernetes' order.
 pub(super) fn write(object: &mut Value, mut entries: Vec<Entry>) {
-    entries.retain(|entry| !entry.fields.is_empty());
-    join_oldest(&mut entries);
-    let order = |entry: &Entry| {
-        let Manager { name, operation, api_version, subresource } = &entry.manager;
-        (*operation, entry.time.clone(), name.clone(), api_version.clone(), subresource.clone())
-    };
-    entries.sort_by_cached_key(order);
+    settle(&mut entries);
+    put(object, entries);
+}
+
+/// Removes the managers without fields, joins the oldest if there are too many, and sorts the rest as Kubernetes does.
+pub(super) fn settle(entries: &mut Vec<Entry>) {
+    fn order(entry: &Entry) -> (ManagerOperation, &str, &Manager) {
+        (entry.manager.operation, &entry.time, &entry.manager)
+    }
+    entries.retain(|entry| !entry.is_empty());
+    join_oldest(entries);
+    entries.sort_by(|one, other| order(one).cmp(&order(other)));
+}
+
+/// Writes the managers into an object as they are.
+pub(super) fn put(object: &mut Value, entries: Vec<Entry>) {
     put_managers(object, (!entries.is_empty()).then(|| entries.into_iter().map(shown).collect()));
 }
 
-fn shown(entry: Entry) -> Value {
+fn shown(mut entry: Entry) -> Value {
+    entry.decode();
     let mut value = json!({
         "manager": entry.manager.name, "operation": entry.manager.operation.as_str(),
         "apiVersion": entry.manager.api_version, "fieldsType": "FieldsV1",
@@ -183,6 +218,7 @@ fn join_oldest(entries: &mut Vec<Entry>) {
     if updaters.len() <= MAX_UPDATERS {
         return;
     }
+    entries.iter_mut().for_each(Entry::decode);
     updaters.sort_by_key(|at| entries.get(*at).map(|entry| entry.time.clone()));
     updaters.truncate(updaters.len() + 1 - MAX_UPDATERS);
     let mut oldest = FieldSet::default();
@@ -200,5 +236,5 @@ fn join_oldest(entries: &mut Vec<Entry>) {
     });
     let name = ANCIENT.to_owned();
     let manager = Manager { name, operation: ManagerOperation::Update, api_version, subresource: String::new() };
-    entries.push(Entry { manager, time, fields: oldest });
+    entries.push(Entry::new(manager, time, oldest));
 }

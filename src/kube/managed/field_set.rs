@@ -87,7 +87,10 @@ impl FieldSet {
 
 /// The step to a field or to a map's entry.
 pub fn field_step(name: &str) -> String {
-    ["f:", name].concat()
+    let mut step = String::with_capacity(2 + name.len());
+    step.push_str("f:");
+    step.push_str(name);
+    step
 }
 
 /// Whether the path to a node is in its set.

@@ -56,32 +56,57 @@ fn stays(condition: &Value) -> bool {
 /// Notes that the writer manages what `config` says, once `new` is in canonical form. Where no value has changed nothing is noted,
 /// so that nothing is written.
 pub fn note_own(resource: &Resource, old: &Value, new: &mut Value, config: &Value, by: &Writer<'_>) {
-    let (mut set, mut removed, mut applied) = <(FieldSet, FieldSet, FieldSet)>::default();
-    for path in PARTS {
-        let Some(said) = part(config, path) else { continue };
-        let place = path.iter().fold(Place::root(resource), |place, name| place.field(name));
-        let [before, after] = [old, &*new].map(|object| part(object, path).unwrap_or(&Value::Null));
-        let changes = Difference::between(before, after, place);
-        set.add(below(path, changes.set));
-        removed.add(below(path, changes.removed));
-        applied.add(below(path, fields(&present(said), place)));
+    if let Some(change) = OwnChange::between(resource, old, new, config) {
+        let mut entries = entries::read(take_managers(new).unwrap_or_default());
+        change.record(&mut entries, by);
+        entries::write(new, entries);
     }
-    if set.is_empty() && removed.is_empty() {
-        return;
+}
+
+/// The fields of an apply that changes a value.
+#[derive(Default)]
+pub(super) struct OwnChange {
+    set: FieldSet,
+    removed: FieldSet,
+    /// The fields of the configuration, changed or not.
+    applied: FieldSet,
+}
+
+impl OwnChange {
+    /// `None` if no value has changed.
+    pub fn between(resource: &Resource, old: &Value, new: &Value, config: &Value) -> Option<Self> {
+        let mut change = Self::default();
+        for path in PARTS {
+            let Some(said) = part(config, path) else { continue };
+            let place = path.iter().fold(Place::root(resource), |place, name| place.field(name));
+            let [before, after] = [old, new].map(|object| part(object, path).unwrap_or(&Value::Null));
+            let changes = Difference::between(before, after, place);
+            change.set.add(below(path, changes.set));
+            change.removed.add(below(path, changes.removed));
+            change.applied.add(below(path, fields(&present(said), place)));
+        }
+        (!change.set.is_empty() || !change.removed.is_empty()).then_some(change)
     }
-    let mut entries = entries::read(take_managers(new).unwrap_or_default());
-    let mut own = take(&mut entries, &by.manager(ManagerOperation::Apply));
-    if by.subresource.is_some() {
-        own.fields.add(take(&mut entries, &by.manager(ManagerOperation::Update)).fields);
+
+    /// Makes the writer the manager of the applied fields.
+    pub fn record(self, entries: &mut Vec<Entry>, by: &Writer<'_>) {
+        let Self { set, removed, applied } = self;
+        entries::decode_for(entries, &[&set, &removed, &applied]);
+        let mut own = take(entries, &by.manager(ManagerOperation::Apply));
+        let updates = by.subresource.map(|_| take(entries, &by.manager(ManagerOperation::Update)));
+        if let Some(mut updates) = updates.filter(|updates| !updates.is_empty()) {
+            own.decode();
+            updates.decode();
+            own.fields.add(updates.fields);
+        }
+        give_way(entries, &set, &removed);
+        for earlier in entries.iter_mut().filter(|entry| [by.manager, BEFORE].contains(&entry.manager.name.as_str())) {
+            earlier.fields.remove(&applied);
+        }
+        own.fields.remove(&removed);
+        own.fields.add(applied);
+        entries.push(Entry { time: by.now.rfc3339(), ..own });
     }
-    give_way(&mut entries, &set, &removed);
-    for earlier in entries.iter_mut().filter(|entry| [by.manager, BEFORE].contains(&entry.manager.name.as_str())) {
-        earlier.fields.remove(&applied);
-    }
-    own.fields.remove(&removed);
-    own.fields.add(applied);
-    entries.push(Entry { time: by.now.rfc3339(), ..own });
-    entries::write(new, entries);
 }
 
 fn part<'v>(object: &'v Value, path: &[&str]) -> Option<&'v Value> {

@@ -1,10 +1,13 @@
 //! Places in objects, and how their values are merged: as the schema of a type says, built in or custom.
 
+use std::borrow::Cow;
+
 use serde_json::{Map, Value};
 
 use crate::facts::{self, Facts, ListType};
+use crate::json::{self, is_plain};
 use crate::resource::Resource;
-use crate::schema::{self, Shape};
+use crate::schema::{self, Shape, Type};
 use crate::structural::{self, MergeSchema};
 
 const OBJECT_META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta";
@@ -16,7 +19,8 @@ const PROTOCOL: (&str, &str) = ("protocol", "TCP");
 pub(super) enum Place<'s> {
     BuiltIn {
         shape: Shape,
-        type_name: Option<&'static str>,
+        /// The object type, or that of a list's items or a map's values.
+        kind: Option<&'static Type>,
         facts: &'static Facts,
     },
     /// The root of a custom resource or of an embedded resource. Its `metadata` is an `ObjectMeta`.
@@ -35,7 +39,7 @@ pub(super) enum Merge<'s> {
     /// Each item of a list, which is its own key.
     Set,
     /// Each item of a list, by the values of these fields.
-    Keys(Vec<&'s str>),
+    Keys(Cow<'s, [&'s str]>),
 }
 
 impl<'s> Place<'s> {
@@ -44,8 +48,13 @@ impl<'s> Place<'s> {
         resource.custom().map_or_else(|| Self::object(resource.type_name), |own| Self::CustomRoot(own.merge_schema()))
     }
 
-    fn object(type_name: &'static str) -> Self {
-        Self::BuiltIn { shape: Shape::Object, type_name: Some(type_name), facts: &facts::NONE }
+    /// Where objects of a built-in type begin.
+    pub fn object(type_name: &str) -> Self {
+        Self::of_type(schema::type_of(type_name))
+    }
+
+    fn of_type(kind: Option<&'static Type>) -> Self {
+        Self::BuiltIn { shape: Shape::Object, kind, facts: &facts::NONE }
     }
 
     fn custom(schema: MergeSchema<'s>) -> Self {
@@ -66,7 +75,7 @@ impl<'s> Place<'s> {
 
     pub fn merge(self, value: &Value) -> Merge<'s> {
         match self {
-            Self::BuiltIn { shape, type_name, facts } => built_in(shape, type_name, facts),
+            Self::BuiltIn { shape, kind, facts } => built_in(shape, kind, facts),
             Self::CustomRoot(_) => Merge::Fields,
             Self::Custom(schema) if schema.is_untyped() => Self::Unknown.merge(value),
             Self::Custom(schema) => match schema.merge() {
@@ -83,13 +92,13 @@ impl<'s> Place<'s> {
     /// The place of a field or of a map's entry.
     pub fn field(self, name: &str) -> Self {
         match self {
-            Self::BuiltIn { shape: Shape::Object, type_name: Some(type_name), .. } => schema::field(type_name, name)
-                .map_or(Self::Unknown, |field| Self::BuiltIn {
-                    shape: field.shape,
-                    type_name: field.type_name,
-                    facts: field.facts,
-                }),
-            Self::BuiltIn { type_name: Some(type_name), .. } => Self::object(type_name),
+            Self::BuiltIn { shape: Shape::Object, kind: Some(kind), .. } => {
+                kind.field(name).map_or(Self::Unknown, |field| {
+                    let (shape, kind) = schema::shape_of(field);
+                    Self::BuiltIn { shape, kind, facts: field.facts }
+                })
+            }
+            Self::BuiltIn { kind: Some(kind), .. } => Self::of_type(Some(kind)),
             Self::CustomRoot(_) if name == "metadata" => Self::object(OBJECT_META),
             Self::CustomRoot(schema) | Self::Custom(schema) => schema.field(name).map_or(Self::Unknown, Self::custom),
             Self::BuiltIn { .. } | Self::Unknown => Self::Unknown,
@@ -110,7 +119,7 @@ impl<'s> Place<'s> {
     /// The place of a list's items.
     pub fn item(self) -> Self {
         match self {
-            Self::BuiltIn { type_name: Some(type_name), .. } => Self::object(type_name),
+            Self::BuiltIn { kind: Some(kind), .. } => Self::of_type(Some(kind)),
             Self::Custom(schema) => schema.items().map_or(Self::Unknown, Self::custom),
             _ => Self::Unknown,
         }
@@ -126,11 +135,13 @@ impl<'s> Place<'s> {
     pub fn step(self, merge: &Merge<'_>, item: &Value) -> Option<String> {
         let Merge::Keys(names) = merge else { return Some(format!("v:{item}")) };
         if let [name] = names[..]
-            && let Some(Value::String(key)) = item.get(name)
-            && is_unescaped(name)
-            && is_unescaped(key)
+            && let Some(Value::String(key)) = json::field(item, name)
+            && is_plain(name.as_bytes())
+            && is_plain(key.as_bytes())
         {
-            return Some(["k:{\"", name, "\":\"", key, "\"}"].concat());
+            let mut step = String::with_capacity(r#"k:{"":""}"#.len() + name.len() + key.len());
+            step.extend(["k:{\"", name, "\":\"", key, "\"}"]);
+            return Some(step);
         }
         let key = |name: &&str| {
             let said = item.get(*name).filter(|value| !value.is_null()).cloned();
@@ -145,20 +156,15 @@ impl<'s> Place<'s> {
     }
 }
 
-/// Whether JSON writes a text as it is.
-fn is_unescaped(text: &str) -> bool {
-    text.bytes().all(|byte| byte >= b' ' && byte != b'"' && byte != b'\\')
-}
-
-fn built_in(shape: Shape, type_name: Option<&'static str>, facts: &'static Facts) -> Merge<'static> {
+fn built_in<'s>(shape: Shape, kind: Option<&Type>, facts: &'static Facts) -> Merge<'s> {
     let is_atomic = |facts: &Facts| facts.map_type == Some("atomic");
     match shape {
         Shape::Object | Shape::Map if is_atomic(facts) => Merge::Whole,
-        Shape::Object if type_name.is_some_and(|name| is_atomic(facts::of_type(name))) => Merge::Whole,
+        Shape::Object if kind.is_some_and(|kind| is_atomic(kind.facts)) => Merge::Whole,
         Shape::Object | Shape::Map => Merge::Fields,
         Shape::List => match facts.list_type {
             Some(ListType::Set) => Merge::Set,
-            Some(ListType::Map) => Merge::Keys(facts.map_keys.clone()),
+            Some(ListType::Map) => Merge::Keys(Cow::Borrowed(facts.map_keys.as_slice())),
             Some(ListType::Atomic) | None => Merge::Whole,
         },
         Shape::Leaf => Merge::Whole,

@@ -10,6 +10,7 @@ use crate::resource::Resource;
 pub(super) fn with_schema(resource: &Resource, entries: &mut [Entry]) {
     if resource.custom().is_some() {
         for entry in entries {
+            entry.decode();
             collapse_atomic(&mut entry.fields.0, Place::root(resource));
         }
     }

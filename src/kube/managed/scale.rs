@@ -34,11 +34,7 @@ pub fn apply_scale(
     let mut object = live.clone();
     let mut entries = entries::read(entries::take_managers(&mut object).unwrap_or_default());
     if current.is_some_and(|count| count != 0) && !replicas.has_owner(&entries) {
-        entries.push(Entry {
-            manager: by.before_first_apply(),
-            time: by.now.rfc3339(),
-            fields: replicas.field.clone(),
-        });
+        entries.push(Entry::new(by.before_first_apply(), by.now.rfc3339(), replicas.field.clone()));
     }
     let mut own = entries::take(&mut entries, &by.manager(ManagerOperation::Apply));
     let was_owner = replicas.is_owner(&own);
@@ -132,10 +128,9 @@ impl<'r> Replicas<'r> {
         spec.put(field_step("replicas"), true, FieldSet::default());
         let mut fields = FieldSet::default();
         fields.put(field_step("spec"), false, spec);
-        let in_scale = |entry: &Entry| Entry {
-            manager: Manager { api_version: SCALE_VERSION.to_owned(), ..entry.manager.clone() },
-            time: String::new(),
-            fields: fields.clone(),
+        let in_scale = |entry: &Entry| {
+            let manager = Manager { api_version: SCALE_VERSION.to_owned(), ..entry.manager.clone() };
+            Entry::new(manager, String::new(), fields.clone())
         };
         let owners: Vec<Entry> = entries.iter().filter(|entry| self.is_owner(entry)).map(in_scale).collect();
         conflict::check(&owners, &fields, &FieldSet::default())

@@ -36,12 +36,14 @@ pub(super) fn is_written(resource: &Resource, subresource: Option<&str>, name: &
     }
 }
 
+/// Whether a write to `subresource` can manage anything in the top-level field `name`.
+pub(super) fn is_managed(resource: &Resource, subresource: Option<&str>, name: &str) -> bool {
+    !matches!(name, "apiVersion" | "kind") && is_written(resource, subresource, name)
+}
+
 /// Reduces `set` to the fields that a write to `subresource` can manage.
 pub(super) fn restrict(resource: &Resource, subresource: Option<&str>, mut set: FieldSet) -> FieldSet {
-    set.0.retain(|step, _| match step.strip_prefix("f:") {
-        Some("apiVersion" | "kind") | None => false,
-        Some(name) => is_written(resource, subresource, name),
-    });
+    set.0.retain(|step, _| step.strip_prefix("f:").is_some_and(|name| is_managed(resource, subresource, name)));
     remove_below(&mut set, "f:metadata", &IDENTITY);
     match (subresource, resource.kind) {
         _ if resource.custom().is_some() => {}

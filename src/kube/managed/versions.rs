@@ -88,7 +88,7 @@ impl<'a> VersionedWrite<'a> {
             for entry in entries.iter_mut().filter(|entry| self.row(entry).version == row.version) {
                 let fields = entry.fields.and(&changes.set);
                 changed.add(fields.clone());
-                contested.push(Entry { manager: entry.manager.clone(), time: String::new(), fields });
+                contested.push(Entry::new(entry.manager.clone(), String::new(), fields));
                 give_way(std::slice::from_mut(entry), &changes.set, &changes.removed);
             }
         }

@@ -8,6 +8,7 @@ use serde_json::Value;
 use super::roots;
 use super::zero::{ZeroForm, ZeroForms};
 use crate::facts::{self, Facts};
+use crate::json;
 use crate::resource::{Resource, TABLE};
 
 /// All types.
@@ -30,6 +31,8 @@ pub(crate) struct Type {
     pub times: Vec<Box<str>>,
     /// The fields that are [`ZeroForm::Written`].
     pub written: Vec<Box<str>>,
+    /// How it merges.
+    pub facts: &'static Facts,
     /// `apiVersion` and `kind` of its objects, where it is a resource's.
     head: Option<[String; 2]>,
 }
@@ -124,12 +127,16 @@ impl SchemaField {
 impl Type {
     /// A field by its name.
     pub fn field(&self, name: &str) -> Option<&SchemaField> {
-        probe(name, self.slots.len()).find_map(|slot| {
-            let place = self.slots.get(slot).and_then(|place| usize::from(*place).checked_sub(1));
-            let entry = place.and_then(|place| self.fields.get(place));
+        let mut slot = hash(name);
+        loop {
             // An empty slot ends the search.
-            entry.is_none_or(|entry| *entry.name == *name).then_some(entry)
-        })?
+            let place = usize::from(*self.slots.get(slot & (self.slots.len() - 1))?).checked_sub(1)?;
+            let entry = self.fields.get(place)?;
+            if json::is_same(&entry.name, name) {
+                return Some(entry);
+            }
+            slot += 1;
+        }
     }
 
     /// What a field says in every object of the type, so that no decoder takes another text.
@@ -172,24 +179,23 @@ impl Type {
         let slots = slots(&fields);
         let written =
             fields.iter().filter(|entry| entry.zero == ZeroForm::Written).map(|entry| entry.name.clone()).collect();
-        Self { name: name.into(), fields, slots, times, written, head }
+        Self { name: name.into(), fields, slots, times, written, facts: facts::of_type(name), head }
     }
 }
 
-/// The slots of a table of `size` (a power of two) in which a name may be, in order.
-fn probe(name: &str, size: usize) -> impl Iterator<Item = usize> {
+/// The first slot in which a name may be, modulo the number of slots, which is a power of two.
+fn hash(name: &str) -> usize {
     let bytes = name.as_bytes();
     let byte = |at: usize| bytes.get(at).map_or(0, |byte| usize::from(*byte));
     // Three letters and the length tell nearly all fields of a type apart.
-    let letters = [0, bytes.len() / 2, bytes.len().saturating_sub(1)].map(byte);
-    let hash = letters.iter().fold(bytes.len(), |hash, letter| hash.wrapping_mul(31).wrapping_add(*letter));
-    (0..size).map(move |step| hash.wrapping_add(step) & (size - 1))
+    ((bytes.len() * 31 + byte(0)) * 31 + byte(bytes.len() / 2)) * 31 + byte(bytes.len().saturating_sub(1))
 }
 
 fn slots(fields: &[SchemaField]) -> Box<[u16]> {
     let mut slots = vec![0; (2 * fields.len()).next_power_of_two()].into_boxed_slice();
     for (place, entry) in (1..).zip(fields) {
-        let free = probe(&entry.name, slots.len()).find(|slot| slots.get(*slot) == Some(&0));
+        let mut probed = (0..slots.len()).map(|step| (hash(&entry.name) + step) % slots.len());
+        let free = probed.find(|slot| slots.get(*slot) == Some(&0));
         if let Some(slot) = free.and_then(|slot| slots.get_mut(slot)) {
             *slot = place;
         }

@@ -4,7 +4,7 @@
 use serde_json::{Value, json};
 
 use crate::json;
-use shoal_model::Quantity;
+use shoal_model::{Quantity, Timestamp};
 
 /// Writes a condition into a pod's status, in place of the one of its type. The time of its last transition is `now` where
 /// its status changes.
@@ -26,11 +26,12 @@ pub fn set_condition(pod: &mut Value, mut condition: Value, now: &str) {
 }
 
 /// Says on a new pod with scheduling gates that these are what it waits for.
-pub(crate) fn hold_by_gates(pod: &mut Value, now: &str) {
+pub(crate) fn hold_by_gates(pod: &mut Value, now: Timestamp) {
     if !json::list(pod, "/spec/schedulingGates").is_empty() {
         let message = "Scheduling is blocked due to non-empty scheduling gates";
         let (kind, reason) = ("PodScheduled", "SchedulingGated");
-        set_condition(pod, json!({ "type": kind, "status": "False", "reason": reason, "message": message }), now);
+        let condition = json!({ "type": kind, "status": "False", "reason": reason, "message": message });
+        set_condition(pod, condition, &now.rfc3339());
     }
 }
 

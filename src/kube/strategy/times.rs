@@ -24,7 +24,7 @@ pub(crate) fn settle(res: &Resource, old: &Value, new: &mut Value, now: Timestam
     }
     if res.id == id::NODES {
         let before = ItemIndex::new(json::list(old, "/spec/taints"), ["key", "value", "effect"]);
-        for taint in list(new, "/spec/taints").filter(|taint| json::text(taint, "/effect") == "NoExecute") {
+        for taint in list(new, &["spec", "taints"]).filter(|taint| json::text(taint, "/effect") == "NoExecute") {
             let since = before.find(taint).and_then(|before| before.get("timeAdded")).cloned();
             json::set(taint, "timeAdded", since.unwrap_or_else(|| (now + SECOND).rfc3339().into()));
         }
@@ -35,7 +35,7 @@ pub(crate) fn settle(res: &Resource, old: &Value, new: &mut Value, now: Timestam
         json::set(taint, "timeAdded", now.rfc3339());
     }
     if res.id == id::RESOURCE_SLICES {
-        let devices = list(new, "/spec/devices").flat_map(|device| list(device, "/taints"));
+        let devices = list(new, &["spec", "devices"]).flat_map(|device| list(device, &["taints"]));
         for taint in devices.filter(|taint| json::text(taint, "/timeAdded").is_empty()) {
             json::set(taint, "timeAdded", now.rfc3339());
         }
@@ -46,7 +46,7 @@ pub(crate) fn settle(res: &Resource, old: &Value, new: &mut Value, now: Timestam
             .for_each(|status| json::set(status, "lastPhaseTransitionTime", now.rfc3339()));
     }
     let conditions = LazyCell::new(|| ItemIndex::new(json::list(old, "/status/conditions"), ["type", "status"]));
-    for condition in list(new, "/status/conditions") {
+    for condition in list(new, &["status", "conditions"]) {
         for field in SINCE.iter().take(if TWICE.contains(&res.id) { 2 } else { 1 }) {
             let said = condition.get(*field).and_then(Value::as_str).and_then(Timestamp::parse);
             if said.is_none_or(|said| said > now) {
@@ -58,8 +58,8 @@ pub(crate) fn settle(res: &Resource, old: &Value, new: &mut Value, now: Timestam
     }
 }
 
-fn list<'a>(value: &'a mut Value, pointer: &str) -> impl Iterator<Item = &'a mut Value> {
-    value.pointer_mut(pointer).and_then(Value::as_array_mut).into_iter().flatten()
+fn list<'a>(value: &'a mut Value, path: &[&str]) -> impl Iterator<Item = &'a mut Value> + use<'a> {
+    json::nested_mut(value, path).and_then(Value::as_array_mut).into_iter().flatten()
 }
 
 #[cfg(test)]

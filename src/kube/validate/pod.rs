@@ -197,6 +197,9 @@ fn files_of_variables(spec: &Field, found: &mut Causes) {
     containers::each(spec, |container| {
         for variable in container.get("env").items() {
             let source = variable.get("valueFrom");
+            if !source.is_set() {
+                continue;
+            }
             let reference = source.get("fileKeyRef");
             let name = reference.get("volumeName");
             match of_pods.get(name.text()) {

@@ -12,7 +12,7 @@ use super::guard::{CommitGuard, PendingCommit};
 use super::plugin::{Admission, Reinvocation};
 use super::request::{AdmissionRequest, Operation};
 use super::toleration::DefaultToleration;
-use shoal_kube::json::{at, list, text};
+use shoal_kube::json::{at, list, nested_mut, text};
 use shoal_kube::object::Metadata;
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
@@ -92,10 +92,10 @@ impl CommitGuard for KeepFencingRecord {
 fn admit_new(settings: &FailurePolicy, namespace: &str, pod: &mut Value, lookup: Lookup<'_>) -> Option<bool> {
     let traits = traits_of(namespace, pod);
     let policy = settings.decide(&traits, lookup);
-    DefaultToleration { wait: policy.toleration }.complete(None, pod);
     // Without a record, the pod failure policy controller would take this toleration for an outdated default.
     let chose_short_toleration = policy.toleration > settings.default_toleration
         && list(pod, "/spec/tolerations").iter().any(|one| settings.is_short_default(one));
+    DefaultToleration { wait: policy.toleration }.complete(None, pod);
     (traits.needs_record() || chose_short_toleration).then_some(policy.is_fenced)
 }
 
@@ -133,7 +133,7 @@ fn record_of(pod: &Value) -> Option<bool> {
 fn set_record(pod: &mut Value, record: Option<bool>) {
     if let Some(is_fenced) = record {
         set_at(pod, &["metadata", "annotations", FENCED], is_fenced.to_string());
-    } else if let Some(annotations) = pod.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut) {
+    } else if let Some(annotations) = nested_mut(pod, &["metadata", "annotations"]).and_then(Value::as_object_mut) {
         annotations.remove(FENCED);
     }
 }

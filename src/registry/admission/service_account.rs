@@ -147,5 +147,5 @@ fn check_mirror_pod(pod: &Value) -> Result<(), &'static str> {
 }
 
 fn is_mirror(object: &Value) -> bool {
-    object.pointer("/metadata/annotations/kubernetes.io~1config.mirror").is_some()
+    at(object, "/metadata/annotations").get("kubernetes.io/config.mirror").is_some()
 }

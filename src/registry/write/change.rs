@@ -1,15 +1,17 @@
 //! The first stage of a write: derives the requested object from the request body and the current version.
 
+use bytes::Bytes;
 use parking_lot::Mutex;
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use super::compare::normalize_numbers;
 use super::scale;
 use crate::body_type::{check_object, not_strategic};
-use crate::errors::{MODIFIED, parse};
+use crate::errors::MODIFIED;
 use crate::options::{PatchKind, WriteOptions};
 use crate::target::ResourceRef;
-use shoal_kube::json::text;
+use shoal_kube::decode::{Format, Limits, decode};
+use shoal_kube::json::{self, text, write_value};
 use shoal_kube::managed::{self, Writer};
 use shoal_kube::patch;
 use shoal_kube::status::{Cause, Status};
@@ -17,6 +19,10 @@ use shoal_model::Revision;
 
 /// How much of a patch an error repeats, in characters.
 const SHOWN_PATCH: usize = 1000;
+
+const USUAL_BODY_BYTES: usize = 1 << 10;
+/// A body that was accepted as YAML or protobuf can be larger as JSON.
+const RETRY_LIMITS: Limits = Limits { max_bytes: usize::MAX, max_nodes: usize::MAX, ..Limits::REQUEST };
 
 /// Derives the next version of an object, and warnings, from the current one.
 type Derive<'a> = &'a (dyn Fn(&Value) -> Result<(Value, Vec<String>), Status> + Sync);
@@ -27,18 +33,26 @@ type Derive<'a> = &'a (dyn Fn(&Value) -> Result<(Value, Vec<String>), Status> + 
 /// the working set from the CPU caches.
 pub(crate) struct NewObject {
     parsed: Mutex<Option<Value>>,
-    json: Vec<u8>,
+    json: Bytes,
 }
 
 impl NewObject {
     pub fn new(body: Value) -> Result<Self, Status> {
-        let json = serde_json::to_vec(&body).map_err(|error| Status::internal(error.to_string()))?;
-        Ok(Self { parsed: Mutex::new(Some(body)), json })
+        let mut json = Vec::with_capacity(USUAL_BODY_BYTES);
+        let depth = Limits::REQUEST.max_depth;
+        write_value(&mut json, &body, depth)
+            .map_err(|_| Status::bad_request(format!("exceeded max depth of {depth}")))?;
+        Ok(Self::with_json(body, json.into()))
+    }
+
+    /// `json` is the text that `body` was decoded from.
+    pub fn with_json(body: Value, json: Bytes) -> Self {
+        Self { parsed: Mutex::new(Some(body)), json }
     }
 
     fn take(&self) -> Result<Value, Status> {
         let parsed = self.parsed.lock().take();
-        parsed.map_or_else(|| parse(&self.json), Ok)
+        parsed.map_or_else(|| decode(&self.json, Format::Json, RETRY_LIMITS).map(|decoded| decoded.value), Ok)
     }
 }
 
@@ -71,6 +85,30 @@ impl Change<'_> {
             | Self::ApplyScale(body)
             | Self::ApplyOwn(body) => !is_unset(text(body, "/metadata/resourceVersion")),
             Self::Create(_) | Self::With(_) => false,
+        }
+    }
+
+    /// Whether the change has the same result if the current version lacks its `managedFields`, and the pipeline holds them.
+    /// `is_unmanaged` means that the pipeline records no manager, so the managers of the resulting object are stored as they are.
+    pub fn allows_detached_managers(&self, is_unmanaged: bool) -> bool {
+        match self {
+            Self::Create(_) | Self::Replace(_) => !is_unmanaged,
+            Self::Patch(PatchKind::Merge | PatchKind::Strategic, patch) => {
+                // The directives of a strategic merge patch end with the name of their field.
+                let mut names = json::at(patch, "/metadata").as_object().into_iter().flat_map(Map::keys);
+                !is_unmanaged && !names.any(|name| name.ends_with("managedFields"))
+            }
+            Self::ApplyOwn(_) | Self::With(_) => true,
+            Self::Patch(PatchKind::Json, _) | Self::Apply(_) | Self::ApplyScale(_) => false,
+        }
+    }
+
+    /// Whether the change neither reads nor sets the spec.
+    pub fn ignores_spec(&self) -> bool {
+        match self {
+            Self::ApplyOwn(_) => true,
+            Self::Patch(PatchKind::Merge | PatchKind::Strategic, patch) => patch.get("spec").is_none(),
+            _ => false,
         }
     }
 

@@ -12,8 +12,10 @@ pub(crate) fn is_unchanged(old: &Value, new: &Value) -> bool {
         return old == new;
     };
     let (old_managers, new_managers) = (managers(old_metadata), managers(new_metadata));
-    equal_except(old, new, &["metadata"])
+    // The spec is the largest part, and the least likely to differ.
+    old.get("status") == new.get("status")
         && equal_except(old_metadata, new_metadata, &["resourceVersion", "managedFields"])
+        && equal_except(old, new, &["metadata", "status"])
         && old_managers.len() == new_managers.len()
         && has_same_managers(old_managers, new_managers)
 }

@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::errors::parse;
 use crate::identity::Identity;
 use crate::target::ResourceRef;
-use shoal_kube::json::{set, text};
+use shoal_kube::json::{at, set, text};
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, Scope, Timestamp};
 use shoal_plan::cluster::restore::may_touch;
@@ -85,7 +85,7 @@ impl WriteContext<'_> {
             return self.row(&key, RowKind::Create, 0, &header(self.namespace().as_deref()), &[]);
         };
         // The deletion's entry has the object as it was before its finalizers were removed.
-        if record.is_terminating() {
+        if is_terminating(record, old) {
             return None;
         }
         let edit = serde_json::to_vec(&Edit::between(old, new)?).ok().filter(|edit| edit.len() <= MAX_EDIT_BYTES);
@@ -95,7 +95,7 @@ impl WriteContext<'_> {
 
     /// The entry for the first request to delete `record`, whose decoded form is `object`.
     pub fn entry_of_deletion(&self, record: &Record, object: &Value) -> Option<Op> {
-        let key = self.recorded_key().filter(|_| !record.is_terminating())?;
+        let key = self.recorded_key().filter(|_| !is_terminating(record, object))?;
         let namespace = self.namespace();
         let controller = Some(self.identity.manager_name()).filter(|_| self.identity.is_controller());
         let cause = match controller {
@@ -171,6 +171,14 @@ impl WriteContext<'_> {
         };
         Some(Op { key: row, expect: Expect::Any, action: OpAction::Put { value: value.into(), splice: 0 } })
     }
+}
+
+/// Avoids parsing the record again, unless it is unreadable and `object` is only its stand-in.
+fn is_terminating(record: &Record, object: &Value) -> bool {
+    if record.decoded.get() == Some(false) {
+        return record.is_terminating();
+    }
+    !at(object, "/metadata/deletionTimestamp").is_null()
 }
 
 /// The resource of the store that has the history of `resource`.

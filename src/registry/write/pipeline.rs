@@ -23,7 +23,8 @@ use crate::barrier::{Evaluated, linearized};
 use crate::caller::Caller;
 use crate::change_log::{ChangeLog, ChangeVerb, ObjectChange};
 use crate::convert::Conversions;
-use crate::encode::{self, Encoded, at_revision, encode};
+use crate::detached::Detached;
+use crate::encode::{self, Encoded, at_revision, encode_with};
 use crate::errors::{MODIFIED, parse, store_failure};
 use crate::ingress_warnings::ingress_warnings;
 use crate::options::{DeleteOptions, WriteOptions};
@@ -43,7 +44,7 @@ use shoal_kube::status::{Reason, Status};
 use shoal_kube::strategy::{self, Deletion, Stamp};
 use shoal_kube::{default, no_effect, validate};
 use shoal_model::id::name_suffix;
-use shoal_model::{ObjectKey, Revision, Uid};
+use shoal_model::{ObjectKey, Revision, Timestamp, Uid};
 use shoal_policy::matching::is_admission_configuration;
 use shoal_store::record::is_undo;
 use shoal_store::{self as store, Expect, Op, OpAction, Record, Store, Txn};
@@ -84,6 +85,7 @@ struct Current<'a> {
 /// An object that has passed validation and request admission.
 struct Admitted {
     object: Value,
+    detached: Detached,
     name: String,
     is_name_generated: bool,
     warnings: Vec<String>,
@@ -167,19 +169,17 @@ impl<'a> Pipeline<'a> {
         change: Change<'_>,
         options: &WriteOptions,
     ) -> Result<Evaluated<Written>, Failure> {
-        let old = match record {
-            Some(record) => Some(self.read(record, change).await?),
-            None => None,
-        };
+        let (old, detached) = self.read_current(record, change, options).await?;
         let current = record.zip(old.as_ref()).map(|(record, object)| Current { record, object });
         let plugin_warnings = Warnings::default();
         let span = self.span("admit");
-        let admitted = self.admit(current, change, options, &plugin_warnings).await;
+        let admitted = self.admit(current, detached.clone(), change, options, &plugin_warnings).await;
         span.end(admitted.is_err());
         let (mut admitted, plugin_warnings) = with_warnings(admitted, plugin_warnings)?;
         admitted.warnings.extend(plugin_warnings);
         if let Some(Current { record, object }) = current
             && is_unchanged(object, &admitted.object)
+            && detached.managers.has_same_fields(&admitted.detached.managers)
             && self.is_in_storage_version(record)
         {
             let value = self.conversions.present(self.target.resource, record).await?;
@@ -192,7 +192,7 @@ impl<'a> Pipeline<'a> {
         });
         let mut sealed = self.seal(current, admitted).await?;
         sealed.guards.extend(entry);
-        drop(old);
+        drop((old, detached));
         let version = record.map(|record| record.modified);
         self.persist(version, sealed, logged, options.dry_run).await.map(Evaluated::Decided)
     }
@@ -229,6 +229,42 @@ impl<'a> Pipeline<'a> {
         }
     }
 
+    /// Decodes the current version, if there is one. Parts are detached only if no stage of this write reads them.
+    async fn read_current(
+        &self,
+        record: Option<&Record>,
+        change: Change<'_>,
+        options: &WriteOptions,
+    ) -> Result<(Option<Value>, Detached), Status> {
+        let resource = self.target.resource;
+        let may_detach = change.allows_detached_managers(self.is_inner || self.undoing.is_some())
+            && self.target.subresource != Some("scale")
+            && resource.stored_as.is_none()
+            // Their size limit counts the managers.
+            && resource.id != id::EVENTS;
+        let options = RequestOptions::Write(options);
+        let Some(record) = record else {
+            let is_detached = may_detach && !self.has_external(Operation::Create, None, options);
+            return Ok((None, if is_detached { Detached::new() } else { Detached::default() }));
+        };
+        // A stored custom object is pruned, and may be converted, when it is read.
+        let may_detach = may_detach && resource.custom().is_none();
+        let is_spec_fixed = self.target.subresource == Some("status") && change.ignores_spec();
+        let Some((mut old, mut detached)) = may_detach.then(|| Detached::read(record, is_spec_fixed)).flatten() else {
+            return Ok((Some(self.read(record, change).await?), Detached::default()));
+        };
+        if self.has_external(Operation::Update, Some(&old), options) {
+            detached.attach(&mut old)?;
+        }
+        normalize_numbers(resource, &mut old);
+        Ok((Some(old), detached))
+    }
+
+    /// Whether a webhook or a policy will see the object.
+    fn has_external(&self, operation: Operation, old: Option<&Value>, options: RequestOptions<'_>) -> bool {
+        !self.is_inner && self.admission.has_external(&self.request(operation, old, options, &Warnings::default()))
+    }
+
     async fn read(&self, record: &Record, change: Change<'_>) -> Result<Value, Status> {
         let resource = self.target.resource;
         let object = match resource.conversion {
@@ -251,6 +287,7 @@ impl<'a> Pipeline<'a> {
     async fn admit(
         &self,
         current: Option<Current<'_>>,
+        mut detached: Detached,
         change: Change<'_>,
         options: &WriteOptions,
         plugin_warnings: &Warnings,
@@ -269,7 +306,7 @@ impl<'a> Pipeline<'a> {
         // A restored object keeps the managers that it had.
         let is_unmanaged = self.is_inner || (old.is_none() && self.undoing.is_some());
         if !is_unmanaged && !matches!(change, Change::Apply(_) | Change::ApplyScale(_) | Change::ApplyOwn(_)) {
-            managed::note_update(row, old, &mut object, &writer);
+            detached.managers.note_update(row, old, &mut object, &writer);
         }
         if let Some(old) = old.filter(|old| has_other_managers(row, old)) {
             versions::note_update(self.versioned(&writer, options), change, old, &mut object).await?;
@@ -292,7 +329,7 @@ impl<'a> Pipeline<'a> {
         let name = text(&object, "/metadata/name").to_owned();
         self.admission.prepare(&self.pending(operation, &name, old), &mut object)?;
         if let (Change::ApplyOwn(config), Some(old)) = (change, old) {
-            managed::note_own(row, old, &mut object, config, &writer);
+            detached.managers.note_own(row, old, &mut object, config, &writer);
         }
 
         // The body of a POST was checked against the rules of its own version before it was converted.
@@ -303,7 +340,7 @@ impl<'a> Pipeline<'a> {
         if let Some(subject) = subject {
             subject.validate(&name, &object).await?;
         }
-        Ok(Admitted { object, name, is_name_generated, warnings })
+        Ok(Admitted { object, detached, name, is_name_generated, warnings })
     }
 
     /// The write, for an object that has field managers in other versions.
@@ -394,10 +431,13 @@ impl<'a> Pipeline<'a> {
 
     /// Conversion, the commit guards and encoding.
     async fn seal(&self, current: Option<Current<'_>>, admitted: Admitted) -> Result<Sealed, Status> {
-        let Admitted { mut object, name, is_name_generated, mut warnings } = admitted;
+        let Admitted { mut object, detached, name, is_name_generated, mut warnings } = admitted;
         let target = ResourceRef { name: &name, ..self.target };
         let resource = target.resource;
         self.add_warnings(current.map(|current| current.object), &object, &mut warnings);
+        debug_assert!(
+            detached.spec.is_none() || current.is_some_and(|old| old.object.get("spec") == object.get("spec"))
+        );
         let is_removed = current.is_some() && strategy::finished(resource, &object);
         let mut old = current.map(|current| Cow::Borrowed(current.object));
         if resource.custom().is_some() && resource.stored_as.is_some() {
@@ -413,7 +453,8 @@ impl<'a> Pipeline<'a> {
             Some(_) => Operation::Update,
         };
         let guards = self.admission.guard(&self.pending(operation, &name, old.as_deref()), &object)?;
-        let encoded = encode(&target.key().resource, &object).map_err(|error| unencodable(&target, &error))?;
+        let encoded = encode_with(&target.key().resource, &object, &detached);
+        let encoded = encoded.map_err(|error| unencodable(&target, &error))?;
         let generate_name = is_name_generated.then(|| text(&object, "/metadata/generateName").to_owned());
         Ok(Sealed { name, generate_name, encoded, is_removed, guards, warnings })
     }
@@ -477,11 +518,7 @@ impl<'a> Pipeline<'a> {
 
     async fn delete_version(&self, record: &Record, options: &DeleteOptions) -> Result<Evaluated<Deleted>, Failure> {
         let (target, now) = (&self.target, self.world.clock.now());
-        let mut object = if record.is_readable() {
-            parse(&record.value)?
-        } else {
-            stand_in(target.resource, record, self.new_uid(), now)
-        };
+        let (mut object, detached) = self.read_deleted(record, options, now)?;
         let mut preconditions = options.preconditions.clone();
         preconditions.resource_version.take_if(|version| self.leases.version(record, version).is_some());
         target.check_preconditions(&object, &preconditions)?;
@@ -503,7 +540,8 @@ impl<'a> Pipeline<'a> {
                 }
                 Deletion::Mark(mark) => {
                     strategy::mark(target.resource, &mut object, &mark, now);
-                    let encoded = encode(&record.key.resource, &object).map_err(|error| unencodable(target, &error))?;
+                    let encoded = encode_with(&record.key.resource, &object, &detached);
+                    let encoded = encoded.map_err(|error| unencodable(target, &error))?;
                     (encoded.clone().into_action(), Vec::new(), Some(encoded))
                 }
             };
@@ -517,6 +555,24 @@ impl<'a> Pipeline<'a> {
             None => Bytes::from(object.to_string()),
         };
         Ok(Evaluated::Decided(Deleted { value, revision, gone: marked.is_none(), about, warnings }))
+    }
+
+    fn read_deleted(
+        &self,
+        record: &Record,
+        options: &DeleteOptions,
+        now: Timestamp,
+    ) -> Result<(Value, Detached), Status> {
+        if !record.is_readable() {
+            return Ok((stand_in(self.target.resource, record, self.new_uid(), now), Detached::default()));
+        }
+        let Some((mut object, mut detached)) = Detached::read(record, true) else {
+            return Ok((parse(&record.value)?, Detached::default()));
+        };
+        if self.has_external(Operation::Delete, Some(&object), RequestOptions::Delete(options)) {
+            detached.attach(&mut object)?;
+        }
+        Ok((object, detached))
     }
 
     async fn admit_deletion(

@@ -72,7 +72,7 @@ impl Rules for PodRules {
         if let Some(fields) = object.as_object_mut() {
             fields.insert("status".into(), status);
         }
-        pod::hold_by_gates(object, &stamp.now.rfc3339());
+        pod::hold_by_gates(object, stamp.now);
     }
 
     fn prepare_update(&self, subresource: Option<&str>, old: &Value, new: &mut Value) {
@@ -95,7 +95,7 @@ impl Rules for PodRules {
         carry_metadata_field(old, new, "ownerReferences");
         // A client that does not know these fields must not detach a pod from its ResourceClaims.
         // The scheduler removes the claim for extended resources from a pod that it has not bound.
-        let is_bound = old.pointer("/spec/nodeName").is_some();
+        let is_bound = old.get("spec").is_some_and(|spec| spec.get("nodeName").is_some());
         for field in ["resourceClaimStatuses"].into_iter().chain(is_bound.then_some("extendedResourceClaimStatus")) {
             if new.get("status").is_some_and(|status| status.is_object() && status.get(field).is_none()) {
                 carry_field_in(old, new, "status", field);

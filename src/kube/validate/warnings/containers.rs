@@ -67,10 +67,11 @@ fn apparmor_field(annotation: &str) -> Option<Value> {
 fn variables(variables: &Field, found: &mut Warnings) {
     let mut known = HashSet::with_capacity(variables.len());
     for variable in variables.items() {
-        let (name, value) = (variable.get("name").text(), variable.get("value").text());
+        let name = variable.get("name").text();
         if known.insert(name) {
             continue;
         }
+        let value = variable.get("value").text();
         let earlier = format!("$({name})");
         let is_made_of_it = value != earlier && value.contains(&earlier) && !variable.get("valueFrom").is_set();
         if !is_made_of_it {

@@ -51,8 +51,9 @@ pub fn volumes(volumes: &Field, found: &mut Warnings) {
         let name = volume.get("name").text();
         for (kind, what) in [("configMap", "ConfigMap"), ("secret", "Secret"), ("downwardAPI", "DownwardAPI")] {
             let source = volume.get(kind);
-            let shown = named(&source, what);
-            overlaps(name, &shown, files(&source, ""), &mut Vec::new(), found);
+            if source.is_set() {
+                overlaps(name, &named(&source, what), files(&source, ""), &mut Vec::new(), found);
+            }
         }
         projected(name, &volume.get("projected").get("sources"), found);
     }
