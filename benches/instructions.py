@@ -1,0 +1,258 @@
+#!/usr/bin/env python3
+"""Count the instructions and allocations of API requests, and compare them with recorded budgets.
+
+    benches/instructions.py BINARY [--record] [--keep DIRECTORY]
+
+One node with the hollow runtime runs on loopback under callgrind. The counts cover all threads of
+the node process in user space: TLS, HTTP, the write pipeline, the store and the controllers that
+react. They repeat within a few percent on a busy machine, which CPU time does not.
+
+BINARY is a release build. Allocations are counted only if it has symbols. The exit status is 1 if a
+count exceeds its budget in instructions.json. --record rewrites the budgets. --keep saves one
+profile per request for callgrind_annotate.
+"""
+
+import argparse
+import asyncio
+import contextlib
+import json
+import re
+import shutil
+import sys
+import tempfile
+from collections.abc import AsyncIterator, Awaitable, Callable
+from dataclasses import dataclass
+from pathlib import Path
+
+from kubernetes_bench.api import pending_pod
+from kubernetes_bench.client import NUMBER
+from request_path import PODS, Connection, Node, client_tls, compact, free_port
+
+BUDGETS = Path(__file__).with_suffix(".json")
+# A budget is the recorded count plus this share. Batching in the store and timers cause the spread.
+TOLERANCE = 0.1
+CONNECTIONS = 16
+WARM_UP = 32
+REQUESTS = 192
+LISTS = 16
+VARIABLES = 10
+START_SECONDS = 120
+# The entry points of mimalloc that Rust's global allocator calls.
+ALLOCATORS = re.compile(r"mi_(malloc|zalloc|realloc)_aligned")
+
+Send = Callable[[Connection, int], Awaitable[object]]
+
+
+@dataclass
+class Profiled:
+    """A node under callgrind, with the connections that send the requests."""
+
+    node: Node
+    directory: Path
+    connections: list[Connection]
+
+    async def control(self, *command: str) -> None:
+        process = await asyncio.create_subprocess_exec(
+            "vgdb",
+            f"--pid={self.node.pid}",
+            *command,
+            stdout=asyncio.subprocess.DEVNULL,
+            stderr=asyncio.subprocess.DEVNULL,
+        )
+        if await process.wait() != 0:
+            raise RuntimeError(f"failed to send {command} to callgrind")
+
+    async def send_all(self, send: Send, indices: range) -> None:
+        async def run(first: int, connection: Connection) -> None:
+            for index in indices[first::CONNECTIONS]:
+                await send(connection, index)
+
+        await asyncio.gather(
+            *(
+                run(first, connection)
+                for first, connection in enumerate(self.connections)
+            )
+        )
+        await self.settle()
+
+    async def settle(self) -> None:
+        """Waits for the controllers. An idle node under callgrind uses a few percent of a core."""
+        for _ in range(100):
+            before = self.node.cpu()
+            await asyncio.sleep(0.2)
+            if self.node.cpu() - before < 0.02:
+                return
+
+    async def profile(self, send: Send, count: int) -> Path:
+        """Sends requests to fill the caches, then `count` more. Returns the profile of those."""
+        warm_up = min(WARM_UP, count)
+        await self.send_all(send, range(warm_up))
+        await self.control("zero")
+        await self.send_all(send, range(warm_up, warm_up + count))
+        await self.control("dump")
+        return max(
+            self.directory.glob("callgrind.out.*"),
+            key=lambda path: int(path.suffix[1:]),
+        )
+
+
+@contextlib.asynccontextmanager
+async def profiled(binary: str) -> AsyncIterator[Profiled]:
+    port = free_port()
+    with tempfile.TemporaryDirectory() as name:
+        directory = Path(name)
+        data = directory / "node"
+        callgrind = [
+            "valgrind",
+            "--tool=callgrind",
+            "--instr-atstart=no",
+            "--fair-sched=yes",
+        ]
+        callgrind.append(f"--callgrind-out-file={directory}/callgrind.out")
+        flags = [
+            "--runtime",
+            "hollow",
+            "--name",
+            "bench",
+            "--listen",
+            f"127.0.0.1:{port}",
+            "--data",
+            str(data),
+        ]
+        process = await asyncio.create_subprocess_exec(
+            *callgrind,
+            binary,
+            "up",
+            *flags,
+            stdout=asyncio.subprocess.DEVNULL,
+            stderr=asyncio.subprocess.DEVNULL,
+        )
+        try:
+            async with asyncio.timeout(START_SECONDS):
+                while True:
+                    await asyncio.sleep(0.2)
+                    with contextlib.suppress(OSError, KeyError):
+                        node = Node(
+                            process.pid, port, client_tls(data / "admin.kubeconfig")
+                        )
+                        connection = await node.connect()
+                        break
+            await connection.wait_for(
+                "/api/v1/namespaces/default/serviceaccounts/default", b""
+            )
+            result = Profiled(
+                node, directory, [await node.connect() for _ in range(CONNECTIONS)]
+            )
+            await result.settle()
+            await result.control("instrumentation", "on")
+            yield result
+        finally:
+            process.kill()
+            await process.wait()
+
+
+def totals(profile: Path) -> tuple[int, int]:
+    """The instructions and the allocations in a profile. The format defines a name once, then uses its number."""
+    instructions = allocations = 0
+    allocators = set()
+    callee = ""
+    for line in profile.read_text(errors="replace").splitlines():
+        key, _, value = line.partition("=")
+        if line.startswith("totals:"):
+            instructions = int(line.split()[1])
+        elif key in ("fn", "cfn"):
+            callee, _, name = value.partition(" ")
+            if ALLOCATORS.fullmatch(name):
+                allocators.add(callee)
+        elif key == "calls" and callee in allocators:
+            allocations += int(value.split()[0])
+    return instructions, allocations
+
+
+def pod(index: int) -> str:
+    """The pod of the comparison with Kubernetes. No node takes it."""
+    return compact(pending_pod(VARIABLES)).replace(NUMBER, str(index))
+
+
+async def patch(connection: Connection, path: str, body: object) -> None:
+    code, response = await connection.send(
+        "PATCH", path, compact(body), "merge-patch+json"
+    )
+    if code != 200:
+        raise RuntimeError(f"PATCH {path} returned {code}: {response[:300]!r}")
+
+
+# Each step works on the pods that the first one creates.
+STEPS: dict[str, tuple[Send, int]] = {
+    "create": (lambda to, i: to.expect(201, "POST", PODS, pod(i)), REQUESTS),
+    "get": (lambda to, i: to.expect(200, "GET", f"{PODS}/pod-{i}"), REQUESTS),
+    "list": (lambda to, _: to.expect(200, "GET", PODS), LISTS),
+    "patch": (
+        lambda to, i: patch(
+            to, f"{PODS}/pod-{i}", {"metadata": {"labels": {"tier": "web"}}}
+        ),
+        REQUESTS,
+    ),
+    "status": (
+        lambda to, i: patch(
+            to, f"{PODS}/pod-{i}/status", {"status": {"message": "waiting"}}
+        ),
+        REQUESTS,
+    ),
+    "delete": (lambda to, i: to.expect(200, "DELETE", f"{PODS}/pod-{i}"), REQUESTS),
+}
+
+
+async def measure(binary: str, keep: Path | None) -> dict[str, dict[str, int]]:
+    counts = {}
+    async with profiled(binary) as node:
+        for name, (send, count) in STEPS.items():
+            profile = await node.profile(send, count)
+            instructions, allocations = totals(profile)
+            counts[name] = {
+                "instructions": instructions // count,
+                "allocations": allocations // count,
+            }
+            if keep:
+                keep.mkdir(parents=True, exist_ok=True)
+                shutil.copy(profile, keep / name)
+    return counts
+
+
+def report(
+    counts: dict[str, dict[str, int]], recorded: dict[str, dict[str, int]]
+) -> bool:
+    """Prints the table. Returns whether every count is within its budget."""
+    is_within = True
+    print(f"{'per request':<24} {'count':>12} {'recorded':>12}")
+    for request, figures in counts.items():
+        for unit, count in figures.items():
+            known = recorded.get(request, {}).get(unit, 0)
+            is_over = 0 < known * (1 + TOLERANCE) < count
+            is_within = is_within and not is_over
+            print(
+                f"{f'{request}, {unit}':<24} {count or '-':>12} {known or '-':>12}{'  over budget' if is_over else ''}"
+            )
+    return is_within
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("binary")
+    parser.add_argument("--record", action="store_true")
+    parser.add_argument("--keep", type=Path)
+    arguments = parser.parse_args()
+    counts = asyncio.run(measure(arguments.binary, arguments.keep))
+    if arguments.record:
+        BUDGETS.write_text(json.dumps(counts, indent=2) + "\n")
+    return (
+        0
+        if report(counts, json.loads(BUDGETS.read_text()) if BUDGETS.exists() else {})
+        else 1
+    )
+
+
+if __name__ == "__main__":
+    sys.exit(main())
