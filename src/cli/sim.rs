@@ -46,6 +46,7 @@ pub fn run(flags: &SimFlags) -> Result<ExitCode, Failure> {
         Scenario::Undo => run_undo(flags, seed),
         Scenario::Move => run_move(flags, seed),
         Scenario::Gossip => run_gossip(flags, seed),
+        Scenario::Large => run_large(flags, seed),
     }
 }
 
@@ -66,7 +67,7 @@ fn list_mutants(scenario: Scenario) {
         Scenario::Cluster => CLUSTER_MUTANTS,
         Scenario::Nodes => NODE_MUTANTS,
         Scenario::Workers => WORKER_MUTANTS,
-        Scenario::Mesh | Scenario::Gossip => mesh_mutant::MUTANTS,
+        Scenario::Mesh | Scenario::Gossip | Scenario::Large => mesh_mutant::MUTANTS,
     };
     mutants.iter().for_each(|(name, _)| println!("{name}"));
 }
@@ -222,6 +223,15 @@ fn run_gossip(flags: &SimFlags, seed: u64) -> Result<ExitCode, Failure> {
             Err(failure(seed, &what, &tail, "--scenario gossip"))
         }
     }
+}
+
+fn run_large(flags: &SimFlags, seed: u64) -> Result<ExitCode, Failure> {
+    let (outcome, trace) = gossip::large::run(seed);
+    keep(flags.trace.as_deref(), trace.clone())?;
+    let describe = |broken: gossip::Violation| format!("{}: {}", broken.invariant, broken.what);
+    let nodes = outcome.map_err(|broken| failure(seed, &describe(broken), &trace, "--scenario large"))?;
+    println!("seed {seed}: bounded views of {nodes} nodes; all invariants hold");
+    Ok(ExitCode::SUCCESS)
 }
 
 fn planted(all: &[faults::PlantedFault]) -> Option<&faults::PlantedFault> {

@@ -303,7 +303,7 @@ impl Links {
     /// How long a peer may be silent here, where that is `usual` on an idle machine. A peer that is slow must not be taken for
     /// one that is cut off: each relayed dial costs up to four nodes a handshake, and so makes more of them slow.
     pub fn allowing_for_load(&self, usual: Duration) -> Duration {
-        let lags = if self.0.view.borrow().members.len() > self.0.context.settings.peers { LAGS } else { 0 };
+        let lags = if self.0.view.borrow().is_larger_than(self.0.context.settings.peers) { LAGS } else { 0 };
         usual * self.0.context.settings.patience + *self.0.lag.lock() * lags
     }
 

@@ -78,6 +78,11 @@ impl Meta {
         self.release.split_once('+').map_or(&self.release, |(version, _)| version)
     }
 
+    /// Whether the node's release knows bounded views. Those releases are the ones that report a commit.
+    pub fn supports_bounded_view(&self) -> bool {
+        self.release.contains('+')
+    }
+
     /// The commit of the node's binary; empty if its release does not report it.
     pub fn commit(&self) -> &str {
         self.release.split_once('+').map_or("", |(_, commit)| commit)
@@ -112,6 +117,10 @@ pub struct View {
     pub members: BTreeMap<NodeId, Member>,
     /// How unwell this node finds itself (Lifeguard's local health): 0 is well.
     pub local_health: u32,
+    /// Whether this is a worker's bounded view: `members` then has only this node, the replicas, and the members that
+    /// fell silent last. All other nodes are presumed alive.
+    #[serde(skip)]
+    pub is_bounded: bool,
     /// The clock of [`Member::since`]; `None` before gossip runs.
     #[serde(skip)]
     pub clock: Option<GossipClock>,
@@ -136,7 +145,9 @@ impl GossipClock {
 impl View {
     /// A view of nobody but this node.
     pub fn alone(me: Member) -> Self {
-        Self { me: me.node.clone(), members: BTreeMap::from([(me.node.clone(), me)]), local_health: 0, clock: None }
+        let name = me.node.clone();
+        let members = BTreeMap::from([(name.clone(), me)]);
+        Self { me: name, members, local_health: 0, is_bounded: false, clock: None }
     }
 
     /// How long `member` has been in its current state, in monotonic time.
@@ -158,7 +169,12 @@ impl View {
 
     /// Whether `node` may be talked to.
     pub fn reaches(&self, node: &NodeId) -> bool {
-        self.members.get(node).is_some_and(|member| matches!(member.life, Life::Alive | Life::Suspect))
+        self.members.get(node).map_or(self.is_bounded, |member| matches!(member.life, Life::Alive | Life::Suspect))
+    }
+
+    /// Whether the cluster has more than `count` members. A bounded view implies a large cluster.
+    pub fn is_larger_than(&self, count: usize) -> bool {
+        self.is_bounded || self.members.len() > count
     }
 
     /// Those that may be talked to.

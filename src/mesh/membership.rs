@@ -12,6 +12,12 @@
 //!
 //! `core` takes inputs and gives effects (`effect`), `frames` is its reading half, `telling` what this node says of itself, `wire`
 //! the bytes, `driver` the task, `rings` whom a node of a large cluster talks to, `journal` how it hears of many that join.
+//!
+//! All of that is the *full view*. From [`MembershipSettings::bounded_view_from`] members on, only replicas keep it:
+//! - `bounded` is a worker that knows the replicas and the silent members, and sends heartbeats to one replica;
+//! - `monitor` and `heartbeats` are that replica's side;
+//! - `modes` switches a node between the two views.
+//!
 //! What a node is sure to remember: a tombstone's number never comes back to life, since
 //! only a larger number replaces it, and only the node itself takes a larger number.
 //!
@@ -20,6 +26,7 @@
 //! who then take a larger number; and nobody believes of a member that has just spoken to it that it is dead, but
 //! suspects it, so that it can refute.
 
+mod bounded;
 mod core;
 mod detector;
 mod distance;
@@ -27,7 +34,10 @@ mod driver;
 mod effect;
 mod frames;
 pub mod generation;
+mod heartbeats;
 mod journal;
+mod modes;
+mod monitor;
 mod rings;
 mod roster;
 mod settings;
@@ -36,9 +46,10 @@ mod sync;
 mod telling;
 mod wire;
 
-pub use core::Membership;
 pub use driver::{Carrier, DriverCommand, MAX_COMMANDS, run};
 pub use effect::{Acquaintance, Effect, MembershipCounts, Recipient, Seed, TooLarge};
+pub use modes::Membership;
+pub use monitor::MAX_SILENT_MEMBERS;
 pub use settings::{MAX_AHEAD, MAX_DATAGRAM, MAX_HEALTH, MAX_MEMBERS, MAX_SEEDS, MembershipSettings};
 
 use super::member::Meta;

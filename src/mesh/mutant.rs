@@ -17,4 +17,7 @@ pub const MUTANTS: &[(&str, &str)] = &[
     ("no-local-health", "a node that was paused does not notice, and declares others dead at once"),
     ("suspect-is-dead", "a member is declared dead as soon as it is suspect"),
     ("forget-refute", "a node does not answer a suspicion about itself"),
+    ("ignore-late-heartbeats", "a replica does not probe a worker whose heartbeats have stopped"),
+    ("isolated-replica-suspects", "a replica that is cut off suspects its workers"),
+    ("bounded-beside-old-nodes", "workers keep bounded views beside a node that needs them to gossip"),
 ];

@@ -2,10 +2,11 @@
 //! can run. A seed decides everything.
 //!
 //! Rooms: `world` network and time; `history` what was seen, as data; `plan` random faults; `measure` figures for
-//! `benches/gossip.rs`; `invariants` (one file each).
+//! `benches/gossip.rs`; `invariants` (one file each); `large` a scenario of its own, with bounded views.
 
 pub mod history;
 pub mod invariants;
+pub mod large;
 pub mod measure;
 mod plan;
 pub mod world;

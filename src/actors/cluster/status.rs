@@ -25,6 +25,18 @@ use shoal_store::{LOST_AFTER, ReplicaSurvey};
 const PODS_PER_TURN: usize = 256;
 
 impl Members {
+    /// The number of members in each state. A worker's directory supplies the nodes that its bounded view omits.
+    fn count_members(&self, snapshot: &Snapshot) -> BTreeMap<String, usize> {
+        let view = self.known_members();
+        let mut counts = cluster_admin::count_members(&view);
+        for (name, entry) in snapshot.nodes().all().take_while(|_| view.is_bounded) {
+            if !entry.addresses.is_empty() && !view.members.contains_key(&NodeId(name.clone())) {
+                *counts.entry(if entry.declared { "dead" } else { "alive" }.to_owned()).or_default() += 1;
+            }
+        }
+        counts
+    }
+
     /// Probes the quorum and reports the state of the cluster as this node sees it.
     pub(super) async fn status_report(&self, scope: PodScope) -> StatusReport {
         let store = &self.quorum.store;
@@ -60,7 +72,7 @@ impl Members {
             api: self.settings.current().api_url_for_others(),
             kubernetes_version: shoal_kube::VERSION.to_owned(),
             nodes: nodes(&snapshot),
-            members: cluster_admin::count_members(&self.known_members()),
+            members: self.count_members(&snapshot),
             pods: pods(&snapshot, (scope == PodScope::ThisNode).then_some(&quorum.me)).await,
             events: events.map(|side| EventStoreSummary {
                 objects: side.objects,

@@ -37,6 +37,8 @@ pub enum Scenario {
     Move,
     /// SWIM membership only; very fast
     Gossip,
+    /// Like gossip, with enough workers for bounded views, and scripted faults
+    Large,
 }
 
 /// Flags of `shoal sim`.

@@ -664,7 +664,14 @@ async fn datagrams_go_by_name_and_to_a_seed_of_unknown_name() {
         fabric: world.network.join(&id(name), at(name)),
         exports: ActorRouter::default(),
         directory: Box::new(|node| vec![at(&node.0)]),
-        view: watch::channel(Arc::new(View { me: id(name), members: BTreeMap::new(), local_health: 0, clock: None })).1,
+        view: watch::channel(Arc::new(View {
+            me: id(name),
+            members: BTreeMap::new(),
+            local_health: 0,
+            is_bounded: false,
+            clock: None,
+        }))
+        .1,
         rng: shoal_world::entropy::Entropy::fork(&SeededEntropy::new(1)),
         settings: LinkSettings::default(),
     };

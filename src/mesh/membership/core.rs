@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use super::detector::{Act, Detector, RingPace};
 use super::effect::{Acquaintance, Effect, MembershipCounts, Recipient, Seed, TooLarge};
 use super::generation::MAX_GENERATION;
+use super::monitor::Monitor;
 use super::roster::{ME, MemberInfo, MemberState, Roster, number_of};
 use super::settings::{LATE, MAX_SEEDS, MembershipSettings};
 use super::swim::{Dice, Id, Outbox, Rumours, SwimState, Wire};
@@ -18,9 +19,8 @@ use crate::member::{Life, Meta, View};
 use shoal_fault::fault;
 use shoal_model::{NodeId, Timestamp};
 
-/// Membership without I/O. Give it what comes in and call [`Membership::due`] at [`Membership::next_due`]; after each
-/// call take its effects with [`Membership::drain`].
-pub struct Membership {
+/// Membership with a full view: SWIM among all members, or among the replicas while workers have bounded views.
+pub(super) struct FullMembership {
     pub(super) me: NodeId,
     pub(super) settings: MembershipSettings,
     pub(super) shared: Arc<Mutex<SwimState>>,
@@ -39,6 +39,7 @@ pub struct Membership {
     forgets: u64,
     pub(super) sync: super::sync::SyncState,
     pub(super) journal: super::journal::JournalState,
+    pub(super) monitor: Monitor,
     /// The roster's count of alarms at the end of the last input.
     alarms: u64,
     pub(super) telling: super::telling::AnnounceState,
@@ -48,7 +49,7 @@ pub struct Membership {
     pub(super) left: bool,
 }
 
-impl Membership {
+impl FullMembership {
     /// A node alone. `generation` is larger at each start (see [`super::generation`]); `seed` decides its choices.
     ///
     /// # Errors
@@ -65,6 +66,18 @@ impl Membership {
         let number = number_of(generation);
         encode_meta(&meta).ok_or(TooLarge)?;
         let told = MemberInfo { generation, version: meta.version, left: false, meta: meta.into() };
+        Ok(Self::with_number(me, number, told, settings, seed, now))
+    }
+
+    /// A node alone that continues under `number`.
+    pub fn with_number(
+        me: &NodeId,
+        number: u64,
+        told: MemberInfo,
+        settings: MembershipSettings,
+        seed: u64,
+        now: Timestamp,
+    ) -> Self {
         let roster = Roster::new(me.clone(), number, told, &settings, now);
         let shared = SwimState { roster, now, changed: true, claimed: 0, gone: Vec::new(), sender: ME, refuted: 0 };
         let shared = Arc::new(Mutex::new(shared));
@@ -77,6 +90,7 @@ impl Membership {
             detector: Detector::new(settings.clone(), now),
             sync: super::sync::SyncState::new(&settings, now, &mut dice),
             journal: super::journal::JournalState::new(now),
+            monitor: Monitor::new(now),
             alarms: 0,
             telling: super::telling::AnnounceState::new(now),
             settings,
@@ -96,12 +110,7 @@ impl Membership {
         };
         core.pass_on_meta();
         core.settle(now);
-        Ok(core)
-    }
-
-    /// Takes the effects of the calls so far, in order.
-    pub fn drain(&mut self) -> std::vec::Drain<'_, Effect> {
-        self.effects.drain(..)
+        core
     }
 
     /// The members as this node sees them now.
@@ -116,19 +125,14 @@ impl Membership {
         Some((record.life()?, record.told.as_ref().map_or(0, |told| told.version)))
     }
 
-    /// What was counted.
-    pub fn counts(&self) -> MembershipCounts {
-        self.counts
-    }
-
-    /// When [`Membership::due`] is to be called, `None` once this node has left. Changes with every call.
+    /// When [`Self::due`] is to be called, `None` once this node has left. Changes with every call.
     pub fn next_due(&self) -> Option<Timestamp> {
         if self.left {
             return None;
         }
         let gossip = self.gossip.as_ref().filter(|_| self.gossips).map(|(_, due)| *due);
         let forget = self.forget.first_key_value().map(|((due, _), _)| *due);
-        let others = [gossip, forget, self.telling.due, self.sync.seeds_due, self.journal.due];
+        let others = [gossip, forget, self.telling.due, self.sync.seeds_due, self.journal.due, self.monitor.due];
         let first = others.into_iter().flatten().fold(self.detector.next_due(), Timestamp::min);
         let first = first.min(self.sync.due).min(self.sync.reach_due);
         Some(Timestamp(first.0.saturating_add(self.lost)))
@@ -137,6 +141,7 @@ impl Membership {
     /// Does what is due. Calling it early does no harm.
     pub fn due(&mut self, now: Timestamp) {
         let Some(now) = self.enter(now) else { return };
+        self.monitor_workers(now);
         self.journal_due(now);
         let catches_up = self.catches_up(now);
         let acts = {
@@ -175,7 +180,7 @@ impl Membership {
         self.settle(now);
     }
 
-    /// This node, for [`Membership::acquaint`].
+    /// This node, for [`Self::acquaint`].
     pub fn acquaintance(&self) -> Acquaintance {
         let told = self.shared.lock().roster.get(ME).and_then(|me| me.told.clone());
         Acquaintance { name: self.me.clone(), number: self.stamp().0, told }
@@ -227,7 +232,7 @@ impl Membership {
         Some(own)
     }
 
-    fn carry_out(&mut self, act: Act) {
+    pub(super) fn carry_out(&mut self, act: Act) {
         let now = Timestamp(self.shared.lock().now.0.saturating_sub(self.lost));
         match act {
             Act::Ping { check, id, incarnation, suspected } => {

@@ -36,6 +36,10 @@ const LAGS: u32 = 12;
 /// Greatest lateness that counts so.
 const MAX_LAG: Duration = Duration::from_millis(150);
 
+/// Extra time for a late worker, for each check that is running. When many are late at once, a stall of this node or of the
+/// network is likelier than a mass failure, and indirect probes would add a handshake for each of them.
+const WAIT_PER_CHECK: Duration = Duration::from_millis(4);
+
 /// Whom a node of a large cluster asks while nobody is silent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum RingPace {
@@ -72,6 +76,16 @@ struct Check {
     receipts: u32,
     /// The silence has been counted against this node's health or sight.
     counted: bool,
+    /// Set if the member is a worker whose heartbeat is late.
+    worker: Option<LateWorker>,
+}
+
+#[derive(Clone, Copy)]
+struct LateWorker {
+    /// When the check began, on the roster's clock.
+    since: Timestamp,
+    /// The replica that probes it indirectly.
+    relay: Option<u32>,
 }
 
 /// Lifeguard's local health: how unwell this node finds itself.
@@ -90,7 +104,7 @@ impl LocalHealth {
         self.0 = self.0.saturating_add(by).min(MAX_HEALTH);
     }
 
-    fn better(&mut self) {
+    pub(super) fn better(&mut self) {
         self.0 = self.0.saturating_sub(1);
     }
 }
@@ -138,6 +152,8 @@ pub(super) struct Detector {
     sight: VecDeque<(u32, bool)>,
     pub health: LocalHealth,
     pub distances: Distances,
+    /// See `Monitor::last_quorum_contact`.
+    pub quorum_contact: Timestamp,
 }
 
 impl Detector {
@@ -158,6 +174,7 @@ impl Detector {
             sight,
             health,
             distances: Distances::default(),
+            quorum_contact: now,
         }
     }
 
@@ -189,10 +206,14 @@ impl Detector {
                 self.checks.push(check);
             }
         }
-        if self.next_probe <= now && roster.is_large() {
+        if self.next_probe <= now && roster.is_large() && !roster.is_monitoring() {
             self.probe_rings(now, pace, roster, dice, &mut acts);
         } else if self.next_probe <= now {
             self.next_probe = now + dice.about(self.stretched(self.settings.probe_period));
+            if roster.is_monitoring() {
+                // As fast as with the less frequent probes of a successor.
+                self.lag -= self.lag / 12;
+            }
             self.probe(now, roster, dice, &mut acts);
         }
         acts
@@ -239,10 +260,42 @@ impl Detector {
         }
     }
 
-    fn begin(&mut self, slot: u32, now: Timestamp, roster: &Roster, dice: &mut Dice, acts: &mut Vec<Act>) {
-        let Some(record) = roster.get(slot) else { return };
+    /// Drops old probes of workers from this node's judgement of its own connectivity. No new ones would displace them.
+    pub(super) fn forget_workers(&mut self, roster: &Roster) {
+        self.sight.retain(|(slot, _)| roster.get(*slot).is_some_and(MemberRecord::is_replica));
+    }
+
+    /// This node is cut off. The silence of workers so far must not count when it returns.
+    pub(super) fn cancel_worker_checks(&mut self) {
+        self.checks.retain(|check| check.worker.is_none());
+    }
+
+    /// Starts to probe a worker whose heartbeat is late. The times are this node's own and the roster's.
+    pub(super) fn probe_worker(
+        &mut self,
+        slot: u32,
+        relay: Option<u32>,
+        (now, since): (Timestamp, Timestamp),
+        roster: &Roster,
+    ) -> Option<Act> {
+        let running = self.checks.len();
+        let record =
+            roster.get(slot).filter(|one| running < MAX_CHECKS && one.standing.is_active() && !self.asks(slot))?;
+        // A worker of another replica may need a connection first.
+        let is_first = since.since(record.last_contact()) > self.settings.successor_period * 4;
+        let wait = self.allowance(slot, is_first, roster) + WAIT_PER_CHECK * u32::try_from(running).unwrap_or(0);
+        let mut check = self.new_check(slot, record, now + wait);
+        check.next = check.next + self.settings.probe_again;
+        (check.rounds, check.worker) = (1, Some(LateWorker { since, relay }));
+        let suspected = record.standing == MemberState::Suspect;
+        let ping = Act::Ping { check: check.serial, id: check.id, incarnation: check.incarnation, suspected };
+        self.checks.push(check);
+        Some(ping)
+    }
+
+    fn new_check(&mut self, slot: u32, record: &MemberRecord, now: Timestamp) -> Check {
         self.serial = self.serial.wrapping_add(1);
-        let mut check = Check {
+        Check {
             serial: self.serial,
             id: Id { slot, number: record.number },
             incarnation: record.incarnation,
@@ -252,17 +305,64 @@ impl Detector {
             relays: 0,
             receipts: 0,
             counted: false,
-        };
+            worker: None,
+        }
+    }
+
+    fn begin(&mut self, slot: u32, now: Timestamp, roster: &Roster, dice: &mut Dice, acts: &mut Vec<Act>) {
+        let Some(record) = roster.get(slot) else { return };
+        let mut check = self.new_check(slot, record, now);
         if !self.go_on(&mut check, now, roster, dice, acts) {
             return;
         }
-        let is_first = record.heard == Timestamp(0);
+        let wait = self.allowance(slot, record.heard == Timestamp(0), roster);
+        (check.silent, check.next) = (now + wait, check.next + wait);
+        self.checks.push(check);
+    }
+
+    /// The time after the first probe that does not count as silence.
+    fn allowance(&self, slot: u32, is_first: bool, roster: &Roster) -> Duration {
         let mut wait = if is_first { self.distances.first_probe_allowance() } else { self.distances.allowance(slot) };
         if roster.is_large() {
             wait += if is_first { FIRST_CONTACT + self.lag * 3 * LAGS } else { self.lag * LAGS };
         }
-        (check.silent, check.next) = (now + wait, check.next + wait);
-        self.checks.push(check);
+        wait
+    }
+
+    /// The next step of a late worker's check; false at its end. A worker's silence says nothing about this node's health.
+    fn go_on_with_worker(
+        &self,
+        check: &mut Check,
+        record: &MemberRecord,
+        now: Timestamp,
+        roster: &Roster,
+        acts: &mut Vec<Act>,
+    ) -> bool {
+        let Some(worker) = &mut check.worker else { return false };
+        let mut suspected = record.standing == MemberState::Suspect;
+        if record.heartbeat_at > worker.since {
+            if !suspected {
+                return false;
+            }
+            (worker.since, check.silent) = (record.heartbeat_at, now);
+        }
+        let (id, incarnation, silence) = (check.id, check.incarnation, now.since(check.silent));
+        let may_judge = self.quorum_contact > worker.since;
+        if may_judge && !suspected && silence >= self.stretched(self.settings.suspect_after) {
+            acts.push(Act::Suspect { id, incarnation });
+            suspected = true;
+        }
+        let limit = self.stretched(self.settings.dead_after(roster.active() + 1)) + self.distances.allowance(id.slot);
+        if silence >= limit {
+            acts.extend(may_judge.then_some(Act::Dead { id, incarnation, doubted: false }));
+            return false;
+        }
+        check.rounds += 1;
+        acts.push(Act::Ping { check: check.serial, id, incarnation, suspected });
+        let relay = worker.relay.filter(|_| check.rounds >= RELAY_FROM);
+        acts.extend(relay.map(|through| Act::Relay { check: check.serial, id, incarnation, suspected, through }));
+        check.next = now + self.stretched(self.settings.probe_again);
+        true
     }
 
     /// The next step of a check; false at its end.
@@ -275,6 +375,9 @@ impl Detector {
         acts: &mut Vec<Act>,
     ) -> bool {
         let Some(record) = roster.get(check.id.slot).filter(|record| still(check, record)) else { return false };
+        if check.worker.is_some() {
+            return self.go_on_with_worker(check, record, now, roster, acts);
+        }
         let silence = now.since(check.silent);
         let Check { id, incarnation, .. } = *check;
         let mut suspected = record.standing == MemberState::Suspect;
@@ -358,13 +461,16 @@ impl Detector {
             return;
         };
         let refuted = roster.get(slot).is_none_or(|record| record.standing != MemberState::Suspect);
-        if let Some(check) = self.checks.get_mut(at) {
-            check.silent = now;
+        let Some(check) = self.checks.get_mut(at) else { return };
+        check.silent = now;
+        if check.worker.is_none() {
+            self.see(slot, true);
+            if refuted {
+                self.health.better();
+            }
         }
-        self.see(slot, true);
         if refuted {
             self.checks.swap_remove(at);
-            self.health.better();
         }
     }
 

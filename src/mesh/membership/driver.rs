@@ -8,8 +8,8 @@ use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-use super::core::Membership;
 use super::effect::{Effect, Recipient, Seed};
+use super::modes::Membership;
 use crate::member::{GossipClock, Meta, SharedView, View};
 use shoal_model::{NodeId, Timestamp};
 

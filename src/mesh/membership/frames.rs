@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use foca::State;
 
-use super::core::Membership;
+use super::core::FullMembership;
 use super::roster::{ME, MemberState};
 use super::settings::MAX_DATAGRAM;
 use super::swim::Id;
@@ -12,7 +12,7 @@ use super::wire::{DatagramBody, FOCA, Frame, Item, MalformedDatagram};
 use shoal_fault::fault;
 use shoal_model::{NodeId, Timestamp};
 
-impl Membership {
+impl FullMembership {
     /// Takes a datagram from `from`, whose name is certain. Any bytes will do; what cannot be read is counted.
     pub fn received(&mut self, now: Timestamp, from: &NodeId, bytes: &[u8]) {
         let Some(now) = self.enter(now) else { return };
@@ -42,8 +42,15 @@ impl Membership {
             return self.take_gossip(now, from, bytes.get(1..).unwrap_or_default());
         }
         let frame = Frame::decode(bytes)?;
+        if matches!(frame.body, DatagramBody::Summary { .. } | DatagramBody::Release) {
+            return Ok(());
+        }
         let slot = self.slot_of(from, frame.number)?;
         let id = Id { slot, number: frame.number };
+        if let DatagramBody::Heartbeat { digest, wants_reply, own } = &frame.body {
+            self.take_heartbeat(now, id, *digest, *wants_reply, own);
+            return Ok(());
+        }
         if let DatagramBody::Items { next, items } = &frame.body {
             // Also from one that is held for dead here: it may say the same of this node.
             self.take_items(now, from, next, items);
@@ -117,8 +124,8 @@ impl Membership {
                 }
             }
             DatagramBody::Ack { check, origin: None } => {
-                let shared = self.shared.lock();
-                self.detector.answered(check, from.slot, now, &shared.roster);
+                self.detector.answered(check, from.slot, now, &self.shared.lock().roster);
+                self.offer_bounded_view(from.slot);
             }
             DatagramBody::Ack { check, origin } => {
                 let Some(origin) = self.known(origin) else { return };
@@ -145,7 +152,10 @@ impl Membership {
                 }
             }
             DatagramBody::Ask { cursor, end, digests } => self.answer_ask(from.slot, cursor, end, digests),
-            DatagramBody::Items { .. } => {}
+            DatagramBody::Items { .. }
+            | DatagramBody::Heartbeat { .. }
+            | DatagramBody::Summary { .. }
+            | DatagramBody::Release => {}
             DatagramBody::Follow { after, own } => self.answer_follow(now, from.slot, after, &own),
             DatagramBody::Journal { after, until, more, items } => {
                 self.take_journal(now, from, (after, until), more, &items);
@@ -203,7 +213,7 @@ impl Membership {
         shared.roster.get(id.slot).map_or(standing, |record| record.weighed(id.number, standing, now))
     }
 
-    fn learn(&mut self, slot: u32, item: &Item<'_>, spread: bool) -> bool {
+    pub(super) fn learn(&mut self, slot: u32, item: &Item<'_>, spread: bool) -> bool {
         let Some(told) = &item.told else { return false };
         let (learned, spread) = {
             let mut shared = self.shared.lock();

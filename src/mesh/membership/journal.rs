@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::core::Membership;
+use super::core::FullMembership;
 use super::roster::{LEAST_PERIOD, ME, MemberRecord, MemberState, Roster, generation_of};
 use super::settings::{MAX_MEMBERS, MembershipSettings};
 use super::swim::{Id, Outbox};
@@ -78,7 +78,7 @@ impl JournalState {
     }
 }
 
-impl Membership {
+impl FullMembership {
     /// Whether this is a newcomer that has not read its journal to the end.
     pub(super) fn catches_up(&self, now: Timestamp) -> bool {
         !self.sync.settled && self.journal.due.is_some() && now.since(self.journal.started) < CATCHES_UP_WITHIN
@@ -87,7 +87,7 @@ impl Membership {
     /// While many arrive: how often the state of a known member has changed. Where that stays, all news are arrivals.
     pub(super) fn transitions_while_crowded(&self) -> Option<u64> {
         let shared = self.shared.lock();
-        shared.roster.is_crowded(ME, shared.now).then(|| shared.roster.transitions())
+        shared.roster.has_other_arrivals(ME, shared.now).then(|| shared.roster.transitions())
     }
 
     /// Follows a journal for a while where members have arrived.
@@ -98,6 +98,9 @@ impl Membership {
             return;
         }
         self.journal.arrivals = roster.arrivals();
+        if roster.is_monitoring() {
+            return;
+        }
         self.journal.until = now + roster.crowded_for() + FOLLOWED_LONGER + roster.journal_period() * 3 / 2;
         let wait = if self.sync.settled { self.dice.about(roster.journal_period()) } else { Duration::ZERO };
         self.journal.due.get_or_insert(now + wait);
@@ -148,6 +151,9 @@ impl Membership {
     pub(super) fn answer_follow(&mut self, now: Timestamp, peer: u32, after: u32, own: &Item<'_>) {
         if self.shared.lock().roster.name(peer).is_some_and(|name| *name.0 == *own.name) {
             self.adopt(now, own, true);
+        }
+        if self.offer_bounded_view(peer) {
+            return;
         }
         let stamp = self.stamp();
         let answers = pages(&self.shared.lock().roster, stamp, after);

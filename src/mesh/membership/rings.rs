@@ -54,6 +54,11 @@ impl Rings {
     }
 }
 
+/// The weight of `replica` for `worker` in rendezvous hashing: the live replica with the highest weight monitors the worker.
+pub(super) fn affinity(replica: &str, worker: &str) -> u64 {
+    Dice(Dice(hash(replica)).next() ^ hash(worker)).next()
+}
+
 /// FNV-1a: the same in every release.
 fn hash(name: &str) -> u64 {
     name.bytes().fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))

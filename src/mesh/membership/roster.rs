@@ -12,15 +12,12 @@ use std::time::Duration;
 pub(super) use self::changes::LEAST_PERIOD;
 use self::changes::RosterChanges;
 use super::rings::Rings;
-use super::settings::{MAX_MEMBERS, MAX_NAME, MembershipSettings};
-use crate::member::{Life, Member, Meta, View};
+use super::settings::{MAX_MEMBERS, MAX_NAME, MembershipSettings, RENEWALS};
+use crate::member::{GossipRole, Life, Member, Meta, View};
 use shoal_model::{NodeId, Timestamp};
 
 /// Slot of this node itself.
 pub(super) const ME: u32 = 0;
-
-/// Bits of a number that count renewals; the rest is the generation.
-const RENEWALS: u32 = 16;
 
 /// The number of a generation's first life. Renewals count up from it.
 pub(super) const fn number_of(generation: u64) -> u64 {
@@ -79,6 +76,8 @@ pub(super) struct MemberRecord {
     pub standing: MemberState,
     /// When it last spoke to this node itself under its number, by this node's clock.
     pub heard: Timestamp,
+    /// When this node last received a heartbeat from it.
+    pub heartbeat_at: Timestamp,
     /// This node alone holds it for dead, and could be the one that is cut off: told to nobody but to the member.
     pub doubted: bool,
     /// The place of its last change in this node's journal.
@@ -114,7 +113,21 @@ impl MemberRecord {
         }
     }
 
-    fn unheard(name: NodeId) -> Self {
+    /// The role that it reported last, possibly in an earlier generation.
+    pub(super) fn role(&self) -> GossipRole {
+        self.told.as_ref().map_or(GossipRole::Unknown, |told| told.meta.role)
+    }
+
+    pub(super) fn is_replica(&self) -> bool {
+        matches!(self.role(), GossipRole::Voter | GossipRole::Learner)
+    }
+
+    /// When this node last received any datagram from it.
+    pub(super) fn last_contact(&self) -> Timestamp {
+        self.heard.max(self.heartbeat_at)
+    }
+
+    pub(super) fn unheard(name: NodeId) -> Self {
         Self {
             name,
             number: 0,
@@ -123,6 +136,7 @@ impl MemberRecord {
             incarnation: 0,
             standing: MemberState::Unheard,
             heard: Timestamp(0),
+            heartbeat_at: Timestamp(0),
             doubted: false,
             position: 0,
         }
@@ -162,6 +176,8 @@ pub(super) struct Roster {
     /// Slots by the address of the name that they were last found by: most names come from the same few connections.
     recent: Vec<u32>,
     rings: Rings,
+    /// While this node monitors workers: the other active replicas, which take the place of its ring neighbours.
+    replicas: Option<Vec<u32>>,
     changes: RosterChanges,
 }
 
@@ -185,7 +201,8 @@ impl Roster {
             ..MemberRecord::unheard(me)
         };
         let (records, sorted, changes) = (vec![me], vec![ME], RosterChanges::new(settings.journal_each));
-        let mut this = Self { records, sorted, free: Vec::new(), active: 0, down: 0, recent, rings, changes };
+        let mut this =
+            Self { records, sorted, free: Vec::new(), active: 0, down: 0, recent, rings, replicas: None, changes };
         this.journal(ME);
         this
     }
@@ -211,6 +228,11 @@ impl Roster {
 
     pub(super) fn get_mut(&mut self, slot: u32) -> Option<&mut MemberRecord> {
         self.records.get_mut(slot as usize)
+    }
+
+    /// All slots with their records.
+    pub(super) fn records(&self) -> impl Iterator<Item = (u32, &MemberRecord)> {
+        (0..).zip(&self.records)
     }
 
     pub(super) fn name(&self, slot: u32) -> Option<&NodeId> {
@@ -308,7 +330,7 @@ impl Roster {
             known.doubted = false;
         }
         if number != known.number {
-            known.heard = Timestamp(0);
+            (known.heard, known.heartbeat_at) = (Timestamp(0), Timestamp(0));
         }
         (known.number, known.incarnation, known.standing) = (number, incarnation, standing);
         self.active = (self.active + usize::from(standing.is_active())).saturating_sub(usize::from(was.is_active()));
@@ -367,11 +389,11 @@ impl Roster {
     pub(super) fn view(&self, local_health: u32) -> View {
         let me = self.get(ME).map_or_else(|| NodeId("".into()), |record| record.name.clone());
         let members = self.after("").filter_map(member).map(|member| (member.node.clone(), member));
-        View { me, members: members.collect::<BTreeMap<_, _>>(), local_health, clock: None }
+        View { me, members: members.collect::<BTreeMap<_, _>>(), local_health, is_bounded: false, clock: None }
     }
 }
 
-fn member(record: &MemberRecord) -> Option<Member> {
+pub(super) fn member(record: &MemberRecord) -> Option<Member> {
     let life = record.life()?;
     let renewals = record.number & ((1 << RENEWALS) - 1);
     Some(Member {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use foca::{Config, PeriodicParams};
 use shoal_fault::fault;
+use shoal_model::Timestamp;
 
 /// Largest datagram of gossip in bytes: fits QUIC's smallest packet (1,200 bytes) beside its header and seal.
 pub const MAX_DATAGRAM: usize = 1_150;
@@ -18,6 +19,8 @@ pub const MAX_SEEDS: usize = 64;
 pub const MAX_HEALTH: u32 = 8;
 /// A generation further ahead of this node's clock than this is not believed.
 pub const MAX_AHEAD: Duration = Duration::from_hours(24);
+/// Bits of a number that count renewals; the rest is the generation.
+pub(super) const RENEWALS: u32 = 16;
 /// A timer this much late means that this node was paused or starved: its own time stood still.
 pub const LATE: Duration = Duration::from_millis(100);
 
@@ -28,6 +31,7 @@ pub struct MembershipSettings {
     /// How often this node asks some member whether it lives.
     pub probe_period: Duration,
     /// The same in a cluster of more than [`Settings::peers`] while nobody is silent: then it is always the same member.
+    /// Also the time between two heartbeats of a worker with a bounded view.
     pub successor_period: Duration,
     /// How long an answer is waited for before the question is repeated; the third time through others as well.
     pub probe_again: Duration,
@@ -97,6 +101,11 @@ impl Default for MembershipSettings {
 }
 
 impl MembershipSettings {
+    /// The number of other members, dead ones included, from which workers get bounded views.
+    pub fn bounded_view_from(&self) -> usize {
+        4 * self.peers
+    }
+
     /// How long a member must be silent to be declared dead in a cluster of `members`, by a node in good health.
     pub fn dead_after(&self, members: usize) -> Duration {
         self.dead_after + self.dead_after_decade.mul_f64(decades(members))
@@ -132,6 +141,11 @@ impl MembershipSettings {
             ..Config::simple()
         }
     }
+}
+
+/// Whether a member's number could be true: its generation is at most [`MAX_AHEAD`] ahead of `now`.
+pub(super) fn is_credible(number: u64, now: Timestamp) -> bool {
+    number >> RENEWALS < u64::try_from((now + MAX_AHEAD).0 / 1_000).unwrap_or(0)
 }
 
 fn decades(members: usize) -> f64 {

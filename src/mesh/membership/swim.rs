@@ -11,8 +11,8 @@ use foca::{
 };
 use parking_lot::Mutex;
 
-use super::roster::{ME, MemberState, Roster, number_of};
-use super::settings::{MAX_AHEAD, MAX_NAME};
+use super::roster::{ME, MemberState, Roster};
+use super::settings::{MAX_NAME, is_credible};
 use super::wire::{MalformedDatagram, read_item};
 use shoal_fault::fault;
 use shoal_model::Timestamp;
@@ -61,8 +61,7 @@ pub(super) struct SwimState {
 impl SwimState {
     /// Whether a number could be true: no further ahead than a day.
     pub(super) fn is_credible(&self, number: u64) -> bool {
-        let latest = (self.now + MAX_AHEAD).0 / 1_000;
-        number < number_of(u64::try_from(latest).unwrap_or(0))
+        is_credible(number, self.now)
     }
 
     /// How another's news of a member's state are to be taken.

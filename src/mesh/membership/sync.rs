@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::core::Membership;
+use super::core::FullMembership;
 use super::effect::{Effect, Recipient, Seed};
 use super::roster::{ME, MemberRecord, MemberState, Roster};
 use super::settings::MembershipSettings;
@@ -51,6 +51,7 @@ pub(super) struct SyncState {
     pub settled: bool,
     news: bool,
     hurries_until: Timestamp,
+    has_heartbeats_until: Timestamp,
 }
 
 impl SyncState {
@@ -66,6 +67,7 @@ impl SyncState {
             settled: false,
             news: false,
             hurries_until: now,
+            has_heartbeats_until: now,
         }
     }
 
@@ -75,19 +77,26 @@ impl SyncState {
         self.due = self.due.min(now + settings.sync_period);
     }
 
+    /// A worker has sent a heartbeat, although this node does not monitor workers.
+    pub(super) fn note_unexpected_heartbeat(&mut self, now: Timestamp, settings: &MembershipSettings) {
+        self.has_heartbeats_until = now + settings.sync_period;
+        self.due = self.due.min(now + HASTE);
+    }
+
     /// This node is no newcomer.
     pub(super) fn settle(&mut self) {
         self.settled = true;
     }
 }
 
-impl Membership {
+impl FullMembership {
     pub(super) fn sync_due(&mut self, now: Timestamp) {
         if self.sync.due <= now {
             self.compare(now);
         }
         if self.sync.reach_due <= now {
             self.sync.reach_due = now + self.dice.about(self.reach_period());
+            self.reach_for_replica();
             let some_down = self.shared.lock().roster.down() > 0;
             if let Some(peer) = some_down
                 .then(|| self.draw(|record| record.standing == MemberState::Down && !record.has_left()))
@@ -101,29 +110,59 @@ impl Membership {
         }
     }
 
+    /// Replicas that monitor workers meet only each other, and a random dead member is rarely a replica.
+    fn reach_for_replica(&mut self) {
+        let is_dead = |record: &MemberRecord| record.standing == MemberState::Down && !record.has_left();
+        let is_monitoring = self.shared.lock().roster.is_monitoring();
+        if is_monitoring && let Some(replica) = self.draw_replica(is_dead) {
+            self.send_ask(replica);
+        }
+    }
+
     fn compare(&mut self, now: Timestamp) {
-        let (is_large, successor) = {
+        let (is_large, is_monitoring, successor) = {
             let shared = self.shared.lock();
             let roster = &shared.roster;
-            (roster.is_large(), roster.successor().filter(|_| roster.is_crowded(ME, shared.now)))
+            let successor = roster.successor().filter(|_| roster.is_crowded(ME, shared.now));
+            (roster.is_large(), roster.is_monitoring(), successor)
         };
-        let slow = if is_large && now >= self.sync.hurries_until { SLOW_SYNC } else { 1 };
-        let period = if self.sync.settled { self.settings.sync_period * slow } else { HASTE };
+        let hurries = now < self.sync.hurries_until;
+        // A replica that gets heartbeats without monitoring lacks members, and workers cannot supply them.
+        let lacks_members = !is_monitoring && now < self.sync.has_heartbeats_until;
+        let slow = if is_large && !is_monitoring && !hurries { SLOW_SYNC } else { 1 };
+        let is_hasty = !self.sync.settled || lacks_members || (is_monitoring && hurries);
+        let period = if is_hasty { HASTE } else { self.settings.sync_period * slow };
         self.sync.due = now + self.dice.about(period);
         self.follow_size();
         if self.catches_up(now) {
             return;
         }
-        if let Some(peer) = self.draw(|record| record.standing.is_active()) {
+        if is_monitoring || lacks_members {
+            let replica = self.draw_replica(|record| record.standing.is_active()).unwrap_or(ME);
+            // A restarted replica may not know this node's role, and would then never ask it.
+            self.send_record(replica, ME);
+            self.ask(replica);
+        } else if let Some(peer) = self.draw(|record| record.standing.is_active()) {
             let peer =
                 successor.unwrap_or_else(|| self.shared.lock().roster.recipient(Id { slot: peer, number: 0 }).slot);
             self.ask(peer);
         }
     }
 
+    /// A random other replica that `fits`.
+    fn draw_replica(&mut self, fits: impl Fn(&MemberRecord) -> bool) -> Option<u32> {
+        let roster = &self.shared.lock().roster;
+        let replicas = roster.records().filter(|(slot, record)| *slot != ME && record.is_replica() && fits(record));
+        let slots: Vec<u32> = replicas.map(|(slot, _)| slot).collect();
+        slots.get(self.dice.below(u32::try_from(slots.len()).ok()?) as usize).copied()
+    }
+
     /// So that a dead member is asked by about as many as it had neighbours.
     fn reach_period(&self) -> Duration {
         let shared = self.shared.lock();
+        if shared.roster.is_monitoring() {
+            return self.settings.reach_period;
+        }
         let slow =
             shared.roster.active() / (self.settings.peers * shared.roster.down()).max(self.settings.peers).max(1);
         self.settings.reach_period * u32::try_from(slow.clamp(1, SLOW_REACH)).unwrap_or(1)
@@ -131,7 +170,9 @@ impl Membership {
 
     /// foca's settings for the present number of members.
     pub(super) fn follow_size(&mut self) {
-        let members = self.foca.num_members() + 1;
+        let replicas =
+            Some(&self.shared.lock().roster).filter(|all| all.is_monitoring()).map(|all| all.replicas().len());
+        let members = replicas.unwrap_or_else(|| self.foca.num_members()) + 1;
         // Refused only where times of foca's own probing change, and they never do.
         let _ = self.foca.set_config(self.settings.foca(members));
     }
@@ -201,6 +242,9 @@ impl Membership {
     }
 
     pub(super) fn answer_ask(&mut self, peer: u32, cursor: &str, end: &str, digests: Vec<u64>) {
+        if self.offer_bounded_view(peer) {
+            return;
+        }
         if cursor.is_empty() && digests.len() <= 1 {
             self.introduce_voters(peer);
         }

@@ -1,7 +1,6 @@
 //! What this node tells about itself, and when: changes at once, load rarely and only where it matters.
 
-use super::core::Membership;
-use super::effect::TooLarge;
+use super::core::FullMembership;
 use super::roster::{ME, MemberInfo, MemberState, generation_of};
 use super::wire::{ItemsWriter, encode_meta, put_item};
 use crate::member::Meta;
@@ -23,21 +22,14 @@ impl AnnounceState {
     }
 }
 
-impl Membership {
-    /// Changes what this node tells about itself; the version is counted up here. A change of nothing but the load is
-    /// told only where it is by more than a tenth, and not before [`super::Settings::load_period`] is over; in a large
-    /// cluster never.
-    ///
-    /// # Errors
-    /// Where it is too large: then nothing has changed.
-    pub fn tell(&mut self, now: Timestamp, meta: Meta) -> Result<(), TooLarge> {
-        encode_meta(&Meta { version: u64::MAX, ..meta.clone() }).ok_or(TooLarge)?;
-        let Some(now) = self.enter(now) else { return Ok(()) };
+impl FullMembership {
+    /// Changes this node's metadata, which must fit a datagram.
+    pub fn tell(&mut self, now: Timestamp, meta: Meta) {
+        let Some(now) = self.enter(now) else { return };
         self.telling.pending = Some(meta);
         self.telling.due = Some(now);
         self.tell_due(now);
         self.settle(now);
-        Ok(())
     }
 
     pub(super) fn tell_due(&mut self, now: Timestamp) {

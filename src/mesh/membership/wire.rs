@@ -9,9 +9,16 @@ use bytes::{BufMut, Bytes};
 use super::roster::{MemberInfo, MemberRecord, MemberState, generation_of, is_name};
 use super::settings::{MAX_DATAGRAM, MAX_NAME};
 use crate::member::{MAX_ADDRESSES, MAX_META_BYTES, Meta};
+use shoal_model::{NodeId, Timestamp};
 
 /// First byte of a datagram that is foca's.
 pub(super) const FOCA: u8 = 0;
+/// First byte of [`DatagramBody::Summary`].
+pub(super) const SUMMARY: u8 = 11;
+/// The most datagrams of a bounded view. The most replicas fit, even with the largest metadata.
+pub(super) const MAX_SUMMARY_PARTS: usize = 16;
+/// Bytes behind the items of [`DatagramBody::Summary`].
+const SUMMARY_END: usize = 10;
 /// Bytes behind the items of [`DatagramBody::Journal`].
 const JOURNAL_END: usize = 9;
 
@@ -45,6 +52,12 @@ pub(super) enum DatagramBody<'a> {
     Follow { after: u32, own: Item<'a> },
     /// That, up to position `until`. `more`: it is the last datagram of an answer that is not the journal's end.
     Journal { after: u32, until: u32, more: bool, items: Vec<Item<'a>> },
+    /// The worker `own` runs, and holds the bounded view with this digest. Release 0.1.0 knows neither this nor the next two.
+    Heartbeat { digest: u64, wants_reply: bool, own: Item<'a> },
+    /// One of the `parts` of a bounded view. With no parts, it only acknowledges a heartbeat.
+    Summary { digest: u64, part: u8, parts: u8, items: Vec<Item<'a>> },
+    /// The recipient must return to a full view.
+    Release,
 }
 
 /// What is known of a member.
@@ -55,6 +68,15 @@ pub(super) struct Item<'a> {
     pub incarnation: u16,
     pub standing: MemberState,
     pub told: Option<MemberInfo>,
+}
+
+impl Item<'_> {
+    /// The member as a record whose state began at `since`.
+    pub(super) fn to_record(&self, since: Timestamp) -> MemberRecord {
+        let Self { number, incarnation, standing, .. } = *self;
+        let told = self.told.clone().map(Into::into);
+        MemberRecord { number, incarnation, standing, told, since, ..MemberRecord::unheard(NodeId(self.name.into())) }
+    }
 }
 
 /// Why bytes are not a datagram.
@@ -156,16 +178,13 @@ impl Frame<'_> {
                 out.put_u16(*incarnation);
                 out
             }
-            DatagramBody::Ask { cursor, end, digests } => {
-                let mut out = begin(6);
-                put_text(&mut out, cursor);
-                put_text(&mut out, end);
-                digests.iter().for_each(|digest| out.put_u64(*digest));
-                out
-            }
+            DatagramBody::Ask { cursor, end, digests } => end_ask(begin(6), cursor, end, digests),
             DatagramBody::Items { .. } => begin(7),
             DatagramBody::Follow { .. } => begin(8),
             DatagramBody::Journal { .. } => begin(9),
+            DatagramBody::Heartbeat { .. } => begin(10),
+            DatagramBody::Summary { digest, part, parts, .. } => end_summary(begin(SUMMARY), *digest, *part, *parts),
+            DatagramBody::Release => begin(12),
         };
         out.into()
     }
@@ -238,6 +257,41 @@ pub(super) fn follow((number, incarnation): (u64, u16), after: u32, own: &Member
     out.put_u32(after);
     put_item(&mut out, own);
     out.into()
+}
+
+/// The datagram [`DatagramBody::Heartbeat`].
+pub(super) fn heartbeat(own: &MemberRecord, digest: u64, wants_reply: bool) -> Bytes {
+    let mut out = start(10, own.number, own.incarnation);
+    out.put_u64(digest);
+    out.put_u8(u8::from(wants_reply));
+    put_item(&mut out, own);
+    out.into()
+}
+
+/// The datagrams [`DatagramBody::Summary`] of a view. Members beyond [`MAX_SUMMARY_PARTS`] are left out.
+pub(super) fn summary(digest: u64, members: &[MemberRecord]) -> Vec<Bytes> {
+    let (mut members, mut writers) = (members.iter().peekable(), Vec::new());
+    while members.peek().is_some() && writers.len() < MAX_SUMMARY_PARTS {
+        // The view lists its sender, so the header needs no identity.
+        let mut writer = ItemsWriter { out: start(SUMMARY, 0, 0), room: MAX_DATAGRAM - SUMMARY_END, count: 0 };
+        while members.next_if(|record| writer.add(record)).is_some() {}
+        writers.push(writer);
+    }
+    let parts = u8::try_from(writers.len()).unwrap_or(u8::MAX);
+    writers.into_iter().zip(0..).map(|(writer, part)| end_summary(writer.out, digest, part, parts).into()).collect()
+}
+
+fn end_summary(mut out: Vec<u8>, digest: u64, part: u8, parts: u8) -> Vec<u8> {
+    out.put_u64(digest);
+    out.put_slice(&[part, parts]);
+    out
+}
+
+fn end_ask(mut out: Vec<u8>, cursor: &str, end: &str, digests: &[u64]) -> Vec<u8> {
+    put_text(&mut out, cursor);
+    put_text(&mut out, end);
+    digests.iter().for_each(|digest| out.put_u64(*digest));
+    out
 }
 
 /// Reads one item that is the whole of `bytes`.
@@ -332,6 +386,9 @@ impl<'a> Reader<'a> {
             7 => self.items()?,
             8 => DatagramBody::Follow { after: self.u32()?, own: self.item()? },
             9 => self.journal()?,
+            10 => DatagramBody::Heartbeat { digest: self.u64()?, wants_reply: self.flag()?, own: self.item()? },
+            SUMMARY => self.summary()?,
+            12 => DatagramBody::Release,
             _ => return Err(MalformedDatagram),
         })
     }
@@ -360,6 +417,12 @@ impl<'a> Reader<'a> {
         let length = self.0.len().checked_sub(JOURNAL_END).ok_or(MalformedDatagram)?;
         let items = Reader(self.take(length)?).all_items()?;
         Ok(DatagramBody::Journal { after: self.u32()?, until: self.u32()?, more: self.flag()?, items })
+    }
+
+    fn summary(&mut self) -> Result<DatagramBody<'a>, MalformedDatagram> {
+        let length = self.0.len().checked_sub(SUMMARY_END).ok_or(MalformedDatagram)?;
+        let items = Reader(self.take(length)?).all_items()?;
+        Ok(DatagramBody::Summary { digest: self.u64()?, part: self.u8()?, parts: self.u8()?, items })
     }
 
     fn all_items(&mut self) -> Result<Vec<Item<'a>>, MalformedDatagram> {

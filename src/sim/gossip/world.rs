@@ -16,6 +16,8 @@ use shoal_model::{NodeId, Timestamp};
 /// Bytes that QUIC, UDP and IP add to a datagram: 20 + 8 of IP and UDP, 1 + 8 + 2 of QUIC's short header, 16 of its
 /// seal, 3 of the frame.
 pub const OVERHEAD: u64 = 58;
+/// The highest first byte of a datagram that release 0.1.0 decodes.
+const LAST_OLD_KIND: u8 = 9;
 /// Wall-clock time at the start of each run.
 const EPOCH: i64 = 1_800_000_000_000_000;
 
@@ -45,6 +47,8 @@ pub struct GossipNode {
     pub core: Option<Membership>,
     /// The generation of its last start.
     pub generation: u64,
+    /// Whether it runs release 0.1.0, which cannot decode the datagrams of bounded views.
+    is_old: bool,
     /// It stands still until then.
     pub still_until: i64,
     /// What arrived meanwhile.
@@ -84,6 +88,10 @@ pub struct World {
     pub rng: ChaCha8Rng,
     /// The first so many places say that they vote.
     pub voters: usize,
+    /// The places from this one on are workers, and those between are standbys.
+    pub first_worker: usize,
+    /// The release of the processes that start from now on.
+    pub release: &'static str,
     settings: MembershipSettings,
     queue: BinaryHeap<Reverse<(i64, u64, u32)>>,
     events: Vec<Option<Event>>,
@@ -117,6 +125,8 @@ impl World {
             touched: Vec::new(),
             rng: ChaCha8Rng::seed_from_u64(seed),
             voters: 0,
+            first_worker: usize::MAX,
+            release: "0.1.0",
             settings,
             queue: BinaryHeap::new(),
             events: Vec::new(),
@@ -131,6 +141,7 @@ impl World {
         self.places.push(GossipNode {
             core: None,
             generation: 0,
+            is_old: false,
             still_until: 0,
             unread: Vec::new(),
             wake: i64::MAX,
@@ -158,9 +169,14 @@ impl World {
             capacity_bytes: 64 << 30,
             load_millicores: 1_000,
             protocol: 1,
-            release: "0.1.0".into(),
-            role: if node < self.voters { GossipRole::Voter } else { GossipRole::Learner },
+            release: self.release.into(),
+            role: match node {
+                _ if node < self.voters => GossipRole::Voter,
+                _ if node < self.first_worker => GossipRole::Learner,
+                _ => GossipRole::Worker,
+            },
         };
+        place.is_old = !meta.supports_bounded_view();
         let core = Membership::new(&name_of(index(node)), place.generation, meta, self.settings.clone(), choices, now);
         let Ok(mut core) = core else { return };
         // Who is acquainted, also with nobody, is no newcomer, and would not wait for a voter's journal.
@@ -203,6 +219,11 @@ impl World {
     /// What a node sees, while it runs.
     pub fn view(&self, node: usize) -> Option<View> {
         self.places.get(node)?.core.as_ref().map(Membership::view)
+    }
+
+    /// Cuts the path between two nodes in both directions.
+    pub fn cut(&mut self, a: usize, b: usize) {
+        self.cuts.extend([(index(a), index(b)), (index(b), index(a))]);
     }
 
     /// Whether datagrams pass both ways between two.
@@ -265,6 +286,9 @@ impl World {
         let clock = self.clock(node);
         let Some(place) = self.places.get_mut(node) else { return };
         let Some(core) = &mut place.core else { return };
+        if place.is_old && bytes.first().is_some_and(|kind| *kind > LAST_OLD_KIND) {
+            return;
+        }
         if place.still_until > now {
             // A socket's buffer is finite too.
             if place.unread.len() < 10_000 {

@@ -29,7 +29,8 @@ impl Streams for FarEnd {
         let Arrive { origin } = read(&header)?;
         let links = Links(self.0.upgrade().ok_or(Rejection::Busy)?);
         let me = &links.0.context.me;
-        let known = links.0.view.borrow().members.contains_key(&origin);
+        let view = links.0.view.borrow().clone();
+        let known = view.is_bounded || view.members.contains_key(&origin);
         if !known || links.is_refused(&origin) || origin == *me || origin == *from || from == me {
             links.counters().relays_refused.add_one();
             return Err(Rejection::Forbidden(format!("{origin} is not a member that may use this relay")));

@@ -234,7 +234,13 @@ fn see(nodes: &[&Node], life: impl Fn(&NodeId) -> Life) {
     for node in nodes {
         let each = nodes.iter().map(|other| (other.id.clone(), Member { life: life(&other.id), ..member(other) }));
         let members: BTreeMap<_, _> = each.collect();
-        node.view.send_replace(Arc::new(View { me: node.id.clone(), members, local_health: 0, clock: None }));
+        node.view.send_replace(Arc::new(View {
+            me: node.id.clone(),
+            members,
+            local_health: 0,
+            is_bounded: false,
+            clock: None,
+        }));
     }
 }
 

@@ -47,6 +47,11 @@ impl Roster {
         CROWDED_FOR + self.journal_period() * 3 / 2
     }
 
+    /// Rises with every change of another member.
+    pub fn journal_position(&self) -> u32 {
+        self.changes.position
+    }
+
     /// How many members have come that were not known.
     pub fn arrivals(&self) -> u64 {
         self.changes.arrivals
@@ -68,7 +73,13 @@ impl Roster {
     }
 
     /// Whether others than the member of `slot` have just arrived, so that all who know of them follow a journal.
+    /// Replicas that monitor workers gossip every arrival instead, because they are few.
     pub fn is_crowded(&self, slot: u32, now: Timestamp) -> bool {
+        !self.is_monitoring() && self.has_other_arrivals(slot, now)
+    }
+
+    /// Whether others than the member of `slot` have just arrived in a large cluster.
+    pub fn has_other_arrivals(&self, slot: u32, now: Timestamp) -> bool {
         let RosterChanges { arrived, arrived_before, voters, .. } = &self.changes;
         let other = arrived.and_then(|(last, at)| if last == slot { *arrived_before } else { Some(at) });
         let has_journal = !voters.is_empty() || self.votes(ME);
