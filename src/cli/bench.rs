@@ -1,19 +1,24 @@
 //! `shoal bench scale`: what a cluster of hollow workers costs, a figure a line.
 //!
+//! The workers share one process, with the two runtimes of a node process. The measuring client has a thread of its own.
+//!
 //! Rooms: `cluster` its nodes, `usage` what the kernel has counted of them, `figures` what is printed and recorded.
 
 mod cluster;
 mod figures;
 mod usage;
 
+use std::cell::Cell;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use futures::future::try_join_all;
+use futures::future::{ready, try_join_all};
+use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use http::Method;
 use serde_json::{Value, json};
+use tokio::runtime::Handle;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use self::cluster::{REPLICAS, ScaleCluster};
 pub use self::figures::report;
@@ -25,6 +30,7 @@ use super::failure::Failure;
 use shoal_actors::node::Node;
 use shoal_kube::resource::id;
 use shoal_model::Scope;
+use shoal_world::threads::NodeRuntime;
 
 /// Bound on a whole run.
 const RUN_WITHIN: Duration = Duration::from_mins(30);
@@ -32,6 +38,11 @@ const RUN_WITHIN: Duration = Duration::from_mins(30);
 const REST: Duration = Duration::from_secs(10);
 /// Time between two reads while pods start.
 const READ_EVERY: Duration = Duration::from_millis(20);
+/// The most reads in flight.
+const MAX_READS: usize = 500;
+/// Time between two checks whether a ReplicaSet is ready.
+const POLL_EVERY: Duration = Duration::from_millis(100);
+const SETS_PATH: &str = "/apis/apps/v1/namespaces/default/replicasets";
 /// Pods of a ReplicaSet; so many sets are not ready at a time, and so many make a line of progress.
 const PODS_A_SET: u32 = 250;
 const SETS_AT_ONCE: usize = 4;
@@ -54,42 +65,62 @@ pub fn scale(flags: &ScaleFlags) -> Result<ExitCode, Failure> {
     }
     let (mut cluster, mut figures) =
         (ScaleCluster::new(flags.node_prefix, flags.patience)?, Figures::new(flags.nodes, flags.pods));
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
+    let nodes = NodeRuntime::new()?;
+    let general = nodes.block_on(async { Handle::current() });
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let outcome = runtime.block_on(async {
         let mut terminate = signal(SignalKind::terminate())?;
         tokio::select! {
-            measured = timeout(RUN_WITHIN, measure(&mut cluster, flags, &mut figures)) => measured?,
+            measured = timeout(RUN_WITHIN, measure(&mut cluster, &general, flags, &mut figures)) => measured?,
             _ = tokio::signal::ctrl_c() => Err(Failure::new("interrupted")),
             _ = terminate.recv() => Err(Failure::new("interrupted")),
         }
     });
+    if figures.has(Figure::WorkersReady) && !figures.has(Figure::Declared) {
+        // The run has failed, and its error is the one to report.
+        let _ = note_verdicts(&cluster, &mut figures);
+    }
     let recorded = flags.record.as_ref().map_or(Ok(()), |file| figures.append_to(file));
     runtime.shutdown_timeout(Duration::from_secs(1));
+    nodes.shutdown_timeout(Duration::from_secs(1));
     outcome.and(recorded).map(|()| ExitCode::SUCCESS)
 }
 
-async fn measure(cluster: &mut ScaleCluster, flags: &ScaleFlags, figures: &mut Figures) -> Result<(), Failure> {
+async fn measure(
+    cluster: &mut ScaleCluster,
+    runtime: &Handle,
+    flags: &ScaleFlags,
+    figures: &mut Figures,
+) -> Result<(), Failure> {
     let build = if cfg!(debug_assertions) { "a debug build" } else { "a release build" };
     let load = std::fs::read_to_string("/proc/loadavg")?;
     let load = load.split(' ').next().unwrap_or_default();
-    println!("{} workers, {} pods; {build}, load {load}", flags.nodes, flags.pods);
+    println!("{} workers, {} pods, mesh.patience {}; {build}, load {load}", flags.nodes, flags.pods, flags.patience);
     let api = cluster.start_replicas().await?;
     let counts = || KernelCounts::of(&cluster.processes());
     let before = counts()?;
-    let workers = cluster.start_workers(flags.nodes, flags.at_once).await?;
+    let workers = cluster.start_workers(runtime, flags.nodes, flags.at_once).await?;
     let joined = counts()?;
     figures.note(Figure::WorkersReady, &[joined.seconds_since(&before)]);
     figures.note(Figure::JoinCost, &joined.processor_seconds_since(&before));
     let reads = deploy(&api, flags.pods).await?;
     let deployed = counts()?;
-    figures.note(Figure::PodsReady, &[deployed.seconds_since(&joined)]);
-    figures.note(Figure::PodsCost, &deployed.processor_seconds_since(&joined));
+    let (seconds, busy) = (deployed.seconds_since(&joined), deployed.processor_seconds_since(&joined));
+    figures.note(Figure::PodsReady, &[seconds]);
+    figures.note(Figure::PodsCost, &busy);
     figures.note(Figure::Reads, &quantiles(reads));
     let settle = flags.settle;
     sleep(settle.saturating_sub(joined.at.elapsed()).max(settle.min(REST))).await;
     let before = counts()?;
     sleep(REST).await;
-    counts()?.note_rest(&before, flags.nodes, REPLICAS, figures);
+    let rested = counts()?;
+    if flags.pods > 0 {
+        let idle = rested.load_since(&before);
+        let net = [busy[0] - idle[0] * seconds, busy[1] - idle[1] * seconds];
+        figures.note(Figure::PodCost, &per_pod(busy, flags.pods));
+        figures.note(Figure::NetPodCost, &per_pod(net, flags.pods));
+    }
+    rested.note_rest(&before, flags.nodes, REPLICAS, figures);
     figures.note(Figure::Service, &quantiles(spread(&api, &workers).await?));
     for nth in TIMED_SERVICES..SERVICES {
         make_service(&api, nth).await?;
@@ -102,7 +133,8 @@ async fn measure(cluster: &mut ScaleCluster, flags: &ScaleFlags, figures: &mut F
     if (1..=MAX_COPIES / u32::from(flags.nodes.max(1))).contains(&flags.pods) {
         figures.note(Figure::Growth, &growth(&api, process, flags.pods, settle.min(REST)).await?);
     }
-    figures.note(Figure::Declared, &[cluster.declarations()?.into()]);
+    note_verdicts(cluster, figures)?;
+    figures.note(Figure::Detection, &[cluster.kill_process(&api, flags.nodes).await?.as_secs_f64()]);
     Ok(())
 }
 
@@ -125,32 +157,58 @@ async fn growth(api: &Session, process: u32, pods: u32, settle: Duration) -> Res
     Ok(grown.map(|kb| kb * 1024.0 / f64::from(pods)))
 }
 
-/// Makes sets of pods and waits until all are ready; gives how long reads took meanwhile.
+/// Starts the pods, and returns the latencies of the reads that ran meanwhile.
+///
+/// Reads start on a fixed schedule and are timed from it. Waiting for each response would hide a stall, because it would
+/// delay all the reads that should have met it.
 async fn deploy(api: &Session, pods: u32) -> Result<Vec<Duration>, Failure> {
-    const SETS: &str = "/apis/apps/v1/namespaces/default/replicasets";
+    let (is_done, path) = (Cell::new(false), format!("{SETS_PATH}/s0"));
+    let schedule = std::iter::successors(Some(Instant::now()), |due| Some(*due + READ_EVERY));
+    let schedule = stream::iter(schedule).then(async |due| {
+        sleep_until(due).await;
+        due
+    });
+    let read = async |due: Instant| api.find(&path).await.map(|_| due.elapsed());
+    let reads = schedule.take_while(|_| ready(!is_done.get())).map(read).buffer_unordered(MAX_READS);
+    let started = start_pods(api, pods).inspect(|_| is_done.set(true));
+    Ok(futures::try_join!(reads.try_collect::<Vec<_>>(), started)?.0)
+}
+
+/// Creates ReplicaSets, and waits until all their pods are ready.
+async fn start_pods(api: &Session, pods: u32) -> Result<(), Failure> {
     let sets: Vec<(String, u32)> = (0..pods.div_ceil(PODS_A_SET))
         .map(|nth| (format!("s{nth}"), (pods - nth * PODS_A_SET).min(PODS_A_SET)))
         .collect();
-    let (mut reads, mut made) = (Vec::new(), 0);
+    let mut made = 0;
     for (nth, (name, size)) in sets.iter().enumerate() {
         for (name, size) in sets.iter().take(nth + SETS_AT_ONCE).skip(made) {
-            api.write(Method::POST, SETS, JSON, &replica_set(name, *size)).await?;
+            api.write(Method::POST, SETS_PATH, JSON, &replica_set(name, *size)).await?;
             made += 1;
         }
         loop {
-            let asked = Instant::now();
-            let set = api.get(&format!("{SETS}/{name}"), JSON).await?;
-            reads.push(asked.elapsed());
+            let set = api.get(&format!("{SETS_PATH}/{name}"), JSON).await?;
             if set.pointer("/status/readyReplicas").and_then(Value::as_u64).unwrap_or(0) >= u64::from(*size) {
                 break;
             }
-            sleep(READ_EVERY).await;
+            sleep(POLL_EVERY).await;
         }
         if (nth + 1) % SETS_A_LINE == 0 {
             eprintln!("  {} of {} workloads are ready", nth + 1, sets.len());
         }
     }
-    Ok(reads)
+    Ok(())
+}
+
+/// The CPU time of the workers and of the replicas as milliseconds per pod, with their sum first.
+fn per_pod([workers, replicas]: [f64; 2], pods: u32) -> [f64; 3] {
+    [workers + replicas, workers, replicas].map(|seconds| seconds * 1000.0 / f64::from(pods))
+}
+
+fn note_verdicts(cluster: &ScaleCluster, figures: &mut Figures) -> Result<(), Failure> {
+    let [declared, suspected] = cluster.verdicts()?;
+    figures.note(Figure::Declared, &[declared]);
+    figures.note(Figure::Suspected, &[suspected]);
+    Ok(())
 }
 
 fn replica_set(name: &str, replicas: u32) -> Value {

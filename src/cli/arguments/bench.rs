@@ -32,8 +32,8 @@ pub struct ScaleFlags {
     /// `network.node_prefix`: 27 allows 2,048 nodes with 29 pods each, 24 allows 256 nodes
     #[arg(long, value_name = "BITS", default_value_t = 27)]
     pub node_prefix: u8,
-    /// `mesh.patience`: multiplies the failure detection timeouts, because all nodes share this host's CPUs
-    #[arg(long, value_name = "FACTOR", default_value_t = 40, value_parser = clap::value_parser!(u8).range(1..=60))]
+    /// `mesh.patience`: multiplies the failure detection timeouts of all nodes
+    #[arg(long, value_name = "FACTOR", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=60))]
     pub patience: u8,
     /// Time from the last join until the idle load is measured; a bare number is seconds
     #[arg(long, value_name = "DURATION", default_value = "45s", value_parser = duration::or_seconds)]

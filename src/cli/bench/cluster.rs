@@ -1,6 +1,7 @@
 //! The nodes of the bench, each with an address of its own on the loopback of a new network namespace: replicas and the last
 //! worker as processes, other workers in this one. All join with a token, as any node does.
 
+use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::os::unix::process::CommandExt as _;
@@ -14,6 +15,7 @@ use nix::sched::{CloneFlags, unshare};
 use nix::sys::prctl::set_pdeathsig;
 use nix::sys::signal::Signal;
 use serde_json::json;
+use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep};
 
 use crate::actors::QUORUM;
@@ -38,6 +40,8 @@ const TURN_WITHIN: Duration = Duration::from_millis(20);
 const MEMORY: &str = "/dev/shm";
 /// Bound on the start of the replicas, and of the last worker.
 const STARTS_WITHIN: Duration = Duration::from_mins(1);
+/// The longest wait for a declaration. It covers the highest `mesh.patience`.
+const DECLARED_WITHIN: Duration = Duration::from_mins(3);
 /// What all nodes are told, beside what the flags say.
 const SETTINGS: &str = "runtime = 'hollow'\n[control]\nvoters_max = 3\n";
 
@@ -106,22 +110,22 @@ impl ScaleCluster {
         Ok(api)
     }
 
-    /// Starts so many workers, and gives them once all are Ready.
-    pub async fn start_workers(&self, count: u16, at_once: u16) -> Result<Vec<Node>, Failure> {
+    /// Starts `count` workers on `runtime`, and returns them once all are Ready.
+    pub async fn start_workers(&self, runtime: &Handle, count: u16, at_once: u16) -> Result<Vec<Node>, Failure> {
         let start = async |nth| {
             let flags = self.flags(REPLICAS + nth);
             let sources = Sources { file: Some(self.dir.join("all.toml")), flags, ..Sources::default() };
             let mut settings = Settings::load(&sources)?.node;
             settings.mesh.token = Some(Secret::new(self.token.clone()));
-            let started = tokio::spawn(async move {
+            let started = runtime.spawn(async move {
                 let node = boot::start(&settings, &Restarts::default()).await?;
                 node.ready(&settings.name).await;
                 Ok::<_, boot::Error>(node)
             });
             Ok::<_, Failure>(started.await??)
         };
-        let mut starting =
-            std::pin::pin!(futures::stream::iter(0..count).then(in_turn).map(start).buffer_unordered(at_once.into()));
+        let turns = futures::stream::iter(0..count).then(|nth| in_turn(runtime, nth));
+        let mut starting = std::pin::pin!(turns.map(start).buffer_unordered(at_once.into()));
         let (mut workers, began) = (Vec::new(), Instant::now());
         while let Some(worker) = starting.try_next().await? {
             workers.push(worker);
@@ -154,13 +158,28 @@ impl ScaleCluster {
         self.dir.join(format!("n{nth}.log"))
     }
 
-    /// How often the replicas have declared a node dead, by their logs.
-    pub fn declarations(&self) -> Result<u32, Failure> {
-        let mut count = 0;
-        for nth in 0..REPLICAS {
-            count += std::fs::read_to_string(self.log(nth))?.matches(DECLARING).count();
+    /// From the replicas' logs: the number of declarations, and of nodes whose traffic was withdrawn on suspicion.
+    pub fn verdicts(&self) -> Result<[f64; 2], Failure> {
+        let logs = (0..REPLICAS).map(|nth| std::fs::read_to_string(self.log(nth)));
+        let logs = logs.collect::<Result<String, _>>()?;
+        let sets = logs.lines().filter_map(|line| line.split_once("suspected={"));
+        let suspects: BTreeSet<&str> = sets.flat_map(|(_, names)| names.split('"').skip(1).step_by(2)).collect();
+        Ok([u32::try_from(logs.matches(DECLARING).count())?, u32::try_from(suspects.len())?].map(f64::from))
+    }
+
+    /// Kills the worker that [`Self::start_process`] started, and returns the time until it is declared dead.
+    pub async fn kill_process(&mut self, api: &Session, nth: u16) -> Result<Duration, Failure> {
+        let (path, killed) = (format!("/api/v1/nodes/n{}", REPLICAS + nth), Instant::now());
+        self.children.iter_mut().skip(REPLICAS.into()).try_for_each(Child::kill)?;
+        while killed.elapsed() < DECLARED_WITHIN {
+            let node = api.get(&path, JSON).await?;
+            let conditions = shoal_kube::json::list(&node, "/status/conditions");
+            if conditions.iter().any(|one| text(one, "/type") == "Ready" && text(one, "/status") == "Unknown") {
+                return Ok(killed.elapsed());
+            }
+            sleep(Duration::from_millis(20)).await;
         }
-        Ok(u32::try_from(count)?)
+        Err(Failure::new("the killed worker was not declared dead"))
     }
 
     /// A seed lets few join from one address, so each has a few of the later ones.
@@ -205,15 +224,16 @@ impl Drop for ScaleCluster {
 
 /// Gives `nth` once tasks wait little for a processor. Machines would each have their own; here a worker that starts takes them
 /// from those that run, until they take each other for dead.
-async fn in_turn(nth: u16) -> u16 {
+async fn in_turn(runtime: &Handle, nth: u16) -> u16 {
     loop {
         let began = Instant::now();
-        let _ = tokio::spawn(async {
-            for _ in 0..TURN_SLEEPS {
-                sleep(Duration::from_millis(1)).await;
-            }
-        })
-        .await;
+        let _ = runtime
+            .spawn(async {
+                for _ in 0..TURN_SLEEPS {
+                    sleep(Duration::from_millis(1)).await;
+                }
+            })
+            .await;
         if began.elapsed() < TURN_WITHIN {
             return nth;
         }

@@ -17,6 +17,8 @@ pub enum Figure {
     JoinCost,
     PodsReady,
     PodsCost,
+    PodCost,
+    NetPodCost,
     Reads,
     Worker,
     Replicas,
@@ -26,15 +28,18 @@ pub enum Figure {
     OwnProcess,
     Growth,
     Declared,
+    Suspected,
+    Detection,
 }
 
 /// The lines of the drawing: which value of which figure, its name and its colour.
-const DRAWN: [(Figure, usize, &str, &str); 6] = [
+const DRAWN: [(Figure, usize, &str, &str); 7] = [
     (Figure::WorkersReady, 0, "workers Ready", "#d9730d"),
     (Figure::PodsReady, 0, "pods ready", "#b2182b"),
+    (Figure::NetPodCost, 0, "CPU per pod start", "#008b8b"),
     (Figure::Service, 1, "Service, p99", "#1b7837"),
-    (Figure::Replicas, 1, "CPU of the replicas", "#762a83"),
-    (Figure::Worker, 1, "CPU of a worker", "#555"),
+    (Figure::Replicas, 1, "idle CPU, replicas", "#762a83"),
+    (Figure::Worker, 1, "idle CPU, a worker", "#555"),
     (Figure::Traffic, 0, "bytes sent per node", "#2166ac"),
 ];
 /// Its plot: left, right, top and bottom.
@@ -48,6 +53,8 @@ impl Figure {
             Self::JoinCost => ("CPU time for the joins", "workers # s, replicas # s"),
             Self::PodsReady => ("all pods ready", "# s"),
             Self::PodsCost => ("CPU time for the pods", "workers # s, replicas # s"),
+            Self::PodCost => ("CPU time per pod start", "# ms: workers #, replicas #"),
+            Self::NetPodCost => ("the same without idle load", "# ms: workers #, replicas #"),
             Self::Reads => ("concurrent reads", "p50 #, p99 # ms"),
             Self::Worker => ("idle, one worker", "# MB, # % of a core"),
             Self::Replicas => ("idle, all replicas", "# MB, # % of a core"),
@@ -57,6 +64,8 @@ impl Figure {
             Self::OwnProcess => ("idle, worker process", "# MB, # MB anonymous, # % of a core"),
             Self::Growth => ("its memory growth", "# bytes per endpoint, # per pod under a policy"),
             Self::Declared => ("live nodes declared dead", "#"),
+            Self::Suspected => ("live nodes suspected", "#"),
+            Self::Detection => ("a killed worker declared dead", "# s"),
         }
     }
 
@@ -85,6 +94,10 @@ impl Figures {
     pub fn note(&mut self, figure: Figure, values: &[f64]) {
         println!("{:<29} {}", figure.text().0, figure.show(values));
         self.values.insert(figure, values.to_vec());
+    }
+
+    pub fn has(&self, figure: Figure) -> bool {
+        self.values.contains_key(&figure)
     }
 
     pub fn append_to(&self, file: &Path) -> Result<(), Failure> {

@@ -45,10 +45,15 @@ impl KernelCounts {
             .map(|ticks| ticks / 100.0)
     }
 
+    /// The share of a core that all workers and all replicas have used since `before`.
+    pub fn load_since(&self, before: &Self) -> [f64; 2] {
+        self.processor_seconds_since(before).map(|busy| busy / self.seconds_since(before))
+    }
+
     /// Notes what was used since `before`, as that of a cluster at rest.
     pub fn note_rest(&self, before: &Self, workers: u16, replicas: u16, figures: &mut Figures) {
         let (seconds, count) = (self.seconds_since(before), f64::from(workers));
-        let [of_workers, of_replicas] = self.processor_seconds_since(before).map(|busy| busy * 100.0 / seconds);
+        let [of_workers, of_replicas] = self.load_since(before).map(|load| load * 100.0);
         figures.note(Figure::Worker, &[self.workers.resident_kb / 1024.0 / count, of_workers / count]);
         figures.note(Figure::Replicas, &[self.replicas.resident_kb / 1024.0, of_replicas]);
         let each = seconds * f64::from(workers + replicas);
