@@ -6,9 +6,11 @@
 #   RATE     transactions per second (default: 500)
 #
 # The stop is the longest gap between two committed transactions, so it includes PostgreSQL's shutdown and start and the
-# client's reconnection. The first pass is the move's counterpart of rsync, which neither encrypts nor verifies here.
+# client's reconnection. The first pass ends with a sync of the copy, so its counterpart is rsync followed by a sync. rsync
+# does not encrypt here. The move compresses, and pgbench's tables compress well, so rsync also runs with Zstandard.
 # The page cache is left alone, and the two take turns in going first.
 set -euo pipefail
+shopt -s inherit_errexit
 [ $# -ge 1 ] || { sed -n '2,6s/^# \?//p' "$0" >&2; exit 2; }
 SHOAL=$(realpath "$1") mebibytes=${2:-5120} rounds=${3:-2}
 
@@ -103,16 +105,21 @@ start_rsync() {
   done
 }
 
+# measure_rsync [OPTION...]: prints the milliseconds until the copy is durable
 measure_rsync() {
   local from began
   from=$(node_of) began=$(now_ms)
   # 24: a file vanished, as files of a running database do.
-  on "$from" rsync -aH --numeric-ids "$work/n$from/volumes/$volume/" "rsync://192.0.2.$((3 - from))/copy/db/" || [ $? = 24 ]
-  rsync_ms=$(($(now_ms) - began))
+  on "$from" rsync -aH --numeric-ids "$@" "$work/n$from/volumes/$volume/" "rsync://192.0.2.$((3 - from))/copy/db/" || [ $? = 24 ]
   sync -f "$work/rsync"
-  rsync_synced_ms=$(($(now_ms) - began))
+  echo $(($(now_ms) - began))
   rm -rf "$work/rsync/db"
   sync -f "$work/rsync"
+}
+
+measure_rsyncs() {
+  rsync_ms=$(measure_rsync)
+  rsync_zstd_ms=$(measure_rsync --compress --compress-choice zstd --compress-level -1)
 }
 
 measure_move() {
@@ -139,9 +146,10 @@ start_rsync
 start_database
 row='%5s %7s %9s %14s %14s %19s %8s\n'
 # shellcheck disable=SC2059
-printf "$row" round MiB 'rsync ms' 'with sync ms' 'first pass ms' 'until the stop ms' 'stop ms'
+printf "$row" round MiB 'rsync ms' 'rsync zstd ms' 'first pass ms' 'until the stop ms' 'stop ms'
 for round in $(seq "$rounds"); do
-  if ((round % 2)); then measure_rsync; measure_move; else measure_move; measure_rsync; fi
+  if ((round % 2)); then measure_rsyncs; measure_move; else measure_move; measure_rsyncs; fi
   # shellcheck disable=SC2059
-  printf "$row" "$round" "$size" "$rsync_ms" "$rsync_synced_ms" "$first_pass_ms" "$verified_ms" "$stop_ms"
+  printf "$row" "$round" "$size" "$rsync_ms" "$rsync_zstd_ms" "$first_pass_ms" "$verified_ms" "$stop_ms"
 done
+grep -h 'copied the last changes' "$work"/*.log || true

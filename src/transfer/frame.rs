@@ -5,11 +5,14 @@ use std::io;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use zstd::bulk::{Compressor, Decompressor};
 
 use super::attributes::Attributes;
 
-/// The maximum size of an encoded frame.
+/// The maximum size of a frame, before and after compression.
 pub const MAX_FRAME_BYTES: usize = 2 << 20;
+/// A negative level skips entropy coding, and passes quickly over data that does not compress.
+const COMPRESSION_LEVEL: i32 = -1;
 
 /// One change to one file. A target must apply frames in order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,6 +43,8 @@ pub(crate) enum Edit {
     },
     /// Makes the path another name of a file that was sent earlier.
     HardLink(Bytes),
+    /// Moves a file that was sent earlier to the path, which is free.
+    Rename(Bytes),
     /// The last frame of each changed file or directory.
     Attributes(Attributes),
 }
@@ -54,15 +59,39 @@ pub trait FrameSink {
     }
 }
 
+/// Converts frames to and from their form between nodes: MessagePack in a Zstandard frame.
+pub struct FrameCodec {
+    compressor: Compressor<'static>,
+    decompressor: Decompressor<'static>,
+    plain: Vec<u8>,
+}
+
 impl CopyFrame {
-    pub fn encode(&self) -> io::Result<Vec<u8>> {
-        let data_bytes = if let Edit::Data { bytes, .. } = &self.edit { bytes.len() } else { 0 };
-        let mut encoded = Vec::with_capacity(self.path.len() + data_bytes + 64);
-        rmp_serde::encode::write(&mut encoded, self).map_err(io::Error::other)?;
-        Ok(encoded)
+    /// The amount of file data in the frame.
+    pub fn data_bytes(&self) -> usize {
+        if let Edit::Data { bytes, .. } = &self.edit { bytes.len() } else { 0 }
+    }
+}
+
+impl FrameCodec {
+    pub fn new() -> io::Result<Self> {
+        Ok(Self {
+            compressor: Compressor::new(COMPRESSION_LEVEL)?,
+            decompressor: Decompressor::new()?,
+            plain: Vec::with_capacity(MAX_FRAME_BYTES),
+        })
     }
 
-    pub fn decode(encoded: &[u8]) -> io::Result<Self> {
-        rmp_serde::from_slice(encoded).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
+    pub fn encode(&mut self, frame: &CopyFrame) -> io::Result<Vec<u8>> {
+        self.plain.clear();
+        rmp_serde::encode::write(&mut self.plain, frame).map_err(io::Error::other)?;
+        self.compressor.compress(&self.plain)
+    }
+
+    /// Fails if the frame expands beyond the capacity of the buffer.
+    pub fn decode(&mut self, encoded: &[u8]) -> io::Result<CopyFrame> {
+        self.plain.clear();
+        self.decompressor.decompress_to_buffer(encoded, &mut self.plain)?;
+        rmp_serde::from_slice(&self.plain).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
     }
 }

@@ -10,6 +10,7 @@ mod attributes;
 mod entry;
 mod frame;
 mod manifest;
+mod scan;
 mod source;
 mod survey;
 mod target;
@@ -19,7 +20,7 @@ mod tests;
 use std::io;
 use std::path::Path;
 
-pub use frame::{CopyFrame, FrameSink, MAX_FRAME_BYTES};
+pub use frame::{CopyFrame, FrameCodec, FrameSink, MAX_FRAME_BYTES};
 pub use manifest::TreeDigest;
 pub use source::{CopySource, PassReport};
 pub use survey::{quiet_stamp, used_bytes};

@@ -12,8 +12,8 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 use super::attributes::Attributes;
 use super::entry::Stamp;
 
-/// The unit in which changes are sent. Its hash costs 0.5 MiB of memory for each GiB of data.
-pub const BLOCK_BYTES: usize = 16 << 10;
+/// The unit in which changes are sent: one page of PostgreSQL. Its hash costs 1 MiB of memory for each GiB of data.
+pub const BLOCK_BYTES: usize = 8 << 10;
 /// The unit in which files are read.
 pub const CHUNK_BYTES: usize = 256 << 10;
 /// The hashes of a chunk's blocks. A block of zeros has the hash 0.
@@ -36,6 +36,7 @@ pub enum SentContent {
     /// The chunks are indexed by offset. Those with only zeros are absent.
     File {
         size: u64,
+        inode: u64,
         chunks: BTreeMap<u64, ChunkHashes>,
     },
     /// A file that the target shares with the source. It was not read.
@@ -73,7 +74,7 @@ impl Sent {
                     child.hash_into(hasher);
                 }
             }
-            SentContent::File { size, chunks } => {
+            SentContent::File { size, chunks, .. } => {
                 hash_numbers(hasher, b'f', &[*size, chunks.len() as u64]);
                 for (offset, blocks) in chunks {
                     hash_numbers(hasher, b'o', &[*offset]);

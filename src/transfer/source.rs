@@ -5,19 +5,20 @@ use std::ffi::OsString;
 use std::fs::File;
 use std::io;
 use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::fs::{FileExt as _, MetadataExt as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use nix::errno::Errno;
 use nix::libc::S_IFMT;
 use nix::unistd::{Whence, lseek};
-use xxhash_rust::xxh3::{Xxh3, xxh3_64};
+use xxhash_rust::xxh3::Xxh3;
 
 use super::attributes::Attributes;
 use super::entry::OpenEntry;
 use super::frame::{CopyFrame, Edit, FrameSink};
-use super::manifest::{BLOCK_BYTES, CHUNK_BYTES, ChunkHashes, Sent, SentContent, TreeDigest, hash_block};
+use super::manifest::{CHUNK_BYTES, ChunkHashes, Sent, SentContent, TreeDigest};
+use super::scan::FileScan;
 
 /// A source holds about 600 bytes for each file.
 const MAX_ENTRIES: u64 = 5_000_000;
@@ -55,7 +56,6 @@ impl CopySource {
             is_cancelled,
             path: Vec::new(),
             links: BTreeMap::new(),
-            buffer: vec![0; CHUNK_BYTES],
             frames: 0,
             report: PassReport::default(),
         };
@@ -82,7 +82,6 @@ struct Pass<'a> {
     path: Vec<u8>,
     /// The first name of each inode that has several.
     links: BTreeMap<u64, Bytes>,
-    buffer: Vec<u8>,
     frames: u64,
     report: PassReport,
 }
@@ -138,6 +137,7 @@ impl Pass<'_> {
             old => self.replace(old.is_some(), Edit::Directory).map(|()| BTreeMap::new())?,
         };
         let (names, length) = (entry.names()?, self.path.len());
+        self.send_renames(entry, &names, &mut known)?;
         // Removals come first, to free the space.
         for (name, _) in known.extract_if(.., |name, _| names.binary_search(name).is_err()) {
             self.enter(&name);
@@ -157,6 +157,40 @@ impl Pass<'_> {
         Ok(SentContent::Directory(children))
     }
 
+    /// Renames the copies of files that have a new name in their directory, as PostgreSQL's recycled WAL segments do.
+    /// The inode only selects the copy that a file is compared with, so a reused inode does no harm.
+    fn send_renames(
+        &mut self,
+        directory: &OpenEntry,
+        names: &[OsString],
+        known: &mut BTreeMap<OsString, Sent>,
+    ) -> io::Result<()> {
+        let mut vanished = BTreeMap::new();
+        for (name, sent) in known.iter().filter(|(name, _)| names.binary_search(name).is_err()) {
+            if let SentContent::File { inode, .. } = sent.content {
+                vanished.insert(inode, name.clone());
+            }
+        }
+        let length = self.path.len();
+        for name in names {
+            if !vanished.is_empty()
+                && !known.contains_key(name)
+                && let Some(child) = directory.child(name)?
+                && let Some(old_name) = vanished.remove(&child.metadata.ino())
+                && let Some(sent) = known.remove(&old_name)
+            {
+                self.enter(&old_name);
+                let old_path = Bytes::copy_from_slice(&self.path);
+                self.path.truncate(length);
+                self.enter(name);
+                self.send(Edit::Rename(old_path))?;
+                self.path.truncate(length);
+                known.insert(name.clone(), sent);
+            }
+        }
+        Ok(())
+    }
+
     fn other(&mut self, entry: &OpenEntry, old: Option<SentContent>) -> io::Result<SentContent> {
         if entry.metadata.is_symlink() {
             let target = Bytes::from(entry.link_target()?);
@@ -174,8 +208,8 @@ impl Pass<'_> {
 
     fn file(&mut self, entry: &OpenEntry, old: Option<SentContent>) -> io::Result<SentContent> {
         let (file, size) = (entry.open(false)?, entry.metadata.size());
-        let (known_size, mut chunks) = match old {
-            Some(SentContent::File { size, chunks }) => (Some(size), chunks),
+        let (known_size, chunks) = match old {
+            Some(SentContent::File { size, chunks, .. }) => (Some(size), chunks),
             old => {
                 if old.is_some() {
                     self.send(Edit::Remove)?;
@@ -189,42 +223,30 @@ impl Pass<'_> {
         };
         if known_size != Some(size) {
             self.send(Edit::File { size })?;
-            chunks.retain(|offset, _| *offset < size);
         }
-        let mut offset = 0;
-        // A chunk that had data must be read even if it is a hole now.
-        while let Some(next) = next_chunk(&file, &chunks, offset)?.filter(|next| *next < size) {
+        let offsets = self.chunk_offsets(&file, size, &chunks)?;
+        let mut scanned = BTreeMap::new();
+        FileScan { file: &file, size, known: &chunks }.run(&offsets, |chunk| {
             self.check_cancelled()?;
-            let known = chunks.remove(&next).unwrap_or_default();
-            let hashes = self.chunk(&file, next, (size - next).min(CHUNK_BYTES as u64) as usize, &known)?;
-            if hashes != ChunkHashes::default() {
-                chunks.insert(next, hashes);
+            self.report.read_bytes += chunk.length as u64;
+            if chunk.hashes != ChunkHashes::default() {
+                scanned.insert(chunk.offset, chunk.hashes);
             }
-            offset = next + CHUNK_BYTES as u64;
-        }
-        Ok(SentContent::File { size, chunks })
+            chunk.edits.into_iter().try_for_each(|edit| self.send(edit))
+        })?;
+        Ok(SentContent::File { size, inode: entry.metadata.ino(), chunks: scanned })
     }
 
-    /// Sends each run of changed blocks in the `length` bytes at `offset`.
-    fn chunk(&mut self, file: &File, offset: u64, length: usize, known: &ChunkHashes) -> io::Result<ChunkHashes> {
-        let mut buffer = std::mem::take(&mut self.buffer);
-        let (padded, _) = buffer.split_at_mut(length.next_multiple_of(BLOCK_BYTES));
-        read_padded(file, offset, length, padded)?;
-        self.report.read_bytes += length as u64;
-        let mut hashes = ChunkHashes::default();
-        hashes.iter_mut().zip(padded.chunks(BLOCK_BYTES)).for_each(|(hash, block)| *hash = hash_block(block));
-        let changed: Vec<bool> = hashes.iter().zip(known).map(|(now, before)| now != before).collect();
-        let (mut rest, mut at) = (padded.split_at(length).0, offset);
-        for run in changed.chunk_by(|one, next| one == next) {
-            let (bytes, later) = rest.split_at((run.len() * BLOCK_BYTES).min(rest.len()));
-            if run.contains(&true) && !bytes.is_empty() {
-                self.report.sent_bytes += bytes.len() as u64;
-                self.send(Edit::Data { offset: at, bytes: Bytes::copy_from_slice(bytes), checksum: xxh3_64(bytes) })?;
-            }
-            (rest, at) = (later, at + bytes.len() as u64);
+    /// The chunks to read. A chunk that had data must be read even if it is a hole now.
+    fn chunk_offsets(&self, file: &File, size: u64, known: &BTreeMap<u64, ChunkHashes>) -> io::Result<Vec<u64>> {
+        let mut offsets = Vec::new();
+        let mut offset = 0;
+        while let Some(next) = next_chunk(file, known, offset)?.filter(|next| *next < size) {
+            self.check_cancelled()?;
+            offsets.push(next);
+            offset = next + CHUNK_BYTES as u64;
         }
-        self.buffer = buffer;
-        Ok(hashes)
+        Ok(offsets)
     }
 
     fn replace(&mut self, exists: bool, edit: Edit) -> io::Result<()> {
@@ -236,7 +258,9 @@ impl Pass<'_> {
 
     fn send(&mut self, edit: Edit) -> io::Result<()> {
         self.frames += 1;
-        self.sink.send(CopyFrame { path: Bytes::copy_from_slice(&self.path), edit })
+        let frame = CopyFrame { path: Bytes::copy_from_slice(&self.path), edit };
+        self.report.sent_bytes += frame.data_bytes() as u64;
+        self.sink.send(frame)
     }
 
     fn enter(&mut self, name: &OsString) {
@@ -269,19 +293,4 @@ fn next_chunk(file: &File, chunks: &BTreeMap<u64, ChunkHashes>, offset: u64) -> 
         Err(errno) => return Err(errno.into()),
     };
     Ok(data.into_iter().chain(known).min())
-}
-
-/// Fills the rest of `buffer` with zeros, also if the file has shrunk.
-fn read_padded(file: &File, offset: u64, length: usize, buffer: &mut [u8]) -> io::Result<()> {
-    let mut filled = 0;
-    while let Some(rest) = buffer.get_mut(filled..length).filter(|rest| !rest.is_empty()) {
-        match file.read_at(rest, offset + filled as u64) {
-            Ok(0) => break,
-            Ok(read) => filled += read,
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) => return Err(error),
-        }
-    }
-    buffer.split_at_mut(filled).1.fill(0);
-    Ok(())
 }

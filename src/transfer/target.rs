@@ -20,6 +20,8 @@ use super::frame::{CopyFrame, Edit, FrameSink};
 
 /// Up to this many changed files are synced one by one. `syncfs` also waits for the writes of other volumes.
 const MAX_SYNCED_SINGLY: usize = 128;
+/// Early writeback starts after each this many bytes.
+const WRITEBACK_BYTES: usize = 4 << 20;
 
 /// The receiving side of a copy.
 pub struct CopyTarget {
@@ -30,6 +32,8 @@ pub struct CopyTarget {
     /// What has changed since the last sync; `None` if that is too much to list.
     changed: Option<Vec<File>>,
     can_reflink: bool,
+    /// The bytes written since the last start of a writeback; `None` if writeback is left to the kernel.
+    dirty_bytes: Option<usize>,
     buffer: Vec<u8>,
 }
 
@@ -53,14 +57,32 @@ impl CopyTarget {
         };
         OpenEntry::root(parent)?;
         let (parent, name) = (parent.to_owned(), name.to_owned());
-        Ok(Self { parent, name, current: None, changed: Some(Vec::new()), can_reflink: true, buffer: Vec::new() })
+        Ok(Self {
+            parent,
+            name,
+            current: None,
+            changed: Some(Vec::new()),
+            can_reflink: true,
+            dirty_bytes: None,
+            buffer: Vec::new(),
+        })
+    }
+
+    /// Writes to the disk while frames arrive. That shortens [`Self::sync`], but a pass can then wait for the disk.
+    #[must_use]
+    pub fn with_early_writeback(self) -> Self {
+        Self { dirty_bytes: Some(0), ..self }
     }
 
     /// Makes the completed passes durable.
     pub fn sync(&mut self) -> io::Result<()> {
         let parent = File::open(&self.parent)?;
         match self.changed.take() {
-            Some(changed) => changed.iter().try_for_each(File::sync_all)?,
+            Some(changed) => {
+                // The files then share the wait for the disk and the journal.
+                changed.iter().for_each(start_writeback);
+                changed.iter().try_for_each(File::sync_all)?;
+            }
             None => nix::unistd::syncfs(&parent)?,
         }
         parent.sync_all()?;
@@ -87,7 +109,7 @@ impl CopyTarget {
         self.current = None;
         let at = self.locate(path)?;
         match edit {
-            Edit::Symlink(_) | Edit::Special { .. } | Edit::HardLink(_) if path.is_empty() => {
+            Edit::Symlink(_) | Edit::Special { .. } | Edit::HardLink(_) | Edit::Rename(_) if path.is_empty() => {
                 Err(io::Error::new(io::ErrorKind::InvalidData, "a volume is a directory or a regular file"))
             }
             Edit::Remove => at.remove(),
@@ -112,6 +134,7 @@ impl CopyTarget {
                 at.remove()?;
                 fs::hard_link(first.path(), at.path())
             }
+            Edit::Rename(old) => fs::rename(self.locate(&old)?.path(), at.path()),
             Edit::Attributes(attributes) => {
                 let entry = at.entry()?;
                 attributes.apply(&entry, &at.path())?;
@@ -131,6 +154,13 @@ impl CopyTarget {
         file.read_exact_at(&mut self.buffer, offset)?;
         if xxh3_64(&self.buffer) != checksum {
             return Err(io::Error::new(io::ErrorKind::InvalidData, format!("wrong checksum at offset {offset}")));
+        }
+        if let Some(dirty_bytes) = &mut self.dirty_bytes {
+            *dirty_bytes += bytes.len();
+            if *dirty_bytes >= WRITEBACK_BYTES {
+                *dirty_bytes = 0;
+                start_writeback(&file);
+            }
         }
         self.current = Some((path.clone(), file));
         Ok(())
@@ -192,6 +222,12 @@ impl Location {
             None => Ok(()),
         }
     }
+}
+
+/// Only a hint. It does not wait, so it consumes no write error that a later sync must report.
+fn start_writeback(file: &File) {
+    // SAFETY: the call takes an open descriptor and integers.
+    unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) };
 }
 
 fn allocate(file: &File, size: u64) -> io::Result<()> {

@@ -17,13 +17,13 @@ use super::manifest::BLOCK_BYTES;
 use super::*;
 
 /// A target behind the encoding, as on another node.
-struct Remote(CopyTarget);
+struct Remote(CopyTarget, FrameCodec);
 
 impl FrameSink for Remote {
     fn send(&mut self, frame: CopyFrame) -> io::Result<()> {
-        let encoded = frame.encode()?;
+        let encoded = self.1.encode(&frame)?;
         assert!(encoded.len() <= MAX_FRAME_BYTES);
-        self.0.send(CopyFrame::decode(&encoded)?)
+        self.0.send(self.1.decode(&encoded)?)
     }
 }
 
@@ -40,7 +40,8 @@ impl Rig {
         let directory = tempfile::tempdir().unwrap();
         let (from, to) = (directory.path().join("from"), directory.path().join("to"));
         create(&from);
-        let (source, target) = (CopySource::open(&from).unwrap(), Remote(CopyTarget::create(&to).unwrap()));
+        let source = CopySource::open(&from).unwrap();
+        let target = Remote(CopyTarget::create(&to).unwrap().with_early_writeback(), FrameCodec::new().unwrap());
         Self { _directory: directory, from, to, source, target }
     }
 
@@ -139,6 +140,38 @@ fn copy_sends_only_changed_blocks_and_keeps_holes() {
 }
 
 #[test]
+fn large_file_is_exact_after_scattered_writes_and_a_rename() {
+    let mut rig = Rig::directory();
+    let file = File::create(rig.from.join("old")).unwrap();
+    let size = (21 << 20) + 5;
+    file.write_all_at(&vec![7; size], 0).unwrap();
+    assert_eq!(rig.pass().sent_bytes, size as u64);
+    for mebibyte in 0..21_u8 {
+        file.write_all_at(&[100 + mebibyte], (u64::from(mebibyte) << 20) + 9000).unwrap();
+    }
+    fs::rename(rig.from.join("old"), rig.from.join("new")).unwrap();
+    assert_eq!(rig.exact_pass().sent_bytes, 21 * BLOCK_BYTES as u64);
+}
+
+#[test]
+fn cancelled_pass_stops_within_a_large_file() {
+    let mut rig = Rig::new(|from| fs::write(from, vec![7; 40 << 20]).unwrap());
+    let is_cancelled = || {
+        let mut first = [0];
+        File::open(&rig.to).and_then(|file| file.read_at(&mut first, 0)).is_ok() && first == [7]
+    };
+    assert_eq!(rig.source.pass(&mut rig.target, &is_cancelled).unwrap_err().kind(), io::ErrorKind::TimedOut);
+    assert_eq!(fs::read(&rig.to).unwrap().last(), Some(&0));
+}
+
+#[test]
+fn frame_that_expands_beyond_the_limit_is_rejected() {
+    let edit = Edit::Data { offset: 0, bytes: vec![1; 2 * MAX_FRAME_BYTES].into(), checksum: 0 };
+    let encoded = FrameCodec::new().unwrap().encode(&CopyFrame { path: Bytes::new(), edit }).unwrap();
+    assert!(encoded.len() < 4096 && FrameCodec::new().unwrap().decode(&encoded).is_err());
+}
+
+#[test]
 fn copy_keeps_owners_set_id_bits_and_fifos() {
     let mut rig = Rig::directory();
     let program = rig.from.join("program");
@@ -221,6 +254,8 @@ fn target_rejects_existing_data_bad_paths_and_bad_checksums() {
         ("file", Edit::File { size: 0 }),
         ("file", data.clone()),
         ("link", Edit::HardLink(Bytes::from_static(b"directory/kept"))),
+        ("moved", Edit::Rename(Bytes::from_static(b"directory/kept"))),
+        ("directory/kept", Edit::Rename(Bytes::from_static(b"kept"))),
         ("", Edit::Symlink(Bytes::from_static(b"from"))),
         ("kept", data),
     ] {

@@ -13,7 +13,7 @@ use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
 use shoal_mesh::fabric::{Duplex, ReceiveStream, SendStream};
-use shoal_transfer::{CopyFrame, FrameSink, MAX_FRAME_BYTES, TreeDigest};
+use shoal_transfer::{CopyFrame, FrameCodec, FrameSink, MAX_FRAME_BYTES, TreeDigest};
 
 pub(super) const ACTOR: &str = "volume-moves";
 pub(super) const VERSION: u16 = 1;
@@ -54,6 +54,7 @@ pub(super) struct TransferControl {
     pub cancel: CancellationToken,
     /// Grows while the transfer makes progress.
     pub activity: AtomicU64,
+    /// The file data that was sent, before compression.
     pub sent_bytes: AtomicU64,
 }
 
@@ -61,6 +62,7 @@ pub(super) struct TransferLink {
     send: BufWriter<Box<dyn SendStream>>,
     receive: BufReader<Box<dyn ReceiveStream>>,
     body: Vec<u8>,
+    codec: FrameCodec,
     runtime: Handle,
     control: Arc<TransferControl>,
 }
@@ -74,26 +76,26 @@ impl TransferControl {
 }
 
 impl TransferLink {
-    pub fn new(duplex: Duplex, control: Arc<TransferControl>) -> Self {
-        Self {
+    pub fn new(duplex: Duplex, control: Arc<TransferControl>) -> io::Result<Self> {
+        Ok(Self {
             send: BufWriter::with_capacity(BUFFER_BYTES, duplex.send),
             receive: BufReader::with_capacity(BUFFER_BYTES, duplex.receive),
             body: Vec::new(),
+            codec: FrameCodec::new()?,
             runtime: Handle::current(),
             control,
-        }
+        })
     }
 
     /// Frames may stay in the buffer until another message follows.
     pub fn write(&mut self, message: &LinkMessage) -> io::Result<()> {
         let (kind, body) = match message {
-            LinkMessage::Frame(frame) => (0, frame.encode()?),
+            LinkMessage::Frame(frame) => (0, self.codec.encode(frame)?),
             LinkMessage::Checkpoint(checkpoint) => (1, serde_json::to_vec(checkpoint)?),
             LinkMessage::Ack => (2, Vec::new()),
             LinkMessage::Busy => (3, Vec::new()),
         };
         let Self { send, runtime, control, .. } = self;
-        control.sent_bytes.fetch_add(body.len() as u64, Ordering::Relaxed);
         block_on(runtime, control, async {
             send.write_u8(kind).await?;
             send.write_u32(body.len().try_into().map_err(io::Error::other)?).await?;
@@ -103,7 +105,7 @@ impl TransferLink {
     }
 
     pub fn read(&mut self) -> io::Result<LinkMessage> {
-        let Self { receive, body, runtime, control, .. } = self;
+        let Self { receive, body, codec, runtime, control, .. } = self;
         let kind = block_on(runtime, control, async {
             let kind = receive.read_u8().await?;
             let length = receive.read_u32().await? as usize;
@@ -114,7 +116,7 @@ impl TransferLink {
             receive.read_exact(body).await.map(|_| kind)
         })?;
         Ok(match kind {
-            0 => LinkMessage::Frame(CopyFrame::decode(body)?),
+            0 => LinkMessage::Frame(codec.decode(body)?),
             1 => LinkMessage::Checkpoint(serde_json::from_slice(body)?),
             2 => LinkMessage::Ack,
             3 => LinkMessage::Busy,
@@ -135,6 +137,7 @@ impl TransferLink {
 
 impl FrameSink for TransferLink {
     fn send(&mut self, frame: CopyFrame) -> io::Result<()> {
+        self.control.sent_bytes.fetch_add(frame.data_bytes() as u64, Ordering::Relaxed);
         self.write(&LinkMessage::Frame(frame))
     }
 }

@@ -101,7 +101,8 @@ impl Receiver {
         let control = Arc::<TransferControl>::default();
         let _stop_thread = control.cancel.clone().drop_guard();
         // The link outlives the report of a failure, which would otherwise race with the source's less useful one.
-        let link = parking_lot::Mutex::new(Some(TransferLink::new(duplex, control.clone())));
+        let link = TransferLink::new(duplex, control.clone()).map_err(|error| Error::System(error.to_string()))?;
+        let link = parking_lot::Mutex::new(Some(link));
         let transfer = async {
             let path = self.prepare(&state).await.map_err(|error| error.to_string())?;
             let Some(open) = link.lock().take() else { return Ok(()) };
@@ -176,7 +177,7 @@ impl Receiver {
 impl TargetEnd {
     /// Applies passes until the last, and returns its digest once the copy is durable.
     fn receive(&mut self) -> io::Result<TreeDigest> {
-        let mut target = CopyTarget::create(&self.path)?;
+        let mut target = CopyTarget::create(&self.path)?.with_early_writeback();
         let mut checked_at = Instant::now();
         self.link.write(&LinkMessage::Ack)?;
         loop {

@@ -106,13 +106,13 @@ impl Sender<'_> {
             error => io::Error::other(format!("failed to connect to node {target}: {error}")),
         })?;
         let end =
-            SourceEnd { source, link: TransferLink::new(duplex, self.control.clone()), control: self.control.clone() };
+            SourceEnd { source, link: TransferLink::new(duplex, self.control.clone())?, control: self.control.clone() };
         Ok(end.run(|end| end.link.read_ack()).await?.0)
     }
 
     /// Copies and verifies everything, and then repeats passes until they stop getting shorter.
     async fn copy_ahead(&self, end: SourceEnd) -> io::Result<SourceEnd> {
-        let (end, _) = end.run(SourceEnd::pass).await?;
+        let (end, ()) = end.run(SourceEnd::catch_up).await?;
         self.progress.send_replace(MoveProgress::Verifying);
         let (mut end, ()) = end.run(|end| end.checkpoint(true, false)).await?;
         let mut took = Duration::MAX;
@@ -140,10 +140,23 @@ impl Sender<'_> {
             mark(MarkerRole::Sealed).await
         };
         fence.await.map_err(io::Error::other)?;
+        let began = Instant::now();
         let (end, report) = end.run(SourceEnd::pass).await?;
+        let pass = began.elapsed();
         self.progress.send_replace(MoveProgress::Complete { digest: end.source.digest().to_string() });
         let verifies = report.read_bytes <= MAX_LAST_VERIFIED_BYTES;
-        Ok(end.run(move |end| end.checkpoint(verifies, true)).await?.0)
+        let (end, ()) = end.run(move |end| end.checkpoint(verifies, true)).await?;
+        let PassReport { read_bytes, sent_bytes, .. } = report;
+        let with_sync = began.elapsed();
+        tracing::info!(
+            volume = volume.handle,
+            read_bytes,
+            sent_bytes,
+            ?pass,
+            ?with_sync,
+            "copied the last changes of a volume"
+        );
+        Ok(end)
     }
 
     /// Writes each new state at once, and the copied bytes at intervals. The transfer never waits for a write.
