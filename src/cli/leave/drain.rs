@@ -14,6 +14,8 @@ use shoal_plan::cluster::removal::{DrainProgress, DrainStep};
 
 /// Time between two steps.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
+/// How long a removal waits for replacements that cannot be created or scheduled.
+const STUCK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The drain of one node.
 pub struct NodeDrain<'a> {
@@ -27,7 +29,8 @@ pub struct NodeDrain<'a> {
     pub replaces_pods: bool,
     /// Whether local volumes move to other nodes.
     pub moves_volumes: bool,
-    /// Whether the node is removed afterwards. Such a drain cordons the node again if a user uncordons it.
+    /// Whether the node is removed afterwards. Such a drain cordons the node again if a user uncordons it, and evicts
+    /// pods whose replacements do not start: `shoal leave` of 0.1.0 needed no replacements.
     pub is_removal: bool,
 }
 
@@ -38,6 +41,14 @@ pub enum DrainEnd {
     Empty,
     /// The node was declared dead or deleted.
     NodeLost,
+}
+
+/// Decides when a removal stops waiting for replacements.
+struct ReplacementWait {
+    /// The evictions need the rest of the drain's time.
+    until: Instant,
+    /// Since when every blocked pod has had a replacement that is stuck.
+    stuck_since: Option<Instant>,
 }
 
 impl NodeDrain<'_> {
@@ -110,6 +121,7 @@ impl NodeDrain<'_> {
 
     async fn evict_until_empty(&self, deadline: Instant) -> Result<DrainEnd, Failure> {
         let (mut since, mut printed) = (None, BTreeSet::new());
+        let mut wait = ReplacementWait::new(Instant::now(), deadline);
         loop {
             let step = if self.replaces_pods { DrainStep::Replace { since } } else { DrainStep::Evict { since } };
             let obstacles = match self.step(step).await {
@@ -125,6 +137,9 @@ impl NodeDrain<'_> {
                     for (_, notice) in notices(&progress).filter(|(key, _)| printed.insert(key.clone())) {
                         eprintln!("{notice}");
                     }
+                    if self.is_removal && self.replaces_pods && wait.is_over(&progress, Instant::now()) {
+                        self.evict_unreplaced(since, &progress).await;
+                    }
                     obstacles(&progress)
                 }
                 Err(obstacle) => obstacle,
@@ -133,6 +148,14 @@ impl NodeDrain<'_> {
                 return Err(self.timed_out(&obstacles));
             }
             sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Evicts the pods whose budgets allow that without a replacement. The others keep waiting for theirs.
+    async fn evict_unreplaced(&self, since: Option<u64>, before: &DrainProgress) {
+        let Ok(after) = self.step(DrainStep::Evict { since }).await else { return };
+        for (pod, why) in before.blocked.iter().filter(|(pod, _)| !after.blocked.contains_key(*pod)) {
+            eprintln!("warning: evicting pod {pod} before it is replaced: {why}");
         }
     }
 
@@ -151,7 +174,11 @@ impl NodeDrain<'_> {
     }
 
     fn timed_out(&self, obstacles: &str) -> Failure {
-        let replace = if self.replaces_pods { ", or evict without replacements with --no-replace" } else { "" };
+        let replace = if self.replaces_pods && !self.is_removal {
+            ", or evict without replacements with --no-replace"
+        } else {
+            ""
+        };
         let membership = self.membership();
         let force = if self.is_removal { ", or skip the drain with --force" } else { "" };
         Failure::new(format!(
@@ -159,6 +186,19 @@ impl NodeDrain<'_> {
              Try again with a longer --timeout{replace}{force}",
             self.node, self.timeout
         ))
+    }
+}
+
+impl ReplacementWait {
+    fn new(now: Instant, deadline: Instant) -> Self {
+        Self { until: now + deadline.saturating_duration_since(now) / 2, stuck_since: None }
+    }
+
+    fn is_over(&mut self, progress: &DrainProgress, now: Instant) -> bool {
+        let is_blocked = !progress.blocked.is_empty();
+        let is_stuck = is_blocked && progress.blocked.keys().all(|pod| progress.stuck.contains(pod));
+        self.stuck_since = is_stuck.then(|| self.stuck_since.unwrap_or(now));
+        is_blocked && (now >= self.until || self.stuck_since.is_some_and(|since| now >= since + STUCK_TIMEOUT))
     }
 }
 
@@ -186,4 +226,34 @@ fn obstacles(progress: &DrainProgress) -> String {
         None => format!("pod {pod} is still on the node"),
     };
     progress.remaining.iter().map(describe).collect::<Vec<_>>().join("; ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn leave_waits_briefly_for_stuck_replacements_and_half_its_time_for_slow_ones() {
+        let began = Instant::now();
+        let at = |seconds| began + Duration::from_secs(seconds);
+        let mut wait = ReplacementWait::new(began, at(300));
+        for (seconds, blocked, stuck, is_over) in [
+            (0, "a b", "a", false),
+            (60, "a b", "a", false),
+            (61, "a", "a", false),
+            (62, "a", "", false),
+            (64, "a", "a", false),
+            (67, "a", "a", true),
+            (149, "b", "", false),
+            (150, "b", "", true),
+            (151, "", "", false),
+        ] {
+            let progress = DrainProgress {
+                blocked: blocked.split_whitespace().map(|pod| (pod.to_owned(), String::new())).collect(),
+                stuck: stuck.split_whitespace().map(str::to_owned).collect(),
+                ..DrainProgress::default()
+            };
+            assert_eq!(wait.is_over(&progress, at(seconds)), is_over, "at {seconds} s");
+        }
+    }
 }

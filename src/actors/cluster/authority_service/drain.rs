@@ -129,6 +129,7 @@ fn describe(pod: &Object, snapshot: Option<&Snapshot>, progress: &mut DrainProgr
     progress.remaining.push(name(pod));
     progress.bare.extend(removal::is_bare(pod).then(|| name(pod)));
     progress.empty_dirs.extend(removal::has_empty_dir(pod).then(|| name(pod)));
+    progress.stuck.extend(replacement::is_stuck(pod).then(|| name(pod)));
     if let Some(snapshot) = snapshot.filter(|_| !pod.is_terminating())
         && let Err(obstacle) = replacement::check(pod, &|key| snapshot.get(key).cloned())
     {
