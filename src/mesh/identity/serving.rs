@@ -17,7 +17,7 @@ use super::inspect::Certificate;
 use super::issue::{Leaf, SignError, SigningAuthority};
 use super::live::{LiveIdentity, keys};
 use super::request::read_request;
-use super::{Credential, Error, renewal_due};
+use super::{Credential, Error, Fingerprint, renewal_due};
 use shoal_model::Timestamp;
 
 const COMMON_NAME: &str = "kubelet-serving";
@@ -61,11 +61,13 @@ impl SigningAuthority {
 pub struct KubeletCertificate {
     live: LiveIdentity,
     installed: RwLock<Option<(Arc<CertifiedKey>, Certificate)>>,
+    /// A key whose certificate is known to be signed by this CA. It saves a signature check every few seconds.
+    verified: RwLock<Option<(Arc<CertifiedKey>, Fingerprint)>>,
 }
 
 impl KubeletCertificate {
     pub fn new(live: LiveIdentity) -> Arc<Self> {
-        Arc::new(Self { live, installed: RwLock::new(None) })
+        Arc::new(Self { live, installed: RwLock::new(None), verified: RwLock::new(None) })
     }
 
     /// The port's TLS configuration. It accepts the client certificates that the API accepts.
@@ -96,8 +98,15 @@ impl KubeletCertificate {
     pub fn is_fresh(&self, fraction: f64, now: Timestamp) -> bool {
         let Some((key, certificate)) = self.installed.read().clone() else { return false };
         let bundle = self.live.bundle();
-        key.cert.first().and_then(|der| bundle.issuer_of(der)) == Some(bundle.signing())
-            && renewal_due(certificate.not_before, certificate.not_after, fraction, now, 0.0) > now
+        let signing = bundle.signing();
+        if !self.verified.read().as_ref().is_some_and(|(known, issuer)| Arc::ptr_eq(known, &key) && *issuer == signing)
+        {
+            if key.cert.first().and_then(|der| bundle.issuer_of(der)) != Some(signing) {
+                return false;
+            }
+            *self.verified.write() = Some((key, signing));
+        }
+        renewal_due(certificate.not_before, certificate.not_after, fraction, now, 0.0) > now
     }
 }
 
