@@ -7,9 +7,9 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
 
-use super::roster::number_of;
+use super::roster::{MemberInfo, MemberState, number_of};
 use super::swim::Dice;
-use super::wire::{DatagramBody, Frame};
+use super::wire::{DatagramBody, Frame, Item, summary};
 use super::*;
 use crate::member::{GossipRole, Life, MAX_META_BYTES, SharedView, View};
 
@@ -291,4 +291,67 @@ fn distant_members_are_not_suspected() {
     for one_way_ms in [150, 300, 500] {
         assert_eq!(suspicions(Duration::from_millis(one_way_ms)), 0, "{one_way_ms} ms one way");
     }
+}
+
+/// A worker, and the datagrams of a view with `replicas` voters.
+fn worker_and_view(replicas: usize) -> (Membership, Vec<Bytes>) {
+    let meta = |role| Meta { role, zone: "z".repeat(300), release: "0.2.0+a".into(), ..Meta::default() };
+    let voter = |nth| {
+        let told = MemberInfo { generation: 1, version: 1, left: false, meta: meta(GossipRole::Voter).into() };
+        let name = format!("v{nth}");
+        Item { name: &name, number: number_of(1), incarnation: 0, standing: MemberState::Alive, told: Some(told) }
+            .to_record(START)
+    };
+    let worker = Membership::new(&id("w"), 1, meta(GossipRole::Worker), MembershipSettings::default(), 9, START);
+    (worker.expect("meta is small"), summary(7, &(0..replicas).map(voter).collect::<Vec<_>>()))
+}
+
+#[test]
+fn bounded_view_changes_only_when_all_its_parts_have_arrived() {
+    let (mut worker, parts) = worker_and_view(13);
+    let (first, rest) = parts.split_first().expect("the view has parts");
+    assert!(!rest.is_empty());
+    rest.iter().rev().chain(rest).for_each(|part| worker.received(START, &id("v0"), part));
+    assert_eq!(worker.view().members.len(), 1);
+    worker.received(START, &id("v0"), first);
+    let view = worker.view();
+    assert!(view.is_bounded && view.members.len() == 14 && view.reaches(&id("another-worker")));
+}
+
+#[test]
+fn bounded_view_is_refused_by_a_replica() {
+    let meta = Meta { role: GossipRole::Learner, ..Meta::default() };
+    let mut standby = Membership::new(&id("s"), 1, meta, MembershipSettings::default(), 9, START).expect("it is small");
+    worker_and_view(1).1.iter().for_each(|part| standby.received(START, &id("v0"), part));
+    assert!(!standby.view().is_bounded);
+}
+
+#[test]
+fn bounded_view_survives_damaged_datagrams() {
+    let (mut worker, parts) = worker_and_view(1);
+    let valid = &parts[0];
+    worker.received(START, &id("v0"), valid);
+    for at in 0..valid.len() {
+        let mut damaged = valid.to_vec();
+        damaged[at] ^= 0x81;
+        worker.received(START, &id("v0"), &damaged);
+        worker.received(START, &id("v0"), &valid[..at]);
+    }
+    worker.received(START, &id("v0"), valid);
+    assert_eq!(life(&worker.view(), "v0"), (Life::Alive, 1));
+    assert!(worker.counts().malformed > 0);
+}
+
+#[test]
+fn bounded_view_ends_when_no_replica_replies() {
+    let (mut worker, parts) = worker_and_view(1);
+    worker.received(START, &id("v0"), &parts[0]);
+    let mut lives = Vec::new();
+    for _ in 0..30 {
+        worker.due(worker.next_due().expect("it has not left"));
+        lives.push(worker.member(&id("v0")).map(|(life, _)| life));
+    }
+    lives.dedup();
+    assert_eq!(lives, [Some(Life::Alive), Some(Life::Suspect), None]);
+    assert!(!worker.view().is_bounded);
 }
