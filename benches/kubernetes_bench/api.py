@@ -1,5 +1,6 @@
 """The part `api`: creates, gets and lists of pods, and the memory around them."""
 
+import asyncio
 import statistics
 
 from request_path import PODS, Figures
@@ -10,10 +11,15 @@ from .cluster import Cluster
 from .sizes import Sizes
 
 LISTS = 3
+# Memory is read after this pause, in which both sides may return what they no longer need.
+PAUSE_SECONDS = 4
 
 
 def pending_pod(variables: int) -> object:
-    """A pod that fits on no node, so the scheduler writes a condition and an event for it."""
+    """A pod that both schedulers ignore, so that each create is one write on both sides.
+
+    Unschedulable pods would favour Shoal. It reports on 50 of them a second, and an unlimited kube-scheduler on all at once.
+    """
     container = {
         "name": "web",
         "image": "registry.example.com/shop/web:1.2.3",
@@ -21,7 +27,7 @@ def pending_pod(variables: int) -> object:
         "env": [{"name": f"SETTING_NUMBER_{i}", "value": f"a value of the usual length, number {i}"} for i in range(variables)],
         "resources": {"requests": {"cpu": "100m", "memory": "128Mi"}, "limits": {"memory": "256Mi"}},
     }
-    spec = {"nodeSelector": {"bench": "nowhere"}, "containers": [container]}
+    spec = {"schedulerName": "none", "containers": [container]}
     metadata = {"name": f"pod-{NUMBER}", "labels": {"app": "bench"}}
     return {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}
 
@@ -75,6 +81,7 @@ def memory(cluster: Cluster, name: str) -> Figures:
 
 async def measure(cluster: Cluster, sizes: Sizes) -> Figures:
     await cluster.processes.settle()
+    await asyncio.sleep(PAUSE_SECONDS)
     figures = memory(cluster, "idle")
     figures |= await creates(cluster, sizes)
     figures |= memory(cluster, "created")
@@ -82,7 +89,8 @@ async def measure(cluster: Cluster, sizes: Sizes) -> Figures:
         figures |= await gets(cluster, sizes)
         figures |= await lists(cluster, "list", PODS)
         figures |= await lists(cluster, "cached_list", f"{PODS}?resourceVersion=0")
+        await asyncio.sleep(PAUSE_SECONDS)
         figures |= memory(cluster, "loaded")
-    # The client fails unless the list has every pod, and the scheduler has reported on each.
-    await client.run(cluster, Load(PODS, count=sizes.pods, connections=1, text='"reason":"Unschedulable"'))
+    # The client fails unless the list has every pod.
+    await client.run(cluster, Load(PODS, count=sizes.pods, connections=1, text='"schedulerName":"none"'))
     return figures

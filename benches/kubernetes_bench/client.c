@@ -7,6 +7,8 @@
 // responses, or sends no further request after SECONDS. Any status other than STATUS is an error.
 //
 // With TEXT, the client sends one request, such as a watch, and ends when TEXT has occurred COUNT times in the body.
+// kube-apiserver ends a watch that falls behind, so the client resumes it as an informer does: "########" is then a
+// resourceVersion, at first NAMES and later the last one received.
 //
 // After the handshakes, the client prints an empty line and waits for a line on standard input. Its result is one line
 // of JSON.
@@ -25,7 +27,7 @@
 #include <time.h>
 
 enum { MAX_REQUEST = 1 << 16, MAX_LINE = 1024, MAX_MARKS = 8, MARK_LENGTH = 8, MAX_TEXT = 64, RECORD = 1 << 14 };
-enum { READ_AHEAD = 1 << 18, MAX_EVENTS = 64, SILENCE_MS = 300000 };
+enum { READ_BUFFER = 1 << 17, MAX_EVENTS = 64, SILENCE_MS = 300000 };
 
 enum state { IDLE, STATUS_LINE, HEADER, BODY, CHUNK_SIZE, CHUNK, CHUNK_END, TRAILER };
 
@@ -40,7 +42,7 @@ struct connection {
 
 static char request[MAX_REQUEST], *marks[MAX_MARKS];
 static size_t request_length, mark_count;
-static long status, names, sent, completed, body_bytes, occurrences;
+static long status, names, sent, completed, body_bytes, occurrences, version, requested_version;
 static const char *text;
 
 static double seconds(clockid_t clock) {
@@ -74,8 +76,6 @@ static SSL_CTX *tls_context(const char *ca, const char *identity) {
         !SSL_CTX_use_PrivateKey_file(context, identity, SSL_FILETYPE_PEM))
         fail_tls("load the credentials");
     SSL_CTX_set_verify(context, SSL_VERIFY_PEER, NULL);
-    SSL_CTX_set_read_ahead(context, 1);
-    SSL_CTX_set_default_read_buffer_len(context, READ_AHEAD);
     return context;
 }
 
@@ -85,18 +85,23 @@ static void open_connection(struct connection *connection, SSL_CTX *context, int
     if (connect(fd, (struct sockaddr *)&address, sizeof address)) err(1, "failed to connect");
     setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &(int){1}, sizeof(int));
     connection->tls = SSL_new(context);
-    if (!connection->tls || !SSL_set_fd(connection->tls, fd) || SSL_connect(connection->tls) != 1)
-        fail_tls("complete the TLS handshake");
+    // OpenSSL's own read-ahead would move all buffered data after each record.
+    BIO *input = BIO_new(BIO_f_buffer());
+    if (!connection->tls || !input || BIO_set_read_buffer_size(input, READ_BUFFER) != 1) fail_tls("allocate buffers");
+    SSL_set_bio(connection->tls, BIO_push(input, BIO_new_socket(fd, BIO_NOCLOSE)), BIO_new_socket(fd, BIO_NOCLOSE));
+    if (SSL_connect(connection->tls) != 1) fail_tls("complete the TLS handshake");
     struct epoll_event event = {.events = EPOLLIN, .data.ptr = connection};
     if (fcntl(fd, F_SETFL, O_NONBLOCK) || epoll_ctl(epoll, EPOLL_CTL_ADD, fd, &event)) err(1, "failed to poll");
 }
 
 static void send_request(struct connection *connection) {
     char name[24];
-    snprintf(name, sizeof name, "%08ld", sent++ % names);
+    snprintf(name, sizeof name, "%08ld", text ? version : sent % names);
+    sent++;
+    requested_version = version;
     for (size_t i = 0; i < mark_count; i++) memcpy(marks[i], name, MARK_LENGTH);
     for (int result; (result = SSL_write(connection->tls, request, request_length)) <= 0;) {
-        struct pollfd writable = {.fd = SSL_get_fd(connection->tls), .events = POLLOUT};
+        struct pollfd writable = {.fd = SSL_get_wfd(connection->tls), .events = POLLOUT};
         if (SSL_get_error(connection->tls, result) != SSL_ERROR_WANT_WRITE || poll(&writable, 1, SILENCE_MS) != 1)
             fail_tls("send a request");
     }
@@ -105,15 +110,22 @@ static void send_request(struct connection *connection) {
     connection->remaining = 0;
 }
 
-// Counts `text` in the body. The end of each piece is retained, because an occurrence may span two pieces.
-static void count_text(const char *data, size_t length) {
-    static char window[MAX_TEXT + RECORD];
+// Counts `text` in the body, and notes the last resourceVersion. Either may span two pieces, so each end is retained.
+static void scan(const char *data, size_t length) {
+    static const char field[] = "\"resourceVersion\":\"";
+    static char window[MAX_TEXT + RECORD + 1];
     static size_t retained;
     size_t text_length = strlen(text);
     memcpy(window + retained, data, length);
     char *end = window + retained + length;
-    for (char *at = window; (at = memmem(at, end - at, text, text_length)); at += text_length) occurrences++;
-    retained = retained + length < text_length ? retained + length : text_length - 1;
+    *end = 0;
+    char *unseen = window + (retained < text_length ? 0 : retained - text_length + 1);
+    for (char *at = unseen; (at = strstr(at, text)); at += text_length) occurrences++;
+    for (char *at = window; (at = strstr(at, field));) {
+        long number = strtol(at + strlen(field), &at, 10);
+        if (*at == '"') version = number;
+    }
+    retained = end - window < MAX_TEXT ? end - window : MAX_TEXT;
     memmove(window, end - retained, retained);
 }
 
@@ -147,7 +159,7 @@ static void parse(struct connection *connection, const char *data, size_t length
         size_t used;
         if (connection->state == BODY || connection->state == CHUNK) {
             used = length < connection->remaining ? length : connection->remaining;
-            if (text) count_text(data, used);
+            if (text) scan(data, used);
             body_bytes += used;
             connection->remaining -= used;
             if (!connection->remaining) connection->state = connection->state == CHUNK ? CHUNK_END : IDLE;
@@ -179,7 +191,7 @@ static bool receive(struct connection *connection) {
         }
         parse(connection, buffer, length);
         if (connection->state == IDLE) return true;
-    } while (SSL_has_pending(connection->tls));
+    } while (BIO_pending(SSL_get_rbio(connection->tls)));
     return false;
 }
 
@@ -190,6 +202,7 @@ int main(int argc, char **argv) {
     long count = atol(argv[7]);
     names = atol(argv[8]);
     text = argv[10];
+    version = names;
     if (connection_count < 1 || names < 1) errx(2, "CONNECTIONS and NAMES must be positive");
     if (text && (!*text || strlen(text) > MAX_TEXT || connection_count != 1))
         errx(2, "TEXT needs 1 to %d bytes and one connection", MAX_TEXT);
@@ -210,7 +223,11 @@ int main(int argc, char **argv) {
     double deadline = start + atof(argv[9]);
     for (long i = 0; i < connection_count && sent < count; i++) send_request(&connections[i]);
     while (text ? occurrences < count : completed < sent) {
-        if (text && completed) errx(1, "the response ended after %ld of %ld occurrences of %s", occurrences, count, text);
+        if (completed == sent) {
+            if (!mark_count || version == requested_version)
+                errx(1, "the response ended after %ld of %ld occurrences of %s", occurrences, count, text);
+            send_request(connections);
+        }
         struct epoll_event events[MAX_EVENTS];
         int ready = epoll_wait(epoll, events, MAX_EVENTS, SILENCE_MS);
         if (!ready) errx(1, "the server sent nothing for %d s", SILENCE_MS / 1000);

@@ -69,7 +69,7 @@ class Runner:
                     figures[index] |= measured
                     outcome = " ".join(f"{figure}={number(value)}" for figure, value in measured.items())
                 except (RuntimeError, OSError, EOFError, SubprocessError) as error:
-                    outcome = repr(error)
+                    outcome = str(error) or repr(error)
                     self.results.failures.append(f"{name}: {outcome}")
                 print(f"{name} ({time.monotonic() - start:.0f} s): {outcome}", file=sys.stderr, flush=True)
                 self.results.save(self.output / "results.json")

@@ -46,14 +46,20 @@ def pods(batch: str, count: int, node_selector: dict[str, str]) -> Load:
 
 async def time_until(cluster: Cluster, creates: Load, batch: str, count: int, selector: str) -> Cost:
     """From the first create until `count` pods of the batch match the field selector."""
-    path = f"{PODS}?watch=1&resourceVersion=0&labelSelector=batch={batch}&fieldSelector={selector}"
-    watch = Load(path, count=count, connections=1, text='"type":"ADDED"')
+    version = int(json.loads(await cluster.get(f"{PODS}?resourceVersion=0"))["metadata"]["resourceVersion"])
+    path = f"{PODS}?watch=1&resourceVersion={NUMBER}&labelSelector=batch={batch}&fieldSelector={selector}"
+    watch = Load(path, count=count, connections=1, names=version, text='"type":"ADDED"')
     async with client.connected(cluster, watch) as watcher, client.connected(cluster, creates) as creator:
         with cluster.profiler.step(cluster.processes, batch):
             before = cluster.processes.cpu()
             watched, created = await asyncio.gather(watcher.run(), creator.run())
             cpu = cluster.processes.cpu() - before
     return Cost(watched.end - created.start, cpu, watched.cpu + created.cpu)
+
+
+async def verify_bound(cluster: Cluster, count: int) -> None:
+    """The client fails unless a list has that many bound pods, so a resumed watch cannot have counted a pod twice."""
+    await client.run(cluster, Load(f"{PODS}?resourceVersion=0", count=count, connections=1, text='"nodeName":"node-'))
 
 
 async def wait_for_nodes(cluster: Cluster, count: int) -> None:
@@ -80,6 +86,7 @@ async def schedule(cluster: Cluster, sizes: Sizes) -> Figures:
     await add_nodes(cluster, sizes.nodes)
     count = sizes.scheduled
     cost = await time_until(cluster, pods("schedule", count, SIMULATED), "schedule", count, BOUND)
+    await verify_bound(cluster, count)
     return {
         "schedule_rate": count / cost.seconds,
         "schedule_cpu": cost.cpu * 1e6 / count,
@@ -93,6 +100,7 @@ async def deployment(cluster: Cluster, sizes: Sizes) -> Figures:
     spec = {"replicas": sizes.replicas, "selector": selector, "template": template("deployment", SIMULATED)}
     create = Load(DEPLOYMENTS, {"metadata": {"name": "bench"}, "spec": spec}, connections=1)
     cost = await time_until(cluster, create, "deployment", sizes.replicas, BOUND)
+    await verify_bound(cluster, sizes.replicas)
     return {"deployment_time": cost.seconds, "deployment_cpu": cost.cpu, "deployment_client_cpu": cost.client_cpu}
 
 
