@@ -1,6 +1,7 @@
 //! Control groups of pods: where they are (both hierarchies), their values, why they were killed, and taking them away. `pods` has
 //! the groups above those of containers, `devices` the device filter of version 2.
 
+pub(crate) mod container;
 pub(crate) mod devices;
 pub(crate) mod freezer;
 pub mod hugetlb;

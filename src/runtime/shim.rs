@@ -3,10 +3,11 @@
 //! The node starts one *zygote* (`shoal shim`, this same binary) and asks it over a socket for a shim per pod; each is a
 //! fork of the zygote, so that it costs few pages of its own and no time to load. A shim (`pod.rs`) is one thread around
 //! `poll`: it listens on a socket in its pod's directory, holds the pipes of its containers and reaps them. Everything
-//! that allocates much or can go wrong (`launch.rs`: namespaces and cgroups through `libcontainer`; `mounts.rs`) happens
+//! that allocates much or can go wrong (`launch.rs`, `create.rs` and `mounts.rs`: namespaces, cgroups and mounts) happens
 //! in a short-lived fork of the shim. `wire.rs` is what travels on the sockets.
 
 pub(crate) mod attached;
+mod create;
 pub(crate) mod dev_volume;
 mod executor;
 pub(crate) mod external;

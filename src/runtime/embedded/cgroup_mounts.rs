@@ -8,9 +8,7 @@ use std::path::{Path, PathBuf};
 use serde_json::{Value, json};
 
 use crate::cgroup;
-
-/// The hierarchies in which `libcontainer` creates no cgroup.
-const UNMANAGED: [&str; 2] = ["systemd", "unified"];
+use crate::cgroup::container::UNMANAGED;
 
 /// On cgroup v1, replaces the `cgroup` mount of the OCI spec `config` with bind mounts of `group`.
 pub(super) fn expand(config: &mut Value, group: &Path) {

@@ -1,6 +1,6 @@
 //! What happens in the short-lived fork that makes a container, or another process in one.
 
-use std::error::Error as _;
+use std::error::Error;
 use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::os::fd::{AsFd as _, AsRawFd as _, FromRawFd as _, OwnedFd};
@@ -8,8 +8,7 @@ use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 
 use libcontainer::container::builder::ContainerBuilder;
-use libcontainer::error::LibcontainerError;
-use libcontainer::oci_spec::runtime::LinuxSeccomp;
+use libcontainer::oci_spec::runtime::{LinuxSeccomp, Spec};
 use libcontainer::syscall::syscall::SyscallType;
 use nix::fcntl::OFlag;
 use nix::libc::{S_IFIFO, S_IFMT, S_ISGID, sock_filter};
@@ -20,9 +19,10 @@ use serde::Deserialize as _;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+use super::create::NewContainer;
 use super::executor::{PREFIX, Program};
 use super::external::{self, ProcessStreams};
-use super::mounts;
+use super::mounts::{self, EmptyNamespace};
 use super::wire::{Exec, Reply, Start, send};
 use crate::directory::{Access, Directory};
 use crate::handlers::program::OciProgram;
@@ -43,10 +43,10 @@ pub(super) type Stdio = [OwnedFd; 3];
 type Started = (i32, Option<OwnedFd>);
 
 /// Forks; the child makes and starts the container, tells `report`, and ends. Gives its process group.
-pub(super) fn start(start: &Start, stdio: Option<Stdio>, report: &OwnedFd) -> io::Result<Pid> {
+pub(super) fn start(start: &Start, stdio: Option<Stdio>, empty: &EmptyNamespace, report: &OwnedFd) -> io::Result<Pid> {
     in_child(report, || match &start.external {
         Some(external) => start_external(&external.program, start, stdio),
-        None => start_here(start, stdio),
+        None => start_here(start, stdio, empty),
     })
 }
 
@@ -86,9 +86,11 @@ fn as_started_afresh() -> nix::Result<()> {
     sigprocmask(SigmaskHow::SIG_SETMASK, Some(&SigSet::empty()), None)
 }
 
-fn start_here(start: &Start, stdio: Option<Stdio>) -> Result<Started, String> {
-    let bundle = here()?.join(&start.container);
+fn start_here(start: &Start, stdio: Option<Stdio>, empty: &EmptyNamespace) -> Result<Started, String> {
+    let pod = here()?;
+    let bundle = pod.join(&start.container);
     let config = configuration(&bundle)?;
+    let spec = Spec::deserialize(&config).map_err(|error| format!("config.json: {error}"))?;
     let users = open_users(start)?;
     let working_dir = config.pointer("/process/cwd").and_then(Value::as_str).unwrap_or("/");
     let volume = volume_at(start, &config, Path::new(working_dir));
@@ -96,18 +98,20 @@ fn start_here(start: &Start, stdio: Option<Stdio>) -> Result<Started, String> {
         make_in_volume(source, below)
             .map_err(|error| format!("cannot create the working directory {working_dir}: {error}"))?;
     }
-    mounts::prepare(start, &here()?).map_err(|error| format!("cannot mount the container's file systems: {error}"))?;
+    mounts::prepare(start, &pod, empty).map_err(|error| format!("cannot mount the container's file systems: {error}"))?;
     if volume.is_none() {
         make_in_image(&bundle, working_dir, users.as_ref())?;
     }
     give_pipes_to_user(stdio.as_ref(), &config, start)?;
     let (reason, report) = pipe2(OFlag::O_CLOEXEC).map_err(|error| error.to_string())?;
     let console = start.tty.then(|| Console::listen(&start.container)).transpose()?;
-    let program = Program::new(&report, seccomp(&config)?);
+    let profile = spec.linux().as_ref().and_then(|linux| linux.seccomp().as_ref());
+    let program = Program::new(&report, profile.map_or(Ok(Vec::new()), filter::compile)?);
     let mut hooks = super::hooks::HookErrors::capture(start, stdio.as_ref().map(|[_, _, stderr]| stderr));
-    let builder = builder(&start.container, stdio, console.as_ref())?.with_executor(program);
-    let built = builder.as_init(&bundle).with_systemd(false).with_detach(true).build();
-    let mut container = built.map_err(|error| hooks.explain(explain(&error), &config))?;
+    let state = pod.join(STATE).join(&start.container);
+    let socket = console.as_ref().map(|console| console.path.as_path());
+    let new = NewContainer { id: &start.container, bundle: &bundle, state, spec, stdio, console: socket, program };
+    let mut container = new.create().map_err(|error| hooks.explain(explain(&*error), &config))?;
     hooks.release_container();
     restrict_devices(&start.cgroup, &config)?;
     let pid = container.pid().ok_or("the container has no process")?.as_raw();
@@ -309,7 +313,7 @@ fn read_reason(pipe: OwnedFd) -> Option<String> {
 }
 
 /// The text of an error and of what caused it; a failure of the program itself stands alone.
-fn explain(error: &LibcontainerError) -> String {
+fn explain(error: &dyn Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();
     while let Some(cause) = source {

@@ -14,13 +14,23 @@ use super::wire::Start;
 const OPEN: &str = "/proc/self/fd";
 
 /// Mounts the container's layers and what it writes at `target`.
+pub(super) fn mount(start: &Start, target: &Path) -> io::Result<()> {
+    mount_from(start, &start.layers, scratch(start)?, target)
+}
+
+/// The parent of the container's writable directories.
+pub(super) fn scratch(start: &Start) -> io::Result<&Path> {
+    start.upper.parent().ok_or_else(|| io::ErrorKind::InvalidInput.into())
+}
+
+/// Like [`mount`], in a namespace that has `start.layers` at `layers`, and the result of [`scratch()`] at `scratch`.
 ///
 /// The options name directories by the numbers of open descriptors. So no name from anywhere gets into them, where `:` and
 /// `,` would mean something, and one page, which is all that the kernel takes, is enough for any image.
-pub(super) fn mount(start: &Start, target: &Path) -> io::Result<()> {
-    let lower =
-        start.lower.iter().map(|name| directory(&layer(&start.layers, name)?)).collect::<io::Result<Vec<_>>>()?;
-    let (upper, work) = (directory(&start.upper)?, directory(&start.work)?);
+pub(super) fn mount_from(start: &Start, layers: &Path, scratch: &Path, target: &Path) -> io::Result<()> {
+    let lower = start.lower.iter().map(|name| directory(&layer(layers, name)?)).collect::<io::Result<Vec<_>>>()?;
+    let writable = |path: &Path| directory(&scratch.join(path.file_name().ok_or(io::ErrorKind::InvalidInput)?));
+    let (upper, work) = (writable(&start.upper)?, writable(&start.work)?);
     let numbers: Vec<_> = lower.iter().map(|layer| layer.as_raw_fd().to_string()).collect();
     // `index=off`, as in containerd: the kernel's default varies, and changes how hard links are copied up.
     let options =

@@ -16,6 +16,7 @@ use nix::unistd::Pid;
 
 use super::attached::Attached;
 use super::launch::{self, Stdio};
+use super::mounts::EmptyNamespace;
 use super::pipes::{pipes, report_pair, set_nonblocking};
 use super::signals::{collect_child, end_session};
 use super::state::{Container, Strays};
@@ -47,6 +48,7 @@ pub(super) struct Pod {
     held: Option<Duration>,
     /// See [`super::wire::External::sandbox_cgroup`].
     sandbox_cgroup: Option<std::path::PathBuf>,
+    empty: EmptyNamespace,
 }
 
 /// A fork that is at work for a client.
@@ -86,7 +88,7 @@ enum Event {
 
 impl Pod {
     /// Moves into `directory` and listens there.
-    pub(super) fn open(directory: &Path) -> io::Result<Self> {
+    pub(super) fn open(directory: &Path, empty: EmptyNamespace) -> io::Result<Self> {
         std::env::set_current_dir(directory)?;
         // Processes that outlive their parents in the node's PID namespace come here to be reaped.
         nix::sys::prctl::set_child_subreaper(true)?;
@@ -108,6 +110,7 @@ impl Pod {
             stopping: None,
             held: None,
             sandbox_cgroup: None,
+            empty,
         })
     }
 
@@ -288,7 +291,7 @@ impl Pod {
         let mut container = Container::new(start.container.clone(), log, start.cgroup.clone(), start.outlived);
         let stdio = if start.tty { None } else { Some(pipes(&mut container, start.stdin)?) };
         let (report, child) = report_pair()?;
-        let group = Some(launch::start(start, stdio, &child)?);
+        let group = Some(launch::start(start, stdio, &self.empty, &child)?);
         self.launches.push(Launch { report, client: id, container: Some(container), group });
         Ok(())
     }

@@ -6,10 +6,12 @@ use std::os::fd::{AsFd as _, BorrowedFd};
 use nix::sys::signal::{SigHandler, Signal, signal};
 use nix::unistd::{ForkResult, fork, setsid};
 
+use super::mounts::EmptyNamespace;
 use super::wire::{Reply, Spawn, receive, send};
 
 /// Serves requests for shims on standard input, which is one end of a socket pair.
 pub(super) fn run() -> io::Result<()> {
+    let mut empty = EmptyNamespace::create();
     // Shims that end need no one to wait for them.
     // SAFETY: no handler runs; the signal's disposition only changes.
     unsafe { signal(Signal::SIGCHLD, SigHandler::SigIgn) }?;
@@ -17,7 +19,7 @@ pub(super) fn run() -> io::Result<()> {
     let control = stdin.as_fd();
     loop {
         match receive::<Spawn>(control) {
-            Ok(Some((spawn, _))) => serve(control, &spawn)?,
+            Ok(Some((spawn, _))) => serve(control, &spawn, &mut empty)?,
             Ok(None) => return Ok(()),
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(error) => return Err(error),
@@ -25,12 +27,12 @@ pub(super) fn run() -> io::Result<()> {
     }
 }
 
-fn serve(control: BorrowedFd<'_>, spawn: &Spawn) -> io::Result<()> {
+fn serve(control: BorrowedFd<'_>, spawn: &Spawn, empty: &mut EmptyNamespace) -> io::Result<()> {
     // SAFETY: this process has one thread, so the child may run any code.
     match unsafe { fork() } {
         Ok(ForkResult::Parent { .. }) => Ok(()),
         Ok(ForkResult::Child) => {
-            let code = i32::from(become_shim(control, spawn).is_err());
+            let code = i32::from(become_shim(control, spawn, std::mem::take(empty)).is_err());
             std::process::exit(code)
         }
         Err(error) => send(control, &Reply::Failed(format!("cannot fork: {error}")), &[]),
@@ -38,11 +40,11 @@ fn serve(control: BorrowedFd<'_>, spawn: &Spawn) -> io::Result<()> {
 }
 
 /// Turns this process into a pod's shim; the requester hears when it listens.
-fn become_shim(control: BorrowedFd<'_>, spawn: &Spawn) -> io::Result<()> {
+fn become_shim(control: BorrowedFd<'_>, spawn: &Spawn, empty: EmptyNamespace) -> io::Result<()> {
     setsid()?;
     // SAFETY: as above; the shim waits for its children itself.
     unsafe { signal(Signal::SIGCHLD, SigHandler::SigDfl) }?;
-    match super::pod::Pod::open(&spawn.directory) {
+    match super::pod::Pod::open(&spawn.directory, empty) {
         Ok(pod) => {
             send(control, &Reply::Done, &[])?;
             silence()?;
