@@ -1,7 +1,7 @@
 //! Seccomp filter of a process: a BPF program made of an OCI description. It does for the embedded runtime what the C
 //! library `libseccomp` does for runc.
 //!
-//! For each architecture the program looks for the call's number in ascending ranges that come to the same.
+//! For each architecture the program searches for the call's number among ranges of numbers that have the same rules.
 
 use std::collections::BTreeMap;
 
@@ -94,14 +94,29 @@ fn part(seccomp: &LinuxSeccomp, arch: Arch) -> Result<Vec<sock_filter>, String> 
             calls.entry(number).or_default().push(rule.clone());
         }
     }
-    let mut program = vec![step(LOAD, NUMBER)];
-    for (last, rules) in ranges(calls, &otherwise) {
-        let decided: Vec<_> = rules.iter().flat_map(instructions).collect();
-        let beyond = u8::try_from(decided.len()).map_err(|_| "a system call has too many seccomp rules".to_owned())?;
-        program.push(branch(IF_ABOVE, last, beyond, 0));
-        program.extend(decided);
-    }
-    program.extend(instructions(&unknown()));
+    let mut ranges = ranges(calls, &otherwise);
+    extend(&mut ranges, u32::MAX, vec![unknown()]);
+    Ok(std::iter::once(step(LOAD, NUMBER)).chain(search(&ranges)?).collect())
+}
+
+/// Finds the range of the loaded number by binary search, and runs its rules.
+///
+/// The kernel runs a new filter once for every system call, to cache its decisions. A linear search took a millisecond for that.
+fn search(ranges: &[(u32, Vec<Rule>)]) -> Result<Vec<sock_filter>, String> {
+    let (lower, upper) = ranges.split_at(ranges.len() / 2);
+    let Some((last, _)) = lower.last() else {
+        return Ok(upper.iter().flat_map(|(_, rules)| rules).flat_map(instructions).collect());
+    };
+    let lower = search(lower)?;
+    let mut program = match u8::try_from(lower.len()) {
+        Ok(length) => vec![branch(IF_ABOVE, *last, length, 0)],
+        Err(_) => {
+            let length = u32::try_from(lower.len()).map_err(|error| error.to_string())?;
+            vec![branch(IF_ABOVE, *last, 0, 1), step(JUMP, length)]
+        }
+    };
+    program.extend(lower);
+    program.extend(search(upper)?);
     Ok(program)
 }
 
