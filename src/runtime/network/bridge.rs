@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use async_trait::async_trait;
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use rtnetlink::Handle;
 use tokio::net::TcpStream;
@@ -66,7 +67,11 @@ impl BridgeNetwork {
     ///
     /// # Errors
     /// Where a kernel feature or `nft` is missing, or the kernel refuses.
-    pub async fn start(mut options: NetworkOptions) -> Result<Self, Error> {
+    pub fn start(options: NetworkOptions) -> BoxFuture<'static, Result<Self, Error>> {
+        Box::pin(Self::set_up(options))
+    }
+
+    async fn set_up(mut options: NetworkOptions) -> Result<Self, Error> {
         let gateway = link::gateway(options.pod_cidr.primary())?;
         let mut ipam = Ipam::open(&options.run.join("ns"), options.pod_cidr)?;
         let host = link::connect()?;
@@ -211,7 +216,10 @@ impl BridgeNetwork {
             }
             self.close_ports(record).await?;
         }
-        self.tear_down(&pod.pod_uid, &dir).await?;
+        // The directory is created before the link and removed after it.
+        if had.is_some() || dir.exists() {
+            self.tear_down(&pod.pod_uid, &dir).await?;
+        }
         let record = self.ipam.lock().grant(pod)?;
         let built = async {
             self.restrict_sources(&pod.pod_uid, &record).await?;

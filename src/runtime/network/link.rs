@@ -5,7 +5,9 @@ use std::os::fd::AsRawFd;
 
 use futures::TryStreamExt;
 use rtnetlink::packet_route::address::{AddressAttribute, AddressHeaderFlags, AddressMessage};
-use rtnetlink::packet_route::link::{InfoData, InfoKind, InfoVeth, LinkAttribute, LinkInfo, LinkMessage};
+use rtnetlink::packet_route::link::{
+    AfSpecInet6, AfSpecUnspec, In6AddrGenMode, InfoData, InfoKind, InfoVeth, LinkAttribute, LinkInfo, LinkMessage,
+};
 use rtnetlink::{
     AddressAddRequest, Handle, LinkBridge, LinkBridgePort, LinkMessageBuilder, LinkUnspec, LinkVeth,
     RouteMessageBuilder,
@@ -96,6 +98,7 @@ pub async fn join(host: &Handle, pod: &Handle, pair: &Pair) -> Result<(), Error>
     let outside = outside.set_info_data(InfoData::Veth(InfoVeth::Peer(inside.build())));
     host.link().add(outside.build()).execute().await.map_err(|error| failed("create link", &pair.outside, &error))?;
     set_up_port(host, &pair.outside, pair.isolated).await?;
+    omit_link_local_address(host, &pair.outside).await;
     raise_loopback(pod).await?;
     let link = find(pod, INSIDE).await?.ok_or_else(|| Error::System(format!("link {INSIDE} has disappeared")))?;
     let index = link.header.index;
@@ -111,6 +114,15 @@ pub async fn join(host: &Handle, pod: &Handle, pair: &Pair) -> Result<(), Error>
         default_route(pod, index, gateway(range)?).await?;
     }
     Ok(())
+}
+
+/// A port of the bridge needs no IPv6 address, whose duplicate detection and multicast reports would cost CPU time. Call it
+/// before the link has a carrier.
+async fn omit_link_local_address(host: &Handle, name: &str) {
+    let mode = AfSpecUnspec::Inet6(vec![AfSpecInet6::AddrGenMode(In6AddrGenMode::None)]);
+    let change = LinkUnspec::new_with_name(name).append_extra_attribute(LinkAttribute::AfSpecUnspec(vec![mode]));
+    // A kernel without IPv6 rejects the request.
+    let _ = host.link().set(change.build()).execute().await;
 }
 
 /// Makes a pod's link one of the bridge's, where it is not; somebody may have made the bridge anew.
