@@ -73,6 +73,8 @@ use shoal_model::Timestamp;
 pub struct Step {
     /// Not yet in flight; independent of each other.
     pub actions: Vec<PodAction>,
+    /// In flight and still needed. A repeated probe that is missing here must stop.
+    pub continued: Vec<PodAction>,
     /// The whole status, as it is to be reported.
     pub status: PodStatus,
     /// When to look again even if nothing happens.
@@ -84,7 +86,7 @@ pub struct Step {
 /// Decides the next step of `pod`.
 pub fn step(pod: &Pod, observed: &Observed, now: Timestamp) -> Step {
     let mut wake = Wake::default();
-    let mut actions = match (observed.fence, ending::cause(pod, observed, now, &mut wake)) {
+    let actions = match (observed.fence, ending::cause(pod, observed, now, &mut wake)) {
         (ContainerFence::Stop { since }, _) if observed.any_running() => {
             fenced::stop(pod, observed, since, now, &mut wake)
         }
@@ -92,9 +94,10 @@ pub fn step(pod: &Pod, observed: &Observed, now: Timestamp) -> Step {
         (ContainerFence::Open, None) => build::actions(pod, observed, now, &mut wake),
         (ContainerFence::Hold | ContainerFence::Stop { .. }, None) => Vec::new(),
     };
-    actions.retain(|action| !observed.in_flight.contains(action));
+    let (continued, actions) = actions.into_iter().partition(|action| observed.in_flight.contains(action));
     Step {
         actions,
+        continued,
         status: status::report(pod, observed, now),
         wake_at: wake.0.filter(|at| *at > now),
         done: observed.deleted || (observed.orphaned && observed.is_taken_away()),

@@ -10,6 +10,7 @@ mod image_volumes;
 pub mod message;
 mod perform;
 mod pod_level;
+mod repeat;
 mod report;
 mod state;
 mod user;
@@ -55,6 +56,7 @@ impl Actor for PodSupervisor {
             PodMessage::DevicesChanged => state.devices_changed(),
             PodMessage::Refresh(key) => state.refresh(key.as_ref()),
             PodMessage::Finished(done) => state.finished(&done.0, done.1),
+            PodMessage::Repeated(probe, began) => state.repeated(&probe, began),
             PodMessage::Attached(addresses) => state.attached(addresses),
             PodMessage::Lost { container, attempt } => state.lost(&container, attempt),
             PodMessage::Exited { container, attempt, end } => state.exited(&container, attempt, end),

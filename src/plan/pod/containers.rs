@@ -374,8 +374,9 @@ fn probes(
     let (Some(current), Some(since)) = (&view.current, view.running_since()) else { return };
     for kind in kinds {
         let Some(probe) = kind.of(slot.container) else { continue };
-        let due = view.probes.get(kind).copied().unwrap_or_default().due(*kind, probe, since);
-        if due <= now {
+        let track = view.probes.get(kind).copied().unwrap_or_default();
+        let due = track.due(*kind, probe, since);
+        if due <= now || track.repeats_every.is_some() {
             let (container, attempt) = (slot.name().to_owned(), current.attempt);
             out.push(PodAction::Probe { container, attempt, kind: *kind });
         } else {

@@ -47,6 +47,9 @@ pub struct ProbeTrack {
     pub failures: u32,
     /// What the results mean; `None` before either threshold was reached.
     pub verdict: Option<bool>,
+    /// Set while a settled probe is in flight: its executor may repeat it with this period for as long as it passes and
+    /// the plan requests it. A network probe is settled if another success would change nothing.
+    pub repeats_every: Option<Duration>,
 }
 
 impl ProbeKind {
@@ -100,6 +103,8 @@ impl ProbeTrack {
         } else {
             (self.last_run, self.early) = (Some(now), 0);
         }
+        let is_settled = self.verdict == Some(true) && self.failures == 0 && self.early == 0 && probe.exec.is_none();
+        self.repeats_every = is_settled.then(|| period(probe));
     }
 
     /// Counts a result; false where it counts for nothing.
@@ -154,6 +159,24 @@ mod tests {
             found.push(due.0 / 1000);
         }
         found
+    }
+
+    #[test]
+    fn probe_repeats_only_if_a_success_would_change_nothing() {
+        let tcp = serde_json::json!({ "tcpSocket": { "port": 80 }, "periodSeconds": 2, "successThreshold": 2 });
+        let exec = serde_json::json!({ "exec": { "command": ["x"] }, "periodSeconds": 2 });
+        let results = [true, true, true, false, true, true];
+        for (probe, expected) in [(tcp, [false, false, true, true, false, true]), (exec, [false; 6])] {
+            let probe: Probe = serde_json::from_value(probe).unwrap();
+            let mut track = ProbeTrack::default();
+            let repeats = results.map(|success| {
+                track.begin(&probe, track.due(ProbeKind::Readiness, &probe, Timestamp(0)));
+                let repeats = track.repeats_every == Some(Duration::from_secs(2));
+                track.record(&probe, success);
+                repeats
+            });
+            assert_eq!(repeats, expected);
+        }
     }
 
     #[test]

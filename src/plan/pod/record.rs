@@ -59,6 +59,22 @@ impl Observed {
         Vec::new()
     }
 
+    /// The period with which `action` may be repeated, if it is a settled probe that has begun.
+    pub fn repeat_period(&self, action: &PodAction) -> Option<std::time::Duration> {
+        let PodAction::Probe { container, kind, .. } = action else { return None };
+        self.view(container).probes.get(kind)?.repeats_every
+    }
+
+    /// The last run of the repeated probe `action` began at `began`. Call it before [`Self::finished`].
+    pub fn repeated(&mut self, action: &PodAction, began: Timestamp) {
+        if let PodAction::Probe { container, attempt, kind } = action
+            && self.view(container).is_at(*attempt)
+            && let Some(track) = self.view_mut(container).probes.get_mut(kind)
+        {
+            track.last_run = Some(began);
+        }
+    }
+
     /// `action` has ended. Answers what to tell.
     pub fn finished(&mut self, pod: &Pod, action: &PodAction, outcome: ActionOutcome, now: Timestamp) -> Vec<PodEvent> {
         if let Some(at) = self.in_flight.iter().position(|one| one == action) {

@@ -1,29 +1,40 @@
 //! Closes the connections of probes with FIN. Closing a socket that has unread data sends RST, which servers log as an error.
 
-use std::os::fd::{AsFd as _, OwnedFd};
+use std::io::{self, Read as _};
+use std::net::Shutdown;
 use std::time::Duration;
 
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
 
 /// Maximum time that the server has to close its side.
 const LINGER: Duration = Duration::from_secs(1);
 /// Maximum number of bytes that are discarded meanwhile.
 const MAX_DISCARDED_BYTES: u64 = 1 << 20;
+/// The interval at which half-closed connections are first checked, all in one wake-up. Most servers have closed by then.
+const CHECK_INTERVAL_MS: u64 = 50;
 
-/// Runs `exchange` on a connection and then closes the connection in the background.
-pub(super) async fn after<F: Future>(stream: TcpStream, exchange: impl FnOnce(TcpStream) -> F) -> F::Output {
-    // The duplicate keeps the socket open when `exchange` drops the stream.
-    let duplicate = stream.as_fd().try_clone_to_owned();
-    let result = exchange(stream).await;
-    if let Ok(socket) = duplicate {
-        shoal_world::task::spawn_bounded(async move { tokio::time::timeout(LINGER, drain(socket)).await });
+/// Sends FIN, and closes the connection in the background when the server has closed its side.
+pub(super) fn gracefully(stream: TcpStream) {
+    // Unregistered, so that the server's FIN wakes no thread.
+    let Ok(stream) = stream.into_std() else { return };
+    if is_closed(&stream) || stream.shutdown(Shutdown::Write).is_err() {
+        return;
     }
-    result
+    shoal_world::task::spawn_bounded(async move {
+        let elapsed_ms = u64::from(crate::uptime().subsec_millis()) % CHECK_INTERVAL_MS;
+        tokio::time::sleep(Duration::from_millis(CHECK_INTERVAL_MS - elapsed_ms)).await;
+        if !is_closed(&stream) {
+            let _ = tokio::time::timeout(LINGER, drain(stream)).await;
+        }
+    });
 }
 
-async fn drain(socket: OwnedFd) -> std::io::Result<u64> {
-    let mut stream = TcpStream::from_std(socket.into())?;
-    stream.shutdown().await?;
-    tokio::io::copy(&mut stream.take(MAX_DISCARDED_BYTES), &mut tokio::io::sink()).await
+/// Whether the server has closed its side, and nothing is unread. Discards up to one byte.
+fn is_closed(mut stream: &std::net::TcpStream) -> bool {
+    matches!(stream.read(&mut [0]), Ok(0))
+}
+
+async fn drain(stream: std::net::TcpStream) -> io::Result<u64> {
+    tokio::io::copy(&mut TcpStream::from_std(stream)?.take(MAX_DISCARDED_BYTES), &mut tokio::io::sink()).await
 }

@@ -1,5 +1,6 @@
 //! Probes over real sockets.
 
+use std::os::fd::AsFd as _;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -49,12 +50,17 @@ impl NetProber {
     async fn ask(&self, target: &Target) -> Result<ProbeSuccess, String> {
         match target {
             Target::Tcp { host, port } => {
-                close::after(connect(host, *port).await?, |_| std::future::ready(Ok(ProbeSuccess::Healthy))).await
+                close::gracefully(connect(host, *port).await?);
+                Ok(ProbeSuccess::Healthy)
             }
             Target::Grpc { host, port, service } => {
                 let authority = format!("{host}:{port}");
-                close::after(connect(host, *port).await?, |stream| grpc::check(stream, &authority, service)).await?;
-                Ok(ProbeSuccess::Healthy)
+                let stream = connect(host, *port).await?;
+                // hyper's HTTP/2 client must own its stream.
+                let duplicate = stream.as_fd().try_clone_to_owned().and_then(|fd| TcpStream::from_std(fd.into()));
+                let result = Box::pin(grpc::check(stream, &authority, service)).await;
+                duplicate.into_iter().for_each(close::gracefully);
+                result.map(|()| ProbeSuccess::Healthy)
             }
             Target::Http { tls, host, port, path, headers } => {
                 let scheme = if *tls { "https" } else { "http" };
@@ -85,19 +91,28 @@ impl NetProber {
 
     /// Sends one request on a new connection.
     async fn get(&self, url: &Url, headers: &[(String, String)]) -> Result<HttpResponse, String> {
-        let host = url.host_str().unwrap_or_default().to_owned();
-        let stream = connect(&host, url.port_or_known_default().unwrap_or_default()).await?;
+        let host = url.host_str().unwrap_or_default();
+        let mut stream = connect(host, url.port_or_known_default().unwrap_or_default()).await?;
         let request = request(url, headers)?;
-        if url.scheme() != "https" {
-            return close::after(stream, |stream| exchange(stream, request)).await;
-        }
-        let name = host.trim_matches(['[', ']']).to_owned();
-        let name = ServerName::try_from(name).map_err(|error| error.to_string())?;
-        let connector = tokio_rustls::TlsConnector::from(Arc::clone(&self.tls));
-        let over_tls = |stream| async move {
-            exchange(connector.connect(name, stream).await.map_err(|error| error.to_string())?, request).await
+        let response = if url.scheme() == "https" {
+            // Boxed, because the state of TLS would enlarge the future of every probe.
+            Box::pin(self.exchange_over_tls(host, &mut stream, request)).await
+        } else {
+            exchange(&mut stream, request).await
         };
-        close::after(stream, over_tls).await
+        close::gracefully(stream);
+        response
+    }
+
+    async fn exchange_over_tls(
+        &self,
+        host: &str,
+        stream: &mut TcpStream,
+        request: Request<Empty<Bytes>>,
+    ) -> Result<HttpResponse, String> {
+        let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned()).map_err(|error| error.to_string())?;
+        let connector = tokio_rustls::TlsConnector::from(Arc::clone(&self.tls));
+        exchange(connector.connect(name, stream).await.map_err(|error| error.to_string())?, request).await
     }
 }
 
@@ -150,7 +165,7 @@ fn request(url: &Url, headers: &[(String, String)]) -> Result<Request<Empty<Byte
 
 async fn exchange<S>(stream: S, request: Request<Empty<Bytes>>) -> Result<HttpResponse, String>
 where
-    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    S: AsyncRead + AsyncWrite + Unpin,
 {
     let (mut sender, connection) =
         hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(|error| error.to_string())?;

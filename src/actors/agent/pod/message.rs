@@ -6,7 +6,7 @@ use std::time::Duration;
 use ractor::RpcReplyPort;
 
 use shoal_kube::object::Object;
-use shoal_model::{ObjectKey, Revision};
+use shoal_model::{ObjectKey, Revision, Timestamp};
 use shoal_plan::cluster::fencing::PodPermission;
 use shoal_plan::cluster::pressure::Candidate;
 use shoal_plan::pod::resize::allocation::PodAllocation;
@@ -29,6 +29,8 @@ pub enum PodMessage {
     ClaimHealth(shoal_plan::pod::dynamic_resources::ClaimHealth),
     /// An action has ended.
     Finished(Box<(PodAction, ActionOutcome)>),
+    /// A repeated probe is about to finish; its last run began at this time.
+    Repeated(Box<PodAction>, Timestamp),
     /// The network is attached.
     Attached(PodAddresses),
     /// A container was lost with the pod's sandbox.

@@ -65,6 +65,8 @@ pub struct PodState {
     /// Ends when the events before have been told: what happened later is told later.
     told: oneshot::Receiver<()>,
     alarm: Option<(Timestamp, AbortHandle)>,
+    /// The probes that are being repeated. Dropping a sender stops its probe.
+    repeated: Vec<(PodAction, oneshot::Sender<()>)>,
     cause: u64,
 }
 
@@ -102,6 +104,7 @@ impl PodState {
             tasks: JoinSet::new(),
             told: oneshot::channel().1,
             alarm: None,
+            repeated: Vec::new(),
             cause: start.cause,
         })
     }
@@ -272,6 +275,12 @@ impl PodState {
         }
     }
 
+    /// A repeated probe has ended. Its outcome follows.
+    pub fn repeated(&mut self, probe: &PodAction, began: Timestamp) {
+        self.repeated.retain(|(action, _)| action != probe);
+        self.observed.repeated(probe, began);
+    }
+
     /// The pod has its addresses.
     pub fn attached(&mut self, addresses: PodAddresses) {
         self.addresses = Some(addresses);
@@ -367,6 +376,7 @@ impl PodState {
                 self.myself.stop(None);
                 return Ok(());
             }
+            self.repeated.retain(|(probe, _)| step.continued.contains(probe));
             let noted = step.actions.iter().any(PodAction::is_note);
             for action in step.actions {
                 self.begin(action, now);
@@ -387,11 +397,17 @@ impl PodState {
             return;
         }
         let site = self.site();
-        let status = self.observed.reported.clone();
+        let status = self.observed.reported.as_ref().filter(|_| action == PodAction::DeletePod).cloned();
         let myself = self.myself.clone();
+        let repetition = self.observed.repeat_period(&action).map(|period| {
+            let (sender, stop) = oneshot::channel();
+            self.repeated.push((action.clone(), sender));
+            (period, stop)
+        });
         self.spawn(async move {
-            let outcome = match action {
-                PodAction::DeletePod => super::report::delete(&site, status).await,
+            let outcome = match (&action, repetition) {
+                (PodAction::DeletePod, _) => super::report::delete(&site, status).await,
+                (_, Some((period, stop))) => super::repeat::while_passing(&site, &action, period, stop, &myself).await,
                 _ => perform::perform(&site, &action, &myself).await,
             };
             let _ = myself.cast(PodMessage::Finished(Box::new((action, outcome))));

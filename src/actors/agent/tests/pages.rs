@@ -73,3 +73,33 @@ async fn kubelet_pages_follow_the_life_of_a_pod() {
     assert!(failures().await >= before + 2.0);
     bench.halt().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn settled_probes_keep_their_period_and_end_with_their_purpose() {
+    let mut bench = Bench::start().await;
+    let probe = |port: u16| json!({ "tcpSocket": { "port": port }, "periodSeconds": 2, "failureThreshold": 2 });
+    let env = json!([{ "name": "HOLLOW_TERM_MS", "value": "never" }]);
+    let container = json!({ "readinessProbe": probe(80), "livenessProbe": probe(81), "env": env });
+    bench.api.put(key("web"), pod("web", container, json!({})));
+    let runs = async |bench: &Bench, kind: &str, result: &str| {
+        let count = sample(&read(bench, "metrics/probes").await, "prober_probe_total", &[kind, result])[0];
+        format!("{count}")
+    };
+    bench.pass(21).await;
+    assert_eq!(runs(&bench, "Readiness", "successful").await, "11");
+
+    let address = format!("{}:80", bench.pod("web").unwrap()["status"]["podIP"].as_str().unwrap());
+    bench.prober.set_failing(&address, true);
+    bench.pass(2).await;
+    assert_eq!(runs(&bench, "Readiness", "failed").await, "1");
+    assert_eq!(bench.line("web"), "Running ready=True restarts=0 running");
+    bench.pass(2).await;
+    assert_eq!(bench.line("web"), "Running ready=False restarts=0 running");
+
+    bench.prober.set_failing(&address, false);
+    bench.api.delete(&key("web"), 30);
+    bench.pass(10).await;
+    assert_eq!(runs(&bench, "Liveness", "successful").await, "13", "a terminating pod gets no liveness probes");
+    assert_eq!(runs(&bench, "Readiness", "successful").await, "16");
+    bench.halt().await;
+}

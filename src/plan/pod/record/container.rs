@@ -209,6 +209,11 @@ impl ContainerView {
         (attempt, kind): (u32, ProbeKind),
         result: ProbeResult,
     ) -> Vec<PodEvent> {
+        if self.is_at(attempt)
+            && let Some(track) = self.probes.get_mut(&kind)
+        {
+            track.repeats_every = None;
+        }
         let Some(slot) = containers::find(pod, container).filter(|_| self.is_at(attempt) && self.is_running()) else {
             return Vec::new();
         };
