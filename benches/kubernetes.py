@@ -40,11 +40,17 @@ TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
 INSTALLATION = TARGET / f"bench/kubernetes-{peer.VERSION}"
 
 
+def parts(text: str) -> dict[str, int]:
+    """The selected parts, each with the most rounds that it takes part in."""
+    items = [item.partition(":") for item in text.split(",")]
+    return {name: int(limit) if limit else sys.maxsize for name, _, limit in items}
+
+
 def build_parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     add = parser.add_argument
     add("sides", nargs="*", metavar="SIDE", help="`kubernetes` or the path of a Shoal binary; one or two")
-    add("--parts", type=lambda text: text.split(","), default=list(PARTS), help="comma-separated (default: all)")
+    add("--parts", type=parts, default=",".join(PARTS), help="comma-separated; PART:N limits its rounds (default: all)")
     add("--rounds", type=int, default=3, help="default: 3")
     add("--timeout", type=float, default=600, metavar="SECONDS", help="for one part on one side (default: 600)")
     add("--output", type=Path, default=TARGET / "bench/results", metavar="DIRECTORY", help="default: target/bench/results")
@@ -97,8 +103,8 @@ async def measure(options: argparse.Namespace) -> Results:
     results = Results(names, versions, describe_machine(), dataclasses.asdict(options.sizes), options.sizes == Sizes())
     client.program()
     runner = Runner(sides, options.sizes, results, options.output, options.timeout)
-    for _ in range(options.rounds):
-        await runner.run_round(options.parts)
+    for nth in range(options.rounds):
+        await runner.run_round([name for name, limit in options.parts.items() if nth < limit])
     return results
 
 

@@ -27,7 +27,7 @@
 #include <time.h>
 
 enum { MAX_REQUEST = 1 << 16, MAX_LINE = 1024, MAX_MARKS = 8, MARK_LENGTH = 8, MAX_TEXT = 64, RECORD = 1 << 14 };
-enum { READ_BUFFER = 1 << 17, MAX_EVENTS = 64, SILENCE_MS = 300000 };
+enum { READ_BUFFER = 1 << 17, MAX_EVENTS = 64, MAX_RESUMES = 1000, SILENCE_MS = 300000 };
 
 enum state { IDLE, STATUS_LINE, HEADER, BODY, CHUNK_SIZE, CHUNK, CHUNK_END, TRAILER };
 
@@ -42,7 +42,7 @@ struct connection {
 
 static char request[MAX_REQUEST], *marks[MAX_MARKS];
 static size_t request_length, mark_count;
-static long status, names, sent, completed, body_bytes, occurrences, version, requested_version;
+static long status, names, sent, completed, body_bytes, occurrences, version;
 static const char *text;
 
 static double seconds(clockid_t clock) {
@@ -98,7 +98,6 @@ static void send_request(struct connection *connection) {
     char name[24];
     snprintf(name, sizeof name, "%08ld", text ? version : sent % names);
     sent++;
-    requested_version = version;
     for (size_t i = 0; i < mark_count; i++) memcpy(marks[i], name, MARK_LENGTH);
     for (int result; (result = SSL_write(connection->tls, request, request_length)) <= 0;) {
         struct pollfd writable = {.fd = SSL_get_wfd(connection->tls), .events = POLLOUT};
@@ -224,7 +223,7 @@ int main(int argc, char **argv) {
     for (long i = 0; i < connection_count && sent < count; i++) send_request(&connections[i]);
     while (text ? occurrences < count : completed < sent) {
         if (completed == sent) {
-            if (!mark_count || version == requested_version)
+            if (!mark_count || sent > MAX_RESUMES)
                 errx(1, "the response ended after %ld of %ld occurrences of %s", occurrences, count, text);
             send_request(connections);
         }
