@@ -107,6 +107,7 @@ impl AgentServices {
             objects: self.objects.clone(),
             executor: self.executor.clone(),
             deadlines: self.deadlines.clone(),
+            state_guard: self.state_guard.clone(),
         }
     }
 

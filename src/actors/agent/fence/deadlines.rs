@@ -10,17 +10,19 @@ use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
 use crate::agent::parts::NodeSettings;
+use crate::agent::state_guard::StateGuard;
 use crate::executor::Executor;
 use shoal_kube::object::Object;
-use shoal_model::ObjectKey;
+use shoal_model::{ObjectKey, Revision};
 use shoal_plan::Command;
 use shoal_plan::cluster::fencing::{self, extension};
 use shoal_runtime::ContainerRuntime;
 use shoal_view::{Objects, Stored as _};
 use shoal_world::clock::Clock;
 
-/// How long a planned restart waits for the extensions. Without a quorum, none is committed.
-const EXTENSION_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a planned restart waits for the extensions on an overloaded cluster. Without a quorum, none is committed,
+/// and the wait ends with the pods' deadlines. An upgrade allows for this time in `planner::RETURN_MARGIN`.
+const EXTENSION_TIMEOUT: Duration = Duration::from_secs(20);
 /// The interval of retries and of polling during that time.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// An exit that is reported this long after an expired deadline was replaced is still attributed to that deadline.
@@ -35,6 +37,7 @@ pub struct DeadlineServices {
     pub(in crate::agent) objects: Arc<dyn Objects>,
     pub(in crate::agent) executor: Arc<dyn Executor>,
     pub(in crate::agent) deadlines: Arc<FenceDeadlines>,
+    pub(in crate::agent) state_guard: Arc<StateGuard>,
 }
 
 /// The deadlines by pod UID. All times are the machine's uptime.
@@ -139,31 +142,49 @@ impl DeadlineServices {
             Some((uid.clone(), deadline.key.clone().filter(|_| deadline.until.is_some())?))
         };
         let pods: Vec<_> = self.deadlines.pods.lock().iter().filter_map(with_deadline).collect();
-        let extensions = join_all(pods.iter().map(|(uid, key)| self.extend_deadline(uid, key, grace)));
-        if timeout(EXTENSION_TIMEOUT, extensions).await.is_err() {
+        let extensions = join_all(pods.iter().map(|(uid, key)| self.extend_unless_expired(uid, key, grace)));
+        if !timeout(EXTENSION_TIMEOUT, extensions).await.is_ok_and(|extended| !extended.contains(&false)) {
             tracing::warn!("failed to extend the deadlines of all fenced pods; they stop unless the node returns soon");
         }
     }
 
-    /// Writes as this node. Returns whether the write was committed.
-    pub(in crate::agent) async fn write_extension(&self, command: Command) -> bool {
-        self.executor.execute(&format!("system:node:{}", self.node.name), 0, command).await.is_ok()
+    /// Writes as this node. Returns the revision if the write was committed.
+    pub(in crate::agent) async fn write_extension(&self, command: Command) -> Option<Revision> {
+        let written = self.executor.execute(&format!("system:node:{}", self.node.name), 0, command).await;
+        written.ok().map(Option::unwrap_or_default)
+    }
+
+    /// Returns false if the pod's deadline expires first.
+    async fn extend_unless_expired(&self, uid: &str, key: &ObjectKey, grace: Duration) -> bool {
+        let expiry = async {
+            while self.deadlines.get(uid).until.is_none_or(|until| until > self.runtime.uptime()) {
+                sleep(RETRY_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = self.extend_deadline(uid, key, grace) => true,
+            () = expiry => false,
+        }
     }
 
     async fn extend_deadline(&self, uid: &str, key: &ObjectKey, grace: Duration) {
-        loop {
+        let revision = loop {
             // Controllers below the feature level ignore extensions, and pods have no record there.
             let is_eligible =
                 |pod: &Object| pod.uid() == uid && !pod.is_terminating() && fencing::record(pod) == Some(true);
             let Some(pod) = self.objects.get(key).map(|record| record.object()).filter(is_eligible) else { return };
-            if self.write_extension(extension::add(&pod, grace, self.runtime.uptime(), self.clock.now())).await {
-                break;
+            let command = extension::add(&pod, grace, self.runtime.uptime(), self.clock.now());
+            if let Some(revision) = self.write_extension(command).await {
+                break revision;
             }
             sleep(RETRY_INTERVAL).await;
-        }
+        };
         if let Some(deadline) = self.deadlines.pods.lock().get_mut(uid) {
             deadline.extension = grace;
         }
+        // A store can start without its last commits. A process that did not see the condition would stop the pod.
+        self.state_guard.advance(revision).await;
         let is_pending = |deadline: PodDeadline| !deadline.extension.is_zero() && !deadline.is_extension_applied;
         while is_pending(self.deadlines.get(uid)) {
             sleep(RETRY_INTERVAL).await;

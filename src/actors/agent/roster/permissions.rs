@@ -67,7 +67,7 @@ fn evaluate(
     let Some(tolerated) = entry.tolerated else { return (PodPermission::Run, RuntimeDeadline::Cancel) };
     let (verdict, deadline) = lease.evaluate(FencedPod {
         tolerated: tolerated + own_extension,
-        has_inherited_extension: own_extension.is_zero() && is_extended(&entry.object),
+        has_inherited_extension: entry.held.is_none() && is_extended(&entry.object),
         is_running: entry.fenced == PodPermission::Run && entry.actor.is_some(),
     });
     // The quorum's answer brought the store up to date, and not yet whoever follows it.

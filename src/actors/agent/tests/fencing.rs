@@ -274,3 +274,20 @@ async fn an_extended_deadline_expires_and_a_pod_without_a_record_gets_no_extensi
     bench.pass(STOPS_AFTER + 1).await;
     assert_eq!(bench.running(), 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_inherited_extension_survives_late_first_responses() {
+    let mut bench = Bench::start().await;
+    bench.api.put(key("db"), recorded("db", true));
+    bench.pass(5).await;
+    bench.parts.deadline_services().extend_fence_deadlines(Duration::from_mins(5)).await;
+    bench.halt().await;
+    bench.api.response_delay_ms.store(6_000, Ordering::SeqCst);
+    bench.boot().await;
+    bench.pass(20).await;
+    bench.api.response_delay_ms.store(0, Ordering::SeqCst);
+    bench.pass(10).await;
+    assert_eq!(bench.line("db"), "Running ready=True restarts=0 running");
+    assert!(!bench.has_extension("db"));
+    bench.halt().await;
+}

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use serde_json::json;
@@ -10,6 +11,7 @@ use super::api::FakeApi;
 use super::{Bench, key, pod};
 use crate::agent::state_guard::{GuardedStore, StateGuard};
 use shoal_model::Revision;
+use shoal_plan::cluster::fencing::{AT_MOST_ONE, FENCED};
 use shoal_world::disk::Disk;
 use shoal_world::disk::sim::SimDisk;
 
@@ -179,5 +181,25 @@ async fn a_pod_action_that_panics_is_run_again() {
     bench.pass(10).await;
     assert!(executor.has_panicked.load(Ordering::SeqCst));
     assert_eq!((bench.line("web").as_str(), bench.running()), ("gone", 0));
+    bench.halt().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_store_that_lacks_a_fence_extension_stops_no_pod() {
+    let disk = SimDisk::new(1);
+    let mut bench = Bench::with_pod(&disk).await;
+    let mut fenced = pod("db", json!({}), json!({}));
+    fenced["metadata"]["annotations"] = json!({ AT_MOST_ONE: "true", FENCED: "true" });
+    bench.api.put(key("db"), fenced);
+    bench.pass(5).await;
+    let outdated = partial_store(0);
+    for name in ["web", "db"].into_iter().cycle().take(bench.api.revision() as usize) {
+        outdated.put(key(name), bench.pod(name).unwrap());
+    }
+    let before = bench.machine.containers();
+    bench.parts.deadline_services().extend_fence_deadlines(Duration::from_mins(5)).await;
+    bench.restart_on(outdated, 1, &disk).await;
+    bench.pass(60).await;
+    assert_eq!((bench.running(), bench.machine.containers()), (2, before));
     bench.halt().await;
 }

@@ -54,7 +54,7 @@ pub struct NodeLease {
 pub struct FencedPod {
     /// Its toleration, plus an extension that this process has committed.
     pub tolerated: Duration,
-    /// Whether an earlier node process has extended its deadline.
+    /// Whether an earlier node process has extended its deadline, and this process has set none yet.
     pub has_inherited_extension: bool,
     /// Whether it has had [`PodPermission::Run`] until now.
     pub is_running: bool,
@@ -123,11 +123,15 @@ impl NodeLease {
         if self.is_exempt {
             return (PodPermission::Run, RuntimeDeadline::Cancel);
         }
-        if pod.has_inherited_extension && !self.is_confirmed {
+        let permission = |silence| judge(Some(pod.tolerated), silence, self.decide_after);
+        // The first responses after a start can be seconds late. A lease that is half over would replace the extension
+        // with a deadline that is about to expire.
+        let is_fresh = matches!(self.silence, QuorumSilence::For(silence)
+            if permission(QuorumSilence::For(silence.saturating_mul(2))) == PodPermission::Run);
+        if pod.has_inherited_extension && !(self.is_confirmed && is_fresh) {
             // The runtime enforces the deadline that the earlier process has set.
             return (PodPermission::Hold, RuntimeDeadline::Keep);
         }
-        let permission = |silence| judge(Some(pod.tolerated), silence, self.decide_after);
         let (PodPermission::Run, QuorumSilence::For(silence)) = (permission(self.silence), self.silence) else {
             return (permission(self.silence), RuntimeDeadline::Keep);
         };
@@ -194,6 +198,9 @@ mod tests {
         let pod = FencedPod { has_inherited_extension: true, ..POD };
         let unconfirmed = NodeLease { is_confirmed: false, ..lease(60, 60) };
         assert_eq!(unconfirmed.evaluate(pod), (PodPermission::Hold, RuntimeDeadline::Keep));
+        for late in [3, 9] {
+            assert_eq!(lease(late, late).evaluate(pod), (PodPermission::Hold, RuntimeDeadline::Keep));
+        }
         let usual = RuntimeDeadline::Within(left(POD.tolerated, Duration::ZERO, DECIDE_AFTER));
         assert_eq!(lease(0, 0).evaluate(pod), (PodPermission::Run, usual));
     }
