@@ -26,6 +26,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 
+use futures::future::BoxFuture;
 use super::assignment::{Assigner, SandboxSettings};
 use super::cgroup::pods::{PodGroups, PodUsage, usage_of};
 use super::handlers::pause::kill_gvisor;
@@ -79,7 +80,14 @@ impl Containerd {
     ///
     /// # Errors
     /// [`Error::System`] where none answers.
-    pub async fn connect(options: ContainerdOptions, world: World) -> Result<Arc<dyn ContainerRuntime>, Error> {
+    pub fn connect(
+        options: ContainerdOptions,
+        world: World,
+    ) -> BoxFuture<'static, Result<Arc<dyn ContainerRuntime>, Error>> {
+        Box::pin(Self::open_channel(options, world))
+    }
+
+    async fn open_channel(options: ContainerdOptions, world: World) -> Result<Arc<dyn ContainerRuntime>, Error> {
         let api = Api::connect(&options.socket, world.clone()).await?;
         api.version().await?;
         api.make_namespace().await?;

@@ -14,6 +14,7 @@ mod ruleset;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
@@ -55,7 +56,11 @@ impl HostFirewall {
 
     /// Adds the rules that are missing, or removes the rules of an earlier process if the feature is disabled. Cheap
     /// if no firewall has changed. A failure is logged once and retried by a later call.
-    pub async fn reconcile(&self) {
+    pub fn reconcile(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.add_missing_rules())
+    }
+
+    async fn add_missing_rules(&self) {
         let Ok(mut last) = self.last_pass.try_lock() else { return };
         let nft_generation = nft::generation::read().ok();
         let is_due = last.as_ref().is_none_or(|pass| {
