@@ -5,7 +5,7 @@
 
 One node with the hollow runtime runs on loopback under callgrind. The counts cover all threads of
 the node process in user space: TLS, HTTP, the write pipeline, the store and the controllers that
-react. They repeat within a few percent on a busy machine, which CPU time does not.
+react. Unlike CPU time, they hardly depend on the machine's load; periodic tasks add a few percent.
 
 BINARY is a release build. Allocations are counted only if it has symbols. The exit status is 1 if a
 count exceeds its budget in instructions.json. --record rewrites the budgets. --keep saves one
@@ -34,6 +34,8 @@ TOLERANCE = 0.1
 CONNECTIONS = 16
 WARM_UP = 32
 REQUESTS = 192
+# A get is so cheap that fewer would not outweigh the periodic tasks of the node.
+GETS = 1920
 LISTS = 16
 VARIABLES = 10
 START_SECONDS = 120
@@ -170,8 +172,10 @@ def totals(profile: Path) -> tuple[int, int]:
 
 
 def pod(index: int) -> str:
-    """The pod of the comparison with Kubernetes. No node takes it."""
-    return compact(pending_pod(VARIABLES)).replace(NUMBER, str(index))
+    """The pod of the comparison with Kubernetes, for another scheduler: the number of Shoal's own writes depends on time."""
+    body = json.loads(compact(pending_pod(VARIABLES)).replace(NUMBER, str(index)))
+    body["spec"]["schedulerName"] = "none"
+    return compact(body)
 
 
 async def patch(connection: Connection, path: str, body: object) -> None:
@@ -185,7 +189,7 @@ async def patch(connection: Connection, path: str, body: object) -> None:
 # Each step works on the pods that the first one creates.
 STEPS: dict[str, tuple[Send, int]] = {
     "create": (lambda to, i: to.expect(201, "POST", PODS, pod(i)), REQUESTS),
-    "get": (lambda to, i: to.expect(200, "GET", f"{PODS}/pod-{i}"), REQUESTS),
+    "get": (lambda to, i: to.expect(200, "GET", f"{PODS}/pod-{i % REQUESTS}"), GETS),
     "list": (lambda to, _: to.expect(200, "GET", PODS), LISTS),
     "patch": (
         lambda to, i: patch(
