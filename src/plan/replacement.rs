@@ -30,6 +30,10 @@ pub const REPLACES: &str = "shoal.dev/replaces";
 pub const REQUESTED: &str = "shoal.dev/ReplacementRequested";
 /// The pod condition that reports whether the replacement is available, and if not, why.
 pub const READY: &str = "shoal.dev/ReplacementReady";
+/// The reason of [`READY`] if no node can run the replacement.
+pub const UNSCHEDULABLE: &str = "Unschedulable";
+/// The reason of [`READY`] if the API rejects the replacement.
+pub const FAILED_CREATE: &str = "FailedCreate";
 /// A request expires this long after its last renewal. `kubectl drain` retries an eviction every 5 s.
 pub const REQUEST_LIFETIME: Duration = Duration::from_mins(1);
 
@@ -156,6 +160,13 @@ pub fn check(object: &Object, lookup: Lookup<'_>) -> Result<(), ReplacementObsta
         check_resources(&object.key.namespace, spec, lookup)?;
     }
     if readiness::is_active(&pod) && readiness::is_ready(&pod) { Ok(()) } else { Err(ReplacementObstacle::NotReady) }
+}
+
+/// Whether the pod's replacement cannot be created or scheduled, so that waiting is unlikely to help.
+pub fn is_stuck(pod: &Object) -> bool {
+    let Ok(pod) = pod.view::<Pod>() else { return false };
+    let reason = readiness::condition(&pod, READY).and_then(|condition| condition.reason.as_deref());
+    matches!(reason, Some(UNSCHEDULABLE | FAILED_CREATE))
 }
 
 /// Whether the pod's node is unschedulable.

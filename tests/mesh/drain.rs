@@ -6,6 +6,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use super::harness::process::bounded;
 use super::harness::{Machine, PATIENCE, Segment, same, wait_until};
 use super::quorum::{available, deployment};
 use crate::cluster::node::web;
@@ -111,6 +112,24 @@ fn drain_that_cannot_replace_a_pod_explains_why_and_keeps_it() {
     assert!(refusal.contains("TooManyRequests") && refusal.contains("its replacement"), "{refusal}");
     a.kubectl(&["delete", "pdb", "web"]);
     a.shoal(&["drain", "a", "--no-replace"]);
+    assert_eq!(pod_nodes(&a), "");
+}
+
+#[test]
+fn leave_evicts_a_pod_whose_replacement_cannot_be_scheduled() {
+    let segment = Segment::new();
+    let a = Machine::found(&segment, "a", "hollow");
+    let w = Machine::worker(&segment, "w", "hollow", &a);
+    a.kubectl(&["cordon", "a"]);
+    a.apply(&deployment("web", 1));
+    wait_until("the pod runs on w", PATIENCE, || available(&a, "web", 1));
+    let mut leave = w.command("sh");
+    leave.args(["-c", r#"exec "$0" leave --data "$1" 2>&1"#, env!("CARGO_BIN_EXE_shoal")]).arg(&w.data);
+    let printed = bounded(&mut leave, PATIENCE).expect("the node leaves, as in 0.1.0");
+    assert!(
+        printed.contains("warning: evicting pod default/web-") && printed.contains("cannot be scheduled"),
+        "{printed}"
+    );
     assert_eq!(pod_nodes(&a), "");
 }
 

@@ -112,6 +112,8 @@ pub struct DrainProgress {
     pub can_replace: bool,
     /// Why a pod cannot be replaced before its eviction, by pod.
     pub unreplaced: BTreeMap<String, String>,
+    /// Those of the remaining pods whose replacement cannot be created or scheduled.
+    pub stuck: Vec<String>,
     /// Why the eviction of a pod was refused, by pod.
     pub blocked: BTreeMap<String, String>,
     /// Bound PersistentVolumes whose only copy is on the node, with their claims.

@@ -10,20 +10,21 @@ use std::time::Duration;
 use rand::RngCore;
 use serde_json::json;
 
+use super::replica::SetPod;
 use super::set::Set;
-use crate::workload::{self, SeenPod};
+use crate::workload;
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, Timestamp};
 use shoal_plan::cluster::fencing;
-use shoal_plan::replacement::{self, READY, REPLACES, REQUESTED, ReplacementRequest};
+use shoal_plan::replacement::{self, READY, REPLACES, REQUESTED};
 use shoal_plan::{Command, Plan, Snapshot, owner, readiness, select, write};
 
 /// The active pods of a set, by the replica that they fill.
 pub(super) struct Surge<'a> {
-    pods: &'a [SeenPod],
+    pods: &'a [SetPod],
     /// The pods that wait for their eviction, each with its replacement if that exists.
-    pairs: Vec<(&'a SeenPod, Option<&'a SeenPod>)>,
+    pairs: Vec<(&'a SetPod, Option<&'a SetPod>)>,
 }
 
 /// The status, reason and message of the condition [`READY`].
@@ -40,10 +41,10 @@ pub(super) fn marks_of_node(node: &Object, snapshot: &Snapshot) -> Vec<ObjectKey
 }
 
 /// Adds to `plan` the removal of abandoned requests, and a timer for the expiry of the others.
-pub(super) fn withdraw_requests(pods: &[SeenPod], snapshot: &Snapshot, now: Timestamp, plan: &mut Plan) {
+pub(super) fn withdraw_requests(pods: &[SetPod], snapshot: &Snapshot, now: Timestamp, plan: &mut Plan) {
     let lookup = |key: &ObjectKey| snapshot.get(key).cloned();
     for seen in pods {
-        let Some(request) = ReplacementRequest::of(&seen.pod) else { continue };
+        let Some(request) = seen.status.request else { continue };
         let cause = if request.is_for_drain && !replacement::is_on_cordoned_node(&seen.object, &lookup) {
             "the node was uncordoned"
         } else if fencing::is_at_most_one(&seen.object) {
@@ -68,8 +69,8 @@ pub(super) fn is_creation(command: &Command) -> bool {
 
 impl<'a> Surge<'a> {
     /// Pairs the pods that have a request with their replacements.
-    pub(super) fn of(pods: &'a [SeenPod]) -> Self {
-        let mut waiting: Vec<_> = pods.iter().filter(|seen| ReplacementRequest::of(&seen.pod).is_some()).collect();
+    pub(super) fn of(pods: &'a [SetPod]) -> Self {
+        let mut waiting: Vec<_> = pods.iter().filter(|seen| seen.status.request.is_some()).collect();
         if waiting.is_empty() {
             return Self { pods, pairs: Vec::new() };
         }
@@ -88,14 +89,13 @@ impl<'a> Surge<'a> {
     }
 
     /// The pods without the replacements. Their number is compared with `spec.replicas`.
-    pub(super) fn originals(&self) -> Vec<SeenPod> {
+    pub(super) fn originals(&self) -> Vec<SetPod> {
         self.without(self.pairs.iter().filter_map(|(_, new)| *new))
     }
 
     /// The pods that the status counts: of each pair, the replacement once it is available.
-    pub(super) fn counted(&self, set: &Set, now: Timestamp) -> Vec<SeenPod> {
-        let is_available =
-            |new: &SeenPod| readiness::until_available(&new.pod, set.min_ready, now) == Some(Duration::ZERO);
+    pub(super) fn counted(&self, set: &Set, now: Timestamp) -> Vec<SetPod> {
+        let is_available = |new: &SetPod| new.until_available(set.min_ready, now) == Some(Duration::ZERO);
         self.without(
             self.pairs.iter().filter_map(|(old, new)| new.map(|new| if is_available(new) { *old } else { new })),
         )
@@ -107,7 +107,7 @@ impl<'a> Surge<'a> {
             let verdict = match new {
                 Some(new) => judge(new, set.min_ready, now, plan),
                 // Keep the message of a refused creation, which is retried.
-                None if readiness::condition(&old.pod, READY).is_none_or(|known| known.status != "True") => continue,
+                None if old.condition(READY).is_none_or(|known| known.status != "True") => continue,
                 None => Verdict::waiting("Creating", "its replacement has ended and is created again".into()),
             };
             plan.commands.extend(verdict.write(old, now));
@@ -127,19 +127,19 @@ impl<'a> Surge<'a> {
 
     /// Reports that the API refused to create a replacement, for example because of a ResourceQuota.
     pub(super) fn report_refusal(&self, message: &str, now: Timestamp) -> Vec<Command> {
-        let verdict = Verdict::waiting("FailedCreate", format!("failed to create its replacement: {message}"));
+        let verdict =
+            Verdict::waiting(replacement::FAILED_CREATE, format!("failed to create its replacement: {message}"));
         // Each attempt has another pod name in its message, and a write would trigger the next attempt at once.
-        let is_reported = |old: &SeenPod| {
-            readiness::condition(&old.pod, READY).is_some_and(|known| known.reason.as_deref() == Some(verdict.reason))
-        };
+        let is_reported =
+            |old: &SetPod| old.condition(READY).is_some_and(|known| known.reason.as_deref() == Some(verdict.reason));
         self.unreplaced().filter(|old| !is_reported(old)).filter_map(|old| verdict.write(old, now)).collect()
     }
 
-    fn unreplaced(&self) -> impl Iterator<Item = &'a SeenPod> {
+    fn unreplaced(&self) -> impl Iterator<Item = &'a SetPod> {
         self.pairs.iter().filter(|(_, new)| new.is_none()).map(|(old, _)| *old)
     }
 
-    fn without(&self, excluded: impl Iterator<Item = &'a SeenPod>) -> Vec<SeenPod> {
+    fn without(&self, excluded: impl Iterator<Item = &'a SetPod>) -> Vec<SetPod> {
         let excluded: BTreeSet<_> = excluded.map(name).collect();
         self.pods.iter().filter(|seen| !excluded.contains(name(seen))).cloned().collect()
     }
@@ -151,13 +151,14 @@ impl Verdict {
     }
 
     /// The write of the condition to `old`, unless it is up to date.
-    fn write(&self, old: &SeenPod, now: Timestamp) -> Option<Command> {
+    fn write(&self, old: &SetPod, now: Timestamp) -> Option<Command> {
         let status = if self.is_ready { "True" } else { "False" };
-        let known = readiness::condition(&old.pod, READY).filter(|known| known.status == status);
-        if known.is_some_and(|known| known.message.as_ref() == Some(&self.message)) {
+        let known = old.condition(READY).filter(|known| known.status == status);
+        if known.as_ref().is_some_and(|known| known.message.as_ref() == Some(&self.message)) {
             return None;
         }
-        let since = workload::instant(known.and_then(|known| known.last_transition_time.as_ref())).unwrap_or(now);
+        let since =
+            workload::instant(known.as_ref().and_then(|known| known.last_transition_time.as_ref())).unwrap_or(now);
         let condition = json!({
             "type": READY,
             "status": status,
@@ -170,8 +171,9 @@ impl Verdict {
     }
 }
 
-fn judge(new: &SeenPod, min_ready: Duration, now: Timestamp, plan: &mut Plan) -> Verdict {
+fn judge(new: &SetPod, min_ready: Duration, now: Timestamp, plan: &mut Plan) -> Verdict {
     let subject = format!("its replacement {}", name(new));
+    let new = new.decoded();
     if new.is_available(min_ready, now, plan) {
         return Verdict { is_ready: true, reason: "Available", message: format!("{subject} is available") };
     }
@@ -180,7 +182,7 @@ fn judge(new: &SeenPod, min_ready: Duration, now: Timestamp, plan: &mut Plan) ->
     }
     if let Some(scheduled) = readiness::condition(&new.pod, "PodScheduled").filter(|one| one.status == "False") {
         let cause = scheduled.message.as_deref().unwrap_or_default();
-        return Verdict::waiting("Unschedulable", format!("{subject} cannot be scheduled: {cause}"));
+        return Verdict::waiting(replacement::UNSCHEDULABLE, format!("{subject} cannot be scheduled: {cause}"));
     }
     let mut reasons =
         new.containers().filter_map(|container| container.state.as_ref()?.waiting.as_ref()?.reason.as_deref());
@@ -190,10 +192,10 @@ fn judge(new: &SeenPod, min_ready: Duration, now: Timestamp, plan: &mut Plan) ->
 }
 
 /// The name of the pod that `seen` was created for.
-fn original_of(seen: &SeenPod) -> Option<&str> {
+fn original_of(seen: &SetPod) -> Option<&str> {
     select::annotation(&seen.object, REPLACES)
 }
 
-fn name(seen: &SeenPod) -> &str {
+fn name(seen: &SetPod) -> &str {
     &seen.object.key.name
 }
