@@ -12,7 +12,7 @@ use bytes::Bytes;
 use super::effect::{Effect, MembershipCounts, Recipient, Seed};
 use super::rings::affinity;
 use super::roster::{MemberInfo, MemberRecord, MemberState, generation_of, member};
-use super::settings::is_credible;
+use super::settings::{LATE, is_credible};
 use super::sync::RENEW_PERIOD;
 use super::wire::{DatagramBody, FOCA, Frame, Item, ItemsWriter, MAX_SUMMARY_PARTS, heartbeat};
 use crate::member::{Life, Meta, View};
@@ -42,6 +42,8 @@ pub(super) struct BoundedMembership {
     /// The replicas, in the order in which this node tries them. The first is its monitor.
     replicas: Vec<NodeId>,
     heartbeats: u32,
+    /// How late the last heartbeat was sent.
+    lag: Duration,
     /// Consecutive heartbeats that requested a reply without getting one: from the monitor, and from any replica.
     missed_by_monitor: u32,
     missed_by_all: u32,
@@ -71,6 +73,7 @@ impl BoundedMembership {
             incoming: (0, BTreeMap::new()),
             replicas: vec![monitor.clone()],
             heartbeats: 0,
+            lag: Duration::ZERO,
             missed_by_monitor: 0,
             missed_by_all: 0,
             fallback: 0,
@@ -103,17 +106,21 @@ impl BoundedMembership {
 
     /// Sends the heartbeat if it is due.
     pub(super) fn tick(&mut self, now: Timestamp) {
-        if self.due.is_none_or(|due| due > now) {
-            return;
+        let Some(due) = self.due.filter(|due| *due <= now) else { return };
+        self.lag = now.since(due);
+        if self.lag > LATE {
+            // This node is overloaded, and the reply may be waiting to be read. Another connection would add to the load.
+            self.missed_by_monitor = self.missed_by_monitor.min(1);
+            self.missed_by_all = self.missed_by_all.saturating_sub((self.missed_by_all <= SUSPECT_AFTER_MISSED).into());
         }
         self.due = Some(now + self.period);
         let wants_reply = self.missed_by_monitor > 0 || self.heartbeats.is_multiple_of(REPLY_EVERY);
         self.heartbeats = self.heartbeats.wrapping_add(1);
-        if self.missed_by_all > 1 {
+        if self.missed_by_all > 2 {
             self.fallback = self.fallback.wrapping_add(1);
         }
         let fallback = 1 + self.fallback % self.replicas.len().saturating_sub(1).max(1);
-        let fallback = self.replicas.get(fallback).filter(|_| self.missed_by_monitor > 0);
+        let fallback = self.replicas.get(fallback).filter(|_| self.missed_by_monitor > 1);
         for replica in self.replicas.first().into_iter().chain(fallback).cloned().collect::<Vec<_>>() {
             self.send_heartbeat(&replica, wants_reply);
         }
@@ -266,7 +273,8 @@ impl BoundedMembership {
     }
 
     fn send_heartbeat(&mut self, to: &NodeId, wants_reply: bool) {
-        self.send(to, heartbeat(&self.me, self.digest, wants_reply));
+        let lag_ms = u8::try_from(self.lag.as_millis()).unwrap_or(u8::MAX);
+        self.send(to, heartbeat(&self.me, self.digest, wants_reply, lag_ms));
     }
 
     fn send(&mut self, to: &NodeId, bytes: Bytes) {

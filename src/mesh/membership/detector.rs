@@ -154,6 +154,8 @@ pub(super) struct Detector {
     pub distances: Distances,
     /// See `Monitor::last_quorum_contact`.
     pub quorum_contact: Timestamp,
+    /// See `Monitor::lag_allowance`.
+    pub worker_allowance: Duration,
 }
 
 impl Detector {
@@ -175,6 +177,7 @@ impl Detector {
             health,
             distances: Distances::default(),
             quorum_contact: now,
+            worker_allowance: Duration::ZERO,
         }
     }
 
@@ -284,7 +287,7 @@ impl Detector {
         // A worker of another replica may need a connection first.
         let is_first = since.since(record.last_contact()) > self.settings.successor_period * 4;
         let wait = self.allowance(slot, is_first, roster) + WAIT_PER_CHECK * u32::try_from(running).unwrap_or(0);
-        let mut check = self.new_check(slot, record, now + wait);
+        let mut check = self.new_check(slot, record, now + wait + self.worker_allowance);
         check.next = check.next + self.settings.probe_again;
         (check.rounds, check.worker) = (1, Some(LateWorker { since, relay }));
         let suspected = record.standing == MemberState::Suspect;

@@ -47,7 +47,8 @@ impl FullMembership {
         }
         let slot = self.slot_of(from, frame.number)?;
         let id = Id { slot, number: frame.number };
-        if let DatagramBody::Heartbeat { digest, wants_reply, own } = &frame.body {
+        if let DatagramBody::Heartbeat { digest, wants_reply, lag_ms, own } = &frame.body {
+            self.monitor.note_lag(Duration::from_millis((*lag_ms).into()));
             self.take_heartbeat(now, id, *digest, *wants_reply, own);
             return Ok(());
         }

@@ -26,6 +26,7 @@ impl FullMembership {
             self.detector.forget_workers(roster);
             let contact = self.monitor.last_quorum_contact(roster, shared.now);
             self.detector.quorum_contact = contact;
+            self.detector.worker_allowance = self.monitor.lag_allowance();
             if shared.now.since(contact) > self.settings.successor_period * 2 {
                 self.detector.cancel_worker_checks();
                 return;

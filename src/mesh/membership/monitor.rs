@@ -24,6 +24,10 @@ const MAX_DEAD_REPLICAS: usize = 7;
 const RELEASE_AFTER: Duration = Duration::from_secs(10);
 /// Heartbeat deadlines are checked this often per heartbeat period.
 const SCANS_PER_PERIOD: u32 = 5;
+/// Deadlines are extended by this multiple of the workers' mean lag, which is at most 255 ms.
+const LAG_FACTOR: u32 = 12;
+/// The mean lag covers about this many heartbeats.
+const LAG_WINDOW: u32 = 32;
 
 pub(super) struct Monitor {
     /// When the deadlines are checked next; `None` unless this node monitors workers.
@@ -39,6 +43,8 @@ pub(super) struct Monitor {
     /// The roster's journal position and this node's digest at the last rebuild.
     built_at: Option<(u32, u64)>,
     has_old_member: bool,
+    /// The moving average of the timer lag that workers report.
+    lag: Duration,
     /// When this node started, or last monitored workers.
     active_at: Timestamp,
 }
@@ -53,6 +59,7 @@ impl Monitor {
             voters: Vec::new(),
             built_at: None,
             has_old_member: false,
+            lag: Duration::ZERO,
             active_at: now,
         }
     }
@@ -77,6 +84,16 @@ impl Monitor {
         }
     }
 
+    /// Records how late a worker's timer was.
+    pub(super) fn note_lag(&mut self, lag: Duration) {
+        self.lag = (self.lag * (LAG_WINDOW - 1) + lag) / LAG_WINDOW;
+    }
+
+    /// Extra time for all workers while they are overloaded, as on a shared host. Probes would add to their load.
+    pub(super) fn lag_allowance(&self) -> Duration {
+        self.lag * LAG_FACTOR
+    }
+
     /// Whether workers must return to full views, given that this node does not monitor them.
     pub(super) fn releases_workers(&self, now: Timestamp) -> bool {
         self.has_old_member || now.since(self.active_at) >= RELEASE_AFTER
@@ -99,7 +116,7 @@ impl Monitor {
     /// The monitored workers whose heartbeat is late.
     #[fault("ignore-late-heartbeats", return Vec::new())]
     pub(super) fn overdue_workers(&self, roster: &Roster, settings: &MembershipSettings, now: Timestamp) -> Vec<u32> {
-        let deadline = settings.successor_period + settings.probe_again;
+        let deadline = settings.successor_period + settings.probe_again + self.lag_allowance();
         let is_overdue = |record: &MemberRecord| now.since(record.last_contact().max(record.since)) > deadline;
         self.workers.iter().copied().filter(|slot| roster.get(*slot).is_some_and(is_overdue)).collect()
     }

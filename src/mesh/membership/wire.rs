@@ -53,7 +53,8 @@ pub(super) enum DatagramBody<'a> {
     /// That, up to position `until`. `more`: it is the last datagram of an answer that is not the journal's end.
     Journal { after: u32, until: u32, more: bool, items: Vec<Item<'a>> },
     /// The worker `own` runs, and holds the bounded view with this digest. Release 0.1.0 knows neither this nor the next two.
-    Heartbeat { digest: u64, wants_reply: bool, own: Item<'a> },
+    /// `lag_ms` is how late the worker's timer was.
+    Heartbeat { digest: u64, wants_reply: bool, lag_ms: u8, own: Item<'a> },
     /// One of the `parts` of a bounded view. With no parts, it only acknowledges a heartbeat.
     Summary { digest: u64, part: u8, parts: u8, items: Vec<Item<'a>> },
     /// The recipient must return to a full view.
@@ -260,10 +261,10 @@ pub(super) fn follow((number, incarnation): (u64, u16), after: u32, own: &Member
 }
 
 /// The datagram [`DatagramBody::Heartbeat`].
-pub(super) fn heartbeat(own: &MemberRecord, digest: u64, wants_reply: bool) -> Bytes {
+pub(super) fn heartbeat(own: &MemberRecord, digest: u64, wants_reply: bool, lag_ms: u8) -> Bytes {
     let mut out = start(10, own.number, own.incarnation);
     out.put_u64(digest);
-    out.put_u8(u8::from(wants_reply));
+    out.put_slice(&[wants_reply.into(), lag_ms]);
     put_item(&mut out, own);
     out.into()
 }
@@ -386,7 +387,12 @@ impl<'a> Reader<'a> {
             7 => self.items()?,
             8 => DatagramBody::Follow { after: self.u32()?, own: self.item()? },
             9 => self.journal()?,
-            10 => DatagramBody::Heartbeat { digest: self.u64()?, wants_reply: self.flag()?, own: self.item()? },
+            10 => DatagramBody::Heartbeat {
+                digest: self.u64()?,
+                wants_reply: self.flag()?,
+                lag_ms: self.u8()?,
+                own: self.item()?,
+            },
             SUMMARY => self.summary()?,
             12 => DatagramBody::Release,
             _ => return Err(MalformedDatagram),

@@ -32,7 +32,7 @@ const CONVERGES_WITHIN: Duration = Duration::from_secs(20);
 type Outcome = Result<(), (&'static str, String)>;
 type Fault = (&'static str, fn(&mut LargeRun) -> Outcome);
 
-const FAULTS: [Fault; 10] = [
+const FAULTS: [Fault; 11] = [
     ("a worker dies", LargeRun::kill_worker),
     ("a replica dies with a third of the workers", LargeRun::kill_zone),
     ("all replicas but one standby die, then a worker", LargeRun::lose_quorum),
@@ -41,6 +41,7 @@ const FAULTS: [Fault; 10] = [
     ("a minority is cut off", LargeRun::partition),
     ("workers lose the path to one replica", LargeRun::cut_paths),
     ("all workers stall", LargeRun::stall_workers),
+    ("all workers are overloaded, then stall for longer", LargeRun::overload_workers),
     ("a worker leaves and returns", LargeRun::leave),
     ("a node rolls back to 0.1.0", LargeRun::roll_back),
 ];
@@ -150,6 +151,14 @@ impl LargeRun {
     fn stall_workers(&mut self) -> Outcome {
         self.workers.clone().for_each(|worker| self.world.pause(worker, Duration::from_millis(900)));
         self.wait(Duration::from_secs(3))
+    }
+
+    fn overload_workers(&mut self) -> Outcome {
+        for pause in [390; 10].into_iter().chain([2_500]).map(Duration::from_millis) {
+            self.workers.clone().for_each(|worker| self.world.pause(worker, pause));
+            self.wait(pause)?;
+        }
+        Ok(())
     }
 
     fn leave(&mut self) -> Outcome {
