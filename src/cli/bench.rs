@@ -97,6 +97,9 @@ async fn measure(
     let load = load.split(' ').next().unwrap_or_default();
     println!("{} workers, {} pods, mesh.patience {}; {build}, load {load}", flags.nodes, flags.pods, flags.patience);
     let api = cluster.start_replicas().await?;
+    if let Err(error) = cluster::prioritize_heartbeats() {
+        eprintln!("  failed to raise the priority of the workers' heartbeats: {error}");
+    }
     let counts = || KernelCounts::of(&cluster.processes());
     let before = counts()?;
     let workers = cluster.start_workers(runtime, flags.nodes, flags.at_once).await?;

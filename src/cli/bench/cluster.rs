@@ -42,6 +42,9 @@ const MEMORY: &str = "/dev/shm";
 const STARTS_WITHIN: Duration = Duration::from_mins(1);
 /// The longest wait for a declaration. It covers the highest `mesh.patience`.
 const DECLARED_WITHIN: Duration = Duration::from_mins(3);
+/// The name of a node's consensus threads, and their nice value in the workers' process.
+const CONSENSUS_THREAD: &str = "shoal-consensus";
+const CONSENSUS_NICE: i32 = -10;
 /// What all nodes are told, beside what the flags say.
 const SETTINGS: &str = "runtime = 'hollow'\n[control]\nvoters_max = 3\n";
 
@@ -220,6 +223,22 @@ impl Drop for ScaleCluster {
         }
         let _ = [&self.dir, &self.workers_dir].map(std::fs::remove_dir_all);
     }
+}
+
+/// Raises the priority of this process' consensus threads. They carry the connections of all workers, but the kernel would
+/// give them the CPU share of one node's.
+pub fn prioritize_heartbeats() -> std::io::Result<()> {
+    for task in std::fs::read_dir("/proc/self/task")? {
+        let task = task?;
+        let name = std::fs::read_to_string(task.path().join("comm")).unwrap_or_default();
+        let id = task.file_name().to_str().and_then(|id| id.parse::<nix::libc::id_t>().ok());
+        let Some(id) = id.filter(|_| name.trim_end() == CONSENSUS_THREAD) else { continue };
+        // SAFETY: the call takes only integers.
+        if unsafe { nix::libc::setpriority(nix::libc::PRIO_PROCESS, id, CONSENSUS_NICE) } != 0 {
+            return Err(std::io::Error::last_os_error());
+        }
+    }
+    Ok(())
 }
 
 /// Gives `nth` once tasks wait little for a processor. Machines would each have their own; here a worker that starts takes them
