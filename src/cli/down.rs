@@ -186,8 +186,11 @@ fn stop_process(data: &Path) -> Result<NodeLock, Failure> {
         let wanted = if waited < STOP_DEADLINE { Signal::SIGTERM } else { Signal::SIGKILL };
         if pid > 0 && told != Some((pid, wanted)) {
             println!("stopping process {pid}");
-            kill(Pid::from_raw(pid), wanted)
-                .map_err(|error| Failure::new(format!("failed to stop process {pid}: {error}")))?;
+            match kill(Pid::from_raw(pid), wanted) {
+                // The process may have exited since, or a child that it has just forked may hold the lock until its exec.
+                Ok(()) | Err(nix::errno::Errno::ESRCH) => {}
+                Err(error) => return Err(Failure::new(format!("failed to stop process {pid}: {error}"))),
+            }
             told = Some((pid, wanted));
         }
         if waited > STOP_DEADLINE.saturating_mul(2) {
