@@ -45,6 +45,7 @@ mod swim;
 mod sync;
 mod telling;
 mod wire;
+mod writers;
 
 pub use driver::{Carrier, DriverCommand, MAX_COMMANDS, run};
 pub use effect::{Acquaintance, Effect, MembershipCounts, Recipient, Seed, TooLarge};

@@ -14,7 +14,8 @@ use super::rings::affinity;
 use super::roster::{MemberInfo, MemberRecord, MemberState, generation_of, member};
 use super::settings::{LATE, is_credible};
 use super::sync::RENEW_PERIOD;
-use super::wire::{DatagramBody, FOCA, Frame, Item, ItemsWriter, MAX_SUMMARY_PARTS, heartbeat};
+use super::wire::{DatagramBody, FOCA, Frame, Item, MAX_SUMMARY_PARTS};
+use super::writers::{ItemsWriter, heartbeat};
 use crate::member::{Life, Meta, View};
 use shoal_model::{NodeId, Timestamp};
 

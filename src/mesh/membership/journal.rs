@@ -14,7 +14,8 @@ use super::core::FullMembership;
 use super::roster::{LEAST_PERIOD, ME, MemberRecord, MemberState, Roster, generation_of};
 use super::settings::{MAX_MEMBERS, MembershipSettings};
 use super::swim::{Id, Outbox};
-use super::wire::{Item, ItemsWriter, follow};
+use super::wire::Item;
+use super::writers::{ItemsWriter, follow};
 use shoal_model::Timestamp;
 
 /// A journal is followed for so much longer than arrivals are not gossiped.

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use super::rings::affinity;
 use super::roster::{ME, MemberRecord, MemberState, Roster};
 use super::settings::MembershipSettings;
-use super::wire::summary;
+use super::writers::summary;
 use crate::member::GossipRole;
 use shoal_fault::fault;
 use shoal_model::Timestamp;

@@ -13,7 +13,8 @@ use super::effect::{Effect, Recipient, Seed};
 use super::roster::{ME, MemberRecord, MemberState, Roster};
 use super::settings::MembershipSettings;
 use super::swim::{Dice, Id};
-use super::wire::{DatagramBody, Frame, Item, ItemsWriter};
+use super::wire::{DatagramBody, Frame, Item};
+use super::writers::ItemsWriter;
 use shoal_model::{NodeId, Timestamp};
 
 /// Most digests in a question.

@@ -2,7 +2,8 @@
 
 use super::core::FullMembership;
 use super::roster::{ME, MemberInfo, MemberState, generation_of};
-use super::wire::{ItemsWriter, encode_meta, put_item};
+use super::wire::{encode_meta, put_item};
+use super::writers::ItemsWriter;
 use crate::member::Meta;
 use shoal_model::Timestamp;
 

@@ -9,7 +9,8 @@ use tokio::sync::{Mutex, mpsc, oneshot, watch};
 
 use super::roster::{MemberInfo, MemberState, number_of};
 use super::swim::Dice;
-use super::wire::{DatagramBody, Frame, Item, summary};
+use super::wire::{DatagramBody, Frame, Item};
+use super::writers::summary;
 use super::*;
 use crate::member::{GossipRole, Life, MAX_META_BYTES, SharedView, View};
 

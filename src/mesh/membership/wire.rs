@@ -18,9 +18,9 @@ pub(super) const SUMMARY: u8 = 11;
 /// The most datagrams of a bounded view. The most replicas fit, even with the largest metadata.
 pub(super) const MAX_SUMMARY_PARTS: usize = 16;
 /// Bytes behind the items of [`DatagramBody::Summary`].
-const SUMMARY_END: usize = 10;
+pub(super) const SUMMARY_END: usize = 10;
 /// Bytes behind the items of [`DatagramBody::Journal`].
-const JOURNAL_END: usize = 9;
+pub(super) const JOURNAL_END: usize = 9;
 
 /// A datagram of our own.
 #[derive(Debug, PartialEq, Eq)]
@@ -129,7 +129,7 @@ pub(super) fn put_item(out: &mut Vec<u8>, record: &MemberRecord) {
     }
 }
 
-fn start(kind: u8, number: u64, incarnation: u16) -> Vec<u8> {
+pub(super) fn start(kind: u8, number: u64, incarnation: u16) -> Vec<u8> {
     let mut out = Vec::with_capacity(64);
     out.put_u8(kind);
     out.put_u64(number);
@@ -138,7 +138,7 @@ fn start(kind: u8, number: u64, incarnation: u16) -> Vec<u8> {
 }
 
 impl Frame<'_> {
-    /// The datagram. Those with items have writers of their own: [`ItemsWriter`], [`follow`].
+    /// The datagram. Those with items are encoded by `writers`.
     pub(super) fn encode(&self) -> Bytes {
         let begin = |kind| start(kind, self.number, self.incarnation);
         let out = match &self.body {
@@ -204,85 +204,7 @@ impl Frame<'_> {
     }
 }
 
-/// Writes [`Body::Items`] item by item, up to a datagram's size.
-pub(super) struct ItemsWriter {
-    out: Vec<u8>,
-    room: usize,
-    pub count: usize,
-}
-
-impl ItemsWriter {
-    /// `next` as in [`Body::Items`] is written at the end; room for it is kept.
-    pub(super) fn new(number: u64, incarnation: u16) -> Self {
-        Self { out: start(7, number, incarnation), room: MAX_DATAGRAM - MAX_NAME - 1, count: 0 }
-    }
-
-    /// For [`DatagramBody::Journal`].
-    pub(super) fn journal(number: u64, incarnation: u16) -> Self {
-        Self { out: start(9, number, incarnation), room: MAX_DATAGRAM - JOURNAL_END, count: 0 }
-    }
-
-    /// The datagram of [`ItemsWriter::journal`].
-    pub(super) fn finish_journal(mut self, after: u32, until: u32, more: bool) -> Bytes {
-        self.out.put_u32(after);
-        self.out.put_u32(until);
-        self.out.put_u8(u8::from(more));
-        self.out.into()
-    }
-
-    /// Adds an item; false where there is no room.
-    pub(super) fn add(&mut self, record: &MemberRecord) -> bool {
-        let before = self.out.len();
-        put_item(&mut self.out, record);
-        let fits = self.out.len() <= self.room;
-        if fits {
-            self.count += 1;
-        } else {
-            self.out.truncate(before);
-        }
-        fits
-    }
-
-    /// The datagram.
-    pub(super) fn finish(mut self, next: &str) -> Bytes {
-        // The name stands at the end, its length last, so that items can be written before it is known.
-        self.out.put_slice(next.as_bytes());
-        self.out.put_u8(u8::try_from(next.len()).unwrap_or(0));
-        self.out.into()
-    }
-}
-
-/// The datagram [`DatagramBody::Follow`].
-pub(super) fn follow((number, incarnation): (u64, u16), after: u32, own: &MemberRecord) -> Bytes {
-    let mut out = start(8, number, incarnation);
-    out.put_u32(after);
-    put_item(&mut out, own);
-    out.into()
-}
-
-/// The datagram [`DatagramBody::Heartbeat`].
-pub(super) fn heartbeat(own: &MemberRecord, digest: u64, wants_reply: bool, lag_ms: u8) -> Bytes {
-    let mut out = start(10, own.number, own.incarnation);
-    out.put_u64(digest);
-    out.put_slice(&[wants_reply.into(), lag_ms]);
-    put_item(&mut out, own);
-    out.into()
-}
-
-/// The datagrams [`DatagramBody::Summary`] of a view. Members beyond [`MAX_SUMMARY_PARTS`] are left out.
-pub(super) fn summary(digest: u64, members: &[MemberRecord]) -> Vec<Bytes> {
-    let (mut members, mut writers) = (members.iter().peekable(), Vec::new());
-    while members.peek().is_some() && writers.len() < MAX_SUMMARY_PARTS {
-        // The view lists its sender, so the header needs no identity.
-        let mut writer = ItemsWriter { out: start(SUMMARY, 0, 0), room: MAX_DATAGRAM - SUMMARY_END, count: 0 };
-        while members.next_if(|record| writer.add(record)).is_some() {}
-        writers.push(writer);
-    }
-    let parts = u8::try_from(writers.len()).unwrap_or(u8::MAX);
-    writers.into_iter().zip(0..).map(|(writer, part)| end_summary(writer.out, digest, part, parts).into()).collect()
-}
-
-fn end_summary(mut out: Vec<u8>, digest: u64, part: u8, parts: u8) -> Vec<u8> {
+pub(super) fn end_summary(mut out: Vec<u8>, digest: u64, part: u8, parts: u8) -> Vec<u8> {
     out.put_u64(digest);
     out.put_slice(&[part, parts]);
     out
