@@ -119,6 +119,8 @@ pub struct State {
     /// The keys whose running plans are slow.
     slow: BTreeSet<ObjectKey>,
     timer: Option<JoinHandle<Result<(), MessagingErr<Message>>>>,
+    /// The time for which `timer` is set, until a tick arrives.
+    armed_for: Option<Timestamp>,
     /// It may have written something that the cache does not show yet: in the life before, or where no answer came.
     behind: bool,
 }
@@ -203,6 +205,7 @@ impl Actor for ControlActor {
             running: JoinSet::new(),
             slow: BTreeSet::new(),
             timer: None,
+            armed_for: None,
             behind: true,
         })
     }
@@ -215,7 +218,8 @@ impl Actor for ControlActor {
     ) -> Result<(), ActorProcessingErr> {
         state.follow_clock();
         match message {
-            Message::Changed | Message::Tick => {}
+            Message::Changed => {}
+            Message::Tick => state.armed_for = None,
             Message::Slow(key) => drop(state.slow.replace(key)),
             Message::SlowWebhook(key) => {
                 state.bindings.detach(&key);
@@ -286,7 +290,7 @@ impl State {
     /// Plans keys that are due from one snapshot, and begins to carry the plans out.
     async fn round(&mut self, myself: &ActorRef<Message>) {
         let now = self.control.world.clock.now();
-        if self.behind && self.queue.next_due().is_some_and(|at| at <= now) && !self.catch_up().await {
+        if self.queue.next_due().is_none_or(|at| at > now) || (self.behind && !self.catch_up().await) {
             return;
         }
         if self.is_paused() {
@@ -344,7 +348,8 @@ impl State {
                 let _ = myself.cast(Message::Slow(key.clone()));
                 plan.await
             };
-            let _ = myself.cast(ended.map_or_else(|_| Message::Broken(key.clone()), |ended| Message::Ended(Box::new(ended))));
+            let _ = myself
+                .cast(ended.map_or_else(|_| Message::Broken(key.clone()), |ended| Message::Ended(Box::new(ended))));
         });
     }
 
@@ -469,11 +474,15 @@ impl State {
 
     /// Sets the one timer for the next key.
     fn arm(&mut self, myself: &ActorRef<Message>) {
+        // Without room, the end of a plan is what to wait for.
+        let due = self.queue.next_due().filter(|_| self.room() > 0);
+        if std::mem::replace(&mut self.armed_for, due) == due {
+            return;
+        }
         if let Some(timer) = self.timer.take() {
             timer.abort();
         }
-        // Without room, the end of a plan is what to wait for.
-        let Some(at) = self.queue.next_due().filter(|_| self.room() > 0) else { return };
+        let Some(at) = due else { return };
         let shortest = if self.is_paused() { RESTORE_POLL_INTERVAL } else { Duration::ZERO };
         let wait = at.since(self.control.world.clock.now()).max(shortest);
         if wait.is_zero() {

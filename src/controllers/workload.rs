@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
+use k8s_openapi::api::core::v1::{ContainerStatus, Pod, PodStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use rand::RngCore;
@@ -60,6 +60,17 @@ impl SeenPod {
         let created = created(&self.object);
         if created > now + RECREATE_AFTER { Duration::ZERO } else { (created + RECREATE_AFTER).since(now) }
     }
+}
+
+/// A pod's status, without decoding its spec.
+pub(crate) fn pod_status(pod: &Object) -> Result<PodStatus, DecodeError> {
+    #[derive(serde::Deserialize)]
+    struct Head {
+        status: Option<Box<serde_json::value::RawValue>>,
+    }
+    let Some(status) = pod.decode_status::<Head>()?.status else { return Ok(PodStatus::default()) };
+    <PodStatus as shoal_kube::Typed>::from_json(status.get().as_bytes())
+        .map_err(|error| DecodeError { key: pod.key.clone(), reason: error.to_string() })
 }
 
 /// A set marks itself; a pod or revision marks its controller, or every set that might adopt it; a node marks the sets that wait for

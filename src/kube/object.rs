@@ -6,6 +6,7 @@
 
 mod head;
 pub mod managed_span;
+mod mentions;
 mod metadata;
 #[cfg(test)]
 mod tests;
@@ -23,11 +24,15 @@ use shoal_model::{ObjectKey, Revision};
 use crate::Typed;
 use head::Head;
 pub use head::check;
+use mentions::Mentions;
 pub use metadata::Metadata;
 use views::ViewSlot;
 
 /// Longest reason that is kept of an unreadable object, in characters.
 const MAX_REASON: usize = 300;
+
+/// The types that [`Object::derive`] keeps for one object. The scheduler and a ReplicaSet each summarize a pod.
+const DERIVED_TYPES: usize = 2;
 
 /// An object's bytes could not be read as its type.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -65,9 +70,12 @@ pub struct Object {
     pub meta: Metadata,
     node: Option<String>,
     ended: bool,
+    /// See [`Head::status_tail`].
+    status_tail: Option<u32>,
+    mentions: Mentions,
     fault: Option<Box<str>>,
     view: ViewSlot,
-    derived: OnceLock<Arc<dyn Any + Send + Sync>>,
+    derived: [OnceLock<Arc<dyn Any + Send + Sync>>; DERIVED_TYPES],
 }
 
 impl Object {
@@ -86,9 +94,11 @@ impl Object {
             meta: head.metadata,
             node,
             ended,
+            status_tail: head.status_tail,
+            mentions: Mentions::default(),
             fault,
             view: ViewSlot::default(),
-            derived: OnceLock::new(),
+            derived: Default::default(),
         }
     }
 
@@ -105,6 +115,13 @@ impl Object {
     #[must_use]
     pub fn left_in(mut self, source: Arc<dyn JsonSource>) -> Self {
         self.meta.annotations.iter_mut().for_each(|all| drop(all.remove(LAST_APPLIED)));
+        // The source may return a later version, whose status is elsewhere.
+        Self { status_tail: None, ..self.backed_by(source) }
+    }
+
+    /// The same version, which gets its JSON from `source` each time instead of holding it.
+    #[must_use]
+    pub fn backed_by(self, source: Arc<dyn JsonSource>) -> Self {
         Self { json: StoredJson::In(source), ..self }
     }
 
@@ -117,7 +134,7 @@ impl Object {
 
     /// Whether its JSON has this text anywhere: cheaper than decoding what mostly is not there.
     pub fn mentions(&self, text: &str) -> bool {
-        self.bytes().is_some_and(|bytes| memchr::memmem::find(&bytes, text.as_bytes()).is_some())
+        self.mentions.contains(text, || self.bytes().map(Cow::into_owned))
     }
 
     /// The same version, which turned out to be unreadable.
@@ -132,9 +149,11 @@ impl Object {
             meta,
             node: None,
             ended: false,
+            status_tail: None,
+            mentions: Mentions::default(),
             fault,
             view: ViewSlot::default(),
-            derived: OnceLock::new(),
+            derived: Default::default(),
         }
     }
 
@@ -165,7 +184,7 @@ impl Object {
         Ok(view)
     }
 
-    /// Something small that `read` makes of the object, made once a version and kept as long as it; ask for one type per object.
+    /// Something small that `read` makes of the object, made once a version and kept as long as it; ask for at most two types per object.
     ///
     /// # Errors
     /// Those of `read`.
@@ -173,11 +192,12 @@ impl Object {
         &self,
         read: impl FnOnce(&Self) -> Result<T, DecodeError>,
     ) -> Result<Arc<T>, DecodeError> {
-        if let Some(known) = self.derived.get().and_then(|known| Arc::clone(known).downcast::<T>().ok()) {
+        if let Some(known) = self.derived.iter().find_map(|known| Arc::clone(known.get()?).downcast::<T>().ok()) {
             return Ok(known);
         }
         let made = Arc::new(read(self)?);
-        let _ = self.derived.set(Arc::clone(&made) as Arc<dyn Any + Send + Sync>);
+        // Another thread may have stored this type in the meantime, and must not fill both slots with it.
+        let _ = self.derived.iter().find(|slot| slot.get_or_init(|| Arc::<T>::clone(&made)).is::<T>());
         Ok(made)
     }
 
@@ -195,6 +215,18 @@ impl Object {
     /// Where the bytes are not a `T`.
     pub fn decode<T: DeserializeOwned>(&self) -> Result<T, DecodeError> {
         self.read_with(|json| serde_json::from_slice(json))
+    }
+
+    /// Like [`Object::decode`], for a type whose only field is `status`. A pod's spec is skipped without parsing.
+    ///
+    /// # Errors
+    /// If the bytes are not a `T`.
+    pub fn decode_status<T: DeserializeOwned>(&self) -> Result<T, DecodeError> {
+        let tail = self.status_tail.and_then(|length| {
+            let bytes = self.bytes()?;
+            Some([b"{", bytes.get(bytes.len().checked_sub(length as usize)?..)?].concat())
+        });
+        tail.and_then(|tail| serde_json::from_slice(&tail).ok()).map_or_else(|| self.decode(), Ok)
     }
 
     fn read_with<T>(&self, read: fn(&[u8]) -> serde_json::Result<T>) -> Result<T, DecodeError> {

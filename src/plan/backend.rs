@@ -59,9 +59,9 @@ pub fn marks(object: &Object, snapshot: &Snapshot) -> Vec<ObjectKey> {
     }
     let takes = |service: &&Arc<Object>| {
         // A service that cannot be decoded is marked, so that its reconciler says so.
-        service.view::<Service>().map_or(true, |service| {
-            selector(&service).is_some_and(|labels| select::matches(&select::of_map(Some(labels)), object))
-        })
+        // The selector is kept, because each change of a pod tests all Services of its namespace.
+        let read = |service: &Object| Ok(selector(&*service.view()?).map(|labels| select::of_map(Some(labels))));
+        service.derive(read).map_or(true, |kept| (*kept).as_ref().is_some_and(|wanted| select::matches(wanted, object)))
     };
     let services = snapshot.list(id::SERVICES, Some(&object.key.namespace));
     services.filter(takes).map(|service| service.key.clone()).collect()
@@ -73,17 +73,15 @@ pub fn selector(service: &Service) -> Option<&std::collections::BTreeMap<String,
     spec.selector.as_ref().filter(|labels| !labels.is_empty())
 }
 
-/// Pods with an address that the service selects and that have not ended, in key order. As in Kubernetes, a pod
-/// whose Node does not exist is left out, unless the service sets `publishNotReadyAddresses`.
+/// Those of the `selected` pods of a service that have an address and have not ended. As in Kubernetes, a pod whose
+/// Node does not exist is left out, unless the service sets `publishNotReadyAddresses`.
 ///
 /// # Errors
 /// Where a pod cannot be decoded.
-pub fn of_service(key: &ObjectKey, service: &Service, snapshot: &Snapshot) -> Result<Vec<Backend>, DecodeError> {
-    let Some(labels) = selector(service) else { return Ok(Vec::new()) };
-    let wanted = select::of_map(Some(labels));
+pub fn among(selected: Vec<&Arc<Object>>, service: &Service, snapshot: &Snapshot) -> Result<Vec<Backend>, DecodeError> {
     let ports = service.spec.as_ref().and_then(|spec| spec.ports.as_deref()).unwrap_or_default();
     let mut backends = Vec::new();
-    for object in snapshot.list(id::PODS, Some(&key.namespace)).filter(|pod| select::matches(&wanted, pod)) {
+    for object in selected {
         let pod: Arc<Pod> = object.view()?;
         let addresses = addresses(&pod);
         if addresses.is_empty() || readiness::is_ended(&pod) {

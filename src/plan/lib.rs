@@ -31,6 +31,7 @@ pub mod pace;
 pub mod pending_allocations;
 pub mod pending_status;
 pub mod pod;
+pub mod pods_by_label;
 pub mod projection;
 pub mod queue;
 pub mod quota;

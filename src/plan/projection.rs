@@ -19,6 +19,11 @@ pub trait Projection: Clone + Default + Send + Sync + 'static {
 
     /// Takes out the version that [`put`](Self::put) took in last.
     fn remove(&mut self, object: &Arc<Object>);
+
+    /// Whether two versions of an object are the same to it. It is then not shown the update.
+    fn is_same(_before: &Object, _after: &Object) -> bool {
+        false
+    }
 }
 
 /// Those that a snapshot keeps, each once.
@@ -41,6 +46,9 @@ trait Kept: Send + Sync {
 
 impl<P: Projection> Kept for Arc<P> {
     fn change(&mut self, &ObjectChange { key, before, after }: &ObjectChange<'_>, snapshot: &Snapshot) {
+        if before.zip(after).is_some_and(|(before, after)| P::is_same(before, after)) {
+            return;
+        }
         let [was_shown, is_shown] = P::ONLY_BESIDE.map_or([true; 2], |resource| {
             let has_another = snapshot.list(resource, Some(&key.namespace)).any(|one| one.key != *key);
             [before, after].map(|version| has_another || version.is_some() && key.is(resource))

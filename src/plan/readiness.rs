@@ -45,5 +45,10 @@ pub fn ready_since(pod: &Pod) -> Option<Timestamp> {
 
 /// How long until the pod has been ready for `min_ready`: zero where it has, `None` where it is not ready.
 pub fn until_available(pod: &Pod, min_ready: Duration, now: Timestamp) -> Option<Duration> {
-    Some(min_ready.saturating_sub(now.since(ready_since(pod)?)))
+    ready_since(pod).map(|since| until_ready_for(min_ready, since, now))
+}
+
+/// The same for a pod that has been ready `since` then.
+pub fn until_ready_for(min_ready: Duration, since: Timestamp, now: Timestamp) -> Duration {
+    min_ready.saturating_sub(now.since(since))
 }

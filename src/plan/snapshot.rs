@@ -6,6 +6,7 @@
 mod failures;
 mod inputs;
 mod level;
+mod objects;
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -20,7 +21,7 @@ use crate::projection::{self, ObjectChange, Projection, Projections};
 use shoal_kube::catalog::SharedCatalog;
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
-use shoal_model::{ObjectKey, ResourceId, ResourceName, Revision};
+use shoal_model::{ObjectKey, ResourceId, Revision};
 
 pub use failures::{DeclaredDead, SilentNodes};
 pub use inputs::Input;
@@ -46,7 +47,7 @@ impl Input for OfferChanges {}
 /// All objects, followed change by change. A clone costs next to nothing and stays as it is.
 #[derive(Default, Clone)]
 pub struct Snapshot {
-    objects: Map<ObjectKey, Arc<Object>>,
+    objects: objects::ObjectTree,
     by_owner: Index,
     by_uid: Map<Arc<str>, ObjectKey>,
     pods_by_node: Index,
@@ -138,7 +139,7 @@ impl Snapshot {
 
     /// Puts in an object's newest version.
     pub fn put(&mut self, object: Arc<Object>) {
-        let before = self.objects.insert(object.key.clone(), Arc::clone(&object));
+        let before = self.objects.insert(Arc::clone(&object));
         self.advance(object.revision);
         if object.key.is(id::NODES) {
             let same = before.as_ref().is_some_and(|before| offers_same(before, &object));
@@ -247,19 +248,12 @@ impl Snapshot {
         resource: ResourceId,
         namespace: Option<&str>,
     ) -> impl Iterator<Item = &'a Arc<Object>> + use<'a> {
-        let (from, all) = (ObjectKey::new(resource, namespace.unwrap_or(""), ""), namespace.is_none());
-        self.objects
-            .range((Bound::Included(from.clone()), Bound::Unbounded))
-            .take_while(move |(key, _)| key.resource == from.resource && (all || key.namespace == from.namespace))
-            .map(|(_, object)| object)
-            .filter(|object| object.is_readable())
+        self.objects.of(&resource.into(), namespace).filter(|object| object.is_readable())
     }
 
     /// Every object under a resource as keys spell it (`widgets.example.com`), readable or not, in key order.
     pub fn stored_under<'a>(&'a self, resource: &'a str) -> impl Iterator<Item = &'a Arc<Object>> + 'a {
-        let from = ObjectKey { resource: resource.into(), namespace: "".into(), name: "".into() };
-        let all = self.objects.range((Bound::Included(from), Bound::Unbounded));
-        all.take_while(move |(key, _)| &*key.resource == resource).map(|(_, object)| object)
+        self.objects.of(&resource.into(), None)
     }
 
     /// Objects of a resource in a namespace that name no controller, in key order.
@@ -277,28 +271,13 @@ impl Snapshot {
 
     /// Every object in a namespace, readable or not, in key order.
     pub fn in_namespace<'a>(&'a self, namespace: &str) -> impl Iterator<Item = &'a Arc<Object>> + 'a {
-        let namespace: Arc<str> = namespace.into();
-        let first = self.all().next().filter(|_| !namespace.is_empty()).map(|object| &object.key.resource);
-        std::iter::successors(first, |resource| self.resource_after(resource)).flat_map(move |resource| {
-            let from = ObjectKey { resource: resource.clone(), namespace: Arc::clone(&namespace), name: "".into() };
-            let rest = self.objects.range((Bound::Included(from.clone()), Bound::Unbounded));
-            rest.take_while(move |(key, _)| key.resource == from.resource && key.namespace == from.namespace)
-                .map(|(_, object)| object)
-        })
-    }
-
-    /// The next resource that has objects.
-    fn resource_after(&self, resource: &ResourceName) -> Option<&ResourceName> {
-        let last = ObjectKey { resource: resource.clone(), namespace: char::MAX.to_string().into(), name: "".into() };
-        self.objects
-            .range((Bound::Excluded(last), Bound::Unbounded))
-            .map(|(key, _)| &key.resource)
-            .find(|next| *next != resource)
+        let namespace: Option<Arc<str>> = (!namespace.is_empty()).then(|| namespace.into());
+        namespace.into_iter().flat_map(|namespace| self.objects.in_namespace(namespace))
     }
 
     /// Keys that are in the snapshot and not in `keep`.
     pub fn keys_outside(&self, keep: &BTreeSet<ObjectKey>) -> Vec<ObjectKey> {
-        self.objects.keys().filter(|key| !keep.contains(key)).cloned().collect()
+        self.all().map(|object| &object.key).filter(|key| !keep.contains(key)).cloned().collect()
     }
 
     /// Pods that no node has been chosen for.
@@ -308,7 +287,7 @@ impl Snapshot {
 
     /// Every object, readable or not, in key order.
     pub fn all(&self) -> impl Iterator<Item = &Arc<Object>> {
-        self.objects.values()
+        self.objects.all()
     }
 
     /// Objects that name `uid` among their owners, readable or not.

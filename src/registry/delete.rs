@@ -47,7 +47,7 @@ impl Registry {
         let mut items = Vec::with_capacity(listing.records.len());
         // A selector cannot be evaluated on an unreadable object.
         let unreadable = listing.unreadable.iter().filter(|_| list.selection.is_empty());
-        for key in listing.records.iter().map(|record| &record.key).chain(unreadable) {
+        for key in listing.records.iter().map(shoal_store::RecordHandle::key).chain(unreadable) {
             let place = ResourceRef::object(resource, &key.namespace, &key.name);
             match self.pipeline(caller, place).delete(options).await {
                 Ok(deleted) => items.push(deleted),

@@ -18,6 +18,7 @@ mod barrier;
 pub mod body_type;
 mod caller;
 pub mod change_log;
+mod continue_token;
 mod conversion_failures;
 mod conversion_webhook;
 pub mod convert;
@@ -62,9 +63,9 @@ use parking_lot::Mutex;
 
 pub use annotations::AuditAnnotations;
 pub use caller::Caller;
+pub use continue_token::decode_token;
 pub use errors::{parse, store_failure};
 pub use outcome::{Deleted, Written};
-pub use read::decode_token;
 pub use read::{Listing, Stale};
 pub use target::{ResourceRef, row};
 pub use watch::{EventKind, Events, WatchEvent};

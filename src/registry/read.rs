@@ -4,20 +4,17 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use serde::{Deserialize, Serialize};
-
 use super::Registry;
+use super::continue_token::{ContinueToken, decode_token, encode_token, expired_token};
 use super::convert::BATCH_OBJECTS;
-use super::select::{before_conversion, selected};
+use super::select::{before_conversion, is_version_selected, selected};
 use crate::errors::{store_failure, too_large};
 use crate::options::{ListOptions, Selection, check_fields};
 use crate::target::ResourceRef;
 use shoal_kube::resource::{Resource, id};
 use shoal_kube::status::Status;
 use shoal_model::{ObjectKey, Revision, Scope, Timestamp};
-use shoal_store::{self as store, Expect, Freshness, Op, OpAction, Record, Silence, Txn};
+use shoal_store::{self as store, Expect, Freshness, Op, OpAction, Record, RecordHandle, Silence, Txn};
 use shoal_view::Stored as _;
 use shoal_world::pool;
 
@@ -25,6 +22,8 @@ use shoal_world::pool;
 pub const FRESH_WITHIN: Duration = Duration::from_secs(3);
 /// How many records a page of a selected list looks at in one go.
 const SCAN: usize = 512;
+/// A selected list of more objects runs in the CPU pool, because the first one parses them all.
+const MAX_INLINE_OBJECTS: usize = 20_000;
 /// How long a continue token is valid, in seconds: the compaction interval of kube-apiserver. Each page has a new token.
 const TOKEN_LIFETIME_SECONDS: i64 = 5 * 60;
 /// Minimum time between two commits of [`Registry::advance_past`] on one node, in seconds.
@@ -34,7 +33,7 @@ const ADVANCE_INTERVAL_SECONDS: i64 = 60;
 #[derive(Debug, Clone)]
 pub struct Listing {
     /// In key order.
-    pub records: Vec<Arc<Record>>,
+    pub records: Vec<RecordHandle>,
     /// The revision that the whole list is at.
     pub revision: Revision,
     /// Where the next page starts; `None` at the end.
@@ -65,20 +64,6 @@ impl fmt::Display for Stale {
     }
 }
 
-/// Where a page ended.
-#[derive(Serialize, Deserialize)]
-pub struct ContinueToken {
-    /// Revision of the whole list; 0 where it may be a newer one.
-    rv: u64,
-    /// Namespace of the last object.
-    ns: String,
-    /// Name of the last object.
-    start: String,
-    /// When it was issued, in Unix seconds. Older releases neither write nor read it; their tokens do not expire by age.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    issued: Option<i64>,
-}
-
 impl Registry {
     /// One object; the most recent version unless an older one will do (`at_least` given).
     pub async fn get(
@@ -98,7 +83,11 @@ impl Registry {
     /// Objects of a resource in its version, in one namespace if `namespace` is not empty.
     pub async fn list(&self, resource: &Resource, namespace: &str, options: &ListOptions) -> Result<Listing, Status> {
         let mut listing = self.list_stored(resource, namespace, options).await?;
-        self.conversions.present_all(resource, &mut listing.records).await?;
+        if resource.custom().is_some() || resource.stored_as.is_some() {
+            let mut records: Vec<_> = listing.records.iter().map(RecordHandle::record).collect();
+            self.conversions.present_all(resource, &mut records).await?;
+            listing.records = records.into_iter().map(RecordHandle::from).collect();
+        }
         Ok(listing)
     }
 
@@ -176,7 +165,8 @@ impl Registry {
         after: Option<ObjectKey>,
         options: &ListOptions,
     ) -> Result<Listing, PageError> {
-        if options.selection.is_long() {
+        let is_large = || self.store_of(resource).count(scope).is_some_and(|count| count > MAX_INLINE_OBJECTS);
+        if options.selection.is_long() || (!options.selection.is_empty() && is_large()) {
             return Box::pin(pool::offload(self.select_page(resource, scope, at, after, options))).await;
         }
         self.select_page(resource, scope, at, after, options).await
@@ -193,7 +183,7 @@ impl Registry {
         let now = self.world.clock.now();
         let listing = |records, revision, more, remaining| listing(records, revision, more, remaining, now);
         if options.selection.is_empty() {
-            let page = self.store_of(resource).list(scope, at, after.as_ref(), options.limit)?;
+            let page = self.store_of(resource).list_handles(scope, at, after.as_ref(), options.limit)?;
             let (records, remaining) = (self.answered(resource, page.records, page.revision), page.remaining);
             return Ok(listing(records, page.revision, remaining > 0, Some(remaining)));
         }
@@ -218,17 +208,17 @@ impl Registry {
         let chunk = if options.limit == 0 && !is_long { 0 } else { SCAN };
         let (mut at, mut records, mut unreadable) = (at, Vec::new(), Vec::new());
         loop {
-            let page = self.store_of(resource).list(scope, at, after.as_ref(), chunk)?;
+            let page = self.store_of(resource).list_handles(scope, at, after.as_ref(), chunk)?;
             at = Some(page.revision);
             for record in page.records {
                 if options.limit > 0 && records.len() == options.limit {
                     let records = self.answered(resource, records, page.revision);
                     return Ok(Listing { unreadable, ..listing(records, page.revision, true, None) });
                 }
-                after = Some(record.key.clone());
+                after = Some(record.key().clone());
                 if !record.is_readable() {
-                    unreadable.push(record.key.clone());
-                } else if selected(resource, &options.selection, &record)? {
+                    unreadable.push(record.key().clone());
+                } else if is_version_selected(resource, &options.selection, &record)? {
                     records.push(record);
                 }
             }
@@ -270,7 +260,7 @@ impl Registry {
             self.conversions.present_all(resource, &mut converted).await?;
             for (record, converted) in candidates.into_iter().zip(&converted) {
                 if selected(resource, &options.selection, converted)? {
-                    records.push(record);
+                    records.push(record.into());
                 }
             }
             let more = options.limit > 0 && records.len() > options.limit;
@@ -286,9 +276,9 @@ impl Registry {
     }
 
     /// Records as they read at a revision.
-    fn answered(&self, resource: &Resource, mut records: Vec<Arc<Record>>, at: Revision) -> Vec<Arc<Record>> {
+    fn answered(&self, resource: &Resource, mut records: Vec<RecordHandle>, at: Revision) -> Vec<RecordHandle> {
         if resource.storage() == id::LEASES {
-            records.iter_mut().for_each(|record| *record = self.leases.read(record, at));
+            records.iter_mut().for_each(|record| *record = self.leases.read(&record.record(), at).into());
         }
         records
     }
@@ -352,7 +342,7 @@ fn seconds(time: Timestamp) -> i64 {
 }
 
 fn listing(
-    mut records: Vec<Arc<Record>>,
+    mut records: Vec<RecordHandle>,
     revision: Revision,
     more: bool,
     remaining: Option<usize>,
@@ -361,36 +351,13 @@ fn listing(
     let continue_token = records.last().filter(|_| more).map(|last| {
         encode_token(&ContinueToken {
             rv: revision.0,
-            ns: last.key.namespace.to_string(),
-            start: last.key.name.to_string(),
+            ns: last.key().namespace.to_string(),
+            start: last.key().name.to_string(),
             issued: Some(seconds(now)),
         })
     });
     let remaining = remaining.filter(|_| continue_token.is_some());
-    let unreadable = records.extract_if(.., |record| !record.is_readable()).map(|record| record.key.clone()).collect();
+    let unreadable =
+        records.extract_if(.., |record| !record.is_readable()).map(|record| record.key().clone()).collect();
     Listing { records, revision, remaining, continue_token, stale: None, unreadable }
-}
-
-fn encode_token(token: &ContinueToken) -> String {
-    URL_SAFE_NO_PAD.encode(serde_json::to_vec(token).unwrap_or_default())
-}
-
-pub fn decode_token(text: &str) -> Result<ContinueToken, Status> {
-    let bytes = URL_SAFE_NO_PAD.decode(text).ok();
-    bytes
-        .and_then(|bytes| serde_json::from_slice(&bytes).ok())
-        .ok_or_else(|| Status::bad_request("continue key is not valid: the token was not issued by this server"))
-}
-
-/// 410 with a token that continues at the newest revision instead, as the protocol allows.
-fn expired_token(token: &ContinueToken) -> Status {
-    let fresh = ContinueToken { rv: 0, ns: token.ns.clone(), start: token.start.clone(), issued: None };
-    let mut status = Status::expired(
-        "The provided continue parameter is too old to display a consistent list result. You can start a new list \
-         without the continue parameter, or use the continue token in this response to retrieve the remainder of the \
-         results. Continuing with the provided token results in an inconsistent list - objects that were created, \
-         modified, or deleted between the time the first chunk was returned and now may show up in the list.",
-    );
-    status.continue_token = Some(encode_token(&fresh));
-    status
 }

@@ -12,7 +12,7 @@ use shoal_kube::fields;
 use shoal_kube::resource::Resource;
 use shoal_kube::status::Status;
 use shoal_model::selector::FieldTerm;
-use shoal_store::Record;
+use shoal_store::{Record, RecordHandle};
 
 #[derive(Deserialize)]
 struct Head<'a> {
@@ -57,6 +57,18 @@ impl<'a> Labels<'a> {
 /// Where the record cannot be read.
 pub fn field<'r>(resource: &Resource, record: &'r Record, path: &str) -> Result<Cow<'r, str>, Status> {
     record.decoded.field(path, || Ok(fields::value(resource, &parse(&record.value)?, path)))
+}
+
+/// False if a remembered field rules the version out, so that it need not be unpacked for [`selected`].
+pub fn may_be_selected(selection: &Selection, version: &RecordHandle) -> bool {
+    let holds =
+        |term: &FieldTerm| version.known_field(&term.path).is_none_or(|have| (have == term.value) == term.equal);
+    matches!(version, RecordHandle::Whole(_)) || selection.fields.terms.iter().all(holds)
+}
+
+/// Like [`selected`], for a version that may be packed.
+pub fn is_version_selected(resource: &Resource, selection: &Selection, version: &RecordHandle) -> Result<bool, Status> {
+    Ok(may_be_selected(selection, version) && selected(resource, selection, &version.record())?)
 }
 
 /// Whether `record` is in the selection.

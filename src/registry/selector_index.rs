@@ -14,8 +14,9 @@ use crate::options::ListOptions;
 use shoal_kube::resource::Resource;
 use shoal_model::selector::FieldTerm;
 use shoal_model::{ObjectKey, Revision, Scope};
-use shoal_store::{ChangeKind, Record, ResourceStore, Watch};
+use shoal_store::{ChangeKind, Record, RecordHandle, ResourceStore, Watch};
 use shoal_view::Stored as _;
+use shoal_world::memory::Sweep;
 
 /// Fewer objects are scanned.
 const MIN_OBJECTS: usize = 512;
@@ -23,6 +24,8 @@ const MIN_OBJECTS: usize = 512;
 const MAX_TABLES: usize = 16;
 /// Columns of a table, labels included. Terms on further fields are checked on the objects.
 const COLUMNS: usize = 5;
+/// A table that no list has used for this many sweeps is dropped: it still has rows for deleted objects.
+const IDLE_SWEEPS: u32 = 6;
 /// A cell that was not read yet.
 const UNREAD: u32 = u32::MAX;
 
@@ -37,7 +40,7 @@ pub struct SelectorIndex(Mutex<BTreeMap<Source, Arc<Mutex<Table>>>>);
 #[derive(Default)]
 pub struct Matches {
     /// In key order, up to the limit.
-    pub records: Vec<Arc<Record>>,
+    pub records: Vec<RecordHandle>,
     /// Whether there are more.
     pub more: bool,
     /// Objects among them that cannot be decoded.
@@ -49,6 +52,7 @@ struct Table {
     changes: Option<Watch>,
     rows: BTreeMap<ObjectKey, Row>,
     columns: Vec<Column>,
+    idle_sweeps: u32,
 }
 
 struct Row {
@@ -87,6 +91,7 @@ impl SelectorIndex {
         store.count(scope).filter(|count| *count >= MIN_OBJECTS)?;
         let table = self.table((resource.storage().to_string(), store.is_off_the_log()));
         let mut table = table.lock();
+        table.idle_sweeps = 0;
         let whole = Scope::resource(resource.storage(), None);
         let revision = table.catch_up().or_else(|| table.relist(store, whole))?;
         let matches = table.select((store, revision), resource, scope, options);
@@ -102,6 +107,18 @@ impl SelectorIndex {
             tables.pop_first();
         }
         Arc::clone(tables.entry(resource).or_default())
+    }
+}
+
+impl Sweep for SelectorIndex {
+    fn sweep(&self) {
+        let tables: Vec<_> = self.0.lock().values().cloned().collect();
+        for mut table in tables.iter().filter_map(|table| table.try_lock()) {
+            table.idle_sweeps += 1;
+            if table.idle_sweeps > IDLE_SWEEPS {
+                *table = Table::default();
+            }
+        }
     }
 }
 
@@ -168,7 +185,7 @@ impl Table {
                 if options.limit > 0 && found.records.len() == options.limit {
                     return Some(Matches { more: true, ..found });
                 }
-                found.records.push(record);
+                found.records.push(record.into());
             }
         }
         Some(found)

@@ -17,14 +17,14 @@ use super::encode::at_revision;
 use super::hub::HubEntry;
 use super::read::{Stale, scope};
 use super::renewal::Renewals;
-use super::select::{before_conversion, selected};
+use super::select::{before_conversion, may_be_selected, selected};
 use super::{Registry, store_failure};
 use crate::options::{Selection, WatchOptions, check_fields};
 use shoal_kube::resource::Resource;
 use shoal_kube::status::{Reason, Status};
 use shoal_model::{Revision, Scope};
 use shoal_store::watch::Batch;
-use shoal_store::{self as store, Change, ChangeKind, Record, ResourceStore, Store, Watch};
+use shoal_store::{self as store, Change, ChangeKind, Record, RecordHandle, ResourceStore, Store, Watch};
 use shoal_view::Stored as _;
 
 /// A stream of events.
@@ -59,7 +59,7 @@ pub struct Events {
 }
 
 enum Pending {
-    Existing(Arc<Record>),
+    Existing(RecordHandle),
     Renewed(Arc<Record>),
     InitialEnd,
     Change(Arc<Change>),
@@ -91,7 +91,7 @@ impl Registry {
         };
         let initial = options.initial_events.unwrap_or(from_now);
         let (mut pending, mut from) = if initial {
-            existing(store, &scope, options.initial_events == Some(true) && options.bookmarks)?
+            existing(store, &scope, &options.selection, options.initial_events == Some(true) && options.bookmarks)?
         } else if from_now || known > Revision(0) {
             (VecDeque::new(), store.revision())
         } else {
@@ -146,9 +146,15 @@ fn subscribe(
     watch.map_err(|error| watch_failure(&error, *from))
 }
 
-fn existing(store: ResourceStore<'_>, scope: &Scope, mark_end: bool) -> Result<(VecDeque<Pending>, Revision), Status> {
-    let page = store.list(scope, None, None, 0).map_err(|error| store_failure(&error))?;
-    let mut pending: VecDeque<Pending> = page.records.into_iter().map(Pending::Existing).collect();
+fn existing(
+    store: ResourceStore<'_>,
+    scope: &Scope,
+    selection: &Selection,
+    mark_end: bool,
+) -> Result<(VecDeque<Pending>, Revision), Status> {
+    let page = store.list_handles(scope, None, None, 0).map_err(|error| store_failure(&error))?;
+    let candidates = page.records.into_iter().filter(|version| may_be_selected(selection, version));
+    let mut pending: VecDeque<Pending> = candidates.map(Pending::Existing).collect();
     if mark_end {
         pending.push_back(Pending::InitialEnd);
     }
@@ -313,13 +319,14 @@ impl Events {
     fn event(&self, pending: &Pending) -> Result<Option<WatchEvent>, Status> {
         match pending {
             Pending::InitialEnd => Ok(Some(self.bookmark_event(true))),
-            Pending::Existing(record) if self.selects(record)? => {
-                Ok(Some(self.about(EventKind::Added, record, EventObject::Existing)))
+            Pending::Existing(version) => {
+                let record = version.record();
+                Ok(self.selects(&record)?.then(|| self.about(EventKind::Added, &record, EventObject::Existing)))
             }
             Pending::Renewed(record) if self.selects(record)? => {
                 Ok(Some(self.about(EventKind::Modified, record, EventObject::Existing)))
             }
-            Pending::Existing(_) | Pending::Renewed(_) => Ok(None),
+            Pending::Renewed(_) => Ok(None),
             Pending::Change(change) if change.revision() <= self.known => Ok(None),
             Pending::Change(change) => self.changed(change),
             Pending::Failure(status) => Err(status.clone()),

@@ -1,5 +1,6 @@
 //! What other replicas ask of this one. Whatever it acknowledges to a leader is durable here.
 
+use futures::future::BoxFuture;
 use openraft::Snapshot;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use tokio::time::{Instant, timeout};
@@ -18,10 +19,14 @@ use shoal_model::{ResourceName, Revision};
 impl Store {
     /// Answers `request`, which node `from` sent; whoever carries it has made sure of that name. Bounded in time by the local
     /// disk, and by [`super::StoreOptions::patience`] where other voters are needed.
+    pub fn answer<'a>(&'a self, from: &'a str, request: PeerRequest) -> BoxFuture<'a, PeerAnswer> {
+        Box::pin(self.dispatch(from, request))
+    }
+
     #[fault("vote-for-any-log",
         self.inner.consensus.raft().vote(request) => self.inner.consensus.raft().vote(
         openraft::raft::VoteRequest { last_log_id: request.last_log_id.max(self.inner.log.last()), ..request }))]
-    pub async fn answer(&self, from: &str, request: PeerRequest) -> PeerAnswer {
+    async fn dispatch(&self, from: &str, request: PeerRequest) -> PeerAnswer {
         if let Some(refusal) = self.refuse(from, &request) {
             return refusal;
         }

@@ -1,5 +1,7 @@
 //! Commits: a transaction is proposed until an answer comes or the patience ends, and done once (see `once`).
 
+use std::time::Duration;
+
 use futures::future::BoxFuture;
 use openraft::{Entry, EntryPayload};
 
@@ -12,7 +14,7 @@ use super::mvcc::{self, Refusal};
 use super::raft::peers::{PeerAnswer, PeerRequest, never_arrived};
 use super::raft::{ApplyResult, LogCommand, Types};
 use super::writer::Space;
-use super::{Committed, Error, Op, OpAction, Store, Txn};
+use super::{Committed, Driver, Error, Op, OpAction, Store, Txn};
 use shoal_fault::fault;
 use shoal_model::Revision;
 
@@ -21,6 +23,9 @@ const OP_OVERHEAD: usize = 256;
 
 /// Bound on each part of a new key, in bytes. Kubernetes has none for the names of roles and events.
 const KEY_PART_BYTES: usize = super::table::MAX_KEY_BYTES / 4;
+
+/// The longest time that a commit waits for the other requests of its thread.
+const GATHER_TIMEOUT: Duration = Duration::from_millis(2);
 
 /// What came of one attempt.
 enum Attempt {
@@ -54,12 +59,22 @@ impl Store {
             let bytes = u32::try_from(size).map_err(|_| Error::Invalid)?;
             let _one = self.inner.commits.try_acquire().map_err(|_| Error::Busy)?;
             let _bytes = self.inner.bytes.acquire_many(bytes).await.map_err(|_| Error::Unavailable)?;
+            self.gather().await;
             let ticket = self.inner.tickets.issue(self.revision());
             if txn.fence.as_ref().is_some_and(|fence| fence.actor == TERM_FENCE) {
                 return self.commit_in_term(ticket, txn, size).await;
             }
             self.commit_once(ticket, txn, size).await.map_err(|error| self.explained(error))
         })
+    }
+
+    /// Lets the other runnable tasks of this thread reach their commits, so that all are proposed together and share a
+    /// sync. It returns at once on an idle thread. No other thread can take over a task that has yielded, so the timeout
+    /// frees it from a thread that computes for long.
+    async fn gather(&self) {
+        if self.inner.driver == Driver::Thread {
+            let _ = tokio::time::timeout(GATHER_TIMEOUT, tokio::task::yield_now()).await;
+        }
     }
 
     #[fault("retry-as-new", unsure = true => (unsure, ticket) = (true, self.inner.tickets.issue(self.revision())))]

@@ -1,6 +1,5 @@
 //! Keeps history and log within their bounds, and notices the store's end. Sleeps while nothing is written.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +10,7 @@ use tokio::time::Instant;
 use super::Error;
 use super::background::Background;
 use super::handle::Inner;
+use super::history_marks::HistoryMarks;
 use super::mvcc::Mvcc;
 use super::open::StoreOptions;
 use super::pins::Pins;
@@ -23,8 +23,6 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// First and longest wait before the state is persisted again where that failed; it doubles. Each try may write as much as
 /// the disk has left.
 const AGAIN_AFTER: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(16));
-/// Marks kept for compaction by age: its precision is the age divided by this.
-const MARKS: u32 = 20;
 
 #[derive(Clone)]
 struct Compactor {
@@ -33,8 +31,7 @@ struct Compactor {
     shared: Arc<WriterState>,
     pins: Arc<Pins>,
     options: StoreOptions,
-    /// When each revision was the newest, oldest first.
-    marks: VecDeque<(Instant, Revision)>,
+    marks: HistoryMarks,
     /// Where that failed of late: when it is tried again, and the wait before.
     again: Option<(Instant, Duration)>,
 }
@@ -47,7 +44,7 @@ pub(super) fn start(inner: &Inner, options: &StoreOptions, background: &Backgrou
         shared: inner.shared.clone(),
         pins: inner.pins.clone(),
         options: options.clone(),
-        marks: VecDeque::new(),
+        marks: HistoryMarks::new(options.history_age),
         again: None,
     };
     let applied = inner.applied.subscribe();
@@ -89,7 +86,7 @@ impl Compactor {
                 () = self.shared.backlog.urgent() => continue,
                 () = tokio::time::sleep(LOOK_EVERY) => {}
             }
-            let due = self.marks.front().map(|(at, _)| *at + self.options.history_age);
+            let due = self.marks.next_due(&self.state.read());
             tokio::select! {
                 biased;
                 changed = applied.changed() => if changed.is_err() { return },
@@ -100,7 +97,7 @@ impl Compactor {
 
     async fn look(&mut self) {
         let now = Instant::now();
-        self.mark(now);
+        self.marks.mark(&self.state.read(), now);
         self.pins.expire(now);
         if self.consensus.leads()
             && let Some(revision) = self.compactable(now)
@@ -110,8 +107,16 @@ impl Compactor {
         let is_full = self.shared.space.lock().full;
         let due = if is_full { self.options.segment_bytes } else { u64::MAX }.min(self.options.snapshot_bytes);
         let waits = self.again.is_some_and(|(at, _)| now < at);
-        if self.shared.backlog.bytes() > due && !waits {
-            self.persist().await;
+        let has_garbage = self.state.read().has_garbage();
+        if waits || !(has_garbage || self.shared.backlog.bytes() > due) {
+            return;
+        }
+        self.persist().await;
+        if has_garbage
+            && self.again.is_none()
+            && let Err(error) = self.consensus.machine().shrink(due / 2).await
+        {
+            tracing::warn!(%error, "failed to rewrite the store's table; its unused disk space is not freed");
         }
     }
 
@@ -126,25 +131,8 @@ impl Compactor {
         }
     }
 
-    /// Remembers that what is the newest now is this old; nothing where there is no history.
-    fn mark(&mut self, now: Instant) {
-        let state = self.state.read();
-        let Some(oldest) = state.oldest_change() else {
-            self.marks.clear();
-            return;
-        };
-        while self.marks.front().is_some_and(|(_, revision)| *revision < oldest) {
-            self.marks.pop_front();
-        }
-        let spaced = |(at, _): &(Instant, Revision)| now.duration_since(*at) >= self.options.history_age / MARKS;
-        if self.marks.back().is_none_or(spaced) {
-            self.marks.push_back((now, state.applied()));
-        }
-    }
-
     fn compactable(&self, now: Instant) -> Option<Revision> {
-        let old = |(at, _): &&(Instant, Revision)| now.duration_since(*at) >= self.options.history_age;
-        let by_age = self.marks.iter().take_while(old).last().map(|(_, revision)| *revision);
+        let by_age = self.marks.expired(now);
         let state = self.state.read();
         let by_size = state.excess(self.options.history_bytes).and(state.excess(self.options.history_bytes / 4 * 3));
         by_age.max(by_size).filter(|revision| state.oldest_change().is_some_and(|oldest| oldest <= *revision))

@@ -25,7 +25,7 @@ use super::side::SideStore;
 use super::stats::Stats;
 use super::wakes::Wakes;
 use super::writer::{WriterEnded, WriterState};
-use super::{Error, Record, Watch};
+use super::{Driver, Error, Record, Watch};
 use shoal_fault::fault;
 use shoal_model::{Epoch, Revision, Scope};
 
@@ -57,6 +57,7 @@ pub(super) struct Inner {
     pub shared: Arc<WriterState>,
     pub failed: Arc<watch::Sender<Option<Error>>>,
     pub writer: WriterEnded,
+    pub driver: Driver,
     pub commits: Semaphore,
     pub bytes: Semaphore,
     pub raft_id: u64,
@@ -82,9 +83,9 @@ pub(super) struct Inner {
 
 /// A part of a list, at one revision.
 #[derive(Debug, Clone)]
-pub struct Page {
+pub struct Page<R = Arc<Record>> {
     /// In key order.
-    pub records: Vec<Arc<Record>>,
+    pub records: Vec<R>,
     /// The revision that the whole list is consistent at.
     pub revision: Revision,
     /// Where more remains: how many records follow this page.
@@ -327,7 +328,11 @@ impl Store {
 
     /// Stops; returns when the files are closed and the directory may be opened again. A leader with other voters hands over
     /// first, where that is possible: see [`Store::step_aside`].
-    pub async fn close(&self) {
+    pub fn close(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.stop_and_close())
+    }
+
+    async fn stop_and_close(&self) {
         self.step_aside().await;
         self.inner.fail(Error::Unavailable);
         for side in &self.inner.sides {

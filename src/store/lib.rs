@@ -18,6 +18,7 @@
 //! lost, `hand_over` leaders that go, `history` leaders whose log says otherwise, `lineage` which cluster that is,
 //! `disk_health` who of the voters has a healthy one. `witness` lets the simulator look on.
 //! `heartbeat` sends the leader's heartbeats. `background` supervises the long-lived tasks.
+//! `delta` encodes similar objects compactly in memory. `history_marks` tracks the age of the history.
 
 pub mod alarms;
 mod answer;
@@ -30,6 +31,7 @@ mod commit;
 mod compactor;
 pub mod contacts;
 pub mod dedup;
+mod delta;
 pub mod digest;
 pub mod disk_health;
 mod election_timer;
@@ -39,6 +41,7 @@ mod hand_over;
 pub mod handle;
 mod heartbeat;
 mod history;
+mod history_marks;
 pub mod image;
 pub mod level;
 pub mod lineage;
@@ -77,7 +80,7 @@ pub use quorum_contact::{Freshness, LOST_AFTER, Lost, Silence};
 pub use raft::peers::{Alone, PeerAnswer, PeerRequest, Peers};
 pub use raft::{FIRST_VOTER, Peer, Replica, ReplicaRole};
 pub use reads::VersionReader;
-pub use record::{Change, ChangeKind, Record};
+pub use record::{Change, ChangeKind, Record, RecordHandle};
 pub use resource_store::ResourceStore;
 pub use stats::Stats;
 pub use survey::{Answered, ReplicaSurvey};

@@ -129,7 +129,7 @@ impl Log {
     }
 
     fn write_unit(&mut self, records: &[LogRecord], committed: u64) -> io::Result<()> {
-        let mut unit = Unit::new(committed);
+        let mut unit = Unit::new(committed, unit_size(records) as usize);
         let mut starts = Vec::with_capacity(records.len());
         for record in records {
             starts.push(unit.push(record));

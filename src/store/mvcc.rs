@@ -8,19 +8,22 @@ mod history;
 mod index;
 mod list;
 mod reserve;
+mod retained;
 mod splice;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use self::checkpoint::Unwritten;
-pub use self::checkpoint::{Checkpoint, Restoring, StateHead};
+pub use self::checkpoint::{Checkpoint, RECLAIM_BYTES, Restoring, StateHead};
 use self::history::Forgotten;
 pub use self::index::CollectionVersion;
 use self::index::{KeyIndex, ValuePlace, Version};
 pub use self::list::{Selected, SelectedPage};
+pub use self::retained::RetainedChange;
+use self::retained::RetainedChanges;
 pub use self::splice::is_valid;
 use self::splice::spliced;
 use super::dedup::{DedupTable, TxnId};
@@ -29,9 +32,6 @@ use super::record::{Decoded, is_undo};
 use super::{Change, ChangeKind, Error, Expect, Op, OpAction, Record, Txn};
 use shoal_fault::fault;
 use shoal_model::{Epoch, ObjectKey, Revision};
-
-/// Bytes that one change is counted with beside its value, for the bound on history.
-const CHANGE_OVERHEAD: u64 = 256;
 
 /// Whatever is applied.
 const NEWEST: Revision = Revision(u64::MAX);
@@ -73,8 +73,7 @@ pub struct Mvcc {
     /// Has the values that are not here.
     table: Option<Arc<StateTable>>,
     unwritten: Unwritten,
-    history: VecDeque<Arc<Change>>,
-    history_bytes: u64,
+    history: RetainedChanges,
     fences: BTreeMap<String, Epoch>,
     memory: DedupTable,
     applied: Revision,
@@ -168,6 +167,7 @@ impl Mvcc {
                 (kind, Record { key, created, modified: revision, value, splice: *splice, decoded: Decoded::default() })
             }
         };
+        let record = record.pack(self.keys.similar(&op.key)).unwrap_or(record);
         self.push(Change { kind, record: Arc::new(record), previous, cause, at: revision });
     }
 
@@ -185,11 +185,10 @@ impl Mvcc {
         let value = if change.kind == ChangeKind::Deleted {
             ValuePlace::Deleted
         } else {
-            ValuePlace::Memory(change.record.clone())
+            ValuePlace::Memory(change.record.clone().into())
         };
         self.keys.push(&change.record.key, Version { revision: change.revision(), value });
-        self.history_bytes += weight(&change);
-        self.history.push_back(Arc::new(change));
+        self.history.push(change);
     }
 
     /// The object now.
@@ -202,7 +201,7 @@ impl Mvcc {
         let version = self.keys.get(key)?.at(at)?;
         match &version.value {
             ValuePlace::Deleted => None,
-            ValuePlace::Memory(record) => Some(record.clone()),
+            ValuePlace::Memory(handle) => Some(handle.record()),
             ValuePlace::Table(_) => self.table.as_ref().map(|table| table.record(key, version.revision)),
         }
     }
@@ -235,12 +234,10 @@ impl Mvcc {
             return;
         }
         self.compacted = revision;
-        while self.history.front().is_some_and(|change| change.revision() <= revision) {
-            let Some(change) = self.history.pop_front() else { break };
-            self.history_bytes = self.history_bytes.saturating_sub(weight(&change));
+        while let Some(change) = self.history.pop_until(revision) {
             self.forgotten.note(&change);
             self.unwritten.note(&change);
-            self.prune(&change.record.key, revision);
+            self.prune(change.record.key(), revision);
         }
     }
 
@@ -265,11 +262,11 @@ impl Mvcc {
 
     /// The revision to compact at so that history holds at most `bytes`; `None` where it does.
     pub fn excess(&self, bytes: u64) -> Option<Revision> {
-        let mut over = self.history_bytes.checked_sub(bytes).filter(|over| *over > 0)?;
-        for change in &self.history {
-            over = over.saturating_sub(weight(change));
+        let mut over = self.history.bytes().checked_sub(bytes).filter(|over| *over > 0)?;
+        for change in self.history.all() {
+            over = over.saturating_sub(change.weight());
             if over == 0 {
-                return Some(change.revision());
+                return Some(change.at);
             }
         }
         None
@@ -297,15 +294,16 @@ impl Mvcc {
 
     /// Changes retained, and about how many bytes they hold.
     pub fn history_size(&self) -> (usize, u64) {
-        (self.history.len(), self.history_bytes)
+        (self.history.all().len(), self.history.bytes())
     }
 
     /// Revision of the oldest retained change.
     pub fn oldest_change(&self) -> Option<Revision> {
-        self.history.front().map(|change| change.revision())
+        self.history.all().front().map(|change| change.at)
     }
-}
 
-fn weight(change: &Change) -> u64 {
-    change.record.value.len() as u64 + CHANGE_OVERHEAD
+    /// Revision of the newest retained change.
+    pub fn newest_change(&self) -> Option<Revision> {
+        self.history.all().back().map(|change| change.at)
+    }
 }

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use rand::RngCore as _;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
@@ -152,7 +153,15 @@ impl Store {
     /// [`Error::Locked`] where another process has it open, [`Error::Foreign`] where it belongs to another replica,
     /// [`Error::Missing`] and [`Error::Older`] where it is not what [`StoreOptions::known`] says,
     /// [`Error::Damaged`] with the file's name, [`Error::Disk`], [`Error::DiskFull`].
-    pub async fn open_with(options: StoreOptions, peers: Arc<dyn Peers>, world: World) -> Result<Self, Error> {
+    pub fn open_with(
+        options: StoreOptions,
+        peers: Arc<dyn Peers>,
+        world: World,
+    ) -> BoxFuture<'static, Result<Self, Error>> {
+        Box::pin(Self::open_replica(options, peers, world))
+    }
+
+    async fn open_replica(options: StoreOptions, peers: Arc<dyn Peers>, world: World) -> Result<Self, Error> {
         let disk = world.disk.clone();
         disk.create_dir_all(&options.dir).map_err(|error| disk_error(&error))?;
         let lock = lock(&world, &options.dir)?;
@@ -220,6 +229,7 @@ fn assemble(
         shared,
         failed,
         writer,
+        driver: options.driver,
         commits: Semaphore::new(COMMITS),
         bytes: Semaphore::new(COMMIT_BYTES),
         raft_id: options.raft_id,

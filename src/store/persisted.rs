@@ -23,7 +23,7 @@ pub use self::incoming::IncomingState;
 pub use self::reader::StateReader;
 pub use self::state_table::{StateTable, StateView};
 use super::encryption::Keyring;
-use super::mvcc::{Checkpoint, Mvcc, StateHead};
+use super::mvcc::{Checkpoint, Mvcc, RECLAIM_BYTES, StateHead};
 use super::table::{self, RowChange};
 use super::{Change, Error, checked_file, disk_error};
 use shoal_world::disk::Disk;
@@ -36,6 +36,8 @@ const CURRENT: &str = "current";
 const TABLE: &str = "table";
 /// Extension of a batch that waits for its log.
 const STAGED: &str = "batch";
+/// Free space that must remain after a table is copied, beside as much again as the copy takes.
+const COPY_HEADROOM: u64 = 64 << 20;
 
 /// What all tables of a store share.
 pub struct StateHome {
@@ -63,6 +65,8 @@ pub struct StateFiles {
     /// `None` before the first checkpoint, and on a worker.
     current: Option<Arc<StateTable>>,
     closed: bool,
+    /// History that has expired since the table's garbage was last measured; the maximum before the first measurement.
+    expired_bytes: u64,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -105,7 +109,7 @@ impl StateFiles {
         let made = home.disk.create_dir_all(&home.dir).and_then(|()| home.disk.sync_dir(&home.dir));
         made.map_err(|error| disk_error(&error))?;
         home.remove(home.files("draft")?)?;
-        Ok(Self { home, current: None, closed: false })
+        Ok(Self { home, current: None, closed: false, expired_bytes: u64::MAX })
     }
 
     /// Opens that of a replica whose log is `purged` so far. The image of an older release becomes a table.
@@ -178,7 +182,47 @@ impl StateFiles {
     /// # Errors
     /// [`Error::DiskFull`], [`Error::Disk`]; the state is that of this checkpoint or of the last one then.
     pub fn write(&mut self, checkpoint: &Checkpoint) -> Result<Arc<StateTable>, Error> {
-        self.write_rows(rows::of_checkpoint(checkpoint, self.home.keys.as_deref())?)
+        let table = self.write_rows(rows::of_checkpoint(checkpoint, self.home.keys.as_deref())?)?;
+        table.forget(&checkpoint.removed);
+        self.expired_bytes = self.expired_bytes.saturating_add(checkpoint.expired_bytes);
+        Ok(table)
+    }
+
+    /// Replaces the table by a copy if more than a third of its files is garbage, and returns the copy. fjall frees the
+    /// space of removed rows only in later merges, and an idle store causes none.
+    ///
+    /// # Errors
+    /// Those of the disk. A failure to name the copy also stops the store; both tables have the same rows.
+    pub fn shrink(&mut self, is_cancelled: &dyn Fn() -> bool) -> Result<Option<Arc<StateTable>>, Error> {
+        self.check_open()?;
+        let Some(table) = &self.current else { return Ok(None) };
+        let file_bytes = table.file_bytes();
+        // The measurement reads every key, so it must not follow each small burst in a large store.
+        if self.expired_bytes < file_bytes / 8 {
+            return Ok(None);
+        }
+        let row_bytes = table.row_bytes()?;
+        if file_bytes <= row_bytes + row_bytes / 2 + RECLAIM_BYTES {
+            self.expired_bytes = 0;
+            return Ok(None);
+        }
+        if self.home.disk.free(&self.home.dir).is_some_and(|free| free < 2 * row_bytes + COPY_HEADROOM) {
+            return Ok(None);
+        }
+        self.rewrite(is_cancelled)
+    }
+
+    /// Replaces the table by a copy, and returns the copy; `None` if there is no table or the copy was cancelled.
+    ///
+    /// # Errors
+    /// As [`Self::shrink`].
+    pub(crate) fn rewrite(&mut self, is_cancelled: &dyn Fn() -> bool) -> Result<Option<Arc<StateTable>>, Error> {
+        let Some(table) = &self.current else { return Ok(None) };
+        let Some(copy) = table.copy(is_cancelled)? else { return Ok(None) };
+        // After a failure the next start may find either table, so neither may be written any more.
+        self.install(copy.clone()).inspect_err(|error| drop(self.home.failed.send_replace(Some(error.clone()))))?;
+        self.expired_bytes = 0;
+        Ok(Some(copy))
     }
 
     fn write_rows(&mut self, batch: Vec<RowChange>) -> Result<Arc<StateTable>, Error> {

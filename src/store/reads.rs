@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use super::handle::Page;
 use super::mvcc::{CollectionVersion, Mvcc};
-use super::{Error, Record, Store, WORKER};
+use super::{Error, Record, RecordHandle, Store, WORKER};
 use shoal_model::{ObjectKey, Revision, Scope};
 
 /// Reads versions for whoever keeps their keys and not their values. It does not keep the store open.
@@ -72,6 +72,21 @@ impl Store {
     ) -> Result<Page, Error> {
         let page = self.inner.pins.page(&self.inner.state.read(), scope, at, after, limit, Instant::now())?;
         page.read()
+    }
+
+    /// Like [`Store::list`], but unpacks nothing. Use it for lists that can be long.
+    ///
+    /// # Errors
+    /// As [`Store::list`].
+    pub fn list_handles(
+        &self,
+        scope: &Scope,
+        at: Option<Revision>,
+        after: Option<&ObjectKey>,
+        limit: usize,
+    ) -> Result<Page<RecordHandle>, Error> {
+        let page = self.inner.pins.page(&self.inner.state.read(), scope, at, after, limit, Instant::now())?;
+        page.read_handles()
     }
 
     /// Shows `visit` every object of `scope` at one revision, which is given back, without all of them being in memory.

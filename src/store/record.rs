@@ -9,6 +9,7 @@ use bytes::Bytes;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
+use crate::delta::Delta;
 use shoal_model::{ObjectKey, Revision};
 
 /// The resource of the ServiceAccount signing keys. The API does not serve it, and no CRD has a name without a dot.
@@ -18,6 +19,9 @@ pub const TOKEN_KEYS: &str = "token-keys";
 pub const UNDO_HISTORY: &str = "undo-history";
 /// The undo history of Secrets, which is encrypted as they are.
 pub const UNDO_SECRETS: &str = "undo-secrets";
+
+/// The field by which every kubelet selects its pods.
+pub const NODE_NAME_FIELD: &str = "spec.nodeName";
 
 /// Whether `resource` holds undo history.
 pub fn is_undo(resource: &str) -> bool {
@@ -49,8 +53,154 @@ impl Record {
 
     /// Whether its deletion has been asked for. A value that cannot be read says nothing of the kind.
     pub fn is_terminating(&self) -> bool {
-        let known = self.decoded.terminating.get();
-        known.unwrap_or_else(|| self.decoded.terminating.set(says_terminating(&self.value)))
+        let known = &self.decoded.facts().terminating;
+        known.get().unwrap_or_else(|| known.set(says_terminating(&self.value)))
+    }
+
+    /// The packed form from which this record was unpacked, if any.
+    pub fn packed(&self) -> Option<&Arc<PackedRecord>> {
+        match &self.decoded.0 {
+            FactSource::Own(_) => None,
+            FactSource::Packed(packed) => Some(packed),
+        }
+    }
+
+    /// An equal record with a packed form, if it is a pod that resembles one of the `similar` versions.
+    pub(crate) fn pack<'a>(&self, similar: impl Iterator<Item = &'a RecordHandle>) -> Option<Self> {
+        // Pods are the only objects that are both resident and numerous copies of few templates.
+        if &*self.key.resource != "pods" {
+            return None;
+        }
+        let json = Delta::encode(&self.value, similar.map(RecordHandle::base))?;
+        let Self { created, modified, splice, .. } = *self;
+        let facts = self.decoded.facts().clone();
+        let unpacked =
+            Arc::new(PackedRecord { key: self.key.clone(), created, modified, splice, json, facts }).unpack();
+        // Checkpoints are written from the packed form, so a wrong delta would lose data.
+        debug_assert_eq!(unpacked, *self);
+        (unpacked.value == self.value).then_some(unpacked)
+    }
+}
+
+/// A version whose JSON is stored as a delta.
+#[derive(Debug)]
+pub struct PackedRecord {
+    key: ObjectKey,
+    created: Revision,
+    modified: Revision,
+    splice: u32,
+    json: Delta,
+    facts: Facts,
+}
+
+impl PackedRecord {
+    /// See [`Record::value`].
+    pub fn json(&self) -> Bytes {
+        self.json.decode()
+    }
+
+    /// The length of the JSON, in bytes.
+    pub fn size(&self) -> usize {
+        self.json.size()
+    }
+
+    fn unpack(self: Arc<Self>) -> Record {
+        Record {
+            key: self.key.clone(),
+            created: self.created,
+            modified: self.modified,
+            value: self.json(),
+            splice: self.splice,
+            decoded: Decoded(FactSource::Packed(self)),
+        }
+    }
+}
+
+/// A version in its most compact form. Hold these instead of records if there can be many.
+#[derive(Debug, Clone)]
+pub enum RecordHandle {
+    Whole(Arc<Record>),
+    Packed(Arc<PackedRecord>),
+}
+
+impl RecordHandle {
+    /// The version, unpacked if necessary. That costs one copy of the JSON.
+    pub fn record(&self) -> Arc<Record> {
+        match self {
+            Self::Whole(record) => record.clone(),
+            Self::Packed(packed) => Arc::new(packed.clone().unpack()),
+        }
+    }
+
+    /// See [`Record::key`].
+    pub fn key(&self) -> &ObjectKey {
+        match self {
+            Self::Whole(record) => &record.key,
+            Self::Packed(packed) => &packed.key,
+        }
+    }
+
+    /// See [`Record::modified`].
+    pub fn modified(&self) -> Revision {
+        match self {
+            Self::Whole(record) => record.modified,
+            Self::Packed(packed) => packed.modified,
+        }
+    }
+
+    /// The length of the JSON, in bytes.
+    pub fn size(&self) -> usize {
+        match self {
+            Self::Whole(record) => record.value.len(),
+            Self::Packed(packed) => packed.size(),
+        }
+    }
+
+    /// Appends the JSON to `out`, without an intermediate copy.
+    pub fn append_json(&self, out: &mut Vec<u8>) {
+        match self {
+            Self::Whole(record) => out.extend_from_slice(&record.value),
+            Self::Packed(packed) => packed.json.append_to(out),
+        }
+    }
+
+    /// See [`Decoded::get`].
+    pub fn known_readable(&self) -> Option<bool> {
+        self.facts().readable.get()
+    }
+
+    /// The text of the field at `path`, if [`Decoded::field`] has remembered it.
+    pub fn known_field(&self, path: &str) -> Option<&str> {
+        self.facts().field(path)
+    }
+
+    fn facts(&self) -> &Facts {
+        match self {
+            Self::Whole(record) => record.decoded.facts(),
+            Self::Packed(packed) => &packed.facts,
+        }
+    }
+
+    /// [`Record::created`] and [`Record::splice`].
+    pub(crate) fn created_and_splice(&self) -> (Revision, u32) {
+        match self {
+            Self::Whole(record) => (record.created, record.splice),
+            Self::Packed(packed) => (packed.created, packed.splice),
+        }
+    }
+
+    /// The text that a similar version can be packed against.
+    fn base(&self) -> &Bytes {
+        match self {
+            Self::Whole(record) => &record.value,
+            Self::Packed(packed) => packed.json.base(),
+        }
+    }
+}
+
+impl From<Arc<Record>> for RecordHandle {
+    fn from(record: Arc<Record>) -> Self {
+        record.packed().cloned().map_or(Self::Whole(record), Self::Packed)
     }
 }
 
@@ -94,26 +244,67 @@ impl Clone for Known {
 }
 
 /// What is to be read in a value, remembered here, because every list, every watch or every create wants to know.
+///
+/// A record with another value needs [`Decoded::moved`] or the default, never a clone.
+#[derive(Debug, Clone)]
+pub struct Decoded(FactSource);
+
+#[derive(Debug, Clone)]
+enum FactSource {
+    Own(Facts),
+    /// All unpacked copies of a version share its facts.
+    Packed(Arc<PackedRecord>),
+}
+
 #[derive(Debug, Default, Clone)]
-pub struct Decoded {
+struct Facts {
     /// Whether it can be decoded as its type; only layers above can tell.
     readable: Known,
     terminating: Known,
-    /// Path and text of the field that was asked for first. Thousands may select on it.
+    /// The text of [`NODE_NAME_FIELD`].
+    node_name: OnceLock<Box<str>>,
+    /// Path and text of the other field that was asked for first. Thousands may select on it.
     field: OnceLock<Box<(Box<str>, Box<str>)>>,
     /// Where its labels are in the value.
     labels: OnceLock<Range<u32>>,
 }
 
+impl Facts {
+    fn field(&self, path: &str) -> Option<&str> {
+        if path == NODE_NAME_FIELD {
+            return self.node_name.get().map(|name| &**name);
+        }
+        self.field.get().filter(|known| &*known.0 == path).map(|known| &*known.1)
+    }
+}
+
+impl Default for Decoded {
+    fn default() -> Self {
+        Self(FactSource::Own(Facts::default()))
+    }
+}
+
 impl Decoded {
+    fn facts(&self) -> &Facts {
+        match &self.0 {
+            FactSource::Own(facts) => facts,
+            FactSource::Packed(packed) => &packed.facts,
+        }
+    }
+
     /// Whether it can be decoded as its type, where somebody has tried.
     pub fn get(&self) -> Option<bool> {
-        self.readable.get()
+        self.facts().readable.get()
     }
 
     /// Remembers what was found out.
     pub fn set(&self, readable: bool) {
-        self.readable.set(readable);
+        self.facts().readable.set(readable);
+    }
+
+    /// Remembers the text of a pod's [`NODE_NAME_FIELD`].
+    pub fn set_node_name(&self, name: &str) {
+        self.facts().node_name.get_or_init(|| name.into());
     }
 
     /// Where the labels are in the value, by `find` where that is not remembered.
@@ -121,17 +312,17 @@ impl Decoded {
     /// # Errors
     /// Those of `find`.
     pub fn labels<E>(&self, find: impl FnOnce() -> Result<Range<u32>, E>) -> Result<Range<u32>, E> {
-        if let Some(known) = self.labels.get() {
+        if let Some(known) = self.facts().labels.get() {
             return Ok(known.clone());
         }
         let found = find()?;
-        Ok(self.labels.get_or_init(|| found).clone())
+        Ok(self.facts().labels.get_or_init(|| found).clone())
     }
 
     /// The same of a value whose bytes have moved.
     #[must_use]
     pub fn moved(&self) -> Self {
-        Self { labels: OnceLock::new(), ..self.clone() }
+        Self(FactSource::Own(Facts { labels: OnceLock::new(), ..self.facts().clone() }))
     }
 
     /// The text of the field at `path`, by `read` where it is not remembered.
@@ -139,13 +330,15 @@ impl Decoded {
     /// # Errors
     /// Those of `read`.
     pub fn field<E>(&self, path: &str, read: impl FnOnce() -> Result<String, E>) -> Result<Cow<'_, str>, E> {
-        let known = self.field.get().filter(|known| &*known.0 == path);
-        if let Some(known) = known {
-            return Ok(Cow::Borrowed(&known.1));
+        let facts = self.facts();
+        if let Some(known) = facts.field(path) {
+            return Ok(Cow::Borrowed(known));
         }
         let text = read()?;
-        if self.field.get().is_none() {
-            let _ = self.field.set(Box::new((path.into(), text.as_str().into())));
+        if path == NODE_NAME_FIELD {
+            facts.node_name.get_or_init(|| text.as_str().into());
+        } else {
+            facts.field.get_or_init(|| Box::new((path.into(), text.as_str().into())));
         }
         Ok(Cow::Owned(text))
     }

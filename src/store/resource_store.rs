@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::handle::Page;
 use super::side::{SideStats, SideStore};
-use super::{Committed, Error, Freshness, Record, Store, Txn, Watch};
+use super::{Committed, Error, Freshness, Record, RecordHandle, Store, Txn, Watch};
 use shoal_model::{ObjectKey, ResourceId, Revision, Scope};
 
 /// Reads, watches and writes of one resource. Each method is that of [`Store`], with its errors; the revisions of a side store
@@ -84,6 +84,24 @@ impl<'a> ResourceStore<'a> {
         let page = copy.pins.page(&copy.state.read(), scope, at, after, limit, Instant::now())?;
         drop(copy);
         page.read()
+    }
+
+    /// See [`Store::list_handles`].
+    ///
+    /// # Errors
+    /// As there.
+    pub fn list_handles(
+        self,
+        scope: &Scope,
+        at: Option<Revision>,
+        after: Option<&ObjectKey>,
+        limit: usize,
+    ) -> Result<Page<RecordHandle>, Error> {
+        if self.side().is_none() {
+            return self.store.list_handles(scope, at, after, limit);
+        }
+        let Page { records, revision, remaining } = self.list(scope, at, after, limit)?;
+        Ok(Page { records: records.into_iter().map(RecordHandle::from).collect(), revision, remaining })
     }
 
     /// See [`Store::scan`]; at the newest revision.

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use self::copy::SideCopy;
 use self::files::SideFiles;
@@ -26,7 +26,8 @@ pub use self::requests::{SideAnswer, SideRequest};
 use super::background::Background;
 use super::forward::Forward;
 use super::handle::Inner;
-use super::mvcc::Mvcc;
+use super::history_marks::HistoryMarks;
+use super::mvcc::{Mvcc, RECLAIM_BYTES};
 use super::raft::LogId;
 use super::raft::machine::StateMachine;
 use super::{Error, StoreOptions, level};
@@ -80,6 +81,7 @@ pub struct SideStats {
 /// One side store of this replica.
 pub(crate) struct SideStore {
     pub retention: Retention,
+    history_age: Duration,
     pub copy: Mutex<SideCopy>,
     /// Locked before the copy is.
     files: Mutex<SideFiles>,
@@ -117,6 +119,7 @@ impl SideStore {
         let spoiled = watch::Sender::default();
         let this = Arc::new(Self {
             retention,
+            history_age: options.history_age,
             copy: Mutex::new(SideCopy::new(options.history_bytes.min(HISTORY_BYTES))),
             files: Mutex::new(SideFiles::new(retention.resource, options, world, spoiled.clone())),
             spoiled,
@@ -265,11 +268,17 @@ impl SideStore {
     /// Sleeps while nothing changes.
     async fn keep_flushed(self: &Arc<Self>) {
         let mut pause = FLUSH_PAUSE.first;
+        let mut marks = HistoryMarks::new(self.history_age);
         loop {
             let known = self.revision();
             let Err(error) = self.flush().await else {
                 pause = FLUSH_PAUSE.first;
-                self.moves_from(known).await;
+                let due = self.expire_history(&mut marks).await;
+                tokio::select! {
+                    biased;
+                    () = self.moves_from(known) => {}
+                    () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {}
+                }
                 sleep(pause).await;
                 continue;
             };
@@ -280,6 +289,27 @@ impl SideStore {
             pause = FLUSH_PAUSE.after(pause);
             sleep(pause).await;
         }
+    }
+
+    /// Compacts a large history by age, and frees its memory and disk space. Returns when to call again.
+    async fn expire_history(self: &Arc<Self>, marks: &mut HistoryMarks) -> Option<Instant> {
+        let now = Instant::now();
+        let state = {
+            let mut copy = self.copy.lock();
+            if copy.state.read().history_size().1 < RECLAIM_BYTES {
+                return None;
+            }
+            marks.mark(&copy.state.read(), now);
+            marks.expired(now).into_iter().for_each(|revision| copy.compact(revision));
+            copy.state.clone()
+        };
+        if state.read().has_garbage() {
+            let this = self.clone();
+            if let Err(error) = self.machine().blocking(move || this.files.lock().reclaim(&this.copy)).await {
+                tracing::warn!(resource = %self.retention.resource, %error, "failed to free the disk space of a side store");
+            }
+        }
+        marks.next_due(&state.read())
     }
 
     async fn flush(self: &Arc<Self>) -> Result<(), Error> {

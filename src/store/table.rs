@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use self::lsm::FjallTable;
 use self::model::ModelTable;
 use super::Error;
+use super::record::PackedRecord;
 use shoal_world::disk::Disk;
 
 /// Bound on a row's key, in bytes.
@@ -29,7 +30,48 @@ pub struct RowChange {
     /// Not empty, and at most once in a batch.
     pub key: Bytes,
     /// In two parts, which are read back as one: a header needs no copy of what follows it. `None` removes the row.
-    pub value: Option<[Bytes; 2]>,
+    pub value: Option<(Bytes, RowBody)>,
+}
+
+/// The second part of a row's value. It is serialized as its bytes.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(from = "Bytes", into = "Bytes")]
+pub enum RowBody {
+    Whole(Bytes),
+    /// Unpacked only while the row is written, so a large batch needs little memory.
+    Packed(Arc<PackedRecord>),
+}
+
+impl RowChange {
+    /// Writes `value` under `key`.
+    pub fn put(key: Bytes, value: Bytes) -> Self {
+        Self { key, value: Some((Bytes::new(), value.into())) }
+    }
+
+    /// The bytes of its key and value.
+    pub fn size(&self) -> usize {
+        let value = match &self.value {
+            Some((header, RowBody::Whole(body))) => header.len() + body.len(),
+            Some((header, RowBody::Packed(body))) => header.len() + body.size(),
+            None => 0,
+        };
+        self.key.len() + value
+    }
+}
+
+impl From<Bytes> for RowBody {
+    fn from(bytes: Bytes) -> Self {
+        Self::Whole(bytes)
+    }
+}
+
+impl From<RowBody> for Bytes {
+    fn from(body: RowBody) -> Self {
+        match body {
+            RowBody::Whole(bytes) => bytes,
+            RowBody::Packed(packed) => packed.json(),
+        }
+    }
 }
 
 /// Rows to read. Calls block. Errors: [`Error::Damaged`], [`Error::Disk`], and [`Error::Unavailable`] once the table was closed or,
@@ -47,6 +89,10 @@ pub trait Table: TableRows {
     fn write(&self, batch: Vec<RowChange>) -> Result<(), Error>;
     /// The rows as they are now.
     fn view(&self) -> Box<dyn TableRows>;
+    /// The disk space of its files, including that of removed rows.
+    fn file_bytes(&self) -> u64;
+    /// About the disk space that a new table with the same rows needs. Reads every key.
+    fn row_bytes(&self) -> Result<u64, Error>;
     /// Lets go of the files.
     fn close(&self) {}
 }

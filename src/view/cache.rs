@@ -21,7 +21,7 @@ use shoal_store::{self as store, Change, ChangeKind, Record, Store};
 
 use crate::directories::WaitingDirectories;
 use crate::held::Held;
-use crate::stored::{StoreSource, Stored as _};
+use crate::stored::{PackedSource, StoreSource, Stored as _};
 use crate::subscription::{ChangedObject, Subscribers, Subscription};
 
 /// Why the cache stopped following. What it holds stays readable, but old.
@@ -308,6 +308,9 @@ impl ObjectCache {
         let object = record.object();
         if let Some(fault) = object.fault() {
             tell_of(&fault);
+        }
+        if let Some(packed) = record.packed() {
+            return Arc::new(object.backed_by(Arc::new(PackedSource(packed.clone()))));
         }
         Arc::new(match &*self.source.read() {
             Some(source) => source.lighten(object),

@@ -4,8 +4,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use shoal_kube::object::{JsonSource, Object};
+use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, Revision};
-use shoal_store::{Record, VersionReader};
+use shoal_store::record::PackedRecord;
+use shoal_store::{Record, RecordHandle, VersionReader};
 
 /// A record as the object that it holds.
 pub trait Stored {
@@ -20,11 +22,33 @@ impl Stored for Record {
     fn object(&self) -> Object {
         let object = Object::read(self.key.clone(), self.modified, self.value.clone());
         self.decoded.set(object.is_readable());
+        if self.key.is(id::PODS) && object.is_readable() {
+            self.decoded.set_node_name(object.pod_node().unwrap_or_default());
+        }
         object
     }
 
     fn is_readable(&self) -> bool {
         self.decoded.get().unwrap_or_else(|| self.object().is_readable())
+    }
+}
+
+impl Stored for RecordHandle {
+    fn object(&self) -> Object {
+        self.record().object()
+    }
+
+    fn is_readable(&self) -> bool {
+        self.known_readable().unwrap_or_else(|| self.object().is_readable())
+    }
+}
+
+/// The packed form of one version, as the source of its JSON.
+pub(crate) struct PackedSource(pub Arc<PackedRecord>);
+
+impl JsonSource for PackedSource {
+    fn json(&self, _: &ObjectKey, _: Revision) -> Option<Bytes> {
+        Some(self.0.json())
     }
 }
 

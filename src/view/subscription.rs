@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use shoal_kube::object::Object;
-use shoal_plan::Follows;
+use shoal_plan::{Follows, Selection};
 
 use crate::held::Held;
 
@@ -129,7 +129,13 @@ impl Changes {
         if self.everything {
             return;
         }
-        self.objects.extend(noted.iter().filter(|change| follows.covers(&change.object)).cloned());
+        for run in noted.chunk_by(|one, next| one.object.key.resource == next.object.key.resource) {
+            // Most subscribers follow nothing of the resource, and one test shows that for a whole run.
+            let is_of_run = |selection: Selection| run.first().is_some_and(|one| one.object.key.is(selection.resource));
+            if follows.selections().is_none_or(|mut all| all.any(is_of_run)) {
+                self.objects.extend(run.iter().filter(|change| follows.covers(&change.object)).cloned());
+            }
+        }
         if self.objects.len() > INBOX_CHANGES {
             self.overflow();
         }

@@ -9,7 +9,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use tokio::time::{Instant, sleep_until};
 
+use shoal_kube::resource::id;
 use shoal_model::{Backoff, ObjectKey, Revision, Scope};
+use shoal_store::record::{NODE_NAME_FIELD, RecordHandle};
 use shoal_store::watch::Batch;
 use shoal_store::{Error, Record, Store, Watch};
 
@@ -28,6 +30,11 @@ pub trait Objects: Send + Sync + 'static {
 
     /// All objects of a scope, and the revision of the list.
     fn list(&self, scope: &Scope) -> Result<(Vec<Arc<Record>>, Revision), Error>;
+
+    /// The pods that may be bound to `node`. On a replica of a large cluster this is much less than a list of all pods.
+    fn pods_near(&self, _node: &str) -> Result<Vec<Arc<Record>>, Error> {
+        Ok(self.list(&Scope::resource(id::PODS, None))?.0)
+    }
 
     /// The changes after `from`.
     fn watch(&self, scope: Scope, from: Revision) -> Result<Box<dyn ChangeStream>, Error>;
@@ -158,6 +165,12 @@ impl Objects for Store {
     fn list(&self, scope: &Scope) -> Result<(Vec<Arc<Record>>, Revision), Error> {
         let page = Store::list(self, scope, None, None, 0)?;
         Ok((page.records, page.revision))
+    }
+
+    fn pods_near(&self, node: &str) -> Result<Vec<Arc<Record>>, Error> {
+        let pods = self.list_handles(&Scope::resource(id::PODS, None), None, None, 0)?.records;
+        let near = pods.iter().filter(|pod| pod.known_field(NODE_NAME_FIELD).is_none_or(|name| name == node));
+        Ok(near.map(RecordHandle::record).collect())
     }
 
     fn watch(&self, scope: Scope, from: Revision) -> Result<Box<dyn ChangeStream>, Error> {

@@ -7,6 +7,7 @@ extern crate self as shoal_world;
 pub mod clock;
 pub mod disk;
 pub mod entropy;
+pub mod memory;
 pub mod mutant;
 pub mod pool;
 pub mod task;

@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -79,12 +80,22 @@ impl Tasks {
         &self,
         name: impl Into<String>,
         policy: RestartPolicy,
-        make: impl FnMut() -> F + Send + 'static,
+        mut make: impl FnMut() -> F + Send + 'static,
     ) -> TaskHandle
     where
         F: Future<Output = Result<(), TaskError>> + Send + 'static,
     {
-        TaskHandle(Some(spawn_bounded(self.run::<String, _, _>(name.into(), policy, make))))
+        self.spawn_boxed(name.into(), policy, Box::new(move || Box::pin(make())))
+    }
+
+    /// Not generic, so that the supervision is compiled once.
+    fn spawn_boxed(
+        &self,
+        name: String,
+        policy: RestartPolicy,
+        make: Box<dyn FnMut() -> BoxFuture<'static, Result<(), TaskError>> + Send>,
+    ) -> TaskHandle {
+        TaskHandle(Some(spawn_bounded(self.run(name, policy, make))))
     }
 
     /// Spawns a task that cannot be restarted: an error or a panic ends the node process.
@@ -196,7 +207,8 @@ where
     F: Future + Send + 'static,
     F::Output: Send + 'static,
 {
-    tokio::spawn(future)
+    // Without the type of the future, tokio's task code is compiled once per output type instead of once per call.
+    tokio::spawn(Box::pin(future) as BoxFuture<'static, F::Output>)
 }
 
 #[cfg(test)]

@@ -16,6 +16,8 @@ use std::time::Duration;
 
 use tokio::runtime::{Builder, Handle, Runtime};
 
+use crate::memory::{self, Reclaimer};
+
 /// One of the two runtimes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Threads {
@@ -45,6 +47,15 @@ impl Threads {
         });
         start()
     }
+
+    /// The number of tasks on both runtimes; on the current one outside a [`NodeRuntime`].
+    pub fn task_count() -> usize {
+        let count = |runtime: &Handle| runtime.metrics().num_alive_tasks();
+        match HANDLES.with_borrow(Weak::upgrade).as_deref().and_then(OnceLock::get) {
+            Some(handles) => count(&handles.general) + count(&handles.consensus),
+            None => Handle::try_current().as_ref().map_or(0, count),
+        }
+    }
 }
 
 /// Both runtimes of a node.
@@ -52,6 +63,7 @@ pub struct NodeRuntime {
     consensus: Runtime,
     general: Runtime,
     handles: Arc<OnceLock<Handles>>,
+    _reclaimer: Reclaimer,
 }
 
 impl NodeRuntime {
@@ -65,6 +77,7 @@ impl NodeRuntime {
             let handles = Arc::downgrade(&handles);
             let mut builder = Builder::new_multi_thread();
             builder.enable_all().on_thread_start(move || HANDLES.set(handles.clone()));
+            builder.on_thread_park(memory::collect_if_due);
             builder
         };
         // At least two, because the state machine can wait for a lock that a reader holds.
@@ -72,7 +85,9 @@ impl NodeRuntime {
         let consensus = builder().thread_name("shoal-consensus").worker_threads((cores / 2).clamp(2, 8)).build()?;
         let general = builder().build()?;
         handles.get_or_init(|| Handles { general: general.handle().clone(), consensus: consensus.handle().clone() });
-        Ok(Self { consensus, general, handles })
+        let both = [general.handle().clone(), consensus.handle().clone()];
+        let reclaimer = Reclaimer::start(move || both.iter().for_each(wake_workers))?;
+        Ok(Self { consensus, general, handles, _reclaimer: reclaimer })
     }
 
     /// Runs `node` on the calling thread. What it spawns runs on [`Threads::General`].
@@ -85,6 +100,13 @@ impl NodeRuntime {
     pub fn shutdown_timeout(self, timeout: Duration) {
         self.consensus.shutdown_timeout(timeout);
         self.general.shutdown_timeout(timeout);
+    }
+}
+
+/// Wakes idle threads with empty tasks. A thread that is missed collects when it next sleeps.
+fn wake_workers(runtime: &Handle) {
+    for _ in 0..runtime.metrics().num_workers() {
+        runtime.spawn(async {});
     }
 }
 

@@ -1,9 +1,10 @@
 //! Replica sets and replication controllers: keep a number of pods.
 //!
 //! Rooms: `set` what both kinds have in common, `rank` which pods go first, `status` what is counted, `surge` the
-//! replacements of pods that wait for their eviction.
+//! replacements of pods that wait for their eviction, `replica` the summary of a pod.
 
 mod rank;
+mod replica;
 mod set;
 mod status;
 mod surge;
@@ -13,18 +14,18 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::Pod;
 use rand::RngCore;
 
+use self::replica::SetPod;
 use self::set::Set;
 use self::surge::Surge;
-use crate::workload::{self, SeenPod};
+use crate::workload;
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, ResourceId, Timestamp};
 use shoal_plan::cluster::fencing::{self, Vacancy};
 use shoal_plan::owner;
-use shoal_plan::{Command, Controller, Follows, Plan, Snapshot, readiness, write};
+use shoal_plan::{Command, Controller, Follows, Plan, Snapshot, write};
 
 /// Most pods that one plan creates or deletes; the rest follows in the next plan.
 pub const BURST_PODS: usize = 500;
@@ -141,21 +142,15 @@ fn held(owned: &[Arc<Object>], snapshot: &Snapshot, now: Timestamp) -> Result<He
     Ok(held)
 }
 
-fn active_pods(owned: &[Arc<Object>]) -> Result<Vec<SeenPod>, DecodeError> {
-    let mut pods = Vec::with_capacity(owned.len());
-    for object in owned.iter().filter(|pod| pod.is_readable()) {
-        let pod = object.view::<Pod>()?;
-        if readiness::is_active(&pod) {
-            pods.push(SeenPod { object: Arc::clone(object), pod });
-        }
-    }
-    Ok(pods)
+fn active_pods(owned: &[Arc<Object>]) -> Result<Vec<SetPod>, DecodeError> {
+    let is_active = |pod: &&Arc<Object>| pod.is_readable() && !pod.is_ended_pod() && !pod.is_terminating();
+    owned.iter().filter(is_active).map(SetPod::read).collect()
 }
 
 /// The creations or deletions that bring the number of active pods to what is asked, each followed by its event.
 fn correct(
     set: &Set,
-    pods: &[SeenPod],
+    pods: &[SetPod],
     held: usize,
     snapshot: &Snapshot,
     now: Timestamp,

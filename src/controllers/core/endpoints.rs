@@ -37,6 +37,10 @@ impl Controller for EndpointsOfServices {
         Follows::Resources(&[id::SERVICES, id::ENDPOINTS, id::PODS, id::NODES])
     }
 
+    fn prepare(&self, snapshot: &mut Snapshot) {
+        snapshot.keep::<shoal_plan::pods_by_label::PodsByLabel>();
+    }
+
     fn marks(&self, object: &Object, snapshot: &Snapshot) -> Vec<ObjectKey> {
         if object.key.is(id::ENDPOINTS) {
             return vec![ObjectKey::new(id::SERVICES, &object.key.namespace, &object.key.name)];
@@ -63,7 +67,7 @@ impl Controller for EndpointsOfServices {
         if backend::selector(&service).is_none() {
             return Ok(Plan::default());
         }
-        let backends = backend::of_service(key, &service, snapshot)?;
+        let backends = shoal_plan::pods_by_label::backends(key, &service, snapshot)?;
         let labels = labels(&service);
         let mut groups = groups(&key.name, &service, &backends);
         let is_truncated = truncate(&mut groups);

@@ -79,7 +79,10 @@ impl KubernetesService {
         let order = snapshot.projection::<NodeOrder>();
         let servers = snapshot.input::<ApiServers>();
         let is_server = |name: &str| servers.is_none_or(|servers| servers.0.contains(name));
-        let nodes = order.all().filter(|node| is_server(&node.key.name) && !snapshot.is_unavailable(&node.key.name));
+        // The replicas come first, so the search for the voters ends before the workers.
+        let count = servers.map_or(usize::MAX, |servers| servers.0.len());
+        let nodes = order.all().filter(|node| is_server(&node.key.name)).take(count);
+        let nodes = nodes.filter(|node| !snapshot.is_unavailable(&node.key.name));
         let mut groups = Groups::new();
         let apis = nodes.filter_map(|node| node.view::<Node>().map(|node| api_of(&node)).transpose());
         for api in apis.take(MAX_NODES) {

@@ -2,16 +2,17 @@
 //! a tainted node is `taint_eviction`'s to say.
 
 mod eviction_rate;
+mod health;
 
 use k8s_openapi::api::core::v1::{Node, Pod};
 use rand::RngCore;
 use serde_json::{Value, json};
 
+use self::health::NodeHealth;
 use shoal_kube::json::{list, text};
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, Timestamp};
-use shoal_plan::cluster::fencing;
 use shoal_plan::cluster::taints::{condition_status, has_down_taint, next_taints, ready_status, taints};
 use shoal_plan::{Command, Controller, Follows, Plan, Snapshot, readiness, write};
 
@@ -30,7 +31,7 @@ impl Controller for Nodes {
 
     fn marks(&self, object: &Object, snapshot: &Snapshot) -> Vec<ObjectKey> {
         // A node that still reports may call its pods ready again: that is not undone.
-        marks(object, snapshot, |node| ready_status(node) == "Unknown")
+        marks(object, snapshot, |node| node.is_unknown)
     }
 
     /// All nodes lose their `NoExecute` taints when the last healthy node fails.
@@ -52,9 +53,10 @@ impl Controller for Nodes {
         let Some(object) = snapshot.get(key) else { return Ok(Plan::default()) };
         let node = object.view::<Node>()?;
         let mut plan = Plan::default();
-        let is_in_grace = fencing::is_in_restart_grace(&node);
-        let is_limited = is_down(&node) && !is_in_grace && snapshot.failure_policy().is_some();
-        let is_delayed = is_limited && plan.waits(eviction_rate::taint_delay(object, &node, snapshot, now));
+        let health = NodeHealth::of(object)?;
+        let is_in_grace = health.is_in_restart_grace;
+        let is_limited = health.is_down && !is_in_grace && snapshot.failure_policy().is_some();
+        let is_delayed = is_limited && plan.waits(eviction_rate::taint_delay(object, &health, snapshot, now));
         if let Some(next) = next_taints(&node, !is_in_grace && !is_delayed, now) {
             let mut body = object.value()?;
             if body.get("spec").is_none_or(Value::is_null) {
@@ -76,7 +78,7 @@ impl Controller for Nodes {
             }
             return Ok(plan);
         }
-        if is_down(&node) && !is_in_grace {
+        if health.is_down && !is_in_grace {
             for pod in snapshot.pods_on(&key.name) {
                 if let Some(command) = unready(pod, now)? {
                     plan.commands.extend([command, write::event(pod, true, "NodeNotReady", "Node is not ready")]);
@@ -88,18 +90,13 @@ impl Controller for Nodes {
 }
 
 /// A node marks itself; a pod marks its node where that is one in trouble.
-pub(crate) fn marks(object: &Object, snapshot: &Snapshot, in_trouble: impl Fn(&Node) -> bool) -> Vec<ObjectKey> {
+pub(crate) fn marks(object: &Object, snapshot: &Snapshot, in_trouble: impl Fn(&NodeHealth) -> bool) -> Vec<ObjectKey> {
     if object.key.is(id::NODES) {
         return vec![object.key.clone()];
     }
     let node = object.pod_node().map(|node| ObjectKey::new(id::NODES, "", node));
-    let found = |key: &ObjectKey| snapshot.get(key).and_then(|node| node.view::<Node>().ok());
+    let found = |key: &ObjectKey| snapshot.get(key).and_then(|node| NodeHealth::of(node).ok());
     node.filter(|key| found(key).is_some_and(|node| in_trouble(&node))).into_iter().collect()
-}
-
-/// Whether the node has reported, and is not ready now.
-fn is_down(node: &Node) -> bool {
-    matches!(condition_status(node, "Ready"), "False" | "Unknown")
 }
 
 /// Whether an operator has said that the node, which is not ready, is shut down.

@@ -31,7 +31,7 @@ impl Controller for TaintEviction {
     }
 
     fn marks(&self, object: &Object, snapshot: &Snapshot) -> Vec<ObjectKey> {
-        super::node::marks(object, snapshot, |node| fatal(node).next().is_some() || fencing::is_in_restart_grace(node))
+        super::node::marks(object, snapshot, |node| node.has_no_execute_taint || node.is_in_restart_grace)
     }
 
     fn reconcile(

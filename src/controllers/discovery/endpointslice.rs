@@ -55,6 +55,10 @@ impl Controller for EndpointSlices {
         Follows::Resources(&[id::SERVICES, id::ENDPOINT_SLICES, id::PODS, id::NODES])
     }
 
+    fn prepare(&self, snapshot: &mut Snapshot) {
+        snapshot.keep::<shoal_plan::pods_by_label::PodsByLabel>();
+    }
+
     fn marks(&self, object: &Object, snapshot: &Snapshot) -> Vec<ObjectKey> {
         if object.key.is(id::ENDPOINT_SLICES) {
             let service = select::label(object, SERVICE_NAME).filter(|_| is_ours(object));

@@ -7,11 +7,12 @@ use super::footprint::BASIC;
 use super::node::{NodeInfo, NodeState, PlacedPod};
 use super::plugins::is_taken;
 use super::spec;
+use crate::workload::pod_status;
 use shoal_kube::object::Object;
 
 /// Whether no node has begun to run a pod. One that runs stays, whatever has become of its node's labels and size.
 pub fn is_new(pod: &Object) -> bool {
-    !pod.is_ended_pod() && spec::status(pod).is_ok_and(|status| status.start_time.is_none())
+    !pod.is_ended_pod() && pod_status(pod).is_ok_and(|status| status.start_time.is_none())
 }
 
 /// Reason and message where a pod does not fit beside those that the node has `admitted`.
@@ -52,7 +53,7 @@ fn shortage(demand: &Demand, node: &NodeState) -> Option<(String, String)> {
 
 /// Whether the pod's generated ResourceClaim provides an extended resource, instead of a device plugin.
 fn is_from_claim(pod: &Object, resource: &str) -> bool {
-    let claim = spec::status(pod).ok().and_then(|status| status.extended_resource_claim_status);
+    let claim = pod_status(pod).ok().and_then(|status| status.extended_resource_claim_status);
     claim.is_some_and(|claim| claim.request_mappings.iter().any(|mapping| mapping.resource_name == resource))
 }
 

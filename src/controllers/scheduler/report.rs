@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::evaluation::Diagnosis;
-use super::spec;
+use crate::workload::pod_status;
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
 use shoal_kube::{json, strategy};
@@ -34,7 +34,7 @@ fn failure(
     nominated: Option<&str>,
     now: Timestamp,
 ) -> Result<Vec<Command>, DecodeError> {
-    let current = spec::status(pod)?;
+    let current = pod_status(pod)?;
     let conditions = current.conditions.unwrap_or_default();
     let same_node = current.nominated_node_name.as_deref().filter(|node| !node.is_empty()) == nominated;
     if same_node && conditions.iter().any(|one| one.type_ == "PodScheduled" && one.message.as_ref() == Some(&message)) {

@@ -1,6 +1,6 @@
 //! The part of a pod that the scheduler reads. The rest of its JSON is skipped, and what is kept stays text until it is needed.
 
-use k8s_openapi::api::core::v1::{PodSpec, PodStatus};
+use k8s_openapi::api::core::v1::PodSpec;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -102,16 +102,6 @@ impl PodSummary {
 /// A pod's spec, with only the fields that decide where it may go.
 pub(super) fn typed(pod: &Object) -> Result<PodSpec, DecodeError> {
     PodSpec::from_json(PodSummary::read(pod)?.spec.as_bytes()).map_err(|error| fault(pod, error))
-}
-
-/// A pod's status, without decoding its spec.
-pub(super) fn status(pod: &Object) -> Result<PodStatus, DecodeError> {
-    #[derive(Deserialize)]
-    struct Head {
-        status: Raw,
-    }
-    let status = pod.decode::<Head>()?.status.map(|status| PodStatus::from_json(status.get().as_bytes()));
-    Ok(status.transpose().map_err(|error| fault(pod, error))?.unwrap_or_default())
 }
 
 /// The `spec.selector` of a service or a workload.

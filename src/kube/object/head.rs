@@ -21,6 +21,11 @@ pub(super) struct Head {
     pub node: Option<String>,
     /// A pod's `status.phase`.
     pub phase: Option<String>,
+    /// The number of bytes from a pod's key `status` to the end of its JSON. `None` if the metadata is among them,
+    /// because the managed fields were removed before the count.
+    pub status_tail: Option<u32>,
+    /// The address of that key in the input.
+    status_address: Option<usize>,
 }
 
 /// Whether an object that is about to be stored under a key of `resource` can be decoded by whoever reads it there.
@@ -37,8 +42,11 @@ impl Head {
     /// Reads stored bytes. Of a kind that is not served here, only the metadata has a type.
     pub fn read(resource: &str, bytes: &[u8]) -> Result<Self, String> {
         let mut deserializer = serde_json::Deserializer::from_slice(bytes);
-        let head = read(resource, &mut deserializer)?;
+        let mut head = read(resource, &mut deserializer)?;
         deserializer.end().map_err(|error| error.to_string())?;
+        // A key with escapes is copied, and its address is then outside of the input.
+        let quote = head.status_address.and_then(|address| address.checked_sub(bytes.as_ptr().addr() + 1));
+        head.status_tail = quote.and_then(|quote| u32::try_from(bytes.get(quote..)?.len()).ok());
         Ok(head)
     }
 
@@ -70,7 +78,8 @@ enum Part {
     Kind,
     Metadata,
     Spec,
-    Status,
+    /// With the address of the key.
+    Status(usize),
     Other(Option<&'static SchemaField>),
 }
 
@@ -81,7 +90,7 @@ impl Root<'_> {
             "kind" => Part::Kind,
             "metadata" => Part::Metadata,
             "spec" if self.is_pod => Part::Spec,
-            "status" if self.is_pod => Part::Status,
+            "status" if self.is_pod => Part::Status(name.as_ptr().addr()),
             _ => Part::Other(self.kind.and_then(|kind| kind.field(name))),
         }
     }
@@ -110,7 +119,8 @@ impl<'de> Visitor<'de> for Root<'_> {
                     ("metadata", map.next_value_seed(MetadataSeed(self.trace)).map(|value| metadata = Some(value)))
                 }
                 Part::Spec => ("spec", map.next_value_seed(self.keep("spec", "nodeName")).map(|node| head.node = node)),
-                Part::Status => {
+                Part::Status(address) => {
+                    head.status_address = metadata.is_some().then_some(address);
                     ("status", map.next_value_seed(self.keep("status", "phase")).map(|phase| head.phase = phase))
                 }
                 Part::Other(entry) => {

@@ -98,6 +98,8 @@ impl<'de> Visitor<'de> for MetadataSeed<'_> {
             };
             self.0.within(name, read)?;
         }
+        // A list grows to four items at once, and most objects have one owner.
+        kept.owner_references.iter_mut().for_each(Vec::shrink_to_fit);
         Ok(kept)
     }
 }

@@ -149,3 +149,28 @@ fn kinds_that_are_not_served_are_read_by_their_metadata() {
     let object = Object::new(key, Revision(1), r#"{"metadata":{"uid":"u"},"spec":[1,null]}"#.into()).unwrap();
     assert_eq!(object.uid(), "u");
 }
+
+#[test]
+fn decode_status_reads_the_status_wherever_it_is() {
+    let metadata = "\"metadata\":{\t\"managedFields\":[{\"manager\":\"m\"}],\t\"name\":\"a\"}";
+    let (spec, status) = (r#""spec":{"containers":[]}"#, r#""status":{"phase":"Running"}"#);
+    let escaped = r#""st\u0061tus":{"phase":"Running"}"#;
+    for (fields, is_skipped) in
+        [([metadata, spec, status], true), ([status, metadata, spec], false), ([metadata, spec, escaped], false)]
+    {
+        let key = ObjectKey::new(crate::resource::id::PODS, "default", "a");
+        let pod = Object::new(key, Revision(1), format!("{{{}}}", fields.join(",")).into()).unwrap();
+        let read: serde_json::Value = pod.decode_status().unwrap();
+        assert_eq!((read["status"]["phase"].as_str(), read.get("spec").is_none()), (Some("Running"), is_skipped));
+    }
+}
+
+#[test]
+fn derive_keeps_two_types() {
+    let key = ObjectKey::new(crate::resource::id::PODS, "default", "a");
+    let pod = Object::new(key, Revision(1), r#"{"metadata":{}}"#.into()).unwrap();
+    for offered in [1, 2] {
+        assert_eq!(*pod.derive(|_| Ok(offered)).unwrap(), 1_u8);
+        assert_eq!(*pod.derive(|_| Ok(u16::from(offered))).unwrap(), 1);
+    }
+}

@@ -9,33 +9,49 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 const MOST_VIEWS: usize = 4096;
 
 type View = dyn Any + Send + Sync;
-/// Retains a view until it is evicted. The object owns this, so the view of a replaced version is freed with that version.
-type Retained = Mutex<Option<Arc<View>>>;
 
-static KEPT: Mutex<VecDeque<Weak<Retained>>> = Mutex::new(VecDeque::new());
+/// One object's view. The object owns this, so the view of a replaced version is freed with that version.
+enum Retained {
+    Kept(Arc<View>),
+    /// Evicted while it was in use.
+    InUse(Weak<View>),
+    /// Even a weak reference would hold the view's outermost struct, which has kilobytes.
+    Freed,
+}
+
+static KEPT: Mutex<VecDeque<Weak<Mutex<Retained>>>> = Mutex::new(VecDeque::new());
 
 /// The view of one object, for as long as it is kept or in use.
 #[derive(Default)]
-pub(super) struct ViewSlot(Mutex<Option<(Weak<View>, Arc<Retained>)>>);
+pub(super) struct ViewSlot(Mutex<Option<Arc<Mutex<Retained>>>>);
 
 impl ViewSlot {
     /// The view, where it is of this type and still there.
     pub fn get<T: Send + Sync + 'static>(&self) -> Option<Arc<T>> {
-        let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        known.as_ref()?.0.upgrade()?.downcast().ok()
+        let slot = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let view = match &*slot.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner) {
+            Retained::Kept(view) => Arc::clone(view),
+            Retained::InUse(view) => view.upgrade()?,
+            Retained::Freed => return None,
+        };
+        view.downcast().ok()
     }
 
     /// Keeps a view for a while.
     pub fn put(&self, view: Arc<View>) {
-        let (weak, retained) = (Arc::downgrade(&view), Arc::new(Mutex::new(Some(view))));
+        let retained = Arc::new(Mutex::new(Retained::Kept(view)));
         let entry = Arc::downgrade(&retained);
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some((weak, retained));
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(retained);
         let mut kept = KEPT.lock().unwrap_or_else(PoisonError::into_inner);
         let oldest = if kept.len() >= MOST_VIEWS { kept.pop_front() } else { None };
         kept.push_back(entry);
         drop(kept);
         if let Some(oldest) = oldest.as_ref().and_then(Weak::upgrade) {
-            *oldest.lock().unwrap_or_else(PoisonError::into_inner) = None;
+            let mut oldest = oldest.lock().unwrap_or_else(PoisonError::into_inner);
+            *oldest = match &*oldest {
+                Retained::Kept(view) if Arc::strong_count(view) > 1 => Retained::InUse(Arc::downgrade(view)),
+                _ => Retained::Freed,
+            };
         }
     }
 }

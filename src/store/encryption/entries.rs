@@ -14,6 +14,8 @@ type Entry = openraft::Entry<Types>;
 
 /// First byte of an entry with encrypted values. No MessagePack begins so: older releases refuse it.
 const ENCRYPTED: u8 = 0xc1;
+/// The usual size of an entry beside its keys and values.
+const FRAMING_BYTES: usize = 256;
 /// What is said of a value that cannot be decrypted.
 pub const NO_KEY: &str = "failed to decrypt a Secret: it was encrypted with a key that is not in store.key_file";
 
@@ -22,9 +24,14 @@ pub const NO_KEY: &str = "failed to decrypt a Secret: it was encrypted with a ke
 /// # Errors
 /// Where it cannot be.
 pub fn encode(entry: &Entry, keys: Option<&Keyring>) -> io::Result<Bytes> {
-    let has_secrets = matches!(&entry.payload, EntryPayload::Normal(LogCommand::Txn(txn) | LogCommand::Once(_, txn))
-        if txn.ops.iter().any(|op| covers(&op.key.resource)));
-    let Some(keys) = keys.filter(|_| has_secrets) else { return log_store::encode(entry) };
+    let EntryPayload::Normal(LogCommand::Txn(txn) | LogCommand::Once(_, txn)) = &entry.payload else {
+        return log_store::encode(entry);
+    };
+    let Some(keys) = keys.filter(|_| txn.ops.iter().any(|op| covers(&op.key.resource))) else {
+        let mut bytes = Vec::with_capacity(txn.bytes() + FRAMING_BYTES);
+        rmp_serde::encode::write(&mut bytes, entry).map_err(io::Error::other)?;
+        return Ok(bytes.into());
+    };
     let entry = with_secrets(entry.clone(), |key, value| keys.encrypt(key, value))?;
     Ok([&[ENCRYPTED], &log_store::encode(&entry)?[..]].concat().into())
 }

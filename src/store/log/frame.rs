@@ -114,9 +114,9 @@ pub struct Unit {
 }
 
 impl Unit {
-    /// An empty unit that says how far the log was committed.
-    pub fn new(committed: u64) -> Self {
-        let mut bytes = Vec::with_capacity(4096);
+    /// An empty unit that says how far the log was committed, with room for `capacity` bytes.
+    pub fn new(committed: u64, capacity: usize) -> Self {
+        let mut bytes = Vec::with_capacity(capacity);
         bytes.extend_from_slice(&UNIT_MAGIC);
         bytes.extend_from_slice(&[0; 8]);
         bytes.extend_from_slice(&committed.to_le_bytes());

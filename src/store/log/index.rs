@@ -51,6 +51,7 @@ impl Index {
                 while self.first().is_some_and(|first| first <= record.place.index) {
                     self.slots.pop_front();
                 }
+                self.slots.shrink_to(2 * self.slots.len());
             }
             RecordKind::Entry => {
                 if self.last().is_some_and(|last| last.index + 1 != record.place.index) {

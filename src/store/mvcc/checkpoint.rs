@@ -5,12 +5,19 @@ use std::sync::Arc;
 
 use super::history::Forgotten;
 use super::index::{KeyIndex, ValuePlace, Version, Versions};
+use super::retained::RetainedChange;
 use super::{Mvcc, Selected};
 use crate::dedup::{DedupTable, Done};
 use crate::persisted::StateTable;
-use crate::{Change, ChangeKind, Record};
+use crate::record::is_undo;
+use crate::{Change, ChangeKind, Record, RecordHandle};
 use shoal_fault::fault;
 use shoal_model::{Epoch, ObjectKey, Revision};
+
+/// Less history or garbage than this is not worth a wake-up or a write.
+pub const RECLAIM_BYTES: u64 = 1 << 20;
+/// A burst of writes is over when this many times more history has expired than is left.
+const DECLINE_FACTOR: u64 = 4;
 
 /// All of a state but its versions.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -35,9 +42,11 @@ pub struct Checkpoint {
     /// How many objects it has.
     pub objects: usize,
     /// New versions, in order.
-    pub written: Vec<Arc<Change>>,
+    pub written: Vec<RetainedChange>,
     /// Versions that nobody can read any more.
     pub removed: Vec<(ObjectKey, Revision)>,
+    /// Bytes of the history that has expired since the last checkpoint, and of the versions that it replaced.
+    pub expired_bytes: u64,
 }
 
 /// What compaction took out of the history and the table does not know yet. Grows with the log, and is emptied with it.
@@ -50,17 +59,20 @@ pub(super) struct Unwritten {
     /// Versions after `written`; some may have been replaced since.
     new: Vec<(ObjectKey, Revision)>,
     removed: Vec<(ObjectKey, Revision)>,
+    /// See [`Checkpoint::expired_bytes`].
+    expired_bytes: u64,
 }
 
 impl Unwritten {
     /// `change` leaves the history.
     #[fault("keep-removed-versions", *at <= self.tried => false)]
-    pub fn note(&mut self, change: &Change) {
-        let (key, is_deletion) = (&change.record.key, change.kind == ChangeKind::Deleted);
+    pub fn note(&mut self, change: &RetainedChange) {
+        let (key, is_deletion) = (change.record.key(), change.kind == ChangeKind::Deleted);
+        self.expired_bytes += change.weight().max(change.previous.as_ref().map_or(0, RecordHandle::size) as u64);
         if change.at > self.written && !is_deletion {
             self.new.push((key.clone(), change.at));
         }
-        let gone = change.previous.iter().map(|record| record.modified).chain(is_deletion.then_some(change.at));
+        let gone = change.previous.iter().map(RecordHandle::modified).chain(is_deletion.then_some(change.at));
         self.removed.extend(gone.filter(|at| *at <= self.tried).map(|at| (key.clone(), at)));
     }
 }
@@ -71,18 +83,31 @@ impl Mvcc {
         self.unwritten.tried = self.applied;
         let still_there = |(key, at): &(ObjectKey, Revision)| match self.keys.get(key)?.at(self.compacted)? {
             Version { revision, value: ValuePlace::Memory(record) } if revision == at => {
-                Some(Arc::new(Change::existing(record.clone())))
+                let kind = ChangeKind::Created;
+                Some(RetainedChange { kind, record: record.clone(), previous: None, cause: 0, at: Revision(0) })
             }
             _ => None,
         };
-        let history = self.history.range(self.history.partition_point(|change| change.at <= self.unwritten.written)..);
+        let history = self.history.after(self.unwritten.written).map(|(change, _)| change);
         let (fences, done) = (self.fences.clone(), self.memory.image());
         Checkpoint {
             head: StateHead { applied: self.applied, compacted: self.compacted, fences, done, consensus: Vec::new() },
             objects: self.objects(),
             written: self.unwritten.new.iter().filter_map(still_there).chain(history.cloned()).collect(),
             removed: self.unwritten.removed.clone(),
+            expired_bytes: self.unwritten.expired_bytes,
         }
+    }
+
+    /// Whether the history of a burst of writes has expired, so that a checkpoint would free memory and disk space.
+    /// A checkpoint makes this false until more history expires, so an idle store stops writing.
+    pub fn has_garbage(&self) -> bool {
+        self.unwritten.expired_bytes >= RECLAIM_BYTES.max(self.history.bytes().saturating_mul(DECLINE_FACTOR))
+    }
+
+    /// Continues with a copy of the table, and returns the original.
+    pub fn replace_table(&mut self, copy: Arc<StateTable>) -> Option<Arc<StateTable>> {
+        self.table.replace(copy)
     }
 
     /// The table, once there is one.
@@ -96,23 +121,30 @@ impl Mvcc {
         unwritten.written = applied;
         unwritten.new.retain(|(_, at)| *at > applied);
         unwritten.removed.drain(..checkpoint.removed.len().min(unwritten.removed.len()));
+        unwritten.new.shrink_to_fit();
+        unwritten.removed.shrink_to_fit();
+        unwritten.expired_bytes = unwritten.expired_bytes.saturating_sub(checkpoint.expired_bytes);
         self.table = Some(table);
     }
 
     /// Leaves versions that were written to the table and its cache, but for resident ones.
-    pub fn release(&mut self, written: &[Arc<Change>]) {
-        self.release_with(written, StateTable::remember);
+    pub fn release(&mut self, written: &[RetainedChange]) {
+        self.release_with(written, |table, record| {
+            // Most of the undo history is never read.
+            if !is_undo(&record.key.resource) {
+                table.remember(record);
+            }
+        });
     }
 
-    fn release_with(&mut self, written: &[Arc<Change>], released: impl Fn(&StateTable, Arc<Record>)) {
+    fn release_with(&mut self, written: &[RetainedChange], released: impl Fn(&StateTable, Arc<Record>)) {
         let Some(table) = &self.table else { return };
-        for record in
-            written.iter().map(|change| &change.record).filter(|record| !table.is_resident(&record.key.resource))
-        {
+        let handles = written.iter().map(|change| &change.record);
+        for record in handles.filter(|handle| !table.is_resident(&handle.key().resource)).map(RecordHandle::record) {
             let version = self.keys.get_mut(&record.key).and_then(|versions| versions.made_at(record.modified));
             if let Some(version) = version.filter(|version| version.exists()) {
                 version.value = ValuePlace::Table(record.decoded.get());
-                released(table, record.clone());
+                released(table, record);
             }
         }
     }
@@ -137,7 +169,11 @@ impl Restoring {
         }
         let name = key.name.clone();
         let version = match object {
-            Selected::Memory(record) => Version { revision: record.modified, value: ValuePlace::Memory(record) },
+            Selected::Memory(handle) => {
+                let before = self.names.last().and_then(|(_, versions)| versions.newest_in_memory());
+                let handle = handle.record().pack(before.into_iter()).map_or(handle, |packed| Arc::new(packed).into());
+                Version { revision: handle.modified(), value: ValuePlace::Memory(handle) }
+            }
             Selected::Table(version) => Version { revision: version.1, value: ValuePlace::Table(version.2) },
         };
         self.names.push((name, Versions::one(version)));
@@ -166,9 +202,11 @@ impl Restoring {
         };
         for change in history {
             let previous = state.get(&change.record.key);
-            state.push(Change { previous, ..change });
+            let packed = change.record.pack(state.keys.similar(&change.record.key));
+            let record = packed.map_or_else(|| change.record.clone(), Arc::new);
+            state.push(Change { record, previous, ..change });
         }
-        let history: Vec<_> = state.history.iter().cloned().collect();
+        let history: Vec<_> = state.history.all().iter().cloned().collect();
         // In the cache they would outlive the history, which the log behind the checkpoint may replace at once.
         state.release_with(&history, |_, _| ());
         state

@@ -30,7 +30,7 @@ impl Mvcc {
         let at = update.revision;
         if update.whole {
             let mut state = Restoring::default();
-            update.objects.into_values().flatten().for_each(|record| state.add(Selected::Memory(record)));
+            update.objects.into_values().flatten().for_each(|record| state.add(Selected::Memory(record.into())));
             let state =
                 state.finish(&StateHead { applied: at, compacted: at, ..StateHead::default() }, Vec::new(), None);
             *self = Self { replaced: self.replaced + 1, ..state };

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::Mvcc;
+use super::retained::RetainedChange;
 use crate::record::is_undo;
 use crate::{Change, Error};
 use shoal_fault::fault;
@@ -25,10 +26,11 @@ impl Forgotten {
     }
 
     /// One more change, the newest of them.
-    pub fn note(&mut self, change: &Change) {
-        match self.of.get_mut(&change.record.key.resource) {
-            Some(last) => *last = change.revision(),
-            None => drop(self.of.insert(change.record.key.resource.clone(), change.revision())),
+    pub fn note(&mut self, change: &RetainedChange) {
+        let resource = &change.record.key().resource;
+        match self.of.get_mut(resource) {
+            Some(last) => *last = change.at,
+            None => drop(self.of.insert(resource.clone(), change.at)),
         }
     }
 
@@ -46,23 +48,25 @@ impl Mvcc {
     /// # Errors
     /// [`Error::Compacted`], where something of `scope` after `from` is forgotten.
     #[fault("drop-event-at-compaction",
-        start.min(self.history.len()) =>
-        (start + usize::from(from == self.compacted && from > Revision(0))).min(self.history.len()))]
+        self.history.after(from) => {
+            let mut changes = self.history.after(from);
+            if from == self.compacted && from > Revision(0) { changes.next(); }
+            changes
+        })]
     pub fn changes(&self, scope: &Scope, from: Revision, limit: usize) -> Result<(Vec<Arc<Change>>, Revision), Error> {
         if from < self.compacted && self.forgotten.holds(scope, from) {
             return Err(Error::Compacted { oldest: self.compacted });
         }
-        let start = self.history.partition_point(|change| change.revision() <= from);
         let mut found = Vec::new();
         let mut reached = from;
-        for (looked, change) in self.history.range(start.min(self.history.len())..).enumerate() {
-            if looked >= limit && change.revision() != reached {
+        for (looked, (change, unpack)) in self.history.after(from).enumerate() {
+            if looked >= limit && change.at != reached {
                 return Ok((found, reached));
             }
-            reached = change.revision();
-            let key = &change.record.key;
+            reached = change.at;
+            let key = change.record.key();
             if scope.covers(key) && (scope.resource.is_some() || !is_undo(&key.resource)) {
-                found.push(change.clone());
+                found.push(unpack());
             }
         }
         Ok((found, self.applied.max(from)))
@@ -70,7 +74,7 @@ impl Mvcc {
 
     /// What entry `revision`, the last one, has changed.
     pub fn changes_at(&self, revision: Revision) -> impl Iterator<Item = &Arc<Change>> {
-        self.history.iter().rev().take_while(move |change| change.revision() == revision)
+        self.history.recent().iter().rev().take_while(move |change| change.revision() == revision)
     }
 
     /// The resources of which something has changed after `revision`; `None` where some of these changes are forgotten.
@@ -79,9 +83,9 @@ impl Mvcc {
             return None;
         }
         let mut changed: Vec<ResourceName> = Vec::new();
-        for change in self.history.iter().rev().take_while(|change| change.revision() > revision) {
-            if !changed.contains(&change.record.key.resource) {
-                changed.push(change.record.key.resource.clone());
+        for change in self.history.all().iter().rev().take_while(|change| change.at > revision) {
+            if !changed.contains(&change.record.key().resource) {
+                changed.push(change.record.key().resource.clone());
             }
         }
         Some(changed)

@@ -5,9 +5,11 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use crate::Record;
-use crate::record::{UNDO_HISTORY, UNDO_SECRETS, is_undo};
+use crate::record::{RecordHandle, UNDO_HISTORY, UNDO_SECRETS, is_undo};
 use shoal_model::{ObjectKey, ResourceName, Revision, Scope};
+
+/// Keys on each side of a new version that are searched for one that still exists.
+const NEIGHBOURS: usize = 4;
 
 /// A version of one key.
 #[derive(Debug, Clone)]
@@ -20,7 +22,7 @@ pub(super) struct Version {
 #[derive(Debug, Clone)]
 pub(super) enum ValuePlace {
     Deleted,
-    Memory(Arc<Record>),
+    Memory(RecordHandle),
     /// With what was found out about it: see [`crate::record::Decoded::get`].
     Table(Option<bool>),
 }
@@ -79,6 +81,10 @@ impl Versions {
         Self { older: None, latest }
     }
 
+    pub fn newest_in_memory(&self) -> Option<&RecordHandle> {
+        if let ValuePlace::Memory(handle) = &self.latest.value { Some(handle) } else { None }
+    }
+
     /// What a read at `revision` sees.
     pub fn at(&self, revision: Revision) -> Option<&Version> {
         let mut all = [&self.latest].into_iter().chain(self.older.iter().flat_map(|older| older.iter().rev()));
@@ -111,6 +117,25 @@ impl KeyIndex {
         let Some((namespace, names)) = found else { return key.clone() };
         let name = names.versions.get_key_value(&key.name).map_or(&key.name, |(name, _)| name);
         ObjectKey { resource: key.resource.clone(), namespace: namespace.clone(), name: name.clone() }
+    }
+
+    /// Versions that the next one of `key` probably resembles: its last one, and those of its neighbours. The names of
+    /// the pods of one template have a common prefix.
+    pub fn similar<'a>(&'a self, key: &'a ObjectKey) -> impl Iterator<Item = &'a RecordHandle> {
+        let name = &*key.name;
+        let names = std::iter::once_with(|| self.resources.get(&key.resource)?.get(&key.namespace)).flatten();
+        names.flat_map(move |Names { versions, .. }| {
+            let own = versions.get(name).and_then(Versions::newest_in_memory);
+            let before = std::iter::once_with(move || {
+                let before = versions.range::<str, _>((Bound::Unbounded, Bound::Excluded(name))).rev();
+                before.take(NEIGHBOURS).find_map(|(_, all)| all.newest_in_memory())
+            });
+            let after = std::iter::once_with(move || {
+                let after = versions.range::<str, _>((Bound::Excluded(name), Bound::Unbounded));
+                after.take(NEIGHBOURS).find_map(|(_, all)| all.newest_in_memory())
+            });
+            own.into_iter().chain(before.chain(after).flatten())
+        })
     }
 
     /// Adds the next version of a key.

@@ -7,13 +7,14 @@ use super::{Mvcc, Record};
 use crate::Error;
 use crate::handle::Page;
 use crate::persisted::StateView;
+use crate::record::RecordHandle;
 use shoal_model::{ObjectKey, Revision, Scope};
 
 /// A version that was chosen.
 #[derive(Debug, Clone)]
 pub enum Selected {
     /// It is at hand.
-    Memory(Arc<Record>),
+    Memory(RecordHandle),
     /// It is in the table; and whether it can be decoded, where that is known.
     Table(Box<(ObjectKey, Revision, Option<bool>)>),
 }
@@ -35,7 +36,7 @@ impl Selected {
     /// Whose it is.
     pub fn key(&self) -> &ObjectKey {
         match self {
-            Self::Memory(record) => &record.key,
+            Self::Memory(handle) => handle.key(),
             Self::Table(version) => &version.0,
         }
     }
@@ -51,15 +52,28 @@ impl SelectedPage {
         Ok(Page { records: self.records().collect::<Result<_, _>>()?, revision, remaining })
     }
 
+    /// Like [`Self::read`], but unpacks nothing.
+    ///
+    /// # Errors
+    /// Those of the table.
+    pub fn read_handles(self) -> Result<Page<RecordHandle>, Error> {
+        let (revision, remaining) = (self.revision, self.remaining);
+        Ok(Page { records: self.handles().collect::<Result<_, _>>()?, revision, remaining })
+    }
+
     /// Reads one after the other.
     pub fn records(self) -> impl Iterator<Item = Result<Arc<Record>, Error>> {
+        self.handles().map(|handle| handle.map(|handle| handle.record()))
+    }
+
+    fn handles(self) -> impl Iterator<Item = Result<RecordHandle, Error>> {
         self.versions.into_iter().map(move |version| match version {
-            Selected::Memory(record) => Ok(record),
+            Selected::Memory(handle) => Ok(handle),
             Selected::Table(version) => {
                 let (key, at, readable) = *version;
                 let record = self.view.as_ref().ok_or(Error::Unavailable)?.record(&key, at)?;
                 readable.into_iter().for_each(|readable| record.decoded.set(readable));
-                Ok(record)
+                Ok(record.into())
             }
         })
     }

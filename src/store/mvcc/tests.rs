@@ -47,7 +47,8 @@ fn a_compare_that_fails_names_its_key_and_changes_nothing() {
     assert_eq!(check(vec![put("a", Expect::Revision(Revision(9))), put("b", Expect::Absent)], Ok(())), 2);
     assert_eq!(check(vec![put("c", Expect::Any), put("c", Expect::Any)], Err(Refusal::Invalid)), 2);
     assert_eq!(check(vec![delete("a", Expect::Any), delete("z", Expect::Any)], Ok(())), 1);
-    let values: Vec<_> = state.history.iter().map(|change| (change.kind, change.record.value.clone())).collect();
+    let values: Vec<_> =
+        state.history.recent().iter().map(|change| (change.kind, change.record.value.clone())).collect();
     let value = |at: u64| Bytes::from(format!(r#"{{"v":"{at}","x":1}}"#));
     assert_eq!(
         values,
@@ -107,7 +108,7 @@ impl Model {
     fn step(&mut self, state: &Mvcc) {
         let known = self.changes.last().map_or(Revision(0), |change| change.0);
         let mut now = self.states.last().cloned().unwrap_or_default();
-        for change in state.history.iter().filter(|change| change.revision() > known) {
+        for change in state.history.after(known).map(|(_, unpack)| unpack()) {
             let key = change.record.key.clone();
             match change.kind {
                 ChangeKind::Deleted => drop(now.remove(&key)),

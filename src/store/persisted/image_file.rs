@@ -28,7 +28,7 @@ pub fn load(home: &StateHome) -> Result<(Mvcc, Vec<u8>), Error> {
     let Some(path) = home.files(IMAGE)?.pop() else { return Ok(Default::default()) };
     let mut state = Restoring::default();
     let head = read(home, &path, &mut |versions| {
-        versions.into_iter().for_each(|change| state.add(Selected::Memory(change.record)));
+        versions.into_iter().for_each(|change| state.add(Selected::Memory(change.record.into())));
         Ok(())
     })?;
     Ok((state.finish(&head, Vec::new(), None), head.consensus))

@@ -37,7 +37,7 @@ impl IncomingState {
     /// As [`Self::new`].
     pub fn add(&mut self, versions: Vec<Change>) -> Result<(), Error> {
         for change in versions {
-            self.batch.push(rows::version(&change, self.versions, self.table.home.keys.as_deref())?);
+            self.batch.push(rows::version(&(&change).into(), self.versions, self.table.home.keys.as_deref())?);
             self.bytes += change.record.value.len() + ROW_OVERHEAD;
             self.versions += 1;
             self.objects += usize::from(change.kind == ChangeKind::Created);

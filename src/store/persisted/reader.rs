@@ -55,7 +55,7 @@ impl StateReader {
             // One Secret shows whether the keys are the right ones.
             let is_first_secret = encryption::covers(&key.resource) && !std::mem::replace(&mut knows_keys, true);
             state.add(if table.is_resident(&key.resource) || is_first_secret {
-                Selected::Memory(self.view.version(&key, at)?.0.record)
+                Selected::Memory(self.view.version(&key, at)?.0.record.into())
             } else {
                 Selected::Table(Box::new((key, at, None)))
             });

@@ -10,10 +10,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::dedup::Done;
 use crate::encryption::{self, Keyring, entries};
-use crate::mvcc::{Checkpoint, StateHead};
+use crate::mvcc::{Checkpoint, RetainedChange, StateHead};
 use crate::record::Decoded;
-use crate::table::RowChange;
-use crate::{Change, ChangeKind, Error, Record, disk_error};
+use crate::table::{RowBody, RowChange};
+use crate::{Change, ChangeKind, Error, Record, RecordHandle, disk_error};
 use shoal_model::{Epoch, ObjectKey, Revision};
 
 /// First byte of the head's key, which no text begins with.
@@ -43,10 +43,7 @@ pub fn head(head: &StateHead, objects: usize) -> Result<RowChange, Error> {
     let StateHead { applied, compacted, fences, done, consensus } = head.clone();
     let row = HeadRow { applied, compacted, fences, done, consensus: consensus.into(), objects };
     let value = rmp_serde::to_vec(&row).map_err(|_| Error::Invalid)?;
-    Ok(RowChange {
-        key: [&[HEAD][..], &applied.0.to_be_bytes()].concat().into(),
-        value: Some([Bytes::new(), value.into()]),
-    })
+    Ok(RowChange::put([&[HEAD][..], &applied.0.to_be_bytes()].concat().into(), value.into()))
 }
 
 /// What [`head`] wrote.
@@ -72,16 +69,23 @@ pub fn read_key(key: &[u8], last: Option<&ObjectKey>) -> Option<(ObjectKey, Revi
 }
 
 /// A version; `place` orders the changes of one revision.
-pub fn version(change: &Change, place: u64, keys: Option<&Keyring>) -> Result<RowChange, Error> {
+pub fn version(change: &RetainedChange, place: u64, keys: Option<&Keyring>) -> Result<RowChange, Error> {
     let record = &change.record;
-    let keys = keys.filter(|_| encryption::covers(&record.key.resource));
-    let encrypted = keys.map(|keys| keys.encrypt(&record.key, &record.value)).transpose();
-    let body = encrypted.map_err(|error| disk_error(&error))?.map_or_else(|| record.value.clone(), Bytes::from);
+    let keys = keys.filter(|_| encryption::covers(&record.key().resource));
+    let body = match (keys, record) {
+        (Some(keys), _) => {
+            let encrypted = keys.encrypt(record.key(), &record.record().value).map_err(|error| disk_error(&error))?;
+            RowBody::Whole(encrypted.into())
+        }
+        (None, RecordHandle::Whole(record)) => RowBody::Whole(record.value.clone()),
+        (None, RecordHandle::Packed(packed)) => RowBody::Packed(packed.clone()),
+    };
+    let (created, splice) = record.created_and_splice();
     let mut header = Vec::with_capacity(HEADER_BYTES);
-    [record.created.0, change.cause, place].into_iter().for_each(|number| header.put_u64(number));
-    header.put_u32(record.splice);
+    [created.0, change.cause, place].into_iter().for_each(|number| header.put_u64(number));
+    header.put_u32(splice);
     header.put_slice(&[change.kind as u8, u8::from(keys.is_some())]);
-    Ok(RowChange { key: key(&record.key, record.modified), value: Some([header.into(), body]) })
+    Ok(RowChange { key: key(record.key(), record.modified()), value: Some((header.into(), body)) })
 }
 
 /// What [`version`] wrote, or what is wrong with it.

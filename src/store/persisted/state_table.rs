@@ -22,8 +22,8 @@ use shoal_model::{ObjectKey, Revision};
 const CACHED_OVERHEAD: u64 = 320;
 /// What the cache takes a value's size to be, for the number of keys that it remembers of those that it dropped.
 const USUAL_BYTES: u64 = 4096;
-/// Secrets that are looked for at a time.
-const SECRET_KEYS: usize = 1024;
+/// Keys that are read at a time.
+const PAGE_KEYS: usize = 1024;
 /// A batch that is not a checkpoint is closed once it holds this many bytes.
 pub const BATCH_BYTES: usize = 16 << 20;
 
@@ -133,6 +133,51 @@ impl StateTable {
         self.cache.lock().insert((record.key.clone(), record.modified), record);
     }
 
+    /// Drops versions from the cache.
+    pub(super) fn forget(&self, versions: &[(ObjectKey, Revision)]) {
+        for version in versions {
+            self.cache.lock().remove(version);
+        }
+    }
+
+    /// See [`Table::file_bytes`].
+    pub(super) fn file_bytes(&self) -> u64 {
+        self.table.file_bytes()
+    }
+
+    /// See [`Table::row_bytes`].
+    pub(super) fn row_bytes(&self) -> Result<u64, Error> {
+        self.table.row_bytes().inspect_err(|error| self.note(error))
+    }
+
+    /// A new table with the same rows; `None` if it was cancelled. This table must not be written during the call.
+    pub(super) fn copy(&self, is_cancelled: &dyn Fn() -> bool) -> Result<Option<Arc<Self>>, Error> {
+        let copy = Self::create(&self.home)?;
+        let mut after = Bytes::new();
+        let mut batch = Vec::new();
+        let mut bytes = 0;
+        loop {
+            let keys = self.table.keys(&after, PAGE_KEYS).inspect_err(|error| self.note(error))?;
+            let Some(last) = keys.last() else { break };
+            after = last.clone();
+            for key in keys {
+                if is_cancelled() {
+                    return Ok(None);
+                }
+                if bytes >= BATCH_BYTES {
+                    bytes = 0;
+                    copy.write(std::mem::take(&mut batch))?;
+                }
+                let value = self.table.get(&key).inspect_err(|error| self.note(error))?;
+                let row = RowChange::put(key, value.ok_or_else(|| self.damaged("a row has no value"))?);
+                bytes += row.size();
+                batch.push(row);
+            }
+        }
+        copy.write(batch)?;
+        Ok(Some(copy))
+    }
+
     fn cached(
         &self,
         key: &ObjectKey,
@@ -190,13 +235,13 @@ impl StateTable {
         let prefix = [resource.as_bytes(), &[0]].concat();
         let (mut after, mut batch, mut bytes) = (Bytes::from(prefix.clone()), Vec::new(), 0);
         loop {
-            let mut keys = self.table.keys(&after, SECRET_KEYS)?;
+            let mut keys = self.table.keys(&after, PAGE_KEYS)?;
             keys.retain(|key| key.starts_with(&prefix));
             let Some(last) = keys.last() else { return if batch.is_empty() { Ok(()) } else { self.write(batch) } };
             after = last.clone();
             for (key, at) in keys.iter().filter_map(|key| rows::read_key(key, None)) {
                 let Some((change, place)) = self.newest(&key, at)? else { continue };
-                batch.push(rows::version(&change, place, self.home.keys.as_deref())?);
+                batch.push(rows::version(&(&change).into(), place, self.home.keys.as_deref())?);
                 bytes += change.record.value.len();
                 if bytes >= BATCH_BYTES {
                     bytes = 0;

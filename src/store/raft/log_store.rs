@@ -35,6 +35,8 @@ type Entry = openraft::Entry<Types>;
 const CACHE_ENTRIES: usize = 1024;
 /// Bytes that those may hold.
 const CACHE_BYTES: usize = 4 * 1024 * 1024;
+/// The same for applied entries if there is no other replica to send them to, or after a burst.
+const APPLIED_CACHE_BYTES: usize = 256 * 1024;
 
 /// A handle on the log. Clones see the same log.
 #[derive(Clone)]
@@ -163,6 +165,16 @@ impl LogStore {
         match reached {
             Ok(durable) if durable.next > index => Ok(()),
             _ => Err(io::Error::other("the log entry cannot be persisted")),
+        }
+    }
+
+    /// Drops most entries up to `applied` from memory. They must be durable.
+    pub fn release_applied(&self, applied: u64) {
+        let mut memory = self.memory.lock();
+        while memory.recent_bytes > APPLIED_CACHE_BYTES
+            && memory.recent.front().is_some_and(|(entry, _)| entry.log_id.index <= applied)
+        {
+            memory.forget_first();
         }
     }
 

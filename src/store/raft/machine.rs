@@ -242,6 +242,9 @@ impl RaftStateMachine<Types> for StateMachine {
         let now = revision_of(&last);
         let before = self.revision.send_replace(now);
         self.wakes.tell(&self.state, before, now);
+        if self.applied.lock().membership.membership().nodes().nth(1).is_none() {
+            self.log.release_applied(last.index);
+        }
         Ok(replies)
     }
 

@@ -247,7 +247,7 @@ impl SideCopy {
     pub fn versions(&self, scope: &Scope) -> Vec<(Revision, ObjectKey)> {
         let all = self.state.read().select_retained(scope, self.revision(), None, 0).versions;
         let version = |one| match one {
-            Selected::Memory(record) => (record.modified, record.key.clone()),
+            Selected::Memory(handle) => (handle.modified(), handle.key().clone()),
             Selected::Table(version) => (version.1, version.0),
         };
         all.into_iter().map(version).collect()
@@ -278,6 +278,14 @@ impl SideCopy {
         self.head.marks.retain(|mark| mark.from >= revision);
     }
 
+    /// Forgets the history up to `revision`.
+    pub fn compact(&mut self, revision: Revision) {
+        let mut state = self.state.write();
+        self.pins.keep(&state, revision);
+        state.compact(revision);
+        self.head.gaps.retain(|gap| gap.first > revision);
+    }
+
     fn apply(&mut self, txn: &Txn, revision: Revision) -> Result<(), Refusal> {
         let mut state = self.state.write();
         // A refusal uses no revision.
@@ -295,15 +303,14 @@ impl SideCopy {
 
     /// All up to `revision` is applied: keeps the bounds, and tells watchers.
     fn reach(&mut self, revision: Revision) {
-        let (mut state, SideHead { gaps, marks, .. }) = (self.state.write(), &mut self.head);
-        state.skip(revision);
+        self.state.write().skip(revision);
         self.pins.expire(Instant::now());
-        let by_gaps = gaps.iter().rev().nth(MAX_GAPS).map(|gap| gap.first);
-        if let Some(upto) = state.excess(self.history_bytes).max(by_gaps) {
-            self.pins.keep(&state, upto);
-            state.compact(upto);
-            gaps.retain(|gap| gap.first > upto);
+        let by_gaps = self.head.gaps.iter().rev().nth(MAX_GAPS).map(|gap| gap.first);
+        let by_size = self.state.read().excess(self.history_bytes);
+        if let Some(upto) = by_size.max(by_gaps) {
+            self.compact(upto);
         }
+        let marks = &mut self.head.marks;
         // Only the orderer drops those that have expired. The objects of one that is dropped here go with the next.
         marks.drain(..marks.len().saturating_sub(2 * MARKS as usize));
         self.told.send_replace(revision);

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::io::{self, Read as _};
 use std::ops::Bound;
+use std::os::unix::fs::MetadataExt as _;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -37,6 +38,8 @@ const MERGED_AFTER: u8 = 2;
 const UNMERGED_MAX: usize = 64;
 /// Room on the disk that a batch needs beyond its rows, in bytes.
 const HEADROOM: u64 = 256 << 10;
+/// The disk space of a row beside its value: a usual key, in the index and in a blob file, and their headers.
+const ROW_OVERHEAD: u64 = 192;
 
 /// See [`Table`].
 pub struct FjallTable {
@@ -89,8 +92,7 @@ impl Table for FjallTable {
         if batch.iter().any(|row| !(1..=MAX_KEY_BYTES).contains(&row.key.len())) || batch.windows(2).any(is_repeated) {
             return Err(Error::Invalid);
         }
-        let parts = batch.iter().flat_map(|row| row.value.iter().flatten().chain([&row.key]));
-        let bytes: u64 = parts.map(|part| part.len() as u64).sum();
+        let bytes: u64 = batch.iter().map(|row| row.size() as u64).sum();
         if self.disk.free(&self.shared.path).is_some_and(|free| free < bytes + HEADROOM) {
             return Err(Error::DiskFull);
         }
@@ -106,6 +108,14 @@ impl Table for FjallTable {
             open.snapshots.lock().insert(number, open.database.snapshot());
         }
         Box::new(FjallView { shared: self.shared.clone(), number })
+    }
+
+    fn file_bytes(&self) -> u64 {
+        allocated_bytes(&self.shared.path)
+    }
+
+    fn row_bytes(&self) -> Result<u64, Error> {
+        self.shared.with(|open| open.keyspace.iter().map(|row| Ok(u64::from(row.size()?) + ROW_OVERHEAD)).sum())
     }
 
     fn close(&self) {
@@ -189,7 +199,8 @@ impl Open {
         let mut ingestion = self.keyspace.start_ingestion()?;
         for RowChange { key, value } in batch {
             match value {
-                Some([header, body]) => {
+                Some((header, body)) => {
+                    let body = Bytes::from(body.clone());
                     let value = Slice::from_reader(&mut header.chain(&body[..]), header.len() + body.len())?;
                     ingestion.write(&key[..], value)?;
                 }
@@ -220,6 +231,15 @@ fn options() -> KeyspaceCreateOptions {
         .with_kv_separation(Some(blobs.staleness_threshold(0.5).age_cutoff(0.5)))
         .data_block_compression_policy(CompressionPolicy::disabled())
         .compaction_strategy(Arc::new(Leveled::default().with_l0_threshold(MERGED_AFTER)))
+}
+
+/// fjall's own figure omits the files that only its older versions refer to.
+fn allocated_bytes(dir: &Path) -> u64 {
+    let size = |entry: std::fs::DirEntry| {
+        let metadata = entry.metadata().ok()?;
+        Some(if metadata.is_dir() { allocated_bytes(&entry.path()) } else { metadata.blocks() * 512 })
+    };
+    std::fs::read_dir(dir).into_iter().flatten().flatten().filter_map(size).sum()
 }
 
 /// fjall panics at some damage to the files that describe the others.

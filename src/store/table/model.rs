@@ -36,7 +36,7 @@ impl Table for ModelTable {
         let mut rows = BTreeMap::clone(&self.rows.read());
         for RowChange { key, value } in batch {
             match value {
-                Some(parts) => rows.insert(key, parts.concat().into()),
+                Some((header, body)) => rows.insert(key, [header, body.into()].concat().into()),
                 None => rows.remove(&key),
             };
         }
@@ -47,6 +47,14 @@ impl Table for ModelTable {
 
     fn view(&self) -> Box<dyn TableRows> {
         Box::new(self.rows.read().clone())
+    }
+
+    fn file_bytes(&self) -> u64 {
+        self.rows.read().iter().map(|(key, value)| (key.len() + value.len()) as u64).sum()
+    }
+
+    fn row_bytes(&self) -> Result<u64, Error> {
+        Ok(self.file_bytes())
     }
 }
 

@@ -17,10 +17,10 @@ type Rows = BTreeMap<Bytes, Bytes>;
 /// Batch `nth` of an endless series: small and large values, and removals. The row "~" says its number.
 fn batch(nth: u64) -> Vec<RowChange> {
     let mut rng = Rng::seed_from_u64(nth);
-    let mut rows = vec![RowChange { key: "~".into(), value: Some([nth.to_string().into(), Bytes::new()]) }];
+    let mut rows = vec![RowChange { key: "~".into(), value: Some((nth.to_string().into(), Bytes::new().into())) }];
     for key in 0..40 {
         let body = Bytes::from(vec![rng.random(); rng.random_range(0..3000)]);
-        let value = rng.random_bool(0.7).then(|| [nth.to_string().into(), body]);
+        let value = rng.random_bool(0.7).then(|| (nth.to_string().into(), body.into()));
         rows.extend(rng.random_bool(0.3).then(|| RowChange { key: key.to_string().into(), value }));
     }
     rows
@@ -31,7 +31,7 @@ fn after(count: u64) -> Rows {
     let mut rows = Rows::new();
     for RowChange { key, value } in (1..=count).flat_map(batch) {
         match value {
-            Some(parts) => rows.insert(key, parts.concat().into()),
+            Some((header, body)) => rows.insert(key, [header, body.into()].concat().into()),
             None => rows.remove(&key),
         };
     }

@@ -5,13 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::apps::v1::ReplicaSet;
 
-use super::SeenPod;
+use super::replica::SetPod;
 use super::set::Set;
 use shoal_kube::resource::id;
 use shoal_model::Timestamp;
-use shoal_plan::replacement::{REPLACES, ReplacementRequest};
-use shoal_plan::{Snapshot, readiness};
-use shoal_plan::{owner, select};
+use shoal_plan::replacement::REPLACES;
+use shoal_plan::{Snapshot, owner, select};
 
 const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
 
@@ -45,24 +44,24 @@ enum EvictionRole {
 
 /// The `count` pods to delete, first one first.
 pub(super) fn victims<'a>(
-    pods: &'a [SeenPod],
+    pods: &'a [SetPod],
     count: usize,
     set: &Set,
     snapshot: &Snapshot,
     now: Timestamp,
-) -> Vec<&'a SeenPod> {
+) -> Vec<&'a SetPod> {
     if count == 0 {
         return Vec::new();
     }
     let crowd = related_per_node(set, pods, snapshot);
     let names: BTreeSet<&str> = pods.iter().map(|seen| &*seen.object.key.name).collect();
-    let mut ranked: Vec<(Rank, &SeenPod)> = pods.iter().map(|seen| (rank(seen, &names, &crowd, now), seen)).collect();
+    let mut ranked: Vec<(Rank, &SetPod)> = pods.iter().map(|seen| (rank(seen, &names, &crowd, now), seen)).collect();
     ranked.sort_by(|a, b| a.0.cmp(&b.0));
     ranked.into_iter().take(count).map(|(_, seen)| seen).collect()
 }
 
 /// Active pods per node of this set and of the sets that share its owner (the replica sets of one deployment).
-fn related_per_node(set: &Set, pods: &[SeenPod], snapshot: &Snapshot) -> BTreeMap<String, usize> {
+fn related_per_node(set: &Set, pods: &[SetPod], snapshot: &Snapshot) -> BTreeMap<String, usize> {
     let mut crowd = BTreeMap::new();
     let mut add = |node: Option<&str>| {
         if let Some(node) = node {
@@ -83,33 +82,29 @@ fn related_per_node(set: &Set, pods: &[SeenPod], snapshot: &Snapshot) -> BTreeMa
     crowd
 }
 
-fn rank<'a>(seen: &'a SeenPod, names: &BTreeSet<&str>, crowd: &BTreeMap<String, usize>, now: Timestamp) -> Rank<'a> {
+fn rank<'a>(seen: &'a SetPod, names: &BTreeSet<&str>, crowd: &BTreeMap<String, usize>, now: Timestamp) -> Rank<'a> {
     let node = seen.object.pod_node();
-    let ready_since = readiness::ready_since(&seen.pod);
+    let ready_since = seen.status.ready_since;
     let created = seen.object.meta.creation_timestamp.as_ref().map(|time| Timestamp::from(time.0)).unwrap_or_default();
     Rank {
         assigned: node.is_some(),
-        phase: match readiness::phase(&seen.pod) {
-            "Running" => 2,
-            "Unknown" => 1,
-            _ => 0,
-        },
+        phase: seen.status.phase_rank,
         ready: ready_since.is_some(),
         eviction: eviction_role(seen, names),
         cost: select::annotation(&seen.object, DELETION_COST).and_then(|cost| cost.parse().ok()).unwrap_or(0),
         neighbours: Reverse(node.and_then(|node| crowd.get(node)).copied().unwrap_or(0)),
         ready_log2_seconds: ready_since.map_or(0, |since| log2_seconds(since, now)),
-        restarts: Reverse(most_restarts(seen)),
+        restarts: Reverse(seen.status.restarts),
         age_log2_seconds: log2_seconds(created, now),
         created: Reverse(created),
         name: &seen.object.key.name,
     }
 }
 
-fn eviction_role(seen: &SeenPod, names: &BTreeSet<&str>) -> EvictionRole {
+fn eviction_role(seen: &SetPod, names: &BTreeSet<&str>) -> EvictionRole {
     if select::annotation(&seen.object, REPLACES).is_some_and(|original| names.contains(original)) {
         EvictionRole::Surplus
-    } else if ReplacementRequest::of(&seen.pod).is_some() {
+    } else if seen.status.request.is_some() {
         EvictionRole::Leaving
     } else {
         EvictionRole::Uninvolved
@@ -118,9 +113,4 @@ fn eviction_role(seen: &SeenPod, names: &BTreeSet<&str>) -> EvictionRole {
 
 fn log2_seconds(since: Timestamp, now: Timestamp) -> u32 {
     now.since(since).as_secs().checked_ilog2().map_or(0, |power| power + 1)
-}
-
-fn most_restarts(seen: &SeenPod) -> i32 {
-    let statuses = seen.pod.status.as_ref().and_then(|status| status.container_statuses.as_ref());
-    statuses.into_iter().flatten().map(|container| container.restart_count).max().unwrap_or(0)
 }

@@ -5,10 +5,10 @@ use std::time::Duration;
 use k8s_openapi::api::apps::v1::{ReplicaSetCondition, ReplicaSetStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use super::SeenPod;
+use super::replica::SetPod;
 use super::set::Set;
 use shoal_model::Timestamp;
-use shoal_plan::{readiness, write};
+use shoal_plan::write;
 
 pub(super) const FAILURE: &str = "ReplicaFailure";
 
@@ -19,9 +19,8 @@ pub(super) struct Counted {
 }
 
 /// Counts active pods. A failure condition stays until the set has the pods it asks for (`correcting` is false).
-pub(super) fn count(set: &Set, pods: &[SeenPod], now: Timestamp, correcting: bool) -> Counted {
-    let waits: Vec<Duration> =
-        pods.iter().filter_map(|seen| readiness::until_available(&seen.pod, set.min_ready, now)).collect();
+pub(super) fn count(set: &Set, pods: &[SetPod], now: Timestamp, correcting: bool) -> Counted {
+    let waits: Vec<Duration> = pods.iter().filter_map(|seen| seen.until_available(set.min_ready, now)).collect();
     let labelled = pods.iter().filter(|seen| carries_template_labels(set, seen)).count();
     let mut status = set.status.clone();
     status.replicas = i32::try_from(pods.len()).unwrap_or(i32::MAX);
@@ -63,7 +62,7 @@ fn drop_failure(status: &mut ReplicaSetStatus) {
     }
 }
 
-fn carries_template_labels(set: &Set, seen: &SeenPod) -> bool {
+fn carries_template_labels(set: &Set, seen: &SetPod) -> bool {
     let labels = seen.object.meta.labels.as_ref();
     set.template_labels.iter().all(|(key, value)| labels.and_then(|labels| labels.get(key)) == Some(value))
 }

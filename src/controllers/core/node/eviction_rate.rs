@@ -6,16 +6,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::{Node, Taint};
-
-use super::{condition_status, is_down, taints};
+use super::health::NodeHealth;
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_model::Timestamp;
-use shoal_plan::Snapshot;
-use shoal_plan::cluster::failure_policy::DEFAULT_TOLERATION_KEYS;
-use shoal_plan::cluster::fencing;
-use shoal_plan::select;
+use shoal_plan::{Snapshot, select};
 
 /// The inverse of `--node-eviction-rate`.
 const NORMAL_INTERVAL: Duration = Duration::from_secs(10);
@@ -35,25 +30,26 @@ const EXCLUDE_DISRUPTION: &str = "node.kubernetes.io/exclude-disruption";
 /// A node that has reported its conditions at least once.
 struct ReportedNode<'s> {
     object: &'s Object,
-    node: Arc<Node>,
+    node: Arc<NodeHealth>,
     /// Ready, and not suspected by gossip. A suspected node is about to be declared.
     is_healthy: bool,
 }
 
 /// How long the unready node `object` must wait for its `NoExecute` taint; zero if it may have the taint now.
-pub fn taint_delay(object: &Object, node: &Node, snapshot: &Snapshot, now: Timestamp) -> Duration {
+pub fn taint_delay(object: &Object, node: &NodeHealth, snapshot: &Snapshot, now: Timestamp) -> Duration {
     if is_fully_disrupted(snapshot) {
         return RECHECK_INTERVAL;
     }
-    if eviction_taint(node).is_some() {
+    if node.has_eviction_taint {
         return Duration::ZERO;
     }
-    let zone: Vec<_> = reported_nodes(snapshot).filter(|other| zone_of(other.object) == zone_of(object)).collect();
-    let next = zone.iter().filter(|one| one.is_waiting()).min_by_key(|one| (one.unready_since(), one.object.revision));
+    let own_zone = zone_of(object);
+    let zone: Vec<_> = reported_nodes(snapshot).filter(|other| zone_of(other.object) == own_zone).collect();
+    let next = zone.iter().filter(|one| one.is_waiting()).min_by_key(|one| (one.node.changed_at, one.object.revision));
     let Some(interval) = interval(&zone).filter(|_| next.is_some_and(|next| next.object.key == object.key)) else {
         return RECHECK_INTERVAL;
     };
-    let added = zone.iter().filter_map(|one| Some(Timestamp::from(eviction_taint(&one.node)?.time_added.as_ref()?.0)));
+    let added = zone.iter().filter_map(|one| one.node.eviction_taint_added);
     // After a backward step of the wall clock, a taint from the far future must not block evictions.
     let newest = added.filter(|added| *added <= now + interval).max();
     newest.map_or(Duration::ZERO, |newest| (newest + interval).since(now).min(RECHECK_INTERVAL))
@@ -80,25 +76,16 @@ impl ReportedNode<'_> {
     }
 
     fn is_waiting(&self) -> bool {
-        is_down(&self.node) && !fencing::is_in_restart_grace(&self.node) && eviction_taint(&self.node).is_none()
-    }
-
-    fn unready_since(&self) -> Option<Timestamp> {
-        let ready = self.node.status.as_ref()?.conditions.iter().flatten().find(|one| one.type_ == "Ready")?;
-        ready.last_transition_time.as_ref().map(|time| Timestamp::from(time.0))
+        self.node.is_down && !self.node.is_in_restart_grace && !self.node.has_eviction_taint
     }
 }
 
 fn reported_nodes(snapshot: &Snapshot) -> impl Iterator<Item = ReportedNode<'_>> {
     snapshot.list(id::NODES, None).filter_map(|object| {
-        let node = object.view::<Node>().ok().filter(|node| !condition_status(node, "Ready").is_empty())?;
-        let is_healthy = !is_down(&node) && !snapshot.silent_nodes().contains(&*object.key.name);
+        let node = NodeHealth::of(object).ok().filter(|node| node.has_reported)?;
+        let is_healthy = !node.is_down && !snapshot.silent_nodes().contains(&*object.key.name);
         Some(ReportedNode { object, node, is_healthy })
     })
-}
-
-fn eviction_taint(node: &Node) -> Option<&Taint> {
-    taints(node).iter().find(|taint| taint.effect == "NoExecute" && DEFAULT_TOLERATION_KEYS.contains(&&*taint.key))
 }
 
 /// The region and the zone.

@@ -76,7 +76,7 @@ pub(super) fn identity(endpoint: &Value) -> String {
 
 pub(super) fn groups(key: &ObjectKey, service: &Service, snapshot: &Snapshot) -> Result<Vec<Group>, DecodeError> {
     let publish = backend::publishes_not_ready(service);
-    let backends = backend::of_service(key, service, snapshot)?;
+    let backends = shoal_plan::pods_by_label::backends(key, service, snapshot)?;
     let distribution = service.spec.as_ref().and_then(|spec| spec.traffic_distribution.as_deref()).unwrap_or_default();
     let mut groups: BTreeMap<(Family, Vec<BackendPort>), BTreeMap<String, Value>> = BTreeMap::new();
     for family in families(service) {

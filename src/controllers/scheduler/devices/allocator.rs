@@ -22,7 +22,8 @@ use super::result;
 use super::tracker::DeviceTracker;
 use crate::scheduler::demand::Demand;
 use crate::scheduler::node::NodeInfo;
-use crate::scheduler::spec::{self, ClaimNames};
+use crate::scheduler::spec::ClaimNames;
+use crate::workload::pod_status;
 use shoal_kube::Typed as _;
 use shoal_kube::object::{DecodeError, Object};
 use shoal_model::Timestamp;
@@ -274,7 +275,7 @@ impl PodDevices<'_> {
             return Ok(self.has_extended_status.then_some(Value::Null));
         }
         let wanted = extended.status(&self.pod, &self.pod.typed::<Pod>()?.spec.unwrap_or_default());
-        let stored = json!(spec::status(&self.pod)?.extended_resource_claim_status);
+        let stored = json!(pod_status(&self.pod)?.extended_resource_claim_status);
         Ok((stored != wanted).then_some(wanted))
     }
 }

@@ -81,6 +81,25 @@ impl StateMachine {
         Ok(applied)
     }
 
+    /// See [`crate::persisted::StateFiles::shrink`]. Checkpoints wait for the copy, so it is cancelled if the log grows
+    /// beyond `max_backlog` bytes, or if this future is dropped. The log's cache is released too.
+    pub async fn shrink(&self, max_backlog: u64) -> Result<(), Error> {
+        self.log.release_applied(self.last().map_or(0, |last| last.index));
+        let this = self.clone();
+        let awaited = Arc::new(());
+        let caller = Arc::downgrade(&awaited);
+        self.blocking(move || {
+            let mut files = this.files.lock();
+            let is_cancelled = || caller.strong_count() == 0 || this.shared.backlog.bytes() > max_backlog;
+            let Some(copy) = files.shrink(&is_cancelled)? else { return Ok(()) };
+            let original = this.state.write().replace_table(copy);
+            // This removes its files, which must not happen under the lock of the state.
+            drop(original);
+            Ok(())
+        })
+        .await
+    }
+
     fn note_persisted(&self, revision: Revision) {
         self.shared.persisted.send_modify(|state| state.upto = state.upto.max(revision.0));
     }
