@@ -86,7 +86,7 @@ impl Compactor {
                 () = self.shared.backlog.urgent() => continue,
                 () = tokio::time::sleep(LOOK_EVERY) => {}
             }
-            let due = self.marks.next_due(&self.state.read());
+            let due = self.marks.next_due(self.state.read().history_extent());
             tokio::select! {
                 biased;
                 changed = applied.changed() => if changed.is_err() { return },
@@ -97,7 +97,7 @@ impl Compactor {
 
     async fn look(&mut self) {
         let now = Instant::now();
-        self.marks.mark(&self.state.read(), now);
+        self.marks.mark(self.state.read().history_extent(), now);
         self.pins.expire(now);
         if self.consensus.leads()
             && let Some(revision) = self.compactable(now)

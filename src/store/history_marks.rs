@@ -5,11 +5,23 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::mvcc::{Mvcc, RECLAIM_BYTES};
 use shoal_model::Revision;
 
 /// Marks within one period of history. A change expires at most this fraction of the period late.
 const MARKS: u32 = 20;
+
+/// What the marks need to know about a state's history.
+#[derive(Debug, Clone, Copy)]
+pub struct HistoryExtent {
+    /// The revision of the oldest retained change.
+    pub oldest: Option<Revision>,
+    /// The revision of the newest retained change.
+    pub newest: Option<Revision>,
+    /// The revision of the state.
+    pub applied: Revision,
+    /// Whether the history is large enough that its space is reclaimed when it expires.
+    pub is_large: bool,
+}
 
 /// The marks of one state.
 #[derive(Debug, Clone)]
@@ -25,14 +37,14 @@ impl HistoryMarks {
         Self { period, marks: VecDeque::new() }
     }
 
-    /// Records the newest revision of `state`, unless the last mark is recent. An empty history has no marks.
-    pub fn mark(&mut self, state: &Mvcc, now: Instant) {
-        let Some(oldest) = state.oldest_change() else { return self.marks.clear() };
+    /// Records the newest revision, unless the last mark is recent. An empty history has no marks.
+    pub fn mark(&mut self, history: HistoryExtent, now: Instant) {
+        let Some(oldest) = history.oldest else { return self.marks.clear() };
         while self.marks.front().is_some_and(|(_, revision)| *revision < oldest) {
             self.marks.pop_front();
         }
         if self.marks.back().is_none_or(|(at, _)| now.duration_since(*at) >= self.period / MARKS) {
-            self.marks.push_back((now, state.applied()));
+            self.marks.push_back((now, history.applied));
         }
     }
 
@@ -44,10 +56,10 @@ impl HistoryMarks {
 
     /// When the oldest mark expires, or earlier if the end of a burst needs a mark. Without that mark, the burst would
     /// be retained for two periods.
-    pub fn next_due(&self, state: &Mvcc) -> Option<Instant> {
+    pub fn next_due(&self, history: HistoryExtent) -> Option<Instant> {
         let expiry = self.marks.front()?.0 + self.period;
         let (marked_at, marked) = *self.marks.back()?;
-        let needs_mark = state.history_size().1 >= RECLAIM_BYTES && state.newest_change() > Some(marked);
+        let needs_mark = history.is_large && history.newest > Some(marked);
         Some(if needs_mark { expiry.min(marked_at + self.period / MARKS) } else { expiry })
     }
 }

@@ -27,7 +27,7 @@ use super::background::Background;
 use super::forward::Forward;
 use super::handle::Inner;
 use super::history_marks::HistoryMarks;
-use super::mvcc::{Mvcc, RECLAIM_BYTES};
+use super::mvcc::Mvcc;
 use super::raft::LogId;
 use super::raft::machine::StateMachine;
 use super::{Error, StoreOptions, level};
@@ -296,10 +296,11 @@ impl SideStore {
         let now = Instant::now();
         let state = {
             let mut copy = self.copy.lock();
-            if copy.state.read().history_size().1 < RECLAIM_BYTES {
+            let history = copy.state.read().history_extent();
+            if !history.is_large {
                 return None;
             }
-            marks.mark(&copy.state.read(), now);
+            marks.mark(history, now);
             marks.expired(now).into_iter().for_each(|revision| copy.compact(revision));
             copy.state.clone()
         };
@@ -309,7 +310,8 @@ impl SideStore {
                 tracing::warn!(resource = %self.retention.resource, %error, "failed to free the disk space of a side store");
             }
         }
-        marks.next_due(&state.read())
+        let history = state.read().history_extent();
+        marks.next_due(history)
     }
 
     async fn flush(self: &Arc<Self>) -> Result<(), Error> {

@@ -8,6 +8,7 @@ use super::index::{KeyIndex, ValuePlace, Version, Versions};
 use super::retained::RetainedChange;
 use super::{Mvcc, Selected};
 use crate::dedup::{DedupTable, Done};
+use crate::history_marks::HistoryExtent;
 use crate::persisted::StateTable;
 use crate::record::is_undo;
 use crate::{Change, ChangeKind, Record, RecordHandle};
@@ -103,6 +104,16 @@ impl Mvcc {
     /// A checkpoint makes this false until more history expires, so an idle store stops writing.
     pub fn has_garbage(&self) -> bool {
         self.unwritten.expired_bytes >= RECLAIM_BYTES.max(self.history.bytes().saturating_mul(DECLINE_FACTOR))
+    }
+
+    /// The range and the size of the retained history.
+    pub fn history_extent(&self) -> HistoryExtent {
+        HistoryExtent {
+            oldest: self.oldest_change(),
+            newest: self.newest_change(),
+            applied: self.applied(),
+            is_large: self.history_size().1 >= RECLAIM_BYTES,
+        }
     }
 
     /// Continues with a copy of the table, and returns the original.
