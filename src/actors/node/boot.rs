@@ -20,6 +20,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use super::remembered::Remembered;
 use super::restart::Restarts;
 use super::{Node, NodeParts, joining, rejoin, remembered};
@@ -157,7 +158,11 @@ pub enum Error {
 ///
 /// # Errors
 /// See [`Error`].
-pub async fn start(settings: &NodeSettings, restarts: &Restarts) -> Result<Node, Error> {
+pub fn start<'a>(settings: &'a NodeSettings, restarts: &'a Restarts) -> BoxFuture<'a, Result<Node, Error>> {
+    Box::pin(start_node(settings, restarts))
+}
+
+async fn start_node(settings: &NodeSettings, restarts: &Restarts) -> Result<Node, Error> {
     let world = world();
     // The first write needs the shapes of all types: compiled while the disk and the machine answer.
     if Remembered::load(&settings.data)?.map_or(settings.mesh.join.is_empty(), |known| known.raft_id != WORKER) {

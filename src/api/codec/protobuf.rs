@@ -16,6 +16,7 @@ use shoal_kube::resource::Resource;
 use shoal_kube::status::Status;
 use shoal_registry::Listing;
 use shoal_store::Record;
+use shoal_world::memory::Sweep;
 
 /// The media type.
 pub const MEDIA: &str = media::PROTOBUF;
@@ -71,7 +72,21 @@ impl ProtobufCache {
     }
 }
 
+/// A message that was not asked for between two sweeps is dropped.
+impl Sweep for ProtobufCache {
+    fn sweep(&self) {
+        let unused = self.kept.lock().age();
+        drop(unused);
+    }
+}
+
 impl Kept {
+    /// Makes the young half the old one, and returns the former old half.
+    fn age(&mut self) -> Generation {
+        self.young_bytes = 0;
+        std::mem::replace(&mut self.old, std::mem::take(&mut self.young))
+    }
+
     fn find(&mut self, json: &Bytes, most: usize) -> Option<Bytes> {
         let place = json.as_ptr() as usize;
         let is_it = |found: &&Message| found.json.len() == json.len();
@@ -88,8 +103,7 @@ impl Kept {
     fn keep(&mut self, message: Message, most: usize) {
         let size = message.bytes.len();
         if self.young_bytes + size > most / 2 {
-            self.old = std::mem::take(&mut self.young);
-            self.young_bytes = 0;
+            self.age();
         }
         if size <= most / 2 {
             self.young_bytes += size;
@@ -172,7 +186,7 @@ async fn list_of(
     let mut pieces = vec![Bytes::from(metadata)];
     for records in listing.records.chunks(AT_ONCE) {
         for record in records {
-            let message = message(record)?;
+            let message = message(&record.record())?;
             pieces.extend([form::item_head(message.len()).into(), message]);
         }
         tokio::task::yield_now().await;

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::media::list_metadata;
 use super::negotiate::{Accepted, Shape};
-use crate::request::body::{self, Body, Pieces};
+use crate::request::body::{self, Body, Piece, Pieces};
 use shoal_kube::json::{at, set};
 use shoal_kube::object::managed_span;
 use shoal_kube::print::{self, IncludeObject};
@@ -20,7 +20,7 @@ use shoal_kube::status::Status;
 use shoal_model::Timestamp;
 use shoal_registry::query::Query;
 use shoal_registry::{Listing, parse};
-use shoal_store::Record;
+use shoal_store::{Record, RecordHandle};
 use shoal_world::pool;
 
 /// Items that are rendered at a time. A list with no more is sent with its length.
@@ -28,6 +28,7 @@ const ITEMS_AT_ONCE: usize = 256;
 /// Items that are rendered at a time go to the CPU pool if they are larger than this together. Ordinary lists stay
 /// below it, so they do not wait for the pool.
 const MAX_INLINE_BYTES: usize = 2 << 20;
+const COMMA: Bytes = Bytes::from_static(b",");
 const END: Bytes = Bytes::from_static(b"]}\n");
 
 /// How a table, or metadata alone, is wanted.
@@ -78,7 +79,11 @@ impl ListForm {
     /// The list as JSON.
     pub fn body(self, listing: Listing) -> Result<Body, Status> {
         let (head, records) = (Bytes::from(self.head(&listing)), listing.records);
-        if self.shape == Shape::Object || records.len() <= ITEMS_AT_ONCE {
+        if self.shape == Shape::Object {
+            let items = records.into_iter().flat_map(|record| [COMMA.into(), Piece::Stored(record)]).skip(1);
+            return Ok(body::pieces(Pieces::new([head.into()].into_iter().chain(items).chain([END.into()]))));
+        }
+        if records.len() <= ITEMS_AT_ONCE {
             let mut pieces = self.items(head, &records)?;
             pieces.push(END);
             return Ok(body::pieces(Pieces::new(pieces)));
@@ -86,7 +91,7 @@ impl ListForm {
         let count = records.len().div_ceil(ITEMS_AT_ONCE);
         let shared = Arc::new((self, records));
         let chunks = futures::stream::iter(0..count).then(move |nth| {
-            let before = if nth == 0 { head.clone() } else { Bytes::from_static(b",") };
+            let before = if nth == 0 { head.clone() } else { COMMA };
             let shared = Arc::clone(&shared);
             async move {
                 tokio::task::yield_now().await;
@@ -116,11 +121,11 @@ impl ListForm {
     }
 
     /// `before`, then the items with commas between them.
-    fn items(&self, before: Bytes, records: &[Arc<Record>]) -> Result<Vec<Bytes>, Status> {
+    fn items(&self, before: Bytes, records: &[RecordHandle]) -> Result<Vec<Bytes>, Status> {
         let mut pieces = Vec::with_capacity(2 * records.len() + 2);
         pieces.push(before);
         for record in records {
-            pieces.extend([self.item(record)?, Bytes::from_static(b",")]);
+            pieces.extend([self.item(&record.record())?, COMMA]);
         }
         pieces.truncate((2 * records.len()).max(1));
         Ok(pieces)
@@ -140,8 +145,8 @@ impl ListForm {
 
 /// The size by which the rendering of `records` is assigned to the CPU pool: that of the largest part that is rendered
 /// at a time, or zero if all parts are small.
-pub fn pooled_size(records: &[Arc<Record>]) -> usize {
-    let bytes = |part: &[Arc<Record>]| part.iter().map(|record| record.value.len()).sum::<usize>();
+pub fn pooled_size(records: &[RecordHandle]) -> usize {
+    let bytes = |part: &[RecordHandle]| part.iter().map(RecordHandle::size).sum::<usize>();
     records.chunks(ITEMS_AT_ONCE).map(bytes).max().filter(|bytes| *bytes > MAX_INLINE_BYTES).unwrap_or(0)
 }
 

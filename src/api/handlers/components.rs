@@ -44,7 +44,7 @@ pub async fn list(registry: &Registry, resource: &Resource) -> Result<Listing, S
         Arc::new(Record { key, created: revision, modified: revision, value, splice: 0, decoded: Default::default() })
     };
     Ok(Listing {
-        records: all.into_iter().map(record).collect(),
+        records: all.into_iter().map(record).map(Into::into).collect(),
         revision,
         continue_token: None,
         remaining: None,

@@ -30,10 +30,10 @@ const WATCH_AT_LEAST: Duration = Duration::from_mins(30);
 /// Returns one object or subresource.
 pub async fn get(registry: &Registry, target: &RequestTarget, query: &Query) -> Result<ApiResponse, Status> {
     if target.resource.id == id::COMPONENT_STATUSES {
-        return component_statuses(registry, target).await;
+        return Box::pin(component_statuses(registry, target)).await;
     }
     if target.subresource_name() == "scale" {
-        let scale = registry.scale(&target.object()).await?;
+        let scale = Box::pin(registry.scale(&target.object())).await?;
         return Ok(ApiResponse::ok(Payload::Scale(scale.to_string().into())));
     }
     let version = options::revision("GetOptions", query)?;
@@ -61,9 +61,9 @@ async fn component_statuses(registry: &Registry, target: &RequestTarget) -> Resu
     let Some(name) = &target.name else {
         return Ok(ApiResponse::ok(Payload::List(Arc::clone(resource), listing)));
     };
-    let found = listing.records.iter().find(|record| *record.key.name == **name);
+    let found = listing.records.iter().find(|record| *record.key().name == **name);
     let found = found.ok_or_else(|| Status::not_found("", resource.id.plural, name))?;
-    Ok(ApiResponse::ok(Payload::Object(Arc::clone(resource), found.value.clone())))
+    Ok(ApiResponse::ok(Payload::Object(Arc::clone(resource), found.record().value.clone())))
 }
 
 /// The negotiated form of watch events, and the caches that all watches share.

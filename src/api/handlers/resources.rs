@@ -1,5 +1,6 @@
 //! Dispatches a resource request to the handler of its verb or subresource, and encodes the result.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -144,14 +145,14 @@ impl ResourceHandlers {
         let table = TableOptions::read(&incoming.query, accepted)?;
         let timeout = deadline::of(&incoming.query)?;
         let audit = incoming.audit.records_response().then(|| incoming.audit.clone());
-        let mut result = deadline::within(timeout, self.verb(target, verb, incoming, (accepted, table))).await?;
+        let mut result = deadline::within(timeout, pin!(self.verb(target, verb, incoming, (accepted, table)))).await?;
         if let Some(audit) = audit {
             audit_response(&audit, &result.payload).await;
         }
         result.warnings.extend(target.resource.deprecation.as_deref().map(str::to_owned));
         let size = transcoded_size(&result.payload, accepted);
         let now = self.registry.world().clock.now();
-        pool::run(size, answer::write(result, accepted, now, table, &self.messages)).await
+        pool::run(size, pin!(answer::write(result, accepted, now, table, &self.messages))).await
     }
 
     async fn verb(
@@ -171,20 +172,20 @@ impl ResourceHandlers {
         }
         parameters::check(verb, &incoming.query)?;
         let registry = &*self.registry;
+        // A get copies this future, so the larger verbs are boxed.
         match verb {
             "get" => read::get(registry, target, &incoming.query).await,
-            "list" => read::list(registry, target, &incoming.query).await,
+            "list" => Box::pin(read::list(registry, target, &incoming.query)).await,
             "watch" => {
                 let (messages, frames) = (Arc::clone(&self.messages), Arc::clone(&self.frames));
                 let encoding = WatchEncoding { accepted, table, messages, frames };
-                read::watch(registry, &self.streams, target, incoming, encoding).await
+                Box::pin(read::watch(registry, &self.streams, target, incoming, encoding)).await
             }
             _ => {
                 let (tokens, oidc) = (&*self.tokens, &*self.oidc);
                 let webhooks = &*self.auth_webhooks;
-                WriteHandler { registry, authorizer: &*self.authorizer, tokens, oidc, webhooks, target }
-                    .serve(verb, incoming)
-                    .await
+                let handler = WriteHandler { registry, authorizer: &*self.authorizer, tokens, oidc, webhooks, target };
+                Box::pin(handler.serve(verb, incoming)).await
             }
         }
     }
@@ -195,9 +196,9 @@ fn audit_response<'a>(audit: &'a AuditRecord, payload: &Payload) -> BoxFuture<'a
     let body = match payload {
         Payload::Object(_, bytes) | Payload::Scale(bytes) | Payload::Plain(bytes) => Some(bytes.clone()),
         Payload::List(resource, listing) => {
-            let items: Vec<_> = listing.records.iter().map(|record| record.value.clone()).collect();
-            let size = items.iter().map(bytes::Bytes::len).sum();
-            audit.accepts_body(size).then(|| collection(resource, &items, listing.revision.0))
+            let items = || listing.records.iter().map(|one| one.record().value.clone()).collect::<Vec<_>>();
+            let size = listing.records.iter().map(shoal_store::RecordHandle::size).sum();
+            audit.accepts_body(size).then(|| collection(resource, &items(), listing.revision.0))
         }
         Payload::Whole(_) => None,
     };
@@ -214,7 +215,7 @@ fn transcoded_size(payload: &Payload, accepted: Accepted) -> usize {
         _ if accepted.encoding == Encoding::Json && accepted.shape == Shape::Object => 0,
         Payload::Object(_, bytes) | Payload::Scale(bytes) | Payload::Plain(bytes) => bytes.len(),
         Payload::List(_, listing) if accepted.encoding == Encoding::Yaml => {
-            listing.records.iter().map(|record| record.value.len()).sum()
+            listing.records.iter().map(shoal_store::RecordHandle::size).sum()
         }
         Payload::List(_, listing) => shapes::pooled_size(&listing.records),
         Payload::Whole(_) => 0,

@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use http::Response;
 use http::header::{CONTENT_LENGTH, HeaderValue};
@@ -16,6 +16,7 @@ use http_body_util::{BodyExt, Full, LengthLimitError, Limited, StreamBody};
 
 use shoal_kube::decode::{Limits, too_large};
 use shoal_kube::status::{Reason, Status};
+use shoal_store::RecordHandle;
 
 /// How long a client may take to send its body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -86,8 +87,30 @@ async fn drain(mut body: Body) {
 
 /// A body made of pieces that are there: nothing is encoded, and only a chunk at a time is copied.
 pub struct Pieces {
-    pieces: VecDeque<Bytes>,
+    pieces: VecDeque<Piece>,
     left: u64,
+}
+
+/// A part of a body.
+pub enum Piece {
+    Bytes(Bytes),
+    /// An object's JSON. A packed one is unpacked into its chunk.
+    Stored(RecordHandle),
+}
+
+impl Piece {
+    fn size(&self) -> usize {
+        match self {
+            Self::Bytes(bytes) => bytes.len(),
+            Self::Stored(version) => version.size(),
+        }
+    }
+}
+
+impl From<Bytes> for Piece {
+    fn from(bytes: Bytes) -> Self {
+        Self::Bytes(bytes)
+    }
 }
 
 /// The answer's body of such pieces.
@@ -97,19 +120,28 @@ pub fn pieces(pieces: Pieces) -> Body {
 
 impl Pieces {
     /// One after the other.
-    pub fn new(pieces: impl Into<VecDeque<Bytes>>) -> Self {
-        let pieces = pieces.into();
-        let left = pieces.iter().map(|piece| piece.len() as u64).sum();
+    pub fn new(pieces: impl IntoIterator<Item = impl Into<Piece>>) -> Self {
+        let pieces: VecDeque<Piece> = pieces.into_iter().map(Into::into).collect();
+        let left = pieces.iter().map(|piece| piece.size() as u64).sum();
         Self { pieces, left }
     }
 
     fn chunk(&mut self) -> Option<Bytes> {
-        let mut out = BytesMut::with_capacity(LIST_CHUNK_BYTES.min(usize::try_from(self.left).unwrap_or(0)));
+        let mut out = Vec::with_capacity(LIST_CHUNK_BYTES.min(usize::try_from(self.left).unwrap_or(0)));
         // One that does not fit waits for the next chunk: to grow would copy this one again.
-        while let Some(piece) = self.pieces.pop_front_if(|piece| out.len() + piece.len() <= out.capacity()) {
-            out.extend_from_slice(&piece);
+        while let Some(piece) = self.pieces.pop_front_if(|piece| out.len() + piece.size() <= out.capacity()) {
+            match piece {
+                Piece::Bytes(bytes) => out.extend_from_slice(&bytes),
+                Piece::Stored(version) => version.append_json(&mut out),
+            }
         }
-        if out.is_empty() { self.pieces.pop_front() } else { Some(out.freeze()) }
+        if !out.is_empty() {
+            return Some(out.into());
+        }
+        Some(match self.pieces.pop_front()? {
+            Piece::Bytes(bytes) => bytes,
+            Piece::Stored(version) => version.record().value.clone(),
+        })
     }
 }
 

@@ -21,6 +21,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use http::header::{ALT_SVC, HeaderValue};
 use http::{Request, Response};
 use http_body_util::BodyExt;
@@ -125,7 +126,11 @@ impl Listeners {
     }
 
     /// Serves until `shutdown`, then lets open requests end for a while.
-    pub async fn serve(mut self, service: Arc<Service>, shutdown: CancellationToken) {
+    pub fn serve(self, service: Arc<Service>, shutdown: CancellationToken) -> BoxFuture<'static, ()> {
+        Box::pin(self.accept_all(service, shutdown))
+    }
+
+    async fn accept_all(mut self, service: Arc<Service>, shutdown: CancellationToken) {
         let tasks = TaskTracker::new();
         let routes = self.routes.take().unwrap_or_else(|| Arc::new(Always(service.stop.child_token())));
         let alt_svc = self.http3.as_ref().and_then(|_| alt_svc(self.address.port()));
@@ -251,7 +256,7 @@ impl Face {
         if dashboard::is_dashboard_path(request.uri().path()) {
             return dashboard::serve(&self.service, request, peer).await;
         }
-        let mut response = self.service.call(request, peer).await;
+        let mut response = self.service.respond(request, peer).await;
         if let Some(alt_svc) = self.alt_svc.as_ref().filter(|_| peer.is_direct()) {
             response.headers_mut().insert(ALT_SVC, alt_svc.clone());
         }

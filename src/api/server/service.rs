@@ -176,8 +176,8 @@ impl Service {
                 tokens,
                 oidc,
                 auth_webhooks,
-                messages: Arc::new(ProtobufCache::new(limits.protobuf_cache)),
-                frames: Arc::default(),
+                messages: shoal_world::memory::swept(ProtobufCache::new(limits.protobuf_cache)),
+                frames: shoal_world::memory::swept(Default::default()),
                 is_dashboard_enabled: AtomicBool::new(true),
             },
             documents: Documents::default(),
@@ -232,7 +232,12 @@ impl Service {
     }
 
     /// Serves a request.
-    pub async fn call(&self, request: Request<Body>, peer: &Peer) -> Response<Body> {
+    pub fn call<'a>(&'a self, request: Request<Body>, peer: &'a Peer) -> BoxFuture<'a, Response<Body>> {
+        Box::pin(self.respond(request, peer))
+    }
+
+    /// [`Service::call`] without the allocation of its future.
+    pub(crate) async fn respond(&self, request: Request<Body>, peer: &Peer) -> Response<Body> {
         let (context, body) = RequestContext::new(request, peer, self.next_cause(), self.registry.world().clock.now());
         let head = &context.head;
         let cause = format!("{:016x}", context.cause);

@@ -11,6 +11,7 @@ use shoal_kube::resource::Resource;
 use shoal_kube::status::Status;
 use shoal_registry::EventKind;
 use shoal_store::Record;
+use shoal_world::memory::Sweep;
 
 /// Frames that are kept; a later one takes the place of an earlier one. A watch that lags further behind makes its own.
 const SLOTS: usize = 256;
@@ -46,6 +47,12 @@ pub struct FrameCache(Vec<Mutex<Vec<(FrameSource, Bytes)>>>);
 impl Default for FrameCache {
     fn default() -> Self {
         Self((0..SLOTS / FORMS).map(|_| Mutex::default()).collect())
+    }
+}
+
+impl Sweep for FrameCache {
+    fn sweep(&self) {
+        self.0.iter().for_each(|slot| slot.lock().clear());
     }
 }
 

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -45,7 +46,11 @@ impl KubeletListener {
     }
 
     /// Serves until the future is dropped, which also closes the connections.
-    pub async fn serve(&self, tls: Arc<rustls::ServerConfig>, pages: Arc<KubeletPages>) -> Infallible {
+    pub fn serve(&self, tls: Arc<rustls::ServerConfig>, pages: Arc<KubeletPages>) -> BoxFuture<'_, Infallible> {
+        Box::pin(self.accept_all(tls, pages))
+    }
+
+    async fn accept_all(&self, tls: Arc<rustls::ServerConfig>, pages: Arc<KubeletPages>) -> Infallible {
         let room = Room::new(MAX_CONNECTIONS);
         let mut connections = JoinSet::new();
         loop {
