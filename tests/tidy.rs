@@ -357,7 +357,7 @@ impl Source {
     fn layer(&self) -> Option<String> {
         let inside = self.name.strip_prefix("src/")?;
         let first = inside.split('/').next()?.trim_end_matches(".rs");
-        (!matches!(first, "lib" | "main")).then(|| first.to_owned())
+        (!matches!(first, "lib" | "main" | "allocator")).then(|| first.to_owned())
     }
 
     /// Numbered lines that are neither comments nor tests.
