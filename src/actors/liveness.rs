@@ -42,6 +42,9 @@ const LOOK_RARELY: Duration = Duration::from_secs(30);
 /// How often while somebody is silent.
 const LOOK_CLOSELY: Duration = Duration::from_millis(100);
 
+/// The pause after a step, for every hundred nodes. A step reads all nodes, and each probe report would start another.
+const PAUSE_PER_HUNDRED_NODES: Duration = Duration::from_millis(1);
+
 /// What declaring takes.
 #[derive(Clone)]
 pub struct Liveness {
@@ -117,6 +120,10 @@ impl Liveness {
             }
             if self.cache.is_filled() {
                 self.step(&view, &mut memory).await;
+            }
+            let hundreds = u32::try_from(self.cache.snapshot().nodes().count() / 100).unwrap_or(0);
+            if hundreds > 0 && !self.store.is_worker() {
+                sleep(PAUSE_PER_HUNDRED_NODES * hundreds).await;
             }
             let calm = memory.silence.is_calm() && memory.doubts.is_calm() && memory.probes.is_idle();
             let wait = match calm && memory.marked_dead.is_empty() {

@@ -20,8 +20,6 @@ use super::parts::NodeSettings;
 use super::puller::ImagePuller;
 use crate::executor::Executor;
 use index::ImportIndex;
-use shoal_kube::resource::id;
-use shoal_model::Scope;
 use shoal_plan::pod::{containers, image::BUILT_IN};
 use shoal_runtime::volume::{DiskSpace, Volumes};
 use shoal_runtime::{ContainerRuntime, Error, Image};
@@ -141,7 +139,7 @@ impl NodeImages {
 /// The IDs of the images of all containers and of all pods that are bound to this node.
 async fn used_images(parts: &ImageServices) -> Result<BTreeSet<String>, Error> {
     let failed = |error: &dyn std::fmt::Display| Error::System(format!("failed to read this node's pods: {error}"));
-    let (pods, _) = parts.objects.list(&Scope::resource(id::PODS, None)).map_err(|error| failed(&error))?;
+    let pods = parts.objects.pods_near(&parts.node.name).map_err(|error| failed(&error))?;
     let mut references = BTreeSet::new();
     let mut own_pods = Vec::new();
     // A voter stores all pods of the cluster; most need not be decoded.

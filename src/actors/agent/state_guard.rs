@@ -22,7 +22,7 @@ use mark::{Mark, MarkFile};
 use shoal_fault::fault;
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
-use shoal_model::{ObjectKey, Revision, Scope};
+use shoal_model::{ObjectKey, Revision};
 use shoal_store::{Change, ChangeKind, Record, Store};
 use shoal_world::disk::Disk;
 
@@ -180,7 +180,7 @@ async fn matches_node(parts: &OwnPods, host: &OrphanServices) -> bool {
 }
 
 fn own_pods(parts: &OwnPods) -> Vec<Arc<Object>> {
-    let records = parts.objects.list(&Scope::resource(id::PODS, None)).map(|(records, _)| records);
+    let records = parts.objects.pods_near(&parts.node.name);
     records.iter().flatten().filter_map(|record| parts.decode(record)).collect()
 }
 

@@ -17,6 +17,7 @@ use shoal_model::{NodeId, Timestamp};
 use shoal_store::Store;
 use shoal_store::raft::ReplicaRole;
 use shoal_world::task::Tasks;
+use shoal_world::threads::Threads;
 
 /// Reads local state at each scrape, and sends no message.
 #[derive(Clone)]
@@ -96,6 +97,8 @@ impl Collector for NodeSeries {
         let failing = tasks::summaries(&self.tasks).iter().filter(|task| task.failing).count();
         let help = "Number of supervised tasks that are down or fail repeatedly.";
         gauge(&mut encoder, "shoal_tasks_failing", help, failing as u64)?;
+        let help = "Number of asynchronous tasks in the node process, including those of connections and requests.";
+        gauge(&mut encoder, "shoal_async_tasks", help, Threads::task_count() as u64)?;
         process::encode(&mut encoder)
     }
 }

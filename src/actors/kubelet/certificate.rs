@@ -17,6 +17,7 @@ use tokio::time::Instant;
 
 use super::issuer::{KubeletIssuer, MAX_ADDRESSES};
 use crate::cluster::commands::kubelet::{KubeletClient, ServingRequest};
+use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_mesh::identity::{Credential, KubeletCertificate, LiveIdentity, request};
 use shoal_model::ObjectKey;
@@ -44,8 +45,14 @@ impl ServingRenewal {
     pub async fn run(&self) -> Infallible {
         let mut last: Option<(Vec<IpAddr>, Instant)> = None;
         let mut pause = CHECK_INTERVAL;
+        let key = ObjectKey::new(id::NODES, "", &self.live.name().0);
+        let (mut wanted, mut read_at) = (self.wanted_addresses(None), None);
         loop {
-            let wanted = self.wanted_addresses();
+            let record = self.client.store.get(&key);
+            let revision = record.as_ref().map(|record| record.modified);
+            if std::mem::replace(&mut read_at, revision) != revision {
+                wanted = self.wanted_addresses(record.map(|record| record.object()).as_ref());
+            }
             let has_addresses = last.as_ref().is_some_and(|(requested, at)| {
                 *requested == wanted && (at.elapsed() < INCOMPLETE_RETRY || self.missing(&wanted).is_empty())
             });
@@ -53,7 +60,7 @@ impl ServingRenewal {
             if !has_addresses || !is_fresh {
                 match self.renew(&wanted).await {
                     Ok(()) => {
-                        last = Some((wanted, Instant::now()));
+                        last = Some((wanted.clone(), Instant::now()));
                         pause = CHECK_INTERVAL;
                     }
                     Err(error) => {
@@ -87,10 +94,8 @@ impl ServingRenewal {
     }
 
     /// The node's own addresses, then those that a cloud controller has put into its Node.
-    fn wanted_addresses(&self) -> Vec<IpAddr> {
-        let key = ObjectKey::new(id::NODES, "", &self.live.name().0);
-        let object = self.client.store.get(&key).map(|record| record.object());
-        let node = object.as_ref().and_then(|object| object.view::<Node>().ok());
+    fn wanted_addresses(&self, object: Option<&Object>) -> Vec<IpAddr> {
+        let node = object.and_then(|object| object.view::<Node>().ok());
         let listed = node.iter().flat_map(|node| &node.status).flat_map(|status| status.addresses.iter().flatten());
         let all = self.addresses.iter().copied().chain(listed.filter_map(|one| one.address.parse().ok()));
         let mut seen = BTreeSet::new();

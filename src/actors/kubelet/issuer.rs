@@ -57,7 +57,7 @@ impl KubeletIssuer {
     /// Signs a certificate for `node`. `None` if the CA key is not on this node.
     pub fn sign(&self, node: &NodeId, request: &ServingRequest) -> Option<Result<String, String>> {
         let authority = self.identity.lock().authority().cloned()?;
-        let policy = self.policy(node);
+        let policy = self.policy(node, &request.addresses);
         let requested = request.addresses.iter().take(MAX_ADDRESSES).map(IpAddr::to_canonical);
         // The holder of the key could sign anything, so its own addresses need no proof.
         let addresses = requested.filter(|address| node == self.mesh.me() || policy.allows_address(*address));
@@ -67,7 +67,7 @@ impl KubeletIssuer {
         Some(signed.map_err(|error| error.to_string()))
     }
 
-    fn policy(&self, node: &NodeId) -> NamePolicy {
+    fn policy(&self, node: &NodeId, requested: &[IpAddr]) -> NamePolicy {
         let settings = self.settings.current();
         let mut api = ApiNames { cluster_domain: self.api_names.cluster_domain.clone(), ..ApiNames::default() };
         api.extend(settings.api.tls_sans.iter().map(String::as_str));
@@ -79,13 +79,17 @@ impl KubeletIssuer {
         let view = self.mesh.view().borrow().clone();
         let others = view.reachable().map(|member| &member.node).filter(|peer| *peer != node);
         let snapshot = self.cache.snapshot();
-        let objects = snapshot.list(id::NODES, None).filter(|object| *object.key.name != *node.0);
+        let seen_at = source(node);
+        // Claims matter only for an address that the requester did not connect from, and reading them takes all Nodes.
+        let needs_claims = requested.iter().any(|address| Some(address.to_canonical()) != seen_at);
+        let objects = snapshot.list(id::NODES, None).take_while(|_| needs_claims);
+        let objects = objects.filter(|object| *object.key.name != *node.0);
         NamePolicy {
             api,
             ranges: self.ranges.to_vec(),
             seen_elsewhere: others.filter_map(source).chain(self.api_names.addresses.iter().copied()).collect(),
             claimed_elsewhere: objects.flat_map(|object| registration::internal_addresses(object)).collect(),
-            seen_at: source(node),
+            seen_at,
         }
     }
 }

@@ -26,7 +26,13 @@ use shoal_world::clock::Clock;
 /// The timeout of a request for the standing, and of the wait for its revision.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// In a cluster of more members, the leader's probes bypass the queues of other requests.
+const URGENT_PROBES_ABOVE: usize = 64;
+
 struct LivenessCalls;
+
+/// [`LivenessCalls`] in Raft's traffic class. It does not wait behind other calls, and runs on the consensus threads.
+struct UrgentProbes;
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 enum LivenessRequest {
@@ -56,7 +62,12 @@ pub fn serve(store: &Store, mesh: &Mesh, clock: Arc<dyn Clock>) -> Arc<dyn Quoru
 /// Whether the node process of `node` responds. An older release responds by rejecting the request.
 pub(super) async fn probe(mesh: &Mesh, node: &str, timeout: Duration) -> bool {
     let address = Address::new(&NodeId(node.into()), LivenessCalls::ACTOR);
-    let response = mesh.call::<LivenessCalls>(&address, LivenessRequest::Probe, timeout).await;
+    let is_large = mesh.view().borrow().is_larger_than(URGENT_PROBES_ABOVE);
+    let response = if is_large {
+        mesh.call::<UrgentProbes>(&address, LivenessRequest::Probe, timeout).await
+    } else {
+        mesh.call::<LivenessCalls>(&address, LivenessRequest::Probe, timeout).await
+    };
     matches!(response, Ok(_) | Err(CallError::Refused(_)))
 }
 
@@ -69,6 +80,18 @@ impl Protocol for LivenessCalls {
 
     fn senders(_: &LivenessRequest) -> Senders {
         Senders::Members
+    }
+}
+
+impl Protocol for UrgentProbes {
+    const ACTOR: &'static str = LivenessCalls::ACTOR;
+    const VERSION: u16 = LivenessCalls::VERSION;
+    const CLASS: Class = Class::Raft;
+    type Request = LivenessRequest;
+    type Answer = Option<LeaderResponse>;
+
+    fn senders(request: &LivenessRequest) -> Senders {
+        LivenessCalls::senders(request)
     }
 }
 

@@ -149,7 +149,7 @@ impl ServiceExit {
         let gone = async {
             let Some(revision) = self.told(uid).await else { return };
             let view = self.mesh.view().borrow().clone();
-            if view.members.len() <= self.peers + 1 || !self.ask_replicas(revision).await {
+            if !view.is_larger_than(self.peers + 1) || !self.ask_replicas(revision).await {
                 ask::<ServiceRulesReached>(&self.mesh, view.members.keys().cloned(), revision, self.within).await;
             }
             tokio::time::sleep(IN_FLIGHT).await;
