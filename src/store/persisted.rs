@@ -209,7 +209,9 @@ impl StateFiles {
         if self.home.disk.free(&self.home.dir).is_some_and(|free| free < 2 * row_bytes + COPY_HEADROOM) {
             return Ok(None);
         }
-        self.rewrite(is_cancelled)
+        // A failure to name the copy stops the store, so the copy gives way if something else fills the disk.
+        let (disk, directory) = (self.home.disk.clone(), self.home.dir.clone());
+        self.rewrite(&|| is_cancelled() || disk.free(&directory).is_some_and(|free| free < COPY_HEADROOM / 2))
     }
 
     /// Replaces the table by a copy, and returns the copy; `None` if there is no table or the copy was cancelled.
@@ -289,7 +291,9 @@ impl StateFiles {
     /// # Errors
     /// [`Error::Unavailable`] while a leader's state comes in, which may have been begun with an older key; those of the table.
     pub fn encrypt_again(&self) -> Result<(), Error> {
-        if Arc::strong_count(&self.home.filling) > 1 {
+        // After a failed `install`, the next start may open the former table, which needs the old keys.
+        let is_unnamed = self.current.as_ref().is_some_and(|table| !table.is_named());
+        if is_unnamed || Arc::strong_count(&self.home.filling) > 1 {
             return Err(Error::Unavailable);
         }
         self.current.as_ref().map_or(Ok(()), |table| table.encrypt_again())
