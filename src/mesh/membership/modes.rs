@@ -1,5 +1,6 @@
 //! A node's membership, which has either a full or a bounded view, and the switches between the two.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::bounded::BoundedMembership;
@@ -9,7 +10,7 @@ use super::roster::{ME, MemberRecord};
 use super::settings::{MAX_SEEDS, MembershipSettings};
 use super::swim::Dice;
 use super::wire::{DatagramBody, Frame, SUMMARY, encode_meta};
-use crate::member::{GossipRole, Life, Meta, View};
+use crate::member::{GossipRole, Life, Member, Meta, View};
 use shoal_model::{NodeId, Timestamp};
 
 /// How long a released worker keeps its full view. Replicas that disagree would otherwise switch it at every round trip.
@@ -28,6 +29,9 @@ pub struct Membership {
     dice: Dice,
     /// Bounded views are ignored until then.
     full_until: Timestamp,
+    /// The members that the last bounded view did not show as alive. They stay in the view until the member list has
+    /// arrived, so that their pods get no traffic while no replica runs.
+    silent: BTreeMap<NodeId, Member>,
 }
 
 enum Mode {
@@ -49,7 +53,8 @@ impl Membership {
         now: Timestamp,
     ) -> Result<Self, TooLarge> {
         let full = FullMembership::new(me, generation, meta, settings.clone(), seed, now)?;
-        Ok(Self { mode: Mode::Full(full.into()), settings, seeds: Vec::new(), dice: Dice(!seed), full_until: now })
+        let (mode, silent) = (Mode::Full(full.into()), BTreeMap::new());
+        Ok(Self { mode, settings, seeds: Vec::new(), dice: Dice(!seed), full_until: now, silent })
     }
 
     /// Takes the effects of the calls so far, in order.
@@ -63,7 +68,13 @@ impl Membership {
     /// The members as this node sees them now.
     pub fn view(&self) -> View {
         match &self.mode {
-            Mode::Full(full) => full.view(),
+            Mode::Full(full) => {
+                let mut view = full.view();
+                for (name, member) in &self.silent {
+                    view.members.entry(name.clone()).or_insert_with(|| member.clone());
+                }
+                view
+            }
             Mode::Bounded(bounded) => bounded.view(),
         }
     }
@@ -71,7 +82,9 @@ impl Membership {
     /// The state of one member of the view, and the version of its metadata. Cheaper than a view.
     pub fn member(&self, node: &NodeId) -> Option<(Life, u64)> {
         match &self.mode {
-            Mode::Full(full) => full.member(node),
+            Mode::Full(full) => {
+                full.member(node).or_else(|| self.silent.get(node).map(|member| (member.life, member.meta.version)))
+            }
             Mode::Bounded(bounded) => bounded.member(node),
         }
     }
@@ -98,6 +111,7 @@ impl Membership {
             Mode::Full(full) => full.due(now),
             Mode::Bounded(bounded) => bounded.tick(now),
         }
+        self.forget_silent_if_settled();
         self.widen_if_released(now);
     }
 
@@ -110,6 +124,7 @@ impl Membership {
             Mode::Full(full) => full.received(now, from, bytes),
             Mode::Bounded(bounded) => bounded.receive(now, from, bytes),
         }
+        self.forget_silent_if_settled();
         self.widen_if_released(now);
     }
 
@@ -194,6 +209,17 @@ impl Membership {
         let mut bounded = BoundedMembership::new(me, replicas, from, self.settings.successor_period, now);
         bounded.counts = full.counts;
         self.mode = Mode::Bounded(bounded.into());
+        self.silent.clear();
+    }
+
+    fn forget_silent_if_settled(&mut self) {
+        if let Mode::Full(full) = &mut self.mode
+            && full.sync.settled
+            && !self.silent.is_empty()
+        {
+            self.silent.clear();
+            full.effects.push(Effect::Changed);
+        }
     }
 
     fn widen_if_released(&mut self, now: Timestamp) {
@@ -209,6 +235,8 @@ impl Membership {
         // Only replicas: workers that found each other during an outage would all exchange full member lists.
         let replicas = bounded.seeds();
         full.join(now, if replicas.is_empty() { self.seeds.clone() } else { replicas });
+        self.silent = bounded.view().members;
+        self.silent.retain(|_, member| member.life != Life::Alive);
         self.mode = Mode::Full(full.into());
         self.full_until = now + KEEP_FULL_VIEW;
     }

@@ -353,6 +353,7 @@ fn bounded_view_ends_when_no_replica_replies() {
         lives.push(worker.member(&id("v0")).map(|(life, _)| life));
     }
     lives.dedup();
-    assert_eq!(lives, [Some(Life::Alive), Some(Life::Suspect), None]);
+    assert_eq!(lives, [Some(Life::Alive), Some(Life::Suspect)]);
     assert!(!worker.view().is_bounded);
+    assert_eq!(life(&worker.view(), "v0").0, Life::Suspect, "its pods stay withdrawn");
 }
