@@ -34,7 +34,7 @@ use shoal_model::selector::FieldSelector;
 use shoal_registry::options::ListOptions;
 use shoal_registry::query::Query;
 use shoal_registry::{Registry, slow_calls};
-use shoal_view::Stored as _;
+use shoal_view::Stored;
 use shoal_world::pool;
 
 pub const GROUP: ComputedGroup =
@@ -119,7 +119,7 @@ async fn select(
     }
     let resource = Catalog::built_in().by_id(kind.stored()).ok_or_else(Status::no_such_path)?;
     let records = registry.list_stored(resource, &request.namespace, &options).await?.records;
-    let decode = async { records.iter().map(|record| record.object()).collect() };
+    let decode = async { records.iter().map(Stored::object).collect() };
     Ok(pool::run(records.len() * OBJECT_BYTES, decode).await)
 }
 
