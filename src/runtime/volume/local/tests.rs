@@ -123,8 +123,14 @@ async fn trash_is_released_before_a_volume_or_a_pod_lacks_space() {
     assert!(!host.volumes.release_trash_for(0).unwrap());
     host.driver().provision(&volume("hopeless", "loop", 1024)).await.unwrap_err();
     assert!(trashed.exists());
-    host.driver().provision(&volume("fits", "loop", 128)).await.unwrap();
+    let fits = volume("fits", "loop", 128);
+    let first_attempt = host.driver().provision(&fits).await;
     assert!(!trashed.exists());
+    if first_attempt.is_err() {
+        // A process that another test has forked keeps the deleted file, and its space, until it executes or exits.
+        until(|| host.volumes.spare_bytes().unwrap() > 128 * MIB).await;
+        host.driver().provision(&fits).await.unwrap();
+    }
     // Less than the eviction threshold and its margin are left.
     fill_trash(110);
     assert!(host.volumes.release_trash_for(0).unwrap() && !trashed.exists());
