@@ -71,6 +71,9 @@ pub trait Channel: Send + Sync + 'static {
     /// was then.
     fn is_outdated(&self) -> bool;
 
+    /// Notes that another connection to the peer has replaced this one.
+    fn retire(&self) {}
+
     /// Where it is now; changes where a connection migrates.
     fn remote(&self) -> SocketAddr;
 

@@ -180,6 +180,7 @@ impl Link {
         let was_in_use = other.born.saturating_duration_since(self.born) > super::dial::SIMULTANEOUS;
         let patient = was_in_use || self.is_relayed() != other.is_relayed() || other.changes_role(self);
         self.patient.store(patient, Ordering::Relaxed);
+        self.channel.retire();
         self.retired.cancel();
         other.tasks.spawn(self.clone().outlived_by(other.clone()));
     }

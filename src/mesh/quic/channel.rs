@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -38,6 +38,7 @@ pub struct QuicChannel {
     pub(super) credentials: Arc<dyn Credentials>,
     pub(super) quinn: quinn::Endpoint,
     pub(super) bulk: Bulk,
+    is_retired: AtomicBool,
     registry: Weak<Registry>,
     id: u64,
     _permit: OwnedSemaphorePermit,
@@ -61,6 +62,7 @@ impl QuicChannel {
             credentials: shared.credentials.clone(),
             quinn: shared.quinn.clone(),
             bulk: Bulk::default(),
+            is_retired: AtomicBool::new(false),
             registry,
             id,
             _permit: permit,
@@ -103,9 +105,14 @@ impl Registry {
         self.open.lock().values().filter_map(Weak::upgrade).collect()
     }
 
-    /// The last one made with a peer.
+    /// The newest connection to a peer that is neither replaced nor closed. After both nodes have dialled at once, the
+    /// later connection may be the replaced one.
     pub fn newest(&self, peer: &NodeId) -> Option<Arc<QuicChannel>> {
-        self.open().into_iter().rfind(|channel| channel.peer.node == *peer)
+        self.open().into_iter().rfind(|channel| {
+            channel.peer.node == *peer
+                && !channel.is_retired.load(Ordering::Relaxed)
+                && channel.connection.close_reason().is_none()
+        })
     }
 }
 
@@ -150,6 +157,10 @@ impl Channel for QuicChannel {
 
     fn is_outdated(&self) -> bool {
         self.voted != self.credentials.votes()
+    }
+
+    fn retire(&self) {
+        self.is_retired.store(true, Ordering::Relaxed);
     }
 
     fn remote(&self) -> SocketAddr {

@@ -102,6 +102,19 @@ async fn what_nobody_reads_on_bulk_streams_holds_up_no_other() {
 }
 
 #[tokio::test]
+async fn bulk_streams_do_not_arrive_on_a_replaced_connection() {
+    let authority = TestAuthority::new();
+    let (a, b) = (Port::start(&authority, "a"), Port::start(&authority, "b"));
+    let (dialled, accepted) = pair(&a, &b, "b").await;
+    let (replaced, _other_end) = pair(&b, &a, "a").await;
+    replaced.retire();
+    let mut stream = dialled.open_bulk().await.unwrap();
+    stream.send.write_all(b"x").await.unwrap();
+    let mut arrived = tokio::time::timeout(PATIENCE, accepted.accept()).await.unwrap().unwrap();
+    assert_eq!(arrived.receive.read_u8().await.unwrap(), b'x');
+}
+
+#[tokio::test]
 async fn packets_as_large_as_the_network_takes_are_not_lost() {
     let authority = TestAuthority::new();
     let (a, b) = (Port::start(&authority, "a"), Port::start(&authority, "b"));
