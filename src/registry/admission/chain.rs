@@ -72,7 +72,7 @@ impl AdmissionChain {
 
     /// Whether an external plugin matches `request`.
     pub fn has_external(&self, request: &AdmissionRequest<'_>) -> bool {
-        self.plugins.iter().any(|plugin| plugin.is_external() && plugin.matches(request))
+        self.plugins.iter().any(|plugin| plugin.is_external() && applies(&**plugin, request))
     }
 
     /// Runs the mutation phase, and returns whether an external plugin changed the object.
@@ -91,7 +91,7 @@ impl AdmissionChain {
         let mut reinvocation = Reinvocation::default();
         let mut is_changed = false;
         loop {
-            for plugin in self.plugins.iter().filter(|plugin| plugin.mutates(request) && plugin.matches(request)) {
+            for plugin in self.plugins.iter().filter(|plugin| plugin.mutates(request) && applies(&***plugin, request)) {
                 let before = (plugin.is_external() && !plugin.reports_changes()).then(|| object.clone());
                 plugin.mutate(request, object, &mut reinvocation).await?;
                 let observed = before.is_some_and(|before| before != *object).then_some(Mutated::Unchecked);
@@ -113,7 +113,7 @@ impl AdmissionChain {
     /// # Errors
     /// If a plugin rejects the object.
     pub async fn validate(&self, request: &AdmissionRequest<'_>, object: &Value) -> Result<(), Status> {
-        for plugin in self.plugins.iter().filter(|plugin| plugin.matches(request)) {
+        for plugin in self.plugins.iter().filter(|plugin| applies(&***plugin, request)) {
             plugin.validate(request, object).await?;
         }
         Ok(())
@@ -153,4 +153,9 @@ impl AdmissionChain {
         }
         Ok(ops)
     }
+}
+
+/// Whether `plugin` is called for `request`.
+fn applies(plugin: &dyn Admission, request: &AdmissionRequest<'_>) -> bool {
+    !(request.is_detached && plugin.is_external()) && plugin.matches(request)
 }

@@ -101,6 +101,8 @@ pub struct AdmissionRequest<'a> {
     pub name: &'a str,
     /// The existing object of an update or a delete, with the same kind and version as the request's object.
     pub old: Option<&'a Value>,
+    /// Set if the objects lack parts, because no external plugin matched when the attempt began. None is then called.
+    pub is_detached: bool,
     /// If set, nothing is stored and plugins must have no side effects.
     pub dry_run: bool,
     /// The client's options.

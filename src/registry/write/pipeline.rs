@@ -293,6 +293,8 @@ impl<'a> Pipeline<'a> {
         plugin_warnings: &Warnings,
     ) -> Result<Admitted, Status> {
         let (row, old) = (self.target.rules_row(), current.map(|current| current.object));
+        // Read first: noting an update can attach the managers of the new object, but not those of the old one.
+        let is_detached = detached.managers.is_detached();
         let api_version = self.target.resource.api_version();
         let writer = self.writer(&api_version, options);
         let (mut object, mut warnings) = self.decode(current, change, options, &writer).await?;
@@ -314,6 +316,7 @@ impl<'a> Pipeline<'a> {
 
         let operation = if old.is_some() { Operation::Update } else { Operation::Create };
         let request = self.request(operation, old, RequestOptions::Write(options), plugin_warnings);
+        let request = AdmissionRequest { is_detached, ..request };
         let subject = (!self.is_inner).then(|| Subject::new(self.admission, &self.target, request));
         let is_mutated = match &subject {
             Some(subject) => subject.mutate(change, &mut object).await?,
@@ -522,7 +525,7 @@ impl<'a> Pipeline<'a> {
         let mut preconditions = options.preconditions.clone();
         preconditions.resource_version.take_if(|version| self.leases.version(record, version).is_some());
         target.check_preconditions(&object, &preconditions)?;
-        let warnings = self.admit_deletion(record, &object, options).await?;
+        let warnings = self.admit_deletion(record, &object, &detached, options).await?;
 
         let about = target.about(&object);
         let context = self.history_context(target.name, options.dry_run);
@@ -579,6 +582,7 @@ impl<'a> Pipeline<'a> {
         &self,
         record: &Record,
         old: &Value,
+        detached: &Detached,
         options: &DeleteOptions,
     ) -> Result<Vec<String>, Status> {
         if self.is_inner {
@@ -586,6 +590,7 @@ impl<'a> Pipeline<'a> {
         }
         let (resource, warnings) = (self.target.resource, Warnings::default());
         let request = self.request(Operation::Delete, Some(old), RequestOptions::Delete(options), &warnings);
+        let request = AdmissionRequest { is_detached: detached.managers.is_detached(), ..request };
         // Built-in plugins read only the metadata of kinds with several versions, so they need no conversion.
         let is_converted = resource.needs_conversion(&record.value, record.modified) && record.is_readable();
         let converted = if is_converted && self.admission.has_external(&request) {
@@ -712,6 +717,7 @@ impl<'a> Pipeline<'a> {
             namespace: self.target.namespace,
             name: self.target.name,
             old,
+            is_detached: false,
             dry_run: match options {
                 RequestOptions::Write(options) => options.dry_run,
                 RequestOptions::Delete(options) => options.dry_run,

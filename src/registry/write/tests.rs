@@ -1,12 +1,13 @@
 //! Writes with detached parts have the same responses and stored bytes as writes that an external plugin sees.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-use crate::admission::{Admission, AdmissionChain, AdmissionRequest};
+use crate::admission::{Admission, AdmissionChain, AdmissionRequest, Reinvocation};
 use crate::identity::Identity;
 use crate::options::{DeleteOptions, PatchKind, WriteOptions};
 use crate::{Caller, Registry, ResourceRef, parse, row};
@@ -23,7 +24,10 @@ use shoal_world::entropy::SeededEntropy;
 use shoal_world::task::Tasks;
 
 /// An external plugin that accepts everything, and counts the whole pods that it sees.
-struct Observer(Arc<Mutex<usize>>);
+struct Observer {
+    seen: Arc<Mutex<usize>>,
+    is_installed: Arc<AtomicBool>,
+}
 
 #[async_trait]
 impl Admission for Observer {
@@ -32,7 +36,7 @@ impl Admission for Observer {
     }
 
     fn matches(&self, _: &AdmissionRequest<'_>) -> bool {
-        true
+        self.is_installed.load(Ordering::Relaxed)
     }
 
     fn is_external(&self) -> bool {
@@ -43,8 +47,32 @@ impl Admission for Observer {
         for object in request.old.into_iter().chain([object]).filter(|object| object["kind"] == "Pod") {
             assert!(!list(object, "/metadata/managedFields").is_empty(), "{object}");
             assert!(!list(object, "/spec/containers/0/env").is_empty(), "{object}");
-            *self.0.lock() += 1;
+            *self.seen.lock() += 1;
         }
+        Ok(())
+    }
+}
+
+/// Installs an [`Observer`] in the middle of each write, and removes it at the end.
+struct Installer(Arc<AtomicBool>);
+
+#[async_trait]
+impl Admission for Installer {
+    fn name(&self) -> &'static str {
+        "Installer"
+    }
+
+    fn matches(&self, _: &AdmissionRequest<'_>) -> bool {
+        true
+    }
+
+    async fn mutate(&self, _: &AdmissionRequest<'_>, _: &mut Value, _: &mut Reinvocation) -> Result<(), Status> {
+        self.0.store(true, Ordering::Relaxed);
+        Ok(())
+    }
+
+    async fn validate(&self, _: &AdmissionRequest<'_>, _: &Value) -> Result<(), Status> {
+        self.0.store(false, Ordering::Relaxed);
         Ok(())
     }
 }
@@ -143,7 +171,8 @@ async fn replay(admission: AdmissionChain) -> Vec<(Result<Vec<String>, Status>, 
 #[tokio::test]
 async fn detached_parts_store_the_same_bytes_as_attached_ones() {
     let seen = Arc::default();
-    let attached = replay(AdmissionChain::default().with_plugin(Observer(Arc::clone(&seen)))).await;
+    let observer = Observer { seen: Arc::clone(&seen), is_installed: Arc::new(AtomicBool::new(true)) };
+    let attached = replay(AdmissionChain::default().with_plugin(observer)).await;
     let detached = replay(AdmissionChain::default()).await;
     for ((attached, detached), write) in attached.iter().zip(&detached).zip(history()) {
         assert_eq!(attached, detached, "{write:?}");
@@ -151,4 +180,12 @@ async fn detached_parts_store_the_same_bytes_as_attached_ones() {
     let rejected: Vec<usize> = (0..detached.len()).filter(|at| detached[*at].0.is_err()).collect();
     assert_eq!(rejected, [0, 9, 14]);
     assert!(*seen.lock() > history().len());
+}
+
+#[tokio::test]
+async fn a_plugin_that_is_installed_during_a_write_sees_no_detached_object() {
+    let is_installed = Arc::default();
+    let observer = Observer { seen: Arc::default(), is_installed: Arc::clone(&is_installed) };
+    let chain = AdmissionChain::default().with_plugin(observer).with_plugin(Installer(is_installed));
+    assert_eq!(replay(chain).await, replay(AdmissionChain::default()).await);
 }

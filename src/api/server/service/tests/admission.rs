@@ -117,6 +117,7 @@ async fn admit(
         namespace: "default",
         name: "p",
         old: None,
+        is_detached: false,
         dry_run: false,
         options: RequestOptions::None,
         clock: &*api.clock,
