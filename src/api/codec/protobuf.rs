@@ -26,7 +26,7 @@ pub const WATCH: &str = "application/vnd.kubernetes.protobuf;stream=watch";
 const AT_ONCE: usize = 32;
 
 /// Remembers the messages of JSON values, at most so many bytes of them. What was not asked for in a while is forgotten first.
-/// The JSON is the store's own; of versions that are replaced it is held as long as the message.
+/// The JSON counts too, because the store keeps neither replaced versions nor the unpacked text of pods.
 pub struct ProtobufCache {
     most: usize,
     kept: Mutex<Kept>,
@@ -49,7 +49,7 @@ struct Message {
 }
 
 impl ProtobufCache {
-    /// A cache of at most `most` bytes of messages.
+    /// A cache of at most `most` bytes of messages and their JSON.
     pub fn new(most: usize) -> Self {
         Self { most, kept: Mutex::default() }
     }
@@ -101,7 +101,7 @@ impl Kept {
 
     /// Half of the room is for what is new or was asked for again; when that is full, it becomes the old half.
     fn keep(&mut self, message: Message, most: usize) {
-        let size = message.bytes.len();
+        let size = message.bytes.len() + message.json.len();
         if self.young_bytes + size > most / 2 {
             self.age();
         }
@@ -222,7 +222,7 @@ mod tests {
             let again = cache.message(maps, &values[0]).unwrap();
             assert_eq!(again.as_ptr(), first.as_ptr(), "asked for all the time");
             let kept = cache.kept.lock();
-            let size = |all: &Generation| all.values().map(|one| one.bytes.len()).sum::<usize>();
+            let size = |all: &Generation| all.values().map(|one| one.bytes.len() + one.json.len()).sum::<usize>();
             assert!(size(&kept.young) + size(&kept.old) <= 2000);
             assert_eq!(size(&kept.young), kept.young_bytes);
         }
