@@ -46,7 +46,12 @@ impl EmptyNamespace {
             let (ours, theirs) = socketpair(AddressFamily::Unix, SockType::SeqPacket, None, SockFlag::SOCK_CLOEXEC)?;
             // SAFETY: the zygote has one thread, so the child may run any code.
             let ForkResult::Parent { child } = unsafe { fork() }? else {
-                let sent = empty_own_namespace().and_then(|own| send(theirs.as_fd(), &(), &[own.as_raw_fd()]));
+                let sent = empty_own_namespace().and_then(|own| {
+                    // In a chroot, `setns` leads to another root, and the namespace is of no use.
+                    setns(&own, CloneFlags::CLONE_NEWNS)?;
+                    fs::metadata(NEW_ROOT)?;
+                    send(theirs.as_fd(), &(), &[own.as_raw_fd()])
+                });
                 // SAFETY: ends this process, nothing else.
                 unsafe { nix::libc::_exit(i32::from(sent.is_err())) }
             };
