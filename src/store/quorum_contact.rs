@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::lineage::Lineage;
 use super::raft::{Consensus, ReplicaRole};
@@ -96,6 +96,21 @@ impl Contact {
         heard.map_or(confirmed, |heard| heard.max(confirmed))
     }
 
+    /// Waits for `read` until the quorum has answered nothing for `limit`. A slow read on a busy node is no lost quorum.
+    async fn unless_silent<T>(&self, limit: Duration, mut read: impl Future<Output = T> + Unpin) -> Option<T> {
+        let mut since = Instant::now();
+        loop {
+            if let Ok(result) = timeout_at(since + limit, &mut read).await {
+                return Some(result);
+            }
+            let confirmed = *self.confirmed.lock();
+            if confirmed <= since {
+                return None;
+            }
+            since = confirmed;
+        }
+    }
+
     /// Notes the loss of a quorum of `voters` that was last there at `since`. The first loss stays.
     pub fn lose(&self, since: Instant, voters: u32) {
         let noted = self.lost.send_if_modified(|lost| {
@@ -174,10 +189,10 @@ impl Store {
     /// As [`Store::barrier`], other than for a lost quorum.
     pub async fn refresh(&self) -> Result<Freshness, Error> {
         if self.inner.contact.lost().is_none() {
-            match timeout(self.inner.consensus.lost_after(), self.barrier()).await {
-                Ok(Ok(revision)) => return Ok(Freshness::Newest(revision)),
-                Ok(Err(Error::Unavailable | Error::NoQuorum { .. })) | Err(_) => self.lose(),
-                Ok(Err(error)) => return Err(error),
+            match self.inner.contact.unless_silent(self.inner.consensus.lost_after(), self.barrier()).await {
+                Some(Ok(revision)) => return Ok(Freshness::Newest(revision)),
+                Some(Err(Error::Unavailable | Error::NoQuorum { .. })) | None => self.lose(),
+                Some(Err(error)) => return Err(error),
             }
         }
         self.check_alive()?;
@@ -240,6 +255,30 @@ impl Store {
         if !(consensus.standing() == ReplicaRole::Leader && consensus.is_only_voter()) {
             let since = self.inner.contact.since(self.inner.forward.heard.at());
             self.inner.contact.lose(since, consensus.voters());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::sleep;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_read_is_given_up_only_after_the_last_answer_of_the_quorum() {
+        for (read_seconds, result, seconds) in [(4, Some(()), 4), (60, None, 5)] {
+            let started = Instant::now();
+            let contact = Contact::new(started);
+            let other_reads = async {
+                for _ in 0..3 {
+                    sleep(Duration::from_secs(1)).await;
+                    contact.confirm(Instant::now());
+                }
+            };
+            let read = contact.unless_silent(LOST_AFTER, Box::pin(sleep(Duration::from_secs(read_seconds))));
+            assert_eq!(tokio::join!(other_reads, read).1, result);
+            assert_eq!(started.elapsed().as_secs(), seconds);
         }
     }
 }
