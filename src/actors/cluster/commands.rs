@@ -4,6 +4,7 @@
 //! Rooms: `sent` commands as they travel, `tokens` those of a worker's pods.
 
 pub mod kubelet;
+mod pacer;
 mod sent;
 #[cfg(test)]
 mod tests;
@@ -16,6 +17,7 @@ use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use self::pacer::Pacer;
 pub use self::sent::Sent;
 use super::senders;
 use crate::executor::Executor;
@@ -66,7 +68,7 @@ impl Protocol for CommandCalls {
 }
 
 /// Carries out what other nodes ask, as the node that its certificate names.
-struct Commands(Arc<dyn Executor>);
+struct Commands(Arc<dyn Executor>, Pacer);
 
 #[async_trait]
 impl Handler<CommandCalls> for Commands {
@@ -76,6 +78,7 @@ impl Handler<CommandCalls> for Commands {
         request: Request,
     ) -> Result<Result<Option<Revision>, RefusedStatus>, Rejection> {
         let Request { cause, command } = request;
+        let _turn = self.1.admit().await;
         let size = command.body_size();
         let write = async { self.0.execute(&format!("system:node:{from}"), cause, command.read()?).await };
         let done = pool::run(size, write).await;
@@ -85,7 +88,7 @@ impl Handler<CommandCalls> for Commands {
 
 /// Lets other nodes write through this one; `nodes` is the way of nodes' identities to the registry.
 pub fn export(exports: &ActorRouter, nodes: Arc<dyn Executor>) {
-    exports.serve::<CommandCalls>(CommandCalls::ACTOR, Arc::new(Commands(nodes)));
+    exports.serve::<CommandCalls>(CommandCalls::ACTOR, Arc::new(Commands(nodes, Pacer::default())));
 }
 
 /// The way of this node's own agent.

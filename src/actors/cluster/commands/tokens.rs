@@ -6,6 +6,7 @@ use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::pacer::Pacer;
 use super::{Repeat, ask_voter};
 use crate::agent::tokens::TokenSource;
 use crate::cluster::senders;
@@ -49,16 +50,17 @@ pub fn source(here: Arc<dyn TokenSource>, store: &Store, mesh: &Mesh) -> Arc<dyn
     if store.is_worker() {
         return Arc::new(VoterTokens(store.clone(), mesh.clone()));
     }
-    mesh.exports().serve::<TokenCalls>(TokenCalls::ACTOR, Arc::new(WorkerTokens(here.clone())));
+    mesh.exports().serve::<TokenCalls>(TokenCalls::ACTOR, Arc::new(WorkerTokens(here.clone(), Pacer::default())));
     here
 }
 
-struct WorkerTokens(Arc<dyn TokenSource>);
+struct WorkerTokens(Arc<dyn TokenSource>, Pacer);
 
 #[async_trait]
 impl Handler<TokenCalls> for WorkerTokens {
     async fn handle(&self, from: &NodeId, call: TokenCall) -> Result<Result<Value, RefusedStatus>, Rejection> {
         let body = serde_json::from_str(&call.body).map_err(|error| Rejection::UnknownMessage(error.to_string()))?;
+        let _turn = self.1.admit().await;
         let made = self.0.request(&from.0, (&call.namespace, &call.name), body).await;
         Ok(made.map_err(|status| RefusedStatus::from(&status)))
     }
