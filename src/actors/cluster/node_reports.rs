@@ -93,7 +93,8 @@ pub fn serve(mesh: &Mesh, registry: &Arc<Registry>) {
 /// Requests the report of `node`.
 pub async fn fetch(mesh: &Mesh, node: &str) -> Result<Value, Status> {
     let id = NodeId(node.into());
-    if !mesh.view().borrow().members.contains_key(&id) {
+    let view = mesh.view().borrow().clone();
+    if !view.is_bounded && !view.members.contains_key(&id) {
         return Err(Status::not_found("", "members", node));
     }
     let failed = |error: CallError| {
