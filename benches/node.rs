@@ -1,5 +1,5 @@
-//! The whole node, from outside: start, replicas, creates, lists, memory, idle writes. Prints each figure beside what
-//! Kubernetes 1.36.2 with etcd 3.5 and containerd 2.1 took on the same class of machine (2 cores), and the ratio.
+//! The whole node, from outside: start, replicas, creates, lists, memory, idle writes.
+//! `benches/kubernetes.py` has the comparison with Kubernetes.
 //!
 //! `cargo bench --bench node`. Needs root. `BENCH_RUNTIME` chooses the runtime (embedded).
 //! `BENCH_PARTS` chooses among `pods`, `load`, `storage` and `objects`; `BENCH_PODS` is the number of pods under `load` (500).
@@ -19,15 +19,6 @@ use node::wire::Wire;
 
 type Failure = Box<dyn std::error::Error>;
 
-/// Kubernetes' figures, from five processes on two cores.
-const PEER_API_READY_MS: f64 = 2_600.0;
-const PEER_ONE_MS: f64 = 1_330.0;
-const PEER_THIRTY_MS: f64 = 7_500.0;
-const PEER_HUNDRED_MS: f64 = 32_500.0;
-const PEER_CREATES: f64 = 910.0;
-const PEER_LIST_MS: f64 = 1_850.0;
-const PEER_MEMORY_MB: f64 = 1_500.0;
-
 const CREATES: usize = 9_200;
 const CONNECTIONS: usize = 32;
 /// How long an idle node is looked at.
@@ -36,7 +27,6 @@ const IDLE: Duration = Duration::from_secs(20);
 fn main() -> Result<(), Failure> {
     let _ = rustls::crypto::ring::default_provider().install_default();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    println!("{:<44} {:>12} {:>12} {:>9}", "figure", "shoal", "kubernetes", "ratio");
     let binary = std::fs::metadata(process::binary())?.len();
     println!("{:<44} {:>9.1} MB", "binary (reach 40 MB)", megabytes(binary));
     let parts = std::env::var("BENCH_PARTS").unwrap_or_else(|_| "pods,load,storage,objects".into());
@@ -63,16 +53,16 @@ async fn pods() -> Result<(), Failure> {
     node.apply(&deployment(0, "warm"))?;
     scale(&node, "warm", 1).await?;
     node.apply(&deployment(0, "web"))?;
-    row(&format!("{kind}: one replica Ready (reach 300 ms)"), scale(&node, "web", 1).await?, PEER_ONE_MS);
-    row(&format!("{kind}: 30 more (reach 2 s)"), scale(&node, "web", 31).await?, PEER_THIRTY_MS);
-    row(&format!("{kind}: 100 more (reach 7 s)"), scale(&node, "web", 131).await?, PEER_HUNDRED_MS);
+    row(&format!("{kind}: one replica Ready (reach 300 ms)"), scale(&node, "web", 1).await?);
+    row(&format!("{kind}: 30 more (reach 2 s)"), scale(&node, "web", 31).await?);
+    row(&format!("{kind}: 100 more (reach 7 s)"), scale(&node, "web", 131).await?);
     println!("{:<44} {:>9.1} MB", "memory of the process with 132 pods", megabytes(node.usage()?.resident));
     Ok(())
 }
 
 fn starts(node: &Node) {
-    row("API ready after start (reach 200 ms)", node.api_ready, PEER_API_READY_MS);
-    row("node Ready after start (reach 500 ms)", node.node_ready, PEER_API_READY_MS);
+    row("API ready after start (reach 200 ms)", node.api_ready);
+    row("node Ready after start (reach 500 ms)", node.node_ready);
 }
 
 /// Creates and lists, which no container stands behind: the pods ask for a node that is not there.
@@ -82,11 +72,7 @@ async fn objects() -> Result<(), Failure> {
     tokio::time::sleep(Duration::from_secs(5)).await;
     let before = node.usage()?;
     let idle = megabytes(before.resident);
-    println!(
-        "{:<44} {idle:>9.1} MB {PEER_MEMORY_MB:>9.0} MB {:>8.0}x",
-        "memory idle (reach 40 MB)",
-        PEER_MEMORY_MB / idle
-    );
+    println!("{:<44} {idle:>9.1} MB", "memory idle (reach 40 MB)");
     tokio::time::sleep(IDLE).await;
     let after = node.usage()?;
     println!("{:<44} {:>10} B", "written to disk in 20 idle s (reach 0)", after.written - before.written);
@@ -111,11 +97,7 @@ async fn creates(node: &Node) -> Result<(), Failure> {
     futures::future::try_join_all(work).await?;
     let (took, used) = (started.elapsed(), node.usage()?.cpu - before.cpu);
     let rate = CREATES as f64 / took.as_secs_f64();
-    println!(
-        "{:<44} {rate:>10.0}/s {PEER_CREATES:>10.0}/s {:>8.1}x",
-        "durable pod creates (reach 5,000/s)",
-        rate / PEER_CREATES
-    );
+    println!("{:<44} {rate:>10.0}/s", "durable pod creates (reach 5,000/s)");
     println!("{:<44} {:>9.0} us", "CPU of the node for each", used * 1e6 / CREATES as f64);
     Ok(())
 }
@@ -166,7 +148,7 @@ async fn lists(node: &Node) -> Result<(), Failure> {
     }
     let used = (node.usage()?.cpu - before.cpu) * 1e3 / f64::from(rounds);
     let what = format!("list of {CREATES} pods, {:.0} MB (reach 150 ms)", megabytes(bytes as u64));
-    row(&what, best, PEER_LIST_MS);
+    row(&what, best);
     println!("{:<44} {used:>9.0} ms", "CPU of the node for one");
     Ok(())
 }
@@ -182,9 +164,9 @@ async fn scale(node: &Node, name: &str, replicas: u32) -> Result<Duration, Failu
     Ok(started.elapsed())
 }
 
-fn row(what: &str, took: Duration, peer_ms: f64) {
+fn row(what: &str, took: Duration) {
     let ms = took.as_secs_f64() * 1e3;
-    println!("{what:<44} {ms:>9.0} ms {peer_ms:>9.0} ms {:>8.1}x", peer_ms / ms);
+    println!("{what:<44} {ms:>9.0} ms");
 }
 
 fn megabytes(bytes: u64) -> f64 {
