@@ -273,7 +273,7 @@ impl SideStore {
             let known = self.revision();
             let Err(error) = self.flush().await else {
                 pause = FLUSH_PAUSE.first;
-                let due = self.expire_history(&mut marks);
+                let due = self.expire_history(&mut marks).await;
                 tokio::select! {
                     biased;
                     () = self.moves_from(known) => {}
@@ -291,8 +291,8 @@ impl SideStore {
         }
     }
 
-    /// Compacts a large history by age, which frees its memory. Returns when to call again.
-    fn expire_history(&self, marks: &mut HistoryMarks) -> Option<Instant> {
+    /// Compacts a large history by age, and frees its memory and disk space. Returns when to call again.
+    async fn expire_history(self: &Arc<Self>, marks: &mut HistoryMarks) -> Option<Instant> {
         let now = Instant::now();
         let state = {
             let mut copy = self.copy.lock();
@@ -304,6 +304,12 @@ impl SideStore {
             marks.expired(now).into_iter().for_each(|revision| copy.compact(revision));
             copy.state.clone()
         };
+        if state.read().has_garbage() {
+            let this = self.clone();
+            if let Err(error) = self.machine().blocking(move || this.files.lock().reclaim(&this.copy)).await {
+                tracing::warn!(resource = %self.retention.resource, %error, "failed to free the disk space of a side store");
+            }
+        }
         let history = state.read().history_extent();
         marks.next_due(history)
     }

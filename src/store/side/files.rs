@@ -112,6 +112,27 @@ impl SideFiles {
         Ok(())
     }
 
+    /// Writes a checkpoint of `copy`, and frees the disk space of its expired history.
+    ///
+    /// # Errors
+    /// Those of the disk.
+    pub fn reclaim(&mut self, copy: &Mutex<SideCopy>) -> Result<(), Error> {
+        let state = {
+            let copy = copy.lock();
+            if Some(copy.generation) != self.generation {
+                return Ok(());
+            }
+            copy.state.clone()
+        };
+        self.checkpoint(copy)?;
+        // No writer waits for these files, and `Retention::max_bytes` limits the copy.
+        if let Some(table) = self.state()?.shrink(&|| false)? {
+            let original = state.write().replace_table(table);
+            drop(original);
+        }
+        Ok(())
+    }
+
     /// Lets go of the files; nothing is written afterwards.
     pub fn close(&mut self) {
         (self.generation, self.closed) = (None, true);

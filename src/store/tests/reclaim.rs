@@ -7,6 +7,7 @@ use crate::mvcc::Mvcc;
 use crate::persisted::StateFiles;
 
 const MAPS: ResourceId = ResourceId::new("", "configmaps");
+const EVENTS: ResourceId = ResourceId::new("", "events");
 const VALUE_BYTES: usize = 50_000;
 
 fn op(resource: ResourceId, nth: usize, action: OpAction) -> Txn {
@@ -33,7 +34,7 @@ async fn until(what: &str, mut holds: impl FnMut() -> bool) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn reclaim_frees_the_table_of_deleted_objects() {
+async fn reclaim_frees_the_tables_of_deleted_objects_and_events() {
     let dir = tempfile::tempdir().unwrap();
     let options = StoreOptions {
         history_age: Duration::from_secs(2),
@@ -42,24 +43,32 @@ async fn reclaim_frees_the_table_of_deleted_objects() {
     };
     let store = Store::open(options.clone(), world()).await.unwrap();
     store.raise_level().await.unwrap();
-    for nth in 0..120 {
-        store.commit(op(MAPS, nth, large())).await.unwrap();
+    // A start deletes the Events of a namespace that does not exist.
+    let namespace = ObjectKey::new(ResourceId::new("", "namespaces"), "", "default");
+    let action = OpAction::Put { value: b"{}".to_vec().into(), splice: 0 };
+    store.commit(Txn::one(Op { key: namespace, expect: Expect::Absent, action }, 0)).await.unwrap();
+    for (resource, table) in [(MAPS, "state"), (EVENTS, "events")] {
+        for nth in 0..120 {
+            store.of(resource).commit(op(resource, nth, large())).await.unwrap();
+        }
+        store.snapshot().await.unwrap();
+        until("the objects are on disk", || disk_bytes(&dir.path().join(table)) > 4_000_000).await;
+        for nth in 5..120 {
+            store.of(resource).commit(op(resource, nth, OpAction::Delete)).await.unwrap();
+        }
     }
-    store.snapshot().await.unwrap();
-    let table = dir.path().join("state");
-    until("the objects are on disk", || disk_bytes(&table) > 4_000_000).await;
-    for nth in 5..120 {
-        store.commit(op(MAPS, nth, OpAction::Delete)).await.unwrap();
-    }
-    until("the space is free", || disk_bytes(&table) < 2_500_000).await;
+    let tables = || ["state", "events"].map(|table| disk_bytes(&dir.path().join(table)));
+    until("the space is free", || tables().iter().all(|bytes| *bytes < 2_500_000)).await;
     let check = |store: &Store| {
-        let left = store.of(MAPS).list(&Scope::resource(MAPS, None), None, None, 0).unwrap().records;
-        assert!(left.len() == 5 && left.iter().all(|record| record.value.len() > VALUE_BYTES));
+        for resource in [MAPS, EVENTS] {
+            let left = store.of(resource).list(&Scope::resource(resource, None), None, None, 0).unwrap().records;
+            assert!(left.len() == 5 && left.iter().all(|record| record.value.len() > VALUE_BYTES), "{resource}");
+        }
     };
     check(&store);
     store.close().await;
     let again = try_open(options).await.unwrap();
-    again.barrier().await.unwrap();
+    again.of(EVENTS).barrier().await.unwrap();
     check(&again);
 }
 
