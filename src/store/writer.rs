@@ -199,6 +199,7 @@ impl Writer {
             if end {
                 return;
             }
+            shoal_world::memory::collect_if_due();
         }
     }
 

@@ -69,7 +69,7 @@ pub fn swept<T: Sweep + 'static>(cache: T) -> Arc<T> {
 }
 
 /// Collects the calling thread's pages, once in each round. Call it before the thread sleeps.
-pub(crate) fn collect_if_due() {
+pub fn collect_if_due() {
     let round = ROUND.load(Ordering::Relaxed);
     if COLLECTED_ROUND.replace(round) != round {
         collect(Collection::Thread);
@@ -77,15 +77,15 @@ pub(crate) fn collect_if_due() {
 }
 
 impl Reclaimer {
-    /// `wake_threads` must make idle threads call [`collect_if_due`].
-    pub fn start(wake_threads: impl Fn() + Send + 'static) -> io::Result<Self> {
+    /// `wake_threads` must make idle threads call [`collect_if_due`]. Its argument says whether the caches were just swept.
+    pub fn start(wake_threads: impl Fn(bool) + Send + 'static) -> io::Result<Self> {
         let (stop, stopped) = mpsc::channel();
         std::thread::Builder::new().name("shoal-memory".into()).spawn(move || reclaim(&stopped, wake_threads))?;
         Ok(Self { _stop: stop })
     }
 }
 
-fn reclaim(stopped: &mpsc::Receiver<()>, wake_threads: impl Fn()) {
+fn reclaim(stopped: &mpsc::Receiver<()>, wake_threads: impl Fn(bool)) {
     let mut since_sweep = Duration::ZERO;
     let mut resident = 0;
     let mut had_grown = false;
@@ -104,7 +104,7 @@ fn reclaim(stopped: &mpsc::Receiver<()>, wake_threads: impl Fn()) {
         // The buffers of a burst are freed after the last tick that sees growth.
         if std::mem::replace(&mut had_grown, has_grown) || has_grown || is_sweep_due {
             ROUND.fetch_add(1, Ordering::Relaxed);
-            wake_threads();
+            wake_threads(is_sweep_due);
             std::thread::sleep(COLLECT_WAIT);
             collect(Collection::Process);
             resident = resident_pages().unwrap_or(resident);

@@ -86,7 +86,13 @@ impl NodeRuntime {
         let general = builder().build()?;
         handles.get_or_init(|| Handles { general: general.handle().clone(), consensus: consensus.handle().clone() });
         let both = [general.handle().clone(), consensus.handle().clone()];
-        let reclaimer = Reclaimer::start(move || both.iter().for_each(wake_workers))?;
+        let reclaimer = Reclaimer::start(move |is_sweep| {
+            both.iter().for_each(wake_workers);
+            // Less often than their idle timeout of 10 s, which this restarts.
+            if is_sweep {
+                both.iter().for_each(wake_blocking_threads);
+            }
+        })?;
         Ok(Self { consensus, general, handles, _reclaimer: reclaimer })
     }
 
@@ -107,6 +113,17 @@ impl NodeRuntime {
 fn wake_workers(runtime: &Handle) {
     for _ in 0..runtime.metrics().num_workers() {
         runtime.spawn(async {});
+    }
+}
+
+/// Makes the idle threads of the blocking pool collect. Periodic jobs keep several of them alive, with the pages of a burst.
+fn wake_blocking_threads(runtime: &Handle) {
+    for _ in 0..runtime.metrics().num_idle_blocking_threads() {
+        runtime.spawn_blocking(|| {
+            memory::collect_if_due();
+            // Otherwise this thread could take the job of another.
+            std::thread::sleep(Duration::from_millis(10));
+        });
     }
 }
 
