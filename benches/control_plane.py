@@ -9,7 +9,9 @@ counts from the time at which it was due. The exit code is 1 if a target is miss
 import argparse
 import asyncio
 import hashlib
+import http.client
 import itertools
+import multiprocessing
 import random
 import re
 import sys
@@ -128,6 +130,25 @@ async def read_stream(connection: Connection, path: str) -> int:
     return total
 
 
+def download(node: Node, path: str) -> None:
+    connection = http.client.HTTPSConnection("127.0.0.1", node.port, context=node.tls, timeout=120)
+    connection.request("GET", path)
+    response = connection.getresponse()
+    if response.status != 200:
+        raise RuntimeError(f"GET {path} answered {response.status}")
+    while response.read(1 << 20):
+        pass
+
+
+async def read_in_process(node: Node, path: str) -> None:
+    """Reads a large response in a process of its own. In this one it would delay all other requests."""
+    process = multiprocessing.get_context("fork").Process(target=download, args=(node, path))
+    process.start()
+    await asyncio.to_thread(process.join)
+    if process.exitcode:
+        raise RuntimeError(f"GET {path} failed")
+
+
 def memory_mb(node: Node, field: str) -> float:
     found = re.search(rf"{field}:\s+(\d+)", Path(f"/proc/{node.pid}/status").read_text())
     return int(found[1]) * 1024 / 1e6 if found else 0
@@ -173,7 +194,7 @@ async def fill_cluster(node: Node, nodes: int, pods: int) -> None:
     await fill(node, "Services", max(1, pods // REPLICAS // 2), service)
 
 
-def calls(nodes: int, pods: int) -> list[Call]:
+def calls(node: Node, nodes: int, pods: int) -> list[Call]:
     """The objectives are those of kubernetes/community, sig-scalability/slos/api_call_latency.md."""
     fresh = "/api/v1/namespaces/default/pods"
     created: asyncio.Queue[int] = asyncio.Queue()
@@ -197,8 +218,8 @@ def calls(nodes: int, pods: int) -> list[Call]:
         status = compact({"status": {"nodeInfo": {"kernelVersion": str(index)}}})
         await patch(connection, f"/api/v1/nodes/node-{random.randrange(nodes)}/status", status)
 
-    def listing(path: Callable[[], str]) -> Callable[[Connection, int], Awaitable[int]]:
-        return lambda connection, _: read_stream(connection, path())
+    def listing(path: Callable[[], str]) -> Callable[[Connection, int], Awaitable[None]]:
+        return lambda _connection, _index: read_in_process(node, path())
 
     return [
         Call("create a pod", 100, 1, create),
@@ -207,7 +228,7 @@ def calls(nodes: int, pods: int) -> list[Call]:
         Call("patch a Node's status", 20, 1, report),
         Call("get a pod", 200, 1, get),
         Call("list the pods of a namespace", 1, 5, listing(lambda: pods_path(random.randrange(pods)))),
-        Call("list the pods of a Node", 5, 30, listing(lambda: node_pods(random.randrange(nodes)))),
+        Call("list the pods of a Node", 5, 30, lambda connection, _: read_stream(connection, node_pods(random.randrange(nodes)))),
         Call("list all Nodes", 0.2, 30, listing(lambda: "/api/v1/nodes")),
         Call("list all pods", 0.1, 30, listing(lambda: "/api/v1/pods")),
     ]
@@ -247,7 +268,7 @@ async def main(options: argparse.Namespace) -> bool:
         await fill_cluster(node, options.nodes, options.pods)
         watches = await open_watches(node, options.nodes, options.watches)
         cpu = await node.settled_cpu()
-        mix = calls(options.nodes, options.pods)
+        mix = calls(node, options.nodes, options.pods)
         results = await asyncio.gather(*(latencies(node, call, options.seconds) for call in mix))
         cores = (node.cpu() - cpu) / options.seconds
         ended = sum(watch.done() for watch in watches)
