@@ -48,6 +48,17 @@ async def output(*command: str) -> str:
     return (await process.communicate())[0].decode()
 
 
+async def stop(process: asyncio.subprocess.Process) -> None:
+    """Lets a node exit by itself if it can, because only then does an instrumented binary write its profile."""
+    with contextlib.suppress(ProcessLookupError):
+        process.terminate()
+        try:
+            await asyncio.wait_for(process.wait(), 30)
+        except TimeoutError:
+            process.kill()
+    await process.wait()
+
+
 @contextlib.asynccontextmanager
 async def cluster(binary: str, count: int, settings: dict[str, str]) -> AsyncIterator[list[Voter]]:
     voters: list[Voter] = []
@@ -60,8 +71,7 @@ async def cluster(binary: str, count: int, settings: dict[str, str]) -> AsyncIte
             process = await asyncio.create_subprocess_exec(
                 binary, "up", *flags, env=os.environ | settings, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
             )
-            stack.push_async_callback(process.wait)
-            stack.callback(process.kill)
+            stack.push_async_callback(stop, process)
             async with asyncio.timeout(60):
                 while not voters or voters[-1].name != name:
                     await asyncio.sleep(0.2)
