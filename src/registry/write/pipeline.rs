@@ -318,10 +318,7 @@ impl<'a> Pipeline<'a> {
         let request = self.request(operation, old, RequestOptions::Write(options), plugin_warnings);
         let request = AdmissionRequest { is_detached, ..request };
         let subject = (!self.is_inner).then(|| Subject::new(self.admission, &self.target, request));
-        let is_mutated = match &subject {
-            Some(subject) => subject.mutate(change, &mut object).await?,
-            None => false,
-        };
+        let is_mutated = if let Some(subject) = &subject { subject.mutate(change, &mut object).await? } else { false };
         if is_mutated {
             normalize_numbers(row, &mut object);
         }
