@@ -40,9 +40,13 @@ async fn fill(store: &Store, objects: std::ops::Range<usize>, round: u8) {
     store.snapshot().await.unwrap();
 }
 
-/// The files with large values.
+/// The files with large values. The compactor's own checkpoint may have an empty one for a moment.
 fn blobs(dir: &Path) -> Vec<PathBuf> {
-    fs::read_dir(dir.join("state/1.table/keyspaces/1/blobs")).unwrap().flatten().map(|file| file.path()).collect()
+    let files = fs::read_dir(dir.join("state/1.table/keyspaces/1/blobs")).unwrap().flatten();
+    files
+        .filter(|file| file.metadata().is_ok_and(|found| found.len() >= VALUE_BYTES as u64))
+        .map(|file| file.path())
+        .collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]
