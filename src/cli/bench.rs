@@ -63,6 +63,7 @@ pub fn scale(flags: &ScaleFlags) -> Result<ExitCode, Failure> {
     if flags.pods > MAX_PODS * u32::from(flags.nodes) {
         return Err(Failure::usage(format!("a worker runs at most {MAX_PODS} pods")));
     }
+    let record = flags.record.as_deref().map(figures::open_record).transpose()?;
     let (mut cluster, mut figures) =
         (ScaleCluster::new(flags.node_prefix, flags.patience)?, Figures::new(flags.nodes, flags.pods));
     let nodes = NodeRuntime::new()?;
@@ -80,7 +81,8 @@ pub fn scale(flags: &ScaleFlags) -> Result<ExitCode, Failure> {
         // The run has failed, and its error is the one to report.
         let _ = note_verdicts(&cluster, &mut figures);
     }
-    let recorded = flags.record.as_ref().map_or(Ok(()), |file| figures.append_to(file));
+    figures.failed = outcome.is_err();
+    let recorded = record.as_ref().map_or(Ok(()), |file| figures.append_to(file));
     runtime.shutdown_timeout(Duration::from_secs(1));
     nodes.shutdown_timeout(Duration::from_secs(1));
     outcome.and(recorded).map(|()| ExitCode::SUCCESS)

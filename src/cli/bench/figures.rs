@@ -1,6 +1,7 @@
 //! The figures of the bench: printed as they come, recorded as a line of JSON, and of several sizes as a table and a drawing.
 
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::io::Write as _;
 use std::path::Path;
 use std::process::ExitCode;
@@ -82,12 +83,14 @@ impl Figure {
 pub struct Figures {
     workers: u16,
     pods: u32,
+    #[serde(default)]
+    pub failed: bool,
     values: BTreeMap<Figure, Vec<f64>>,
 }
 
 impl Figures {
     pub fn new(workers: u16, pods: u32) -> Self {
-        Self { workers, pods, values: BTreeMap::new() }
+        Self { workers, pods, failed: false, values: BTreeMap::new() }
     }
 
     /// Prints one, and keeps it.
@@ -100,8 +103,7 @@ impl Figures {
         self.values.contains_key(&figure)
     }
 
-    pub fn append_to(&self, file: &Path) -> Result<(), Failure> {
-        let mut file = std::fs::File::options().create(true).append(true).open(file)?;
+    pub fn append_to(&self, mut file: &File) -> Result<(), Failure> {
         Ok(writeln!(file, "{}", serde_json::to_string(self)?)?)
     }
 
@@ -110,9 +112,15 @@ impl Figures {
     }
 }
 
+/// Opens the file to which runs are appended.
+pub fn open_record(path: &Path) -> Result<File, Failure> {
+    let opened = File::options().create(true).append(true).open(path);
+    opened.map_err(|error| Failure::from(error).context(&format!("failed to open {}", path.display())))
+}
+
 /// `shoal bench report`.
 pub fn report(flags: &ReportFlags) -> Result<ExitCode, Failure> {
-    let load = || Ok::<_, Failure>(read(&std::fs::read_to_string(&flags.record)?)?);
+    let load = || read(&std::fs::read_to_string(&flags.record)?);
     let runs = load().map_err(|failure| failure.context(&format!("failed to read {}", flags.record.display())))?;
     if flags.output.is_json() {
         println!("{:#}", serde_json::json!({ "items": runs }));
@@ -120,15 +128,27 @@ pub fn report(flags: &ReportFlags) -> Result<ExitCode, Failure> {
         print!("{}", table(&runs));
     }
     if let Some(file) = &flags.svg {
-        std::fs::write(file, drawing(&runs))?;
+        std::fs::write(file, drawing(&runs))
+            .map_err(|error| Failure::from(error).context(&format!("failed to write {}", file.display())))?;
     }
     Ok(ExitCode::SUCCESS)
 }
 
-/// The last run of each size, the smallest first.
-fn read(lines: &str) -> serde_json::Result<Vec<Figures>> {
-    let runs = lines.lines().map(|line| serde_json::from_str(line).map(|run: Figures| (run.workers, run)));
-    Ok(runs.collect::<Result<BTreeMap<_, _>, _>>()?.into_values().collect())
+/// The last run of each size, the smallest first. A failed run does not replace a complete one.
+fn read(lines: &str) -> Result<Vec<Figures>, Failure> {
+    let mut runs = BTreeMap::<(u16, u32), Figures>::new();
+    for (index, line) in lines.lines().enumerate().filter(|(_, line)| !line.trim().is_empty()) {
+        let run: Figures = serde_json::from_str(line)
+            .map_err(|_| Failure::new(format!("line {} is not a record of `shoal bench scale`", index + 1)))?;
+        let size = (run.workers, run.pods);
+        if !run.failed || runs.get(&size).is_none_or(|earlier| earlier.failed) {
+            runs.insert(size, run);
+        }
+    }
+    if runs.is_empty() {
+        return Err(Failure::new("the file has no runs"));
+    }
+    Ok(runs.into_values().collect())
 }
 
 /// In Markdown.
@@ -136,7 +156,8 @@ fn table(runs: &[Figures]) -> String {
     let row = |name: &str, cell: &dyn Fn(&Figures) -> String| {
         format!("| {name} | {} |\n", runs.iter().map(cell).collect::<Vec<_>>().join(" | "))
     };
-    let head = [row("workers, pods", &|run| format!("{}, {}", run.workers, run.pods)), row("---", &|_| "---".into())];
+    let title = |run: &Figures| format!("{}, {}{}", run.workers, run.pods, if run.failed { " (failed)" } else { "" });
+    let head = [row("workers, pods", &title), row("---", &|_| "---".into())];
     let measured: std::collections::BTreeSet<Figure> = runs.iter().flat_map(|run| run.values.keys().copied()).collect();
     let rows = measured.into_iter().map(|figure| {
         row(figure.text().0, &|run| run.values.get(&figure).map_or("not reached".into(), |values| figure.show(values)))
@@ -201,5 +222,14 @@ mod tests {
              | a new Service at a worker | p50 12.3, p99 250 ms | not reached |\n"
         );
         assert!(drawing(&runs).contains(r#"<polyline points="60,270 460,20""#), "four times as long is the top");
+    }
+
+    #[test]
+    fn failed_runs_are_marked_and_bad_lines_are_named() {
+        let run = |pods: u32, failed: bool| format!(r#"{{"workers":3,"pods":{pods},"failed":{failed},"values":{{}}}}"#);
+        let lines = [run(1, false), String::new(), run(1, true), run(2, true)].join("\r\n");
+        assert!(table(&read(&lines).unwrap()).starts_with("| workers, pods | 3, 1 | 3, 2 (failed) |\n"));
+        assert!(format!("{:?}", read(&format!("{lines}\n{{")).unwrap_err()).contains("line 5 "));
+        assert!(read("\n").is_err());
     }
 }
