@@ -23,7 +23,7 @@ from collections.abc import AsyncIterator
 from dataclasses import dataclass
 from pathlib import Path
 
-from request_path import CRDS, Connection, Figures, Node, client_tls, compact, free_port
+from request_path import CRDS, Connection, Figures, Node, check_running, client_tls, compact, free_port, start_node
 
 CLIENTS = 4
 MIB = 1 << 20
@@ -67,14 +67,12 @@ async def cluster(binary: str, count: int, settings: dict[str, str]) -> AsyncIte
         join: list[str] = []
         for name in (f"n{index + 1}" for index in range(count)):
             port, data = free_port(), directory / name
-            flags = ["--runtime", "hollow", "--name", name, "--listen", f"127.0.0.1:{port}", "--data", str(data), *join]
-            process = await asyncio.create_subprocess_exec(
-                binary, "up", *flags, env=os.environ | settings, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
-            )
+            process = await start_node(binary, data, ["--name", name, "--listen", f"127.0.0.1:{port}", *join], settings)
             stack.push_async_callback(stop, process)
             async with asyncio.timeout(60):
                 while not voters or voters[-1].name != name:
                     await asyncio.sleep(0.2)
+                    check_running(process, data)
                     with contextlib.suppress(OSError, KeyError, asyncio.IncompleteReadError):
                         node = Node(process.pid, port, client_tls(directory / "n1/admin.kubeconfig"))
                         async with connected(node) as connection:

@@ -14,6 +14,7 @@ import itertools
 import multiprocessing
 import random
 import re
+import shutil
 import sys
 import time
 from collections.abc import Awaitable, Callable
@@ -299,4 +300,9 @@ if __name__ == "__main__":
     parser.add_argument("--pods", type=int, default=150_000)
     parser.add_argument("--watches", type=int, default=100, help="watches of one Node's pods")
     parser.add_argument("--seconds", type=float, default=30, help="duration of the mix of requests")
-    sys.exit(not asyncio.run(main(parser.parse_args())))
+    arguments = parser.parse_args()
+    if not shutil.which(arguments.binary):
+        parser.error(f"not an executable: {arguments.binary}")
+    if min(arguments.nodes, arguments.pods, arguments.seconds) <= 0:
+        parser.error("--nodes, --pods and --seconds must be positive")
+    sys.exit(not asyncio.run(main(arguments)))

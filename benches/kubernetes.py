@@ -74,6 +74,8 @@ def parse_options() -> argparse.Namespace:
     options.sizes = Sizes(**{size.name: getattr(options, size.name) for size in dataclasses.fields(Sizes)})
     if len(options.sides) not in ((0,) if options.load else (1, 2)):
         parser.error("name one or two sides, or --load")
+    if options.load and not options.load.is_file():
+        parser.error(f"no such file: {options.load}")
     if unknown := set(options.parts) - set(PARTS):
         parser.error(f"unknown parts: {', '.join(unknown)}")
     if missing := [side for side in options.sides if side != "kubernetes" and not shutil.which(side)]:

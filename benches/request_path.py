@@ -117,20 +117,30 @@ def free_port() -> int:
         return int(free.getsockname()[1])
 
 
+async def start_node(binary: str, data: Path, flags: list[str], settings: dict[str, str]) -> asyncio.subprocess.Process:
+    """Starts a hollow node that ignores the host's configuration file. Its log is beside its data directory."""
+    command = [binary, "up", "--config", os.devnull, "--runtime", "hollow", "--data", str(data), *flags]
+    with data.with_suffix(".log").open("wb") as log:
+        return await asyncio.create_subprocess_exec(*command, env=os.environ | settings, stdout=log, stderr=log)
+
+
+def check_running(process: asyncio.subprocess.Process, data: Path) -> None:
+    if process.returncode is not None:
+        raise RuntimeError(f"the node exited with code {process.returncode}:\n{data.with_suffix('.log').read_text()[-2000:]}")
+
+
 @contextlib.asynccontextmanager
 async def running(binary: str, settings: dict[str, str] | None = None) -> AsyncIterator[Node]:
     """A node with `settings` as environment variables."""
     port = free_port()
     with tempfile.TemporaryDirectory() as directory:
         data = Path(directory) / "node"
-        flags = ["--runtime", "hollow", "--name", "bench", "--listen", f"127.0.0.1:{port}", "--data", str(data)]
-        process = await asyncio.create_subprocess_exec(
-            binary, "up", *flags, env=os.environ | (settings or {}), stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
-        )
+        process = await start_node(binary, data, ["--name", "bench", "--listen", f"127.0.0.1:{port}"], settings or {})
         try:
             async with asyncio.timeout(PATIENCE):
                 while True:
                     await asyncio.sleep(0.2)
+                    check_running(process, data)
                     with contextlib.suppress(OSError, KeyError):
                         node = Node(process.pid, port, client_tls(data / "admin.kubeconfig"))
                         connection = await node.connect()
@@ -138,7 +148,8 @@ async def running(binary: str, settings: dict[str, str] | None = None) -> AsyncI
             await connection.wait_for("/api/v1/namespaces/default/serviceaccounts/default", b"")
             yield node
         finally:
-            process.kill()
+            with contextlib.suppress(ProcessLookupError):
+                process.kill()
             await process.wait()
 
 

@@ -8,6 +8,7 @@ A path that is missing here is compiled for size.
 import asyncio
 import contextlib
 import json
+import os
 import sys
 
 from churn import PROTOBUF, cluster, connected, cycle
@@ -93,5 +94,8 @@ async def train(binary: str, count: int) -> None:
 if __name__ == "__main__":
     if len(sys.argv) != 2:
         sys.exit(__doc__)
+    # Settings of the build host, such as a cluster to join, must not reach these nodes.
+    for variable in [name for name in os.environ if name.startswith("SHOAL_")]:
+        del os.environ[variable]
     for voters in (1, 3):
         asyncio.run(train(sys.argv[1], voters))

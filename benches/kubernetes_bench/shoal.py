@@ -47,7 +47,8 @@ class Shoal:
         with workspace(logs) as (processes, directory):
             data = ["--data", str(directory / "data")]
             runtime = "embedded" if image else "hollow"
-            node = [self.binary, "up", *data, "--runtime", runtime, "--name", "bench", "--listen", f"0.0.0.0:{PORT}"]
+            node = [self.binary, "up", "--config", "/dev/null", *data, "--runtime", runtime]
+            node += ["--name", "bench", "--listen", f"0.0.0.0:{PORT}"]
             settings = CONTAINER_SETTINGS if image else HOLLOW_SETTINGS
             processes.start("shoal", [*self.wrapper, *self.profiler.wrapper(), *node], settings)
             cluster = Cluster(processes, PORT, directory / "ca.crt", directory / "admin.pem", self.profiler)
