@@ -23,7 +23,17 @@ from collections.abc import AsyncIterator
 from dataclasses import dataclass
 from pathlib import Path
 
-from request_path import CRDS, Connection, Figures, Node, check_running, client_tls, compact, free_port, start_node
+from request_path import (
+    CRDS,
+    Connection,
+    Figures,
+    Node,
+    check_running,
+    client_tls,
+    compact,
+    free_port,
+    start_node,
+)
 
 CLIENTS = 4
 MIB = 1 << 20

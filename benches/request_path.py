@@ -17,7 +17,6 @@ import re
 import socket
 import ssl
 import statistics
-import subprocess
 import sys
 import tempfile
 import time
