@@ -6,6 +6,7 @@
 
 mod allocations;
 mod bindings;
+mod compute;
 mod execution;
 pub mod host;
 pub mod leader_lease;
@@ -26,6 +27,7 @@ use ractor::{Actor, ActorProcessingErr, ActorRef, MessagingErr};
 use tokio::task::{JoinHandle, JoinSet};
 
 use self::bindings::Bindings;
+use self::compute::Computation;
 use self::execution::CommandResult;
 pub use self::execution::Execution;
 use self::report::ActorReport;
@@ -114,6 +116,8 @@ pub struct State {
     /// What the clock showed at the last message.
     last_now: Timestamp,
     rng: Rng,
+    marking: Computation,
+    planning: Computation,
     /// Plans that are being carried out. They end with the actor.
     running: JoinSet<()>,
     /// The keys whose running plans are slow.
@@ -202,6 +206,8 @@ impl Actor for ControlActor {
             bindings: Bindings::default(),
             last_now: Timestamp::default(),
             rng,
+            marking: Computation::default(),
+            planning: Computation::default(),
             running: JoinSet::new(),
             slow: BTreeSet::new(),
             timer: None,
@@ -231,7 +237,8 @@ impl Actor for ControlActor {
         state.bindings.assume_overdue();
         // Changes gather in the inbox for as long as nothing could be planned.
         if state.room() > 0 {
-            state.look();
+            let marking = state.marking;
+            state.marking = marking.run(|| state.look()).1;
         }
         state.round(&myself).await;
         state.control.report.waits(state.queue.len());
@@ -300,7 +307,10 @@ impl State {
         if due.is_empty() {
             return;
         }
-        let Some(plans) = self.plan(&due) else {
+        let planning = self.planning;
+        let (plans, planning) = planning.run(|| self.plan(&due));
+        self.planning = planning;
+        let Some(plans) = plans else {
             due.into_iter().for_each(|due| self.queue.mark(due.key, due.cause, now));
             return;
         };
