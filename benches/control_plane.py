@@ -299,7 +299,7 @@ if __name__ == "__main__":
     parser.add_argument("--nodes", type=int, default=5000)
     parser.add_argument("--pods", type=int, default=150_000)
     parser.add_argument("--watches", type=int, default=100, help="watches of one Node's pods")
-    parser.add_argument("--seconds", type=float, default=30, help="duration of the mix of requests")
+    parser.add_argument("--seconds", type=float, default=300, help="duration of the mix of requests")
     arguments = parser.parse_args()
     if not shutil.which(arguments.binary):
         parser.error(f"not an executable: {arguments.binary}")
