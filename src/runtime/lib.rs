@@ -8,6 +8,7 @@ pub mod apparmor;
 pub mod assignment;
 pub mod cdi;
 pub mod cgroup;
+mod child;
 mod clock;
 pub mod container;
 pub mod containerd;

@@ -25,6 +25,8 @@ const POOL: Range<u32> = 0x4000_0000..0x7000_0000;
 const STACK_BYTES: usize = 128 << 10;
 
 /// A process in a new user namespace, killed when dropped: a thread cannot make one.
+///
+/// It is also killed when the thread that spawned it exits, so do not hold it across an `await`.
 pub(crate) struct NamespaceHolder(Pid);
 
 impl NamespaceHolder {

@@ -2,12 +2,10 @@
 
 use std::ffi::OsStr;
 use std::io;
-use std::os::unix::process::CommandExt as _;
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
-use nix::sys::prctl::set_pdeathsig;
-use nix::sys::signal::Signal;
+use crate::child::{BoundChild, kill_with_thread};
 
 /// Where they are, whatever the node was started with.
 const SYSTEM_PATH: &str = "/usr/sbin:/usr/bin:/sbin:/bin";
@@ -17,7 +15,7 @@ pub(super) type Arguments<'a> = &'a [&'a (dyn AsRef<OsStr> + Sync)];
 
 /// Runs a program to its end, however that is.
 pub(super) fn output(name: &str, arguments: Arguments<'_>) -> io::Result<Output> {
-    command(name, arguments).output().map_err(|error| not_started(name, &error))
+    kill_with_thread(&mut command(name, arguments)).output().map_err(|error| not_started(name, &error))
 }
 
 /// Runs one that must succeed, and gives what it printed.
@@ -25,9 +23,11 @@ pub(super) fn run(name: &str, arguments: Arguments<'_>) -> io::Result<String> {
     printed(name, &output(name, arguments)?)
 }
 
-/// The same without a thread. It is killed after `limit`, or where the caller goes.
+/// Like [`run`], but async. The program is killed after `limit`, or when the future is dropped.
 pub(super) async fn run_within(limit: Duration, name: &str, arguments: Arguments<'_>) -> io::Result<String> {
-    let ended = tokio::process::Command::from(command(name, arguments)).kill_on_drop(true).output();
+    let mut command = command(name, arguments);
+    command.stdout(Stdio::piped()).stderr(Stdio::piped());
+    let ended = BoundChild::spawn(command).map_err(|error| not_started(name, &error))?.wait_with_output();
     let late = |_| io::Error::other(format!("{name} did not exit within {}s and was killed", limit.as_secs()));
     printed(name, &tokio::time::timeout(limit, ended).await.map_err(late)?.map_err(|error| not_started(name, &error))?)
 }
@@ -45,8 +45,6 @@ fn command(name: &str, arguments: Arguments<'_>) -> Command {
     let mut command = Command::new(name);
     let path = std::env::var("PATH").map_or_else(|_| SYSTEM_PATH.to_owned(), |own| format!("{own}:{SYSTEM_PATH}"));
     command.args(arguments).env("PATH", path).env("LC_ALL", "C").stdin(Stdio::null());
-    // SAFETY: one system call, which takes no lock and allocates nothing.
-    unsafe { command.pre_exec(|| Ok(set_pdeathsig(Signal::SIGKILL)?)) };
     command
 }
 
@@ -56,7 +54,21 @@ fn not_started(name: &str, error: &io::Error) -> io::Error {
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt as _;
+
     use super::*;
+    use crate::child::run_on_short_lived_thread;
+
+    #[tokio::test]
+    async fn program_outlives_the_thread_that_first_polled_it() {
+        let directory = tempfile::tempdir().unwrap();
+        let gate = directory.path().join("gate");
+        let arguments: Arguments<'_> = &[&"-c", &"until [ -e $0 ]; do sleep 0.01; done; echo finished", &gate];
+        let mut running = Box::pin(run_within(Duration::from_secs(90), "sh", arguments));
+        assert!(run_on_short_lived_thread(|| running.as_mut().now_or_never()).is_none());
+        std::fs::write(&gate, "").unwrap();
+        assert_eq!(running.await.unwrap(), "finished");
+    }
 
     #[tokio::test]
     async fn a_program_that_hangs_is_killed_when_its_caller_goes() {

@@ -6,10 +6,11 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use tokio::io::AsyncReadExt as _;
-use tokio::process::{Child, Command};
+use tokio::process::Command;
 use tokio::time::{sleep, timeout};
 
 use super::{PathTarget, PathTest};
+use crate::child::BoundChild;
 use crate::network::IpFamily;
 use crate::nft::{self, NftFamily};
 
@@ -34,7 +35,7 @@ pub struct DropTrace {
     /// The family and name of that table.
     table: String,
     family: IpFamily,
-    monitor: Option<Child>,
+    monitor: Option<BoundChild>,
     legacy: Option<DropCounters>,
 }
 
@@ -72,10 +73,10 @@ impl DropTrace {
         let legacy_after = legacy_counters(family).await;
         let mut output = Vec::new();
         if let Some(mut monitor) = monitor {
-            if let Some(stdout) = monitor.stdout.take() {
+            if let Some(stdout) = monitor.process.stdout.take() {
                 let _ = timeout(MONITOR_FLUSH, stdout.take(MAX_TRACE_BYTES).read_to_end(&mut output)).await;
             }
-            let _ = monitor.kill().await;
+            let _ = monitor.process.kill().await;
         }
         let remove = |hook| format!("flush chain {table} doctor_{hook}\ndelete chain {table} doctor_{hook}\n");
         // Fails if the chains were never added, or the table was replaced since.
@@ -90,14 +91,10 @@ impl DropTrace {
     }
 }
 
-fn spawn_monitor() -> std::io::Result<Child> {
-    let mut command = Command::new("nft");
+fn spawn_monitor() -> std::io::Result<BoundChild> {
+    let mut command = std::process::Command::new("nft");
     command.args(["monitor", "trace"]).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
-    // SAFETY: the closure makes one system call and does not allocate.
-    unsafe {
-        command.pre_exec(|| Ok(nix::sys::prctl::set_pdeathsig(nix::sys::signal::Signal::SIGKILL)?));
-    }
-    command.kill_on_drop(true).spawn()
+    BoundChild::spawn(command)
 }
 
 /// The first drop in the output of `nft monitor trace`, whose lines are `trace id ID FAMILY TABLE CHAIN EVENT`.
@@ -159,7 +156,25 @@ fn counted_drops(before: &DropCounters, after: &DropCounters) -> Option<String> 
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::process::ExitStatusExt as _;
+
+    use nix::sched::{CloneFlags, unshare};
+    use nix::sys::signal::{Signal, kill};
+    use nix::unistd::Pid;
+
     use super::*;
+    use crate::child::run_on_short_lived_thread;
+
+    #[tokio::test]
+    async fn trace_monitor_outlives_the_thread_that_started_it() {
+        let mut monitor = run_on_short_lived_thread(|| {
+            unshare(CloneFlags::CLONE_NEWNET).unwrap();
+            spawn_monitor().unwrap()
+        });
+        // The first fatal signal determines the exit status.
+        kill(Pid::from_raw(monitor.process.id().unwrap().cast_signed()), Signal::SIGUSR1).unwrap();
+        assert_ne!(monitor.process.wait().await.unwrap().signal(), Some(Signal::SIGKILL as i32));
+    }
 
     #[test]
     fn trace_names_the_rule_or_policy_that_drops() {
