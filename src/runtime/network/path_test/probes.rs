@@ -6,6 +6,8 @@ use std::os::fd::AsRawFd as _;
 use std::time::Duration;
 
 use nix::libc;
+use rand::Rng as _;
+use shoal_world::entropy::{Entropy as _, SystemEntropy};
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::time::Instant;
 
@@ -55,7 +57,7 @@ fn dns(server: SocketAddr, name: &str) -> Result<(), String> {
 
 /// A recursive query for the A or AAAA record of `name` (RFC 1035, 4.1).
 fn dns_query(name: &str, family: IpFamily) -> Vec<u8> {
-    let mut query = rand::random::<[u8; 2]>().to_vec();
+    let mut query = SystemEntropy::new().fork().random::<[u8; 2]>().to_vec();
     query.extend([1, 0, 0, 1, 0, 0, 0, 0, 0, 0]);
     for label in name.split('.').filter(|label| !label.is_empty()) {
         query.push(label.len() as u8);
@@ -131,7 +133,7 @@ fn ping(address: IpAddr, size: usize, attempts: u32) -> io::Result<()> {
     };
     let socket = Socket::new(domain, Type::RAW, Some(protocol))?;
     socket.connect(&SocketAddr::new(address, 0).into())?;
-    let id: [u8; 4] = rand::random();
+    let id: [u8; 4] = SystemEntropy::new().fork().random();
     // The payload is zero, so only the first 8 bytes count. The kernel replaces the checksum for ICMPv6.
     let [high, low] = checksum(&[[request_type, 0], [id[0], id[1]], [id[2], id[3]]]).to_be_bytes();
     let mut request = [[request_type, 0, high, low], id].concat();

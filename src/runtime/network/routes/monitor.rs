@@ -6,8 +6,10 @@ use std::net::IpAddr;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use rand::Rng as _;
 use shoal_plan::net::routes::paths::{MIN_INTERVAL, PathState, PeerPath};
 use shoal_plan::net::routes::{Admitted, mac};
+use shoal_world::entropy::{Entropy as _, SystemEntropy};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -89,7 +91,7 @@ impl KernelRoutes {
         if self.cannot_probe.swap(false, Ordering::Relaxed) {
             self.path_changed.notify_one();
         }
-        let (nonce, next_batch) = (rand::random(), Instant::now());
+        let (nonce, next_batch) = (SystemEntropy::new().fork().random(), Instant::now());
         let prober = Prober { routes: self, sockets, unreachable, own, nonce, last_batch: None, next_batch };
         tokio::select! {
             never = prober.run() => Ok(never),
