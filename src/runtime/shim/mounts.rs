@@ -161,3 +161,30 @@ fn attach(tree: &OwnedFd, target: &Path) -> io::Result<()> {
 fn about(path: &Path, error: &dyn std::fmt::Display) -> io::Error {
     io::Error::other(format!("{}: {error}", path.display()))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn empty_root_is_entered_from_a_chroot() {
+        let directory = tempfile::tempdir().unwrap();
+        let root = directory.path();
+        let in_chroot = || {
+            // This also gives the thread its own root and working directory.
+            unshare(CloneFlags::CLONE_NEWNS).unwrap();
+            mounts::make_all_private().unwrap();
+            // `pivot_root` requires the current root to be a mount point.
+            mount(Some("tmpfs"), root, Some("tmpfs"), MsFlags::empty(), NONE).unwrap();
+            fs::create_dir(root.join("proc")).unwrap();
+            mount(Some("/proc"), &root.join("proc"), NONE, MsFlags::MS_BIND | MsFlags::MS_REC, NONE).unwrap();
+            nix::unistd::chroot(root).unwrap();
+            std::env::set_current_dir("/").unwrap();
+            let empty = EmptyNamespace::create();
+            assert!(empty.0.is_none(), "`setns` would leave the chroot");
+            empty.enter_copy().unwrap();
+            assert_eq!(fs::read_dir("/").unwrap().count(), 0);
+        };
+        std::thread::scope(|scope| scope.spawn(in_chroot).join().unwrap());
+    }
+}
