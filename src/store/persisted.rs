@@ -245,6 +245,9 @@ impl StateFiles {
         self.check_open()?;
         table.keep(true);
         let former = self.current.replace(table.clone()).filter(|former| !Arc::ptr_eq(former, &table));
+        if let Some(former) = &former {
+            former.retain_keys();
+        }
         let current = Current { version: VERSION, table: table.number() };
         // The table's own name first.
         let named = self.home.disk.sync_dir(&self.home.dir);

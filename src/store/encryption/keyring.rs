@@ -70,14 +70,19 @@ impl Keyring {
         Timestamp(if let [only] = &self.keys.read()[..] { only.made } else { 0 })
     }
 
+    /// Copies the current keys in memory. Later rotations do not change the copy; use it only to decrypt.
+    pub(crate) fn snapshot(&self) -> Self {
+        Self { keys: RwLock::new(self.keys.read().clone()), path: self.path.clone(), world: self.world.clone() }
+    }
+
     /// Adds a key, unless an unfinished rotation has.
-    pub(super) fn begin_rotation(&self) -> Result<(), Error> {
+    pub(crate) fn begin_rotation(&self) -> Result<(), Error> {
         let keys = self.keys.read().clone();
         if keys.len() > 1 { Ok(()) } else { self.keep([keys, vec![self.new_key()]].concat()) }
     }
 
     /// Destroys all keys but the last.
-    pub(super) fn end_rotation(&self) -> Result<(), Error> {
+    pub(crate) fn end_rotation(&self) -> Result<(), Error> {
         let last = self.keys.read().last().cloned();
         self.keep(last.into_iter().collect())
     }

@@ -2,8 +2,8 @@
 
 use std::fmt;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -12,7 +12,7 @@ use quick_cache::unsync::Cache;
 
 use super::read_retry::ReadRetry;
 use super::{StateHome, rows};
-use crate::encryption::ENCRYPTED;
+use crate::encryption::{ENCRYPTED, Keyring};
 use crate::mvcc::StateHead;
 use crate::table::{self, RowChange, Table, TableRows};
 use crate::{Change, Error, Record, damaged};
@@ -37,6 +37,8 @@ pub struct StateTable {
     kept: AtomicBool,
     /// Whether a start is known to find it.
     named: AtomicBool,
+    /// Set when another table replaces this one. See [`Self::retain_keys`].
+    retained_keys: OnceLock<Keyring>,
 }
 
 /// A table as it was at one moment.
@@ -74,7 +76,8 @@ impl StateTable {
         let cache = Mutex::new(Cache::with_weighter(items, home.cache_bytes, ByBytes));
         let (kept, named) = (AtomicBool::new(!create), AtomicBool::new(!create));
         let retry = ReadRetry::new(home.disk.clone(), path.join("version"));
-        Ok(Arc::new(Self { home: home.clone(), number, table, retry, cache, kept, named }))
+        let retained_keys = OnceLock::new();
+        Ok(Arc::new(Self { home: home.clone(), number, table, retry, cache, kept, named, retained_keys }))
     }
 
     pub(super) fn number(&self) -> u64 {
@@ -95,6 +98,14 @@ impl StateTable {
 
     pub(super) fn set_named(&self) {
         self.named.store(true, Ordering::Relaxed);
+    }
+
+    /// Keeps the current keys in memory until the last reader drops this table, which must not be written any more.
+    /// A key rotation encrypts only the current table again, and then destroys the keys that a replaced table needs.
+    pub(super) fn retain_keys(&self) {
+        if let Some(keys) = &self.home.keys {
+            self.retained_keys.get_or_init(|| keys.snapshot());
+        }
     }
 
     pub(super) fn damaged(&self, what: &str) -> Error {
@@ -210,7 +221,8 @@ impl StateTable {
     }
 
     fn read(&self, rows: &dyn TableRows, key: &ObjectKey, at: Revision) -> Result<Option<(Change, u64)>, Error> {
-        let decode = |value| rows::read_version((key, at), value, self.home.keys.as_deref());
+        let keys = self.retained_keys.get().or(self.home.keys.as_deref());
+        let decode = |value| rows::read_version((key, at), value, keys);
         rows.get(&rows::key(key, at))?.map(decode).transpose().map_err(|what| self.damaged(what))
     }
 

@@ -1,5 +1,7 @@
 //! Secrets on the disk: nowhere plain, and readable through restarts, rotations, recoveries and losses of power.
 
+mod replaced_table;
+
 use std::fs;
 
 use super::*;
