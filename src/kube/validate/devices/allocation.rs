@@ -4,8 +4,8 @@ use std::collections::{BTreeSet, HashSet};
 use std::net::IpAddr;
 
 use super::{
-    REQUESTS_MAX, RequestNames, binding, configuration, parameters, pool_name, referred, request_name, request_names,
-    tolerations,
+    REQUESTS_MAX, RequestNames, TOLERATIONS_MAX, binding, configuration, parameters, pool_name, referred, request_name,
+    request_names,
 };
 use crate::validate::causes::{Causes, FieldLimits, Limit};
 use crate::validate::field::Field;
@@ -59,7 +59,9 @@ fn allocation(allocation: &Field, known: &RequestNames, found: &mut Causes) {
         request_name(&result.get("request"), known, found);
         identity(&result, found);
         binding(&result, found);
-        tolerations(&result.get("tolerations"), found);
+        // Kubernetes accepts any values here: `validateDeviceRequestAllocationResult` skips the tolerations, and their
+        // declarative rules are not enforced.
+        found.limit(&result.get("tolerations"), Limit::Items(TOLERATIONS_MAX));
     }
     for config in devices.get("config").items() {
         found.limit(&config.get("source"), Limit::Choice(&["FromClaim", "FromClass"]));
