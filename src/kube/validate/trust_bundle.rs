@@ -6,7 +6,7 @@ use x509_parser::pem::Pem;
 
 use super::causes::{Causes, Limit};
 use super::field::Field;
-use super::{names, syntax};
+use super::{names, selector, syntax};
 use crate::pem::CERTIFICATE;
 
 const MAX_BUNDLE_BYTES: usize = 1024 * 1024;
@@ -61,7 +61,13 @@ pub(crate) fn projection(source: &Field, found: &mut Causes) {
                 found.invalid_whole(&labels, "labelSelector must be unset if name is specified");
             }
         }
-        (false, true) => names::signer(&signer, found),
+        (false, true) => {
+            if signer.is_empty() {
+                found.required(&signer, "must be a valid signer name");
+            }
+            names::signer(&signer, found);
+            selector::selector(&labels, found);
+        }
         (false, false) => found.required(source, "either name or signerName must be specified"),
     }
     let path = source.get("path");
