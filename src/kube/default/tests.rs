@@ -2,6 +2,9 @@
 
 use super::*;
 use crate::resource::TABLE;
+use crate::strategy::tests::Jane;
+use crate::strategy::{self, Stamp};
+use shoal_model::{Timestamp, Uid};
 
 fn applied(kind: &str, mut value: Value) -> Value {
     let resource = TABLE.iter().find(|resource| resource.kind == kind).unwrap();
@@ -10,6 +13,53 @@ fn applied(kind: &str, mut value: Value) -> Value {
     apply(resource, &mut value);
     assert_eq!(value, once, "defaulting twice changes nothing");
     value
+}
+
+/// Returns a cluster-scoped object as it is stored by a create, or by an update of `old` through a subresource.
+fn stored(kind: &str, update: Option<(&Value, Option<&str>)>, body: Value) -> Value {
+    let resource = TABLE.iter().find(|resource| resource.kind == kind).unwrap();
+    let uid = Uid::random(&mut <rand_chacha::ChaCha12Rng as rand::SeedableRng>::seed_from_u64(1));
+    let stamp = Stamp { now: Timestamp::default(), uid, suffix: "", requester: &Jane };
+    let mut object = applied(kind, body);
+    match update {
+        Some((old, subresource)) => strategy::prepare_update(resource, subresource, old, &mut object, &stamp).unwrap(),
+        None => strategy::prepare_create(resource, "", &mut object, &stamp).unwrap(),
+    }
+    object
+}
+
+#[test]
+fn node_status_always_has_node_info_and_daemon_endpoints() {
+    let mut want = json!({
+        "daemonEndpoints": { "kubeletEndpoint": { "Port": 0 } },
+        "nodeInfo": {
+            "architecture": "", "bootID": "", "containerRuntimeVersion": "", "kernelVersion": "",
+            "kubeProxyVersion": "", "kubeletVersion": "", "machineID": "", "operatingSystem": "", "osImage": "",
+            "systemUUID": "",
+        },
+    });
+    let old = stored("Node", None, json!({ "metadata": { "name": "a" } }));
+    assert_eq!(old["status"], want);
+    let body = json!({ "status": { "nodeInfo": { "osImage": "Debian" } } });
+    want["nodeInfo"]["osImage"] = "Debian".into();
+    assert_eq!(stored("Node", Some((&old, Some("status"))), body)["status"], want);
+}
+
+#[test]
+fn crd_status_always_has_accepted_names() {
+    let old = json!({ "metadata": { "name": "a.b.c" } });
+    let new = stored("CustomResourceDefinition", Some((&old, Some("status"))), json!({ "status": {} }));
+    assert_eq!(new["status"]["acceptedNames"], json!({ "kind": "", "plural": "" }));
+}
+
+#[test]
+fn csi_driver_generation_starts_with_the_first_change() {
+    let old = stored("CSIDriver", None, json!({ "metadata": { "name": "a" } }));
+    assert_eq!(old["metadata"]["generation"], Value::Null);
+    for (spec, want) in [(json!({}), Value::Null), (json!({ "podInfoOnMount": true }), json!(1))] {
+        let new = stored("CSIDriver", Some((&old, None)), json!({ "spec": spec }));
+        assert_eq!(new["metadata"]["generation"], want, "{spec}");
+    }
 }
 
 #[test]

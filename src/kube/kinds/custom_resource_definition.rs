@@ -69,6 +69,12 @@ impl Rules for DefinitionRules {
 
     /// Every version that was ever stored is remembered until somebody says that none of it is left.
     fn prepare_update(&self, subresource: Option<&str>, _old: &Value, new: &mut Value) {
+        if subresource == Some("status")
+            && let Some(status) = new.as_object_mut().and_then(|new| part(new, "status"))
+        {
+            // Kubernetes returns this structure even if the client omitted it.
+            put(status, "acceptedNames", json!({ "kind": "", "plural": "" }));
+        }
         let stored = storage_version(new).to_owned();
         let Some(status) = new.as_object_mut().filter(|_| subresource.is_none()).and_then(|new| part(new, "status"))
         else {

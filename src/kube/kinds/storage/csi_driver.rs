@@ -10,6 +10,7 @@ use crate::print::Printer;
 use crate::print::column::{AGE, Column, NAME, Shown};
 use crate::print::peek::{NONE, is_true, joined, list, or, text};
 use crate::resource::{Resource, Strategy};
+use crate::strategy::Stamp;
 use crate::validate::amounts::immutable;
 use crate::validate::causes::Causes;
 use crate::validate::field::Field;
@@ -27,7 +28,7 @@ const COLUMNS: &[Column] = &[
 ];
 
 pub(in crate::kinds) fn kind() -> Resource {
-    let rules = Plain { defaults, validate: volume::driver, change, ..Plain::RULES };
+    let rules = Plain { defaults, created, counted: &["spec"], validate: volume::driver, change, ..Plain::RULES };
     Resource {
         printer: Printer::new(COLUMNS, cells),
         ..Resource::of::<CSIDriver>(Strategy { shows_deleted: true, ..Strategy::VERSIONED }, rules)
@@ -43,6 +44,13 @@ fn defaults(driver: &mut Fields) {
     put(spec, "fsGroupPolicy", "ReadWriteOnceWithFSType");
     if spec.get("volumeLifecycleModes").and_then(Value::as_array).is_none_or(Vec::is_empty) {
         spec.insert("volumeLifecycleModes".into(), json!(["Persistent"]));
+    }
+}
+
+/// As in Kubernetes (`pkg/registry/storage/csidriver`), the generation starts with the first change of the spec.
+fn created(driver: &mut Value, _stamp: &Stamp) {
+    if let Some(metadata) = driver.get_mut("metadata").and_then(Value::as_object_mut) {
+        metadata.remove("generation");
     }
 }
 
