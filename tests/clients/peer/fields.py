@@ -41,6 +41,13 @@ PLAUSIBLE = {
 REPLACED = {"hostPath": "VolumeSource'", "exec": "Action'", "exactly": "DeviceSubRequest", "url": "ServiceReference", "devices": "CounterSet"}
 # What 1.36 words differently from older servers.
 REWORDED = [("a qualified name must", "a valid label key must"), (r"(must be no more than \d+) characters", r"\1 bytes")]
+# No kube-controller-manager runs beside the kube-apiserver. These patches, by subresource, bring the stored object on both
+# servers to a state that the controllers of 1.36 leave unchanged (deployment, servicecidrs and nodelifecycle in pkg/controller).
+RECONCILED = {
+    "Deployment": [("", {"metadata": {"annotations": {"deployment.kubernetes.io/revision": "1"}}})],
+    "ServiceCIDR": [("", {"metadata": {"finalizers": ["networking.k8s.io/service-cidr-finalizer"]}})],
+    "Node": [("/status", {"status": {"conditions": [{"type": "Ready", "status": "True"}]}}), ("", {"spec": {"taints": None}})],
+}
 # What each server chooses itself.
 CHOSEN = re.compile(r"\.metadata\.(uid|resourceVersion|creationTimestamp|managedFields)|kube-api-access|controller-uid|clusterIP|[nN]odePort="
                     r"|Time=|\.spec\.(username|uid|extra)|=\{\}$")
@@ -120,6 +127,9 @@ def compare_kind(collection, schema, group, version, kind):
                 if not path.startswith(".status") and compare(f"create {kind}{path}", "POST", f"{collection}?dryRun=All", body)]
     for server in SERVERS:
         server.ask("POST", collection, base)
+        for subresource, patch in RECONCILED.get(kind, []):
+            code, answer = server.ask("PATCH", one + subresource, patch, MERGE)
+            assert code == 200, answer
     for path, body in (one for one in accepted if not one[0].startswith(".metadata.name=")):
         compare(f"change {kind}{path}", "PATCH", f"{one}?dryRun=All", body, MERGE, with_status=False)
     for path, body in changes:
