@@ -208,6 +208,36 @@ fn datagrams_of_one_client_follow_the_service_to_another_endpoint() {
 }
 
 #[test]
+fn unanswered_connection_moves_to_another_endpoint_and_an_established_one_stays() {
+    use std::io::{Read, Write};
+    use std::net::{TcpListener, TcpStream};
+
+    let lab = Lab::new("s9", 59);
+    let network = lab.fixture.start();
+    let [client, one, two] = ["client", "one", "two"].map(|uid| lab.fixture.attach(&network, uid, &[]));
+    let [first, _second] =
+        [&one, &two].map(|server| inside(&netns(server), || TcpListener::bind("0.0.0.0:8080").unwrap()).join().unwrap());
+    let web = front("10.212.59.5", Protocol::Tcp, 80);
+    let service = at(web.address, 80);
+    let connect = || inside(&netns(&client), move || TcpStream::connect_timeout(&service, Duration::from_secs(20)));
+    lab.lead(web, &[at(one.ips[0], 8080)], |_| ());
+    let mut established = connect().join().unwrap().unwrap();
+    let mut accepted = first.accept().unwrap().0;
+
+    let drop_syn = "table inet t { chain c { type filter hook input priority 0; tcp flags == syn counter drop; }; }";
+    let nft = |command: &'static str| inside(&netns(&one), move || output("nft", &[command])).join().unwrap();
+    nft(drop_syn);
+    let waiting = connect();
+    assert!((0..500).any(|_| !nft("list ruleset").contains("packets 0")), "the SYN did not reach the first endpoint");
+    lab.lead(web, &[at(two.ips[0], 8080)], |_| ());
+    waiting.join().unwrap().expect("the retransmitted SYN goes to the second endpoint");
+
+    established.write_all(b"x").unwrap();
+    accepted.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+    accepted.read_exact(&mut [0]).expect("the established connection still reaches the first endpoint");
+}
+
+#[test]
 fn small_changes_leave_the_table_in_place_and_read_back_as_written() {
     let lab = Lab::new("s5", 55);
     let table = &lab.fixture.options.nft_table;

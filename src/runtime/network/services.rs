@@ -7,6 +7,7 @@ mod affinity;
 pub(super) mod conntrack;
 pub mod hold;
 mod render;
+mod unanswered;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -22,6 +23,7 @@ use crate::Error;
 use crate::nft::kept::{Definition, Element, KeptTable};
 pub use conntrack::{TrackedConnection, tcp_connections};
 use hold::SynTrap;
+use unanswered::{Frontends, UnansweredSweeper};
 
 /// Leads what comes for services to their endpoints.
 #[async_trait]
@@ -79,7 +81,8 @@ pub struct ServiceOptions {
 pub struct KernelServices {
     options: ServiceOptions,
     table: KeptTable,
-    fronts: Mutex<BTreeMap<Frontend, Arc<Backends>>>,
+    fronts: Arc<Mutex<Frontends>>,
+    unanswered: UnansweredSweeper,
     /// The body of the chain `hold`.
     hold_rule: OnceLock<String>,
 }
@@ -88,7 +91,7 @@ impl KernelServices {
     /// Changes nothing yet: what an earlier process left leads on.
     pub fn new(options: ServiceOptions) -> Self {
         let table = KeptTable::new(options.table.clone(), render::frame(&options));
-        Self { options, table, fronts: Mutex::default(), hold_rule: OnceLock::new() }
+        Self { options, table, fronts: Arc::default(), unanswered: UnansweredSweeper::default(), hold_rule: OnceLock::new() }
     }
 }
 
@@ -98,9 +101,12 @@ impl ServiceRules for KernelServices {
         let (mut removed, mut added) = (BTreeSet::new(), BTreeSet::new());
         let mut definitions = BTreeMap::new();
         let mut gone = BTreeSet::new();
+        let mut is_sweep_due = false;
         {
             let mut fronts = self.fronts.lock();
             if fronts.is_empty() {
+                // The rules of an earlier process may have had other endpoints.
+                is_sweep_due = true;
                 definitions = render::usual(&self.options);
             }
             for (front, lead) in changed {
@@ -121,6 +127,11 @@ impl ServiceRules for KernelServices {
         let out: Vec<Element> = removed.difference(&added).cloned().collect();
         let new: Vec<Element> = added.difference(&removed).cloned().collect();
         self.table.change(&out, &new, definitions).await?;
+        if is_sweep_due || gone.iter().any(|lost| lost.protocol == Protocol::Tcp) {
+            self.unanswered.request(&self.fronts);
+        }
+        // Established TCP connections end by themselves; datagrams follow the first one for as long as they come.
+        gone.retain(|lost| lost.is_sticky || lost.protocol == Protocol::Udp);
         if gone.is_empty() {
             return Ok(());
         }
@@ -164,11 +175,9 @@ fn lost(front: &Frontend, before: Option<&Backends>, now: Option<&Backends>) -> 
     let is_sticky = before.is_some_and(|lead| lead.sticky.is_some());
     let lost =
         |target| RemovedBackend { protocol: front.protocol, target, front: (front.address, front.port), is_sticky };
-    // Connections of TCP end by themselves; datagrams follow the first one's way for as long as they come.
-    let matters = is_sticky || front.protocol == Protocol::Udp;
     let had = before.map(|lead| &*lead.targets).unwrap_or_default();
     let has = now.map(|lead| &*lead.targets).unwrap_or_default();
-    let gone = had.iter().filter(|target| !has.contains(target)).map(|target| lost(Some(*target)));
+    let gone = had.iter().filter(|target| has.binary_search(target).is_err()).map(|target| lost(Some(*target)));
     let begins = had.is_empty() && !has.is_empty() && front.protocol == Protocol::Udp;
-    gone.chain(begins.then(|| lost(None))).filter(|_| matters).collect()
+    gone.chain(begins.then(|| lost(None))).collect()
 }

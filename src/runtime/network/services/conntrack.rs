@@ -26,6 +26,8 @@ const ID: u16 = 12;
 const STATUS_MASK: u16 = 26;
 /// `IPS_SEEN_REPLY` and `IPS_DST_NAT`.
 const ANSWERED_AND_TRANSLATED: u32 = 0x22;
+/// `IPS_DST_NAT`.
+const TRANSLATED: u32 = 0x20;
 /// `TCP_CONNTRACK_CLOSE_WAIT`, the last state in which one side can still send.
 const LAST_OPEN_STATE: u8 = 5;
 /// Most messages of one answer; the kernel keeps no more connections than that by default.
@@ -70,6 +72,49 @@ fn tcp_connection(entry: &[u8]) -> Option<TrackedConnection> {
     let state = *attribute(attribute(attribute(entry, PROTOCOL_STATE)?, 1)?, 1)?.first()?;
     let endpoint = tuple(attribute(entry, REPLY)?)?.from.0;
     Some(TrackedConnection { id: number(ID)?, service: there.to.into(), endpoint, is_open: state <= LAST_OPEN_STATE })
+}
+
+/// A TCP connection whose destination was translated, and whose SYN has no reply yet.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct UnansweredConnection {
+    /// The address that the client connected to.
+    pub service: SocketAddr,
+    pub endpoint: SocketAddr,
+    /// The attributes that name this entry, and no later one with the same addresses.
+    name: Vec<u8>,
+}
+
+impl UnansweredConnection {
+    /// The address family and the attributes, for [`delete`].
+    pub fn entry(&self) -> (u8, &[u8]) {
+        let family = if self.service.is_ipv4() { nix::libc::AF_INET } else { nix::libc::AF_INET6 };
+        (u8::try_from(family).unwrap_or_default(), &self.name)
+    }
+}
+
+/// It blocks while the kernel walks its table.
+pub(super) fn unanswered_connections() -> Result<BTreeSet<UnansweredConnection>, Error> {
+    let filter = [(STATUS, TRANSLATED), (STATUS_MASK, ANSWERED_AND_TRANSLATED)];
+    let filter = filter.map(|(kind, bits)| with_header(kind, &bits.to_be_bytes())).concat();
+    let found = open().and_then(|socket| dump(&socket, 0, &filter, &unanswered_connection));
+    found.map(BTreeSet::from_iter).map_err(|error| Error::System(format!("failed to read the conntrack table: {error}")))
+}
+
+fn unanswered_connection(entry: &[u8]) -> Option<UnansweredConnection> {
+    let status = u32::from_be_bytes(*attribute(entry, STATUS)?.first_chunk()?);
+    let original = attribute(entry, ORIGINAL).filter(|_| status & ANSWERED_AND_TRANSLATED == TRANSLATED)?;
+    let there = tuple(original).filter(|there| there.protocol == Protocol::Tcp.number())?;
+    let endpoint = tuple(attribute(entry, REPLY)?)?.from.into();
+    let name = [with_header(ORIGINAL | NESTED, original), with_header(ID, attribute(entry, ID)?)].concat();
+    Some(UnansweredConnection { service: there.to.into(), endpoint, name })
+}
+
+/// Deletes entries. One that has ended in the meantime is no error.
+pub(super) fn delete<'a>(mut entries: impl Iterator<Item = (u8, &'a [u8])>) -> Result<(), Error> {
+    let send_all = |socket: Socket| {
+        entries.try_for_each(|(family, name)| socket.send(&message(DELETE, REQUEST, family, name), 0).map(drop))
+    };
+    open().and_then(send_all).map_err(|error| Error::System(format!("failed to delete a conntrack entry: {error}")))
 }
 
 /// Deletes what leads datagrams to endpoints that are gone. Runs on a thread that may block.
