@@ -29,8 +29,9 @@ const RATCHET: &str = "tests/tidy/ratchet.txt";
 
 /// The layers, each a crate, and the ones that its manifest may name. The compiler keeps the rest.
 const EDGES: &[(&str, &[&str])] = &[
+    ("derive", &[]),
     ("fault", &[]),
-    ("model", &[]),
+    ("model", &["derive"]),
     ("world", &["fault", "model"]),
     ("typed", &[]),
     ("cel", &[]),

@@ -62,6 +62,7 @@ pub type EndpointsNow = Arc<dyn Fn(&ServicePort) -> Arc<[SocketAddr]> + Send + S
 pub type Resolver = Box<dyn Fn(&str) -> Pin<Box<dyn Future<Output = Vec<IpAddr>> + Send>> + Send + Sync>;
 
 /// The proxy.
+#[derive(shoal_model::ThreadSafe)]
 pub struct IngressProxy {
     config: RwLock<Arc<ActiveConfig>>,
     meters: Mutex<RouteMeters>,

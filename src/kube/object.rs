@@ -60,6 +60,7 @@ enum StoredJson {
 }
 
 /// One version of an object.
+#[derive(shoal_model::ThreadSafe)]
 pub struct Object {
     /// Where it lives.
     pub key: ObjectKey,

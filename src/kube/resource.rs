@@ -50,6 +50,7 @@ pub const ALL_VERBS: &[Verb] = &[
 ];
 
 /// A resource at one version.
+#[derive(shoal_model::ThreadSafe)]
 pub struct Resource {
     /// Group and plural.
     pub id: ResourceId,

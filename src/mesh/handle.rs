@@ -46,7 +46,7 @@ pub struct MeshParts {
 }
 
 /// A handle on the mesh. Cheap to clone.
-#[derive(Clone)]
+#[derive(Clone, shoal_model::ThreadSafe)]
 pub struct Mesh(Arc<Inner>);
 
 struct Inner {

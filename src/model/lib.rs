@@ -22,4 +22,5 @@ pub use ip_family::{IpFamily, IpRanges};
 pub use key::{ObjectKey, ResourceId, Scope};
 pub use quantity::Quantity;
 pub use resource_name::ResourceName;
+pub use shoal_derive::ThreadSafe;
 pub use time::Timestamp;

@@ -45,7 +45,7 @@ struct OfferChanges(Map<Arc<str>, Revision>);
 impl Input for OfferChanges {}
 
 /// All objects, followed change by change. A clone costs next to nothing and stays as it is.
-#[derive(Default, Clone)]
+#[derive(Default, Clone, shoal_model::ThreadSafe)]
 pub struct Snapshot {
     objects: objects::ObjectTree,
     by_owner: Index,

@@ -81,7 +81,7 @@ impl Converter for LocalConverter {
 }
 
 /// Runs conversions for reads and writes. Clones share the converter. In all methods `resource` is the requested one.
-#[derive(Clone)]
+#[derive(Clone, shoal_model::ThreadSafe)]
 pub struct Conversions(Arc<Shared>);
 
 struct Shared {

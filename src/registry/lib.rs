@@ -90,6 +90,7 @@ use shoal_store::{Record, ResourceStore, Store};
 use shoal_world::World;
 
 /// Verbs on resources. Share it behind an [`Arc`].
+#[derive(shoal_model::ThreadSafe)]
 pub struct Registry {
     store: Store,
     world: World,

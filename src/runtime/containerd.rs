@@ -63,6 +63,7 @@ pub struct ContainerdOptions {
 }
 
 /// The runtime.
+#[derive(shoal_model::ThreadSafe)]
 pub struct Containerd {
     api: Api,
     options: ContainerdOptions,

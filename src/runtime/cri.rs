@@ -108,6 +108,7 @@ pub struct CriDiagnosis {
 }
 
 /// The runtime.
+#[derive(shoal_model::ThreadSafe)]
 pub struct CriRuntime {
     options: CriOptions,
     client: CriClient,

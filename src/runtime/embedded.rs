@@ -60,6 +60,7 @@ pub struct EmbeddedOptions {
 }
 
 /// The runtime.
+#[derive(shoal_model::ThreadSafe)]
 pub struct Embedded {
     layout: Layout,
     images: Arc<ImageStore>,

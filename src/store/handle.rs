@@ -42,7 +42,7 @@ pub const DELETE_ROOM: u64 = 64 * 1024;
 const REMIND_AFTER: Duration = Duration::from_millis(200);
 
 /// A handle on the local replica. Cheap to clone.
-#[derive(Clone)]
+#[derive(Clone, shoal_model::ThreadSafe)]
 pub struct Store {
     pub(super) inner: Arc<Inner>,
 }

@@ -121,7 +121,7 @@ const NOTE_WITHIN: Duration = Duration::from_secs(10);
 const TRANSFER_RETENTION_FACTOR: u64 = 16;
 
 /// The replicated log as the store uses it.
-#[derive(Clone)]
+#[derive(Clone, shoal_model::ThreadSafe)]
 pub struct Consensus {
     raft: openraft::Raft<Types>,
     machine: StateMachine,

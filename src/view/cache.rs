@@ -33,6 +33,7 @@ pub enum Error {
 }
 
 /// The copy. Everything in it was committed; it may lag behind the store.
+#[derive(shoal_model::ThreadSafe)]
 pub struct ObjectCache {
     /// Replaced whole: whoever reads has a copy of its own, which stays as it is.
     snapshot: RwLock<Arc<Snapshot>>,

@@ -38,7 +38,7 @@ use shoal_world::clock::Clock;
 use shoal_world::task::Tasks;
 
 /// Everything that the agent and its pods use. Cheap to clone.
-#[derive(Clone)]
+#[derive(Clone, shoal_model::ThreadSafe)]
 pub struct AgentServices {
     /// The node.
     pub node: Arc<NodeSettings>,

@@ -39,6 +39,7 @@ pub const MAX_TOKENS: usize = 1_000;
 pub const TOKEN_AUTHORITY: &str = "authority";
 
 /// What serving them takes.
+#[derive(shoal_model::ThreadSafe)]
 pub struct Members {
     /// Members, and how far they are.
     pub mesh: Mesh,

@@ -11,7 +11,7 @@ use shoal_plan::cluster::liveness::decide_after;
 use shoal_plan::cluster::settings::LiveValues;
 
 /// A handle to the current settings of a node. Clones share one value.
-#[derive(Clone)]
+#[derive(Clone, shoal_model::ThreadSafe)]
 pub struct LiveSettings(Arc<watch::Sender<Arc<NodeSettings>>>);
 
 impl LiveSettings {

@@ -81,6 +81,7 @@ pub enum ClientError {
 }
 
 /// A client with its own connection pool. Create one for each version of a configuration, and share it.
+#[derive(shoal_model::ThreadSafe)]
 pub struct HttpsClient {
     destination: Destination,
     /// The server's name and port, for the `Host` header.

@@ -92,6 +92,7 @@ impl Default for RequestLimits {
 }
 
 /// The API of a node.
+#[derive(shoal_model::ThreadSafe)]
 pub struct Service {
     /// Reads and writes objects.
     pub registry: Arc<Registry>,

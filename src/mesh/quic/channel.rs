@@ -29,6 +29,7 @@ const WELCOME: u8 = 1;
 const ABANDONED: VarInt = VarInt::from_u32(1);
 
 /// A connection to a peer. Dropping it closes the connection, its streams with it.
+#[derive(shoal_model::ThreadSafe)]
 pub struct QuicChannel {
     pub(super) connection: Connection,
     pub(super) peer: Sender,

@@ -66,7 +66,7 @@ pub enum BindError {
 }
 
 /// A bound port. Cheap to clone; what comes in waits until [`Endpoint::run`].
-#[derive(Clone)]
+#[derive(Clone, shoal_model::ThreadSafe)]
 pub struct Endpoint {
     pub(super) shared: Arc<EndpointState>,
 }

@@ -27,7 +27,7 @@ use shoal_kube::resource::id;
 use shoal_model::ObjectKey;
 
 /// All services, by key, and their slices.
-#[derive(Default, Clone)]
+#[derive(Default, Clone, shoal_model::ThreadSafe)]
 pub struct Services {
     services: Map<ObjectKey, Arc<ServiceFacts>>,
     slices: Map<(ObjectKey, Arc<str>), Arc<SliceFacts>>,

@@ -18,7 +18,7 @@ use shoal_view::ObjectCache;
 pub type Normalize<'a> = &'a (dyn Fn(&mut Value, Mutated) -> Result<(), Status> + Sync);
 
 /// The admission plugins and commit guards of a registry. Every method stops at the first rejection and returns it.
-#[derive(Default)]
+#[derive(Default, shoal_model::ThreadSafe)]
 pub struct AdmissionChain {
     plugins: Vec<Box<dyn Admission>>,
     guards: Vec<Box<dyn CommitGuard>>,

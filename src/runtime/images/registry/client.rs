@@ -38,6 +38,7 @@ const RETRY: Backoff = Backoff::new(Duration::from_millis(250), Duration::MAX);
 const MAX_RETRY_WAIT: Duration = Duration::from_secs(30);
 
 /// A repository at one endpoint, and the credentials for it.
+#[derive(shoal_model::ThreadSafe)]
 pub(super) struct RegistryClient {
     pub session: Arc<PullSession>,
     pub endpoint: Endpoint,
