@@ -215,8 +215,8 @@ fn unanswered_connection_moves_to_another_endpoint_and_an_established_one_stays(
     let lab = Lab::new("s9", 59);
     let network = lab.fixture.start();
     let [client, one, two] = ["client", "one", "two"].map(|uid| lab.fixture.attach(&network, uid, &[]));
-    let [first, _second] =
-        [&one, &two].map(|server| inside(&netns(server), || TcpListener::bind("0.0.0.0:8080").unwrap()).join().unwrap());
+    let listen = |server| inside(&netns(server), || TcpListener::bind("0.0.0.0:8080").unwrap()).join().unwrap();
+    let [first, _second] = [&one, &two].map(listen);
     let web = front("10.212.59.5", Protocol::Tcp, 80);
     let service = at(web.address, 80);
     let connect = || inside(&netns(&client), move || TcpStream::connect_timeout(&service, Duration::from_secs(20)));

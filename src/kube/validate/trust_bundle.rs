@@ -6,7 +6,7 @@ use x509_parser::pem::Pem;
 
 use super::causes::{Causes, Limit};
 use super::field::Field;
-use super::{names, selector, syntax};
+use super::{names, syntax};
 use crate::pem::CERTIFICATE;
 
 const MAX_BUNDLE_BYTES: usize = 1024 * 1024;
@@ -66,7 +66,6 @@ pub(crate) fn projection(source: &Field, found: &mut Causes) {
                 found.required(&signer, "must be a valid signer name");
             }
             names::signer(&signer, found);
-            selector::selector(&labels, found);
         }
         (false, false) => found.required(source, "either name or signerName must be specified"),
     }

@@ -10,7 +10,6 @@ mod render;
 mod unanswered;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
 use async_trait::async_trait;
@@ -21,6 +20,7 @@ use shoal_plan::net::services::table::{Backends, Changed, Frontend};
 use super::{Cidr, IpRanges};
 use crate::Error;
 use crate::nft::kept::{Definition, Element, KeptTable};
+use conntrack::RemovedBackend;
 pub use conntrack::{TrackedConnection, tcp_connections};
 use hold::SynTrap;
 use unanswered::{Frontends, UnansweredSweeper};
@@ -91,7 +91,8 @@ impl KernelServices {
     /// Changes nothing yet: what an earlier process left leads on.
     pub fn new(options: ServiceOptions) -> Self {
         let table = KeptTable::new(options.table.clone(), render::frame(&options));
-        Self { options, table, fronts: Arc::default(), unanswered: UnansweredSweeper::default(), hold_rule: OnceLock::new() }
+        let unanswered = UnansweredSweeper::default();
+        Self { options, table, fronts: Arc::default(), unanswered, hold_rule: OnceLock::new() }
     }
 }
 
@@ -127,17 +128,15 @@ impl ServiceRules for KernelServices {
         let out: Vec<Element> = removed.difference(&added).cloned().collect();
         let new: Vec<Element> = added.difference(&removed).cloned().collect();
         self.table.change(&out, &new, definitions).await?;
-        if is_sweep_due || gone.iter().any(|lost| lost.protocol == Protocol::Tcp) {
-            self.unanswered.request(&self.fronts);
-        }
+        is_sweep_due |= gone.iter().any(|lost| lost.protocol == Protocol::Tcp);
         // Established TCP connections end by themselves; datagrams follow the first one for as long as they come.
         gone.retain(|lost| lost.is_sticky || lost.protocol == Protocol::Udp);
-        if gone.is_empty() {
-            return Ok(());
+        let forgotten = forget(&self.options.table, gone).await;
+        // Until its clients are forgotten, session affinity still sends new connections to a removed endpoint.
+        if is_sweep_due {
+            self.unanswered.request(&self.fronts);
         }
-        affinity::forget_clients(&self.options.table, &gone).await?;
-        let forgotten = tokio::task::spawn_blocking(move || conntrack::forget(&gone)).await;
-        forgotten.map_err(|error| Error::System(format!("failed to delete stale conntrack entries: {error}")))?
+        forgotten
     }
 
     async fn set_pools(&self, pools: &[Cidr]) -> Result<(), Error> {
@@ -160,15 +159,13 @@ impl ServiceRules for KernelServices {
     }
 }
 
-/// An address that no longer leads to an endpoint.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct RemovedBackend {
-    pub(super) protocol: Protocol,
-    /// `None` where it led to nobody until now: what was sent there went nowhere, and the kernel remembers that, too.
-    pub(super) target: Option<(IpAddr, u16)>,
-    /// The front's address and port.
-    pub(super) front: (IpAddr, u16),
-    pub(super) is_sticky: bool,
+async fn forget(table: &str, gone: BTreeSet<RemovedBackend>) -> Result<(), Error> {
+    if gone.is_empty() {
+        return Ok(());
+    }
+    affinity::forget_clients(table, &gone).await?;
+    let forgotten = tokio::task::spawn_blocking(move || conntrack::forget(&gone)).await;
+    forgotten.map_err(|error| Error::System(format!("failed to delete stale conntrack entries: {error}")))?
 }
 
 fn lost(front: &Frontend, before: Option<&Backends>, now: Option<&Backends>) -> Vec<RemovedBackend> {

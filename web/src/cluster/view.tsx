@@ -88,7 +88,7 @@ function membershipFacts({ name, node, role, zone, member }: NodeRow): Fact[] {
 function hostFacts({ status }: Node): Fact[] {
   const info = status?.nodeInfo;
   return [
-    ["System", info && `${info.osImage}, ${info.architecture}`],
+    ["System", [info?.osImage, info?.architecture].filter(Boolean).join(", ")],
     ["Kernel", info?.kernelVersion],
     ["Runtime", info?.containerRuntimeVersion],
     ["Kubernetes", info?.kubeletVersion],

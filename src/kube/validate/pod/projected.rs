@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::volumes::{downward_api, keys};
 use crate::validate::causes::{Causes, Limit};
 use crate::validate::field::Field;
-use crate::validate::{pod_certificate, syntax, trust_bundle};
+use crate::validate::{pod_certificate, selector, syntax, trust_bundle};
 
 /// A token must live as long, and may not live longer, in seconds.
 const TOKEN_SECONDS_MIN: i64 = 600;
@@ -27,7 +27,12 @@ pub fn sources(volume: &Field, found: &mut Causes) {
                     keys(&projection, found);
                 }
                 "downwardAPI" => downward_api(&projection, found),
-                "clusterTrustBundle" => trust_bundle::projection(&projection, found),
+                "clusterTrustBundle" => {
+                    trust_bundle::projection(&projection, found);
+                    if !projection.get("name").is_set() && projection.get("signerName").is_set() {
+                        selector::selector(&projection.get("labelSelector"), found);
+                    }
+                }
                 "podCertificate" => pod_certificate::projection(&projection, found),
                 _ => token(volume, &projection, found),
             }

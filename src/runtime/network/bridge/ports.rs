@@ -7,7 +7,7 @@ use super::{BridgeNetwork, write_tables};
 use crate::Error;
 use crate::network::Protocol;
 use crate::network::ipam::Allocation;
-use crate::network::services::{RemovedBackend, conntrack};
+use crate::network::services::conntrack::{self, RemovedBackend};
 use crate::nft::{Forward, NftTable};
 
 impl BridgeNetwork {

@@ -10,7 +10,7 @@ use std::net::IpAddr;
 use shoal_plan::net::Protocol;
 use shoal_plan::net::services::table::{Backends, Frontend};
 
-use super::RemovedBackend;
+use super::conntrack::RemovedBackend;
 use crate::Error;
 use crate::nft::kept::Definition;
 use crate::nft::{self, NftFamily};

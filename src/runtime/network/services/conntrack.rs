@@ -8,7 +8,6 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use rtnetlink::sys::Socket;
 use shoal_plan::net::Protocol;
 
-use super::RemovedBackend;
 use crate::Error;
 use crate::nft::netfilter::{FAMILY, HEADER, NESTED, REQUEST, message, open, with_header};
 
@@ -32,6 +31,17 @@ const TRANSLATED: u32 = 0x20;
 const LAST_OPEN_STATE: u8 = 5;
 /// Most messages of one answer; the kernel keeps no more connections than that by default.
 const MAX_MESSAGES: usize = 1 << 20;
+
+/// An address that no longer leads to an endpoint.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RemovedBackend {
+    pub protocol: Protocol,
+    /// `None` where it led to nobody until now: what was sent there went nowhere, and the kernel remembers that, too.
+    pub target: Option<(IpAddr, u16)>,
+    /// The front's address and port.
+    pub front: (IpAddr, u16),
+    pub is_sticky: bool,
+}
 
 /// One direction of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -80,7 +90,7 @@ pub(super) struct UnansweredConnection {
     /// The address that the client connected to.
     pub service: SocketAddr,
     pub endpoint: SocketAddr,
-    /// The attributes that name this entry, and no later one with the same addresses.
+    /// The entry's original tuple and ID, as netlink attributes.
     name: Vec<u8>,
 }
 
@@ -92,12 +102,12 @@ impl UnansweredConnection {
     }
 }
 
-/// It blocks while the kernel walks its table.
+/// Lists the translated TCP connections without a reply. Blocks while the kernel walks its table.
 pub(super) fn unanswered_connections() -> Result<BTreeSet<UnansweredConnection>, Error> {
     let filter = [(STATUS, TRANSLATED), (STATUS_MASK, ANSWERED_AND_TRANSLATED)];
     let filter = filter.map(|(kind, bits)| with_header(kind, &bits.to_be_bytes())).concat();
-    let found = open().and_then(|socket| dump(&socket, 0, &filter, &unanswered_connection));
-    found.map(BTreeSet::from_iter).map_err(|error| Error::System(format!("failed to read the conntrack table: {error}")))
+    let found = open().and_then(|socket| dump(&socket, 0, &filter, &unanswered_connection)).map(BTreeSet::from_iter);
+    found.map_err(|error| Error::System(format!("failed to read the conntrack table: {error}")))
 }
 
 fn unanswered_connection(entry: &[u8]) -> Option<UnansweredConnection> {
@@ -109,7 +119,7 @@ fn unanswered_connection(entry: &[u8]) -> Option<UnansweredConnection> {
     Some(UnansweredConnection { service: there.to.into(), endpoint, name })
 }
 
-/// Deletes entries. One that has ended in the meantime is no error.
+/// Deletes entries. Ignores those that no longer exist.
 pub(super) fn delete<'a>(mut entries: impl Iterator<Item = (u8, &'a [u8])>) -> Result<(), Error> {
     let send_all = |socket: Socket| {
         entries.try_for_each(|(family, name)| socket.send(&message(DELETE, REQUEST, family, name), 0).map(drop))

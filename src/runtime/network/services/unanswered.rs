@@ -78,6 +78,8 @@ fn sweep(frontends: &Mutex<Frontends>) -> Result<(), Error> {
 }
 
 /// Whether `service` is the address of a Service that does not have `endpoint`, for any kind of client.
+///
+/// A node port also matches other programs' translations of that port. A deletion costs them one retransmission.
 fn is_stale(frontends: &Frontends, service: SocketAddr, endpoint: SocketAddr) -> bool {
     let any_address: IpAddr =
         if service.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
