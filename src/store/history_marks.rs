@@ -19,7 +19,8 @@ pub struct HistoryExtent {
     pub newest: Option<Revision>,
     /// The revision of the state.
     pub applied: Revision,
-    /// Whether the history is large enough that its space is reclaimed when it expires.
+    /// Whether the history, with the part that has expired since the last checkpoint, is large enough that its space
+    /// is reclaimed.
     pub is_large: bool,
 }
 

@@ -17,6 +17,9 @@ use shoal_model::{Epoch, ObjectKey, Revision};
 
 /// Less history or garbage than this is not worth a wake-up or a write.
 pub const RECLAIM_BYTES: u64 = 1 << 20;
+/// The assumed size of a deleted row of the undo history, whose value is not read. It is generous, because it only decides
+/// when the table's garbage is measured.
+const UNDO_ROW_BYTES: u64 = 16 << 10;
 /// A burst of writes is over when this many times more history has expired than is left.
 const DECLINE_FACTOR: u64 = 4;
 
@@ -69,7 +72,12 @@ impl Unwritten {
     #[fault("keep-removed-versions", *at <= self.tried => false)]
     pub fn note(&mut self, change: &RetainedChange) {
         let (key, is_deletion) = (change.record.key(), change.kind == ChangeKind::Deleted);
-        self.expired_bytes += change.weight().max(change.previous.as_ref().map_or(0, RecordHandle::size) as u64);
+        let replaced_bytes = if is_deletion && is_undo(&key.resource) {
+            UNDO_ROW_BYTES
+        } else {
+            change.previous.as_ref().map_or(0, RecordHandle::size) as u64
+        };
+        self.expired_bytes += change.weight().max(replaced_bytes);
         if change.at > self.written && !is_deletion {
             self.new.push((key.clone(), change.at));
         }
@@ -112,7 +120,7 @@ impl Mvcc {
             oldest: self.oldest_change(),
             newest: self.newest_change(),
             applied: self.applied(),
-            is_large: self.history_size().1 >= RECLAIM_BYTES,
+            is_large: self.history_size().1 + self.unwritten.expired_bytes >= RECLAIM_BYTES,
         }
     }
 

@@ -72,6 +72,42 @@ async fn reclaim_frees_the_tables_of_deleted_objects_and_events() {
     check(&again);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn reclaim_frees_the_table_of_deleted_undo_rows() {
+    let dir = tempfile::tempdir().unwrap();
+    let options = StoreOptions {
+        history_age: Duration::from_secs(1),
+        reserve_segments: 0,
+        ..StoreOptions::new(dir.path(), "n1")
+    };
+    let store = Store::open(options, world()).await.unwrap();
+    store.raise_level().await.unwrap();
+    let (undo, table) = (ResourceId::new("", crate::record::UNDO_HISTORY), dir.path().join("state"));
+    for nth in 0..120 {
+        store.commit(op(undo, nth, large())).await.unwrap();
+    }
+    until("the history has expired", || store.stats().history_changes == 0).await;
+    store.snapshot().await.unwrap();
+    assert!(disk_bytes(&table) > 4_000_000);
+    let ops = (0..120).flat_map(|nth| op(undo, nth, OpAction::Delete).ops).collect::<Vec<_>>();
+    for ops in ops.chunks(Txn::MAX_OPS) {
+        store.commit(Txn { ops: ops.to_vec(), fence: None, cause: 0 }).await.unwrap();
+    }
+    until("the space is free", || disk_bytes(&table) < 1_500_000).await;
+}
+
+#[test]
+fn history_stays_large_until_its_expired_part_is_reclaimed() {
+    let mut state = Mvcc::default();
+    for revision in 1..=30 {
+        state.apply(&op(MAPS, 0, large()), Revision(revision)).unwrap();
+    }
+    state.compact(Revision(15));
+    assert!(state.history_extent().is_large && !state.has_garbage());
+    state.compact(Revision(30));
+    assert!(state.has_garbage());
+}
+
 #[tokio::test(start_paused = true)]
 async fn reclaim_follows_a_burst_within_one_period_and_then_writes_nothing() {
     let disk = SimDisk::new(1);
