@@ -7,8 +7,8 @@
 mod fields;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -18,6 +18,7 @@ use crate::target::ResourceRef;
 use shoal_kube::json::text;
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, ResourceId, Revision, Timestamp};
+use shoal_world::memory::Defragmented;
 
 /// The recorded resources. Secrets and ConfigMaps must not be added: a change quotes old and new values.
 pub const RECORDED_RESOURCES: [ResourceId; 8] = [
@@ -95,8 +96,8 @@ pub struct ChangeReport {
 
 /// The changes that this node has committed.
 pub struct ChangeLog {
-    owners: Mutex<Journal>,
-    dependents: Mutex<Journal>,
+    owners: Arc<Defragmented<Journal>>,
+    dependents: Arc<Defragmented<Journal>>,
 }
 
 struct Journal {
@@ -112,12 +113,9 @@ impl ChangeLog {
     /// An empty log of a node that starts at `now`.
     pub fn new(now: Timestamp) -> Self {
         let journal = || {
-            Mutex::new(Journal {
-                changes: BTreeMap::new(),
-                order: BTreeMap::new(),
-                bytes: 0,
-                since: now.rfc3339_micro(),
-            })
+            let since = now.rfc3339_micro();
+            let empty = Journal { changes: BTreeMap::new(), order: BTreeMap::new(), bytes: 0, since };
+            Defragmented::new(empty, Journal::deep_copy)
         };
         Self { owners: journal(), dependents: journal() }
     }
@@ -156,12 +154,22 @@ impl ChangeLog {
         self.journal(&key).lock().insert(key, change);
     }
 
-    fn journal(&self, key: &ObjectKey) -> &Mutex<Journal> {
+    fn journal(&self, key: &ObjectKey) -> &Defragmented<Journal> {
         if DEPENDENT_RESOURCES.iter().any(|resource| key.is(*resource)) { &self.dependents } else { &self.owners }
     }
 }
 
 impl Journal {
+    fn deep_copy(&self) -> Self {
+        let copy = |((key, revision), change): (&(ObjectKey, Revision), &ObjectChange)| {
+            let key = ObjectKey { namespace: (*key.namespace).into(), name: (*key.name).into(), ..key.clone() };
+            ((key, *revision), change.clone())
+        };
+        let changes: BTreeMap<_, _> = self.changes.iter().map(copy).collect();
+        let order = changes.keys().map(|(key, revision)| (*revision, key.clone())).collect();
+        Self { changes, order, bytes: self.bytes, since: self.since.clone() }
+    }
+
     fn insert(&mut self, key: ObjectKey, change: ObjectChange) {
         let of_object = (key.clone(), Revision(0))..=(key.clone(), Revision(u64::MAX));
         let mut newest_first = self.changes.range(of_object).rev().map(|((_, revision), _)| *revision);

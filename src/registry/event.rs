@@ -4,8 +4,8 @@ mod limit;
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
-use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use super::execute::unless;
@@ -17,6 +17,7 @@ use shoal_kube::resource::id;
 use shoal_kube::status::{Reason, Status};
 use shoal_model::{Revision, Timestamp};
 use shoal_plan::command::Regarding;
+use shoal_world::memory::Defragmented;
 
 /// Events whose repetition is recognized; of one that is older, a new one is made. As many as client-go remembers.
 const REMEMBERED_MAX: usize = 4096;
@@ -24,10 +25,15 @@ const REMEMBERED_MAX: usize = 4096;
 const MAX_MESSAGE_BYTES: usize = 8 << 10;
 
 /// Names of the events that were told last, by a digest of what they say.
-#[derive(Default)]
-pub(super) struct EventCorrelator(Mutex<Memory>);
+pub(super) struct EventCorrelator(Arc<Defragmented<Memory>>);
 
-#[derive(Default)]
+impl Default for EventCorrelator {
+    fn default() -> Self {
+        Self(Defragmented::new(Memory::default(), Memory::clone))
+    }
+}
+
+#[derive(Default, Clone)]
 struct Memory {
     names: BTreeMap<u64, String>,
     order: VecDeque<u64>,

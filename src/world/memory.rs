@@ -8,13 +8,13 @@ use std::cell::Cell;
 use std::io;
 use std::ops::Range;
 use std::ptr::NonNull;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use nix::sys::mman::{MmapAdvise, madvise};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
 /// The interval between two calls of [`Sweep::sweep`], and the longest one between two collections.
 pub const SWEEP_INTERVAL: Duration = Duration::from_secs(20);
@@ -47,6 +47,41 @@ pub enum Collection {
 pub trait Sweep: Send + Sync {
     /// Called every [`SWEEP_INTERVAL`] in a node process, and never in the simulator.
     fn sweep(&self);
+}
+
+/// A small collection whose entries outlive the requests that add them.
+///
+/// Each such entry is allocated among short-lived data, and would keep a whole page of the allocator resident after a
+/// burst. A sweep therefore replaces the collection by a copy, whose allocations are adjacent.
+pub struct Defragmented<T> {
+    value: Mutex<T>,
+    was_used: AtomicBool,
+    copy: fn(&T) -> T,
+}
+
+impl<T: Send + 'static> Defragmented<T> {
+    /// `copy` must return an equal value in new allocations. It runs under the lock.
+    pub fn new(value: T, copy: fn(&T) -> T) -> Arc<Self> {
+        swept(Self { value: Mutex::new(value), was_used: AtomicBool::new(false), copy })
+    }
+
+    /// Locks the collection.
+    pub fn lock(&self) -> MutexGuard<'_, T> {
+        let value = self.value.lock();
+        self.was_used.store(true, Ordering::Relaxed);
+        value
+    }
+}
+
+impl<T: Send> Sweep for Defragmented<T> {
+    fn sweep(&self) {
+        let mut value = self.value.lock();
+        if self.was_used.swap(false, Ordering::Relaxed) {
+            let copy = (self.copy)(&value);
+            let _dropped_without_the_lock = std::mem::replace(&mut *value, copy);
+            drop(value);
+        }
+    }
 }
 
 /// The thread that prompts the collections. It ends when this is dropped.
@@ -175,6 +210,18 @@ mod tests {
                     5000-6000 r-xp 00000000 00:00 0\n6000-7000 r-xp 00001000 fe:00 8 /libc.so\n";
         assert_eq!(unmodified_mappings(maps, 0x2100), [0x1000..0x2000, 0x2000..0x3000]);
         assert!(unmodified_mappings(maps, 0x5100).is_empty(), "code that was copied to anonymous memory");
+    }
+
+    #[test]
+    fn defragmented_value_is_copied_once_after_each_use() {
+        let value = Mutex::new((String::new(), 0));
+        let copy = |(text, copies): &(String, u32)| (text.clone(), copies + 1);
+        let shared = Defragmented { value, was_used: AtomicBool::new(false), copy };
+        shared.sweep();
+        shared.lock().0.push('a');
+        shared.sweep();
+        shared.sweep();
+        assert_eq!(*shared.lock(), ("a".to_owned(), 1));
     }
 
     #[test]

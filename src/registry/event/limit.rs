@@ -21,13 +21,13 @@ pub(super) enum Treatment {
     Drop,
 }
 
-#[derive(Default)]
+#[derive(Default, Clone)]
 pub(super) struct EventLimits {
     series: BTreeMap<u64, Series>,
     order: VecDeque<u64>,
 }
 
-#[derive(Default)]
+#[derive(Default, Clone)]
 struct Series {
     messages: BTreeSet<u64>,
     last: Timestamp,
