@@ -275,6 +275,16 @@ mod tests {
     }
 
     #[test]
+    fn deep_copy_of_a_journal_is_equal() {
+        let log = ChangeLog::new(time(0));
+        (1..=5000).for_each(|revision| create(&log, id::PODS, &format!("p{}", revision % 3000), revision));
+        let journal = log.dependents.lock();
+        let copy = journal.deep_copy();
+        assert_eq!((&copy.changes, &copy.order), (&journal.changes, &journal.order));
+        assert_eq!((copy.bytes, &copy.since), (journal.bytes, &journal.since));
+    }
+
+    #[test]
     fn change_log_limits_each_object() {
         let log = ChangeLog::new(time(0));
         create(&log, id::DEPLOYMENTS, "quiet", 1);
