@@ -48,7 +48,8 @@ fn node_status_always_has_node_info_and_daemon_endpoints() {
 #[test]
 fn crd_status_always_has_accepted_names() {
     let old = json!({ "metadata": { "name": "a.b.c" } });
-    let new = stored("CustomResourceDefinition", Some((&old, Some("status"))), json!({ "status": {} }));
+    let spec = json!({ "group": "b.c", "names": { "kind": "A", "plural": "a" }, "scope": "Cluster" });
+    let new = stored("CustomResourceDefinition", Some((&old, Some("status"))), json!({ "spec": spec, "status": {} }));
     assert_eq!(new["status"]["acceptedNames"], json!({ "kind": "", "plural": "" }));
 }
 
