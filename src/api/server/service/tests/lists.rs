@@ -30,6 +30,19 @@ async fn write(api: &TestApi, step: usize) {
     }
 }
 
+/// Decodes the list's continue token and removes its time of issue, which differs between two equal lists.
+fn without_issue_time(mut list: Value) -> Value {
+    use base64::Engine as _;
+
+    if let Some(token) = list["metadata"]["continue"].as_str() {
+        let json = base64::engine::general_purpose::URL_SAFE_NO_PAD.decode(token).unwrap();
+        let mut token: Value = serde_json::from_slice(&json).unwrap();
+        token["issued"].take();
+        list["metadata"]["continue"] = token;
+    }
+    list
+}
+
 #[tokio::test]
 async fn the_index_selects_what_a_scan_does_through_changes_and_compaction() {
     let api = TestApi::start().await;
@@ -50,6 +63,7 @@ async fn the_index_selects_what_a_scan_does_through_changes_and_compaction() {
             let at = indexed["metadata"]["resourceVersion"].as_str().unwrap();
             assert_eq!(at, store.revision().to_string());
             let scanned = api.get(&format!("/api/v1/{query}&resourceVersion={at}&resourceVersionMatch=Exact")).await;
+            let [indexed, scanned] = [indexed, scanned].map(without_issue_time);
             assert!(indexed == scanned && indexed["items"][0].is_object(), "{query} after step {step}");
         }
     }
