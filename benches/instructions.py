@@ -40,7 +40,7 @@ LISTS = 16
 VARIABLES = 10
 START_SECONDS = 120
 # The entry points of mimalloc that Rust's global allocator calls.
-ALLOCATORS = re.compile(r"mi_(malloc|zalloc|realloc)_aligned")
+ALLOCATORS = re.compile(r"mi_malloc|mi_(malloc|zalloc|realloc)_aligned")
 
 Send = Callable[[Connection, int], Awaitable[object]]
 
