@@ -29,5 +29,5 @@ pub fn thread_safe(item: TokenStream) -> TokenStream {
 }
 
 fn code(text: &str) -> TokenStream {
-    text.parse().expect("the generated code has balanced delimiters")
+    text.parse().unwrap_or_default()
 }
