@@ -129,7 +129,7 @@ impl ServiceRules for KernelServices {
         let new: Vec<Element> = added.difference(&removed).cloned().collect();
         self.table.change(&out, &new, definitions).await?;
         is_sweep_due |= gone.iter().any(|lost| lost.protocol == Protocol::Tcp);
-        // Established TCP connections end by themselves; datagrams follow the first one for as long as they come.
+        // Established TCP connections may finish. A UDP flow keeps its endpoint until its conntrack entry is deleted.
         gone.retain(|lost| lost.is_sticky || lost.protocol == Protocol::Udp);
         let forgotten = forget(&self.options.table, gone).await;
         // Until its clients are forgotten, session affinity still sends new connections to a removed endpoint.

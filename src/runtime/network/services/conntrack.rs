@@ -32,13 +32,13 @@ const LAST_OPEN_STATE: u8 = 5;
 /// Most messages of one answer; the kernel keeps no more connections than that by default.
 const MAX_MESSAGES: usize = 1 << 20;
 
-/// An address that no longer leads to an endpoint.
+/// An endpoint that was removed from a frontend.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RemovedBackend {
     pub protocol: Protocol,
-    /// `None` where it led to nobody until now: what was sent there went nowhere, and the kernel remembers that, too.
+    /// `None` if the frontend had no endpoint until now. The kernel also tracks the untranslated datagrams to it.
     pub target: Option<(IpAddr, u16)>,
-    /// The front's address and port.
+    /// The frontend's address and port.
     pub front: (IpAddr, u16),
     pub is_sticky: bool,
 }
