@@ -22,6 +22,10 @@ impl Inbox {
         Self(socket)
     }
 
+    fn port(&self) -> u16 {
+        self.0.local_addr().unwrap().port()
+    }
+
     /// The source of the next datagram.
     pub fn sender(&self) -> Option<IpAddr> {
         self.0.recv_from(&mut [0; 8]).ok().map(|(_, from)| from.ip().to_canonical())
@@ -40,12 +44,13 @@ fn ip(pod: &PodAddresses, command: &str) -> String {
 /// Whether a datagram that `from` sends with the address `source` reaches `to`.
 fn arrives(from: &PodAddresses, source: IpAddr, to: &PodAddresses) -> bool {
     let target = *to.ips.iter().find(|ip| ip.is_ipv4() == source.is_ipv4()).unwrap();
-    let (inbox, is_own) = (Inbox::open(&netns(to), 90), from.ips.contains(&source));
+    // The previous port may still be bound: a child process of another test has a copy of each socket until it calls exec.
+    let (inbox, is_own) = (Inbox::open(&netns(to), 0), from.ips.contains(&source));
     if !is_own {
         // Without `nodad`, an IPv6 address cannot be bound until a kernel worker has checked it, even on loopback.
         ip(from, &format!("address add {source} dev lo{}", if source.is_ipv6() { " nodad" } else { "" }));
     }
-    send_from(&netns(from), source, at(target, 90));
+    send_from(&netns(from), source, at(target, inbox.port()));
     let sender = inbox.sender();
     if !is_own {
         ip(from, &format!("address del {source}/{} dev lo", if source.is_ipv4() { 32 } else { 128 }));
