@@ -72,7 +72,13 @@ impl Keyring {
 
     /// Copies the current keys in memory. Later rotations do not change the copy; use it only to decrypt.
     pub(crate) fn snapshot(&self) -> Self {
-        Self { keys: RwLock::new(self.keys.read().clone()), path: self.path.clone(), world: self.world.clone() }
+        self.snapshot_with(|| ()).0
+    }
+
+    /// Like [`Self::snapshot`], and runs `capture` while the keys cannot change. `capture` must not use this keyring.
+    pub(crate) fn snapshot_with<T>(&self, capture: impl FnOnce() -> T) -> (Self, T) {
+        let keys = self.keys.read();
+        (Self { keys: RwLock::new(keys.clone()), path: self.path.clone(), world: self.world.clone() }, capture())
     }
 
     /// Adds a key, unless an unfinished rotation has.

@@ -45,6 +45,8 @@ pub struct StateTable {
 pub struct StateView {
     pub(super) table: Arc<StateTable>,
     pub(super) rows: Box<dyn TableRows>,
+    /// The keys at that moment. A rotation does not reach the compacted rows that only this view still has.
+    keys: Option<Keyring>,
 }
 
 #[derive(Clone)]
@@ -126,7 +128,8 @@ impl StateTable {
 
     /// The rows as they are now.
     pub fn view(self: &Arc<Self>) -> StateView {
-        StateView { table: self.clone(), rows: self.table.view() }
+        let (keys, rows) = self.home.keys.as_ref().map(|keys| keys.snapshot_with(|| self.table.view())).unzip();
+        StateView { table: self.clone(), rows: rows.unwrap_or_else(|| self.table.view()), keys }
     }
 
     /// Lets go of the files.
@@ -215,13 +218,17 @@ impl StateTable {
 
     /// A Secret's key may be destroyed between the reading of its row and its use.
     fn newest(&self, key: &ObjectKey, at: Revision) -> Result<Option<(Change, u64)>, Error> {
-        self.read(&*self.table, key, at)
-            .or_else(|_| self.read(&*self.table, key, at))
-            .inspect_err(|error| self.note(error))
+        let read = || self.read(&*self.table, self.retained_keys.get().or(self.home.keys.as_deref()), key, at);
+        read().or_else(|_| read()).inspect_err(|error| self.note(error))
     }
 
-    fn read(&self, rows: &dyn TableRows, key: &ObjectKey, at: Revision) -> Result<Option<(Change, u64)>, Error> {
-        let keys = self.retained_keys.get().or(self.home.keys.as_deref());
+    fn read(
+        &self,
+        rows: &dyn TableRows,
+        keys: Option<&Keyring>,
+        key: &ObjectKey,
+        at: Revision,
+    ) -> Result<Option<(Change, u64)>, Error> {
         let decode = |value| rows::read_version((key, at), value, keys);
         rows.get(&rows::key(key, at))?.map(decode).transpose().map_err(|what| self.damaged(what))
     }
@@ -301,7 +308,7 @@ impl StateView {
 
     /// Versions never change: where the view has outlived its files or a Secret's key, the table's own will do.
     pub(super) fn version(&self, key: &ObjectKey, at: Revision) -> Result<(Change, u64), Error> {
-        match self.table.read(&*self.rows, key, at) {
+        match self.table.read(&*self.rows, self.keys.as_ref(), key, at) {
             Ok(Some(version)) => Ok(version),
             _ => self.table.newest(key, at)?.ok_or(Error::Unavailable),
         }

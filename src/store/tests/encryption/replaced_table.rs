@@ -51,6 +51,27 @@ fn key_rotation_leaves_a_view_of_a_rewritten_table_readable() {
 }
 
 #[test]
+fn key_rotation_leaves_a_compacted_version_readable_in_a_view() {
+    let (mut files, keys) = open(&SimDisk::new(1));
+    let mut state = Mvcc::default();
+    let mut write = |revision| {
+        state.apply(&secret("a"), revision).unwrap();
+        state.compact(revision);
+        let checkpoint = state.checkpoint();
+        let table = files.write(&checkpoint).unwrap();
+        state.wrote(&checkpoint, table.clone());
+        table
+    };
+    let view = write(Revision(1)).view();
+    let table = write(Revision(2));
+    assert_eq!(table.view().record(&secret_key(), Revision(1)).err(), Some(Error::Unavailable));
+    keys.begin_rotation().unwrap();
+    files.encrypt_again().unwrap();
+    keys.end_rotation().unwrap();
+    assert!(view.record(&secret_key(), Revision(1)).unwrap().value.ends_with(PASSWORD));
+}
+
+#[test]
 fn key_rotation_is_rejected_while_the_table_is_unnamed() {
     let disk = SimDisk::new(1);
     let (mut files, keys) = open(&disk);
