@@ -5,6 +5,7 @@ use serde_json::Value;
 use super::amounts;
 use super::causes::{Causes, Limit};
 use super::field::Field;
+use super::meta;
 use super::syntax;
 
 /// Texts of an event that says when it happened: whether each must be there, and how many bytes it may have.
@@ -70,6 +71,7 @@ pub fn new_event(event: &Field, found: &mut Causes) {
     }
     let metadata = event.get("metadata");
     found.limit(&metadata.get("name"), Limit::Text(syntax::subdomain_name));
+    finalizers(event, found);
     series(&event.get("series"), found);
     found.limit(&time, Limit::Required);
     let kind = event.get("type");
@@ -91,6 +93,9 @@ pub fn new_event(event: &Field, found: &mut Causes) {
 
 /// The next version of one: only its series goes on.
 pub fn changed_event(old: &Field, new: &Field, found: &mut Causes) {
+    if old.get("metadata").get("finalizers").value() != new.get("metadata").get("finalizers").value() {
+        finalizers(new, found);
+    }
     let (before, after) = (old.get("series"), new.get("series"));
     if before.value() != after.value() {
         series(&after, found);
@@ -98,6 +103,13 @@ pub fn changed_event(old: &Field, new: &Field, found: &mut Causes) {
     for (name, told) in RENAMED.into_iter().chain(FIXED.map(|name| (name, name))) {
         let (before, after) = (old.get(name), new.get(name));
         amounts::immutable(&before, &new.get(told).holding(after.value()), found);
+    }
+}
+
+/// Unlike the core group, `events.k8s.io` requires a domain in a finalizer's name.
+fn finalizers(event: &Field, found: &mut Causes) {
+    for name in event.get("metadata").get("finalizers").items() {
+        meta::has_domain(&name, found);
     }
 }
 

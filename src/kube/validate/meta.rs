@@ -62,7 +62,7 @@ pub fn finalizer(finalizer: &Field, found: &mut Causes) {
     has_domain(finalizer, found);
 }
 
-fn has_domain(finalizer: &Field, found: &mut Causes) {
+pub(super) fn has_domain(finalizer: &Field, found: &mut Causes) {
     let name = finalizer.text();
     if !name.contains('/') && !STANDARD_FINALIZERS.contains(&name) {
         found.invalid(finalizer, "name is neither a standard finalizer name nor is it fully qualified");
