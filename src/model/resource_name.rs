@@ -3,7 +3,6 @@
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
 use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::ops::Deref;
@@ -27,19 +26,26 @@ enum Text {
 }
 
 /// The names of resources of other groups than the core one. There are as many as resources in the code and in definitions.
-static JOINED: RwLock<BTreeMap<ResourceId, &'static str>> = RwLock::new(BTreeMap::new());
+/// Sorted, in one allocation, for the same reason as the interned names.
+static JOINED: RwLock<Vec<(ResourceId, &'static str)>> = RwLock::new(Vec::new());
 
 impl From<ResourceId> for ResourceName {
     fn from(id: ResourceId) -> Self {
         if id.group.is_empty() {
             return Self(Text::Interned(id.plural));
         }
-        if let Some(known) = JOINED.read().unwrap_or_else(PoisonError::into_inner).get(&id) {
-            return Self(Text::Interned(known));
+        let find = |all: &[(ResourceId, &'static str)]| all.binary_search_by(|(known, _)| known.cmp(&id));
+        let all = JOINED.read().unwrap_or_else(PoisonError::into_inner);
+        if let Ok(index) = find(&all) {
+            return Self(Text::Interned(all[index].1));
         }
+        drop(all);
         let text = id.to_string();
         let Some(joined) = intern(&text) else { return Self(Text::Owned(text.into())) };
-        JOINED.write().unwrap_or_else(PoisonError::into_inner).insert(id, joined);
+        let mut all = JOINED.write().unwrap_or_else(PoisonError::into_inner);
+        if let Err(index) = find(&all) {
+            all.insert(index, (id, joined));
+        }
         Self(Text::Interned(joined))
     }
 }
