@@ -112,6 +112,11 @@ impl Schema {
         Some(compiled)
     }
 
+    /// Frees the shared schemas that are not in use and were compiled before the previous call.
+    pub fn free_unused() {
+        COMPILED.age();
+    }
+
     fn find_or_compile(schema: &Value, root_path: &str, patterns: &mut Patterns) -> Result<Arc<Self>, Vec<Violation>> {
         COMPILED.get_or_compile(schema, || {
             let compiled = Self::compile_with(schema, root_path, patterns)?;

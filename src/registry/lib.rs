@@ -50,6 +50,7 @@ pub mod trace;
 pub mod undo;
 pub mod unreadable;
 mod unstored;
+mod unused_schemas;
 mod update;
 mod watch;
 mod webhook_calls;
@@ -120,6 +121,7 @@ impl Registry {
         let webhook_client = WebhookClient::default();
         let webhook_converter = Arc::new(WebhookConverter::new(webhook_client.clone(), world.clone()));
         let change_log = ChangeLog::new(world.clock.now());
+        unused_schemas::sweep_from_now();
         Arc::new(Self {
             store,
             world,

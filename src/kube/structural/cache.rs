@@ -16,11 +16,18 @@ pub struct Cache<T>(Mutex<Entries<T>>);
 
 struct Entries<T> {
     by_digest: BTreeMap<Vec<u8>, Weak<T>>,
-    /// With their weights, oldest first.
-    recent: VecDeque<(Arc<T>, usize)>,
+    /// Oldest first.
+    recent: VecDeque<Recent<T>>,
     recent_bytes: usize,
     /// Dead entries are removed when `by_digest` has grown to this size.
     sweep_at: usize,
+}
+
+struct Recent<T> {
+    _entry: Arc<T>,
+    weight: usize,
+    /// Whether it was present at the last [`Cache::age`].
+    is_old: bool,
 }
 
 impl<T> Cache<T> {
@@ -45,6 +52,18 @@ impl<T> Cache<T> {
         self.0.lock().insert(key.as_ref().to_vec(), &compiled, json.len() + extra_bytes);
         Ok(compiled)
     }
+
+    /// Stops keeping alive the entries that were already present at the previous call.
+    pub fn age(&self) {
+        let mut entries = self.0.lock();
+        let count = entries.recent.partition_point(|recent| recent.is_old);
+        let expired: Vec<_> = entries.recent.drain(..count).collect();
+        entries.recent_bytes -= expired.iter().map(|recent| recent.weight).sum::<usize>();
+        entries.recent.iter_mut().for_each(|recent| recent.is_old = true);
+        drop(entries);
+        drop(expired);
+        self.0.lock().remove_dead();
+    }
 }
 
 impl<T> Entries<T> {
@@ -53,17 +72,21 @@ impl<T> Entries<T> {
         const WEIGHT_MIN: usize = 32 << 10;
         let weight = weight.max(WEIGHT_MIN);
         while self.recent_bytes + weight > RECENT_BYTES_MAX
-            && let Some((_, evicted)) = self.recent.pop_front()
+            && let Some(evicted) = self.recent.pop_front()
         {
-            self.recent_bytes -= evicted;
+            self.recent_bytes -= evicted.weight;
         }
-        self.recent.push_back((Arc::clone(entry), weight));
+        self.recent.push_back(Recent { _entry: Arc::clone(entry), weight, is_old: false });
         self.recent_bytes += weight;
         self.by_digest.insert(key, Arc::downgrade(entry));
         if self.by_digest.len() >= self.sweep_at {
-            self.by_digest.retain(|_, entry| entry.strong_count() > 0);
-            self.sweep_at = 2 * self.by_digest.len();
+            self.remove_dead();
         }
+    }
+
+    fn remove_dead(&mut self) {
+        self.by_digest.retain(|_, entry| entry.strong_count() > 0);
+        self.sweep_at = 2 * self.by_digest.len();
     }
 }
 
@@ -84,5 +107,21 @@ mod tests {
         assert!(Arc::ptr_eq(&get(0, 2), &held));
         assert_eq!(*get(1, 2), 2, "evicted");
         assert!(cache.0.lock().by_digest.len() <= 10);
+    }
+
+    #[test]
+    fn unused_entries_are_freed_by_the_second_aging() {
+        let cache = Cache::new();
+        let get = |key: u64| cache.get_or_compile(&key.into(), || Ok::<_, ()>((key, 0))).unwrap();
+        let (held, early) = (get(0), Arc::downgrade(&get(1)));
+        cache.age();
+        let late = Arc::downgrade(&get(2));
+        assert_eq!(early.strong_count(), 1);
+        cache.age();
+        assert_eq!((early.strong_count(), late.strong_count()), (0, 1));
+        cache.age();
+        assert!(Arc::ptr_eq(&get(0), &held));
+        let entries = cache.0.lock();
+        assert_eq!((entries.by_digest.len(), entries.recent_bytes), (1, 0));
     }
 }
