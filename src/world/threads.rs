@@ -32,6 +32,10 @@ struct Handles {
     consensus: Handle,
 }
 
+/// How long an idle thread of the blocking pool is kept. The threads take jobs in turn, so a node's periodic jobs keep as
+/// many of them as there are jobs in this time, and each has its own pages of the allocator.
+const BLOCKING_THREAD_IDLE: Duration = Duration::from_secs(2);
+
 thread_local! {
     /// The runtimes of the node that this thread belongs to.
     static HANDLES: RefCell<Weak<OnceLock<Handles>>> = const { RefCell::new(Weak::new()) };
@@ -77,7 +81,7 @@ impl NodeRuntime {
             let handles = Arc::downgrade(&handles);
             let mut builder = Builder::new_multi_thread();
             builder.enable_all().on_thread_start(move || HANDLES.set(handles.clone()));
-            builder.on_thread_park(memory::collect_if_due);
+            builder.on_thread_park(memory::collect_if_due).thread_keep_alive(BLOCKING_THREAD_IDLE);
             builder
         };
         // At least two, because the state machine can wait for a lock that a reader holds.
@@ -88,7 +92,7 @@ impl NodeRuntime {
         let both = [general.handle().clone(), consensus.handle().clone()];
         let reclaimer = Reclaimer::start(move |is_sweep| {
             both.iter().for_each(wake_workers);
-            // Less often than their idle timeout of 10 s, which this restarts.
+            // Less often than their idle timeout, which this restarts.
             if is_sweep {
                 both.iter().for_each(wake_blocking_threads);
             }
@@ -116,7 +120,7 @@ fn wake_workers(runtime: &Handle) {
     }
 }
 
-/// Makes the idle threads of the blocking pool collect. Periodic jobs keep several of them alive, with the pages of a burst.
+/// Makes the idle threads of the blocking pool collect. Periodic jobs keep some of them alive, with the pages of a burst.
 fn wake_blocking_threads(runtime: &Handle) {
     for _ in 0..runtime.metrics().num_idle_blocking_threads() {
         runtime.spawn_blocking(|| {
