@@ -9,6 +9,8 @@ mod cycles;
 mod file_budget;
 #[path = "tidy/imports.rs"]
 mod imports;
+#[path = "tidy/thread_safe.rs"]
+mod thread_safe;
 #[path = "tidy/tokens.rs"]
 mod tokens;
 #[path = "tidy/wording.rs"]
