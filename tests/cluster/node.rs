@@ -1,10 +1,9 @@
 //! A node of the test's own: started, asked through kubectl, killed, ended with all that it made.
 
 use std::fs;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::atomic::{AtomicU16, AtomicU32, Ordering};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -293,9 +292,18 @@ pub fn run(command: &mut Command) -> String {
     outcome(&command.output().expect("the program is installed")).unwrap_or_else(|error| panic!("{command:?}: {error}"))
 }
 
-/// A port of loopback that nothing listens on.
+/// A port that nothing listens on, and that no other test of this run gets.
 pub fn free_port() -> u16 {
-    TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr()).expect("a free port").port()
+    // Below the NodePorts and the ephemeral range, so that no connection takes the port before the node binds it.
+    const PORTS: u32 = 8_000;
+    static TAKEN: AtomicU32 = AtomicU32::new(0);
+    let next = |_| 21_000 + (std::process::id() % 16 * 500 + TAKEN.fetch_add(1, Ordering::SeqCst)) % PORTS;
+    // The probe does not listen, so a copy of it in a child process of another test does not block the port.
+    let is_free = |port: &u16| {
+        let probe = tokio::net::TcpSocket::new_v4().expect("a socket");
+        probe.set_reuseaddr(true).and_then(|()| probe.bind(([0, 0, 0, 0], *port).into())).is_ok()
+    };
+    (0..PORTS).map(next).filter_map(|port| u16::try_from(port).ok()).find(is_free).expect("a free port")
 }
 
 /// A manifest of the example's shape: `replicas` of the toolbox, answering `text`.

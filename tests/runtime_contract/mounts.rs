@@ -120,7 +120,8 @@ async fn end(bed: &Bed, spec: &ContainerSpec, ways: &[(&str, MountPropagation)])
     for (name, _) in ways {
         let source = bed.path(&name[1..]);
         assert!(source.join("from-node/made").exists(), "the end of a container ends no mount of the node");
-        umount2(&source.join("from-node"), MntFlags::empty()).unwrap();
+        // A child process of another test may have a copy of the descriptor of `made` until it calls exec.
+        umount2(&source.join("from-node"), MntFlags::MNT_DETACH).unwrap();
         // It may have ended before it unmounted its own.
         let _ = umount2(&source.join("from-container"), MntFlags::empty());
         std::fs::remove_dir_all(source).unwrap();

@@ -12,9 +12,13 @@ use super::scenarios::{PATIENCE, finished, output, shell, started, waited};
 
 /// Whatever the node was started with: its mask, its limits.
 pub async fn begin_as_other_runtimes_begin_them(bed: &Bed) {
+    // The mask belongs to the process: an overlapping test would save 077, and restore that.
+    static MASK: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+    let mask = MASK.lock().await;
     let before = umask(Mode::from_bits_truncate(0o077));
     let (_, text) = output(bed, &shell(bed, "begins", "umask; ulimit -n; touch /tmp/x; ls -l /tmp/x")).await;
     umask(before);
+    drop(mask);
     let lines: Vec<&str> = text.lines().collect();
     assert_eq!(lines[0], "0022", "{text}");
     // CRI has no field for this limit, so a container inherits the daemon's.
@@ -65,27 +69,30 @@ async fn none_with(word: &str, what: &str) {
 
 /// In the node's process namespace nobody ends them but the runtime; and a command that is given up takes its children with it.
 pub async fn do_not_outlive_their_container(bed: &Bed) {
-    let mut spec = shell(bed, "outlived", "sleep 98761 & sleep 0.2");
+    // The tests of the other runtimes run at the same time, and `ps` shows their processes too.
+    let mark: u32 = bed.runtime.name().bytes().map(u32::from).sum();
+    let [left, abandoned] = [98761, 98762].map(|seconds| format!("{seconds}{mark:04}"));
+    let mut spec = shell(bed, "outlived", &format!("sleep {left} & sleep 0.2"));
     spec.sandbox.host_pid = true;
     started(bed, &spec).await;
     waited(bed, &spec).await;
     if bed.runtime.name() == "embedded" {
-        assert_eq!(with("98761"), 0, "its end is told when all of it has ended");
+        assert_eq!(with(&left), 0, "its end is told when all of it has ended");
     }
     bed.runtime.remove_sandbox("outlived").await.unwrap();
-    none_with("98761", "what a container has left").await;
+    none_with(&left, "what a container has left").await;
 
     let spec = shell(bed, "given-up", "sleep 1000");
     started(bed, &spec).await;
-    let script = "sleep 98762 & sleep 98762; true";
-    let exec = ExecSpec { command: ["sh", "-c", script].map(str::to_owned).into(), tty: false, stdin: false };
+    let script = format!("sleep {abandoned} & sleep {abandoned}; true");
+    let exec = ExecSpec { command: ["sh", "-c", &script].map(str::to_owned).into(), tty: false, stdin: false };
     let session = bed.runtime.exec(&spec.id, &exec).await.unwrap();
-    while with("sleep 98762") < 2 {
+    while with(&format!("sleep {abandoned}")) < 2 {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     drop(session);
     if bed.runtime.name() == "embedded" {
-        none_with("98762", "a child of a command that nobody waits for").await;
+        none_with(&abandoned, "a child of a command that nobody waits for").await;
     }
     bed.runtime.remove_sandbox("given-up").await.unwrap();
 }

@@ -1,7 +1,6 @@
 //! A registry of a test's own on loopback, with a password, filled by `skopeo`.
 
 use std::io::Write as _;
-use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -25,7 +24,7 @@ impl Registry {
     /// Starts one that keeps its things in `directory`.
     pub fn start(directory: &Path) -> Self {
         std::fs::create_dir_all(directory).unwrap();
-        let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+        let port = crate::cluster::node::free_port();
         std::fs::write(directory.join("htpasswd"), HTPASSWD).unwrap();
         let mut config = std::fs::File::create(directory.join("config.yml")).unwrap();
         write!(

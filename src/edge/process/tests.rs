@@ -34,12 +34,18 @@ struct Fixture {
     dns: SocketAddr,
     health_port: u16,
     snapshot: Snapshot,
+    /// Bound without listening, so that only the server, which also sets `SO_REUSEADDR`, can take the ports.
+    _reserved: [tokio::net::TcpSocket; 3],
 }
 
 impl Fixture {
     async fn new() -> (Self, NamedSockets) {
-        let free = [(); 3].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
-        let [http_port, https_port, health_port] = free.map(|listener| listener.local_addr().unwrap().port());
+        let reserved = [(); 3].map(|()| tokio::net::TcpSocket::new_v4().unwrap());
+        let [http_port, https_port, health_port] = reserved.each_ref().map(|socket| {
+            socket.bind((Ipv4Addr::UNSPECIFIED, 0).into()).unwrap();
+            socket.set_reuseaddr(true).unwrap();
+            socket.local_addr().unwrap().port()
+        });
         let (run, dns) = (tempfile::tempdir().unwrap(), DnsSockets::at((Ipv4Addr::LOCALHOST, 0).into()).await.unwrap());
         let options = EdgeOptions {
             build: "one".into(),
@@ -54,7 +60,8 @@ impl Fixture {
             max_body: 0,
             log: LogOptions::default(),
         };
-        let mut this = Self { run, options, dns: dns.address, health_port, snapshot: Snapshot::default() };
+        let snapshot = Snapshot::default();
+        let mut this = Self { run, options, dns: dns.address, health_port, snapshot, _reserved: reserved };
         let spec = json!({ "clusterIP": "10.96.0.9", "ports": [{ "port": 80 }], "healthCheckNodePort": health_port });
         this.put(id::SERVICES, "shop", json!({ "spec": spec }));
         let (endpoints, port) = (json!([{ "addresses": ["127.0.0.1"], "nodeName": "a" }]), backend().await);

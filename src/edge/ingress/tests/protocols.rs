@@ -90,10 +90,15 @@ async fn http3_carries_bodies_and_trailers_over_a_change_of_the_certificate() {
 #[tokio::test]
 async fn http3_requests_finish_in_a_handover_and_the_successor_takes_the_socket() {
     shoal_world::test_clock::exclude_stalls();
-    let (endpoint, run, sockets) = (echo().await, tempfile::tempdir().unwrap(), crate::sockets::SocketSet::default());
-    let free = std::iter::repeat_with(|| IngressPorts::bind(0, 0).unwrap()).find(|all| all.http3.is_ok()).unwrap();
-    let at = SocketAddr::from(([127, 0, 0, 1], free.https.local_addr().unwrap().port()));
-    drop(free);
+    let (endpoint, run) = (echo().await, tempfile::tempdir().unwrap());
+    // A port that was free a moment ago may be taken. The set keeps the sockets from here on.
+    let reserve = |_| {
+        let port = IngressPorts::bind(0, 0).unwrap().https.local_addr().unwrap().port();
+        let sockets = crate::sockets::SocketSet::default();
+        IngressPorts::open(&sockets, 0, port).ok()?.http3.ok()?;
+        Some((sockets, SocketAddr::from(([127, 0, 0, 1], port))))
+    };
+    let (sockets, at) = (0..100).find_map(reserve).unwrap();
     let start = || {
         let proxy = IngressProxy::new(Arc::new(move |_| [endpoint].into()), MAX_BODY);
         let http3_lock = Some(run.path().join("lock"));
