@@ -58,12 +58,11 @@ impl<const N: usize> InlineHistogram<N> {
 
     /// Records one value.
     pub fn observe(&self, value: f64) {
-        let bucket = self.bounds.iter().position(|bound| value <= *bound);
         let mut observed = self.observed.lock();
         observed.sum += value;
         observed.count += 1;
-        if let Some(bucket) = bucket {
-            observed.buckets[bucket] += 1;
+        if let Some((_, bucket)) = self.bounds.iter().zip(&mut observed.buckets).find(|(bound, _)| value <= **bound) {
+            *bucket += 1;
         }
     }
 }
