@@ -26,7 +26,7 @@ enum Text {
 }
 
 /// The names of resources of other groups than the core one. There are as many as resources in the code and in definitions.
-/// Sorted, in one allocation, for the same reason as the interned names.
+/// Sorted. One allocation, because each permanent allocation keeps a page of the allocator resident.
 static JOINED: RwLock<Vec<(ResourceId, &'static str)>> = RwLock::new(Vec::new());
 
 impl From<ResourceId> for ResourceName {

@@ -13,7 +13,7 @@ impl Sweep for UnusedSchemas {
     }
 }
 
-/// Adds them to the sweep of the caches. The schemas are shared by the process, so only the first call has an effect.
+/// Registers the schema cache for the periodic sweep. The cache is process-wide, so only the first call has an effect.
 pub(crate) fn sweep_from_now() {
     static SWEPT: OnceLock<Arc<UnusedSchemas>> = OnceLock::new();
     SWEPT.get_or_init(|| swept(UnusedSchemas));

@@ -32,8 +32,8 @@ struct Handles {
     consensus: Handle,
 }
 
-/// How long an idle thread of the blocking pool is kept. The threads take jobs in turn, so a node's periodic jobs keep as
-/// many of them as there are jobs in this time, and each has its own pages of the allocator.
+/// Idle timeout of the blocking pool. Jobs rotate among the threads, so with a longer timeout periodic jobs keep more
+/// threads alive, each with its own pages of the allocator.
 const BLOCKING_THREAD_IDLE: Duration = Duration::from_secs(2);
 
 thread_local! {

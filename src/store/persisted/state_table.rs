@@ -45,7 +45,7 @@ pub struct StateTable {
 pub struct StateView {
     pub(super) table: Arc<StateTable>,
     pub(super) rows: Box<dyn TableRows>,
-    /// The keys at that moment. A rotation does not reach the compacted rows that only this view still has.
+    /// The keys when the view was created. A rotation does not re-encrypt compacted rows that only this view has.
     keys: Option<Keyring>,
 }
 
