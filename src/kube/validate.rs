@@ -15,6 +15,7 @@ pub(crate) mod devices;
 pub(crate) mod endpoints;
 pub(crate) mod event;
 pub(crate) mod field;
+mod finalizer;
 pub(crate) mod flow;
 pub(crate) mod hooks;
 pub(crate) mod ingress;

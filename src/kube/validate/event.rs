@@ -5,7 +5,7 @@ use serde_json::Value;
 use super::amounts;
 use super::causes::{Causes, Limit};
 use super::field::Field;
-use super::meta;
+use super::finalizer::has_domain;
 use super::syntax;
 
 /// Texts of an event that says when it happened: whether each must be there, and how many bytes it may have.
@@ -109,7 +109,7 @@ pub fn changed_event(old: &Field, new: &Field, found: &mut Causes) {
 /// Unlike the core group, `events.k8s.io` requires a domain in a finalizer's name.
 fn finalizers(event: &Field, found: &mut Causes) {
     for name in event.get("metadata").get("finalizers").items() {
-        meta::has_domain(&name, found);
+        has_domain(&name, found);
     }
 }
 

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 
 use super::causes::{Causes, Limit};
 use super::field::Field;
+use super::finalizer::has_domain;
 use super::syntax;
 use crate::resource::Resource;
 
 /// All keys and values of the annotations together, in bytes.
 pub(crate) const ANNOTATIONS_MAX: usize = 256 * 1024;
 
-const STANDARD_FINALIZERS: [&str; 3] = ["kubernetes", "orphan", "foregroundDeletion"];
 /// Groups whose finalizers need no domain, like those of custom resources and events.
 const ANY_FINALIZERS: [&str; 6] = [
     "admissionregistration.k8s.io",
@@ -60,13 +60,6 @@ fn generated_name(res: &Resource, prefix: &Field, found: &mut Causes) {
 pub fn finalizer(finalizer: &Field, found: &mut Causes) {
     found.syntax(finalizer, syntax::qualified_name);
     has_domain(finalizer, found);
-}
-
-pub(super) fn has_domain(finalizer: &Field, found: &mut Causes) {
-    let name = finalizer.text();
-    if !name.contains('/') && !STANDARD_FINALIZERS.contains(&name) {
-        found.invalid(finalizer, "name is neither a standard finalizer name nor is it fully qualified");
-    }
 }
 
 /// Metadata of the next version: what may not change.
