@@ -302,7 +302,19 @@ fn busy() -> std::time::Duration {
 
 #[test]
 fn a_pod_as_large_as_a_body_may_be_is_judged_soon() {
-    let many = |item: &dyn Fn(usize) -> Value| Value::from((0..20_000).map(item).collect::<Vec<_>>());
+    // A ratio does not depend on the machine's speed. Linear work gives about 10, and quadratic work up to 100.
+    let (mut small, mut large) = (f64::MAX, f64::MAX);
+    let is_linear = (0..4).any(|_| {
+        small = small.min(validation_time(2_000).as_secs_f64());
+        large = large.min(validation_time(20_000).as_secs_f64());
+        large / small < 15.0
+    });
+    assert!(is_linear, "ten times the items took {large} s instead of {small} s");
+}
+
+/// The CPU time to validate a create and an update of a pod with `items` in each of its lists.
+fn validation_time(items: usize) -> std::time::Duration {
+    let many = |item: &dyn Fn(usize) -> Value| Value::from((0..items).map(item).collect::<Vec<_>>());
     let file = |at| json!({ "name": "A", "valueFrom": { "fileKeyRef": { "volumeName": format!("v{at}"), "path": "a", "key": "b" } } });
     let container = json!({
         "name": "a", "image": "b", "env": many(&file),
@@ -314,7 +326,7 @@ fn a_pod_as_large_as_a_body_may_be_is_judged_soon() {
     let constraint = json!({ "labelSelector": {}, "matchLabelKeys": many(&|at| format!("a{at}").into()) });
     let annotation = |at: usize| (format!("container.apparmor.security.beta.kubernetes.io/{at}"), json!("unconfined"));
     let change = json!({
-        "metadata": { "annotations": (0..4000).map(annotation).collect::<serde_json::Map<_, _>>() },
+        "metadata": { "annotations": (0..items / 5).map(annotation).collect::<serde_json::Map<_, _>>() },
         "spec": {
             "containers": [container],
             "volumes": many(&|at| json!({ "name": format!("v{at}"), "emptyDir": {} })),
@@ -333,6 +345,5 @@ fn a_pod_as_large_as_a_body_may_be_is_judged_soon() {
     next["spec"]["schedulingGates"].as_array_mut().unwrap().reverse();
     update(res("Pod"), None, &pod, &next);
     warnings_on_create(res("Pod"), &pod);
-    let took = busy().saturating_sub(begun);
-    assert!(took < std::time::Duration::from_secs(10), "it took {took:?}");
+    busy().saturating_sub(begun)
 }
