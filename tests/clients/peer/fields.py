@@ -3,7 +3,7 @@
 Prints each different answer once, and how many requests got the same verdict and the same answer. KINDS chooses kinds.
 Fails if a verdict differs that verdicts.yaml does not list, or if a listed one no longer differs.
 """
-import collections, copy, os, re, sys
+import collections, copy, os, re, sys, time
 
 import yaml
 
@@ -117,6 +117,15 @@ def compare(what, *request, with_status=True):
     return theirs
 
 
+def wait_until_established(server, path):
+    """The kind of a CustomResourceDefinition is immutable only from then on."""
+    deadline = time.monotonic() + 60
+    while not any(condition["type"] == "Established" and condition["status"] == "True"
+                  for condition in server.ask("GET", path)[1]["status"].get("conditions") or []):
+        assert time.monotonic() < deadline, f"{path} is not established"
+        time.sleep(0.05)
+
+
 def compare_kind(collection, schema, group, version, kind):
     base = {"apiVersion": f"{group}/{version}".lstrip("/"), "kind": kind, **copy.deepcopy(VALID[kind])}
     one = f"{collection}/{base.setdefault('metadata', {}).setdefault('name', 'a')}"
@@ -127,6 +136,8 @@ def compare_kind(collection, schema, group, version, kind):
                 if not path.startswith(".status") and compare(f"create {kind}{path}", "POST", f"{collection}?dryRun=All", body)]
     for server in SERVERS:
         server.ask("POST", collection, base)
+        if kind == "CustomResourceDefinition":
+            wait_until_established(server, one)
         for subresource, patch in RECONCILED.get(kind, []):
             code, answer = server.ask("PATCH", one + subresource, patch, MERGE)
             assert code == 200, answer
