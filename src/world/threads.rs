@@ -11,6 +11,7 @@ use std::cell::RefCell;
 use std::future::Future;
 use std::io;
 use std::num::NonZeroUsize;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -35,6 +36,9 @@ struct Handles {
 /// Idle timeout of the blocking pool. Jobs rotate among the threads, so with a longer timeout periodic jobs keep more
 /// threads alive, each with its own pages of the allocator.
 const BLOCKING_THREAD_IDLE: Duration = Duration::from_secs(2);
+
+/// Limits the threads that one sweep starts while the blocking pool is busy.
+const MAX_WOKEN_THREADS: usize = 64;
 
 thread_local! {
     /// The runtimes of the node that this thread belongs to.
@@ -77,24 +81,37 @@ impl NodeRuntime {
     /// If the process has too many threads or open files.
     pub fn new() -> io::Result<Self> {
         let handles = Arc::new(OnceLock::new());
-        let builder = || {
+        let counts: [Arc<AtomicUsize>; 2] = Default::default();
+        let [general_count, consensus_count] = &counts;
+        let builder = |count: &Arc<AtomicUsize>| {
             let handles = Arc::downgrade(&handles);
+            let started = Arc::clone(count);
+            let stopped = Arc::clone(count);
             let mut builder = Builder::new_multi_thread();
-            builder.enable_all().on_thread_start(move || HANDLES.set(handles.clone()));
+            builder.enable_all().on_thread_start(move || {
+                started.fetch_add(1, Ordering::Relaxed);
+                HANDLES.set(handles.clone());
+            });
+            builder.on_thread_stop(move || {
+                stopped.fetch_sub(1, Ordering::Relaxed);
+            });
             builder.on_thread_park(memory::collect_if_due).thread_keep_alive(BLOCKING_THREAD_IDLE);
             builder
         };
         // At least two, because the state machine can wait for a lock that a reader holds.
         let cores = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
-        let consensus = builder().thread_name("shoal-consensus").worker_threads((cores / 2).clamp(2, 8)).build()?;
-        let general = builder().build()?;
+        let workers = (cores / 2).clamp(2, 8);
+        let consensus = builder(consensus_count).thread_name("shoal-consensus").worker_threads(workers).build()?;
+        let general = builder(general_count).build()?;
         handles.get_or_init(|| Handles { general: general.handle().clone(), consensus: consensus.handle().clone() });
         let both = [general.handle().clone(), consensus.handle().clone()];
         let reclaimer = Reclaimer::start(move |is_sweep| {
             both.iter().for_each(wake_workers);
             // Less often than their idle timeout, which this restarts.
             if is_sweep {
-                both.iter().for_each(wake_blocking_threads);
+                for (runtime, count) in both.iter().zip(&counts) {
+                    wake_blocking_threads(runtime, count.load(Ordering::Relaxed));
+                }
             }
         })?;
         Ok(Self { consensus, general, handles, _reclaimer: reclaimer })
@@ -121,8 +138,11 @@ fn wake_workers(runtime: &Handle) {
 }
 
 /// Makes the idle threads of the blocking pool collect. Periodic jobs keep some of them alive, with the pages of a burst.
-fn wake_blocking_threads(runtime: &Handle) {
-    for _ in 0..runtime.metrics().num_idle_blocking_threads() {
+///
+/// `threads` counts all threads of the runtime. Only tokio's unstable API tells the idle ones from the busy ones, so each
+/// busy thread causes one more thread, which ends after [`BLOCKING_THREAD_IDLE`].
+fn wake_blocking_threads(runtime: &Handle, threads: usize) {
+    for _ in 0..threads.saturating_sub(runtime.metrics().num_workers()).min(MAX_WOKEN_THREADS) {
         runtime.spawn_blocking(|| {
             memory::collect_if_due();
             // Otherwise this thread could take the job of another.
