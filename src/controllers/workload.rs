@@ -64,13 +64,7 @@ impl SeenPod {
 
 /// A pod's status, without decoding its spec.
 pub(crate) fn pod_status(pod: &Object) -> Result<PodStatus, DecodeError> {
-    #[derive(serde::Deserialize)]
-    struct Head {
-        status: Option<Box<serde_json::value::RawValue>>,
-    }
-    let Some(status) = pod.decode_status::<Head>()?.status else { return Ok(PodStatus::default()) };
-    <PodStatus as shoal_kube::Typed>::from_json(status.get().as_bytes())
-        .map_err(|error| DecodeError { key: pod.key.clone(), reason: error.to_string() })
+    Ok(pod.typed_status()?.unwrap_or_default())
 }
 
 /// A set marks itself; a pod or revision marks its controller, or every set that might adopt it; a node marks the sets that wait for

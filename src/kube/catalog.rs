@@ -9,7 +9,6 @@ use parking_lot::RwLock;
 use ring::digest::{Context, SHA256, digest};
 use serde::Deserialize;
 use serde_json::Value;
-use serde_json::value::RawValue;
 
 use super::kinds::{self, SpecVersion};
 use super::object::Object;
@@ -162,10 +161,9 @@ struct Served {
     resources: Vec<Arc<Resource>>,
 }
 
-/// A definition, with its `spec` left unparsed.
+/// A definition without its `spec`.
 #[derive(Deserialize)]
 struct Outline {
-    spec: Box<RawValue>,
     #[serde(default)]
     status: Value,
 }
@@ -204,8 +202,8 @@ impl SharedCatalog {
     }
 
     /// Compares `definition` with the known version, whose revision is returned too, and builds what has changed.
-    fn prepare(&self, definition: &Object, spec: Option<&RawValue>) -> (Option<Revision>, Update) {
-        let digest = spec.map(|spec| digest(&SHA256, spec.get().as_bytes()).as_ref().to_vec());
+    fn prepare(&self, definition: &Object, spec: Option<&str>) -> (Option<Revision>, Update) {
+        let digest = spec.map(|spec| digest(&SHA256, spec.as_bytes()).as_ref().to_vec());
         let state = self.0.read();
         let known = state.defined.get(&definition.key.name);
         let base = known.map(|known| known.revision);
@@ -216,7 +214,7 @@ impl SharedCatalog {
         drop(state);
         let is_terminating = definition.is_terminating();
         let resources = |version: &SpecVersion| {
-            let spec = serde_json::from_str(spec.get());
+            let spec = serde_json::from_str(spec);
             spec.map(|spec| kinds::kinds_of(&spec, version, is_terminating)).unwrap_or_default()
         };
         let update = match same {
@@ -254,8 +252,9 @@ enum Update {
     Replace(Option<Served>),
 }
 
-fn established_spec(definition: &Object) -> Option<Box<RawValue>> {
-    let Outline { spec, status } = definition.decode().ok()?;
+fn established_spec(definition: &Object) -> Option<String> {
+    let Outline { status } = definition.decode().ok()?;
+    let spec = definition.spec_text().ok()??;
     kinds::is_established(&serde_json::json!({ "status": status })).then_some(spec)
 }
 

@@ -19,7 +19,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 
-use shoal_model::{ObjectKey, Revision};
+use shoal_model::{ObjectKey, Revision, json_text};
 
 use crate::Typed;
 use head::Head;
@@ -218,16 +218,26 @@ impl Object {
         self.read_with(|json| serde_json::from_slice(json))
     }
 
-    /// Like [`Object::decode`], for a type whose only field is `status`. A pod's spec is skipped without parsing.
+    /// Decodes only the status; `None` if there is none. A pod's spec is skipped without parsing.
     ///
     /// # Errors
-    /// If the bytes are not a `T`.
-    pub fn decode_status<T: DeserializeOwned>(&self) -> Result<T, DecodeError> {
+    /// If the status is not a `T`.
+    pub fn typed_status<T: Typed>(&self) -> Result<Option<T>, DecodeError> {
+        let read: fn(&[u8]) -> _ =
+            |json| json_text::field(json, "status")?.map(|status| T::from_json(status.as_bytes())).transpose();
         let tail = self.status_tail.and_then(|length| {
             let bytes = self.bytes()?;
             Some([b"{", bytes.get(bytes.len().checked_sub(length as usize)?..)?].concat())
         });
-        tail.and_then(|tail| serde_json::from_slice(&tail).ok()).map_or_else(|| self.decode(), Ok)
+        tail.and_then(|tail| read(&tail).ok()).map_or_else(|| self.read_with(read), Ok)
+    }
+
+    /// The JSON text of `spec`; `None` if there is none.
+    ///
+    /// # Errors
+    /// If the bytes are not a JSON object.
+    pub fn spec_text(&self) -> Result<Option<String>, DecodeError> {
+        self.read_with(|json| Ok(json_text::field(json, "spec")?.map(str::to_owned)))
     }
 
     fn read_with<T>(&self, read: fn(&[u8]) -> serde_json::Result<T>) -> Result<T, DecodeError> {

@@ -6,6 +6,7 @@ pub mod cidr;
 pub mod id;
 pub mod intern;
 pub mod ip_family;
+pub mod json_text;
 pub mod key;
 pub mod quantity;
 pub mod resource_name;

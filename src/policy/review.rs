@@ -10,13 +10,13 @@ use std::ops::Range;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
-use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
 use shoal_kube::decode::{Format, Limits, decode};
 use shoal_kube::json::text;
 use shoal_kube::patch;
 use shoal_kube::status::{Reason, Status};
+use shoal_model::json_text;
 
 /// Limits of the `response` field. The caller limits the size of the whole body.
 const RESPONSE_LIMITS: Limits = Limits { max_bytes: usize::MAX, max_depth: 16, max_nodes: 50_000 };
@@ -75,11 +75,9 @@ pub enum ReviewError {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Envelope<'a> {
+struct Envelope {
     api_version: Option<String>,
     kind: Option<String>,
-    #[serde(borrow)]
-    response: Option<&'a RawValue>,
 }
 
 /// Every field may be `null`, which Go reads as the zero value.
@@ -204,9 +202,10 @@ impl ReviewResponse {
         if !body.trim_ascii_start().starts_with(b"{") {
             return Err(ReviewError::Decode("the body is not a JSON object".into()));
         }
-        let envelope: Envelope<'_> = serde_json::from_slice(body).map_err(undecodable)?;
-        let raw = envelope.response.ok_or_else(|| ReviewError::Invalid("webhook response was absent".into()))?;
-        let decoded = decode(raw.get().as_bytes(), Format::Json, RESPONSE_LIMITS);
+        let envelope: Envelope = serde_json::from_slice(body).map_err(undecodable)?;
+        let raw = json_text::field(body, "response").map_err(undecodable)?;
+        let raw = raw.ok_or_else(|| ReviewError::Invalid("webhook response was absent".into()))?;
+        let decoded = decode(raw.as_bytes(), Format::Json, RESPONSE_LIMITS);
         let value = decoded.map_err(|status| ReviewError::Decode(status.message))?.value;
         if !value.is_object() {
             return Err(ReviewError::Decode("response is not a JSON object".into()));
@@ -329,7 +328,7 @@ pub fn fuzz(bytes: &[u8]) {
     }
 }
 
-fn verify(envelope: &Envelope<'_>, response: &Response, phase: WebhookPhase, uid: &str) -> Result<(), String> {
+fn verify(envelope: &Envelope, response: &Response, phase: WebhookPhase, uid: &str) -> Result<(), String> {
     let returned_uid = response.uid.as_deref().unwrap_or_default();
     if returned_uid != uid {
         return Err(format!("expected response.uid={uid:?}, got {returned_uid:?}"));

@@ -4,27 +4,15 @@ use std::borrow::{Borrow, Cow};
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
-use serde_json::value::RawValue;
 
 use crate::errors::parse;
 use crate::options::Selection;
 use shoal_kube::fields;
 use shoal_kube::resource::Resource;
 use shoal_kube::status::Status;
+use shoal_model::json_text;
 use shoal_model::selector::FieldTerm;
 use shoal_store::{Record, RecordHandle};
-
-#[derive(Deserialize)]
-struct Head<'a> {
-    #[serde(borrow, default)]
-    metadata: Metadata<'a>,
-}
-
-#[derive(Deserialize, Default)]
-struct Metadata<'a> {
-    #[serde(borrow, default)]
-    labels: Option<&'a RawValue>,
-}
 
 /// A text that is copied only where it has escapes.
 #[derive(Deserialize, PartialEq, Eq, PartialOrd, Ord)]
@@ -113,9 +101,10 @@ fn key_field<'a>(record: &'a Record, path: &str) -> Option<&'a str> {
 /// A record's labels as JSON. They are looked for once.
 pub fn labels_text(record: &Record) -> Result<&str, Status> {
     let span = record.decoded.labels(|| {
-        let head: Head<'_> = serde_json::from_slice(&record.value).map_err(|error| unreadable(&error))?;
+        let field = |object, name| json_text::field(object, name).map_err(|error| unreadable(&error));
+        let labels = field(&record.value, "metadata")?.map_or(Ok(None), |text| field(text.as_bytes(), "labels"))?;
         let offset = |at: *const u8| u32::try_from(at.addr() - record.value.as_ptr().addr()).unwrap_or(0);
-        let span = head.metadata.labels.map(|labels| labels.get().as_bytes().as_ptr_range());
+        let span = labels.map(|labels| labels.as_bytes().as_ptr_range());
         Ok::<_, Status>(span.map_or(0..0, |span| offset(span.start)..offset(span.end)))
     })?;
     let text = record.value.get(span.start as usize..span.end as usize).filter(|text| !text.is_empty());

@@ -5,8 +5,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::StreamExt as _;
-use serde::Deserialize;
-use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use super::media::list_metadata;
@@ -150,16 +148,10 @@ pub fn pooled_size(records: &[RecordHandle]) -> usize {
     records.chunks(ITEMS_AT_ONCE).map(bytes).max().filter(|bytes| *bytes > MAX_INLINE_BYTES).unwrap_or(0)
 }
 
-#[derive(Deserialize)]
-struct Head<'a> {
-    #[serde(borrow)]
-    metadata: &'a RawValue,
-}
-
 /// The JSON of an object's metadata.
 pub fn metadata_of(object: &[u8]) -> Result<String, Status> {
-    let head: Head<'_> = serde_json::from_slice(object).map_err(|error| Status::internal(error.to_string()))?;
-    Ok(head.metadata.get().to_owned())
+    let metadata = shoal_model::json_text::field(object, "metadata").map_err(|error| Status::internal(error.to_string()))?;
+    metadata.map(str::to_owned).ok_or_else(|| Status::internal("missing field `metadata`"))
 }
 
 /// An object's metadata as `PartialObjectMetadata`.

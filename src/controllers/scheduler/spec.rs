@@ -1,22 +1,20 @@
-//! The part of a pod that the scheduler reads. The rest of its JSON is skipped, and what is kept stays text until it is needed.
+//! The part of a pod that the scheduler reads. The rest of its JSON is skipped, and what is kept stays untyped until it is needed.
 
 use k8s_openapi::api::core::v1::PodSpec;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::value::RawValue;
+use serde_json::Value;
 
 use shoal_kube::Typed as _;
 use shoal_kube::object::{DecodeError, Object};
 
-type Raw = Option<Box<RawValue>>;
-
-/// Declares a struct of fields that are kept as they are written, and left out where they are missing.
+/// Declares a struct of fields that are kept untyped, and left out where they are missing.
 macro_rules! kept {
     ($name:ident { $($raw:ident),* ; $($field:ident: $type:ty),* }) => {
         #[derive(Default, Serialize, Deserialize)]
         #[serde(default, rename_all = "camelCase")]
         struct $name {
-            $(#[serde(skip_serializing_if = "Option::is_none")] $raw: Raw,)*
+            $(#[serde(skip_serializing_if = "Option::is_none")] $raw: Option<Value>,)*
             $(#[serde(skip_serializing_if = "Option::is_none")] $field: Option<$type>,)*
         }
     };

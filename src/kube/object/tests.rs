@@ -151,7 +151,7 @@ fn kinds_that_are_not_served_are_read_by_their_metadata() {
 }
 
 #[test]
-fn decode_status_reads_the_status_wherever_it_is() {
+fn typed_status_reads_the_status_wherever_it_is() {
     let metadata = "\"metadata\":{\t\"managedFields\":[{\"manager\":\"m\"}],\t\"name\":\"a\"}";
     let (spec, status) = (r#""spec":{"containers":[]}"#, r#""status":{"phase":"Running"}"#);
     let escaped = r#""st\u0061tus":{"phase":"Running"}"#;
@@ -160,8 +160,9 @@ fn decode_status_reads_the_status_wherever_it_is() {
     {
         let key = ObjectKey::new(crate::resource::id::PODS, "default", "a");
         let pod = Object::new(key, Revision(1), format!("{{{}}}", fields.join(",")).into()).unwrap();
-        let read: serde_json::Value = pod.decode_status().unwrap();
-        assert_eq!((read["status"]["phase"].as_str(), read.get("spec").is_none()), (Some("Running"), is_skipped));
+        let read: k8s_openapi::api::core::v1::PodStatus = pod.typed_status().unwrap().unwrap();
+        let tail = pod.status_tail.map(|length| length as usize);
+        assert_eq!((read.phase.as_deref(), tail), (Some("Running"), is_skipped.then_some(status.len() + 1)));
     }
 }
 

@@ -3,19 +3,12 @@
 
 use bytes::{Bytes, BytesMut};
 use serde::Deserialize;
-use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
 use super::splice::{decimal_len, spliced};
 use crate::record::Decoded;
 use crate::{Disruption, Record, Reservation};
-use shoal_model::{Quantity, Revision};
-
-#[derive(Deserialize)]
-struct Head<'a> {
-    #[serde(borrow, default)]
-    status: Option<&'a RawValue>,
-}
+use shoal_model::{Quantity, Revision, json_text};
 
 #[derive(Deserialize)]
 struct Budget {
@@ -105,7 +98,7 @@ fn next(last: &Record, revision: Revision, change: impl FnOnce(&mut Map<String, 
 
 /// The text of the status, and what it says.
 fn status(value: &[u8]) -> Option<(&str, Map<String, Value>)> {
-    let text = serde_json::from_slice::<Head<'_>>(value).ok()?.status?.get();
+    let text = json_text::field(value, "status").ok()??;
     Some((text, serde_json::from_str(text).ok()?))
 }
 
