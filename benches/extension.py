@@ -107,7 +107,7 @@ async def serve_webhook(reader: asyncio.StreamReader, writer: asyncio.StreamWrit
 
 
 def pod() -> str:
-    """The pod of request_path.py."""
+    """A pod of about 5.6 KB that no node takes."""
     env = [{"name": f"SETTING_NUMBER_{i}", "value": f"a value of the usual length, number {i}"} for i in range(50)]
     spec = {"nodeSelector": {"bench": "nowhere"}, "containers": [{"name": "c", "image": "i", "env": env}]}
     return compact({"metadata": {"name": "OBJECT", "labels": {"app": "bench"}}, "spec": spec})

@@ -2,7 +2,7 @@
 //! can run. A seed decides everything.
 //!
 //! Rooms: `world` network and time; `history` what was seen, as data; `plan` random faults; `measure` figures for
-//! `benches/gossip.rs`; `invariants` (one file each); `large` a scenario of its own, with bounded views.
+//! the tests; `invariants` (one file each); `large` a scenario of its own, with bounded views.
 
 pub mod history;
 pub mod invariants;

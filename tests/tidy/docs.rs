@@ -132,7 +132,6 @@ fn docs_check_finds_each_planted_fault() {
         ("module", "`view::ObjectCache`", "Object", "Thing"),
         ("make target", "`make test`", "test", "tests"),
         ("soak step", "`scripts/soak dns peer`", "peer", "peers"),
-        ("benchmark", "`cargo bench --bench scheduler`", "scheduler", "placement"),
         ("link", "[a](use/dns.md)", "use/", ""),
         ("link", "[a\nb](use/dns.md#forwarding)", "forwarding", "forwarders"),
         ("link", "## A `b`, c\n[a](#a-b-c)", "-c", ""),

@@ -1,6 +1,6 @@
 //! The request path: every request passes one list of filters, is routed to a handler, and gets its response formatted.
 //!
-//! It needs no socket. Listeners, benches and the simulator all use [`Service::call`].
+//! It needs no socket. Listeners and the simulator both use [`Service::call`].
 
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

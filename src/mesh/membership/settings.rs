@@ -25,7 +25,7 @@ pub(super) const RENEWALS: u32 = 16;
 pub const LATE: Duration = Duration::from_millis(100);
 
 /// What can be set. The defaults are for one site (round trips up to about 30 ms) and were chosen with
-/// `benches/gossip.rs`. Longer round trips extend the timeouts for each distant member.
+/// the simulator's `gossip::measure`. Longer round trips extend the timeouts for each distant member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MembershipSettings {
     /// How often this node asks some member whether it lives.

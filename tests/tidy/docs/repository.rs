@@ -1,4 +1,4 @@
-//! Checks the names that refer to the repository: paths, Rust modules, make targets, soak steps and benchmarks.
+//! Checks the names that refer to the repository: paths, Rust modules, make targets and soak steps.
 
 use std::fs;
 
@@ -72,10 +72,6 @@ fn check_command(words: &[&str]) -> Vec<Unknown> {
         }
         ["scripts/soak", steps @ ..] => {
             missing("soak step", steps, &|step| root().join("scripts/soak.d").join(step).exists())
-        }
-        ["cargo", "bench", "--bench", name, ..] => {
-            let benches = files("benches");
-            missing("benchmark", &[name], &|name| benches.contains(&format!("benches/{name}.rs")))
         }
         [script, rest @ ..] if script.ends_with("install.sh") => {
             let source = fs::read_to_string(root().join("packaging/install.sh")).unwrap_or_default();
