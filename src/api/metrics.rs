@@ -1,21 +1,18 @@
 //! Counts and times of requests, in Prometheus' text form.
 
-mod series;
-
 use std::fmt::Write;
 use std::sync::Arc;
-use std::sync::atomic::AtomicI64;
+use std::sync::atomic::{AtomicI64, AtomicU64};
 use std::time::Duration;
 
 use parking_lot::RwLock;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::encoding::text::encode;
+use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
-
-use series::{InlineCounter, InlineHistogram};
 
 /// Upper bounds of the latency buckets, in seconds.
 const BUCKETS: [f64; 14] = [0.000_5, 0.001, 0.002, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0, 60.0];
@@ -51,10 +48,10 @@ type LabelsWithCode = (Labels, [(&'static str, u16); 1]);
 #[derive(Clone)]
 pub struct Metrics {
     registry: Arc<RwLock<Registry>>,
-    requests: Family<LabelsWithCode, InlineCounter>,
-    terminations: Family<LabelsWithCode, InlineCounter>,
-    durations: Family<Labels, InlineHistogram<{ BUCKETS.len() }>>,
-    sli_durations: Family<Labels, InlineHistogram<{ SLI_BUCKETS.len() }>>,
+    requests: Family<LabelsWithCode, Counter<u64, AtomicU64>>,
+    terminations: Family<LabelsWithCode, Counter<u64, AtomicU64>>,
+    durations: Family<Labels, Histogram>,
+    sli_durations: Family<Labels, Histogram>,
     certificate_expiry: Histogram,
     in_flight: Gauge<i64, AtomicI64>,
     watches: Gauge<i64, AtomicI64>,
@@ -74,8 +71,8 @@ impl Metrics {
     pub fn new() -> Self {
         let requests = Family::default();
         let terminations = Family::default();
-        let durations = Family::<Labels, _>::new_with_constructor(|| InlineHistogram::new(&BUCKETS));
-        let sli_durations = Family::<Labels, _>::new_with_constructor(|| InlineHistogram::new(&SLI_BUCKETS));
+        let durations = Family::<Labels, Histogram>::new_with_constructor(|| Histogram::new(BUCKETS));
+        let sli_durations = Family::<Labels, Histogram>::new_with_constructor(|| Histogram::new(SLI_BUCKETS));
         let certificate_expiry = Histogram::new(EXPIRY_BUCKETS.map(|hours| hours * 3_600.0));
         let (in_flight, watches) = (Gauge::default(), Gauge::default());
         let mut registry = Registry::default();
