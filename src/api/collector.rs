@@ -54,16 +54,6 @@ struct NodeSlot {
     last: Mutex<Option<(Instant, Result<Arc<UsageReport>, Status>)>>,
 }
 
-/// Reads the page `path` of each of `nodes`.
-pub fn read_pages<'a>(
-    gateway: &'a dyn NodeGateway,
-    nodes: &'a BTreeSet<String>,
-    path: &'a str,
-    limits: PageLimits,
-) -> BoxFuture<'a, ByNode<Vec<u8>>> {
-    fan_out(nodes, nodes.iter().map(|node| read_page(gateway, node, path, limits)).collect())
-}
-
 /// Reads the page `path` of one node.
 pub fn read_page<'a>(
     gateway: &'a dyn NodeGateway,
@@ -91,7 +81,7 @@ impl UsageCollector {
         Arc::new(Self { gateway, nodes: Mutex::default() })
     }
 
-    /// The gateway to all nodes, for [`read_pages`].
+    /// The gateway to all nodes.
     pub fn gateway(&self) -> &Arc<dyn NodeGateway> {
         &self.gateway
     }

@@ -224,10 +224,6 @@ impl<'a> Value<'a> {
         if let Self::List(list) = self { Some(list) } else { None }
     }
 
-    pub fn struct_name(&self) -> Option<&'a str> {
-        if let Self::Struct(object) = self { Some(object.name) } else { None }
-    }
-
     /// The name of the run-time type.
     pub fn type_name(&self) -> &'a str {
         match self {

@@ -10,9 +10,6 @@ const NANOS_PER_UNIT: i128 = 1_000_000_000;
 /// The largest amount that a quantity with more digits is cut to: 2^63 - 1 units.
 const LARGEST: i128 = i64::MAX as i128 * NANOS_PER_UNIT;
 
-/// What Kubernetes says of text that is not a quantity.
-pub const SYNTAX: &str = "quantities must match the regular expression '^([+-]?[0-9.]+)([eEinumkKMGTP]*[-+]?[0-9]*)$'";
-
 /// An exact amount, in billionths (nano) of its unit. Covers 10^-9 up to about 1.7 * 10^29.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Quantity {

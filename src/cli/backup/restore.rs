@@ -127,7 +127,7 @@ fn make_plan(
     mapping: &NodeMapping,
 ) -> Result<RestorePlan, Failure> {
     Ok(match namespace {
-        Some(namespace) => RestorePlan::of_namespace_with_mapping(namespace, backup, current, mapping)?,
+        Some(namespace) => RestorePlan::of_namespace(namespace, backup, current, mapping)?,
         None => RestorePlan::with_mapping(backup, current, mapping)?,
     })
 }

@@ -19,8 +19,6 @@ use shoal_model::Timestamp;
 
 /// What the name of a token's Secret in `kube-system` begins with; the id follows.
 pub const SECRET_NAME_PREFIX: &str = "shoal-join-";
-/// The type of such a Secret.
-pub const SECRET_TYPE: &str = "shoal.dev/join-token";
 /// Longest life of a token.
 pub const MAX_TOKEN_LIFETIME: Duration = Duration::from_hours(24 * 365);
 
@@ -163,7 +161,7 @@ impl Presented {
     }
 }
 
-/// A token as the cluster keeps it: Secret `kube-system/shoal-join-<id>` of type [`SECRET_TYPE`].
+/// A token as the cluster keeps it: Secret `kube-system/shoal-join-<id>` of type `shoal.dev/join-token`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TokenRecord {
     /// Public name.

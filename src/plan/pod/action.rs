@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use super::disk::DiskUsage;
-use super::observed::{ActionFailure, ProcessUser, Terminated};
+use super::observed::{ActionFailure, ProcessUser};
 use super::probe::{ProbeKind, ProbeResult};
 use super::resize::state::ResizeTarget;
 use super::volumes::MountedVolume;
@@ -247,15 +247,6 @@ pub struct PodEvent {
     pub reason: &'static str,
     /// For people.
     pub message: String,
-}
-
-/// How a container ended, as the runtime reports it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ContainerEnd {
-    /// Which incarnation.
-    pub attempt: u32,
-    /// How.
-    pub end: Terminated,
 }
 
 /// Until when nothing happens by itself: the earliest of what is known.

@@ -134,23 +134,11 @@ impl RestorePlan {
         Ok(plan)
     }
 
-    /// Like [`RestorePlan::new`], for one namespace.
+    /// Like [`RestorePlan::new`], for one namespace, with `mapping` as the nodes of its volumes.
     ///
     /// # Errors
     /// Also if the namespace is not in the backup, or is terminating.
     pub fn of_namespace(
-        namespace: &str,
-        backup: &mut (impl Read + Seek),
-        current: &mut (impl Read + Seek),
-    ) -> Result<Self, PlanError> {
-        Self::of_namespace_with_mapping(namespace, backup, current, &NodeMapping::default())
-    }
-
-    /// Like [`RestorePlan::of_namespace`], with other nodes for the volumes.
-    ///
-    /// # Errors
-    /// As [`RestorePlan::of_namespace`].
-    pub fn of_namespace_with_mapping(
         namespace: &str,
         backup: &mut (impl Read + Seek),
         current: &mut (impl Read + Seek),

@@ -92,11 +92,6 @@ impl NodeClock {
         Timestamp(ORIGIN.0 + self.offset_us.load(Ordering::Relaxed) + passed + gained)
     }
 
-    /// How far the clock is from the run's time at `at`, in microseconds.
-    pub fn wrong_by_us(&self, at: SimTime) -> i64 {
-        self.shows(at).0 - (ORIGIN + at).0
-    }
-
     /// Somebody sets the clock.
     pub fn set_offset(&self, offset_us: i64) {
         self.offset_us.store(offset_us, Ordering::Relaxed);

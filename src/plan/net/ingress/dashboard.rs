@@ -59,12 +59,6 @@ pub fn requested_hosts<'a>(spec: &'a IngressSpec, namespace: &str) -> Vec<(&'a s
     rules.filter_map(|rule| Some((exact_host(rule)?, backend_of(rule, namespace)?))).collect()
 }
 
-/// Whether the Ingress names the API's Service without an exact host. Such a route is unavailable.
-pub fn lacks_exact_host(spec: &IngressSpec, namespace: &str) -> bool {
-    spec.default_backend.as_ref().is_some_and(|backend| is_backend(backend, namespace))
-        || spec.rules.iter().flatten().any(|rule| exact_host(rule).is_none() && backend_of(rule, namespace).is_some())
-}
-
 fn backend_of<'a>(rule: &'a IngressRule, namespace: &str) -> Option<&'a IngressBackend> {
     rule.http.as_ref()?.paths.iter().map(|path| &path.backend).find(|backend| is_backend(backend, namespace))
 }
