@@ -40,7 +40,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("route", &["model"]),
     ("procedure", &["model"]),
     ("transfer", &["world"]),
-    ("archive", &["transfer", "model"]),
+    ("archive", &["transfer", "world", "model"]),
     ("kube", &["cel", "typed", "model"]),
     ("policy", &["kube", "cel", "model"]),
     ("plan", &["kube", "route", "model"]),

@@ -8,7 +8,6 @@ use serde_json::{Value, json};
 use super::decode::{Format, Limits, decode};
 use super::object::{self, Object};
 use super::print::{self, IncludeObject};
-#[cfg(debug_assertions)]
 use super::resource::ObjectType;
 use super::resource::{Resource, TABLE, Verb};
 use super::schema::{self, Fault};
@@ -135,12 +134,11 @@ pub fn headed(row: &Resource, mut document: Value) -> Value {
     document
 }
 
-/// What the type that planners, agents and clients use makes of a document. Only builds with debug assertions know.
+/// What the type that planners, agents and clients use makes of a document.
 ///
 /// # Errors
 /// Where it is none of that type.
 pub fn through_type(row: &Resource, bytes: &[u8]) -> Result<Value, String> {
-    #[cfg(debug_assertions)]
     if let ObjectType::BuiltIn(built_in) = &row.object_type {
         return (built_in.through)(bytes);
     }

@@ -25,6 +25,7 @@ pub mod dns_config;
 pub mod events;
 pub mod facts;
 pub mod fields;
+#[cfg(any(test, feature = "fuzz"))]
 pub mod fuzz;
 pub mod ingress_annotations;
 pub mod json;

@@ -117,11 +117,11 @@ pub(crate) struct BuiltInType {
     /// Adds the type's schema.
     pub add_schema: fn(&mut SchemaGenerator),
     /// What the type makes of a document. In tests only: a product that can decode every type is larger by all of them.
-    #[cfg(debug_assertions)]
+    #[cfg(any(test, feature = "fuzz"))]
     pub through: fn(&[u8]) -> Result<serde_json::Value, String>,
 }
 
-#[cfg(debug_assertions)]
+#[cfg(any(test, feature = "fuzz"))]
 fn through<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<serde_json::Value, String> {
     let typed: T = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
     serde_json::to_value(&typed).map_err(|error| error.to_string())
@@ -232,7 +232,7 @@ impl Resource {
             rules: Arc::new(rules),
             object_type: ObjectType::BuiltIn(BuiltInType {
                 add_schema: |generator| drop(generator.subschema_for::<T>()),
-                #[cfg(debug_assertions)]
+                #[cfg(any(test, feature = "fuzz"))]
                 through: through::<T>,
             }),
         }

@@ -1,7 +1,8 @@
 //! Custom resources, as operators and their users have them: kubectl, and a type that the `kube` crate derives.
 
 use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams};
-use kube::{CustomResource, CustomResourceExt, ResourceExt};
+use kube::{CustomResourceExt, ResourceExt};
+use kube_derive::CustomResource;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

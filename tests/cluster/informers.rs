@@ -10,8 +10,8 @@ use http::header::ACCEPT;
 use http_body_util::BodyExt as _;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::api::{Api, ListParams, Patch, PatchParams};
-use kube::runtime::watcher::{self, Event};
-use kube::runtime::{WatchStreamExt as _, watcher as informer};
+use kube_runtime::watcher::{self, Event};
+use kube_runtime::{WatchStreamExt as _, watcher as informer};
 use serde_json::json;
 
 use super::kube_client::connect;

@@ -8,8 +8,8 @@ use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret};
 use kube::api::{Api, AttachParams, DeleteParams, ListParams, Patch, PatchParams, PostParams, WatchEvent, WatchParams};
 use kube::config::{KubeConfigOptions, Kubeconfig};
-use kube::runtime::controller::{Action, Controller};
-use kube::runtime::watcher;
+use kube_runtime::controller::{Action, Controller};
+use kube_runtime::watcher;
 use kube::{Resource as _, ResourceExt as _};
 use tokio::io::AsyncReadExt;
 
