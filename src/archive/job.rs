@@ -14,6 +14,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use crate::files::{ByteRange, MAX_FILE_BYTES};
 use crate::manifest::SavedContent;
 use crate::volume::VolumeKey;
+use shoal_model::message_pack::decode_named;
 
 /// The protocol's version on the mesh. The API's `Upgrade` header names the same version.
 pub const JOB_VERSION: u16 = 1;
@@ -107,5 +108,5 @@ pub(crate) async fn receive<T: DeserializeOwned>(stream: &mut dyn JobStream) -> 
     if stream.take(length).read_to_end(&mut frame).await? as u64 != length {
         return Err(closed());
     }
-    rmp_serde::from_slice(&frame).map_err(io::Error::other)
+    decode_named(&frame).map_err(io::Error::other)
 }

@@ -21,6 +21,7 @@ use crate::ingress::traffic::TrafficReport;
 use crate::ingress::{ConfigChange, IngressConfig};
 pub use crate::proxy_ports::{IngressState, PortReport};
 use crate::sockets::{NamedSockets, SocketName};
+use shoal_model::message_pack::decode_named;
 use shoal_model::Revision;
 use shoal_plan::net::names::DnsConfig;
 use shoal_plan::net::services::delta::ServiceDelta;
@@ -187,7 +188,7 @@ pub(crate) async fn send(stream: &mut UnixStream, message: &impl Serialize) -> i
 pub(crate) async fn receive<T: DeserializeOwned>(stream: &mut UnixStream) -> io::Result<T> {
     let mut bytes = vec![0; checked_length(stream.read_u32().await? as usize)?];
     stream.read_exact(&mut bytes).await?;
-    rmp_serde::from_slice(&bytes).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
+    decode_named(&bytes).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
 }
 
 /// Sends the names as a message, then one byte per socket with its descriptor attached.

@@ -18,6 +18,7 @@ use super::links::datagrams::Datagrams;
 use super::links::{Directory, LinkSettings, Links, LinksParts};
 use super::member::{Life, Member, Meta, SharedView, View};
 use super::router::{ActorRouter, Protocol};
+use shoal_model::message_pack::decode_named;
 use shoal_model::{NodeId, Timestamp};
 use shoal_world::World;
 use shoal_world::task::RestartPolicy;
@@ -155,7 +156,7 @@ impl Mesh {
         let body = encode(&request)?;
         drop(request);
         let answer = self.0.links.call(&to.node, P::CLASS, &to.actor, P::VERSION, body, deadline).await?;
-        rmp_serde::from_slice(&answer)
+        decode_named(&answer)
             .map_err(|error| Rejection::Failed(format!("cannot decode the response from {to}: {error}")).into())
     }
 

@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 use super::address::{Class, Rejection};
 use super::fabric::Duplex;
 use super::sender::{NoReplicas, Replicas, Sender, Senders};
+use shoal_model::message_pack::decode_named;
 use shoal_model::NodeId;
 
 /// Messages between two actors: what is asked and what is answered, under a version.
@@ -124,7 +125,7 @@ impl<P: Protocol> Calls for Typed<P> {
     }
 
     async fn answer(&self, from: &Sender, body: Bytes) -> Result<Bytes, Rejection> {
-        let request = rmp_serde::from_slice(&body)
+        let request = decode_named(&body)
             .map_err(|error| Rejection::UnknownMessage(format!("{}: {error}", P::ACTOR)))?;
         drop(body);
         self.check.pass(&P::senders(&request), from)?;

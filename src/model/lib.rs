@@ -8,6 +8,7 @@ pub mod intern;
 pub mod ip_family;
 pub mod json_text;
 pub mod key;
+pub mod message_pack;
 pub mod quantity;
 pub mod resource_name;
 pub mod selector;

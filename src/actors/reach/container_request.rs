@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use shoal_api::gateway::{ContainerRef, LogOptions};
 use shoal_api::handlers::image_upload::UploadStep;
 use shoal_kube::status::Status;
+use shoal_model::message_pack::decode_named;
 use shoal_model::Timestamp;
 use shoal_runtime::ExecSpec;
 
@@ -113,5 +114,5 @@ pub fn encode<T: Serialize>(value: &T) -> Result<Bytes, Status> {
 
 /// Decodes.
 pub fn decode<T: DeserializeOwned>(bytes: &Bytes) -> Result<T, Status> {
-    rmp_serde::from_slice(bytes).map_err(|error| Status::internal(format!("cannot decode a node's message: {error}")))
+    decode_named(bytes).map_err(|error| Status::internal(format!("cannot decode a node's message: {error}")))
 }

@@ -35,6 +35,7 @@ use crate::member::{Life, Member};
 use crate::router::ActorRouter;
 use crate::sender::Senders;
 use crate::wire::Frame;
+use shoal_model::message_pack::decode_named;
 use shoal_model::{Backoff, NodeId};
 
 pub use carry::{Carrying, MAX_CARRIED, MAX_CARRIED_OF};
@@ -91,7 +92,7 @@ pub(super) fn needs_direct(actor: &str) -> bool {
 }
 
 fn read<T: DeserializeOwned>(header: &[u8]) -> Result<T, Rejection> {
-    rmp_serde::from_slice(header).map_err(|error| Rejection::UnknownMessage(error.to_string()))
+    decode_named(header).map_err(|error| Rejection::UnknownMessage(error.to_string()))
 }
 
 type Tunnelled = Pin<Box<dyn Future<Output = ()> + Send>>;

@@ -19,6 +19,7 @@ use shoal_fault::fault;
 use shoal_mesh::address::Rejection;
 use shoal_mesh::fabric::Duplex;
 use shoal_mesh::router::{ActorRouter, Stream, Streams};
+use shoal_model::message_pack::decode_named;
 use shoal_model::{NodeId, Revision};
 use shoal_store::{Driver, Replica, Store};
 use shoal_view::feed::{Feed, FeedCursor, FeedUpdate};
@@ -130,7 +131,7 @@ impl FeedServer {
 impl Streams for FeedServer {
     async fn open(&self, from: &NodeId, _: u16, header: Bytes) -> Result<Box<dyn Stream>, Rejection> {
         let asked: FeedRequest =
-            rmp_serde::from_slice(&header).map_err(|error| Rejection::UnknownMessage(error.to_string()))?;
+            decode_named(&header).map_err(|error| Rejection::UnknownMessage(error.to_string()))?;
         self.wanted.send_replace(true);
         let running = self.running.subscribe().wait_for(Option::is_some).await.ok().and_then(|one| one.clone());
         let running = running.ok_or(Rejection::Busy)?;

@@ -11,6 +11,7 @@ use crate::reach;
 use shoal_kube::resource::id;
 use shoal_mesh::identity::Keys;
 use shoal_mesh::sender::{NoReplicas, Sender, Senders};
+use shoal_model::message_pack::decode_named;
 use shoal_model::{NodeId, ObjectKey, Revision};
 use shoal_plan::Snapshot;
 use shoal_registry::authz::{action_of, node};
@@ -46,7 +47,7 @@ fn pack(request: &impl Serialize) -> Vec<u8> {
 }
 
 fn read<T: DeserializeOwned>(body: &[u8]) -> Option<T> {
-    rmp_serde::from_slice(body).ok()
+    decode_named(body).ok()
 }
 
 fn passes(senders: &Senders) -> bool {
