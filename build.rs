@@ -1,4 +1,4 @@
-//! Passes the git commit and the dashboard's files to the binary, and selects how it is linked.
+//! Passes the git commit, the optimization level and the dashboard's files to the binary, and selects how it is linked.
 //!
 //! The commit is `SOURCE_COMMIT`; a build from a source archive can set that variable itself. The dashboard is embedded
 //! if `make web` has built it, so a build without Node.js works too.
@@ -19,6 +19,7 @@ fn main() -> io::Result<()> {
     println!("cargo::rerun-if-env-changed=SOURCE_COMMIT");
     let commit = std::env::var("SOURCE_COMMIT").ok().or_else(checked_out_commit);
     println!("cargo::rustc-env=SOURCE_COMMIT={}", commit.as_deref().unwrap_or("unknown"));
+    println!("cargo::rustc-env=SHOAL_OPT_LEVEL={}", std::env::var("OPT_LEVEL").unwrap_or_default());
     if supports_packed_relocations() {
         println!("cargo::rustc-link-arg-bins=-Wl,-z,pack-relative-relocs");
     }

@@ -94,7 +94,11 @@ async fn measure(
     flags: &ScaleFlags,
     figures: &mut Figures,
 ) -> Result<(), Failure> {
-    let build = if cfg!(debug_assertions) { "a debug build" } else { "a release build" };
+    let build = match (shoal_model::version::is_quick_build(), cfg!(debug_assertions)) {
+        (true, _) => "a quick build",
+        (false, true) => "a debug build",
+        (false, false) => "a release build",
+    };
     let load = std::fs::read_to_string("/proc/loadavg")?;
     let load = load.split(' ').next().unwrap_or_default();
     println!("{} workers, {} pods, mesh.patience {}; {build}, load {load}", flags.nodes, flags.pods, flags.patience);

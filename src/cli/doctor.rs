@@ -13,8 +13,10 @@ use super::arguments::DoctorFlags;
 use super::failure::{FAILED, Failure};
 use super::lock::NodeLock;
 use super::settings::Settings;
+use super::version::QUICK_BUILD;
 use super::{preflight, started};
 use shoal_actors::settings::{NodeSettings, RuntimeKind};
+use shoal_model::version::is_quick_build;
 use shoal_plan::pod::etc;
 use shoal_runtime::machine::MachineNames;
 use shoal_runtime::{apparmor, cgroup, machine};
@@ -68,11 +70,12 @@ pub fn run(flags: &DoctorFlags) -> Result<ExitCode, Failure> {
     let limits = LIMITS.iter().map(|(name, look)| (*name, look(&settings)));
     let ranges = ("address ranges", network::address_ranges(&settings, &sources));
     let runtime = (settings.runtime == RuntimeKind::Cri).then(|| ("CRI runtime", cri_runtime(&settings)));
+    let build = is_quick_build().then(|| ("build", Finding::Limited(QUICK_BUILD.to_owned())));
     // Last and lazily: it takes seconds if packets are lost.
     let pod_network = std::iter::once_with(|| network::pod_network(&settings, runs)).flatten();
     let (mut out, mut can_run) = (std::io::stdout().lock(), true);
     let mut items = Vec::new();
-    for (name, finding) in needs.chain(limits).chain([ranges]).chain(runtime).chain(pod_network) {
+    for (name, finding) in needs.chain(limits).chain([ranges]).chain(runtime).chain(build).chain(pod_network) {
         can_run &= !matches!(finding, Finding::Missing(_) | Finding::Failed(_));
         let (state, text) = match finding {
             Finding::Good(text) => ("ok", text),

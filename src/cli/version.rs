@@ -5,7 +5,11 @@ use std::process::ExitCode;
 use serde_json::{Value, json};
 
 use crate::arguments::lifecycle::VersionFlags;
-use shoal_model::version::{VERSION, commit};
+use shoal_model::version::{VERSION, commit, is_quick_build};
+
+/// What `version`, `doctor` and `install` print about the binary of `make up`.
+pub const QUICK_BUILD: &str = "this is a quick build, which is several times slower and uses more memory; \
+    for production, use `cargo build --release` or `make dist`";
 
 /// Runs the command.
 pub fn run(flags: &VersionFlags) -> ExitCode {
@@ -13,6 +17,9 @@ pub fn run(flags: &VersionFlags) -> ExitCode {
         println!("{:#}", to_json());
     } else {
         println!("shoal {VERSION} (commit {})", commit());
+        if is_quick_build() {
+            println!("{QUICK_BUILD}");
+        }
     }
     ExitCode::SUCCESS
 }
@@ -22,6 +29,7 @@ pub fn to_json() -> Value {
     json!({
         "version": VERSION,
         "commit": commit(),
+        "quickBuild": is_quick_build(),
         "kubernetesVersion": shoal_kube::VERSION,
         "platform": format!("{}/{}", std::env::consts::OS, std::env::consts::ARCH),
     })
