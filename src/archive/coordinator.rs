@@ -8,7 +8,6 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use rustic_core::Id;
-use tokio::task::spawn_blocking;
 
 use crate::error::Error;
 use crate::job::{JobOutcome, JobStream, JobVolume, NodeSurvey, VolumeJob};
@@ -16,6 +15,7 @@ use crate::manifest::{BackupManifest, FORMAT, OmittedVolume, SavedContent, Saved
 use crate::relay::{JobError, run_job};
 use crate::repository::{BackupRepository, RepositoryLease};
 use crate::volume::VolumeKey;
+use shoal_world::task::spawn_blocking;
 
 /// The number of nodes that transfer data at the same time.
 pub const MAX_PARALLEL_NODES: usize = 4;

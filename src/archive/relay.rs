@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ring::digest::{SHA256, digest};
-use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use crate::files::FileStore;
 use crate::job::{FileReply, FileRequest, JobOutcome, JobStream, NodeMessage, VolumeJob, receive, send};
 use crate::volume::VOLUMES;
+use shoal_world::task::spawn_blocking;
 
 /// A node sends a heartbeat every second, but a pack may need minutes on a slow link.
 const MESSAGE_TIMEOUT: Duration = Duration::from_mins(5);

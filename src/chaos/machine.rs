@@ -15,6 +15,7 @@ use super::slow_disk::SlowDisk;
 use super::test_bed::Plot;
 use super::test_bed::program::{bounded, within};
 use shoal_cli::failure::Failure;
+use shoal_world::task::spawn_blocking;
 
 /// Lines of a node's log that are told when it ends by itself.
 const TAIL: usize = 20;
@@ -254,7 +255,7 @@ impl Machine {
     /// Where the disk refuses for another reason than being full.
     pub async fn fill(&self) -> Result<(), Failure> {
         let file = self.plot.data.join(FILLER);
-        tokio::task::spawn_blocking(move || fill(&file)).await??;
+        spawn_blocking(move || fill(&file)).await??;
         Ok(())
     }
 

@@ -301,6 +301,11 @@ pub fn find_kubeconfig(flags: &ClientFlags) -> Result<PathBuf, Failure> {
 /// # Errors
 /// The command's own.
 pub fn run<T>(job: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    // Without the type of the job, tokio's scheduler is compiled once per result type instead of once per command.
+    run_boxed(Box::pin(job))
+}
+
+fn run_boxed<T>(job: futures::future::LocalBoxFuture<'_, Result<T, Failure>>) -> Result<T, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let outcome = runtime.block_on(job);
     // Standard input may still be waited for.

@@ -5,6 +5,7 @@
 //! `/metrics`. Work that ends with its request or connection uses [`spawn_bounded`] instead.
 //! `tests/tidy.rs` rejects `tokio::spawn` in the rest of the node's code.
 
+mod blocking;
 mod observer;
 mod restart;
 
@@ -17,6 +18,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
+pub use blocking::{BlockingTask, spawn_blocking};
 use observer::TaskEntry;
 pub use observer::{TaskObserver, catch_panic};
 pub use restart::{RestartBackoff, RestartPolicy};

@@ -19,6 +19,7 @@ use shoal_runtime::logs::archive::LogArchive;
 use shoal_runtime::logs::{self, LogSource, ReadOptions};
 use shoal_view::{Objects, Stored as _};
 use shoal_world::clock::Clock;
+use shoal_world::task::spawn_blocking;
 
 const PRUNE_INTERVAL: Duration = Duration::from_mins(1);
 
@@ -120,5 +121,5 @@ pub async fn serve(
 }
 
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
-    tokio::task::spawn_blocking(work).await.unwrap_or_else(|error| Err(io::Error::other(error)))
+    spawn_blocking(work).await.unwrap_or_else(|error| Err(io::Error::other(error)))
 }

@@ -38,6 +38,7 @@ use shoal_runtime::csi::CsiPlugins;
 use shoal_runtime::devices::plugin::DevicePlugin;
 use shoal_view::{Objects, Stored as _};
 use shoal_world::clock::Clock;
+use shoal_world::task::spawn_blocking;
 
 /// The checkpoint, in the data directory.
 const CHECKPOINT: &str = "devices.json";
@@ -151,7 +152,7 @@ impl NodeDevices {
             }
             Ok(())
         };
-        let written = tokio::task::spawn_blocking(write).await.unwrap_or_else(|error| Err(io::Error::other(error)));
+        let written = spawn_blocking(write).await.unwrap_or_else(|error| Err(io::Error::other(error)));
         written.map_err(|error| format!("failed to write the device checkpoint: {error}"))
     }
 

@@ -23,6 +23,7 @@ use shoal_plan::history::table::HistoryTable;
 use shoal_plan::history::{SLOT_SECONDS, SeriesKey, format, slot_of, start_of, workload_name};
 use shoal_plan::usage::{PodSample, UsageReport};
 use shoal_view::{Objects, Stored as _};
+use shoal_world::task::spawn_blocking;
 use shoal_world::{World, pool};
 
 const FILE: &str = "usage-history";
@@ -211,7 +212,7 @@ impl NodeHistory {
 async fn on_disk_thread(world: &World, work: impl FnOnce() + Send + 'static) {
     if !world.disk.is_system() {
         work();
-    } else if let Err(error) = tokio::task::spawn_blocking(work).await {
+    } else if let Err(error) = spawn_blocking(work).await {
         tracing::error!(%error, "failed to access the file of the usage history");
     }
 }

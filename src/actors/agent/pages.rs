@@ -19,6 +19,7 @@ use super::mounter::VolumeServices;
 use shoal_kube::status::{Reason, Status};
 use shoal_runtime::logs::machine::{self, MachineLog};
 use shoal_runtime::{ContainerRuntime, Phase};
+use shoal_world::task::spawn_blocking;
 use usage::UsageServices;
 
 /// Where a machine has its logs.
@@ -50,7 +51,7 @@ pub async fn read(parts: &PageServices, path: &str) -> Result<Page, Status> {
         ("metrics", "") => metrics(parts).await.map(text),
         ("logs", below) => {
             let below = below.to_owned();
-            let found = tokio::task::spawn_blocking(move || machine::open(Path::new(LOGS), Path::new(&below))).await;
+            let found = spawn_blocking(move || machine::open(Path::new(LOGS), Path::new(&below))).await;
             match found.unwrap_or_else(|error| Err(io::Error::other(error))) {
                 Ok(MachineLog::Names(names)) => Ok(text(names)),
                 Ok(MachineLog::File(file)) => Ok(ReaderStream::new(tokio::fs::File::from_std(file)).boxed()),

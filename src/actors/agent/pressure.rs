@@ -21,6 +21,7 @@ use shoal_plan::pod::containers;
 use shoal_runtime::volume::Volumes;
 use shoal_runtime::{ContainerRuntime, Error, Image};
 use shoal_world::clock::Clock;
+use shoal_world::task::spawn_blocking;
 
 /// How often it is looked at (kubelet's eviction manager looks as often).
 const LOOK_EVERY: Duration = Duration::from_secs(10);
@@ -105,7 +106,7 @@ pub async fn collect_images(parts: PressureServices, agent: ActorRef<Message>) {
 /// Deletes the data of deleted volumes until the disk has space. Returns whether there may be more space now.
 async fn release_trash(parts: &PressureServices) -> bool {
     let Some(volumes) = parts.volumes.local() else { return false };
-    let released = tokio::task::spawn_blocking(move || volumes.release_trash_for(0)).await;
+    let released = spawn_blocking(move || volumes.release_trash_for(0)).await;
     if let Err(error) = released.unwrap_or_else(|error| Err(error.into())) {
         tracing::warn!(%error, "failed to release the data of deleted volumes");
     }

@@ -30,6 +30,7 @@ use shoal_runtime::network::{HostPort, Protocol};
 use shoal_runtime::volume::{VolumeKind, VolumeSpec};
 use shoal_runtime::{ContainerSpec, Error, PodRuntimeSpec};
 use shoal_runtime::{apparmor, logs};
+use shoal_world::task::spawn_blocking;
 pub use sources::ObjectSources;
 
 /// Label of a container: its pod's name.
@@ -225,7 +226,7 @@ async fn apparmor_profile(site: &PodContext, container: &Container) -> Result<Op
     let profile = security::apparmor_profile(&site.pod, container).filter(|_| site.parts.node.machine.apparmor);
     let Some(profile) = profile else { return Ok(None) };
     let name = profile.to_owned();
-    let loaded = tokio::task::spawn_blocking(move || apparmor::ensure(&name).map(|()| Some(name))).await;
+    let loaded = spawn_blocking(move || apparmor::ensure(&name).map(|()| Some(name))).await;
     loaded.unwrap_or_else(|error| Err(error.into())).map_err(|error| ActionFailure {
         reason: "CreateContainerError",
         message: format!("apparmor profile not found {profile}: {error}"),

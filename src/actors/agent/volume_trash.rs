@@ -15,6 +15,7 @@ use shoal_procedure::undo::resources::{EPHEMERAL, FROM_TRASH, PURGE};
 use shoal_runtime::Error;
 use shoal_runtime::volume::{LocalVolumes, NodeVolume, TRASH_AREA, TrashSlot};
 use shoal_view::{Stored as _, WatchEvent, Watcher};
+use shoal_world::task::spawn_blocking;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a volume waits while the trash measures or releases an earlier one of its name.
@@ -134,7 +135,7 @@ async fn on_slot<T: Send + 'static>(
     slot: TrashSlot,
     job: impl FnOnce(&TrashSlot) -> io::Result<T> + Send + 'static,
 ) -> Result<(TrashSlot, T), Error> {
-    let done = tokio::task::spawn_blocking(move || job(&slot).map(|result| (slot, result))).await;
+    let done = spawn_blocking(move || job(&slot).map(|result| (slot, result))).await;
     done.unwrap_or_else(|error| Err(error.into())).map_err(|error| failed(&error))
 }
 

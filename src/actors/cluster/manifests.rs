@@ -11,8 +11,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use shoal_world::task::TaskError;
-use tokio::task::spawn_blocking;
+use shoal_world::task::{TaskError, spawn_blocking};
 use tokio::time::{Instant, sleep};
 
 use self::scan::FileState;

@@ -8,7 +8,6 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use tokio::sync::Mutex;
-use tokio::task::spawn_blocking;
 
 use shoal_archive::{ByteMeter, JOB_VERSION, JobLink, JobOutcome, JobVolume, PendingSnapshot, VolumeCapture};
 use shoal_archive::{NodeSurvey, SavedContent, VolumeJob, VolumeRepository, serve_job};
@@ -25,7 +24,7 @@ use shoal_plan::storage::local::PROVISIONER;
 use shoal_runtime::volume::{LocalVolumes, NodeVolume};
 use shoal_transfer::{TreeDigest, quiet_stamp};
 use shoal_world::clock::Clock;
-use shoal_world::task::spawn_bounded;
+use shoal_world::task::{spawn_blocking, spawn_bounded};
 
 const ACTOR: &str = "volume-jobs";
 /// The leader runs the schedule, and the API of a voter has authorized an administrator.

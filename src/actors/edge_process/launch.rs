@@ -17,7 +17,7 @@ use shoal_edge::protocol::{EdgeOptions, EdgeStatus, TableUpdate};
 use shoal_edge::sockets::{NamedSockets, SocketSet};
 use shoal_runtime::cgroup;
 use shoal_world::World;
-use shoal_world::task::spawn_bounded;
+use shoal_world::task::{spawn_blocking, spawn_bounded};
 
 /// The running binary, even if its file was replaced or removed.
 const BINARY: &str = "/proc/self/exe";
@@ -148,5 +148,5 @@ pub fn binary_identity() -> String {
 
 async fn stop(run: &Path) -> io::Result<()> {
     let run = run.to_owned();
-    tokio::task::spawn_blocking(move || files::stop(&run)).await?
+    spawn_blocking(move || files::stop(&run)).await?
 }

@@ -37,7 +37,7 @@ use shoal_runtime::network::services::hold::{SynPacket, SynTrap};
 use shoal_runtime::network::services::{ServiceRules, TrackedConnection, tcp_connections};
 use shoal_store::Store;
 use shoal_view::ObjectCache;
-use shoal_world::task::TaskError;
+use shoal_world::task::{TaskError, spawn_blocking};
 
 /// How often the leader is reminded of held connections, and the timeout of that call.
 const WAKE_EVERY: Duration = Duration::from_millis(500);
@@ -246,7 +246,7 @@ impl ConnectionHolder {
         let mut connections = Vec::new();
         if self.trap().is_some() {
             let ports = self.table.lock().ports();
-            let dump = tokio::task::spawn_blocking(move || tcp_connections(&ports)).await;
+            let dump = spawn_blocking(move || tcp_connections(&ports)).await;
             connections = dump.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
         }
         let mut observations = self.observe(&connections);

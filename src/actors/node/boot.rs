@@ -49,6 +49,7 @@ use shoal_runtime::{self as runtime};
 use shoal_store::recovery::Rebuild;
 use shoal_store::side::Retention;
 use shoal_store::{Role, Store, StoreOptions, WORKER, recovery};
+use shoal_world::task::spawn_blocking;
 use shoal_world::World;
 use shoal_world::clock::{Clock, SystemClock};
 use shoal_world::disk::real::RealDisk;
@@ -166,7 +167,7 @@ async fn start_node(settings: &NodeSettings, restarts: &Restarts) -> Result<Node
     let world = world();
     // The first write needs the shapes of all types: compiled while the disk and the machine answer.
     if Remembered::load(&settings.data)?.map_or(settings.mesh.join.is_empty(), |known| known.raft_id != WORKER) {
-        drop(tokio::task::spawn_blocking(|| schema::knows("")));
+        drop(spawn_blocking(|| schema::knows("")));
     }
     let access = access::AccessFiles::load(settings).map_err(Error::AccessFile)?;
     let layers = StartSettings::load(settings)?;

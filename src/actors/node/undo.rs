@@ -11,7 +11,7 @@ use crate::supervisor::Child;
 use shoal_procedure::undo::retention::HistoryLimits;
 use shoal_registry::Registry;
 use shoal_runtime::volume::{LocalVolumes, TrashLimits};
-use shoal_world::task::TaskError;
+use shoal_world::task::{TaskError, spawn_blocking};
 
 /// How often the free disk space is checked. A workload can fill the margin above the eviction threshold quickly.
 const SPACE_INTERVAL: Duration = Duration::from_secs(2);
@@ -77,6 +77,6 @@ async fn sweep_trash(
         let now = registry.world().clock.now();
         let own = Arc::clone(&volumes);
         let sweep = move || own.release_trash_for(0).and(if is_due { own.trash().expire(now) } else { Ok(()) });
-        tokio::task::spawn_blocking(sweep).await??;
+        spawn_blocking(sweep).await??;
     }
 }

@@ -27,6 +27,7 @@ use shoal_procedure::upgrade::operation::{Checksum, MAX_BINARY_BYTES, UpgradeOff
 use shoal_procedure::upgrade::planner;
 use shoal_store::Store;
 use shoal_view::ObjectCache;
+use shoal_world::task::spawn_blocking;
 use shoal_world::World;
 
 /// The time limit of the linearizable read in a report.
@@ -109,7 +110,7 @@ impl UpgradeNode {
         work: impl FnOnce(&UpgradeDirectory) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         let directory = self.directory.clone();
-        tokio::task::spawn_blocking(move || work(&directory)).await?
+        spawn_blocking(move || work(&directory)).await?
     }
 
     /// Deletes unused binaries. A failure only wastes space.

@@ -9,7 +9,6 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::directory::UpgradeDirectory;
@@ -21,6 +20,7 @@ use shoal_mesh::router::{Stream, Streams};
 use shoal_mesh::sender::Senders;
 use shoal_model::NodeId;
 use shoal_procedure::upgrade::operation::{Checksum, UpgradeOffer};
+use shoal_world::task::spawn_blocking;
 
 const ACTOR: &str = "upgrade/binaries";
 /// The header of a stream is the checksum as text.

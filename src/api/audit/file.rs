@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use shoal_registry::audit::{BatchLimits, EventBuffer, split_lines};
 use shoal_world::disk::Disk;
-use shoal_world::task::TaskError;
+use shoal_world::task::{TaskError, spawn_blocking};
 
 /// A crash of the node process loses the events of `max_wait`.
 pub const LIMITS: BatchLimits =
@@ -41,7 +41,7 @@ pub async fn run(file: Arc<LogFile>, buffer: Arc<EventBuffer>, disk: Arc<dyn Dis
             }
             batch
         };
-        batch = tokio::task::spawn_blocking(write).await?;
+        batch = spawn_blocking(write).await?;
     }
     Ok(())
 }

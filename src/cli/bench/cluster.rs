@@ -28,6 +28,7 @@ use shoal_actors::liveness::DECLARING;
 use shoal_actors::node::restart::Restarts;
 use shoal_actors::node::{Node, boot};
 use shoal_actors::settings::Secret;
+use shoal_world::task::spawn_blocking;
 
 /// Three voters and two standbys.
 pub const REPLICAS: u16 = 5;
@@ -154,7 +155,7 @@ impl ScaleCluster {
             }
             std::thread::sleep(Duration::from_millis(10));
         };
-        tokio::task::spawn_blocking(ready).await?
+        spawn_blocking(ready).await?
     }
 
     fn log(&self, nth: u16) -> PathBuf {

@@ -11,6 +11,8 @@ use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, SHA256, digest};
 use sha_crypt::{PasswordVerifier as _, ShaCrypt};
 use tokio::sync::Semaphore;
 
+use shoal_world::task::spawn_blocking;
+
 /// A hash with this cost takes about a second.
 const MAX_BCRYPT_COST: u32 = 14;
 /// The same for SHA-crypt.
@@ -98,7 +100,7 @@ impl Passwords {
         }
         let (hash, password) = (Arc::clone(&user.hash), password.to_vec());
         // The permit moves with the work, which continues if the client disconnects.
-        let check = tokio::task::spawn_blocking(move || (matches(&hash, &password), hashing));
+        let check = spawn_blocking(move || (matches(&hash, &password), hashing));
         let (is_valid, _hashing) = check.await.map_err(|_| Overloaded)?;
         if is_valid {
             *user.accepted.lock() = Some(fingerprint);

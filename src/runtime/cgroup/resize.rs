@@ -14,6 +14,7 @@ use crate::container::{PodRuntimeSpec, Resources};
 use crate::error::Error;
 use crate::oci::resources::{quota_of, shares_of};
 use shoal_plan::pod::resize::state::{CgroupSize, ResizeTarget};
+use shoal_world::task::spawn_blocking;
 
 const MOUNT: &str = "/sys/fs/cgroup";
 /// The CFS period of all cgroups, in microseconds.
@@ -29,7 +30,7 @@ pub(crate) async fn pod(
     target: ResizeTarget,
 ) -> Result<PodRuntimeSpec, Error> {
     // Lowering a memory limit blocks while the kernel reclaims.
-    let work = tokio::task::spawn_blocking(move || -> io::Result<PodRuntimeSpec> {
+    let work = spawn_blocking(move || -> io::Result<PodRuntimeSpec> {
         let mount = Path::new(MOUNT);
         let is_v2 = mount.join("cgroup.controllers").exists();
         apply(&Group::new(mount, &path, is_v2), &target)?;

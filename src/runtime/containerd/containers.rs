@@ -26,6 +26,7 @@ use crate::oci::user::Database;
 use crate::oci::{self, HostFacts};
 use crate::{ContainerId, ContainerSpec, ContainerState, Error, Exit, Phase, cgroup};
 use shoal_model::Timestamp;
+use shoal_world::task::spawn_blocking;
 use shoal_world::World;
 
 /// The daemon's own limit for ids.
@@ -194,7 +195,7 @@ async fn with_image_volumes(
     let layers = layers(mounts);
     let directory = directory.to_owned();
     let add = move || oci::volumes::add(&mut spec.mounts, &config, &layers, &directory).map(|()| spec);
-    tokio::task::spawn_blocking(add).await.map_err(|error| Error::System(error.to_string()))?
+    spawn_blocking(add).await.map_err(|error| Error::System(error.to_string()))?
 }
 
 fn describe(

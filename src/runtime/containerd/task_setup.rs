@@ -13,6 +13,7 @@ use prost::Message as _;
 use prost_types::Any;
 use serde_json::Value;
 use shoal_plan::pod::handler::Handler;
+use shoal_world::task::spawn_blocking;
 
 use super::user_namespace;
 use crate::container::{ContainerSpec, PodRuntimeSpec};
@@ -164,5 +165,5 @@ fn quote(path: &Path) -> String {
 }
 
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, Error> + Send + 'static) -> Result<T, Error> {
-    tokio::task::spawn_blocking(work).await.map_err(|error| Error::System(error.to_string()))?
+    spawn_blocking(work).await.map_err(|error| Error::System(error.to_string()))?
 }

@@ -15,7 +15,7 @@ use prost::Message;
 use tokio::net::UnixStream;
 
 use crate::Error;
-use shoal_world::task::spawn_bounded;
+use shoal_world::task::{spawn_blocking, spawn_bounded};
 
 /// The deadline of a call that changes something (the kubelet's `runtimeRequestTimeout`).
 pub const CHANGE_TIMEOUT: Duration = Duration::from_mins(2);
@@ -148,6 +148,6 @@ pub async fn blocking<T: Send + 'static>(
     action: &str,
     work: impl FnOnce() -> std::io::Result<T> + Send + 'static,
 ) -> Result<T, Error> {
-    let outcome = tokio::task::spawn_blocking(work).await.map_err(|error| io_failure(action, &error))?;
+    let outcome = spawn_blocking(work).await.map_err(|error| io_failure(action, &error))?;
     outcome.map_err(|error| io_failure(action, &error))
 }

@@ -11,6 +11,7 @@ use nix::sys::stat::{FileStat, SFlag, fstat, fstatat};
 use tokio::sync::Semaphore;
 
 use super::Directory;
+use shoal_world::task::spawn_blocking;
 
 /// Directories below each other that are looked into; each is held open. Real trees have some dozens.
 const MAX_DEPTH: usize = 256;
@@ -30,7 +31,7 @@ pub async fn disk_usage(path: PathBuf) -> io::Result<u64> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(0),
         directory => directory?.disk_usage(),
     };
-    tokio::task::spawn_blocking(walk).await.map_err(io::Error::other)?
+    spawn_blocking(walk).await.map_err(io::Error::other)?
 }
 
 impl Directory {

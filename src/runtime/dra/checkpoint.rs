@@ -11,6 +11,7 @@ use crate::Error;
 use crate::images::digest::Digest;
 use crate::volume::persistent::{unless_missing, write_durably};
 use shoal_plan::dra::prepared::ClaimRecord;
+use shoal_world::task::spawn_blocking;
 
 /// Held by the thread that accesses a file. A write outlives a caller that is cancelled, and the next must wait for it.
 static ACCESS: Mutex<()> = Mutex::new(());
@@ -87,7 +88,7 @@ async fn access<T: Send + 'static>(
     path: PathBuf,
     job: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
 ) -> Result<T, Error> {
-    let done = tokio::task::spawn_blocking(move || {
+    let done = spawn_blocking(move || {
         let _held = ACCESS.lock();
         job(&path).map_err(|error| Error::System(format!("failed to access {}: {error}", path.display())))
     });

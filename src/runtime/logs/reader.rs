@@ -17,6 +17,7 @@ use super::writer::{FILES_KEPT, aged};
 use super::{LogSource, ReadOptions, links};
 use crate::directory::{self, Directory};
 use shoal_model::Timestamp;
+use shoal_world::task::spawn_blocking;
 
 /// How often a follower looks for more.
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(100);
@@ -103,7 +104,7 @@ type Step = Option<(io::Result<Bytes>, Option<Reader>)>;
 
 async fn step(mut reader: Reader) -> Step {
     loop {
-        let read = tokio::task::spawn_blocking(move || {
+        let read = spawn_blocking(move || {
             let chunk = reader.next_chunk();
             (chunk, reader)
         });

@@ -16,6 +16,7 @@ use async_trait::async_trait;
 use parking_lot::Mutex;
 use shoal_plan::net::Protocol;
 use shoal_plan::net::services::table::{Backends, Changed, Frontend};
+use shoal_world::task::spawn_blocking;
 
 use super::{Cidr, IpRanges};
 use crate::Error;
@@ -164,7 +165,7 @@ async fn forget(table: &str, gone: BTreeSet<RemovedBackend>) -> Result<(), Error
         return Ok(());
     }
     affinity::forget_clients(table, &gone).await?;
-    let forgotten = tokio::task::spawn_blocking(move || conntrack::forget(&gone)).await;
+    let forgotten = spawn_blocking(move || conntrack::forget(&gone)).await;
     forgotten.map_err(|error| Error::System(format!("failed to delete stale conntrack entries: {error}")))?
 }
 

@@ -10,6 +10,7 @@ use rtnetlink::sys::Socket;
 use super::generation;
 use super::kept::Element;
 use super::netfilter::{HEADER, NESTED, REQUEST, message, open, with_header};
+use shoal_world::task::spawn_blocking;
 
 /// Most elements of a transaction: it has to fit the socket's default send buffer.
 const MAX_ELEMENTS: usize = 512;
@@ -73,7 +74,7 @@ pub async fn commit(socket: Option<Socket>, transaction: Vec<u8>) -> Option<(Soc
         let count = generation::read_from(&socket).ok()?;
         Some((socket, count))
     };
-    tokio::task::spawn_blocking(send).await.ok()?
+    spawn_blocking(send).await.ok()?
 }
 
 fn data(types: &str, text: &str) -> Option<Vec<u8>> {

@@ -20,6 +20,7 @@ use super::files::KernelFiles;
 use super::{ContainerStats, GroupStats, InterfaceStats, NodeStats, PodStats, StatsDetail};
 use crate::container::{ContainerId, PodRuntimeSpec};
 use crate::error::Error;
+use shoal_world::task::spawn_blocking;
 
 /// Every reading includes the summary of a container for this long after its cgroup appeared: the container may not
 /// have started yet, and its memory changes quickly.
@@ -105,7 +106,7 @@ impl Meter {
 
     /// Reads the counters on a blocking thread.
     pub(crate) async fn stats(self: Arc<Self>, detail: StatsDetail) -> Result<NodeStats, Error> {
-        let read = tokio::task::spawn_blocking(move || self.read(detail)).await;
+        let read = spawn_blocking(move || self.read(detail)).await;
         read.map_err(|error| Error::System(format!("failed to read the usage of pods: {error}")))
     }
 

@@ -45,6 +45,7 @@ use crate::logs::var_log::VarLog;
 use crate::{Error, mounts};
 use shoal_plan::storage::local::PROVISIONER;
 use shoal_plan::storage::node_volume::{HOST_PATH, NFS, STATIC_LOCAL};
+use shoal_world::task::spawn_blocking;
 
 /// Containers see what is mounted for them, and nothing above it.
 const PRIVATE: Access = Access { mode: 0o700, group: None };
@@ -129,7 +130,7 @@ impl DiskVolumes {
 }
 
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
-    tokio::task::spawn_blocking(work).await.unwrap_or_else(|error| Err(io::Error::other(error)))
+    spawn_blocking(work).await.unwrap_or_else(|error| Err(io::Error::other(error)))
 }
 
 #[async_trait]

@@ -7,6 +7,7 @@ use std::sync::{Arc, Weak};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use crate::Error;
+use shoal_world::task::spawn_blocking;
 
 /// One holder a name at a time, in the order of asking.
 #[derive(Debug, Default)]
@@ -26,7 +27,7 @@ impl NamedLocks {
         job: impl FnOnce() -> io::Result<T> + Send + 'static,
     ) -> Result<T, Error> {
         let held = self.lock(name).await;
-        let done = tokio::task::spawn_blocking(move || {
+        let done = spawn_blocking(move || {
             let _held = held;
             job()
         });

@@ -8,11 +8,12 @@ use std::path::Path;
 
 use crate::Error;
 use crate::directory::Directory;
+use shoal_world::task::spawn_blocking;
 
 /// The first `limit` bytes of the file `path` in `volume`; `None` if it does not exist.
 pub(super) async fn read(volume: &Path, path: &Path, limit: u64) -> Result<Option<Vec<u8>>, Error> {
     let (volume, path) = (volume.to_owned(), path.to_owned());
-    let result = tokio::task::spawn_blocking(move || read_beneath(&volume, &path, limit)).await;
+    let result = spawn_blocking(move || read_beneath(&volume, &path, limit)).await;
     match result.map_err(|error| Error::System(error.to_string()))? {
         Ok(bytes) => Ok(Some(bytes)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),

@@ -19,6 +19,7 @@ use shoal_runtime::ContainerSpec;
 use shoal_runtime::cdi::CdiRegistry;
 use shoal_runtime::container::{Mount, MountPropagation};
 use shoal_runtime::devices::plugin::{CALL_DEADLINE, DevicePlugin};
+use shoal_world::task::spawn_blocking;
 
 /// How long a container waits for the allocations of others. Its pod cannot be deleted in that time.
 const TURN_TIMEOUT: Duration = CALL_DEADLINE;
@@ -63,7 +64,7 @@ pub async fn to_container(devices: &Arc<NodeDevices>, pod: &Pod, spec: &mut Cont
         let registry = if wanted.cdi_names.is_empty() { CdiRegistry::default() } else { devices.scan() };
         wanted.resolve(&registry, &|path| devices.on_node(path)).map(|()| wanted)
     };
-    spec.devices = tokio::task::spawn_blocking(resolve).await.map_err(|error| error.to_string())??;
+    spec.devices = spawn_blocking(resolve).await.map_err(|error| error.to_string())??;
     Ok(())
 }
 
@@ -147,7 +148,7 @@ async fn create_mount_sources(devices: &NodeDevices, grant: &DeviceGrant) -> Res
         }
         Ok(())
     };
-    tokio::task::spawn_blocking(create).await.map_err(|error| error.to_string())?
+    spawn_blocking(create).await.map_err(|error| error.to_string())?
 }
 
 /// As in the kubelet, the container's own variables and mounts override the plugin's, and its command can refer to the

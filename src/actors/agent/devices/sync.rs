@@ -16,6 +16,7 @@ use shoal_model::Quantity;
 use shoal_plan::devices::inventory::DeviceSource;
 use shoal_plan::devices::offers::{KindOffer, OfferContext, distinct_devices};
 use shoal_plan::devices::{PoolDevice, requested_by};
+use shoal_world::task::spawn_blocking;
 
 /// The interval at which the CDI directories are read. Without CDI files, that is two failed system calls.
 const SCAN_INTERVAL: Duration = Duration::from_secs(2);
@@ -81,7 +82,7 @@ async fn publish(parts: &DeviceServices, agent: &ActorRef<Message>) {
 
 async fn offer_cdi_devices(parts: &DeviceServices) -> BTreeSet<Problem> {
     let own = parts.clone();
-    let Ok(CdiScan { offered, mut problems }) = tokio::task::spawn_blocking(move || scan(&own)).await else {
+    let Ok(CdiScan { offered, mut problems }) = spawn_blocking(move || scan(&own)).await else {
         return BTreeSet::new();
     };
     let mut inventory = parts.devices.inventory.lock();

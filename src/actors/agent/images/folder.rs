@@ -20,6 +20,7 @@ use shoal_plan::Command;
 use shoal_plan::command::Regarding;
 use shoal_runtime::{Error, Image};
 use shoal_view::Stored as _;
+use shoal_world::task::spawn_blocking;
 
 const FOLDER: &str = "images";
 const SUPPORTED: [&str; 5] = [".tar", ".tar.gz", ".tgz", ".tar.zst", ".tzst"];
@@ -136,7 +137,7 @@ impl FolderLoader {
 
     async fn load_due_archives(&mut self) -> Result<(), Error> {
         let folder = self.folder.clone();
-        let files = tokio::task::spawn_blocking(move || list_archives(&folder)).await;
+        let files = spawn_blocking(move || list_archives(&folder)).await;
         let files = files.unwrap_or_else(|error| Err(io::Error::other(error)));
         let files = files.map_err(|error| Error::System(format!("{}: {error}", self.folder.display())))?;
         let imports = self.node.0.images.clone();

@@ -18,7 +18,7 @@ use super::{ImageServices, NodeImages, check_free_space, display_names};
 use shoal_api::handlers::image_upload::{UploadState, UploadStep};
 use shoal_kube::status::{Reason, Status};
 use shoal_runtime::images::progress::TransferCounter;
-use shoal_world::task::spawn_bounded;
+use shoal_world::task::{spawn_blocking, spawn_bounded};
 
 const DIRECTORY: &str = "image-uploads";
 const MAX_UPLOADS: usize = 4;
@@ -133,7 +133,7 @@ async fn write(uploads: &Uploads, id: u64, offset: u64, chunk: Bytes) -> Result<
         }
         Ok(Arc::clone(&upload.file))
     })?;
-    let written = tokio::task::spawn_blocking(move || file.file.write_all_at(&chunk, offset)).await;
+    let written = spawn_blocking(move || file.file.write_all_at(&chunk, offset)).await;
     written.unwrap_or_else(|error| Err(io::Error::other(error))).map_err(|error| write_failure(&error))?;
     uploads.with(id, |upload| {
         upload.received_bytes = upload.received_bytes.max(end);

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use shoal_model::Revision;
 use shoal_world::disk::Disk;
+use shoal_world::task::spawn_blocking;
 
 /// The size of the file: the store's identity, the revision and a check word.
 const FILE_BYTES: usize = 24;
@@ -44,7 +45,7 @@ impl MarkFile {
             written.inspect_err(|_| drop(file.disk.remove(&file.path)))
         };
         let written = if self.disk.is_system() {
-            tokio::task::spawn_blocking(overwrite).await.unwrap_or_else(|error| Err(io::Error::other(error)))
+            spawn_blocking(overwrite).await.unwrap_or_else(|error| Err(io::Error::other(error)))
         } else {
             overwrite()
         };

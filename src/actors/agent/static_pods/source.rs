@@ -10,7 +10,6 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use super::directory::ManifestDirectory;
@@ -23,7 +22,7 @@ use shoal_plan::Command;
 use shoal_plan::command::Regarding;
 use shoal_plan::pod::static_pod::set::{FileState, Observation, StaticPodSet};
 use shoal_runtime::Phase;
-use shoal_world::task::TaskError;
+use shoal_world::task::{TaskError, spawn_blocking};
 
 /// The name of the checkpoint in the data directory.
 const CHECKPOINT: &str = "static-pods.json";

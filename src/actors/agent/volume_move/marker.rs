@@ -13,6 +13,7 @@ use shoal_procedure::volume_move::node::{MountVerdict, NodeMoveView};
 use shoal_procedure::volume_move::record::{FORMAT_VERSION, MoveMarker, MoveRecord, MoveReport};
 use shoal_runtime::Error;
 use shoal_runtime::volume::{LocalVolumes, NodeVolume};
+use shoal_world::task::spawn_blocking;
 
 const AREA: &str = "moves";
 
@@ -104,7 +105,7 @@ async fn blocking<T: Send + 'static>(
     verb: &str,
     job: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> Result<T, Error> {
-    let done = tokio::task::spawn_blocking(job).await.unwrap_or_else(|error| Err(error.into()));
+    let done = spawn_blocking(job).await.unwrap_or_else(|error| Err(error.into()));
     done.map_err(|error| Error::System(format!("failed to {verb} the marker of a volume move: {error}")))
 }
 

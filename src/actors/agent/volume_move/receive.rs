@@ -9,7 +9,6 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use tokio::sync::OwnedMutexGuard;
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout};
 
 use super::link::{self, Checkpoint, LinkMessage, TransferControl, TransferLink, TransferOffer};
@@ -26,6 +25,7 @@ use shoal_procedure::volume_move::record::{
 use shoal_runtime::Error;
 use shoal_runtime::volume::LocalVolumes;
 use shoal_transfer::{CopyFrame, CopySource, CopyTarget, FrameSink, TreeDigest};
+use shoal_world::task::spawn_blocking;
 
 const PULL_TIMEOUT: Duration = Duration::from_mins(15);
 /// The interval between checks of the free space while frames arrive.

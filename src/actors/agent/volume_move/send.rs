@@ -7,7 +7,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::link::{ACTOR, Checkpoint, LinkMessage, TransferControl, TransferLink, TransferOffer, VERSION};
@@ -20,6 +19,7 @@ use shoal_procedure::volume_move::record::{MarkerRole, MoveMarker, MovePhase, Mo
 use shoal_runtime::Error;
 use shoal_runtime::volume::LocalVolumes;
 use shoal_transfer::{CopySource, PassReport};
+use shoal_world::task::spawn_blocking;
 
 const OPEN_TIMEOUT: Duration = Duration::from_secs(15);
 /// The most passes between the verification and the stop.

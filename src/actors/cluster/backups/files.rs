@@ -4,13 +4,13 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use futures::StreamExt as _;
-use tokio::task::spawn_blocking;
 
 use shoal_model::Timestamp;
 use shoal_plan::cluster::backups::BackupRecord;
 use shoal_store::Store;
 use shoal_store::backup::encryption::{BackupFile, BackupKeys, is_encrypted};
 use shoal_store::backup::{Head, chunks};
+use shoal_world::task::spawn_blocking;
 
 /// A file name is this prefix, a time, and [`END`].
 const NAME: &str = "shoal-";

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use serde_json::Value;
-use tokio::task::spawn_blocking;
 
 use shoal_archive::{BackupCoordinator, BackupManifest, BackupOrder, BackupRepository, Error, HostedVolume};
 use shoal_archive::{OmittedVolume, VolumeHosts, expired};
@@ -15,6 +14,7 @@ use shoal_kube::resource::id;
 use shoal_model::Timestamp;
 use shoal_plan::cluster::restore::{is_mark, mapping};
 use shoal_store::backup::{self, BackupReader};
+use shoal_world::task::spawn_blocking;
 
 /// The volumes and nodes in a backup of a cluster's objects.
 #[derive(Default)]

@@ -16,6 +16,7 @@ use shoal_plan::net::policies::peers::{PeerPod, PodDirectory};
 use shoal_store::checked_file;
 use shoal_view::ObjectCache;
 use shoal_world::disk::Disk;
+use shoal_world::task::spawn_blocking;
 
 /// In the data directory.
 const NODES_FILE: &str = "nodes";
@@ -137,7 +138,7 @@ impl WorkerDirectory {
             Ok(())
         };
         // The simulator has one thread.
-        let written = if self.disk.is_system() { tokio::task::spawn_blocking(work).await? } else { work() };
+        let written = if self.disk.is_system() { spawn_blocking(work).await? } else { work() };
         written.inspect_err(|_| self.state.lock().unwritten = [true; 2])
     }
 }

@@ -23,6 +23,7 @@ use shoal_model::message_pack::decode_named;
 use shoal_model::{NodeId, Revision};
 use shoal_store::{Driver, Replica, Store};
 use shoal_view::feed::{Feed, FeedCursor, FeedUpdate};
+use shoal_world::task::spawn_blocking;
 
 /// How often is looked who the replicas are.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -83,7 +84,7 @@ impl FeedServer {
         self.wanted.subscribe().wait_for(|wanted| *wanted).await.map(drop)?;
         let store = self.store.clone();
         let (feed, mut changes) = match self.driver {
-            Driver::Thread => tokio::task::spawn_blocking(|| Feed::open(store)).await??,
+            Driver::Thread => spawn_blocking(|| Feed::open(store)).await??,
             Driver::Task => Feed::open(store)?,
         };
         let ((reached, revision), (tell, source)) = (watch::channel(feed.revision()), watch::channel(self.source()));

@@ -36,6 +36,7 @@ use shoal_runtime::network::services::{KernelServices, ServiceRules};
 use shoal_runtime::probe::{HollowProber, NetProber, Prober};
 use shoal_runtime::volume::{DiskVolumes, HollowVolumes, Volumes};
 use shoal_runtime::{ContainerRuntime, PodNetwork, machine, mounts};
+use shoal_world::task::spawn_blocking;
 use shoal_world::World;
 
 /// Cgroup below which all pods of Shoal are.
@@ -208,7 +209,7 @@ fn embedded_options(settings: &NodeSettings) -> EmbeddedOptions {
 fn registries(settings: &NodeSettings) -> Arc<Registries> {
     let registries = Arc::new(Registries::new(settings.registries.clone(), settings.agent.parallel_pulls));
     let checked = Arc::clone(&registries);
-    tokio::task::spawn_blocking(move || checked.log_problems());
+    spawn_blocking(move || checked.log_problems());
     registries
 }
 

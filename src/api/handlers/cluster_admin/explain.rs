@@ -35,6 +35,7 @@ use shoal_registry::admission::AuthorizationWebhook;
 use shoal_registry::authz::{Authorizer, Decision, Named, RequestAttributes};
 use shoal_registry::identity::Identity;
 use shoal_store::Store;
+use shoal_world::task::spawn_blocking;
 use shoal_world::{World, pool};
 
 /// The prefix of the paths; `why`, `trace` or `plan` follows.
@@ -145,7 +146,7 @@ pub(super) async fn serve(
     };
     let turn = tokio::time::timeout(QUEUE_TIMEOUT, RUNNING.acquire()).await.ok().and_then(Result::ok);
     let turn = turn.ok_or_else(|| Status::new(Reason::TooManyRequests, "the server is busy; try again later"))?;
-    let answered = tokio::task::spawn_blocking(move || {
+    let answered = spawn_blocking(move || {
         let _turn = turn;
         job(&explainer)
     });

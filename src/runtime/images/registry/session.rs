@@ -16,6 +16,7 @@ use super::settings::{Endpoint, RegistryHost, is_loopback, registry_name};
 use super::tls::HostTls;
 use crate::PullAuth;
 use crate::images::progress::TransferCounter;
+use shoal_world::task::spawn_blocking;
 
 const USER_AGENT: &str = concat!("shoal/", env!("CARGO_PKG_VERSION"));
 /// Time limit for a connection, including its TLS handshake.
@@ -194,5 +195,5 @@ impl PullSession {
 }
 
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, PullFailure> {
-    tokio::task::spawn_blocking(work).await.map_err(|error| PullFailure::Disk(error.into()))
+    spawn_blocking(work).await.map_err(|error| PullFailure::Disk(error.into()))
 }

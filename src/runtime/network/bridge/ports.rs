@@ -9,6 +9,7 @@ use crate::network::Protocol;
 use crate::network::ipam::Allocation;
 use crate::network::services::conntrack::{self, RemovedBackend};
 use crate::nft::{Forward, NftTable};
+use shoal_world::task::spawn_blocking;
 
 impl BridgeNetwork {
     /// Opens the pod's host ports.
@@ -56,7 +57,7 @@ async fn forget_datagrams(forwards: &[Forward], led_to: impl Fn(&Forward) -> Opt
     if gone.is_empty() {
         return;
     }
-    let forgotten = tokio::task::spawn_blocking(move || conntrack::forget(&gone)).await;
+    let forgotten = spawn_blocking(move || conntrack::forget(&gone)).await;
     if let Ok(Err(error)) = forgotten {
         tracing::warn!(%error, "failed to delete the conntrack entries of a host port; clients may still be routed to a deleted pod");
     }

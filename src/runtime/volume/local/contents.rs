@@ -37,6 +37,7 @@ use crate::volume::record::{self, VolumeRecord};
 use crate::{directory, mounts};
 use shoal_plan::storage::local::{ENFORCE, PROVISIONER};
 use shoal_plan::storage::node_volume::NodeVolume;
+use shoal_world::task::spawn_blocking;
 
 const STAGING: &str = "staging";
 /// The share of the disk that copies leave free beyond the eviction threshold, in percent.
@@ -432,7 +433,7 @@ impl LocalVolumes {
         let this = Arc::clone(self);
         let cancel = CancelOnDrop::default();
         let cancelled = Arc::clone(&cancel.0);
-        let done = tokio::task::spawn_blocking(move || job(&this, &|| cancelled.load(Ordering::Relaxed))).await;
+        let done = spawn_blocking(move || job(&this, &|| cancelled.load(Ordering::Relaxed))).await;
         done.unwrap_or_else(|error| Err(error.into())).map_err(|error| match error.kind() {
             io::ErrorKind::ResourceBusy => Error::Busy(error.to_string()),
             io::ErrorKind::AlreadyExists => Error::Config(error.to_string()),

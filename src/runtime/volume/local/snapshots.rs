@@ -20,6 +20,7 @@ use crate::error::Error;
 use crate::volume::persistent::{unless_missing, write_durably};
 use shoal_model::Timestamp;
 use shoal_plan::storage::node_volume::NodeVolume;
+use shoal_world::task::spawn_blocking;
 
 const AREA: &str = "snapshots";
 const MANIFEST: &str = "snapshot.json";
@@ -147,6 +148,6 @@ fn data_name(is_image: bool) -> &'static str {
 }
 
 async fn blocking<T: Send + 'static>(job: impl FnOnce() -> io::Result<T> + Send + 'static) -> Result<T, Error> {
-    let done = tokio::task::spawn_blocking(job).await.unwrap_or_else(|error| Err(error.into()));
+    let done = spawn_blocking(job).await.unwrap_or_else(|error| Err(error.into()));
     done.map_err(|error| Error::System(format!("failed to access the snapshot: {error}")))
 }

@@ -13,6 +13,7 @@ use crate::raft::{LogId, StorageError, Types};
 use crate::{Driver, Error, level};
 use shoal_fault::fault;
 use shoal_model::Revision;
+use shoal_world::task::spawn_blocking;
 
 /// Versions that are left to the table at a time, while nobody else reads or writes the state.
 const RELEASED: usize = 256;
@@ -34,7 +35,7 @@ impl StateMachine {
         work: impl FnOnce() -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
         match self.driver {
-            Driver::Thread => tokio::task::spawn_blocking(work).await.unwrap_or_else(|error| {
+            Driver::Thread => spawn_blocking(work).await.unwrap_or_else(|error| {
                 if error.is_panic() {
                     tracing::error!(%error, "a disk operation of the store panicked");
                 }
