@@ -30,7 +30,7 @@ use futures::future::BoxFuture;
 use super::assignment::{Assigner, SandboxSettings};
 use super::cgroup::pods::{PodGroups, PodUsage, usage_of};
 use super::handlers::pause::kill_gvisor;
-use super::images::archive;
+use super::images::archive::{self, ImageParts};
 use super::images::registry::{Registries, Resolution};
 use super::oci::HostFacts;
 use super::temporary::Temporary;
@@ -41,6 +41,7 @@ use super::{
 use crate::logs::pump::Pumped;
 use api::Api;
 use pods::Pods;
+use shoal_world::task::spawn_blocking;
 use shoal_world::World;
 
 /// How to reach containerd.
@@ -169,10 +170,16 @@ impl ContainerRuntime for Containerd {
         let (from, to) = (path.to_owned(), scratch.path.clone());
         let mut taken = Vec::new();
         for packed in read_archive(path, move || archive::open(&from, &to)).await? {
-            let parts = read_archive(path, move || content::ImageContent::of_archive(&packed)).await?;
+            let parts = read_archive(path, move || content::ImageContent::of_parts(packed.parts()?)).await?;
             taken.push(content::take(&self.api, &parts).await?);
         }
         Ok(taken)
+    }
+
+    async fn import_parts(&self, parts: ImageParts) -> Result<Image, Error> {
+        let read = spawn_blocking(move || content::ImageContent::of_parts(parts)).await;
+        let read = read.map_err(|error| Error::System(error.to_string()))?;
+        content::take(&self.api, &read.map_err(|error| pods::system("read a layer", &error))?).await
     }
 
     async fn remove_image(&self, reference: &str) -> Result<(), Error> {
@@ -384,12 +391,12 @@ async fn read_archive<T: Send + 'static>(
     archive: &Path,
     work: impl FnOnce() -> std::io::Result<T> + Send + 'static,
 ) -> Result<T, Error> {
-    let read = tokio::task::spawn_blocking(work).await.map_err(|error| Error::System(error.to_string()))?;
+    let read = spawn_blocking(work).await.map_err(|error| Error::System(error.to_string()))?;
     read.map_err(|error| Error::System(format!("cannot import {}: {error}", archive.display())))
 }
 
 /// Work on control groups waits for processes to go, which blocks.
 async fn on_groups(what: &str, work: impl FnOnce() -> std::io::Result<()> + Send + 'static) -> Result<(), Error> {
-    let done = tokio::task::spawn_blocking(work).await.map_err(|error| Error::System(error.to_string()))?;
+    let done = spawn_blocking(work).await.map_err(|error| Error::System(error.to_string()))?;
     done.map_err(|error| pods::system(what, &error))
 }

@@ -41,6 +41,7 @@ use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use parking_lot::Mutex;
 
 use crate::cgroup::pods::{PodGroups, PodUsage};
+use crate::images::archive::ImageParts;
 use crate::images::registry::Registries;
 use crate::logs::external::ExternalLog;
 use crate::oci::HostFacts;
@@ -361,6 +362,10 @@ impl ContainerRuntime for CriRuntime {
 
     async fn import(&self, archive: &Path) -> Result<Vec<Image>, Error> {
         self.images.import(archive).await
+    }
+
+    async fn import_parts(&self, parts: ImageParts) -> Result<Image, Error> {
+        self.images.import_parts(parts).await
     }
 
     async fn remove_image(&self, reference: &str) -> Result<(), Error> {

@@ -28,6 +28,7 @@ use parking_lot::Mutex;
 
 use super::assignment::{Assigner, SandboxSettings};
 use super::cgroup::pods::{PodGroups, PodUsage, usage_of};
+use super::images::archive::ImageParts;
 use super::images::registry::{Registries, Resolution};
 use super::images::store::ImageStore;
 use super::oci::HostFacts;
@@ -38,6 +39,7 @@ use super::{
 };
 pub(crate) use exec::attach_to_pump;
 use layout::{Layout, Prepared};
+use shoal_world::task::spawn_blocking;
 use shoal_world::World;
 
 /// Where an embedded runtime keeps its things.
@@ -149,7 +151,7 @@ fn unexpected(reply: &Reply) -> Error {
 
 /// Runs what blocks (files, mounts, unpacking) beside the scheduler's threads.
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, Error> + Send + 'static) -> Result<T, Error> {
-    tokio::task::spawn_blocking(work).await.map_err(|error| Error::System(error.to_string()))?
+    spawn_blocking(work).await.map_err(|error| Error::System(error.to_string()))?
 }
 
 #[async_trait]
@@ -189,6 +191,12 @@ impl ContainerRuntime for Embedded {
         let (images, archive) = (Arc::clone(&self.images), archive.to_owned());
         blocking(move || Ok(images.import(&archive)?.iter().map(super::images::store::ImageRecord::image).collect()))
             .await
+    }
+
+    async fn import_parts(&self, parts: ImageParts) -> Result<Image, Error> {
+        let images = Arc::clone(&self.images);
+        let failed = |error| Error::System(format!("failed to unpack an image: {error}"));
+        blocking(move || Ok(images.take(&parts).map_err(failed)??.image())).await
     }
 
     async fn remove_image(&self, reference: &str) -> Result<(), Error> {

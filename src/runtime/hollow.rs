@@ -23,6 +23,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 
+use super::images::archive::ImageParts;
 use super::{
     ContainerId, ContainerRuntime, ContainerSpec, ContainerState, Error, ExecSession, ExecSpec, Exit, Image,
     MachineRoom, Phase, PodRuntimeSpec, PodUsage, PullAuth,
@@ -98,6 +99,10 @@ impl ContainerRuntime for Hollow {
     async fn import(&self, archive: &Path) -> Result<Vec<Image>, Error> {
         let name = archive.file_stem().and_then(|stem| stem.to_str()).unwrap_or("imported");
         Ok(vec![images::put(&self.machine, &images::normalize(name)?)])
+    }
+
+    async fn import_parts(&self, parts: ImageParts) -> Result<Image, Error> {
+        Ok(images::put(&self.machine, &images::normalize(parts.references.first().map_or("imported", String::as_str))?))
     }
 
     async fn remove_image(&self, reference: &str) -> Result<(), Error> {

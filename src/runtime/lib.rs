@@ -133,6 +133,9 @@ pub trait ContainerRuntime: Send + Sync + 'static {
     /// Takes the images in a Docker or OCI archive (tar, optionally gzip).
     async fn import(&self, archive: &Path) -> Result<Vec<Image>, Error>;
 
+    /// Takes one image without an archive, so that only the runtime writes its layers.
+    async fn import_parts(&self, parts: images::archive::ImageParts) -> Result<Image, Error>;
+
     /// Removes an image's name, and its content where nothing else uses it.
     async fn remove_image(&self, reference: &str) -> Result<(), Error>;
 

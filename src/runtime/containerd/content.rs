@@ -1,9 +1,7 @@
 //! Gives the daemon an image: content, name, and unpacked layers. A lease holds it all together until it is named.
 
 use std::collections::HashMap;
-use std::fs::File;
-use std::io::{self, Read as _};
-use std::path::PathBuf;
+use std::io::{self, Read};
 
 use containerd_client::services::v1::snapshots::{CommitSnapshotRequest, PrepareSnapshotRequest, StatSnapshotRequest};
 use containerd_client::services::v1::{
@@ -16,10 +14,12 @@ use serde_json::json;
 
 use super::api::{Api, Lease, SNAPSHOTTER, found, leased, made, system};
 use super::images::{self, LABEL_DIGEST, LABEL_ID, LABEL_SIZE, LABEL_SNAPSHOT, LABEL_USER};
+use crate::images::blob::Blob;
 use crate::images::configuration::Configuration;
-use crate::images::digest::{Digest, Digesting, LayerId};
+use crate::images::digest::{Digest, LayerId};
 use crate::images::{archive, layer};
 use crate::{Error, Image};
+use shoal_world::task::spawn_blocking;
 
 const MANIFEST_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
 const CONFIG_TYPE: &str = "application/vnd.oci.image.config.v1+json";
@@ -42,18 +42,14 @@ pub(super) struct Layer {
     pub id: LayerId,
     pub descriptor: Descriptor,
     /// `None` if the blob is in the content store and was verified earlier.
-    pub path: Option<PathBuf>,
+    pub blob: Option<Blob>,
 }
 
 impl ImageContent {
     /// An image of an archive. Those of Docker have no manifest that a registry would have: one is written.
-    pub(super) fn of_archive(packed: &archive::Packed) -> io::Result<Self> {
-        let archive::ImageParts { config, configuration, layers } = packed.parts()?;
-        let layer = |(id, path): (LayerId, PathBuf)| {
-            let mut digesting = Digesting::new(File::open(&path)?);
-            io::copy(&mut digesting, &mut io::sink())?;
-            Layer::new(id, digesting.finish().1, path)
-        };
+    pub(super) fn of_parts(parts: archive::ImageParts) -> io::Result<Self> {
+        let archive::ImageParts { references: names, config, configuration, layers } = parts;
+        let layer = |(id, blob): (LayerId, Blob)| Layer::new(id, blob.digest()?, blob);
         let layers: Vec<Layer> = layers.into_iter().map(layer).collect::<io::Result<_>>()?;
         let described = |d: &Descriptor| json!({ "mediaType": d.media_type, "digest": d.digest, "size": d.size });
         let manifest = json!({
@@ -62,29 +58,21 @@ impl ImageContent {
             "config": { "mediaType": CONFIG_TYPE, "digest": Digest::of(&config), "size": config.len() },
             "layers": layers.iter().map(|layer| described(&layer.descriptor)).collect::<Vec<_>>(),
         });
-        let (names, manifest) = (packed.references.clone(), manifest.to_string().into_bytes());
+        let manifest = manifest.to_string().into_bytes();
         Ok(Self { names, repository_digest: None, manifest, config, configuration, layers })
     }
 }
 
 impl Layer {
     /// The kind is told by the file's first bytes: what a manifest says chooses programs that the daemon would run.
-    pub(super) fn new(id: LayerId, digest: Digest, path: PathBuf) -> io::Result<Self> {
-        let mut magic = Vec::new();
-        File::open(&path)?.take(4).read_to_end(&mut magic)?;
-        let kind = match magic.as_slice() {
-            [0x1f, 0x8b, ..] => "application/vnd.oci.image.layer.v1.tar+gzip",
-            [0x28, 0xb5, 0x2f, 0xfd] => "application/vnd.oci.image.layer.v1.tar+zstd",
-            _ => "application/vnd.oci.image.layer.v1.tar",
-        };
-        let size = std::fs::metadata(&path)?.len();
-        Ok(Self { id, descriptor: descriptor(kind, &digest, size), path: Some(path) })
+    pub(super) fn new(id: LayerId, digest: Digest, blob: Blob) -> io::Result<Self> {
+        Ok(Self { id, descriptor: descriptor(blob.media_type()?, &digest, blob.size()?), blob: Some(blob) })
     }
 
     /// Reads the layer through: whether it is what the configuration says.
     async fn check(&self) -> Result<(), Error> {
-        let (id, Some(path)) = (self.id, self.path.clone()) else { return Ok(()) };
-        let checked = tokio::task::spawn_blocking(move || id.must_be(layer::identify(File::open(path)?)?)).await;
+        let (id, Some(blob)) = (self.id, self.blob.clone()) else { return Ok(()) };
+        let checked = spawn_blocking(move || id.must_be(layer::identify(blob.open()?)?)).await;
         checked.map_err(|error| Error::System(error.to_string()))?.map_err(|error| Error::System(error.to_string()))
     }
 }
@@ -263,8 +251,8 @@ async fn write_bytes(
 pub(super) async fn write_file(api: &Api, layer: &Layer, lease: &Lease) -> Result<(), Error> {
     let digest = layer.descriptor.digest.clone();
     api.hold_content(lease, &digest).await?;
-    let (false, Some(path)) = (is_here(api, &digest, lease).await?, &layer.path) else { return Ok(()) };
-    let file = File::open(path).map_err(|error| super::pods::system("read a layer", &error))?;
+    let (false, Some(blob)) = (is_here(api, &digest, lease).await?, &layer.blob) else { return Ok(()) };
+    let file = blob.open().map_err(|error| super::pods::system("read a layer", &error))?;
     let state =
         Upload { file, name: api.unique("write"), digest, total: layer.descriptor.size, offset: 0, ended: false };
     let messages = stream::unfold(state, |mut upload| async move { Some((upload.next()?, upload)) });
@@ -273,7 +261,7 @@ pub(super) async fn write_file(api: &Api, layer: &Layer, lease: &Lease) -> Resul
 
 /// A layer on its way.
 struct Upload {
-    file: File,
+    file: Box<dyn Read + Send>,
     name: String,
     digest: String,
     total: i64,

@@ -9,6 +9,7 @@ use tokio::sync::mpsc;
 
 use super::api::{Api, Lease, found, leased, system};
 use super::content::{self, ImageContent, Layer};
+use crate::images::blob::Blob;
 use crate::images::digest::{Digest, LayerId};
 use crate::images::reference::normalize;
 use crate::images::registry::Remote;
@@ -73,11 +74,11 @@ async fn unpack_all(
             None => arriving.recv().await.ok_or_else(|| Error::System(format!("layer {number} was not downloaded")))?,
         };
         content::unpack(api, &layer, &snapshot, &parent, lease).await?;
-        if let Some(path) = &layer.path {
+        if let Some(Blob::File(path)) = &layer.blob {
             label_delivered(api, remote, &layer, lease).await?;
             let _ = tokio::fs::remove_file(path).await;
         }
-        layers.push(Layer { path: None, ..layer });
+        layers.push(Layer { blob: None, ..layer });
         parent = snapshot;
     }
     Ok(layers)
@@ -95,7 +96,8 @@ async fn obtain(api: &Api, remote: &Remote, number: usize, scratch: &Path, lease
     }
     let path = scratch.join(number.to_string());
     remote.fetch(&[(number, path.clone())]).await?;
-    let layer = Layer::new(*id, blob.digest, path).map_err(|error| super::pods::system("read a layer", &error))?;
+    let layer = Layer::new(*id, blob.digest, Blob::File(path));
+    let layer = layer.map_err(|error| super::pods::system("read a layer", &error))?;
     content::write_file(api, &layer, lease).await?;
     Ok(layer)
 }
@@ -114,7 +116,7 @@ async fn delivered(
     Ok(info.and_then(|info| {
         let (verified_id, media_type) = info.labels.get(&delivery_label(remote))?.split_once(' ')?;
         let descriptor = content::descriptor(media_type, &blob, u64::try_from(info.size).ok()?);
-        (verified_id == id.to_string()).then_some(Layer { id, descriptor, path: None })
+        (verified_id == id.to_string()).then_some(Layer { id, descriptor, blob: None })
     }))
 }
 

@@ -18,6 +18,7 @@ use super::messages::images::{
 };
 use super::messages::runtime::TextResponse;
 use crate::images::Digest;
+use crate::images::archive::ImageParts;
 use crate::images::reference::{Reference, normalize};
 use crate::images::registry::Registries;
 use crate::temporary::Temporary;
@@ -117,14 +118,24 @@ impl CriImages {
         let target = scratch.path.clone();
         let mut imported = Vec::new();
         for image in blocking(&action, move || ServedImage::read_archive(&source, &target)).await? {
-            let id = image.id();
-            // By digest, so that the runtime verifies the content, whichever process serves it.
-            let name = format!("127.0.0.1:{}/{IMPORT_REPOSITORY}@{}", self.import_port, image.digest());
-            self.transfer(&image, &name).await.map_err(|cause| io_failure(&action, &cause))?;
-            self.names.update(|names| names.extend(image.references.iter().map(|name| (name.clone(), id.clone()))))?;
-            imported.push(self.find(&id).await?.ok_or_else(|| io_failure(&action, &"the runtime lacks the image"))?);
+            imported.push(self.import_served(&image, &action).await?);
         }
         Ok(imported)
+    }
+
+    pub async fn import_parts(&self, parts: ImageParts) -> Result<Image, Error> {
+        let _alone = self.importing.lock().await;
+        let action = format!("import {}", parts.references.join(", "));
+        self.import_served(&blocking(&action, move || ServedImage::new(parts)).await?, &action).await
+    }
+
+    async fn import_served(&self, image: &ServedImage, action: &str) -> Result<Image, Error> {
+        let id = image.id();
+        // By digest, so that the runtime verifies the content, whichever process serves it.
+        let name = format!("127.0.0.1:{}/{IMPORT_REPOSITORY}@{}", self.import_port, image.digest());
+        self.transfer(image, &name).await.map_err(|cause| io_failure(action, &cause))?;
+        self.names.update(|names| names.extend(image.references.iter().map(|name| (name.clone(), id.clone()))))?;
+        self.find(&id).await?.ok_or_else(|| io_failure(action, &"the runtime lacks the image"))
     }
 
     /// Gives the runtime the built-in sandbox image unless it has it.
@@ -137,12 +148,10 @@ impl CriImages {
         if self.find(&name).await?.is_some() {
             return Ok(());
         }
-        let scratch = self.make_scratch()?;
         let action = "import the sandbox image";
         let binary = binary.to_owned();
         let programs: Vec<String> = programs.iter().map(|name| (*name).to_owned()).collect();
-        let target = scratch.path.clone();
-        let mut image = blocking(action, move || ServedImage::pack_sandbox_image(&binary, &programs, &target)).await?;
+        let mut image = blocking(action, move || ServedImage::pack_sandbox_image(&binary, &programs)).await?;
         image.tag = Some(SANDBOX_TAG);
         self.transfer(&image, &name).await.map_err(|cause| io_failure(action, &cause))
     }

@@ -2,9 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::fs::File;
-use std::io::{self, Read as _};
-use std::path::{Path, PathBuf};
+use std::io::{self, Read};
+use std::path::Path;
 
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, FuturesUnordered};
@@ -15,12 +14,13 @@ use http_body_util::StreamBody;
 use hyper::body::Frame;
 use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
-use tokio::io::AsyncReadExt as _;
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::images::archive::{self, ImageParts};
-use crate::images::digest::{Digest, Digesting, LayerId};
+use crate::images::blob::Blob;
+use crate::images::digest::{Digest, LayerId};
 use crate::images::{layer, toolbox};
+use shoal_world::task::spawn_blocking;
 
 const MANIFEST_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
 /// Further clients wait in the socket's backlog.
@@ -31,7 +31,7 @@ const PAUSE_USER: &str = "65535:65535";
 
 type RegistryResponse = Response<StreamBody<BoxStream<'static, io::Result<Frame<Bytes>>>>>;
 
-/// An image whose layers are verified, and in files.
+/// An image whose layers are verified.
 pub struct ServedImage {
     /// Its names in the archive.
     pub references: Vec<String>,
@@ -39,35 +39,35 @@ pub struct ServedImage {
     pub tag: Option<&'static str>,
     manifest: Bytes,
     config: Bytes,
-    layers: BTreeMap<String, (PathBuf, u64)>,
+    layers: BTreeMap<String, (Blob, u64)>,
 }
 
 impl ServedImage {
     /// Unpacks an archive into `scratch`. Blocks.
     pub fn read_archive(path: &Path, scratch: &Path) -> io::Result<Vec<Self>> {
         let images = archive::open(path, scratch)?;
-        images.into_iter().map(|packed| Self::new(packed.parts()?, packed.references)).collect()
+        images.into_iter().map(|packed| Self::new(packed.parts()?)).collect()
     }
 
     /// Packs a sandbox image from this binary. It shares its layer with the toolbox image. Blocks.
-    pub fn pack_sandbox_image(binary: &Path, programs: &[String], scratch: &Path) -> io::Result<Self> {
-        let path = scratch.join("sandbox.tar");
-        toolbox::pack(binary, programs, &path)?;
-        let packed = archive::open(&path, &scratch.join("files"))?.pop().ok_or(io::ErrorKind::InvalidData)?;
-        let mut parts = packed.parts()?;
+    pub fn pack_sandbox_image(binary: &Path, programs: &[String]) -> io::Result<Self> {
+        let mut parts = toolbox::pack(binary, programs)?;
         let mut config: serde_json::Map<String, Value> = serde_json::from_slice(&parts.config)?;
         config.insert("config".to_owned(), json!({ "Entrypoint": ["/bin/shoal", "cri", "pause"], "User": PAUSE_USER }));
         parts.config = serde_json::to_vec(&config)?;
-        Self::new(parts, Vec::new())
+        Self::new(ImageParts { references: Vec::new(), ..parts })
     }
 
-    fn new(parts: ImageParts, references: Vec<String>) -> io::Result<Self> {
+    /// Verifies the layers. Blocks.
+    pub fn new(parts: ImageParts) -> io::Result<Self> {
+        let references = parts.references;
         let mut layers = BTreeMap::new();
         let mut descriptors = Vec::new();
-        for (id, path) in parts.layers {
-            let (digest, size) = verify_layer(id, &path)?;
-            descriptors.push(json!({ "mediaType": layer_type(&path)?, "digest": digest, "size": size }));
-            layers.insert(digest.to_string(), (path, size));
+        for (id, blob) in parts.layers {
+            let digest = verify_layer(id, &blob)?;
+            let size = blob.size()?;
+            descriptors.push(json!({ "mediaType": blob.media_type()?, "digest": digest, "size": size }));
+            layers.insert(digest.to_string(), (blob, size));
         }
         let config = json!({
             "mediaType": "application/vnd.oci.image.config.v1+json",
@@ -120,7 +120,7 @@ impl ServedImage {
             Some("manifests") if is_manifest => Some((MANIFEST_TYPE, in_memory(&self.manifest))),
             Some("blobs") if name == self.id() => Some(("application/octet-stream", in_memory(&self.config))),
             Some("blobs") => {
-                self.layers.get(name).map(|(file, size)| ("application/octet-stream", (*size, read_file(file.clone()))))
+                self.layers.get(name).map(|(blob, size)| ("application/octet-stream", (*size, read_blob(blob))))
             }
             _ => None,
         };
@@ -135,34 +135,22 @@ impl ServedImage {
 }
 
 /// A runtime skips a layer whose ID it has already, so an archive that names a foreign layer would get its content.
-fn verify_layer(id: LayerId, path: &Path) -> io::Result<(Digest, u64)> {
-    let mut blob = Digesting::new(File::open(path)?);
-    io::copy(&mut blob, &mut io::sink())?;
-    let (_, digest, size) = blob.finish();
+fn verify_layer(id: LayerId, blob: &Blob) -> io::Result<Digest> {
+    let digest = blob.digest()?;
     // The ID of an uncompressed layer is its digest.
     if digest != id.0 {
-        id.must_be(layer::identify(File::open(path)?)?)?;
+        id.must_be(layer::identify(blob.open()?)?)?;
     }
-    Ok((digest, size))
+    Ok(digest)
 }
 
-fn layer_type(path: &Path) -> io::Result<&'static str> {
-    let mut magic = Vec::new();
-    File::open(path)?.take(4).read_to_end(&mut magic)?;
-    Ok(match magic.as_slice() {
-        [0x1f, 0x8b, ..] => "application/vnd.oci.image.layer.v1.tar+gzip",
-        [0x28, 0xb5, 0x2f, 0xfd] => "application/vnd.oci.image.layer.v1.tar+zstd",
-        _ => "application/vnd.oci.image.layer.v1.tar",
-    })
+fn read_blob(blob: &Blob) -> BoxStream<'static, io::Result<Bytes>> {
+    let chunks = |reader| stream::try_unfold(reader, |reader| async { spawn_blocking(|| read_chunk(reader)).await? });
+    stream::iter([blob.open()]).map_ok(chunks).try_flatten().boxed()
 }
 
-fn read_file(path: PathBuf) -> BoxStream<'static, io::Result<Bytes>> {
-    let chunks = |file| stream::try_unfold(file, read_chunk);
-    stream::once(tokio::fs::File::open(path)).map_ok(chunks).try_flatten().boxed()
-}
-
-async fn read_chunk(mut file: tokio::fs::File) -> io::Result<Option<(Bytes, tokio::fs::File)>> {
+fn read_chunk(mut reader: Box<dyn Read + Send>) -> io::Result<Option<(Bytes, Box<dyn Read + Send>)>> {
     let mut chunk = Vec::with_capacity(CHUNK_BYTES as usize);
-    (&mut file).take(CHUNK_BYTES).read_to_end(&mut chunk).await?;
-    Ok((!chunk.is_empty()).then(|| (chunk.into(), file)))
+    (&mut reader).take(CHUNK_BYTES).read_to_end(&mut chunk)?;
+    Ok((!chunk.is_empty()).then(|| (chunk.into(), reader)))
 }

@@ -7,6 +7,7 @@ use std::path::{Component, Path, PathBuf};
 
 use serde::Deserialize;
 
+use super::blob::Blob;
 use super::configuration::{Configuration, DEPTH, DOCUMENT_BYTES, Descriptor, Manifest, Unusable, for_this_machine};
 use super::digest::{Digest, LayerId};
 use super::layer::{decompress, inside};
@@ -29,14 +30,16 @@ pub struct Packed {
     layers: Vec<PathBuf>,
 }
 
-/// The parts of an image in an archive.
+/// The parts of an image in an archive, or of the built-in image.
 pub struct ImageParts {
+    /// Normalized names; may be empty.
+    pub references: Vec<String>,
     /// Its configuration as it came.
     pub config: Vec<u8>,
     /// Its configuration.
     pub configuration: Configuration,
     /// Archives of its layers, lowest first, and what the configuration says that they are.
-    pub layers: Vec<(LayerId, PathBuf)>,
+    pub layers: Vec<(LayerId, Blob)>,
 }
 
 impl Packed {
@@ -44,8 +47,9 @@ impl Packed {
     pub fn parts(&self) -> io::Result<ImageParts> {
         let config = read(&self.config)?;
         let configuration = Configuration::read(&config).map_err(io::Error::other)?;
-        let layers = configuration.pair(self.layers.clone()).map_err(io::Error::other)?;
-        Ok(ImageParts { config, configuration, layers })
+        let layers = configuration.pair(self.layers.iter().cloned().map(Blob::File).collect());
+        let layers = layers.map_err(io::Error::other)?;
+        Ok(ImageParts { references: self.references.clone(), config, configuration, layers })
     }
 }
 

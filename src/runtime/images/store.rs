@@ -20,6 +20,7 @@ use nix::unistd::syncfs;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+use super::blob::Blob;
 use super::configuration::Configuration;
 use super::digest::{Digest, LayerId};
 use super::reference::{Reference, normalize};
@@ -149,15 +150,15 @@ impl ImageStore {
         let failed = |error: io::Error| Error::System(format!("cannot import {}: {error}", path.display()));
         let scratch = self.temporary().map_err(failed)?;
         let images = archive::open(path, &scratch.path).map_err(failed)?;
-        images.iter().map(|packed| self.take(packed).map_err(failed)?).collect()
+        images.iter().map(|packed| packed.parts().and_then(|parts| self.take(&parts)).map_err(failed)?).collect()
     }
 
-    fn take(&self, packed: &archive::Packed) -> io::Result<Result<ImageRecord, Error>> {
-        let parts = packed.parts()?;
-        let hold = |(layer, path): &(LayerId, PathBuf)| self.hold(*layer, fs::File::open(path)?, None);
+    /// Unpacks the layers of one image, and names it.
+    pub fn take(&self, parts: &archive::ImageParts) -> io::Result<Result<ImageRecord, Error>> {
+        let hold = |(layer, blob): &(LayerId, Blob)| self.hold(*layer, blob.open()?, None);
         let layers: Vec<LayerHold> = parts.layers.iter().map(hold).collect::<io::Result<_>>()?;
         let id = Digest::of(&parts.config);
-        Ok(self.put_image(id, &parts.configuration, &layers, &packed.references, None))
+        Ok(self.put_image(id, &parts.configuration, &layers, &parts.references, None))
     }
 
     /// Takes a layer that is delivered: it is unpacked where it is not here yet, and read through in any case.

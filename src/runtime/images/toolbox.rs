@@ -2,15 +2,18 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::io::{self, BufWriter, Read as _, Seek as _, Write};
-use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _};
+use std::io::{self, Write};
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
 use serde_json::json;
 
-use super::configuration::architecture;
-use super::digest::{Digest, Digesting};
+use super::archive::ImageParts;
+use super::blob::{Blob, Piece};
+use super::configuration::{Configuration, architecture};
+use super::digest::LayerId;
 use crate::{ContainerRuntime, Error};
+use shoal_world::task::spawn_blocking;
 
 /// Its name.
 pub const NAME: &str = "shoal.local/toolbox:latest";
@@ -18,6 +21,14 @@ pub const NAME: &str = "shoal.local/toolbox:latest";
 const PROGRAM: &str = "bin/shoal";
 /// The user that it has beside root.
 const NONROOT: u32 = 65_532;
+const TAR_BLOCK_BYTES: u64 = 512;
+
+/// A layer archive that refers to its large files instead of copying them.
+struct LayerBuilder {
+    pieces: Vec<Piece>,
+    /// The bytes after the last piece.
+    tail: tar::Builder<Vec<u8>>,
+}
 
 /// Packs the image where the runtime has none that was made of this binary, and takes it in. `scratch` is a directory of
 /// the caller's, where a note says what was packed; `programs` are the names that the binary answers to (`sh`, ...).
@@ -35,18 +46,16 @@ pub async fn ensure(
     {
         return Ok(());
     }
-    let archive = scratch.join("toolbox.tar");
-    let (from, to) = (binary.to_owned(), archive.clone());
-    let programs: Vec<String> = programs.iter().map(|name| (*name).to_owned()).collect();
-    let packed = tokio::task::spawn_blocking(move || pack(&from, &programs, &to)).await;
-    packed.map_err(|error| Error::System(error.to_string()))?.map_err(failed)?;
-    let images = runtime.import(&archive).await;
-    // It is in the runtime's own store now, or never will be.
-    let _ = fs::remove_file(&archive);
-    match images?.first() {
-        Some(image) => fs::write(note, format!("{made_of} {}", image.id)).map_err(failed),
-        None => Err(Error::System(format!("the image {NAME} was packed without content"))),
+    // Earlier releases left these behind if they were interrupted.
+    for name in ["toolbox.tar", "toolbox.layer"] {
+        let _ = fs::remove_file(scratch.join(name));
     }
+    let binary = binary.to_owned();
+    let programs: Vec<String> = programs.iter().map(|name| (*name).to_owned()).collect();
+    let packed = spawn_blocking(move || pack(&binary, &programs)).await;
+    let parts = packed.map_err(|error| Error::System(error.to_string()))?.map_err(failed)?;
+    let image = runtime.import_parts(parts).await?;
+    fs::write(note, format!("{made_of} {}", image.id)).map_err(failed)
 }
 
 /// Changes whenever the binary does.
@@ -55,21 +64,10 @@ fn identity(binary: &Path) -> io::Result<String> {
     Ok(format!("{}:{}:{}:{}:{}", found.dev(), found.ino(), found.size(), found.mtime(), found.mtime_nsec()))
 }
 
-/// Writes a Docker archive with the image to `target`.
-pub fn pack(binary: &Path, programs: &[String], target: &Path) -> io::Result<()> {
-    let layer_path = target.with_extension("layer");
-    let layer = File::options().read(true).write(true).create(true).truncate(true).mode(0o600).open(&layer_path)?;
-    let result = pack_with(layer, binary, programs, target);
-    fs::remove_file(layer_path)?;
-    result
-}
-
-fn pack_with(layer: File, binary: &Path, programs: &[String], target: &Path) -> io::Result<()> {
-    let mut digesting = Digesting::new(BufWriter::new(layer));
-    write_layer(&mut digesting, binary, programs)?;
-    let (layer, diff_id, _) = digesting.finish();
-    let mut layer = layer.into_inner().map_err(io::IntoInnerError::into_error)?;
-    layer.rewind()?;
+/// Describes the image. It reads the binary for its digest, and writes nothing.
+pub fn pack(binary: &Path, programs: &[String]) -> io::Result<ImageParts> {
+    let layer = layer(binary, programs)?;
+    let diff_id = layer.digest()?;
     let config = json!({
         "architecture": architecture(), "os": "linux",
         "config": {
@@ -79,44 +77,51 @@ fn pack_with(layer: File, binary: &Path, programs: &[String], target: &Path) -> 
         },
         "rootfs": { "type": "layers", "diff_ids": [diff_id] },
     });
-    let config = config.to_string();
-    let config_name = format!("{}.json", Digest::of(config.as_bytes()).hex());
-    let manifest = json!([{ "Config": config_name, "RepoTags": [NAME], "Layers": ["layer.tar"] }]).to_string();
-    let out = File::options().write(true).create(true).truncate(true).mode(0o600).open(target)?;
-    let mut archive = tar::Builder::new(BufWriter::new(out));
-    let mut header = header(0o644, layer.metadata()?.len());
-    archive.append_data(&mut header, "layer.tar", layer)?;
-    put(&mut archive, &config_name, 0o644, config.as_bytes())?;
-    put(&mut archive, "manifest.json", 0o644, manifest.as_bytes())?;
-    archive.into_inner()?.flush()
+    let config = config.to_string().into_bytes();
+    let configuration = Configuration::read(&config).map_err(io::Error::other)?;
+    Ok(ImageParts { references: vec![NAME.to_owned()], config, configuration, layers: vec![(LayerId(diff_id), layer)] })
 }
 
-fn write_layer(out: impl Write, binary: &Path, programs: &[String]) -> io::Result<()> {
-    let mut layer = tar::Builder::new(out);
+fn layer(binary: &Path, programs: &[String]) -> io::Result<Blob> {
+    let mut layer = LayerBuilder { pieces: Vec::new(), tail: tar::Builder::new(Vec::new()) };
     for (name, mode) in
         [("bin", 0o755), ("etc", 0o755), ("proc", 0o755), ("sys", 0o755), ("dev", 0o755), ("root", 0o700)]
     {
-        directory(&mut layer, name, mode, 0)?;
+        directory(&mut layer.tail, name, mode, 0)?;
     }
-    directory(&mut layer, "tmp", 0o1777, 0)?;
-    directory(&mut layer, "home", 0o755, 0)?;
-    directory(&mut layer, "home/nonroot", 0o700, NONROOT)?;
+    directory(&mut layer.tail, "tmp", 0o1777, 0)?;
+    directory(&mut layer.tail, "home", 0o755, 0)?;
+    directory(&mut layer.tail, "home/nonroot", 0o700, NONROOT)?;
     let passwd =
         format!("root:x:0:0:root:/root:/bin/sh\nnonroot:x:{NONROOT}:{NONROOT}:nonroot:/home/nonroot:/bin/sh\n");
-    put(&mut layer, "etc/passwd", 0o644, passwd.as_bytes())?;
-    put(&mut layer, "etc/group", 0o644, format!("root:x:0:\nnonroot:x:{NONROOT}:\n").as_bytes())?;
-    put(&mut layer, "etc/nsswitch.conf", 0o644, b"hosts: files dns\n")?;
+    put(&mut layer.tail, "etc/passwd", 0o644, passwd.as_bytes())?;
+    put(&mut layer.tail, "etc/group", 0o644, format!("root:x:0:\nnonroot:x:{NONROOT}:\n").as_bytes())?;
+    put(&mut layer.tail, "etc/nsswitch.conf", 0o644, b"hosts: files dns\n")?;
     program(&mut layer, binary)?;
     for name in programs {
         let mut header = header(0o777, 0);
         header.set_entry_type(tar::EntryType::Symlink);
-        layer.append_link(&mut header, format!("bin/{name}"), "shoal")?;
+        layer.tail.append_link(&mut header, format!("bin/{name}"), "shoal")?;
     }
     for library in libraries(binary)? {
         let name = library.strip_prefix("/").unwrap_or(&library).to_owned();
-        file(&mut layer, &name.to_string_lossy(), &library)?;
+        let file = File::open(&library)?;
+        let size = file.metadata()?.len();
+        layer.append_file(&name.to_string_lossy(), file, size)?;
     }
-    layer.into_inner().map(drop)
+    layer.pieces.push(Piece::Bytes(layer.tail.into_inner()?));
+    Ok(Blob::Pieces(layer.pieces.into()))
+}
+
+impl LayerBuilder {
+    /// Appends the first `size` bytes of `file` as an executable.
+    fn append_file(&mut self, name: &str, file: File, size: u64) -> io::Result<()> {
+        self.tail.append_data(&mut header(0o755, size), name, io::empty())?;
+        let padding = vec![0; (size.next_multiple_of(TAR_BLOCK_BYTES) - size) as usize];
+        let before = std::mem::replace(self.tail.get_mut(), padding);
+        self.pieces.extend([Piece::Bytes(before), Piece::File { file, size }]);
+        Ok(())
+    }
 }
 
 /// The shared libraries and the loader that this process runs with, by the paths that the loader looks for: where a file
@@ -170,11 +175,11 @@ fn interpreter(binary: &Path) -> io::Result<Option<PathBuf>> {
 }
 
 /// The binary as far as the kernel loads it: symbols and debugging information follow, and may be most of it.
-fn program<W: Write>(archive: &mut tar::Builder<W>, binary: &Path) -> io::Result<()> {
+fn program(layer: &mut LayerBuilder, binary: &Path) -> io::Result<()> {
     let file = File::open(binary)?;
     let loaded = segments(&file)?.iter().map(|one| one.offset + one.bytes).max();
     let size = loaded.unwrap_or(u64::MAX).min(file.metadata()?.len());
-    archive.append_data(&mut header(0o755, size), PROGRAM, file.take(size))
+    layer.append_file(PROGRAM, file, size)
 }
 
 fn header(mode: u32, size: u64) -> tar::Header {
@@ -198,10 +203,4 @@ fn directory<W: Write>(archive: &mut tar::Builder<W>, name: &str, mode: u32, own
 
 fn put<W: Write>(archive: &mut tar::Builder<W>, name: &str, mode: u32, bytes: &[u8]) -> io::Result<()> {
     archive.append_data(&mut header(mode, bytes.len() as u64), name, bytes)
-}
-
-fn file<W: Write>(archive: &mut tar::Builder<W>, name: &str, path: &Path) -> io::Result<()> {
-    let file = File::open(path)?;
-    let size = file.metadata()?.len();
-    archive.append_data(&mut header(0o755, size), name, file)
 }
