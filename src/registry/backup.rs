@@ -11,10 +11,9 @@ use serde_json::Value;
 
 use crate::encode::{Encoded, encode};
 use shoal_kube::catalog::Catalog;
-use shoal_kube::object::Object;
+use shoal_kube::schema;
 use shoal_kube::status::{Reason, Status};
-use shoal_kube::{fuzz, schema};
-use shoal_model::{ObjectKey, Revision};
+use shoal_model::ObjectKey;
 use shoal_plan::cluster::restore::may_touch;
 use shoal_store::OpAction;
 
@@ -73,8 +72,12 @@ fn action(key: &ObjectKey, value: Option<Bytes>) -> Result<Result<OpAction, Stri
 ///
 /// # Panics
 /// Where what is stored of it could not be read back.
+#[cfg(feature = "fuzz")]
 #[allow(clippy::panic, reason = "a finding of the fuzzer is a panic")]
 pub fn fuzz(bytes: &[u8]) {
+    use shoal_kube::{fuzz, object::Object};
+    use shoal_model::Revision;
+
     let [kind, value @ ..] = bytes else { return };
     let Some(row) = fuzz::row(*kind).filter(|row| row.stored_as.is_none()) else { return };
     let key = row.key(if row.namespaced { "a" } else { "" }, "b");
