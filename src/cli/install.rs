@@ -39,7 +39,7 @@ pub fn run(flags: &InstallFlags) -> Result<ExitCode, Failure> {
     let old_unit = replaceable_unit(&layout.unit)?;
     let planned = configuration::plan(&flags.flags, old_unit.as_deref(), &layout)?;
     if shoal_model::version::is_quick_build() {
-        eprintln!("warning: {}", crate::version::QUICK_BUILD);
+        eprintln!("warning: {}", crate::doctor::QUICK_BUILD);
     }
     nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o022));
     // Before the unit, which may hold the only copy of an older release's flags.
