@@ -21,7 +21,7 @@ mod tidy {
     mod docs;
 }
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -38,18 +38,19 @@ const EDGES: &[(&str, &[&str])] = &[
     ("typed", &[]),
     ("cel", &[]),
     ("route", &["model"]),
+    ("node", &["model"]),
     ("procedure", &["model"]),
     ("transfer", &["world"]),
     ("archive", &["transfer", "world", "model"]),
     ("kube", &["cel", "typed", "model"]),
     ("policy", &["kube", "cel", "model"]),
-    ("plan", &["kube", "route", "model"]),
+    ("plan", &["kube", "node", "route", "model"]),
     ("controllers", &["procedure", "plan", "policy", "kube", "route", "model"]),
     ("store", &["fault", "world", "model"]),
     ("mesh", &["fault", "world", "model"]),
-    ("runtime", &["transfer", "plan", "world", "model"]),
+    ("runtime", &["transfer", "node", "world", "model"]),
     ("view", &["store", "plan", "kube", "world", "model"]),
-    ("edge", &["plan", "kube", "route", "world", "model"]),
+    ("edge", &["plan", "kube", "node", "route", "world", "model"]),
     ("registry", &["fault", "procedure", "view", "store", "plan", "policy", "kube", "cel", "world", "model"]),
     (
         "api",
@@ -57,7 +58,6 @@ const EDGES: &[(&str, &[&str])] = &[
             "fault",
             "procedure",
             "registry",
-            "edge",
             "view",
             "runtime",
             "mesh",
@@ -65,6 +65,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "plan",
             "policy",
             "kube",
+            "node",
             "cel",
             "world",
             "model",
@@ -110,7 +111,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "model",
         ],
     ),
-    ("toolbox", &["runtime", "world", "model"]),
+    ("toolbox", &["world", "model"]),
     (
         "cli",
         &[
@@ -141,8 +142,18 @@ const EDGES: &[(&str, &[&str])] = &[
 /// The only layers that an edit of a controller may recompile.
 const ABOVE_CONTROLLERS: &[&str] = &["actors", "sim", "cli", "chaos"];
 
+/// Crates that a layer must not depend on, directly or indirectly, because that would lengthen builds. Its tests may.
+const CUT_EDGES: &[(&str, &[&str])] = &[
+    ("store", &["k8s-openapi"]),
+    ("mesh", &["k8s-openapi"]),
+    ("runtime", &["shoal-plan", "shoal-kube", "k8s-openapi"]),
+    ("edge", &["shoal-plan", "shoal-kube", "k8s-openapi"]),
+    ("api", &["shoal-runtime", "shoal-edge"]),
+    ("toolbox", &["shoal-runtime"]),
+];
+
 /// Names that a layer must not contain, because it is pure.
-const PURE: &[&str] = &["model", "typed", "cel", "route", "procedure", "kube", "policy", "plan", "controllers"];
+const PURE: &[&str] = &["model", "typed", "cel", "route", "node", "procedure", "kube", "policy", "plan", "controllers"];
 const IMPURE_NAMES: &[&str] = &[
     "tokio",
     "ractor",
@@ -220,6 +231,24 @@ fn only_the_top_layers_may_depend_on_controllers() {
     let dependents = EDGES.iter().filter(|(_, allowed)| allowed.iter().any(is_affected));
     let forbidden = dependents.filter(|(layer, _)| !is_affected(layer));
     none(&forbidden.map(|(layer, _)| format!("an edit of a controller would recompile {layer}")).collect::<Vec<_>>());
+}
+
+#[test]
+fn only_tests_may_depend_on_a_cut_edge() {
+    let mut faults = Vec::new();
+    for (layer, forbidden) in CUT_EDGES {
+        let mut reached = BTreeSet::new();
+        let mut pending = vec![format!("shoal-{layer}")];
+        while let Some(name) = pending.pop() {
+            let Some(directory) = name.strip_prefix("shoal-") else { continue };
+            let manifest = root().join("src").join(directory).join("Cargo.toml");
+            let manifest = fs::read_to_string(manifest).expect("a layer has a manifest");
+            pending.extend(normal_dependencies(&manifest).into_iter().filter(|name| reached.insert(name.clone())));
+        }
+        let found = forbidden.iter().filter(|name| reached.contains(**name));
+        faults.extend(found.map(|name| format!("{layer} must not depend on {name}, except in its tests")));
+    }
+    none(&faults);
 }
 
 #[test]
@@ -332,6 +361,8 @@ fn files_and_functions_keep_their_budgets() {
 fn the_rules_themselves_catch_a_breach() {
     let manifest = "[dependencies]\nshoal-store.workspace = true\nshoal-model = { path = \"x\" }\ntokio = \"1\"\n";
     assert_eq!(layers_named(manifest), ["store", "model"]);
+    let manifest = format!("[package]\nname = \"a\"\n\n{manifest}\n[dev-dependencies]\nshoal-plan.workspace = true\n");
+    assert_eq!(normal_dependencies(&manifest), ["shoal-store", "shoal-model", "tokio"]);
     let text = "fn short() {\n}\n\n    pub async fn long(\n        a: u8,\n    ) {\n        a;\n    }\n";
     assert_eq!(functions(text), [("short".to_owned(), 2), ("long".to_owned(), 5)]);
 }
@@ -378,6 +409,13 @@ impl Source {
 /// The layers among the dependencies of a manifest, those of tests too.
 fn layers_named(manifest: &str) -> Vec<String> {
     manifest.lines().filter_map(|line| line.strip_prefix("shoal-")).map(word).collect()
+}
+
+/// The crates in the `[dependencies]` table of a manifest.
+fn normal_dependencies(manifest: &str) -> Vec<String> {
+    let table = manifest.lines().skip_while(|line| *line != "[dependencies]").skip(1);
+    let entries = table.take_while(|line| !line.starts_with('[')).filter(|line| !line.starts_with('#'));
+    entries.filter_map(|line| line.split_once(['.', ' ', '='])).map(|(name, _)| name.to_owned()).collect()
 }
 
 fn word(text: &str) -> String {

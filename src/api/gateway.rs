@@ -14,7 +14,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use self::image_upload::{UploadState, UploadStep};
 use shoal_kube::status::{Reason, Status};
 use shoal_model::Timestamp;
-use shoal_runtime::{ExecSession, ExecSpec};
+use shoal_world::exec::{ExecSession, ExecSpec};
 
 /// What `GET .../log` asks for.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -25,7 +25,7 @@ use parking_lot::RwLock;
 use prometheus_client::metrics::counter::Counter;
 
 use shoal_model::IpRanges;
-use shoal_plan::net::names::DnsZone;
+use shoal_node::net::names::DnsZone;
 use shoal_world::World;
 use shoal_world::entropy::Entropy;
 

@@ -11,8 +11,7 @@ use tokio::time::timeout;
 
 use crate::drain::Drain;
 use crate::sockets::{SocketName, SocketSet};
-use shoal_plan::net::services::Services;
-use shoal_plan::net::services::table::NodeLocation;
+use shoal_node::net::services::{NodeLocation, Services};
 use shoal_world::World;
 use shoal_world::task::{RestartPolicy, TaskHandle};
 

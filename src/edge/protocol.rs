@@ -21,10 +21,10 @@ use crate::ingress::traffic::TrafficReport;
 use crate::ingress::{ConfigChange, IngressConfig};
 pub use crate::proxy_ports::{IngressState, PortReport};
 use crate::sockets::{NamedSockets, SocketName};
-use shoal_model::message_pack::decode_named;
 use shoal_model::Revision;
-use shoal_plan::net::names::DnsConfig;
-use shoal_plan::net::services::delta::ServiceDelta;
+use shoal_model::dns_config::DnsConfig;
+use shoal_model::message_pack::decode_named;
+use shoal_node::net::services::delta::ServiceDelta;
 
 /// Version of the handover messages. A process with another version is stopped instead of being asked for its sockets.
 pub const VERSION: u32 = 1;

@@ -12,7 +12,7 @@ use socket2::{Domain, Socket, Type};
 use tokio::net::TcpListener;
 
 use shoal_model::IpFamily;
-use shoal_plan::net::Protocol;
+use shoal_node::net::Protocol;
 
 /// Connections that wait to be accepted.
 const BACKLOG: i32 = 4096;
@@ -123,5 +123,5 @@ fn bind(address: SocketAddr, kind: Type) -> io::Result<Socket> {
 
 /// Lets nftables tell the proxy's ports from those of the host's other programs. It needs `CAP_NET_ADMIN`, as nftables does.
 pub(crate) fn mark_as_proxy(socket: &impl std::os::fd::AsFd) {
-    let _ = socket2::SockRef::from(socket).set_mark(shoal_plan::net::policies::PROXY_MARK);
+    let _ = socket2::SockRef::from(socket).set_mark(shoal_node::net::policies::PROXY_MARK);
 }

@@ -8,9 +8,8 @@ use parking_lot::Mutex;
 
 use crate::protocol::{TableUpdate, Topology};
 use shoal_model::ObjectKey;
-use shoal_plan::net::services::Services;
-use shoal_plan::net::services::table::NodeLocation;
-use shoal_plan::net::services::topology::choose;
+use shoal_node::net::services::topology::choose;
+use shoal_node::net::services::{NodeLocation, Services};
 use shoal_route::backend::ServicePort;
 
 /// One version of the tables. An update makes a new one, which shares all unchanged entries.

@@ -3,6 +3,7 @@
 pub mod authority;
 pub mod backoff;
 pub mod cidr;
+pub mod dns_config;
 pub mod id;
 pub mod intern;
 pub mod ip_family;

@@ -21,6 +21,7 @@ use serde_json::{Map, Value};
 
 pub use shoal_kube::validate::is_extended_resource;
 use shoal_model::Quantity;
+pub use shoal_node::devices::{DeviceGrant, GrantedMount, HostDevice, PoolDevice};
 
 /// The node's settings for devices.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -37,47 +38,6 @@ pub struct DeviceCount {
     pub capacity: usize,
     /// The healthy devices, whether or not they are assigned.
     pub allocatable: usize,
-}
-
-/// One device of a resource.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct PoolDevice {
-    pub is_healthy: bool,
-    pub numa_nodes: Vec<i64>,
-    /// Other CDI names of the device.
-    pub aliases: Vec<String>,
-}
-
-/// What a container needs to use its devices of one resource: a plugin's response to `Allocate`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub struct DeviceGrant {
-    pub env: BTreeMap<String, String>,
-    pub mounts: Vec<GrantedMount>,
-    pub nodes: Vec<HostDevice>,
-    pub annotations: BTreeMap<String, String>,
-    pub cdi_names: Vec<String>,
-    /// Whether the plugin must be called before each start of the container.
-    pub needs_pre_start: bool,
-}
-
-/// A bind mount that a plugin asks for.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct GrantedMount {
-    pub host_path: PathBuf,
-    pub container_path: PathBuf,
-    pub read_only: bool,
-}
-
-/// A device node of the host that a plugin asks for.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct HostDevice {
-    pub host_path: PathBuf,
-    pub container_path: PathBuf,
-    /// The access that the cgroup allows: some of `rwm`.
-    pub permissions: String,
 }
 
 /// The extended resources that a container asks for, with their amounts, except those that DRA provides.

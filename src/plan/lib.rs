@@ -8,6 +8,8 @@
 //! - `rights`, `flow`, `quota`, `disruption_budget`, `replacement`: RBAC, API Priority and Fairness, quotas, evictions.
 //! - `explain`: the interface through which the API server runs the scheduler and the controllers on a copy.
 //! - `select`, `owner`, `backend`, `node_match`, `readiness`, `references`: queries on objects.
+//!
+//! The values that `runtime` and `edge` need are defined in the `node` crate, and re-exported beside their planners.
 
 pub mod aggregation;
 pub mod assumed_pods;

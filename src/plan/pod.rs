@@ -16,7 +16,6 @@ pub mod certificate;
 pub mod claims;
 pub mod compute;
 pub mod containers;
-pub mod deleted_logs;
 pub mod disk;
 pub mod dynamic_resources;
 pub mod ending;
@@ -27,7 +26,6 @@ pub mod etc;
 pub mod fenced;
 pub mod fields;
 pub mod files;
-pub mod handler;
 pub mod huge_pages;
 pub mod image;
 pub mod image_change;
@@ -67,6 +65,7 @@ pub use probe::{ProbeKind, ProbeResult};
 use action::Wake;
 use fenced::ContainerFence;
 use shoal_model::Timestamp;
+pub use shoal_node::{deleted_logs, handler};
 
 /// What to do about a pod now.
 #[derive(Debug, Clone, Default, PartialEq)]

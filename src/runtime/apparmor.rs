@@ -3,7 +3,7 @@
 use std::io::{self, Write as _};
 use std::process::{Command, Stdio};
 
-use shoal_plan::pod::security::DEFAULT_APPARMOR;
+use shoal_node::pod::DEFAULT_APPARMOR;
 
 /// The program that compiles and loads profiles.
 const PARSER: &str = "apparmor_parser";

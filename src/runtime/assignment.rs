@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
-use shoal_plan::pod::handler::{Handler, HandlerFeatures};
-use shoal_plan::pod::runtime_spec::{PodRuntimeSpec, SandboxAssignment};
+use shoal_node::handler::{Handler, HandlerFeatures};
+use shoal_node::pod::{PodRuntimeSpec, SandboxAssignment};
 
 use crate::error::Error;
 use crate::handlers::HandlerTable;

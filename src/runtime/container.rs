@@ -5,15 +5,12 @@ use std::fmt;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::sync::{mpsc, oneshot};
 
 use super::Error;
 use crate::devices::ContainerDevices;
 use shoal_model::Timestamp;
-pub use shoal_plan::pod::resources::Resources;
-pub use shoal_plan::pod::runtime_spec::PodRuntimeSpec;
-pub use shoal_plan::pod::security::Security;
+pub use shoal_node::pod::{PodRuntimeSpec, Resources, Security};
+pub use shoal_world::exec::{ExecSession, ExecSpec};
 
 /// Longest uid of a pod.
 const UID_BYTES: usize = 64;
@@ -200,29 +197,4 @@ pub struct ContainerState {
     pub phase: Phase,
     /// As given at creation.
     pub labels: BTreeMap<String, String>,
-}
-
-/// Another process in a running container.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ExecSpec {
-    /// Program and arguments.
-    pub command: Vec<String>,
-    /// Whether it gets a terminal (then stderr is in stdout).
-    pub tty: bool,
-    /// Whether it reads standard input.
-    pub stdin: bool,
-}
-
-/// A running exec. Dropping it ends the process.
-pub struct ExecSession {
-    /// Standard input; `None` where not asked for. Dropping it is end of file.
-    pub stdin: Option<Box<dyn AsyncWrite + Send + Unpin>>,
-    /// Standard output (both outputs with a terminal).
-    pub stdout: Box<dyn AsyncRead + Send + Unpin>,
-    /// Standard error; `None` with a terminal.
-    pub stderr: Option<Box<dyn AsyncRead + Send + Unpin>>,
-    /// Terminal sizes (columns, rows); `None` without a terminal.
-    pub resize: Option<mpsc::Sender<(u16, u16)>>,
-    /// The exit code, once; dropped without a value where it could not be learned.
-    pub exit: oneshot::Receiver<i32>,
 }

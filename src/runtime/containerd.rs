@@ -142,7 +142,7 @@ impl ContainerRuntime for Containerd {
         Ok(format!("containerd://{}", version.trim_start_matches('v')))
     }
 
-    async fn handlers(&self) -> Vec<shoal_plan::pod::handler::HandlerFeatures> {
+    async fn handlers(&self) -> Vec<shoal_node::handler::HandlerFeatures> {
         self.assigner.handlers()
     }
 

@@ -63,7 +63,7 @@ use messages::sandboxes::{PodSandbox, SANDBOX_READY};
 use profile::RuntimeProfile;
 use records::{CriPodRecord, PodRecords};
 use sandboxes::Sandboxes;
-use shoal_plan::pod::handler::HandlerFeatures;
+use shoal_node::handler::HandlerFeatures;
 
 /// Status calls that are in flight while containers are listed.
 const PARALLEL_STATUS_CALLS: usize = 8;

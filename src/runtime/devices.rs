@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use crate::cdi::{CdiRegistry, ContainerEdits, host};
-pub use shoal_plan::devices::HostDevice;
+pub use shoal_node::devices::HostDevice;
 
 /// The devices that device plugins and DRA drivers have given to a container.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

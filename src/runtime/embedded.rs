@@ -164,7 +164,7 @@ impl ContainerRuntime for Embedded {
         Ok(format!("embedded://{}", env!("CARGO_PKG_VERSION")))
     }
 
-    async fn handlers(&self) -> Vec<shoal_plan::pod::handler::HandlerFeatures> {
+    async fn handlers(&self) -> Vec<shoal_node::handler::HandlerFeatures> {
         self.assigner.handlers()
     }
 

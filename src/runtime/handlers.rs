@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use shoal_plan::pod::handler::{self, DEFAULT_NAMES, Handler, HandlerFeatures};
+use shoal_node::handler::{self, DEFAULT_NAMES, Handler, HandlerFeatures};
 
 /// Maximum number of entries of the setting.
 const MAX_ENTRIES: usize = 64;

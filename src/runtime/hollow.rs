@@ -111,8 +111,8 @@ impl ContainerRuntime for Hollow {
 
     async fn create_sandbox(&self, spec: &PodRuntimeSpec) -> Result<(), Error> {
         let handler = spec.handler.as_deref().unwrap_or_default();
-        if !shoal_plan::pod::handler::DEFAULT_NAMES.contains(&handler) {
-            return Err(Error::Config(shoal_plan::pod::handler::not_configured(handler)));
+        if !shoal_node::handler::DEFAULT_NAMES.contains(&handler) {
+            return Err(Error::Config(shoal_node::handler::not_configured(handler)));
         }
         self.machine.state.lock().sandboxes.entry(spec.pod_uid.clone()).or_insert_with(|| spec.clone());
         Ok(())

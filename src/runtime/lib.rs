@@ -15,7 +15,6 @@ pub mod containerd;
 pub mod cri;
 pub mod csi;
 pub mod devices;
-pub mod directory;
 pub mod dra;
 pub mod embedded;
 pub mod error;
@@ -59,9 +58,9 @@ pub use container::{ContainerId, ContainerSpec, ContainerState, ExecSession, Exe
 pub use error::Error;
 pub use image::{Image, PullAuth};
 pub use network::{PodAddresses, PodNetwork};
-pub use shoal_plan::cluster::pressure::MachineRoom;
-pub use shoal_plan::pod::observed::ProcessUser;
-pub use shoal_plan::pod::resize::state::{CgroupSize, ResizeTarget};
+pub use shoal_node::machine::MachineRoom;
+pub use shoal_node::pod::{CgroupSize, ProcessUser, ResizeTarget};
+pub use shoal_world::directory;
 
 /// Runs the commands that this binary gives itself (`shim`, `log-pump`, `pause`), where `args` (without the program's name) ask for
 /// one. To be called first in `main`: they must not find other threads.
@@ -112,8 +111,8 @@ pub trait ContainerRuntime: Send + Sync + 'static {
     }
 
     /// The RuntimeClass handlers that it can run.
-    async fn handlers(&self) -> Vec<shoal_plan::pod::handler::HandlerFeatures> {
-        shoal_plan::pod::handler::defaults()
+    async fn handlers(&self) -> Vec<shoal_node::handler::HandlerFeatures> {
+        shoal_node::handler::defaults()
     }
 
     /// Why new pods get no SELinux labels although the host enforces SELinux.

@@ -10,8 +10,8 @@ use nix::libc;
 use nix::sys::socket::SockaddrStorage;
 use nix::sys::statvfs::statvfs;
 use nix::sys::utsname::uname;
-use shoal_plan::cluster::pressure::MachineRoom;
-use shoal_plan::pod::etc;
+use shoal_node::machine::MachineRoom;
+use shoal_node::resolv_conf;
 
 /// `oom_score_adj` of a node (kubelet's own).
 const NODE_OOM_SCORE: &str = "-999";
@@ -182,7 +182,7 @@ impl MachineNames {
     /// A `resolv.conf` that serves pods: not one that leads to the machine's own loopback, where there is another.
     pub fn resolv_conf(&self) -> String {
         let own = fs::read_to_string(&self.resolv_conf).unwrap_or_default();
-        if !etc::asks_loopback_only(&own) {
+        if !resolv_conf::asks_loopback_only(&own) {
             return own;
         }
         fs::read_to_string(&self.resolved).unwrap_or(own)

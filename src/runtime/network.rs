@@ -28,7 +28,7 @@ use super::userns::UserNamespace;
 
 pub use routes::{PeerRoute, PodRoutes};
 pub use shoal_model::{Cidr, IpFamily, IpRanges};
-pub use shoal_plan::net::Protocol;
+pub use shoal_node::net::Protocol;
 
 /// Gives pods their network.
 #[async_trait]

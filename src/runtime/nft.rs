@@ -14,7 +14,7 @@ use std::io::ErrorKind;
 use std::net::IpAddr;
 use std::process::Stdio;
 
-use shoal_plan::net::policies::PROXY_MARK;
+use shoal_node::net::policies::PROXY_MARK;
 use tokio::io::AsyncWriteExt;
 
 use super::Error;

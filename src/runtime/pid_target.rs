@@ -11,7 +11,7 @@ const MAX_CGROUPS: usize = 64;
 /// Makes `spec` join the namespace of its target, if it has one. `cgroup_of` gives the cgroup of a container.
 pub(crate) fn resolve(spec: &mut ContainerSpec, cgroup_of: impl Fn(&ContainerId) -> PathBuf) -> Result<(), Error> {
     if let Some(target) = &spec.pid_target {
-        if matches!(spec.sandbox.assigned.handler, Some(shoal_plan::pod::handler::Handler::Gvisor(_))) {
+        if matches!(spec.sandbox.assigned.handler, Some(shoal_node::handler::Handler::Gvisor(_))) {
             return Err(Error::Config("a container in gVisor cannot be a target; omit `--target`".to_owned()));
         }
         let found = namespace(&cgroup_of(target)).ok_or_else(|| Error::Config(not_running(target)))?;

@@ -10,7 +10,7 @@ use std::path::Path;
 
 use nix::sys::statfs::{PROC_SUPER_MAGIC, fstatfs};
 use serde_json::Value;
-use shoal_plan::pod::selinux::{ContainerContexts, SeLinuxOptions};
+use shoal_node::selinux::{ContainerContexts, SeLinuxOptions};
 
 use crate::container::ContainerSpec;
 use crate::error::Error;

@@ -15,7 +15,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::waitpid;
 use nix::unistd::{Gid, Pid, Uid, pause, setgid, setgroups, setuid};
 
-pub use shoal_plan::pod::runtime_spec::UserNamespace;
+pub use shoal_node::pod::UserNamespace;
 
 /// User ids of one pod, and group ids (kubelet's default).
 pub const IDS: u32 = 1 << 16;

@@ -44,7 +44,7 @@ pub use disk::DiskVolumes;
 pub use driver::{MountPaths, Publication, PublishedVolume, VolumeDriver, VolumeUsage};
 pub use ephemeral::EphemeralDriver;
 pub use freeze::FREEZE_LIMIT;
-pub use freeze_gate::{FreezeGate, between_freezes};
+pub use freeze_gate::{FreezeGate, NoFreeze};
 pub use hollow::HollowVolumes;
 pub use kind::VolumeKind;
 pub use local::contents::{ConsistentCopy, CopySettings, LocalVolumes};
@@ -53,11 +53,9 @@ pub use local::snapshots::{LocalSnapshots, SnapshotManifest};
 pub use local::trash::{TRASH_AREA, TrashLimits, TrashSlot, VolumeTrash};
 pub use locks::NamedLocks;
 pub use record::VolumeRecord;
-pub use shoal_plan::cluster::pressure::DiskSpace;
-pub use shoal_plan::pod::files::{File as PayloadFile, Files as Payload};
-pub use shoal_plan::pod::security::BlockDevice;
-pub use shoal_plan::storage::expansion::Growth;
-pub use shoal_plan::storage::node_volume::NodeVolume;
+pub use shoal_node::machine::DiskSpace;
+pub use shoal_node::pod::BlockDevice;
+pub use shoal_node::volume::{File as PayloadFile, Files as Payload, Growth, NodeVolume};
 
 /// A volume to make.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -8,7 +8,7 @@ use std::path::Path;
 use super::failure::ToolFailure;
 use super::words::Words;
 use super::{Outcome, Streams};
-use shoal_runtime::directory;
+use shoal_world::directory;
 
 /// Copies files, or its input, to its output.
 pub(super) fn cat(words: &[String], streams: &mut Streams) -> Outcome {

@@ -1,14 +1,19 @@
 //! The outside, as traits: clock, randomness, disk. Each real implementation is the one file that may touch its source;
 //! the simulator brings its own. Waiting uses `tokio::time`, which the simulator runs on virtual time.
+//!
+//! `directory`, `exec` and `passing` hold I/O code for layers that must not depend on each other.
 
 // Planted faults name this crate by its external name.
 extern crate self as shoal_world;
 
 pub mod clock;
+pub mod directory;
 pub mod disk;
 pub mod entropy;
+pub mod exec;
 pub mod memory;
 pub mod mutant;
+pub mod passing;
 pub mod pool;
 pub mod task;
 pub mod test_clock;

@@ -6,6 +6,7 @@ mod action_span;
 mod certificates;
 mod claims;
 pub mod context;
+mod freezes;
 mod image_volumes;
 pub mod message;
 mod perform;

@@ -10,7 +10,7 @@ use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, Scope};
 use shoal_plan::cluster::restore::{self, scope::RestoreScope};
 use shoal_plan::storage::local::{self, VolumeTask};
-use shoal_runtime::volume::NodeVolume;
+use shoal_plan::storage::node_volume;
 use shoal_view::{Stored as _, WatchEvent, Watcher};
 
 /// Volumes that are made or removed at the same time.
@@ -67,7 +67,7 @@ async fn tend(parts: &VolumeServices, key: &ObjectKey) -> bool {
     if task == VolumeTask::Delete && mark.as_ref().is_some_and(is_covered) {
         return false;
     }
-    let Ok(source) = NodeVolume::of_persistent(&volume) else { return true };
+    let Ok(source) = node_volume::of_persistent(&volume) else { return true };
     let (outcome, events) = match task {
         VolumeTask::Provision => {
             let outcome = mounter::provision(parts, &source).await.map_err(|error| error.to_string());

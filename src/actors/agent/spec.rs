@@ -23,7 +23,7 @@ use shoal_plan::pod::containers;
 use shoal_plan::pod::env::Environment;
 use shoal_plan::pod::fields::SpecInputs;
 use shoal_plan::pod::huge_pages;
-use shoal_plan::pod::runtime_spec::PinnedNamespaces;
+use shoal_plan::pod::runtime_spec::{self, PinnedNamespaces};
 use shoal_plan::pod::{ActionFailure, PodEvent, env, etc, files, resources, security};
 use shoal_runtime::container::{Security, Stdin};
 use shoal_runtime::network::{HostPort, Protocol};
@@ -49,7 +49,7 @@ pub fn sandbox(site: &PodContext) -> Result<PodRuntimeSpec, Error> {
         uts: pins.uts_namespace,
         user: pins.user_namespace,
     });
-    PodRuntimeSpec::of(&site.pod, hostname(site), pinned.unwrap_or_default())
+    runtime_spec::of(&site.pod, hostname(site), pinned.unwrap_or_default())
         .ok_or_else(|| Error::System("the pod's namespaces do not exist".to_owned()))
 }
 

@@ -20,6 +20,7 @@ use shoal_plan::storage::VolumeFacts;
 use shoal_plan::storage::data_source::{FROM_CLONE, FROM_SNAPSHOT};
 use shoal_plan::storage::disk_size::DISK_BYTES;
 use shoal_plan::storage::local::{self, VolumeTask};
+use shoal_plan::storage::node_volume;
 use shoal_plan::storage::volume_snapshot::{self, ContentTask, SNAPSHOT_CONTENTS, SnapshotHandle};
 use shoal_plan::{Command, select, write};
 use shoal_runtime::Error;
@@ -170,7 +171,7 @@ impl SnapshotAgent {
     async fn fill(&self, object: &Object) -> Result<(), Backoff> {
         self.confirm(object).await?;
         let volumes = &self.snapshots.0;
-        let Ok(volume) = NodeVolume::of_persistent(object) else { return Ok(()) };
+        let Ok(volume) = node_volume::of_persistent(object) else { return Ok(()) };
         let (Ok(path), Ok(staged)) = (volumes.path(&volume), volumes.staged_path(&volume)) else { return Ok(()) };
         let stage = async {
             match local::source(object) {
@@ -214,7 +215,7 @@ impl SnapshotAgent {
         let found = self.get(&ObjectKey::new(id::PERSISTENT_VOLUMES, "", name)).filter(|volume| {
             local::is_on(volume, &self.parts.node.name) && local::state(volume) == Some(local::PROVISIONED)
         });
-        let found = found.and_then(|found| NodeVolume::of_persistent(&found).ok().zip(VolumeFacts::of(&found).ok()));
+        let found = found.and_then(|found| node_volume::of_persistent(&found).ok().zip(VolumeFacts::of(&found).ok()));
         found.ok_or_else(|| Error::Config(format!("volume {name} was deleted or has moved to another node")))
     }
 

@@ -10,6 +10,7 @@ use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, Scope};
 use shoal_plan::storage::local::{self, VolumeTask};
+use shoal_plan::storage::node_volume;
 use shoal_plan::{select, write};
 use shoal_procedure::undo::resources::{EPHEMERAL, FROM_TRASH, PURGE};
 use shoal_runtime::Error;
@@ -95,7 +96,7 @@ async fn restore(parts: &VolumeServices, volumes: &Arc<LocalVolumes>, key: &Obje
         return Err(Error::Busy("the cluster has no quorum".to_owned()));
     }
     let Some(volume) = waiting() else { return Ok(()) };
-    let Ok(source) = NodeVolume::of_persistent(&volume) else { return Ok(()) };
+    let Ok(source) = node_volume::of_persistent(&volume) else { return Ok(()) };
     let is_image = LocalVolumes::is_image(&source);
     let (slot, is_complete) = on_slot(slot(volumes, &source).await?, move |slot| slot.is_complete(is_image)).await?;
     // The volume has its data already if an earlier attempt was interrupted before its report.

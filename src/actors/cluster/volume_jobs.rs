@@ -21,6 +21,7 @@ use shoal_mesh::router::{Stream, Streams};
 use shoal_mesh::sender::Senders;
 use shoal_model::{NodeId, ObjectKey, Revision, Timestamp};
 use shoal_plan::storage::local::PROVISIONER;
+use shoal_plan::storage::node_volume;
 use shoal_runtime::volume::{LocalVolumes, NodeVolume};
 use shoal_transfer::{TreeDigest, quiet_stamp};
 use shoal_world::clock::Clock;
@@ -314,7 +315,7 @@ async fn unless_cancelled<T>(link: &JobLink, work: impl Future<Output = T>) -> i
 
 fn decode(volume: &JobVolume) -> JobResult<NodeVolume> {
     let key = ObjectKey::new(id::PERSISTENT_VOLUMES, "", &volume.name);
-    let decoded = NodeVolume::of_persistent(&Object::read(key, Revision(0), volume.object.clone())).ok();
+    let decoded = node_volume::of_persistent(&Object::read(key, Revision(0), volume.object.clone())).ok();
     Ok(decoded.filter(|decoded| decoded.driver == PROVISIONER).ok_or("the PersistentVolume is not a local volume")?)
 }
 

@@ -15,9 +15,9 @@ use shoal_kube::resource::id;
 use shoal_mesh::identity::LiveIdentity;
 use shoal_plan::net::acme;
 use shoal_plan::net::names::{self, DnsConfig};
-use shoal_plan::net::services::Services;
 use shoal_plan::net::services::delta::ServiceDelta;
-use shoal_plan::net::services::table::NodeLocation;
+use shoal_plan::net::services::table::{NodeLocation, node_location};
+use shoal_plan::net::services::{Services, delta_of, service_key};
 use shoal_plan::{Follows, Snapshot};
 use shoal_store::Store;
 use shoal_store::raft::ReplicaRole;
@@ -114,7 +114,7 @@ impl TableSource {
             self.evaluate_routes();
         }
         let services = snapshot.projection::<Services>();
-        let NodeLocation { zone, doubted, .. } = NodeLocation::of(&self.node, &snapshot);
+        let NodeLocation { zone, doubted, .. } = node_location(&self.node, &snapshot);
         let topology = Topology { zone, suspected: doubted };
         let previous = self.topology.replace(topology.clone());
         let ingress = self.ingress_update();
@@ -176,8 +176,8 @@ fn dns_config(snapshot: &Snapshot) -> Option<DnsConfig> {
 /// One delta for each entry that changed, however often it did.
 fn coalesced(changes: &Changes, services: &Services) -> Vec<ServiceDelta> {
     let objects = changes.objects.iter().map(|change| &change.object);
-    let entries: BTreeMap<_, _> = objects.map(|object| ((&object.key, Services::key_of(object)), object)).collect();
-    entries.into_values().filter_map(|object| services.delta_of(object)).collect()
+    let entries: BTreeMap<_, _> = objects.map(|object| ((&object.key, service_key(object)), object)).collect();
+    entries.into_values().filter_map(|object| delta_of(services, object)).collect()
 }
 
 #[cfg(test)]

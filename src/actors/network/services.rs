@@ -19,9 +19,11 @@ use shoal_kube::resource::id;
 use shoal_model::{Cidr, ObjectKey};
 use shoal_plan::Follows;
 use shoal_plan::net::Protocol;
-use shoal_plan::net::services::Services;
 use shoal_plan::net::services::announce::announced;
-use shoal_plan::net::services::table::{Backends, Changed, Clients, Frontend, NodeLocation, ServiceTable};
+use shoal_plan::net::services::table::{
+    Backends, Changed, Clients, Frontend, NodeLocation, ServiceTable, node_location,
+};
+use shoal_plan::net::services::{Services, service_key};
 use shoal_runtime::Error;
 use shoal_runtime::network::balancer::BalancerAddresses;
 use shoal_runtime::network::services::ServiceRules;
@@ -130,7 +132,7 @@ impl ServiceNetwork {
     /// What load balancers ask this node about.
     fn local_endpoints(&self) -> BTreeMap<u16, LocalEndpoints> {
         let snapshot = self.cache.snapshot();
-        health::local_endpoints(&snapshot.projection::<Services>(), &NodeLocation::of(&self.node, &snapshot))
+        health::local_endpoints(&snapshot.projection::<Services>(), &node_location(&self.node, &snapshot))
     }
 
     /// Answers for the addresses of load balancers that fall to this node.
@@ -149,12 +151,12 @@ impl Programmed {
     fn update(&mut self, network: &ServiceNetwork, changes: &Changes) -> Changed {
         let (node, snapshot) = (&network.node, &*network.cache.snapshot());
         let services = snapshot.projection::<Services>();
-        let location = NodeLocation::of(node, snapshot);
+        let location = node_location(node, snapshot);
         let before = self.location.as_ref().filter(|_| !changes.everything);
         let keys: BTreeSet<ObjectKey> = match before.and_then(|before| location.changes(before, &services)) {
             None => services.all().map(|(key, _)| key).chain(self.table.services()).cloned().collect(),
             Some(moved) => {
-                let changed = changes.objects.iter().filter_map(|change| Services::key_of(&change.object));
+                let changed = changes.objects.iter().filter_map(|change| service_key(&change.object));
                 changed.chain(moved.into_iter().cloned()).collect()
             }
         };

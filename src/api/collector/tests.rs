@@ -9,7 +9,7 @@ use tokio::time::sleep;
 
 use super::*;
 use crate::gateway::{ContainerRef, LogOptions, PodConnection};
-use shoal_runtime::{ExecSession, ExecSpec};
+use shoal_world::exec::{ExecSession, ExecSpec};
 
 #[derive(Clone)]
 pub enum Reply {

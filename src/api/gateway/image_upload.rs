@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use shoal_runtime::images::progress::TransferProgress;
+use shoal_node::image::TransferProgress;
 
 /// Maximum size of one chunk.
 pub const CHUNK_BYTES: usize = 1 << 20;

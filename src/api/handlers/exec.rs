@@ -20,7 +20,7 @@ use crate::request::route::RequestTarget;
 use shoal_kube::status::{Cause, Reason, Status};
 use shoal_registry::Registry;
 use shoal_registry::query::Query;
-use shoal_runtime::ExecSpec;
+use shoal_world::exec::ExecSpec;
 
 /// Subprotocols of WebSocket. Only the fifth can close standard input; those without a version tell errors as text.
 const WEB_SOCKETS: [Subprotocol; 6] = [

@@ -25,13 +25,13 @@ use crate::client::{EndpointResolver, ReadyEndpoint, ResolveError, ServerTrust, 
 use crate::request::body::{self, Body};
 use crate::request::incoming::Incoming;
 use crate::request::route::RequestTarget;
-use shoal_edge::passing::{HOP_BY_HOP, end_hop, joined};
 use shoal_kube::address;
 use shoal_kube::json::{list, number, text};
 use shoal_kube::resource::id;
 use shoal_kube::status::{Reason, Status};
 use shoal_model::ObjectKey;
 use shoal_registry::{Registry, ResourceRef, parse};
+use shoal_world::passing::{HOP_BY_HOP, end_hop, joined};
 
 /// How long the other side may take to accept a connection.
 const PATIENCE: Duration = Duration::from_secs(10);

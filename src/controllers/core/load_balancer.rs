@@ -19,8 +19,8 @@ use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
 use shoal_model::{Cidr, ObjectKey, Timestamp};
 use shoal_plan::cluster::cloud::CloudProvider;
-use shoal_plan::net::services::Services;
 use shoal_plan::net::services::balancer::{is_served_by_proxy, reason};
+use shoal_plan::net::services::{Services, service_key};
 use shoal_plan::pending_status::{PendingStatuses, own_status};
 use shoal_plan::{Controller, Follows, Plan, Snapshot, write};
 
@@ -62,7 +62,7 @@ impl Controller for LoadBalancers {
 
     fn marks(&self, object: &Object, snapshot: &Snapshot) -> Vec<ObjectKey> {
         if object.key.is(id::ENDPOINT_SLICES) {
-            return Services::key_of(object).into_iter().collect();
+            return service_key(object).into_iter().collect();
         }
         // Ingresses and Gateways compete only for ports at the nodes' addresses.
         if !object.key.is(id::SERVICES) && !object.key.is(id::NODES) && !self.pools(snapshot).is_empty() {

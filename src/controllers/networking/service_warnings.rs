@@ -7,9 +7,9 @@ use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, Timestamp};
 use shoal_plan::net::ingress::index::IngressIndex;
-use shoal_plan::net::services::Services;
 use shoal_plan::net::services::facts::ServiceFacts;
 use shoal_plan::net::services::table::max_targets;
+use shoal_plan::net::services::{Services, service_key};
 use shoal_plan::{Controller, Follows, Plan, Snapshot, write};
 
 /// `ExternalName` services that are followed in search of a loop; DNS follows no more.
@@ -41,7 +41,7 @@ impl Controller for ServiceWarnings {
     }
 
     fn marks(&self, object: &Object, snapshot: &Snapshot) -> Vec<ObjectKey> {
-        Services::key_of(object).into_iter().chain(ingress_warnings::marks(object, snapshot)).collect()
+        service_key(object).into_iter().chain(ingress_warnings::marks(object, snapshot)).collect()
     }
 
     fn wakes(&self, changed: &[&Object], snapshot: &Snapshot) -> Vec<ObjectKey> {

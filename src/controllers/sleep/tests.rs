@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 use shoal_model::ResourceId;
+use shoal_plan::net::hold::service_hold;
 
 use super::*;
 
@@ -94,7 +95,7 @@ impl Cluster {
     /// The replicas, and whether the Service is closed if it has a hold.
     fn state(&self) -> (i64, Option<bool>) {
         let workload = self.snapshot.get(&key(id::DEPLOYMENTS, "web")).unwrap().value().unwrap();
-        let hold = ServiceHold::of(self.snapshot.get(&key(id::SERVICES, "web")).unwrap());
+        let hold = service_hold(self.snapshot.get(&key(id::SERVICES, "web")).unwrap());
         (workload["spec"]["replicas"].as_i64().unwrap(), hold.map(|hold| hold.closed))
     }
 

@@ -16,7 +16,7 @@ use shoal_kube::resource::id;
 use shoal_model::selector::LabelSelector;
 use shoal_model::{ObjectKey, ResourceId};
 pub use shoal_plan::net::hold::ASLEEP_ANNOTATION as ASLEEP;
-use shoal_plan::net::hold::ServiceHold;
+use shoal_plan::net::hold::{ServiceHold, service_hold};
 use shoal_plan::net::services::Services;
 use shoal_plan::net::{Protocol, ingress};
 use shoal_plan::{Snapshot, backend, select};
@@ -109,7 +109,7 @@ impl<'a> Sleeper<'a> {
 
     /// Whether all its Services are closed.
     pub fn is_closed(&self) -> bool {
-        self.services.iter().all(|(service, _)| ServiceHold::of(service).is_some_and(|hold| hold.closed))
+        self.services.iter().all(|(service, _)| service_hold(service).is_some_and(|hold| hold.closed))
     }
 
     /// Whether one of its Services has an endpoint that is not terminating.

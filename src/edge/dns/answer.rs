@@ -9,7 +9,7 @@ use hickory_proto::rr::{Name, RData, Record, RecordType};
 
 use super::exchange::UpstreamQuery;
 use super::forward::Forwarder;
-use shoal_plan::net::names::{self, DnsZone, Known, NameRecord, RecordKind};
+use shoal_node::net::names::{self, DnsZone, Known, NameRecord, RecordKind};
 
 /// TTL of cluster records in seconds: the default of the CoreDNS `kubernetes` plugin.
 const TTL: u32 = 5;

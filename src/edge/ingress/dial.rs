@@ -16,7 +16,7 @@ use tokio::net::{TcpSocket, TcpStream, UdpSocket};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use shoal_plan::net::policies::PROXY_MARK;
+use shoal_node::net::policies::PROXY_MARK;
 
 /// The silence after which the kernel checks that the peer of a connection still exists.
 const KEEPALIVE_AFTER: Duration = Duration::from_secs(60);

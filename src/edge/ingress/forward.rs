@@ -19,9 +19,9 @@ use super::materials::Materials;
 use super::pool::{Connector, SendError, UpstreamBody};
 use super::response::{self, Reply, ResponseBody};
 use super::{IngressProxy, dashboard, failover, headers};
-use crate::passing::end_hop;
 use shoal_route::backend::{BackendTarget, BackendTls, RouteBackend, ServicePort};
 use shoal_route::rule::{CookieAffinity, ForwardPolicy, RequestView as _, RouteRule, cookie};
+use shoal_world::passing::end_hop;
 
 /// How long an endpoint may take for the response headers by default. After a request body it has twice as long.
 const RESPONSE_TIMEOUT: Duration = Duration::from_mins(1);

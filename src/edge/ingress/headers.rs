@@ -7,9 +7,9 @@ use http::header::{CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, COOKIE, HOST, TE, T
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Version};
 
-use crate::passing::end_hop;
 use shoal_model::Cidr;
 use shoal_route::table::ClientValidation;
+use shoal_world::passing::end_hop;
 
 /// Counts the proxies that a request has passed (RFC 8586).
 const LOOP: HeaderName = HeaderName::from_static("cdn-loop");

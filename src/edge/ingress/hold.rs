@@ -14,7 +14,7 @@ use socket2::{Domain, Socket, Type};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use shoal_model::ObjectKey;
-use shoal_plan::net::hold::{HOLD_TIMEOUT, MAX_HELD, MAX_HELD_PER_SERVICE};
+use shoal_node::net::hold::{HOLD_TIMEOUT, MAX_HELD, MAX_HELD_PER_SERVICE};
 use shoal_route::backend::ServicePort;
 
 const POLL_EVERY: Duration = Duration::from_millis(10);

@@ -20,11 +20,11 @@ use super::headers::{self, Client};
 use super::materials::Materials;
 use super::response::{self, Reply, refusal};
 use super::traffic::RouteMeter;
-use crate::passing::joined;
 use shoal_route::backend;
 use shoal_route::path::RequestPath;
 use shoal_route::rule::RouteRule;
 use shoal_route::table::{PortMode, RouterName, TlsListener, Unrouted};
+use shoal_world::passing::joined;
 
 /// Target of the access log, at level `debug`.
 const ACCESS_LOG: &str = "shoal::ingress";

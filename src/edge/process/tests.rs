@@ -11,7 +11,7 @@ use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, ResourceId, Revision};
 use shoal_plan::Snapshot;
 use shoal_plan::net::ingress;
-use shoal_plan::net::services::Services;
+use shoal_plan::net::services::{Services, delta_of};
 use shoal_route::table::PortKey;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
@@ -184,7 +184,7 @@ async fn a_delta_changes_one_entry_and_a_full_update_replaces_all() {
     let (mut link, _server) = fixture.start(sockets).await;
     fixture.assert_serves().await;
     let slice = fixture.put(id::ENDPOINT_SLICES, "shop", json!({ "addressType": "IPv4", "endpoints": [] }));
-    let services = vec![fixture.snapshot.projection::<Services>().delta_of(&slice).unwrap()];
+    let services = vec![delta_of(&fixture.snapshot.projection::<Services>(), &slice).unwrap()];
     link.update(TableUpdate { services, ..TableUpdate::default() }).await.unwrap();
     assert_eq!(fixture.resolve().await, ["10.96.0.9"]);
     for port in [fixture.options.http_port, fixture.health_port] {

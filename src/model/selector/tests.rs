@@ -97,6 +97,21 @@ fn an_absent_selector_differs_from_an_empty_one() {
 }
 
 #[test]
+fn label_selector_ignores_null_and_unknown_fields_and_rejects_other_types() {
+    let lenient = json!({ "matchLabels": null, "other": [1], "matchExpressions": [
+        { "key": "a", "operator": "Exists", "values": null, "other": 1 } ] });
+    assert_eq!(LabelSelector::from_value(&lenient).unwrap().unwrap().to_string(), "a");
+    for (value, cause) in [
+        (json!([]), "sequence, expected LabelSelector"),
+        (json!({ "matchExpressions": [["a", "Exists"]] }), "sequence, expected LabelSelectorRequirement"),
+        (json!({ "matchLabels": { "a": 1 } }), "integer `1`, expected a string"),
+    ] {
+        let reason = LabelSelector::from_value(&value).unwrap_err().reason;
+        assert_eq!(reason, format!("not a label selector: invalid type: {cause}"));
+    }
+}
+
+#[test]
 fn field_terms_are_split_and_unescaped() {
     let read = |text: &str| match FieldSelector::parse(text) {
         Ok(selector) => {

@@ -1,10 +1,29 @@
 //! Reads `metav1.LabelSelector`: in an object there is a difference between no selector and an empty one.
 
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector as Typed;
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::de::{Deserialize, Deserializer, IgnoredAny, MapAccess, Visitor};
 use serde_json::Value;
 
 use super::label::{check_key, check_value, check_values};
 use super::{Error, LabelSelector, Operator, Requirement};
+
+/// A `metav1.LabelSelector`. It decodes as k8s-openapi's type does, with the same errors. A derived decoder would also
+/// accept an array.
+#[derive(Default)]
+struct Typed {
+    match_labels: Option<BTreeMap<String, String>>,
+    match_expressions: Option<Vec<Expression>>,
+}
+
+/// A `metav1.LabelSelectorRequirement`.
+#[derive(Default)]
+struct Expression {
+    key: String,
+    operator: String,
+    values: Option<Vec<String>>,
+}
 
 impl LabelSelector {
     /// Reads the JSON of a `metav1.LabelSelector`. `None` (for a null) selects nothing, the empty selector everything.
@@ -15,8 +34,8 @@ impl LabelSelector {
         if value.is_null() {
             return Ok(None);
         }
-        let typed: Typed = serde::Deserialize::deserialize(value)
-            .map_err(|error| Error::new(format!("not a label selector: {error}")))?;
+        let typed: Typed =
+            Deserialize::deserialize(value).map_err(|error| Error::new(format!("not a label selector: {error}")))?;
         Self::from_typed(Some(&typed))
     }
 
@@ -24,7 +43,7 @@ impl LabelSelector {
     ///
     /// # Errors
     /// Where an operator, key or value is not legal.
-    pub fn from_typed(selector: Option<&Typed>) -> Result<Option<Self>, Error> {
+    fn from_typed(selector: Option<&Typed>) -> Result<Option<Self>, Error> {
         let Some(selector) = selector else { return Ok(None) };
         let mut requirements = Vec::new();
         for (key, value) in selector.match_labels.iter().flatten() {
@@ -40,6 +59,57 @@ impl LabelSelector {
         }
         requirements.sort_by(|a, b| a.key.cmp(&b.key));
         Ok(Some(Self { requirements }))
+    }
+}
+
+impl<'de> Deserialize<'de> for Typed {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_map(Self::default())
+    }
+}
+
+impl<'de> Visitor<'de> for Typed {
+    type Value = Self;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("LabelSelector")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Self, A::Error> {
+        while let Some(field) = map.next_key::<String>()? {
+            match field.as_str() {
+                "matchLabels" => self.match_labels = map.next_value()?,
+                "matchExpressions" => self.match_expressions = map.next_value()?,
+                _ => _ = map.next_value::<IgnoredAny>()?,
+            }
+        }
+        Ok(self)
+    }
+}
+
+impl<'de> Deserialize<'de> for Expression {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_map(Self::default())
+    }
+}
+
+impl<'de> Visitor<'de> for Expression {
+    type Value = Self;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("LabelSelectorRequirement")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Self, A::Error> {
+        while let Some(field) = map.next_key::<String>()? {
+            match field.as_str() {
+                "key" => self.key = map.next_value::<Option<String>>()?.unwrap_or_default(),
+                "operator" => self.operator = map.next_value::<Option<String>>()?.unwrap_or_default(),
+                "values" => self.values = map.next_value()?,
+                _ => _ = map.next_value::<IgnoredAny>()?,
+            }
+        }
+        Ok(self)
     }
 }
 

@@ -13,6 +13,7 @@ use crate::index::{KeySet, Map};
 use crate::readiness::is_node_ready;
 use shoal_kube::object::Object;
 use shoal_model::{Cidr, IpFamily, IpRanges};
+pub use shoal_node::net::services::NodeAddresses;
 
 /// Most addresses of each kind in an entry: a node writes them itself.
 const MAX_ADDRESSES: usize = 16;
@@ -42,30 +43,6 @@ pub struct NodeDirectory {
     entries: Map<Arc<str>, Arc<NodeEntry>>,
     declared: KeySet<Arc<str>>,
     addresses: NodeAddresses,
-}
-
-/// Where nodes are dialled, each with how many say so. A copy costs nothing.
-#[derive(Debug, Default, Clone, PartialEq, Eq)]
-pub struct NodeAddresses(Arc<Map<SocketAddr, usize>>);
-
-impl NodeAddresses {
-    /// Whether a node is dialled there.
-    pub fn contains(&self, address: &SocketAddr) -> bool {
-        self.0.contains_key(address)
-    }
-
-    /// One node is dialled at `after`, and no longer at `before`.
-    pub fn replace(&mut self, before: &[SocketAddr], after: &[SocketAddr]) {
-        if before == after {
-            return;
-        }
-        let counts = Arc::make_mut(&mut self.0);
-        after.iter().for_each(|address| *counts.entry(*address).or_default() += 1);
-        for address in before {
-            let left = counts.remove(address).filter(|count| *count > 1);
-            counts.extend(left.map(|count| (*address, count - 1)));
-        }
-    }
 }
 
 impl NodeEntry {

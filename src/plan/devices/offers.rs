@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use super::{PoolDevice, is_extended_resource};
+pub use shoal_node::devices::DescribedDevice;
 
 /// The entry of `devices.cdi_resources` that selects kinds by the rules of [`OfferContext::decide`].
 pub const AUTO: &str = "auto";
@@ -18,16 +19,6 @@ const ALL: &str = "all";
 const MAX_NAMES: usize = 1_024;
 /// The prefix of the alias that lists the device nodes. It identifies an assigned device after its file renames it.
 pub(super) const NODES_ALIAS: &str = "nodes:";
-
-/// One name in a CDI file.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct DescribedDevice {
-    pub name: String,
-    /// The host paths of its own device nodes, without those that all devices of the file share.
-    pub nodes: BTreeSet<PathBuf>,
-    /// Why a container cannot get it, such as a missing device node.
-    pub fault: Option<String>,
-}
 
 /// What else provides resources on the node.
 #[derive(Debug, Clone, Default)]

@@ -10,51 +10,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceHealth, ResourceStatus};
 use k8s_openapi::api::resource::v1::ResourceClaim;
-use serde::{Deserialize, Serialize};
 
 use super::claims::{self, ClaimSource};
 use shoal_kube::object::Object;
+pub use shoal_node::devices::{AllocatedDevice, ClaimRecord, PreparedDevice};
 
 /// The prefix of a claim's entry in `allocatedResourcesStatus`.
 pub const STATUS_PREFIX: &str = "claim:";
-
-/// One ResourceClaim on a node. This is a stored format: add only optional fields.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ClaimRecord {
-    pub namespace: String,
-    pub name: String,
-    pub uid: String,
-    /// The allocation that is being prepared.
-    pub allocation: BTreeSet<AllocatedDevice>,
-    /// The uids of the pods that use the claim.
-    pub pods: BTreeSet<String>,
-    /// The boot in which the drivers prepared it. Their CDI files do not outlive a reboot.
-    pub boot_id: String,
-    /// The drivers that have been called, with the devices of those that have prepared the claim.
-    pub drivers: BTreeMap<String, Option<Vec<PreparedDevice>>>,
-}
-
-/// A device of a claim's allocation.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct AllocatedDevice {
-    pub driver: String,
-    pub pool: String,
-    pub device: String,
-    /// False for a share of a device, and for admin access.
-    pub is_exclusive: bool,
-}
-
-/// A device as `NodePrepareResources` returned it.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PreparedDevice {
-    /// The requests that it serves; empty for all.
-    pub requests: Vec<String>,
-    pub pool: String,
-    pub device: String,
-    pub share_id: Option<String>,
-    /// Fully qualified CDI device names.
-    pub cdi_names: Vec<String>,
-}
 
 /// The records of a node, by the uid of the claim.
 #[derive(Debug, Clone, Default)]
@@ -70,45 +32,29 @@ pub struct ClaimUse<'a> {
     pub request: &'a str,
 }
 
-impl ClaimRecord {
-    /// The record for a claim that `pod` is about to use. The errors have the kubelet's wording.
-    pub fn for_pod(pod: &Object, source: ClaimSource<'_>, object: &Object) -> Result<Self, String> {
-        let claim = object.view::<ResourceClaim>().map_err(|error| error.to_string())?;
-        if matches!(source, ClaimSource::Generated(_)) {
-            claims::check_owner(pod, object)?;
-        }
-        if !claims::is_reserved_for(&claim, pod.uid()) {
-            let (pod, claim) = ((&pod.key.name, pod.uid()), (&object.key.name, object.uid()));
-            return Err(format!(
-                "pod {} ({}) is not allowed to use ResourceClaim {} ({})",
-                pod.0, pod.1, claim.0, claim.1
-            ));
-        }
-        let allocation = claims::results(&claim).iter().map(|result| AllocatedDevice {
-            driver: result.driver.clone(),
-            pool: result.pool.clone(),
-            device: result.device.clone(),
-            is_exclusive: result.share_id.is_none() && result.admin_access != Some(true),
-        });
-        Ok(Self {
-            namespace: object.key.namespace.to_string(),
-            name: object.key.name.to_string(),
-            uid: object.uid().to_owned(),
-            allocation: allocation.collect(),
-            ..Self::default()
-        })
+/// The record for a claim that `pod` is about to use. The errors have the kubelet's wording.
+pub fn record_for_pod(pod: &Object, source: ClaimSource<'_>, object: &Object) -> Result<ClaimRecord, String> {
+    let claim = object.view::<ResourceClaim>().map_err(|error| error.to_string())?;
+    if matches!(source, ClaimSource::Generated(_)) {
+        claims::check_owner(pod, object)?;
     }
-
-    /// The drivers of the allocation that have not prepared the claim.
-    pub fn pending_drivers(&self) -> BTreeSet<String> {
-        let drivers = self.allocation.iter().map(|device| &device.driver);
-        drivers.filter(|driver| self.drivers.get(*driver).is_none_or(Option::is_none)).cloned().collect()
+    if !claims::is_reserved_for(&claim, pod.uid()) {
+        let (pod, claim) = ((&pod.key.name, pod.uid()), (&object.key.name, object.uid()));
+        return Err(format!("pod {} ({}) is not allowed to use ResourceClaim {} ({})", pod.0, pod.1, claim.0, claim.1));
     }
-
-    /// Makes the next user of the claim call every driver again.
-    pub fn invalidate(&mut self) {
-        self.drivers.values_mut().for_each(|devices| *devices = None);
-    }
+    let allocation = claims::results(&claim).iter().map(|result| AllocatedDevice {
+        driver: result.driver.clone(),
+        pool: result.pool.clone(),
+        device: result.device.clone(),
+        is_exclusive: result.share_id.is_none() && result.admin_access != Some(true),
+    });
+    Ok(ClaimRecord {
+        namespace: object.key.namespace.to_string(),
+        name: object.key.name.to_string(),
+        uid: object.uid().to_owned(),
+        allocation: allocation.collect(),
+        ..ClaimRecord::default()
+    })
 }
 
 impl PreparedClaims {

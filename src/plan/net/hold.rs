@@ -15,43 +15,17 @@ use crate::{Snapshot, select};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_model::{Cidr, ObjectKey};
+pub use shoal_node::net::hold::{HOLD_TIMEOUT, HeldPort, MAX_HELD, MAX_HELD_PER_SERVICE, ServiceHold};
 
 /// The annotation of a Service that has a [`ServiceHold`] as JSON.
 pub const HOLD_ANNOTATION: &str = "shoal.dev/hold";
 /// The planner's annotation on a sleeping workload: the replicas to wake up with.
 pub const ASLEEP_ANNOTATION: &str = "shoal.dev/asleep";
-/// The longest time for which a connection or request is held. A Linux client gives up connecting after 127 s.
-pub const HOLD_TIMEOUT: Duration = Duration::from_secs(120);
-/// The most connections that one node holds for one Service. Ingress requests have a separate limit of the same size.
-pub const MAX_HELD_PER_SERVICE: usize = 4096;
-/// The same for all Services together.
-pub const MAX_HELD: usize = 16_384;
 /// The longest gap between two observations that misses no connection: conntrack forgets a reset one after 10 s.
 const MAX_OBSERVATION_GAP: Duration = Duration::from_secs(9);
 /// The simulated pod's addresses on a node without a pod range. They are reserved for documentation (RFC 5737, RFC 3849).
 const FALLBACK_ADDRESSES: [IpAddr; 2] =
     [IpAddr::V4(Ipv4Addr::new(192, 0, 2, 0)), IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 0))];
-
-/// Makes nodes hold the connections to a Service while it has no endpoint. It describes the pods that do not exist
-/// then, because NetworkPolicies select by their labels and ports, and workers do not see workloads.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub struct ServiceHold {
-    /// The workload is going to sleep: new connections are held although there are endpoints.
-    pub closed: bool,
-    pub pod_labels: BTreeMap<String, String>,
-    /// The pods' named TCP ports.
-    pub pod_ports: BTreeMap<String, u16>,
-    /// The pods' port for each name of a Service port.
-    pub target_ports: BTreeMap<String, u16>,
-}
-
-/// A TCP port of a Service that has a [`ServiceHold`].
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct HeldPort {
-    pub service: ObjectKey,
-    pub name: Arc<str>,
-}
 
 /// How long each Service has been idle on one node. A Service is absent if the node would not hold its connections.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -85,11 +59,9 @@ pub struct WakePolicy {
     pod: [IpAddr; 2],
 }
 
-impl ServiceHold {
-    /// `None` if the Service has no such annotation, or an invalid one.
-    pub fn of(service: &Object) -> Option<Self> {
-        serde_json::from_str(select::annotation(service, HOLD_ANNOTATION)?).ok()
-    }
+/// `None` if the Service has no such annotation, or an invalid one.
+pub fn service_hold(service: &Object) -> Option<ServiceHold> {
+    serde_json::from_str(select::annotation(service, HOLD_ANNOTATION)?).ok()
 }
 
 impl IdleTracker {
@@ -154,7 +126,7 @@ mod tests {
 
     use super::*;
     use crate::net::services::Services;
-    use crate::net::services::table::{NodeLocation, ServiceTable};
+    use crate::net::services::table::{ServiceTable, node_location};
 
     fn put(snapshot: &mut Snapshot, kind: ResourceId, name: &str, mut body: Value) {
         body["metadata"]["name"] = name.into();
@@ -239,7 +211,7 @@ mod tests {
             });
             put(&mut snapshot, id::ENDPOINT_SLICES, "web-1", slice);
             let key = ObjectKey::new(id::SERVICES, "shop", "web");
-            let location = NodeLocation::of(&"n1".into(), &snapshot);
+            let location = node_location(&"n1".into(), &snapshot);
             let changed = ServiceTable::default().update(&key, &snapshot.projection::<Services>(), &location);
             let backends = changed.into_values().flatten().next().unwrap();
             assert_eq!((backends.is_held(), backends.targets.is_empty()), (is_held, is_held), "{annotation}");

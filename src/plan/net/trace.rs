@@ -4,11 +4,11 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use super::Protocol;
-use super::names::{DnsZone, Known, NameRecord, RecordKind};
+use super::names::{Known, NameRecord, RecordKind, zone_of};
 use super::policies::{PolicyScope, PolicyTable, addresses_of, proxy, table};
 use super::services::Services;
 use super::services::balancer;
-use super::services::table::{Backends, Clients, Frontend, NodeLocation, ProxyRole, ServiceTable};
+use super::services::table::{Backends, Clients, Frontend, ProxyRole, ServiceTable, node_location};
 use crate::Snapshot;
 use crate::net::dns_service;
 use shoal_kube::object::Object;
@@ -57,7 +57,7 @@ impl<'a> TracedClient<'a> {
 /// What a node answers for, from the objects alone.
 pub fn service_table(snapshot: &Snapshot, node: &str) -> ServiceTable {
     let services = snapshot.projection::<Services>();
-    let location = NodeLocation::of(&node.into(), snapshot);
+    let location = node_location(&node.into(), snapshot);
     let mut table = ServiceTable::default();
     for (key, _) in services.all() {
         table.update(key, &services, &location);
@@ -146,7 +146,7 @@ fn resolved(snapshot: &Snapshot, domain: &str, namespace: &str, name: &str, line
     if let Ok(address) = name.trim_matches(['[', ']']).parse() {
         return Some(address);
     }
-    let zone = DnsZone::of(snapshot);
+    let zone = zone_of(snapshot);
     let searched =
         [format!(".{namespace}.svc.{domain}"), format!(".svc.{domain}"), format!(".{domain}"), String::new()];
     for suffix in searched {

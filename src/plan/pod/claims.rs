@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::Volume;
 
 use crate::owner;
-use crate::storage::node_volume::NodeVolume;
+use crate::storage::node_volume::{self, NodeVolume};
 use crate::storage::{ClaimFacts, VolumeFacts, claim_name, local};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
@@ -31,7 +31,7 @@ pub fn source(
     if !facts.reaches(&get(ObjectKey::new(id::NODES, "", pod.pod_node().unwrap_or_default()))?) {
         return Err(format!("this node does not match the node affinity of volume {}", stored.key.name));
     }
-    let volume = NodeVolume::of_persistent(&stored)?;
+    let volume = node_volume::of_persistent(&stored)?;
     if volume.driver == local::PROVISIONER && facts.home.as_deref() != pod.pod_node() {
         return Err(format!("volume {} is on another node", stored.key.name));
     }
@@ -47,6 +47,6 @@ fn inline(pod: &Object, volume: &Volume) -> Result<Option<NodeVolume>, String> {
         Some(csi) => {
             Err(format!("driver {} does not support inline volumes; use a generic ephemeral volume", csi.driver))
         }
-        None => Ok(NodeVolume::of_inline(pod.uid(), volume)),
+        None => Ok(node_volume::of_inline(pod.uid(), volume)),
     }
 }

@@ -1,19 +1,16 @@
 //! The files that every container finds in `/etc`: hosts, hostname, resolv.conf, as text.
 
-use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::Pod;
+
+use shoal_node::resolv_conf::Conf;
+pub use shoal_node::resolv_conf::asks_loopback_only;
 
 /// Longest hostname (one label of a name, RFC 1123).
 const MAX_HOSTNAME: usize = 63;
 /// Longest name that the kernel keeps.
 const MAX_KERNEL_NAME: usize = 64;
-/// Most servers that a C library asks (`MAXNS`).
-const MAX_SERVERS: usize = 3;
-/// Most domains to search, and bytes of them together (Kubernetes' limits).
-const MAX_SEARCHES: usize = 32;
-const MAX_SEARCH_BYTES: usize = 2048;
 
 /// How the cluster and the node resolve names.
 #[derive(Debug, Clone, Copy)]
@@ -95,13 +92,6 @@ fn aliases(pod: &Pod) -> String {
     out
 }
 
-/// Whether a `resolv.conf` names only servers that listen at the machine's own loopback, where no pod reaches them.
-pub fn asks_loopback_only(text: &str) -> bool {
-    let servers = Conf::parse(text).servers;
-    let is_loopback = |server: &String| server.parse::<IpAddr>().is_ok_and(|server| server.is_loopback());
-    !servers.is_empty() && servers.iter().all(is_loopback)
-}
-
 /// `/etc/resolv.conf`, as `dnsPolicy` and `dnsConfig` say, and in words for the pod's owner what did not fit into it.
 pub fn resolv_conf(pod: &Pod, dns: &Dns<'_>) -> (String, Vec<String>) {
     let spec = pod.spec.as_ref();
@@ -109,8 +99,8 @@ pub fn resolv_conf(pod: &Pod, dns: &Dns<'_>) -> (String, Vec<String>) {
     let policy = spec.and_then(|spec| spec.dns_policy.as_deref()).unwrap_or("ClusterFirst");
     let mut conf = match (policy, dns.server) {
         ("None", _) => Conf::default(),
-        ("ClusterFirst", Some(server)) if !host_network => Conf::cluster(pod, server, dns),
-        ("ClusterFirstWithHostNet", Some(server)) => Conf::cluster(pod, server, dns),
+        ("ClusterFirst", Some(server)) if !host_network => cluster_conf(pod, server, dns),
+        ("ClusterFirstWithHostNet", Some(server)) => cluster_conf(pod, server, dns),
         _ => Conf::parse(dns.node),
     };
     if let Some(own) = spec.and_then(|spec| spec.dns_config.as_ref()) {
@@ -125,88 +115,11 @@ pub fn resolv_conf(pod: &Pod, dns: &Dns<'_>) -> (String, Vec<String>) {
     (conf.print(), omitted)
 }
 
-#[derive(Default)]
-struct Conf {
-    servers: Vec<String>,
-    searches: Vec<String>,
-    options: Vec<String>,
-}
-
-impl Conf {
-    fn cluster(pod: &Pod, server: IpAddr, dns: &Dns<'_>) -> Self {
-        let (namespace, domain) = (pod.metadata.namespace.as_deref().unwrap_or_default(), dns.domain);
-        let mut searches = vec![format!("{namespace}.svc.{domain}"), format!("svc.{domain}"), domain.to_owned()];
-        searches.extend(Self::parse(dns.node).searches);
-        Self { servers: vec![server.to_string()], searches, options: vec!["ndots:5".to_owned()] }
-    }
-
-    fn parse(text: &str) -> Self {
-        let mut conf = Self::default();
-        for line in text.lines() {
-            let content = line.split(['#', ';']).next().unwrap_or_default();
-            let mut words = content.split_whitespace().map(str::to_owned);
-            match words.next().as_deref() {
-                Some("nameserver") => conf.servers.extend(words.next()),
-                Some("search" | "domain") => conf.searches = words.filter_map(search_domain).collect(),
-                Some("options") => words.for_each(|option| conf.set_option(option)),
-                _ => {}
-            }
-        }
-        conf
-    }
-
-    /// Adds `NAME` or `NAME:VALUE`, in place of an earlier option of that name.
-    fn set_option(&mut self, option: String) {
-        self.options.retain(|known| known.split(':').next() != option.split(':').next());
-        self.options.push(option);
-    }
-
-    /// Leaves out what no program would look at, and says so.
-    fn cut(&mut self) -> Vec<String> {
-        let mut seen = BTreeSet::new();
-        self.searches.retain(|one| seen.insert(one.clone()));
-        seen.clear();
-        self.servers.retain(|one| seen.insert(one.clone()));
-        let (servers, searches) = (self.servers.len(), self.searches.len());
-        self.servers.truncate(MAX_SERVERS);
-        self.searches.truncate(MAX_SEARCHES);
-        while self.searches.join(" ").len() > MAX_SEARCH_BYTES {
-            self.searches.pop();
-        }
-        let mut omitted = Vec::new();
-        if self.servers.len() < servers {
-            let applied = self.servers.join(" ");
-            omitted.push(format!(
-                "Nameserver limits were exceeded, some nameservers have been omitted, the applied nameserver line is: {applied}"
-            ));
-        }
-        if self.searches.len() < searches {
-            let applied = self.searches.join(" ");
-            omitted.push(format!(
-                "Search Line limits were exceeded, some search paths have been omitted, the applied search line is: {applied}"
-            ));
-        }
-        omitted
-    }
-
-    fn print(self) -> String {
-        let mut out = String::new();
-        if !self.searches.is_empty() {
-            out.push_str(&format!("search {}\n", self.searches.join(" ")));
-        }
-        self.servers.iter().for_each(|server| out.push_str(&format!("nameserver {server}\n")));
-        if !self.options.is_empty() {
-            out.push_str(&format!("options {}\n", self.options.join(" ")));
-        }
-        out
-    }
-}
-
-/// A search domain of the node without its trailing dot. The root domain is dropped, as the kubelet does: systemd-resolved writes
-/// `search .`, and with that entry musl before 1.2.4 resolves no fully qualified name.
-fn search_domain(mut domain: String) -> Option<String> {
-    domain.truncate(domain.trim_end_matches('.').len());
-    (!domain.is_empty()).then_some(domain)
+fn cluster_conf(pod: &Pod, server: IpAddr, dns: &Dns<'_>) -> Conf {
+    let (namespace, domain) = (pod.metadata.namespace.as_deref().unwrap_or_default(), dns.domain);
+    let mut searches = vec![format!("{namespace}.svc.{domain}"), format!("svc.{domain}"), domain.to_owned()];
+    searches.extend(Conf::parse(dns.node).searches);
+    Conf { servers: vec![server.to_string()], searches, options: vec!["ndots:5".to_owned()] }
 }
 
 #[cfg(test)]

@@ -8,25 +8,12 @@ use k8s_openapi::api::core::v1::{DownwardAPIVolumeFile, KeyToPath, Pod, Volume, 
 use super::containers;
 use super::fields::SpecInputs;
 use shoal_model::ObjectKey;
+pub use shoal_node::volume::{File, Files};
 
 /// Permission bits where a volume says none.
 const DEFAULT_MODE: i32 = 0o644;
 /// Seconds that a token lives where its source says nothing.
 pub const TOKEN_SECONDS: i64 = 3600;
-
-/// One file.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct File {
-    /// Content.
-    pub bytes: Vec<u8>,
-    /// Permission bits.
-    pub mode: u32,
-    /// The user that it belongs to; root where `None`.
-    pub owner: Option<u32>,
-}
-
-/// Files by their path inside the volume.
-pub type Files = BTreeMap<String, File>;
 
 /// Whether `volume` may be made from the object at `key`, which is cluster-scoped or in its pod's namespace.
 pub fn refers_to(volume: &Volume, key: &ObjectKey) -> bool {

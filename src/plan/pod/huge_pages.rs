@@ -1,17 +1,13 @@
 //! Huge pages: the hugetlb limits of a pod and its containers, and the page size of an `emptyDir`.
 
-use std::collections::BTreeMap;
-
 use k8s_openapi::api::core::v1::{Container, Pod};
 
 use super::pod_level::{self, HUGE_PAGES, ResourceBound::Limit};
 use shoal_model::Quantity;
+pub use shoal_node::pod::HugePages;
 
 /// The `emptyDir` medium, which may be followed by a page size as in `HugePages-2Mi`.
 pub const MEDIUM: &str = "HugePages";
-
-/// Amounts in bytes, by page size in bytes.
-pub type HugePages = BTreeMap<u64, u64>;
 
 /// The pod's limits for the page sizes that it requests. A request of huge pages always equals its limit.
 pub fn of_pod(pod: &Pod) -> HugePages {

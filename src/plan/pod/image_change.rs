@@ -12,9 +12,8 @@ use super::backoff::Backoff;
 use super::containers::{self, ContainerSlot, Role};
 use super::observed::{ContainerView, Observed};
 use shoal_model::Timestamp;
+pub use shoal_node::image::IMAGE_LABEL;
 
-/// The label in which a runtime keeps a container's image as the pod spelled it. Earlier releases did not set it.
-pub const IMAGE_LABEL: &str = "shoal.dev/image";
 /// How long a container keeps running after its image has changed. A kubelet needs about this long to report the stop, and
 /// clients that read the status right after their change rely on that, including a conformance test.
 const SETTLE_TIME: Duration = Duration::from_secs(1);

@@ -15,6 +15,7 @@ use super::probe::{ProbeKind, ProbeTrack};
 use super::resize::state::ResizeState;
 use super::volumes::VolumeView;
 use shoal_model::Timestamp;
+pub use shoal_node::pod::ProcessUser;
 
 /// Everything `step` decides from, besides the pod itself. Starts empty; `adopt` fills in what a restarted node finds.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -150,14 +151,6 @@ pub struct Incarnation {
     pub image_id: String,
     /// Where it is.
     pub phase: IncarnationPhase,
-}
-
-/// The identity that the first process of a container starts with.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ProcessUser {
-    pub uid: i64,
-    pub gid: i64,
-    pub supplemental_groups: Vec<i64>,
 }
 
 /// Where an incarnation is in its life.

@@ -4,25 +4,12 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as ApiQuantity;
-use serde::{Deserialize, Serialize};
 
 use super::containers::{self, Role};
 use super::peak::{InitAmount, peak};
 use super::pod_level::{self, ResourceBound};
 use shoal_model::Quantity;
-
-/// Values of a control group, as runtimes take them. Zero means: not set. Written down by them: fields can be added.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Resources {
-    /// Requested CPU in thousandths of a core (weight).
-    pub cpu_request_millis: u64,
-    /// CPU limit in thousandths of a core (quota).
-    pub cpu_limit_millis: u64,
-    /// Memory limit in bytes.
-    pub memory_limit_bytes: u64,
-    /// `oom_score_adj` of a container, -1000..=1000; applied only where it does not lower the inherited value.
-    pub oom_score_adj: i32,
-}
+pub use shoal_node::pod::Resources;
 
 /// `oom_score_adj` of guaranteed pods (kubelet's `guaranteedOOMScoreAdj`).
 const GUARANTEED_OOM: i64 = -997;

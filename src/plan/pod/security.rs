@@ -1,73 +1,12 @@
 //! Users and privileges of a container: its own security context over the pod's.
 
-use std::collections::BTreeMap;
-
 use k8s_openapi::api::core::v1::{AppArmorProfile, Container, Pod};
-use serde::{Deserialize, Serialize};
 
 use super::containers;
+pub use shoal_node::pod::{BlockDevice, DEFAULT_APPARMOR, Security};
 
-/// Name of the AppArmor profile `RuntimeDefault`.
-pub const DEFAULT_APPARMOR: &str = "shoal-default";
 /// Before a container's name: the annotation that named its profile before there was a field.
 const APPARMOR_ANNOTATION: &str = "container.apparmor.security.beta.kubernetes.io/";
-
-/// Access to a block device.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct BlockDevice {
-    /// Major number.
-    pub major: u64,
-    /// Minor number.
-    pub minor: u64,
-    /// Whether it may only be read.
-    pub read_only: bool,
-}
-
-/// User, privileges and file system of a container, as runtimes take them. Written down by them: fields can be added.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Security {
-    /// Numeric user; the image's where `None`.
-    pub run_as_user: Option<u32>,
-    /// Numeric group.
-    pub run_as_group: Option<u32>,
-    /// Refuse to run as user 0.
-    pub run_as_non_root: bool,
-    /// `fsGroup` and `supplementalGroups`.
-    pub supplemental_groups: Vec<u32>,
-    /// No groups of the image's user besides (`supplementalGroupsPolicy: Strict`).
-    #[serde(default)]
-    pub strict_groups: bool,
-    /// Every capability, every device.
-    pub privileged: bool,
-    /// Read-only root file system.
-    pub read_only_root: bool,
-    /// All of `/proc`, as the container's user may have it (`procMount: Unmasked`).
-    #[serde(default)]
-    pub unmasked_proc: bool,
-    /// `allowPrivilegeEscalation: false`.
-    pub no_new_privileges: bool,
-    /// Added capabilities: `NET_ADMIN`, ... or `ALL`.
-    pub add_capabilities: Vec<String>,
-    /// Dropped capabilities.
-    pub drop_capabilities: Vec<String>,
-    /// Only the system calls of the runtime's default seccomp profile, in place of all.
-    #[serde(default)]
-    pub seccomp: bool,
-    /// A profile of the node's own in its place, in OCI's JSON.
-    #[serde(default)]
-    pub seccomp_profile: Option<String>,
-    /// Name of the AppArmor profile.
-    #[serde(default)]
-    pub apparmor_profile: Option<String>,
-    /// The container's `seLinuxOptions`, or else the pod's.
-    #[serde(default)]
-    pub selinux: Option<super::selinux::SeLinuxOptions>,
-    /// Block volumes that it may open.
-    #[serde(default)]
-    pub block_devices: Vec<BlockDevice>,
-    /// Kernel parameters of the pod.
-    pub sysctls: BTreeMap<String, String>,
-}
 
 /// The rules of one container. `seccomp_default` is for containers that say nothing about seccomp.
 pub fn of(pod: &Pod, container: &Container, seccomp_default: bool) -> Security {

@@ -13,9 +13,8 @@ use super::backoff::Backoff;
 use super::containers;
 use super::observed::Observed;
 use shoal_model::Timestamp;
+pub use shoal_node::volume::SHARED_MEMORY;
 
-/// Name of the volume behind `/dev/shm`, which every pod has; not a name that a pod can give.
-pub const SHARED_MEMORY: &str = ".shm";
 /// First and longest delay after a set-up that failed, as the kubelet's: a token may fail only while a leader is elected.
 const SET_UP_AGAIN: shoal_model::Backoff =
     shoal_model::Backoff::new(Duration::from_millis(500), Duration::from_secs(122));

@@ -11,6 +11,7 @@ use k8s_openapi::api::storage::v1::{CSIDriver, VolumeAttachment};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_model::ObjectKey;
+pub use shoal_node::volume::sha256;
 
 /// A volume as its driver knows it. Several PersistentVolumes may name the same.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -80,10 +81,4 @@ pub fn is_required(driver: Option<&Object>) -> bool {
 /// Whether a volume with these access modes is attached to one node at a time.
 pub fn is_exclusive(modes: &[String]) -> bool {
     !modes.iter().any(|mode| mode.ends_with("Many"))
-}
-
-/// The digest of texts one after the other, in hexadecimal.
-pub fn sha256(parts: &[&str]) -> String {
-    let digest = ring::digest::digest(&ring::digest::SHA256, parts.concat().as_bytes());
-    digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
 }

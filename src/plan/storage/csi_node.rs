@@ -10,18 +10,10 @@ use crate::{Command, write};
 use shoal_kube::json::list;
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
+pub use shoal_node::volume::RegisteredDriver;
 
 /// On a Node: what each driver calls it, as JSON.
 const NODE_IDS: &str = "csi.volume.kubernetes.io/nodeid";
-
-/// What a driver has said of a node.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct RegisteredDriver {
-    pub node_id: String,
-    /// Most volumes; no limit unless positive.
-    pub max_volumes: i64,
-    pub topology: BTreeMap<String, String>,
-}
 
 /// The next write that makes a driver known; `None` once it is. Labels come first: provisioners expect those that a CSINode names.
 ///

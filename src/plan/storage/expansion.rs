@@ -2,26 +2,18 @@
 
 use serde_json::{Value, json};
 
-use super::node_volume::NodeVolume;
+use super::node_volume::{self, NodeVolume};
 use super::{ClaimFacts, VolumeFacts};
 use crate::Command;
 use crate::write::{self, Condition};
 use shoal_kube::json::{at, list, text};
 use shoal_kube::object::Object;
 use shoal_model::{ObjectKey, Timestamp};
+pub use shoal_node::volume::Growth;
 
 const PENDING: &str = "FileSystemResizePending";
 const FAILED: &str = "NodeResizeError";
 const CONDITIONS: [&str; 4] = [PENDING, FAILED, "Resizing", "ControllerResizeError"];
-
-/// How a request to grow has ended.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Growth {
-    /// Pods see the new size.
-    Done,
-    /// Not while it is staged, for this reason. It is asked for again after the next staging.
-    Offline(String),
-}
 
 /// A claim that waits for a node to grow its volume.
 pub struct NodeExpansion {
@@ -40,7 +32,7 @@ impl NodeExpansion {
         let stored = get(&ClaimFacts::of(&claim).ok()?.volume()?)?;
         VolumeFacts::of(&stored).ok().filter(|facts| facts.is_bound_to(&claim))?;
         let capacity = at(&stored.value().ok()?, "/spec/capacity").clone();
-        Some(Self { volume: NodeVolume::of_persistent(&stored).ok()?, claim, body, capacity })
+        Some(Self { volume: node_volume::of_persistent(&stored).ok()?, claim, body, capacity })
     }
 
     /// What the node writes once it has tried; nothing where the claim says so already.

@@ -13,15 +13,12 @@ use crate::write::annotate;
 use crate::{Command, write};
 use shoal_kube::object::Object;
 use shoal_model::ObjectKey;
+pub use shoal_node::volume::{ENFORCE, PROVISIONER};
 
-/// Its name, and that of the driver in its volumes.
-pub const PROVISIONER: &str = "local.shoal.dev";
 /// The class that every cluster has.
 pub const CLASS: &str = "local";
 /// What the node has done about a volume. The only thing that a node may write of one.
 pub const STATE: &str = "local.shoal.dev/state";
-/// The parameter of a class, and attribute of a volume, that says how its size is enforced.
-pub const ENFORCE: &str = "enforce";
 pub const PROVISIONED: &str = "provisioned";
 pub const DELETED: &str = "deleted";
 /// The [`STATE`] of a new volume whose content comes from its [`SOURCE`]. No release creates an empty directory for it.

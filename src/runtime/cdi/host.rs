@@ -7,7 +7,7 @@ use std::path::Path;
 use nix::sys::stat::{major, minor};
 
 use super::edits::DeviceNode;
-use shoal_plan::devices::HostDevice;
+use shoal_node::devices::HostDevice;
 
 /// The mode of a node that the host does not have, as in runc.
 const DEFAULT_MODE: u32 = 0o666;

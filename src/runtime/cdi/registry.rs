@@ -10,7 +10,7 @@ use std::sync::Arc;
 use super::edits::ContainerEdits;
 use super::host;
 use super::spec::{CdiSpec, SpecDevice};
-use shoal_plan::devices::offers::DescribedDevice;
+use shoal_node::devices::DescribedDevice;
 
 /// The size of one file. NVIDIA's generator writes about 1 KiB per library and device.
 const MAX_FILE_BYTES: u64 = 4 << 20;

@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 
 use super::{MOUNT, has_controller, is_v2, write_all};
-use shoal_plan::pod::huge_pages::HugePages;
+use shoal_node::pod::HugePages;
 
 const POOLS: &str = "/sys/kernel/mm/hugepages";
 

@@ -13,7 +13,7 @@ use super::pods::PodGroups;
 use crate::container::{PodRuntimeSpec, Resources};
 use crate::error::Error;
 use crate::oci::resources::{quota_of, shares_of};
-use shoal_plan::pod::resize::state::{CgroupSize, ResizeTarget};
+use shoal_node::pod::{CgroupSize, ResizeTarget};
 use shoal_world::task::spawn_blocking;
 
 const MOUNT: &str = "/sys/fs/cgroup";

@@ -10,7 +10,7 @@ use containerd_client::services::v1::{Container, CreateContainerRequest, CreateT
 use containerd_client::types::Mount;
 use containerd_client::types::v1::Status;
 use prost_types::Any;
-use shoal_plan::pod::handler::Handler;
+use shoal_node::handler::Handler;
 
 use super::api::{Api, made, request};
 use super::containers::{self, SPEC_TYPE, refused};

@@ -12,7 +12,7 @@ use nix::sys::socket::{getsockopt, sockopt};
 use prost::Message as _;
 use prost_types::Any;
 use serde_json::Value;
-use shoal_plan::pod::handler::Handler;
+use shoal_node::handler::Handler;
 use shoal_world::task::spawn_blocking;
 
 use super::user_namespace;

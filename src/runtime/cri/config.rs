@@ -5,7 +5,7 @@ use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::Path;
 
 use nix::sys::stat::{major, minor};
-use shoal_plan::pod::image_change::IMAGE_LABEL;
+use shoal_node::image::IMAGE_LABEL;
 
 use super::labels::{self, OwnerLabel};
 use super::messages::containers::{
@@ -24,7 +24,7 @@ use crate::images::reference::normalize;
 use crate::oci::resources::{quota_of, shares_of};
 use crate::oci::{self, HostFacts, defaults};
 use crate::{ContainerSpec, Error, Image, PodRuntimeSpec, cgroup, userns};
-use shoal_plan::pod::selinux::SeLinuxOptions;
+use shoal_node::selinux::SeLinuxOptions;
 
 /// The CFS period that [`quota_of`] assumes.
 const PERIOD_US: i64 = 100_000;

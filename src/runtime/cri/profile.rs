@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::client::{CallError, CriClient};
 use super::messages::runtime::{RuntimeConfigResponse, SYSTEMD, StatusRequest, StatusResponse, VersionResponse};
 use crate::{ContainerSpec, Error, PodRuntimeSpec};
-use shoal_plan::pod::handler::HandlerFeatures;
+use shoal_node::handler::HandlerFeatures;
 
 /// The runtime's responses at one time.
 #[derive(Debug, Clone, Default)]

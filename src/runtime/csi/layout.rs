@@ -12,8 +12,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use crate::volume::NodeVolume;
-use shoal_plan::storage::attachment::sha256;
-use shoal_plan::storage::local::PROVISIONER;
+use shoal_node::volume::{PROVISIONER, sha256};
 
 /// The subdirectory of a pod's `volumes` that holds CSI volumes.
 pub const POD_DIRECTORY: &str = "kubernetes.io~csi";

@@ -17,8 +17,7 @@ use super::layout::{staging_target, volume_data};
 use super::messages::{self as wire, VolumePathRequest};
 use crate::Error;
 use crate::volume::{Growth, MountPaths, NodeVolume, Publication, VolumeUsage};
-use shoal_plan::storage::attachment::sha256;
-use shoal_plan::storage::csi_node::RegisteredDriver;
+use shoal_node::volume::{RegisteredDriver, sha256};
 
 /// A driver that has answered the handshake.
 #[derive(Debug)]

@@ -9,7 +9,7 @@ use super::client::GrpcSocket;
 use super::messages::{GetPluginInfoResponse, NodeGetInfoResponse, PluginInfo, RegistrationStatus};
 use super::{CsiPlugin, CsiPlugins, KUBELET_ROOT};
 use crate::Error;
-use shoal_plan::storage::csi_node::RegisteredDriver;
+use shoal_node::volume::RegisteredDriver;
 
 const GET_INFO: &str = "/pluginregistration.Registration/GetInfo";
 

@@ -19,7 +19,7 @@ use super::messages::{
 use crate::Error;
 use crate::csi::{GrpcSocket, GrpcStream};
 use crate::grpc::{self, GrpcService};
-use shoal_plan::devices::{DeviceGrant, GrantedMount, HostDevice, PoolDevice};
+use shoal_node::devices::{DeviceGrant, GrantedMount, HostDevice, PoolDevice};
 
 /// The only version of the API.
 pub const VERSION: &str = "v1beta1";

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use crate::Error;
 use crate::images::digest::Digest;
 use crate::volume::persistent::{unless_missing, write_durably};
-use shoal_plan::dra::prepared::ClaimRecord;
+use shoal_node::devices::ClaimRecord;
 use shoal_world::task::spawn_blocking;
 
 /// Held by the thread that accesses a file. A write outlives a caller that is cancelled, and the next must wait for it.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::messages::{Claim, ClaimsRequest, HealthReport, PrepareResponse, UnprepareResponse};
 use crate::Error;
 use crate::csi::{AnnouncedPlugin, GrpcFailure, GrpcSocket, GrpcStream};
-use shoal_plan::dra::prepared::{ClaimRecord, PreparedDevice};
+use shoal_node::devices::{ClaimRecord, PreparedDevice};
 
 /// The supported versions, the preferred one first.
 const SERVICES: [Service; 2] = [

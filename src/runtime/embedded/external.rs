@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use shoal_plan::pod::handler::Handler;
+use shoal_node::handler::Handler;
 use tokio::time::timeout;
 
 use super::layout::{PodDirectory, Prepared, system, write};

@@ -7,7 +7,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
-use shoal_plan::pod::handler::Handler;
+use shoal_node::handler::Handler;
 
 use crate::container::PodRuntimeSpec;
 use crate::gvisor::annotations::{CONTAINER_TYPE, SANDBOX_ID};

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use crate::Error;
 use crate::network::routes::{PeerRoute, PodRoutes, RouteSync, report};
 use shoal_model::Cidr;
-use shoal_plan::net::routes::{self, OverlaySettings, RouteTable, Way};
+use shoal_node::net::routes::{self, OverlaySettings, RouteTable, Way};
 
 /// The link that all pretended machines are on.
 const LINK: Way = Way::Link { index: 1, mtu: 1500 };

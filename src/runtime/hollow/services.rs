@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
-use shoal_plan::net::services::table::{Backends, Changed, Frontend};
+use shoal_node::net::frontends::{Backends, Changed, Frontend};
 
 use crate::Error;
 use crate::network::services::ServiceRules;

@@ -9,9 +9,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 
 use super::reference::normalize;
+pub use shoal_node::image::TransferProgress;
 
 /// Bounded by the running transfers: entries without a holder are dropped at each lookup.
 static COUNTERS: Mutex<BTreeMap<String, Weak<TransferCounter>>> = Mutex::new(BTreeMap::new());
@@ -21,16 +21,6 @@ static COUNTERS: Mutex<BTreeMap<String, Weak<TransferCounter>>> = Mutex::new(BTr
 pub struct TransferCounter {
     done_bytes: AtomicU64,
     total_bytes: AtomicU64,
-}
-
-/// A reading of a [`TransferCounter`].
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct TransferProgress {
-    /// Bytes downloaded or read.
-    pub done_bytes: u64,
-    /// Bytes expected so far.
-    pub total_bytes: u64,
 }
 
 struct CountingReader<R> {

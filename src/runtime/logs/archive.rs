@@ -21,7 +21,7 @@ use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use crate::container::name_of_pod;
 use crate::directory::{Access, Directory};
 use shoal_model::Timestamp;
-use shoal_plan::pod::deleted_logs::{DeletedPod, LogRetention};
+use shoal_node::deleted_logs::{DeletedPod, LogRetention};
 
 /// The archive's entry in the data directory.
 pub const DIRECTORY: &str = "deleted-logs";

@@ -14,7 +14,7 @@ use super::routes::{PROTOCOL, tunnel_name};
 use super::{Cidr, IpFamily, link};
 use crate::Error;
 use crate::machine::MachineNames;
-use shoal_plan::net::ranges::HostRange;
+use shoal_node::net::ranges::HostRange;
 
 /// The start of the alias of every Shoal bridge.
 const BRIDGE_ALIAS: &str = "shoal ";

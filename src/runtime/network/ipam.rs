@@ -7,7 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-use shoal_plan::net::routes::{Mac, mac};
+use shoal_node::net::routes::{Mac, mac};
 
 use super::{HostPort, IpFamily, IpRanges, PodAttachment, Protocol};
 use crate::container::name_of_pod;

@@ -15,7 +15,7 @@ use rtnetlink::{
 
 use super::{Cidr, IpFamily, IpRanges, sysctl};
 use crate::Error;
-use shoal_plan::net::routes::{Mac, mac};
+use shoal_node::net::routes::{Mac, mac};
 
 /// The pod's interface inside.
 const INSIDE: &str = "eth0";

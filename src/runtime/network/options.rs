@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
-use shoal_plan::net::routes::paths::Routing;
+use shoal_node::net::routes::paths::Routing;
 
 use super::owner::Owner;
 use super::routes::{RouteOptions, VXLAN_PORT};

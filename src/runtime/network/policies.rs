@@ -12,7 +12,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
-use shoal_plan::net::policies::{Allowed, PROXY_MARK, PolicyPeer, PolicyTable, Ports};
+use shoal_node::net::policies::{Allowed, PROXY_MARK, PolicyPeer, PolicyTable, Ports};
 
 use super::Protocol;
 use super::options::NetworkOptions;

@@ -26,11 +26,11 @@ use super::{Cidr, IpFamily, link, sysctl};
 use crate::Error;
 use filter::PeerFilter;
 use netlink::Kernel;
-use shoal_plan::net::routes::paths::PeerPath;
-use shoal_plan::net::routes::{self, Leg, OverlaySettings, RefusedRoute, RouteChange, RouteTable};
+use shoal_node::net::routes::paths::PeerPath;
+use shoal_node::net::routes::{self, Leg, OverlaySettings, RefusedRoute, RouteChange, RouteTable};
 
-pub use shoal_plan::net::routes::paths::Routing;
-pub use shoal_plan::net::routes::{PeerRoute, Reason};
+pub use shoal_node::net::routes::paths::Routing;
+pub use shoal_node::net::routes::{PeerRoute, Reason};
 
 /// Who made our routes, as `ip route` shows it (`proto 83`); no other program is known to use this number.
 pub const PROTOCOL: u8 = 83;

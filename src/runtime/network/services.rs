@@ -14,8 +14,8 @@ use std::sync::{Arc, OnceLock};
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
-use shoal_plan::net::Protocol;
-use shoal_plan::net::services::table::{Backends, Changed, Frontend};
+use shoal_node::net::Protocol;
+use shoal_node::net::frontends::{Backends, Changed, Frontend};
 use shoal_world::task::spawn_blocking;
 
 use super::{Cidr, IpRanges};

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
 
-use shoal_plan::net::routes::Mac;
+use shoal_node::net::routes::Mac;
 use tokio::sync::Mutex;
 
 use crate::Error;

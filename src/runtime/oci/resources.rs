@@ -41,7 +41,7 @@ pub fn resources(resources: &Resources, security: &Security, host: &HostFacts) -
 
 /// The `hugepageLimits` that the host can enforce. OCI runtimes fail on any other.
 pub fn huge_pages(
-    limits: &shoal_plan::pod::huge_pages::HugePages,
+    limits: &shoal_node::pod::HugePages,
     host: &HostFacts,
 ) -> Option<Vec<oci_spec::runtime::LinuxHugepageLimit>> {
     let mut entries = Vec::new();

@@ -5,7 +5,7 @@ use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
-use shoal_plan::pod::observed::ProcessUser;
+use shoal_node::pod::ProcessUser;
 
 use crate::Error;
 use crate::container::Security;

@@ -11,7 +11,7 @@ use std::path::Path;
 use nix::errno::Errno;
 use nix::libc;
 use serde_json::Value;
-use shoal_plan::pod::selinux::{SYSTEM_DIRECTORIES, SYSTEM_TREES, SeLinuxOptions};
+use shoal_node::selinux::{SYSTEM_DIRECTORIES, SYSTEM_TREES, SeLinuxOptions};
 
 use super::ContainerLabels;
 use crate::container::{ContainerSpec, Mount};

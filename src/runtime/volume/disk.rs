@@ -43,8 +43,7 @@ use crate::csi::{CsiPlugins, layout};
 use crate::directory::{self, Access, Directory};
 use crate::logs::var_log::VarLog;
 use crate::{Error, mounts};
-use shoal_plan::storage::local::PROVISIONER;
-use shoal_plan::storage::node_volume::{HOST_PATH, NFS, STATIC_LOCAL};
+use shoal_node::volume::{HOST_PATH, NFS, PROVISIONER, STATIC_LOCAL};
 use shoal_world::task::spawn_blocking;
 
 /// Containers see what is mounted for them, and nothing above it.
@@ -312,7 +311,7 @@ impl Pod {
             VolumeKind::Memory { limit_bytes, mode } => {
                 let path = self.path.join("volumes").join(name);
                 mounts::memory(&path, writable(*mode, *group), *limit_bytes)?;
-                if name == shoal_plan::pod::volumes::SHARED_MEMORY {
+                if name == shoal_node::volume::SHARED_MEMORY {
                     mounts::forbid_execution(&path)?;
                 }
                 Ok(path)

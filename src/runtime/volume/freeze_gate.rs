@@ -9,12 +9,9 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use crate::clock::uptime;
-use shoal_plan::pod::{ActionOutcome, PodAction, ProbeResult};
 
 /// How long the end of a freeze is remembered. It exceeds any reasonable timeout of a probe.
 const THAW_RETENTION: Duration = Duration::from_mins(10);
-/// A container that really hangs must fail its probe even if snapshots follow each other.
-const MAX_PROBE_REPEATS: u32 = 10;
 
 /// The pods that are frozen, and the pods that must not be.
 #[derive(Debug, Default)]
@@ -30,7 +27,7 @@ struct Pods {
 }
 
 /// Delays freezes of one pod until it is dropped.
-struct NoFreeze<'a> {
+pub struct NoFreeze<'a> {
     gate: &'a FreezeGate,
     pod_uid: &'a str,
 }
@@ -41,41 +38,9 @@ pub(super) struct ClosedGate<'a> {
     pod_uids: &'a BTreeSet<String>,
 }
 
-/// Performs an action of a pod with `act`. A start or a hook excludes a freeze, and a probe that fails during one is repeated.
-pub async fn between_freezes<F: Future<Output = ActionOutcome>>(
-    gate: Option<&FreezeGate>,
-    pod_uid: &str,
-    action: &PodAction,
-    act: impl Fn() -> F,
-) -> ActionOutcome {
-    let excludes_freeze = matches!(
-        action,
-        PodAction::CreateSandbox
-            | PodAction::CreateContainer { .. }
-            | PodAction::StartContainer { .. }
-            | PodAction::Resize { .. }
-            | PodAction::RunHook { .. }
-    );
-    let _held = match gate {
-        Some(gate) if excludes_freeze => Some(gate.hold(pod_uid).await),
-        _ => None,
-    };
-    let Some(gate) = gate.filter(|_| matches!(action, PodAction::Probe { .. })) else { return act().await };
-    let mut repeats = 0;
-    loop {
-        let began = gate.wait_for_thaw(pod_uid).await;
-        let outcome = act().await;
-        let has_passed = matches!(outcome, ActionOutcome::Probed(ProbeResult::Passed));
-        if has_passed || !gate.was_frozen_since(pod_uid, began) || repeats == MAX_PROBE_REPEATS {
-            return outcome;
-        }
-        repeats += 1;
-    }
-}
-
 impl FreezeGate {
     /// Waits until the pod is not frozen, and delays its next freeze.
-    async fn hold<'a>(&'a self, pod_uid: &'a str) -> NoFreeze<'a> {
+    pub async fn hold<'a>(&'a self, pod_uid: &'a str) -> NoFreeze<'a> {
         self.change_when(
             |pods| !pods.frozen.contains(pod_uid),
             |pods| *pods.held.entry(pod_uid.to_owned()).or_default() += 1,
@@ -85,12 +50,12 @@ impl FreezeGate {
     }
 
     /// Waits until the pod is not frozen. Returns the time for [`Self::was_frozen_since`].
-    async fn wait_for_thaw(&self, pod_uid: &str) -> Duration {
+    pub async fn wait_for_thaw(&self, pod_uid: &str) -> Duration {
         let _held = self.hold(pod_uid).await;
         uptime()
     }
 
-    fn was_frozen_since(&self, pod_uid: &str, since: Duration) -> bool {
+    pub fn was_frozen_since(&self, pod_uid: &str, since: Duration) -> bool {
         let pods = self.0.borrow();
         pods.frozen.contains(pod_uid) || pods.thawed_at.get(pod_uid).is_some_and(|thaw| *thaw > since)
     }

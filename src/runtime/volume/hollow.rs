@@ -14,8 +14,7 @@ use super::{BlockDevice, MountPaths, VolumeDriver, VolumeRecord, record};
 use super::{DiskSpace, PayloadFile, SubPath, VolumeKind, VolumeSpec, Volumes};
 use crate::Error;
 pub use driver::{ATTACHABLE, HollowVolume};
-use shoal_plan::storage::local::PROVISIONER;
-use shoal_plan::storage::node_volume::{HOST_PATH, NFS, STATIC_LOCAL};
+use shoal_node::volume::{HOST_PATH, NFS, PROVISIONER, STATIC_LOCAL};
 
 /// The [`Volumes`] of a pretended machine; shared by `Arc`, so that a node that restarts finds what it left.
 #[derive(Default)]

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use shoal_plan::pod::files::Files as Payload;
+use shoal_node::volume::Files as Payload;
 
 /// What a volume is.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -18,7 +18,7 @@ use shoal_actors::supervisor::Child;
 use shoal_kube::json::number;
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, Revision};
-use shoal_plan::net::hold::{IdleTracker, NodeActivity, ServiceHold, TrafficObservation};
+use shoal_plan::net::hold::{IdleTracker, NodeActivity, TrafficObservation, service_hold};
 use shoal_view::ObjectCache;
 use shoal_world::entropy::Rng;
 
@@ -70,7 +70,7 @@ struct SimulatedNode {
 #[async_trait]
 impl ActivitySource for SimulatedNode {
     async fn activity(&self, _node: &str, _revision: Revision) -> Result<NodeActivity, String> {
-        let Some(hold) = self.cache.snapshot().get(&service()).and_then(|service| ServiceHold::of(service)) else {
+        let Some(hold) = self.cache.snapshot().get(&service()).and_then(|service| service_hold(service)) else {
             return Ok(NodeActivity::default());
         };
         let Traffic { rng, state } = &mut *self.traffic.lock();

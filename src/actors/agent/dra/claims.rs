@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use super::services::DraServices;
 use shoal_kube::object::Object;
 use shoal_plan::dra::claims::{self, ClaimSource};
-use shoal_plan::dra::prepared::{ClaimRecord, ClaimUse, PreparedDevice};
+use shoal_plan::dra::prepared::{ClaimRecord, ClaimUse, PreparedDevice, record_for_pod};
 use shoal_plan::pod::dynamic_resources::ClaimHealth;
 use shoal_runtime::Error;
 use shoal_runtime::devices::pod_resources::{CdiDevice, ClaimResource, DynamicResource};
@@ -38,7 +38,7 @@ pub async fn prepare(parts: &DraServices, object: &Object, pod: &Pod) -> Result<
             None => {
                 let stored = parts.objects.get(&claims::key(&object.key.namespace, name));
                 let stored = stored.ok_or_else(|| Error::NotFound(format!("ResourceClaim {name}")))?;
-                ClaimRecord::for_pod(object, source, &stored.object()).map_err(Error::Config)?
+                record_for_pod(object, source, &stored.object()).map_err(Error::Config)?
             }
         };
         wanted.insert(name, record);

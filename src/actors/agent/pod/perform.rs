@@ -7,6 +7,7 @@ use tokio::time::timeout;
 use tracing::Instrument as _;
 
 use super::context::PodContext;
+use super::freezes::between_freezes;
 use super::message::PodMessage;
 use super::volumes;
 use crate::agent::images::folder;
@@ -17,7 +18,7 @@ use shoal_plan::pod::action::ImageVolumeStep;
 use shoal_plan::pod::disk::DiskUsage;
 use shoal_plan::pod::{ActionFailure, ActionOutcome, EndSignal, PodAction, PullPolicy, Terminated, etc};
 use shoal_runtime::network::PodAttachment;
-use shoal_runtime::{ContainerId, Error, Image, logs, volume::between_freezes};
+use shoal_runtime::{ContainerId, Error, Image, logs};
 
 /// SIGKILL.
 const KILL: i32 = 9;

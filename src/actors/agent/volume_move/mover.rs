@@ -12,6 +12,7 @@ use shoal_kube::resource::id;
 use shoal_mesh::handle::Mesh;
 use shoal_model::ObjectKey;
 use shoal_plan::storage::moves::{RECORD, SOURCE_REPORT, TARGET_REPORT};
+use shoal_plan::storage::node_volume;
 use shoal_plan::{select, write};
 use shoal_procedure::volume_move::node::{NodeMoveTask, NodeMoveView};
 use shoal_procedure::volume_move::record::{MovePhase, MoveProgress, MoveRecord, MoveReport};
@@ -51,7 +52,7 @@ impl VolumeMover {
         let view = marker::view(&self.parts.node.name, object.as_ref(), marker)?;
         let volume = match (marked, object) {
             (Some(volume), _) => volume,
-            (None, Some(object)) => NodeVolume::of_persistent(&object).map_err(Error::Config)?,
+            (None, Some(object)) => node_volume::of_persistent(&object).map_err(Error::Config)?,
             (None, None) => return Ok(None),
         };
         Ok(Some(MovingVolume { volume, view }))

@@ -9,8 +9,8 @@ use http::header::{
 use http::{Method, Request};
 
 use crate::request::headers::offered;
-use shoal_edge::passing::HOP_BY_HOP;
 use shoal_registry::identity::{Identity, MASTERS};
+use shoal_world::passing::HOP_BY_HOP;
 
 const USER: HeaderName = HeaderName::from_static("x-remote-user");
 const UID: HeaderName = HeaderName::from_static("x-remote-uid");

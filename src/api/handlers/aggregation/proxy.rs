@@ -18,11 +18,11 @@ use crate::handlers::streams::OpenStreams;
 use crate::request::body::{self, Body};
 use crate::request::deadline;
 use crate::request::incoming::Incoming;
-use shoal_edge::passing::{end_hop, joined};
 use shoal_kube::json::text;
 use shoal_kube::status::{Reason, Status};
 use shoal_plan::aggregation::RemoteApi;
 use shoal_registry::query::percent_decode;
+use shoal_world::passing::{end_hop, joined};
 
 /// Proxies a request. The request's deadline covers the whole response, or only its head if the request is long-running.
 ///

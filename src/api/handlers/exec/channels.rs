@@ -11,7 +11,7 @@ use tokio_tungstenite::tungstenite::Message;
 use super::session::{READ_BYTES, Wants, ended, size, written};
 use crate::handlers::streaming::websocket::{Coding, Handshake, Socket, Subprotocol, close, message, receive};
 use shoal_kube::status::Status;
-use shoal_runtime::ExecSession;
+use shoal_world::exec::ExecSession;
 
 const STDIN: u8 = 0;
 const STDOUT: u8 = 1;

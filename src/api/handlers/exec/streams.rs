@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 use super::session::{READ_BYTES, SIZE_BYTES, Wants, ended, size, written};
 use crate::handlers::streaming::spdy::{self, Output, Stream};
 use shoal_kube::status::Status;
-use shoal_runtime::ExecSession;
+use shoal_world::exec::ExecSession;
 
 /// How long a client may take to open its streams.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(30);

@@ -15,7 +15,7 @@ use shoal_model::Timestamp;
 use shoal_plan::history::query::HISTORY_PAGE;
 use shoal_plan::history::table::HistoryTable;
 use shoal_plan::history::{SeriesKey, SeriesKind, slot_of};
-use shoal_runtime::{ExecSession, ExecSpec};
+use shoal_world::exec::{ExecSession, ExecSpec};
 
 type Page = BoxStream<'static, std::io::Result<Bytes>>;
 

@@ -67,13 +67,13 @@ use shoal_model::Timestamp;
 use shoal_registry::admission::{AdmissionChain, DefaultToleration, ServiceAddresses, standard};
 use shoal_registry::authz;
 use shoal_registry::identity::Identity;
-use shoal_runtime::{ExecSession, ExecSpec};
 use shoal_store::{Store, StoreOptions};
 use shoal_view::ObjectCache;
 use shoal_world::World;
 use shoal_world::clock::{Clock, SystemClock};
 use shoal_world::disk::real::RealDisk;
 use shoal_world::entropy::SeededEntropy;
+use shoal_world::exec::{ExecSession, ExecSpec};
 
 /// An API with the default namespace, on a store in a directory of its own.
 pub struct TestApi {

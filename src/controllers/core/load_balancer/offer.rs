@@ -68,7 +68,7 @@ impl Offer {
 
 impl Assignment {
     fn is_recorded(&self, service: &Service) -> bool {
-        let lost: BTreeSet<_> = match ProxyRelation::of(service) {
+        let lost: BTreeSet<_> = match balancer::proxy_relation(service) {
             ProxyRelation::Precedes { except, .. } => except.into_iter().collect(),
             _ => BTreeSet::new(),
         };

@@ -11,7 +11,7 @@ use shoal_model::ObjectKey;
 use shoal_plan::Snapshot;
 use shoal_plan::cluster::settings;
 use shoal_plan::net::ingress;
-use shoal_plan::net::services::facts::SliceFacts;
+use shoal_plan::net::services::facts::read_slice;
 use shoal_route::hosts::HostMap;
 use shoal_route::table::RouterName;
 
@@ -38,7 +38,7 @@ pub struct Claims(BTreeMap<Port, (ListenerProtocol, HostMap<RouterName>)>);
 impl Reserved {
     pub fn new(snapshot: &Snapshot, is_shared: bool) -> Self {
         let api = snapshot.get(&ObjectKey::new(id::ENDPOINT_SLICES, "default", "kubernetes"));
-        let api_ports = api.and_then(|slice| SliceFacts::read(slice)).unwrap_or_default().ports;
+        let api_ports = api.and_then(|slice| read_slice(slice)).unwrap_or_default().ports;
         let mut reserved = Self { api_ports: api_ports.iter().map(|port| port.port).collect(), ..Self::default() };
         let stored = snapshot.get(&settings::key()).and_then(|object| object.value().ok()).unwrap_or_default();
         reserved.vxlan_port = text(&stored, "/data/network.vxlan_port").trim().parse().unwrap_or(DEFAULT_VXLAN_PORT);

@@ -44,10 +44,10 @@ fn dra_record_needs_a_reservation_and_the_owner_of_a_generated_claim() {
         object(id::RESOURCE_CLAIMS, &json!({ "metadata": { "name": "c", "uid": "c1" }, "spec": {}, "status": status }))
     };
     let (named, generated) = (ClaimSource::Named("c"), ClaimSource::Generated("c"));
-    assert_eq!(ClaimRecord::for_pod(&pod, named, &claim("u1")), Ok(record("c", "c1", "gpu-0", true)));
-    let unreserved = ClaimRecord::for_pod(&pod, named, &claim("u0")).unwrap_err();
+    assert_eq!(record_for_pod(&pod, named, &claim("u1")), Ok(record("c", "c1", "gpu-0", true)));
+    let unreserved = record_for_pod(&pod, named, &claim("u0")).unwrap_err();
     assert_eq!(unreserved, "pod pod (u1) is not allowed to use ResourceClaim c (c1)");
-    assert!(ClaimRecord::for_pod(&pod, generated, &claim("u1")).unwrap_err().ends_with("(Pod is not owner)"));
+    assert!(record_for_pod(&pod, generated, &claim("u1")).unwrap_err().ends_with("(Pod is not owner)"));
 }
 
 #[test]

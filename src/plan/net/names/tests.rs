@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use super::RecordKind::{Alias, Authority, NameServer, Other, Pointer, Service, Text, V4, V6};
 use super::*;
+use crate::net::services::delta_of;
 use shoal_kube::object::Object;
 use shoal_model::{ResourceId, Revision};
 
@@ -59,7 +60,7 @@ fn shop() -> Snapshot {
 fn configured(data: &Value) -> DnsZone {
     let mut snapshot = shop();
     put(&mut snapshot, id::CONFIG_MAPS, "kube-system/cluster-dns", json!({ "data": data }));
-    DnsZone::of(&snapshot)
+    zone_of(&snapshot)
 }
 
 /// Compares lookups with a table. `@` stands for the cluster domain.
@@ -116,7 +117,7 @@ fn services_endpoints_and_pods_have_addresses() {
         ("example.com.shop.svc.@", V4, "NXDOMAIN"),
         ("my@", V4, "forward my@ to default"),
     ];
-    check(&DnsZone::of(&shop()), &table);
+    check(&zone_of(&shop()), &table);
 }
 
 #[test]
@@ -138,7 +139,7 @@ fn srv_records_share_a_weight_of_100() {
         ("portless.shop.svc.@", Service, ""),
         ("_sql._tcp.unready.shop.svc.@", Service, "NXDOMAIN"),
     ];
-    check(&DnsZone::of(&shop()), &table);
+    check(&zone_of(&shop()), &table);
 }
 
 #[test]
@@ -157,7 +158,7 @@ fn the_zone_has_an_soa_a_name_server_and_empty_non_terminals() {
         ("nothing.shop.svc.@", Authority, ""),
         ("nothing.shop.svc.@", Text, "NXDOMAIN"),
     ];
-    check(&DnsZone::of(&shop()), &table);
+    check(&zone_of(&shop()), &table);
 }
 
 #[test]
@@ -170,17 +171,17 @@ fn cluster_ips_and_ready_endpoints_have_ptr_records() {
         ("7.1.244.10.in-addr.arpa", Pointer, "forward 7.1.244.10.in-addr.arpa to default"),
         ("9.0.96.10.in-addr.arpa", V4, "forward 9.0.96.10.in-addr.arpa to default"),
     ];
-    check(&DnsZone::of(&shop()), &table);
+    check(&zone_of(&shop()), &table);
 }
 
 #[test]
 fn ptr_records_follow_changes_of_endpoint_slices() {
     let mut snapshot = shop();
-    let mut zone = DnsZone::of(&snapshot);
+    let mut zone = zone_of(&snapshot);
     let endpoints = [("10.244.1.6", "", false), ("10.244.1.7", "set-2", true)];
     let changed = put(&mut snapshot, id::ENDPOINT_SLICES, "shop/set.a", slice(&json!([]), &endpoints));
     let services = snapshot.projection::<Services>();
-    let delta = services.delta_of(&changed).unwrap();
+    let delta = delta_of(&services, &changed).unwrap();
     zone.update_services(services, &[delta]);
     let table = [
         ("5.0.244.10.in-addr.arpa", Pointer, "10-244-0-5.db.shop.svc.@"),

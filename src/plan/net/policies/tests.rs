@@ -1,8 +1,11 @@
 //! Policies as objects, and what becomes of them on a node.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Value, json};
 
 use super::*;
+use crate::net::Protocol;
 use shoal_model::{ObjectKey, ResourceId, Revision};
 
 fn put(snapshot: &mut Snapshot, kind: ResourceId, namespace: &str, name: &str, labels: Value, mut body: Value) {

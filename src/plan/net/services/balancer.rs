@@ -4,13 +4,13 @@
 //! therefore carries everything that all nodes must agree on.
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::Service;
 
 use crate::net::Protocol;
 use crate::select;
 use shoal_kube::object::Object;
+pub use shoal_node::net::services::facts::{ProxyRelation, TransportPort};
 
 /// The class of Services that get an address of a pool. Those without a class get one too, unless
 /// a cloud serves them.
@@ -43,9 +43,6 @@ pub mod reason {
     pub const PORTS_LOST: &str = "PortsUsedByProxy";
 }
 
-/// A transport protocol and a port number.
-pub type TransportPort = (Protocol, u16);
-
 /// The ports of a Service at the nodes' addresses, by their owner. As text: `service=tcp/22 proxy=tcp/80`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PortDivision {
@@ -70,51 +67,24 @@ impl PortDivision {
     }
 }
 
-/// How the load balancer addresses of a Service relate to the built-in proxy.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub enum ProxyRelation {
-    /// They are independent.
-    #[default]
-    None,
-    /// The proxy serves them.
-    Served {
-        /// The nodes that may hold the addresses; empty until the controller has chosen.
-        nodes: Vec<Box<str>>,
-    },
-    /// They are node addresses, at which the Service can take precedence over the proxy.
-    Precedes {
-        /// The ports at which it does.
-        ports: BTreeSet<TransportPort>,
-        /// The addresses and ports that the proxy has instead.
-        except: Vec<(IpAddr, TransportPort)>,
-    },
-}
-
-impl ProxyRelation {
-    /// Reads the relation from a Service.
-    pub fn of(service: &Service) -> Self {
-        let (reason, message) = condition(service).unwrap_or_default();
-        if is_served_by_proxy(service) {
-            let nodes = message.split_terminator(',').filter(|_| reason == reason::PROXY);
-            return Self::Served { nodes: nodes.map(Into::into).collect() };
-        }
-        let Some(division) = PortDivision::of(service) else { return Self::None };
-        let balancer = service.status.as_ref().and_then(|status| status.load_balancer.as_ref());
-        let points = balancer.and_then(|balancer| balancer.ingress.as_deref()).unwrap_or_default();
-        let except = points.iter().flat_map(|point| {
-            let lost = point.ports.iter().flatten().filter(|port| port.error.as_deref() == Some(PORT_ERROR));
-            lost.filter_map(|port| {
-                let address = point.ip.as_deref()?.parse().ok()?;
-                Some((address, (Protocol::parse(&port.protocol)?, u16::try_from(port.port).ok()?)))
-            })
-        });
-        Self::Precedes { ports: division.service, except: except.collect() }
+/// Reads the relation from a Service.
+pub fn proxy_relation(service: &Service) -> ProxyRelation {
+    let (reason, message) = condition(service).unwrap_or_default();
+    if is_served_by_proxy(service) {
+        let nodes = message.split_terminator(',').filter(|_| reason == reason::PROXY);
+        return ProxyRelation::Served { nodes: nodes.map(Into::into).collect() };
     }
-
-    /// Whether the Service lost this port at this address to the proxy.
-    pub fn has_lost(&self, address: IpAddr, port: TransportPort) -> bool {
-        matches!(self, Self::Precedes { except, .. } if except.contains(&(address, port)))
-    }
+    let Some(division) = PortDivision::of(service) else { return ProxyRelation::None };
+    let balancer = service.status.as_ref().and_then(|status| status.load_balancer.as_ref());
+    let points = balancer.and_then(|balancer| balancer.ingress.as_deref()).unwrap_or_default();
+    let except = points.iter().flat_map(|point| {
+        let lost = point.ports.iter().flatten().filter(|port| port.error.as_deref() == Some(PORT_ERROR));
+        lost.filter_map(|port| {
+            let address = point.ip.as_deref()?.parse().ok()?;
+            Some((address, (Protocol::parse(&port.protocol)?, u16::try_from(port.port).ok()?)))
+        })
+    });
+    ProxyRelation::Precedes { ports: division.service, except: except.collect() }
 }
 
 /// Whether a Service reserves a pool address for the built-in proxy.

@@ -9,115 +9,19 @@ use super::facts::{PortFacts, ServiceFacts};
 use super::topology::{self, Choice};
 use super::{Reached, Services};
 use crate::Snapshot;
-use crate::cluster::directory::NodeAddresses;
 use crate::net::Protocol;
 use crate::net::hold::HeldPort;
 use crate::net::labels::ZONE;
 use crate::select;
 use shoal_kube::resource::id;
 use shoal_model::{Cidr, ObjectKey};
+pub use shoal_node::net::frontends::{Backends, Changed, Clients, Frontend, ProxyRole};
+pub use shoal_node::net::services::NodeLocation;
 
 /// Most endpoints that one address leads to; further ones (by address) get no connections.
 const MAX_TARGETS: usize = 10_000;
 /// Most endpoints of all addresses and ports of one service together, so that it delays the others by a second at most.
 const MAX_SERVICE_TARGETS: usize = 50_000;
-
-/// Where the node stands.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NodeLocation {
-    /// Its name.
-    pub node: Arc<str>,
-    /// Its zone.
-    pub zone: Option<Arc<str>>,
-    /// Nodes that gossip suspects: nobody is led there while there are others.
-    pub doubted: Arc<BTreeSet<String>>,
-    /// Where the cluster's nodes themselves are reached: no service has that.
-    pub reserved: NodeAddresses,
-}
-
-impl NodeLocation {
-    /// That of a node.
-    pub fn of(node: &Arc<str>, snapshot: &Snapshot) -> Self {
-        let own = snapshot.get(&ObjectKey::new(id::NODES, "", node));
-        let zone = own.and_then(|own| select::label(own, ZONE)).map(Into::into);
-        let doubted = Arc::clone(snapshot.doubted_nodes());
-        Self { node: Arc::clone(node), zone, doubted, reserved: snapshot.nodes().addresses().clone() }
-    }
-
-    /// Services that may be led otherwise from here than from `before`; `None` where that is all of them.
-    pub fn changes<'s>(&self, before: &Self, services: &'s Services) -> Option<Vec<&'s ObjectKey>> {
-        if (&self.node, &self.zone, &self.doubted) != (&before.node, &before.zone, &before.doubted) {
-            return None;
-        }
-        let has_moved = self.reserved != before.reserved;
-        let all = services.all().take_while(|_| has_moved);
-        Some(
-            all.filter(|(_, facts)| !facts.external.is_empty() || !facts.balancer.is_empty())
-                .map(|(key, _)| key)
-                .collect(),
-        )
-    }
-}
-
-/// Whose packets an entry is about.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Clients {
-    /// Those of the cluster's pods and of the node itself. Looked at first.
-    Cluster,
-    /// Everybody's.
-    Any,
-}
-
-/// Something that the node answers for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Frontend {
-    /// To whom.
-    pub clients: Clients,
-    /// At which address; the unspecified one of a family for each that the node has.
-    pub address: IpAddr,
-    /// Transport.
-    pub protocol: Protocol,
-    /// Port.
-    pub port: u16,
-}
-
-/// Where a front leads.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Backends {
-    /// Addresses and ports, in order; none where nobody serves.
-    pub targets: Vec<(IpAddr, u16)>,
-    /// Seconds for which a client stays with a target.
-    pub sticky: Option<u32>,
-    /// Who may come; everybody where it is empty.
-    pub sources: Vec<Cidr>,
-    /// Without a target: packets vanish, since another node has some. Otherwise the client is told.
-    pub silent: bool,
-    /// Another service proxy implements the Service. There are no targets, and packets pass unchanged.
-    pub is_delegated: bool,
-    /// Set if new connections wait while there is no target.
-    pub hold: Option<HeldPort>,
-    /// How it relates to a listener of the built-in proxy on the same port.
-    pub proxy: ProxyRole,
-}
-
-/// What the built-in proxy does at a frontend.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum ProxyRole {
-    /// It is treated like any other program of the host.
-    #[default]
-    None,
-    /// It receives the packets untranslated. There are no targets.
-    Serves,
-    /// The Service receives the packets even if the proxy listens.
-    Yields,
-}
-
-impl Backends {
-    /// Whether new connections wait now.
-    pub fn is_held(&self) -> bool {
-        self.hold.is_some() && self.targets.is_empty() && !self.silent
-    }
-}
 
 /// What every node answers for, as far as it was told.
 #[derive(Debug, Default)]
@@ -131,9 +35,6 @@ pub struct ServiceTable {
 /// Of several services at one address that has it whose cluster address it is, else the oldest: whether it is an address from outside,
 /// when the service was made, and which one it is.
 type Claim = (bool, i64, ObjectKey);
-
-/// What is new of fronts: where they lead now, `None` where they are gone.
-pub type Changed = BTreeMap<Frontend, Option<Arc<Backends>>>;
 
 impl ServiceTable {
     /// A table with nothing but what the node answers for itself.
@@ -193,6 +94,14 @@ impl ServiceTable {
             self.fronts.remove(front);
         }
     }
+}
+
+/// The location of a node.
+pub fn node_location(node: &Arc<str>, snapshot: &Snapshot) -> NodeLocation {
+    let own = snapshot.get(&ObjectKey::new(id::NODES, "", node));
+    let zone = own.and_then(|own| select::label(own, ZONE)).map(Into::into);
+    let doubted = Arc::clone(snapshot.doubted_nodes());
+    NodeLocation { node: Arc::clone(node), zone, doubted, reserved: snapshot.nodes().addresses().clone() }
 }
 
 /// Most endpoints that each address and port of a service leads to.

@@ -181,7 +181,7 @@ fn nobody_takes_a_nodes_api_or_another_services_own_address() {
 
 #[test]
 fn ranges_that_others_cover_and_addresses_of_every_machine_are_left_out() {
-    let facts = |spec: Value| super::facts::ServiceFacts::read(&service(spec)).unwrap();
+    let facts = |spec: Value| super::facts::read_service(&service(spec)).unwrap();
     let ranges = json!(["10.1.0.0/16", " 10.0.0.0/8 ", "192.0.2.0/24", "10.0.0.0/8"]);
     let balanced = facts(json!({ "type": "LoadBalancer", "loadBalancerSourceRanges": ranges }));
     let sources: Vec<String> = balanced.sources.iter().map(ToString::to_string).collect();
@@ -206,7 +206,7 @@ fn the_source_ranges_annotation_applies_if_the_field_is_empty() {
     ] {
         let plain = service(json!({ "type": "LoadBalancer", "loadBalancerSourceRanges": field }));
         let key = "service.beta.kubernetes.io/load-balancer-source-ranges";
-        let facts = super::facts::ServiceFacts::read(&with_metadata(&plain, "annotations", key, annotation)).unwrap();
+        let facts = super::facts::read_service(&with_metadata(&plain, "annotations", key, annotation)).unwrap();
         assert_eq!(facts.sources.iter().map(ToString::to_string).collect::<Vec<_>>(), expect);
     }
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::{Pod, PodCondition, ResourceRequirements};
 
 use crate::pod::backoff::Backoff;
+pub use shoal_node::pod::{CgroupSize, ResizeTarget};
 
 /// The condition of a pod whose desired resources are not allocated.
 pub const PENDING: &str = "PodResizePending";
@@ -54,39 +55,6 @@ pub struct ResizeProgress {
     pub error: Option<String>,
     /// The delay before the next attempt.
     pub backoff: Backoff,
-}
-
-/// The values for the cgroups of a pod.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct ResizeTarget {
-    /// For the pod's own cgroup.
-    pub pod: CgroupSize,
-    /// For every running container, by name and attempt.
-    pub containers: BTreeMap<(String, u32), CgroupSize>,
-}
-
-/// The resizable values of one cgroup. Zero means that the value is not set.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct CgroupSize {
-    /// Determines the CPU weight.
-    pub cpu_request_millis: u64,
-    /// Determines the CPU quota.
-    pub cpu_limit_millis: u64,
-    /// The hard memory limit.
-    pub memory_limit_bytes: u64,
-}
-
-impl CgroupSize {
-    /// The smallest size that contains both.
-    #[must_use]
-    pub fn covering(self, other: Self) -> Self {
-        let limit = |one: u64, other: u64| if one == 0 || other == 0 { 0 } else { one.max(other) };
-        Self {
-            cpu_request_millis: self.cpu_request_millis.max(other.cpu_request_millis),
-            cpu_limit_millis: limit(self.cpu_limit_millis, other.cpu_limit_millis),
-            memory_limit_bytes: limit(self.memory_limit_bytes, other.memory_limit_bytes),
-        }
-    }
 }
 
 /// A condition in the pod's stored status.

@@ -8,7 +8,7 @@ use super::{DIRECTORY, LogArchive};
 use crate::directory::Directory;
 use crate::logs::{container_path, pod_directory};
 use shoal_model::Timestamp;
-use shoal_plan::pod::deleted_logs::{DeletedPod, LogRetention};
+use shoal_node::deleted_logs::{DeletedPod, LogRetention};
 
 const RETENTION: LogRetention = LogRetention { keep: Duration::from_mins(1), max_bytes: 1 << 20 };
 const START: Timestamp = Timestamp(0);

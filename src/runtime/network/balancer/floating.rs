@@ -12,7 +12,7 @@ use crate::Error;
 use crate::network::link::{self, local};
 use crate::network::{Cidr, IpFamily, host_ranges};
 use crate::nft::{self, NftFamily};
-use shoal_plan::net::ranges::HostRange;
+use shoal_node::net::ranges::HostRange;
 
 /// Seconds after the last renewal at which the kernel removes the address.
 const LIFETIME_SECONDS: u32 = 5;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use rtnetlink::Handle;
-use shoal_plan::net::routes::paths::Routing;
-use shoal_plan::net::routes::{Mac, mac, pod_mtu};
+use shoal_node::net::routes::paths::Routing;
+use shoal_node::net::routes::{Mac, mac, pod_mtu};
 
 use super::{BridgeNetwork, NetworkOptions, link_name, on_this_thread};
 use crate::netns::{self, NamespaceKind};

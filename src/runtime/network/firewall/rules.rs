@@ -1,6 +1,6 @@
 //! The traffic that a host firewall must accept, in the syntax of iptables and of nftables.
 
-use shoal_plan::net::policies::PROXY_MARK;
+use shoal_node::net::policies::PROXY_MARK;
 
 use crate::network::options::NetworkOptions;
 use crate::network::{Cidr, IpFamily};

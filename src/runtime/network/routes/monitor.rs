@@ -7,8 +7,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use rand::Rng as _;
-use shoal_plan::net::routes::paths::{MIN_INTERVAL, PathState, PeerPath};
-use shoal_plan::net::routes::{Admitted, mac};
+use shoal_node::net::routes::paths::{MIN_INTERVAL, PathState, PeerPath};
+use shoal_node::net::routes::{Admitted, mac};
 use shoal_world::entropy::{Entropy as _, SystemEntropy};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};

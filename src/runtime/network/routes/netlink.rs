@@ -19,7 +19,7 @@ use crate::Error;
 use crate::network::link::{self, allow, code, failed, mtu};
 use crate::network::sysctl;
 use shoal_model::{Cidr, IpFamily};
-use shoal_plan::net::routes::{Hop, Leg, Mac, RouteChange, RouteTable, Tunnel, Way};
+use shoal_node::net::routes::{Hop, Leg, Mac, RouteChange, RouteTable, Tunnel, Way};
 
 const ESRCH: i32 = nix::libc::ESRCH;
 const ENOENT: i32 = nix::libc::ENOENT;

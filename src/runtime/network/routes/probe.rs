@@ -8,8 +8,8 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 
 use nix::libc;
-use shoal_plan::net::routes::Mac;
-use shoal_plan::net::routes::paths::PeerPath;
+use shoal_node::net::routes::Mac;
+use shoal_node::net::routes::paths::PeerPath;
 use socket2::{Domain, Protocol, SockAddr, SockAddrStorage, Socket, Type};
 
 use super::nflog::PacketLog;

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::atomic::Ordering;
 
-use shoal_plan::net::routes::paths::{PathState, PeerPath, Routing};
-use shoal_plan::net::routes::{self, Admitted, Reason, RefusedRoute, RouteChange, RouteTable, Tunnel, Way};
+use shoal_node::net::routes::paths::{PathState, PeerPath, Routing};
+use shoal_node::net::routes::{self, Admitted, Reason, RefusedRoute, RouteChange, RouteTable, Tunnel, Way};
 
 use super::filter::Senders;
 use super::monitor::ProbeTarget;

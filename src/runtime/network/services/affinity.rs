@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::net::IpAddr;
 
-use shoal_plan::net::Protocol;
-use shoal_plan::net::services::table::{Backends, Frontend};
+use shoal_node::net::Protocol;
+use shoal_node::net::frontends::{Backends, Frontend};
 
 use super::conntrack::RemovedBackend;
 use crate::Error;

@@ -6,7 +6,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use rtnetlink::sys::Socket;
-use shoal_plan::net::Protocol;
+use shoal_node::net::Protocol;
 
 use crate::Error;
 use crate::nft::netfilter::{FAMILY, HEADER, NESTED, REQUEST, message, open, with_header};

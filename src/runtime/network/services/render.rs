@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::net::{IpAddr, Ipv4Addr};
 
-use shoal_plan::net::Protocol;
-use shoal_plan::net::policies::PROXY_MARK;
-use shoal_plan::net::services::table::{Backends, Clients, Frontend, ProxyRole};
+use shoal_node::net::Protocol;
+use shoal_node::net::frontends::{Backends, Clients, Frontend, ProxyRole};
+use shoal_node::net::policies::PROXY_MARK;
 
 use super::ServiceOptions;
 use super::affinity::Affinity;

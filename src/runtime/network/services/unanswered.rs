@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use shoal_plan::net::Protocol;
-use shoal_plan::net::services::table::{Backends, Clients, Frontend};
+use shoal_node::net::Protocol;
+use shoal_node::net::frontends::{Backends, Clients, Frontend};
 
 use super::conntrack::{self, UnansweredConnection};
 use crate::Error;

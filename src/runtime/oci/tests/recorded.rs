@@ -3,8 +3,7 @@
 //! The lines are in the format of released bundles. A default of `oci-spec` that leaks into a spec shows here.
 
 use super::*;
-use shoal_plan::pod::runtime_spec::UserNamespace;
-use shoal_plan::pod::security::BlockDevice;
+use shoal_node::pod::{BlockDevice, UserNamespace};
 
 const RECORDED: &str = include_str!("recorded.jsonl");
 

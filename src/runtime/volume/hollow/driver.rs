@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 
 use crate::Error;
 use crate::volume::{Growth, MountPaths, NodeVolume, Publication, PublishedVolume, VolumeDriver, VolumeUsage};
-use shoal_plan::storage::local::PROVISIONER;
+use shoal_node::volume::PROVISIONER;
 
 /// The driver of hollow nodes whose volumes are attached.
 pub const ATTACHABLE: &str = "hollow.shoal.dev";

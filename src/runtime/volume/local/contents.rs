@@ -35,8 +35,7 @@ use crate::volume::locks::NamedLocks;
 use crate::volume::persistent::{self, unless_missing};
 use crate::volume::record::{self, VolumeRecord};
 use crate::{directory, mounts};
-use shoal_plan::storage::local::{ENFORCE, PROVISIONER};
-use shoal_plan::storage::node_volume::NodeVolume;
+use shoal_node::volume::{ENFORCE, NodeVolume, PROVISIONER};
 use shoal_world::task::spawn_blocking;
 
 const STAGING: &str = "staging";

@@ -19,7 +19,7 @@ use crate::container::name_of_pod;
 use crate::error::Error;
 use crate::volume::persistent::{unless_missing, write_durably};
 use shoal_model::Timestamp;
-use shoal_plan::storage::node_volume::NodeVolume;
+use shoal_node::volume::NodeVolume;
 use shoal_world::task::spawn_blocking;
 
 const AREA: &str = "snapshots";

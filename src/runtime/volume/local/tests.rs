@@ -18,7 +18,7 @@ use crate::volume::freeze::{Freeze, FreezeSet};
 use crate::volume::{NodeVolume, Publication, VolumeDriver as _, VolumeRecord, program, record};
 use crate::{Error, mounts};
 use shoal_model::Timestamp;
-use shoal_plan::storage::local::PROVISIONER;
+use shoal_node::volume::PROVISIONER;
 
 const MIB: u64 = 1 << 20;
 /// Appends to two files in turn, so that their lengths differ by at most one at any instant. A large file is between them

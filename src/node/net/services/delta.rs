@@ -6,8 +6,6 @@ use serde::{Deserialize, Serialize};
 
 use super::Services;
 use super::facts::{ServiceFacts, SliceFacts};
-use shoal_kube::object::Object;
-use shoal_kube::resource::id;
 use shoal_model::ObjectKey;
 
 /// The current state of one Service or EndpointSlice; `None` if it does not exist.
@@ -27,18 +25,6 @@ impl Services {
         let slices =
             slices.map(|((key, name), facts)| ServiceDelta::Slice(key.clone(), name.clone(), Some(facts.clone())));
         services.chain(slices).collect()
-    }
-
-    /// The current state of the entry that any version of `object` belongs to; `None` for other kinds of objects.
-    pub fn delta_of(&self, object: &Object) -> Option<ServiceDelta> {
-        let key = Self::key_of(object)?;
-        if object.key.is(id::SERVICES) {
-            let facts = self.services.get(&key).cloned();
-            return Some(ServiceDelta::Service(key, facts));
-        }
-        let entry = (key, Arc::clone(&object.key.name));
-        let facts = self.slices.get(&entry).cloned();
-        Some(ServiceDelta::Slice(entry.0, entry.1, facts))
     }
 
     /// Replaces or removes one entry.

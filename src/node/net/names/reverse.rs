@@ -3,17 +3,17 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv6Addr};
 
+use imbl::OrdSet;
+
 use super::service::{endpoint_label, service_name};
 use super::{DnsZone, Known, NameRecord};
-use crate::index::KeySet;
-use crate::net::services::Services;
 use crate::net::services::facts::EndpointFacts;
-use shoal_kube::resource::id;
+use crate::net::services::{SERVICES, Services};
 use shoal_model::ObjectKey;
 
 /// The Services that have a ready endpoint at an address.
 #[derive(Clone, Default)]
-pub(super) struct EndpointIndex(KeySet<(IpAddr, ObjectKey)>);
+pub(super) struct EndpointIndex(OrdSet<(IpAddr, ObjectKey)>);
 
 impl EndpointIndex {
     /// Applies the difference between two versions of one Service.
@@ -31,7 +31,7 @@ impl EndpointIndex {
     }
 
     fn services_at(&self, address: IpAddr) -> impl Iterator<Item = &ObjectKey> {
-        let first = (address, ObjectKey::new(id::SERVICES, "", ""));
+        let first = (address, ObjectKey::new(SERVICES, "", ""));
         self.0.range(first..).take_while(move |(indexed, _)| *indexed == address).map(|(_, service)| service)
     }
 }

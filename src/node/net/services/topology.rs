@@ -1,8 +1,7 @@
 //! Which endpoints a node leads clients to: those that serve, near ones where the service asks for it.
 
 use super::facts::EndpointFacts;
-use super::table::NodeLocation;
-use super::{Reached, Services};
+use super::{NodeLocation, Reached, Services};
 use shoal_model::ObjectKey;
 
 /// How near an endpoint must be.

@@ -9,8 +9,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use super::{DnsZone, Known, NameRecord, RecordKind, address_records};
 use crate::net::Protocol;
 use crate::net::dns_service;
+use crate::net::services::SERVICES;
 use crate::net::services::facts::{EndpointFacts, ServiceFacts, SliceFacts};
-use shoal_kube::resource::id;
 use shoal_model::ObjectKey;
 
 /// The version of the Kubernetes DNS specification.
@@ -53,7 +53,7 @@ pub(super) fn resolve(zone: &DnsZone, domain: &str, name: &str, kind: RecordKind
             records(target.as_slice(), kind, || format!("{pod}.{namespace}.pod.{domain}"))
         }
         (["svc", namespace, service, rest @ ..], _) => {
-            resolve_service(zone, domain, &ObjectKey::new(id::SERVICES, namespace, service), rest, kind)
+            resolve_service(zone, domain, &ObjectKey::new(SERVICES, namespace, service), rest, kind)
         }
         _ => Known::Absent,
     }

@@ -11,7 +11,7 @@ use nix::sys::stat::{FileStat, SFlag, fstat, fstatat};
 use tokio::sync::Semaphore;
 
 use super::Directory;
-use shoal_world::task::spawn_blocking;
+use crate::task::spawn_blocking;
 
 /// Directories below each other that are looked into; each is held open. Real trees have some dozens.
 const MAX_DEPTH: usize = 256;

@@ -1,6 +1,6 @@
 //! The name of the cluster DNS Service.
 
-use shoal_kube::resource::id;
+use super::services::SERVICES;
 use shoal_model::ObjectKey;
 
 pub const NAMESPACE: &str = "kube-system";
@@ -8,5 +8,5 @@ pub const NAME: &str = "kube-dns";
 
 /// The service's key.
 pub fn key() -> ObjectKey {
-    ObjectKey::new(id::SERVICES, NAMESPACE, NAME)
+    ObjectKey::new(SERVICES, NAMESPACE, NAME)
 }
