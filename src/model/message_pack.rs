@@ -11,7 +11,7 @@ mod tokens;
 use serde::de::{self, Deserialize, DeserializeSeed, Visitor};
 
 pub use tokens::Error;
-use tokens::{Reader, Token};
+use tokens::{Reader, WireToken};
 
 type Result<T> = std::result::Result<T, Error>;
 
@@ -64,15 +64,15 @@ impl<'de> de::Deserializer<'de> for &mut Reader<'de> {
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         match self.next_token()? {
-            Token::Nil => visitor.visit_unit(),
-            Token::Bool(value) => visitor.visit_bool(value),
-            Token::Unsigned(value) => visitor.visit_u64(value),
-            Token::Signed(value) => visitor.visit_i64(value),
-            Token::Float(value) => visitor.visit_f64(value),
-            Token::Text(value) => visitor.visit_borrowed_str(value),
-            Token::Bytes(value) => visitor.visit_borrowed_bytes(value),
-            Token::Array(length) => visit_array(self, length, visitor),
-            Token::Map(length) => visit_map(self, length, visitor),
+            WireToken::Nil => visitor.visit_unit(),
+            WireToken::Bool(value) => visitor.visit_bool(value),
+            WireToken::Unsigned(value) => visitor.visit_u64(value),
+            WireToken::Signed(value) => visitor.visit_i64(value),
+            WireToken::Float(value) => visitor.visit_f64(value),
+            WireToken::Text(value) => visitor.visit_borrowed_str(value),
+            WireToken::Bytes(value) => visitor.visit_borrowed_bytes(value),
+            WireToken::Array(length) => visit_array(self, length, visitor),
+            WireToken::Map(length) => visit_map(self, length, visitor),
         }
     }
 

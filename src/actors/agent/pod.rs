@@ -8,6 +8,7 @@ mod claims;
 pub mod context;
 mod freezes;
 mod image_volumes;
+mod images;
 pub mod message;
 mod perform;
 mod pod_level;

@@ -24,7 +24,7 @@ impl de::Error for Error {
 
 /// A scalar, or the start of an array or map with its number of items.
 #[derive(Clone, Copy)]
-pub(super) enum Token<'de> {
+pub(super) enum WireToken<'de> {
     Nil,
     Bool(bool),
     Unsigned(u64),
@@ -52,32 +52,32 @@ impl<'de> Reader<'de> {
         self.rest.len() + self.elements.len()
     }
 
-    pub fn next_token(&mut self) -> Result<Token<'de>, Error> {
+    pub fn next_token(&mut self) -> Result<WireToken<'de>, Error> {
         if let Some(byte) = self.elements.split_off_first() {
-            return Ok(Token::Unsigned((*byte).into()));
+            return Ok(WireToken::Unsigned((*byte).into()));
         }
         let marker = *self.rest.split_off_first().ok_or_else(truncated)?;
         // In each range of markers, the width of the number that follows doubles from one marker to the next.
         Ok(match marker {
-            0x00..=0x7f => Token::Unsigned(marker.into()),
-            0x80..=0x8f => Token::Map((marker & 0x0f).into()),
-            0x90..=0x9f => Token::Array((marker & 0x0f).into()),
+            0x00..=0x7f => WireToken::Unsigned(marker.into()),
+            0x80..=0x8f => WireToken::Map((marker & 0x0f).into()),
+            0x90..=0x9f => WireToken::Array((marker & 0x0f).into()),
             0xa0..=0xbf => self.text((marker & 0x1f).into())?,
-            NIL => Token::Nil,
-            0xc2 | 0xc3 => Token::Bool(marker == 0xc3),
-            0xc4..=0xc6 => Token::Bytes(self.number(1 << (marker - 0xc4)).and_then(|length| self.take(length))?),
-            0xca => Token::Float(f32::from_bits(self.number(4)? as u32).into()),
-            0xcb => Token::Float(f64::from_bits(self.number(8)?)),
-            0xcc..=0xcf => Token::Unsigned(self.number(1 << (marker - 0xcc))?),
+            NIL => WireToken::Nil,
+            0xc2 | 0xc3 => WireToken::Bool(marker == 0xc3),
+            0xc4..=0xc6 => WireToken::Bytes(self.number(1 << (marker - 0xc4)).and_then(|length| self.take(length))?),
+            0xca => WireToken::Float(f32::from_bits(self.number(4)? as u32).into()),
+            0xcb => WireToken::Float(f64::from_bits(self.number(8)?)),
+            0xcc..=0xcf => WireToken::Unsigned(self.number(1 << (marker - 0xcc))?),
             0xd0..=0xd3 => {
                 let width = 1 << (marker - 0xd0);
                 let unused_bits = 64 - 8 * width;
-                Token::Signed((self.number(width)? << unused_bits).cast_signed() >> unused_bits)
+                WireToken::Signed((self.number(width)? << unused_bits).cast_signed() >> unused_bits)
             }
             0xd9..=0xdb => self.number(1 << (marker - 0xd9)).and_then(|length| self.text(length))?,
-            0xdc | 0xdd => Token::Array(self.number(2 << (marker - 0xdc))? as u32),
-            0xde | 0xdf => Token::Map(self.number(2 << (marker - 0xde))? as u32),
-            0xe0..=0xff => Token::Signed(marker.cast_signed().into()),
+            0xdc | 0xdd => WireToken::Array(self.number(2 << (marker - 0xdc))? as u32),
+            0xde | 0xdf => WireToken::Map(self.number(2 << (marker - 0xde))? as u32),
+            0xe0..=0xff => WireToken::Signed(marker.cast_signed().into()),
             0xc1 | 0xc7..=0xc9 | 0xd4..=0xd8 => return Err(Error::custom("unsupported MessagePack type")),
         })
     }
@@ -85,8 +85,8 @@ impl<'de> Reader<'de> {
     /// Also accepts a byte string, so that a field can change between `Bytes` and `Vec<u8>`.
     pub fn array_length(&mut self, expected: &dyn Expected) -> Result<u32, Error> {
         match self.next_token()? {
-            Token::Array(length) => Ok(length),
-            Token::Bytes(bytes) => {
+            WireToken::Array(length) => Ok(length),
+            WireToken::Bytes(bytes) => {
                 self.elements = bytes;
                 Ok(bytes.len() as u32)
             }
@@ -96,14 +96,14 @@ impl<'de> Reader<'de> {
 
     pub fn map_length(&mut self, expected: &dyn Expected) -> Result<u32, Error> {
         match self.next_token()? {
-            Token::Map(length) => Ok(length),
+            WireToken::Map(length) => Ok(length),
             other => Err(mismatch(other, expected)),
         }
     }
 
     pub fn identifier(&mut self, expected: &dyn Expected) -> Result<&'de str, Error> {
         match self.next_token()? {
-            Token::Text(name) => Ok(name),
+            WireToken::Text(name) => Ok(name),
             other => Err(mismatch(other, expected)),
         }
     }
@@ -111,7 +111,7 @@ impl<'de> Reader<'de> {
     /// `rmp_serde` writes a unit struct as an empty array.
     pub fn unit(&mut self, expected: &dyn Expected) -> Result<(), Error> {
         match self.next_token()? {
-            Token::Nil | Token::Array(0) => Ok(()),
+            WireToken::Nil | WireToken::Array(0) => Ok(()),
             other => Err(mismatch(other, expected)),
         }
     }
@@ -119,9 +119,9 @@ impl<'de> Reader<'de> {
     /// `rmp_serde` writes a 128-bit integer as 16 bytes.
     pub fn wide_integer(&mut self, expected: &dyn Expected) -> Result<i128, Error> {
         match self.next_token()? {
-            Token::Unsigned(value) => Ok(value.into()),
-            Token::Signed(value) => Ok(value.into()),
-            token @ Token::Bytes(bytes) => {
+            WireToken::Unsigned(value) => Ok(value.into()),
+            WireToken::Signed(value) => Ok(value.into()),
+            token @ WireToken::Bytes(bytes) => {
                 bytes.try_into().map(i128::from_be_bytes).map_err(|_| mismatch(token, expected))
             }
             other => Err(mismatch(other, expected)),
@@ -163,8 +163,8 @@ impl<'de> Reader<'de> {
         Ok(self.take(width)?.iter().fold(0, |number, byte| number << 8 | u64::from(*byte)))
     }
 
-    fn text(&mut self, length: u64) -> Result<Token<'de>, Error> {
-        str::from_utf8(self.take(length)?).map(Token::Text).map_err(Error::custom)
+    fn text(&mut self, length: u64) -> Result<WireToken<'de>, Error> {
+        str::from_utf8(self.take(length)?).map(WireToken::Text).map_err(Error::custom)
     }
 }
 
@@ -172,15 +172,15 @@ fn truncated() -> Error {
     Error::custom("the message is truncated")
 }
 
-fn mismatch(token: Token<'_>, expected: &dyn Expected) -> Error {
+fn mismatch(token: WireToken<'_>, expected: &dyn Expected) -> Error {
     let found = match token {
-        Token::Nil => "nil",
-        Token::Bool(_) => "boolean",
-        Token::Unsigned(_) | Token::Signed(_) | Token::Float(_) => "number",
-        Token::Text(_) => "string",
-        Token::Bytes(_) => "byte string",
-        Token::Array(_) => "array",
-        Token::Map(_) => "map",
+        WireToken::Nil => "nil",
+        WireToken::Bool(_) => "boolean",
+        WireToken::Unsigned(_) | WireToken::Signed(_) | WireToken::Float(_) => "number",
+        WireToken::Text(_) => "string",
+        WireToken::Bytes(_) => "byte string",
+        WireToken::Array(_) => "array",
+        WireToken::Map(_) => "map",
     };
     Error::invalid_type(Unexpected::Other(found), expected)
 }

@@ -13,18 +13,21 @@ use super::digest::{Digest, Digesting};
 pub enum Blob {
     File(PathBuf),
     /// An archive that is never written to disk.
-    Pieces(Arc<[Piece]>),
+    Pieces(Arc<[BlobPiece]>),
 }
 
 /// A part of a [`Blob`].
-pub enum Piece {
+pub enum BlobPiece {
     Bytes(Vec<u8>),
     /// The first `size` bytes of a file. It stays open, so a replacement of the file does not change the blob.
-    File { file: File, size: u64 },
+    File {
+        file: File,
+        size: u64,
+    },
 }
 
 struct PieceReader {
-    pieces: Arc<[Piece]>,
+    pieces: Arc<[BlobPiece]>,
     index: usize,
     offset: u64,
 }
@@ -40,7 +43,7 @@ impl Blob {
     pub fn size(&self) -> io::Result<u64> {
         match self {
             Self::File(path) => Ok(fs::metadata(path)?.len()),
-            Self::Pieces(pieces) => Ok(pieces.iter().map(Piece::size).sum()),
+            Self::Pieces(pieces) => Ok(pieces.iter().map(BlobPiece::size).sum()),
         }
     }
 
@@ -63,7 +66,7 @@ impl Blob {
     }
 }
 
-impl Piece {
+impl BlobPiece {
     fn size(&self) -> u64 {
         match self {
             Self::Bytes(bytes) => bytes.len() as u64,
@@ -106,8 +109,8 @@ mod tests {
     fn blob(size: u64) -> Blob {
         let mut file = tempfile::tempfile().unwrap();
         file.write_all(b"cdefg").unwrap();
-        let bytes = |text: &str| Piece::Bytes(text.into());
-        Blob::Pieces([bytes("ab"), bytes(""), Piece::File { file, size }, bytes("z")].into())
+        let bytes = |text: &str| BlobPiece::Bytes(text.into());
+        Blob::Pieces([bytes("ab"), bytes(""), BlobPiece::File { file, size }, bytes("z")].into())
     }
 
     #[test]

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use serde_json::json;
 
 use super::archive::ImageParts;
-use super::blob::{Blob, Piece};
+use super::blob::{Blob, BlobPiece};
 use super::configuration::{Configuration, architecture};
 use super::digest::LayerId;
 use crate::{ContainerRuntime, Error};
@@ -25,7 +25,7 @@ const TAR_BLOCK_BYTES: u64 = 512;
 
 /// A layer archive that refers to its large files instead of copying them.
 struct LayerBuilder {
-    pieces: Vec<Piece>,
+    pieces: Vec<BlobPiece>,
     /// The bytes after the last piece.
     tail: tar::Builder<Vec<u8>>,
 }
@@ -109,7 +109,7 @@ fn layer(binary: &Path, programs: &[String]) -> io::Result<Blob> {
         let size = file.metadata()?.len();
         layer.append_file(&name.to_string_lossy(), file, size)?;
     }
-    layer.pieces.push(Piece::Bytes(layer.tail.into_inner()?));
+    layer.pieces.push(BlobPiece::Bytes(layer.tail.into_inner()?));
     Ok(Blob::Pieces(layer.pieces.into()))
 }
 
@@ -119,7 +119,7 @@ impl LayerBuilder {
         self.tail.append_data(&mut header(0o755, size), name, io::empty())?;
         let padding = vec![0; (size.next_multiple_of(TAR_BLOCK_BYTES) - size) as usize];
         let before = std::mem::replace(self.tail.get_mut(), padding);
-        self.pieces.extend([Piece::Bytes(before), Piece::File { file, size }]);
+        self.pieces.extend([BlobPiece::Bytes(before), BlobPiece::File { file, size }]);
         Ok(())
     }
 }

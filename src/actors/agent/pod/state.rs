@@ -140,7 +140,7 @@ impl PodState {
             if let Some(current) = current.filter(|it| it.attempt == one.incarnation.attempt && it.image_id.is_empty())
                 && let Ok(Some(image)) = self.parts.runtime.image(&one.image).await
             {
-                current.image_id = perform::printed_id(&image);
+                current.image_id = super::images::printed_id(&image);
             }
         }
     }
