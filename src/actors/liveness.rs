@@ -23,7 +23,7 @@ use probes::{ProbeReport, Probes};
 use shoal_kube::resource::id;
 use shoal_mesh::handle::Mesh;
 use shoal_mesh::member::{Life, SharedView, View};
-use shoal_model::{NodeId, ObjectKey};
+use shoal_model::{CollectTree as _, NodeId, ObjectKey};
 use shoal_plan::Snapshot;
 use shoal_plan::cluster::fencing;
 use shoal_plan::cluster::liveness::doubts::{Doubts, GossipReport};
@@ -161,9 +161,9 @@ impl Liveness {
         let snapshot = self.cache.snapshot();
         let (nodes, now) = (snapshot.nodes(), memory.began.elapsed());
         let silent = memory.silent.iter().map(|node| &node.0).filter(|name| nodes.get(name).is_some());
-        let silent: BTreeSet<String> = silent.map(ToString::to_string).collect();
-        let dead: BTreeSet<String> = nodes.declared().map(ToString::to_string).collect();
-        let unknown = dead.iter().cloned().chain(self.nodes_in_grace(&snapshot)).collect();
+        let silent: BTreeSet<String> = silent.map(ToString::to_string).collect_tree();
+        let dead: BTreeSet<String> = nodes.declared().map(ToString::to_string).collect_tree();
+        let unknown = dead.iter().cloned().chain(self.nodes_in_grace(&snapshot)).collect_tree();
         memory.silence.look_among(nodes.count(), &reports(&silent, &unknown), now);
         self.cache.declared_for(memory.silence.declared_for(now));
         let suspected = memory.silence.shown();
@@ -176,7 +176,7 @@ impl Liveness {
         let keeps_traffic = |name: &String| {
             has_grace && !dead.contains(name) && memory.probes.edge(name, Duration::MAX).keeps_traffic()
         };
-        let withdrawn = silent.iter().filter(|name| !keeps_traffic(name)).cloned().collect();
+        let withdrawn = silent.iter().filter(|name| !keeps_traffic(name)).cloned().collect_tree();
         memory.doubts.look_among(nodes.count(), &reports(&withdrawn, &dead), now);
         let shown = memory.doubts.shown();
         if shown != memory.told {
@@ -222,5 +222,5 @@ impl Memory {
 
 fn reports(doubted: &BTreeSet<String>, declared: &BTreeSet<String>) -> BTreeMap<String, GossipReport> {
     let report = |name: &String| GossipReport { doubted: doubted.contains(name), declared: declared.contains(name) };
-    doubted.union(declared).map(|name| (name.clone(), report(name))).collect()
+    doubted.union(declared).map(|name| (name.clone(), report(name))).collect_tree()
 }

@@ -48,7 +48,7 @@ use shoal_api::server::service::{RequestLimits, Service};
 use shoal_kube::resource::id;
 use shoal_mesh::handle::Mesh;
 use shoal_mesh::router::Protocol as _;
-use shoal_model::{ObjectKey, Revision};
+use shoal_model::{CollectTree as _, ObjectKey, Revision};
 use shoal_plan::cluster::failure_policy::FailurePolicy;
 use shoal_plan::cluster::placement;
 use shoal_plan as plan;
@@ -190,7 +190,7 @@ impl Node {
             agent,
             images: NodeImages::new(doors.image_services()),
             static_pods: doors.static_pod_services(),
-            actors: Arc::new(controllers.iter().map(|one| one.name()).collect()),
+            actors: Arc::new(controllers.iter().map(|one| one.name()).collect_tree()),
             ingress_traffic: Default::default(),
             node_metrics: doors.metrics.clone(),
             local_gateway: Arc::new(doors.gateway()),

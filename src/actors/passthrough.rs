@@ -37,7 +37,7 @@ use shoal_mesh::handle::Mesh;
 use shoal_mesh::identity::{LiveIdentity, PeerRejection};
 use shoal_mesh::member::Life;
 use shoal_mesh::router::{Handler, Protocol as _};
-use shoal_model::NodeId;
+use shoal_model::{CollectTree as _, NodeId};
 use shoal_plan::net::upstreams::{self, Upstream};
 use shoal_store::Store;
 use shoal_store::raft::{Replica, ReplicaRole};
@@ -104,7 +104,7 @@ impl PassThrough {
             return;
         }
         let voters = self.store.members().into_iter().filter(|replica| replica.standing != ReplicaRole::Learner);
-        let servers = ApiServers(voters.map(|replica| replica.node).collect());
+        let servers = ApiServers(voters.map(|replica| replica.node).collect_tree());
         // The controller reacts to a change of any Node.
         cache.set_input(servers, |snapshot| snapshot.list(id::NODES, None).take(1).cloned().collect());
     }

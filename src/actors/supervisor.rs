@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use ractor::{Actor, ActorCell, ActorId, ActorProcessingErr, ActorRef, SpawnErr, SupervisionEvent};
+use shoal_model::SharedSort as _;
 use shoal_world::task::{RestartPolicy, TaskError, TaskObserver, Tasks};
 use tokio::task::JoinSet;
 
@@ -157,7 +158,7 @@ impl State {
 /// ractor would kill the descendants in the order of a hash map, so a seed of the simulator would not repeat.
 fn kill_tree(actor: &ActorCell) {
     let mut children = actor.get_children();
-    children.sort_by_key(ActorCell::get_id);
+    children.shared_sort_by_key(ActorCell::get_id);
     actor.kill();
     children.iter().for_each(kill_tree);
 }

@@ -16,6 +16,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::gateway::NodeGateway;
 use shoal_kube::status::{Reason, Status};
+use shoal_model::SharedSort as _;
 use shoal_plan::usage::{REPORT_PAGE, UsageReport};
 use shoal_world::pool;
 use shoal_world::task::spawn_bounded;
@@ -157,7 +158,7 @@ fn decode(node: &str, body: &[u8]) -> Result<Arc<UsageReport>, Status> {
     if report.node != node {
         return Err(unavailable(node, "the usage report names another node"));
     }
-    report.pods.sort_by(|left, right| left.uid.cmp(&right.uid));
+    report.pods.shared_sort_by(|left, right| left.uid.cmp(&right.uid));
     Ok(Arc::new(report))
 }
 

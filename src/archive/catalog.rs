@@ -14,6 +14,7 @@ use crate::error::Error;
 use crate::files::FileStore;
 use crate::manifest::BackupManifest;
 use crate::volume::{HOST, new_snapshot};
+use shoal_model::SharedSort as _;
 
 pub(crate) const CLUSTER: &str = "cluster";
 const MANIFEST: &str = "manifest.json";
@@ -68,7 +69,7 @@ impl BackupCatalog {
                 Err(error) => listing.unreadable.push(format!("failed to read snapshot {id} of {CLUSTER}: {error}")),
             }
         }
-        listing.backups.sort_by(|one, other| one.time.cmp(&other.time));
+        listing.backups.shared_sort_by(|one, other| one.time.cmp(&other.time));
         Ok(listing)
     }
 

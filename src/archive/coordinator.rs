@@ -15,6 +15,7 @@ use crate::manifest::{BackupManifest, FORMAT, OmittedVolume, SavedContent, Saved
 use crate::relay::{JobError, run_job};
 use crate::repository::{BackupRepository, RepositoryLease};
 use crate::volume::VolumeKey;
+use shoal_model::SharedSort as _;
 use shoal_world::task::spawn_blocking;
 
 /// The number of nodes that transfer data at the same time.
@@ -91,7 +92,7 @@ impl<'a> BackupCoordinator<'a> {
                 VolumeResult::Deleted(volume) => manifest.skipped.push(volume),
             }
         }
-        manifest.volumes.sort_by(|one, other| (&one.claim, &one.name).cmp(&(&other.claim, &other.name)));
+        manifest.volumes.shared_sort_by(|one, other| (&one.claim, &one.name).cmp(&(&other.claim, &other.name)));
         self.blocking(move |repository, lease| repository.commit(lease, &manifest, order.objects).map(|()| manifest))
             .await
     }

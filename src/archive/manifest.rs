@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
+use shoal_model::CollectTree as _;
 
 /// The format of the manifest and of the repository's layout that this release writes and reads.
 pub(crate) const FORMAT: u32 = 1;
@@ -135,7 +136,7 @@ pub fn expired(backups: &[BackupManifest], current: &BackupManifest, keep: usize
 pub fn expired_overall(backups: &[BackupManifest], keep: usize) -> BTreeSet<String> {
     let mut seen = BTreeSet::new();
     let newest = backups.iter().rev().filter(|backup| seen.insert((&backup.cluster, backup.scheduled)));
-    newest.flat_map(|current| expired(backups, current, keep)).collect()
+    newest.flat_map(|current| expired(backups, current, keep)).collect_tree()
 }
 
 #[cfg(test)]

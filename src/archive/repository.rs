@@ -18,6 +18,7 @@ use crate::location::{RepositoryLocation, RepositorySecrets};
 use crate::lock::{LockMode, RepositoryLock};
 use crate::manifest::BackupManifest;
 use crate::volume::{HOST, VOLUMES, VolumeKey, VolumeRepository, tree_id};
+use shoal_model::CollectTree as _;
 
 /// The chunk size in a volume's stored configuration. Each backup chooses its own: see `volume::chunk_options`.
 const VOLUME_CHUNK_SIZE: &str = "256 KiB";
@@ -194,7 +195,8 @@ impl BackupRepository {
         let saved = backups.iter().flat_map(|backup| backup.volumes.iter().map(move |volume| (backup, volume)));
         let needed: Vec<_> = saved.filter(|(_, volume)| volume.name == name).collect();
         let snapshots = repository.get_all_snapshots()?;
-        let mut unneeded: BTreeSet<_> = snapshots.iter().filter(|one| one.hostname == HOST).map(|one| one.id).collect();
+        let mut unneeded: BTreeSet<_> =
+            snapshots.iter().filter(|one| one.hostname == HOST).map(|one| one.id).collect_tree();
         for (backup, volume) in needed {
             let tree = tree_id(&volume.content)?;
             // rustic keeps only data that a snapshot references, so a missing snapshot would lose the backup's data.

@@ -18,6 +18,7 @@ use super::scenario::{Act, Scenario, Target};
 use super::schedule::{Planned, steps};
 use super::test_bed::Plot;
 use shoal_cli::failure::Failure;
+use shoal_model::CollectTree as _;
 
 /// How often processes are looked after.
 const POLL: Duration = Duration::from_millis(100);
@@ -238,7 +239,7 @@ impl<'a> Faults<'a> {
         let nodes = self.cluster.machines.len();
         let cuts = self.planned.iter().zip(&self.active);
         let lost =
-            cuts.filter_map(|(plan, active)| Some(lost(plan.act, &active.as_ref()?.1, nodes))).flatten().collect();
+            cuts.filter_map(|(plan, active)| Some(lost(plan.act, &active.as_ref()?.1, nodes))).flatten().collect_tree();
         self.cluster.ground.lose(&lost).await
     }
 
@@ -313,7 +314,7 @@ fn lost(act: Act, met: &[usize], nodes: usize) -> BTreeSet<(usize, usize)> {
         (Act::CutOneWay, [from, to]) => [(*from, *to)].into(),
         (Act::Isolate | Act::PowerOff, inside) => {
             let outside = || (0..nodes).filter(|nth| !inside.contains(nth));
-            inside.iter().flat_map(|one| outside().flat_map(|other| [(*one, other), (other, *one)])).collect()
+            inside.iter().flat_map(|one| outside().flat_map(|other| [(*one, other), (other, *one)])).collect_tree()
         }
         _ => BTreeSet::new(),
     }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use super::history::{ChaosHistory, ClientRequest, InjectedFault, Micros, RequestKind, RequestOutcome};
+use shoal_model::SharedSort as _;
 
 /// Columns of the timeline.
 const BUCKETS: u64 = 240;
@@ -290,7 +291,7 @@ fn reasons(history: &ChaosHistory) -> Vec<FailureReason> {
     }
     let mut reasons: Vec<FailureReason> =
         counts.into_iter().map(|((code, why), count)| FailureReason { code, why: why.into(), count }).collect();
-    reasons.sort_by_key(|reason| std::cmp::Reverse(reason.count));
+    reasons.shared_sort_by_key(|reason| std::cmp::Reverse(reason.count));
     reasons.truncate(MAX_TOLD);
     reasons
 }

@@ -10,6 +10,7 @@ use nix::unistd::Pid;
 
 use super::test_bed::program::pin;
 use shoal_cli::failure::Failure;
+use shoal_model::CollectTree as _;
 
 /// How long a killed process may take to exit, and the interval between checks.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -74,7 +75,7 @@ fn parents() -> BTreeMap<u32, u32> {
         let line = status.lines().find_map(|line| line.strip_prefix("PPid:"))?;
         Some((pid, line.trim().parse().ok()?))
     };
-    pids.filter_map(parent).collect()
+    pids.filter_map(parent).collect_tree()
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::scenario::{Act, Fault, Target};
+use shoal_model::SharedSort as _;
 
 /// A fault of the schedule: what, when and whom.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,7 +34,7 @@ pub struct Step {
 /// Every fault by itself, in order of time.
 pub fn faults(written: &[Fault]) -> Vec<Planned> {
     let mut planned: Vec<Planned> = written.iter().flat_map(one).collect();
-    planned.sort_by_key(|fault| fault.begin);
+    planned.shared_sort_by_key(|fault| fault.begin);
     planned
 }
 

@@ -11,6 +11,7 @@ use super::arguments::DescribeFlags;
 use super::client::resources::{self, Resource, items, text};
 use super::client::{self, JSON, Session, escape};
 use super::failure::Failure;
+use shoal_model::SharedSort as _;
 
 /// Width of the names of fields.
 const WIDTH: usize = 18;
@@ -131,7 +132,7 @@ async fn events(session: &Session, object: &Value) -> Result<String, Failure> {
     let path = format!("/api/v1/namespaces/{namespace}/events?fieldSelector={}", escape(&selector));
     let list = session.get(&path, JSON).await?;
     let mut found: Vec<&Value> = items(&list, "items").iter().collect();
-    found.sort_by_key(|event| when(event));
+    found.shared_sort_by_key(|event| when(event));
     if found.is_empty() {
         return Ok("Events:             <none>\n".into());
     }

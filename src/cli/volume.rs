@@ -22,7 +22,7 @@ use shoal_controllers::storage::moves::status;
 use shoal_kube::json::{list, text};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
-use shoal_model::{ObjectKey, Revision};
+use shoal_model::{ObjectKey, Revision, SharedSort as _};
 use shoal_plan::storage::local::PROVISIONER;
 use shoal_plan::storage::moves::{LocalVolumeStatus, MoveState, REQUEST};
 use shoal_procedure::volume_move::record::MoveRequest;
@@ -51,7 +51,7 @@ async fn list_volumes(session: &Session, flags: &VolumeListFlags) -> Result<(), 
     let mut volumes: Vec<_> = list(&all, "/items").iter().filter_map(status_of).collect();
     volumes.retain(|one| flags.all_namespaces || one.claim.split('/').next() == Some(&session.namespace));
     volumes.retain(|one| flags.node.as_ref().is_none_or(|node| *node == one.node));
-    volumes.sort_by(|one, other| one.claim.cmp(&other.claim));
+    volumes.shared_sort_by(|one, other| one.claim.cmp(&other.claim));
     if flags.output.is_some() {
         println!("{}", serde_json::to_string_pretty(&json!({ "items": volumes }))?);
     } else if volumes.is_empty() {

@@ -13,7 +13,7 @@ use shoal_kube::json::{at, list, text};
 use shoal_kube::kinds::built_in_group_priority;
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
-use shoal_model::{ObjectKey, Timestamp};
+use shoal_model::{CollectTree as _, ObjectKey, Timestamp};
 use shoal_plan::aggregation::{
     API_SERVICE_CONTROLLER, CUSTOM_GROUP_PRIORITY, CUSTOM_VERSION_PRIORITY, RemoteApi, api_service_key,
     available_condition,
@@ -37,7 +37,7 @@ impl Controller for LocalApiServices {
 
     fn initial(&self) -> Vec<ObjectKey> {
         let versions: BTreeSet<_> =
-            Catalog::built_in().resources().iter().map(|row| (row.id.group, row.version)).collect();
+            Catalog::built_in().resources().iter().map(|row| (row.id.group, row.version)).collect_tree();
         versions.into_iter().map(|(group, version)| api_service_key(group, version)).collect()
     }
 

@@ -14,7 +14,7 @@ use super::kept::{KeptObjects, may_be_mended};
 use shoal_kube::json::list;
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
-use shoal_model::{ObjectKey, Timestamp};
+use shoal_model::{CollectTree as _, ObjectKey, Timestamp};
 use shoal_plan::flow::{CATCH_ALL, EXEMPT};
 use shoal_plan::write::{self, Condition};
 use shoal_plan::{Controller, Follows, Plan, Snapshot};
@@ -137,7 +137,7 @@ static DEFAULTS: LazyLock<BTreeMap<ObjectKey, Value>> = LazyLock::new(|| {
         }
         (ObjectKey::new(id::FLOW_SCHEMAS, "", name), object("FlowSchema", name, &spec))
     });
-    levels.chain(schemas).collect()
+    levels.chain(schemas).collect_tree()
 });
 
 /// Keeps them.

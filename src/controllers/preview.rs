@@ -17,7 +17,7 @@ use shoal_kube::json::{at, is_true, number, set, text};
 use shoal_kube::object::Object;
 use shoal_kube::patch::{self, Kind};
 use shoal_kube::resource::id;
-use shoal_model::{ObjectKey, ResourceId, Revision, Timestamp, Uid};
+use shoal_model::{CollectTree as _, ObjectKey, ResourceId, Revision, Timestamp, Uid};
 use shoal_plan::storage::local;
 use shoal_plan::{Command, Controller, Snapshot, write};
 
@@ -48,7 +48,7 @@ pub struct Preview {
 /// The resources that a preview is made from.
 pub fn sources() -> BTreeSet<ResourceId> {
     let made = [id::DEPLOYMENTS, id::DAEMON_SETS, id::JOBS, id::PRIORITY_CLASSES, id::CONTROLLER_REVISIONS];
-    scheduler::SOURCES.iter().copied().chain(made).chain([id::RESOURCE_CLAIM_TEMPLATES]).collect()
+    scheduler::SOURCES.iter().copied().chain(made).chain([id::RESOURCE_CLAIM_TEMPLATES]).collect_tree()
 }
 
 impl Preview {
@@ -90,7 +90,8 @@ impl Preview {
         let followed: Vec<&Object> =
             changed.iter().map(|one| &**one).filter(|one| controller.follows().covers(one)).collect();
         let marked = followed.iter().flat_map(|object| controller.marks(object, &self.snapshot));
-        let keys = Vec::from_iter(marked.chain(controller.wakes(&followed, &self.snapshot)).collect::<BTreeSet<_>>());
+        let keys =
+            Vec::from_iter(marked.chain(controller.wakes(&followed, &self.snapshot)).collect_tree::<BTreeSet<_>>());
         // The scheduler orders its whole batch by priority.
         let batch = if controller.name() == scheduler::NAME { usize::MAX } else { BATCH };
         for keys in keys.chunks(batch) {

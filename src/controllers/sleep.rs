@@ -21,7 +21,7 @@ use serde_json::json;
 use self::workload::{AUTOSCALERS, Sleeper, ZeroAutoscaler};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
-use shoal_model::{ObjectKey, Revision, Timestamp};
+use shoal_model::{CollectTree as _, ObjectKey, Revision, Timestamp};
 use shoal_plan::net::hold::{HOLD_ANNOTATION, NodeActivity, ServiceHold};
 use shoal_plan::{Command, Follows, Snapshot, select, write};
 pub use workload::{ASLEEP, SLEEP_AFTER};
@@ -124,7 +124,7 @@ impl SleepPlanner {
             (*count, *least) = (*count + 1, (*least).min(*idle));
         }
         let complete = reports.into_iter().filter(|(_, (count, _))| *count == activity.nodes.len());
-        self.idle = complete.map(|(service, (_, idle))| (service.clone(), idle)).collect();
+        self.idle = complete.map(|(service, (_, idle))| (service.clone(), idle)).collect_tree();
         self.idle_revision = activity.revision;
         self.missing = activity.nodes.iter().find_map(|(node, report)| {
             Some(format!("node {node} does not report its traffic: {}", report.as_ref().err()?))

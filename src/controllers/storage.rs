@@ -22,7 +22,7 @@ use serde_json::json;
 
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id::{self, PERSISTENT_VOLUME_CLAIMS as CLAIMS, PERSISTENT_VOLUMES as VOLUMES};
-use shoal_model::{ObjectKey, Timestamp};
+use shoal_model::{CollectTree as _, ObjectKey, Timestamp};
 use shoal_plan::storage::volume_snapshot;
 use shoal_plan::storage::{ClaimFacts, ClaimRef, DEFAULT_CLASS, VolumeFacts, VolumeRef, claim_name, local, volumes};
 use shoal_plan::write::patch;
@@ -95,7 +95,7 @@ impl Controller for PersistentVolumes {
     /// Volumes whose claim or node has changed, the claims of the latter, and unbound claims where there is a new class or a free volume.
     fn wakes(&self, changed: &[&Object], snapshot: &Snapshot) -> Vec<ObjectKey> {
         let keys = changed.iter().map(|object| &object.key).filter(|key| key.is(CLAIMS) || key.is(id::NODES));
-        let keys: std::collections::BTreeSet<_> = keys.collect();
+        let keys: std::collections::BTreeSet<_> = keys.collect_tree();
         let mut touched = Vec::new();
         for volume in volumes(snapshot).take_while(|_| !keys.is_empty()) {
             let claim = volume.claim.as_ref().map(|(claim, _)| claim);

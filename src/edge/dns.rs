@@ -24,7 +24,7 @@ use hickory_proto::rr::DNSClass;
 use parking_lot::RwLock;
 use prometheus_client::metrics::counter::Counter;
 
-use shoal_model::IpRanges;
+use shoal_model::{CollectTree as _, IpRanges};
 use shoal_node::net::names::DnsZone;
 use shoal_world::World;
 use shoal_world::entropy::Entropy;
@@ -107,7 +107,8 @@ impl DnsServer {
             existing.unwrap_or_else(|| self.stub_forwarder(domain, servers))
         };
         let stub_domains = zone.config().stub_domains.iter();
-        let stubs = stub_domains.map(|(domain, servers)| (domain.clone(), forwarder_of(domain, servers))).collect();
+        let stubs =
+            stub_domains.map(|(domain, servers)| (domain.clone(), forwarder_of(domain, servers))).collect_tree();
         *self.tables.write() = Arc::new(Tables { zone, stubs });
     }
 

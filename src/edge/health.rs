@@ -11,6 +11,7 @@ use tokio::time::timeout;
 
 use crate::drain::Drain;
 use crate::sockets::{SocketName, SocketSet};
+use shoal_model::CollectTree as _;
 use shoal_node::net::services::{NodeLocation, Services};
 use shoal_world::World;
 use shoal_world::task::{RestartPolicy, TaskHandle};
@@ -38,7 +39,7 @@ pub fn local_endpoints(services: &Services, location: &NodeLocation) -> BTreeMap
         let count = services.ready_on_node(key, &location.node);
         Some((port, LocalEndpoints { namespace: key.namespace.to_string(), name: key.name.to_string(), count }))
     });
-    checked.collect()
+    checked.collect_tree()
 }
 
 /// The ports that are listened at. Dropped, none is.

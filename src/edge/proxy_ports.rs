@@ -10,6 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::ingress::IngressProxy;
 use crate::sockets::{SocketName, SocketSet, mark_as_proxy};
+use shoal_model::CollectTree as _;
 use shoal_route::table::{PortMode, RouteTable};
 use shoal_world::World;
 use shoal_world::task::{RestartPolicy, TaskHandle};
@@ -104,7 +105,7 @@ impl ProxyPorts {
             port.task.detach();
         }
         let missing: BTreeSet<_> =
-            self.wanted.ports.keys().filter(|name| !self.open.contains_key(name)).copied().collect();
+            self.wanted.ports.keys().filter(|name| !self.open.contains_key(name)).copied().collect_tree();
         let bind = |name: SocketName| match name {
             _ if is_reserved(name) => {
                 Err(io::Error::other(format!("port {} is a health check node port", label(name))))
@@ -114,7 +115,7 @@ impl ProxyPorts {
             SocketName::DnsUdp | SocketName::DnsTcp => Ok(()),
         };
         let mut errors: BTreeMap<_, _> =
-            missing.iter().filter_map(|name| Some((*name, bind(*name).err()?.to_string()))).collect();
+            missing.iter().filter_map(|name| Some((*name, bind(*name).err()?.to_string()))).collect_tree();
         // A host whose own web server has one of the two ports is likely to need the other too.
         let pair = self.ingress_ports.map(SocketName::Tcp);
         let pair_error = pair.iter().find_map(|name| errors.get(name)).filter(|_| self.wanted.has_ingress).cloned();
@@ -133,7 +134,10 @@ impl ProxyPorts {
         let shared = self.wanted.ports.iter().filter(|(name, is_shared)| **is_shared && self.open.contains_key(name));
         let http3 = self.http3.as_ref().map(|_| SocketName::Udp(self.ingress_ports[1]));
         let shared = shared.map(|(name, _)| *name).chain(http3).map(label).collect();
-        (state, PortReport { shared, errors: errors.into_iter().map(|(name, error)| (label(name), error)).collect() })
+        (
+            state,
+            PortReport { shared, errors: errors.into_iter().map(|(name, error)| (label(name), error)).collect_tree() },
+        )
     }
 
     fn reconcile_http3(&mut self, has_https: bool) {

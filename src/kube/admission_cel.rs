@@ -11,6 +11,7 @@ use std::sync::LazyLock;
 use shoal_cel::pattern::Patterns;
 use shoal_cel::types::Type;
 use shoal_cel::{CompileError, Env, Program};
+use shoal_model::CollectTree as _;
 
 /// The variables that every expression has.
 static BASE: LazyLock<Env> = LazyLock::new(|| {
@@ -121,7 +122,8 @@ impl ExpressionCompiler {
             return env;
         }
         // Declaring only the names that occur in the source keeps a policy with many variables linear.
-        let words: BTreeSet<&str> = source.split(|next: char| !next.is_ascii_alphanumeric() && next != '_').collect();
+        let words: BTreeSet<&str> =
+            source.split(|next: char| !next.is_ascii_alphanumeric() && next != '_').collect_tree();
         let used = words.into_iter().filter_map(|word| Some((word.to_owned(), self.variables.get(word)?.clone())));
         env.composited("variables", used.collect())
     }

@@ -15,6 +15,7 @@ use shoal_cel::library::{QUANTITY_TYPE, parse_quantity, parse_semver};
 use shoal_cel::types::{DeclField, DeclKind, DeclType, ObjectType};
 use shoal_cel::value::{Key, Map};
 use shoal_cel::{Activation, Budget, CheckedAst, CompileError, Env, PER_CALL_LIMIT, Patterns, Program, Type, Value};
+use shoal_model::CollectTree as _;
 
 /// The maximum length of an expression, in bytes.
 pub const MAX_LENGTH: usize = 10 * 1024;
@@ -153,7 +154,10 @@ fn by_domain(driver: &str, values: Vec<(&String, Value<'static>)>) -> Value<'sta
 }
 
 fn entries<'n>(values: impl IntoIterator<Item = (&'n str, Value<'static>)>) -> BTreeMap<Key<'static>, Value<'static>> {
-    values.into_iter().filter_map(|(name, value)| Some((Key::new(&Value::from(name.to_owned()))?, value))).collect()
+    values
+        .into_iter()
+        .filter_map(|(name, value)| Some((Key::new(&Value::from(name.to_owned()))?, value)))
+        .collect_tree()
 }
 
 fn declare_device() -> DeclType {

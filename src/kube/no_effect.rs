@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::json;
 use super::resource::{Resource, id};
-use shoal_model::ResourceId;
+use shoal_model::{CollectTree as _, ResourceId};
 
 /// A field by its path (`/` between names; a rule about a list is about each item), for which values there is something to
 /// say, and what.
@@ -95,7 +95,7 @@ static KINDS: LazyLock<BTreeMap<ResourceId, Node>> = LazyLock::new(|| {
     let workloads = WORKLOADS.map(|kind| (kind, template.clone()));
     let others = OTHERS.iter().map(|(kind, rules)| (*kind, Node::of(rules)));
     let scheduled = below(&["spec", "jobTemplate", "spec", "template", "spec"]);
-    [(id::PODS, below(&["spec"])), (id::CRON_JOBS, scheduled)].into_iter().chain(workloads).chain(others).collect()
+    [(id::PODS, below(&["spec"])), (id::CRON_JOBS, scheduled)].into_iter().chain(workloads).chain(others).collect_tree()
 });
 
 impl Node {

@@ -17,7 +17,7 @@ pub(crate) mod workload;
 use serde_json::{Map, Value};
 
 use super::resource::Resource;
-use shoal_model::Timestamp;
+use shoal_model::{CollectTree as _, Timestamp};
 
 pub use self::age::{age, human_duration};
 pub use self::printer::Printer;
@@ -109,5 +109,5 @@ pub fn partial(object: &Value) -> Value {
 /// Moves the parts into a document; `json!` would copy them.
 fn document<const N: usize>(kind: &str, metadata: Value, parts: [(&str, Value); N]) -> Value {
     let head = [("kind", kind.into()), ("apiVersion", "meta.k8s.io/v1".into()), ("metadata", metadata)];
-    Value::Object(head.into_iter().chain(parts).map(|(name, value)| (name.to_owned(), value)).collect())
+    Value::Object(head.into_iter().chain(parts).map(|(name, value)| (name.to_owned(), value)).collect_tree())
 }

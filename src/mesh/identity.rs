@@ -38,6 +38,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use shoal_model::CollectTree as _;
+
 pub use bundle::{Bundle, BundleError, Trusted};
 pub use files::write_private;
 pub use inspect::{Certificate, certificate_of, first_certificate};
@@ -194,7 +196,7 @@ impl ApiNames {
     pub fn names(&self) -> BTreeSet<String> {
         let fixed = ["localhost", SERVER_NAME, "kubernetes.default", "kubernetes.default.svc"];
         let whole = format!("kubernetes.default.svc.{}", self.cluster_domain);
-        fixed.into_iter().map(String::from).chain([whole]).chain(self.extra_names.iter().cloned()).collect()
+        fixed.into_iter().map(String::from).chain([whole]).chain(self.extra_names.iter().cloned()).collect_tree()
     }
 }
 

@@ -16,8 +16,8 @@ pub trait SharedSort<T> {
 
 /// Collects into a `BTreeMap`, a `BTreeSet` or a JSON object by inserting each item, which needs no sort.
 pub trait CollectTree: Iterator + Sized {
-    /// Like `collect()`. The last value of a key wins.
-    fn collect_tree<C: Default + Extend<Self::Item>>(self) -> C {
+    /// Like `collect()`. The last value of a key wins. The `FromIterator` bound only guides type inference.
+    fn collect_tree<C: Default + Extend<Self::Item> + FromIterator<Self::Item>>(self) -> C {
         let mut tree = C::default();
         tree.extend(self);
         tree
@@ -28,6 +28,9 @@ impl<I: Iterator> CollectTree for I {}
 
 impl<T> SharedSort<T> for [T] {
     fn shared_sort_by(&mut self, mut compare: impl FnMut(&T, &T) -> Ordering) {
+        if self.len() < 2 {
+            return;
+        }
         let order = sorted_indices(self.len(), &mut |a, b| match (self.get(a), self.get(b)) {
             (Some(a), Some(b)) => compare(a, b),
             _ => Ordering::Equal,
@@ -36,6 +39,9 @@ impl<T> SharedSort<T> for [T] {
     }
 
     fn shared_sort_by_key<K: Ord>(&mut self, mut key: impl FnMut(&T) -> K) {
+        if self.len() < 2 {
+            return;
+        }
         let mut keys = Vec::with_capacity(self.len());
         for item in &*self {
             keys.push(key(item));

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use shoal_model::Timestamp;
+use shoal_model::{SharedSort as _, Timestamp};
 
 /// The node page. A [`DeletedLogRequest`] in JSON follows it.
 pub const PAGE_PREFIX: &str = "shoal/deleted-logs/";
@@ -90,7 +90,7 @@ impl LogRetention {
         // A minimum charge makes one budget limit both the bytes and the number of pods.
         let charge = |pod: &DeletedPod| pod.bytes.max(self.max_bytes.div_ceil(MAX_PODS));
         let (mut dropped, mut kept): (Vec<_>, Vec<_>) = pods.partition(|pod| self.excludes(pod, now));
-        kept.sort_by_key(|pod| Reverse(pod.deleted_at));
+        kept.shared_sort_by_key(|pod| Reverse(pod.deleted_at));
         let mut namespaces: BTreeMap<&str, (u64, Vec<&DeletedPod>)> = BTreeMap::new();
         for pod in kept {
             let (bytes, pods) = namespaces.entry(&pod.namespace).or_default();

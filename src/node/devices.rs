@@ -5,6 +5,8 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
+use shoal_model::CollectTree as _;
+
 /// One device of a resource.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PoolDevice {
@@ -98,7 +100,7 @@ impl ClaimRecord {
     /// The drivers of the allocation that have not prepared the claim.
     pub fn pending_drivers(&self) -> BTreeSet<String> {
         let drivers = self.allocation.iter().map(|device| &device.driver);
-        drivers.filter(|driver| self.drivers.get(*driver).is_none_or(Option::is_none)).cloned().collect()
+        drivers.filter(|driver| self.drivers.get(*driver).is_none_or(Option::is_none)).cloned().collect_tree()
     }
 
     /// Makes the next user of the claim call every driver again.

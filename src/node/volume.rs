@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use shoal_model::CollectTree as _;
+
 /// The name of the built-in provisioner, and of the driver in its volumes.
 pub const PROVISIONER: &str = "local.shoal.dev";
 /// The parameter of a class, and attribute of a volume, that says how its size is enforced.
@@ -65,7 +67,8 @@ impl NodeVolume {
     /// The same with a driver and its attributes.
     #[must_use]
     pub fn with(self, driver: &str, attributes: &[(&str, &str)]) -> Self {
-        let attributes = attributes.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+        let attributes =
+            attributes.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect_tree();
         Self { driver: driver.to_owned(), attributes, ..self }
     }
 }

@@ -12,7 +12,7 @@ use shoal_kube::json::{at, is_true, list, number, text};
 use shoal_kube::kinds::built_in_group_priority;
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
-use shoal_model::{ObjectKey, Revision};
+use shoal_model::{CollectTree as _, ObjectKey, Revision};
 
 /// Maximum number of APIServices in a status report.
 const MAX_REPORTED: usize = 50;
@@ -131,7 +131,7 @@ pub fn unavailable_apis(snapshot: &Snapshot) -> BTreeMap<String, String> {
         .filter(|api| text(&api.condition, "/status") == "False")
         .map(|api| (api.name, printable(text(&api.condition, "/message"))))
         .take(MAX_REPORTED)
-        .collect()
+        .collect_tree()
 }
 
 /// The latest sweep of a terminating namespace. `None` until one has covered every aggregated API.

@@ -13,7 +13,7 @@ use crate::{Snapshot, readiness};
 use shoal_kube::address;
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
-use shoal_model::{IpFamily, ObjectKey};
+use shoal_model::{CollectTree as _, IpFamily, ObjectKey};
 
 /// A pod behind a service.
 pub struct Backend {
@@ -52,7 +52,7 @@ pub fn marks(object: &Object, snapshot: &Snapshot) -> Vec<ObjectKey> {
     }
     if object.key.is(id::NODES) {
         let here = snapshot.pods_on(&object.key.name);
-        return here.flat_map(|pod| marks(pod, snapshot)).collect::<BTreeSet<_>>().into_iter().collect();
+        return here.flat_map(|pod| marks(pod, snapshot)).collect_tree::<BTreeSet<_>>().into_iter().collect();
     }
     if !object.key.is(id::PODS) {
         return Vec::new();

@@ -16,7 +16,7 @@ pub use self::usage::QuotaUsage;
 use super::pod::compute::{ComputeResources, Quantities, quantities};
 use super::pod::peak::Amount as _;
 use shoal_kube::json::{at, list, text};
-use shoal_model::Quantity;
+use shoal_model::{CollectTree as _, Quantity};
 
 /// Resources that quotas may name without `count/`.
 const COUNTED: [&str; 6] =
@@ -69,7 +69,7 @@ fn by_quota_names(compute: &ComputeResources) -> Quantities {
     let limited = |name: &str| matches!(name, "cpu" | "memory" | "ephemeral-storage");
     let limits = compute.limits.iter().filter(|(name, _)| limited(name));
     let limits = limits.map(|(name, amount)| (format!("limits.{name}"), *amount));
-    own.map(|(name, amount)| (name.clone(), *amount)).chain(requests).chain(limits).collect()
+    own.map(|(name, amount)| (name.clone(), *amount)).chain(requests).chain(limits).collect_tree()
 }
 
 /// A claim takes what it asks for, or what an expansion has allocated if that is more: in all, and of its class.

@@ -14,7 +14,7 @@ use crate::Projection;
 use crate::index::Map;
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
-use shoal_model::ObjectKey;
+use shoal_model::{CollectTree as _, ObjectKey};
 
 /// What the names of service accounts begin with, as users.
 pub const ACCOUNT_PREFIX: &str = "system:serviceaccount:";
@@ -271,7 +271,8 @@ pub fn missing(own: &[&PolicyRule], wanted: &[PolicyRule]) -> Option<Uncovered> 
     let mut search = CoverageSearch { own, budget: MAX_COMPARISONS, chosen: Vec::new() };
     let all: Vec<usize> = (0..own.len()).collect();
     wanted.iter().find_map(|rule| {
-        let values = |field: RuleField| (field, field.values(rule).iter().map(String::as_str).collect::<BTreeSet<_>>());
+        let values =
+            |field: RuleField| (field, field.values(rule).iter().map(String::as_str).collect_tree::<BTreeSet<_>>());
         let mut names = values(RuleField::Name);
         if names.1.is_empty() {
             names.1.insert("");

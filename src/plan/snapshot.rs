@@ -21,7 +21,7 @@ use crate::projection::{self, ObjectChange, Projection, Projections};
 use shoal_kube::catalog::SharedCatalog;
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
-use shoal_model::{ObjectKey, ResourceId, Revision};
+use shoal_model::{CollectTree as _, ObjectKey, ResourceId, Revision};
 
 pub use failures::{DeclaredDead, SilentNodes};
 pub use inputs::Input;
@@ -313,7 +313,7 @@ enum Entry<'o> {
 }
 
 fn entries(object: &Object) -> BTreeSet<Entry<'_>> {
-    let mut entries: BTreeSet<_> = object.owner_uids().map(Entry::Owner).collect();
+    let mut entries: BTreeSet<_> = object.owner_uids().map(Entry::Owner).collect_tree();
     entries.extend(Some(object.uid()).filter(|uid| !uid.is_empty()).map(Entry::Uid));
     if object.is_readable() {
         entries.extend((!is_controlled(object)).then_some(Entry::Uncontrolled));

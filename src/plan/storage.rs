@@ -25,7 +25,7 @@ use crate::select;
 use crate::{Command, Snapshot, node_match, write::patch};
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
-use shoal_model::{ObjectKey, Quantity};
+use shoal_model::{ObjectKey, Quantity, SharedSort as _};
 
 /// Keeps a claim while a pod uses it.
 pub const CLAIM_PROTECTION: &str = "kubernetes.io/pvc-protection";
@@ -123,7 +123,7 @@ impl<'s> ClaimRef<'s> {
         let selector = self.spec.selector.as_ref().map(select::of_object).unwrap_or_default();
         let free = volumes(snapshot).filter(|volume| volume.claim.is_none() && volume.mismatch(self).is_none());
         let mut free: Vec<_> = free.filter(|volume| select::matches(&selector, volume.object)).collect();
-        free.sort_by_key(|volume| (volume.modes.len(), volume.size));
+        free.shared_sort_by_key(|volume| (volume.modes.len(), volume.size));
         free
     }
 }

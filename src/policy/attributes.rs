@@ -7,6 +7,7 @@ use serde_json::{Map, Value};
 use shoal_cel::AccessCheck;
 use shoal_kube::catalog::Catalog;
 use shoal_kube::resource::{Resource, id};
+use shoal_model::CollectTree as _;
 
 /// A request without its objects.
 #[derive(Clone, Copy)]
@@ -111,5 +112,5 @@ fn kind_of(resource: &Resource, subresource: &str) -> Value {
 
 fn qualified(group: &str, version: &str, field: &str, name: &str) -> Value {
     let fields = [("group", group), ("version", version), (field, name)];
-    Value::Object(fields.into_iter().map(|(field, text)| (field.to_owned(), text.into())).collect())
+    Value::Object(fields.into_iter().map(|(field, text)| (field.to_owned(), text.into())).collect_tree())
 }

@@ -12,6 +12,7 @@ use shoal_kube::admission_cel::ExpressionCompiler;
 use shoal_kube::catalog::Catalog;
 use shoal_kube::cel_types;
 use shoal_kube::json::{list, text};
+use shoal_model::CollectTree as _;
 
 /// Maximum number of kinds that are checked, as in Kubernetes.
 const MAX_KINDS: usize = 10;
@@ -76,7 +77,7 @@ fn matched_kinds<'p>(
         let object = cel_types::custom_type(&definition, version)?;
         Some(((group, version, text(&definition, "/spec/names/kind").to_owned()), object))
     });
-    typed.take(MAX_KINDS).collect()
+    typed.take(MAX_KINDS).collect_tree()
 }
 
 fn params_type(kind: &ParamKind, definitions: &dyn DefinitionLookup) -> Option<Type> {

@@ -17,7 +17,7 @@ use crate::caller::Caller;
 use crate::target::ResourceRef;
 use shoal_kube::json::text;
 use shoal_kube::resource::id;
-use shoal_model::{ObjectKey, ResourceId, Revision, Timestamp};
+use shoal_model::{CollectTree as _, ObjectKey, ResourceId, Revision, SharedSort as _, Timestamp};
 use shoal_world::memory::Defragmented;
 
 /// The recorded resources. Secrets and ConfigMaps must not be added: a change quotes old and new values.
@@ -134,7 +134,7 @@ impl ChangeLog {
         let mut found: Vec<&ObjectChange> = selected.map(|(_, change)| change).collect();
         let may_have_lost_older = !is_list && found.len() == MAX_CHANGES_PER_OBJECT;
         found.retain(|change| change.revision >= query.first_revision);
-        found.sort_by_key(|change| std::cmp::Reverse(change.revision));
+        found.shared_sort_by_key(|change| std::cmp::Reverse(change.revision));
 
         let mut bytes = 0;
         let fits = |change: &&&ObjectChange| {
@@ -165,8 +165,8 @@ impl Journal {
             let key = ObjectKey { namespace: (*key.namespace).into(), name: (*key.name).into(), ..key.clone() };
             ((key, *revision), change.clone())
         };
-        let changes: BTreeMap<_, _> = self.changes.iter().map(copy).collect();
-        let order = changes.keys().map(|(key, revision)| (*revision, key.clone())).collect();
+        let changes: BTreeMap<_, _> = self.changes.iter().map(copy).collect_tree();
+        let order = changes.keys().map(|(key, revision)| (*revision, key.clone())).collect_tree();
         Self { changes, order, bytes: self.bytes, since: self.since.clone() }
     }
 

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::webhook_client::WebhookError;
 use shoal_kube::catalog::Catalog;
-use shoal_model::{ResourceId, Timestamp};
+use shoal_model::{CollectTree as _, ResourceId, Timestamp};
 use shoal_plan::cluster::status::admission::MAX_FAILING_WEBHOOKS;
 use shoal_plan::cluster::status::printable;
 
@@ -45,6 +45,6 @@ impl ConversionFailures {
             .iter()
             .filter(|(id, call)| now.since(call.at) < FAILURE_TTL && webhook_of(**id) == Some(&call.webhook))
             .map(|(id, call)| (format!("{}.{}", id.plural, id.group), call.error.clone()))
-            .collect()
+            .collect_tree()
     }
 }

@@ -15,7 +15,7 @@ use crate::encode::encode;
 use shoal_kube::json::set;
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
-use shoal_model::{ObjectKey, ResourceId, Revision, Timestamp, Uid};
+use shoal_model::{CollectTree as _, ObjectKey, ResourceId, Revision, Timestamp, Uid};
 use shoal_store::{Expect, Op, OpAction, Record, Store, level, record};
 use shoal_world::World;
 
@@ -70,7 +70,7 @@ impl KeyEntries {
         // The decoder's message could quote a key.
         let stored: Stored =
             serde_json::from_slice(json).map_err(|_| Status::internal("failed to decode the token signing keys"))?;
-        Ok(Self(stored.data.into_iter().map(|(created, key)| (Timestamp(created), key)).collect()))
+        Ok(Self(stored.data.into_iter().map(|(created, key)| (Timestamp(created), key)).collect_tree()))
     }
 
     /// Drops the keys whose tokens have all expired.
@@ -114,7 +114,7 @@ impl StoredKeys {
     /// The operations that store `entries`, and migrate the Secret if that is due. They fail if either location has changed.
     pub fn replace(&self, entries: &KeyEntries, world: &World) -> Result<Vec<Op>, Status> {
         let data: BTreeMap<String, &String> =
-            entries.0.iter().map(|(created, key)| (created.0.to_string(), key)).collect();
+            entries.0.iter().map(|(created, key)| (created.0.to_string(), key)).collect_tree();
         let mut secret = Op { key: secret_key(), expect: unchanged(self.secret.as_deref()), action: OpAction::Check };
         let mut record = Op { key: record_key(), expect: unchanged(self.record.as_deref()), action: OpAction::Check };
         let (target, previous) = if self.has_level { (&mut record, &self.record) } else { (&mut secret, &self.secret) };

@@ -9,6 +9,7 @@ use crate::backend::RouteBackend;
 use crate::hosts::HostMap;
 use crate::rule::RouteRule;
 use crate::table::{AcmeChallenges, PortKey, PortMode, RouteTable, Router, RouterName, TlsListener};
+use shoal_model::CollectTree as _;
 
 /// The entries of a map that differ. `None` removes one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -93,8 +94,8 @@ impl TableDelta {
             (name, Router { hosts, falls_through })
         };
         RouteTable {
-            ports: self.ports.into_iter().map(port).collect(),
-            routers: self.routers.into_iter().map(router).collect(),
+            ports: self.ports.into_iter().map(port).collect_tree(),
+            routers: self.routers.into_iter().map(router).collect_tree(),
             challenges: self.challenges,
         }
     }

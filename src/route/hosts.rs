@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use shoal_model::CollectTree as _;
+
 /// Values by host pattern, in lower case. From the most to the least specific, a pattern is:
 ///
 /// | Pattern | Matches |
@@ -25,7 +27,7 @@ impl<T> Default for HostMap<T> {
 
 impl<T> FromIterator<(String, T)> for HostMap<T> {
     fn from_iter<I: IntoIterator<Item = (String, T)>>(entries: I) -> Self {
-        Self(entries.into_iter().collect())
+        Self(entries.into_iter().collect_tree())
     }
 }
 

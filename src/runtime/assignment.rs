@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
+use shoal_model::CollectTree as _;
 use shoal_node::handler::{Handler, HandlerFeatures};
 use shoal_node::pod::{PodRuntimeSpec, SandboxAssignment};
 
@@ -46,7 +47,7 @@ impl Assigner {
     ) -> Self {
         let has_selinux = selinux::is_enabled();
         let levels = pods.filter_map(|pod| Some((pod.pod_uid, pod.assigned.selinux_level?)));
-        let levels = if has_selinux { levels.collect() } else { BTreeMap::new() };
+        let levels = if has_selinux { levels.collect_tree() } else { BTreeMap::new() };
         let assigner = Self { settings, has_shims, has_selinux, find_launcher, levels: Mutex::new(levels) };
         if let Some(cause) = assigner.selinux_problem().filter(|_| assigner.settings.selinux) {
             tracing::warn!(cause, "SELinux is enforcing, but new pods get no labels");

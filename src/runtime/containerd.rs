@@ -43,6 +43,7 @@ use api::Api;
 use pods::Pods;
 use shoal_world::task::spawn_blocking;
 use shoal_world::World;
+use shoal_model::CollectTree as _;
 
 /// How to reach containerd.
 #[derive(Debug, Clone)]
@@ -374,7 +375,7 @@ impl ContainerRuntime for Containerd {
 impl Containerd {
     /// The containers of this node's pods: others that use the daemon may have the same namespace.
     async fn all(&self) -> Result<Vec<containers::Found>, Error> {
-        let own: BTreeSet<String> = self.pods.all()?.into_iter().collect();
+        let own: BTreeSet<String> = self.pods.all()?.into_iter().collect_tree();
         let mut all = containers::all(&self.api).await?;
         all.retain(|container| own.contains(&container.spec.id.pod_uid));
         Ok(all)

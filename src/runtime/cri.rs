@@ -63,6 +63,7 @@ use messages::sandboxes::{PodSandbox, SANDBOX_READY};
 use profile::RuntimeProfile;
 use records::{CriPodRecord, PodRecords};
 use sandboxes::Sandboxes;
+use shoal_model::{CollectTree as _, SharedSort as _};
 use shoal_node::handler::HandlerFeatures;
 
 /// Status calls that are in flight while containers are listed.
@@ -278,7 +279,7 @@ impl CriRuntime {
         let calls: Vec<_> = listed.into_iter().map(|one| self.state(one, runtime_name.clone()).boxed()).collect();
         let states: Vec<_> = stream::iter(calls).buffered(PARALLEL_STATUS_CALLS).try_collect().await?;
         let mut states: Vec<ContainerState> = states.into_iter().flatten().collect();
-        states.sort_by(|one, other| one.id.cmp(&other.id));
+        states.shared_sort_by(|one, other| one.id.cmp(&other.id));
         Ok(states)
     }
 
@@ -333,7 +334,7 @@ impl ContainerRuntime for CriRuntime {
 
     async fn release(&self) -> Result<(), Error> {
         let sandboxes = self.sandboxes.list(None).await?;
-        let mut uids: BTreeSet<String> = sandboxes.iter().filter_map(sandboxes::pod_uid_of).cloned().collect();
+        let mut uids: BTreeSet<String> = sandboxes.iter().filter_map(sandboxes::pod_uid_of).cloned().collect_tree();
         uids.extend(self.sandboxes.records.uids());
         for uid in uids {
             self.sandboxes.remove(&uid).await?;
@@ -413,7 +414,7 @@ impl ContainerRuntime for CriRuntime {
     async fn sandboxes(&self) -> Result<Vec<String>, Error> {
         let all = self.sandboxes.list(None).await?;
         let ready = all.iter().filter(|sandbox| sandbox.state == SANDBOX_READY);
-        let mut uids: BTreeSet<&String> = ready.filter_map(sandboxes::pod_uid_of).collect();
+        let mut uids: BTreeSet<&String> = ready.filter_map(sandboxes::pod_uid_of).collect_tree();
         // Containers outlive the pause process, and the node takes those of an unlisted pod for dead.
         let containers = self.containers.list(None).await?;
         let running = containers.iter().filter(|one| ![CREATED, EXITED].contains(&one.listed.state));

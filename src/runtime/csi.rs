@@ -21,6 +21,7 @@ use crate::Error;
 pub(crate) use client::{GrpcFailure, GrpcSocket, GrpcStream};
 pub use plugin::{CsiCall, CsiPlugin, was_published, was_staged};
 pub use registration::{AnnouncedPlugin, IdentifiedPlugin, PluginHandler, Registrar};
+use shoal_model::CollectTree as _;
 
 /// Where manifests of drivers expect the directories of a node.
 const KUBELET_ROOT: &str = "/var/lib/kubelet";
@@ -87,7 +88,7 @@ impl CsiPlugins {
             (!entry.file_name().to_string_lossy().starts_with('.'))
                 .then(|| RegistrarSocket { made, path: entry.path() })
         };
-        Ok(std::fs::read_dir(registry)?.flatten().filter_map(socket).take(MAX_SOCKETS).collect())
+        Ok(std::fs::read_dir(registry)?.flatten().filter_map(socket).take(MAX_SOCKETS).collect_tree())
     }
 
     /// Notes the driver behind a socket.
@@ -102,7 +103,7 @@ impl CsiPlugins {
 
     /// The drivers by name. Of two with one name, as during an upgrade, the newer counts.
     pub fn all(&self) -> BTreeMap<String, Arc<CsiPlugin>> {
-        self.registered.borrow().values().map(|plugin| (plugin.name.clone(), plugin.clone())).collect()
+        self.registered.borrow().values().map(|plugin| (plugin.name.clone(), plugin.clone())).collect_tree()
     }
 
     /// A driver that is registered, or is within moments.

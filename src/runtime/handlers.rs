@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
+use shoal_model::CollectTree as _;
 use shoal_node::handler::{self, DEFAULT_NAMES, Handler, HandlerFeatures};
 
 /// Maximum number of entries of the setting.
@@ -93,7 +94,7 @@ impl HandlerTable {
     /// Lists the handlers that are available now, the default first.
     pub(crate) fn features(&self, has_shims: bool) -> Vec<HandlerFeatures> {
         let known = KNOWN.iter().map(|(name, _)| *name);
-        let names: BTreeSet<&str> = known.chain(self.0.keys().map(String::as_str)).collect();
+        let names: BTreeSet<&str> = known.chain(self.0.keys().map(String::as_str)).collect_tree();
         let others = names.into_iter().filter_map(|name| {
             let is_shim = matches!(self.resolve(name, has_shims).ok()??, Handler::Shim(_));
             Some(HandlerFeatures {

@@ -31,6 +31,7 @@ use serde_json::Value;
 use super::container::{Mount, MountPropagation};
 use super::{ContainerSpec, Error, PodRuntimeSpec, seccomp, userns};
 pub use config::OciConfig;
+use shoal_model::CollectTree as _;
 pub use user::User;
 
 /// The part of an image's configuration that running it needs (the `config` object of an OCI image configuration).
@@ -305,15 +306,15 @@ pub(crate) fn capabilities(container: &ContainerSpec, host: &HostFacts) -> BTree
         let upper = name.to_ascii_uppercase();
         if upper.starts_with("CAP_") { upper } else { format!("CAP_{upper}") }
     };
-    let add: BTreeSet<_> = security.add_capabilities.iter().map(full).collect();
-    let drop: BTreeSet<_> = security.drop_capabilities.iter().map(full).collect();
+    let add: BTreeSet<_> = security.add_capabilities.iter().map(full).collect_tree();
+    let drop: BTreeSet<_> = security.drop_capabilities.iter().map(full).collect_tree();
     let all = |set: &BTreeSet<String>| set.contains("CAP_ALL");
     let mut set: BTreeSet<String> = if security.privileged || (all(&add) && !all(&drop)) {
         host.capabilities.clone()
     } else if all(&drop) {
         BTreeSet::new()
     } else {
-        defaults::CAPABILITIES.iter().map(|name| (*name).to_owned()).collect()
+        defaults::CAPABILITIES.iter().map(|name| (*name).to_owned()).collect_tree()
     };
     if !security.privileged {
         set.extend(add);
@@ -348,7 +349,7 @@ fn namespaces(container: &ContainerSpec, host: &HostFacts) -> Vec<LinuxNamespace
 }
 
 fn mounts(container: &ContainerSpec) -> Vec<rt::Mount> {
-    let given: BTreeSet<_> = container.mounts.iter().map(|mount| &mount.destination).collect();
+    let given: BTreeSet<_> = container.mounts.iter().map(|mount| &mount.destination).collect_tree();
     let mut mounts = defaults::mounts(container.security.privileged);
     mounts.retain(|mount| !given.contains(mount.destination()));
     mounts.extend(container.mounts.iter().map(bind));

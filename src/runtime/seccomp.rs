@@ -14,6 +14,8 @@ use oci_spec::runtime::{
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 
+use shoal_model::CollectTree as _;
+
 /// System calls that every container may make. Some exist on one architecture only, and are ignored on others.
 const ALWAYS: &str = "
     _llseek _newselect accept accept4 access adjtimex alarm arch_prctl arm_fadvise64_64 arm_sync_file_range bind
@@ -104,7 +106,7 @@ const NAMESPACES: i32 = libc::CLONE_NEWCGROUP
 pub fn default_profile(capabilities: &BTreeSet<String>) -> Result<LinuxSeccomp, OciSpecError> {
     let given = WITH_CAPABILITY.iter().filter(|(capability, _)| capabilities.contains(*capability));
     let allowed = std::iter::once(ALWAYS).chain(given.map(|(_, names)| *names));
-    let allowed: BTreeSet<&str> = allowed.flat_map(str::split_whitespace).collect();
+    let allowed: BTreeSet<&str> = allowed.flat_map(str::split_whitespace).collect_tree();
     let mut calls = vec![rule(allowed, ALLOW)];
     for (name, conditions) in BY_ARGUMENT {
         // One rule each: runtimes disagree about several conditions on one argument.

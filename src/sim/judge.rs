@@ -7,6 +7,7 @@ use serde_json::Value;
 use super::client::Client;
 use super::history::{FinalState, Replicas};
 use super::home::Home;
+use shoal_model::CollectTree as _;
 
 /// Resources that are listed, with their paths.
 const LISTED: &[(&str, &str)] = &[
@@ -30,7 +31,7 @@ pub async fn end(client: &Client, cluster: &Home) -> Result<FinalState, String> 
         all.extend(items.iter().map(|item| (*resource, item.clone())));
     }
     let mut end = FinalState::default();
-    let uids: BTreeSet<String> = all.iter().map(|(_, object)| text(object, "/metadata/uid")).collect();
+    let uids: BTreeSet<String> = all.iter().map(|(_, object)| text(object, "/metadata/uid")).collect_tree();
     for (resource, object) in &all {
         let key = format!("{resource}/{}/{}", text(object, "/metadata/namespace"), text(object, "/metadata/name"));
         end.objects.insert(key.clone(), text(object, "/metadata/resourceVersion").parse().unwrap_or(0));

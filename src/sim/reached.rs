@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use shoal_model::CollectTree as _;
+
 /// The disk of a machine said that it held what it did not.
 pub const LIED: &str = "disks-that-lied";
 /// A byte of a disk changed.
@@ -68,7 +70,7 @@ pub struct Reached(BTreeMap<&'static str, BTreeSet<String>>);
 impl Reached {
     /// These can be met, and none has been yet.
     pub fn of(names: &[&'static str]) -> Self {
-        Self(names.iter().map(|name| (*name, BTreeSet::new())).collect())
+        Self(names.iter().map(|name| (*name, BTreeSet::new())).collect_tree())
     }
 
     /// It was met, this time as `which`; the same one again counts no more.

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::history::{Event, Followed};
 use super::workload::User;
-use shoal_model::Revision;
+use shoal_model::{CollectTree as _, Revision};
 use shoal_world::entropy::Rng;
 
 /// So many revisions are much less than what the node keeps of history.
@@ -52,7 +52,7 @@ async fn list(user: &User, index: usize, path: &str) -> bool {
     user.trace.note(format!("watch {index} lists {} objects at {revision}", items.len()));
     with(user, index, |watch| {
         let held: BTreeMap<_, _> =
-            items.iter().filter_map(|item| Some((key(&watch.resource, item)?, revision_of(item)?))).collect();
+            items.iter().filter_map(|item| Some((key(&watch.resource, item)?, revision_of(item)?))).collect_tree();
         watch.lists.push((revision, held));
         watch.position = Some(revision);
         watch.expired = false;

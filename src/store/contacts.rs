@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::{Fence, Store};
-use shoal_model::Epoch;
+use shoal_model::{CollectTree as _, Epoch};
 
 /// The actor of a fence whose epoch is a Raft term. Such a fence is checked by the leader and is not stored.
 pub(super) const TERM_FENCE: &str = "raft-term";
@@ -81,7 +81,7 @@ impl Contacts {
     /// Who is decided to be dead, and may not be written down.
     pub fn marked_dead(&self) -> BTreeSet<String> {
         let contacts = self.0.lock();
-        contacts.iter().filter(|(_, contact)| contact.marked_dead).map(|(node, _)| node.clone()).collect()
+        contacts.iter().filter(|(_, contact)| contact.marked_dead).map(|(node, _)| node.clone()).collect_tree()
     }
 
     /// Forgets all but these nodes: whoever is no member need not be remembered.

@@ -20,6 +20,7 @@ use super::quorum_contact::Contact;
 use super::raft::peers::{Appended, PeerAnswer, PeerRequest};
 use super::raft::{Consensus, Peer};
 use super::survey::is_majority;
+use shoal_model::CollectTree as _;
 
 /// Interval between two heartbeats; a third of the lease.
 pub const HEARTBEAT: Duration = Duration::from_millis(100);
@@ -135,7 +136,7 @@ impl<'a> Heartbeats<'a> {
             return;
         }
         let recent = self.acknowledged.iter().filter(|(_, sent)| sent.elapsed() < limit).map(|(voter, _)| *voter);
-        if !is_majority(&self.consensus.configurations(), &recent.chain([self.consensus.id()]).collect()) {
+        if !is_majority(&self.consensus.configurations(), &recent.chain([self.consensus.id()]).collect_tree()) {
             self.contact.lose(Instant::now() - limit, self.consensus.voters());
         }
     }
@@ -151,7 +152,7 @@ struct DiskComparison {
 /// Whether voters with faster disks are a majority without the leader, and one of them is far faster.
 fn others_are_faster(configurations: &[BTreeSet<u64>], reports: &[DiskComparison]) -> bool {
     let faster = reports.iter().filter(|report| report.other.saturating_mul(2) < report.own);
-    is_majority(configurations, &faster.map(|report| report.voter).collect())
+    is_majority(configurations, &faster.map(|report| report.voter).collect_tree())
         && reports.iter().any(|report| report.other.saturating_mul(STALL_FACTOR) < report.own)
 }
 

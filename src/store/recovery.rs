@@ -25,7 +25,7 @@ use super::raft::log_store::{decode, encode, place};
 use super::raft::machine::Replay;
 use super::raft::{LogId, Peer, Types};
 use super::{Error, StoreOptions, disk_error};
-use shoal_model::Revision;
+use shoal_model::{CollectTree as _, Revision};
 use shoal_world::World;
 
 /// Revisions that are left out: more than any cluster makes while this replica is behind.
@@ -69,7 +69,7 @@ pub fn resume(options: &StoreOptions, world: &World) -> Result<Revision, Error> 
             return Err(Error::Invalid);
         }
         let others = members.nodes().filter(|(id, _)| **id != options.raft_id);
-        let learners = others.map(|(id, peer)| (*id, peer.node.clone())).collect();
+        let learners = others.map(|(id, peer)| (*id, peer.node.clone())).collect_tree();
         Ok(Rebuild { term, recovery: replay.lineage().next(rng.next_u64()), learners })
     })
 }
@@ -137,7 +137,7 @@ fn replay_log(
 /// The log from then on: nothing up to `jumped`, a vote, and the new membership.
 fn unit(rebuild: &Rebuild, options: &StoreOptions, jumped: LogId) -> std::io::Result<Vec<LogRecord>> {
     let peer = |node: &str| Peer { recovery: rebuild.recovery, ..Peer::on(node) };
-    let mut nodes: BTreeMap<u64, Peer> = rebuild.learners.iter().map(|(id, node)| (*id, peer(node))).collect();
+    let mut nodes: BTreeMap<u64, Peer> = rebuild.learners.iter().map(|(id, node)| (*id, peer(node))).collect_tree();
     nodes.insert(options.raft_id, peer(&options.node));
     let membership = Membership::new(vec![BTreeSet::from([options.raft_id])], nodes);
     let made = LogId::new(jumped.leader_id, jumped.index + 1);

@@ -11,6 +11,7 @@ use super::Store;
 use super::quorum_contact::Contact;
 use super::raft::peers::{PeerAnswer, PeerRequest, ReplicaStatus};
 use super::raft::{Consensus, Peer, Replica, ReplicaRole};
+use shoal_model::CollectTree as _;
 
 /// Bound on one replica's answer.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
@@ -90,7 +91,7 @@ impl Consensus {
             survey.others.push(Answered { replica, end });
         }
         let answered = survey.others.iter().filter(|one| one.end.is_some()).map(|one| one.replica.raft_id);
-        survey.majority = weakest(&self.configurations(), &answered.chain([id]).collect());
+        survey.majority = weakest(&self.configurations(), &answered.chain([id]).collect_tree());
         contact.count(small(survey.majority.0), small(survey.majority.1));
         survey
     }
@@ -107,7 +108,7 @@ impl Consensus {
             leads: timeout(self.delays().extend(CONFIRM_WITHIN, 1, 1), confirmed).await.unwrap_or(false),
             level: self.machine().able(),
             applied_id: self.machine().last(),
-            voters: self.configurations().into_iter().flatten().collect(),
+            voters: self.configurations().into_iter().flatten().collect_tree(),
         }
     }
 }

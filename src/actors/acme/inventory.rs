@@ -10,7 +10,7 @@ use rustls::pki_types::pem::PemObject as _;
 use super::sources::all_tls_uses;
 use shoal_controllers::networking::gateway::GATEWAYS;
 use shoal_kube::resource::id;
-use shoal_model::{ObjectKey, Revision, Timestamp};
+use shoal_model::{CollectTree as _, ObjectKey, Revision, Timestamp};
 use shoal_plan::Snapshot;
 use shoal_plan::cluster::status::certificates::CertificateStatus;
 use shoal_plan::net::acme::expiry::{self, ServedCertificate};
@@ -54,7 +54,7 @@ impl CertificateInventory {
         }
         let before = std::mem::take(&mut *self.parsed.lock());
         let read = |key: &ObjectKey| Some((key.clone(), self.read(key, before.get(key).copied(), snapshot)?));
-        let parsed: BTreeMap<_, _> = all.keys().filter_map(read).collect();
+        let parsed: BTreeMap<_, _> = all.keys().filter_map(read).collect_tree();
         let served = all.into_iter().map(|(secret, users)| {
             let found = parsed.get(&secret);
             let validity = found.and_then(|found| found.validity);

@@ -19,6 +19,7 @@ use super::account::{AccountError, SharedAccount};
 use super::inventory::{from_unix, validity};
 use super::probe;
 use super::transport::{self, ResponseHead};
+use shoal_model::CollectTree as _;
 use shoal_plan::net::acme::job::CertificateJob;
 use shoal_plan::net::acme::protocol::{AcmeFailure, AcmeRequest, AcmeResponse};
 use shoal_plan::net::acme::stored::{Challenge, ChallengeKind, Order, PrivateKeyPem, Validity};
@@ -269,7 +270,7 @@ fn blamed_hosts(problem: &Problem, hosts: &BTreeSet<String>) -> BTreeSet<String>
         let identifier = Some(Identifier::Dns((*host).clone()));
         problem.subproblems.iter().any(|one| one.identifier == identifier) || detail.contains(&format!("\"{host}\""))
     };
-    hosts.iter().filter(is_blamed).cloned().collect()
+    hosts.iter().filter(is_blamed).cloned().collect_tree()
 }
 
 fn describe(problem: &Problem) -> String {

@@ -8,7 +8,7 @@ use k8s_openapi::api::networking::v1::Ingress;
 use crate::autoscaling::host::{FollowedObjects, HostTerm};
 use shoal_controllers::networking::gateway;
 use shoal_kube::resource::id;
-use shoal_model::ObjectKey;
+use shoal_model::{ObjectKey, SharedSort as _};
 use shoal_plan::net::acme::wanted::TlsUse;
 use shoal_plan::net::ingress;
 use shoal_plan::{Follows, Snapshot};
@@ -64,6 +64,6 @@ pub fn all_tls_uses(snapshot: &Snapshot) -> Vec<TlsUse> {
     let of_gateways = gateway::served_certificates(snapshot).into_iter();
     uses.extend(of_gateways.map(|(object, secret)| (object, secret, Vec::new())));
     // `SecretUsers::group` recognizes an object again only if its uses are adjacent.
-    uses.sort_by(|left, right| left.0.key.cmp(&right.0.key));
+    uses.shared_sort_by(|left, right| left.0.key.cmp(&right.0.key));
     uses
 }

@@ -13,7 +13,7 @@ use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_kube::status::{Reason, Status};
 use shoal_model::selector::LabelSelector;
-use shoal_model::{ObjectKey, Timestamp};
+use shoal_model::{CollectTree as _, ObjectKey, Timestamp};
 use shoal_plan::pod::deleted_logs::{DeletedLogRequest, DeletedPod, MAX_LABELS};
 use shoal_runtime::logs::archive::LogArchive;
 use shoal_runtime::logs::{self, LogSource, ReadOptions};
@@ -41,7 +41,7 @@ pub async fn register(logs: &dyn LogSource, objects: &dyn Objects, object: &Obje
         namespace_uid,
         name: object.key.name.to_string(),
         uid: object.uid().to_owned(),
-        labels: labels.map(|(key, value)| (key.clone(), value.clone())).collect(),
+        labels: labels.map(|(key, value)| (key.clone(), value.clone())).collect_tree(),
         default_container,
         deleted_at: now,
         ..DeletedPod::default()

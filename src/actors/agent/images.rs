@@ -20,6 +20,7 @@ use super::parts::NodeSettings;
 use super::puller::ImagePuller;
 use crate::executor::Executor;
 use index::ImportIndex;
+use shoal_model::CollectTree as _;
 use shoal_plan::pod::{containers, image::BUILT_IN};
 use shoal_runtime::volume::{DiskSpace, Volumes};
 use shoal_runtime::{ContainerRuntime, Error, Image};
@@ -155,7 +156,7 @@ async fn used_images(parts: &ImageServices) -> Result<BTreeSet<String>, Error> {
         references.extend(super::volume_images::needed(&*parts.volumes, &pod).await?);
     }
     let containers = parts.runtime.containers().await?;
-    let mut used: BTreeSet<String> = containers.into_iter().map(|container| container.image_id).collect();
+    let mut used: BTreeSet<String> = containers.into_iter().map(|container| container.image_id).collect_tree();
     for reference in references {
         match parts.runtime.image(&reference).await {
             Err(Error::InvalidReference(_)) => {}

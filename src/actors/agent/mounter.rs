@@ -22,7 +22,7 @@ use super::parts::{NodeSettings, Quorum};
 use super::volume_move::marker;
 use crate::executor::Executor;
 use shoal_kube::resource::id;
-use shoal_model::ObjectKey;
+use shoal_model::{CollectTree as _, ObjectKey};
 use shoal_plan::Command;
 use shoal_plan::storage::local::PROVISIONER;
 use shoal_registry::identity::NODE_PREFIX;
@@ -153,7 +153,7 @@ pub(super) async fn pods(parts: &VolumeServices) -> Result<BTreeSet<String>, Err
         .values()
         .flat_map(|known| &known.record.users)
         .map(|(uid, _)| uid.clone())
-        .collect())
+        .collect_tree())
 }
 
 /// Makes a volume. Answers whether its size is enforced.
@@ -254,7 +254,7 @@ async fn remember(parts: &VolumeServices, known: &Known) -> Result<(), Error> {
 /// All volumes; read from the disk when they are first asked for.
 async fn volumes(parts: &VolumeServices) -> Result<&Mutex<BTreeMap<String, Known>>, Error> {
     let known = |record: VolumeRecord| (record.volume.unique_name(), Known { record, ..Known::default() });
-    let load = || async { Ok(Mutex::new(parts.volumes.records().await?.into_iter().map(known).collect())) };
+    let load = || async { Ok(Mutex::new(parts.volumes.records().await?.into_iter().map(known).collect_tree())) };
     parts.mounter.volumes.get_or_try_init(load).await
 }
 

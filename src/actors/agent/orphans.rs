@@ -10,6 +10,7 @@ use super::message::Message;
 use super::mounter::{self, VolumeServices};
 use super::node::ANSWERS_WITHIN;
 use super::parts::NodeSettings;
+use shoal_model::CollectTree as _;
 use shoal_plan::pod::Terminated;
 use shoal_plan::pod::adopt::Found;
 use shoal_plan::pod::observed::{Incarnation, IncarnationPhase};
@@ -41,7 +42,7 @@ pub struct Inventory {
 impl Inventory {
     /// Asks the runtime.
     pub async fn take(runtime: &dyn ContainerRuntime) -> Result<Self, Error> {
-        let sandboxes = runtime.sandboxes().await?.into_iter().collect();
+        let sandboxes = runtime.sandboxes().await?.into_iter().collect_tree();
         let mut containers: BTreeMap<String, Vec<Found>> = BTreeMap::new();
         for state in runtime.containers().await? {
             containers.entry(state.id.pod_uid.clone()).or_default().push(found(state));
@@ -53,7 +54,7 @@ impl Inventory {
     pub async fn of_pod(runtime: &dyn ContainerRuntime, uid: &str) -> Result<Self, Error> {
         let asked = async {
             let containers = runtime.pod_containers(uid).await?.into_iter().map(found).collect();
-            let sandboxes = runtime.sandboxes().await?.into_iter().collect();
+            let sandboxes = runtime.sandboxes().await?.into_iter().collect_tree();
             Ok(Self { sandboxes, containers: [(uid.to_owned(), containers)].into() })
         };
         let answer = tokio::time::timeout(ANSWERS_WITHIN, asked).await;
@@ -136,7 +137,7 @@ async fn remove_volumes(parts: &OrphanServices, uid: &str) -> Result<(), Error> 
 /// # Errors
 /// Of the first that cannot be asked.
 pub async fn present(parts: &OrphanServices) -> Result<BTreeSet<String>, Error> {
-    let mut here: BTreeSet<String> = parts.runtime.sandboxes().await?.into_iter().collect();
+    let mut here: BTreeSet<String> = parts.runtime.sandboxes().await?.into_iter().collect_tree();
     here.extend(parts.runtime.containers().await?.into_iter().map(|state| state.id.pod_uid));
     here.extend(parts.network.attached().await?);
     here.extend(parts.volumes.present().await?);

@@ -17,6 +17,7 @@ use tokio_util::io::ReaderStream;
 
 use super::mounter::VolumeServices;
 use shoal_kube::status::{Reason, Status};
+use shoal_model::CollectTree as _;
 use shoal_runtime::logs::machine::{self, MachineLog};
 use shoal_runtime::{ContainerRuntime, Phase};
 use shoal_world::task::spawn_blocking;
@@ -91,7 +92,7 @@ async fn metrics(parts: &PageServices) -> Result<String, Status> {
     let states = containers(parts).await?;
     let running: Vec<_> = states.iter().filter(|state| matches!(state.phase, Phase::Running { .. })).collect();
     let node = format!("{{node={:?}}}", parts.usage.node.name);
-    let pods: BTreeSet<&str> = running.iter().map(|state| state.id.pod_uid.as_str()).collect();
+    let pods: BTreeSet<&str> = running.iter().map(|state| state.id.pod_uid.as_str()).collect_tree();
     let gauges = [
         ("kubelet_node_name", "The name of the node, as a label", node.as_str(), 1),
         ("kubelet_running_pods", "Number of pods with a running container", "", pods.len()),

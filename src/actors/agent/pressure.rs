@@ -16,6 +16,7 @@ use super::metrics::NodeMetrics;
 use super::parts::NodeSettings;
 use super::pod::message::PodMessage;
 use super::puller::ImagePuller;
+use shoal_model::CollectTree as _;
 use shoal_plan::cluster::pressure::{self, Candidate, MEMORY, PROCESSES, Pressure, Scarcity};
 use shoal_plan::pod::containers;
 use shoal_runtime::volume::Volumes;
@@ -187,7 +188,7 @@ fn evict(parts: &PressureServices, pods: &[Supervised], candidates: Vec<Candidat
 /// fetch them again. The least recently used go first, until the disk has room. Answers how many went.
 async fn remove_images(parts: &PressureServices, pods: &[Supervised]) -> Result<usize, Error> {
     let containers = parts.runtime.containers().await?;
-    let mut used: BTreeSet<String> = containers.into_iter().map(|container| container.image_id).collect();
+    let mut used: BTreeSet<String> = containers.into_iter().map(|container| container.image_id).collect_tree();
     for pod in pods.iter().filter_map(|(pod, _)| pod.view::<Pod>().ok()) {
         for reference in super::volume_images::needed(&*parts.volumes, &pod).await? {
             match parts.runtime.image(&reference).await {

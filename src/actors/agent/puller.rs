@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use super::image_access::ImageAccess;
 use super::slots::Slots;
+use shoal_model::{CollectTree as _, SharedSort as _};
 use shoal_runtime::images::Digest;
 use shoal_runtime::{ContainerRuntime, Error, Image, PullAuth};
 
@@ -76,7 +77,7 @@ impl ImagePuller {
     async fn record_access(&self, images: &[Image], key: &str) -> Result<(), Error> {
         // A list that is older than another pull's record would drop that record, and open its image to every pod.
         let _exclusive = self.recording.lock().await;
-        let here = self.runtime.images().await?.into_iter().map(|image| image.id).collect();
+        let here = self.runtime.images().await?.into_iter().map(|image| image.id).collect_tree();
         for image in images {
             self.access.note(&image.id, key, &here);
         }
@@ -96,7 +97,7 @@ impl ImagePuller {
         let mut images = self.runtime.images().await?;
         let mut last_use = self.last_use.lock();
         last_use.retain(|id, _| images.iter().any(|image| image.id == *id));
-        images.sort_by_key(|image| (last_use.get(&image.id).copied(), std::cmp::Reverse(image.size_bytes)));
+        images.shared_sort_by_key(|image| (last_use.get(&image.id).copied(), std::cmp::Reverse(image.size_bytes)));
         Ok(images)
     }
 

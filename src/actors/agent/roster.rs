@@ -31,7 +31,7 @@ use resizes::WaitingResize;
 use shoal_fault::fault;
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
-use shoal_model::ObjectKey;
+use shoal_model::{CollectTree as _, ObjectKey, SharedSort as _};
 use shoal_plan::cluster::fencing::{self, PodPermission};
 use shoal_plan::cluster::pressure::Scarcity;
 use shoal_plan::cluster::restore;
@@ -124,7 +124,7 @@ impl Roster {
     pub async fn listed(&mut self, mut pods: Vec<Arc<Object>>) -> Result<(), ActorProcessingErr> {
         self.unreadable = Unreadable::default();
         pods.retain(|pod| !self.unreadable.note(pod));
-        let present: BTreeSet<String> = pods.iter().map(|pod| pod.uid().to_owned()).collect();
+        let present: BTreeSet<String> = pods.iter().map(|pod| pod.uid().to_owned()).collect_tree();
         let is_missing = |uid: &str, entry: &Entry| !present.contains(uid) && !self.unreadable.holds(&entry.object.key);
         let missing = self.pods.iter().filter(|(uid, entry)| !is_static_uid(uid) && is_missing(uid, entry));
         let missing: Vec<String> = missing.map(|(uid, _)| uid.clone()).collect();
@@ -132,7 +132,7 @@ impl Roster {
             self.gone(&uid);
         }
         self.over.retain(|uid| present.contains(uid));
-        pods.sort_by_cached_key(|pod| shoal_controllers::scheduler::admission::is_new(pod));
+        pods.shared_sort_by_key(|pod| shoal_controllers::scheduler::admission::is_new(pod));
         for pod in pods {
             self.seen(pod, 0).await?;
         }

@@ -22,7 +22,7 @@ use mark::{Mark, MarkFile};
 use shoal_fault::fault;
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
-use shoal_model::{ObjectKey, Revision};
+use shoal_model::{CollectTree as _, ObjectKey, Revision};
 use shoal_store::{Change, ChangeKind, Record, Store};
 use shoal_world::disk::Disk;
 
@@ -173,7 +173,7 @@ pub(super) fn is_acted_on(parts: &OwnPods, change: &Change) -> bool {
 async fn matches_node(parts: &OwnPods, host: &OrphanServices) -> bool {
     let Ok(Ok(present)) = timeout(ANSWERS_WITHIN, orphans::present(host)).await else { return false };
     let pods = own_pods(parts);
-    let stored: BTreeSet<&str> = pods.iter().map(|pod| pod.uid()).collect();
+    let stored: BTreeSet<&str> = pods.iter().map(|pod| pod.uid()).collect_tree();
     parts.objects.get(&node_key(parts)).is_some()
         && present.iter().all(|uid| stored.contains(uid.as_str()) || shoal_plan::pod::static_pod::is_static_uid(uid))
         && pods.iter().all(|pod| pod.is_ended_pod() || present.contains(pod.uid()))

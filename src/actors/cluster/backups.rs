@@ -27,7 +27,7 @@ use crate::supervisor::Child;
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
 use shoal_mesh::identity::LiveIdentity;
-use shoal_model::{Backoff, ObjectKey, Timestamp};
+use shoal_model::{Backoff, CollectTree as _, ObjectKey, Timestamp};
 use shoal_plan::cluster::backups::{BackupFailure, BackupHistory, BackupInventory, BackupRecord};
 use shoal_plan::cluster::backups::{CONFIG_MAP, MAX_FILES};
 use shoal_plan::cluster::restore;
@@ -215,13 +215,13 @@ async fn scan(node: &str, directory: Option<&Path>, recorded: &BackupHistory) ->
         Some(directory) => files::list(directory, files::END).await.unwrap_or_default(),
         None => Vec::new(),
     };
-    let listed: BTreeSet<&Path> = present.iter().map(|(_, path)| path.as_path()).collect();
+    let listed: BTreeSet<&Path> = present.iter().map(|(_, path)| path.as_path()).collect_tree();
     for file in recorded.files.iter().filter(|file| file.node == node && !listed.contains(Path::new(&file.path))) {
         if matches!(tokio::fs::try_exists(&file.path).await, Ok(false)) {
             inventory.missing.insert(file.path.clone());
         }
     }
-    let known: BTreeSet<&Path> = recorded.files.iter().map(|file| Path::new(&file.path)).collect();
+    let known: BTreeSet<&Path> = recorded.files.iter().map(|file| Path::new(&file.path)).collect_tree();
     for (time, path) in present.iter().rev().take(MAX_FILES).filter(|(_, path)| !known.contains(path.as_path())) {
         inventory.found.extend(files::describe(node, *time, path.clone()).await);
     }

@@ -11,7 +11,7 @@ use serde_json::{Map, Value, json};
 use crate::control::leader_lease::LeaderLease;
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
-use shoal_model::{ObjectKey, ResourceId, Revision, Scope};
+use shoal_model::{CollectTree as _, ObjectKey, ResourceId, Revision, Scope};
 use shoal_plan::Command;
 use shoal_registry::identity::Identity;
 use shoal_registry::options::WriteOptions;
@@ -272,7 +272,7 @@ fn fresh(resource: ResourceId, name: &str, of_type: &str) -> Value {
 
 fn encoded(resource: ResourceId, entries: &Entries) -> Value {
     let encode = |value: &String| if resource == id::SECRETS { STANDARD.encode(value) } else { value.clone() };
-    entries.iter().map(|(key, value)| (key.clone(), Value::from(encode(value)))).collect::<Map<_, _>>().into()
+    entries.iter().map(|(key, value)| (key.clone(), Value::from(encode(value)))).collect_tree::<Map<_, _>>().into()
 }
 
 /// What a record of a ConfigMap or Secret says.

@@ -28,7 +28,7 @@ use shoal_mesh::handle::Mesh;
 use shoal_mesh::member::Life;
 use shoal_mesh::router::{ActorRouter, Handler, Protocol};
 use shoal_mesh::sender::Senders;
-use shoal_model::{NodeId, Revision};
+use shoal_model::{NodeId, Revision, SharedSort as _};
 use shoal_plan::Command;
 use shoal_store::Store;
 use shoal_store::raft::ReplicaRole;
@@ -186,7 +186,7 @@ fn choose(
     is_well: impl Fn(&NodeId) -> bool,
     turn: usize,
 ) -> Option<NodeId> {
-    voters.sort_by_key(|node| !is_well(node));
+    voters.shared_sort_by_key(|node| !is_well(node));
     let leader = leader.filter(|node| turn.is_multiple_of(2) && is_well(node));
     leader.or_else(|| voters.get((turn / 2) % voters.len().max(1)).cloned())
 }

@@ -23,7 +23,7 @@ use crate::supervisor::Child;
 use shoal_kube::json::text;
 use shoal_kube::manifest::Manifest;
 use shoal_kube::resource::id;
-use shoal_model::ObjectKey;
+use shoal_model::{ObjectKey, SharedSort as _};
 use shoal_plan::cluster::manifests::{ApplyPhase, ManifestReport, digest, retry_delay};
 use shoal_plan::cluster::restore;
 
@@ -185,7 +185,7 @@ impl ManifestDirectory {
             errors.insert(name.clone(), Vec::new());
             objects.extend(file.pending.drain(..).map(|manifest| (ApplyPhase::of(&manifest), name.clone(), manifest)));
         }
-        objects.sort_by_key(|(phase, ..)| *phase);
+        objects.shared_sort_by_key(|(phase, ..)| *phase);
         let mut definitions = Vec::new();
         for (phase, name, manifest) in objects {
             if phase > ApplyPhase::Definitions {

@@ -12,7 +12,7 @@ use shoal_mesh::address::Address;
 use shoal_mesh::handle::Mesh;
 use shoal_mesh::identity::LiveIdentity;
 use shoal_mesh::router::Protocol as _;
-use shoal_model::NodeId;
+use shoal_model::{CollectTree as _, NodeId};
 use shoal_plan::cluster::placement::{self, Placed};
 use shoal_plan::cluster::roles;
 use shoal_plan::cluster::status::{
@@ -111,13 +111,13 @@ impl Quorum {
 
     /// What the nodes of control actors say, by actor. A node that does not answer says nothing.
     async fn reports(&self, placed: &BTreeMap<String, Placed>) -> BTreeMap<String, Row> {
-        let nodes: BTreeSet<&str> = placed.values().map(|place| place.node.as_str()).collect();
+        let nodes: BTreeSet<&str> = placed.values().map(|place| place.node.as_str()).collect_tree();
         let asked = nodes.into_iter().map(|node| async move {
             let to = Address::new(&NodeId(node.into()), Reports::ACTOR);
             self.mesh.call::<Reports>(&to, (), ASK_WITHIN).await.unwrap_or_default()
         });
         let rows = futures::future::join_all(asked).await.into_iter().flatten();
-        rows.map(|row| (row.actor.clone(), row)).collect()
+        rows.map(|row| (row.actor.clone(), row)).collect_tree()
     }
 }
 

@@ -29,7 +29,7 @@ use shoal_kube::status::Status;
 use shoal_mesh::handle::Mesh;
 use shoal_mesh::identity::HeldKeys;
 use shoal_mesh::member::{GossipRole, Life, View};
-use shoal_model::{Epoch, NodeId, ObjectKey, Revision};
+use shoal_model::{CollectTree as _, Epoch, NodeId, ObjectKey, Revision};
 use shoal_plan::Command;
 use shoal_plan::cluster::fencing;
 use shoal_plan::cluster::node_order::NodeOrder;
@@ -262,7 +262,7 @@ impl QuorumController {
                 tracing::info!(?nodes, "changed the Raft voters");
                 self.did(format!("set the voters to {}", nodes.join(", ")));
                 let old = replicas.iter().filter(|one| one.votes && voters.contains(&one.id)).map(|one| one.id);
-                let old: BTreeSet<u64> = old.collect();
+                let old: BTreeSet<u64> = old.collect_tree();
                 {
                     let mut leader_state = self.leader_state.lock();
                     leader_state.holds_key.retain(|id, _| old.contains(id));

@@ -20,7 +20,7 @@ use crate::supervisor::Child;
 use shoal_kube::resource::id;
 use shoal_kube::status::{Reason, Status};
 use shoal_mesh::member::{GossipRole, SharedView};
-use shoal_model::ObjectKey;
+use shoal_model::{CollectTree as _, ObjectKey};
 use shoal_plan::Command;
 use shoal_plan::cluster::recovery::{self, Keep, LogEnd, Member, RecoveryInput, Said};
 use shoal_store::lineage::Lineage;
@@ -141,7 +141,7 @@ impl Recovery {
         match rejoin::may_jump(&self.data, self.world.clock.now()) {
             Ok(true) => {
                 let others = self.store.members().into_iter().filter(|one| one.raft_id != self.store.raft_id());
-                let learners = others.map(|one| (one.raft_id, one.node)).collect();
+                let learners = others.map(|one| (one.raft_id, one.node)).collect_tree();
                 let rebuild = Rebuild { term: self.store.stats().term + 1, recovery: self.next_lineage(), learners };
                 tracing::error!(
                     ?overtaken,
@@ -168,7 +168,7 @@ impl Recovery {
             if self.store.lineage().count() == 0 || !self.store.leads() {
                 continue;
             }
-            let members: BTreeSet<String> = self.store.members().into_iter().map(|one| one.node).collect();
+            let members: BTreeSet<String> = self.store.members().into_iter().map(|one| one.node).collect_tree();
             let view = self.view.borrow().clone();
             let replicas = view.reachable().filter(|member| member.meta.role != GossipRole::Worker);
             for stranger in replicas.filter(|member| !members.contains(&*member.node.0)).take(MET) {

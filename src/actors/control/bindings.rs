@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use super::allocations::Allocations;
 use shoal_kube::resource::id;
-use shoal_model::ObjectKey;
+use shoal_model::{CollectTree as _, ObjectKey};
 use shoal_plan::assumed_pods::{AssumedPod, AssumedPods};
 use shoal_plan::pending_status::{PendingStatuses, nominated_node, own_status};
 use shoal_plan::{Command, Plan, Snapshot};
@@ -104,7 +104,7 @@ impl Bindings {
         }
         if !self.detached.is_empty() {
             let pending = self.detached.iter().filter_map(|(key, status)| Some((key.clone(), status.clone()?)));
-            Arc::make_mut(&mut snapshot).set_input(PendingStatuses(pending.collect()));
+            Arc::make_mut(&mut snapshot).set_input(PendingStatuses(pending.collect_tree()));
         }
         if let Some(pending) = self.allocations.pending() {
             Arc::make_mut(&mut snapshot).set_input(pending);

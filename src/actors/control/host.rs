@@ -17,7 +17,7 @@ use super::report::Board;
 use super::{Control, ControlActor, Metrics};
 use crate::executor::{Executor, Fenced};
 use crate::supervisor::Child;
-use shoal_model::Epoch;
+use shoal_model::{CollectTree as _, Epoch};
 use shoal_plan::cluster::placement;
 use shoal_plan::{Controller, Follows};
 use shoal_registry::Registry;
@@ -167,7 +167,7 @@ impl HostState {
     fn placed_here(&self) -> BTreeMap<String, Epoch> {
         let placed = placement::read(&self.parts.cache.snapshot());
         let here = placed.into_iter().filter(|(_, placed)| placed.node == self.parts.node);
-        here.map(|(actor, placed)| (actor, placed.epoch)).collect()
+        here.map(|(actor, placed)| (actor, placed.epoch)).collect_tree()
     }
 
     /// Ends an actor at once: whatever it has under way is refused by its epoch.

@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 use shoal_edge::ingress::materials::{self, MaterialSources, ObjectData};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
-use shoal_model::{ObjectKey, Revision};
+use shoal_model::{CollectTree as _, ObjectKey, Revision};
 use shoal_plan::net::ingress;
 use shoal_plan::{Command, Snapshot, write};
 use shoal_route::table::MaterialKind;
@@ -52,7 +52,7 @@ impl MaterialReader {
             self.0.insert(entry.clone(), (revision, data));
         }
         let existing = self.0.iter().filter(|(_, (revision, _))| *revision != Revision(0));
-        (existing.map(|(key, (_, data))| (key.clone(), data.clone())).collect(), events)
+        (existing.map(|(key, (_, data))| (key.clone(), data.clone())).collect_tree(), events)
     }
 }
 
@@ -61,11 +61,11 @@ fn data_of(object: &Object) -> Option<ObjectData> {
         data.into_iter().flatten().map(|(key, value)| (key, Bytes::from(value.0)))
     };
     if object.key.is(id::SECRETS) {
-        return Some(binary(object.typed::<Secret>().ok()?.data).collect());
+        return Some(binary(object.typed::<Secret>().ok()?.data).collect_tree());
     }
     let config_map = object.typed::<ConfigMap>().ok()?;
     let text = config_map.data.into_iter().flatten().map(|(key, value)| (key, Bytes::from(value)));
-    Some(text.chain(binary(config_map.binary_data)).collect())
+    Some(text.chain(binary(config_map.binary_data)).collect_tree())
 }
 
 /// Events for the Ingresses that name the object. If none does, the object itself gets the event.

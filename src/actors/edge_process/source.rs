@@ -13,6 +13,7 @@ use shoal_edge::ingress::{ConfigChange, IngressConfig};
 use shoal_edge::protocol::{IngressUpdate, TableUpdate, Topology};
 use shoal_kube::resource::id;
 use shoal_mesh::identity::LiveIdentity;
+use shoal_model::CollectTree as _;
 use shoal_plan::net::acme;
 use shoal_plan::net::names::{self, DnsConfig};
 use shoal_plan::net::services::delta::ServiceDelta;
@@ -176,7 +177,7 @@ fn dns_config(snapshot: &Snapshot) -> Option<DnsConfig> {
 /// One delta for each entry that changed, however often it did.
 fn coalesced(changes: &Changes, services: &Services) -> Vec<ServiceDelta> {
     let objects = changes.objects.iter().map(|change| &change.object);
-    let entries: BTreeMap<_, _> = objects.map(|object| ((&object.key, service_key(object)), object)).collect();
+    let entries: BTreeMap<_, _> = objects.map(|object| ((&object.key, service_key(object)), object)).collect_tree();
     entries.into_values().filter_map(|object| delta_of(services, object)).collect()
 }
 

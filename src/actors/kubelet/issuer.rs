@@ -17,7 +17,7 @@ use shoal_mesh::address::Rejection;
 use shoal_mesh::handle::Mesh;
 use shoal_mesh::identity::{ApiNames, Identity, KubeletNames, Lifetimes};
 use shoal_mesh::router::Handler;
-use shoal_model::{IpRanges, NodeId};
+use shoal_model::{CollectTree as _, IpRanges, NodeId};
 use shoal_plan::cluster::registration;
 use shoal_view::ObjectCache;
 use shoal_world::clock::Clock;
@@ -62,7 +62,7 @@ impl KubeletIssuer {
         // The holder of the key could sign anything, so its own addresses need no proof.
         let addresses = requested.filter(|address| node == self.mesh.me() || policy.allows_address(*address));
         let name = policy.allows_name(&node.0).then(|| node.to_string());
-        let names = KubeletNames { name, addresses: addresses.collect() };
+        let names = KubeletNames { name, addresses: addresses.collect_tree() };
         let signed = authority.sign_kubelet_serving(&request.csr_pem, &names, self.lifetimes.node, self.clock.now());
         Some(signed.map_err(|error| error.to_string()))
     }
@@ -87,8 +87,8 @@ impl KubeletIssuer {
         NamePolicy {
             api,
             ranges: self.ranges.to_vec(),
-            seen_elsewhere: others.filter_map(source).chain(self.api_names.addresses.iter().copied()).collect(),
-            claimed_elsewhere: objects.flat_map(|object| registration::internal_addresses(object)).collect(),
+            seen_elsewhere: others.filter_map(source).chain(self.api_names.addresses.iter().copied()).collect_tree(),
+            claimed_elsewhere: objects.flat_map(|object| registration::internal_addresses(object)).collect_tree(),
             seen_at,
         }
     }

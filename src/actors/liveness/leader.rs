@@ -14,7 +14,7 @@ use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
 use shoal_mesh::member::{Life, View};
-use shoal_model::NodeId;
+use shoal_model::{CollectTree as _, NodeId};
 use shoal_plan::cluster::fencing;
 use shoal_plan::cluster::liveness::{self, Declaration, GossipState};
 use shoal_store::Fence;
@@ -63,7 +63,7 @@ impl Liveness {
     pub(super) fn overdue_nodes(&self, view: &View, memory: &Memory) -> Vec<Arc<Object>> {
         let Some(leadership) = memory.leadership else { return Vec::new() };
         let (snapshot, now) = (self.cache.snapshot(), self.world.clock.now());
-        let mut known: BTreeSet<String> = self.store.members().into_iter().map(|member| member.node).collect();
+        let mut known: BTreeSet<String> = self.store.members().into_iter().map(|member| member.node).collect_tree();
         known.extend(snapshot.list(id::NODES, None).map(|node| node.key.name.to_string()));
         // A worker may ask before its Node is in the cache.
         known.extend(view.reachable().map(|member| member.node.to_string()));

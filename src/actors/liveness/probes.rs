@@ -9,6 +9,7 @@ use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
 
 use super::{Liveness, protocol};
+use shoal_model::SharedSort as _;
 use shoal_plan::cluster::liveness::probes::{EdgeHistory, EdgeState};
 
 /// The largest number of probes in flight.
@@ -76,8 +77,9 @@ impl Probes {
         let interval = INTERVAL.saturating_mul(u32::try_from(slowdown + 1).unwrap_or(u32::MAX));
         // The longest-waiting nodes come first, so that all nodes get a turn when the limit is reached.
         let mut nodes: Vec<&String> = nodes.iter().collect();
-        nodes
-            .sort_by_key(|node| self.targets.get(*node).map(|one| one.edge_slot.started.min(one.process_slot.started)));
+        nodes.shared_sort_by_key(|node| {
+            self.targets.get(*node).map(|one| one.edge_slot.started.min(one.process_slot.started))
+        });
         for node in nodes {
             let (target, started) = (self.targets.entry(node.clone()).or_default(), Instant::now());
             if self.running.len() >= MAX_IN_FLIGHT {

@@ -28,7 +28,7 @@ use shoal_kube::resource::id;
 use shoal_mesh::address::{Address, Rejection};
 use shoal_mesh::handle::Mesh;
 use shoal_mesh::router::{Handler, Protocol as _};
-use shoal_model::{Cidr, NodeId, ObjectKey, Revision};
+use shoal_model::{Cidr, CollectTree as _, NodeId, ObjectKey, Revision};
 use shoal_plan::net::hold::{HeldPort, IdleTracker, NodeActivity, TrafficObservation, WakePolicy};
 use shoal_plan::net::services::Services;
 use shoal_plan::net::services::table::{Backends, Changed, Frontend};
@@ -164,9 +164,10 @@ impl ConnectionHolder {
     async fn release(&self, trap: &SynTrap) -> Result<(), TaskError> {
         loop {
             let warming = self.table.lock().warming();
-            let targets: BTreeSet<SocketAddr> = warming.iter().flat_map(|(_, backends, _)| probed(backends)).collect();
+            let targets: BTreeSet<SocketAddr> =
+                warming.iter().flat_map(|(_, backends, _)| probed(backends)).collect_tree();
             let probes = targets.into_iter().map(|target| async move { is_refusing(target).await.then_some(target) });
-            let refusing: BTreeSet<SocketAddr> = join_all(probes).await.into_iter().flatten().collect();
+            let refusing: BTreeSet<SocketAddr> = join_all(probes).await.into_iter().flatten().collect_tree();
             let (mut warm, mut pause) = (Vec::new(), None);
             for (front, backends, since) in warming {
                 if since.elapsed() < WARM_TIMEOUT && probed(&backends).any(|target| refusing.contains(&target)) {
@@ -267,7 +268,8 @@ impl ConnectionHolder {
         let demanded = table.demanded();
         let start = |service| TrafficObservation { is_busy: demanded.contains(service), ..Default::default() };
         let keys = table.services();
-        let mut observations: BTreeMap<_, _> = keys.iter().map(|service| (service.clone(), start(service))).collect();
+        let mut observations: BTreeMap<_, _> =
+            keys.iter().map(|service| (service.clone(), start(service))).collect_tree();
         for connection in connections {
             let Some((_, port)) = table.find(connection.service) else { continue };
             let Some(seen) = observations.get_mut(&port.service) else { continue };
@@ -297,7 +299,7 @@ impl ServiceRules for ConnectionHolder {
         };
         if self.trap.get_or_init(open).await.is_err() {
             let plain = |backends: &Arc<Backends>| Arc::new(Backends { hold: None, ..Backends::clone(backends) });
-            let changed = changed.iter().map(|(front, backends)| (*front, backends.as_ref().map(plain))).collect();
+            let changed = changed.iter().map(|(front, backends)| (*front, backends.as_ref().map(plain))).collect_tree();
             return self.parts.rules.change(&changed).await;
         }
         self.opened.notify_one();

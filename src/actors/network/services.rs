@@ -16,7 +16,7 @@ use crate::supervisor::Child;
 use shoal_edge::health::{self, HealthPorts, LocalEndpoints};
 use shoal_edge::sockets::SocketSet;
 use shoal_kube::resource::id;
-use shoal_model::{Cidr, ObjectKey};
+use shoal_model::{Cidr, CollectTree as _, ObjectKey};
 use shoal_plan::Follows;
 use shoal_plan::net::Protocol;
 use shoal_plan::net::services::announce::announced;
@@ -154,19 +154,19 @@ impl Programmed {
         let location = node_location(node, snapshot);
         let before = self.location.as_ref().filter(|_| !changes.everything);
         let keys: BTreeSet<ObjectKey> = match before.and_then(|before| location.changes(before, &services)) {
-            None => services.all().map(|(key, _)| key).chain(self.table.services()).cloned().collect(),
+            None => services.all().map(|(key, _)| key).chain(self.table.services()).cloned().collect_tree(),
             Some(moved) => {
                 let changed = changes.objects.iter().filter_map(|change| service_key(&change.object));
-                changed.chain(moved.into_iter().cloned()).collect()
+                changed.chain(moved.into_iter().cloned()).collect_tree()
             }
         };
         let is_first = self.location.replace(location.clone()).is_none();
-        let changed = keys.iter().flat_map(|key| self.table.update(key, &services, &location)).collect();
+        let changed = keys.iter().flat_map(|key| self.table.update(key, &services, &location)).collect_tree();
         if is_first {
             // This task may have ended before: what it had told then is taken back where it is no longer so.
             let told = network.rules.known().into_iter().map(|frontend| (frontend, None));
             let all = self.table.all().map(|(frontend, backends)| (*frontend, Some(Arc::clone(backends))));
-            return told.chain(all).collect();
+            return told.chain(all).collect_tree();
         }
         changed
     }
@@ -176,5 +176,8 @@ fn own_dns((address, server): (IpAddr, SocketAddr)) -> BTreeMap<Frontend, Arc<Ba
     let backends = Backends { targets: vec![(server.ip(), server.port())], ..Backends::default() };
     let backends = Arc::new(backends);
     let frontend = |protocol| Frontend { clients: Clients::Any, address, protocol, port: DNS_PORT };
-    [Protocol::Udp, Protocol::Tcp].into_iter().map(|protocol| (frontend(protocol), Arc::clone(&backends))).collect()
+    [Protocol::Udp, Protocol::Tcp]
+        .into_iter()
+        .map(|protocol| (frontend(protocol), Arc::clone(&backends)))
+        .collect_tree()
 }

@@ -39,7 +39,7 @@ use shoal_api::server::listen::{self, Listeners};
 use shoal_api::server::service::{RequestLimits, Service};
 use shoal_kube::schema;
 use shoal_mesh::{identity, quic};
-use shoal_model::Revision;
+use shoal_model::{CollectTree as _, Revision};
 use shoal_plan::cluster::liveness::decide_after;
 use shoal_registry::admission::ServiceAddresses;
 use shoal_runtime::images::toolbox;
@@ -354,7 +354,7 @@ fn agent(settings: &NodeSettings, place: &NodeMembership, ground: &Platform) -> 
 /// The zone as Kubernetes labels it.
 fn labels(settings: &NodeSettings) -> BTreeMap<String, String> {
     let zone = Some(settings.mesh.zone.clone()).filter(|zone| !zone.is_empty());
-    zone.into_iter().map(|zone| ("topology.kubernetes.io/zone".to_owned(), zone)).collect()
+    zone.into_iter().map(|zone| ("topology.kubernetes.io/zone".to_owned(), zone)).collect_tree()
 }
 
 /// Packs the built-in image beside the node's start; a pod that needs it sooner waits for it.

@@ -11,7 +11,7 @@ use super::remembered::Remembered;
 use crate::settings::{NodeSettings, RuntimeKind};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
-use shoal_model::{Cidr, IpRanges};
+use shoal_model::{Cidr, IpRanges, SharedSort as _};
 use shoal_plan::Snapshot;
 use shoal_plan::net::policies::addresses_of;
 use shoal_plan::net::ranges::HostRange;
@@ -75,7 +75,7 @@ impl Node {
 /// One target for each pod range of the Ready nodes that follow `own` by name, so that different nodes test different peers.
 fn other_nodes(snapshot: &Snapshot, own: &str) -> Vec<PathTarget> {
     let mut nodes: Vec<_> = snapshot.nodes().all().filter(|(name, entry)| entry.ready && &***name != own).collect();
-    nodes.sort_by_key(|(name, _)| (&***name < own, *name));
+    nodes.shared_sort_by_key(|(name, _)| (&***name < own, *name));
     let mut targets = Vec::new();
     for (name, entry) in nodes.into_iter().take(MAX_NODES) {
         for range in entry.pod_cidrs.into_iter().flatten() {

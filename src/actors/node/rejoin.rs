@@ -19,7 +19,7 @@ use shoal_mesh::handle::Mesh;
 use shoal_mesh::identity::write_private;
 use shoal_mesh::member::{GossipRole, Life};
 use shoal_mesh::router::Protocol as _;
-use shoal_model::{NodeId, Timestamp};
+use shoal_model::{CollectTree as _, NodeId, Timestamp};
 use shoal_store as store;
 
 /// In the data directory: why the node must begin anew.
@@ -212,7 +212,7 @@ async fn request_id(remembered: &Remembered, mesh: &Mesh, timeout: Duration) -> 
         let role = |node: &NodeId| view.members.get(node).map(|member| (member.meta.role, member.life));
         let others = known.chain(found).filter(|node| !matches!(role(node), Some((GossipRole::Worker, _))));
         let voters_first = others.map(|node| (role(&node) != Some((GossipRole::Voter, Life::Alive)), node));
-        for (_, node) in voters_first.collect::<BTreeSet<_>>() {
+        for (_, node) in voters_first.collect_tree::<BTreeSet<_>>() {
             let to = Address::new(&node, AuthorityCalls::ACTOR);
             match mesh.call::<AuthorityCalls>(&to, AuthorityRequest::Renumber, timeout).await {
                 Ok(AuthorityResponse::Number(number)) if mesh.links().votes(&node) => return Ok(number),

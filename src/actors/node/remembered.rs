@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use shoal_mesh::identity::{self, write_private};
+use shoal_model::CollectTree as _;
 use shoal_store::{Known, Store};
 
 /// Name of the file in the data directory.
@@ -132,8 +133,8 @@ impl Remembered {
     /// Takes in where others are now; says whether anything changed.
     pub fn meet(&mut self, peers: impl IntoIterator<Item = (String, Vec<SocketAddr>)>) -> bool {
         let next: BTreeMap<_, _> =
-            peers.into_iter().filter(|(name, at)| *name != self.name && !at.is_empty()).collect();
-        let next = next.into_iter().take(MAX_PEERS).collect();
+            peers.into_iter().filter(|(name, at)| *name != self.name && !at.is_empty()).collect_tree();
+        let next = next.into_iter().take(MAX_PEERS).collect_tree();
         if next == self.peers {
             return false;
         }

@@ -17,7 +17,7 @@ use shoal_api::credentials::oidc::Issuer;
 use shoal_api::server::service::Service;
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
-use shoal_model::{IpFamily, ObjectKey, Revision, Scope};
+use shoal_model::{CollectTree as _, IpFamily, ObjectKey, Revision, Scope};
 use shoal_plan::Command;
 use shoal_plan::cluster::restore;
 use shoal_plan::cluster::settings::{
@@ -94,7 +94,7 @@ pub fn stored_overrides(store: &Store, name: &str) -> Option<SettingValues> {
 /// The settings that differ between two sets of accepted values and take effect only at a start.
 pub fn pending_restart(base: &NodeSettings, started: &SettingValues, now: &SettingValues) -> Vec<SettingNotice> {
     let schema = base.local.schema;
-    let keys: BTreeSet<&String> = started.keys().chain(now.keys()).collect();
+    let keys: BTreeSet<&String> = started.keys().chain(now.keys()).collect_tree();
     let notice = |key: &String| {
         let in_force = value_in_force(base, started, key);
         let cluster = value_in_force(base, now, key);
@@ -234,7 +234,7 @@ impl SettingsSync {
 
     fn log_changes(&self, progress: &Progress, accepted: &SettingValues, notices: &[SettingNotice]) {
         let before = &progress.saved.accepted;
-        for key in before.keys().chain(accepted.keys()).collect::<BTreeSet<_>>() {
+        for key in before.keys().chain(accepted.keys()).collect_tree::<BTreeSet<_>>() {
             if before.get(key) != accepted.get(key) {
                 tracing::info!(
                     setting = key,
@@ -252,7 +252,7 @@ impl SettingsSync {
     fn differences(&self, stored: &StoredSettings, uid: &str, accepted: &SettingValues) -> Vec<SettingNotice> {
         let (schema, fixed) = (self.base.local.schema, &self.started.fixed);
         let supplied = stored.origins.keys().filter(|key| stored.is_from(key, uid));
-        let keys: BTreeSet<&String> = self.base.local.values.keys().chain(supplied).collect();
+        let keys: BTreeSet<&String> = self.base.local.values.keys().chain(supplied).collect_tree();
         let notice = |key: &String| {
             let scope = schema.scope(key).filter(|scope| *scope != SettingScope::Node)?;
             let local = value_in_force(&self.base, &SettingValues::new(), key);
@@ -302,7 +302,7 @@ impl SettingsSync {
             .iter()
             .filter(|(key, _)| is_shared(key))
             .map(|(key, local)| (key.clone(), local.value.clone()))
-            .collect()
+            .collect_tree()
     }
 
     /// The local values of all voters by Node UID; `None` if one has not reported. Workers and standbys have no say:

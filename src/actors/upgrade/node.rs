@@ -27,8 +27,8 @@ use shoal_procedure::upgrade::operation::{Checksum, MAX_BINARY_BYTES, UpgradeOff
 use shoal_procedure::upgrade::planner;
 use shoal_store::Store;
 use shoal_view::ObjectCache;
-use shoal_world::task::spawn_blocking;
 use shoal_world::World;
+use shoal_world::task::spawn_blocking;
 
 /// The time limit of the linearizable read in a report.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(2);

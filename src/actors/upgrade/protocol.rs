@@ -10,7 +10,7 @@ use shoal_mesh::address::{Address, CallError, Class, Rejection};
 use shoal_mesh::handle::Mesh;
 use shoal_mesh::router::Protocol;
 use shoal_mesh::sender::Senders;
-use shoal_model::NodeId;
+use shoal_model::{CollectTree as _, NodeId};
 use shoal_procedure::upgrade::node::{NodeUpgradeReport, ObservedCluster, ObservedNode, UpgradeCommand, UpgradeRole};
 use shoal_store::{ReplicaRole, Store};
 use shoal_view::ObjectCache;
@@ -83,7 +83,7 @@ impl UpgradePeers {
             .nodes()
             .all()
             .filter(|(name, entry)| !entry.addresses.is_empty() || view.reaches(&NodeId(Arc::clone(name))));
-        let mut roles: BTreeMap<_, _> = members.map(|(name, _)| (name.to_string(), UpgradeRole::Worker)).collect();
+        let mut roles: BTreeMap<_, _> = members.map(|(name, _)| (name.to_string(), UpgradeRole::Worker)).collect_tree();
         roles.extend(self.store.members().into_iter().map(|replica| match replica.standing {
             ReplicaRole::Leader => (replica.node, UpgradeRole::Leader),
             ReplicaRole::Voter => (replica.node, UpgradeRole::Voter),

@@ -14,6 +14,7 @@ use crate::credentials::tokens::ISSUER;
 use crate::request::peer::Peer;
 use shoal_kube::json::{at, is_true, list, set, text};
 use shoal_kube::strategy::Requester as _;
+use shoal_model::CollectTree as _;
 use shoal_registry::admission::RemoteAuthorizer;
 use shoal_registry::authz::{Authorizer, Decision, Grant, Named, RequestAttributes};
 use shoal_registry::identity::Identity;
@@ -211,7 +212,7 @@ fn envelope(group: &str, version: ReviewVersion, kind: &str, spec: Value) -> Val
 
 fn non_empty(fields: &[(&str, &str)]) -> Value {
     let fields = fields.iter().filter(|(_, value)| !value.is_empty());
-    Value::Object(fields.map(|(name, value)| ((*name).to_owned(), Value::from(*value))).collect())
+    Value::Object(fields.map(|(name, value)| ((*name).to_owned(), Value::from(*value))).collect_tree())
 }
 
 fn reason_at(status: &Value, pointer: &str) -> String {

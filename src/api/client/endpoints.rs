@@ -12,7 +12,7 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use parking_lot::Mutex;
 
 use shoal_kube::resource::id;
-use shoal_model::{ObjectKey, Revision, Scope};
+use shoal_model::{CollectTree as _, ObjectKey, Revision, Scope};
 use shoal_store::{Record, Store};
 
 /// The label that names a slice's Service.
@@ -145,7 +145,7 @@ impl EndpointResolver {
             let unchanged = cached.get(&record.key.name).filter(|slice| slice.revision == record.modified).cloned();
             (Arc::clone(&record.key.name), unchanged.unwrap_or_else(|| Arc::new(DecodedSlice::of(record))))
         };
-        let current = Arc::new(records.iter().map(decode).collect::<SlicesByName>());
+        let current = Arc::new(records.iter().map(decode).collect_tree::<SlicesByName>());
         let mut namespaces = self.namespaces.lock();
         if namespaces.len() >= MAX_CACHED_NAMESPACES {
             namespaces.clear();

@@ -3,6 +3,7 @@
 use super::media::PROTOBUF;
 use shoal_kube::decode::Format;
 use shoal_kube::status::{Reason, Status};
+use shoal_model::SharedSort as _;
 use shoal_registry::body_type::not_among;
 use shoal_registry::options::PatchKind;
 
@@ -81,7 +82,7 @@ pub fn alternatives(header: &str) -> Vec<Alternative<'_>> {
         Alternative { media: media.trim(), parameters }
     };
     let mut all: Vec<Alternative<'_>> = header.split(',').take(MAX_ALTERNATIVES).map(one).collect();
-    all.sort_by_key(|alternative| std::cmp::Reverse(alternative.weight()));
+    all.shared_sort_by_key(|alternative| std::cmp::Reverse(alternative.weight()));
     all
 }
 

@@ -18,7 +18,7 @@ use serde_json::json;
 use tokio::sync::Mutex;
 
 use shoal_kube::status::{Reason, Status};
-use shoal_model::{ObjectKey, ResourceId, Revision, Scope, Timestamp, Uid};
+use shoal_model::{ObjectKey, ResourceId, Revision, Scope, SharedSort as _, Timestamp, Uid};
 use shoal_plan::rights::ACCOUNT_PREFIX;
 use shoal_registry::encode::encode;
 use shoal_registry::{Registry, store_failure};
@@ -229,7 +229,7 @@ impl SessionStore {
             records.map(|record| Ok(decode(record)?.session)).collect::<Result<Vec<_>, Status>>()
         };
         let mut sessions = pool::run(bytes, decode_all).await?;
-        sessions.sort_by_key(|session| session.created);
+        sessions.shared_sort_by_key(|session| session.created);
         Ok(sessions)
     }
 
@@ -262,7 +262,7 @@ fn obsolete<'a>(stored: &'a [SessionInfo], new: &SessionInfo) -> impl Iterator<I
     let (expired, mut live): (Vec<_>, Vec<_>) = stored.iter().partition(|old| old.expires <= new.created);
     live.retain(|old| holder(&old.user) == holder(&new.user));
     // A ServiceAccount replaces its own sessions first, so it cannot end all others of its namespace. The sort is stable.
-    live.sort_by_key(|old| old.user != new.user);
+    live.shared_sort_by_key(|old| old.user != new.user);
     live.truncate((live.len() + 1).saturating_sub(MAX_SESSIONS_PER_USER));
     live.into_iter().chain(expired)
 }

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use shoal_kube::json::text;
 use shoal_kube::resource::{Resource, id};
 use shoal_kube::status::Status;
+use shoal_model::SharedSort as _;
 use shoal_plan::cluster::placement;
 use shoal_registry::admission;
 use shoal_registry::{Listing, Registry};
@@ -36,7 +37,7 @@ pub async fn list(registry: &Registry, resource: &Resource) -> Result<Listing, S
             all.push(component(&key.name, fault(&lease)));
         }
     }
-    all.sort_by(|one, other| text(one, "/metadata/name").cmp(text(other, "/metadata/name")));
+    all.shared_sort_by(|one, other| text(one, "/metadata/name").cmp(text(other, "/metadata/name")));
     let revision = store.revision();
     let record = |one: Value| {
         let key = resource.key("", text(&one, "/metadata/name"));

@@ -21,7 +21,7 @@ use crate::request::route::RequestTarget;
 use shoal_kube::resource::id;
 use shoal_kube::status::{Reason, Status};
 use shoal_model::selector::LabelSelector;
-use shoal_model::{ObjectKey, Scope};
+use shoal_model::{ObjectKey, Scope, SharedSort as _};
 use shoal_plan::pod::deleted_logs::{ALL_PODS, DeletedLogRead, DeletedLogRequest, DeletedPod, PAGE_PREFIX};
 use shoal_registry::Registry;
 use shoal_registry::query::Query;
@@ -164,7 +164,7 @@ fn page(request: &DeletedLogRequest) -> String {
 
 impl SearchResult {
     fn keep_newest(&mut self) {
-        self.pods.sort_by_key(|(_, pod)| Reverse(pod.deleted_at));
+        self.pods.shared_sort_by_key(|(_, pod)| Reverse(pod.deleted_at));
         self.pods.truncate(MAX_LISTED);
     }
 

@@ -22,7 +22,7 @@ use crate::request::incoming::Incoming;
 use shoal_kube::VERSION;
 use shoal_kube::catalog::Catalog;
 use shoal_kube::status::Status;
-use shoal_model::Scope;
+use shoal_model::{CollectTree as _, Scope};
 use shoal_plan::flow::Flows;
 use shoal_registry::Registry;
 use shoal_store::Store;
@@ -174,5 +174,5 @@ pub fn objects_without_effect(store: &Store) -> BTreeMap<String, usize> {
         let page = store.list(&Scope::resource(row.id, None), None, None, 1);
         (row.id.to_string(), page.map_or(0, |page| page.records.len() + page.remaining))
     });
-    counts.filter(|(_, count)| *count > 0).collect()
+    counts.filter(|(_, count)| *count > 0).collect_tree()
 }

@@ -30,6 +30,7 @@ use shoal_kube::json::set;
 use shoal_kube::object::Object;
 use shoal_kube::print;
 use shoal_kube::status::{Reason, Status};
+use shoal_model::CollectTree as _;
 use shoal_model::selector::FieldSelector;
 use shoal_registry::options::ListOptions;
 use shoal_registry::query::Query;
@@ -68,7 +69,8 @@ pub fn serve<'a>(
         let accepted = negotiate::accepted(header(&headers, &ACCEPT), false)?;
         let options = TableOptions::read(&query, accepted)?;
         let stored = select(registry, kind, request, &query).await?;
-        let nodes: BTreeSet<String> = stored.iter().filter_map(|one| kind.node_of(one)).map(str::to_owned).collect();
+        let nodes: BTreeSet<String> =
+            stored.iter().filter_map(|one| kind.node_of(one)).map(str::to_owned).collect_tree();
         // A request that waits for a node releases its seat.
         let reports = slow_calls::track(collector.reports(&nodes, MAX_REPORT_AGE)).await;
         let silent: Vec<&str> = reports.iter().filter(|(_, one)| one.is_err()).map(|(node, _)| node.as_str()).collect();

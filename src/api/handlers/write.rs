@@ -21,6 +21,7 @@ use crate::request::incoming::Incoming;
 use crate::request::route::RequestTarget;
 use shoal_kube::resource::{Resource, id};
 use shoal_kube::status::Status;
+use shoal_model::CollectTree as _;
 use shoal_registry::authz::{Authorizer, Named, RequestAttributes};
 use shoal_registry::body_type::{check_object, check_subresource};
 use shoal_registry::options::ListOptions;
@@ -139,7 +140,7 @@ impl WriteHandler<'_> {
         let deleted = self.registry.delete_collection(&request.caller, resource, namespace, &list, &options).await?;
         let revision = self.registry.store_of(resource).revision().0;
         let (items, warnings): (Vec<_>, Vec<_>) = deleted.into_iter().map(|one| (one.value, one.warnings)).unzip();
-        let distinct: BTreeSet<String> = warnings.into_iter().flatten().collect();
+        let distinct: BTreeSet<String> = warnings.into_iter().flatten().collect_tree();
         Ok(ApiResponse::ok(Payload::Plain(collection(resource, &items, revision))).warn(distinct))
     }
 

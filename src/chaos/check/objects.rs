@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Verdict;
 use super::model::Model;
 use crate::history::{ChaosHistory, ClientRequest, ObjectState, RequestKind, RequestOutcome};
+use shoal_model::{CollectTree as _, SharedSort as _};
 
 /// HTTP: not found.
 const NOT_FOUND: u16 = 404;
@@ -52,7 +53,7 @@ fn by_key(history: &ChaosHistory) -> BTreeMap<&str, Vec<&ClientRequest>> {
     for request in &history.requests {
         keys.entry(&request.key).or_default().push(request);
     }
-    keys.values_mut().for_each(|requests| requests.sort_by_key(|request| request.began));
+    keys.values_mut().for_each(|requests| requests.shared_sort_by_key(|request| request.began));
     keys
 }
 
@@ -132,7 +133,7 @@ impl Checks {
                     first = Some((node, items));
                 }
                 (Ok(items), Some((other, expected))) => self.same.demand(items == expected, || {
-                    let keys: BTreeSet<_> = items.keys().chain(expected.keys()).collect();
+                    let keys: BTreeSet<_> = items.keys().chain(expected.keys()).collect_tree();
                     let differ = |key: &&&String| items.get(**key) != expected.get(**key);
                     let differing: Vec<_> = keys.iter().filter(differ).take(5).collect();
                     format!("{node} and {other} differ in {differing:?}")

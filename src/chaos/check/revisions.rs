@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::Verdict;
 use super::objects::name;
 use crate::history::{ChaosHistory, ClientRequest};
+use shoal_model::SharedSort as _;
 
 /// The checks.
 pub fn verdicts(history: &ChaosHistory) -> Vec<Verdict> {
@@ -34,9 +35,9 @@ fn unique(writes: &[(&ClientRequest, u64)]) -> Verdict {
 fn ordered(writes: &[(&ClientRequest, u64)]) -> Verdict {
     let mut verdict = Verdict::new("revisions follow the order of acknowledgements");
     let mut by_begin = writes.to_vec();
-    by_begin.sort_by_key(|(request, _)| request.began);
+    by_begin.shared_sort_by_key(|(request, _)| request.began);
     let mut by_end = writes.to_vec();
-    by_end.sort_by_key(|(request, _)| request.ended);
+    by_end.shared_sort_by_key(|(request, _)| request.ended);
     let mut ended = by_end.into_iter().peekable();
     let mut highest: Option<(&ClientRequest, u64)> = None;
     for (request, revision) in by_begin {

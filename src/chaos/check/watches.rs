@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Verdict;
 use crate::history::{ChaosHistory, RequestKind, Sight};
+use shoal_model::CollectTree as _;
 
 /// One list and the changes after it.
 struct Stretch<'a> {
@@ -54,7 +55,7 @@ fn stretches(history: &ChaosHistory) -> Vec<Stretch<'_>> {
 
 /// Every change that any watcher saw, by revision.
 fn union<'a>(stretches: &[Stretch<'a>]) -> BTreeMap<u64, Change<'a>> {
-    stretches.iter().flat_map(|stretch| &stretch.changes).map(|change| (change.revision, *change)).collect()
+    stretches.iter().flat_map(|stretch| &stretch.changes).map(|change| (change.revision, *change)).collect_tree()
 }
 
 fn ordered(stretches: &[Stretch<'_>]) -> Verdict {
@@ -79,7 +80,7 @@ fn complete(history: &ChaosHistory, stretches: &[Stretch<'_>], all: &BTreeMap<u6
         .iter()
         .filter(|request| matches!(request.kind, RequestKind::Create | RequestKind::Update))
         .filter_map(|request| Some((request.revision()?, (request.key.as_str(), request.value.as_deref()?))))
-        .collect();
+        .collect_tree();
     for stretch in stretches {
         let mine = union(std::slice::from_ref(stretch));
         let to = mine.last_key_value().map_or(stretch.from, |(revision, _)| *revision);
@@ -114,14 +115,14 @@ fn deletions(
     all: &BTreeMap<u64, Change<'_>>,
     verdict: &mut Verdict,
 ) {
-    let watchers: BTreeSet<u16> = stretches.iter().map(|stretch| stretch.watcher).collect();
+    let watchers: BTreeSet<u16> = stretches.iter().map(|stretch| stretch.watcher).collect_tree();
     let constant =
         watchers.iter().any(|watcher| stretches.iter().filter(|stretch| stretch.watcher == *watcher).count() == 1);
     if !constant {
         return;
     }
     let told: BTreeSet<(&str, &str)> =
-        all.values().filter(|change| change.deleted).map(|change| (change.key, change.value)).collect();
+        all.values().filter(|change| change.deleted).map(|change| (change.key, change.value)).collect_tree();
     for request in history.requests.iter().filter(|request| request.kind == RequestKind::Delete && request.done()) {
         let value = request.value.as_deref().unwrap_or_default();
         verdict.demand(told.contains(&(request.key.as_str(), value)), || {
@@ -138,7 +139,7 @@ fn written(history: &ChaosHistory, stretches: &[Stretch<'_>]) -> Verdict {
         .iter()
         .filter(|request| request.done() || request.unknown())
         .filter_map(|request| Some((request.key.as_str(), request.value.as_deref()?)))
-        .collect();
+        .collect_tree();
     for change in stretches.iter().flat_map(|stretch| &stretch.changes) {
         verdict.demand(sent.contains(&(change.key, change.value)), || format!("no client wrote {change:?}"));
     }
@@ -162,10 +163,10 @@ fn ends(history: &ChaosHistory, stretches: &[Stretch<'_>]) -> Verdict {
         };
         let sum = sum(history, watcher);
         let listed: BTreeMap<&str, &str> =
-            listed.iter().map(|(key, item)| (key.as_str(), item.value.as_str())).collect();
+            listed.iter().map(|(key, item)| (key.as_str(), item.value.as_str())).collect_tree();
         verdict.demand(sum == listed, || {
             let differ = |key: &&&str| sum.get(**key) != listed.get(**key);
-            let keys: BTreeSet<&str> = sum.keys().chain(listed.keys()).copied().collect();
+            let keys: BTreeSet<&str> = sum.keys().chain(listed.keys()).copied().collect_tree();
             let keys: Vec<&str> = keys.iter().filter(|key| differ(key)).take(5).copied().collect();
             format!("watcher {watcher} and the final list differ for {keys:?}")
         });
@@ -174,7 +175,7 @@ fn ends(history: &ChaosHistory, stretches: &[Stretch<'_>]) -> Verdict {
 }
 
 fn watchers(history: &ChaosHistory) -> BTreeSet<u16> {
-    history.watched.iter().map(|watched| watched.watcher).collect()
+    history.watched.iter().map(|watched| watched.watcher).collect_tree()
 }
 
 /// What is there by what a watcher saw.
@@ -183,7 +184,7 @@ fn sum(history: &ChaosHistory, watcher: u16) -> BTreeMap<&str, &str> {
     for watched in history.watched.iter().filter(|watched| watched.watcher == watcher) {
         match &watched.sight {
             Sight::Listed { items, .. } => {
-                sum = items.iter().map(|(key, item)| (key.as_str(), item.value.as_str())).collect();
+                sum = items.iter().map(|(key, item)| (key.as_str(), item.value.as_str())).collect_tree();
             }
             Sight::Change { deleted: true, key, .. } => drop(sum.remove(key.as_str())),
             Sight::Change { key, value, .. } => drop(sum.insert(key.as_str(), value.as_str())),

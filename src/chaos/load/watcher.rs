@@ -16,6 +16,7 @@ use crate::history::{ObjectState, Sight};
 use crate::node_api::{NodeApi, revision};
 use shoal_cli::client::resources::{items, text};
 use shoal_cli::client::{JSON, request};
+use shoal_model::CollectTree as _;
 
 /// After so long without a change a watcher goes to another node: there is load all the time.
 const IDLE: Duration = Duration::from_secs(5);
@@ -130,5 +131,5 @@ pub fn listed(list: &Value) -> BTreeMap<String, ObjectState> {
         let item = ObjectState { revision: revision(object)?, value: text(object, "/data/value") };
         Some((text(object, "/metadata/name"), item))
     };
-    items(list, "items").iter().filter_map(item).collect()
+    items(list, "items").iter().filter_map(item).collect_tree()
 }

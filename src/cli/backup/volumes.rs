@@ -17,6 +17,7 @@ use crate::failure::Failure;
 use shoal_actors::cluster::backups::volumes::VolumeInventory;
 use shoal_archive::{BackupCoordinator, BackupManifest, BackupRepository, HostedVolume, MAX_PARALLEL_NODES};
 use shoal_archive::{NodeSurvey, RepositoryLease, SavedContent, choose};
+use shoal_model::CollectTree as _;
 use shoal_plan::cluster::restore::mapping::{self, NodeMapping};
 use shoal_plan::cluster::restore::placement::{SurveyedNode, UnplacedVolume, place};
 use shoal_plan::storage::moves::ActiveMove;
@@ -91,7 +92,7 @@ pub(super) fn map_nodes(
     saved: &VolumeInventory,
     current: &VolumeInventory,
 ) -> Result<NodeMapping, Failure> {
-    let mut mapping = NodeMapping { members: current.nodes.keys().cloned().collect(), ..NodeMapping::default() };
+    let mut mapping = NodeMapping { members: current.nodes.keys().cloned().collect_tree(), ..NodeMapping::default() };
     for (old, new) in &flags.map_node {
         let mut volumes = saved.local.values().chain(current.local.values());
         let is_known = saved.nodes.contains_key(old) || volumes.any(|(volume, _)| volume.node == *old);
@@ -124,7 +125,7 @@ impl<'a> VolumeRestore<'a> {
         let volumes: Vec<HostedVolume> = saved.local.values().map(|(volume, _)| volume.clone()).collect();
         let volumes: Vec<_> = volumes.into_iter().filter(|volume| volume.claim.starts_with(&prefix)).collect();
         let contents: BTreeMap<String, SavedContent> =
-            self.manifest.volumes.iter().map(|volume| (volume.name.clone(), volume.content.clone())).collect();
+            self.manifest.volumes.iter().map(|volume| (volume.name.clone(), volume.content.clone())).collect_tree();
         let unplaced = volumes.iter().map(|volume| UnplacedVolume {
             name: volume.name.clone(),
             saved_node: volume.node.clone(),
@@ -144,7 +145,7 @@ impl<'a> VolumeRestore<'a> {
             let is_schedulable = current.nodes.get(name) == Some(&true);
             (name.clone(), SurveyedNode { spare_bytes: *spare_bytes, present: present.clone(), is_schedulable })
         });
-        let nodes: BTreeMap<_, _> = nodes.collect();
+        let nodes: BTreeMap<_, _> = nodes.collect_tree();
         mapping.placed = place(&unplaced, mapping, &nodes).map_err(Failure::new)?;
         for volume in volumes {
             // A volume that was not provisioned yet has no data to restore.
@@ -219,7 +220,7 @@ impl<'a> VolumeRestore<'a> {
             Some((node.clone(), report.ok()?))
         });
         let reports: Vec<_> = stream::iter(surveys).buffer_unordered(MAX_PARALLEL_SURVEYS).collect().await;
-        reports.into_iter().flatten().collect()
+        reports.into_iter().flatten().collect_tree()
     }
 }
 

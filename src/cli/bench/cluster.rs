@@ -28,6 +28,7 @@ use shoal_actors::liveness::DECLARING;
 use shoal_actors::node::restart::Restarts;
 use shoal_actors::node::{Node, boot};
 use shoal_actors::settings::Secret;
+use shoal_model::CollectTree as _;
 use shoal_world::task::spawn_blocking;
 
 /// Three voters and two standbys.
@@ -167,7 +168,7 @@ impl ScaleCluster {
         let logs = (0..REPLICAS).map(|nth| std::fs::read_to_string(self.log(nth)));
         let logs = logs.collect::<Result<String, _>>()?;
         let sets = logs.lines().filter_map(|line| line.split_once("suspected={"));
-        let suspects: BTreeSet<&str> = sets.flat_map(|(_, names)| names.split('"').skip(1).step_by(2)).collect();
+        let suspects: BTreeSet<&str> = sets.flat_map(|(_, names)| names.split('"').skip(1).step_by(2)).collect_tree();
         Ok([u32::try_from(logs.matches(DECLARING).count())?, u32::try_from(suspects.len())?].map(f64::from))
     }
 

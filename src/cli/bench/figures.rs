@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::arguments::bench::ReportFlags;
 use crate::failure::Failure;
+use shoal_model::CollectTree as _;
 
 /// What is measured, in the order of the table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -158,7 +159,8 @@ fn table(runs: &[Figures]) -> String {
     };
     let title = |run: &Figures| format!("{}, {}{}", run.workers, run.pods, if run.failed { " (failed)" } else { "" });
     let head = [row("workers, pods", &title), row("---", &|_| "---".into())];
-    let measured: std::collections::BTreeSet<Figure> = runs.iter().flat_map(|run| run.values.keys().copied()).collect();
+    let measured: std::collections::BTreeSet<Figure> =
+        runs.iter().flat_map(|run| run.values.keys().copied()).collect_tree();
     let rows = measured.into_iter().map(|figure| {
         row(figure.text().0, &|run| run.values.get(&figure).map_or("not reached".into(), |values| figure.show(values)))
     });

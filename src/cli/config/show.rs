@@ -12,6 +12,7 @@ use crate::settings::{self, SettingScope, Settings, TableSchema};
 use crate::{client, control, started};
 use shoal_actors::node::remembered::Remembered;
 use shoal_actors::settings::{NodeSettings, SavedSettings, SettingsSchema as _};
+use shoal_model::CollectTree as _;
 use shoal_plan::cluster::settings::{FIXED, SettingProblem, StoredSettings};
 
 /// A line of the output.
@@ -90,7 +91,7 @@ async fn read(flags: &ConfigFlags) -> Result<Vec<ShownSetting>, Failure> {
     // A node of an older release has no copy of the cluster settings.
     if let Some(member) = Remembered::load(&node.data).ok().flatten().filter(|_| saved.fixed.is_empty()) {
         let founded = [member.cluster.cluster_domain, member.cluster.cluster_cidr, member.cluster.service_cidr];
-        saved.fixed = FIXED.into_iter().map(String::from).zip(founded).collect();
+        saved.fixed = FIXED.into_iter().map(String::from).zip(founded).collect_tree();
     }
     Ok(of_node(&node, &saved))
 }

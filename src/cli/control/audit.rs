@@ -4,6 +4,7 @@ use serde_json::Value;
 use tokio::net::unix::UCred;
 
 use shoal_kube::status::{Reason, Status};
+use shoal_model::CollectTree as _;
 use shoal_registry::audit::{AuditLog, AuditRecord};
 use shoal_registry::identity::{AUTHENTICATED, Identity, MASTERS};
 
@@ -15,7 +16,7 @@ pub(super) fn begin(log: &AuditLog, request: &Value, is_write: bool, client: UCr
         Some((name, arguments)) => (name.as_str(), Some(arguments)),
         None => (request.as_str().unwrap_or_default(), None),
     };
-    let extra = client.pid().map(|pid| ("shoal.dev/pid".to_owned(), vec![pid.to_string()])).into_iter().collect();
+    let extra = client.pid().map(|pid| ("shoal.dev/pid".to_owned(), vec![pid.to_string()])).into_iter().collect_tree();
     let user = Identity::new(USER, &[MASTERS, AUTHENTICATED]).known_as(&client.uid().to_string(), extra);
     let path = format!("/shoal/v1/local/{}", name.to_lowercase());
     let record = log.begin_operation(&user, if is_write { "post" } else { "get" }, &path, &[]);

@@ -14,6 +14,7 @@ use crate::control::{self, LocalRequest};
 use crate::failure::Failure;
 use shoal_actors::node::remembered::Remembered;
 use shoal_actors::settings::NodeSettings;
+use shoal_model::CollectTree as _;
 
 /// A node that does not respond in this time is described from its files.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
@@ -49,7 +50,7 @@ pub fn data(settings: &NodeSettings) -> Vec<String> {
     };
     let files = names_in(&settings.data.join("volumes"));
     let names = files.iter().map(|file| file.trim_end_matches(".img").trim_end_matches(".project"));
-    let names: BTreeSet<&str> = names.filter(|name| !name.starts_with('.') && *name != "lost+found").collect();
+    let names: BTreeSet<&str> = names.filter(|name| !name.starts_with('.') && *name != "lost+found").collect_tree();
     let known = if names.is_empty() { None } else { persistent_volumes(&settings.data) }.unwrap_or_default();
     let volumes = names.into_iter().map(|name| {
         let volume = items(&known, "items").iter().find(|volume| text(volume, "/metadata/name") == name);
@@ -130,7 +131,7 @@ fn query(request: impl Future<Output = Result<Value, Failure>>) -> Option<Value>
 
 fn names_in(directory: &Path) -> BTreeSet<String> {
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();
-    entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect()
+    entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect_tree()
 }
 
 #[cfg(test)]

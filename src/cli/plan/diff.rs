@@ -6,6 +6,7 @@ use serde_json::Value;
 
 use shoal_kube::json::text;
 use shoal_kube::managed::LAST_APPLIED;
+use shoal_model::CollectTree as _;
 
 /// Maximum number of fields that are listed for one object.
 const MAX_FIELDS: usize = 50;
@@ -51,7 +52,7 @@ impl FieldDiff {
         match (before, after) {
             _ if before == after => {}
             (Some(Value::Object(before)), Some(Value::Object(after))) => {
-                for name in before.keys().chain(after.keys()).collect::<BTreeSet<_>>() {
+                for name in before.keys().chain(after.keys()).collect_tree::<BTreeSet<_>>() {
                     let inner = if path.is_empty() { name.clone() } else { format!("{path}.{name}") };
                     self.compare(&inner, before.get(name), after.get(name));
                 }

@@ -15,6 +15,7 @@ use crate::install::layout::{UNIT, read_if_exists};
 use crate::install::unit;
 use crate::settings::SYSTEM_DATA;
 use crate::{started, version};
+use shoal_model::CollectTree as _;
 
 const SYSTEM_CONFIG: &str = "/etc/shoal/config.toml";
 const JOURNAL_LINES: &str = "--lines=20000";
@@ -70,8 +71,9 @@ fn settings(data: &Path) -> Result<String, Failure> {
         let content = toml::from_str::<Value>(&text).unwrap_or_else(|_| "<invalid TOML>".into());
         files.push(json!({ "path": path, "settings": content }));
     }
-    let pairs =
-        |pairs: Vec<(String, String)>| pairs.into_iter().map(|(key, value)| (key, value.into())).collect::<Map<_, _>>();
+    let pairs = |pairs: Vec<(String, String)>| {
+        pairs.into_iter().map(|(key, value)| (key, value.into())).collect_tree::<Map<_, _>>()
+    };
     let variables = sources.environment.into_iter().filter(|(name, _)| crate::settings::is_setting(name)).collect();
     let mut all = json!({ "flags": pairs(sources.flags), "environment": pairs(variables), "files": files });
     redact::settings(&mut all);

@@ -13,7 +13,7 @@ use super::start_order;
 use crate::workload::{self, SeenPod};
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
-use shoal_model::{ObjectKey, Timestamp};
+use shoal_model::{ObjectKey, SharedSort as _, Timestamp};
 use shoal_plan::{Command, Controller, Follows, Plan, Snapshot, node_match, readiness, write};
 use shoal_plan::{owner, select};
 
@@ -135,7 +135,7 @@ impl Daemons<'_> {
             slots.insert(node.key.name.to_string(), self.slot(node)?);
         }
         let mut pods: Vec<_> = pods.iter().filter(|pod| pod.is_readable()).collect();
-        pods.sort_by_key(|pod| (pod.pod_node().is_none(), workload::created(pod)));
+        pods.shared_sort_by_key(|pod| (pod.pod_node().is_none(), workload::created(pod)));
         let generation = select::annotation(self.set, GENERATION);
         for pod in pods {
             let seen = SeenPod::read(pod)?;
@@ -150,7 +150,7 @@ impl Daemons<'_> {
                 slot.leaving.push(seen);
             }
         }
-        slots.values_mut().for_each(|slot| slot.active.sort_by_key(|daemon| !daemon.available));
+        slots.values_mut().for_each(|slot| slot.active.shared_sort_by_key(|daemon| !daemon.available));
         Ok(slots)
     }
 

@@ -9,8 +9,8 @@ use crate::workload;
 use shoal_kube::json::{at, number};
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
-use shoal_model::ObjectKey;
 use shoal_model::selector::LabelSelector;
+use shoal_model::{CollectTree as _, ObjectKey, SharedSort as _};
 use shoal_plan::{Command, Snapshot, write};
 use shoal_plan::{owner, select};
 
@@ -51,7 +51,7 @@ impl Revisions {
         }
         let readable = claim.owned.into_iter().filter(|one| one.is_readable());
         let mut older = readable.map(|one| read(set, one)).collect::<Result<Vec<_>, _>>()?;
-        older.sort_by_key(|one| one.number);
+        older.shared_sort_by_key(|one| one.number);
         let (highest, template) = (older.last().map_or(0, |one| one.number), workload::template(set)?);
         let current = |template: &Value| shoal_kube::default::current_template(template.clone());
         let equivalent = || older.iter().rposition(|one| current(&one.template) == current(&template));
@@ -75,7 +75,7 @@ impl Revisions {
     /// Deletes the oldest revisions beyond `limit`, of those that no pod has and that are not `current`.
     pub(super) fn trim(&self, limit: Option<i32>, pods: &[Arc<Object>], current: &str) -> Vec<Command> {
         let live: BTreeSet<&str> =
-            pods.iter().filter_map(|pod| select::label(pod, REVISION_LABEL)).chain([current]).collect();
+            pods.iter().filter_map(|pod| select::label(pod, REVISION_LABEL)).chain([current]).collect_tree();
         let spent = self.older.iter().rev().filter(|one| !live.contains(one.id.as_str()));
         write::delete_all(spent.skip(usize::try_from(limit.unwrap_or(10)).unwrap_or(usize::MAX)).map(|one| &one.object))
     }

@@ -11,7 +11,7 @@ use shoal_kube::Typed;
 use shoal_kube::json::at;
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
-use shoal_model::{ObjectKey, Timestamp};
+use shoal_model::{CollectTree as _, ObjectKey, Timestamp};
 use shoal_plan::references::References;
 use shoal_plan::select;
 use shoal_plan::{Controller, Follows, Plan, Snapshot, write};
@@ -104,7 +104,7 @@ fn digests(spec: PodSpec, namespace: &str, known: &Digests, snapshot: &Snapshot)
         let name = format!("{}/{name}", resource.plural);
         found.or_else(|| known.get(&name).cloned()).map(|digest| (name, digest))
     })
-    .collect()
+    .collect_tree()
 }
 
 /// That of a Secret is salted with its uid, so that readers of the workload cannot test guesses of its contents.

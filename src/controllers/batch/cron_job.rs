@@ -14,7 +14,7 @@ use shoal_kube::cron::CronSchedule;
 use shoal_kube::json::at;
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
-use shoal_model::{ObjectKey, Timestamp};
+use shoal_model::{ObjectKey, SharedSort as _, Timestamp};
 use shoal_plan::{Command, Controller, Follows, Plan, Snapshot, write};
 use shoal_plan::{owner, select};
 
@@ -215,7 +215,7 @@ impl Tick<'_> {
     /// Keeps the newest `limit` of the jobs that ended so.
     fn trim(&mut self, end: &str, limit: Option<i32>) {
         let mut ended: Vec<_> = self.jobs.iter().filter(|job| job.end() == Some(end)).collect();
-        ended.sort_by_key(|job| Reverse((workload::created(job.object), job.scheduled)));
+        ended.shared_sort_by_key(|job| Reverse((workload::created(job.object), job.scheduled)));
         ended
             .into_iter()
             .skip(limit.map_or(usize::MAX, workload::count))

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
-use shoal_model::{ObjectKey, Timestamp};
+use shoal_model::{ObjectKey, SharedSort as _, Timestamp};
 use shoal_plan::backend::{self, Backend, BackendPort};
 use shoal_plan::select;
 use shoal_plan::{Command, Controller, Follows, Plan, Snapshot, write};
@@ -150,8 +150,8 @@ fn annotate(body: &mut Value, is_truncated: bool) {
 fn subset(ports: &[BackendPort], mut ready: Vec<Value>, mut unready: Vec<Value>) -> Value {
     let mut out = json!({});
     let by_address = |entry: &Value| entry.get("ip").and_then(Value::as_str).map(str::to_owned);
-    ready.sort_by_key(by_address);
-    unready.sort_by_key(by_address);
+    ready.shared_sort_by_key(by_address);
+    unready.shared_sort_by_key(by_address);
     if !ready.is_empty() {
         write::set(&mut out, "addresses", ready.into());
     }

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use crate::discovery::endpointslice::SERVICE_NAME;
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
-use shoal_model::{ObjectKey, ResourceId, Timestamp};
+use shoal_model::{CollectTree as _, ObjectKey, ResourceId, Timestamp};
 use shoal_plan::cluster::node_order::NodeOrder;
 use shoal_plan::cluster::registration::API_PORT;
 use shoal_plan::select;
@@ -141,7 +141,7 @@ fn slices(groups: &Groups) -> BTreeMap<String, Value> {
         });
         (name, body)
     };
-    groups.iter().enumerate().map(slice).collect()
+    groups.iter().enumerate().map(slice).collect_tree()
 }
 
 /// Whether a slice is one of [`slices`], by its name.

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
-use shoal_model::{ObjectKey, Timestamp};
+use shoal_model::{CollectTree as _, ObjectKey, Timestamp};
 use shoal_plan::aggregation::{self, NAMESPACE_CONTROLLER, NamespaceSweep};
 use shoal_plan::write::Condition;
 use shoal_plan::{Command, Controller, Follows, Plan, Snapshot, write};
@@ -137,9 +137,9 @@ fn finalize(namespace: &Object) -> Result<Command, DecodeError> {
 }
 
 fn conditions<'a>(contents: impl Iterator<Item = &'a Object>, sweep: &'a NamespaceSweep) -> Vec<Condition> {
-    let mut kinds: BTreeMap<&str, usize> = sweep.remaining.iter().map(|(name, count)| (&**name, *count)).collect();
+    let mut kinds: BTreeMap<&str, usize> = sweep.remaining.iter().map(|(name, count)| (&**name, *count)).collect_tree();
     let mut finalizers: BTreeMap<&str, usize> =
-        sweep.finalizers.iter().map(|(name, count)| (&**name, *count)).collect();
+        sweep.finalizers.iter().map(|(name, count)| (&**name, *count)).collect_tree();
     for object in contents {
         *kinds.entry(&object.key.resource).or_default() += 1;
         for finalizer in object.meta.finalizers.iter().flatten() {

@@ -10,7 +10,7 @@ use serde_json::json;
 use crate::disruption;
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
-use shoal_model::{ObjectKey, Timestamp};
+use shoal_model::{ObjectKey, SharedSort as _, Timestamp};
 use shoal_plan::cluster::{fencing, joining};
 use shoal_plan::{Command, Controller, Follows, Plan, Snapshot, readiness, write};
 
@@ -142,7 +142,7 @@ fn trim(snapshot: &Snapshot) -> Vec<Command> {
     let mut ended: Vec<_> = pods.filter(|pod| pod.is_ended_pod() && !pod.is_terminating()).collect();
     let surplus = ended.len().saturating_sub(KEPT_ENDED).min(BURST);
     if surplus > 0 {
-        ended.sort_by_key(|object| object.meta.creation_timestamp.as_ref().map(|time| time.0));
+        ended.shared_sort_by_key(|object| object.meta.creation_timestamp.as_ref().map(|time| time.0));
     }
     ended.into_iter().take(surplus).map(|object| write::force_delete(object)).collect()
 }

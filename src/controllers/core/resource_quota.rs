@@ -11,7 +11,7 @@ use shoal_kube::json::at;
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
 use shoal_model::quantity::Family;
-use shoal_model::{ObjectKey, Quantity, Timestamp};
+use shoal_model::{CollectTree as _, ObjectKey, Quantity, Timestamp};
 use shoal_plan::pod::compute::{Quantities, quantities};
 use shoal_plan::quota::{QuotaUsage, ScopeFacts};
 use shoal_plan::{Command, Controller, Follows, Plan, Projection as _, Snapshot, write};
@@ -90,7 +90,8 @@ struct Count<'s> {
 
 impl<'s> Count<'s> {
     fn new(object: &'s Arc<Object>, quota: Value) -> Self {
-        let used = quantities(quota.pointer("/spec/hard")).into_keys().map(|name| (name, Quantity::ZERO)).collect();
+        let used =
+            quantities(quota.pointer("/spec/hard")).into_keys().map(|name| (name, Quantity::ZERO)).collect_tree();
         Self { object, quota, used }
     }
 
@@ -112,7 +113,7 @@ impl<'s> Count<'s> {
             limit.map_or(Family::Decimal, |(_, family)| family)
         };
         let used: Map<String, Value> =
-            self.used.iter().map(|(name, used)| (name.clone(), used.format(family(name)).into())).collect();
+            self.used.iter().map(|(name, used)| (name.clone(), used.format(family(name)).into())).collect_tree();
         let mut status = json!({ "hard": if hard.is_null() { json!({}) } else { hard }, "used": used });
         if *at(&self.quota, "/status") == status {
             return Vec::new();

@@ -12,7 +12,7 @@ use super::spec::{MetricSource, MetricSpec};
 use shoal_kube::json::at;
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
-use shoal_model::{ObjectKey, ResourceId};
+use shoal_model::{CollectTree as _, ObjectKey, ResourceId};
 use shoal_plan::Snapshot;
 use shoal_plan::cluster::{fencing, liveness};
 use shoal_plan::usage::{IngressSample, UsageReport};
@@ -45,7 +45,7 @@ pub fn serving_nodes(snapshot: &Snapshot) -> BTreeSet<String> {
         liveness::ready_status(node).is_some_and(|status| status != "Unknown") || fencing::is_in_restart_grace(node)
     };
     let nodes = snapshot.list(id::NODES, None).filter(|node| node.view::<Node>().is_ok_and(|node| is_serving(&node)));
-    nodes.map(|node| node.key.name.to_string()).collect()
+    nodes.map(|node| node.key.name.to_string()).collect_tree()
 }
 
 /// Sums a traffic metric over the nodes.
@@ -91,7 +91,8 @@ pub fn resource(metric: &MetricSpec, pods: &TargetPods, reports: &NodeReports) -
         return Err("only cpu and memory are measured".to_owned());
     }
     let values = pods.0.iter().filter_map(|pod| Some((pod.metadata.name.clone()?, pod_value(metric, pod, reports)?)));
-    let reading = MetricReading { pods: values.collect(), is_instant: metric.is_cpu(), ..MetricReading::default() };
+    let reading =
+        MetricReading { pods: values.collect_tree(), is_instant: metric.is_cpu(), ..MetricReading::default() };
     match reports.values().find_map(|report| report.as_ref().err()) {
         Some(failure) if reading.pods.is_empty() => Err(failure.message.clone()),
         _ => Ok(reading),

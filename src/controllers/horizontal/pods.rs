@@ -11,7 +11,7 @@ use super::reading::PodValue;
 use super::spec::{MetricGoal, MetricSpec, SYNC_PERIOD};
 use shoal_kube::resource::id;
 use shoal_model::selector::LabelSelector;
-use shoal_model::{Quantity, Timestamp};
+use shoal_model::{CollectTree as _, Quantity, Timestamp};
 use shoal_plan::{Snapshot, readiness, select};
 
 /// The defaults of kube-controller-manager's flags.
@@ -42,7 +42,7 @@ impl TargetPods {
 
     /// The nodes that run the pods.
     pub fn nodes(&self) -> BTreeSet<String> {
-        self.0.iter().filter_map(|pod| pod.spec.as_ref()?.node_name.clone()).collect()
+        self.0.iter().filter_map(|pod| pod.spec.as_ref()?.node_name.clone()).collect_tree()
     }
 
     pub(super) fn ready(&self) -> i64 {

@@ -6,7 +6,7 @@ use serde_json::{Map, Value, json};
 
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
-use shoal_model::{ObjectKey, Timestamp};
+use shoal_model::{CollectTree as _, ObjectKey, Timestamp};
 use shoal_plan::net::ingress::ownership::{SHARED_HOSTS, SHARED_NGINX_HOSTS, record_shared_hosts};
 use shoal_plan::net::ingress::{
     CLASS, CONTROLLER, ClassDefaults, DEFAULT_CLASS, NGINX_CLASS, NGINX_CONTROLLER, has_controller,
@@ -56,7 +56,11 @@ impl Controller for OwnIngressClass {
                 let lists = missing_lists(class, snapshot);
                 let lists =
                     lists.map(|(name, defaults)| (name.to_owned(), record_shared_hosts(snapshot, defaults).into()));
-                write::annotations_at(key.clone(), Some(class.revision), Value::Object(lists.collect::<Map<_, _>>()))
+                write::annotations_at(
+                    key.clone(),
+                    Some(class.revision),
+                    Value::Object(lists.collect_tree::<Map<_, _>>()),
+                )
             }
             None if &*key.name == NGINX_CLASS => create(NGINX_CLASS, NGINX_CONTROLLER, json!({})),
             None => create(CLASS, CONTROLLER, initial_annotations(snapshot)),

@@ -11,7 +11,7 @@ use crate::core::load_balancer::address_of;
 use k8s_openapi::api::core::v1::Node;
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
-use shoal_model::{IpFamily, ObjectKey, Timestamp};
+use shoal_model::{CollectTree as _, IpFamily, ObjectKey, Timestamp};
 use shoal_plan::net::ingress::{CLASS_ANNOTATION, CONTROLLER, NGINX_CLASS, NGINX_CONTROLLER, has_controller, is_ours};
 use shoal_plan::select;
 use shoal_plan::{Controller, Follows, Plan, Snapshot, write};
@@ -112,7 +112,7 @@ fn proxy_addresses(snapshot: &Snapshot) -> Result<BTreeSet<IpAddr>, DecodeError>
 fn shown(ingress: &Ingress) -> BTreeSet<IpAddr> {
     let balancer = ingress.status.as_ref().and_then(|status| status.load_balancer.as_ref());
     let all = balancer.and_then(|balancer| balancer.ingress.as_deref()).unwrap_or_default();
-    all.iter().filter_map(|one| one.ip.as_deref()?.parse().ok()).collect()
+    all.iter().filter_map(|one| one.ip.as_deref()?.parse().ok()).collect_tree()
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use k8s_openapi::api::networking::v1::{Ingress, IngressSpec};
 
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
-use shoal_model::ObjectKey;
+use shoal_model::{CollectTree as _, ObjectKey};
 use shoal_plan::net::ingress;
 use shoal_plan::net::ingress::finding::IngressFinding;
 use shoal_plan::net::ingress::index::IngressIndex;
@@ -76,7 +76,7 @@ fn events(object: &Object, findings: &[IngressFinding]) -> Vec<Command> {
 fn isolated_backends(object: &Object, snapshot: &Snapshot) -> Result<Vec<Command>, DecodeError> {
     let (view, namespace) = (object.view::<Ingress>()?, &object.key.namespace);
     let backends = view.spec.iter().flat_map(ingress::backend::all);
-    let names: BTreeSet<_> = backends.filter_map(|backend| Some(&backend.service.as_ref()?.name)).collect();
+    let names: BTreeSet<_> = backends.filter_map(|backend| Some(&backend.service.as_ref()?.name)).collect_tree();
     let events = names.into_iter().filter_map(|name| {
         let service = snapshot.get(&ObjectKey::new(id::SERVICES, namespace, name))?.view::<Service>().ok()?;
         let policy = proxy::blocking_policy(snapshot, namespace, service.spec.as_ref()?.selector.as_ref()?)?;

@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::kept::{KeptObjects, may_be_mended};
 use shoal_kube::json::list;
 use shoal_kube::resource::id;
-use shoal_model::ObjectKey;
+use shoal_model::{CollectTree as _, ObjectKey};
 use shoal_plan::rights::controllers;
 use shoal_plan::rights::table::{AUTO_UPDATE, read};
 use shoal_plan::write;
@@ -17,7 +17,7 @@ use shoal_plan::write;
 const TABLE: &str = include_str!("defaults.txt");
 
 static DEFAULTS: LazyLock<BTreeMap<ObjectKey, Value>> =
-    LazyLock::new(|| read(TABLE).into_iter().chain(controllers::objects()).collect());
+    LazyLock::new(|| read(TABLE).into_iter().chain(controllers::objects()).collect_tree());
 
 /// Keeps them.
 pub const DEFAULT_ROLES: KeptObjects = KeptObjects {

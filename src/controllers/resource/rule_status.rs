@@ -10,7 +10,7 @@ use super::evictions::{self, DISRUPTION_REASON};
 use super::index::DeviceIndex;
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
-use shoal_model::{ObjectKey, Timestamp};
+use shoal_model::{CollectTree as _, ObjectKey, Timestamp};
 use shoal_plan::dra::taints::{NO_EXECUTE, rule_selects};
 use shoal_plan::{Plan, Snapshot, write};
 
@@ -112,7 +112,8 @@ fn preview(rule: &DeviceTaintRule, snapshot: &Snapshot) -> String {
 fn published_devices(rule: &DeviceTaintRule, snapshot: &Snapshot) -> usize {
     let index = snapshot.projection::<DeviceIndex>();
     let slices = snapshot.list(id::RESOURCE_SLICES, None).filter_map(|slice| slice.view::<ResourceSlice>().ok());
-    let pools: BTreeSet<_> = slices.map(|slice| (slice.spec.driver.clone(), slice.spec.pool.name.clone())).collect();
+    let pools: BTreeSet<_> =
+        slices.map(|slice| (slice.spec.driver.clone(), slice.spec.pool.name.clone())).collect_tree();
     let in_pool = |(driver, pool): &(String, String)| {
         let slices = evictions::current_slices(&index, snapshot, driver, pool);
         let devices = slices.iter().flat_map(|slice| slice.spec.devices.iter().flatten());
@@ -122,7 +123,7 @@ fn published_devices(rule: &DeviceTaintRule, snapshot: &Snapshot) -> usize {
 }
 
 fn namespaces(impact: &Impact) -> String {
-    let distinct: BTreeSet<_> = impact.pending_pods.iter().map(|pod| &pod.namespace).collect();
+    let distinct: BTreeSet<_> = impact.pending_pods.iter().map(|pod| &pod.namespace).collect_tree();
     count(distinct.len(), "namespace", "different namespaces")
 }
 

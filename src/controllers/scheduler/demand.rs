@@ -10,6 +10,7 @@ use super::node::{NodeInfo, PlacedPod};
 use super::selection::{LabelBits, PodSelection};
 use super::spec;
 use shoal_kube::object::{DecodeError, Object};
+use shoal_model::CollectTree as _;
 use shoal_plan::{Snapshot, node_match};
 
 /// The scheduler that pods ask for unless they name another.
@@ -72,6 +73,6 @@ impl Demand {
         }
         let required = self.node_affinity()?.required_during_scheduling_ignored_during_execution.as_ref()?;
         let named: Vec<_> = required.node_selector_terms.iter().map(names).collect::<Option<_>>()?;
-        Some(named.into_iter().flatten().collect())
+        Some(named.into_iter().flatten().collect_tree())
     }
 }

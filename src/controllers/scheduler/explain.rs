@@ -13,6 +13,7 @@ use super::profile::{Profile, Profiles};
 use super::round::Round;
 use super::spec::PodSummary;
 use shoal_kube::object::{DecodeError, Object};
+use shoal_model::SharedSort as _;
 use shoal_plan::Snapshot;
 use shoal_plan::explain::PlacementReport;
 
@@ -112,7 +113,7 @@ pub(super) fn scores(evaluation: &Evaluation<'_>, nodes: &Nodes<'_>) -> Vec<Node
         parts: parts.iter().filter_map(|(name, scores)| Some((*name, *scores.get(position)?))).collect(),
     };
     let mut scores: Vec<_> = feasible.iter().zip(&*totals).enumerate().map(score).collect();
-    scores.sort_by_key(|score| Reverse(score.total));
+    scores.shared_sort_by_key(|score| Reverse(score.total));
     scores
 }
 

@@ -9,7 +9,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity as WireQuantity;
 use super::selection::AffinityTerm;
 use super::spec;
 use shoal_kube::object::{DecodeError, Object};
-use shoal_model::Quantity;
+use shoal_model::{CollectTree as _, Quantity};
 use shoal_plan::pod::peak::{InitAmount, peak};
 use shoal_plan::pod::resize::accounting::held_by;
 use shoal_plan::pod::resize::state::may_be_resized;
@@ -77,10 +77,10 @@ impl Footprint {
     pub fn read(pod: &Object, spec: &PodSpec) -> Self {
         let stated = containers(spec).filter_map(|container| container.resources.as_ref()).chain(&spec.resources);
         let lists = stated.flat_map(|stated| [&stated.requests, &stated.limits]).chain([&spec.overhead]).flatten();
-        let names: std::collections::BTreeSet<&String> = lists.flat_map(BTreeMap::keys).collect();
+        let names: std::collections::BTreeSet<&String> = lists.flat_map(BTreeMap::keys).collect_tree();
         let extended = names.into_iter().filter(|name| !BASIC.contains(&name.as_str()));
         let extras = Extras {
-            extended: extended.map(|name| (name.clone(), request(spec, name, 0))).collect(),
+            extended: extended.map(|name| (name.clone(), request(spec, name, 0))).collect_tree(),
             ports: ports(spec),
             terms: AffinityTerm::all(pod, spec),
             claims: spec.volumes.iter().flatten().filter_map(|volume| claim_name(&pod.key.name, volume)).collect(),

@@ -8,6 +8,7 @@ use k8s_openapi::api::core::v1::{Node, Taint};
 use super::footprint::{BASIC, Footprint, amount};
 use super::selection::{LabelBits, PodSelection};
 use shoal_kube::object::{DecodeError, Object};
+use shoal_model::CollectTree as _;
 use shoal_plan::Snapshot;
 use shoal_plan::cluster::registration::API_PORT;
 use shoal_plan::select;
@@ -63,10 +64,10 @@ impl NodeInfo {
             taints: spec.taints.unwrap_or_default(),
             unschedulable: spec.unschedulable.unwrap_or(false),
             allocatable: BASIC.map(offered),
-            extended: extended.map(|name| (name.clone(), offered(name))).collect(),
+            extended: extended.map(|name| (name.clone(), offered(name))).collect_tree(),
             max_pods: offered("pods") as usize,
             own_port: select::annotation(object, API_PORT).and_then(|port| port.parse().ok()),
-            images: images.collect(),
+            images: images.collect_tree(),
             features: status.declared_features.unwrap_or_default(),
         })
     }

@@ -14,7 +14,7 @@ use super::report;
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_model::selector::LabelSelector;
-use shoal_model::{ObjectKey, Timestamp};
+use shoal_model::{ObjectKey, SharedSort as _, Timestamp};
 use shoal_plan::Snapshot;
 use shoal_plan::select;
 
@@ -118,7 +118,7 @@ impl Preemption {
 impl DisruptionAllowances {
     /// The pods in the order in which they are spared, each with whether its going would break a budget.
     fn protected_first(&mut self, mut pods: Vec<PlacedPod>, snapshot: &Snapshot) -> Vec<(bool, PlacedPod)> {
-        pods.sort_by_key(|pod| (pod.object.is_terminating(), Reverse(importance(pod))));
+        pods.shared_sort_by_key(|pod| (pod.object.is_terminating(), Reverse(importance(pod))));
         let mut left = BTreeMap::new();
         let mut breaks = |(budget, allowed): &(ObjectKey, i32)| {
             let left = left.entry(budget.clone()).or_insert(*allowed);
@@ -128,7 +128,7 @@ impl DisruptionAllowances {
         let judge =
             |pod: PlacedPod| (self.covering(&pod.object, snapshot).into_iter().filter(&mut breaks).count() > 0, pod);
         let mut judged: Vec<_> = pods.into_iter().map(judge).collect();
-        judged.sort_by_key(|(protected, _)| !protected);
+        judged.shared_sort_by_key(|(protected, _)| !protected);
         judged
     }
 

@@ -20,7 +20,7 @@ use super::spec::ClaimNames;
 use super::{RETRY_SECONDS, report};
 use crate::disruption;
 use shoal_kube::object::{DecodeError, Object};
-use shoal_model::{ObjectKey, Timestamp};
+use shoal_model::{CollectTree as _, ObjectKey, SharedSort as _, Timestamp};
 use shoal_plan::assumed_pods::AssumedPods;
 use shoal_plan::pending_status::{PendingStatuses, nominated_node};
 use shoal_plan::{Command, Plan, Snapshot, write};
@@ -62,7 +62,7 @@ pub(super) fn plan(
         }
     }
     if !queue.is_empty() {
-        queue.sort_by_cached_key(|(pod, inputs, _)| order(pod, *inputs));
+        queue.shared_sort_by_key(|(pod, inputs, _)| order(pod, *inputs));
         let mut round = Round::new(index, snapshot)?;
         queue.into_iter().for_each(|(pod, inputs, plan)| *plan = round.place(pod, inputs, now, rng));
         if let Some(allocator) = &round.allocator {
@@ -83,7 +83,7 @@ impl<'s> Round<'s> {
         let mut nodes = Nodes::read(index, snapshot)?;
         let assumed = reserve_assumed(&mut nodes, index, snapshot);
         let mut nominations: BTreeMap<&ObjectKey, &str> =
-            index.nominated().into_iter().map(|(key, node)| (key, &**node)).collect();
+            index.nominated().into_iter().map(|(key, node)| (key, &**node)).collect_tree();
         // A nomination that waits for a webhook replaces the stored one. Its pod is not in this round.
         let pending = snapshot.input::<PendingStatuses>().into_iter().flat_map(|pending| &pending.0);
         nominations.extend(pending.filter_map(|(key, status)| Some((key, nominated_node(status)?))));
@@ -94,7 +94,7 @@ impl<'s> Round<'s> {
             Some((nodes.position(node)?, index.demand(key).ok()??.placed(snapshot.get(key)?)))
         };
         let mut nominated: Vec<_> = nominations.into_iter().filter_map(nominee).collect();
-        nominated.sort_by_key(|(_, pod)| pod.footprint.priority);
+        nominated.shared_sort_by_key(|(_, pod)| pod.footprint.priority);
         let budgets = DisruptionAllowances::default();
         Ok(Self { nodes, evaluations: VecDeque::new(), nominated, budgets, allocator: None })
     }

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::kept::KeptObjects;
 use shoal_kube::kinds::SYSTEM_CLASSES;
 use shoal_kube::resource::id;
-use shoal_model::ObjectKey;
+use shoal_model::{CollectTree as _, ObjectKey};
 
 static CLASSES: LazyLock<BTreeMap<ObjectKey, Value>> = LazyLock::new(|| {
     let class = |(name, value, description): &(&str, i64, &str)| {
@@ -18,7 +18,7 @@ static CLASSES: LazyLock<BTreeMap<ObjectKey, Value>> = LazyLock::new(|| {
         });
         (ObjectKey::new(id::PRIORITY_CLASSES, "", name), body)
     };
-    SYSTEM_CLASSES.iter().map(class).collect()
+    SYSTEM_CLASSES.iter().map(class).collect_tree()
 });
 
 /// Keeps them. Nothing of theirs can change.

@@ -14,7 +14,7 @@ use shoal_kube::json::{at, list, text};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_model::selector::LabelSelector;
-use shoal_model::{ObjectKey, ResourceId};
+use shoal_model::{CollectTree as _, ObjectKey, ResourceId};
 pub use shoal_plan::net::hold::ASLEEP_ANNOTATION as ASLEEP;
 use shoal_plan::net::hold::{ServiceHold, service_hold};
 use shoal_plan::net::services::Services;
@@ -63,7 +63,7 @@ struct WorkloadSpec {
 /// All sleepers, in key order.
 pub fn find(snapshot: &Snapshot) -> Vec<Sleeper<'_>> {
     let autoscalers = snapshot.list(AUTOSCALERS, None).filter_map(|one| ZeroAutoscaler::read(one));
-    let autoscalers: BTreeMap<_, _> = autoscalers.map(|one| (one.target.clone(), one)).collect();
+    let autoscalers: BTreeMap<_, _> = autoscalers.map(|one| (one.target.clone(), one)).collect_tree();
     let workloads = snapshot.list(id::DEPLOYMENTS, None).chain(snapshot.list(id::STATEFUL_SETS, None));
     workloads.filter_map(|object| Sleeper::read(object, autoscalers.get(&object.key), snapshot)).collect()
 }
@@ -262,7 +262,7 @@ fn hold(service: &Service, labels: &BTreeMap<String, String>, template: &PodTemp
     let pod_ports: BTreeMap<String, u16> = ports
         .filter(|port| port.protocol.as_deref().is_none_or(|protocol| protocol == "TCP"))
         .filter_map(|port| Some((port.name.clone()?, u16::try_from(port.container_port).ok()?)))
-        .collect();
+        .collect_tree();
     let targets = service.spec.iter().flat_map(|spec| spec.ports.iter().flatten()).filter_map(|port| {
         let number = match &port.target_port {
             Some(IntOrString::String(name)) => *pod_ports.get(name)?,
@@ -271,7 +271,7 @@ fn hold(service: &Service, labels: &BTreeMap<String, String>, template: &PodTemp
         };
         Some((port.name.clone().unwrap_or_default(), number))
     });
-    let target_ports = targets.collect();
+    let target_ports = targets.collect_tree();
     ServiceHold { closed: false, pod_labels: labels.clone(), pod_ports, target_ports }
 }
 

@@ -19,7 +19,7 @@ use crate::core::node::is_out_of_service;
 use index::{AttachIndex, named_by};
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
-use shoal_model::{ObjectKey, Timestamp};
+use shoal_model::{CollectTree as _, ObjectKey, Timestamp};
 use shoal_plan::cluster::fencing;
 use shoal_plan::select;
 use shoal_plan::storage::attachment::{self, CsiVolumeId};
@@ -203,7 +203,7 @@ impl<'s> Attachable<'s> {
     fn conflict(&self, node: &str, on: &OnNode<'_>) -> Option<String> {
         self.is_exclusive.then_some(())?;
         let known = self.snapshot.list(id::NODES, None).map(|node| &*node.key.name);
-        let names: BTreeSet<&str> = known.chain(self.nodes.keys().map(String::as_str)).collect();
+        let names: BTreeSet<&str> = known.chain(self.nodes.keys().map(String::as_str)).collect_tree();
         let holder = names.into_iter().find(|name| self.snapshot.get(&self.id.attachment(name)).is_some());
         let first = || self.nodes.iter().find(|(_, on)| on.is_wanted()).map(|(name, _)| name.as_str());
         let holder = holder.or_else(first).filter(|holder| *holder != node)?;

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id::{self, PERSISTENT_VOLUME_CLAIMS as CLAIMS, PERSISTENT_VOLUMES as VOLUMES};
 use shoal_model::quantity::Family;
-use shoal_model::{ObjectKey, Quantity, Timestamp};
+use shoal_model::{CollectTree as _, ObjectKey, Quantity, Timestamp};
 use shoal_plan::storage::local::{self, PROVISIONER};
 use shoal_plan::storage::volume_snapshot::{
     self, BEING_DELETED, GROUP, SNAPSHOT_CLASSES, SNAPSHOT_CONTENTS, SNAPSHOT_NODE, SnapshotClass, SnapshotContent,
@@ -97,7 +97,7 @@ pub(super) fn wakes(changed: &[&Object], snapshot: &Snapshot) -> Vec<ObjectKey> 
             .extend(snapshot.list(SNAPSHOT_CONTENTS, None).filter(|one| node(one).is_some_and(|key| is_changed(&key))));
     }
     let sources = changed.iter().filter(|object| object.key.is(CLAIMS) || object.key.is(VOLUME_SNAPSHOTS));
-    let namespaces: std::collections::BTreeSet<&str> = sources.map(|object| &*object.key.namespace).collect();
+    let namespaces: std::collections::BTreeSet<&str> = sources.map(|object| &*object.key.namespace).collect_tree();
     for namespace in namespaces {
         let claims = snapshot.list(CLAIMS, Some(namespace));
         woken.extend(claims.filter(|claim| awaited_source(claim).is_some_and(|source| is_changed(&source))));

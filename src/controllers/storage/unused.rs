@@ -8,7 +8,7 @@ use serde_json::json;
 
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id::{self, PERSISTENT_VOLUME_CLAIMS as CLAIMS};
-use shoal_model::{ObjectKey, Timestamp};
+use shoal_model::{CollectTree as _, ObjectKey, Timestamp};
 use shoal_plan::storage::claim_name;
 use shoal_plan::{Controller, Follows, Plan, Snapshot, write};
 
@@ -46,7 +46,7 @@ impl Controller for UnusedClaims {
         _rng: &mut dyn RngCore,
     ) -> Result<Plan, DecodeError> {
         let pods = snapshot.list(id::PODS, Some(&key.name)).filter(|pod| !pod.is_ended_pod());
-        let used: BTreeSet<String> = pods.flat_map(|pod| claim_names(pod)).collect();
+        let used: BTreeSet<String> = pods.flat_map(|pod| claim_names(pod)).collect_tree();
         let commands = snapshot.list(CLAIMS, Some(&key.name)).filter_map(|claim| {
             let is_used = used.contains(&*claim.key.name);
             is_outdated(claim, is_used).then(|| {

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use shoal_model::SharedSort as _;
+
 /// How often `resolv.conf` is read.
 const RESOLV_CONF_POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a failed server is tried last before one query tries it in its configured position again.
@@ -60,7 +62,7 @@ impl Upstreams {
             }
             ranked.push((if is_demoted { server.failures } else { 0 }, server.address));
         }
-        ranked.sort_by_key(|(failures, _)| *failures);
+        ranked.shared_sort_by_key(|(failures, _)| *failures);
         ranked.into_iter().map(|(_, address)| address).take(MAX_SERVERS_PER_QUERY).collect()
     }
 

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::materials::{MaterialSources, Materials, ObjectData};
 use super::traffic::{RouteMeter, RouteMeters};
-use shoal_model::{Cidr, ObjectKey};
+use shoal_model::{Cidr, CollectTree as _, ObjectKey};
 use shoal_route::backend::RouteOwner;
 use shoal_route::delta::{MapDelta, TableDelta};
 use shoal_route::table::{MaterialKind, RouteTable};
@@ -73,7 +73,8 @@ impl ActiveConfig {
     /// Reuses what `previous` has parsed, and the meters of the routes that remain.
     pub fn new(config: IngressConfig, previous: &Self, meters: &mut RouteMeters) -> Self {
         let IngressConfig { routes, materials, peers } = config;
-        let meters = routes.owners().map(address).zip(meters.configure(routes.owners().map(AsRef::as_ref))).collect();
+        let meters =
+            routes.owners().map(address).zip(meters.configure(routes.owners().map(AsRef::as_ref))).collect_tree();
         Self { materials: previous.materials.updated(materials), routes, peers, meters }
     }
 

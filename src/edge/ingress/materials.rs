@@ -11,7 +11,7 @@ use super::certificates::certified;
 use super::dial::TlsClient;
 use super::passwords::Passwords;
 use super::verify::{self, CaBundle, ClientCheck};
-use shoal_model::ObjectKey;
+use shoal_model::{CollectTree as _, ObjectKey};
 use shoal_route::backend::{BackendTls, Trust};
 use shoal_route::table::{ClientValidation, MaterialKind};
 
@@ -70,7 +70,7 @@ impl Materials {
             let material = if is_known { self.parsed.get(key).cloned() } else { parse(key.1, data).ok() };
             Some((key.clone(), material?))
         });
-        Arc::new(Self { parsed: parsed.collect(), sources, ..Self::default() })
+        Arc::new(Self { parsed: parsed.collect_tree(), sources, ..Self::default() })
     }
 
     pub fn sources(&self) -> &MaterialSources {

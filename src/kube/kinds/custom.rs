@@ -28,7 +28,7 @@ use crate::strategy::Stamp;
 use crate::structural::{MergeSchema, Schema, Violation};
 use crate::validate::causes::Causes;
 use crate::validate::field::Field;
-use shoal_model::{ResourceId, intern};
+use shoal_model::{CollectTree as _, ResourceId, SharedSort as _, intern};
 
 /// What a definition that is being deleted still offers.
 const ENDING: &[Verb] =
@@ -181,11 +181,11 @@ pub(crate) fn kinds_of(spec: &Value, version: &SpecVersion, is_ending: bool) -> 
     }
     let versions = spec.get("versions").and_then(Value::as_array);
     let mut versions: Vec<&Value> = versions.into_iter().flatten().collect();
-    versions.sort_by_key(|version| std::cmp::Reverse(version_rank(text(version, "name"))));
+    versions.shared_sort_by_key(|version| std::cmp::Reverse(version_rank(text(version, "name"))));
     let compile = |version: &&Value| {
         Some((text(version, "name").to_owned(), Schema::compile_shared(&schema_of(version), "schema").ok()?))
     };
-    let schemas = Arc::new(versions.iter().filter_map(compile).collect());
+    let schemas = Arc::new(versions.iter().filter_map(compile).collect_tree());
     let has_versions = versions.len() > 1;
     let versioning = Versioning::of(spec);
     let unlisted = Definition { spec, version, schemas, has_versions, is_ending, versioning, is_published: false };

@@ -16,6 +16,7 @@ use crate::validate::causes::{Causes, Limit};
 use crate::validate::field::Field;
 use crate::validate::warnings::Warnings;
 use crate::validate::{definition, syntax};
+use shoal_model::CollectTree as _;
 use shoal_model::intern;
 
 /// Keeps a definition until its objects are gone.
@@ -209,7 +210,7 @@ fn version(version: &Field, work_left: &mut Option<usize>, found: &mut Causes) {
 fn stored_versions(object: &Field, versions: &Field, found: &mut Causes) {
     let status = object.get("status");
     let has_storage = versions.items().any(|version| version.get("storage").is_true());
-    let names: BTreeSet<&str> = versions.items().map(|version| version.get("name").text()).collect();
+    let names: BTreeSet<&str> = versions.items().map(|version| version.get("name").text()).collect_tree();
     for stored in status.get("storedVersions").items() {
         let name = stored.text();
         if name.is_empty() && !has_storage {

@@ -6,6 +6,7 @@ use serde_json::{Map, Value};
 
 use super::field_set::{FieldSet, field_step};
 use super::place::{Merge, Place};
+use shoal_model::CollectTree as _;
 
 /// Down to this depth, a subtree is first compared as a whole, which skips most of a typical update. Doing so at every level
 /// would multiply the cost of a deeply nested change by its depth.
@@ -39,7 +40,7 @@ impl Difference {
     fn at_depth(old: &Value, new: &Value, place: Place<'_>, depth: usize) -> Self {
         let mut found = Self::default();
         let mut before: BTreeMap<_, _> =
-            parts(old, place).into_iter().map(|part| (part.step, (part.value, part.place))).collect();
+            parts(old, place).into_iter().map(|part| (part.step, (part.value, part.place))).collect_tree();
         let mut after = parts(new, place);
         // Updates may have an item twice. The last counts.
         if new.is_array() && !before.is_empty() {

@@ -6,6 +6,7 @@ use serde_json::{Map, Value};
 
 use super::field_set::{field_step, is_member};
 use super::place::{Merge, Place};
+use shoal_model::CollectTree as _;
 
 type Steps = Map<String, Value>;
 
@@ -34,8 +35,8 @@ pub(super) fn merge(live: &mut Value, config: &Value, place: Place<'_>) {
 fn list(live: &mut [Value], config: &[Value], place: Place<'_>, strategy: &Merge<'_>) -> Vec<Value> {
     let config = place.steps(strategy, config);
     let steps: Vec<String> = place.steps(strategy, live).into_iter().map(|(step, _)| step).collect();
-    let known: BTreeMap<&str, usize> = steps.iter().enumerate().map(|(at, step)| (step.as_str(), at)).collect();
-    let wanted: BTreeSet<&str> = config.iter().map(|(step, _)| step.as_str()).collect();
+    let known: BTreeMap<&str, usize> = steps.iter().enumerate().map(|(at, step)| (step.as_str(), at)).collect_tree();
+    let wanted: BTreeSet<&str> = config.iter().map(|(step, _)| step.as_str()).collect_tree();
     let mut others = steps.iter().enumerate().filter(|(_, step)| !wanted.contains(step.as_str())).peekable();
     let mut items = Vec::with_capacity(steps.len() + config.len());
     let mut shared = config.iter().filter_map(|(step, _)| known.get(step.as_str())).peekable();

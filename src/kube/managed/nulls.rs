@@ -14,6 +14,7 @@ use crate::json::text;
 use crate::resource::Resource;
 use crate::status::{Cause, Status};
 use crate::structural::MergeSchema;
+use shoal_model::CollectTree as _;
 
 /// As many causes as validation reports.
 const MAX_CAUSES: usize = 100;
@@ -55,7 +56,7 @@ pub(super) fn replace_emptied(object: &mut Value, config: &Value, place: Place<'
             }
         }
         (merge @ Merge::Keys(_), Value::Array(items), Value::Array(config)) => {
-            let config: BTreeMap<String, &Value> = place.steps(&merge, config).into_iter().collect();
+            let config: BTreeMap<String, &Value> = place.steps(&merge, config).into_iter().collect_tree();
             for item in items {
                 if let Some(applied) = place.step(&merge, item).and_then(|step| config.get(&step)) {
                     replace_emptied(item, applied, place.item());

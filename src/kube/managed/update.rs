@@ -8,6 +8,7 @@ use super::entries::{self, Entry, ManagerOperation, Writer, give_way, take, take
 use super::place::Place;
 use super::{reconcile, scale, scope};
 use crate::resource::Resource;
+use shoal_model::CollectTree as _;
 
 /// Records the manager of the fields that a create, an update or a patch changes.
 ///
@@ -48,7 +49,7 @@ pub(super) fn record(resource: &Resource, old: Option<&Value>, new: &Value, entr
 pub(super) fn from_nothing(object: &Value, place: Place<'_>) -> Difference {
     fn blank(value: &Value) -> Value {
         let kept = |name: &str| Some((name.to_owned(), blank(value.get(name).filter(|one| !one.is_string())?)));
-        ALWAYS_THERE.into_iter().filter_map(kept).collect::<Map<_, _>>().into()
+        ALWAYS_THERE.into_iter().filter_map(kept).collect_tree::<Map<_, _>>().into()
     }
     Difference::between(
         &if matches!(place, Place::BuiltIn { .. }) { blank(object) } else { Value::Null },

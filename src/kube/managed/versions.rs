@@ -16,6 +16,7 @@ use super::{conflict, merge, reconcile, restrict, retained, superseded};
 use crate::json::{list, text};
 use crate::resource::Resource;
 use crate::status::Status;
+use shoal_model::CollectTree as _;
 
 /// Converts custom objects.
 pub trait VersionConverter: Sync {
@@ -156,7 +157,7 @@ impl<'a> VersionedWrite<'a> {
     /// The versions of `entries`, each once.
     fn rows(&self, entries: &[Entry]) -> Vec<&'a Resource> {
         let rows = entries.iter().map(|entry| self.row(entry)).map(|row| (row.version, row));
-        rows.collect::<BTreeMap<_, _>>().into_values().collect()
+        rows.collect_tree::<BTreeMap<_, _>>().into_values().collect()
     }
 
     fn row(&self, entry: &Entry) -> &'a Resource {

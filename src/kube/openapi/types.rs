@@ -8,6 +8,7 @@ use crate::catalog::Catalog;
 use crate::facts::{self, Facts, ListType};
 use crate::json::set;
 use crate::schema;
+use shoal_model::CollectTree as _;
 
 pub(super) const META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1";
 const QUANTITY: &str = "io.k8s.apimachinery.pkg.api.resource.Quantity";
@@ -43,7 +44,7 @@ pub(super) fn all(catalog: &Catalog, dialect: Dialect) -> Map<String, Value> {
     };
     let built_in = schema::definitions();
     let custom = custom(catalog, dialect, built_in.get("io.k8s.api.core.v1.ConfigMap").unwrap_or(&Value::Null));
-    built_in.into_iter().chain(custom).map(render).collect()
+    built_in.into_iter().chain(custom).map(render).collect_tree()
 }
 
 /// The types that definitions describe, and lists of them.
@@ -184,7 +185,7 @@ fn extend(fields: &mut Map<String, Value>, facts: &Facts) {
     }
     if let Some((discriminator, members)) = facts.union {
         let names: Map<String, Value> =
-            members.split(',').map(|field| (field.to_owned(), capital(field).into())).collect();
+            members.split(',').map(|field| (field.to_owned(), capital(field).into())).collect_tree();
         let mut union = json!({ "fields-to-discriminateBy": names });
         if !discriminator.is_empty() {
             set(&mut union, "discriminator", discriminator);

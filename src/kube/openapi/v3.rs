@@ -14,6 +14,7 @@ use super::v2::{MEDIA, STREAMS, meaning};
 use crate::VERSION;
 use crate::catalog::Catalog;
 use crate::json::set;
+use shoal_model::CollectTree as _;
 
 /// A digest of the documents of all built-in resources, and of this release's version. It stands for the way in which
 /// this binary renders documents.
@@ -36,7 +37,7 @@ pub fn index(catalog: &Catalog) -> Value {
         let url = format!("/openapi/v3/{place}?hash={}", hash(&place, &catalog.fingerprint(group, version)));
         (place, json!({ "serverRelativeURL": url }))
     };
-    let paths: Map<String, Value> = types::every_version(catalog).into_iter().map(entry).collect();
+    let paths: Map<String, Value> = types::every_version(catalog).into_iter().map(entry).collect_tree();
     json!({ "paths": paths })
 }
 
@@ -96,7 +97,7 @@ fn path(path: &Path) -> Value {
 }
 
 fn content(media: &[&str], schema: &Value) -> Value {
-    media.iter().map(|media| ((*media).to_owned(), json!({ "schema": schema }))).collect::<Map<_, _>>().into()
+    media.iter().map(|media| ((*media).to_owned(), json!({ "schema": schema }))).collect_tree::<Map<_, _>>().into()
 }
 
 fn operation(operation: &ApiOperation) -> Value {

@@ -8,6 +8,7 @@ use super::strategic::{Engine, PATCH, SchemaPosition, clean};
 use super::unprocessable;
 use crate::patch::strategic::FieldRule;
 use crate::status::Status;
+use shoal_model::SharedSort as _;
 
 /// Merges a list of the patch into one of the object. What is new comes before what it has no place relative to, as
 /// Kubernetes has it.
@@ -126,7 +127,7 @@ fn arranged(merged: Vec<Value>, wanted: &[Value], before: &[&Value], merge_key: 
     let rank = |item: &Value| identity(item, merge_key).and_then(|id| ranks.get(id).copied());
     let place = |item: &Value| identity(item, merge_key).and_then(|id| places.get(id).copied());
     let (mut named, others): (Vec<Value>, Vec<Value>) = merged.into_iter().partition(|item| rank(item).is_some());
-    named.sort_by_key(|item| rank(item));
+    named.shared_sort_by_key(|item| rank(item));
     let mut out = Vec::with_capacity(named.len() + others.len());
     let mut others = others.into_iter().peekable();
     for item in named {

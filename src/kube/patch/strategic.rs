@@ -7,6 +7,7 @@ use serde_json::{Map, Value};
 use super::{lists, unprocessable};
 use crate::schema;
 use crate::status::Status;
+use shoal_model::CollectTree as _;
 
 pub(super) const PATCH: &str = "$patch";
 pub(super) const RETAIN_KEYS: &str = "$retainKeys";
@@ -173,7 +174,7 @@ impl<'t> Engine<'t> {
 
 /// Drops what `$retainKeys` does not name. The patch may set only what it retains.
 fn retain(original: &mut Map<String, Value>, patch: &Map<String, Value>, keys: &Value) -> Result<(), Status> {
-    let keys: BTreeSet<&str> = keys.as_array().into_iter().flatten().filter_map(Value::as_str).collect();
+    let keys: BTreeSet<&str> = keys.as_array().into_iter().flatten().filter_map(Value::as_str).collect_tree();
     let is_retained = |name: &str| keys.contains(name);
     let stray = patch.iter().find(|(name, value)| !is_directive(name) && !value.is_null() && !is_retained(name));
     if let Some((name, _)) = stray {
@@ -197,7 +198,7 @@ pub(super) fn clean(value: &Value) -> Value {
 
 fn without_directives(map: &Map<String, Value>) -> Map<String, Value> {
     let kept = map.iter().filter(|(name, value)| !is_directive(name) && !value.is_null());
-    kept.map(|(name, value)| (name.clone(), clean(value))).collect()
+    kept.map(|(name, value)| (name.clone(), clean(value))).collect_tree()
 }
 
 fn is_directive(name: &str) -> bool {

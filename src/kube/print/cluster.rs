@@ -6,6 +6,7 @@ use serde_json::Value;
 
 use super::column::{AGE, Column, NAME, Shown};
 use super::peek::{NONE, entries, is_true, joined, list, number, or, text, text_or};
+use shoal_model::CollectTree as _;
 
 const UNKNOWN: &str = "<unknown>";
 
@@ -70,7 +71,7 @@ fn roles(node: &Value) -> BTreeSet<&str> {
             None => None,
         })
         .filter(|role| !role.is_empty())
-        .collect()
+        .collect_tree()
 }
 
 pub(crate) const NAMESPACE: &[Column] =

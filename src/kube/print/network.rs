@@ -6,6 +6,7 @@ use serde_json::Value;
 
 use super::column::{AGE, Column, NAME, SELECTOR, Shown};
 use super::peek::{NONE, joined, labels, list, number, or, text, text_or};
+use shoal_model::CollectTree as _;
 
 /// Most addresses or ports that a cell lists before it only counts.
 const MAX_LISTED: usize = 3;
@@ -52,7 +53,7 @@ fn external_ip(service: &Value) -> String {
                 .iter()
                 .map(|ingress| text_or(ingress, "/ip", text(ingress, "/hostname")))
                 .filter(|address| !address.is_empty())
-                .collect();
+                .collect_tree();
             or(&joined(balancers.into_iter().chain(external)), "<pending>").to_owned()
         }
         "ExternalName" => text(service, "/spec/externalName").to_owned(),

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use super::age::age;
 use super::column::{AGE, Column, NAME, Shown};
 use super::peek::{NONE, is_true, list, number, text, text_or};
+use shoal_model::CollectTree as _;
 
 pub(crate) const COLUMNS: &[Column] = &[
     NAME,
@@ -56,7 +57,7 @@ fn readiness_gates(pod: &Value) -> String {
         return NONE.to_owned();
     }
     let conditions = list(pod, "/status/conditions").iter().filter(|condition| text(condition, "/status") == "True");
-    let true_types: BTreeSet<&str> = conditions.map(|condition| text(condition, "/type")).collect();
+    let true_types: BTreeSet<&str> = conditions.map(|condition| text(condition, "/type")).collect_tree();
     let holding = gates.iter().filter(|gate| true_types.contains(text(gate, "/conditionType"))).count();
     format!("{holding}/{}", gates.len())
 }
@@ -98,7 +99,7 @@ impl<'v> Summary<'v> {
     fn count_init(&mut self, pod: &'v Value) -> Option<(i64, Option<&'v str>)> {
         let specs = list(pod, "/spec/initContainers");
         let sidecars: BTreeSet<&str> =
-            specs.iter().filter(|spec| is_sidecar(spec)).map(|spec| text(spec, "/name")).collect();
+            specs.iter().filter(|spec| is_sidecar(spec)).map(|spec| text(spec, "/name")).collect_tree();
         let mut of_sidecars = (0, None);
         let mut is_initializing = false;
         for (index, status) in list(pod, "/status/initContainerStatuses").iter().enumerate() {

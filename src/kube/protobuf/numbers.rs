@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::OnceLock;
 
+use shoal_model::CollectTree as _;
+
 const TABLE: &str = include_str!("numbers.txt");
 
 /// What a number stands for.
@@ -47,7 +49,7 @@ fn read(fields: &'static str) -> Slots {
         };
         Some((number.parse().ok()?, slot))
     };
-    fields.split(' ').filter_map(one).collect()
+    fields.split(' ').filter_map(one).collect_tree()
 }
 
 fn full(name: &str) -> String {

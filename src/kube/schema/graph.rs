@@ -10,6 +10,7 @@ use super::zero::{ZeroForm, ZeroForms};
 use crate::facts::{self, Facts};
 use crate::json;
 use crate::resource::{Resource, TABLE};
+use shoal_model::SharedSort as _;
 
 /// All types.
 pub(crate) struct Graph {
@@ -170,7 +171,7 @@ impl Type {
                 SchemaField { name: field.as_str().into(), node, required, zero, facts: facts::of(name, field) }
             })
             .collect();
-        fields.sort_by(|a, b| a.name.cmp(&b.name));
+        fields.shared_sort_by(|a, b| a.name.cmp(&b.name));
         let is_time = |entry: &&SchemaField| matches!(entry.node, Node::Leaf(Leaf::Time | Leaf::MicroTime));
         let times =
             fields.iter().filter(|entry| entry.required).filter(is_time).map(|entry| entry.name.clone()).collect();

@@ -7,6 +7,7 @@ use serde_json::{Map, Value};
 use super::place::Place;
 use super::subschema::{Form, ListType, Subschema};
 use super::violation::Violations;
+use shoal_model::CollectTree as _;
 
 /// Calls `visit` for a value and all below it that have a schema of their own; parents come first.
 pub fn walk<'v>(
@@ -60,7 +61,7 @@ pub fn lists(node: &Subschema, value: &Value, place: &Place, faults: &mut Violat
 
 fn key(item: &Value, names: &[String]) -> Value {
     let field = |name: &String| Some((name.clone(), item.get(name)?.clone()));
-    Value::Object(names.iter().filter_map(field).collect())
+    Value::Object(names.iter().filter_map(field).collect_tree())
 }
 
 /// Tells the second one of equal values, and not those after it. Looks at each value once.

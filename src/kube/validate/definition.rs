@@ -7,6 +7,7 @@ use serde_json::Value;
 use super::causes::{Causes, FieldLimits, Limit};
 use super::field::Field;
 use super::{amounts, hooks, names};
+use shoal_model::CollectTree as _;
 
 const WARNING_MAX: usize = 256;
 const SELECTABLE_MAX: usize = 8;
@@ -55,7 +56,7 @@ pub fn names(names: &Field, found: &mut Causes) {
 pub fn spec(spec: &Field, found: &mut Causes) {
     let (versions, preserves) = (spec.get("versions"), spec.get("preserveUnknownFields"));
     versions.items().for_each(|version| deprecation(&version, found));
-    if versions.items().map(|version| version.get("name").text()).collect::<BTreeSet<_>>().len() < versions.len() {
+    if versions.items().map(|version| version.get("name").text()).collect_tree::<BTreeSet<_>>().len() < versions.len() {
         found.invalid(&versions, "must contain unique version names");
     }
     for (name, rule) in PARTS {

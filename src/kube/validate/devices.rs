@@ -10,6 +10,7 @@ use super::causes::{Causes, Limit};
 use super::field::Field;
 use super::{amounts, meta, names, syntax};
 use crate::device_selector::{self, DeviceSelector, SelectorError};
+use shoal_model::CollectTree as _;
 
 const REQUESTS_MAX: usize = 32;
 const ALTERNATIVES_MAX: usize = 8;
@@ -147,8 +148,8 @@ fn request_names<'v>(spec: &Field<'v, '_>) -> RequestNames<'v> {
     spec.get("devices")
         .get("requests")
         .items()
-        .map(|one| (name(one), one.get("firstAvailable").items().map(name).collect()))
-        .collect()
+        .map(|one| (name(one), one.get("firstAvailable").items().map(name).collect_tree()))
+        .collect_tree()
 }
 
 fn request_name(name: &Field, known: &RequestNames, found: &mut Causes) {

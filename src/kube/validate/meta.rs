@@ -7,6 +7,7 @@ use super::field::Field;
 use super::finalizer::has_domain;
 use super::syntax;
 use crate::resource::Resource;
+use shoal_model::CollectTree as _;
 
 /// All keys and values of the annotations together, in bytes.
 pub(crate) const ANNOTATIONS_MAX: usize = 256 * 1024;
@@ -74,7 +75,7 @@ pub fn change(old: &Field, new: &Field, found: &mut Causes) {
         return;
     }
     let (before, after) = (old.get("finalizers"), new.get("finalizers"));
-    let known: BTreeSet<&str> = before.items().map(|one| one.text()).collect();
+    let known: BTreeSet<&str> = before.items().map(|one| one.text()).collect_tree();
     let added = after.items().map(|one| one.text()).filter(|name| !known.contains(name));
     let added: Vec<String> = added.map(|name| format!("{name:?}")).collect();
     if !added.is_empty() {

@@ -10,6 +10,7 @@ use super::field::Field;
 use super::ingress;
 use super::syntax;
 use crate::json;
+use shoal_model::CollectTree as _;
 
 /// Counters of a workload: all of them, those that are parts of `replicas`, and how Kubernetes says that more pods are available than
 /// are ready.
@@ -156,7 +157,7 @@ pub fn pod(old: &Field, new: &Field, found: &mut Causes) {
             found.syntax_of(&address, address.get("ip").text(), syntax::ip_address);
         }
         let all = status.get(addresses);
-        let families: BTreeSet<bool> = all.items().map(|one| one.get("ip").text().contains(':')).collect();
+        let families: BTreeSet<bool> = all.items().map(|one| one.get("ip").text().contains(':')).collect_tree();
         if families.len() < all.len() && all.value() != known.value() {
             found.invalid(&all, "may specify no more than one IP for each IP family");
         }
@@ -183,9 +184,9 @@ fn ends_stay(before: &Field, after: &Field, spec: &Field, containers: &str, foun
         return;
     }
     let running = after.items().filter(|new| !new.get("state").get("terminated").is_set());
-    let running: BTreeSet<&str> = running.map(|new| new.get("name").text()).collect();
+    let running: BTreeSet<&str> = running.map(|new| new.get("name").text()).collect_tree();
     let specs: BTreeMap<&str, &Value> =
-        spec.get(containers).items().map(|one| (one.get("name").text(), one.value())).collect();
+        spec.get(containers).items().map(|one| (one.get("name").text(), one.value())).collect_tree();
     for (at, old) in before.items().enumerate() {
         let ended = old.get("state");
         let ended = ended.get("terminated");

@@ -8,6 +8,7 @@ use super::causes::{Causes, FieldLimits, Limit};
 use super::field::Field;
 use super::pod::volumes as sources;
 use super::{amounts, claim, names, selector, syntax};
+use shoal_model::CollectTree as _;
 
 /// Parameters of a class: how many, and how many bytes together.
 const PARAMETERS_MAX: usize = 512;
@@ -179,7 +180,7 @@ pub fn class(class: &Field, found: &mut Causes) {
             if !keys.insert(key.text()) {
                 found.duplicate(&key);
             }
-            topology.push((key.text(), values.items().map(|value| value.text()).collect()));
+            topology.push((key.text(), values.items().map(|value| value.text()).collect_tree()));
         }
         topology.sort();
         if topology.is_empty() || seen.contains(&topology) {
@@ -319,7 +320,7 @@ pub fn changed_drivers(old: &Field, new: &Field, found: &mut Causes) {
     let (before, after) = (old.get("spec"), new.get("spec"));
     let drivers = after.get("drivers");
     let known = before.get("drivers");
-    let known: BTreeMap<&str, Value> = known.items().map(|was| (was.get("name").text(), fixed(&was))).collect();
+    let known: BTreeMap<&str, Value> = known.items().map(|was| (was.get("name").text(), fixed(&was))).collect_tree();
     for is in drivers.items() {
         if known.get(is.get("name").text()).is_some_and(|was| *was != fixed(&is)) {
             found.invalid_as(&drivers, Value::clone(is.value()), "field is immutable");

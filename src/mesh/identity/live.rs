@@ -19,7 +19,7 @@ use super::issue::Leaf;
 use super::users::UserRevocations;
 use super::{ApiNames, Bundle, Credential, Error, Fingerprint, Identity, Revocations, renewal_due};
 use shoal_fault::fault;
-use shoal_model::{NodeId, Timestamp};
+use shoal_model::{NodeId, SharedSort as _, Timestamp};
 use shoal_world::clock::Clock;
 
 /// A peer as its certificate names it.
@@ -110,7 +110,7 @@ impl fmt::Debug for LiveIdentity {
 /// AES-256 has fourteen.
 pub fn provider() -> CryptoProvider {
     let mut provider = ring::default_provider();
-    provider.cipher_suites.sort_by_key(|suite| suite.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
+    provider.cipher_suites.shared_sort_by_key(|suite| suite.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
     provider
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::issue::is_node_name;
 use super::{CLOCK_SKEW, PeerName};
-use shoal_model::{NodeId, Timestamp};
+use shoal_model::{CollectTree as _, NodeId, Timestamp};
 
 /// Most nodes on one page. With names of 253 bytes they still fit the 1 MiB of a `ConfigMap`; there are as many pages as are
 /// needed.
@@ -82,12 +82,18 @@ impl Revocations {
     #[must_use]
     pub fn prune(&self, lifetime: Duration, now: Timestamp) -> Self {
         let useful = |before: &Timestamp| *before + lifetime + CLOCK_SKEW > now;
-        Self(self.0.iter().filter(|(_, before)| useful(before)).map(|(node, before)| (node.clone(), *before)).collect())
+        Self(
+            self.0
+                .iter()
+                .filter(|(_, before)| useful(before))
+                .map(|(node, before)| (node.clone(), *before))
+                .collect_tree(),
+        )
     }
 
     /// As the `ConfigMap`'s data.
     pub fn to_data(&self) -> BTreeMap<String, String> {
-        self.0.iter().map(|(node, before)| (node.to_string(), before.rfc3339_micro())).collect()
+        self.0.iter().map(|(node, before)| (node.to_string(), before.rfc3339_micro())).collect_tree()
     }
 
     /// From the `ConfigMap`'s data.

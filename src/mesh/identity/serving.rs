@@ -18,7 +18,7 @@ use super::issue::{Leaf, SignError, SigningAuthority};
 use super::live::{LiveIdentity, keys};
 use super::request::read_request;
 use super::{Credential, Error, Fingerprint, renewal_due};
-use shoal_model::Timestamp;
+use shoal_model::{CollectTree as _, Timestamp};
 
 const COMMON_NAME: &str = "kubelet-serving";
 
@@ -44,7 +44,7 @@ impl SigningAuthority {
             return Err(SignError::Rule("neither the node's name nor any of its addresses can be certified".into()));
         }
         let leaf = Leaf {
-            names: names.name.iter().cloned().collect(),
+            names: names.name.iter().cloned().collect_tree(),
             addresses: names.addresses.clone(),
             ..Leaf::client(COMMON_NAME, "")
         };

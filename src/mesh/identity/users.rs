@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{Certificate, DAY, Fingerprint, inspect};
-use shoal_model::Timestamp;
+use shoal_model::{CollectTree as _, SharedSort as _, Timestamp};
 
 /// Maximum number of revoked names. They fit one ConfigMap.
 pub const MAX_REVOKED_USERS: usize = 2_048;
@@ -79,7 +79,10 @@ impl UserRevocations {
 
     /// Encodes them as ConfigMap data.
     pub fn to_data(&self) -> Data {
-        self.0.iter().map(|(key, (before, name))| (key.clone(), format!("{} {name}", before.rfc3339_micro()))).collect()
+        self.0
+            .iter()
+            .map(|(key, (before, name))| (key.clone(), format!("{} {name}", before.rfc3339_micro())))
+            .collect_tree()
     }
 
     /// Decodes ConfigMap data.
@@ -147,14 +150,14 @@ impl UserRecord {
     /// Returns `shard` without expired records and within its size limit.
     pub fn prune(shard: &Data, now: Timestamp) -> Data {
         let mut records: Vec<_> = Self::read_all(shard, now).collect();
-        records.sort_by_key(|(_, record)| std::cmp::Reverse(record.expires));
+        records.shared_sort_by_key(|(_, record)| std::cmp::Reverse(record.expires));
         let mut bytes = 0;
         let entries = records.into_iter().filter_map(|(key, _)| shard.get_key_value(key));
         let kept = entries.take_while(|(key, text)| {
             bytes += key.len() + text.len();
             bytes <= MAX_SHARD_BYTES
         });
-        kept.map(|(key, text)| (key.clone(), text.clone())).collect()
+        kept.map(|(key, text)| (key.clone(), text.clone())).collect_tree()
     }
 }
 

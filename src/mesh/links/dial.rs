@@ -20,7 +20,7 @@ use super::Links;
 use super::link::Link;
 use super::relay::{RELAY_AFTER, REMEMBERED};
 use crate::fabric::{Channel, Close};
-use shoal_model::NodeId;
+use shoal_model::{CollectTree as _, NodeId};
 use shoal_world::task::catch_panic;
 
 /// After a failed dial the next one waits this long, twice as long after each further failure.
@@ -91,7 +91,7 @@ impl Peers {
     /// Whom there is a connection to without a relay.
     pub fn direct(&self) -> BTreeSet<NodeId> {
         let direct = |peer: &Peer| peer.usable().is_some_and(|link| !link.is_relayed());
-        self.0.iter().filter(|(_, peer)| direct(peer)).map(|(name, _)| name.clone()).collect()
+        self.0.iter().filter(|(_, peer)| direct(peer)).map(|(name, _)| name.clone()).collect_tree()
     }
 
     /// Those whose direct connection has been silent for `long`.

@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::Links;
 use super::link::Link;
+use shoal_model::SharedSort as _;
 
 /// Interval between two dials, which is also the timeout of each.
 const REDIAL_EVERY: Duration = Duration::from_secs(1);
@@ -43,7 +44,7 @@ impl Links {
     async fn dial_any_address(&self, link: &Link) {
         let mut addresses = (self.0.directory)(&link.peer);
         // The address that worked last goes first.
-        addresses.sort_by_key(|address| *address != link.channel.remote());
+        addresses.shared_sort_by_key(|address| *address != link.channel.remote());
         let dial = |(address, position): (SocketAddr, u32)| async move {
             sleep(ADDRESS_DELAY * position).await;
             self.dial_direct(&link.peer, &[address]).await

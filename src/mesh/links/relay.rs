@@ -36,7 +36,7 @@ use crate::router::ActorRouter;
 use crate::sender::Senders;
 use crate::wire::Frame;
 use shoal_model::message_pack::decode_named;
-use shoal_model::{Backoff, NodeId};
+use shoal_model::{Backoff, NodeId, SharedSort as _};
 
 pub use carry::{Carrying, MAX_CARRIED, MAX_CARRIED_OF};
 
@@ -142,7 +142,7 @@ impl Links {
             candidates = view.reachable().filter(fits).collect();
         }
         candidates.shuffle(&mut *self.0.rng.lock());
-        candidates.sort_by_cached_key(|member| (!direct.contains(&member.node), member.life == Life::Suspect));
+        candidates.shared_sort_by_key(|member| (!direct.contains(&member.node), member.life == Life::Suspect));
         candidates.into_iter().take(MAX_ASKED).map(|member| member.node.clone()).collect()
     }
 

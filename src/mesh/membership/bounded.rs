@@ -17,7 +17,7 @@ use super::sync::RENEW_PERIOD;
 use super::wire::{DatagramBody, FOCA, Frame, Item, MAX_SUMMARY_PARTS};
 use super::writers::{ItemsWriter, heartbeat};
 use crate::member::{Life, Meta, View};
-use shoal_model::{NodeId, Timestamp};
+use shoal_model::{CollectTree as _, NodeId, SharedSort as _, Timestamp};
 
 /// One heartbeat in this many requests a reply. If the monitor fails, its successor usually probes the worker sooner.
 const REPLY_EVERY: u32 = 4;
@@ -69,7 +69,7 @@ impl BoundedMembership {
             due: Some(now),
             is_released: false,
             period,
-            members: replicas.into_iter().map(|record| (record.name.clone(), record)).collect(),
+            members: replicas.into_iter().map(|record| (record.name.clone(), record)).collect_tree(),
             digest: 0,
             incoming: (0, BTreeMap::new()),
             replicas: vec![monitor.clone()],
@@ -88,7 +88,13 @@ impl BoundedMembership {
             member.life = self.life_of(record)?;
             Some((member.node.clone(), member))
         });
-        View { me: self.me.name.clone(), members: members.collect(), local_health: 0, is_bounded: true, clock: None }
+        View {
+            me: self.me.name.clone(),
+            members: members.collect_tree(),
+            local_health: 0,
+            is_bounded: true,
+            clock: None,
+        }
     }
 
     /// The state of a member of the view, and the version of its metadata.
@@ -221,7 +227,7 @@ impl BoundedMembership {
             return;
         }
         let records = std::mem::take(&mut self.incoming.1).into_values().flatten();
-        let before = std::mem::replace(&mut self.members, records.map(|one| (one.name.clone(), one)).collect());
+        let before = std::mem::replace(&mut self.members, records.map(|one| (one.name.clone(), one)).collect_tree());
         for (name, record) in &mut self.members {
             let same = before.get(name).filter(|old| (old.number, old.standing) == (record.number, record.standing));
             record.since = same.map_or(now, |old| old.since);
@@ -233,7 +239,7 @@ impl BoundedMembership {
 
     fn rank_replicas(&mut self) {
         let mut replicas: Vec<_> = self.members.values().filter(|record| record.is_replica()).collect();
-        replicas.sort_by_key(|replica| (replica.standing, Reverse(affinity(&replica.name.0, &self.me.name.0))));
+        replicas.shared_sort_by_key(|replica| (replica.standing, Reverse(affinity(&replica.name.0, &self.me.name.0))));
         let Some(monitor) = replicas.first().map(|replica| replica.name.clone()) else { return };
         let replicas = replicas.into_iter().map(|replica| replica.name.clone()).collect();
         if std::mem::replace(&mut self.replicas, replicas).first() != Some(&monitor) {

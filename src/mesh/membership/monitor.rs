@@ -14,7 +14,7 @@ use super::settings::MembershipSettings;
 use super::writers::summary;
 use crate::member::GossipRole;
 use shoal_fault::fault;
-use shoal_model::Timestamp;
+use shoal_model::{SharedSort as _, Timestamp};
 
 /// The most suspect or dead members in a bounded view. EndpointSlices cover a larger failure.
 pub const MAX_SILENT_MEMBERS: usize = 32;
@@ -154,10 +154,10 @@ impl Monitor {
 fn bounded_view(roster: &Roster) -> Vec<MemberRecord> {
     let known = || roster.after("").filter(|record| record.standing != MemberState::Unheard && !record.has_left());
     let newest = |mut records: Vec<&MemberRecord>, limit: usize| -> Vec<MemberRecord> {
-        records.sort_by_key(|record| Reverse(record.since));
+        records.shared_sort_by_key(|record| Reverse(record.since));
         records.truncate(limit);
         // Equal views give equal datagrams, whichever replica sends them.
-        records.sort_by_key(|record| &record.name);
+        records.shared_sort_by_key(|record| &record.name);
         records.into_iter().cloned().collect()
     };
     let (active, dead): (Vec<_>, Vec<_>) =

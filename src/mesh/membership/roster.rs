@@ -14,7 +14,7 @@ use self::changes::RosterChanges;
 use super::rings::Rings;
 use super::settings::{MAX_MEMBERS, MAX_NAME, MembershipSettings, RENEWALS};
 use crate::member::{GossipRole, Life, Member, Meta, View};
-use shoal_model::{NodeId, Timestamp};
+use shoal_model::{CollectTree as _, NodeId, Timestamp};
 
 /// Slot of this node itself.
 pub(super) const ME: u32 = 0;
@@ -389,7 +389,7 @@ impl Roster {
     pub(super) fn view(&self, local_health: u32) -> View {
         let me = self.get(ME).map_or_else(|| NodeId("".into()), |record| record.name.clone());
         let members = self.after("").filter_map(member).map(|member| (member.node.clone(), member));
-        View { me, members: members.collect::<BTreeMap<_, _>>(), local_health, is_bounded: false, clock: None }
+        View { me, members: members.collect_tree::<BTreeMap<_, _>>(), local_health, is_bounded: false, clock: None }
     }
 }
 

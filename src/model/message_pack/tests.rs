@@ -135,7 +135,7 @@ fn damaged_messages_fail_or_agree_with_rmp_serde() {
 #[test]
 fn nesting_is_limited() {
     assert_round_trip((0..128).fold(Value::Null, |inner, _| json!([inner])));
-    let arrays = decode_named::<IgnoredAny>(&[0x91; 100_000]).unwrap_err();
+    let arrays = decode_named::<IgnoredAny>(&[0x91].repeat(100_000)).unwrap_err();
     let variants = decode_named::<Choice>(&b"\x81\xa6Nested".repeat(100_000)).unwrap_err();
     for error in [arrays, variants] {
         assert_eq!(error.to_string(), "the message is nested more than 256 levels deep");

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use super::services::Services;
 use super::services::delta::ServiceDelta;
 use reverse::EndpointIndex;
+use shoal_model::CollectTree as _;
 use shoal_model::dns_config::{DnsConfig, NamePatterns};
 
 /// The type of a query.
@@ -99,7 +100,7 @@ impl DnsZone {
     /// Moves to `services`, which differ from the current ones by `deltas`.
     pub fn update_services(&mut self, services: Arc<Services>, deltas: &[ServiceDelta]) {
         let changed = deltas.iter().map(|(ServiceDelta::Service(key, _) | ServiceDelta::Slice(key, ..))| key);
-        for key in changed.collect::<BTreeSet<_>>() {
+        for key in changed.collect_tree::<BTreeSet<_>>() {
             self.endpoints.update(key, &self.services, &services);
         }
         self.services = services;

@@ -11,7 +11,7 @@ pub mod pod_mtu;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use shoal_model::{Cidr, IpFamily};
+use shoal_model::{Cidr, CollectTree as _, IpFamily};
 
 use pod_mtu::tunnel_mtu;
 
@@ -327,7 +327,7 @@ impl RouteTable {
             Leg::Link(_) => Some(hop.via),
             Leg::Tunnel => self.neighbours.get(&hop.via).and_then(|mac| self.forwards.get(mac)).copied(),
         };
-        self.routes.iter().filter_map(|(range, hop)| Some((*range, peer(hop)?))).collect()
+        self.routes.iter().filter_map(|(range, hop)| Some((*range, peer(hop)?))).collect_tree()
     }
 
     fn lose_tunnel(&mut self) {

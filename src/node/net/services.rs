@@ -14,7 +14,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 
 use self::facts::{EndpointFacts, ServiceFacts, SliceFacts};
-use shoal_model::{ObjectKey, ResourceId};
+use shoal_model::{CollectTree as _, ObjectKey, ResourceId};
 
 /// The resource in the keys of Services. It repeats `kube::resource::id::SERVICES`, which this crate cannot import.
 pub(crate) const SERVICES: ResourceId = ResourceId::new("", "services");
@@ -109,7 +109,7 @@ impl Services {
         let Some(facts) = self.get(service) else { return 0 };
         let endpoints = self.slices(service).filter(|slice| !slice.is_headless).flat_map(|slice| &slice.endpoints);
         let local = endpoints.filter(|one| one.ready && one.node.as_deref() == Some(node) && facts.is_primary(one));
-        local.map(|one| one.address).collect::<BTreeSet<_>>().len()
+        local.map(|one| one.address).collect_tree::<BTreeSet<_>>().len()
     }
 }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use shoal_kube::print::human_duration;
-use shoal_model::Timestamp;
+use shoal_model::{CollectTree as _, Timestamp};
 
 /// The ConfigMap of `kube-system` that holds the record.
 pub const CONFIG_MAP: &str = "shoal-backups";
@@ -139,7 +139,7 @@ impl BackupHistory {
     /// Merges the scan of `node`. A file in a shared directory is recorded once.
     pub fn add_inventory(&mut self, node: &str, inventory: &BackupInventory) {
         self.files.retain(|file| file.node != node || !inventory.missing.contains(&file.path));
-        let known: BTreeSet<&str> = self.files.iter().map(|file| file.path.as_str()).collect();
+        let known: BTreeSet<&str> = self.files.iter().map(|file| file.path.as_str()).collect_tree();
         let unknown = inventory.found.iter().filter(|file| !known.contains(file.path.as_str()));
         let unknown: Vec<_> = unknown.map(|file| BackupRecord { node: node.to_owned(), ..file.clone() }).collect();
         self.files.extend(unknown);

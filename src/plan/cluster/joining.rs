@@ -15,7 +15,7 @@ use shoal_kube::json::list;
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_model::authority::Fingerprint;
-use shoal_model::{Cidr, ObjectKey, Revision, Timestamp};
+use shoal_model::{Cidr, CollectTree as _, ObjectKey, Revision, Timestamp};
 
 /// Annotation of a Node: its number in the replicated log; 0 of a worker.
 pub const REPLICA: &str = "shoal.dev/replica";
@@ -110,7 +110,7 @@ pub fn pod_cidr(node: &Object) -> Option<String> {
 /// Addresses of pods that nodes of the register have. Where a Node object is not even JSON, gossip knows them while the
 /// node lives.
 pub fn taken(snapshot: &Snapshot) -> BTreeSet<Cidr> {
-    snapshot.nodes().all().flat_map(|(_, node)| node.pod_cidrs).flatten().collect()
+    snapshot.nodes().all().flat_map(|(_, node)| node.pod_cidrs).flatten().collect_tree()
 }
 
 /// How many nodes the register has.

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use shoal_kube::json::text;
 use shoal_kube::manifest::Manifest;
-use shoal_model::Backoff;
+use shoal_model::{Backoff, CollectTree as _};
 
 /// The ConfigMap of `kube-system` that holds one [`ManifestReport`] per node.
 pub const CONFIG_MAP: &str = "shoal-manifests";
@@ -97,8 +97,13 @@ impl ManifestReport {
         let failures = self.failures.into_iter().take(MAX_FAILURES);
         Self {
             directory: cut(self.directory),
-            failures: failures.map(|(name, message)| (cut(name), cut(message))).collect(),
-            digests: self.digests.into_iter().take(MAX_DIGESTS).map(|(name, digest)| (cut(name), digest)).collect(),
+            failures: failures.map(|(name, message)| (cut(name), cut(message))).collect_tree(),
+            digests: self
+                .digests
+                .into_iter()
+                .take(MAX_DIGESTS)
+                .map(|(name, digest)| (cut(name), digest))
+                .collect_tree(),
             ..self
         }
     }
@@ -124,7 +129,7 @@ impl ManifestStatus {
             status.nodes.insert(node.clone(), report);
         }
         let differing = versions.into_iter().filter(|(_, (digests, _))| digests.len() > 1);
-        status.differing = differing.map(|(name, (_, nodes))| (name, nodes)).collect();
+        status.differing = differing.map(|(name, (_, nodes))| (name, nodes)).collect_tree();
         (!status.nodes.is_empty()).then_some(status)
     }
 }

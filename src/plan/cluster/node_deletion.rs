@@ -11,7 +11,7 @@ use crate::command::Regarding;
 use crate::{Command, Snapshot, select};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
-use shoal_model::{ObjectKey, Timestamp};
+use shoal_model::{CollectTree as _, ObjectKey, Timestamp};
 
 /// The wait if the node was declared dead before its Node was deleted.
 pub const DECLARED_WAIT: Duration = Duration::from_secs(10);
@@ -73,7 +73,7 @@ impl DeletedNodes {
             let start = self.waiting.get(&name).copied().unwrap_or(Some(now));
             (name, start)
         };
-        self.waiting = candidates.filter(|name| is_absent(name)).map(with_start).collect();
+        self.waiting = candidates.filter(|name| is_absent(name)).map(with_start).collect_tree();
 
         let wait = |name: &str| {
             if self.declared.contains_key(name) { DECLARED_WAIT } else { UNDECLARED_WAIT.max(restart_grace) }

@@ -10,7 +10,7 @@ use serde_json::json;
 use crate::{Command, Selection, Snapshot};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
-use shoal_model::{Epoch, ObjectKey, Revision, Timestamp};
+use shoal_model::{CollectTree as _, Epoch, ObjectKey, Revision, SharedSort as _, Timestamp};
 
 /// Where the Leases are.
 pub const NAMESPACE: &str = "kube-system";
@@ -76,7 +76,7 @@ pub struct Move {
 pub fn read(snapshot: &Snapshot) -> BTreeMap<String, Placed> {
     let readable = snapshot.list(id::LEASES, Some(NAMESPACE)).filter(|object| is_placement(object));
     let unreadable = snapshot.unreadable().filter(|object| is_lease(object));
-    readable.chain(unreadable).map(|object| (object.key.name.to_string(), placed(object))).collect()
+    readable.chain(unreadable).map(|object| (object.key.name.to_string(), placed(object))).collect_tree()
 }
 
 /// Whether an object is where placements are. Of one that cannot be read, that is all there is to know.
@@ -106,7 +106,7 @@ fn placed(object: &Object) -> Placed {
 /// where it has two more than another.
 pub fn next(actors: &BTreeSet<&str>, placed: &BTreeMap<String, Placed>, homes: &[ControlNode]) -> Vec<Move> {
     let mut loads: BTreeMap<&str, usize> =
-        homes.iter().filter(|home| home.well).map(|home| (home.node.as_str(), 0)).collect();
+        homes.iter().filter(|home| home.well).map(|home| (home.node.as_str(), 0)).collect_tree();
     if loads.is_empty() {
         return Vec::new();
     }
@@ -119,7 +119,7 @@ pub fn next(actors: &BTreeSet<&str>, placed: &BTreeMap<String, Placed>, homes: &
             None => homeless.push((*actor, place)),
         }
     }
-    homeless.sort_by_key(|(actor, _)| !FIRST.contains(actor));
+    homeless.shared_sort_by_key(|(actor, _)| !FIRST.contains(actor));
     for (actor, place) in homeless {
         let Some(to) = choose(place, &loads) else { continue };
         loads.entry(to).and_modify(|load| *load += 1);

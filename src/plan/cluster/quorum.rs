@@ -5,6 +5,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use shoal_model::CollectTree as _;
+
 /// A learner that is further behind than so many entries is not made a voter: writes would wait for it.
 pub const MAX_LAG: u64 = 1_024;
 
@@ -103,7 +105,7 @@ impl Picture<'_> {
         }
         // A leader that leaves still votes until another leads.
         target.extend(self.voters().filter(|voter| voter.leads).map(|leader| leader.id));
-        let voters: BTreeSet<u64> = self.voters().map(|voter| voter.id).collect();
+        let voters: BTreeSet<u64> = self.voters().map(|voter| voter.id).collect_tree();
         if target == voters { self.second_holder() } else { Some(Step::Vote(target)) }
     }
 
@@ -152,7 +154,7 @@ impl Picture<'_> {
             self.spread(&mut chosen);
         }
         self.make_odd(&mut chosen);
-        chosen.iter().map(|one| one.id).collect()
+        chosen.iter().map(|one| one.id).collect_tree()
     }
 
     /// The learner to promote: of the zone with the fewest voters, then one that holds the key already, then the first.

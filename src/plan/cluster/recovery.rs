@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::Command;
 use shoal_kube::object::Object;
+use shoal_model::CollectTree as _;
 
 /// How recent a log is; the greater one has all that the lesser one's cluster ever acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
@@ -148,7 +149,7 @@ pub fn decide(picture: &RecoveryInput) -> Result<Keep, RecoveryRefusal> {
     let reached = || picture.others.iter().filter_map(|member| Some((member, member.said.as_ref()?)));
     let newest = reached().map(|(_, said)| said.newest_term.max(said.end.term)).max().unwrap_or(0);
     let term = newest.max(picture.own.newest_term).max(picture.own.end.term) + 1;
-    let learners = reached().map(|(member, _)| (member.raft_id, member.node.clone())).collect();
+    let learners = reached().map(|(member, _)| (member.raft_id, member.node.clone())).collect_tree();
     let lost = picture.others.iter().filter(|member| member.said.is_none());
     Ok(Keep {
         revision: picture.own.end.index,
@@ -164,7 +165,7 @@ pub fn decide(picture: &RecoveryInput) -> Result<Keep, RecoveryRefusal> {
 /// # Errors
 /// [`Refusal::Unconfirmed`].
 pub fn confirm(keep: Keep, named: &[String]) -> Result<Keep, RecoveryRefusal> {
-    let set = |names: &[String]| names.iter().cloned().collect::<BTreeSet<_>>();
+    let set = |names: &[String]| names.iter().cloned().collect_tree::<BTreeSet<_>>();
     if set(&keep.given_up) == set(named) {
         return Ok(keep);
     }

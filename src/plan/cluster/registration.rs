@@ -15,8 +15,8 @@ use super::pressure::Scarcity;
 use super::roles::CONTROL;
 use shoal_kube::VERSION;
 use shoal_kube::object::Object;
-use shoal_model::Quantity;
 use shoal_model::Timestamp;
+use shoal_model::{CollectTree as _, Quantity, SharedSort as _};
 use transitions::{same_conditions, with_times};
 
 /// Most images that a node reports (kubelet's `nodeStatusMaxImages`).
@@ -137,7 +137,7 @@ pub fn metadata_patch(known: &Map<String, Value>, facts: &NodeFacts) -> Option<V
     let at = |path: [&str; 2]| known.get(path[0]).and_then(|part| part.get(path[1]));
     let missing = |wanted: Map<String, Value>, field: &str| -> Map<String, Value> {
         let have = at(["metadata", field]);
-        wanted.into_iter().filter(|(key, value)| have.and_then(|have| have.get(key)) != Some(value)).collect()
+        wanted.into_iter().filter(|(key, value)| have.and_then(|have| have.get(key)) != Some(value)).collect_tree()
     };
     let (mut labels, annotations) = (missing(labels(facts), "labels"), missing(annotations(facts), "annotations"));
     // A cloud controller manager sets the zone only once, when it initializes the node.
@@ -226,7 +226,7 @@ fn labels(facts: &NodeFacts) -> Map<String, Value> {
         ("kubernetes.io/hostname", &facts.name),
         ("kubernetes.io/os", "linux"),
     ];
-    own.chain(fixed.map(|(key, value)| (key.to_owned(), json!(value)))).collect()
+    own.chain(fixed.map(|(key, value)| (key.to_owned(), json!(value)))).collect_tree()
 }
 
 fn annotations(facts: &NodeFacts) -> Map<String, Value> {
@@ -237,7 +237,7 @@ fn annotations(facts: &NodeFacts) -> Map<String, Value> {
         .then(|| (DECIDE_AFTER.to_owned(), json!(facts.decide_after.as_millis().to_string())));
     let ips: Vec<String> = facts.ips.iter().map(ToString::to_string).collect();
     let provided = facts.cloud.is_external().then(|| (PROVIDED_ADDRESSES.to_owned(), json!(ips.join(","))));
-    port.into_iter().chain(mesh).chain(patience).chain(provided).collect()
+    port.into_iter().chain(mesh).chain(patience).chain(provided).collect_tree()
 }
 
 /// Where other nodes reach a node, as its object says.
@@ -366,7 +366,7 @@ fn conditions(facts: &NodeFacts) -> Value {
 /// The biggest images, so that the list is bounded and stable.
 fn images(facts: &NodeFacts) -> Value {
     let mut images: Vec<&NodeImage> = facts.images.iter().collect();
-    images.sort_by(|a, b| b.size_bytes.cmp(&a.size_bytes).then_with(|| a.names.cmp(&b.names)));
+    images.shared_sort_by(|a, b| b.size_bytes.cmp(&a.size_bytes).then_with(|| a.names.cmp(&b.names)));
     images
         .into_iter()
         .take(MAX_IMAGES)

@@ -16,7 +16,7 @@ use crate::Snapshot;
 use crate::net::proxy_settings::{AcmeSettings, IngressSettings};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
-use shoal_model::{Cidr, ObjectKey};
+use shoal_model::{Cidr, CollectTree as _, ObjectKey};
 
 /// The namespace of the ConfigMap.
 pub const NAMESPACE: &str = "kube-system";
@@ -105,13 +105,14 @@ impl StoredSettings {
             let fields = config_map.pointer(pointer).and_then(Value::as_object).into_iter().flatten();
             fields.filter_map(|(key, value)| Some((key.as_str(), value.as_str()?)))
         };
-        let values: SettingValues = texts("/data").map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+        let values: SettingValues =
+            texts("/data").map(|(key, value)| (key.to_owned(), value.to_owned())).collect_tree();
         let origins = texts("/metadata/annotations").filter_map(|(name, text)| {
             let key = name.strip_prefix(ORIGIN_PREFIX)?;
             let origin: FileOrigin = serde_json::from_str(text).ok()?;
             (values.get(key) == Some(&origin.value)).then(|| (key.to_owned(), origin))
         });
-        Self { origins: origins.collect(), values }
+        Self { origins: origins.collect_tree(), values }
     }
 
     /// Writes the values and origins into a ConfigMap, and keeps its other annotations.
@@ -136,7 +137,11 @@ impl StoredSettings {
     /// The values that override the files of the Node with this UID.
     pub fn overrides(&self, node_uid: &str) -> SettingValues {
         let applies = |key: &str| !FIXED.contains(&key) && !self.is_from(key, node_uid);
-        self.values.iter().filter(|(key, _)| applies(key)).map(|(key, value)| (key.clone(), value.clone())).collect()
+        self.values
+            .iter()
+            .filter(|(key, _)| applies(key))
+            .map(|(key, value)| (key.clone(), value.clone()))
+            .collect_tree()
     }
 
     /// Identifies the values (FNV-1a), so that a client can tell which nodes have seen a change.
@@ -151,9 +156,10 @@ impl StoredSettings {
     #[must_use]
     pub fn reconciled(&self, fixed: &SettingValues, voters: &BTreeMap<String, SettingValues>) -> Self {
         let mut next = self.clone();
-        let keys: BTreeSet<&String> = voters.values().flat_map(BTreeMap::keys).chain(self.origins.keys()).collect();
+        let keys: BTreeSet<&String> =
+            voters.values().flat_map(BTreeMap::keys).chain(self.origins.keys()).collect_tree();
         for key in keys.into_iter().filter(|key| !FIXED.contains(&key.as_str())) {
-            let local: BTreeSet<Option<&String>> = voters.values().map(|values| values.get(key)).collect();
+            let local: BTreeSet<Option<&String>> = voters.values().map(|values| values.get(key)).collect_tree();
             let Some(agreed) = local.first().copied().filter(|_| local.len() == 1) else { continue };
             let follows_files = match self.origins.get(key) {
                 // If all source nodes have left, the voters differ from the value although no file was edited.
@@ -166,7 +172,7 @@ impl StoredSettings {
                 _ if !follows_files => {}
                 Some(value) => {
                     next.values.insert(key.clone(), value.clone());
-                    let origin = FileOrigin { value: value.clone(), nodes: voters.keys().cloned().collect() };
+                    let origin = FileOrigin { value: value.clone(), nodes: voters.keys().cloned().collect_tree() };
                     next.origins.insert(key.clone(), origin);
                 }
                 None => {

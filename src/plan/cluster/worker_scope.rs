@@ -16,7 +16,7 @@ use shoal_kube::Typed as _;
 use shoal_kube::json::{at, is_true, list, text};
 use shoal_kube::object::managed_span;
 use shoal_kube::resource::id;
-use shoal_model::{ObjectKey, ResourceId};
+use shoal_model::{CollectTree as _, ObjectKey, ResourceId};
 
 /// Where Ingresses are: on every node for which [`serves_ingress`]. No node has this name.
 pub const INGRESS_NODES: &str = "*";
@@ -145,10 +145,10 @@ pub fn named(key: &ObjectKey, stored: &[u8]) -> Vec<ObjectKey> {
 fn named_by_pod(key: &ObjectKey, stored: &[u8]) -> Vec<ObjectKey> {
     let pod = Pod::from_json(&managed_span::strip(stored)).ok();
     let sources = pod.iter().flat_map(crate::dra::claims::sources);
-    let resource_claims = sources.filter_map(|source| source.name().map(str::to_owned)).collect();
+    let resource_claims = sources.filter_map(|source| source.name().map(str::to_owned)).collect_tree();
     let spec = pod.and_then(|pod| pod.spec).unwrap_or_default();
     let References { secrets, config_maps, service_accounts, .. } = References::of(&spec);
-    let claims = spec.volumes.iter().flatten().filter_map(|volume| claim_name(&key.name, volume)).collect();
+    let claims = spec.volumes.iter().flatten().filter_map(|volume| claim_name(&key.name, volume)).collect_tree();
     let all = [
         (id::SECRETS, secrets),
         (id::CONFIG_MAPS, config_maps),

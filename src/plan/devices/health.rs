@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::{Pod, ResourceHealth, ResourceStatus};
 
 use super::inventory::{DeviceAssignment, DeviceInventory};
+use shoal_model::SharedSort as _;
 
 /// The devices of one container and resource that are reported. Some plugins assign one for each MiB of memory.
 const MAX_REPORTED: usize = 256;
@@ -55,7 +56,7 @@ impl PodDeviceHealth {
             let resources = Some(ids.iter().take(MAX_REPORTED).map(device).collect());
             entries.retain(|entry| entry.name != *resource);
             entries.push(ResourceStatus { name: resource.clone(), resources });
-            entries.sort_by(|left, right| left.name.cmp(&right.name));
+            entries.shared_sort_by(|left, right| left.name.cmp(&right.name));
         }
         for ResourceStatus { name, resources } in self.0.values_mut().flatten() {
             // A restart of the node changes no status while the plugin registers again.

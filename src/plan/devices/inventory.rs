@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::offers::{NODES_ALIAS, vendor_of};
 use super::{DeviceCount, DeviceGrant, PoolDevice};
-use shoal_model::Timestamp;
+use shoal_model::{CollectTree as _, SharedSort as _, Timestamp};
 
 /// How long a restarted node reports the previous counts while it waits for a plugin to register again.
 pub const RESTART_GRACE: Duration = Duration::from_secs(30);
@@ -175,7 +175,7 @@ impl DeviceInventory {
     }
 
     pub fn counts(&self) -> BTreeMap<String, DeviceCount> {
-        self.pools.iter().map(|(resource, pool)| (resource.clone(), pool.count)).collect()
+        self.pools.iter().map(|(resource, pool)| (resource.clone(), pool.count)).collect_tree()
     }
 
     /// A device that its source currently lists.
@@ -274,7 +274,7 @@ impl DeviceInventory {
         let usable = pool.devices.iter().filter(|(id, device)| device.is_healthy && !is_among(id, device, &taken));
         let (mut required, free): (Vec<_>, Vec<_>) =
             usable.partition(|(id, device)| is_among(id, device, &own) || is_among(id, device, &reusable));
-        required.sort_by_key(|(id, device)| !is_among(id, device, &own));
+        required.shared_sort_by_key(|(id, device)| !is_among(id, device, &own));
         required.truncate(amount);
         let available = required.len() + free.len();
         if available < amount {
@@ -302,7 +302,7 @@ impl DeviceCandidates {
 
     /// Chooses `amount` devices, sorted. Entries of `preferred` that are not free are ignored.
     pub fn choose(&self, preferred: &[String]) -> Vec<String> {
-        let free: BTreeSet<&String> = self.free.iter().collect();
+        let free: BTreeSet<&String> = self.free.iter().collect_tree();
         let order = self.required.iter().chain(preferred.iter().filter(|id| free.contains(id))).chain(&self.free);
         let mut chosen = BTreeSet::new();
         for id in order {
@@ -326,7 +326,7 @@ impl DevicePool {
         if held.source.is_none_or(|source| source == self.source) {
             return true;
         }
-        let names = held.ids.iter().chain(&held.aliases).map(String::as_str).collect();
+        let names = held.ids.iter().chain(&held.aliases).map(String::as_str).collect_tree();
         self.devices.iter().filter(|(id, device)| is_among(id, device, &names)).count() >= held.ids.len()
     }
 }

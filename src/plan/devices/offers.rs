@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use super::{PoolDevice, is_extended_resource};
+use shoal_model::SharedSort as _;
 pub use shoal_node::devices::DescribedDevice;
 
 /// The entry of `devices.cdi_resources` that selects kinds by the rules of [`OfferContext::decide`].
@@ -76,7 +77,7 @@ pub fn distinct_devices(mut names: Vec<DescribedDevice>) -> BTreeMap<String, Poo
         names.retain(|device| device.name != ALL);
     }
     names.truncate(MAX_NAMES);
-    names.sort_by(|left, right| right.name.len().cmp(&left.name.len()).then_with(|| left.name.cmp(&right.name)));
+    names.shared_sort_by(|left, right| right.name.len().cmp(&left.name.len()).then_with(|| left.name.cmp(&right.name)));
     let mut ids: BTreeMap<&BTreeSet<PathBuf>, &str> = BTreeMap::new();
     let mut devices: BTreeMap<String, PoolDevice> = BTreeMap::new();
     for DescribedDevice { name, nodes, fault } in &names {

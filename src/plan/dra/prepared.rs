@@ -13,6 +13,7 @@ use k8s_openapi::api::resource::v1::ResourceClaim;
 
 use super::claims::{self, ClaimSource};
 use shoal_kube::object::Object;
+use shoal_model::CollectTree as _;
 pub use shoal_node::devices::{AllocatedDevice, ClaimRecord, PreparedDevice};
 
 /// The prefix of a claim's entry in `allocatedResourcesStatus`.
@@ -52,7 +53,7 @@ pub fn record_for_pod(pod: &Object, source: ClaimSource<'_>, object: &Object) ->
         namespace: object.key.namespace.to_string(),
         name: object.key.name.to_string(),
         uid: object.uid().to_owned(),
-        allocation: allocation.collect(),
+        allocation: allocation.collect_tree(),
         ..ClaimRecord::default()
     })
 }
@@ -74,7 +75,7 @@ impl PreparedClaims {
 
     /// The uids of all pods that use a claim.
     pub fn pods(&self) -> BTreeSet<String> {
-        self.0.values().flat_map(|record| &record.pods).cloned().collect()
+        self.0.values().flat_map(|record| &record.pods).cloned().collect_tree()
     }
 
     /// The records of the claims that a pod uses.

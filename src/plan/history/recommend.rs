@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::query::HourlyDemand;
 use super::{SLOT_SECONDS, SLOTS_PER_HOUR};
+use shoal_model::SharedSort as _;
 
 /// Less history gives no recommendation.
 pub const MIN_HISTORY: Duration = Duration::from_secs(5 * 60);
@@ -88,7 +89,7 @@ impl ContainerDemand {
 
 /// The weighted percentile plus the margin, in whole `unit`s.
 fn target(mut weighted: Vec<(u64, f64)>, unit: u64) -> Option<i64> {
-    weighted.sort_by_key(|(value, _)| *value);
+    weighted.shared_sort_by_key(|(value, _)| *value);
     let mut remaining = weighted.iter().map(|(_, weight)| weight).sum::<f64>() * PERCENTILE;
     let (value, _) = weighted.into_iter().find(|(_, weight)| {
         remaining -= weight;

@@ -8,6 +8,7 @@ use super::{
     SeriesKind,
 };
 use crate::usage::{IngressSample, NetworkBytes, PodSample, UsageReport, UsageSample};
+use shoal_model::CollectTree as _;
 
 /// Counters that are further apart do not describe one slot.
 const MAX_INTERVAL: Duration = Duration::from_secs(300);
@@ -101,7 +102,7 @@ impl<'a> ReportInterval<'a> {
             (&sample.namespace, &sample.ingress, &sample.service)
         }
         let Some(before) = self.before.and_then(|before| before.traffic.ingresses.as_ref()) else { return Vec::new() };
-        let before: BTreeMap<_, _> = before.iter().map(|sample| (route(sample), sample)).collect();
+        let before: BTreeMap<_, _> = before.iter().map(|sample| (route(sample), sample)).collect_tree();
         let mut readings = Vec::new();
         // Every node has every route. Those that it has never served must not displace the history of its pods.
         for after in self.after.traffic.ingresses.iter().flatten().filter(|route| route.requests > 0) {

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::{BUSIEST_CPU, COLUMNS, KEPT_HOURS, Reading, SLOTS_PER_HOUR, SeriesKey, SeriesKind};
+use shoal_model::SharedSort as _;
 
 /// An estimate of the map entry and the allocator's overhead for one series.
 const SERIES_OVERHEAD_BYTES: usize = 320;
@@ -99,7 +100,7 @@ impl HistoryTable {
         let idle = self.series.iter().map(|(key, series)| (series.last_slot().abs_diff(slot), key));
         let mut candidates: Vec<_> =
             idle.filter(|(idle, key)| selects(key, *idle)).map(|(idle, key)| (idle, key.clone())).collect();
-        candidates.sort_by_key(|(idle, _)| std::cmp::Reverse(*idle));
+        candidates.shared_sort_by_key(|(idle, _)| std::cmp::Reverse(*idle));
         for (_, key) in candidates {
             if *excess == 0 {
                 return;

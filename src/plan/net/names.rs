@@ -9,8 +9,8 @@ use super::services::Services;
 use crate::{Selection, Snapshot};
 use shoal_kube::dns_config;
 use shoal_kube::resource::id;
-use shoal_model::ObjectKey;
 pub use shoal_model::dns_config::{DnsConfig, InvalidEntry};
+use shoal_model::{CollectTree as _, ObjectKey};
 pub use shoal_node::net::names::{DnsZone, Known, NameRecord, RecordKind, is_within};
 
 /// The ConfigMap that holds the [`DnsConfig`].
@@ -27,7 +27,7 @@ pub fn zone_of(snapshot: &Snapshot) -> DnsZone {
 
 /// The names of all namespaces.
 pub fn namespaces(snapshot: &Snapshot) -> BTreeSet<Arc<str>> {
-    snapshot.list(id::NAMESPACES, None).map(|namespace| Arc::clone(&namespace.key.name)).collect()
+    snapshot.list(id::NAMESPACES, None).map(|namespace| Arc::clone(&namespace.key.name)).collect_tree()
 }
 
 /// Whether `key` is that of the [`CONFIG_MAP`].

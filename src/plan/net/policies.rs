@@ -20,6 +20,7 @@ use crate::Snapshot;
 use crate::{backend, select};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
+use shoal_model::CollectTree as _;
 pub use shoal_node::net::policies::{Allowed, Isolation, PROXY_MARK, PeerName, PolicyPeer, PolicyTable, Ports};
 
 /// Where the table is for.
@@ -57,7 +58,7 @@ pub fn table(snapshot: &Snapshot, scope: &PolicyScope<'_>) -> PolicyTable {
     });
     let is_needed = is_proxy_selected || pods.values().any(|isolation| !isolation.proxy.is_empty());
     let nodes = snapshot.nodes().all().take_while(|_| is_needed);
-    let proxy_sources = nodes.flat_map(|(_, node)| proxy::source_addresses(node)).collect();
+    let proxy_sources = nodes.flat_map(|(_, node)| proxy::source_addresses(node)).collect_tree();
     let (peers, named) = reader.sets();
     PolicyTable { pods, peers, named, proxy_sources, is_proxy_selected }
 }

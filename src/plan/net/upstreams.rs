@@ -3,6 +3,8 @@
 
 use rand::RngCore;
 
+use shoal_model::SharedSort as _;
+
 /// A node that serves the API, as the one that looks for one sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Upstream {
@@ -16,7 +18,7 @@ pub struct Upstream {
 
 /// The order to try them in: those that are well, of these the near ones, at random among equals, so that clients spread.
 pub fn order(mut upstreams: Vec<Upstream>, rng: &mut dyn RngCore) -> Vec<String> {
-    upstreams.sort_by_cached_key(|one| (!one.well, !one.near, rng.next_u64()));
+    upstreams.shared_sort_by_key(|one| (!one.well, !one.near, rng.next_u64()));
     upstreams.into_iter().map(|one| one.node).collect()
 }
 

@@ -11,7 +11,7 @@ use super::lost::LOST;
 use super::observed::{ContainerView, Hook, Incarnation, IncarnationPhase, Observed, Part, Terminated};
 use super::probe::{ProbeKind, ProbeTrack};
 use super::shutdown::TERMINATED;
-use shoal_model::Timestamp;
+use shoal_model::{SharedSort as _, Timestamp};
 
 /// One container as the runtime has it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,7 +40,7 @@ pub fn adopt(pod: &Pod, mut found: Vec<Found>, sandbox: bool, now: Timestamp) ->
         shutdown_by: pod.status.as_ref().filter(|status| status.reason.as_deref() == Some(TERMINATED)).map(|_| now),
         ..Observed::default()
     };
-    found.sort_by_key(|one| one.incarnation.attempt);
+    found.shared_sort_by_key(|one| one.incarnation.attempt);
     let mut with_new_image = BTreeSet::new();
     for one in found {
         let view = observed.view_mut(&one.name);

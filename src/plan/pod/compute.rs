@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use super::peak::{Amount, InitAmount, peak};
-use shoal_model::Quantity;
+use shoal_model::{CollectTree as _, Quantity};
 
 /// Amounts by resource, e.g. `cpu`.
 pub type Quantities = BTreeMap<String, Quantity>;
@@ -72,5 +72,5 @@ impl Amount for ComputeResources {
 /// The amounts of a list of resources.
 pub fn quantities(list: Option<&Value>) -> Quantities {
     let amounts = list.and_then(Value::as_object).into_iter().flatten();
-    amounts.filter_map(|(name, amount)| Some((name.clone(), Quantity::parse(amount.as_str()?)?))).collect()
+    amounts.filter_map(|(name, amount)| Some((name.clone(), Quantity::parse(amount.as_str()?)?))).collect_tree()
 }

@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::{Container, EnvVar, EnvVarSource, Pod, Service};
 
 use super::containers;
 use super::fields::SpecInputs;
-use shoal_model::ObjectKey;
+use shoal_model::{CollectTree as _, ObjectKey};
 
 /// Name and namespace of the service that every container is told of.
 const API_SERVICE: (&str, &str) = ("kubernetes", "default");
@@ -70,7 +70,7 @@ pub fn refers_to(pod: &Pod, key: &ObjectKey) -> bool {
 
 /// Expands `$(VAR)` in each of `words`; `$$` is a dollar sign, and what is not known stays as it is written.
 pub fn expand_all(words: &[String], env: &[(String, String)]) -> Vec<String> {
-    let env: BTreeMap<&str, &str> = env.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
+    let env: BTreeMap<&str, &str> = env.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect_tree();
     words.iter().map(|word| expand(word, |name| env.get(name).map(|value| (*value).to_owned()))).collect()
 }
 
@@ -183,7 +183,7 @@ fn from_source(
         match facts.sources.secret(namespace, &wanted.name)? {
             Some(secret) => {
                 let data = secret.data.unwrap_or_default();
-                take("secret", &wanted.name, data.into_iter().map(|(key, value)| (key, text(&value.0))).collect());
+                take("secret", &wanted.name, data.into_iter().map(|(key, value)| (key, text(&value.0))).collect_tree());
             }
             None => drop(absent(wanted.optional == Some(true), format!("secret {:?} not found", wanted.name))?),
         }

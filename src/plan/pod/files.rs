@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{DownwardAPIVolumeFile, KeyToPath, Pod, Volume, 
 
 use super::containers;
 use super::fields::SpecInputs;
-use shoal_model::ObjectKey;
+use shoal_model::{CollectTree as _, ObjectKey};
 pub use shoal_node::volume::{File, Files};
 
 /// Permission bits where a volume says none.
@@ -65,7 +65,7 @@ pub fn mount_points(pod: &Pod, name: &str) -> BTreeSet<String> {
         let path = |mount: &VolumeMount| PathBuf::from(&mount.mount_path);
         for own in mounts.iter().filter(|mount| mount.name == name).map(path) {
             let inside: BTreeSet<PathBuf> =
-                mounts.iter().filter_map(|mount| Some(path(mount).strip_prefix(&own).ok()?.to_owned())).collect();
+                mounts.iter().filter_map(|mount| Some(path(mount).strip_prefix(&own).ok()?.to_owned())).collect_tree();
             let outermost = |point: &&PathBuf| {
                 let mut above = point.ancestors().skip(1).filter(|above| !above.as_os_str().is_empty());
                 !point.as_os_str().is_empty() && !above.any(|above| inside.contains(above))
@@ -149,7 +149,7 @@ fn config_map(
     };
     let text = map.data.into_iter().flatten().map(|(key, value)| (key, value.into_bytes()));
     let binary = map.binary_data.into_iter().flatten().map(|(key, value)| (key, value.0));
-    select(&text.chain(binary).collect(), items, optional, mode, out)
+    select(&text.chain(binary).collect_tree(), items, optional, mode, out)
 }
 
 fn secret(
@@ -164,7 +164,7 @@ fn secret(
         return if optional { Ok(()) } else { Err(format!("secret {name:?} not found")) };
     };
     let data = secret.data.into_iter().flatten().map(|(key, value)| (key, value.0));
-    select(&data.collect(), items, optional, mode, out)
+    select(&data.collect_tree(), items, optional, mode, out)
 }
 
 fn select(

@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::{Container, Pod};
 
 use super::pod_level::{self, HUGE_PAGES, ResourceBound::Limit};
-use shoal_model::Quantity;
+use shoal_model::{CollectTree as _, Quantity};
 pub use shoal_node::pod::HugePages;
 
 /// The `emptyDir` medium, which may be followed by a page size as in `HugePages-2Mi`.
@@ -43,7 +43,7 @@ pub fn of_medium(pod: &Pod, medium: &str) -> Result<(u64, u64), String> {
 
 fn limits(pod: &Pod, amount: impl Fn(&str) -> Quantity) -> HugePages {
     let entry = |name: &str| Some((bytes(Quantity::parse(name.strip_prefix(HUGE_PAGES)?)?)?, bytes(amount(name))?));
-    Limit.names(pod).into_iter().filter_map(entry).collect()
+    Limit.names(pod).into_iter().filter_map(entry).collect_tree()
 }
 
 fn bytes(amount: Quantity) -> Option<u64> {

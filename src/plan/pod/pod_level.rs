@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::{Container, Pod, PodStatus, ResourceRequirements
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as ApiQuantity;
 
 use super::peak::{Amount, InitAmount, peak};
-use shoal_model::Quantity;
+use shoal_model::{CollectTree as _, Quantity};
 
 /// The prefix of the resource names of huge pages, as in `hugepages-2Mi`.
 pub const HUGE_PAGES: &str = "hugepages-";
@@ -39,7 +39,7 @@ impl ResourceBound {
 
     /// The resource names in this list of the pod and of its containers.
     pub fn names(self, pod: &Pod) -> BTreeSet<&str> {
-        self.lists(pod).flat_map(BTreeMap::keys).map(String::as_str).collect()
+        self.lists(pod).flat_map(BTreeMap::keys).map(String::as_str).collect_tree()
     }
 
     fn list(self, resources: Option<&ResourceRequirements>) -> Option<&ResourceList> {
@@ -113,7 +113,7 @@ pub fn report(status: &mut PodStatus, pod: &Pod, is_resizing: bool) {
     let overhead = |name: &str| Quantity::parse(&pod.spec.as_ref()?.overhead.as_ref()?.get(name)?.0);
     let requested = Request.names(pod);
     let allocated = requested.iter().filter_map(|name| Request.total(pod, name, overhead(name).unwrap_or_default()));
-    status.allocated_resources = unless_empty(allocated.collect());
+    status.allocated_resources = unless_empty(allocated.collect_tree());
     if is_resizing && status.resources.is_some() {
         return;
     }
@@ -124,8 +124,8 @@ pub fn report(status: &mut PodStatus, pod: &Pod, is_resizing: bool) {
     let requests = requested.into_iter().filter(|name| is_supported(name));
     let limits = Limit.names(pod).into_iter().filter(|name| is_supported(name) && is_limited(name));
     let resources = ResourceRequirements {
-        requests: unless_empty(requests.filter_map(|name| Request.total(pod, name, Quantity::ZERO)).collect()),
-        limits: unless_empty(limits.filter_map(|name| Limit.total(pod, name, Quantity::ZERO)).collect()),
+        requests: unless_empty(requests.filter_map(|name| Request.total(pod, name, Quantity::ZERO)).collect_tree()),
+        limits: unless_empty(limits.filter_map(|name| Limit.total(pod, name, Quantity::ZERO)).collect_tree()),
         claims: None,
     };
     status.resources = Some(resources).filter(|resources| *resources != ResourceRequirements::default());

@@ -3,6 +3,7 @@
 use k8s_openapi::api::core::v1::{AppArmorProfile, Container, Pod};
 
 use super::containers;
+use shoal_model::CollectTree as _;
 pub use shoal_node::pod::{BlockDevice, DEFAULT_APPARMOR, Security};
 
 /// Before a container's name: the annotation that named its profile before there was a field.
@@ -36,7 +37,7 @@ pub fn of(pod: &Pod, container: &Container, seccomp_default: bool) -> Security {
         apparmor_profile: None,
         selinux: super::selinux::of_container(pod, container),
         block_devices: Vec::new(),
-        sysctls: sysctls.into_iter().map(|one| (one.name, one.value)).collect(),
+        sysctls: sysctls.into_iter().map(|one| (one.name, one.value)).collect_tree(),
     }
 }
 

@@ -16,7 +16,7 @@ use super::disk::EVICTED;
 use super::ending;
 use super::observed::Observed;
 use super::shutdown::{TERMINATED, TERMINATED_MESSAGE};
-use shoal_model::Timestamp;
+use shoal_model::{CollectTree as _, Timestamp};
 
 /// Reason of a pod that ran for longer than it may.
 const DEADLINE_REASON: &str = "DeadlineExceeded";
@@ -49,7 +49,7 @@ const FIELDS: &[&str] = &[
 pub fn configuration(status: &PodStatus) -> Result<Value, serde_json::Error> {
     let mut all = serde_json::to_value(status)?;
     let mut take = |name: &str| all.get_mut(name).map(Value::take).unwrap_or_default();
-    let mut said: Map<String, Value> = FIELDS.iter().map(|&name| (name.to_owned(), take(name))).collect();
+    let mut said: Map<String, Value> = FIELDS.iter().map(|&name| (name.to_owned(), take(name))).collect_tree();
     if let Value::Array(mut own) = take("conditions") {
         own.retain(conditions::is_own);
         for name in conditions::RESIZE {

@@ -10,6 +10,7 @@ use crate::{Command, write};
 use shoal_kube::json::list;
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
+use shoal_model::CollectTree as _;
 pub use shoal_node::volume::RegisteredDriver;
 
 /// On a Node: what each driver calls it, as JSON.
@@ -88,7 +89,7 @@ fn store(node: &Object, known: Option<&Object>, drivers: Vec<Value>) -> Command 
 fn node_ids(node: &Object, known: Option<&Object>) -> Option<Command> {
     let all = entries(known);
     let ids: BTreeMap<_, _> =
-        all.iter().filter_map(|one| Some((one.get("name")?.as_str()?, one.get("nodeID")?))).collect();
+        all.iter().filter_map(|one| Some((one.get("name")?.as_str()?, one.get("nodeID")?))).collect_tree();
     let wanted = (!ids.is_empty()).then(|| json!(ids).to_string());
     (select::annotation(node, NODE_IDS) != wanted.as_deref())
         .then(|| write::annotate(node, NODE_IDS, wanted.as_deref()))

@@ -7,6 +7,7 @@ use serde_json::Value;
 use super::message::{FailedCheck, Offenders, assignment, counted, named, quoted, uses};
 use super::workload::CheckedPod;
 use shoal_kube::json::{at, is_true, list, number, text};
+use shoal_model::CollectTree as _;
 
 const APP_ARMOR_ANNOTATION: &str = "container.apparmor.security.beta.kubernetes.io/";
 const SECCOMP_POD_ANNOTATION: &str = "seccomp.security.alpha.kubernetes.io/pod";
@@ -57,7 +58,7 @@ pub fn app_armor(pod: &CheckedPod<'_>) -> Option<FailedCheck> {
         .map(|(key, value)| (key, value.as_str().unwrap_or_default()))
         .filter(|(key, value)| key.starts_with(APP_ARMOR_ANNOTATION) && !is_allowed(value))
         .map(|(key, value)| assignment(key, value))
-        .collect();
+        .collect_tree();
     let mut subjects = Vec::new();
     subjects.extend((!offenders.is_empty()).then(|| offenders.subject()));
     subjects.extend((!annotations.is_empty()).then(|| counted("annotation", annotations.len())));
@@ -101,7 +102,7 @@ pub fn host_ports(pod: &CheckedPod<'_>) -> Option<FailedCheck> {
     pod.offending_containers("/ports", |ports| used(ports).next().is_some()).fail("hostPort", |all| {
         // Kubernetes sorts the ports as text.
         let ports = pod.containers.iter().flat_map(|container| used(at(container, "/ports")));
-        let ports: BTreeSet<String> = ports.map(|port| port.to_string()).collect();
+        let ports: BTreeSet<String> = ports.map(|port| port.to_string()).collect_tree();
         let noun = counted("hostPort", ports.len());
         format!("{} {noun} {}", uses(all.containers.len()), Vec::from_iter(ports).join(", "))
     })
@@ -147,7 +148,8 @@ pub fn selinux(pod: &CheckedPod<'_>) -> Option<FailedCheck> {
         |options: &Value| !is_allowed(text(options, "/type")) || sets(options, "/user") || sets(options, "/role");
     pod.offenders(OPTIONS, is_forbidden).fail("seLinuxOptions", |_| {
         let all: Vec<&Value> = pod.containers.iter().chain([&pod.spec]).map(|holder| at(holder, OPTIONS)).collect();
-        let types: BTreeSet<&str> = all.iter().map(|one| text(one, "/type")).filter(|kind| !is_allowed(kind)).collect();
+        let types: BTreeSet<&str> =
+            all.iter().map(|one| text(one, "/type")).filter(|kind| !is_allowed(kind)).collect_tree();
         let mut parts = Vec::new();
         parts.extend((!types.is_empty()).then(|| named("type", &types)));
         for (pointer, message) in [("/user", "user may not be set"), ("/role", "role may not be set")] {
@@ -174,7 +176,7 @@ fn seccomp_annotations(pod: &CheckedPod<'_>) -> Option<FailedCheck> {
         let value = pod.annotations.get(&key)?.as_str().unwrap_or_default();
         (!is_allowed(value)).then(|| assignment(&key, value))
     });
-    let forbidden = Vec::from_iter(forbidden.collect::<BTreeSet<String>>());
+    let forbidden = Vec::from_iter(forbidden.collect_tree::<BTreeSet<String>>());
     (!forbidden.is_empty()).then(|| FailedCheck {
         reason: "seccompProfile",
         detail: format!("forbidden {} {}", counted("annotation", forbidden.len()), forbidden.join(", ")),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::entry::{DeletionCause, HistoryEntry};
 use super::resources::{CLAIMS, DEFINITIONS, NAMESPACES, VOLUMES};
 use super::view::UndoView;
-use shoal_model::Timestamp;
+use shoal_model::{CollectTree as _, Timestamp};
 
 /// One command can delete a StatefulSet's claims first, and then the StatefulSet.
 const SAME_COMMAND: Duration = Duration::from_mins(1);
@@ -48,7 +48,8 @@ impl DeletedGroup {
         let mut deletions: Vec<&HistoryEntry> = deletions.iter().collect();
         deletions.sort_unstable_by_key(|entry| entry.revision);
         let requests = deletions.iter().filter(|entry| entry.facts().cause == DeletionCause::Request);
-        let last_requests: BTreeMap<_, _> = requests.map(|entry| (entry.header.uid.as_str(), entry.revision)).collect();
+        let last_requests: BTreeMap<_, _> =
+            requests.map(|entry| (entry.header.uid.as_str(), entry.revision)).collect_tree();
         let cascade = sort_owners_first(cascade(root, &deletions)).into_iter().map(|entry| {
             let last = last_requests.get(entry.restored_uid().as_str());
             let is_deleted_again = last.is_some_and(|revision| *revision > entry.revision);
@@ -64,7 +65,8 @@ impl DeletedGroup {
 
     /// A group of members that are already in order.
     pub fn new(members: Vec<DeletedMember>) -> Self {
-        let by_uid = members.iter().zip(0..).map(|(member, index)| (member.entry.header.uid.clone(), index)).collect();
+        let by_uid =
+            members.iter().zip(0..).map(|(member, index)| (member.entry.header.uid.clone(), index)).collect_tree();
         Self { members, by_uid }
     }
 
@@ -102,7 +104,7 @@ pub fn with_volumes<'a>(
     let mut volumes: Vec<_> = deletions.filter(|entry| entry.is(VOLUMES) && entry.has_body).collect();
     volumes.sort_unstable_by_key(|entry| entry.revision);
     let volumes: BTreeMap<_, _> =
-        volumes.into_iter().map(|entry| ((&*entry.key.name, entry.facts().claim_uid.as_str()), entry)).collect();
+        volumes.into_iter().map(|entry| ((&*entry.key.name, entry.facts().claim_uid.as_str()), entry)).collect_tree();
     let member = |(entry, relation): (&HistoryEntry, MemberRelation)| {
         // The UID proves that the volume was this claim's, whatever the claim's spec named.
         let volume = volumes.get(&(entry.facts().volume_name.as_str(), entry.header.uid.as_str()));
@@ -114,7 +116,7 @@ pub fn with_volumes<'a>(
 /// A depth-first topological sort. A cycle is cut where it is entered.
 fn sort_owners_first(entries: Vec<&HistoryEntry>) -> Vec<&HistoryEntry> {
     let mut unvisited: BTreeMap<&str, &HistoryEntry> =
-        entries.iter().map(|entry| (entry.header.uid.as_str(), *entry)).collect();
+        entries.iter().map(|entry| (entry.header.uid.as_str(), *entry)).collect_tree();
     let mut sorted = Vec::with_capacity(entries.len());
     for entry in entries {
         let mut path: Vec<_> = unvisited.remove(entry.header.uid.as_str()).into_iter().collect();

@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use shoal_model::CollectTree as _;
+
 /// The field that identifies the items of a list, such as containers, variables and volumes. Other lists are atomic.
 const ITEM_KEY: &str = "name";
 /// Maximum length of a displayed path, without the ellipsis.
@@ -159,7 +161,7 @@ fn flatten(path: &str, before: Side<'_>, after: Side<'_>, limit: usize, found: &
             flatten(&field_path(path, name), child(before, name), child(after, name), limit, found);
         }
     } else if let (false, Some(old), Some(new)) = (is_whole_item, named_items(before), named_items(after)) {
-        for name in old.keys().chain(new.keys()).collect::<BTreeSet<_>>() {
+        for name in old.keys().chain(new.keys()).collect_tree::<BTreeSet<_>>() {
             flatten(&item_path(path, name), old.get(name).copied(), new.get(name).copied(), limit, found);
         }
     }
@@ -207,7 +209,7 @@ fn merge_maps(path: &str, before: Side<'_>, after: Side<'_>, current: Side<'_>, 
         let [before, after, current] = [before, after, current].map(|side| child(side, name));
         Some((name.to_owned(), merge(&field_path(path, name), before, after, current, conflicts)?))
     });
-    merged.collect::<Map<_, _>>().into()
+    merged.collect_tree::<Map<_, _>>().into()
 }
 
 /// Returns `None` if the lists are atomic, or if the edit changed the order of the items.
@@ -257,7 +259,7 @@ fn child<'a>(value: Side<'a>, name: &str) -> Side<'a> {
 }
 
 fn names<const N: usize>(sides: [Side<'_>; N]) -> BTreeSet<&str> {
-    sides.into_iter().flat_map(fields).map(|(name, _)| name.as_str()).collect()
+    sides.into_iter().flat_map(fields).map(|(name, _)| name.as_str()).collect_tree()
 }
 
 fn item_name(item: &Value) -> Option<&str> {

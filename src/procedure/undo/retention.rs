@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::entry::{RowKind, RowName};
 use super::resources::{CLAIMS, DEFINITIONS, NAMESPACES, VOLUMES};
-use shoal_model::{ObjectKey, Revision, Timestamp};
+use shoal_model::{CollectTree as _, ObjectKey, Revision, SharedSort as _, Timestamp};
 
 /// The least that a row counts for. Each key takes about 200 bytes of memory, which is thus at most 5 % of the limit.
 pub const MIN_ROW_BYTES: u64 = 4096;
@@ -71,11 +71,11 @@ pub fn plan_expiry(rows: &[(ObjectKey, Revision)], limits: HistoryLimits, now: T
 /// `deletions` are sorted oldest first.
 fn excess_deletions(mut deletions: Vec<Row<'_>>, limits: HistoryLimits) -> Vec<Row<'_>> {
     // Volume data can be reached only through these rows, so they go last.
-    deletions.sort_by_key(|row| matches!(row.name.resource, CLAIMS | VOLUMES));
+    deletions.shared_sort_by_key(|row| matches!(row.name.resource, CLAIMS | VOLUMES));
     let mut lost = excess(&deletions, limits);
     // The objects of a CRD are in other namespaces than its own row, which must not outlast them.
     let cascades = lost.iter().filter(|row| row.name.kind == RowKind::Cascade);
-    let newest: BTreeMap<&str, Revision> = cascades.map(|row| (row.name.resource, row.revision)).collect();
+    let newest: BTreeMap<&str, Revision> = cascades.map(|row| (row.name.resource, row.revision)).collect_tree();
     let is_incomplete = |row: &Row<'_>| {
         row.name.resource == DEFINITIONS && newest.get(row.name.name).is_some_and(|lost| *lost > row.revision)
     };

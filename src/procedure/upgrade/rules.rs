@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::node::{NodeActivity, NodeUpgradeReport, ObservedCluster, UpgradeRole};
 use super::operation::{UpgradeGoal, UpgradeOperation};
+use shoal_model::CollectTree as _;
 
 /// Checks that an operation with `goal` may replace `latest`.
 ///
@@ -46,7 +47,7 @@ pub fn admit(goal: &UpgradeGoal, latest: Option<&UpgradeOperation>, cluster: &Ob
 pub fn mixed_releases(cluster: &ObservedCluster) -> Option<String> {
     let highest = cluster.reports().map(|(_, report)| report.running.feature_level).max()?;
     let replaced: BTreeSet<_> =
-        cluster.reports().filter_map(|(_, report)| Some(&report.previous.as_ref()?.sha256)).collect();
+        cluster.reports().filter_map(|(_, report)| Some(&report.previous.as_ref()?.sha256)).collect_tree();
     let (node, report) = cluster.reports().find(|(_, report)| {
         report.running.feature_level < highest
             || (report.previous.is_none() && replaced.contains(&report.running.sha256))

@@ -21,7 +21,7 @@ use shoal_kube::json::{at, list, text};
 use shoal_kube::resource::id;
 use shoal_kube::status::{Cause, Status};
 use shoal_model::id::Uid;
-use shoal_model::{Cidr, IpFamily, IpRanges, ObjectKey, Scope};
+use shoal_model::{Cidr, CollectTree as _, IpFamily, IpRanges, ObjectKey, Scope};
 use shoal_plan::net::ip_address::ip_address;
 use shoal_store::{Expect, Op, OpAction, Store};
 
@@ -257,7 +257,7 @@ fn held(service: &Value) -> BTreeSet<ObjectKey> {
     let health = service.pointer(HEALTH_PORT).and_then(Value::as_u64).filter(|number| *number > 0);
     let health = health.map(|number| port_key(number, "TCP"));
     let ports = ports.filter_map(port).chain(health);
-    addresses.map(|ip| address_key(&ip.to_string())).chain(ports).collect()
+    addresses.map(|ip| address_key(&ip.to_string())).chain(ports).collect_tree()
 }
 
 /// The same of a service that cannot be read: every claim says whose it is.

@@ -18,6 +18,7 @@ use crate::identity::{Identity, MASTERS};
 use shoal_kube::json::{at, list, text};
 use shoal_kube::resource::id;
 use shoal_kube::status::{Cause, Status};
+use shoal_model::CollectTree as _;
 use shoal_plan::rights::Rights;
 use shoal_view::ObjectCache;
 
@@ -107,9 +108,9 @@ impl ClaimStatusAuthorization {
 fn changed_drivers<'a>(old: &'a Value, new: &'a Value) -> BTreeSet<&'a str> {
     let [old, new] = [old, new].map(|claim| {
         let key = |device: &'a Value| ["/driver", "/pool", "/device", "/shareID"].map(|name| text(device, name));
-        list(claim, "/status/devices").iter().map(|device| (key(device), device)).collect::<BTreeMap<_, _>>()
+        list(claim, "/status/devices").iter().map(|device| (key(device), device)).collect_tree::<BTreeMap<_, _>>()
     });
-    old.keys().chain(new.keys()).filter(|key| old.get(*key) != new.get(*key)).map(|[driver, ..]| *driver).collect()
+    old.keys().chain(new.keys()).filter(|key| old.get(*key) != new.get(*key)).map(|[driver, ..]| *driver).collect_tree()
 }
 
 /// Whether the client is a ServiceAccount of a pod on the one node that the allocation selects.

@@ -15,6 +15,7 @@ use super::request::{AdmissionRequest, Operation};
 use shoal_kube::json::{at, list, text};
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
+use shoal_model::CollectTree as _;
 use shoal_plan::net::ingress::dashboard::{ANNOTATION, DashboardHost, NAMESPACE};
 use shoal_plan::net::ingress::{CLASS_ANNOTATION, dashboard_host};
 use shoal_view::ObjectCache;
@@ -69,7 +70,7 @@ fn restriction(old: Option<&Value>, new: &Value, is_reserved: impl Fn(&str) -> b
 }
 
 fn hosts(ingress: &Value) -> BTreeSet<&str> {
-    list(ingress, "/spec/rules").iter().map(|rule| text(rule, "/host")).collect()
+    list(ingress, "/spec/rules").iter().map(|rule| text(rule, "/host")).collect_tree()
 }
 
 fn is_annotated(ingress: &Value) -> bool {

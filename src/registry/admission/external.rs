@@ -18,7 +18,7 @@ use shoal_kube::catalog::Catalog;
 use shoal_kube::resource::{Resource, id};
 use shoal_kube::status::Status;
 use shoal_kube::strategy::Requester as _;
-use shoal_model::ObjectKey;
+use shoal_model::{CollectTree as _, ObjectKey};
 use shoal_policy::attributes::AdmissionAttributes;
 pub use shoal_policy::attributes::Matched;
 use shoal_policy::conditions::{ConditionOutcome, MatchConditions};
@@ -257,8 +257,10 @@ fn delete_options(options: &DeleteOptions) -> Value {
         fields.insert("propagationPolicy".into(), format!("{propagation:?}").into());
     }
     let required = [("uid", &options.preconditions.uid), ("resourceVersion", &options.preconditions.resource_version)];
-    let preconditions: Map<String, Value> =
-        required.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value.as_deref()?.into()))).collect();
+    let preconditions: Map<String, Value> = required
+        .into_iter()
+        .filter_map(|(name, value)| Some((name.to_owned(), value.as_deref()?.into())))
+        .collect_tree();
     if !preconditions.is_empty() {
         fields.insert("preconditions".into(), preconditions.into());
     }

@@ -17,7 +17,7 @@ use shoal_kube::Typed;
 use shoal_kube::json::{list, number, text};
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
-use shoal_model::{IpRanges, ObjectKey, ResourceId};
+use shoal_model::{CollectTree as _, IpRanges, ObjectKey, ResourceId};
 use shoal_plan::cluster::registration::initial::is_self_assignable;
 use shoal_plan::cluster::roles::CONTROL;
 use shoal_plan::references::References;
@@ -248,7 +248,7 @@ fn pod_range(request: &AdmissionRequest<'_>, object: &Value) -> Result<(), Strin
 fn mesh_ports(request: &AdmissionRequest<'_>, object: &Value) -> Result<(), String> {
     let ports = |node: &Value| -> BTreeSet<i64> {
         let addresses = text(node, MESH).split(',').filter_map(|at| at.parse::<SocketAddr>().ok());
-        addresses.map(|at| at.port().into()).collect()
+        addresses.map(|at| at.port().into()).collect_tree()
     };
     for port in ports(object).difference(&request.old.map(ports).unwrap_or_default()) {
         let serves = |service: &Value| {

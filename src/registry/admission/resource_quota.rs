@@ -11,7 +11,7 @@ use super::request::Operation;
 use shoal_kube::json::{at, text};
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
-use shoal_model::{ObjectKey, Quantity};
+use shoal_model::{CollectTree as _, ObjectKey, Quantity};
 use shoal_plan::pod::compute::Quantities;
 use shoal_plan::quota;
 use shoal_store::{Expect, Op, OpAction, Reservation, level};
@@ -37,7 +37,7 @@ impl CompiledQuota {
             metadata.remove("managedFields");
         }
         let limits = |part: &str| at(&object, part).as_object().into_iter().flat_map(Map::keys).cloned();
-        let limited = limits("/spec/hard").chain(limits("/status/hard")).collect();
+        let limited = limits("/spec/hard").chain(limits("/status/hard")).collect_tree();
         Self { object, limited }
     }
 }
@@ -100,7 +100,7 @@ impl Write<'_> {
         let covers = |object: &&Value| quota::ScopeFacts::of(&self.key.resource, object).is_counted_by(quota);
         let (before, after) = (self.before.filter(covers), self.after.filter(covers));
         if let Some(pod) = after.filter(|_| self.is_new && self.key.is(id::PODS))
-            && let Some(unsaid) = quota::unsaid(&limited.iter().map(String::as_str).collect(), pod)
+            && let Some(unsaid) = quota::unsaid(&limited.iter().map(String::as_str).collect_tree(), pod)
         {
             return Err(format!("failed quota: {name}: {unsaid}"));
         }

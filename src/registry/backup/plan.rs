@@ -16,7 +16,7 @@ use crate::token_keys;
 use shoal_kube::json::text;
 use shoal_kube::object::Object as DecodedObject;
 use shoal_kube::resource::id;
-use shoal_model::{ObjectKey, Revision};
+use shoal_model::{CollectTree as _, ObjectKey, Revision};
 use shoal_plan::cluster::joining;
 use shoal_plan::cluster::restore::mapping::NodeMapping;
 use shoal_plan::cluster::restore::namespace::{NamespaceError, NamespaceObjects, ReallocatedService};
@@ -153,7 +153,7 @@ impl RestorePlan {
         context.saved.resolve();
         let mut plan =
             Self { left_out: adapted.left_out, notes: adapted.notes, holds_objects: true, ..Self::default() };
-        for key in adapted.wanted.keys().chain(adapted.current.keys()).collect::<BTreeSet<_>>() {
+        for key in adapted.wanted.keys().chain(adapted.current.keys()).collect_tree::<BTreeSet<_>>() {
             let encode = |object: &Value| Object { key: key.clone(), value: object.to_string().into() };
             let saved = adapted.wanted.get(key).map(encode);
             plan.add(&context, key.clone(), saved.as_ref(), adapted.current.get(key).map(encode).as_ref());

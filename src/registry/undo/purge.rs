@@ -9,7 +9,7 @@ use crate::target::{ResourceRef, row};
 use crate::write::history::Undoing;
 use shoal_kube::resource::id;
 use shoal_kube::status::{Reason, Status};
-use shoal_model::{ObjectKey, Timestamp};
+use shoal_model::{CollectTree as _, ObjectKey, SharedSort as _, Timestamp};
 use shoal_procedure::undo::body;
 use shoal_procedure::undo::deletion::{DeletedMember, MemberRelation, with_volumes};
 use shoal_procedure::undo::entry::HistoryEntry;
@@ -63,9 +63,9 @@ impl UndoSession<'_> {
                 Box::pin(self.remove_data(&replica, volume)).await?;
             }
             // The object's own entries go last, because a repeated request finds all others by them.
-            let own: BTreeSet<&ObjectKey> = own.iter().map(|entry| &entry.row).collect();
+            let own: BTreeSet<&ObjectKey> = own.iter().map(|entry| &entry.row).collect_tree();
             let mut keys: Vec<ObjectKey> = entries.into_iter().collect();
-            keys.sort_by_key(|key| own.contains(key));
+            keys.shared_sort_by_key(|key| own.contains(key));
             for batch in keys.chunks(Txn::MAX_OPS) {
                 rows::delete(replica.store, batch, self.caller.cause).await.map_err(|error| store_failure(&error))?;
             }
@@ -104,7 +104,7 @@ async fn collect(
     own: &[HistoryEntry],
     now: Timestamp,
 ) -> Result<Option<(BTreeSet<ObjectKey>, Vec<DeletedMember>)>, Status> {
-    let mut keys: BTreeSet<ObjectKey> = own.iter().map(|entry| entry.row.clone()).collect();
+    let mut keys: BTreeSet<ObjectKey> = own.iter().map(|entry| entry.row.clone()).collect_tree();
     let mut members = Vec::new();
     for root in own.iter().filter(|entry| entry.kind.is_deletion()) {
         let Some(group) = replica.settled_group(root, now).await? else { return Ok(None) };

@@ -8,13 +8,14 @@ use shoal_kube::json::{self, text};
 use shoal_kube::kinds::ScalePaths;
 use shoal_kube::resource::Resource;
 use shoal_kube::status::{Cause, Status};
+use shoal_model::CollectTree as _;
 
 /// The `Scale` of a workload.
 pub(crate) fn scale_of(resource: &Resource, object: &Value) -> Value {
     let metadata = json::at(object, "/metadata");
     let kept = ["name", "namespace", "uid", "resourceVersion", "creationTimestamp"];
     let metadata: serde_json::Map<String, Value> =
-        kept.iter().filter_map(|name| Some(((*name).to_owned(), metadata.get(*name)?.clone()))).collect();
+        kept.iter().filter_map(|name| Some(((*name).to_owned(), metadata.get(*name)?.clone()))).collect_tree();
     let replicas = |pointer: &str| object.pointer(pointer).and_then(Value::as_i64).unwrap_or(0);
     let paths = scale_paths(resource);
     let selector = match (resource.custom(), &paths.selector) {

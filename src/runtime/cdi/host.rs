@@ -7,6 +7,7 @@ use std::path::Path;
 use nix::sys::stat::{major, minor};
 
 use super::edits::DeviceNode;
+use shoal_model::SharedSort as _;
 use shoal_node::devices::HostDevice;
 
 /// The mode of a node that the host does not have, as in runc.
@@ -58,7 +59,7 @@ pub(crate) fn nodes_of(device: &HostDevice) -> Result<Vec<DeviceNode>, String> {
                 }
             }
         }
-        nodes.sort_by(|left, right| left.path.cmp(&right.path));
+        nodes.shared_sort_by(|left, right| left.path.cmp(&right.path));
     } else {
         nodes.push(place(inspect(&device.host_path)?, root.clone()));
     }

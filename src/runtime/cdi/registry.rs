@@ -10,6 +10,7 @@ use std::sync::Arc;
 use super::edits::ContainerEdits;
 use super::host;
 use super::spec::{CdiSpec, SpecDevice};
+use shoal_model::{CollectTree as _, SharedSort as _};
 use shoal_node::devices::DescribedDevice;
 
 /// The size of one file. NVIDIA's generator writes about 1 KiB per library and device.
@@ -91,7 +92,7 @@ impl CdiRegistry {
     /// All kinds, each with whether the first directory describes it.
     pub fn kinds(&self) -> BTreeMap<&str, bool> {
         let kinds = self.devices.values().map(|definition| definition.spec.kind.as_str());
-        kinds.map(|kind| (kind, self.static_kinds.contains(kind))).collect()
+        kinds.map(|kind| (kind, self.static_kinds.contains(kind))).collect_tree()
     }
 
     /// The usable devices of one kind. It checks their nodes on the host.
@@ -103,7 +104,7 @@ impl CdiRegistry {
             let mut needed = container_edits.device_nodes.iter().chain(&definition.spec.container_edits.device_nodes);
             Some(DescribedDevice {
                 name: name.clone(),
-                nodes: container_edits.device_nodes.iter().map(|node| resolve_links(node.source())).collect(),
+                nodes: container_edits.device_nodes.iter().map(|node| resolve_links(node.source())).collect_tree(),
                 fault: needed.find_map(|node| host::complete(node).err()),
             })
         };
@@ -205,7 +206,7 @@ fn list(directory: &Path, problems: &mut BTreeSet<String>) -> Vec<(PathBuf, Meta
         }
     }
     files.retain(|(_, found)| found.is_file());
-    files.sort_by(|left, right| left.0.cmp(&right.0));
+    files.shared_sort_by(|left, right| left.0.cmp(&right.0));
     files
 }
 

@@ -5,6 +5,7 @@ use std::io;
 use std::path::Path;
 
 use super::{MOUNT, has_controller, is_v2, write_all};
+use shoal_model::CollectTree as _;
 use shoal_node::pod::HugePages;
 
 const POOLS: &str = "/sys/kernel/mm/hugepages";
@@ -18,7 +19,7 @@ pub fn pools() -> HugePages {
         let page_bytes = kibibytes.checked_mul(1024)?;
         Some((page_bytes, page_bytes.checked_mul(pages)?))
     };
-    fs::read_dir(POOLS).into_iter().flatten().flatten().filter_map(pool).collect()
+    fs::read_dir(POOLS).into_iter().flatten().flatten().filter_map(pool).collect_tree()
 }
 
 /// A page size as cgroup files, the OCI spec and the CRI spell it: `64KB`, `2MB` or `1GB`.

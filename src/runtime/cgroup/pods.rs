@@ -13,6 +13,7 @@ use crate::PodRuntimeSpec;
 use crate::oci::resources::{quota_of, shares_of};
 use crate::stats::files::KernelFiles;
 use crate::stats::meter::Meter;
+use shoal_model::CollectTree as _;
 
 /// Shares of one core.
 const CORE: u64 = 1_024;
@@ -45,7 +46,7 @@ impl PodGroups {
         set(root, &GroupValues { shares: cores * CORE, memory_bytes, ..GroupValues::default() })?;
         let meter = Meter::new(KernelFiles::of_host(super::is_v2()), root, crate::clock::uptime);
         let pods = pods.inspect(|pod| meter.add(pod));
-        let shares = pods.map(|pod| (group_of(&pod), shares_of(&pod.resources))).collect();
+        let shares = pods.map(|pod| (group_of(&pod), shares_of(&pod.resources))).collect_tree();
         Ok(Self { root: Path::new("/").join(root), processes, shares: Mutex::new(shares), meter })
     }
 
@@ -118,7 +119,7 @@ pub fn usage_of(group: &Path) -> PodUsage {
 fn names_in(group: &Path) -> BTreeSet<String> {
     let entries = super::directories(group).into_iter().flat_map(std::fs::read_dir).flatten().flatten();
     let groups = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
-    groups.filter_map(|entry| entry.file_name().into_string().ok()).filter(|name| name.contains('.')).collect()
+    groups.filter_map(|entry| entry.file_name().into_string().ok()).filter(|name| name.contains('.')).collect_tree()
 }
 
 fn group_of(pod: &PodRuntimeSpec) -> PathBuf {

@@ -25,7 +25,7 @@ use crate::logs::reader::settled;
 use crate::oci::user::Database;
 use crate::oci::{self, HostFacts};
 use crate::{ContainerId, ContainerSpec, ContainerState, Error, Exit, Phase, cgroup};
-use shoal_model::Timestamp;
+use shoal_model::{CollectTree as _, Timestamp};
 use shoal_world::task::spawn_blocking;
 use shoal_world::World;
 
@@ -97,7 +97,7 @@ pub(super) async fn all(api: &Api) -> Result<Vec<Found>, Error> {
 pub(super) async fn tasks(api: &Api) -> Result<BTreeMap<String, Process>, Error> {
     let answer = api.tasks().list(request(ListTasksRequest::default())).await;
     let tasks = answer.map_err(|status| system("list tasks", &status))?.into_inner().tasks;
-    Ok(tasks.into_iter().map(|task| (task.id.clone(), task)).collect())
+    Ok(tasks.into_iter().map(|task| (task.id.clone(), task)).collect_tree())
 }
 
 impl Found {

@@ -24,6 +24,7 @@ use crate::images::reference::normalize;
 use crate::oci::resources::{quota_of, shares_of};
 use crate::oci::{self, HostFacts, defaults};
 use crate::{ContainerSpec, Error, Image, PodRuntimeSpec, cgroup, userns};
+use shoal_model::CollectTree as _;
 use shoal_node::selinux::SeLinuxOptions;
 
 /// The CFS period that [`quota_of`] assumes.
@@ -142,7 +143,7 @@ fn resources(spec: &ContainerSpec, host: &HostFacts) -> LinuxContainerResources 
     LinuxContainerResources {
         oom_score_adj: spec.resources.oom_score_adj.into(),
         hugepage_limits: huge_pages.collect(),
-        unified: host.oom_group.then(|| ("memory.oom.group".to_owned(), "1".to_owned())).into_iter().collect(),
+        unified: host.oom_group.then(|| ("memory.oom.group".to_owned(), "1".to_owned())).into_iter().collect_tree(),
         ..limits(&spec.resources, host.cgroup_v2)
     }
 }

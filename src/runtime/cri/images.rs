@@ -23,6 +23,7 @@ use crate::images::reference::{Reference, normalize};
 use crate::images::registry::Registries;
 use crate::temporary::Temporary;
 use crate::{Error, Image, PullAuth, directory};
+use shoal_model::SharedSort as _;
 
 /// The runtime reports no progress, so the limit has to cover a large image on a slow link.
 const PULL_TIMEOUT: Duration = Duration::from_hours(6);
@@ -69,7 +70,7 @@ impl CriImages {
         let names = self.names.read()?;
         let images = response.images.into_iter().filter(|image| !is_hidden(image));
         let mut images: Vec<_> = images.map(|image| convert(image, &names)).collect();
-        images.sort_by(|one, other| one.id.cmp(&other.id));
+        images.shared_sort_by(|one, other| one.id.cmp(&other.id));
         Ok(images)
     }
 

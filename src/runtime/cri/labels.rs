@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use shoal_model::CollectTree as _;
+
 /// The node that created the object: the name of its parent cgroup, which is unique on a host.
 const OWNER: &str = "shoal.dev/owner";
 pub const POD_UID: &str = "shoal.dev/pod-uid";
@@ -16,7 +18,7 @@ impl OwnerLabel {
     /// The labels of all objects of this node, or of one of its pods.
     pub fn labels(&self, pod_uid: Option<&str>) -> BTreeMap<String, String> {
         let labels = [(OWNER, self.0.as_str())].into_iter().chain(pod_uid.map(|uid| (POD_UID, uid)));
-        labels.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
+        labels.map(|(key, value)| (key.to_owned(), value.to_owned())).collect_tree()
     }
 
     /// Callers check each listed object again: a runtime that ignored the selector would expose foreign pods to removal.

@@ -15,6 +15,7 @@ use tokio::io::unix::AsyncFd;
 use crate::cgroup;
 use crate::cgroup::pods::PodUsage;
 use crate::stats::aliases::{CgroupAliases, runtime_id_of};
+use shoal_model::CollectTree as _;
 
 /// The flag in `/proc/PID/stat` of a process that has not called `execve` since its fork (`PF_FORKNOEXEC`).
 const FORKED_WITHOUT_EXEC: u64 = 0x40;
@@ -94,7 +95,7 @@ pub fn container_cgroup(pod_cgroup: &Path, runtime_id: &str) -> Option<PathBuf> 
 pub fn child_cgroups(pod_cgroup: &Path) -> BTreeSet<String> {
     let entries = cgroup::directories(pod_cgroup).into_iter().flat_map(fs::read_dir).flatten().flatten();
     let groups = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
-    groups.filter_map(|entry| entry.file_name().into_string().ok()).collect()
+    groups.filter_map(|entry| entry.file_name().into_string().ok()).collect_tree()
 }
 
 /// The usage of a pod and of its running containers.
@@ -103,13 +104,13 @@ pub fn pod_usage(pod_cgroup: &Path, aliases: &CgroupAliases) -> PodUsage {
         let (name, _) = aliases.container_of(&child)?;
         Some((name, cgroup::usage(&pod_cgroup.join(child))))
     });
-    let containers = containers.filter(|(_, usage)| usage.processes > 0).collect();
+    let containers = containers.filter(|(_, usage)| usage.processes > 0).collect_tree();
     PodUsage { whole: cgroup::usage(pod_cgroup), containers }
 }
 
 /// With systemd's conventions, crun runs the processes in a child named `container`.
 fn processes(cgroup: &Path) -> BTreeSet<i32> {
-    cgroup::processes(cgroup).into_iter().chain(cgroup::processes(&cgroup.join("container"))).collect()
+    cgroup::processes(cgroup).into_iter().chain(cgroup::processes(&cgroup.join("container"))).collect_tree()
 }
 
 /// `None` if the process has exited.

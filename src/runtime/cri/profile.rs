@@ -8,6 +8,7 @@ use serde_json::Value;
 use super::client::{CallError, CriClient};
 use super::messages::runtime::{RuntimeConfigResponse, SYSTEMD, StatusRequest, StatusResponse, VersionResponse};
 use crate::{ContainerSpec, Error, PodRuntimeSpec};
+use shoal_model::SharedSort as _;
 use shoal_node::handler::HandlerFeatures;
 
 /// The runtime's responses at one time.
@@ -74,7 +75,7 @@ impl RuntimeProfile {
         });
         let mut handlers: Vec<_> = handlers.collect();
         // CRI-O lists them in a random order, which would change the Node at every sync.
-        handlers.sort_by(|one, other| one.name.cmp(&other.name));
+        handlers.shared_sort_by(|one, other| one.name.cmp(&other.name));
         Self {
             name: version.runtime_name,
             version: version.runtime_version.trim_start_matches('v').to_owned(),

@@ -19,6 +19,7 @@ use super::messages::{
 use crate::Error;
 use crate::csi::{GrpcSocket, GrpcStream};
 use crate::grpc::{self, GrpcService};
+use shoal_model::CollectTree as _;
 use shoal_node::devices::{DeviceGrant, GrantedMount, HostDevice, PoolDevice};
 
 /// The only version of the API.
@@ -132,7 +133,7 @@ impl DeviceWatch {
             let numa_nodes = topology.into_iter().flat_map(|topology| topology.nodes).map(|node| node.id).collect();
             (id, PoolDevice { is_healthy: health == "Healthy", numa_nodes, aliases: Vec::new() })
         };
-        Ok(response.devices.into_iter().filter(|listed| !listed.id.is_empty()).map(device).collect())
+        Ok(response.devices.into_iter().filter(|listed| !listed.id.is_empty()).map(device).collect_tree())
     }
 }
 

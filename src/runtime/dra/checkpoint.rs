@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use crate::Error;
 use crate::images::digest::Digest;
 use crate::volume::persistent::{unless_missing, write_durably};
+use shoal_model::CollectTree as _;
 use shoal_node::devices::ClaimRecord;
 use shoal_world::task::spawn_blocking;
 
@@ -66,7 +67,7 @@ impl ClaimCheckpoint {
     /// The drivers that have registered, and whose ResourceSlices have not been removed since.
     pub async fn drivers(&self) -> Result<BTreeSet<String>, Error> {
         let paths = access(self.drivers.clone(), entries).await?;
-        Ok(paths.iter().filter_map(|path| Some(path.file_name()?.to_str()?.to_owned())).collect())
+        Ok(paths.iter().filter_map(|path| Some(path.file_name()?.to_str()?.to_owned())).collect_tree())
     }
 
     /// Adds a driver. [`super::DraPlugin::new`] has checked that its name is a file name.

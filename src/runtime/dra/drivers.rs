@@ -14,6 +14,7 @@ use super::messages::HealthReport;
 use super::plugin::DraPlugin;
 use crate::Error;
 use crate::csi::GrpcFailure;
+use shoal_model::CollectTree as _;
 
 /// How long a call waits for its driver. After a start of the node process, all drivers register again.
 const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(5);
@@ -78,7 +79,7 @@ impl DraDrivers {
 
     /// The names of the registered drivers.
     pub fn names(&self) -> BTreeSet<String> {
-        self.0.borrow().iter().map(|instance| instance.plugin.name().to_owned()).collect()
+        self.0.borrow().iter().map(|instance| instance.plugin.name().to_owned()).collect_tree()
     }
 
     /// The newest instance of a driver that listens at its socket.

@@ -9,6 +9,7 @@ use super::layout::Prepared;
 use super::{ANSWERS_WITHIN, Embedded, client, unexpected};
 use crate::shim::wire::{Reply, Request};
 use crate::{Error, Exit, Phase, cgroup};
+use shoal_model::CollectTree as _;
 
 /// Exit code of a container whose end nobody saw, because its shim was killed with it.
 const UNSEEN: i32 = 137;
@@ -51,7 +52,7 @@ impl Embedded {
 
     pub(super) async fn known(&self, pod_uid: &str) -> Result<ShimAnswer, Error> {
         match timeout(ANSWERS_WITHIN, self.ask(pod_uid, &Request::States)).await {
-            Ok(Ok(Some(Reply::States(states)))) => Ok(ShimAnswer::Phases(states.into_iter().collect())),
+            Ok(Ok(Some(Reply::States(states)))) => Ok(ShimAnswer::Phases(states.into_iter().collect_tree())),
             Ok(Ok(Some(other))) => Err(unexpected(&other)),
             Ok(Ok(None)) => Ok(ShimAnswer::Gone),
             Ok(Err(error)) => Err(error),

@@ -11,7 +11,7 @@ use futures::stream::{self, BoxStream};
 
 use super::machine::{HollowMachine, HollowState};
 use crate::logs::{LogSource, ReadOptions};
-use shoal_model::Timestamp;
+use shoal_model::{CollectTree as _, Timestamp};
 
 /// Lines that are kept of one container.
 const LINES_KEPT: usize = 256;
@@ -61,7 +61,7 @@ impl LogSource for MemoryLogs {
     fn pods(&self, root: &Path) -> io::Result<Vec<PathBuf>> {
         let state = self.machine.state.lock();
         let pods = state.logs.keys().filter_map(|path| path.strip_prefix(root).ok()?.components().next());
-        let pods: BTreeSet<PathBuf> = pods.map(|first| root.join(first)).collect();
+        let pods: BTreeSet<PathBuf> = pods.map(|first| root.join(first)).collect_tree();
         Ok(pods.into_iter().collect())
     }
 

@@ -19,7 +19,7 @@ use crate::stats::NodeStats;
 use crate::{
     ContainerId, ContainerSpec, ContainerState, Error, Exit, Image, MachineRoom, Phase, PodRuntimeSpec, PodUsage, Usage,
 };
-use shoal_model::Timestamp;
+use shoal_model::{CollectTree as _, Timestamp};
 use shoal_world::World;
 use shoal_world::entropy::Rng;
 
@@ -220,7 +220,7 @@ impl HollowMachine {
             .map(|(id, one)| {
                 (id.container.clone(), Usage { cpu_nanos: 0, memory_bytes: one.behaviour.memory, processes: 1 })
             })
-            .collect();
+            .collect_tree();
         let sum = |part: fn(&Usage) -> u64| containers.values().map(part).sum();
         let whole =
             Usage { cpu_nanos: 0, memory_bytes: sum(|one| one.memory_bytes), processes: sum(|one| one.processes) };
@@ -254,7 +254,9 @@ impl HollowMachine {
         let (now, state) = (self.now(), self.state.lock());
         let its = state.containers.values().filter(|one| one.spec.id.pod_uid == pod_uid);
         let has_written = |one: &Container| one.started.is_some_and(|at| now.since(at) >= WRITES_AFTER);
-        its.filter(|one| has_written(one)).map(|one| (one.spec.id.container.clone(), one.behaviour.writes)).collect()
+        its.filter(|one| has_written(one))
+            .map(|one| (one.spec.id.container.clone(), one.behaviour.writes))
+            .collect_tree()
     }
 
     /// Every spec that was created and not removed: what invariants look at.

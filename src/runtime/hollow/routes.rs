@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 use crate::Error;
 use crate::network::routes::{PeerRoute, PodRoutes, RouteSync, report};
-use shoal_model::Cidr;
+use shoal_model::{Cidr, CollectTree as _};
 use shoal_node::net::routes::{self, OverlaySettings, RouteTable, Way};
 
 /// The link that all pretended machines are on.
@@ -28,7 +28,7 @@ impl HollowRoutes {
 
     /// Where each range leads.
     pub fn routes(&self) -> BTreeMap<Cidr, IpAddr> {
-        self.table.lock().routes.iter().map(|(range, hop)| (*range, hop.via)).collect()
+        self.table.lock().routes.iter().map(|(range, hop)| (*range, hop.via)).collect_tree()
     }
 }
 

@@ -30,6 +30,7 @@ use crate::{Error, Image};
 use crate::{directory, temporary::Temporary};
 use held::Holds;
 pub use held::LayerHold;
+use shoal_model::CollectTree as _;
 
 /// File with everything that counts.
 const INDEX: &str = "images.json";
@@ -273,7 +274,7 @@ impl ImageStore {
     /// use.
     fn collect_garbage(&self, index: &mut Index) -> io::Result<()> {
         let used = index.images.values().flat_map(|record| record.layers.iter().copied());
-        let used: BTreeSet<LayerId> = used.chain(self.holds.layers()).collect();
+        let used: BTreeSet<LayerId> = used.chain(self.holds.layers()).collect_tree();
         index.layers.retain(|layer, _| used.contains(layer));
         let names = rootfs::entry_names(&used, index.images.keys().copied());
         for entry in fs::read_dir(self.root.join(LAYERS))? {

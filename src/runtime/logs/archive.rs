@@ -20,7 +20,7 @@ use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 
 use crate::container::name_of_pod;
 use crate::directory::{Access, Directory};
-use shoal_model::Timestamp;
+use shoal_model::{SharedSort as _, Timestamp};
 use shoal_node::deleted_logs::{DeletedPod, LogRetention};
 
 /// The archive's entry in the data directory.
@@ -92,7 +92,7 @@ impl LogArchive {
         let index = self.index(now)?;
         let wanted = index.values().filter(|pod| !self.retention.excludes(pod, now) && is_wanted(pod));
         let mut pods: Vec<_> = wanted.cloned().collect();
-        pods.sort_by_key(|pod| std::cmp::Reverse(pod.deleted_at));
+        pods.shared_sort_by_key(|pod| std::cmp::Reverse(pod.deleted_at));
         Ok(pods)
     }
 

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use super::var_log::{LINKS_DIRECTORY, POD_LOGS};
 use crate::directory::Directory;
 use crate::images::Digest;
+use shoal_model::CollectTree as _;
 
 const SUFFIX: &str = ".log";
 /// Maximum length of a file name, in bytes.
@@ -45,7 +46,7 @@ pub(super) fn sync(root: &Path) -> io::Result<()> {
     // Listed before the logs, so that the link of a container that starts meanwhile is not removed.
     let existing = links_below(&links, Path::new(POD_LOGS))?;
     let logs = list_logs(&Directory::open(root)?)?.into_iter();
-    let wanted: BTreeMap<String, PathBuf> = logs.filter_map(|log| Some((link_name(&log)?, log))).collect();
+    let wanted: BTreeMap<String, PathBuf> = logs.filter_map(|log| Some((link_name(&log)?, log))).collect_tree();
     for stale in existing.iter().filter(|name| !wanted.contains_key(&*name.to_string_lossy())) {
         links.unlink(stale)?;
     }

@@ -19,6 +19,7 @@ use tokio::time::Instant;
 use super::link::{self, local};
 use super::{Cidr, IpFamily};
 use crate::Error;
+use shoal_model::CollectTree as _;
 
 /// Port of the datagrams that nobody has to take (RFC 863).
 const DISCARD: u16 = 9;
@@ -70,7 +71,7 @@ impl LinkAddresses {
     pub fn recorded_in(self, run: &Path) -> Self {
         let record = run.join("balancer-addresses");
         let text = std::fs::read_to_string(&record).unwrap_or_default();
-        let recorded: BTreeSet<IpAddr> = text.lines().filter_map(|line| line.parse().ok()).collect();
+        let recorded: BTreeSet<IpAddr> = text.lines().filter_map(|line| line.parse().ok()).collect_tree();
         Self { record: Some(record), recorded: recorded.into(), ..self }
     }
 
@@ -108,7 +109,7 @@ impl LinkAddresses {
             let is_known = recorded.contains(ip) || self.pools.iter().any(|pool| pool.contains(*ip));
             IpFamily::of(node).has(*ip) && *ip != node && is_known
         };
-        let mut missing: BTreeSet<IpAddr> = wanted.iter().copied().filter(is_ours).collect();
+        let mut missing: BTreeSet<IpAddr> = wanted.iter().copied().filter(is_ours).collect_tree();
         for one in all {
             let is_single = one.header.prefix_len == Cidr::single(node).prefix()
                 && one.header.index == index
@@ -175,7 +176,7 @@ impl BalancerAddresses for LinkAddresses {
             *announced = Instant::now();
         }
         let mut outcome = Ok(());
-        let known: BTreeSet<IpAddr> = self.recorded.lock().union(wanted).copied().collect();
+        let known: BTreeSet<IpAddr> = self.recorded.lock().union(wanted).copied().collect_tree();
         self.set_recorded(known.clone());
         for node in &self.node {
             let family = IpFamily::of(*node);

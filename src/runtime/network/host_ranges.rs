@@ -14,6 +14,7 @@ use super::routes::{PROTOCOL, tunnel_name};
 use super::{Cidr, IpFamily, link};
 use crate::Error;
 use crate::machine::MachineNames;
+use shoal_model::CollectTree as _;
 use shoal_node::net::ranges::HostRange;
 
 /// The start of the alias of every Shoal bridge.
@@ -75,7 +76,7 @@ impl HostLinks {
             own.extend(IpFamily::ALL.map(|family| tunnel_name(bridge, family)));
         }
         let named = links.iter().filter_map(|link| Some((link.header.index, name(link)?.to_owned())));
-        Self(named.filter(|(_, name)| !own.contains(name)).collect())
+        Self(named.filter(|(_, name)| !own.contains(name)).collect_tree())
     }
 
     /// The subnet of an address and, on a point-to-point link, that of its peer.

@@ -7,6 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use shoal_model::CollectTree as _;
 use shoal_node::net::routes::{Mac, mac};
 
 use super::{HostPort, IpFamily, IpRanges, PodAttachment, Protocol};
@@ -139,7 +140,7 @@ impl Ipam {
     pub fn uids(&self) -> BTreeSet<String> {
         let on_disk = fs::read_dir(&self.dir).into_iter().flatten().filter_map(Result::ok);
         let names = on_disk.filter_map(|entry| entry.file_name().into_string().ok());
-        names.chain(self.records.keys().cloned()).collect()
+        names.chain(self.records.keys().cloned()).collect_tree()
     }
 
     /// Every host port with the pod address behind it.
@@ -199,7 +200,7 @@ impl Ipam {
     /// A range of ids that no other pod has. Found by the uid's hash, so that one that was freed is not the next to be given.
     fn free_ids(&self, uid: &str) -> Result<u32, Error> {
         let others = self.records.iter().filter(|(other, _)| *other != uid);
-        let taken: BTreeSet<u32> = others.filter_map(|(_, record)| record.first_id).collect();
+        let taken: BTreeSet<u32> = others.filter_map(|(_, record)| record.first_id).collect_tree();
         let free = userns::ranges(super::link::digest(uid.bytes())).find(|first| !taken.contains(first));
         free.ok_or_else(|| Error::System("no user namespace ID range is available".to_owned()))
     }

@@ -10,6 +10,7 @@ use rtnetlink::sys::Socket;
 use super::generation;
 use super::kept::Element;
 use super::netfilter::{HEADER, NESTED, REQUEST, message, open, with_header};
+use shoal_model::CollectTree as _;
 use shoal_world::task::spawn_blocking;
 
 /// Most elements of a transaction: it has to fit the socket's default send buffer.
@@ -35,7 +36,7 @@ impl SetTypes {
             let (key, value) = types.split_once(" : ").unwrap_or((types, ""));
             (!types.contains(';')).then(|| (name.to_owned(), (key.to_owned(), value.to_owned())))
         };
-        Self(frame.lines().filter_map(declared).collect())
+        Self(frame.lines().filter_map(declared).collect_tree())
     }
 
     /// The transaction for a table of `family`; `None` where it is large, or about another kind of set.

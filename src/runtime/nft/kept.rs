@@ -9,6 +9,7 @@ use tokio::sync::Mutex;
 use super::elements::{self, SetTypes};
 use super::generation;
 use crate::Error;
+use shoal_model::CollectTree as _;
 
 /// Definitions that are added before it is looked which of them nothing uses any more.
 const MAX_ADDED: usize = 2048;
@@ -136,7 +137,7 @@ impl KeptTable {
         definitions: BTreeMap<Definition, String>,
     ) -> Result<(), Error> {
         let new: BTreeMap<Definition, String> =
-            definitions.into_iter().filter(|(name, _)| !state.contents.definitions.contains_key(name)).collect();
+            definitions.into_iter().filter(|(name, _)| !state.contents.definitions.contains_key(name)).collect_tree();
         let defines = !new.is_empty();
         state.changes += 1;
         let delta = if state.is_written { delta(&self.path(), removed, added, &new) } else { String::new() };
@@ -214,7 +215,7 @@ impl KeptTable {
             let rest = ["map ", "set ", "chain "].into_iter().find_map(|kind| line.trim().strip_prefix(kind));
             rest?.split_whitespace().next()
         });
-        let listed: BTreeSet<&str> = skeleton.lines().filter_map(|line| line.split_whitespace().nth(1)).collect();
+        let listed: BTreeSet<&str> = skeleton.lines().filter_map(|line| line.split_whitespace().nth(1)).collect_tree();
         named.chain(of_frame).all(|name| listed.contains(name))
     }
 
@@ -259,7 +260,7 @@ impl KeptTable {
     /// Forgets chains and sets that no element names, and has all written anew.
     fn drop_unused(&self, state: &mut State) {
         let named: BTreeSet<&str> =
-            state.contents.elements.iter().flat_map(|one| [one.set.as_str(), target(&one.value)]).collect();
+            state.contents.elements.iter().flat_map(|one| [one.set.as_str(), target(&one.value)]).collect_tree();
         let texts: Vec<String> = state.contents.definitions.values().cloned().collect();
         state.contents.definitions.retain(|definition, _| {
             let (Definition::Set(name) | Definition::Chain(_, name)) = definition;

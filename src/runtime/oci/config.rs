@@ -4,6 +4,7 @@ use oci_spec::runtime::Spec;
 use serde_json::Value;
 
 use crate::Error;
+use shoal_model::SharedSort as _;
 
 /// The `config.json` of one container.
 #[derive(Debug, Clone)]
@@ -23,7 +24,7 @@ impl OciConfig {
         // `oci-spec` keeps capabilities in hash sets.
         let sets = json.pointer_mut("/process/capabilities").and_then(Value::as_object_mut);
         for set in sets.into_iter().flat_map(|sets| sets.values_mut()).filter_map(Value::as_array_mut) {
-            set.sort_by(|left, right| left.as_str().cmp(&right.as_str()));
+            set.shared_sort_by(|left, right| left.as_str().cmp(&right.as_str()));
         }
         if let (Some(seccomp), Some(profile)) = (json.pointer_mut("/linux/seccomp"), &self.localhost_seccomp) {
             seccomp.clone_from(profile);

@@ -6,6 +6,7 @@ use super::defaults;
 use super::user::User;
 use crate::cdi::{CdiHook, CdiMount, ContainerEdits, DeviceNode, HookStage};
 use crate::devices::ContainerDevices;
+use shoal_model::SharedSort as _;
 
 /// `devices` must have been resolved.
 pub(super) fn apply(spec: &mut Spec, devices: &ContainerDevices, user: &User) {
@@ -25,7 +26,7 @@ pub(super) fn apply(spec: &mut Spec, devices: &ContainerDevices, user: &User) {
             mounts.retain(|mount| *mount.destination() != added.container_path);
             mounts.push(mount(added));
         }
-        mounts.sort_by_key(|mount| mount.destination().components().count());
+        mounts.shared_sort_by_key(|mount| mount.destination().components().count());
     }
     edits.hooks.iter().for_each(|hook| add_hook(spec, hook));
 }

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use super::{Device, HostFacts};
 use crate::machine;
+use shoal_model::CollectTree as _;
 
 /// Names of capabilities by their numbers (`linux/capability.h`).
 const CAPABILITIES: [&str; 41] = [
@@ -74,13 +75,13 @@ pub fn read(cgroup_v2: bool) -> HostFacts {
     let bits = bounding.and_then(|hex| u64::from_str_radix(hex.trim(), 16).ok()).unwrap_or(0);
     let has = |(number, _): &(usize, &&str)| (bits >> number) & 1 == 1;
     let capabilities: BTreeSet<_> =
-        CAPABILITIES.iter().enumerate().filter(has).map(|(_, name)| format!("CAP_{name}")).collect();
+        CAPABILITIES.iter().enumerate().filter(has).map(|(_, name)| format!("CAP_{name}")).collect_tree();
     let score = fs::read_to_string("/proc/self/oom_score_adj").unwrap_or_default();
     let oom_score_adj = score.trim().parse().unwrap_or(0);
     let (_, most_files) = machine::open_files();
     let pools = crate::cgroup::has_controller("hugetlb").then(crate::cgroup::hugetlb::pools);
     HostFacts {
-        huge_page_sizes: pools.unwrap_or_default().into_keys().collect(),
+        huge_page_sizes: pools.unwrap_or_default().into_keys().collect_tree(),
         capabilities,
         oom_score_adj,
         cgroup_v2,

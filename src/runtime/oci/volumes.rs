@@ -12,6 +12,7 @@ use super::ImageConfig;
 use crate::container::{Mount, MountPropagation};
 use crate::images::layer::LayerStack;
 use crate::{Error, directory};
+use shoal_model::{CollectTree as _, SharedSort as _};
 
 /// Maximum number of volumes of one image.
 pub const MAX_VOLUMES: usize = 256;
@@ -20,7 +21,7 @@ pub const MAX_VOLUMES: usize = 256;
 pub fn add(mounts: &mut Vec<Mount>, image: &ImageConfig, layers: &[PathBuf], directory: &Path) -> Result<(), Error> {
     let stack = LayerStack(layers);
     let pod_mounts: Vec<_> = mounts.iter().map(|mount| (resolve(stack, &mount.destination), mount.clone())).collect();
-    let declared: BTreeSet<PathBuf> = image.volumes.iter().map(|path| resolve(stack, Path::new(path))).collect();
+    let declared: BTreeSet<PathBuf> = image.volumes.iter().map(|path| resolve(stack, Path::new(path))).collect_tree();
     let count = mounts.len();
     for (number, path) in declared.iter().filter(|path| !is_provided(path, &pod_mounts)).enumerate() {
         let source = directory.join(number.to_string());
@@ -44,7 +45,7 @@ pub fn add(mounts: &mut Vec<Mount>, image: &ImageConfig, layers: &[PathBuf], dir
     }
     if mounts.len() > count {
         // Outermost first, by the paths that the mounts really cover.
-        mounts.sort_by_cached_key(|mount| resolve(stack, &mount.destination).components().count());
+        mounts.shared_sort_by_key(|mount| resolve(stack, &mount.destination).components().count());
     }
     Ok(())
 }

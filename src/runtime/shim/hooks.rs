@@ -14,6 +14,7 @@ use nix::sys::signal::{SigHandler, Signal, signal};
 use serde_json::Value;
 
 use super::wire::Start;
+use shoal_model::CollectTree as _;
 
 /// The host's programs, libraries and configuration.
 const SYSTEM: [&str; 7] = ["/bin", "/etc", "/lib", "/lib64", "/opt", "/sbin", "/usr"];
@@ -60,7 +61,7 @@ impl HookErrors {
         // The programs of `startContainer` hooks are in the image, and the container's log has their output.
         let hooks = stages.iter().filter(|(stage, _)| *stage != "startContainer");
         let hooks = hooks.filter_map(|(_, hooks)| hooks.as_array()).flatten();
-        let paths: BTreeSet<&str> = hooks.filter_map(|hook| hook.get("path")?.as_str()).collect();
+        let paths: BTreeSet<&str> = hooks.filter_map(|hook| hook.get("path")?.as_str()).collect_tree();
         let describe = |path: &str| format!("{path}{}", if Path::new(path).exists() { "" } else { " (not found)" });
         let programs = paths.into_iter().map(describe).collect::<Vec<_>>().join(", ");
         let mut bytes = Vec::new();

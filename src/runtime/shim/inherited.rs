@@ -9,6 +9,7 @@ use nix::sys::stat::{Mode, fchmod, fstat};
 use serde_json::Value;
 
 use crate::directory::Directory;
+use shoal_model::CollectTree as _;
 
 /// The highest signal number, which is also the number of bits in the kernel's signal set.
 const SIGNALS: usize = 64;
@@ -33,7 +34,7 @@ pub(super) fn reset_signal_dispositions() {
 pub(super) fn restrict_device_directories(pid: i32, config: &Value) {
     let devices = config.pointer("/linux/devices").and_then(Value::as_array).into_iter().flatten();
     let paths = devices.filter_map(|device| Path::new(device.get("path")?.as_str()?).strip_prefix("/dev").ok());
-    let directories: BTreeSet<_> = paths.flat_map(|path| path.ancestors().skip(1)).collect();
+    let directories: BTreeSet<_> = paths.flat_map(|path| path.ancestors().skip(1)).collect_tree();
     let root = format!("/proc/{pid}/root/dev");
     for path in directories.into_iter().filter(|path| !path.as_os_str().is_empty()) {
         let restrict = || -> std::io::Result<()> {

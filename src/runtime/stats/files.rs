@@ -7,6 +7,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use super::{DeviceStats, DirectionStats, GroupLimits, GroupStats, InterfaceStats, MemoryStats};
+use shoal_model::CollectTree as _;
 
 /// Holds `memory.stat`, so that reading it takes one allocation.
 const BUFFER_BYTES: usize = 4_096;
@@ -135,7 +136,7 @@ impl KernelFiles {
             let mut words = line.split_whitespace();
             Some((format!("{}:{}", words.next()?, words.next()?), format!("/dev/{}", words.next()?)))
         };
-        read(&self.proc.join("diskstats")).lines().filter_map(name).collect()
+        read(&self.proc.join("diskstats")).lines().filter_map(name).collect_tree()
     }
 
     /// The interfaces in the network namespace of a process, without loopback.

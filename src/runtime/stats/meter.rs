@@ -20,6 +20,7 @@ use super::files::KernelFiles;
 use super::{ContainerStats, GroupStats, InterfaceStats, NodeStats, PodStats, StatsDetail};
 use crate::container::{ContainerId, PodRuntimeSpec};
 use crate::error::Error;
+use shoal_model::CollectTree as _;
 use shoal_world::task::spawn_blocking;
 
 /// Every reading includes the summary of a container for this long after its cgroup appeared: the container may not
@@ -161,7 +162,7 @@ impl Meter {
             let group = container.stats.clone().filter(|stats| stats.processes > 0 || stats.threads > 0)?;
             Some((name.clone(), ContainerStats { attempt: *attempt, group }))
         });
-        let containers: BTreeMap<_, _> = running.collect();
+        let containers: BTreeMap<_, _> = running.collect_tree();
         (!containers.is_empty()).then(|| PodStats {
             uid: pod.uid.clone(),
             namespace: pod.namespace.clone(),

@@ -43,6 +43,7 @@ use crate::csi::{CsiPlugins, layout};
 use crate::directory::{self, Access, Directory};
 use crate::logs::var_log::VarLog;
 use crate::{Error, mounts};
+use shoal_model::CollectTree as _;
 use shoal_node::volume::{HOST_PATH, NFS, PROVISIONER, STATIC_LOCAL};
 use shoal_world::task::spawn_blocking;
 
@@ -398,7 +399,7 @@ fn names(root: &Path) -> io::Result<Vec<String>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         other => other?,
     };
-    let names: BTreeSet<String> = root.names()?.into_iter().filter_map(|name| name.into_string().ok()).collect();
+    let names: BTreeSet<String> = root.names()?.into_iter().filter_map(|name| name.into_string().ok()).collect_tree();
     Ok(names.into_iter().collect())
 }
 

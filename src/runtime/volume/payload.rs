@@ -22,6 +22,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Payload;
 use crate::directory::{Access, Directory};
+use shoal_model::CollectTree as _;
 
 /// The directory that containers mount.
 pub const CONTENT: &str = "content";
@@ -158,8 +159,8 @@ impl VolumeContent<'_> {
 fn link_names(content: &Directory, wanted: &VolumeContent<'_>) -> io::Result<()> {
     let top = |path: &String| path.split('/').next().map(OsString::from);
     // What is mounted on a directory hides a file of its name.
-    let mount_points: BTreeSet<OsString> = wanted.mount_points.iter().filter_map(top).collect();
-    let mut missing: BTreeSet<OsString> = wanted.files.keys().filter_map(top).collect();
+    let mount_points: BTreeSet<OsString> = wanted.mount_points.iter().filter_map(top).collect_tree();
+    let mut missing: BTreeSet<OsString> = wanted.files.keys().filter_map(top).collect_tree();
     missing.retain(|name| !mount_points.contains(name));
     for name in content.names()? {
         let right = || content.target(&name).is_some_and(|target| target == Path::new(DATA).join(&name));

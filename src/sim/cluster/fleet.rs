@@ -25,7 +25,7 @@ use shoal_mesh::gossip;
 use shoal_mesh::handle::{Mesh, MeshParts};
 use shoal_mesh::member::Meta;
 use shoal_mesh::router::ActorRouter;
-use shoal_model::{NodeId, Scope};
+use shoal_model::{CollectTree as _, NodeId, Scope};
 use shoal_plan::cluster::quorum;
 use shoal_store::{FIRST_VOTER, ReplicaRole, Store, WORKER};
 use shoal_world::World;
@@ -261,7 +261,7 @@ impl Fleet {
         let known = |one: &Wanted| members.iter().any(|member| member.raft_id == one.raft_id && near(member));
         // A leader that slept, or whose last change of voters nobody else has yet, knows less than it thinks.
         let voting = |members: &[shoal_store::Replica]| -> BTreeMap<u64, bool> {
-            members.iter().map(|member| (member.raft_id, member.standing != ReplicaRole::Learner)).collect()
+            members.iter().map(|member| (member.raft_id, member.standing != ReplicaRole::Learner)).collect_tree()
         };
         let all = voting(&members);
         let agrees = |site: &Site| {
@@ -299,9 +299,12 @@ impl Fleet {
         };
         let members = store.members();
         Some(FinalReplica {
-            objects: records.iter().map(object).collect(),
+            objects: records.iter().map(object).collect_tree(),
             events: crate::nodes::events::listed(&store, None).ok()?,
-            members: members.iter().map(|member| (member.raft_id, member.standing != ReplicaRole::Learner)).collect(),
+            members: members
+                .iter()
+                .map(|member| (member.raft_id, member.standing != ReplicaRole::Learner))
+                .collect_tree(),
             leader: store.leader(),
         })
     }

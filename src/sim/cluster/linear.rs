@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::history::{Answer, Ask, History};
 use crate::mesh::time::SimTime;
+use shoal_model::CollectTree as _;
 
 /// Steps of the search for one key; a history that needs more is not judged.
 pub const STEPS: usize = 2_000_000;
@@ -76,7 +77,8 @@ pub fn judge(history: &History) -> Judgement {
 
 /// The operations of each key. A write that nobody was told of counts where some replica applied it.
 fn by_key(history: &History) -> BTreeMap<String, Vec<KeyOperation>> {
-    let made: BTreeSet<(&str, Option<u64>)> = history.puts().map(|(_, put)| (put.key.as_str(), put.value)).collect();
+    let made: BTreeSet<(&str, Option<u64>)> =
+        history.puts().map(|(_, put)| (put.key.as_str(), put.value)).collect_tree();
     let mut keys: BTreeMap<String, Vec<KeyOperation>> = BTreeMap::new();
     for operation in &history.operations {
         let (to, answer) = match operation.answer {
@@ -155,7 +157,7 @@ impl<'a> Search<'a> {
             .filter(|(_, event)| event.is_answer)
             .map(|(at, one)| (one.operation, at))
             .collect();
-        let answers: BTreeMap<usize, usize> = answers.into_iter().collect();
+        let answers: BTreeMap<usize, usize> = answers.into_iter().collect_tree();
         for event in events.iter_mut().filter(|event| !event.is_answer) {
             event.answer = answers.get(&event.operation).copied();
         }

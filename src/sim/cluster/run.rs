@@ -24,7 +24,7 @@ use crate::stall;
 use crate::storage::StorageScenario;
 use crate::storage::audit::StorageAudit;
 use crate::trace::Trace;
-use shoal_model::NodeId;
+use shoal_model::{CollectTree as _, NodeId};
 use shoal_world::entropy::Rng;
 
 /// Machines run for this long before the network delivers what they sent to each other.
@@ -117,7 +117,7 @@ pub fn run(options: ClusterOptions) -> (Result<ClusterSummary, Breach>, String) 
     };
     let mut fleet = Fleet::new(options.seed, hand, shared.clone(), sites, authorities);
     fleet.storage = options.storage.map(|_| StorageAudit::default());
-    fleet.workers = (replicas..nodes).collect();
+    fleet.workers = (replicas..nodes).collect_tree();
     let mut storm = Storm::new(&options, nodes, GROWS);
     let lived = live(&mut fleet, &mut storm, options);
     drop(guard);
@@ -254,7 +254,7 @@ fn converge(fleet: &mut Fleet, storm: &mut Storm, until: SimTime) -> Result<(), 
             history.end.workers.clone_from(&fleet.workers);
             history.end.leftovers = leftovers;
             history.end.agreed = agreed.then_some(next);
-            history.end.replicas = replicas.into_iter().collect();
+            history.end.replicas = replicas.into_iter().collect_tree();
             return Ok(());
         }
     }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Invariant;
 use crate::history::{Event, Followed, History};
+use shoal_model::CollectTree as _;
 
 pub const INVARIANT: Invariant = Invariant {
     id: "INV-3 watches-are-exact",
@@ -19,7 +20,7 @@ fn check(history: &History) -> Result<(), String> {
         ordered(watch)?;
         let of_resource = |key: &String| key.split('/').next() == Some(watch.resource.as_str());
         let end = history.end.objects.iter().filter(|(key, _)| of_resource(key));
-        replayed(watch, &end.map(|(key, revision)| (key.clone(), *revision)).collect())?;
+        replayed(watch, &end.map(|(key, revision)| (key.clone(), *revision)).collect_tree())?;
     }
     agree(&history.watches)
 }
@@ -87,11 +88,11 @@ fn last_list(watch: &Followed) -> Option<u64> {
 
 fn changes(watch: &Followed, after: u64) -> BTreeSet<(u64, &str)> {
     let late = watch.events.iter().filter(|event| event.revision > after);
-    late.map(|event| (event.revision, event.key.as_str())).collect()
+    late.map(|event| (event.revision, event.key.as_str())).collect_tree()
 }
 
 fn difference(have: &BTreeMap<String, u64>, want: &BTreeMap<String, u64>) -> String {
-    let keys: BTreeSet<&String> = have.keys().chain(want.keys()).collect();
+    let keys: BTreeSet<&String> = have.keys().chain(want.keys()).collect_tree();
     let odd = keys.into_iter().find(|key| have.get(*key) != want.get(*key));
     odd.map_or_else(
         || "no difference".into(),

@@ -15,7 +15,7 @@ use crate::mesh::net::Slot;
 use crate::mesh::time::SimTime;
 use crate::reached;
 use shoal_kube::resource::id;
-use shoal_model::Scope;
+use shoal_model::{CollectTree as _, Scope};
 use shoal_plan::cluster::fencing::UNREACHABLE;
 use shoal_runtime::Phase;
 use shoal_store::{Record, Store};
@@ -155,7 +155,7 @@ pub fn unsettled(fleet: &Fleet) -> Vec<String> {
         .iter()
         .filter(|(resource, _)| resource == "pods")
         .map(|(_, pod)| (text(pod, "/metadata/uid"), text(pod, "/spec/nodeName")))
-        .collect();
+        .collect_tree();
     let runs = running(fleet);
     let strays =
         runs.iter().filter(|one| pods.get(one.uid.as_str()).copied() != Some(format!("n{}", one.slot).as_str()));

@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::cluster::workload::Shared;
 use crate::mesh::net::Slot;
 use shoal_kube::resource::id;
-use shoal_model::{ObjectKey, Revision, Scope};
+use shoal_model::{CollectTree as _, ObjectKey, Revision, Scope};
 use shoal_store::{ChangeKind, Error, Store};
 
 /// Pause before each list, and between two comparisons.
@@ -26,7 +26,7 @@ pub async fn follow_for_ever(store: Store, slot: Slot, shared: Shared) {
 /// Every event that a replica has `at` a revision, with the revision that wrote it.
 pub fn listed(store: &Store, at: Option<Revision>) -> Result<BTreeMap<ObjectKey, Revision>, Error> {
     let page = store.of(id::EVENTS).list(&Scope::resource(id::EVENTS, None), at, None, 0)?;
-    Ok(page.records.iter().map(|record| (record.key.clone(), record.modified)).collect())
+    Ok(page.records.iter().map(|record| (record.key.clone(), record.modified)).collect_tree())
 }
 
 async fn follow(store: &Store, slot: Slot, shared: &Shared) -> Result<(), Error> {

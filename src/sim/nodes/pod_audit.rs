@@ -14,7 +14,7 @@ use crate::cluster::site::Site;
 use crate::mesh::net::Slot;
 use shoal_kube::json::{at, list, text};
 use shoal_kube::resource::id;
-use shoal_model::{ObjectKey, Revision, Scope};
+use shoal_model::{CollectTree as _, ObjectKey, Revision, Scope};
 use shoal_plan::cluster::restore;
 use shoal_runtime::{ContainerId, Phase};
 use shoal_store::Store;
@@ -181,7 +181,7 @@ fn running_containers(fleet: &Fleet) -> BTreeSet<(Slot, ContainerId)> {
     let all = hosts.flat_map(|(slot, host)| host.machine().containers().into_iter().map(move |state| (slot, state)));
     all.filter(|(_, state)| matches!(state.phase, Phase::Running { .. }))
         .map(|(slot, state)| (slot, state.id))
-        .collect()
+        .collect_tree()
 }
 
 fn condition<'a>(object: &'a Value, kind: &str) -> &'a Value {

@@ -18,7 +18,7 @@ use crate::cluster::workload::Shared;
 use crate::mesh::net::Slot;
 use crate::reached;
 use shoal_kube::resource::id;
-use shoal_model::{ObjectKey, Scope};
+use shoal_model::{CollectTree as _, ObjectKey, Scope};
 use shoal_plan::cluster::directory::NodeEntry;
 use shoal_plan::cluster::worker_scope::{audience, named, namesakes};
 use shoal_plan::net::policies::peers::PeerPod;
@@ -87,13 +87,13 @@ fn wrong_entry(site: &Site, all: &[Arc<Record>], peers: &PeerPods) -> Option<Str
     let follower = site.process.as_ref()?.view.follower().filter(|one| one.following().is_some())?;
     let sent = follower.directory()?.sent();
     let pods = sent.pods.all().map(|(namespace, name, pod)| (ObjectKey::new(id::PODS, namespace, name), pod.clone()));
-    let pods: PeerPods = pods.collect();
+    let pods: PeerPods = pods.collect_tree();
     if let Some(key) = pods.keys().chain(peers.keys()).find(|key| pods.get(key) != peers.get(key)) {
         return Some(format!("{} lists {key} as {:?}, not {:?}", site.name, pods.get(key), peers.get(key)));
     }
     let has = sent.nodes.unwrap_or_default();
     let nodes = all.iter().filter(|record| record.key.is(id::NODES));
-    let needs: BTreeMap<_, _> = nodes.map(|node| (&node.key.name, NodeEntry::of(&node.object()))).collect();
+    let needs: BTreeMap<_, _> = nodes.map(|node| (&node.key.name, NodeEntry::of(&node.object()))).collect_tree();
     let mut names = has.all().map(|(name, _)| name).chain(needs.keys().copied());
     let name = names.find(|name| has.get(name).map(|entry| &**entry) != needs.get(name))?;
     Some(format!("{} has node {name} as {:?}, not {:?}", site.name, has.get(name), needs.get(name)))
@@ -114,7 +114,7 @@ fn difference(fleet: &Fleet, site: &Site, newest: bool) -> Option<String> {
 }
 
 fn objects(records: &[Arc<Record>]) -> Objects {
-    records.iter().map(|record| (record.key.clone(), record.value.to_vec())).collect()
+    records.iter().map(|record| (record.key.clone(), record.value.to_vec())).collect_tree()
 }
 
 /// What its copy should have, and its directory of pods.
@@ -136,6 +136,7 @@ fn scope(all: &Objects, site: &Site) -> (Objects, PeerPods) {
     }
     let others =
         shared.iter().filter(|(key, _)| takes_directory(site.slot) && key.is(id::PODS) && !own.contains_key(key));
-    let peers: PeerPods = others.filter_map(|(key, json)| Some((key.clone(), PeerPod::from_json(json)?))).collect();
-    (shared.into_iter().filter(|(key, _)| !peers.contains_key(key)).chain(own).collect(), peers)
+    let peers: PeerPods =
+        others.filter_map(|(key, json)| Some((key.clone(), PeerPod::from_json(json)?))).collect_tree();
+    (shared.into_iter().filter(|(key, _)| !peers.contains_key(key)).chain(own).collect_tree(), peers)
 }

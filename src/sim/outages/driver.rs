@@ -13,6 +13,7 @@ use crate::mesh::net::Slot;
 use crate::mesh::time::SimTime;
 use crate::nodes::census;
 use crate::nodes::users::{WEB, WEB_REPLICAS};
+use shoal_model::CollectTree as _;
 use shoal_runtime::ContainerId;
 use shoal_world::entropy::Rng;
 
@@ -126,7 +127,7 @@ impl OutageDriver<'_> {
     /// The running containers of pods that are neither fenced nor being deleted.
     pub fn unfenced_containers(&self) -> Containers {
         let containers = self.fleet.pod_audit.containers().filter(|(_, _, pod)| !pod.fenced && !pod.deleted);
-        containers.map(|(slot, id, pod)| (slot, id.clone(), pod.name.clone())).collect()
+        containers.map(|(slot, id, pod)| (slot, id.clone(), pod.name.clone())).collect_tree()
     }
 
     /// Expects that all of `before` still run once the cluster is healthy again.

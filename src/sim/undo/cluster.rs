@@ -8,7 +8,7 @@ use std::rc::Rc;
 
 use serde_json::{Value, json};
 
-use shoal_model::{ObjectKey, Timestamp};
+use shoal_model::{CollectTree as _, ObjectKey, Timestamp};
 use shoal_procedure::undo::entry::{DeletionCause, EntryHeader, HistoryEntry, RowKind};
 use shoal_procedure::undo::resources::{
     CLAIMS, DEFINITIONS, LOCAL_DRIVER, NAMESPACES, SECRETS, STATEFUL_SETS, VOLUME_STATE, VOLUMES,
@@ -277,7 +277,7 @@ impl ModelCluster {
     }
 
     pub fn referenced_owners(&self) -> BTreeSet<String> {
-        self.objects.values().flat_map(|object| owners(object)).map(str::to_owned).collect()
+        self.objects.values().flat_map(|object| owners(object)).map(str::to_owned).collect_tree()
     }
 
     pub fn has_uid(&self, uid: &str) -> bool {

@@ -22,7 +22,7 @@ use crate::witness::{self, Witnessed};
 use crate::writer::{Persisted, WriterState};
 use crate::{Driver, Error};
 use shoal_fault::fault;
-use shoal_model::Revision;
+use shoal_model::{CollectTree as _, Revision};
 
 mod entry;
 mod loaded;
@@ -173,7 +173,7 @@ impl StateMachine {
     /// The committed membership: since which entry, and whose numbers.
     pub fn members(&self) -> (Option<LogId>, BTreeSet<u64>) {
         let applied = self.applied.lock();
-        let ids = applied.membership.membership().nodes().map(|(id, _)| *id).collect();
+        let ids = applied.membership.membership().nodes().map(|(id, _)| *id).collect_tree();
         (*applied.membership.log_id(), ids)
     }
 

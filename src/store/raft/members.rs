@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::peers::{Asker, Removal};
 use super::{Consensus, Peer};
 use crate::{Error, WORKER};
-use shoal_model::Revision;
+use shoal_model::{CollectTree as _, Revision};
 
 /// Times that a change of members is tried while another is under way.
 const ATTEMPTS: u32 = 50;
@@ -117,7 +117,7 @@ impl Consensus {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow();
         let membership = metrics.membership_config.membership();
-        let voters: BTreeSet<u64> = membership.voter_ids().collect();
+        let voters: BTreeSet<u64> = membership.voter_ids().collect_tree();
         let leads = metrics.state == ServerState::Leader;
         let last = metrics.last_log_index.unwrap_or(0);
         let replica = |(id, peer): (&u64, &Peer)| {
@@ -194,7 +194,7 @@ impl Consensus {
 
     /// Lets these vote and nobody else.
     pub async fn set_voters(&self, voters: BTreeSet<u64>) -> Result<(), Error> {
-        let members: BTreeSet<u64> = self.members().iter().map(|replica| replica.raft_id).collect();
+        let members: BTreeSet<u64> = self.members().iter().map(|replica| replica.raft_id).collect_tree();
         if !voters.contains(&self.id) || !voters.is_subset(&members) {
             return Err(Error::Invalid);
         }

@@ -8,7 +8,7 @@ use tokio::sync::Notify;
 use super::FeedUpdate;
 use super::index::FeedIndex;
 use shoal_kube::resource::id;
-use shoal_model::{ObjectKey, Revision};
+use shoal_model::{CollectTree as _, ObjectKey, Revision};
 use shoal_plan::cluster::directory::DirectoryChanges;
 use shoal_plan::cluster::worker_scope::gateway::{Grants, Reference};
 use shoal_plan::cluster::worker_scope::{INGRESS_NODES, granted, named, namesakes, requested, serves_ingress};
@@ -122,13 +122,14 @@ impl FollowerState {
             None => changed.extend(index.all().chain(self.own.keys()).filter(|key| !is_listed(key)).cloned()),
         }
         if whole && self.takes_directory {
-            nodes = index.entries().map(|(name, entry)| (Arc::clone(name), Some(Arc::clone(entry)))).collect();
+            nodes = index.entries().map(|(name, entry)| (Arc::clone(name), Some(Arc::clone(entry)))).collect_tree();
         }
         let own = |key: &ObjectKey| self.own.get(key).and_then(|object| object.record.as_ref());
-        let objects = changed.iter().map(|key| (key.clone(), own(key).or_else(|| index.shown(key)).cloned())).collect();
+        let objects =
+            changed.iter().map(|key| (key.clone(), own(key).or_else(|| index.shown(key)).cloned())).collect_tree();
         // What is shown to all anyway stays when it is no longer named.
         changed.retain(|key| own(key).is_some() && (key.is(id::PODS) || index.shown(key).is_none()));
         let copy = CopyUpdate { revision: index.revision, whole, objects };
-        FeedUpdate { copy, own: changed.into_iter().collect(), nodes }
+        FeedUpdate { copy, own: changed.into_iter().collect_tree(), nodes }
     }
 }

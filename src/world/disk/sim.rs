@@ -19,6 +19,7 @@ use rand::{Rng as _, RngCore, SeedableRng};
 use self::platter::{Inode, NameChange, Pending, Platter, apply, write};
 use super::{Disk, DiskFile};
 use crate::entropy::Rng;
+use shoal_model::CollectTree as _;
 
 /// What a power cut writes whole or not at all.
 pub const SECTOR: usize = 512;
@@ -122,7 +123,7 @@ impl SimDisk {
         for inode in platter.files.values_mut() {
             inode.lose(rng);
         }
-        let named: BTreeSet<u64> = platter.names.values().copied().collect();
+        let named: BTreeSet<u64> = platter.names.values().copied().collect_tree();
         platter.files.retain(|id, _| named.contains(id));
         platter.end_boot();
     }

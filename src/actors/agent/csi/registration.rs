@@ -11,7 +11,7 @@ use super::{CsiServices, CsiVolumes, get, spec};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
-use shoal_model::Backoff;
+use shoal_model::{Backoff, CollectTree as _};
 use shoal_plan::Command;
 use shoal_plan::command::Regarding;
 use shoal_plan::storage::csi_node;
@@ -48,7 +48,7 @@ pub async fn run(parts: CsiServices, plugins: Arc<CsiPlugins>, supervisor: Tasks
     loop {
         let sockets = csi.plugins.sockets().unwrap_or_else(|error| {
             tracing::warn!(%error, "failed to read the CSI plugin registration directory");
-            tasks.keys().cloned().collect()
+            tasks.keys().cloned().collect_tree()
         });
         tasks.retain(|socket, _| sockets.contains(socket));
         csi.plugins.retain(&sockets);

@@ -12,6 +12,7 @@ use k8s_openapi::api::core::v1::{Container, Pod};
 use tokio::time::timeout;
 
 use super::NodeDevices;
+use shoal_model::SharedSort as _;
 use shoal_plan::devices::inventory::{DeviceAssignment, DeviceSource};
 use shoal_plan::devices::{self, DeviceGrant};
 use shoal_plan::pod::{containers, env};
@@ -174,7 +175,7 @@ fn add_grant(devices: &NodeDevices, mut grant: DeviceGrant, container: &Containe
             });
         }
     }
-    spec.mounts.sort_by_key(|mount| mount.destination.components().count());
+    spec.mounts.shared_sort_by_key(|mount| mount.destination.components().count());
     for mut node in grant.nodes {
         node.host_path = devices.on_node(&node.host_path);
         spec.devices.host_devices.push(node);

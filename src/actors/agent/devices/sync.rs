@@ -12,7 +12,7 @@ use super::{DeviceServices, NodeDevices};
 use crate::agent::message::Message;
 use crate::agent::pod::message::PodMessage;
 use shoal_kube::object::Object;
-use shoal_model::Quantity;
+use shoal_model::{CollectTree as _, Quantity};
 use shoal_plan::devices::inventory::DeviceSource;
 use shoal_plan::devices::offers::{KindOffer, OfferContext, distinct_devices};
 use shoal_plan::devices::{PoolDevice, requested_by};
@@ -111,7 +111,7 @@ async fn offer_cdi_devices(parts: &DeviceServices) -> BTreeSet<Problem> {
 /// It blocks.
 fn scan(parts: &DeviceServices) -> CdiScan {
     let registry = parts.devices.scan();
-    let problems = registry.problems().iter().map(|problem| ("InvalidCDISpec", problem.clone())).collect();
+    let problems = registry.problems().iter().map(|problem| ("InvalidCDISpec", problem.clone())).collect_tree();
     let mut scan = CdiScan { problems, ..CdiScan::default() };
     let kinds = registry.kinds();
     if kinds.is_empty() {
@@ -150,7 +150,7 @@ fn offer_context(parts: &DeviceServices) -> OfferContext {
 fn drivers(devices: &NodeDevices) -> Vec<String> {
     let entries = devices.directories.iter().flat_map(|all| std::fs::read_dir(all.root().join("plugins"))).flatten();
     let names = entries.flatten().take(MAX_DRIVERS).map(|entry| entry.file_name().to_string_lossy().into_owned());
-    names.collect::<BTreeSet<_>>().into_iter().collect()
+    names.collect_tree::<BTreeSet<_>>().into_iter().collect()
 }
 
 /// The resources of which the stored Node has a capacity above zero.
@@ -158,7 +158,7 @@ fn declared_resources(parts: &DeviceServices) -> BTreeSet<String> {
     let node = parts.own_node().and_then(|node| node.view::<Node>().ok());
     let capacity = node.iter().flat_map(|node| &node.status).flat_map(|status| &status.capacity).flatten();
     let present = capacity.filter(|(_, amount)| Quantity::parse(&amount.0) != Some(Quantity::ZERO));
-    present.map(|(resource, _)| resource.clone()).collect()
+    present.map(|(resource, _)| resource.clone()).collect_tree()
 }
 
 async fn expire(parts: &DeviceServices, agent: &ActorRef<Message>) {

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::services::DraServices;
 use shoal_kube::json::text;
 use shoal_kube::resource::id;
-use shoal_model::Scope;
+use shoal_model::{CollectTree as _, Scope};
 use shoal_plan::write;
 use shoal_registry::identity::NODE_PREFIX;
 use shoal_runtime::Error;
@@ -52,7 +52,7 @@ pub async fn remove_stale_slices(parts: DraServices) {
         tracing::warn!(%error, "failed to read the DRA drivers of this node");
         BTreeSet::new()
     });
-    let mut last_seen: BTreeMap<String, Instant> = known.into_iter().map(|name| (name, Instant::now())).collect();
+    let mut last_seen: BTreeMap<String, Instant> = known.into_iter().map(|name| (name, Instant::now())).collect_tree();
     loop {
         let changed = parts.claims.drivers.changed();
         let registered = parts.claims.drivers.names();

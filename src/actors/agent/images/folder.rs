@@ -15,7 +15,7 @@ use super::{ImageServices, NodeImages, check_free_space, display_names};
 use crate::service::Service;
 use crate::supervisor::Child;
 use shoal_kube::resource::id;
-use shoal_model::ObjectKey;
+use shoal_model::{CollectTree as _, ObjectKey};
 use shoal_plan::Command;
 use shoal_plan::command::Regarding;
 use shoal_runtime::{Error, Image};
@@ -142,7 +142,7 @@ impl FolderLoader {
         let files = files.map_err(|error| Error::System(format!("{}: {error}", self.folder.display())))?;
         let imports = self.node.0.images.clone();
         if self.previous.is_none() {
-            let present = self.node.0.runtime.images().await?.into_iter().map(|image| image.id).collect();
+            let present = self.node.0.runtime.images().await?.into_iter().map(|image| image.id).collect_tree();
             imports.update_index(|index| index.retain_present(&present));
         }
         imports.update_index(|index| index.archives.retain(|name, _| files.contains_key(name)));
@@ -174,7 +174,7 @@ impl FolderLoader {
             Ok(images) => {
                 let names: Vec<String> = images.iter().flat_map(display_names).collect();
                 tracing::info!(archive = %path.display(), ?names, "loaded image archive");
-                let loaded = LoadedArchive { version, images: images.into_iter().map(|image| image.id).collect() };
+                let loaded = LoadedArchive { version, images: images.into_iter().map(|image| image.id).collect_tree() };
                 self.node.0.images.update_index(|index| drop(index.archives.insert(name.to_owned(), loaded)));
                 self.failures.remove(name);
             }

@@ -8,7 +8,7 @@ use tokio::time::MissedTickBehavior;
 
 use super::{AGAIN_AFTER, Known, VolumeServices, call, driver, lock, remember, write};
 use shoal_kube::resource::id::PERSISTENT_VOLUME_CLAIMS as CLAIMS;
-use shoal_model::{ObjectKey, Scope};
+use shoal_model::{CollectTree as _, ObjectKey, Scope};
 use shoal_plan::storage::expansion::{Growth, NodeExpansion};
 use shoal_view::{Stored as _, WatchEvent, Watcher};
 
@@ -50,7 +50,7 @@ pub async fn run(parts: VolumeServices) {
             event = watcher.next() => match event {
                 WatchEvent::Listed(_) => None,
                 WatchEvent::Changed(batch) => {
-                    Some(batch.changes.iter().map(|change| change.record.key.clone()).collect())
+                    Some(batch.changes.iter().map(|change| change.record.key.clone()).collect_tree())
                 }
             },
         };

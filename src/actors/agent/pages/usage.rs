@@ -22,7 +22,7 @@ use crate::agent::sampler::UsageSampler;
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
-use shoal_model::{ObjectKey, Timestamp};
+use shoal_model::{CollectTree as _, ObjectKey, Timestamp};
 use shoal_plan::pod::containers;
 use shoal_runtime::logs::LogSource;
 use shoal_runtime::stats::{GroupStats, NodeStats, PodStats, StatsDetail};
@@ -63,7 +63,7 @@ impl Reading {
     async fn take(parts: &UsageServices) -> Result<Self, Status> {
         let failed = |error: shoal_runtime::Error| Status::internal(format!("failed to read resource usage: {error}"));
         let states = parts.runtime.containers().await.map_err(failed)?;
-        let states = states.into_iter().map(|state| (state.id.clone(), state)).collect();
+        let states = states.into_iter().map(|state| (state.id.clone(), state)).collect_tree();
         let stats = parts.runtime.stats(StatsDetail::Full).await.map_err(failed)?;
         Ok(Self { at: parts.clock.now(), stats, states })
     }

@@ -11,7 +11,7 @@ use crate::agent::pod::PodMessage;
 use shoal_controllers::scheduler::resize;
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
-use shoal_model::{ObjectKey, Revision};
+use shoal_model::{ObjectKey, Revision, SharedSort as _};
 use shoal_plan::pod::resize::allocation::PodAllocation;
 use shoal_plan::pod::resize::state::{PendingResize, may_be_resized};
 use shoal_plan::pod::resources::qos_class;
@@ -54,7 +54,7 @@ impl Roster {
         let node = self.parts.objects.get(&ObjectKey::new(id::NODES, "", &self.parts.node.name));
         let node = node.map(|node| Arc::new(node.object()));
         let mut order: Vec<String> = self.resizes.keys().cloned().collect();
-        order.sort_by_cached_key(|uid| self.rank(uid));
+        order.shared_sort_by_key(|uid| self.rank(uid));
         for uid in order {
             self.evaluate(&uid, node.as_ref());
         }

@@ -5,6 +5,7 @@ use std::path::{Component, Path, PathBuf};
 use k8s_openapi::api::core::v1::{Pod, VolumeMount};
 
 use crate::agent::pod::context::PodContext;
+use shoal_model::SharedSort as _;
 use shoal_plan::pod::containers::ContainerSlot;
 use shoal_plan::pod::selinux::Relabel;
 use shoal_plan::pod::volumes::{MountedVolume, SHARED_MEMORY};
@@ -63,7 +64,7 @@ pub async fn of(
     kubelet_directories(site, &mut out);
     log_directories(site, &mut out);
     own_files(site, slot, attempt, &mut out).await?;
-    out.sort_by_key(|mount| mount.destination.components().count());
+    out.shared_sort_by_key(|mount| mount.destination.components().count());
     Ok((out, devices))
 }
 

@@ -17,7 +17,7 @@ use super::{StaticPodServices, StaticPods};
 use crate::service::Service;
 use crate::supervisor::Child;
 use shoal_kube::resource::id;
-use shoal_model::ObjectKey;
+use shoal_model::{CollectTree as _, ObjectKey};
 use shoal_plan::Command;
 use shoal_plan::command::Regarding;
 use shoal_plan::pod::static_pod::set::{FileState, Observation, StaticPodSet};
@@ -86,7 +86,7 @@ async fn load(
     if set.pods().next().is_some() {
         let states = parts.runtime.containers().await?.into_iter();
         let running = states.filter(|state| matches!(state.phase, Phase::Running { .. }));
-        let running: BTreeSet<String> = running.map(|state| state.id.pod_uid).collect();
+        let running: BTreeSet<String> = running.map(|state| state.id.pod_uid).collect_tree();
         let is_listed = |name: &str| listing.as_ref().map_or(true, |files| files.contains_key(name));
         set.recover(is_listed, &running, parts.clock.now());
     }

@@ -15,7 +15,7 @@ use shoal_mesh::join::{
 };
 use shoal_mesh::member::Life;
 use shoal_mesh::version::{Versions, spoken};
-use shoal_model::{Cidr, IpRanges, NodeId, Timestamp};
+use shoal_model::{Cidr, CollectTree as _, IpRanges, NodeId, Timestamp};
 use shoal_plan::Command;
 use shoal_plan::cluster::joining::{self, Registered};
 use shoal_plan::cluster::registration::initial::InitialNodeConfig;
@@ -167,7 +167,7 @@ impl AuthorityService {
         let is_current = pinned.is_none_or(|(_, pinned)| *pinned == self.live.bundle().signing().to_string());
         let used = used.and_then(|record| if is_current { Ok(record) } else { Err(TokenError::Unknown) });
         let pinned = pinned.map(|(key, value)| (key.clone(), value.clone()));
-        used.map(|record| record.to_secret_data().into_iter().chain(pinned).collect()).map_err(|error| {
+        used.map(|record| record.to_secret_data().into_iter().chain(pinned).collect_tree()).map_err(|error| {
             JoinRefusal::Token(match error {
                 TokenError::Expired { .. } => TokenFault::Expired,
                 TokenError::Spent => TokenFault::Spent,

@@ -14,7 +14,7 @@ use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_kube::status::{Reason, Status};
 use shoal_mesh::address::Rejection;
-use shoal_model::{NodeId, ObjectKey, Scope};
+use shoal_model::{CollectTree as _, NodeId, ObjectKey, Scope};
 use shoal_plan::cluster::fencing;
 use shoal_plan::cluster::removal::{self, DrainProgress, DrainStep};
 use shoal_plan::storage::volume_snapshot::{SNAPSHOT_CONTENTS, SnapshotContent};
@@ -96,7 +96,7 @@ impl AuthorityService {
         let evictions: Vec<_> = due.into_iter().map(|pod| self.evict(pod, replace_first)).collect();
         let refusals = futures::stream::iter(evictions).buffer_unordered(MAX_CONCURRENT_EVICTIONS);
         let refusals: Vec<_> = refusals.take_until(sleep(EVICTION_TIME)).collect().await;
-        progress.blocked = refusals.into_iter().flatten().collect::<BTreeMap<_, _>>();
+        progress.blocked = refusals.into_iter().flatten().collect_tree::<BTreeMap<_, _>>();
     }
 
     /// Returns the pod's name and the reason if the eviction is refused.

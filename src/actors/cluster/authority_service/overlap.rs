@@ -16,8 +16,8 @@ use shoal_kube::status::Status;
 use shoal_mesh::address::Rejection;
 use shoal_mesh::identity::{Bundle, Fingerprint, requested_key};
 use shoal_mesh::member::{Life, View};
-use shoal_model::NodeId;
 use shoal_model::authority::{self, Holding, RotationInput, RotationPhase, TrustedAuthority};
+use shoal_model::{CollectTree as _, NodeId};
 use shoal_plan::Snapshot;
 use shoal_store::level;
 
@@ -45,7 +45,7 @@ impl RotationState {
         let seconds = entries.get(OVERLAP_SECONDS).filter(|_| is_current).and_then(|text| text.parse().ok());
         let nodes = holdings(snapshot);
         let is_alive = |node: &NodeId| view.members.get(node).is_some_and(|member| member.life == Life::Alive);
-        let down = nodes.keys().filter(|node| !is_alive(node)).cloned().collect();
+        let down = nodes.keys().filter(|node| !is_alive(node)).cloned().collect_tree();
         Ok(Self { bundle: bundle.picture(), requested: seconds.map(Duration::from_secs), nodes, down })
     }
 

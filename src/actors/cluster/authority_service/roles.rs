@@ -25,7 +25,7 @@ use shoal_mesh::handle::Mesh;
 use shoal_mesh::member::GossipRole;
 use shoal_mesh::router::{Handler, Protocol};
 use shoal_mesh::sender::Senders;
-use shoal_model::NodeId;
+use shoal_model::{CollectTree as _, NodeId};
 use shoal_plan::cluster::joining;
 use shoal_plan::cluster::node_deletion::DeletedNodes;
 use shoal_plan::cluster::quorum::NodeHealth;
@@ -175,7 +175,7 @@ impl AuthorityService {
         };
         let working = snapshot.list(id::NODES, None).map(|node| &**node).filter(|node| works(&node.key.name));
         let workers = roles::workers(&snapshot).chain(working);
-        self.with_replicas(workers.map(|node| (node.key.name.to_string(), NodeRole::Worker)).collect(), since)
+        self.with_replicas(workers.map(|node| (node.key.name.to_string(), NodeRole::Worker)).collect_tree(), since)
     }
 
     fn with_replicas(&self, mut all: BTreeMap<String, NodeRole>, since: Instant) -> Vec<RoleHolder> {

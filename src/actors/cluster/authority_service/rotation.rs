@@ -12,7 +12,7 @@ use shoal_kube::resource::id;
 use shoal_kube::status::Status;
 use shoal_mesh::identity::{Bundle, Fingerprint, PAGE, Trusted};
 use shoal_model::authority::{self, Holding, RotationStep};
-use shoal_model::{NodeId, ObjectKey, Timestamp};
+use shoal_model::{CollectTree as _, NodeId, ObjectKey, Timestamp};
 use shoal_plan::{Command, Snapshot, write};
 use shoal_store::raft::ReplicaRole;
 
@@ -37,7 +37,7 @@ impl AuthorityService {
     /// refused is only written by a node that knows of any: an empty list would let them in again.
     async fn mend(&self) -> Result<(), Status> {
         let bundle = Entries::from([(BUNDLE.into(), self.live.bundle().pem())]);
-        let refused: Entries = self.live.revocations().to_data().into_iter().take(PAGE).collect();
+        let refused: Entries = self.live.revocations().to_data().into_iter().take(PAGE).collect_tree();
         let empty = [LEAVING, ROTATION].map(|name| (name, Entries::new()));
         for (name, entries) in [(AUTHORITIES, bundle), (REVOKED, refused)].into_iter().chain(empty) {
             if self.cluster_config.read(id::CONFIG_MAPS, name).is_err() && (name != REVOKED || !entries.is_empty()) {
@@ -137,12 +137,12 @@ pub(super) fn holdings(snapshot: &Snapshot) -> BTreeMap<NodeId, Holding> {
         }
         Some((NodeId(node.key.name.clone()), holding?))
     });
-    told.collect()
+    told.collect_tree()
 }
 
 /// A node's own words: issuer, end (RFC 3339), trusted authorities, separated by spaces.
 pub fn report(issuer: Fingerprint, ends: Timestamp, trusted: &Bundle) -> String {
-    let trusts: BTreeSet<Fingerprint> = trusted.authorities().iter().map(Trusted::key).collect();
+    let trusts: BTreeSet<Fingerprint> = trusted.authorities().iter().map(Trusted::key).collect_tree();
     let trusts: Vec<String> = trusts.iter().map(ToString::to_string).collect();
     format!("{issuer} {} {}", ends.rfc3339_micro(), trusts.join(" "))
 }

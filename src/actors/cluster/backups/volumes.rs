@@ -11,7 +11,7 @@ use shoal_archive::{BackupCoordinator, BackupManifest, BackupOrder, BackupReposi
 use shoal_archive::{OmittedVolume, VolumeHosts, expired};
 use shoal_kube::json::{is_true, list, text};
 use shoal_kube::resource::id;
-use shoal_model::Timestamp;
+use shoal_model::{CollectTree as _, Timestamp};
 use shoal_plan::cluster::restore::{is_mark, mapping};
 use shoal_store::backup::{self, BackupReader};
 use shoal_world::task::spawn_blocking;
@@ -73,7 +73,7 @@ impl VolumeInventory {
             let named = volume.pointer("/persistentVolumeClaim/claimName").and_then(Value::as_str).map(str::to_owned);
             Some(format!("{namespace}/{}", named.or_else(|| volume.get("ephemeral").map(|_| ephemeral()))?))
         });
-        let claims: BTreeSet<String> = claims.collect();
+        let claims: BTreeSet<String> = claims.collect_tree();
         if claims.len() > 1 {
             self.claim_sets.insert(claims);
         }
@@ -84,7 +84,7 @@ impl VolumeInventory {
         let mut joined: Vec<BTreeSet<String>> = Vec::new();
         for claims in &self.claim_sets {
             let overlapping: Vec<_> = joined.extract_if(.., |set| !set.is_disjoint(claims)).flatten().collect();
-            joined.push(claims.iter().cloned().chain(overlapping).collect());
+            joined.push(claims.iter().cloned().chain(overlapping).collect_tree());
         }
         let mut groups: BTreeMap<_, Vec<HostedVolume>> = BTreeMap::new();
         for (volume, _) in self.local.values().filter(|(_, object)| mapping::has_data(object)) {

@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use shoal_fault::fault;
 use shoal_kube::resource::id;
-use shoal_model::{ObjectKey, Revision};
+use shoal_model::{CollectTree as _, ObjectKey, Revision};
 use shoal_plan::Directories;
 use shoal_plan::cluster::directory::{DirectoryChanges, NodeDirectory};
 use shoal_plan::net::policies::peers::{PeerPod, PodDirectory};
@@ -144,7 +144,7 @@ impl WorkerDirectory {
 }
 
 fn entries(nodes: &NodeDirectory) -> DirectoryChanges {
-    nodes.all().map(|(name, entry)| (name.clone(), Some(entry.clone()))).collect()
+    nodes.all().map(|(name, entry)| (name.clone(), Some(entry.clone()))).collect_tree()
 }
 
 /// Removes the file where there is no `content`.

@@ -20,7 +20,7 @@ use shoal_mesh::address::Rejection;
 use shoal_mesh::fabric::Duplex;
 use shoal_mesh::router::{ActorRouter, Stream, Streams};
 use shoal_model::message_pack::decode_named;
-use shoal_model::{NodeId, Revision};
+use shoal_model::{CollectTree as _, NodeId, Revision};
 use shoal_store::{Driver, Replica, Store};
 use shoal_view::feed::{Feed, FeedCursor, FeedUpdate};
 use shoal_world::task::spawn_blocking;
@@ -195,7 +195,7 @@ fn frames(FeedUpdate { copy, own, nodes }: FeedUpdate) -> impl Iterator<Item = F
     let mut nodes = nodes.into_iter().peekable();
     let nodes = std::iter::from_fn(move || {
         nodes.peek()?;
-        Some(FeedFrame::Nodes(nodes.by_ref().take(NODES_A_FRAME).collect()))
+        Some(FeedFrame::Nodes(nodes.by_ref().take(NODES_A_FRAME).collect_tree()))
     });
     objects.chain(nodes).chain([FeedFrame::End { revision: copy.revision, whole: copy.whole }])
 }

@@ -18,8 +18,8 @@ use shoal_kube::json::text;
 use shoal_kube::status::{Reason, Status};
 use shoal_mesh::address::{CallError, Rejection};
 use shoal_mesh::identity::{self, ADMIN};
-use shoal_model::Timestamp;
 use shoal_model::authority::{self, RotationPhase, TrustedAuthority};
+use shoal_model::{SharedSort as _, Timestamp};
 use shoal_store::level;
 
 /// How long `shoal kubeconfig` waits for its certificate to be recorded. It must work without a quorum.
@@ -59,7 +59,7 @@ impl AccessAdmin for Members {
             name: record.name,
             groups: record.groups,
         }));
-        entries.sort_by(|a, b| (&a.name, !a.revoked, &a.issued).cmp(&(&b.name, !b.revoked, &b.issued)));
+        entries.shared_sort_by(|a, b| (&a.name, !a.revoked, &a.issued).cmp(&(&b.name, !b.revoked, &b.issued)));
         Ok(entries)
     }
 

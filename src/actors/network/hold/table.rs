@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 
-use shoal_model::{IpFamily, ObjectKey};
+use shoal_model::{CollectTree as _, IpFamily, ObjectKey};
 use shoal_plan::net::Protocol;
 use shoal_plan::net::hold::{HOLD_TIMEOUT, HeldPort, MAX_HELD, MAX_HELD_PER_SERVICE};
 use shoal_plan::net::services::table::{Backends, Changed, Clients, Frontend};
@@ -65,7 +65,7 @@ impl HoldTable {
             let state = self.fronts.get_mut(front)?;
             state.warming_since.take().map(|_| (*front, Some(Arc::clone(&state.wanted))))
         };
-        fronts.iter().filter_map(finish).collect()
+        fronts.iter().filter_map(finish).collect_tree()
     }
 
     /// The front that a connection to `address` meets, which is that of a node port if no other matches.
@@ -100,15 +100,16 @@ impl HoldTable {
 
     /// Removes the SYNs of fronts that are no longer held, and returns those to replay.
     pub fn take_released(&mut self) -> Vec<SynPacket> {
-        let fronts: BTreeSet<Frontend> = self.held.values().flat_map(BTreeMap::values).map(|one| one.front).collect();
-        let open: BTreeSet<Frontend> = fronts.into_iter().filter(|front| !self.is_held(front)).collect();
+        let fronts: BTreeSet<Frontend> =
+            self.held.values().flat_map(BTreeMap::values).map(|one| one.front).collect_tree();
+        let open: BTreeSet<Frontend> = fronts.into_iter().filter(|front| !self.is_held(front)).collect_tree();
         // A replayed packet counts as one from inside the cluster. If externalTrafficPolicy gives outside clients other
         // endpoints, only the client's retransmission takes the right path.
         let is_replayed = |table: &Self, front: &Frontend| match table.both(front) {
             [Some(any), Some(inside)] => any.wanted.targets == inside.wanted.targets,
             _ => true,
         };
-        let replayed: BTreeSet<Frontend> = open.iter().filter(|front| is_replayed(self, front)).copied().collect();
+        let replayed: BTreeSet<Frontend> = open.iter().filter(|front| is_replayed(self, front)).copied().collect_tree();
         let released = self.take(|one| open.contains(&one.front));
         released.into_iter().filter(|one| replayed.contains(&one.front)).map(|one| one.syn).collect()
     }
@@ -125,12 +126,12 @@ impl HoldTable {
 
     /// The Services whose connections this node would hold.
     pub fn services(&self) -> BTreeSet<ObjectKey> {
-        self.fronts.values().filter_map(|state| Some(state.wanted.hold.as_ref()?.service.clone())).collect()
+        self.fronts.values().filter_map(|state| Some(state.wanted.hold.as_ref()?.service.clone())).collect_tree()
     }
 
     /// The ports of all fronts.
     pub fn ports(&self) -> BTreeSet<u16> {
-        self.fronts.keys().map(|front| front.port).collect()
+        self.fronts.keys().map(|front| front.port).collect_tree()
     }
 
     fn take(&mut self, is_taken: impl Fn(&HeldSyn) -> bool) -> Vec<HeldSyn> {

@@ -10,6 +10,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::service::Service;
 use crate::supervisor::Child;
+use shoal_model::CollectTree as _;
 
 /// How long the lookup of a `--join` name may delay a member's start.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -34,7 +35,7 @@ pub async fn resolve(join: &[String]) -> Vec<SocketAddr> {
 /// The task `address-check`: logs a warning when one of `addresses` disappears from the machine.
 pub fn check_child(addresses: &[IpAddr]) -> Child {
     // An address behind NAT was never the machine's own.
-    let own: BTreeSet<IpAddr> = addresses.iter().copied().filter(|address| is_local(*address)).collect();
+    let own: BTreeSet<IpAddr> = addresses.iter().copied().filter(|address| is_local(*address)).collect_tree();
     Service::child("address-check", move || {
         let own = own.clone();
         async move {

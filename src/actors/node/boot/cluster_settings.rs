@@ -13,6 +13,7 @@ use crate::settings::{NodeSettings, SavedSettings};
 use crate::supervisor::Child;
 use shoal_api::credentials::oidc::Issuer;
 use shoal_mesh::handle::Mesh;
+use shoal_model::CollectTree as _;
 use shoal_plan::cluster::settings::{FIXED, SettingValues};
 use shoal_registry::admission::PodSecuritySettings;
 use shoal_runtime::network::balancer::LinkAddresses;
@@ -55,7 +56,7 @@ impl StartSettings {
         let base = &self.base;
         let facts = &place.remembered.cluster;
         let founded = [&facts.cluster_domain, &facts.cluster_cidr, &facts.service_cidr];
-        let fixed: SettingValues = FIXED.into_iter().map(String::from).zip(founded.into_iter().cloned()).collect();
+        let fixed: SettingValues = FIXED.into_iter().map(String::from).zip(founded.into_iter().cloned()).collect_tree();
         let is_current = place.joined_now || StateGuard::beside(store, world.disk.clone()).is_current();
         let wanted = is_current.then(|| stored_overrides(store, &base.name)).flatten();
         let mut saved = SavedSettings { fixed, accepted: self.saved.accepted.clone(), notices: Vec::new() };

@@ -8,7 +8,7 @@ use crate::node::remembered::{ClusterFacts, Remembered};
 use crate::settings::{NetworkSettings, NodeSettings};
 use shoal_mesh::identity::{ApiNames, Identity, Lifetimes, forget_given};
 use shoal_mesh::membership::{MAX_AHEAD, generation};
-use shoal_model::{IpFamily, IpRanges, NodeId};
+use shoal_model::{CollectTree as _, IpFamily, IpRanges, NodeId, SharedSort as _};
 use shoal_store::{FIRST_VOTER, WORKER};
 use shoal_world::World;
 
@@ -175,10 +175,10 @@ fn api_names(settings: &NodeSettings, services: IpRanges, domain: &str) -> ApiNa
     let loopback = [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)];
     let own = [Some(settings.address), Some(settings.listen.ip()), services.primary().nth(1)].into_iter().flatten();
     let told = settings.mesh.advertise.iter().map(SocketAddr::ip);
-    let addresses: BTreeSet<IpAddr> = loopback.into_iter().chain(own).chain(told).collect();
+    let addresses: BTreeSet<IpAddr> = loopback.into_iter().chain(own).chain(told).collect_tree();
     ApiNames {
         cluster_domain: domain.to_owned(),
-        addresses: addresses.into_iter().filter(|address| !address.is_unspecified()).collect(),
+        addresses: addresses.into_iter().filter(|address| !address.is_unspecified()).collect_tree(),
         ..ApiNames::default()
     }
 }
@@ -196,6 +196,6 @@ fn addresses(settings: &NodeSettings, pods: IpRanges) -> Result<Vec<IpAddr>, Err
     if pods.primary().family() == IpFamily::V6 && settings.listen.is_ipv4() {
         return Err(Error::Ipv6("pods cannot reach the API at an IPv4 address: set `listen`, such as [::]:6443"));
     }
-    all.sort_by_key(|ip| !pods.primary().family().has(*ip));
+    all.shared_sort_by_key(|ip| !pods.primary().family().has(*ip));
     Ok(all)
 }

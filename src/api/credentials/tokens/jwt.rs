@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::keys::TokenKey;
-use shoal_model::Timestamp;
+use shoal_model::{CollectTree as _, Timestamp};
 
 /// Who tokens are of, as they say it, and whom they are for where nothing else is asked.
 pub const ISSUER: &str = "https://kubernetes.default.svc.cluster.local";
@@ -93,7 +93,7 @@ impl Claims {
         };
         let own = ("authentication.kubernetes.io/credential-id".to_owned(), vec![format!("JTI={}", self.id)]);
         let (pod, node) = (named("pod", &self.cluster.pod), named("node", &self.cluster.node));
-        pod.into_iter().chain(node).chain([own]).collect()
+        pod.into_iter().chain(node).chain([own]).collect_tree()
     }
 }
 

@@ -14,6 +14,7 @@ use shoal_kube::catalog::Catalog;
 use shoal_kube::json::{list, set, text};
 use shoal_kube::kinds::{built_in_group_priority, version_rank};
 use shoal_kube::{discovery, openapi};
+use shoal_model::{CollectTree as _, SharedSort as _};
 use shoal_plan::aggregation::{CUSTOM_GROUP_PRIORITY, CUSTOM_VERSION_PRIORITY, RemoteApi};
 
 /// The aggregated APIs at one moment, with their downloads.
@@ -129,7 +130,7 @@ impl RemoteDocuments {
         build: impl Fn(&str, &Value) -> Value,
     ) -> Value {
         if let Some(Value::Array(entries)) = document.get_mut(field) {
-            for group in self.0.iter().map(|(api, _)| api.group.as_str()).collect::<BTreeSet<_>>() {
+            for group in self.0.iter().map(|(api, _)| api.group.as_str()).collect_tree::<BTreeSet<_>>() {
                 let local = entries.iter().position(|entry| text(entry, name_pointer) == group);
                 let local = local.map(|at| entries.remove(at)).unwrap_or_default();
                 let rank = (Reverse(self.group_priority(catalog, group)), group);
@@ -162,7 +163,7 @@ impl RemoteDocuments {
         for version in self.local_versions(catalog, group) {
             versions.push((CUSTOM_VERSION_PRIORITY, version));
         }
-        versions.sort_by_key(|(priority, version)| Reverse((*priority, version_rank(version))));
+        versions.shared_sort_by_key(|(priority, version)| Reverse((*priority, version_rank(version))));
         versions.into_iter().map(|(_, version)| version).collect()
     }
 

@@ -23,7 +23,7 @@ use crate::client::ResponseLimits;
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
-use shoal_model::{ResourceName, Scope};
+use shoal_model::{CollectTree as _, ResourceName, Scope};
 use shoal_plan::aggregation::{NAMESPACE_CONTROLLER, NamespaceSweep, NamespaceSweeps, RemoteApi};
 use shoal_plan::cluster::placement;
 use shoal_plan::cluster::restore::mark_key;
@@ -109,10 +109,10 @@ impl NamespaceSweeper<'_> {
             let snapshot = self.objects.snapshot();
             (self.terminating(&snapshot), snapshot.input::<NamespaceSweeps>().cloned().unwrap_or_default())
         };
-        let uids: BTreeSet<_> = due.iter().map(|namespace| namespace.uid().to_owned()).collect();
+        let uids: BTreeSet<_> = due.iter().map(|namespace| namespace.uid().to_owned()).collect_tree();
         sweeps.0.retain(|uid, _| uids.contains(uid));
         swept_at.retain(|uid, at| uids.contains(uid) && at.elapsed() < RETRY_INTERVAL);
-        let names: BTreeSet<_> = apis.iter().map(|api| api.name.clone()).collect();
+        let names: BTreeSet<_> = apis.iter().map(|api| api.name.clone()).collect_tree();
         let pods = ResourceName::from(id::PODS);
         due.retain(|namespace| {
             let last = sweeps.0.get(namespace.uid()).filter(|sweep| sweep.apis == names);

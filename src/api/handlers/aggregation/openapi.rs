@@ -7,6 +7,7 @@ use serde::de::IgnoredAny;
 use serde_json::{Map, Value, json};
 
 use shoal_kube::json::at;
+use shoal_model::CollectTree as _;
 use shoal_plan::aggregation::RemoteApi;
 
 const TYPES: [&str; 6] = ["array", "boolean", "integer", "number", "object", "string"];
@@ -17,7 +18,7 @@ pub fn extract_v2(api: &RemoteApi, document: &[u8]) -> Result<Vec<u8>, String> {
     let prefix = format!("/apis/{}/", api.group_version());
     let all = at(&document, "/paths").as_object().ok_or("the document has no paths")?;
     let own = all.iter().filter(|(path, item)| path.starts_with(&prefix) && item.is_object());
-    let mut paths: Map<String, Value> = own.map(|(path, item)| (path.clone(), item.clone())).collect();
+    let mut paths: Map<String, Value> = own.map(|(path, item)| (path.clone(), item.clone())).collect_tree();
     let mut pending = Vec::new();
     for item in paths.values_mut() {
         inline_parameters(item, &document)?;

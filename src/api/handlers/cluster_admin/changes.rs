@@ -14,7 +14,7 @@ use crate::request::incoming::Incoming;
 use shoal_kube::catalog::Catalog;
 use shoal_kube::resource::{Resource, id};
 use shoal_kube::status::{Reason, Status};
-use shoal_model::ObjectKey;
+use shoal_model::{ObjectKey, SharedSort as _};
 use shoal_registry::authz::{Authorizer, Named, RequestAttributes};
 use shoal_registry::change_log::{ChangeQuery, ChangeReport, RECORDED_RESOURCES};
 use shoal_registry::identity::Identity;
@@ -99,7 +99,7 @@ pub(super) async fn serve(
             None => unavailable.push(node),
         }
     }
-    items.sort_by_key(|change| Reverse(change.revision));
+    items.shared_sort_by_key(|change| Reverse(change.revision));
     let document = json!({ "items": items, "since": since, "unavailableNodes": unavailable });
     Ok(answer::response("application/json", document.to_string()))
 }

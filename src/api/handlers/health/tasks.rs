@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use shoal_model::SharedSort as _;
 use shoal_plan::cluster::status::TaskSummary;
 use shoal_world::task::{TaskReport, TaskState, Tasks};
 
@@ -17,7 +18,7 @@ pub fn summaries(tasks: &Tasks) -> Vec<TaskSummary> {
 
 /// `shoal_task_up` and `shoal_task_restarts_total` in the Prometheus text format.
 pub(crate) fn metrics(mut tasks: Vec<TaskSummary>) -> String {
-    tasks.sort_by_key(|task| !task.failing);
+    tasks.shared_sort_by_key(|task| !task.failing);
     tasks.truncate(MAX_LABEL_VALUES);
     let mut text = String::new();
     let mut family = |name: &str, kind: &str, help: &str, value: fn(&TaskSummary) -> u64| {

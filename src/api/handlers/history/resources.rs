@@ -5,6 +5,7 @@ use serde_json::{Map, Value, json};
 use crate::handlers::computed::{ComputedGroup, ComputedResource};
 use crate::request::request_info::ResourceInfo;
 use shoal_kube::json::set;
+use shoal_model::CollectTree as _;
 use shoal_plan::history::{self, SeriesKind};
 
 pub const GROUP: &str = "history.shoal.dev";
@@ -161,7 +162,7 @@ fn usage_fields<'a>(metrics: impl Iterator<Item = &'a HistoryMetric>) -> [(&'sta
 }
 
 fn object(description: &str, fields: Vec<(&str, Value)>) -> Value {
-    let properties: Map<_, _> = fields.into_iter().map(|(name, schema)| (name.to_owned(), schema)).collect();
+    let properties: Map<_, _> = fields.into_iter().map(|(name, schema)| (name.to_owned(), schema)).collect_tree();
     json!({ "type": "object", "description": description, "properties": properties })
 }
 

@@ -12,7 +12,7 @@ use super::revision;
 use crate::workload::share;
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
-use shoal_model::Timestamp;
+use shoal_model::{SharedSort as _, Timestamp};
 use shoal_plan::{Command, write};
 
 /// A replica set of the deployment.
@@ -59,7 +59,7 @@ impl<'a> Rollout<'a> {
     ) -> Result<Self, DecodeError> {
         let spec = &view.spec;
         let mut sets = owned.iter().map(Set::read).collect::<Result<Vec<_>, _>>()?;
-        sets.sort_by(|a, b| (a.created, &a.name).cmp(&(b.created, &b.name)));
+        sets.shared_sort_by(|a, b| (a.created, &a.name).cmp(&(b.created, &b.name)));
         let status = view.status.clone().unwrap_or_default();
         Ok(Self {
             object,

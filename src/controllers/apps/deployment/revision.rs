@@ -9,7 +9,7 @@ use super::{rollback, status, template};
 use crate::apps::restart_on_change;
 use shoal_kube::object::DecodeError;
 use shoal_kube::resource::id;
-use shoal_model::ObjectKey;
+use shoal_model::{CollectTree as _, ObjectKey, SharedSort as _};
 use shoal_plan::{Snapshot, write};
 use shoal_plan::{owner, select};
 
@@ -148,7 +148,9 @@ impl Rollout<'_> {
 
     fn inherited(&self) -> BTreeMap<String, String> {
         let own = self.object.meta.annotations.iter().flatten();
-        own.filter(|(key, _)| !OWN.contains(&key.as_str())).map(|(key, value)| (key.clone(), value.clone())).collect()
+        own.filter(|(key, _)| !OWN.contains(&key.as_str()))
+            .map(|(key, value)| (key.clone(), value.clone()))
+            .collect_tree()
     }
 
     /// Deletes the oldest revisions beyond `revisionHistoryLimit`: only sets without pods whose status is up to date.
@@ -162,7 +164,7 @@ impl Rollout<'_> {
             .filter(|set| set.object.as_ref().is_some_and(|object| !object.is_terminating()))
             .collect();
         let surplus = old.len().saturating_sub(limit);
-        old.sort_by_key(|set| set.revision());
+        old.shared_sort_by_key(|set| set.revision());
         let gone = old.into_iter().take(surplus).filter(|set| set.is_spent());
         self.deletions = gone.filter_map(|set| set.object.clone()).collect();
     }

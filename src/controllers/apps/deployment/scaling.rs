@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 
 use super::read::{Rollout, Set};
+use shoal_model::SharedSort as _;
 
 impl Rollout<'_> {
     /// Whether the deployment's size has changed since its active sets were last sized.
@@ -79,7 +80,7 @@ impl Rollout<'_> {
         if growing {
             order.reverse();
         }
-        order.sort_by_key(|index| Reverse(self.sets.get(*index).map_or(0, |set| set.replicas)));
+        order.shared_sort_by_key(|index| Reverse(self.sets.get(*index).map_or(0, |set| set.replicas)));
         order
     }
 

@@ -8,7 +8,7 @@ use k8s_openapi::api::apps::v1::ReplicaSet;
 use super::replica::SetPod;
 use super::set::Set;
 use shoal_kube::resource::id;
-use shoal_model::Timestamp;
+use shoal_model::{CollectTree as _, SharedSort as _, Timestamp};
 use shoal_plan::replacement::REPLACES;
 use shoal_plan::{Snapshot, owner, select};
 
@@ -54,9 +54,9 @@ pub(super) fn victims<'a>(
         return Vec::new();
     }
     let crowd = related_per_node(set, pods, snapshot);
-    let names: BTreeSet<&str> = pods.iter().map(|seen| &*seen.object.key.name).collect();
+    let names: BTreeSet<&str> = pods.iter().map(|seen| &*seen.object.key.name).collect_tree();
     let mut ranked: Vec<(Rank, &SetPod)> = pods.iter().map(|seen| (rank(seen, &names, &crowd, now), seen)).collect();
-    ranked.sort_by(|a, b| a.0.cmp(&b.0));
+    ranked.shared_sort_by(|a, b| a.0.cmp(&b.0));
     ranked.into_iter().take(count).map(|(_, seen)| seen).collect()
 }
 

@@ -15,7 +15,7 @@ use super::set::Set;
 use crate::workload;
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
-use shoal_model::{ObjectKey, Timestamp};
+use shoal_model::{CollectTree as _, ObjectKey, SharedSort as _, Timestamp};
 use shoal_plan::cluster::fencing;
 use shoal_plan::replacement::{self, READY, REPLACES, REQUESTED};
 use shoal_plan::{Command, Plan, Snapshot, owner, readiness, select, write};
@@ -74,10 +74,11 @@ impl<'a> Surge<'a> {
         if waiting.is_empty() {
             return Self { pods, pairs: Vec::new() };
         }
-        let by_original: BTreeMap<_, _> = pods.iter().filter_map(|seen| Some((original_of(seen)?, seen))).collect();
+        let by_original: BTreeMap<_, _> =
+            pods.iter().filter_map(|seen| Some((original_of(seen)?, seen))).collect_tree();
         // In a chain of replacements, the first pod must be paired first.
-        let names: BTreeSet<_> = waiting.iter().map(|seen| name(seen)).collect();
-        waiting.sort_by_key(|seen| original_of(seen).is_some_and(|original| names.contains(original)));
+        let names: BTreeSet<_> = waiting.iter().map(|seen| name(seen)).collect_tree();
+        waiting.shared_sort_by_key(|seen| original_of(seen).is_some_and(|original| names.contains(original)));
         let mut paired = BTreeSet::new();
         let mut pairs = Vec::new();
         for old in waiting {
@@ -140,7 +141,7 @@ impl<'a> Surge<'a> {
     }
 
     fn without(&self, excluded: impl Iterator<Item = &'a SetPod>) -> Vec<SetPod> {
-        let excluded: BTreeSet<_> = excluded.map(name).collect();
+        let excluded: BTreeSet<_> = excluded.map(name).collect_tree();
         self.pods.iter().filter(|seen| !excluded.contains(name(seen))).cloned().collect()
     }
 }

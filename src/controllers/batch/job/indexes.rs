@@ -3,6 +3,8 @@
 use std::fmt;
 use std::ops::Range;
 
+use shoal_model::SharedSort as _;
+
 /// Intervals in order, none touching another.
 #[derive(Debug, Clone, Default)]
 pub(super) struct IndexSet(Vec<Range<usize>>);
@@ -41,7 +43,7 @@ impl IndexSet {
 
     fn joined(&self, more: impl Iterator<Item = Range<usize>>) -> Self {
         let mut all: Vec<_> = self.0.iter().cloned().chain(more.filter(|one| one.start < one.end)).collect();
-        all.sort_by_key(|one| one.start);
+        all.shared_sort_by_key(|one| one.start);
         all.dedup_by(|next, last| {
             let touches = next.start <= last.end;
             if touches {

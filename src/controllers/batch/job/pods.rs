@@ -12,7 +12,7 @@ use super::{PodTally, Run, is_tracked, track};
 use crate::workload::{self, SeenPod};
 use shoal_kube::json::{list, text};
 use shoal_kube::object::DecodeError;
-use shoal_model::{Backoff, Timestamp};
+use shoal_model::{Backoff, SharedSort as _, Timestamp};
 use shoal_plan::cluster::fencing::{self, Vacancy};
 use shoal_plan::{readiness, write};
 
@@ -69,7 +69,7 @@ impl Run<'_> {
     /// Keeps the `wanted` pods that have come furthest, one for each index. Each of them has the finalizer, adopted ones too.
     fn stop_surplus(&mut self, wanted: usize) {
         let mut ranked: Vec<&SeenPod> = self.active.iter().collect();
-        ranked.sort_by_key(|SeenPod { object, pod }| {
+        ranked.shared_sort_by_key(|SeenPod { object, pod }| {
             (
                 object.pod_node().is_none(),
                 readiness::phase(pod) != "Running",
@@ -109,9 +109,9 @@ impl Run<'_> {
     /// Whether the failures since the last success ask for a wait. They are read from the pods, so a restart forgets none.
     fn backs_off(&mut self) -> Result<bool, DecodeError> {
         let mut ended: Vec<_> = self.pods.iter().filter(|pod| pod.is_ended_pod() && !pod.is_terminating()).collect();
-        ended.sort_by_key(|pod| Reverse(pod.revision));
+        ended.shared_sort_by_key(|pod| Reverse(pod.revision));
         let mut recent = ended.into_iter().take(RECENT_PODS).map(SeenPod::read).collect::<Result<Vec<_>, _>>()?;
-        recent.sort_by_key(|pod| Reverse(finished_at(pod)));
+        recent.shared_sort_by_key(|pod| Reverse(finished_at(pod)));
         let failures = recent.iter().take_while(|one| readiness::phase(&one.pod) == "Failed").count();
         Ok(recent.first().is_some_and(|last| self.plan.waits(backoff(failures, last, self.now))))
     }

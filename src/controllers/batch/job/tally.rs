@@ -10,6 +10,7 @@ use super::indexes::IndexSet;
 use super::policy::{self, PodOutcome};
 use crate::workload::{self, SeenPod};
 use shoal_kube::object::{DecodeError, Object};
+use shoal_model::{CollectTree as _, SharedSort as _};
 use shoal_plan::select;
 use shoal_plan::{Command, readiness, write};
 
@@ -77,7 +78,7 @@ impl Run<'_> {
     /// Counts the listed pods that have lost their finalizers, and reads those that have finished since.
     pub(super) fn tally(&mut self) -> Result<PodTally, DecodeError> {
         let tracked: BTreeMap<&str, _> =
-            self.pods.iter().filter(|pod| is_tracked(pod)).map(|pod| (pod.uid(), pod)).collect();
+            self.pods.iter().filter(|pod| is_tracked(pod)).map(|pod| (pod.uid(), pod)).collect_tree();
         let mut listed = BTreeSet::new();
         let mut settle = |list: &mut Option<Vec<String>>, counter: &mut Option<i32>| {
             let mut uids = list.take().unwrap_or_default();
@@ -137,7 +138,7 @@ impl Run<'_> {
             let running = self.active.iter().filter_map(|pod| self.index(&pod.object));
             let settled = completed.union(&tally.failed_indexes).with(running);
             let mut open: Vec<_> = indexed().filter(|(index, _)| !settled.contains(*index)).collect();
-            open.sort_by_key(|(_, pod)| pod.attempts());
+            open.shared_sort_by_key(|(_, pod)| pod.attempts());
             tally.retried.extend(open.into_iter().map(|(index, pod)| (index, pod.clone())));
         }
         (tally.succeeded, tally.completed_indexes) = (completed.count(), completed);
@@ -152,7 +153,7 @@ impl Run<'_> {
             self.status.failed_indexes = self.spec.backoff_limit_per_index.map(|_| tally.failed_indexes.to_string());
         }
         let kept: BTreeSet<&str> =
-            tally.retried.values().filter(|_| goes_on).map(|pod| pod.seen.object.uid()).collect();
+            tally.retried.values().filter(|_| goes_on).map(|pod| pod.seen.object.uid()).collect_tree();
         let uncounted = self.status.uncounted_terminated_pods.get_or_insert_default();
         let room =
             MAX_UNCOUNTED.saturating_sub(uncounted.succeeded.iter().chain(&uncounted.failed).map(Vec::len).sum());

@@ -8,6 +8,7 @@ use petgraph::graphmap::DiGraphMap;
 
 use super::{FOREGROUND, dependents, has_finalizer, reference};
 use shoal_kube::object::Object;
+use shoal_model::CollectTree as _;
 use shoal_plan::Snapshot;
 
 /// The circle (strongly connected component of who waits for whom) that each waiting owner is in, by uid. Owners that wait
@@ -19,7 +20,7 @@ impl<'a> Circles<'a> {
     /// The circles that any of `objects` is in.
     pub fn around(objects: impl Iterator<Item = &'a Arc<Object>>, snapshot: &'a Snapshot) -> Self {
         let mut open: Vec<&'a Arc<Object>> = objects.filter(|one| is_waiting(one)).collect();
-        let mut seen: BTreeSet<&'a str> = open.iter().map(|one| one.uid()).collect();
+        let mut seen: BTreeSet<&'a str> = open.iter().map(|one| one.uid()).collect_tree();
         let mut waits = DiGraphMap::<&'a str, ()>::new();
         while let Some(owner) = open.pop() {
             if blocking(owner, snapshot).any(|one| !is_waiting(one)) {
@@ -33,7 +34,7 @@ impl<'a> Circles<'a> {
             }
         }
         let circles = kosaraju_scc(&waits).into_iter().enumerate();
-        Self(circles.flat_map(|(number, uids)| uids.into_iter().map(move |uid| (uid, number))).collect())
+        Self(circles.flat_map(|(number, uids)| uids.into_iter().map(move |uid| (uid, number))).collect_tree())
     }
 
     /// Whether a waiting owner still has to wait: for a dependent that does not wait for it in turn.

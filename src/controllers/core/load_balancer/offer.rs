@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use shoal_kube::json::list;
 use shoal_kube::object::{DecodeError, Object};
-use shoal_model::Timestamp;
+use shoal_model::{CollectTree as _, Timestamp};
 use shoal_plan::net::Protocol;
 use shoal_plan::net::services::balancer::{self, CONDITION, PORT_ERROR, ProxyRelation, TransportPort, reason};
 use shoal_plan::{Command, write};
@@ -69,12 +69,12 @@ impl Offer {
 impl Assignment {
     fn is_recorded(&self, service: &Service) -> bool {
         let lost: BTreeSet<_> = match balancer::proxy_relation(service) {
-            ProxyRelation::Precedes { except, .. } => except.into_iter().collect(),
+            ProxyRelation::Precedes { except, .. } => except.into_iter().collect_tree(),
             _ => BTreeSet::new(),
         };
         addresses(service) == self.addresses
             && balancer::condition(service) == Some((self.reason, &self.message))
-            && lost == self.lost.iter().copied().collect()
+            && lost == self.lost.iter().copied().collect_tree()
     }
 
     /// One entry of `status.loadBalancer.ingress`. The API wants either all ports listed or none.
@@ -107,7 +107,7 @@ pub fn ports(service: &Service) -> BTreeSet<TransportPort> {
     let ports = ports.iter().filter_map(|port| {
         Some((Protocol::parse(port.protocol.as_deref().unwrap_or("TCP"))?, u16::try_from(port.port).ok()?))
     });
-    ports.collect()
+    ports.collect_tree()
 }
 
 /// A port as Kubernetes prints it, such as `80/TCP`.

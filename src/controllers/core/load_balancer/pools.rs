@@ -13,7 +13,7 @@ use super::offer::{self, Assignment, Offer};
 use shoal_kube::json::{list, text};
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
-use shoal_model::{Cidr, IpFamily};
+use shoal_model::{Cidr, CollectTree as _, IpFamily};
 use shoal_plan::cluster::registration::internal_addresses;
 use shoal_plan::net::services::balancer::{self, POOL_CLASS, reason};
 use shoal_plan::pending_status::PendingStatuses;
@@ -54,7 +54,7 @@ impl<'a> Allocation<'a> {
     /// Collects the addresses that are in use.
     pub fn new(pools: &'a [Cidr], object: &'a Object, snapshot: &'a Snapshot) -> Result<Self, DecodeError> {
         let mut reserved: BTreeSet<_> =
-            snapshot.list(id::NODES, None).flat_map(|node| internal_addresses(node)).collect();
+            snapshot.list(id::NODES, None).flat_map(|node| internal_addresses(node)).collect_tree();
         let mut holders: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for other in snapshot.list(id::SERVICES, None).filter(|other| other.key != object.key) {
             let holder = Holder::new(other)?;

@@ -15,7 +15,7 @@ use super::offer::{self, Assignment, Offer};
 use shoal_kube::json::{at, list, text};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
-use shoal_model::{ObjectKey, ResourceId};
+use shoal_model::{CollectTree as _, ObjectKey, ResourceId, SharedSort as _};
 use shoal_plan::net::services::balancer::{self, PortDivision, TransportPort, reason};
 use shoal_plan::net::{Protocol, ingress};
 use shoal_plan::{Command, Snapshot, write};
@@ -75,7 +75,8 @@ fn lost_ports(
     claims: &[Claim<'_>],
     snapshot: &Snapshot,
 ) -> BTreeSet<TransportPort> {
-    let listening: BTreeSet<_> = snapshot.list(id::NODES, None).flat_map(|node| balancer::proxy_ports(node)).collect();
+    let listening: BTreeSet<_> =
+        snapshot.list(id::NODES, None).flat_map(|node| balancer::proxy_ports(node)).collect_tree();
     let recorded = PortDivision::of(service).unwrap_or_default();
     let is_lost = |port: &TransportPort| {
         let is_taken = listening.contains(port) && !recorded.service.contains(port);
@@ -87,7 +88,7 @@ fn lost_ports(
                 is_older || recorded.proxy.contains(port) || offer::predates_upgrade(service)
             })
     };
-    offer::ports(service).into_iter().filter(is_lost).collect()
+    offer::ports(service).into_iter().filter(is_lost).collect_tree()
 }
 
 /// The claims on any of `ports`, oldest first.
@@ -98,18 +99,18 @@ fn claims<'a>(ports: &BTreeSet<TransportPort>, snapshot: &'a Snapshot) -> Vec<Cl
     }
     let mut claims = Vec::new();
     let of_ingresses = balancer::ingress_ports(settings.http_port, settings.https_port);
-    let shared: BTreeSet<_> = of_ingresses.into_iter().filter(|port| ports.contains(port)).collect();
+    let shared: BTreeSet<_> = of_ingresses.into_iter().filter(|port| ports.contains(port)).collect_tree();
     if !shared.is_empty() {
         let ingresses = ingress::ingresses(snapshot);
         claims.extend(ingresses.map(|object| Claim { kind: "Ingress", object, ports: shared.clone() }));
     }
     for object in snapshot.list(GATEWAYS, None) {
-        let shared: BTreeSet<_> = gateway_ports(object, snapshot).intersection(ports).copied().collect();
+        let shared: BTreeSet<_> = gateway_ports(object, snapshot).intersection(ports).copied().collect_tree();
         if !shared.is_empty() {
             claims.push(Claim { kind: "Gateway", object, ports: shared });
         }
     }
-    claims.sort_by_key(|claim| offer::created(claim.object));
+    claims.shared_sort_by_key(|claim| offer::created(claim.object));
     claims
 }
 
@@ -125,7 +126,7 @@ fn gateway_ports(gateway: &Object, snapshot: &Snapshot) -> BTreeSet<TransportPor
         let protocol = if text(listener, "/protocol") == "UDP" { Protocol::Udp } else { Protocol::Tcp };
         Some((protocol, u16::try_from(at(listener, "/port").as_u64()?).ok()?))
     };
-    list(&gateway, "/spec/listeners").iter().filter_map(port).collect()
+    list(&gateway, "/spec/listeners").iter().filter_map(port).collect_tree()
 }
 
 fn warn_service(service: &Object, lost: &BTreeSet<TransportPort>, claims: &[Claim<'_>]) -> Option<Command> {

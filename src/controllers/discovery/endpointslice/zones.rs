@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::ZONE;
 use shoal_kube::json::{is_true, text};
 use shoal_kube::resource::id;
-use shoal_model::Quantity;
+use shoal_model::{CollectTree as _, Quantity};
 use shoal_plan::select;
 use shoal_plan::{Snapshot, readiness, write};
 
@@ -54,7 +54,7 @@ fn assign(mut zones: Vec<String>, cores: &BTreeMap<String, i64>) -> Option<Vec<S
     }
     let per_core = zones.len() as f64 / cores.values().map(|cores| *cores as f64).sum::<f64>();
     let least = |cores: i64| (cores as f64 * per_core / MAX_LOAD).ceil() as usize;
-    let mut missing: BTreeMap<&str, usize> = cores.iter().map(|(zone, cores)| (&**zone, least(*cores))).collect();
+    let mut missing: BTreeMap<&str, usize> = cores.iter().map(|(zone, cores)| (&**zone, least(*cores))).collect_tree();
     let mut spare = Vec::new();
     for zone in &mut zones {
         match missing.get_mut(zone.as_str()).filter(|count| **count > 0) {

@@ -15,7 +15,7 @@ use crate::core::load_balancer::{POOL_CLASS, address_of};
 use crate::networking::ingress_status::LISTENS;
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
-use shoal_model::{Cidr, IpFamily, ObjectKey};
+use shoal_model::{Cidr, CollectTree as _, IpFamily, ObjectKey};
 use shoal_plan::cluster::worker_scope::gateway::GROUP;
 use shoal_plan::{Command, Snapshot, select, write};
 
@@ -181,7 +181,7 @@ fn changes(
 ) -> Map<String, Value> {
     let stored = |key: &str| stored.and_then(|all| all.get(key));
     let removed = managed.split(',').filter(|key| stored(key).is_some() && !wanted.contains_key(*key));
-    let mut patch: Map<String, Value> = removed.map(|key| (key.to_owned(), Value::Null)).collect();
+    let mut patch: Map<String, Value> = removed.map(|key| (key.to_owned(), Value::Null)).collect_tree();
     let changed = wanted.into_iter().filter(|(key, value)| stored(key) != Some(value));
     patch.extend(changed.map(|(key, value)| (key, value.into())));
     patch
@@ -190,5 +190,5 @@ fn changes(
 fn service_ports(service: &Object) -> BTreeSet<Port> {
     let service = service.view::<Service>().ok();
     let ports = service.as_ref().and_then(|service| service.spec.as_ref()?.ports.as_ref()).into_iter().flatten();
-    ports.filter_map(|one| Some((one.protocol.as_deref() == Some("UDP"), one.port.try_into().ok()?))).collect()
+    ports.filter_map(|one| Some((one.protocol.as_deref() == Some("UDP"), one.port.try_into().ok()?))).collect_tree()
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::listener::{Listener, ListenerProtocol, Port};
 use shoal_kube::json::text;
 use shoal_kube::resource::id;
-use shoal_model::ObjectKey;
+use shoal_model::{CollectTree as _, ObjectKey};
 use shoal_plan::Snapshot;
 use shoal_plan::cluster::settings;
 use shoal_plan::net::ingress;
@@ -39,7 +39,7 @@ impl Reserved {
     pub fn new(snapshot: &Snapshot, is_shared: bool) -> Self {
         let api = snapshot.get(&ObjectKey::new(id::ENDPOINT_SLICES, "default", "kubernetes"));
         let api_ports = api.and_then(|slice| read_slice(slice)).unwrap_or_default().ports;
-        let mut reserved = Self { api_ports: api_ports.iter().map(|port| port.port).collect(), ..Self::default() };
+        let mut reserved = Self { api_ports: api_ports.iter().map(|port| port.port).collect_tree(), ..Self::default() };
         let stored = snapshot.get(&settings::key()).and_then(|object| object.value().ok()).unwrap_or_default();
         reserved.vxlan_port = text(&stored, "/data/network.vxlan_port").trim().parse().unwrap_or(DEFAULT_VXLAN_PORT);
         if is_shared && ingress::ingresses(snapshot).next().is_some() {

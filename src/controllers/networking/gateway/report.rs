@@ -14,7 +14,7 @@ use super::status::{
     Status,
 };
 use shoal_kube::object::Object;
-use shoal_model::ObjectKey;
+use shoal_model::{CollectTree as _, ObjectKey};
 use shoal_plan::cluster::worker_scope::gateway::{GATEWAY_CLASSES, GROUP};
 use shoal_plan::net::services::Services;
 use shoal_plan::{Command, Snapshot, write};
@@ -73,7 +73,7 @@ pub fn changes(snapshot: &Snapshot) -> BTreeMap<ObjectKey, PendingWrites> {
     // The pools were removed, or the Gateway now belongs to another controller. While its class is missing or the
     // settings are unknown, it keeps its address.
     let dedicated = resolution.gateways.iter().filter(|gateway| gateway.addresses.is_some());
-    let dedicated: BTreeSet<_> = dedicated.map(|gateway| &gateway.own.object.key).collect();
+    let dedicated: BTreeSet<_> = dedicated.map(|gateway| &gateway.own.object.key).collect_tree();
     for gateway in objects.gateways.iter().filter(|gateway| !dedicated.contains(&gateway.object.key)) {
         let class = snapshot.get(&ObjectKey::new(GATEWAY_CLASSES, "", &gateway.spec().gateway_class_name));
         let is_decided = class.is_some() && snapshot.live_values().is_some();
@@ -131,7 +131,7 @@ impl<'a> Report<'a> {
             self.policy_users.extend(targets.map(|service| (service.clone(), attachment.gateway.clone())));
             parents.push(parent_status(attachment.parent_ref.clone(), conditions));
         }
-        for id in listeners().filter(|_| !is_invalid).map(|(id, _)| id).collect::<BTreeSet<_>>() {
+        for id in listeners().filter(|_| !is_invalid).map(|(id, _)| id).collect_tree::<BTreeSet<_>>() {
             *self.attached_routes.entry(Arc::clone(id)).or_default() += 1;
         }
         self.set(object, route.1.status(), Status { parents, ..Status::default() });
@@ -209,7 +209,7 @@ impl<'a> Report<'a> {
             ..Status::default()
         };
         self.set(object, gateway.own.stored, status);
-        let claimed = gateway.listeners().filter(|listener| listener.has_claim).map(Listener::port).collect();
+        let claimed = gateway.listeners().filter(|listener| listener.has_claim).map(Listener::port).collect_tree();
         let command = gateway
             .addresses
             .as_ref()

@@ -11,7 +11,7 @@ use super::references::{References, Referrer};
 use super::spec::{self, ClassSpec, Decoded, GatewaySpec, ListenerSetSpec, ListenerSpec, RouteKind, RouteSpec};
 use super::status::{CONTROLLER, ObjectRef, Problem, Status};
 use shoal_kube::object::Object;
-use shoal_model::ObjectKey;
+use shoal_model::{CollectTree as _, ObjectKey, SharedSort as _};
 use shoal_plan::Snapshot;
 use shoal_plan::cluster::worker_scope::gateway::{GATEWAY_CLASSES, GATEWAYS, GROUP, LISTENER_SETS};
 use shoal_route::table::RouterName;
@@ -70,7 +70,7 @@ impl<'a> Objects<'a> {
         classes.retain(|class| class.spec().controller_name == CONTROLLER);
         let of_kind = |(kind, resource)| spec::list(snapshot, resource).into_iter().map(move |route| (kind, route));
         let mut routes: Vec<Route<'_>> = RouteKind::ALL.into_iter().flat_map(of_kind).collect();
-        routes.sort_by_cached_key(|(_, route)| route.age());
+        routes.shared_sort_by_key(|(_, route)| route.age());
         Some(Self {
             references: References::new(snapshot),
             classes,
@@ -135,7 +135,8 @@ impl<'a> Objects<'a> {
     }
 
     fn add_listener_sets<'s>(&'s self, gateways: &mut [Gateway<'s>]) {
-        let mut by_key: BTreeMap<_, _> = gateways.iter_mut().map(|one| (one.own.object.key.clone(), one)).collect();
+        let mut by_key: BTreeMap<_, _> =
+            gateways.iter_mut().map(|one| (one.own.object.key.clone(), one)).collect_tree();
         for set in &self.sets {
             let namespace = &set.object.key.namespace;
             let key = parent_key(&set.spec().parent_ref, namespace);

@@ -16,7 +16,7 @@ use super::spec::{
 };
 use super::status::{ObjectRef, Problem};
 use shoal_kube::resource::id;
-use shoal_model::ObjectKey;
+use shoal_model::{ObjectKey, SharedSort as _};
 use shoal_plan::net::Protocol;
 use shoal_plan::net::services::Services;
 use shoal_plan::net::services::facts::{PortFacts, ServiceFacts};
@@ -217,7 +217,7 @@ impl<'a> Translation<'a> {
             }
         }
         // A redirect ends the request, and the other filters must still apply to its response.
-        all.sort_by_key(|filter| matches!(filter, RouteFilter::Redirect(_)));
+        all.shared_sort_by_key(|filter| matches!(filter, RouteFilter::Redirect(_)));
         Ok(all)
     }
 

@@ -11,7 +11,7 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 
 use super::status::{Address, GroupKind, ObjectRef, Status};
 use shoal_kube::object::Object;
-use shoal_model::ResourceId;
+use shoal_model::{ResourceId, SharedSort as _};
 use shoal_plan::Snapshot;
 use shoal_plan::cluster::worker_scope::gateway::{GRPC_ROUTES, HTTP_ROUTES, TCP_ROUTES, TLS_ROUTES, UDP_ROUTES};
 
@@ -58,7 +58,7 @@ where
     let objects = snapshot.list(resource, None);
     let mut all: Vec<_> =
         objects.filter_map(|object| Some(Decoded { object, fields: object.derive(read).ok()? })).collect();
-    all.sort_by_cached_key(Decoded::age);
+    all.shared_sort_by_key(Decoded::age);
     all
 }
 

@@ -9,7 +9,7 @@ use super::resolve::{Gateway, Objects, Parent, Route};
 use super::rules::{RouteInputs, Translation};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
-use shoal_model::ObjectKey;
+use shoal_model::{ObjectKey, SharedSort as _};
 use shoal_plan::Snapshot;
 use shoal_plan::cluster::worker_scope::gateway::GATEWAYS;
 use shoal_plan::net::ingress;
@@ -138,7 +138,7 @@ impl Builder<'_> {
     fn router(&self, listener: &Listener<'_>) -> Router {
         let rules = |pattern: &String| {
             let mut rules: Vec<_> = self.translations(listener, pattern).flat_map(|mut route| route.rules()).collect();
-            rules.sort_by_key(|(rank, _)| *rank);
+            rules.shared_sort_by_key(|(rank, _)| *rank);
             (pattern.clone(), rules.into_iter().map(|(_, rule)| rule).collect())
         };
         Router { hosts: listener.routes.keys().map(rules).collect::<HostMap<_>>(), falls_through: true }

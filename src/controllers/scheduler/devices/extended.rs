@@ -9,6 +9,7 @@ use crate::scheduler::demand::Demand;
 use crate::scheduler::footprint::{amount, containers};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
+use shoal_model::SharedSort as _;
 use shoal_plan::dra::EXTENDED_RESOURCE_ANNOTATION;
 use shoal_plan::{Command, write};
 
@@ -51,7 +52,7 @@ impl ExtendedClaim {
             }
             claim.add(resource, lasting, brief);
         }
-        claim.requests.sort_by(|a, b| a.name.cmp(&b.name));
+        claim.requests.shared_sort_by(|a, b| a.name.cmp(&b.name));
         claim
     }
 

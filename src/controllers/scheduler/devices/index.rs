@@ -14,7 +14,7 @@ use super::capacity::Amount;
 use super::pool::{Pool, PoolId, Reach};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
-use shoal_model::ObjectKey;
+use shoal_model::{CollectTree as _, ObjectKey, SharedSort as _};
 use shoal_plan::dra::{CLASS_RESOURCE_PREFIX, claims};
 use shoal_plan::index::Map;
 
@@ -131,7 +131,7 @@ impl PoolCell {
 impl Inventory {
     /// `pools` are in the order of their IDs.
     fn new(mut pools: Vec<Arc<Pool>>) -> Self {
-        pools.sort_by_cached_key(|pool| pool.has_binding_conditions());
+        pools.shared_sort_by_key(|pool| pool.has_binding_conditions());
         let mut by_node: BTreeMap<String, Vec<usize>> = BTreeMap::new();
         let mut shared = Vec::new();
         for (at, pool) in pools.iter().enumerate() {
@@ -141,7 +141,7 @@ impl Inventory {
                 None => shared.push(at),
             }
         }
-        let positions = pools.iter().enumerate().map(|(at, pool)| (pool.id.clone(), at)).collect();
+        let positions = pools.iter().enumerate().map(|(at, pool)| (pool.id.clone(), at)).collect_tree();
         Self { pools, positions, by_node, shared }
     }
 }

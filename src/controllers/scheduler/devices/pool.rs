@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::NodeSelector;
 use k8s_openapi::api::resource::v1::{Device, ResourceSliceSpec};
 
 use super::capacity::Amount;
+use shoal_model::CollectTree as _;
 use shoal_plan::node_match;
 
 /// Expressions whose results a pool retains. The oldest is dropped first.
@@ -133,7 +134,7 @@ impl Pool {
     fn resolve_counters(&mut self, slices: &[ResourceSliceSpec]) -> Option<()> {
         let mut sets: BTreeMap<&String, BTreeMap<&String, usize>> = BTreeMap::new();
         for set in slices.iter().flat_map(|slice| slice.shared_counters.iter().flatten()) {
-            let positions = set.counters.keys().zip(self.counters.len()..).collect();
+            let positions = set.counters.keys().zip(self.counters.len()..).collect_tree();
             self.counters.extend(set.counters.values().map(|counter| Amount::of(&counter.value).nano));
             if sets.insert(&set.name, positions).is_some() {
                 return None;

@@ -11,6 +11,7 @@ use k8s_openapi::api::resource::v1::{
 use super::capacity::Amount;
 use super::index::DeviceIndex;
 use shoal_kube::device_selector::{DeviceSelector, SelectorError};
+use shoal_model::CollectTree as _;
 
 /// The number of devices that the allocation of one claim can list.
 pub(super) const MAX_CLAIM_DEVICES: usize = 32;
@@ -160,7 +161,7 @@ fn alternatives(claim: usize, request: &DeviceRequest, index: &DeviceIndex) -> R
         let selectors = both.collect::<Option<Vec<_>>>();
         let selectors = selectors.ok_or_else(|| fault("CEL expression empty (unsupported selector type?)"))?;
         let capacity = fields.capacity.iter().flat_map(|capacity| capacity.requests.iter().flatten());
-        let capacity = capacity.map(|(name, quantity)| (name.clone(), Amount::of(quantity))).collect();
+        let capacity = capacity.map(|(name, quantity)| (name.clone(), Amount::of(quantity))).collect_tree();
         Ok(Alternative {
             claim,
             request: request.name.clone(),

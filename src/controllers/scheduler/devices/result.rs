@@ -10,7 +10,7 @@ use super::capacity;
 use super::pool::Reach;
 use super::request::{Alternative, Requests};
 use super::search::Pick;
-use shoal_model::{Timestamp, Uid};
+use shoal_model::{CollectTree as _, Timestamp, Uid};
 use shoal_plan::write;
 
 /// One allocation for each of [`Requests::claims`].
@@ -56,7 +56,7 @@ fn result(alternative: &Alternative, pick: &Pick<'_>, mut rng: &mut dyn RngCore)
         binding_failure_conditions: device.binding_failure_conditions.clone(),
         share_id: is_shared.then(|| Uid::random(&mut rng).to_string()),
         consumed_capacity: consumed
-            .map(|all| all.iter().map(|one| (one.name.to_owned(), one.amount.to_wire())).collect()),
+            .map(|all| all.iter().map(|one| (one.name.to_owned(), one.amount.to_wire())).collect_tree()),
         ..DeviceRequestAllocationResult::default()
     }
 }

@@ -13,6 +13,7 @@ use super::work::Work;
 use crate::scheduler::node::NodeInfo;
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
+use shoal_model::SharedSort as _;
 use shoal_plan::Snapshot;
 
 pub(super) struct DeviceTracker<'s> {
@@ -122,7 +123,7 @@ impl<'s> DeviceTracker<'s> {
             reaches.contains(&true).then_some(VisiblePool { pool, reaches, position })
         });
         let mut pools: Vec<_> = visible.collect();
-        pools.sort_by_key(|visible| visible.position);
+        pools.shared_sort_by_key(|visible| visible.position);
         let key = pools.iter().map(|visible| (visible.position, visible.reaches.clone())).collect();
         let mut views = self.views.borrow_mut();
         let id = views.len();

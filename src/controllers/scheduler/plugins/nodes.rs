@@ -12,6 +12,7 @@ use super::Reservation;
 use crate::scheduler::index::SchedulerIndex;
 use crate::scheduler::node::{NodeInfo, NodeState};
 use shoal_kube::object::DecodeError;
+use shoal_model::CollectTree as _;
 use shoal_plan::Snapshot;
 
 /// In name order. Only those that get a pod in this round are copied.
@@ -39,7 +40,7 @@ pub(super) struct DomainCounts {
 impl<'s> Nodes<'s> {
     pub fn read(index: &'s SchedulerIndex, snapshot: &'s Snapshot) -> Result<Self, DecodeError> {
         let all: Vec<_> = index.nodes(snapshot).map(|node| node.map(Cow::Borrowed)).collect::<Result<_, _>>()?;
-        let with_terms = all.iter().enumerate().filter(|(_, node)| node.has_terms).map(|(at, _)| at).collect();
+        let with_terms = all.iter().enumerate().filter(|(_, node)| node.has_terms).map(|(at, _)| at).collect_tree();
         let mut nodes = Self { all, with_terms, topologies: RefCell::default(), nominated: BTreeSet::new() };
         // A node that gossip suspects gets what it would if it were declared dead: nobody new.
         for name in snapshot.unavailable_nodes() {

@@ -15,7 +15,7 @@ use crate::scheduler::node::NodeState;
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_model::selector::LabelSelector;
-use shoal_model::{ObjectKey, Quantity};
+use shoal_model::{CollectTree as _, ObjectKey, Quantity, SharedSort as _};
 use shoal_plan::select;
 use shoal_plan::storage::moves::ActiveMove;
 use shoal_plan::storage::{ClaimRef, NO_PROVISIONER, SELECTED_NODE, VolumeFacts, VolumeRef, waits_for_consumer};
@@ -76,7 +76,7 @@ pub(super) fn limits<'s>(Inputs { demand, snapshot, .. }: Inputs<'s>, _: &Nodes<
             .filter_map(|claim| {
                 Some((driver(&claim, snapshot)?, claim.volume().unwrap_or_else(|| claim.object.key.clone())))
             })
-            .collect()
+            .collect_tree()
     };
     let own = Some(attachments(&demand.pod, &demand.footprint)).filter(|own| !own.is_empty())?;
     let attached = attached(snapshot);
@@ -100,11 +100,11 @@ pub(super) fn limits<'s>(Inputs { demand, snapshot, .. }: Inputs<'s>, _: &Nodes<
 }
 
 pub(super) fn binding<'s>(Inputs { demand, snapshot, .. }: Inputs<'s>, _: &Nodes<'s>, _: &[usize]) -> Prepared<'s> {
-    let names: BTreeSet<&String> = demand.footprint.extras().claims.iter().collect();
+    let names: BTreeSet<&String> = demand.footprint.extras().claims.iter().collect_tree();
     names.first()?;
     let mut plugin = Binding::default();
     plugin.blocked = names.into_iter().try_for_each(|name| plugin.add(&demand.pod, name, snapshot)).err();
-    plugin.delayed.sort_by_key(|delayed| delayed.claim.size);
+    plugin.delayed.shared_sort_by_key(|delayed| delayed.claim.size);
     Some(Box::new(plugin))
 }
 

@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::scheduler::explain::{Explanation, explain};
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
-use shoal_model::ObjectKey;
+use shoal_model::{ObjectKey, SharedSort as _};
 use shoal_plan::cluster::taints::taints;
 use shoal_plan::storage::moves::{RECORD, relocate};
 use shoal_plan::storage::volumes;
@@ -76,7 +76,7 @@ impl<'s> PodFit<'s> {
             None => (self.untainted_nodes(), "no other node is ready and schedulable".to_owned()),
         };
         candidates.retain(|node| node != source);
-        candidates.sort_by_key(|node| Some(node.as_str()) == failed);
+        candidates.shared_sort_by_key(|node| Some(node.as_str()) == failed);
         for node in candidates.into_iter().take(MAX_CANDIDATES) {
             match self.check(&node) {
                 Ok(()) => return Ok(node),
@@ -91,7 +91,7 @@ impl<'s> PodFit<'s> {
         let is_open = |node: Arc<Node>| taints(&node).iter().all(|taint| taint.effect == "PreferNoSchedule");
         let nodes = self.cluster.list(id::NODES, None).filter(|node| node.view::<Node>().is_ok_and(is_open));
         let mut nodes: Vec<_> = nodes.map(|node| node.key.name.to_string()).collect();
-        nodes.sort_by_cached_key(|node| volumes(&self.cluster).filter(|one| one.home.as_ref() == Some(node)).count());
+        nodes.shared_sort_by_key(|node| volumes(&self.cluster).filter(|one| one.home.as_ref() == Some(node)).count());
         nodes
     }
 

@@ -9,6 +9,7 @@ use super::stored;
 use shoal_kube::json::{list, text};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
+use shoal_model::CollectTree as _;
 use shoal_plan::pod::containers;
 use shoal_plan::storage::{VolumeFacts, volumes};
 use shoal_plan::{Snapshot, owner};
@@ -82,7 +83,7 @@ pub(super) fn may_have_claims(object: &Object) -> bool {
 fn claim_names(pod: &Object) -> BTreeSet<String> {
     let typed = may_have_claims(pod).then(|| pod.view::<Pod>().ok()).flatten();
     let volumes = typed.iter().flat_map(|typed| &typed.spec).flat_map(|spec| spec.volumes.iter().flatten());
-    volumes.filter_map(|volume| Some(volume.persistent_volume_claim.as_ref()?.claim_name.clone())).collect()
+    volumes.filter_map(|volume| Some(volume.persistent_volume_claim.as_ref()?.claim_name.clone())).collect_tree()
 }
 
 /// The claims of each pod of the namespace, and of each pod that a workload would create if it were scaled up.
@@ -93,7 +94,7 @@ fn claim_sets(namespace: &str, snapshot: &Snapshot) -> Vec<BTreeSet<String>> {
     for workload in workloads.filter(|one| one.mentions("olumeClaim")).filter_map(|one| one.value().ok()) {
         let volumes = list(&workload, "/spec/template/spec/volumes").iter();
         let shared = volumes.map(|volume| text(volume, "/persistentVolumeClaim/claimName").to_owned());
-        let shared: BTreeSet<_> = shared.filter(|name| !name.is_empty()).collect();
+        let shared: BTreeSet<_> = shared.filter(|name| !name.is_empty()).collect_tree();
         let prefix = |template| format!("{}-{}-", text(template, "/metadata/name"), text(&workload, "/metadata/name"));
         let prefixes: Vec<_> = list(&workload, "/spec/volumeClaimTemplates").iter().map(prefix).collect();
         let claims = prefixes.first().into_iter().flat_map(|first| {
@@ -101,7 +102,7 @@ fn claim_sets(namespace: &str, snapshot: &Snapshot) -> Vec<BTreeSet<String>> {
             all.filter_map(move |claim| claim.key.name.strip_prefix(first.as_str())?.parse::<u32>().ok())
         });
         for ordinal in claims {
-            sets.push(prefixes.iter().map(|prefix| format!("{prefix}{ordinal}")).chain(shared.clone()).collect());
+            sets.push(prefixes.iter().map(|prefix| format!("{prefix}{ordinal}")).chain(shared.clone()).collect_tree());
         }
         sets.push(shared);
     }

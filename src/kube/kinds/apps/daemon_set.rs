@@ -14,6 +14,7 @@ use crate::validate::causes::Causes;
 use crate::validate::field::Field;
 use crate::validate::statuses;
 use crate::validate::workload::{self, sets};
+use shoal_model::CollectTree as _;
 
 /// Counts how often the template has changed.
 const TEMPLATE_GENERATION: &str = "deprecated.daemonset.template.generation";
@@ -83,7 +84,7 @@ impl Rules for DaemonSetRules {
     }
 
     fn initial_status(&self) -> Option<Value> {
-        Some(COUNTERS.iter().map(|name| ((*name).to_owned(), 0.into())).collect::<Fields>().into())
+        Some(COUNTERS.iter().map(|name| ((*name).to_owned(), 0.into())).collect_tree::<Fields>().into())
     }
 
     fn prepare_create(&self, object: &mut Value, _stamp: &Stamp) {

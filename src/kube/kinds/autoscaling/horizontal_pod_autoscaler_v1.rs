@@ -10,6 +10,7 @@ use super::horizontal_pod_autoscaler as stored;
 use crate::json::{at, list, set, text};
 use crate::kinds::NoRules;
 use crate::resource::{Conversion, Resource, Strategy, Subresource};
+use shoal_model::CollectTree as _;
 
 /// Annotations that hold what `v1` has no fields for, each with where it is in `v2`.
 const METRICS: &str = "autoscaling.alpha.kubernetes.io/metrics";
@@ -192,7 +193,7 @@ fn cased(value: Value, case: fn(&char) -> char) -> Value {
     };
     match value {
         Value::Object(fields) => {
-            Value::Object(fields.into_iter().map(|(key, value)| (name(key), cased(value, case))).collect())
+            Value::Object(fields.into_iter().map(|(key, value)| (name(key), cased(value, case))).collect_tree())
         }
         Value::Array(items) => items.into_iter().map(|item| cased(item, case)).collect(),
         other => other,

@@ -15,6 +15,7 @@ use crate::resource::{Resource, Strategy, Subresource};
 use crate::validate::causes::Causes;
 use crate::validate::field::Field;
 use crate::validate::{amounts, devices};
+use shoal_model::CollectTree as _;
 
 const COLUMNS: &[Column] = &[NAME, Column::text("State", "The allocation state of the claim."), AGE];
 
@@ -63,7 +64,7 @@ impl Rules for ClaimRules {
 fn drop_deallocated_devices(old: &Value, new: &mut Value) {
     let key = |device: &Value| ["/driver", "/pool", "/device", "/shareID"].map(|name| text(device, name).to_owned());
     let allocated =
-        |claim: &Value| list(claim, "/status/allocation/devices/results").iter().map(key).collect::<BTreeSet<_>>();
+        |claim: &Value| list(claim, "/status/allocation/devices/results").iter().map(key).collect_tree::<BTreeSet<_>>();
     if list(new, "/status/devices").is_empty() {
         return;
     }

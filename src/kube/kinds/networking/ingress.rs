@@ -15,6 +15,7 @@ use crate::validate::causes::Causes;
 use crate::validate::field::Field;
 use crate::validate::ingress;
 use crate::validate::warnings::Warnings;
+use shoal_model::CollectTree as _;
 
 /// Most hosts that a cell lists before it only counts.
 const HOSTS_MAX: usize = 3;
@@ -42,7 +43,7 @@ fn cells(shown: Shown<'_>) -> Vec<Value> {
         .iter()
         .map(|point| text_or(point, "/ip", text(point, "/hostname")))
         .filter(|address| !address.is_empty())
-        .collect();
+        .collect_tree();
     vec![
         shown.name().into(),
         text_or(object, "/spec/ingressClassName", NONE).into(),

@@ -9,6 +9,7 @@ use shoal_cel::RUNTIME_BUDGET;
 use shoal_cel::pattern::Patterns;
 use shoal_cel::schema::{MAX_REQUEST_BYTES, declare};
 use shoal_cel::types::{DeclKind, DeclType};
+use shoal_model::SharedSort as _;
 
 use super::evaluate::{Evaluation, Subject};
 use super::fault::RuleFaults;
@@ -174,7 +175,7 @@ impl RuleCompiler {
         }
         if cost >= SCHEMA_COST_LIMIT / 100 {
             self.contributors.push((cost, rule.child(field)));
-            self.contributors.sort_by_key(|(cost, _)| Reverse(*cost));
+            self.contributors.shared_sort_by_key(|(cost, _)| Reverse(*cost));
             self.contributors.truncate(NAMED_CONTRIBUTORS);
         }
     }

@@ -10,6 +10,7 @@ use super::{
 use crate::validate::causes::{Causes, FieldLimits, Limit};
 use crate::validate::field::Field;
 use crate::validate::{amounts, names, selector, syntax};
+use shoal_model::CollectTree as _;
 
 const CONSUMERS_MAX: usize = 256;
 const CONDITIONS_MAX: usize = 8;
@@ -23,7 +24,7 @@ pub fn status(old: &Field, new: &Field, found: &mut Causes) {
     let (consumers, allocation) = (status.get("reservedFor"), status.get("allocation"));
     consumers.items().for_each(|consumer| found.limits(&consumer, CONSUMER));
     amounts::distinct(&consumers, CONSUMERS_MAX, |consumer| crate::json::text(consumer, "/uid"), found);
-    let allocated: BTreeSet<_> = allocation.get("devices").get("results").items().map(|one| key(&one)).collect();
+    let allocated: BTreeSet<_> = allocation.get("devices").get("results").items().map(|one| key(&one)).collect_tree();
     let mut seen = BTreeSet::new();
     for device in status.get("devices").items() {
         identity(&device, found);

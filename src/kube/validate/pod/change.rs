@@ -7,6 +7,7 @@ use serde_json::Value;
 use super::scheduling;
 use crate::validate::causes::Causes;
 use crate::validate::field::Field;
+use shoal_model::CollectTree as _;
 
 const ONLY: &str = "pod updates may not change fields other than `spec.containers[*].image`,`spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,`spec.tolerations` (only additions to existing tolerations),`spec.terminationGracePeriodSeconds` (allow it to be set to 1 if it was previously negative)";
 const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
@@ -65,7 +66,7 @@ fn deadline(old: &Field, new: &Field, found: &mut Causes) -> bool {
 fn tolerations(old: &Field, new: &Field, found: &mut Causes) {
     let (before, after) = (old.get("tolerations"), new.get("tolerations"));
     let what = |one: Field| ["key", "operator", "value", "effect"].map(|part| one.get(part).text().to_owned());
-    let tolerated: BTreeSet<_> = after.items().map(what).collect();
+    let tolerated: BTreeSet<_> = after.items().map(what).collect_tree();
     if !before.items().all(|kept| tolerated.contains(&what(kept))) {
         return found.forbidden(&after, "existing toleration can not be modified except its tolerationSeconds");
     }
@@ -76,7 +77,7 @@ fn tolerations(old: &Field, new: &Field, found: &mut Causes) {
 
 fn gates(old: &Field, new: &Field, found: &mut Causes) {
     let before = old.get("schedulingGates");
-    let known: BTreeSet<&str> = before.items().map(|gate| gate.get("name").text()).collect();
+    let known: BTreeSet<&str> = before.items().map(|gate| gate.get("name").text()).collect_tree();
     for gate in new.get("schedulingGates").items() {
         let name = gate.get("name");
         if !known.contains(name.text()) {

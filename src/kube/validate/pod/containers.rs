@@ -8,6 +8,7 @@ use super::{Context, env, mounts, probes, resources, security};
 use crate::validate::causes::{Causes, FieldLimits, Limit};
 use crate::validate::field::Field;
 use crate::validate::syntax;
+use shoal_model::CollectTree as _;
 
 type Names<'a> = BTreeSet<&'a str>;
 
@@ -230,5 +231,5 @@ pub fn each<'v>(spec: &Field<'v, '_>, mut visit: impl FnMut(&Field<'v, '_>)) {
 pub fn names<'v>(spec: &Field<'v, '_>) -> BTreeSet<&'v str> {
     let lists = ["initContainers", "containers", "ephemeralContainers"].map(|list| spec.get(list).value());
     let containers = lists.into_iter().filter_map(Value::as_array).flatten();
-    containers.filter_map(|container| container.get("name")?.as_str()).collect()
+    containers.filter_map(|container| container.get("name")?.as_str()).collect_tree()
 }

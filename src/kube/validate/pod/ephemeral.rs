@@ -7,6 +7,7 @@ use serde_json::Value;
 use crate::status::Cause;
 use crate::validate::causes::Causes;
 use crate::validate::field::Field;
+use shoal_model::CollectTree as _;
 
 /// Allows only additions. A patch does not preserve the order, so containers are compared by name.
 pub fn added_containers(old: &Field, new: &Field, found: &mut Causes) {
@@ -15,7 +16,7 @@ pub fn added_containers(old: &Field, new: &Field, found: &mut Causes) {
     }
     let (before, after) = (old.get("spec"), new.get("spec"));
     let (before, after) = (before.get("ephemeralContainers"), after.get("ephemeralContainers"));
-    let by_name: BTreeMap<&str, &Value> = after.items().map(|one| (one.get("name").text(), one.value())).collect();
+    let by_name: BTreeMap<&str, &Value> = after.items().map(|one| (one.get("name").text(), one.value())).collect_tree();
     for container in before.items() {
         let name = container.get("name").text();
         let change = match by_name.get(name) {

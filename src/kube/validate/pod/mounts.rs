@@ -6,6 +6,7 @@ use super::Context;
 use crate::validate::causes::{Causes, Limit};
 use crate::validate::field::Field;
 use crate::validate::syntax;
+use shoal_model::CollectTree as _;
 
 const PROPAGATION: &[&str] = &["Bidirectional", "HostToContainer", "None"];
 
@@ -46,7 +47,7 @@ pub fn mounts(container: &Field, pod: &Context, found: &mut Causes) {
 
 /// What the items of a list have in two fields.
 fn taken<'v>(items: &Field<'v, '_>, fields: [&str; 2]) -> [BTreeSet<&'v str>; 2] {
-    fields.map(|field| items.items().map(|item| item.get(field).text()).collect())
+    fields.map(|field| items.items().map(|item| item.get(field).text()).collect_tree())
 }
 
 /// A volume, and a path, is either a directory or a device.

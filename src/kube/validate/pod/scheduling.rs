@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::validate::causes::{Causes, FieldLimits, Limit};
 use crate::validate::field::Field;
 use crate::validate::{selector, syntax};
+use shoal_model::CollectTree as _;
 
 const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
 const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";
@@ -72,7 +73,7 @@ fn label_keys(holder: &Field, is_pod: bool, found: &mut Causes) {
     for expression in selector.get("matchExpressions").items() {
         *mentioned.entry(expression.get("key").text()).or_default() += 1;
     }
-    let differing: BTreeSet<&str> = differing.items().map(|key| key.text()).collect();
+    let differing: BTreeSet<&str> = differing.items().map(|key| key.text()).collect_tree();
     for key in matching.items() {
         let mentions = mentioned.get(key.text()).copied().unwrap_or(0);
         let mentions = mentions + usize::from(labels.entry(key.text()).is_set());
@@ -88,7 +89,7 @@ fn label_keys(holder: &Field, is_pod: bool, found: &mut Causes) {
 /// How evenly pods are spread.
 pub fn spread<'v>(constraints: &Field<'v, '_>, is_pod: bool, found: &mut Causes) {
     let what = |one: &Field<'v, '_>| (one.get("topologyKey").text(), one.get("whenUnsatisfiable").text());
-    let last: BTreeMap<_, usize> = constraints.items().enumerate().map(|(at, one)| (what(&one), at)).collect();
+    let last: BTreeMap<_, usize> = constraints.items().enumerate().map(|(at, one)| (what(&one), at)).collect_tree();
     for (at, constraint) in constraints.items().enumerate() {
         let (skew, key) = (constraint.get("maxSkew"), constraint.get("topologyKey"));
         let action = constraint.get("whenUnsatisfiable");

@@ -9,6 +9,7 @@ use crate::json;
 use crate::validate::causes::{Causes, FieldLimits, Limit};
 use crate::validate::field::Field;
 use crate::validate::{amounts, names, syntax};
+use shoal_model::CollectTree as _;
 
 const ID: Limit = Limit::Between(0, i32::MAX as i64);
 const HEALTH: FieldLimits =
@@ -19,7 +20,7 @@ const NO_RESOURCE: &str = "must match the extended resource name of an entry in 
 /// A status beside the pod's spec.
 pub fn status(spec: &Field, status: &Field, found: &mut Causes) {
     let claims = status.get("resourceClaimStatuses");
-    let known: BTreeSet<&str> = spec.get("resourceClaims").items().map(|claim| claim.get("name").text()).collect();
+    let known: BTreeSet<&str> = spec.get("resourceClaims").items().map(|claim| claim.get("name").text()).collect_tree();
     for claim in claims.items() {
         if !known.contains(claim.get("name").text()) {
             found.invalid(&claim.get("name"), "must match the name of an entry in `spec.resourceClaims`");

@@ -9,6 +9,7 @@ use super::{env, projected};
 use crate::validate::causes::{Causes, FieldLimits, Limit};
 use crate::validate::field::Field;
 use crate::validate::{claim, names, syntax};
+use shoal_model::CollectTree as _;
 
 /// Volumes by name, with the kind of their source.
 pub type Volumes<'v> = BTreeMap<&'v str, &'static str>;
@@ -96,7 +97,7 @@ const SOURCES: &[Source] = &[
 pub fn volumes<'v>(volumes: &Field<'v, '_>, pod: &str, found: &mut Causes) -> Volumes<'v> {
     let mut good = Volumes::new();
     let ephemeral = volumes.items().filter(|volume| volume.get("ephemeral").is_set());
-    let ephemeral: BTreeSet<&str> = ephemeral.map(|volume| volume.get("name").text()).collect();
+    let ephemeral: BTreeSet<&str> = ephemeral.map(|volume| volume.get("name").text()).collect_tree();
     for volume in volumes.items() {
         let (name, before) = (volume.get("name"), found.len());
         let kind = source(&volume, pod, found);

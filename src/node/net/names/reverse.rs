@@ -9,7 +9,7 @@ use super::service::{endpoint_label, service_name};
 use super::{DnsZone, Known, NameRecord};
 use crate::net::services::facts::EndpointFacts;
 use crate::net::services::{SERVICES, Services};
-use shoal_model::ObjectKey;
+use shoal_model::{CollectTree as _, ObjectKey};
 
 /// The Services that have a ready endpoint at an address.
 #[derive(Clone, Default)]
@@ -19,7 +19,7 @@ impl EndpointIndex {
     /// Applies the difference between two versions of one Service.
     pub fn update(&mut self, service: &ObjectKey, before: &Services, after: &Services) {
         let addresses = |services: &Services| -> BTreeSet<IpAddr> {
-            ready_endpoints(services, service).map(|endpoint| endpoint.address).collect()
+            ready_endpoints(services, service).map(|endpoint| endpoint.address).collect_tree()
         };
         let (before, after) = (addresses(before), addresses(after));
         for address in before.difference(&after) {

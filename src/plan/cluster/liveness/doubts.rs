@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use crate::cluster::failure_policy::MAX_RESTART_GRACE;
 use crate::cluster::fencing::MOST_TOLERATION;
+use shoal_model::CollectTree as _;
 
 /// The longest time since a declaration that any controller waits for.
 pub const MAX_DECLARED_FOR: Duration = MOST_TOLERATION.saturating_add(MAX_RESTART_GRACE);
@@ -82,7 +83,7 @@ impl Doubts {
     /// For how long each node has been known to be declared dead; at most [`MAX_DECLARED_FOR`].
     pub fn declared_for(&self, now: Duration) -> BTreeMap<String, Duration> {
         let lasts = |since: &Duration| now.saturating_sub(*since).min(MAX_DECLARED_FOR);
-        self.declared.iter().map(|(name, since)| (name.clone(), lasts(since))).collect()
+        self.declared.iter().map(|(name, since)| (name.clone(), lasts(since))).collect_tree()
     }
 
     /// The node was declared dead: should it write that it is not, while gossip still says so, its silence counts anew.
@@ -94,7 +95,7 @@ impl Doubts {
 
     /// Whom planners are told of.
     pub fn shown(&self) -> BTreeSet<String> {
-        self.nodes.iter().filter(|(_, doubt)| doubt.shown).map(|(name, _)| name.clone()).collect()
+        self.nodes.iter().filter(|(_, doubt)| doubt.shown).map(|(name, _)| name.clone()).collect_tree()
     }
 
     /// Whether anything here changes by time alone.

@@ -18,7 +18,7 @@ use super::{is_settings, may_touch, pods::is_terminating};
 use shoal_kube::catalog::Catalog;
 use shoal_kube::json::{at, set, text};
 use shoal_kube::resource::id;
-use shoal_model::ObjectKey;
+use shoal_model::{CollectTree as _, ObjectKey};
 
 /// Maximum number of namespaces that an error lists.
 const MAX_LISTED: usize = 20;
@@ -120,7 +120,7 @@ impl NamespaceObjects {
     /// # Errors
     /// If the namespace is not in the backup, or is terminating on either side.
     pub fn adapt(mut self, mut cluster: Self) -> Result<AdaptedNamespace, NamespaceError> {
-        let mut saved_uids: BTreeSet<String> = self.inside.values().map(|object| uid(object).to_owned()).collect();
+        let mut saved_uids: BTreeSet<String> = self.inside.values().map(|object| uid(object).to_owned()).collect_tree();
         saved_uids.append(&mut self.outside_uids);
         self.adapt_namespace(&cluster)?;
         let mut adapted = AdaptedNamespace {
@@ -195,7 +195,7 @@ impl AdaptedNamespace {
         outside_uids: &BTreeSet<String>,
         replaced_services: &BTreeSet<String>,
     ) {
-        let restored: BTreeSet<String> = self.wanted.values().map(|object| uid(object).to_owned()).collect();
+        let restored: BTreeSet<String> = self.wanted.values().map(|object| uid(object).to_owned()).collect_tree();
         let is_missing = |owner: &Value| {
             let uid = text(owner, "/uid");
             saved_uids.contains(uid) && !restored.contains(uid) && !outside_uids.contains(uid)

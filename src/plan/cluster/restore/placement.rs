@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::mapping::NodeMapping;
+use shoal_model::SharedSort as _;
 
 /// A local volume of a backup.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -61,7 +62,7 @@ pub fn place(
     }
     let size = |group: &[&UnplacedVolume]| group.iter().fold(0u64, |sum, one| sum.saturating_add(one.disk_bytes));
     let mut groups: Vec<_> = open.into_iter().collect();
-    groups.sort_by_key(|(_, group)| Reverse(size(group)));
+    groups.shared_sort_by_key(|(_, group)| Reverse(size(group)));
     for (origin, group) in groups {
         let needed = size(&group);
         let ranked = nodes.iter().filter(|(_, node)| node.is_schedulable).filter_map(|(name, node)| {

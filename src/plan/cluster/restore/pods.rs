@@ -7,6 +7,7 @@ use serde_json::{Map, Value};
 
 use super::same;
 use shoal_kube::json::{at, is_true, list, set, text};
+use shoal_model::CollectTree as _;
 
 /// Prefix of the annotations that record the state of a pod on its node.
 const NODE_STATE_PREFIX: &str = "shoal.dev/";
@@ -79,7 +80,8 @@ fn updated(saved: &Value, current: &Value) -> Value {
                 None => metadata.remove(field),
             };
         }
-        let annotations: Map<String, Value> = annotations(saved, false).chain(annotations(current, true)).collect();
+        let annotations: Map<String, Value> =
+            annotations(saved, false).chain(annotations(current, true)).collect_tree();
         if annotations.is_empty() {
             metadata.remove("annotations");
         } else {

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use shoal_kube::json::{at, list, text};
 use shoal_kube::resource::id;
-use shoal_model::{ObjectKey, ResourceId};
+use shoal_model::{CollectTree as _, ObjectKey, ResourceId};
 
 /// The API group.
 pub const GROUP: &str = "gateway.networking.k8s.io";
@@ -65,7 +65,7 @@ pub struct Grants(BTreeSet<Reference>);
 
 impl FromIterator<Reference> for Grants {
     fn from_iter<I: IntoIterator<Item = Reference>>(granted: I) -> Self {
-        Self(granted.into_iter().collect())
+        Self(granted.into_iter().collect_tree())
     }
 }
 

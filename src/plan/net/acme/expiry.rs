@@ -6,7 +6,7 @@ use super::stored::Validity;
 use super::wanted::SecretUsers;
 use crate::Command;
 use crate::cluster::status::certificates::{CertificateStatus, CertificateSummary, ExpiryState};
-use shoal_model::{ObjectKey, Timestamp};
+use shoal_model::{ObjectKey, SharedSort as _, Timestamp};
 
 /// A certificate expires soon in the last sixth of its lifetime, but not for longer than this.
 const MAX_WARNING_PERIOD: Duration = Duration::from_secs(14 * 24 * 3600);
@@ -68,7 +68,7 @@ pub fn status(
         last_error: if one.is_managed || one.validity.is_none() { last_error(&one.secret) } else { None },
     };
     let mut all: Vec<_> = served.iter().map(summarize).collect();
-    all.sort_by_cached_key(|one| (!one.needs_attention(), one.not_after.is_none(), one.not_after.clone()));
+    all.shared_sort_by_key(|one| (!one.needs_attention(), one.not_after.is_none(), one.not_after.clone()));
     let status = CertificateStatus {
         count: all.len(),
         automatic: all.iter().filter(|one| one.automatic).count(),

@@ -16,7 +16,7 @@ use crate::Command;
 use crate::cluster::status::printable;
 use crate::net::proxy_settings::AcmeChallenge;
 use shoal_kube::object::Object;
-use shoal_model::{Backoff, ObjectKey, Timestamp};
+use shoal_model::{Backoff, CollectTree as _, ObjectKey, Timestamp};
 
 /// The reasons of events.
 pub mod reason {
@@ -156,7 +156,7 @@ impl CertificateJob {
         let mut state = CertificateState { last_error: Some(message.clone()), ..self.state.clone() };
         let (reason, retry_at) = match state.order.take_if(|_| failure.ends_order) {
             Some(order) => {
-                let mut blamed: BTreeSet<String> = failure.hosts.intersection(&order.hosts).cloned().collect();
+                let mut blamed: BTreeSet<String> = failure.hosts.intersection(&order.hosts).cloned().collect_tree();
                 if order.hosts == self.hosts {
                     state.retry_at = now + ORDER_BACKOFF.delay(state.failed_orders.saturating_mul(2)).max(requested);
                     state.failed_orders = state.failed_orders.saturating_add(1);

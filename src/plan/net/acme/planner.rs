@@ -12,7 +12,7 @@ use super::wanted::{SecretUsers, TlsUse, has_other_client};
 use crate::net::proxy_settings::AcmeSettings;
 use crate::{Command, Snapshot, write};
 use shoal_kube::resource::id;
-use shoal_model::{ObjectKey, Timestamp};
+use shoal_model::{CollectTree as _, ObjectKey, Timestamp};
 use shoal_route::table::AcmeChallenges;
 
 /// The name of the client's role, `system:controller:acme`.
@@ -134,7 +134,7 @@ fn job(
 }
 
 fn delete_orphans(snapshot: &Snapshot, jobs: &[CertificateJob]) -> Vec<Command> {
-    let used: BTreeSet<&ObjectKey> = jobs.iter().filter_map(|job| Some(&job.stored_state.as_ref()?.key)).collect();
+    let used: BTreeSet<&ObjectKey> = jobs.iter().filter_map(|job| Some(&job.stored_state.as_ref()?.key)).collect_tree();
     let states = snapshot.list(id::SECRETS, Some(NAMESPACE)).filter(|secret| CertificateState::is_state(secret));
     write::delete_all(states.filter(|state| !used.contains(&state.key)))
 }

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use crate::{Command, select, write};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
-use shoal_model::{ObjectKey, Timestamp};
+use shoal_model::{CollectTree as _, ObjectKey, Timestamp};
 
 /// The namespace of the account key, the states and the published challenges.
 pub const NAMESPACE: &str = "kube-system";
@@ -147,7 +147,7 @@ impl ManagedCertificate {
             Ok(Self {
                 digest: chain_digest(&secret.key, &chain.0),
                 directory: text(DIRECTORY).to_owned(),
-                hosts: text(HOSTS).split(',').map(str::to_owned).collect(),
+                hosts: text(HOSTS).split(',').map(str::to_owned).collect_tree(),
                 validity: Validity { not_before: time(NOT_BEFORE), not_after: time(NOT_AFTER) },
             })
         };

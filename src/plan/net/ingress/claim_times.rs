@@ -10,6 +10,7 @@ use serde_json::Value;
 use crate::Snapshot;
 use shoal_kube::json::{at, list, text};
 use shoal_kube::resource::id;
+use shoal_model::CollectTree as _;
 
 /// Entries of the form `HOST=UNIX_SECONDS`, separated by spaces.
 pub const ADDED_HOSTS: &str = "shoal.dev/hosts-added";
@@ -17,7 +18,7 @@ pub const ADDED_HOSTS: &str = "shoal.dev/hosts-added";
 /// Parses the annotation.
 pub fn parse(value: &str) -> BTreeMap<&str, i64> {
     let entries = value.split_whitespace().filter_map(|entry| entry.split_once('='));
-    entries.filter_map(|(host, seconds)| Some((host, seconds.parse().ok()?))).collect()
+    entries.filter_map(|(host, seconds)| Some((host, seconds.parse().ok()?))).collect_tree()
 }
 
 /// The annotation of a new Ingress in `namespace`. Creation times are whole seconds, so it lists the hosts that another
@@ -29,7 +30,7 @@ pub fn after_create(snapshot: &Snapshot, namespace: &str, new: &Value, now_secon
         is_recent && *other.key.namespace != *namespace && own.iter().any(|host| other.mentions(host))
     });
     let taken: BTreeSet<String> =
-        rivals.filter_map(|other| other.value().ok()).flat_map(|other| hosts(&other)).collect();
+        rivals.filter_map(|other| other.value().ok()).flat_map(|other| hosts(&other)).collect_tree();
     join(own.intersection(&taken).map(|host| format!("{host}={now_seconds}")))
 }
 
@@ -52,5 +53,5 @@ fn join(entries: impl Iterator<Item = String>) -> Option<String> {
 fn hosts(ingress: &Value) -> BTreeSet<String> {
     let of_rules = list(ingress, "/spec/rules").iter().map(|rule| text(rule, "/host"));
     let of_tls = list(ingress, "/spec/tls").iter().flat_map(|tls| list(tls, "/hosts")).filter_map(Value::as_str);
-    of_rules.chain(of_tls).filter(|host| !host.is_empty()).map(str::to_ascii_lowercase).collect()
+    of_rules.chain(of_tls).filter(|host| !host.is_empty()).map(str::to_ascii_lowercase).collect_tree()
 }

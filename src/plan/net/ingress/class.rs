@@ -8,6 +8,7 @@ use k8s_openapi::api::networking::v1::IngressClass;
 use crate::{Snapshot, select};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
+use shoal_model::CollectTree as _;
 
 /// The controller of the classes that the built-in proxy always serves.
 pub const CONTROLLER: &str = "shoal.dev/ingress";
@@ -48,7 +49,7 @@ impl ServedClasses {
         let own = classes().filter(|class| has_controller(class, CONTROLLER));
         let default = classes().find(|class| select::annotation(class, DEFAULT_CLASS) == Some("true"));
         Self {
-            own: Some(own.map(|class| Arc::clone(&class.key.name)).collect()),
+            own: Some(own.map(|class| Arc::clone(&class.key.name)).collect_tree()),
             default: default.map(|class| Arc::clone(&class.key.name)),
             serves_nginx: snapshot.ingress_settings().serves_nginx_class,
         }

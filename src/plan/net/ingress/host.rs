@@ -13,7 +13,7 @@ use super::paths::{PathSyntax, RulePath};
 use super::precedence::{self, RouteAction, RouteCandidate};
 use super::rules::{RuleBuilder, push_with_canary};
 use super::served::HostClaim;
-use shoal_model::ObjectKey;
+use shoal_model::{CollectTree as _, ObjectKey};
 use shoal_route::backend::{BackendTarget, RouteBackend};
 use shoal_route::path::PathMatch;
 use shoal_route::rule::RouteRule;
@@ -225,7 +225,7 @@ fn canary_targets<'a>(routes: &[RouteCandidate<'a>]) -> BTreeMap<RouteKey<'a>, R
         RouteAction::AppRoot | RouteAction::Close => None,
     };
     // Of two with the same key, the one with the higher precedence remains.
-    routes.iter().rev().filter_map(target).collect()
+    routes.iter().rev().filter_map(target).collect_tree()
 }
 
 fn build_rules(routes: &[RouteCandidate<'_>], canaries: &Canaries<'_>, is_encrypted: bool) -> Vec<RouteRule> {

@@ -15,7 +15,7 @@ use shoal_kube::json::{at, text};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_kube::validate;
-use shoal_model::{ObjectKey, Revision, Timestamp};
+use shoal_model::{ObjectKey, Revision, SharedSort as _, Timestamp};
 
 /// The creation time of the first manifest that has none, in Unix seconds: the year 2100, after all stored objects.
 const FIRST_CREATION: i64 = 4_102_444_800;
@@ -49,7 +49,7 @@ pub fn check_manifests(manifests: &[Value], namespace: &str) -> Vec<IngressRepor
         if !["", CLASS, NGINX_CLASS].contains(&class) {
             let message = format!("the class is not served unless it has Shoal's controller; checked as class {CLASS}");
             findings.push(IngressFinding::ignored("spec.ingressClassName".to_owned(), None, message));
-            findings.sort_by_key(|finding| finding.outcome);
+            findings.shared_sort_by_key(|finding| finding.outcome);
         }
         let ObjectKey { namespace, name, .. } = &object.key;
         IngressReport { namespace: namespace.to_string(), name: name.to_string(), class: class.to_owned(), findings }

@@ -13,7 +13,7 @@ use super::class::{CLASS, ClassDefaults};
 use super::served::{HostClaim, ServedIngress, by_host, sort_claims};
 use crate::{Snapshot, select};
 use shoal_kube::resource::id;
-use shoal_model::ObjectKey;
+use shoal_model::{CollectTree as _, ObjectKey};
 
 /// Entries of the form `HOST=NAMESPACE,NAMESPACE`, separated by spaces. `*` stands for every host or namespace.
 pub const SHARED_HOSTS: &str = "shoal.dev/shared-hosts";
@@ -79,7 +79,7 @@ impl SharedHosts {
         let Some(owner) = first_claim(claims) else { return Vec::new() };
         let of_owner = claims.iter().filter(|claim| claim.namespace() == owner.namespace());
         let shared: BTreeSet<&str> =
-            of_owner.flat_map(|claim| &claim.ingress.shared_with).map(String::as_str).collect();
+            of_owner.flat_map(|claim| &claim.ingress.shared_with).map(String::as_str).collect_tree();
         let is_permitted = |claim: &HostClaim<'_>| {
             let is_shared = || shared.contains("*") || shared.contains(claim.namespace());
             self.access(owner, *claim, is_shared) != HostAccess::Denied
@@ -124,7 +124,7 @@ pub fn record_shared_hosts(snapshot: &Snapshot, defaults: ClassDefaults) -> Stri
             }
             ClassDefaults::Nginx => nginx,
         };
-        let namespaces: BTreeSet<&str> = users.iter().map(HostClaim::namespace).collect();
+        let namespaces: BTreeSet<&str> = users.iter().map(HostClaim::namespace).collect_tree();
         if namespaces.len() > 1 {
             shared.push((host, Vec::from_iter(namespaces).join(",")));
         }

@@ -9,6 +9,7 @@ use super::backend::BackendRef;
 use super::class::ClassDefaults;
 use super::paths::{PathSyntax, RulePath};
 use super::rules::RuleBuilder;
+use shoal_model::SharedSort as _;
 use shoal_route::path::PathMatch;
 
 /// A route before its rule is built.
@@ -124,7 +125,7 @@ pub fn order(mut routes: Vec<RouteCandidate<'_>>) -> Vec<RouteCandidate<'_>> {
     if routes.len() < 2 {
         return routes;
     }
-    routes.sort_by(|left, right| left.rank().cmp(&right.rank()));
+    routes.shared_sort_by(|left, right| left.rank().cmp(&right.rank()));
     let mut ordered: Vec<RouteCandidate<'_>> = Vec::with_capacity(routes.len());
     for route in routes {
         // At most one route of each kind of match has this rank.

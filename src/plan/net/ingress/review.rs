@@ -20,7 +20,7 @@ use super::served::{HostClaim, ServedIngress, sort_claims};
 use crate::Snapshot;
 use crate::net::services::Services;
 use shoal_kube::object::Object;
-use shoal_model::ObjectKey;
+use shoal_model::{CollectTree as _, ObjectKey, SharedSort as _};
 
 const BACKEND_REASON: &str = "BackendUnavailable";
 const PATH_REASON: &str = "InvalidPath";
@@ -46,7 +46,7 @@ pub fn inspect(key: &ObjectKey, ingress: Ingress, defaults: ClassDefaults) -> Ve
     findings.extend(served.claims().flat_map(path_findings));
     findings.extend(served.claims().filter_map(unlisted_host_finding));
     findings.extend(sharing_finding(&served.parsed));
-    findings.sort_by_key(|finding| finding.outcome);
+    findings.shared_sort_by_key(|finding| finding.outcome);
     findings
 }
 
@@ -74,7 +74,7 @@ impl<'a> IngressReviewer<'a> {
         let mut findings = inspect(&object.key, object.typed().ok()?, served.defaults);
         findings.extend(self.backend_findings(&served));
         override_findings(&mut findings, served.claims().flat_map(|claim| self.host_findings(claim)).collect());
-        findings.sort_by_key(|finding| finding.outcome);
+        findings.shared_sort_by_key(|finding| finding.outcome);
         Some(findings)
     }
 
@@ -198,7 +198,7 @@ impl<'a> IngressReviewer<'a> {
 
 /// Adds `overrides`. An annotation that one of them is about no longer counts as obeyed.
 fn override_findings(findings: &mut Vec<IngressFinding>, overrides: Vec<IngressFinding>) {
-    let fields: BTreeSet<&str> = overrides.iter().map(|finding| finding.field.as_str()).collect();
+    let fields: BTreeSet<&str> = overrides.iter().map(|finding| finding.field.as_str()).collect_tree();
     findings.retain(|finding| finding.outcome != FindingOutcome::Obeyed || !fields.contains(finding.field.as_str()));
     findings.extend(overrides);
 }

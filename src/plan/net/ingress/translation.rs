@@ -13,7 +13,7 @@ use crate::Snapshot;
 use crate::net::proxy_settings::IngressSettings;
 use crate::net::services::Services;
 use shoal_kube::object::Object;
-use shoal_model::ObjectKey;
+use shoal_model::{CollectTree as _, ObjectKey};
 use shoal_route::filter::{Redirect, RouteFilter};
 use shoal_route::path::PathMatch;
 use shoal_route::table::{PortKey, PortMode, RouteTable, Router, RouterName, Termination, TlsListener};
@@ -53,14 +53,14 @@ pub fn translate(snapshot: &Snapshot, services: &Services) -> Option<RouteTable>
     };
     // A `tls` entry without a host must not replace the administrator's default certificate.
     let eligible = all.iter().filter(|(host, _)| !host.is_empty() || settings.default_certificate.is_none());
-    let certificates = eligible.filter_map(|(host, users)| Some((*host, certificate(users)?))).collect();
+    let certificates = eligible.filter_map(|(host, users)| Some((*host, certificate(users)?))).collect_tree();
     let with_rules = all.iter().filter(|(_, users)| users.permitted.iter().any(|claim| claim.host.has_rules));
     let hosts = with_rules.map(|(host, users)| {
         let has_tls = users.has_tls(wildcard_of(host).and_then(|wildcard| all.get(wildcard.as_str())));
         let dashboard = users.is_reserved.then(|| HostRoutes::dashboard(&users.permitted, has_tls, services)).flatten();
         ((*host).to_owned(), dashboard.unwrap_or_else(|| HostRoutes::build(&users.permitted, has_tls, services)))
     });
-    let mut hosts = hosts.collect();
+    let mut hosts = hosts.collect_tree();
     add_www_redirects(&mut hosts, &all);
     Some(assemble(hosts, &certificates, settings))
 }
@@ -70,7 +70,7 @@ pub fn host_owners(snapshot: &Snapshot) -> BTreeMap<String, Arc<str>> {
     let served = ServedIngress::all(snapshot);
     let claims = sort_claims(served.iter().flat_map(ServedIngress::claims).filter(|claim| !claim.host.name.is_empty()));
     let owner = |claims| first_claim(claims).map(|claim| Arc::clone(&claim.ingress.key.namespace));
-    by_host(&claims).filter_map(|(host, claims)| Some((host.to_owned(), owner(claims)?))).collect()
+    by_host(&claims).filter_map(|(host, claims)| Some((host.to_owned(), owner(claims)?))).collect_tree()
 }
 
 /// Each TLS Secret of each served Ingress, with those of its hosts that the namespace may use. The list of hosts is
@@ -105,7 +105,7 @@ fn host_users<'a>(served: &'a [ServedIngress], snapshot: &Snapshot) -> BTreeMap<
         let is_reserved = oldest.is_some_and(|claim| claim.dashboard().is_some());
         (host, HostUsers { permitted: lists.permitted(claims), is_reserved })
     });
-    users.collect()
+    users.collect_tree()
 }
 
 /// Redirects the name with or without `www.`, unless it has routes of its own or belongs to another namespace.
@@ -141,7 +141,7 @@ fn assemble(
     let router: RouterName = ROUTER.into();
     let plain_router: RouterName = PLAIN_ROUTER.into();
     let patterns: BTreeSet<&str> =
-        hosts.keys().map(String::as_str).chain(certificates.keys().copied()).chain([""]).collect();
+        hosts.keys().map(String::as_str).chain(certificates.keys().copied()).chain([""]).collect_tree();
     let mut http = Vec::with_capacity(patterns.len());
     let mut tls = Vec::with_capacity(patterns.len());
     for pattern in patterns {

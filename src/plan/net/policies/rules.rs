@@ -13,7 +13,7 @@ use crate::Snapshot;
 use crate::net::Protocol;
 use crate::select;
 use shoal_kube::resource::id;
-use shoal_model::Cidr;
+use shoal_model::{Cidr, CollectTree as _};
 
 /// What the cluster's DNS is to policies: a pod in this namespace, with this label, at this port.
 const DNS_NAMESPACE: &str = "kube-system";
@@ -101,7 +101,7 @@ impl<'a> RuleReader<'a> {
             };
             (is_peer && (ports.is_empty() || ports.iter().any(at))).then_some(of)
         };
-        DNS_PORTS.into_iter().filter_map(fits).collect()
+        DNS_PORTS.into_iter().filter_map(fits).collect_tree()
     }
 
     /// What an ingress rule allows the built-in proxy, beyond what it allows by source address.
@@ -135,7 +135,7 @@ impl<'a> RuleReader<'a> {
         let others = self.peers.entry(name.clone()).or_insert_with(|| {
             let nodes = snapshot.nodes().all().filter(|(_, node)| proxy::source_addresses(node).any(contains));
             let addresses = nodes.flat_map(|(_, node)| proxy::source_addresses(node));
-            addresses.filter(|address| range.family().has(*address) && !contains(*address)).collect()
+            addresses.filter(|address| range.family().has(*address) && !contains(*address)).collect_tree()
         });
         (!others.is_empty()).then_some(PolicyPeer::Pods(name))
     }
@@ -166,7 +166,7 @@ impl<'a> RuleReader<'a> {
         let own = if peer.namespace_selector.is_none() { namespace } else { "" };
         let name: PeerName = format!("{own} {}", serde_json::to_string(peer).ok()?).into();
         if !self.peers.contains_key(&name) {
-            let pods = self.pods(namespace, peer).flat_map(PeerPod::addresses).collect();
+            let pods = self.pods(namespace, peer).flat_map(PeerPod::addresses).collect_tree();
             self.peers.insert(name.clone(), pods);
         }
         Some(PolicyPeer::Pods(name))

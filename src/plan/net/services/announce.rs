@@ -8,7 +8,7 @@ use super::balancer::ProxyRelation;
 use super::facts::ServiceFacts;
 use crate::Snapshot;
 use crate::cluster::directory::NodeEntry;
-use shoal_model::{Cidr, ObjectKey};
+use shoal_model::{Cidr, CollectTree as _, ObjectKey};
 
 /// Addresses of services that `node` has to answer for. Only those of the pools count, whatever a service says.
 pub fn announced(snapshot: &Snapshot, services: &Services, pools: &[Cidr], node: &str) -> BTreeSet<IpAddr> {
@@ -30,7 +30,7 @@ pub fn announced(snapshot: &Snapshot, services: &Services, pools: &[Cidr], node:
         let holder = counts.iter().max_by_key(|(name, count)| (**count, weight(*address, name)));
         holder.is_some_and(|(name, _)| *name == node)
     });
-    candidates.into_keys().collect()
+    candidates.into_keys().collect_tree()
 }
 
 /// The nodes of `live` that can serve a Service's addresses.
@@ -38,12 +38,12 @@ fn able_nodes<'a>(key: &ObjectKey, facts: &ServiceFacts, services: &Services, li
     let among = |names: BTreeSet<&str>| live.iter().copied().filter(|node| names.contains(node)).collect::<Vec<_>>();
     match &facts.proxy {
         ProxyRelation::Served { nodes } => {
-            let listed = among(nodes.iter().map(|node| &**node).collect());
+            let listed = among(nodes.iter().map(|node| &**node).collect_tree());
             if listed.is_empty() { live.to_vec() } else { listed }
         }
         _ if facts.outside_local => {
             let endpoints = services.slices(key).flat_map(|slice| &slice.endpoints);
-            among(endpoints.filter(|one| one.ready).filter_map(|one| one.node.as_deref()).collect())
+            among(endpoints.filter(|one| one.ready).filter_map(|one| one.node.as_deref()).collect_tree())
         }
         _ => live.to_vec(),
     }

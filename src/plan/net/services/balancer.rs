@@ -10,6 +10,7 @@ use k8s_openapi::api::core::v1::Service;
 use crate::net::Protocol;
 use crate::select;
 use shoal_kube::object::Object;
+use shoal_model::CollectTree as _;
 pub use shoal_node::net::services::facts::{ProxyRelation, TransportPort};
 
 /// The class of Services that get an address of a pool. Those without a class get one too, unless
@@ -108,7 +109,7 @@ pub fn proxy_ports(node: &Object) -> BTreeSet<TransportPort> {
     // Nodes before 0.2.0 report only the ports of Ingresses.
     let ports = select::annotation(node, INGRESS_PORTS).and_then(|ports| ports.split_once(','));
     let ports = ports.and_then(|(http, https)| Some(ingress_ports(http.parse().ok()?, https.parse().ok()?)));
-    ports.into_iter().flatten().collect()
+    ports.into_iter().flatten().collect_tree()
 }
 
 /// The ports that the proxy opens for Ingresses. The UDP port is for HTTP/3.
@@ -122,7 +123,7 @@ fn parse_ports(list: &str) -> BTreeSet<TransportPort> {
         let (protocol, number) = entry.split_once('/')?;
         Some((Protocol::parse(&protocol.to_ascii_uppercase())?, number.parse().ok()?))
     };
-    list.split(',').filter_map(parse).collect()
+    list.split(',').filter_map(parse).collect_tree()
 }
 
 /// The inverse of [`parse_ports`].

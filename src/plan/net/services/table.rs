@@ -14,7 +14,7 @@ use crate::net::hold::HeldPort;
 use crate::net::labels::ZONE;
 use crate::select;
 use shoal_kube::resource::id;
-use shoal_model::{Cidr, ObjectKey};
+use shoal_model::{Cidr, CollectTree as _, ObjectKey};
 pub use shoal_node::net::frontends::{Backends, Changed, Clients, Frontend, ProxyRole};
 pub use shoal_node::net::services::NodeLocation;
 
@@ -47,7 +47,8 @@ impl ServiceTable {
         let facts = services.get(key);
         let wanted = facts.map(|facts| fronts(key, facts, services, place)).unwrap_or_default();
         let old = self.services.remove(key).unwrap_or_default();
-        let touched: BTreeSet<Frontend> = old.iter().map(|(front, _)| *front).chain(wanted.keys().copied()).collect();
+        let touched: BTreeSet<Frontend> =
+            old.iter().map(|(front, _)| *front).chain(wanted.keys().copied()).collect_tree();
         let before: Vec<_> = touched.iter().map(|front| self.lead(front).cloned()).collect();
         for (front, claim) in &old {
             self.release(front, claim);
@@ -63,7 +64,7 @@ impl ServiceTable {
             self.services.insert(key.clone(), has);
         }
         let after = touched.into_iter().map(|front| (front, self.lead(&front).cloned()));
-        after.zip(before).filter(|((_, now), before)| now != before).map(|(now, _)| now).collect()
+        after.zip(before).filter(|((_, now), before)| now != before).map(|(now, _)| now).collect_tree()
     }
 
     /// Services that were taken in.
@@ -175,7 +176,7 @@ fn delegated_fronts(facts: &ServiceFacts) -> BTreeMap<Frontend, Backends> {
         };
         facts.ports.iter().map(front)
     });
-    fronts.map(|front| (front, Backends { is_delegated: true, ..Backends::default() })).collect()
+    fronts.map(|front| (front, Backends { is_delegated: true, ..Backends::default() })).collect_tree()
 }
 
 /// Addresses and ports by which a port is reached from outside, and who may come there.
@@ -205,7 +206,7 @@ fn lead(
     let same_family = |one: &&Reached<'_>| one.endpoint.address.is_ipv4() == front.is_ipv4();
     let chosen = if local { &choice.local } else { &choice.cluster };
     let targets: BTreeSet<(IpAddr, u16)> =
-        chosen.iter().filter(same_family).map(|one| (one.endpoint.address, one.port)).collect();
+        chosen.iter().filter(same_family).map(|one| (one.endpoint.address, one.port)).collect_tree();
     let elsewhere = choice.cluster.iter().any(|one| same_family(&one));
     Backends {
         silent: targets.is_empty() && elsewhere,

@@ -9,6 +9,7 @@ use super::state::{INFEASIBLE, PENDING, may_be_resized};
 use crate::pod::compute::{ComputeResources, Quantities, quantities};
 use crate::pod::peak::{Amount as _, InitAmount, peak};
 use shoal_kube::json::{at, list, text};
+use shoal_model::CollectTree as _;
 
 /// The pod-level resources or else the peak of the pod's containers, without the overhead of its sandbox.
 pub fn held_by(pod: &Value) -> ComputeResources {
@@ -23,7 +24,7 @@ pub fn held_by(pod: &Value) -> ComputeResources {
             && at(condition, "/observedGeneration") == generation
     });
     let statuses = list(pod, "/status/initContainerStatuses").iter().chain(list(pod, "/status/containerStatuses"));
-    let statuses: BTreeMap<&str, &Value> = statuses.map(|status| (text(status, "/name"), status)).collect();
+    let statuses: BTreeMap<&str, &Value> = statuses.map(|status| (text(status, "/name"), status)).collect_tree();
     let held = |container: &Value| {
         let desired = ComputeResources::of_container(container);
         let Some(status) = statuses.get(text(container, "/name")) else { return desired };

@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::state::{DEFERRED, IN_PROGRESS, INFEASIBLE, PENDING, PendingResize, may_be_resized, stored_condition};
 use crate::pod::{containers, pod_level, resources};
 use shoal_kube::json;
-use shoal_model::Quantity;
+use shoal_model::{CollectTree as _, Quantity};
 
 /// The resources that a resize can change.
 pub const RESIZABLE: [&str; 2] = ["cpu", "memory"];
@@ -28,7 +28,7 @@ impl PodAllocation {
     /// The resources of `granted`, if `desired` has others. The node has yet to evaluate them.
     pub fn before_resize(granted: &Pod, desired: &Pod) -> Option<Self> {
         let own = |container: &Container| (container.name.clone(), container.resources.clone().unwrap_or_default());
-        let resources = containers::slots(granted).map(|slot| own(slot.container)).collect();
+        let resources = containers::slots(granted).map(|slot| own(slot.container)).collect_tree();
         Self::unless_desired(resources, Some(pod_level::of(granted).cloned().unwrap_or_default()), desired)
     }
 
@@ -44,7 +44,7 @@ impl PodAllocation {
         // `allocatedResources` has no limits, so the actual resources stand in for the allocation.
         let own = |status: &ContainerStatus| (status.name.clone(), status.resources.clone().unwrap_or_default());
         let pod_level = pod_level::reported(pod).filter(|_| may_be_resized(generation));
-        let mut allocation = Self::unless_desired(reported(pod).map(own).collect(), pod_level, pod)?;
+        let mut allocation = Self::unless_desired(reported(pod).map(own).collect_tree(), pod_level, pod)?;
         if let Some(stored) = stored_condition(pod, PENDING).filter(|stored| stored.observed_generation == generation) {
             allocation.pending.reason =
                 if stored.reason.as_deref() == Some(INFEASIBLE) { INFEASIBLE } else { DEFERRED };

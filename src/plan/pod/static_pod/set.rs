@@ -14,7 +14,7 @@ use super::{SEEN, StaticPod};
 use crate::write::set_at;
 use shoal_kube::json::text;
 use shoal_kube::managed::merge_own;
-use shoal_model::Timestamp;
+use shoal_model::{CollectTree as _, Timestamp};
 
 /// How long a file may be missing. Editors and deployment tools remove a file before they write it again.
 pub const MISSING_GRACE: Duration = Duration::from_secs(10);
@@ -99,12 +99,12 @@ impl StaticPodSet {
     /// Terminates the pods that no file defines, and adds those whose name is free. Returns whether it did either.
     pub fn advance(&mut self, now: Timestamp) -> bool {
         let mut has_changed = false;
-        let defined: BTreeSet<&str> = self.files.values().map(StaticPod::uid).collect();
+        let defined: BTreeSet<&str> = self.files.values().map(StaticPod::uid).collect_tree();
         for pod in self.running.values_mut().filter(|pod| !pod.is_terminating() && !defined.contains(pod.uid())) {
             terminate(pod, now);
             has_changed = true;
         }
-        let taken: BTreeSet<_> = self.running.values().map(StaticPod::key).collect();
+        let taken: BTreeSet<_> = self.running.values().map(StaticPod::key).collect_tree();
         for defined in self.files.values().filter(|pod| !taken.contains(&pod.key())) {
             let mut pod = defined.clone();
             set_at(&mut pod.0, &["metadata", "creationTimestamp"], now.rfc3339());

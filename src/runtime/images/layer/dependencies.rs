@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use crate::images::entry::is_whiteout;
+use shoal_model::CollectTree as _;
 
 /// All paths are relative to the layer's root and contain no symbolic link of the layer.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,9 +60,9 @@ impl LayerDependencies {
 impl From<Stored> for LayerDependencies {
     fn from(stored: Stored) -> Self {
         Self {
-            implied_directories: stored.implied_directories.into_iter().map(PathBuf::from).collect(),
-            hard_links: stored.hard_links.into_iter().map(|(path, target)| (path.into(), target.into())).collect(),
-            whiteout_directories: stored.whiteout_directories.into_iter().map(PathBuf::from).collect(),
+            implied_directories: stored.implied_directories.into_iter().map(PathBuf::from).collect_tree(),
+            hard_links: stored.hard_links.into_iter().map(|(path, target)| (path.into(), target.into())).collect_tree(),
+            whiteout_directories: stored.whiteout_directories.into_iter().map(PathBuf::from).collect_tree(),
         }
     }
 }

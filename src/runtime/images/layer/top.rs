@@ -15,6 +15,7 @@ use nix::libc::S_ISGID;
 use super::dependencies::LayerDependencies;
 use super::stack::{LayerStack, MergedFile};
 use crate::images::entry::Attributes;
+use shoal_model::CollectTree as _;
 
 /// The layers of an image, topmost first, including repetitions.
 #[derive(Debug, Clone, Copy)]
@@ -46,7 +47,7 @@ impl<'a> ImageLayers<'a> {
         let links = self.visible_hard_links()?;
         let mut needed = self.directories_to_override()?;
         needed.extend(links.keys().filter_map(|link| link.parent()).map(Path::to_owned));
-        let needed: BTreeSet<&Path> = needed.iter().flat_map(|path| path.ancestors()).collect();
+        let needed: BTreeSet<&Path> = needed.iter().flat_map(|path| path.ancestors()).collect_tree();
         let mut created = Vec::new();
         for path in needed {
             if let Some(attributes) = self.visible_attributes(path)? {
@@ -64,7 +65,7 @@ impl<'a> ImageLayers<'a> {
 
     fn directories_to_override(self) -> io::Result<BTreeSet<PathBuf>> {
         let mut needed = BTreeSet::new();
-        let implied: BTreeSet<_> = self.dependencies.iter().flat_map(|layer| &layer.implied_directories).collect();
+        let implied: BTreeSet<_> = self.dependencies.iter().flat_map(|layer| &layer.implied_directories).collect_tree();
         for path in implied {
             let Some(found) = self.visible_directory(path)? else { continue };
             if self.visible_attributes(path)? != Some(Attributes::read(&found.source)?) {
@@ -73,7 +74,7 @@ impl<'a> ImageLayers<'a> {
         }
         // overlayfs lists whiteouts as broken entries unless their directory is merged from at least two layers.
         for path in self.dependencies.iter().flat_map(|layer| &layer.whiteout_directories) {
-            let is_unmerged = |found: MergedFile| found.merged.iter().collect::<BTreeSet<_>>().len() == 1;
+            let is_unmerged = |found: MergedFile| found.merged.iter().collect_tree::<BTreeSet<_>>().len() == 1;
             needed.extend(self.visible_directory(path)?.is_some_and(is_unmerged).then(|| path.clone()));
         }
         Ok(needed)

@@ -8,6 +8,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::PullAuth;
+use shoal_model::{CollectTree as _, SharedSort as _};
 
 /// Credentials by registry pattern.
 #[derive(Clone, Default)]
@@ -46,7 +47,7 @@ impl DockerConfig {
         let entry = |(server, entry): (&String, &Value)| {
             Some((server.clone(), AuthEntry::deserialize(entry).ok()?.credentials()?))
         };
-        Self { auths: entries.as_object().into_iter().flatten().filter_map(entry).collect(), names_helpers: false }
+        Self { auths: entries.as_object().into_iter().flatten().filter_map(entry).collect_tree(), names_helpers: false }
     }
 
     /// The credentials that match `image`, the most specific first.
@@ -61,7 +62,7 @@ impl DockerConfig {
 
     fn select(&self, is_match: impl Fn(&str) -> bool) -> Vec<PullAuth> {
         let mut matching: Vec<_> = self.auths.iter().filter(|(server, _)| is_match(server.as_str())).collect();
-        matching.sort_by_key(|(server, _)| std::cmp::Reverse(server.trim_end_matches('/').len()));
+        matching.shared_sort_by_key(|(server, _)| std::cmp::Reverse(server.trim_end_matches('/').len()));
         matching.into_iter().map(|(_, auth)| auth.clone()).collect()
     }
 }

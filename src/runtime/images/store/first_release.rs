@@ -20,6 +20,7 @@ use serde_json::Value;
 use super::{ImageRecord, ImageStore, Index, LAYERS, system};
 use crate::Error;
 use crate::images::digest::LayerId;
+use shoal_model::CollectTree as _;
 
 const OLD_INDEX: &str = "index.json";
 const OLD_LAYERS: &str = "layers";
@@ -87,9 +88,9 @@ fn read_records(root: &Path) -> io::Result<Option<Vec<ImageRecord>>> {
 /// An image could claim another image's layer with a forged diff ID that has the same prefix. The unpacked files do not
 /// show which ID is the true one, so neither is used.
 fn ambiguous_prefixes(records: &[ImageRecord]) -> BTreeSet<String> {
-    let layers: BTreeSet<LayerId> = records.iter().flat_map(|record| record.layers.iter().copied()).collect();
+    let layers: BTreeSet<LayerId> = records.iter().flat_map(|record| record.layers.iter().copied()).collect_tree();
     let mut seen = BTreeSet::new();
-    layers.into_iter().map(prefix).filter(|prefix| !seen.insert(prefix.clone())).collect()
+    layers.into_iter().map(prefix).filter(|prefix| !seen.insert(prefix.clone())).collect_tree()
 }
 
 fn prefix(layer: LayerId) -> String {

@@ -18,6 +18,7 @@ use super::{ImageRecord, ImageStore, LAYERS, system};
 use crate::Error;
 use crate::images::digest::{Digest, LayerId};
 use crate::images::layer::{ImageLayers, LayerDependencies};
+use shoal_model::CollectTree as _;
 
 impl ImageStore {
     /// Returns the directory of all layers and the names to mount from it, topmost first. May block on the disk.
@@ -80,7 +81,7 @@ impl ImageStore {
 /// The entries of the layer directory that belong to these layers and images.
 pub(super) fn entry_names(layers: &BTreeSet<LayerId>, images: impl Iterator<Item = Digest>) -> BTreeSet<String> {
     let of_layers = layers.iter().flat_map(|layer| [layer.0.hex(), dependencies_name(*layer)]);
-    of_layers.chain(images.map(top_name)).collect()
+    of_layers.chain(images.map(top_name)).collect_tree()
 }
 
 /// Creates an empty layer in `scratch`.

@@ -9,6 +9,7 @@ use crate::network::Protocol;
 use crate::network::ipam::Allocation;
 use crate::network::services::conntrack::{self, RemovedBackend};
 use crate::nft::{Forward, NftTable};
+use shoal_model::CollectTree as _;
 use shoal_world::task::spawn_blocking;
 
 impl BridgeNetwork {
@@ -53,7 +54,7 @@ async fn forget_datagrams(forwards: &[Forward], led_to: impl Fn(&Forward) -> Opt
             front: (forward.port.host.ip(), forward.port.host.port()),
             is_sticky: false,
         })
-        .collect();
+        .collect_tree();
     if gone.is_empty() {
         return;
     }

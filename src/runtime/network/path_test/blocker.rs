@@ -13,6 +13,7 @@ use super::{PathTarget, PathTest};
 use crate::child::BoundChild;
 use crate::network::IpFamily;
 use crate::nft::{self, NftFamily};
+use shoal_model::SharedSort as _;
 
 /// The hooks at which tracing is switched on; each gets a chain `doctor_<hook>`.
 const HOOKS: [&str; 2] = ["prerouting", "output"];
@@ -149,7 +150,7 @@ fn counted_drops(before: &DropCounters, after: &DropCounters) -> Option<String> 
     let rise = |rule: &str, count: u64| count.saturating_sub(before.get(rule).copied().unwrap_or(0));
     let mut risen: Vec<(u64, &str)> = after.iter().map(|(rule, count)| (rise(rule, *count), rule.as_str())).collect();
     risen.retain(|(rise, _)| *rise > 0);
-    risen.sort_by(|one, other| other.cmp(one));
+    risen.shared_sort_by(|one, other| other.cmp(one));
     let rules: Vec<&str> = risen.iter().take(MAX_LEGACY_RULES).map(|(_, rule)| *rule).collect();
     (!rules.is_empty()).then(|| rules.join(" or "))
 }

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use rand::Rng as _;
+use shoal_model::{CollectTree as _, SharedSort as _};
 use shoal_node::net::routes::paths::{MIN_INTERVAL, PathState, PeerPath};
 use shoal_node::net::routes::{Admitted, mac};
 use shoal_world::entropy::{Entropy as _, SystemEntropy};
@@ -150,7 +151,7 @@ impl Prober<'_> {
         let (mut targets, now) = (routes.targets.lock(), routes.started.elapsed());
         let (count, tunnel) = (targets.peers.len(), targets.tunnel);
         let mut due: Vec<_> = targets.peers.iter_mut().filter(|(_, target)| target.state.due() <= now).collect();
-        due.sort_by_key(|(_, target)| target.state.due());
+        due.shared_sort_by_key(|(_, target)| target.state.due());
         for (bridge, target) in due.into_iter().take(MAX_BATCH) {
             for path in self.update(target, |state| state.start_round(now, count)) {
                 let (source, nonce) = (self.own, self.nonce);
@@ -162,7 +163,7 @@ impl Prober<'_> {
         }
         let silent = targets.peers.values().filter(|target| target.state.is_unreachable());
         let silent =
-            silent.filter_map(|target| Some((target.admitted.peer.node.clone(), target.state.path()?))).collect();
+            silent.filter_map(|target| Some((target.admitted.peer.node.clone(), target.state.path()?))).collect_tree();
         self.unreachable.send_if_modified(|known| std::mem::replace(known, silent) != *known);
     }
 

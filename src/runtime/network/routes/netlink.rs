@@ -18,7 +18,7 @@ use super::PROTOCOL;
 use crate::Error;
 use crate::network::link::{self, allow, code, failed, mtu};
 use crate::network::sysctl;
-use shoal_model::{Cidr, IpFamily};
+use shoal_model::{Cidr, CollectTree as _, IpFamily};
 use shoal_node::net::routes::{Hop, Leg, Mac, RouteChange, RouteTable, Tunnel, Way};
 
 const ESRCH: i32 = nix::libc::ESRCH;
@@ -174,12 +174,12 @@ impl Kernel {
 
     async fn neighbours(&self, index: u32) -> Result<BTreeMap<IpAddr, Mac>, Error> {
         let entries = self.entries(self.address_family(), index).await?;
-        Ok(entries.iter().filter_map(|entry| Some((destination(entry)?, hardware_address_of(entry)?))).collect())
+        Ok(entries.iter().filter_map(|entry| Some((destination(entry)?, hardware_address_of(entry)?))).collect_tree())
     }
 
     async fn forwards(&self, index: u32) -> Result<BTreeMap<Mac, IpAddr>, Error> {
         let entries = self.entries(AddressFamily::Bridge, index).await?;
-        Ok(entries.iter().filter_map(|entry| Some((hardware_address_of(entry)?, destination(entry)?))).collect())
+        Ok(entries.iter().filter_map(|entry| Some((hardware_address_of(entry)?, destination(entry)?))).collect_tree())
     }
 
     /// Permanent entries of a link: what the kernel found out by itself is none of ours.
@@ -216,7 +216,7 @@ impl Kernel {
                 && route.header.table == RouteHeader::RT_TABLE_MAIN
                 && route.attributes.contains(&RouteAttribute::Priority(self.metric))
         };
-        Ok(routes.iter().filter(ours).filter_map(|route| hop(route, device)).collect())
+        Ok(routes.iter().filter(ours).filter_map(|route| hop(route, device)).collect_tree())
     }
 
     async fn make(&self, change: &RouteChange) -> Result<(), Error> {

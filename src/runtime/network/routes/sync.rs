@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::atomic::Ordering;
 
+use shoal_model::CollectTree as _;
 use shoal_node::net::routes::paths::{PathState, PeerPath, Routing};
 use shoal_node::net::routes::{self, Admitted, Reason, RefusedRoute, RouteChange, RouteTable, Tunnel, Way};
 
@@ -95,8 +96,8 @@ impl KernelRoutes {
             on_link.extend(addresses.own.iter().copied());
         }
         Ok(Senders {
-            members: members.filter(|address| self.kernel.family.has(*address)).collect(),
-            links: self.kernel.links_towards(self.options.ground.cluster, &on_link, shared.collect()).await?,
+            members: members.filter(|address| self.kernel.family.has(*address)).collect_tree(),
+            links: self.kernel.links_towards(self.options.ground.cluster, &on_link, shared.collect_tree()).await?,
         })
     }
 
@@ -168,7 +169,7 @@ impl KernelRoutes {
     /// Peers accept VXLAN only from the addresses that this node publishes. If the kernel would choose another address of the
     /// host, returns a published one to use.
     async fn tunnel_source(&self, located: &[Located], published: &[IpAddr]) -> Result<Option<IpAddr>, Error> {
-        let chosen: BTreeSet<IpAddr> = located.iter().filter_map(|peer| peer.source).collect();
+        let chosen: BTreeSet<IpAddr> = located.iter().filter_map(|peer| peer.source).collect_tree();
         if chosen.iter().all(|source| published.contains(source)) {
             return Ok(None);
         }

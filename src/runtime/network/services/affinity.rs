@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::net::IpAddr;
 
+use shoal_model::CollectTree as _;
 use shoal_node::net::Protocol;
 use shoal_node::net::frontends::{Backends, Frontend};
 
@@ -89,7 +90,7 @@ pub async fn forget_clients(table: &str, gone: &BTreeSet<RemovedBackend>) -> Res
         let (by_address, by_port) = (format!("{maps}_address"), format!("{maps}_port"));
         let addresses = nft::list(&["-n", "list", "map", "inet", table, &by_address]).await?.unwrap_or_default();
         let ports = nft::list(&["-n", "list", "map", "inet", table, &by_port]).await?.unwrap_or_default();
-        let ports: BTreeMap<&str, &str> = entries(&ports).collect();
+        let ports: BTreeMap<&str, &str> = entries(&ports).collect_tree();
         for (client, address) in entries(&addresses) {
             let target = address.parse().ok().zip(ports.get(client).and_then(|port| port.parse().ok()));
             let Some((address, port)) = target.filter(|target| targets.contains(target)) else { continue };

@@ -6,6 +6,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use rtnetlink::sys::Socket;
+use shoal_model::CollectTree as _;
 use shoal_node::net::Protocol;
 
 use crate::Error;
@@ -132,7 +133,7 @@ pub(super) fn delete<'a>(mut entries: impl Iterator<Item = (u8, &'a [u8])>) -> R
 /// # Errors
 /// Where the kernel does not track connections.
 pub fn forget(gone: &BTreeSet<RemovedBackend>) -> Result<(), Error> {
-    let udp: BTreeSet<&RemovedBackend> = gone.iter().filter(|lost| lost.protocol == Protocol::Udp).collect();
+    let udp: BTreeSet<&RemovedBackend> = gone.iter().filter(|lost| lost.protocol == Protocol::Udp).collect_tree();
     if udp.is_empty() {
         return Ok(());
     }

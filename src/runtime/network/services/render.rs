@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::net::{IpAddr, Ipv4Addr};
 
+use shoal_model::CollectTree as _;
 use shoal_node::net::Protocol;
 use shoal_node::net::frontends::{Backends, Clients, Frontend, ProxyRole};
 use shoal_node::net::policies::PROXY_MARK;
@@ -334,5 +335,5 @@ pub fn usual(options: &ServiceOptions) -> BTreeMap<Definition, String> {
         let addresses = options.services.iter().flat_map(|range| [range.network(), range.family().unspecified()]);
         addresses.flat_map(of).collect::<Vec<_>>()
     });
-    chains.collect()
+    chains.collect_tree()
 }

@@ -35,6 +35,7 @@ use crate::volume::locks::NamedLocks;
 use crate::volume::persistent::{self, unless_missing};
 use crate::volume::record::{self, VolumeRecord};
 use crate::{directory, mounts};
+use shoal_model::CollectTree as _;
 use shoal_node::volume::{ENFORCE, NodeVolume, PROVISIONER};
 use shoal_world::task::spawn_blocking;
 
@@ -417,11 +418,11 @@ impl LocalVolumes {
     }
 
     fn lock_volumes(&self, volumes: &[&NodeVolume]) -> Vec<OwnedMutexGuard<()>> {
-        lock_all(&self.locks, volumes.iter().map(|volume| volume.handle.clone()).collect())
+        lock_all(&self.locks, volumes.iter().map(|volume| volume.handle.clone()).collect_tree())
     }
 
     fn lock_copies<'a>(&self, paths: impl IntoIterator<Item = &'a PathBuf>) -> Vec<OwnedMutexGuard<()>> {
-        lock_all(&self.copy_locks, paths.into_iter().map(|path| path.display().to_string()).collect())
+        lock_all(&self.copy_locks, paths.into_iter().map(|path| path.display().to_string()).collect_tree())
     }
 
     /// Runs `job` on a blocking thread. Its second argument reports whether the caller has gone.
@@ -492,7 +493,7 @@ fn lock_all(locks: &NamedLocks, names: BTreeSet<String>) -> Vec<OwnedMutexGuard<
 }
 
 fn pod_uids(records: &[VolumeRecord]) -> BTreeSet<String> {
-    records.iter().flat_map(|record| &record.users).map(|(uid, _)| uid.clone()).collect()
+    records.iter().flat_map(|record| &record.users).map(|(uid, _)| uid.clone()).collect_tree()
 }
 
 fn file_name(volume: &NodeVolume) -> Result<String, Error> {

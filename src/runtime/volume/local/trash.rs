@@ -21,7 +21,7 @@ use tokio::sync::Notify;
 use super::quota;
 use crate::directory;
 use crate::volume::persistent::{unless_missing, write_durably};
-use shoal_model::Timestamp;
+use shoal_model::{SharedSort as _, Timestamp};
 
 /// The name of the trash among the areas of the volumes directory.
 pub const TRASH_AREA: &str = "trash";
@@ -159,7 +159,7 @@ impl VolumeTrash {
             let deleted_at = note.map(|note| note.deleted_at).unwrap_or_default();
             volumes.push(Trashed { name: slot.name.clone(), deleted_at, bytes });
         }
-        volumes.sort_by_key(|volume| volume.deleted_at);
+        volumes.shared_sort_by_key(|volume| volume.deleted_at);
         Ok(volumes)
     }
 }

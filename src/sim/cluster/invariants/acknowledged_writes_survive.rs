@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::Invariant;
 use crate::cluster::history::{Answer, Ask, Content, History, Operation};
+use shoal_model::CollectTree as _;
 
 pub const INVARIANT: Invariant = Invariant {
     id: "INV-C4 acknowledged-writes-survive",
@@ -15,7 +16,7 @@ fn check(history: &History) -> Result<(), String> {
     history.operations.iter().try_for_each(|operation| is_in_the_log(history, operation))?;
     let made = history.replayed();
     let made: BTreeMap<String, (u64, Option<u64>)> =
-        made.into_iter().map(|(key, (revision, value))| (key.to_owned(), (revision, Some(value)))).collect();
+        made.into_iter().map(|(key, (revision, value))| (key.to_owned(), (revision, Some(value)))).collect_tree();
     for (slot, replica) in &history.end.replicas {
         let keys = made.keys().chain(replica.objects.keys());
         if let Some(key) = keys.into_iter().find(|key| made.get(*key) != replica.objects.get(*key)) {

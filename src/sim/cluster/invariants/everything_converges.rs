@@ -7,6 +7,7 @@ use super::Invariant;
 use crate::cluster::history::{Answer, History, Operation};
 use crate::cluster::run::{CONVERGES_WITHIN, USED_FOR};
 use crate::mesh::net::Slot;
+use shoal_model::CollectTree as _;
 
 pub const INVARIANT: Invariant = Invariant {
     id: "INV-C10 everything-converges",
@@ -32,7 +33,7 @@ fn check(history: &History) -> Result<(), String> {
         return Err(format!("the result of {lost:?} is unknown long after healing"));
     }
     let served = |slot: &Slot| history.operations.iter().filter(late).any(|one| one.node == *slot && is_served(one));
-    let users: BTreeSet<Slot> = history.operations.iter().map(|operation| operation.node).collect();
+    let users: BTreeSet<Slot> = history.operations.iter().map(|operation| operation.node).collect_tree();
     if let Some(slot) = users.difference(&history.end.workers).find(|slot| !served(slot)) {
         return Err(format!("n{slot} completes no request long after healing"));
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::{Fleet, Process};
 use crate::mesh::history::{Seen, Sight};
 use shoal_mesh::member::{Life as Liveness, Member, View};
-use shoal_model::NodeId;
+use shoal_model::{CollectTree as _, NodeId};
 
 impl Fleet {
     /// Writes down what has changed in what each node sees.
@@ -42,7 +42,7 @@ impl Fleet {
             let view = view.borrow();
             let version = view.members.get(&site.name).map_or(0, |me| me.meta.version);
             history.end.up.insert(site.name.clone(), (site.generation, version));
-            let living = members(&view).into_iter().filter(|(_, seen)| is_living(seen.life)).collect();
+            let living = members(&view).into_iter().filter(|(_, seen)| is_living(seen.life)).collect_tree();
             history.end.views.insert(site.name.clone(), living);
         }
     }
@@ -63,7 +63,7 @@ fn is_living(life: Liveness) -> bool {
 }
 
 fn members(view: &View) -> BTreeMap<NodeId, Seen> {
-    view.members.values().map(|member| (member.node.clone(), seen(member))).collect()
+    view.members.values().map(|member| (member.node.clone(), seen(member))).collect_tree()
 }
 
 fn seen(member: &Member) -> Seen {

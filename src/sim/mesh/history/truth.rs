@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::{MeshHistory, Who};
 use crate::mesh::net::Slot;
 use crate::mesh::time::SimTime;
-use shoal_model::NodeId;
+use shoal_model::{CollectTree as _, NodeId};
 
 /// From then until then, or until the end of the run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -106,7 +106,7 @@ impl MeshHistory {
     /// How many nodes of a cluster had a life in `from..=to`.
     pub fn population(&self, cluster: u32, from: SimTime, to: SimTime) -> usize {
         let lived = self.lives.iter().filter(|life| life.cluster == cluster && life.span.touches(from, to));
-        lived.map(|life| &life.who.node).collect::<BTreeSet<_>>().len()
+        lived.map(|life| &life.who.node).collect_tree::<BTreeSet<_>>().len()
     }
 
     /// The well lives that `life` could exchange packets with all through `from..=to`; without itself.

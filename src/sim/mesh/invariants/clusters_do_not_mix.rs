@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::Invariant;
 use crate::mesh::history::MeshHistory;
+use shoal_model::CollectTree as _;
 
 pub const INVARIANT: Invariant = Invariant {
     id: "INV-M9 clusters-do-not-mix",
@@ -17,7 +18,7 @@ fn check(history: &MeshHistory) -> Result<(), String> {
             return Err(format!("at {:?} {} is accepted by another cluster: {shown:?}", opened.at, shown.node));
         }
     }
-    let of: BTreeMap<_, _> = history.lives.iter().map(|life| (&life.who.node, life.cluster)).collect();
+    let of: BTreeMap<_, _> = history.lives.iter().map(|life| (&life.who.node, life.cluster)).collect_tree();
     for sight in &history.sights {
         let apart = of.get(&sight.by.node) != of.get(&sight.member) && of.contains_key(&sight.member);
         if let (Some(seen), true) = (sight.seen, apart) {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::Invariant;
 use crate::mesh::history::{CallKind, CallOutcome, Execution, MeshHistory};
+use shoal_model::CollectTree as _;
 
 pub const INVARIANT: Invariant = Invariant {
     id: "INV-M3 outcomes-are-true",
@@ -12,7 +13,7 @@ pub const INVARIANT: Invariant = Invariant {
 };
 
 fn check(history: &MeshHistory) -> Result<(), String> {
-    let done: BTreeMap<u64, &Execution> = history.executions.iter().map(|one| (one.call, one)).collect();
+    let done: BTreeMap<u64, &Execution> = history.executions.iter().map(|one| (one.call, one)).collect_tree();
     for (id, call) in &history.calls {
         let Some((at, outcome)) = &call.ended else { continue };
         let on = done.get(id);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::Invariant;
 use crate::mesh::history::{MeshHistory, Seen};
 use shoal_mesh::member::Life;
-use shoal_model::NodeId;
+use shoal_model::{CollectTree as _, NodeId};
 
 pub const INVARIANT: Invariant = Invariant {
     id: "INV-M13 views-converge",
@@ -24,11 +24,11 @@ fn check(history: &MeshHistory) -> Result<(), String> {
             .iter()
             .filter(|(other, _)| cluster(other) == cluster(node) && kept(other))
             .map(|(other, told)| (other, *told))
-            .collect();
+            .collect_tree();
         let nothing = BTreeMap::<NodeId, Seen>::new();
         let view = history.end.views.get(node).unwrap_or(&nothing);
         let seen: BTreeMap<&NodeId, (u64, u64)> =
-            view.iter().map(|(other, seen)| (other, (seen.generation, seen.version))).collect();
+            view.iter().map(|(other, seen)| (other, (seen.generation, seen.version))).collect_tree();
         if seen != expected {
             return Err(format!("{node} sees {}; there are {}", told(&seen), told(&expected)));
         }

@@ -15,6 +15,7 @@ use crate::Error;
 use crate::raft::peers::{PeerAnswer, PeerRequest};
 use crate::raft::{Consensus, Peer};
 use crate::survey::is_majority;
+use shoal_model::CollectTree as _;
 
 /// Time limit for one replica's response. The check ends earlier once the majorities are complete.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -27,7 +28,7 @@ impl Consensus {
     pub(super) async fn require_live_majority(&self, change: &ChangeMembers<u64, Peer>) -> Result<(), Error> {
         // Evaluated again after each response, because another change may finish in between.
         let required = || required_majorities(self.configurations(), change);
-        let needed: BTreeSet<u64> = required().into_iter().flatten().collect();
+        let needed: BTreeSet<u64> = required().into_iter().flatten().collect_tree();
         if needed.iter().any(|id| self.node_of(*id).is_none()) {
             return Err(Error::Invalid);
         }
@@ -64,7 +65,7 @@ fn required_majorities(mut sets: Vec<BTreeSet<u64>>, change: &ChangeMembers<u64,
     let current = sets.last().cloned().unwrap_or_default();
     let next = match change {
         ChangeMembers::AddVoterIds(ids) => &current | ids,
-        ChangeMembers::AddVoters(nodes) => current.iter().chain(nodes.keys()).copied().collect(),
+        ChangeMembers::AddVoters(nodes) => current.iter().chain(nodes.keys()).copied().collect_tree(),
         ChangeMembers::RemoveVoters(ids) => &current - ids,
         ChangeMembers::ReplaceAllVoters(ids) => ids.clone(),
         ChangeMembers::AddNodes(_)

@@ -9,6 +9,7 @@ use rand::{Rng as _, RngCore};
 
 use super::{Faults, SECTOR};
 use crate::entropy::Rng;
+use shoal_model::CollectTree as _;
 
 #[derive(Clone)]
 pub(super) struct Platter {
@@ -104,7 +105,7 @@ impl Platter {
     /// Of the name changes of each directory a prefix survives.
     pub(super) fn lose_names(&mut self, rng: &mut dyn RngCore) {
         let journal = std::mem::take(&mut self.journal);
-        let dirs: BTreeSet<PathBuf> = journal.iter().map(|change| change.dir().to_owned()).collect();
+        let dirs: BTreeSet<PathBuf> = journal.iter().map(|change| change.dir().to_owned()).collect_tree();
         for dir in dirs {
             let changes: Vec<_> = journal.iter().filter(|change| change.dir() == dir).collect();
             let kept = rng.random_range(0..=changes.len());

@@ -10,7 +10,7 @@ use crate::cluster::restore::is_builtin_service;
 use crate::cluster::restore::scope::{holder, is_allocation};
 use shoal_kube::json::{at, list, set, text};
 use shoal_kube::resource::id;
-use shoal_model::{Cidr, ObjectKey};
+use shoal_model::{Cidr, CollectTree as _, ObjectKey};
 
 const HEALTH_PORT: &str = "healthCheckNodePort";
 
@@ -24,7 +24,7 @@ pub(super) fn adapt(adapted: &mut AdaptedNamespace, outside: &Objects) -> BTreeS
     let ranges: Vec<Cidr> = ranges.filter_map(|range| range.as_str()?.parse().ok()).collect();
     let allocations = outside.iter().filter(|(key, _)| is_allocation(key));
     let mut taken: BTreeMap<Allocation, String> =
-        allocations.map(|(key, record)| (key.name.to_string(), describe_holder(key, record))).collect();
+        allocations.map(|(key, record)| (key.name.to_string(), describe_holder(key, record))).collect_tree();
     let mut replaced = BTreeSet::new();
     // A reallocated Service keeps the allocations that it has now, and those may conflict with another Service's.
     while let Some((key, conflicts)) = next_conflict(&adapted.wanted, &taken, &ranges) {
@@ -73,7 +73,7 @@ fn next_conflict(
     };
     let mut services = wanted.iter().filter(|(key, _)| key.is(id::SERVICES) && !is_builtin_service(key));
     services.find_map(|(key, service)| {
-        let conflicts: BTreeMap<_, _> = allocations_of(service).filter_map(conflict).collect();
+        let conflicts: BTreeMap<_, _> = allocations_of(service).filter_map(conflict).collect_tree();
         (!conflicts.is_empty()).then(|| (key.clone(), conflicts))
     })
 }
