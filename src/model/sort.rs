@@ -17,6 +17,8 @@ pub trait SharedSort<T> {
 /// Collects into a `BTreeMap`, a `BTreeSet` or a JSON object by inserting each item, which needs no sort.
 pub trait CollectTree: Iterator + Sized {
     /// Like `collect()`. The last value of a key wins. The `FromIterator` bound only guides type inference.
+    ///
+    /// Sorted input leaves the tree's nodes half full, so use `collect()` for a large map that lives long.
     fn collect_tree<C: Default + Extend<Self::Item> + FromIterator<Self::Item>>(self) -> C {
         let mut tree = C::default();
         tree.extend(self);

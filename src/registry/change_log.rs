@@ -17,7 +17,7 @@ use crate::caller::Caller;
 use crate::target::ResourceRef;
 use shoal_kube::json::text;
 use shoal_kube::resource::id;
-use shoal_model::{CollectTree as _, ObjectKey, ResourceId, Revision, SharedSort as _, Timestamp};
+use shoal_model::{ObjectKey, ResourceId, Revision, SharedSort as _, Timestamp};
 use shoal_world::memory::Defragmented;
 
 /// The recorded resources. Secrets and ConfigMaps must not be added: a change quotes old and new values.
@@ -165,8 +165,8 @@ impl Journal {
             let key = ObjectKey { namespace: (*key.namespace).into(), name: (*key.name).into(), ..key.clone() };
             ((key, *revision), change.clone())
         };
-        let changes: BTreeMap<_, _> = self.changes.iter().map(copy).collect_tree();
-        let order = changes.keys().map(|(key, revision)| (*revision, key.clone())).collect_tree();
+        let changes: BTreeMap<_, _> = self.changes.iter().map(copy).collect();
+        let order = changes.keys().map(|(key, revision)| (*revision, key.clone())).collect();
         Self { changes, order, bytes: self.bytes, since: self.since.clone() }
     }
 

@@ -13,7 +13,7 @@ use super::select::{field, labels_match, labels_text, selected};
 use crate::options::ListOptions;
 use shoal_kube::resource::Resource;
 use shoal_model::selector::FieldTerm;
-use shoal_model::{CollectTree as _, ObjectKey, Revision, Scope};
+use shoal_model::{ObjectKey, Revision, Scope};
 use shoal_store::{ChangeKind, Record, RecordHandle, ResourceStore, Watch};
 use shoal_view::Stored as _;
 use shoal_world::memory::Sweep;
@@ -144,7 +144,7 @@ impl Table {
             let same = before.remove(&record.key).filter(|row| row.modified == record.modified);
             rows.push((record.key.clone(), same.unwrap_or_else(|| Row::of(&record))));
         });
-        self.rows = rows.into_iter().collect_tree();
+        self.rows = rows.into_iter().collect();
         self.changes = Some(store.watch(whole, revision.clone().ok()?).ok()?);
         revision.ok()
     }
