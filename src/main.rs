@@ -14,7 +14,7 @@ fn main() -> std::process::ExitCode {
     #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
     use_built_in_resolvers();
     shoal_model::version::set_commit(env!("SOURCE_COMMIT"));
-    if matches!(env!("SHOAL_OPT_LEVEL"), "0") {
+    if matches!(env!("BUILD_OPT_LEVEL"), "0") {
         shoal_model::version::set_quick_build();
     }
     install_bundle(DASHBOARD);

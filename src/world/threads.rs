@@ -139,7 +139,7 @@ fn wake_workers(runtime: &Handle) {
 
 /// Makes the idle threads of the blocking pool collect. Periodic jobs keep some of them alive, with the pages of a burst.
 ///
-/// `threads` counts all threads of the runtime. Only tokio's unstable API tells the idle ones from the busy ones, so each
+/// `threads` counts all threads of the runtime. Only tokio's unstable API distinguishes idle from busy threads, so each
 /// busy thread causes one more thread, which ends after [`BLOCKING_THREAD_IDLE`].
 fn wake_blocking_threads(runtime: &Handle, threads: usize) {
     for _ in 0..threads.saturating_sub(runtime.metrics().num_workers()).min(MAX_WOKEN_THREADS) {
