@@ -18,6 +18,9 @@ mod cluster {
     pub mod node;
     pub mod pods;
     pub mod python;
+    pub mod quick_build;
+    #[cfg(test)]
+    pub mod reserved_keys;
     pub mod scheduling;
     pub mod storage_migration;
     pub mod tutorial;
@@ -32,3 +35,4 @@ mod margin;
 mod mesh;
 mod network;
 pub mod runtime_contract;
+mod wait;

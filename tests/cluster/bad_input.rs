@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use shoal::runtime::images::Digest;
 
-use super::node::{Node, SHOAL, free_port, outcome, web};
+use super::node::{Node, SHOAL, next_port, outcome, web};
 use crate::runtime_contract::image;
 use crate::runtime_contract::registry::{PASSWORD, Registry, USER};
 
@@ -107,7 +107,7 @@ fn a_node_that_cannot_start_says_what_to_do() {
     assert!(taken.contains("in use"), "{taken}");
 
     let own = node.data.path().join("node");
-    let other = format!("127.0.0.1:{}", free_port());
+    let other = format!("127.0.0.1:{}", next_port());
     let twice = up(&[&"--listen", &other.as_str(), &"--data", &super::node::text(&own)]);
     assert!(twice.contains("is in use by process"), "{twice}");
 

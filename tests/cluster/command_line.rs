@@ -6,13 +6,13 @@ use std::process::Command;
 use serde_json::Value;
 
 use super::lifecycle::on_terminal;
-use super::node::{Node, SHOAL, free_port, outcome, run, text, web};
+use super::node::{Node, SHOAL, next_port, outcome, run, text, web};
 
 #[test]
 fn demo_serves_and_client_commands_follow_the_conventions() {
     let node = Node::start_with("embedded", "address = \"127.0.0.1\"");
     demo_leaves_unrelated_objects_alone(&node);
-    let port = free_port().to_string();
+    let port = next_port().to_string();
     let url = format!("http://127.0.0.1:{port}/");
     let output = node.shoal(&["demo", "--port", &port]);
     assert!(output.contains(&url), "{output}");

@@ -1,20 +1,12 @@
 //! What somebody sees who starts a first node and looks around.
 
-use std::thread::sleep;
-use std::time::Duration;
-
 use super::node::Node;
 
 #[test]
 fn a_first_start_warns_of_nothing_and_server_and_node_name_one_version() {
     let node = Node::start("hollow");
     let lease = ["get", "lease", "-n=kube-node-lease", "node-a", "-o=jsonpath={.spec.holderIdentity}"];
-    for _ in 0..100 {
-        if node.try_kubectl(&lease).is_ok_and(|holder| holder == "node-a") {
-            break;
-        }
-        sleep(Duration::from_millis(100));
-    }
+    node.eventually(&lease, |holder| holder == "node-a");
     assert_eq!(node.kubectl(&lease), "node-a");
     let log = std::fs::read_to_string(node.data.path().join("shoal.log")).expect("the node's log");
     let warnings: Vec<&str> = log.lines().filter(|line| line.contains("WARN") || line.contains("ERROR")).collect();

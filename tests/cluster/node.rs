@@ -3,19 +3,19 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
-use std::sync::atomic::{AtomicU16, AtomicU32, Ordering};
-use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::sync::atomic::{AtomicU16, Ordering};
+use std::time::Duration;
 
 use crate::edge_process as edge;
 use crate::runtime_contract::image;
+use crate::wait;
 
 /// The binary under test.
 pub const SHOAL: &str = env!("CARGO_BIN_EXE_shoal");
 /// How long anything may take before the test fails. Generous: the machines are shared.
 pub const PATIENCE: Duration = Duration::from_secs(90);
 
-/// Tells nodes of one test run apart: bridges, tables and pod networks of their own.
+/// Numbers the nodes of this process, which share its network namespace.
 static NEXT: AtomicU16 = AtomicU16::new(0);
 
 /// A running node.
@@ -24,7 +24,7 @@ pub struct Node {
     pub data: tempfile::TempDir,
     /// Port of its API.
     pub port: u16,
-    /// Nodes of concurrent tests would compete for the default port.
+    /// The nodes of one test would compete for the default port.
     kubelet_port: u16,
     runtime: String,
     bridge: String,
@@ -43,8 +43,9 @@ impl Node {
     pub fn start_with(runtime: &str, settings: &str) -> Self {
         let data = tempfile::tempdir().expect("a temporary directory");
         let nth = NEXT.fetch_add(1, Ordering::SeqCst);
-        let bridge = format!("sht{}", std::process::id() % 1000 * 10 + u32::from(nth));
-        let (port, kubelet_port) = (free_port(), free_port());
+        // A node names its cgroup after its bridge, and all tests share the cgroups.
+        let bridge = format!("sht{:x}n{nth:x}", std::process::id());
+        let (port, kubelet_port) = (next_port(), next_port());
         let mut node =
             Self { data, port, kubelet_port, runtime: runtime.into(), bridge, environment: Vec::new(), process: None };
         node.configure(settings, nth);
@@ -65,7 +66,7 @@ impl Node {
         let nth = NEXT.fetch_add(1, Ordering::SeqCst);
         let data = tempfile::tempdir().expect("a temporary directory");
         let (runtime, bridge) = (runtime.into(), String::new());
-        let (port, kubelet_port) = (free_port(), free_port());
+        let (port, kubelet_port) = (next_port(), next_port());
         let node = Self { data, port, kubelet_port, runtime, bridge, environment: Vec::new(), process: None };
         let range = format!("[network]\npod_cidr = \"10.{}.{}.0/24\"\n", 200 + nth / 200, nth % 200);
         fs::write(node.config(), range).expect("the test's settings");
@@ -121,20 +122,17 @@ impl Node {
     }
 
     fn wait_ready(&mut self) {
-        let deadline = Instant::now() + PATIENCE;
-        loop {
-            let ready = r"-o=jsonpath={.status.conditions[?(@.type=='Ready')].status}";
-            if self.kubeconfig().exists()
-                && self.try_kubectl(&["get", "node", "node-a", ready]).is_ok_and(|out| out == "True")
-                // A new cluster makes its first namespace and that one's account a moment later.
-                && self.try_kubectl(&["get", "serviceaccount", "default"]).is_ok()
-            {
-                return;
-            }
+        let ready = r"-o=jsonpath={.status.conditions[?(@.type=='Ready')].status}";
+        let started = wait::until(&"the node is Ready", PATIENCE, || {
             let ended = self.process.as_mut().and_then(|process| process.try_wait().ok().flatten());
-            assert!(ended.is_none() && Instant::now() < deadline, "the node is not Ready ({ended:?}):\n{}", self.log());
-            sleep(Duration::from_millis(100));
-        }
+            assert!(ended.is_none(), "the node has ended ({ended:?}):\n{}", self.log());
+            match self.try_kubectl(&["get", "node", "node-a", ready])?.as_str() {
+                // A new cluster makes its first namespace and that one's account a moment later.
+                "True" => self.try_kubectl(&["get", "serviceaccount", "default", "-o=name"]),
+                other => Err(format!("Ready={other}")),
+            }
+        });
+        started.unwrap_or_else(|error| panic!("the node is not Ready ({error}):\n{}", self.log()));
     }
 
     /// The bridge of its pods.
@@ -208,6 +206,9 @@ impl Node {
 
     /// Runs kubectl; its output where it succeeds, its complaint where it does not.
     pub fn try_kubectl(&self, args: &[&str]) -> Result<String, String> {
+        if let Some(query) = wait::query_for(args) {
+            return query.send(&self.kubeconfig(), None);
+        }
         outcome(&self.command("kubectl", args).output().expect("kubectl is installed"))
     }
 
@@ -245,20 +246,11 @@ impl Node {
 
     /// Asks again until `accept` likes kubectl's answer.
     pub fn eventually(&self, args: &[&str], accept: impl Fn(&str) -> bool) -> String {
-        let deadline = Instant::now() + PATIENCE;
-        loop {
-            let answer = self.try_kubectl(args);
-            match &answer {
-                Ok(text) if accept(text) => {
-                    crate::margin::note(&args, deadline, PATIENCE);
-                    return text.clone();
-                }
-                _ if Instant::now() > deadline => {
-                    panic!("kubectl {args:?} still says {answer:?}\nnode:\n{}", self.log())
-                }
-                _ => sleep(Duration::from_millis(100)),
-            }
-        }
+        let accepted = wait::until(&args, PATIENCE, || match self.try_kubectl(args) {
+            Ok(text) if accept(&text) => Ok(text),
+            other => Err(other),
+        });
+        accepted.unwrap_or_else(|answer| panic!("kubectl {args:?} still says {answer:?}\nnode:\n{}", self.log()))
     }
 }
 
@@ -292,18 +284,11 @@ pub fn run(command: &mut Command) -> String {
     outcome(&command.output().expect("the program is installed")).unwrap_or_else(|error| panic!("{command:?}: {error}"))
 }
 
-/// A port that nothing listens on, and that no other test of this run gets.
-pub fn free_port() -> u16 {
+/// A port that this process has not used yet. No other process shares its network namespace (`scripts/runner`).
+pub fn next_port() -> u16 {
     // Below the NodePorts and the ephemeral range, so that no connection takes the port before the node binds it.
-    const PORTS: u32 = 8_000;
-    static TAKEN: AtomicU32 = AtomicU32::new(0);
-    let next = |_| 21_000 + (std::process::id() % 16 * 500 + TAKEN.fetch_add(1, Ordering::SeqCst)) % PORTS;
-    // The probe does not listen, so a copy of it in a child process of another test does not block the port.
-    let is_free = |port: &u16| {
-        let probe = tokio::net::TcpSocket::new_v4().expect("a socket");
-        probe.set_reuseaddr(true).and_then(|()| probe.bind(([0, 0, 0, 0], *port).into())).is_ok()
-    };
-    (0..PORTS).map(next).filter_map(|port| u16::try_from(port).ok()).find(is_free).expect("a free port")
+    static NEXT_PORT: AtomicU16 = AtomicU16::new(21_000);
+    NEXT_PORT.fetch_add(1, Ordering::SeqCst)
 }
 
 /// A manifest of the example's shape: `replicas` of the toolbox, answering `text`.

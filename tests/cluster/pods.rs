@@ -128,13 +128,9 @@ fn inside(node: &Node, pod: &str, container: &str, script: &str) -> String {
 
 /// Waits until `found` gives `wanted`.
 fn until<T: PartialEq + std::fmt::Debug>(what: &str, wanted: &T, found: impl Fn() -> T) {
-    let deadline = std::time::Instant::now() + PATIENCE;
-    loop {
-        let now = found();
-        if now == *wanted {
-            return crate::margin::note(&what, deadline, PATIENCE);
-        }
-        assert!(std::time::Instant::now() < deadline, "{what}: {now:?} is not {wanted:?}");
-        std::thread::sleep(std::time::Duration::from_millis(100));
-    }
+    let reached = crate::wait::until(&what, PATIENCE, || match found() {
+        now if now == *wanted => Ok(()),
+        now => Err(now),
+    });
+    reached.unwrap_or_else(|now| panic!("{what}: {now:?} is not {wanted:?}"));
 }

@@ -1,8 +1,6 @@
 //! The official Python client does what kubectl does.
 
 use std::path::Path;
-use std::process::Command;
-use std::sync::Mutex;
 
 use super::node::{Node, run, text};
 
@@ -25,25 +23,10 @@ fn the_python_client_forwards_ports_and_runs_commands() {
 
 /// Runs a script of this directory to its end.
 fn walk(node: &Node, script: &str) {
-    static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
-    let python = {
-        let _alone = ONE_AT_A_TIME.lock();
-        client()
-    };
+    // A test has no route to a package registry.
+    let python = Path::new(env!("CARGO_TARGET_TMPDIR")).join("python/bin/python");
+    assert!(python.exists(), "the Python client is not installed: run `scripts/tools tests`");
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cluster").join(script);
-    let said = run(&mut node.command(&python, &[text(&script)]));
+    let said = run(&mut node.command(text(&python), &[text(&script)]));
     assert!(said.ends_with("all steps done\n"), "{said}");
-}
-
-/// A Python with the client, in a virtual environment beside the build.
-fn client() -> String {
-    let home = Path::new(env!("CARGO_TARGET_TMPDIR")).join("python");
-    let python = home.join("bin/python");
-    let has_client =
-        Command::new(&python).args(["-c", "import kubernetes"]).output().is_ok_and(|out| out.status.success());
-    if !has_client {
-        run(Command::new("python3").args(["-m", "venv", "--clear", text(&home)]));
-        run(Command::new(home.join("bin/pip")).args(["install", "--quiet", "kubernetes>=31,<36"]));
-    }
-    text(&python).to_owned()
 }

@@ -103,11 +103,8 @@ fn whoami(node: &Node, kubeconfig: &str) -> Result<String, String> {
 }
 
 fn wait_for(what: &str, mut is_done: impl FnMut() -> bool) {
-    let mut poll = || {
-        std::thread::sleep(Duration::from_millis(50));
-        is_done()
-    };
-    assert!((0..600).any(|_| poll()), "timed out waiting for {what}");
+    let done = crate::wait::until(&what, Duration::from_mins(1), || is_done().then_some(()).ok_or(()));
+    assert!(done.is_ok(), "timed out waiting for {what}");
 }
 
 const ADMIN: &str = "node/admin.kubeconfig";

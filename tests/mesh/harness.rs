@@ -15,38 +15,21 @@ pub use machine::Machine;
 pub use segment::Segment;
 
 use std::net::UdpSocket;
-use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use crate::wait;
 
 /// How long anything may take before the test fails. Generous: the machines are shared.
 pub const PATIENCE: Duration = Duration::from_mins(1);
-/// How often a condition is looked at.
-const POLL: Duration = Duration::from_millis(100);
 
 /// Asks again until there is an answer; panics with the last complaint after `bound`.
-pub fn wait_until<T>(what: &str, bound: Duration, mut ask: impl FnMut() -> Result<T, String>) -> T {
-    let deadline = Instant::now() + bound;
-    loop {
-        match ask() {
-            Ok(found) => {
-                crate::margin::note(&what, deadline, bound);
-                return found;
-            }
-            Err(complaint) if Instant::now() > deadline => panic!("{what}: not within {bound:?}: {complaint}"),
-            Err(_) => sleep(POLL),
-        }
-    }
+pub fn wait_until<T>(what: &str, bound: Duration, ask: impl FnMut() -> Result<T, String>) -> T {
+    wait::until(&what, bound, ask).unwrap_or_else(|complaint| panic!("{what}: not within {bound:?}: {complaint}"))
 }
 
 /// Asks again and again for `time`; panics where `ask` complains even once.
-pub fn holds(what: &str, time: Duration, mut ask: impl FnMut() -> Result<(), String>) {
-    let end = Instant::now() + time;
-    while Instant::now() < end {
-        if let Err(complaint) = ask() {
-            panic!("{what}: {complaint}");
-        }
-        sleep(POLL);
-    }
+pub fn holds(what: &str, time: Duration, ask: impl FnMut() -> Result<(), String>) {
+    wait::throughout(time, ask).unwrap_or_else(|complaint| panic!("{what}: {complaint}"));
 }
 
 /// `Ok` where two values are the same, else both of them.

@@ -9,7 +9,7 @@ use super::daemon::Containerd;
 
 /// Starts a daemon that has no registry: its sandbox image is Shoal's own.
 pub fn start() -> (Containerd, CriSettings) {
-    let import_port = crate::cluster::node::free_port();
+    let import_port = crate::cluster::node::next_port();
     let daemon = Containerd::start_with(&|directory| config(directory, import_port));
     let socket = daemon.socket();
     let settings = CriSettings {

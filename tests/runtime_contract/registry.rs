@@ -24,7 +24,7 @@ impl Registry {
     /// Starts one that keeps its things in `directory`.
     pub fn start(directory: &Path) -> Self {
         std::fs::create_dir_all(directory).unwrap();
-        let port = crate::cluster::node::free_port();
+        let port = crate::cluster::node::next_port();
         std::fs::write(directory.join("htpasswd"), HTPASSWD).unwrap();
         let mut config = std::fs::File::create(directory.join("config.yml")).unwrap();
         write!(

@@ -477,12 +477,21 @@ async fn registries_are_pulled_from(bed: &Bed) {
     assert_eq!(output(bed, &shell(bed, "pulled", "echo runs")).await.1, "runs\n");
 }
 
+/// The bytes that this process has written to files and sockets.
+fn written_bytes() -> u64 {
+    let counters = std::fs::read_to_string("/proc/self/io").unwrap();
+    counters.lines().find_map(|line| line.strip_prefix("wchar: ")).unwrap().parse().unwrap()
+}
+
 async fn the_toolbox_is_packed_from_the_binary(bed: &Bed) {
     let scratch = bed.path("toolbox");
     std::fs::create_dir_all(&scratch).unwrap();
     let binary = std::path::Path::new(env!("CARGO_BIN_EXE_shoal"));
+    let before = written_bytes();
     toolbox::ensure(&*bed.runtime, binary, &["sh", "echo"], &scratch).await.unwrap();
+    let written = written_bytes() - before;
     let image = bed.runtime.image(toolbox::NAME).await.unwrap().unwrap();
+    assert!(written < image.size_bytes * 3 / 2, "{written} bytes written for an image of {}", image.size_bytes);
     let mut spec = shell(bed, "toolbox", "");
     (spec.image_id, spec.command, spec.args) =
         (image.id.clone(), vec![], ["echo", "from the binary"].map(str::to_owned).to_vec());

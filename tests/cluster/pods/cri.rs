@@ -13,7 +13,7 @@ use shoal::runtime::ContainerRuntime;
 use shoal::runtime::cri::{CriRuntime, CriSettings};
 
 use super::{becomes, field, inside, node_becomes, pod, processes, ready, shell, until};
-use crate::cluster::node::{Node, SHOAL, free_port, outcome, text};
+use crate::cluster::node::{Node, SHOAL, next_port, outcome, text};
 use crate::runtime_contract::{cri, sandbox};
 
 const CONTAINER: &str = ".status.containerStatuses[0].containerID";
@@ -90,7 +90,7 @@ fn kubectl_with_input(node: &Node, args: &[&str], input: &str) -> String {
 }
 
 fn port_forward_reaches_the_pod(node: &Node) {
-    let port = free_port();
+    let port = next_port();
     let mut command = node.command("kubectl", &["port-forward", "pod/web", &format!("{port}:80")]);
     let mut forward = command.stdout(Stdio::null()).spawn().unwrap();
     until("port-forward", &Some("web".to_owned()), || get_hostname(&format!("127.0.0.1:{port}")));
@@ -131,7 +131,7 @@ fn doctor_line(node: &Node) -> String {
 fn cri_node_runs_pods_and_adopts_them_beside_another_client() {
     let (mut daemon, settings) = cri::start();
     let mut node = start(&settings);
-    let host_port = free_port();
+    let host_port = next_port();
     let line = "x".repeat(1_000);
     let talk = format!("yes {line} | busybox head -n {LOG_LINES}; read line; echo got $line");
     node.apply(&web(host_port));
@@ -219,7 +219,7 @@ fn not_ready_because(node: &Node, cause: &str) {
 fn cri_faults_become_node_conditions_and_stop_no_pod() {
     let (mut daemon, settings) = cri::start();
     let mut node = start(&settings);
-    node.apply(&web(free_port()));
+    node.apply(&web(next_port()));
     ready(&node, "web");
     assert!(doctor_line(&node).starts_with("ok"), "{}", doctor_line(&node));
 

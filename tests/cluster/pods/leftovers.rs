@@ -11,7 +11,7 @@ use crate::edge_process as edge;
 #[test]
 fn a_deleted_pod_leaves_nothing_on_the_machine() {
     let node = Node::start("embedded");
-    let port = super::super::node::free_port();
+    let port = super::super::node::next_port();
     let main = format!(
         "args: [http-echo], ports: [{{containerPort: 8080, hostPort: {port}}}], \
                         volumeMounts: [{{name: a, mountPath: /a}}, {{name: b, mountPath: /b}}]"

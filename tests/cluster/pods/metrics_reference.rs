@@ -5,7 +5,7 @@ use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 
-use super::super::node::free_port;
+use super::super::node::next_port;
 use super::{Node, pod, ready, shell};
 
 const PAGE: &str = "docs/reference/metrics.md";
@@ -130,11 +130,11 @@ fn use_ingress(node: &Node, port: u16) {
 #[test]
 fn metrics_reference_is_current() {
     let collector = TcpListener::bind("127.0.0.1:0").unwrap();
-    let http_port = free_port();
+    let http_port = next_port();
     let settings = format!(
         "ingress.http_port = {http_port}\ningress.https_port = {}\n\
          tracing.endpoint = \"http://{}\"\ntracing.samples_per_million = 0\n",
-        free_port(),
+        next_port(),
         collector.local_addr().unwrap(),
     );
     let node = Node::start_with("embedded", &settings);

@@ -1,12 +1,12 @@
 //! Addresses and ports of pods, and what the containers of one share.
 
-use super::super::node::{Node, free_port};
+use super::super::node::{Node, next_port};
 use super::{container, field, inside, pod, ready};
 
 #[test]
 fn pods_are_reached_by_address_by_host_port_and_on_the_nodes_own_network() {
     let node = Node::start_with("embedded", &format!("address = \"{}\"", address()));
-    let (host_port, own_port) = (free_port(), free_port());
+    let (host_port, own_port) = (next_port(), next_port());
     let probe = "readinessProbe: {httpGet: {path: /, port: 8080}, periodSeconds: 1}";
     let server =
         format!("args: [http-echo, --text, served], ports: [{{containerPort: 8080, hostPort: {host_port}}}], {probe}");
@@ -69,7 +69,7 @@ fn a_pod_on_the_nodes_network_has_its_names() {
 fn datagrams_from_one_source_port_reach_the_next_pod_at_a_host_port() {
     use std::net::UdpSocket;
     let node = super::node_on(None);
-    let (client, port) = (UdpSocket::bind("127.0.0.1:0").unwrap(), free_port());
+    let (client, port) = (UdpSocket::bind("127.0.0.1:0").unwrap(), next_port());
     let ports = format!("ports: [{{containerPort: 5000, hostPort: {port}, protocol: UDP}}]");
     for name in ["first", "second"] {
         node.apply(&pod(name, "", &[super::shell("exec sleep 1000", &ports)]));

@@ -210,7 +210,7 @@ impl Machine {
     /// Waits until pods can be made, too: a new cluster has its first namespace and account a moment after its node is Ready.
     pub fn wait_usable(&mut self) {
         self.wait_ready();
-        wait_until("the first account", PATIENCE, || self.try_kubectl(&["get", "serviceaccount", "default"]).map(drop));
+        wait_until("the first account", PATIENCE, || self.try_kubectl(&["get", "serviceaccount/default", "-o=name"]));
     }
 
     /// Whether its API shows a node as Ready, or as not.
@@ -372,6 +372,11 @@ impl Machine {
 
     /// Asks this node's API through kubectl.
     pub fn try_kubectl(&self, args: &[&str]) -> Result<String, String> {
+        if let Some(query) = crate::wait::query_for(args) {
+            let kubeconfig = self.kubeconfig.clone();
+            let server = self.at();
+            return self.inside(move || query.send(&kubeconfig, Some(&server)));
+        }
         bounded(self.command("kubectl").args(args), ANSWER)
     }
 

@@ -79,7 +79,7 @@ impl Segment {
             ip: self.address(10 + nth),
             gateway: self.address(1),
             mac: format!("02:00:00:00:{:02x}:{nth:02x}", self.nth),
-            unique: format!("sm{}x{}n{nth}", std::process::id() % 10_000, self.nth),
+            unique: format!("m{:x}x{:x}n{nth:x}", std::process::id(), self.nth),
             dir: self.dir.path().join(name),
         };
         std::fs::create_dir(&place.dir).expect("a directory for the machine");

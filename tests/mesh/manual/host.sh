@@ -10,12 +10,12 @@ export HOME=$dir/home
 mkdir -p "$private" "$HOME/shoal"
 mount -t tmpfs tmpfs "$private"
 mount -o bind,ro "$checkout" "$HOME/shoal"
-# `make up` finds the binary under test in place of a release build.
+# `make up` finds the binary under test in place of its quick build.
 export CARGO=true CARGO_TARGET_DIR=$private/target
-mkdir -p "$CARGO_TARGET_DIR/release"
-touch "$CARGO_TARGET_DIR/release/shoal"
-mount -o bind,ro "$binary" "$CARGO_TARGET_DIR/release/shoal"
-export PATH=$CARGO_TARGET_DIR/release:$PATH
+mkdir -p "$CARGO_TARGET_DIR/quick"
+touch "$CARGO_TARGET_DIR/quick/shoal"
+mount -o bind,ro "$binary" "$CARGO_TARGET_DIR/quick/shoal"
+export PATH=$CARGO_TARGET_DIR/quick:$PATH
 
 for path in /etc /usr/local; do
   mkdir -p "$private/upper$path" "$private/work$path"
