@@ -4,12 +4,13 @@ BIN := $(or $(CARGO_TARGET_DIR),target)
 
 .PHONY: up down dist test bench fuzz soak check lint tools web
 
-up: web ## Build, start a node, apply an example, wait until it serves
-	$(CARGO) build --release --locked
-	scripts/up $(BIN)/release/shoal
+up: web ## Build without optimization, start a node, apply an example, wait until it serves
+	@echo "Building Shoal: about 570 crates, in 12 minutes on two cores the first time"
+	$(CARGO) build --profile quick --locked
+	scripts/up $(BIN)/quick/shoal
 
 down: ## Stop the node that `make up` started, and its containers
-	$(BIN)/release/shoal down --data /var/lib/shoal
+	$(firstword $(wildcard $(BIN)/quick/shoal) $(BIN)/release/shoal) down --data /var/lib/shoal
 
 dist: tools ## Build the .deb, .rpm and tarball in target/dist; DIST_ARCH="amd64 arm64" selects architectures
 	scripts/dist $(DIST_ARCH)
@@ -30,7 +31,7 @@ soak: web ## Run the long tests: chaos, fresh seeds and fuzzing (SOAK_SECONDS, 6
 check: ## Type-check the workspace
 	$(CARGO) check --locked --workspace --all-targets
 
-lint: ## Linters on new files; checks that the default features, benches and fuzz targets compile
+lint: ## Linters on new files; checks that the default features and the fuzz targets compile
 	scripts/tools lint
 	scripts/lint
 
