@@ -5,6 +5,8 @@
 
 #[path = "tidy/cycles.rs"]
 mod cycles;
+#[path = "tidy/features.rs"]
+mod features;
 #[path = "tidy/file_budget.rs"]
 mod file_budget;
 #[path = "tidy/imports.rs"]

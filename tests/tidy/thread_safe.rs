@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::process::{Command, Output};
 
+#[cfg(test)]
 fn rustc(directory: &Path, source: &Path, arguments: &[&str]) -> Output {
     let mut command = Command::new(std::env::var_os("RUSTC").unwrap_or_else(|| "rustc".into()));
     command.args(["--edition=2024", "--out-dir"]).arg(directory).arg("-L").arg(directory);

@@ -3,7 +3,7 @@
 use std::fs;
 
 use super::markdown::Code;
-use super::{Unknown, files, read, tokens};
+use super::{Unknown, read, tokens};
 use crate::root;
 
 const DIRECTORIES: [&str; 10] =
