@@ -13,7 +13,7 @@ use super::{FeedFrame, FeedRequest, FeedStream, HEARTBEAT, STALLED_AFTER, encode
 use shoal_fault::fault;
 use shoal_mesh::handle::Mesh;
 use shoal_mesh::member::{GossipRole, Life, SharedView};
-use shoal_model::{CollectTree as _, NodeId, ObjectKey, Revision};
+use shoal_model::{NodeId, ObjectKey, Revision};
 use shoal_plan::cluster::directory::DirectoryChanges;
 use shoal_plan::net::upstreams::{self, Upstream};
 use shoal_store::{Record, Store};
@@ -179,7 +179,7 @@ impl Follower {
         Ok(())
     }
 
-    #[fault("directory-never-changes", nodes => nodes.map(|all| all.into_iter().filter(|_| whole).collect_tree()))]
+    #[fault("directory-never-changes", nodes => nodes.map(|all| all.into_iter().filter(|_| whole).collect()))]
     fn update_directories(&self, at: Revision, nodes: Option<DirectoryChanges>, pods: PodChanges, whole: bool) {
         if self.directory.as_ref().is_some_and(|directory| directory.update(at, nodes, pods, whole)) {
             self.note_change(whole);
