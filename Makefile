@@ -5,7 +5,7 @@ BIN := $(or $(CARGO_TARGET_DIR),target)
 .PHONY: up down dist test bench fuzz soak check lint tools web
 
 up: web ## Build without optimization, start a node, apply an example, wait until it serves
-	@echo "Building Shoal: about 570 crates, in 12 minutes on two cores the first time"
+	@[ -e $(BIN)/quick/shoal ] || echo "Building Shoal: about 580 crates, in 6 to 12 minutes on two cores"
 	$(CARGO) build --profile quick --locked
 	scripts/up $(BIN)/quick/shoal
 
