@@ -23,8 +23,9 @@ fn the_kube_crate_applies_watches_execs_and_deletes() {
     runtime.block_on(async {
         let client = connect(&node).await;
         config_maps(Api::default_namespaced(client.clone())).await;
+        deployment(client.clone(), &node).await;
+        // Last, because the scheduler must be running: a pod that it finds at its start has no cause.
         causes(&client, &node).await;
-        deployment(client, &node).await;
     });
 }
 
