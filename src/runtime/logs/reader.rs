@@ -135,6 +135,8 @@ struct Reader {
     newest_inode: u64,
     options: ReadOptions,
     left: u64,
+    /// As in the kubelet, a tail that is not followed excludes the lines that are written during the read.
+    lines_left: u64,
     /// The line that the end of the file cut short.
     torn: Vec<u8>,
     at_line_start: bool,
@@ -153,6 +155,7 @@ impl Reader {
             newest_inode,
             options: options.clone(),
             left: options.limit_bytes.unwrap_or(u64::MAX),
+            lines_left: options.tail_lines.filter(|_| !options.follow).unwrap_or(u64::MAX),
             torn: Vec::new(),
             at_line_start: true,
         })
@@ -160,7 +163,7 @@ impl Reader {
 
     fn next_chunk(&mut self) -> io::Result<Chunk> {
         let mut out = Vec::new();
-        while out.len() < CHUNK_BYTES && self.left > 0 {
+        while out.len() < CHUNK_BYTES && self.left > 0 && self.lines_left > 0 {
             if self.advance(&mut out)? {
                 continue;
             }
@@ -198,6 +201,7 @@ impl Reader {
         let count = file.by_ref().take(room).read_until(b'\n', &mut self.torn)?;
         if self.torn.last() == Some(&b'\n') {
             let line = std::mem::take(&mut self.torn);
+            self.lines_left = self.lines_left.saturating_sub(1);
             self.put(out, line.strip_suffix(b"\n").unwrap_or(&line));
         } else if self.torn.len() as u64 >= LINE_BYTES {
             self.torn.clear();

@@ -49,6 +49,18 @@ async fn options_choose_lines_across_rotated_files() {
 }
 
 #[tokio::test]
+async fn tail_excludes_lines_written_during_the_read() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("0.log");
+    let mut writer = LogWriter::open(&path, ROTATION).unwrap();
+    write(&mut writer, 0..5);
+    let tail = LogFiles.read(&path, &ReadOptions { tail_lines: Some(2), ..ReadOptions::default() }).unwrap();
+    write(&mut writer, 5..6);
+    let chunks: Vec<Bytes> = tail.map(Result::unwrap).collect().await;
+    assert_eq!(chunks.concat(), lines(3..5).as_bytes());
+}
+
+#[tokio::test]
 async fn a_follower_misses_nothing_over_rotation_and_ends_with_the_writer() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("0.log");
