@@ -11,6 +11,8 @@ mod features;
 mod file_budget;
 #[path = "tidy/imports.rs"]
 mod imports;
+#[path = "tidy/soak.rs"]
+mod soak;
 #[path = "tidy/thread_safe.rs"]
 mod thread_safe;
 #[path = "tidy/tokens.rs"]

@@ -70,8 +70,12 @@ fn check_command(words: &[&str]) -> Vec<Unknown> {
             let targets: Vec<&str> = rest.iter().copied().take_while(|word| !word.contains('=')).collect();
             missing("make target", &targets, &|target| makefile.contains(&format!("\n{target}:")))
         }
-        ["scripts/soak", steps @ ..] => {
-            missing("soak step", steps, &|step| root().join("scripts/soak.d").join(step).exists())
+        ["scripts/soak", words @ ..] => {
+            // The word after `conformance` is a focus. A prefix selects a group of steps.
+            let names = words.split_inclusive(|word| *word == "conformance").next().unwrap_or_default();
+            let steps = crate::soak::steps();
+            let selects = |name: &str, step: &str| step == name || step.starts_with(&format!("{name}-"));
+            missing("soak step", names, &|name| steps.iter().any(|step| selects(name, step)))
         }
         [script, rest @ ..] if script.ends_with("install.sh") => {
             let source = fs::read_to_string(root().join("packaging/install.sh")).unwrap_or_default();
