@@ -17,7 +17,7 @@ const CHECKOUT: &str = env!("CARGO_MANIFEST_DIR");
 /// README commands that cannot run inside `make test`: the start of the line, and the file and text that run it.
 const RUN_ELSEWHERE: &[(&str, &str, &str)] = &[
     ("make test", "Makefile", "scripts/test"),
-    ("make dist", "scripts/soak.d/packages", "make dist"),
+    ("make dist", "scripts/soak.d/dist", "make dist"),
     ("sh target/dist/install.sh target/dist", "tests/vm/packages", "sh /opt/dist/install.sh /opt/dist"),
 ];
 
