@@ -192,7 +192,7 @@ async fn paths_and_devices_of_the_node_and_volumes_of_pods_keep_the_contract() {
 }
 
 #[tokio::test]
-#[ignore = "needs project quotas: scripts/soak vm"]
+#[ignore = "needs project quotas: scripts/soak vm-storage"]
 async fn project_quota_follows_data_that_is_staged_or_set_aside() {
     for disk in ["/srv/ext4", "/srv/xfs"] {
         let machine = Machine::on(Path::new(disk), PROVISIONER, &[("enforce", "quota")]);
@@ -210,7 +210,7 @@ async fn project_quota_follows_data_that_is_staged_or_set_aside() {
 }
 
 #[tokio::test]
-#[ignore = "needs project quotas and xfsprogs: scripts/soak vm"]
+#[ignore = "needs project quotas and xfsprogs: scripts/soak vm-storage"]
 async fn project_quotas_and_xfs_keep_the_contract() {
     for (disk, enforce) in [("/srv/ext4", "quota"), ("/srv/xfs", "auto"), ("/srv/xfs", "none")] {
         // A full neighbour takes nothing from it.
@@ -225,7 +225,7 @@ async fn project_quotas_and_xfs_keep_the_contract() {
 }
 
 #[tokio::test]
-#[ignore = "needs an NFS server: scripts/soak vm"]
+#[ignore = "needs an NFS server: scripts/soak vm-storage"]
 async fn nfs_keeps_the_contract() {
     for options in ["hard,vers=4.2", "soft,vers=3,nolock"] {
         let export = tempfile::tempdir_in("/srv/nfs").unwrap();

@@ -48,7 +48,7 @@ async fn handlers_run_pods_on_containerd() {
 /// Debian 12's crun rejects hosts that have controllers in both cgroup versions. Its runsc mistakes every network
 /// namespace of a recent kernel for the host's, and then does not start its network stack.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs cgroup v2 and a current runsc: RUNSC=FILE scripts/soak vm-isolation-runtimes"]
+#[ignore = "needs cgroup v2 and a current runsc: RUNSC=FILE scripts/soak gvisor"]
 async fn handlers_detected_on_the_host_run_pods() {
     run(None, &["crun", "runsc"]).await;
     run(Some(&daemon::Containerd::start()), &["crun", "runsc"]).await;

@@ -105,7 +105,7 @@ fn a_block_claim_is_a_device_for_those_who_have_it() {
 }
 
 #[test]
-#[ignore = "needs an NFS server: scripts/soak vm"]
+#[ignore = "needs an NFS server: scripts/soak vm-storage"]
 fn an_nfs_server_that_hangs_stops_only_its_own_pods() {
     let (mut node, export) = (node_on(None), tempfile::tempdir_in("/srv/nfs").unwrap());
     let nfs = format!("nfs: {{server: 127.0.0.1, path: {:?}}}", export.path());
