@@ -46,6 +46,28 @@ impl Pair {
         pair
     }
 
+    fn with_ipv6(lab: &str) -> Self {
+        let segment = Segment::new(&format!("podnet-{lab}s"));
+        let nodes = [1, 2].map(|nth| {
+            Node::with_ranges(lab, nth, [&format!("fd00:213:0:{nth}::/64"), "fd00:213::/48"], |machine| {
+                machine.set("../ipv6/conf/default/accept_dad", "0");
+                segment.connect(machine, &format!("192.0.2.{nth}/24"));
+                machine.ip(&format!("address add 2001:db8::{nth}/64 dev eth0 nodad"));
+            })
+        });
+        let pods: Vec<_> = nodes.iter().map(|node| node.attach("pod", &[])).collect();
+        echo_peer(&netns(&pods[1]), 80);
+        Self { nodes: nodes.into(), pods, segment }
+    }
+
+    fn restart_ipv6(&mut self, routing: Routing) {
+        for (nth, other) in [(0, 1), (1, 0)] {
+            self.nodes[nth].options.traffic.routing = Some(routing);
+            self.nodes[nth].start();
+            self.nodes[nth].sync(&[self.nodes[other].peer(&format!("2001:db8::{}", other + 1))]);
+        }
+    }
+
     fn restart(&mut self, routing: [Routing; 2]) {
         let peers = [self.nodes[1].peer("192.0.2.2"), self.nodes[0].peer("192.0.2.1")];
         for ((node, routing), peer) in self.nodes.iter_mut().zip(routing).zip(peers) {
@@ -275,23 +297,9 @@ fn pods_take_the_mtu_of_the_link_and_tcp_does_not_need_icmp() {
 
 #[test]
 fn ipv6_probes_choose_the_path() {
-    let segment = Segment::new("podnet-pjs");
-    let nodes = [1, 2].map(|nth| {
-        Node::with_ranges("pj", nth, [&format!("fd00:213:0:{nth}::/64"), "fd00:213::/48"], |machine| {
-            machine.set("../ipv6/conf/default/accept_dad", "0");
-            segment.connect(machine, &format!("192.0.2.{nth}/24"));
-            machine.ip(&format!("address add 2001:db8::{nth}/64 dev eth0 nodad"));
-        })
-    });
-    let pods: Vec<_> = nodes.iter().map(|node| node.attach("pod", &[])).collect();
-    echo_peer(&netns(&pods[1]), 80);
-    let mut pair = Pair { nodes: nodes.into(), pods, segment };
+    let mut pair = Pair::with_ipv6("pj");
     for device in ["eth0", "podnet0.v6"] {
-        for (nth, other) in [(0, 1), (1, 0)] {
-            pair.nodes[nth].options.traffic.routing = Some(Routing::Auto);
-            pair.nodes[nth].start();
-            pair.nodes[nth].sync(&[pair.nodes[other].peer(&format!("2001:db8::{}", other + 1))]);
-        }
+        pair.restart_ipv6(Routing::Auto);
         pair.probing(2, || {
             let uses = |node: &Node| node.space.ip("-6 route show proto 83").contains(device);
             wait_until(device, || same(pair.nodes.iter().all(uses), true));
@@ -299,4 +307,16 @@ fn ipv6_probes_choose_the_path() {
         assert_eq!(seen_by(&pair.pods[0], at(&pair.pods[1], 80)).unwrap(), pair.pods[0].ips[0]);
         nft(&pair.segment.0, &DROP_FOREIGN.replace("ip saddr != 192.0.2.0/24", "ip6 saddr fd00:213::/48"));
     }
+}
+
+#[test]
+fn ipv6_tunnel_works_on_a_host_whose_own_route_covers_the_pod_ranges() {
+    let mut pair = Pair::with_ipv6("pl");
+    pair.nodes.iter().for_each(|node| drop(node.space.ip("route add fd00::/8 via 2001:db8::99")));
+    pair.restart_ipv6(Routing::Tunnel);
+    for node in &pair.nodes {
+        let routes = node.space.ip("-6 route show proto 83");
+        assert!(routes.lines().count() == 1 && routes.contains("podnet0.v6"), "{routes}");
+    }
+    assert_eq!(seen_by(&pair.pods[0], at(&pair.pods[1], 80)).unwrap(), pair.pods[0].ips[0]);
 }

@@ -27,6 +27,8 @@ const ENOENT: i32 = nix::libc::ENOENT;
 const NO_WAY: [i32; 4] = [nix::libc::ENETUNREACH, nix::libc::EHOSTUNREACH, nix::libc::EACCES, nix::libc::EINVAL];
 /// Answers to packets that came through the device may leave over another link where only one side needs the tunnel.
 const RP_FILTER_LOOSE: &str = "2";
+/// The kernel removes a temporary route after this time if the node process dies before it does.
+const TEMPORARY_ROUTE_SECONDS: u32 = 60;
 
 /// What a sync has learned of links: bytes that they carry, and whether machines on them have hardware addresses.
 pub type Links = BTreeMap<u32, (u32, bool)>;
@@ -229,10 +231,7 @@ impl Kernel {
             RouteChange::RemoveTunnel => link::remove(&self.host, &self.device).await,
             RouteChange::Forward(mac, peer) => self.forward(mac, *peer).await,
             RouteChange::Neighbour(end, mac) => self.neighbour(*end, mac).await,
-            RouteChange::Route(range, hop) => {
-                let made = self.host.route().add(self.route(*range, *hop).await?).replace().execute().await;
-                made.map_err(|error| failed("add the route to", &range.to_string(), &error))
-            }
+            RouteChange::Route(range, hop) => self.set_route(*range, *hop).await,
             RouteChange::RemoveRoute(range, hop) => {
                 let removed = self.host.route().del(self.route(*range, *hop).await?).execute().await;
                 allow(ESRCH, removed).map_err(|error| failed("remove the route to", &range.to_string(), &error))
@@ -302,6 +301,25 @@ impl Kernel {
         }));
         let removed = self.host.neighbours().del(entry).execute().await;
         allow(ENOENT, removed).map_err(|error| failed("remove the neighbour", &address.to_string(), &error))
+    }
+
+    /// Adds or replaces a route. Linux refuses an IPv6 `onlink` gateway that a route other than the default one reaches
+    /// through another device, such as the direct route that this one replaces. A temporary host route gets past that.
+    async fn set_route(&self, range: Cidr, hop: Hop) -> Result<(), Error> {
+        let replace = |route: RouteMessage| self.host.route().add(route).replace().execute();
+        let route = self.route(range, hop).await?;
+        let mut outcome = replace(route.clone()).await;
+        let is_refused = outcome.as_ref().is_err_and(|error| code(error) == nix::libc::EINVAL);
+        if is_refused && self.family == IpFamily::V6 && hop.leg == Leg::Tunnel {
+            let to_gateway = link::route_to(Cidr::single(hop.via))?.output_interface(self.device().await?);
+            let mut to_gateway = to_gateway.protocol(RouteProtocol::Other(PROTOCOL)).priority(self.metric).build();
+            to_gateway.attributes.push(RouteAttribute::Expires(TEMPORARY_ROUTE_SECONDS));
+            let added = replace(to_gateway.clone()).await;
+            added.map_err(|error| failed("add the route to", &hop.via.to_string(), &error))?;
+            outcome = replace(route).await;
+            outcome = outcome.and(allow(ESRCH, self.host.route().del(to_gateway).execute().await));
+        }
+        outcome.map_err(|error| failed("add the route to", &range.to_string(), &error))
     }
 
     async fn route(&self, range: Cidr, hop: Hop) -> Result<RouteMessage, Error> {
