@@ -24,6 +24,23 @@ const OTHERS_WITHIN: Duration = Duration::from_millis(5);
 /// Between two looks of a leader at its own disk. One that has other voters sends heartbeats as often.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
+/// Why a leader did not transfer leadership to a voter of its own choice.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum TransferError {
+    /// This node has lost leadership in another way.
+    #[error("this node is no longer the leader")]
+    NotLeader,
+    /// No transfer was tried.
+    #[error("no other voter reported the state of its disk in time")]
+    NoResponse,
+    /// No transfer was tried.
+    #[error("no other voter has a better disk, or too few have free space")]
+    NoBetterVoter,
+    /// A transfer to the voter with this Raft ID was tried.
+    #[error("voter {0} did not take over in time")]
+    NotTakenOver(u64),
+}
+
 impl Store {
     /// Lets voter `raft_id` lead instead. Returns once this node leads no more, at most after [`HAND_OVER_WITHIN`].
     ///
@@ -40,26 +57,29 @@ impl Store {
         done.unwrap_or(Err(Error::Unavailable))
     }
 
-    /// Lets another voter lead for the sake of this node's disk, which is in this `health` (see [`disk::relief`]). Gives its
-    /// number. `bound` is what a sync may take. At most [`HAND_OVER_WITHIN`] and the time to ask them, 150 ms.
+    /// Transfers leadership to a voter whose disk is better than this node's `health` (see [`disk_health::relief`]).
+    /// `bound` is the longest acceptable sync. Takes at most [`HAND_OVER_WITHIN`], and 150 ms to ask the voters.
     ///
     /// # Errors
-    /// [`Error::NotLeader`]; [`Error::Unavailable`] where no voter is able, or it did not come to it.
-    pub async fn relieve(&self, bound: Duration, health: DiskHealth) -> Result<u64, Error> {
-        self.check_leads()?;
+    /// The reason why this node did not transfer leadership.
+    pub async fn relieve(&self, bound: Duration, health: DiskHealth) -> Result<u64, TransferError> {
+        self.check_leads().map_err(|_| TransferError::NotLeader)?;
         // How many have room counts where it is room that is missing: then all are waited for.
         let others_within = if health == DiskHealth::Full { self.ask_within() } else { OTHERS_WITHIN };
         let voters = self.inner.consensus.other_voters().len() + 1;
-        let next = disk_health::relief(&self.candidates(others_within).await, voters, bound, health);
-        let next = next.ok_or(Error::Unavailable)?;
-        self.hand_over(next).await.map(|()| next)
+        let candidates = self.candidates(others_within).await;
+        self.transfer(&candidates, disk_health::relief(&candidates, voters, bound, health)).await
     }
 
-    /// Lets the best of the other voters lead, however it is.
-    async fn hand_over_to_best(&self) -> Result<u64, Error> {
-        let best = disk_health::successor(&self.candidates(OTHERS_WITHIN).await, Duration::MAX, None);
-        let best = best.ok_or(Error::Unavailable)?;
-        self.hand_over(best).await.map(|()| best)
+    /// Transfers leadership to the voter that was `chosen` among the `candidates`, and returns its Raft ID.
+    async fn transfer(&self, candidates: &[Candidate], chosen: Option<u64>) -> Result<u64, TransferError> {
+        let no_choice = if candidates.is_empty() { TransferError::NoResponse } else { TransferError::NoBetterVoter };
+        let raft_id = chosen.ok_or(no_choice)?;
+        match self.hand_over(raft_id).await {
+            Ok(()) => Ok(raft_id),
+            Err(_) if !self.leads() => Err(TransferError::NotLeader),
+            Err(_) => Err(TransferError::NotTakenOver(raft_id)),
+        }
     }
 
     /// Hands over where this node leads others, as it does before it stops. Where that fails they elect one by themselves.
@@ -67,9 +87,10 @@ impl Store {
         if !self.leads() || self.inner.consensus.other_voters().is_empty() || self.check_alive().is_err() {
             return;
         }
-        match self.hand_over_to_best().await {
+        let candidates = self.candidates(OTHERS_WITHIN).await;
+        match self.transfer(&candidates, disk_health::successor(&candidates, Duration::MAX, None)).await {
             Ok(raft_id) => tracing::info!(raft_id, "transferred leadership"),
-            Err(error) => tracing::warn!(%error, "failed to transfer leadership: no voter took over"),
+            Err(reason) => tracing::warn!(%reason, "failed to transfer leadership"),
         }
     }
 
@@ -106,12 +127,14 @@ impl Store {
     pub async fn hand_over_when_unwell(&self, bound: Duration) {
         loop {
             let health = self.leads_with_bad_disk(bound).await;
+            let sync_p99 = self.sync_recent_p99();
             match self.relieve(bound, health).await {
                 Ok(raft_id) => {
-                    tracing::warn!(raft_id, disk = ?health, "transferred leadership because of this node's disk")
+                    tracing::warn!(raft_id, disk = ?health, ?sync_p99, ?bound, "transferred leadership because of this node's disk")
                 }
-                Err(error) => {
-                    tracing::warn!(%error, disk = ?health, "failed to transfer leadership away from this node's slow or full disk: no voter took over")
+                Err(TransferError::NotLeader) => {}
+                Err(reason) => {
+                    tracing::warn!(%reason, disk = ?health, ?sync_p99, ?bound, "this node stays the leader although its disk is slow or full")
                 }
             }
             tokio::time::sleep(RECENT).await;

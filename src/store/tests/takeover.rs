@@ -6,6 +6,7 @@ use super::net::{Net, eventually};
 use super::voters::{disks, leader_of, three};
 use super::*;
 use crate::disk_health::DiskHealth;
+use crate::hand_over::TransferError;
 
 /// What writers through several nodes saw.
 #[derive(Default)]
@@ -150,6 +151,28 @@ async fn a_leader_whose_disk_stalls_hands_over_to_a_voter_with_a_healthy_one() {
         assert!(seen.times.iter().any(|at| *at > stalled + Duration::from_secs(2)), "seed {seed}");
         check(&leader_of(&stores[1..]).unwrap(), &seen, seed);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_among_slow_disks_stays_and_reports_why() {
+    let (net, disks) = (Net::new(1), disks(1));
+    let stores = three(&net, &disks).await;
+    let sync = Duration::from_millis(40);
+    disks.iter().for_each(|disk| disk.set_faults(Faults { sync_takes: (sync, sync), ..Faults::default() }));
+    for index in 0..20 {
+        stores[0].commit(put(&format!("key-{index}"), Expect::Any)).await.unwrap();
+    }
+    let bound = sync / 2;
+    assert_eq!(stores[0].leads_with_bad_disk(bound).await, DiskHealth::Slow);
+    assert_eq!(stores[0].relieve(bound, DiskHealth::Slow).await, Err(TransferError::NoBetterVoter));
+    assert_eq!(stores[1].relieve(bound, DiskHealth::Slow).await, Err(TransferError::NotLeader));
+    stores[0].commit(put("after", Expect::Any)).await.unwrap();
+    assert!(stores[0].leads());
+
+    for other in ["n2", "n3"] {
+        net.cut("n1", other);
+    }
+    assert_eq!(stores[0].relieve(bound, DiskHealth::Slow).await, Err(TransferError::NoResponse));
 }
 
 #[tokio::test(start_paused = true)]
