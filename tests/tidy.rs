@@ -11,6 +11,7 @@ mod features;
 mod file_budget;
 #[path = "tidy/imports.rs"]
 mod imports;
+#[cfg(test)]
 #[path = "tidy/soak.rs"]
 mod soak;
 #[path = "tidy/thread_safe.rs"]

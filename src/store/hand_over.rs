@@ -130,11 +130,11 @@ impl Store {
             let sync_p99 = self.sync_recent_p99();
             match self.relieve(bound, health).await {
                 Ok(raft_id) => {
-                    tracing::warn!(raft_id, disk = ?health, ?sync_p99, ?bound, "transferred leadership because of this node's disk")
+                    tracing::warn!(raft_id, disk = ?health, ?sync_p99, ?bound, "transferred leadership because of this node's disk");
                 }
                 Err(TransferError::NotLeader) => {}
                 Err(reason) => {
-                    tracing::warn!(%reason, disk = ?health, ?sync_p99, ?bound, "this node stays the leader although its disk is slow or full")
+                    tracing::warn!(%reason, disk = ?health, ?sync_p99, ?bound, "this node stays the leader although its disk is slow or full");
                 }
             }
             tokio::time::sleep(RECENT).await;
