@@ -153,7 +153,9 @@ impl Taken {
     fn free_for(&self, level: &Level, flows: &Flows, all: usize) -> usize {
         let own = nominal_seats(flows, all);
         let held = |one: &Level| self.levels.get(&one.name).map_or(0, |seats| seats.held);
-        let others = flows.levels().filter(|one| one.name != level.name);
+        // A request has no level while the default FlowSchemas are missing, as at the first start. The levels that exist by
+        // then may keep all seats, and it has no queue, so it ignores what they keep.
+        let others = flows.levels().filter(|one| one.name != level.name && !level.name.is_empty());
         // What others keep for themselves, whether they use it now or not.
         let kept = |one: &Arc<Level>| (own(one) * (100 - one.lendable as usize) / 100).saturating_sub(held(one));
         let free = all.saturating_sub(self.all + others.map(kept).sum::<usize>());
@@ -270,6 +272,17 @@ mod tests {
         assert_eq!(more.len(), 6, "half of the 12 that are left, 8 of which are lent to it");
         drop((high, more));
         assert!(seats.taken.lock().levels.is_empty() && seats.taken.lock().all == 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_without_a_level_gets_half_of_the_seats_that_are_not_held() {
+        let (flows, seats) = (levels(&[("catch-all", 5, 0, 0)]), ConcurrencyLimit::new(8));
+        let classified = greedy(&seats, &flows, "catch-all", "a").await;
+        let mut held = Vec::new();
+        while let Some(seat) = seats.take(Flow::of_user("b"), None, &flows).await {
+            held.push(seat);
+        }
+        assert_eq!((classified.len(), held.len()), (4, 2));
     }
 
     #[tokio::test(start_paused = true)]

@@ -273,3 +273,15 @@ async fn who_asks_without_end_keeps_nobody_else_out() {
     drop(held);
     assert_eq!(ask(admin).await.status(), 200);
 }
+
+#[tokio::test]
+async fn requests_are_served_if_a_priority_level_exists_before_any_flow_schema() {
+    let api = TestApi::start().await;
+    let limited = json!({ "nominalConcurrencyShares": 5, "limitResponse": { "type": "Reject" } });
+    let level = json!({ "metadata": { "name": "catch-all" }, "spec": { "type": "Limited", "limited": limited } });
+    api.ok("POST", "/apis/flowcontrol.apiserver.k8s.io/v1/prioritylevelconfigurations", level).await;
+    api.look();
+    let metrics = api.send("GET", "/metrics", Value::Null).await;
+    assert_eq!(metrics.code, 200, "{}", metrics.text);
+    assert!(metrics.text.contains("nominal_limit_seats{priority_level=\"catch-all\"} 1000\n"), "{}", metrics.text);
+}
