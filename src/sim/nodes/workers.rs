@@ -28,6 +28,8 @@ use shoal_world::entropy::Rng;
 
 /// Time between two comparisons, each of one worker.
 const COMPARE_EVERY_MS: u128 = 250;
+/// The names of the Secrets and Services that are created and deleted.
+const NAMES: [&str; 3] = ["x0", "x1", "x2"];
 
 type Objects = BTreeMap<ObjectKey, Vec<u8>>;
 type PeerPods = BTreeMap<ObjectKey, PeerPod>;
@@ -39,14 +41,17 @@ pub fn takes_directory(slot: Slot) -> bool {
 
 /// Makes and deletes Secrets, Services and a policy, and lets pods name other Secrets, until there is quiet.
 pub async fn work(client: Client, shared: Shared, mut rng: Rng) {
+    // The pods name Secrets from the start, so that a worker has some to lose while it is cut off.
+    while !shared.is_quiet() && !name_secrets(&client, &NAMES).await {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
     while !shared.is_quiet() {
-        let name = format!("x{}", rng.random_range(0..3));
+        let name = NAMES[rng.random_range(0..NAMES.len())];
         let (group, resource, name, spec) = match rng.random_range(0..10) {
             0 => ("apis/networking.k8s.io", "networkpolicies", "only", json!({ "podSelector": {} })),
-            1..3 => ("api", "services", &*name, json!({ "selector": { "app": "web" }, "ports": [{ "port": 80 }] })),
+            1..3 => ("api", "services", name, json!({ "selector": { "app": "web" }, "ports": [{ "port": 80 }] })),
             3 => {
-                let names = json!({ "spec": { "template": { "spec": { "imagePullSecrets": [{ "name": name }] } } } });
-                client.patch(&format!("/apis/apps/v1/namespaces/{NAMESPACE}/deployments/web"), names).await;
+                name_secrets(&client, &[name]).await;
                 continue;
             }
             // Without waiting for their nodes, which may be cut off.
@@ -55,7 +60,7 @@ pub async fn work(client: Client, shared: Shared, mut rng: Rng) {
                 client.delete(&pods, json!({ "gracePeriodSeconds": 0 })).await;
                 continue;
             }
-            _ => ("api", "secrets", &*name, Value::Null),
+            _ => ("api", "secrets", name, Value::Null),
         };
         let path = format!("/{group}/v1/namespaces/{NAMESPACE}/{resource}");
         if client.post(&path, json!({ "metadata": { "name": name }, "spec": spec })).await.code == 409 {
@@ -63,6 +68,13 @@ pub async fn work(client: Client, shared: Shared, mut rng: Rng) {
         }
         tokio::time::sleep(Duration::from_millis(rng.random_range(1_000..8_000))).await;
     }
+}
+
+/// Sets the Secrets that the Deployment's pods name. Returns whether that succeeded.
+async fn name_secrets(client: &Client, names: &[&str]) -> bool {
+    let secrets: Vec<Value> = names.iter().map(|name| json!({ "name": name })).collect();
+    let patch = json!({ "spec": { "template": { "spec": { "imagePullSecrets": secrets } } } });
+    client.patch(&format!("/apis/apps/v1/namespaces/{NAMESPACE}/deployments/web"), patch).await.code == 200
 }
 
 /// Compares the copy of the worker whose turn it is, where the leader still has its revision.
