@@ -13,6 +13,7 @@ use super::user_shares::too_many_requests;
 use crate::request::body::Body;
 use shoal_kube::status::Status;
 use shoal_plan::flow::{Flow, FlowRequest, Flows};
+use shoal_registry::identity::MASTERS;
 use shoal_view::ObjectCache;
 
 /// Sets `RequestContext::flow`. Long-running requests, health checks and exempt levels take no seat.
@@ -29,10 +30,12 @@ impl Filter for FairnessFilter {
         let flows = self.objects.snapshot().projection::<Flows>();
         let user = context.user()?;
         let groups: Vec<&str> = user.each_group().collect();
+        let is_administrator = groups.contains(&MASTERS);
         let access = context.info.attributes(user).access();
         context.flow = flows.of(&FlowRequest { user: &user.user, groups: &groups, access });
 
-        let is_exempt = context.flow.as_ref().is_some_and(|flow| flow.level.is_exempt);
+        // No FlowSchema may lock out the administrators, who must be able to repair it.
+        let is_exempt = context.flow.as_ref().is_some_and(|flow| flow.level.is_exempt || is_administrator);
         if is_exempt || context.info.is_long_running() || context.info.is_health_check() {
             return Ok(());
         }

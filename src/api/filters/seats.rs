@@ -159,6 +159,8 @@ impl Taken {
         // What others keep for themselves, whether they use it now or not.
         let kept = |one: &Arc<Level>| (own(one) * (100 - one.lendable as usize) / 100).saturating_sub(held(one));
         let free = all.saturating_sub(self.all + others.map(kept).sum::<usize>());
+        // Each level's seats are rounded up, so with a small limit the others can keep more seats than exist.
+        let free = if self.all == 0 { free.max(all.min(1)) } else { free };
         let most = level.borrows.map_or(usize::MAX, |percent| own(level) + own(level) * percent as usize / 100);
         free.min(most.saturating_sub(held(level)))
     }
@@ -283,6 +285,14 @@ mod tests {
             held.push(seat);
         }
         assert_eq!((classified.len(), held.len()), (4, 2));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_idle_server_with_fewer_seats_than_levels_serves_each_level() {
+        let (flows, seats) = (levels(&[("a", 1, 0, 0), ("b", 1, 0, 0), ("c", 1, 0, 0)]), ConcurrencyLimit::new(2));
+        for level in ["a", "b", "c"] {
+            assert_eq!(greedy(&seats, &flows, level, "user").await.len(), 1, "{level}");
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -285,3 +285,24 @@ async fn requests_are_served_if_a_priority_level_exists_before_any_flow_schema()
     assert_eq!(metrics.code, 200, "{}", metrics.text);
     assert!(metrics.text.contains("nominal_limit_seats{priority_level=\"catch-all\"} 1000\n"), "{}", metrics.text);
 }
+
+#[tokio::test]
+async fn a_flow_schema_without_seats_does_not_lock_out_administrators() {
+    let api = TestApi::start().await;
+    let group = "/apis/flowcontrol.apiserver.k8s.io/v1";
+    let limited =
+        json!({ "nominalConcurrencyShares": 0, "borrowingLimitPercent": 0, "limitResponse": { "type": "Reject" } });
+    let level = json!({ "metadata": { "name": "none" }, "spec": { "type": "Limited", "limited": limited } });
+    api.ok("POST", &format!("{group}/prioritylevelconfigurations"), level).await;
+    let rule = json!({
+        "subjects": [{ "kind": "User", "user": { "name": "*" } }],
+        "nonResourceRules": [{ "verbs": ["*"], "nonResourceURLs": ["*"] }],
+    });
+    let spec = json!({ "priorityLevelConfiguration": { "name": "none" }, "rules": [rule] });
+    api.ok("POST", &format!("{group}/flowschemas"), json!({ "metadata": { "name": "all" }, "spec": spec })).await;
+    api.look();
+    for (user, code) in [(Identity::new("jane", &[]), 429), (Identity::admin(), 200)] {
+        let request = Request::builder().uri("/version").body(body::empty()).unwrap();
+        assert_eq!(api.raw(request, Some(user)).await.status(), code);
+    }
+}
