@@ -57,8 +57,9 @@ fn kubectl_finds_its_way_about_the_api() {
 
 #[test]
 fn kubectl_creates_every_kind_that_it_has_a_command_for() {
+    let node = Node::start("hollow");
     check(
-        &Node::start("hollow"),
+        &node,
         "create namespace one => namespace/one created
         create deployment web --image=nginx:1.25 --replicas=2 --port=80 => deployment.apps/web created
         create configmap c --from-literal=a=b => configmap/c created
@@ -77,9 +78,10 @@ fn kubectl_creates_every_kind_that_it_has_a_command_for() {
         create deployment dry --image=nginx --dry-run=server -o name => deployment.apps/dry
         get deployment dry =/> not found
         create deployment web --image=nginx =/> deployments.apps \"web\" already exists
-        create quota q --hard=pods=50,count/configmaps=50 => resourcequota/q created
-        describe quota q => count/configmaps",
+        create quota q --hard=pods=50,count/configmaps=50 => resourcequota/q created",
     );
+    // The description shows the status, which the quota controller writes.
+    node.eventually(&["describe", "quota", "q"], |described| described.contains("count/configmaps"));
 }
 
 #[test]

@@ -128,7 +128,9 @@ impl Node {
             assert!(ended.is_none(), "the node has ended ({ended:?}):\n{}", self.log());
             match self.try_kubectl(&["get", "node", "node-a", ready])?.as_str() {
                 // A new cluster makes its first namespace and that one's account a moment later.
-                "True" => self.try_kubectl(&["get", "serviceaccount", "default", "-o=name"]),
+                "True" => self
+                    .try_kubectl(&["get", "serviceaccount", "default", "-o=name"])
+                    .and_then(|_| self.try_kubectl(&["get", "service", "kubernetes", "-o=name"])),
                 other => Err(format!("Ready={other}")),
             }
         });

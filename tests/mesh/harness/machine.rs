@@ -211,6 +211,7 @@ impl Machine {
     pub fn wait_usable(&mut self) {
         self.wait_ready();
         wait_until("the first account", PATIENCE, || self.try_kubectl(&["get", "serviceaccount/default", "-o=name"]));
+        wait_until("the API's Service", PATIENCE, || self.try_kubectl(&["get", "service/kubernetes", "-o=name"]));
     }
 
     /// Whether its API shows a node as Ready, or as not.
