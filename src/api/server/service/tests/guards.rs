@@ -283,7 +283,9 @@ async fn requests_are_served_if_a_priority_level_exists_before_any_flow_schema()
     api.look();
     let metrics = api.send("GET", "/metrics", Value::Null).await;
     assert_eq!(metrics.code, 200, "{}", metrics.text);
-    assert!(metrics.text.contains("nominal_limit_seats{priority_level=\"catch-all\"} 1000\n"), "{}", metrics.text);
+    let all = RequestLimits::default().in_flight;
+    let has_all_seats = format!("nominal_limit_seats{{priority_level=\"catch-all\"}} {all}\n");
+    assert!(metrics.text.contains(&has_all_seats), "{}", metrics.text);
 }
 
 #[tokio::test]
