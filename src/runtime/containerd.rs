@@ -16,6 +16,7 @@ mod sandbox_task;
 mod shims;
 mod snapshots;
 mod streams;
+mod task_end;
 mod task_setup;
 mod user_namespace;
 
@@ -292,13 +293,13 @@ impl ContainerRuntime for Containerd {
     async fn stop(&self, id: &ContainerId) -> Result<(), Error> {
         let container = self.container(id).await?;
         let spec = serde_json::from_slice(&container.oci).unwrap_or_default();
-        containers::signal(&self.api, &container.id, &self.cgroup_of(&container.spec), oci::signal::of_spec(&spec))
+        task_end::signal(&self.api, &container.id, &self.cgroup_of(&container.spec), oci::signal::of_spec(&spec))
             .await
     }
 
     async fn signal(&self, id: &ContainerId, signal: i32) -> Result<(), Error> {
         let container = self.container(id).await?;
-        containers::signal(&self.api, &container.id, &self.cgroup_of(&container.spec), signal).await
+        task_end::signal(&self.api, &container.id, &self.cgroup_of(&container.spec), signal).await
     }
 
     async fn wait(&self, id: &ContainerId) -> Result<Exit, Error> {
@@ -310,7 +311,7 @@ impl ContainerRuntime for Containerd {
     async fn remove(&self, id: &ContainerId) -> Result<(), Error> {
         let Some(container) = containers::get(&self.api, id).await? else { return Ok(()) };
         let cgroup = self.cgroup_of(&container.spec);
-        containers::end(&self.api, &container.id, &cgroup).await?;
+        task_end::end(&self.api, &container.id, &cgroup).await?;
         task_setup::release(&container.spec, &self.pods.streams(id)?).await?;
         directory::remove(&self.pods.streams(id)?)
             .map_err(|error| pods::system("remove a container's streams", &error))?;

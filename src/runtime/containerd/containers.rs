@@ -6,9 +6,8 @@ use std::time::Duration;
 
 use containerd_client::services::v1::container::Runtime;
 use containerd_client::services::v1::{
-    Container, CreateContainerRequest, CreateTaskRequest, DeleteContainerRequest, DeleteTaskRequest,
-    GetContainerRequest, KillRequest, ListContainersRequest, ListTasksRequest, StartRequest, UpdateContainerRequest,
-    WaitRequest,
+    Container, CreateContainerRequest, CreateTaskRequest, DeleteContainerRequest, GetContainerRequest,
+    ListContainersRequest, ListTasksRequest, StartRequest, UpdateContainerRequest, WaitRequest,
 };
 use containerd_client::tonic::Code;
 use containerd_client::types::Mount;
@@ -19,6 +18,7 @@ use super::api::{Api, SNAPSHOTTER, found, leased, made, request, system};
 use super::images::Unpacked;
 use super::snapshots::{self, layers, mounts};
 use super::streams::TaskStreams;
+use super::task_end::{SIGKILL, remove_task, signal};
 use super::task_setup;
 use crate::logs::pump::Pumped;
 use crate::logs::reader::settled;
@@ -49,16 +49,6 @@ const WAIT_PAUSE: Duration = Duration::from_millis(250);
 const LOG_PATIENCE: Duration = Duration::from_secs(1);
 /// Attempts before waiting fails: the daemon may be restarted.
 const WAIT_ATTEMPTS: u32 = 120;
-/// Tries of one task's removal, and the pause between two.
-const REMOVALS: u32 = 20;
-const REMOVE_AGAIN: Duration = Duration::from_millis(100);
-/// What the daemon says where a task's shim ended before it answered.
-const SHIM_IS_GONE: &str = "ttrpc: closed";
-/// What runc calls a container whose control group is frozen.
-const PAUSED: &str = "paused";
-/// In runsc's error if its sandbox is being killed, as by fencing. Once that process has exited, the removal succeeds.
-const SANDBOX_IS_DYING: &str = "connecting to control server";
-const SIGKILL: u32 = 9;
 
 /// A container that the daemon has.
 pub(super) struct Found {
@@ -295,19 +285,6 @@ async fn set_label(api: &Api, id: &str, label: &str, value: String) -> Result<()
     found(updated, "record the state of a container").map(drop)
 }
 
-/// Thaws the group first: one that was frozen during an `execve` stays "freezing", and runc waits for that to end.
-pub(super) async fn signal(api: &Api, id: &str, cgroup: &Path, signal: i32) -> Result<(), Error> {
-    cgroup::thaw(cgroup);
-    let signal = u32::try_from(signal).map_err(|_| Error::Config(format!("invalid signal number {signal}")))?;
-    let kill = KillRequest { container_id: id.to_owned(), exec_id: String::new(), signal, all: false };
-    match api.tasks().kill(request(kill)).await {
-        // It has ended, or was never started.
-        Err(status) if matches!(status.code(), Code::NotFound | Code::FailedPrecondition) => Ok(()),
-        Err(status) => Err(system("signal a container", &status)),
-        Ok(_) => Ok(()),
-    }
-}
-
 /// Waits for the end, over restarts of the daemon.
 pub(super) async fn wait(api: &Api, container: &Found, cgroup: &Path, world: &World) -> Result<Exit, Error> {
     let mut attempts = 0;
@@ -351,38 +328,9 @@ async fn without_task(api: &Api, container: &Found, cgroup: &Path, world: &World
     }
 }
 
-/// Kills what runs and removes the task.
-pub(super) async fn end(api: &Api, id: &str, cgroup: &Path) -> Result<(), Error> {
-    let kill = KillRequest { container_id: id.to_owned(), exec_id: String::new(), signal: SIGKILL, all: true };
-    // As for any signal; and again afterwards, since the log pump may have frozen it meanwhile.
-    cgroup::thaw(cgroup);
-    // It may have no task, or one that has ended.
-    let _ = api.tasks().kill(request(kill)).await;
-    cgroup::thaw(cgroup);
-    let wait = WaitRequest { container_id: id.to_owned(), exec_id: String::new() };
-    let _ = api.tasks().wait(request(wait)).await;
-    remove_task(api, id, cgroup).await
-}
-
 /// Removes a container without a task, and its snapshot.
 pub(super) async fn remove(api: &Api, id: &str) -> Result<(), Error> {
     let delete = DeleteContainerRequest { id: id.to_owned() };
     found(api.containers().delete(request(delete)).await, "remove a container")?;
     snapshots::remove(api, id).await
-}
-
-/// The task's shim may end in the middle of a removal, which the daemon then cannot answer; the next one finds out. And the
-/// log pump may freeze the group at any moment, to kill what is in it. A task that is not there is fine.
-async fn remove_task(api: &Api, id: &str, cgroup: &Path) -> Result<(), Error> {
-    let passes = |message: &str| [SHIM_IS_GONE, PAUSED, SANDBOX_IS_DYING].iter().any(|text| message.contains(text));
-    let mut tries = 1;
-    loop {
-        let delete = DeleteTaskRequest { container_id: id.to_owned() };
-        match api.tasks().delete(request(delete)).await {
-            Err(status) if tries < REMOVALS && passes(status.message()) => tries += 1,
-            answer => return found(answer, "remove a task").map(drop),
-        }
-        cgroup::thaw(cgroup);
-        tokio::time::sleep(REMOVE_AGAIN).await;
-    }
 }

@@ -14,6 +14,7 @@ use shoal_node::handler::Handler;
 
 use super::api::{Api, made, request};
 use super::containers::{self, SPEC_TYPE, refused};
+use super::task_end;
 use super::task_setup::PAUSE_BUNDLE;
 use crate::container::PodRuntimeSpec;
 use crate::error::Error;
@@ -64,6 +65,6 @@ pub(super) async fn remove(api: &Api, pod: &PodRuntimeSpec, pod_cgroup: &Path) -
         return Ok(());
     }
     let id = pause::id(&pod.pod_uid);
-    containers::end(api, &id, &pause::cgroup(pod_cgroup)).await?;
+    task_end::end(api, &id, &pause::cgroup(pod_cgroup)).await?;
     containers::remove(api, &id).await
 }

@@ -57,6 +57,30 @@ fn a_start_that_was_cut_off_leaves_no_snapshot_and_no_log_pump() {
     becomes_as(&before, &node, Some(&daemon));
 }
 
+/// A deletion signals the container. The cleanup of `shoal down` removes it without a signal.
+#[test]
+fn stuck_containerd_shim_blocks_neither_a_deletion_nor_shoal_down() {
+    let daemon = Containerd::start();
+    let node = node_on(Some(&daemon));
+    come_and_go(&node);
+    let before = snapshot(&node, Some(&daemon));
+    let start_with_stuck_shim = || {
+        node.apply(&pod("one", "", &[shell(STAYS, "")]));
+        ready(&node, "one");
+        let shims = helpers(text(&daemon.socket()));
+        assert_eq!(shims.len(), 1, "{shims:?}");
+        kill(Pid::from_raw(shims[0].0), Signal::SIGSTOP).unwrap();
+    };
+    start_with_stuck_shim();
+    node.kubectl(&["delete", "pod", "one", "--timeout=90s"]);
+    becomes_as(&before, &node, Some(&daemon));
+
+    start_with_stuck_shim();
+    drop(node);
+    assert_eq!(ctr(&daemon, &["containers", "list", "-q"]), "");
+    until("the shims", &Vec::new(), || helpers(text(&daemon.socket())));
+}
+
 #[test]
 fn a_container_that_a_real_time_signal_kills_is_seen_to_end() {
     let node = node_on(None);
