@@ -274,14 +274,15 @@ impl ContainerRuntime for Containerd {
         let sandbox = &container.spec.sandbox;
         self.ensure_sandbox_task(sandbox).await?;
         // The log pump kills this cgroup when the pod is fenced.
-        let cgroup = if task_setup::is_sandboxed(sandbox) { self.pod_cgroup(sandbox) } else { cgroup };
+        let fenced = if task_setup::is_sandboxed(sandbox) { self.pod_cgroup(sandbox) } else { cgroup.clone() };
         let output = Pumped {
             log: container.spec.log_path.clone(),
             until: self.pods.held(&id.pod_uid)?,
-            cgroup,
+            cgroup: fenced,
             streams: self.pods.streams(id)?,
         };
-        containers::start(&self.api, &container, (&self.options.log_binary, &output), self.world.clock.now()).await
+        let now = self.world.clock.now();
+        containers::start(&self.api, &container, &cgroup, (&self.options.log_binary, &output), now).await
     }
 
     async fn resize(&self, pod_uid: &str, target: &super::ResizeTarget) -> Result<(), Error> {
@@ -293,8 +294,7 @@ impl ContainerRuntime for Containerd {
     async fn stop(&self, id: &ContainerId) -> Result<(), Error> {
         let container = self.container(id).await?;
         let spec = serde_json::from_slice(&container.oci).unwrap_or_default();
-        task_end::signal(&self.api, &container.id, &self.cgroup_of(&container.spec), oci::signal::of_spec(&spec))
-            .await
+        task_end::signal(&self.api, &container.id, &self.cgroup_of(&container.spec), oci::signal::of_spec(&spec)).await
     }
 
     async fn signal(&self, id: &ContainerId, signal: i32) -> Result<(), Error> {

@@ -7,6 +7,8 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use shoal::runtime::assignment::SandboxSettings;
 use shoal::runtime::container::Stdin;
 use shoal::runtime::containerd::{Containerd, ContainerdOptions};
@@ -86,6 +88,9 @@ async fn run(daemon: Option<&daemon::Containerd>, handlers: &[&str]) {
         let _namespaces = namespaces(&bed.path(handler));
         containers_share_the_pod(&bed, handler).await;
         terminals_work(&bed, handler).await;
+        if *handler == "shim" {
+            slow_shim_keeps_its_sandbox(&bed, handler).await;
+        }
         // The node restarts, and its settings no longer have the handler.
         bed.runtime = without_table().await;
         adopted_containers_stop_and_restart(&bed, handler).await;
@@ -135,6 +140,20 @@ async fn missing_shim_fails_the_sandbox(bed: &Bed) {
     let error = bed.runtime.create(&spec).await.unwrap_err();
     assert!(matches!(error, Error::SandboxGone(_)), "{error}");
     bed.runtime.remove_sandbox(&spec.id.pod_uid).await.unwrap();
+}
+
+async fn slow_shim_keeps_its_sandbox(bed: &Bed, handler: &str) {
+    let sandbox_processes = || cgroup::processes(&pod_cgroup(bed, handler).join("POD.0"));
+    let before = sandbox_processes();
+    let status = fs::read_to_string(format!("/proc/{}/status", before[0])).unwrap();
+    let parent = status.lines().find_map(|line| line.strip_prefix("PPid:\t")).unwrap();
+    assert_eq!(fs::read_to_string(format!("/proc/{parent}/comm")).unwrap(), "containerd-shim\n");
+    let shim = Pid::from_raw(parent.parse().unwrap());
+    kill(shim, Signal::SIGSTOP).unwrap();
+    let created = bed.runtime.create(&container(bed, handler, "late", 0, "")).await;
+    kill(shim, Signal::SIGCONT).unwrap();
+    assert!(matches!(&created, Err(Error::System(message)) if message.contains("does not respond")), "{created:?}");
+    assert_eq!(sandbox_processes(), before);
 }
 
 async fn containers_share_the_pod(bed: &Bed, handler: &str) {

@@ -221,6 +221,7 @@ fn describe(
 pub(super) async fn start(
     api: &Api,
     container: &Found,
+    cgroup: &Path,
     (pump, pumped): (&Path, &Pumped),
     now: Timestamp,
 ) -> Result<(), Error> {
@@ -240,8 +241,8 @@ pub(super) async fn start(
     let result = started.await;
     if result.is_err() {
         // Where only the answer was lost, it would run beside its successor.
-        let _ = signal(api, &container.id, &pumped.cgroup, SIGKILL.cast_signed()).await;
-        let _ = remove_task(api, &container.id, &pumped.cgroup).await;
+        let _ = signal(api, &container.id, cgroup, SIGKILL.cast_signed()).await;
+        let _ = remove_task(api, &container.id, cgroup).await;
         set_label(api, &container.id, LABEL_STARTED, String::new()).await?;
     }
     result

@@ -8,7 +8,7 @@ use std::path::Path;
 use containerd_client::services::v1::container::Runtime;
 use containerd_client::services::v1::{Container, CreateContainerRequest, CreateTaskRequest, StartRequest};
 use containerd_client::types::Mount;
-use containerd_client::types::v1::Status;
+use containerd_client::types::v1::{Process, Status};
 use prost_types::Any;
 use shoal_node::handler::Handler;
 
@@ -32,8 +32,13 @@ pub(super) async fn ensure_running(
     let Some(Handler::Shim(shim)) = &pod.assigned.handler else { return Ok(()) };
     let id = pause::id(&pod.pod_uid);
     let _lock = locks.lock(&id).await;
-    if containers::tasks(api).await?.get(&id).is_some_and(|task| task.status() == Status::Running) {
-        return Ok(());
+    match containers::tasks(api).await?.get(&id).map(Process::status) {
+        Some(Status::Running) => return Ok(()),
+        // The daemon waits 2 s for a shim. Replacing a sandbox that is only slow would kill the pod's containers.
+        Some(Status::Unknown) => {
+            return Err(Error::System("the shim of the pod's sandbox does not respond".to_owned()));
+        }
+        _ => {}
     }
     remove(api, pod, pod_cgroup).await?;
     let bundle = pod_directory.join(PAUSE_BUNDLE);
